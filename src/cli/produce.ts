@@ -1,7 +1,13 @@
 // `pyralog produce TOPIC [VALUE...]`: sends each argument, or each line of standard input, as a
 // record.
 
-import { type Client, type Compression, compressions, type Delivered } from "../client/client.ts";
+import {
+  type Client,
+  type Compression,
+  compressions,
+  type Delivered,
+  type OnDelivery,
+} from "../client/client.ts";
 import { deliveryTimeoutMs, type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { bytes, count, milliseconds, parseCount, parsePair } from "./format.ts";
@@ -90,6 +96,18 @@ export async function produce(
       const waiting = `${count(read - completed)} of ${count(read)} records`;
       printMessage(`${waiting} are still in flight${cause}; press Ctrl-C to exit now`);
     };
+    // A closure inside the loop would keep the input alive until it is acknowledged.
+    const onDelivery =
+      (size: number, sentMs: number): OnDelivery =>
+      (error, delivered) => {
+        completed += 1;
+        if (completed === read) notice.pause();
+        else notice.restart();
+        // Later records would probably fail too, so stop instead of reading a long input to its
+        // end.
+        if (error !== null) source.stop(error);
+        if (delivered !== null) report.add(delivered, size, performance.now() - sentMs);
+      };
     process.on("SIGINT", interrupt);
     process.on("SIGTERM", interrupt);
     try {
@@ -97,7 +115,6 @@ export async function produce(
       const isEncoded = (options.schema ?? options.keySchema) !== undefined;
       for await (const [key, value] of isEncoded ? encodeRecords(target, options, input) : input) {
         read += 1;
-        const sentMs = performance.now();
         if (completed === read - 1) notice.restart();
         producer.enqueue(
           {
@@ -108,15 +125,7 @@ export async function produce(
             ...(partition === null ? {} : { partition }),
             ...(timestamp === null ? {} : { timestamp }),
           },
-          (error, delivered) => {
-            completed += 1;
-            if (completed === read) notice.pause();
-            else notice.restart();
-            // Later records would probably fail too, so stop instead of reading a long input to its
-            // end.
-            if (error !== null) source.stop(error);
-            if (delivered !== null) report.add(delivered, value, performance.now() - sentMs);
-          },
+          onDelivery(value.length, performance.now()),
         );
         await producer.waitForCapacity();
         await report.flush();
@@ -213,17 +222,16 @@ class DeliveryReport {
     this.#onFailure = onFailure;
   }
 
-  add(delivered: Delivered, value: Uint8Array, ms: number): void {
+  add(delivered: Delivered, size: number, ms: number): void {
     this.records += 1;
     this.#partitions.add(delivered.partition);
-    this.#bytes += value.length;
+    this.#bytes += size;
     if (this.#quiet) return;
     const { topic, partition, offset } = delivered;
     if (this.#format === "json") this.#print(`${JSON.stringify(delivered)}\n`);
     else if (this.#format === "yaml") this.#print(`---\n${yaml(delivered)}\n`);
     else if (this.records <= shownMax) {
-      const size = bytes(value.length);
-      this.#print(`${topic}/${partition} @ ${offset}   ${size}   ${milliseconds(ms)} ms\n`);
+      this.#print(`${topic}/${partition} @ ${offset}   ${bytes(size)}   ${milliseconds(ms)} ms\n`);
     }
   }
 

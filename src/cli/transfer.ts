@@ -142,6 +142,10 @@ export async function importTopic(
       let delivered = 0;
       let number = 0;
       let failure: Error | null = null;
+      const onDelivery = (error: Error | null): void => {
+        if (error === null) delivered += 1;
+        else failure ??= error;
+      };
       try {
         const lines = splitLines(source.stream, (more) => {
           readBytes += more;
@@ -161,10 +165,7 @@ export async function importTopic(
               ...(record.timestamp === null ? {} : { timestamp: record.timestamp }),
               ...(keep === null ? {} : { partition: keep }),
             },
-            (error) => {
-              if (error === null) delivered += 1;
-              else failure ??= error;
-            },
+            onDelivery,
           );
           await producer.waitForCapacity();
           if (failure !== null) break;

@@ -78,14 +78,14 @@ export type { Acknowledgment } from "./share_session.ts";
 export type { Acl, AclFilter } from "../contracts/access/acls.ts";
 export type { QuotaEntity } from "../contracts/access/quotas.ts";
 export { murmur2, partitionOfKey } from "../wire/murmur2.ts";
-export type { Delivered, OnDelivery, Producer, ProducerOptions } from "./producer.ts";
+export type { Producer, ProducerOptions } from "./producer.ts";
 export type {
   OpenTransaction,
   Transactions,
 } from "./transactions.ts";
 export type { SaslOptions } from "./sasl.ts";
 export type { Isolation } from "../wire/markers.ts";
-export type { Bytes, ConsumedRecord, OutgoingRecord } from "./records.ts";
+export type { Bytes, ConsumedRecord, Delivered, OnDelivery, OutgoingRecord } from "./records.ts";
 
 export interface ClientOptions {
   /** Bootstrap servers as `host:port`, with an IPv6 host in brackets. */
@@ -96,7 +96,10 @@ export interface ClientOptions {
   readonly connectTimeoutMs?: number;
   /** Time to wait for a response, in addition to any long-poll wait. Default 30 s. */
   readonly requestTimeoutMs?: number;
-  /** How long to retry while nodes are unreachable or leaders change. Default 30 s. */
+  /**
+   * How long to retry while nodes are unreachable or leaders change. Default 30 s. For a consumer
+   * without an end, it limits only the client's first contact with the cluster.
+   */
   readonly retryMs?: number;
   /** True to use the system's CAs, or TLS options for `Bun.connect`. Default false. */
   readonly tls?: boolean | Bun.TLSOptions;

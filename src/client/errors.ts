@@ -11,6 +11,7 @@ const retriableCodes: ReadonlySet<number> = new Set([
   ErrorCode.LEADER_NOT_AVAILABLE,
   ErrorCode.NOT_LEADER_OR_FOLLOWER,
   ErrorCode.REQUEST_TIMED_OUT,
+  ErrorCode.REPLICA_NOT_AVAILABLE,
   ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
   ErrorCode.COORDINATOR_NOT_AVAILABLE,
   ErrorCode.NOT_COORDINATOR,
@@ -29,6 +30,9 @@ const retriableCodes: ReadonlySet<number> = new Set([
   ErrorCode.THROTTLING_QUOTA_EXCEEDED,
   ErrorCode.UNKNOWN_TOPIC_ID,
   ErrorCode.INCONSISTENT_TOPIC_ID,
+  ErrorCode.SHARE_SESSION_NOT_FOUND,
+  ErrorCode.INVALID_SHARE_SESSION_EPOCH,
+  ErrorCode.SHARE_SESSION_LIMIT_REACHED,
 ]);
 
 /** Retriable codes that indicate a stale leader, coordinator or controller. */
@@ -168,4 +172,9 @@ export class ConnectionRejectedError extends UnreachableError {
 /** An invalid call, such as naming a nonexistent partition or using a closed client. */
 export class UsageError extends Error {
   override readonly name = "UsageError";
+}
+
+/** An exception in the application's callback must not affect other records, and has no caller to go to. */
+export function logCallbackError(name: string, error: unknown): void {
+  console.error(`pyralog-client: the ${name} callback threw:`, error);
 }

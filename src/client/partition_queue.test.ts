@@ -12,12 +12,13 @@ const limits = { batchBytes: 1_000_000, compression: "none" } as const;
 const identity = { producerId: 7, producerEpoch: 0 };
 
 const leader = 1;
+const usage = { bytes: 0 };
 
 /**
  * Returns a queue of `count` closed two-record batches. The leader has no state for the producer.
  */
 function fresh(count: number): PartitionQueue {
-  const queue = new PartitionQueue("t", 0, identity);
+  const queue = new PartitionQueue("t", 0, identity, usage);
   fill(queue, count);
   return queue;
 }
@@ -160,11 +161,12 @@ describe("client: a partition's queue", () => {
   test("client: an oversized batch is split in two and keeps its sequences", () => {
     const queue = filled(2);
     const [a, b] = [take(queue), take(queue)];
+    const others = usage.bytes - a.reserved;
     queue.split(a, "none");
     expect(queue.take(leader, 100)).toBeNull();
     queue.retry(b, false, 0);
     const out = [take(queue), take(queue), take(queue)];
-    expect(out.map((each) => [stamped(each)[1], each.records.length])).toEqual([
+    expect(out.map((each) => [stamped(each)[1], each.count])).toEqual([
       [2, 1],
       [3, 1],
       [4, 2],
@@ -174,7 +176,7 @@ describe("client: a partition's queue", () => {
         .map(({ reserved }) => reserved)
         .slice(0, 2)
         .reduce((x, y) => x + y),
-    ).toBe(a.reserved);
+    ).toBe(usage.bytes - others);
   });
 
   test("client: sequences wrap at 2^31", () => {

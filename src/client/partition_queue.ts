@@ -4,17 +4,25 @@
 // completed; the failed ones are then resent in sequence order.
 
 import { assert } from "../base/assert.ts";
-import { batchHeaderBytes, stampProducer } from "../wire/batch.ts";
-import { buildBatch, type NewRecord } from "../wire/records.ts";
-import { type Compression, compressBatch } from "./compression.ts";
+import { batchCodec, batchHeaderBytes, stampProducer } from "../wire/batch.ts";
+import { BatchBuilder, type NewRecord, readRecords } from "../wire/records.ts";
+import { isRejected } from "../wire/rejection.ts";
+import { type Compression, compressBatch, decompressSection } from "./compression.ts";
+import type { OnDelivery } from "./records.ts";
 
 /** The leader remembers the last five batches of each idempotent producer. */
 export const batchesInFlightMax = 5;
 /** Upper bound for a record's length, attributes, deltas and counts. */
 const recordOverheadBytes = 24;
+/** A record's elements in `callbacks` and `timestamps`, with the arrays' spare capacity. */
+const slotBytes = 24;
+/** The heap that a callback keeps alive: a closure and its scope, or the promise of a `send`. */
+export const callbackBytes = 256;
 
-/** Called once per record, with its offset or an error. */
-export type Acknowledge = (error: Error | null, offset: number, timestamp: number) => void;
+/** The memory that all unacknowledged records of a producer take. */
+export interface BufferUsage {
+  bytes: number;
+}
 
 export interface Identity {
   readonly producerId: number;
@@ -31,10 +39,37 @@ export function recordBytes(record: NewRecord): number {
   return bytes;
 }
 
+/** Records are encoded as they arrive, because an object per record takes many times its size. */
+class OpenBatch {
+  readonly builder = new BatchBuilder();
+  readonly callbacks: (OnDelivery | null)[] = [];
+  readonly timestamps: number[] = [];
+  readonly since: number;
+  /** Memory outside the builder. */
+  heapBytes = 0;
+
+  constructor(since: number) {
+    this.since = since;
+  }
+
+  get reserved(): number {
+    return this.heapBytes + this.builder.bytes.length;
+  }
+
+  add(record: NewRecord, callback: OnDelivery | null): void {
+    this.builder.add(record);
+    this.callbacks.push(callback);
+    this.timestamps.push(record.timestamp);
+    this.heapBytes += slotBytes + (callback === null ? 0 : callbackBytes);
+  }
+}
+
 export interface Batch {
-  readonly records: readonly NewRecord[];
-  readonly acknowledge: readonly (Acknowledge | null)[];
-  /** Estimated bytes reserved in the producer's buffer. */
+  /** The number of records, and the length of the two arrays. */
+  readonly count: number;
+  readonly callbacks: readonly (OnDelivery | null)[];
+  readonly timestamps: readonly number[];
+  /** Its part of `BufferUsage`, which the producer subtracts when the batch succeeds or fails. */
   readonly reserved: number;
   readonly since: number;
   /** The encoded batch. Its producer ID and sequence are rewritten when they change. */
@@ -52,10 +87,8 @@ export interface Batch {
 export class PartitionQueue {
   readonly topic: string;
   readonly partition: number;
-  #records: NewRecord[] = [];
-  #acknowledge: (Acknowledge | null)[] = [];
-  #openBytes = 0;
-  #openSince = 0;
+  readonly #usage: BufferUsage;
+  #open: OpenBatch | null = null;
   /** Closed batches that are not in flight, in sequence order. */
   readonly #ready: Batch[] = [];
   readonly #inFlight: Batch[] = [];
@@ -72,14 +105,15 @@ export class PartitionQueue {
   /** End of the retry backoff, in monotonic ms. */
   notBefore = 0;
 
-  constructor(topic: string, partition: number, identity: Identity) {
+  constructor(topic: string, partition: number, identity: Identity, usage: BufferUsage) {
+    this.#usage = usage;
     this.topic = topic;
     this.partition = partition;
     this.#identity = identity;
   }
 
   get isEmpty(): boolean {
-    return this.#records.length === 0 && this.#ready.length === 0 && this.#inFlight.length === 0;
+    return this.#open === null && this.#ready.length === 0 && this.#inFlight.length === 0;
   }
 
   get inFlight(): number {
@@ -90,7 +124,12 @@ export class PartitionQueue {
   get oldest(): number | null {
     const batch = this.#inFlight[0] ?? this.#ready[0];
     if (batch !== undefined) return batch.since;
-    return this.#records.length === 0 ? null : this.#openSince;
+    return this.#open === null ? null : this.#open.since;
+  }
+
+  /** Enqueue time of the oldest record that is not in flight, or 0 if there is none. */
+  get unsentSince(): number {
+    return (this.#ready[0] ?? this.#open)?.since ?? 0;
   }
 
   /** Last Kafka error code of the oldest batch, or 0. */
@@ -100,60 +139,51 @@ export class PartitionQueue {
 
   /** Returns when the open batch's linger time expires, or null if there is no open batch. */
   openUntil(lingerMs: number): number | null {
-    return this.#records.length === 0 ? null : this.#openSince + lingerMs;
+    return this.#open === null ? null : this.#open.since + lingerMs;
   }
 
-  /** Returns true if the record did not fit and the open batch was closed. */
+  /** Copies the record. Returns true if it did not fit and the open batch was closed. */
   add(
     record: NewRecord,
     /** `recordBytes(record)`. */
     size: number,
-    acknowledge: Acknowledge | null,
+    callback: OnDelivery | null,
     limits: { readonly batchBytes: number; readonly compression: Compression },
     nowMs: number,
   ): boolean {
-    const full =
-      this.#records.length > 0 && this.#openBytes + size > limits.batchBytes - batchHeaderBytes;
+    const full = this.#open !== null && this.#open.builder.position + size > limits.batchBytes;
     if (full) this.seal(limits.compression);
-    if (this.#records.length === 0) this.#openSince = nowMs;
-    this.#records.push(record);
-    this.#acknowledge.push(acknowledge);
-    this.#openBytes += size;
+    const before = this.#open?.reserved ?? 0;
+    this.#open ??= new OpenBatch(nowMs);
+    this.#open.add(record, callback);
+    this.#usage.bytes += this.#open.reserved - before;
     return full;
   }
 
   /** Closes the open batch. */
   seal(compression: Compression): void {
-    if (this.#records.length === 0) return;
-    const sequence = this.#nextSequence;
-    this.#nextSequence = sequenceAfter(sequence, this.#records.length);
-    this.#ready.push(
-      this.#close(
-        this.#records,
-        this.#acknowledge,
-        { reserved: this.#openBytes, since: this.#openSince, sequence },
-        compression,
-      ),
-    );
-    this.#records = [];
-    this.#acknowledge = [];
-    this.#openBytes = 0;
+    if (this.#open === null) return;
+    const batch = this.#close(this.#open, this.#nextSequence, compression);
+    this.#nextSequence = sequenceAfter(batch.sequence, batch.count);
+    this.#ready.push(batch);
+    this.#usage.bytes -= this.#open.reserved;
+    this.#open = null;
   }
 
-  #close(
-    records: readonly NewRecord[],
-    acknowledge: readonly (Acknowledge | null)[],
-    fields: Pick<Batch, "reserved" | "since" | "sequence">,
-    compression: Compression,
-  ): Batch {
-    const { sequence } = fields;
+  #close(open: OpenBatch, sequence: number, compression: Compression): Batch {
+    const { builder, callbacks, timestamps, since } = open;
     const baseSequence = this.#identity.producerId >= 0 ? sequence : -1;
-    const bytes = buildBatch(records, { ...this.#identity, baseSequence });
+    const bytes = compressBatch(builder.finish({ ...this.#identity, baseSequence }), compression);
+    const reserved = open.heapBytes + bytes.length;
+    this.#usage.bytes += reserved;
     return {
-      ...fields,
-      records,
-      acknowledge,
-      bytes: compressBatch(bytes, compression),
+      count: builder.count,
+      callbacks,
+      timestamps,
+      reserved,
+      since,
+      bytes,
+      sequence,
       attempts: 0,
       hintedEpoch: -1,
       isInDoubt: false,
@@ -216,17 +246,20 @@ export class PartitionQueue {
    */
   split(batch: Batch, compression: Compression): void {
     this.#draining = true;
-    const { records, acknowledge, sequence, since } = batch;
+    const { bytes, callbacks, sequence, since } = batch;
+    const section = decompressSection(bytes.subarray(batchHeaderBytes), batchCodec(bytes));
+    const records = readRecords(bytes, section);
+    assert(!isRejected(records), "the producer can decode its own batch");
     const middle = Math.ceil(records.length / 2);
     assert(middle < records.length, "only a batch with at least two records is split");
     const parts = [[0, middle] as const, [middle, records.length] as const];
     for (const [from, to] of parts) {
-      const first = sequenceAfter(sequence, from);
-      const [half, callbacks] = [records.slice(from, to), acknowledge.slice(from, to)];
-      const reserved = half.reduce((sum, record) => sum + recordBytes(record), 0);
-      const fields = { reserved, since, sequence: first };
-      this.#requeue(this.#close(half, callbacks, fields, compression));
+      const half = new OpenBatch(since);
+      for (const [i, record] of records.slice(from, to).entries())
+        half.add(record, callbacks[from + i] ?? null);
+      this.#requeue(this.#close(half, sequenceAfter(sequence, from), compression));
     }
+    this.#usage.bytes -= batch.reserved;
     this.#removeInFlight(batch);
   }
 
@@ -277,7 +310,7 @@ export class PartitionQueue {
         const { producerId, producerEpoch } = this.#identity;
         stampProducer(batch.bytes, producerId, producerEpoch, sequence);
       }
-      sequence = sequenceAfter(sequence, batch.records.length);
+      sequence = sequenceAfter(sequence, batch.count);
     }
     this.#nextSequence = sequence;
   }

@@ -1,25 +1,29 @@
-// The sticky partitioner (KIP-794): records without a key go to one partition until it has received a
-// batch's worth of bytes. Records with a key use `partitionOfKey`, as in Kafka's Java client.
+// The sticky partitioner (KIP-794): records without a key go to one partition until it has received
+// enough bytes. Records with a key use `partitionOfKey`, as in Kafka's Java client.
+
+import { elementAt } from "../base/arrays.ts";
+
+/** The Java client's default batch.size. Our batches are too large to spread a small volume. */
+const stickyBytesMax = 16 * 1024;
 
 export class StickyPartitioner {
-  #current = -1;
+  readonly #bytesMax: number;
+  /** Starts at random, so that short-lived producers spread too. */
+  #index = Math.floor(Math.random() * 2 ** 24);
   #bytes = 0;
 
-  /** Returns the same partition from `usable` until `add` moves on. */
-  pick(usable: readonly number[]): number {
-    if (!usable.includes(this.#current)) {
-      this.#current = usable[Math.floor(Math.random() * usable.length)] ?? 0;
-    }
-    return this.#current;
+  constructor(batchBytes: number) {
+    this.#bytesMax = Math.min(batchBytes, stickyBytesMax);
   }
 
-  /** Counts a record for `partition`, and moves to another one, if there is one, after `bytesMax`. */
-  add(partition: number, bytes: number, bytesMax: number, usable: readonly number[]): void {
-    if (partition !== this.#current) return;
+  /** Returns the partition for a record of this size. `usable` is not empty. */
+  pick(usable: readonly number[], bytes: number): number {
+    const partition = elementAt(usable, this.#index % usable.length);
     this.#bytes += bytes;
-    if (this.#bytes < bytesMax) return;
-    this.#bytes = 0;
-    const others = usable.filter((each) => each !== partition);
-    this.#current = others[Math.floor(Math.random() * others.length)] ?? partition;
+    if (this.#bytes >= this.#bytesMax) {
+      this.#bytes = 0;
+      this.#index += 1;
+    }
+    return partition;
   }
 }

@@ -18,21 +18,29 @@ import {
   isRetriable,
   isStale,
   KafkaError,
+  logCallbackError,
   mayBeAppended,
   UnreachableError,
   UsageError,
 } from "./errors.ts";
 import { backoffMs, type Network, type PartitionMetadata, type TopicMetadata } from "./network.ts";
 import {
-  type Acknowledge,
   type Batch,
+  type BufferUsage,
+  callbackBytes,
   type Identity,
   noIdentity,
   PartitionQueue,
   recordBytes,
 } from "./partition_queue.ts";
 import { StickyPartitioner } from "./partitioner.ts";
-import { newRecord, type OutgoingRecord } from "./records.ts";
+import {
+  copyRecord,
+  type Delivered,
+  newRecord,
+  type OnDelivery,
+  type OutgoingRecord,
+} from "./records.ts";
 
 export interface ProducerOptions {
   /** Kafka's acks=all, 1 or 0. Only "all" is idempotent. Default "all". */
@@ -45,30 +53,25 @@ export interface ProducerOptions {
   readonly lingerMs?: number;
   /** Batch size before compression. Default 1,000,000, which fits the default max.message.bytes. */
   readonly batchBytes?: number;
-  /** Maximum bytes of unacknowledged records; `send` waits for capacity. Default 64 MiB. */
+  /**
+   * The memory for unacknowledged records and their callbacks, above which `waitForCapacity` waits.
+   * Default 64 MiB.
+   */
   readonly bufferBytes?: number;
   /** Kafka's delivery.timeout.ms. Default 120 s. */
   readonly deliveryTimeoutMs?: number;
 }
 
-/** The position of an acknowledged record. */
-export interface Delivered {
-  readonly topic: string;
-  readonly partition: number;
-  /** -1 with `acks: "none"`. */
-  readonly offset: number;
-  /** The record's timestamp, or the broker's if the topic uses LogAppendTime. */
-  readonly timestamp: number;
-}
-
-/** Called once per record. `delivered` is null if and only if there is an error. */
-export type OnDelivery = (error: Error | null, delivered: Delivered | null) => void;
-
 /** Requests in flight per leader. */
 const requestsPerLeaderMax = 5;
 const requestBytesMax = 8 * 1024 * 1024;
-/** Calls to `send` that may wait for buffer capacity. */
-const waitingMax = 100_000;
+/**
+ * How far `send` may exceed `bufferBytes`, since it cannot slow down a caller that does not await it.
+ * This admits one `Promise.all` of 500,000 records of 100 bytes.
+ */
+const overdraftBytesMax = 256 * 1024 * 1024;
+/** The objects of a record that waits for metadata. */
+const pendingRecordBytes = 256;
 const metadataAgeMs = 60_000;
 const initBackoffMs = 250;
 const acksOf = { all: -1, leader: 1, none: 0 } as const;
@@ -90,7 +93,8 @@ interface PendingRecord {
   /** Reserved in the producer's buffer. */
   readonly bytes: number;
   readonly partition: number | null;
-  readonly acknowledge: OnDelivery | null;
+  readonly onDelivery: OnDelivery | null;
+  readonly since: number;
 }
 
 interface Topic {
@@ -103,7 +107,7 @@ interface Topic {
   usable: readonly number[];
   readonly sticky: StickyPartitioner;
   readonly queues: Map<number, PartitionQueue>;
-  /** Records waiting for the topic's metadata. */
+  /** Records waiting for the topic's metadata, or for a partition that may have been added. */
   readonly waiting: PendingRecord[];
 }
 
@@ -127,7 +131,7 @@ export class Producer {
   /** InitProducerId is in flight. Nothing is sent until it completes. */
   #isInitializing = false;
   #needsIdentity: boolean;
-  #reserved = 0;
+  readonly #usage: BufferUsage = { bytes: 0 };
   #unacknowledged = 0;
   #flushing = 0;
   #timer: Timer | null = null;
@@ -150,49 +154,50 @@ export class Producer {
 
   /**
    * Sends one record and resolves when it is acknowledged. Concurrent calls share batches, and
-   * records of one partition keep their call order.
+   * records of one partition keep their call order. The caller may reuse its buffers at once.
+   * @throws UsageError if the record is invalid, or unawaited sends exceed `bufferBytes` by 256 MiB.
    * @throws KafkaError if the cluster rejects the record.
    * @throws UnreachableError if delivery times out. The record may have been appended.
    */
   send(record: OutgoingRecord): Promise<Delivered> {
-    const { promise, resolve, reject } = Promise.withResolvers<Delivered>();
-    const enqueue = (): void =>
-      this.enqueue(record, (error, delivered) => {
-        if (delivered === null) reject(error ?? new UsageError("not delivered"));
-        else resolve(delivered);
-      });
-    if (this.#capacityWaiters.length === 0 && this.hasCapacity) enqueue();
-    else if (this.#capacityWaiters.length >= waitingMax) {
-      reject(
-        new UsageError(
-          `${waitingMax} records are waiting for buffer capacity; await some sends first`,
-        ),
-      );
-    } else this.#capacityWaiters.push(enqueue);
-    return promise;
+    return new Promise((resolve, reject) => {
+      if (this.#usage.bytes >= this.#options.bufferBytes + overdraftBytesMax)
+        throw new UsageError(
+          `the producer's buffer is full with ${this.#unacknowledged} records; await some sends or waitForCapacity() first`,
+        );
+      this.enqueue(record, settle(resolve, reject));
+    });
   }
 
   /**
-   * Buffers a record without waiting; `onDelivery` is always called. This is cheaper than `send`
+   * Copies a record to the buffer without waiting. This is cheaper than `send`
    * for many records. Await `waitForCapacity()` regularly and `flush()` at the end.
+   * @throws UsageError if the record is invalid. Otherwise `onDelivery` is always called.
    */
   enqueue(record: OutgoingRecord, onDelivery: OnDelivery | null = null): void {
     if (this.#closed) throw new UsageError("the producer is closed");
     const encoded = newRecord(record);
-    const bytes = recordBytes(encoded);
-    this.#reserved += bytes;
     this.#unacknowledged += 1;
     const now = performance.now();
     const topic = this.#topic(record.topic, now);
     const partition = record.partition ?? null;
-    const waiting = { record: encoded, bytes, partition, acknowledge: onDelivery };
-    if (topic.metadata === null) topic.waiting.push(waiting);
-    else this.#assignPartition(record.topic, topic, topic.metadata, waiting, now);
+    if ((partition ?? 0) < topic.leaders.length)
+      return this.#append(record.topic, topic, encoded, partition, onDelivery, now);
+    const bytes = recordBytes(encoded) + pendingRecordBytes + callbackBytes;
+    this.#usage.bytes += bytes;
+    topic.waiting.push({
+      record: copyRecord(encoded, record),
+      bytes,
+      partition,
+      onDelivery,
+      since: now,
+    });
+    if (!topic.loading) this.#reload(record.topic);
   }
 
-  /** False while `bufferBytes` of records are unacknowledged. */
+  /** False while the unacknowledged records take `bufferBytes`. */
   get hasCapacity(): boolean {
-    return this.#reserved < this.#options.bufferBytes;
+    return this.#usage.bytes < this.#options.bufferBytes;
   }
 
   /** Resolves when the buffer has capacity for more records. */
@@ -215,7 +220,7 @@ export class Producer {
   async flush(): Promise<void> {
     this.#flushing += 1;
     try {
-      while (this.#unacknowledged > 0 || this.#capacityWaiters.length > 0) {
+      while (this.#unacknowledged > 0) {
         const { promise, resolve } = Promise.withResolvers<void>();
         this.#flushWaiters.push(resolve);
         this.#pump();
@@ -236,7 +241,7 @@ export class Producer {
   #topic(name: string, now: number): Topic {
     const known = this.#topics.get(name);
     if (known !== undefined) {
-      if (now - known.metadataRequestedAt > metadataAgeMs) this.#load(name, known);
+      if (now - known.metadataRequestedAt > metadataAgeMs && !known.loading) this.#reload(name);
       return known;
     }
     const topic: Topic = {
@@ -245,7 +250,7 @@ export class Producer {
       loading: false,
       leaders: [],
       usable: [],
-      sticky: new StickyPartitioner(),
+      sticky: new StickyPartitioner(this.#options.batchBytes),
       queues: new Map(),
       waiting: [],
     };
@@ -265,6 +270,7 @@ export class Producer {
       .catch((error: unknown) => this.#failTopic(name, topic, error))
       .finally(() => {
         topic.loading = false;
+        if (topic.waiting.length > 0) this.#reload(name);
         this.#pump();
       });
   }
@@ -273,57 +279,58 @@ export class Producer {
     const online = metadata.partitions.filter(({ leader }) => leader >= 0);
     const usable = online.length > 0 ? online : metadata.partitions;
     topic.usable = usable.map(({ partition }) => partition);
+    // The first result may come from the client's cache.
+    const currentAt = topic.metadata === null ? -Infinity : topic.metadataRequestedAt;
     topic.metadata = metadata;
     topic.leaders = [...metadata.partitions];
     const now = performance.now();
-    for (const waiting of topic.waiting.splice(0))
-      this.#assignPartition(name, topic, metadata, waiting, now);
+    const rejected: PendingRecord[] = [];
+    for (const waiting of topic.waiting.splice(0)) {
+      const { record, bytes, partition, onDelivery, since } = waiting;
+      if ((partition ?? 0) < topic.leaders.length) {
+        this.#usage.bytes -= bytes;
+        this.#append(name, topic, record, partition, onDelivery, now);
+      } else if (since > currentAt) topic.waiting.push(waiting);
+      else rejected.push(waiting);
+    }
+    // A callback may send a record, which must not overtake those above.
+    for (const { bytes, partition, onDelivery } of rejected) {
+      this.#release(bytes);
+      const message = `topic ${name} has partitions 0 to ${topic.leaders.length - 1}, not ${partition}`;
+      notify(onDelivery, new UsageError(message), null);
+    }
   }
 
   /** Fails the records waiting for metadata. Queued batches stay until their delivery timeout. */
   #failTopic(name: string, topic: Topic, error: unknown): void {
     const reason = error instanceof Error ? error : new Error(String(error));
     if (topic.metadata === null) this.#topics.delete(name);
-    for (const { bytes, acknowledge } of topic.waiting.splice(0)) {
+    for (const { bytes, onDelivery } of topic.waiting.splice(0)) {
       this.#release(bytes);
-      acknowledge?.(reason, null);
+      notify(onDelivery, reason, null);
     }
   }
 
-  #assignPartition(
+  #append(
     name: string,
     topic: Topic,
-    metadata: TopicMetadata,
-    waiting: PendingRecord,
+    record: NewRecord,
+    requested: number | null,
+    onDelivery: OnDelivery | null,
     now: number,
   ): void {
-    const { record, bytes, acknowledge } = waiting;
-    const count = metadata.partitions.length;
-    const picked = record.key === null ? topic.sticky.pick(topic.usable) : null;
+    const bytes = recordBytes(record);
     const partition =
-      waiting.partition ?? picked ?? partitionOfKey(record.key ?? new Uint8Array(0), count);
-    if (partition < 0 || partition >= count || !Number.isInteger(partition)) {
-      this.#release(bytes);
-      const message = `topic ${name} has partitions 0 to ${count - 1}, not ${partition}`;
-      acknowledge?.(new UsageError(message), null);
-      return;
-    }
+      requested ??
+      (record.key === null
+        ? topic.sticky.pick(topic.usable, bytes)
+        : partitionOfKey(record.key, topic.leaders.length));
     let queue = topic.queues.get(partition);
     if (queue === undefined) {
-      queue = new PartitionQueue(name, partition, this.#identity);
+      queue = new PartitionQueue(name, partition, this.#identity, this.#usage);
       topic.queues.set(partition, queue);
     }
-    const callback: Acknowledge | null =
-      acknowledge === null
-        ? null
-        : (error, offset, timestamp) =>
-            acknowledge(
-              error,
-              error === null ? { topic: name, partition, offset, timestamp } : null,
-            );
-    if (record.key === null)
-      topic.sticky.add(partition, bytes, this.#options.batchBytes, topic.usable);
-    if (queue.add(record, bytes, callback, this.#options, now)) {
+    if (queue.add(record, bytes, onDelivery, this.#options, now)) {
       this.#pump();
     } else {
       this.#wake(now + this.#options.lingerMs);
@@ -382,7 +389,7 @@ export class Producer {
   }
 
   /** Sends batches to one leader and returns the time of the next attempt. */
-  #sendToLeader(id: number, queues: readonly PartitionQueue[], now: number): number {
+  #sendToLeader(id: number, queues: PartitionQueue[], now: number): number {
     let leader = this.#leaders.get(id);
     if (leader === undefined) {
       leader = { connection: null, opening: false, inFlight: 0, failures: 0, notBefore: 0 };
@@ -397,6 +404,8 @@ export class Producer {
     while (leader.inFlight < requestsPerLeaderMax) {
       const batches: (readonly [PartitionQueue, Batch])[] = [];
       let bytes = 0;
+      // A request may not have room for every partition, so the longest wait goes first.
+      if (this.#usage.bytes > requestBytesMax) queues.sort((a, b) => a.unsentSince - b.unsentSince);
       for (const queue of queues) {
         if (bytes >= requestBytesMax) break;
         if (!queue.hasReady && this.#dueAt(queue) <= now && queue.canSend(id, now))
@@ -531,11 +540,7 @@ export class Producer {
       if (isStale(code)) this.#reload(queue.topic);
       const isRedirected = this.#followHint(queue, batch, response);
       queue.retry(batch, mayBeAppended(code), isRedirected ? 0 : notBefore);
-    } else if (
-      code === ErrorCode.MESSAGE_TOO_LARGE &&
-      batch.records.length > 1 &&
-      !batch.isInDoubt
-    ) {
+    } else if (code === ErrorCode.MESSAGE_TOO_LARGE && batch.count > 1 && !batch.isInDoubt) {
       queue.split(batch, this.#options.compression);
     } else if (code === ErrorCode.MESSAGE_TOO_LARGE && this.#compress(batch)) {
       queue.retry(batch, false, 0);
@@ -598,16 +603,20 @@ export class Producer {
 
   #deliver(queue: PartitionQueue, batch: Batch, baseOffset: number, appendTime: number): void {
     queue.complete(batch);
-    this.#release(batch.reserved, batch.records.length);
-    for (let i = 0; i < batch.records.length; i += 1) {
-      const timestamp = appendTime >= 0 ? appendTime : (batch.records[i]?.timestamp ?? -1);
-      batch.acknowledge[i]?.(null, baseOffset < 0 ? -1 : baseOffset + i, timestamp);
+    this.#release(batch.reserved, batch.count);
+    const { topic, partition } = queue;
+    for (let i = 0; i < batch.count; i += 1) {
+      const onDelivery = batch.callbacks[i] ?? null;
+      if (onDelivery === null) continue;
+      const timestamp = appendTime >= 0 ? appendTime : (batch.timestamps[i] ?? -1);
+      const offset = baseOffset < 0 ? -1 : baseOffset + i;
+      notify(onDelivery, null, { topic, partition, offset, timestamp });
     }
   }
 
   #fail(batch: Batch, error: Error): void {
-    this.#release(batch.reserved, batch.records.length);
-    for (const acknowledge of batch.acknowledge) acknowledge?.(error, -1, -1);
+    this.#release(batch.reserved, batch.count);
+    for (const onDelivery of batch.callbacks) notify(onDelivery, error, null);
   }
 
   #reject(queue: PartitionQueue, batch: Batch, error: Error): void {
@@ -627,23 +636,24 @@ export class Producer {
 
   #expire(queue: PartitionQueue, before: number): void {
     if ((queue.openUntil(0) ?? Infinity) < before) queue.seal(this.#options.compression);
-    for (const batch of queue.expire(before)) {
-      this.#abandon(batch);
+    const expired = queue.expire(before);
+    for (const batch of expired) this.#abandon(batch);
+    for (const batch of expired) {
       const location = `${queue.topic}/${queue.partition}`;
       const message = batch.isInDoubt
         ? "whether they were appended is unknown"
         : "they were not appended";
       const lastError = batch.lastError === 0 ? null : codeName(batch.lastError);
       const suffix = lastError === null ? sizeHintOf(batch) : `; the last error was ${lastError}`;
-      const timeout = `${batch.records.length} records not delivered in time; ${message}${suffix}`;
+      const timeout = `${batch.count} records not delivered in time; ${message}${suffix}`;
       this.#fail(batch, new UnreachableError(location, timeout, lastError));
     }
   }
 
   #release(bytes: number, records = 1): void {
-    this.#reserved -= bytes;
+    this.#usage.bytes -= bytes;
     this.#unacknowledged -= records;
-    while (this.#capacityWaiters.length > 0 && this.hasCapacity) this.#capacityWaiters.shift()?.();
+    if (this.hasCapacity) for (const resume of this.#capacityWaiters.splice(0)) resume();
     if (this.#unacknowledged === 0) for (const callback of this.#flushWaiters.splice(0)) callback();
   }
 
@@ -658,7 +668,6 @@ export class Producer {
     this.#isInitializing = true;
     this.#newIdentity()
       .then((identity) => {
-        this.#needsIdentity = false;
         this.#identity = identity;
         for (const queue of queues) {
           for (const batch of queue.takeInDoubt()) {
@@ -675,6 +684,8 @@ export class Producer {
           for (const queue of each.values())
             if (!queues.includes(queue)) queue.setIdentity(identity);
         }
+        // Cleared last, because a callback above may flush.
+        this.#needsIdentity = false;
       })
       .catch((error: unknown) => {
         if (!(error instanceof KafkaError) || error.retriable) return Bun.sleep(initBackoffMs);
@@ -703,6 +714,26 @@ export class Producer {
       throw new KafkaError(response.errorCode, "InitProducerId");
     }
     return { producerId: response.producerId, producerEpoch: response.producerEpoch };
+  }
+}
+
+/** A closure inside `send` would keep the caller's record alive. */
+function settle(
+  resolve: (delivered: Delivered) => void,
+  reject: (error: unknown) => void,
+): OnDelivery {
+  return (error, delivered) => (delivered === null ? reject(error) : resolve(delivered));
+}
+
+function notify(
+  onDelivery: OnDelivery | null,
+  error: Error | null,
+  delivered: Delivered | null,
+): void {
+  try {
+    onDelivery?.(error, delivered);
+  } catch (thrown) {
+    logCallbackError("onDelivery", thrown);
   }
 }
 

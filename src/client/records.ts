@@ -1,6 +1,7 @@
 // The record types of the client's public API.
 
 import type { NewRecord, RecordHeader } from "../wire/records.ts";
+import { UsageError } from "./errors.ts";
 
 /** Text is sent as UTF-8; null is Kafka's null: no key, or a tombstone. */
 export type Bytes = string | Uint8Array | null;
@@ -19,6 +20,22 @@ export interface OutgoingRecord {
   readonly timestamp?: number;
 }
 
+/** The position of an acknowledged record. */
+export interface Delivered {
+  readonly topic: string;
+  readonly partition: number;
+  /** -1 with `acks: "none"`. */
+  readonly offset: number;
+  /** The record's timestamp, or the broker's if the topic uses LogAppendTime. */
+  readonly timestamp: number;
+}
+
+/**
+ * Called once per record. `delivered` is null if and only if there is an error. An exception
+ * is printed to standard error, and affects no record.
+ */
+export type OnDelivery = (error: Error | null, delivered: Delivered | null) => void;
+
 /** A consumed record. The key, value and header values are views into the fetch response. */
 export interface ConsumedRecord {
   readonly offset: number;
@@ -31,19 +48,56 @@ export interface ConsumedRecord {
 
 const encoder = new TextEncoder();
 
-function bytesOf(value: Bytes | undefined): Uint8Array | null {
-  if (value === undefined || value === null) return null;
-  return typeof value === "string" ? encoder.encode(value) : value;
+function invalid(field: string, expected: string, value: unknown): UsageError {
+  const isObject = typeof value === "object" && value !== null;
+  const found = isObject
+    ? `an instance of ${value.constructor?.name ?? "Object"}`
+    : Bun.inspect(value);
+  return new UsageError(`a record's ${field} must be ${expected}, not ${found}`);
 }
 
+function bytesOf(field: string, value: unknown): Uint8Array | null {
+  if (typeof value === "string") return encoder.encode(value);
+  if (value === null || value instanceof Uint8Array) return value;
+  throw invalid(field, "a string, a Uint8Array or null", value);
+}
+
+function headerOf(pair: unknown): RecordHeader {
+  if (!Array.isArray(pair)) throw invalid("header", "a [name, value] pair", pair);
+  const key: unknown = pair[0];
+  if (typeof key !== "string") throw invalid("header name", "a string", key);
+  return { key, value: bytesOf("header value", pair[1] ?? null) };
+}
+
+/**
+ * Validates every field, because Bun does not check types. The result shares the caller's buffers.
+ * @throws UsageError
+ */
 export function newRecord(record: OutgoingRecord): NewRecord {
-  const key = bytesOf(record.key);
-  const value = bytesOf(record.value);
+  const { topic, partition, headers } = record;
+  if (typeof topic !== "string") throw invalid("topic", "a string", topic);
+  if (!Number.isInteger(partition ?? 0) || (partition ?? 0) < 0)
+    throw invalid("partition", "an integer of at least 0", partition);
+  const key = bytesOf("key", record.key ?? null);
+  // A missing value is rejected, because a tombstone would delete the key.
+  const value = bytesOf("value", record.value);
   const timestamp = record.timestamp ?? Date.now();
-  if (record.headers === undefined) return { key, value, timestamp };
-  const headers = Array.from(record.headers, ([name, content]) => ({
-    key: name,
-    value: bytesOf(content),
-  }));
-  return { key, value, timestamp, headers };
+  if (!Number.isSafeInteger(timestamp) || timestamp < -1)
+    throw invalid("timestamp", "a Unix time in whole milliseconds", timestamp);
+  if (headers === undefined) return { key, value, timestamp };
+  if (typeof headers?.[Symbol.iterator] !== "function")
+    throw invalid("headers", "pairs such as Object.entries(headers)", headers);
+  const pairs: RecordHeader[] = [];
+  for (const pair of headers) pairs.push(headerOf(pair));
+  return { key, value, timestamp, headers: pairs };
+}
+
+/** Returns `record`, which is `newRecord(source)`, without references to the caller's buffers. */
+export function copyRecord(record: NewRecord, source: OutgoingRecord): NewRecord {
+  const copy = (bytes: Uint8Array | null) => bytes && new Uint8Array(bytes);
+  const key = typeof source.key === "string" ? record.key : copy(record.key);
+  const value = typeof source.value === "string" ? record.value : copy(record.value);
+  const { timestamp } = record;
+  const headers = record.headers?.map((each) => ({ key: each.key, value: copy(each.value) }));
+  return headers === undefined ? { key, value, timestamp } : { key, value, timestamp, headers };
 }
