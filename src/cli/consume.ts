@@ -153,11 +153,12 @@ export async function consume(
       partitions += one === undefined ? topic.partitions.length : 1;
     }
     notice.pause();
+    const line = new StatusLine();
     const settings: ConsumerOptions = {
       untilEnd: options.follow !== true,
       onOutOfRange: "earliest",
       isolation: options.isolation ?? "read_uncommitted",
-      ...(options.follow === true ? { retryMs: followRetryMs } : {}),
+      ...(options.follow === true ? { onRetry: reportRetry(line) } : {}),
     };
     const consumer =
       options.group === undefined
@@ -170,6 +171,7 @@ export async function consume(
     process.once("SIGINT", stop);
     process.once("SIGTERM", stop);
     const output: LiveOutput = new LiveOutput(
+      line,
       topics,
       partitions,
       consumer,
@@ -213,14 +215,14 @@ async function consumeShared(
     for (const topic of topics) await client.admin.topic(topic);
     await explainShareStart(client, group, topics);
     notice.pause();
+    const line = new StatusLine();
     const consumer = client.shareConsumer(group, topics, {
       maxRecords: Math.min(max, 500),
       untilEmpty: !follow,
-      ...(follow && { retryMs: followRetryMs }),
+      ...(follow && { onRetry: reportRetry(line) }),
     });
     const stop = (): void => consumer.stop();
     process.once("SIGINT", stop).once("SIGTERM", stop);
-    const line = new StatusLine();
     let left = max;
     try {
       for await (const job of consumer) {
@@ -265,7 +267,7 @@ async function assign(
     selections.flatMap((selection) => assignmentsOf(selection, from)),
     settings,
   );
-  await consumer.start();
+  await consumer.startAvailable();
   warnIfBeyondEnd(consumer);
   if (typeof from === "object" && ("offset" in from || "positions" in from))
     await warnIfDeleted(client, consumer);
@@ -297,12 +299,13 @@ function joinGroup(
 
 function warnIfBeyondEnd(consumer: Consumer): void {
   for (const { topic, partition, offset, end } of consumer.positions)
-    if (offset > end)
+    if (end >= 0 && offset > end)
       printMessage(`${topic}/${partition}: offset ${offset} is beyond the end offset ${end}`);
 }
 
 /** Warns if a requested offset is below the log start offset, where reading begins instead. */
-async function warnIfDeleted(client: Client, { positions }: Consumer): Promise<void> {
+async function warnIfDeleted(client: Client, consumer: Consumer): Promise<void> {
+  const positions = consumer.positions.filter(({ end }) => end >= 0);
   const timestamp = Time.earliest;
   const starts = await client.admin.offsets(positions.map((each) => ({ ...each, timestamp })));
   for (const [i, { topic, partition, offset }] of positions.entries()) {
@@ -331,14 +334,20 @@ async function read(
   }
 }
 
-/** Long enough for `--follow` to outlast a node restart. */
-const followRetryMs = 3_600_000;
+function reportRetry(line: StatusLine): (error: Error) => void {
+  return ({ message }) => {
+    line.clear();
+    printMessage(`retrying: ${message}`);
+  };
+}
+
 const redrawMs = 250;
 
 /** Prints records above a status line with running totals. */
 class LiveOutput {
-  readonly #line = new StatusLine();
-  readonly #label: string;
+  readonly #line: StatusLine;
+  readonly #topics: string;
+  readonly #partitionCount: number;
   readonly #consumer: Consumer | GroupConsumer;
   readonly #timer: Timer | null;
   #records = 0;
@@ -348,12 +357,15 @@ class LiveOutput {
   #rate = 0;
 
   constructor(
+    line: StatusLine,
     topics: readonly string[],
     partitions: number,
     consumer: Consumer | GroupConsumer,
     live: boolean,
   ) {
-    this.#label = `${topics.join(",")} ${partitions} partition${partitions === 1 ? "" : "s"}`;
+    this.#line = line;
+    this.#topics = topics.join(",");
+    this.#partitionCount = partitions;
     this.#consumer = consumer;
     this.#timer = live ? setInterval(() => this.#draw(), redrawMs) : null;
   }
@@ -385,10 +397,12 @@ class LiveOutput {
       this.#recent = 0;
       this.#recentSince = performance.now();
     }
-    const lag = this.#consumer.positions.reduce((sum, each) => sum + Math.max(0, each.lag), 0);
+    const { positions } = this.#consumer;
+    const partitions = Math.max(this.#partitionCount, positions.length);
+    const lag = positions.reduce((sum, each) => sum + Math.max(0, each.lag), 0);
     this.#line.draw(
       `▏ ${count(this.#records)} records · ${bytes(this.#bytes)} · ${count(this.#rate)}/s · ` +
-        `lag ${count(lag)} · ${this.#label}`,
+        `lag ${count(lag)} · ${this.#topics} ${partitions} partition${partitions === 1 ? "" : "s"}`,
     );
   }
 }

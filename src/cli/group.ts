@@ -15,7 +15,7 @@ import {
   totalLag,
 } from "../client/client.ts";
 import { parseStartPosition } from "./start_position.ts";
-import { type Target, withClient } from "./connect.ts";
+import { retryMs, type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import type { RedriveResult } from "../server/listeners/http/api.ts";
 import { callApi, type ClusterTarget, findHttpAddress } from "./cluster.ts";
@@ -357,8 +357,8 @@ async function resolveOffsets(
   client: Client,
   selections: readonly Assignment[],
 ): Promise<readonly Position[]> {
-  const consumer = client.consumer(selections);
-  await consumer.start();
+  const consumer = client.consumer(selections, { retryMs, onRetry: () => {} });
+  await consumer.start().finally(() => consumer.close());
   const { positions } = consumer;
   const starts = await client.admin.offsets(
     positions.map(({ topic, partition }) => ({ topic, partition, timestamp: Time.earliest })),

@@ -3,6 +3,9 @@
 // after every state change. Batches stay compressed until the caller takes them, because a small
 // response can decompress to gigabytes.
 //
+// `#advance` never waits. It uses the last known leaders, and lookups run in the background, so an
+// unavailable partition delays no other.
+//
 // A partition whose copyset varies along the log is read directly from the replicas, over separate
 // connections (lanes). Its fetches move from node to node and would otherwise queue behind the long
 // polls of other partitions.
@@ -29,19 +32,22 @@ import { crc32c } from "../wire/crc32c.ts";
 import { readRecords } from "../wire/records.ts";
 import { DecodeRejection } from "../wire/rejection.ts";
 import { CorruptBatchError, decompressSection } from "./compression.ts";
-import { isRetriable, isStale, isTransient, KafkaError, UsageError } from "./errors.ts";
-import { Copysets, type Source } from "./copysets.ts";
+import { isRetriable, isTransient, KafkaError, UsageError } from "./errors.ts";
+import { Copysets } from "./copysets.ts";
 import { describeOversizedBatch } from "./health.ts";
-import { backoffMs, type Network, type Purpose } from "./network.ts";
+import { backoffMs, type Network, type Purpose, type TopicMetadata } from "./network.ts";
 import {
+  type FoundOffset,
   keyOf,
   leaderOf,
-  listAvailableOffsets,
-  listOffsets,
+  listOffsetsAt,
+  type PartitionId,
   type PartitionOffset,
   Time,
+  type TimeQuery,
 } from "./offsets.ts";
 import type { ConsumedRecord } from "./records.ts";
+import { type RetryOptions, RetryPolicy } from "./retry_policy.ts";
 import { BatchFilter, type Isolation, IsolationLevel } from "../wire/markers.ts";
 
 /** The start position: log start, log end, an offset, a timestamp, or the last n records. */
@@ -54,13 +60,13 @@ export type StartAt =
 
 export interface Assignment {
   readonly topic: string;
-  /** Default: all partitions that exist when the consumer starts. */
+  /** Default: all. Without `untilEnd`, partitions that are added later are read from their start. */
   readonly partition?: number;
   /** Default earliest. */
   readonly from?: StartAt;
 }
 
-export interface ConsumerOptions {
+export interface ConsumerOptions extends RetryOptions {
   /**
    * Stop at the end offsets that the partitions had when the consumer started. If a partition is
    * corrupt or stays unavailable, the iteration reads the others before it throws. Default false.
@@ -73,8 +79,6 @@ export interface ConsumerOptions {
   readonly onOutOfRange?: "earliest" | "latest" | "throw";
   /** Kafka's fetch.max.wait.ms. Default 500 ms. */
   readonly maxWaitMs?: number;
-  /** How long to retry before the iteration throws. Default: the client's `retryMs`. */
-  readonly retryMs?: number;
   /** Maximum bytes per fetch response, and buffered for the caller. Default 16 MiB. */
   readonly fetchBytes?: number;
   /** Maximum bytes per partition in a fetch response. Default 1 MiB. */
@@ -124,21 +128,26 @@ export interface Position {
 interface PartitionState {
   readonly topic: string;
   readonly partition: number;
+  /** Where to continue, while that still has to be looked up at the leader. */
+  from: StartAt | null;
+  /** The next offset to fetch; -1 if unknown. */
   position: number;
-  /** Offset at which to stop; null to follow the log. */
+  /** Offset at which to stop; null to follow the log, and before the first lookup. */
   end: number | null;
   highWatermark: number;
   readonly lane: number;
   /** Leader epoch to send when fetching from a follower; -1 when fetching from the leader. */
   epoch: number;
   isFetching: boolean;
+  /** Orders the partitions by when they last returned records. */
+  servedOrder: number;
   /** When the current run of errors began; 0 after a successful fetch. */
   failingSince: number;
   failures: number;
   notBefore: number;
 }
 
-/** Partitions that share one fetch request. */
+/** Partitions that share one request: ListOffsets if the purpose is "admin", or else Fetch. */
 interface FetchGroup {
   readonly node: number;
   readonly purpose: Purpose;
@@ -146,13 +155,25 @@ interface FetchGroup {
 }
 
 const lanesMax = 8;
+/** How often a consumer of whole topics looks for added partitions. */
+const discoveryIntervalMs = 5000;
+/** `startAvailable` skips a partition that has been failing for this long. */
+const unavailableMs = 500;
 
 type FetchResponse = ResponseOf<typeof apis.Fetch>;
 type PartitionResponse = FetchResponse["responses"][number]["partitions"][number];
 
 export class Consumer implements AsyncIterable<ConsumedBatch> {
   readonly #network: Network;
-  readonly #options: Required<ConsumerOptions>;
+  readonly #options: Required<Omit<ConsumerOptions, keyof RetryOptions>>;
+  readonly #retries: RetryPolicy;
+  /** A consumer without an end has its own connections, because its long polls block them. */
+  readonly #purpose: `fetch${string}`;
+  /** The same for all partitions, so that those that fail together share a request again. */
+  readonly #jitter = Math.random();
+  /** The topics whose added partitions are read too, as the consumer last saw them. */
+  readonly #followed = new Map<string, TopicMetadata>();
+  readonly #refreshing = new Set<string>();
   readonly #assignments: readonly Assignment[];
   readonly #partitions = new Map<string, PartitionState>();
   readonly #copysets: Copysets;
@@ -166,24 +187,34 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
   #processedTo = 0;
   /** Fetching is paused because the buffer is full. */
   #stalled = false;
-  #started: Promise<void> | null = null;
-  #resumeIterator: (() => void) | null = null;
+  #assigned: Promise<void> | null = null;
+  #isIterating = false;
+  #servedCount = 0;
+  /** Resolves at the next state change. */
+  #changed = Promise.withResolvers<void>();
   #failure: Error | null = null;
   /** The error of the first partition that was given up. */
   #skipped: Error | null = null;
   readonly #incomplete = new Set<string>();
-  #timer: Timer | null = null;
+  #timer: Timer | undefined;
+  #discoveryTimer: Timer | undefined;
   #closed = false;
 
-  constructor(network: Network, assignments: readonly Assignment[], options: ConsumerOptions) {
+  constructor(
+    network: Network,
+    assignments: readonly Assignment[],
+    options: ConsumerOptions,
+    retries = new RetryPolicy(network, options, options.untilEnd),
+  ) {
     if (assignments.length === 0) throw new UsageError("assign at least one topic or partition");
     this.#network = network;
     this.#assignments = assignments;
+    this.#retries = retries;
+    this.#purpose = options.untilEnd ? "fetch" : `fetch ${crypto.randomUUID()}`;
     this.#options = {
       untilEnd: options.untilEnd ?? false,
       onOutOfRange: options.onOutOfRange ?? "throw",
       maxWaitMs: options.maxWaitMs ?? 500,
-      retryMs: options.retryMs ?? network.options.retryMs,
       fetchBytes: options.fetchBytes ?? 16 * 1024 * 1024,
       partitionBytes: options.partitionBytes ?? 1024 * 1024,
       rack: options.rack ?? null,
@@ -193,12 +224,29 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
   }
 
   /**
-   * Resolves the start offsets; iteration calls it implicitly. Afterward `positions` is available,
+   * Waits for the start offsets, which is optional. Afterward `positions` is available,
    * and a consumer starting at "latest" sees every record produced from then on.
    */
   start(): Promise<void> {
-    this.#started ??= this.#resolveStartOffsets();
-    return this.#started;
+    return this.#start(Infinity);
+  }
+
+  /** Like `start`, but an unavailable partition gets its position later. @internal */
+  startAvailable(): Promise<void> {
+    return this.#start(unavailableMs);
+  }
+
+  async #start(failingMsMax: number): Promise<void> {
+    await this.#assignOnce();
+    const isPending = (state: PartitionState): boolean =>
+      state.from !== null &&
+      !hasEnded(state) &&
+      (state.failingSince === 0 || performance.now() - state.failingSince < failingMsMax);
+    this.#advance();
+    while (!this.#closed && this.#partitions.values().some(isPending)) {
+      if (this.#failure !== null) throw this.#failure;
+      await this.#changed.promise;
+    }
   }
 
   /** The partitions, as `topic/partition`, that `untilEnd` could not read to their end. */
@@ -206,9 +254,9 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
     return [...this.#incomplete];
   }
 
-  /** The position of every assigned partition. */
+  /** The position of every assigned partition that has one. */
   get positions(): readonly Position[] {
-    return [...this.#partitions.values()].map(({ topic, partition, position, highWatermark }) => ({
+    return this.#positioned.map(({ topic, partition, position, highWatermark }) => ({
       topic,
       partition,
       offset: position,
@@ -218,7 +266,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
   }
 
   /**
-   * The offsets at which to resume, for every assigned partition. A batch counts as processed when
+   * The offsets at which to resume, for each of `positions`. A batch counts as processed when
    * the loop requests the next one. Transaction markers and aborted records need no processing.
    */
   get processed(): readonly PartitionOffset[] {
@@ -227,11 +275,15 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
       const offset = Math.max(batch.from, i === 0 ? this.#processedTo : 0);
       if (!buffered.has(keyOf(batch))) buffered.set(keyOf(batch), offset);
     }
-    return [...this.#partitions].map(([key, { topic, partition, position }]) => ({
+    return this.#positioned.map(({ topic, partition, position }) => ({
       topic,
       partition,
-      offset: buffered.get(key) ?? position,
+      offset: buffered.get(keyOf({ topic, partition })) ?? position,
     }));
+  }
+
+  get #positioned(): PartitionState[] {
+    return [...this.#partitions.values()].filter(({ position }) => position >= 0);
   }
 
   /** Counts the current batch as processed up to and including the record at `offset`. */
@@ -244,7 +296,9 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
   /** Ends the iteration. */
   close(): void {
     this.#closed = true;
-    if (this.#timer !== null) clearTimeout(this.#timer);
+    clearTimeout(this.#timer);
+    clearTimeout(this.#discoveryTimer);
+    if (!this.#options.untilEnd) this.#network.disconnect(this.#purpose);
     this.#wake();
   }
 
@@ -283,7 +337,8 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
   /** Like the iteration of the consumer, but leaves decompression to the caller (`recordsOf`). */
   async *fetchedBatches(): AsyncGenerator<FetchedBatch, void, undefined> {
     try {
-      await this.start();
+      await this.#assignOnce();
+      this.#isIterating = true;
       for (;;) {
         const batch = this.#buffer[0];
         if (batch !== undefined) {
@@ -297,8 +352,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
         if (this.#failure !== null) throw this.#failure;
         if (!this.#closed && this.#isAtEnd && this.#skipped !== null) throw this.#skipped;
         if (this.#closed || this.#isAtEnd) return;
-        const { promise, resolve } = Promise.withResolvers<void>();
-        this.#resumeIterator = resolve;
+        const { promise } = this.#changed;
         this.#advance();
         await promise;
       }
@@ -308,147 +362,193 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
   }
 
   get #isAtEnd(): boolean {
-    for (const { end, position } of this.#partitions.values()) {
-      if (end === null || position < end) return false;
-    }
-    return true;
+    return this.#partitions.values().every(hasEnded);
   }
 
   #wake(): void {
-    this.#resumeIterator?.();
-    this.#resumeIterator = null;
+    this.#changed.resolve();
+    this.#changed = Promise.withResolvers();
   }
 
-  async #resolveStartOffsets(): Promise<void> {
-    const assigned = new Map<string, { topic: string; partition: number; from: StartAt }>();
+  #assignOnce(): Promise<void> {
+    this.#assigned ??= this.#retries.run(() => this.#assign());
+    return this.#assigned;
+  }
+
+  async #assign(): Promise<void> {
+    if (this.#closed) return;
+    const network = this.#network;
+    const names = [...new Set(this.#assignments.map(({ topic }) => topic))];
+    const isCached = ({ topic, partition }: Assignment): boolean =>
+      partition !== undefined && network.cachedTopic(topic)?.partitions[partition] !== undefined;
+    if (!this.#assignments.every(isCached)) await network.cluster(names, undefined, 0);
     for (const { topic, partition, from = "earliest" } of this.#assignments) {
-      const metadata = await this.#network.topic(topic);
-      const all = metadata.partitions.map((each) => each.partition);
-      for (const each of partition === undefined ? all : [partition]) {
-        assigned.set(keyOf({ topic, partition: each }), { topic, partition: each, from });
+      const metadata = await network.topic(topic);
+      if (partition === undefined) {
+        for (const each of metadata.partitions) this.#add({ ...each, topic }, from);
+        if (!this.#options.untilEnd) this.#followed.set(topic, metadata);
+      } else {
+        // This throws if the partition does not exist.
+        if (metadata.partitions[partition] === undefined)
+          await leaderOf(network, { topic, partition });
+        this.#add({ topic, partition }, from);
       }
     }
-    const states = [...assigned.values()];
-    const at = (timestamp: number) =>
-      listAvailableOffsets(
-        this.#network,
-        states.map(({ topic, partition }) => ({ topic, partition, timestamp })),
-        this.#options.isolation,
-        (error) => this.#giveUp([], error),
-      );
-    const [starts, ends] = await Promise.all([at(Time.earliest), at(Time.latest)]);
-    const timed = states.flatMap(({ topic, partition, from }, index) =>
-      typeof from === "object" && "timestamp" in from && ends[index] !== null
-        ? [{ topic, partition, timestamp: from.timestamp }]
-        : [],
-    );
-    const found =
-      timed.length > 0 ? await listOffsets(this.#network, timed, this.#options.isolation) : [];
-    const byTime = new Map(timed.map((query, index) => [keyOf(query), found[index]?.offset ?? -1]));
-    states.forEach(({ topic, partition, from }, index) => {
-      const [start, end] = [starts[index]?.offset, ends[index]?.offset];
-      if (start === undefined || end === undefined)
-        return void this.#incomplete.add(keyOf({ topic, partition }));
-      const key = keyOf({ topic, partition });
-      const timeOffset = byTime.get(key) ?? -1;
-      this.#partitions.set(key, {
-        topic,
-        partition,
-        position: positionOf(from, start, end, timeOffset < 0 ? end : timeOffset),
-        end: this.#options.untilEnd ? end : null,
-        highWatermark: end,
-        lane: index % lanesMax,
-        epoch: none,
-        isFetching: false,
-        failingSince: 0,
-        failures: 0,
-        notBefore: 0,
-      });
+    await Promise.all(names.map((name) => this.#copysets.load(name)));
+    if (this.#followed.size > 0) this.#scheduleDiscovery();
+  }
+
+  #add({ topic, partition }: PartitionId, from: StartAt): void {
+    this.#partitions.set(keyOf({ topic, partition }), {
+      topic,
+      partition,
+      from,
+      position: typeof from === "object" && "offset" in from ? from.offset : -1,
+      end: null,
+      highWatermark: -1,
+      lane: this.#partitions.size % lanesMax,
+      epoch: none,
+      isFetching: false,
+      servedOrder: 0,
+      failingSince: 0,
+      failures: 0,
+      notBefore: 0,
     });
   }
 
-  /** Starts a fetch for every node that has fetchable partitions and no fetch in flight. */
-  #advance(): void {
-    this.#startFetches().catch((error: unknown) => this.#fail(error));
+  #scheduleDiscovery(): void {
+    if (this.#closed) return;
+    this.#discoveryTimer = setTimeout(() => {
+      this.#network
+        .cluster([...this.#followed.keys()], undefined, 0)
+        .catch((error: unknown) => isTransient(error) || this.#fail(error))
+        .finally(() => {
+          this.#advance();
+          this.#scheduleDiscovery();
+        });
+    }, discoveryIntervalMs);
   }
 
-  async #startFetches(): Promise<void> {
+  /** @throws KafkaError if a topic was replaced, because the positions belong to the old one. */
+  #addNewPartitions(): void {
+    for (const [topic, known] of this.#followed) {
+      const current = this.#network.cachedTopic(topic) ?? known;
+      if (current.topicId !== known.topicId) {
+        const message = "was deleted and created again; start a new consumer";
+        throw new KafkaError(ErrorCode.UNKNOWN_TOPIC_ID, `topic ${topic}`, message, false);
+      }
+      for (const { partition } of current.partitions.slice(known.partitions.length)) {
+        if (!this.#partitions.has(keyOf({ topic, partition })))
+          this.#add({ topic, partition }, "earliest");
+        this.#followed.set(topic, current);
+      }
+    }
+  }
+
+  /** Sends a request on every idle connection that has partitions to serve. */
+  #advance(): void {
     if (this.#closed || this.#failure !== null) return;
     this.#stalled = this.#bufferedBytes >= this.#options.fetchBytes;
-    if (this.#stalled) return;
     const now = performance.now();
     let next = Number.POSITIVE_INFINITY;
-    const batches = new Map<string, FetchGroup>();
-    for (const state of this.#partitions.values()) {
-      if (state.isFetching || (state.end !== null && state.position >= state.end)) continue;
-      if (state.notBefore > now) {
-        next = Math.min(next, state.notBefore);
-        continue;
-      }
-      const source = await this.#source(state);
-      if (source === null) {
-        next = Math.min(next, state.notBefore);
-        continue;
-      }
-      // A concurrent call may have started a fetch during the await.
-      if (state.isFetching) continue;
-      const { node, epoch } = source;
-      state.epoch = epoch;
-      const purpose: Purpose = epoch < 0 ? "fetch" : `fetch ${state.lane}`;
-      const key = `${purpose} ${node}`;
-      const batch = batches.get(key);
-      if (batch === undefined) batches.set(key, { node, purpose, states: [state] });
-      else batch.states.push(state);
-    }
-    for (const [key, batch] of batches) {
-      if (this.#fetching.has(key)) continue;
-      this.#fetching.add(key);
-      const { states } = batch;
-      for (const state of states) state.isFetching = true;
-      this.#fetch(batch)
-        .catch((error: unknown) => this.#retry(batch, error))
-        .finally(() => {
-          this.#fetching.delete(key);
-          for (const state of states) state.isFetching = false;
-          this.#wake();
-          this.#advance();
-        });
-    }
-    if (next < Number.POSITIVE_INFINITY && this.#timer === null) {
-      this.#timer = setTimeout(
-        () => {
-          this.#timer = null;
-          this.#advance();
-        },
-        Math.max(1, next - now),
-      );
-    }
-  }
-
-  /** Returns null if the partition has no leader or no node is reachable. */
-  async #source(state: PartitionState): Promise<Source | null> {
+    const groups = new Map<string, FetchGroup>();
     try {
-      const leader = await leaderOf(this.#network, state);
-      return await this.#copysets.sourceOf(state, state.position, leader);
+      this.#addNewPartitions();
+      for (const state of this.#partitions.values()) {
+        if (state.isFetching || hasEnded(state)) continue;
+        if (state.from === null && (this.#stalled || !this.#isIterating)) continue;
+        if (state.notBefore <= now) this.#route(state, groups);
+        if (state.notBefore > now) next = Math.min(next, state.notBefore);
+      }
     } catch (error) {
-      if (!this.#canRetry(error, state)) this.#giveUp([state], error);
-      this.#backOff(state);
-      return null;
+      return this.#fail(error);
     }
+    for (const [key, group] of groups) if (!this.#fetching.has(key)) this.#send(key, group);
+    clearTimeout(this.#timer);
+    if (next < Number.POSITIVE_INFINITY)
+      this.#timer = setTimeout(() => this.#advance(), Math.max(1, next - now));
   }
 
-  /** True if the error is retriable and `retryMs` has not expired. */
-  #canRetry(error: unknown, state: PartitionState): boolean {
-    if (!isTransient(error)) return false;
-    const now = performance.now();
-    if (state.failingSince === 0) state.failingSince = now;
-    return now - state.failingSince <= this.#options.retryMs;
+  #leaderOf({ topic, partition }: PartitionId): number {
+    return this.#network.cachedTopic(topic)?.partitions[partition]?.leader ?? -1;
+  }
+
+  /** Adds the partition to the group of its node, or backs off if it has no leader. */
+  #route(state: PartitionState, groups: Map<string, FetchGroup>): void {
+    let node = this.#leaderOf(state);
+    if (node < 0)
+      return this.#retry([state], new KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, keyOf(state)));
+    let purpose: Purpose = "admin";
+    if (state.from === null) {
+      ({ node, epoch: state.epoch } = this.#copysets.sourceOf(state, state.position, node));
+      purpose = state.epoch < 0 ? this.#purpose : `${this.#purpose} ${state.lane}`;
+    }
+    const key = `${purpose} ${node}`;
+    const group = groups.get(key);
+    if (group === undefined) groups.set(key, { node, purpose, states: [state] });
+    else group.states.push(state);
+  }
+
+  #send(key: string, group: FetchGroup): void {
+    const { node, purpose, states } = group;
+    this.#fetching.add(key);
+    for (const state of states) state.isFetching = true;
+    (purpose === "admin" ? this.#lookUpPositions(group) : this.#fetch(group))
+      .catch((error: unknown) => {
+        // An error such as a missing ACL also fails `start`.
+        if (purpose === "admin" && !isTransient(error)) throw error;
+        this.#copysets.avoid(node);
+        this.#retry(states, error);
+      })
+      .catch((error: unknown) => this.#fail(error))
+      .finally(() => {
+        this.#fetching.delete(key);
+        for (const state of states) state.isFetching = false;
+        this.#wake();
+        this.#advance();
+      });
+  }
+
+  async #lookUpPositions({ node, states }: FetchGroup): Promise<void> {
+    const list = (queries: readonly TimeQuery[]) =>
+      listOffsetsAt(this.#network, node, queries, this.#options.isolation);
+    const [starts, ends] = await Promise.all([
+      list(states.map((state) => ({ ...state, timestamp: Time.earliest }))),
+      list(states.map((state) => ({ ...state, timestamp: Time.latest }))),
+    ]);
+    const timed = states.flatMap(({ topic, partition, from }) =>
+      from !== null && typeof from === "object" && "timestamp" in from
+        ? [{ topic, partition, timestamp: from.timestamp }]
+        : [],
+    );
+    const byTime = timed.length > 0 ? await list(timed) : null;
+    for (const state of states) {
+      const key = keyOf(state);
+      try {
+        const [start, end] = [offsetIn(starts, key), offsetIn(ends, key)];
+        const atTime = byTime?.has(key) ? offsetIn(byTime, key) : -1;
+        if (state.from === null) continue;
+        state.position = positionOf(state.from, start, end, atTime < 0 ? end : atTime);
+        if (this.#options.untilEnd) state.end ??= end;
+        state.highWatermark = end;
+        state.from = null;
+        state.failures = 0;
+        state.failingSince = 0;
+      } catch (error) {
+        if (!isTransient(error)) throw error;
+        this.#retry([state], error);
+      }
+    }
   }
 
   async #fetch({ node, purpose, states }: FetchGroup): Promise<void> {
     const connection = await this.#network.node(node, purpose);
+    // The connection may have been opened after `close`.
+    if (this.#closed) return this.close();
     const version = connection.versionOf(apis.Fetch, 12);
     const { maxWaitMs, fetchBytes, partitionBytes } = this.#options;
+    // The broker fills the response in request order (KIP-74).
+    states.sort((a, b) => a.servedOrder - b.servedOrder);
     const byTopic = Map.groupBy(states, ({ topic }) => topic);
     const response = await connection.request(
       apis.Fetch,
@@ -487,10 +587,9 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
       for (const partition of partitions) {
         const state = this.#partitions.get(keyOf({ topic, partition: partition.partitionIndex }));
         if (state === undefined) continue;
-        await this.#handlePartition(state, partition, node).catch((error: unknown) => {
-          if (isTransient(error)) throw error;
-          this.#giveUp([state], error);
-        });
+        await this.#handlePartition(state, partition, node).catch((error: unknown) =>
+          this.#retry([state], error),
+        );
       }
     }
   }
@@ -511,12 +610,14 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
       // A follower may not know the last stable offset yet.
       if (end >= 0) state.highWatermark = end;
       if (response.records === null) return;
+      const { position } = state;
       const epoch = this.#read(
         state,
         response.records,
         new BatchFilter(response.abortedTransactions),
       );
-      if (await this.#copysets.isStale(state, epoch)) this.#copysets.invalidate(state.topic);
+      if (state.position > position) state.servedOrder = ++this.#servedCount;
+      if (this.#copysets.isStale(state, epoch)) this.#refresh(state.topic);
       return;
     }
     const key = keyOf(state);
@@ -525,21 +626,11 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
     const isUnrecoverable = code === ErrorCode.CORRUPT_MESSAGE && state.epoch < 0;
     if (code === ErrorCode.OFFSET_OUT_OF_RANGE && this.#options.onOutOfRange !== "throw") {
       const isBeyond = state.position > state.highWatermark;
-      const timestamp = isBeyond ? Time.latest : Time[this.#options.onOutOfRange];
-      const { topic, partition } = state;
-      const [found] = await listOffsets(
-        this.#network,
-        [{ topic, partition, timestamp }],
-        this.#options.isolation,
-      );
-      state.position = found?.offset ?? state.position;
+      state.from = isBeyond ? "latest" : this.#options.onOutOfRange;
     } else if (isRetriable(code) && !isUnrecoverable) {
-      if (!this.#canRetry(new KafkaError(code, key), state))
-        throw new KafkaError(code, key, message, false);
-      if (isStale(code)) this.#invalidate(state);
       // Every node would reject a stale epoch, so that is no reason to avoid this one.
       if (state.epoch >= 0 && code !== ErrorCode.FENCED_LEADER_EPOCH) this.#copysets.avoid(node);
-      this.#backOff(state);
+      throw new KafkaError(code, key, message);
     } else if (code === ErrorCode.UNKNOWN_SERVER_ERROR) {
       const reason = await describeOversizedBatch(this.#network, node, key, state.position);
       throw new KafkaError(code, key, reason === null ? message : `${message}: ${reason}`, false);
@@ -583,31 +674,49 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
     this.#bufferedBytes += batch.length;
   }
 
-  #backOff(state: PartitionState): void {
-    state.notBefore = performance.now() + backoffMs(state.failures);
-    state.failures += 1;
-  }
-
-  /** Discards the topic's cached leaders and copysets. */
-  #invalidate({ topic }: PartitionState): void {
-    this.#network.invalidate(topic);
-    this.#copysets.invalidate(topic);
-  }
-
-  /** Handles the failure of a whole fetch request. */
-  #retry({ node, states }: FetchGroup, error: unknown): void {
-    if (!states.every((state) => this.#canRetry(error, state)))
-      return this.#options.untilEnd ? this.#giveUp(states, error) : this.#fail(error);
-    this.#copysets.avoid(node);
+  /** Backs the partitions off, or gives them up if the error is not to be retried. */
+  #retry(states: readonly PartitionState[], error: unknown): void {
+    if (this.#closed) return;
+    const now = performance.now();
     for (const state of states) {
-      this.#invalidate(state);
-      this.#backOff(state);
+      state.failingSince ||= now;
+      if (this.#retries.admit(error, now - state.failingSince)) {
+        state.notBefore = now + backoffMs(state.failures, this.#jitter);
+        state.failures += 1;
+        this.#refresh(state.topic);
+      } else this.#giveUp([state], error);
     }
+    this.#wake();
+  }
+
+  /** Reloads the topic's leaders and copysets in the background. A new leader ends a backoff. */
+  #refresh(topic: string): void {
+    if (this.#refreshing.has(topic)) return;
+    this.#refreshing.add(topic);
+    const states = [...this.#partitions.values()].filter((state) => state.topic === topic);
+    const leaders = states.map((state) => this.#leaderOf(state));
+    Promise.all([this.#network.refresh(topic), this.#copysets.load(topic)])
+      .catch((error: unknown) => {
+        // Each failing partition has its own deadline.
+        if (!isTransient(error))
+          this.#giveUp(
+            states.filter((state) => !hasEnded(state)),
+            error,
+          );
+      })
+      .catch((error: unknown) => this.#fail(error))
+      .finally(() => {
+        this.#refreshing.delete(topic);
+        for (const [i, state] of states.entries())
+          if (this.#leaderOf(state) !== leaders[i]) state.notBefore = 0;
+        this.#advance();
+      });
   }
 
   /** Ends the partitions where they are. Throws if the iteration has no end at which to report it. */
   #giveUp(states: readonly PartitionState[], error: unknown): void {
     if (!this.#options.untilEnd) throw error;
+    if (states.length === 0) return;
     this.#skipped ??= error instanceof Error ? error : new Error(String(error));
     for (const state of states) state.end = state.position;
     for (const state of states) this.#incomplete.add(keyOf(state));
@@ -618,6 +727,17 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
     if (!this.#closed) this.#failure ??= error instanceof Error ? error : new Error(String(error));
     this.#wake();
   }
+}
+
+function hasEnded({ position, end }: PartitionState): boolean {
+  return end !== null && position >= end;
+}
+
+/** @throws the partition's error. */
+function offsetIn(results: ReadonlyMap<string, FoundOffset | KafkaError>, key: string): number {
+  const result = results.get(key) ?? new KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE, key);
+  if (result instanceof KafkaError) throw result;
+  return result.offset;
 }
 
 function positionOf(from: StartAt, start: number, end: number, atTime: number): number {

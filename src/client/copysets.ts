@@ -2,7 +2,7 @@
 // Otherwise the leader would have to proxy those reads.
 //
 // The cache may be stale. A node that lacks a record reads it from another replica, and a stale
-// leader epoch is rejected, after which the consumer calls `invalidate`. A failing node is avoided
+// leader epoch is rejected, after which the consumer calls `load`. A failing node is avoided
 // for a while. The leader is the fallback, and the only choice against Apache Kafka.
 
 import {
@@ -13,10 +13,10 @@ import {
   type CopysetList,
   copysetCount,
 } from "../contracts/log/copyset.ts";
-import { ErrorCode } from "../base/error_code.ts";
 import { none } from "../base/ids.ts";
 import type { ResponseOf } from "../../proto/schema.ts";
 import { apis } from "../wire/apis.ts";
+import { isTransient } from "./errors.ts";
 import type { Network, TopicMetadata } from "./network.ts";
 import type { PartitionId } from "./offsets.ts";
 
@@ -93,16 +93,13 @@ export class Copysets {
   readonly #rack: string | null;
   /** Spreads consumers over the members of a copyset. */
   readonly #rotation = Math.floor(Math.random() * 1000);
-  readonly #topics = new Map<string, Promise<readonly PartitionCopysets[]>>();
+  readonly #topics = new Map<string, readonly PartitionCopysets[]>();
   readonly #avoidUntil = new Map<number, number>();
+  #isSupported = true;
 
   constructor(network: Network, rack: string | null) {
     this.#network = network;
     this.#rack = rack;
-  }
-
-  invalidate(topic: string): void {
-    this.#topics.delete(topic);
   }
 
   /** Stops choosing a node for a while after it has failed. */
@@ -111,13 +108,12 @@ export class Copysets {
   }
 
   /** True if the partition has reached a newer epoch than the cached one. */
-  async isStale({ topic, partition }: PartitionId, epoch: number): Promise<boolean> {
-    const cached = (await this.#load(topic))[partition];
-    return cached !== undefined && cached.epoch < epoch;
+  isStale({ topic, partition }: PartitionId, epoch: number): boolean {
+    return this.#isSupported && (this.#topics.get(topic)?.[partition]?.epoch ?? none) < epoch;
   }
 
-  async sourceOf(id: PartitionId, position: number, leader: number): Promise<Source> {
-    const cached = (await this.#load(id.topic))[id.partition];
+  sourceOf(id: PartitionId, position: number, leader: number): Source {
+    const cached = this.#topics.get(id.topic)?.[id.partition];
     const range = cached?.ranges.findLast(({ start }) => start <= position);
     const node = range === undefined ? leader : this.#pick(range, position, leader);
     return { node, epoch: node === leader ? none : (cached?.epoch ?? none) };
@@ -142,23 +138,22 @@ export class Copysets {
     );
   }
 
-  #load(topic: string): Promise<readonly PartitionCopysets[]> {
-    let cached = this.#topics.get(topic);
-    if (cached === undefined) {
-      cached = this.#describe(topic);
-      this.#topics.set(topic, cached);
-      cached.catch(() => this.#topics.delete(topic));
+  /** Replaces the topic's copysets. If the node is unreachable, the leaders serve the reads. */
+  async load(topic: string): Promise<void> {
+    try {
+      this.#topics.set(topic, await this.#describe(topic));
+    } catch (error) {
+      if (!isTransient(error)) throw error;
+      this.#topics.delete(topic);
     }
-    return cached;
   }
 
   async #describe(topic: string): Promise<readonly PartitionCopysets[]> {
     const connection = await this.#network.any();
-    if (!connection.supports(apis.DescribeCopysets)) return [];
+    this.#isSupported = connection.supports(apis.DescribeCopysets);
+    if (!this.#isSupported) return [];
     const response = await connection.call("DescribeCopysets", { topics: [topic] });
     const [found] = response.topics;
-    // The node may not know a new topic yet, so do not cache the error.
-    if (found?.errorCode !== ErrorCode.NONE) this.#topics.delete(topic);
     const tables = response.tables.map(tableOf);
     return (found?.partitions ?? []).map(({ leaderEpoch, ranges }) => ({
       epoch: leaderEpoch,

@@ -24,6 +24,7 @@ import { commitOffsets } from "./group_offsets.ts";
 import type { Network } from "./network.ts";
 import { keyOf, type PartitionId, type PartitionOffset } from "./offsets.ts";
 import { check } from "./responses.ts";
+import { heartbeatRetryMs, RetryPolicy } from "./retry_policy.ts";
 
 /** With `untilEnd`, the iteration ends once the member has partitions and has read them all. */
 export interface GroupConsumerOptions extends ConsumerOptions {
@@ -44,23 +45,28 @@ export interface GroupConsumerOptions extends ConsumerOptions {
 
 type NamedPartition = GroupPartition & PartitionId;
 
-function heartbeatTransport(network: Network, retryMs: number): HeartbeatTransport {
+function heartbeatTransport(network: Network, retries: RetryPolicy): HeartbeatTransport {
   const api = apis.ConsumerGroupHeartbeat;
   return {
     send: (request) =>
-      network.atCoordinator(request.groupId, async (connection) => {
-        if (!connection.supports(api) || connection.versionOf(api) < 1)
-          throw new UsageError(
-            `${connection.address} does not support KIP-848 groups; use Pyralog or Kafka 4`,
-          );
-        const response = await connection.request(api, 1, request);
-        if (isRetriable(response.errorCode))
-          check(response.errorCode, `group ${request.groupId}`, response.errorMessage);
-        return response;
-      }),
+      network.atCoordinator(
+        request.groupId,
+        async (connection) => {
+          if (!connection.supports(api) || connection.versionOf(api) < 1)
+            throw new UsageError(
+              `${connection.address} does not support KIP-848 groups; use Pyralog or Kafka 4`,
+            );
+          const response = await connection.request(api, 1, request);
+          if (isRetriable(response.errorCode))
+            check(response.errorCode, `group ${request.groupId}`, response.errorMessage);
+          return response;
+        },
+        "group",
+        heartbeatRetryMs(request.memberEpoch),
+      ),
     toError: ({ errorCode, errorMessage }, group) =>
       new KafkaError(errorCode, `group ${group}`, errorMessage),
-    canRetry: (error, failingMs) => isTransient(error) && failingMs < retryMs,
+    canRetry: (error, failingMs) => retries.admit(error, failingMs),
   };
 }
 
@@ -68,6 +74,7 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
   readonly #network: Network;
   readonly #group: string;
   readonly #options: GroupConsumerOptions;
+  readonly #retries: RetryPolicy;
   readonly #membership: Membership;
   readonly #commitTimer: Timer | undefined;
   /** The assignment that `#consumer` reads. It trails the membership's until the next batch. */
@@ -76,6 +83,8 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
   #topicIds: ReadonlyMap<string, TopicId> = new Map();
   /** Null while the member has no partitions. */
   #consumer: Consumer | null = null;
+  /** The newest consumer, which may still be looking up its positions. */
+  #starting: Consumer | null = null;
   /** The iteration must stop reading from `#consumer`. */
   #isInterrupted = false;
   #wake = (): void => undefined;
@@ -92,14 +101,15 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
     options: GroupConsumerOptions,
   ) {
     if (topics.length === 0) throw new UsageError("subscribe to at least one topic");
-    const { autoCommitMs = 5000, rebalanceTimeoutMs = 300_000, retryMs = 0 } = options;
+    const { autoCommitMs = 5000, rebalanceTimeoutMs = 300_000 } = options;
     this.#network = network;
     this.#group = group;
     this.#options = { onOutOfRange: "earliest", ...options };
+    this.#retries = new RetryPolicy(network, options, options.untilEnd);
     this.#membership = new Membership(
       { group, topics, rebalanceTimeoutMs },
       {
-        ...heartbeatTransport(network, retryMs),
+        ...heartbeatTransport(network, this.#retries),
         partitionsInUse: () => this.#inUse,
         onAssignment: () => this.#interrupt(),
         onLost: () => this.#dropPartitions(),
@@ -131,8 +141,7 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
   async *[Symbol.asyncIterator](): AsyncGenerator<ConsumedBatch, void, undefined> {
     try {
       while (!this.#isStopped) {
-        if (this.#isInterrupted)
-          await this.#network.withRetries(() => this.#rebalance(), this.#options.retryMs);
+        if (this.#isInterrupted) await this.#retries.run(() => this.#rebalance());
         else if (this.#consumer === null)
           await new Promise<void>((resolve) => (this.#wake = resolve));
         else {
@@ -238,7 +247,7 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
     const partitions = await this.#resolveNames(assigned);
     const consumer = partitions.length === 0 ? null : await this.#startConsumer(partitions);
     await this.#committing;
-    if (this.#isStopped || assigned !== this.#membership.assigned) return;
+    if (this.#isStopped || assigned !== this.#membership.assigned) return consumer?.close();
     this.#consumer = consumer;
     this.#inUse = assigned;
     this.#topicIds = new Map(partitions.map(({ topic, topicId }) => [topic, topicId]));
@@ -275,14 +284,17 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
       ...each,
       from: offsets.get(keyOf(each)) ?? this.#options.from ?? "earliest",
     }));
-    const consumer = new Consumer(this.#network, assignments, this.#options);
-    await consumer.start();
+    const consumer = new Consumer(this.#network, assignments, this.#options, this.#retries);
+    this.#starting = consumer;
+    // `#read` gets the same error, and handles a deleted topic.
+    await Promise.allSettled([consumer.startAvailable()]);
     return consumer;
   }
 
   #interrupt(): void {
     this.#isInterrupted = true;
     this.#consumer?.close();
+    this.#starting?.close();
     this.#wake();
   }
 

@@ -51,12 +51,10 @@ export async function listAvailableOffsets(
   network: Network,
   queries: readonly TimeQuery[],
   isolation: Isolation = "read_uncommitted",
-  onUnavailable: (error: unknown) => void = () => {},
 ): Promise<readonly (FoundOffset | null)[]> {
   const found = new Array<FoundOffset | null>(queries.length).fill(null);
   await fillOffsets(network, queries, isolation, found).catch((error: unknown) => {
     if (!isTransient(error)) throw error;
-    onUnavailable(error);
   });
   return found;
 }
@@ -151,7 +149,8 @@ export function atLeader<T>(
   });
 }
 
-async function listOffsetsAt(
+/** Sends one request. Returns the results by `keyOf`. */
+export async function listOffsetsAt(
   network: Network,
   leader: number,
   queries: readonly TimeQuery[],

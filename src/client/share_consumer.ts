@@ -6,12 +6,12 @@ import { ErrorCode } from "../base/error_code.ts";
 import type { TopicId } from "../base/ids.ts";
 import { AcknowledgeType, putBackType } from "../contracts/log/share.ts";
 import { apis } from "../wire/apis.ts";
-import type { Connection } from "./connection.ts";
-import { isTransient, KafkaError, UsageError } from "./errors.ts";
+import { KafkaError, UsageError } from "./errors.ts";
 import { backoffMs, type Network } from "./network.ts";
 import type { PartitionId } from "./offsets.ts";
 import type { ConsumedRecord } from "./records.ts";
 import { check } from "./responses.ts";
+import { heartbeatRetryMs, type RetryOptions, RetryPolicy } from "./retry_policy.ts";
 import {
   type Acknowledgment,
   type Acquired,
@@ -19,13 +19,11 @@ import {
   ShareSession,
 } from "./share_session.ts";
 
-export interface ShareConsumerOptions {
+export interface ShareConsumerOptions extends RetryOptions {
   /** The most records to hold from one leader. They must be handled before their lock ends. Default 100. */
   readonly maxRecords?: number;
   /** End the iteration once no assigned partition has an available record. Default false. */
   readonly untilEmpty?: boolean;
-  /** How long to retry before the iteration throws. Default: the client's `retryMs`. */
-  readonly retryMs?: number;
   /** Reports, for each fetch and partition, whether the outcomes of its records were stored. */
   readonly onAcknowledgment?: (result: Acknowledgment) => void;
 }
@@ -55,11 +53,6 @@ const suspectDeliveries = 3;
 /** How long such a record waits for the other leaders, and how often it checks them. */
 const isolationWaitMs = 4 * maxWaitMs;
 const isolationPollMs = 5;
-const sessionErrors: ReadonlySet<number> = new Set([
-  ErrorCode.SHARE_SESSION_NOT_FOUND,
-  ErrorCode.INVALID_SHARE_SESSION_EPOCH,
-  ErrorCode.SHARE_SESSION_LIMIT_REACHED,
-]);
 const fencingErrors: ReadonlySet<number> = new Set([
   ErrorCode.UNKNOWN_MEMBER_ID,
   ErrorCode.FENCED_MEMBER_EPOCH,
@@ -71,6 +64,7 @@ export class ShareConsumer implements AsyncIterable<SharedRecord> {
   readonly #member: { readonly groupId: string; readonly memberId: string };
   readonly #topics: readonly string[];
   readonly #options: ShareConsumerOptions;
+  readonly #retries: RetryPolicy;
   #epoch = 0;
   #assignment: readonly { readonly topicId: TopicId; readonly partitions: readonly number[] }[] =
     [];
@@ -102,6 +96,7 @@ export class ShareConsumer implements AsyncIterable<SharedRecord> {
     this.#member = { groupId: group, memberId: crypto.randomUUID() };
     this.#topics = topics;
     this.#options = options;
+    this.#retries = new RetryPolicy(network, options, options.untilEmpty);
   }
 
   /**
@@ -190,26 +185,36 @@ export class ShareConsumer implements AsyncIterable<SharedRecord> {
       rackId: null,
       subscribedTopicNames: this.#topics,
     };
-    return this.#network.atCoordinator(groupId, async (connection) => {
-      if (connection.newestVersion("ShareFetch") < 2)
-        throw new UsageError(
-          `${connection.address} does not support share groups; use Pyralog or Kafka 4.2`,
-        );
-      const response = await connection.request(apis.ShareGroupHeartbeat, 1, request);
-      if (memberEpoch === 0 || !fencingErrors.has(response.errorCode))
-        check(response.errorCode, `group ${groupId}`, response.errorMessage);
-      return response;
-    });
+    return this.#network.atCoordinator(
+      groupId,
+      async (connection) => {
+        if (connection.newestVersion("ShareFetch") < 2)
+          throw new UsageError(
+            `${connection.address} does not support share groups; use Pyralog or Kafka 4.2`,
+          );
+        const response = await connection.request(apis.ShareGroupHeartbeat, 1, request);
+        if (memberEpoch === 0 || !fencingErrors.has(response.errorCode))
+          check(response.errorCode, `group ${groupId}`, response.errorMessage);
+        return response;
+      },
+      "group",
+      heartbeatRetryMs(memberEpoch),
+    );
   }
 
   async #runHeartbeats(): Promise<void> {
-    const { retryMs, untilEmpty } = this.#options;
+    const { untilEmpty } = this.#options;
     while (!this.#isStopped) {
-      const response = await this.#network.withRetries(() => this.#heartbeat(this.#epoch), retryMs);
+      const response = await this.#retries.run(async () =>
+        this.#isStopped ? null : this.#heartbeat(this.#epoch),
+      );
+      if (response === null) return;
       this.#epoch = response.errorCode === ErrorCode.NONE ? response.memberEpoch : 0;
       if (this.#epoch === 0) continue;
       this.#assignment = response.assignment?.topicPartitions ?? this.#assignment;
-      await this.#network.withRetries(() => this.#startLoops(), retryMs);
+      if (this.#loops.size === 0)
+        await Promise.allSettled(this.#topics.map((name) => this.#network.topic(name)));
+      this.#startLoops();
       if (untilEmpty && this.#assignment.length > 0 && this.#loops.size === 0) this.stop();
       if (this.#isStopped) return;
       const { promise, resolve } = Promise.withResolvers<void>();
@@ -221,12 +226,10 @@ export class ShareConsumer implements AsyncIterable<SharedRecord> {
   }
 
   /** Starts a loop for each leader that has none. Returns the assigned partitions by leader. */
-  async #startLoops(): Promise<Map<number, AssignedPartition[]>> {
-    const topics = await Promise.allSettled(this.#topics.map((name) => this.#network.topic(name)));
+  #startLoops(): Map<number, AssignedPartition[]> {
+    const topics = this.#topics.map((name) => this.#network.cachedTopic(name));
     const assigned = this.#assignment.flatMap(({ topicId, partitions }) => {
-      const topic = topics
-        .flatMap((each) => (each.status === "fulfilled" ? each.value : []))
-        .find((each) => each.topicId === topicId);
+      const topic = topics.find((each) => each?.topicId === topicId);
       return partitions.map((partition) => {
         const leader = topic?.partitions[partition]?.leader ?? -1;
         return { topic: topic?.name ?? "", topicId, partition, leader };
@@ -242,18 +245,18 @@ export class ShareConsumer implements AsyncIterable<SharedRecord> {
   /** Leader -1 stands for the partitions without one, and its loop only refreshes the metadata. */
   async #runLoop(leader: number): Promise<void> {
     const { maxRecords = 100, untilEmpty, onAcknowledgment = () => {} } = this.#options;
-    let connection: Connection | null = null;
+    const purpose = `fetch ${this.#member.memberId} ${leader}` as const;
     let session: ShareSession | null = null;
     let failing = { since: Infinity, count: 0 };
     // The loop must be registered before it looks for other leaders.
     await Promise.resolve();
     while (!this.#isStopped) {
       try {
-        const partitions = (await this.#startLoops()).get(leader);
+        const partitions = this.#startLoops().get(leader);
         if (partitions === undefined) break;
         if (leader < 0) throw new KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, this.#topics.join());
         if (session === null) {
-          connection = await this.#network.node(leader, `fetch${this.#member.memberId}`);
+          const connection = await this.#network.node(leader, purpose);
           session = new ShareSession(connection, this.#member, onAcknowledgment);
         }
         const current: ShareSession = session;
@@ -278,24 +281,25 @@ export class ShareConsumer implements AsyncIterable<SharedRecord> {
       } catch (error) {
         if (session === null) this.#holding.delete(leader);
         failing = { since: Math.min(failing.since, performance.now()), count: failing.count + 1 };
-        await this.#backOff(error, failing);
+        this.#handleError(error, performance.now() - failing.since);
+        // One failing partition must not slow down those that have records.
+        if (!this.#isStopped && !session?.acquired.length)
+          await Bun.sleep(backoffMs(failing.count - 1));
       }
     }
     // `onAcknowledgment` reports a failure.
     await Promise.allSettled([session?.close()]);
-    connection?.close();
+    this.#network.disconnect(purpose);
     this.#holding.delete(leader);
     this.#loops.delete(leader);
     if (untilEmpty && this.#loops.size === 0) this.stop();
   }
 
-  async #backOff(error: unknown, failing: { since: number; count: number }): Promise<void> {
-    const { retryMs = this.#network.options.retryMs } = this.#options;
-    const isRetriable =
-      isTransient(error) || (error instanceof KafkaError && sessionErrors.has(error.code));
-    if (!isRetriable || performance.now() - failing.since > retryMs) return this.#fail(error);
-    for (const topic of this.#topics) this.#network.invalidate(topic);
-    await Bun.sleep(backoffMs(failing.count - 1));
+  #handleError(error: unknown, failingMs: number): void {
+    if (!this.#retries.admit(error, failingMs)) return this.#fail(error);
+    // After a failed lookup, the loop fails again and repeats it.
+    const lookups = this.#topics.map((name) => this.#network.refresh(name));
+    void Promise.allSettled(lookups).then(() => this.#startLoops());
   }
 
   /** Resolves when the caller has handled the session's records, or the consumer is closed. */

@@ -1,7 +1,8 @@
 // The client library against a real node: interoperability with kcat, the admin API, and no lost,
 // duplicated or reordered records when the node is killed.
 
-import { afterAll, beforeAll, expect, test } from "bun:test";
+import { heapStats } from "bun:jsc";
+import { afterAll, beforeAll, expect, spyOn, test } from "bun:test";
 import { rejectionOf } from "../harness/rejection.ts";
 import {
   Client,
@@ -375,3 +376,123 @@ test("client: an unknown topic, an invalid partition and an unreachable address 
   await dead.close();
   expect(() => new Client({ bootstrap: ["invalid:port"] })).toThrow(UsageError);
 });
+
+test("client: an invalid record or a callback that throws affects no other record", async () => {
+  const topic = "invalid";
+  await client.admin.createTopic({ name: topic, partitions: 1 });
+  const producer = client.producer();
+  const invalid = {
+    topic: [undefined],
+    key: [42],
+    value: [{}, new ArrayBuffer(1), undefined],
+    partition: [-1, "0"],
+    timestamp: [1.5, -2, new Date()],
+    headers: [{ a: "b" }, ["ab"], [[1, "v"]], [["a", 1]]],
+  };
+  for (const [field, values] of Object.entries(invalid))
+    for (const value of values) {
+      const error = await rejectionOf(producer.send({ topic, value: "v", [field]: value }));
+      expect(`${error}`).toStartWith(`UsageError: a record's ${field.replace(/s$/, "")}`);
+    }
+  using logged = spyOn(console, "error").mockImplementation(() => {});
+  producer.enqueue({ topic, value: "first" }, () => JSON.parse("{"));
+  await producer.send({ topic, value: "second" });
+  expect(logged).toHaveBeenCalledTimes(1);
+  expect(await readAll(topic)).toEqual([["first", "second"]]);
+});
+
+test("client: send copies its buffers, also without metadata and with a full buffer", async () => {
+  const topic = "reused";
+  await client.admin.createTopic({ name: topic, partitions: 1 });
+  const producer = client.producer({ bufferBytes: 1 });
+  const bytes = Buffer.alloc(1);
+  const send = (letter: string) =>
+    producer.send({ topic, key: bytes, value: bytes.fill(letter), headers: [["h", bytes]] });
+  await Promise.all(["a", "b"].map(send));
+  await Promise.all(["c", "d"].map(send));
+  expect(producer.hasCapacity).toBe(true);
+  const batches = await Array.fromAsync(client.consumer([{ topic }], { untilEnd: true }));
+  const fields = batches
+    .flatMap(({ records }) => records)
+    .flatMap(({ key, value, headers }) => [key, value, headers[0]?.value ?? null]);
+  expect(fields.map(text).join("")).toBe("aaabbbcccddd");
+});
+
+test("client: bufferBytes bounds the memory of small records", async () => {
+  await client.admin.createTopic({ name: "memory", partitions: 1 });
+  const [record, bufferBytes] = [{ topic: "memory", value: "0123456789" }, 16_000_000];
+  const producer = client.producer({ bufferBytes });
+  await producer.send(record);
+  const heapBytes = () => (Bun.gc(true), heapStats().heapSize);
+  const before = heapBytes();
+  while (producer.hasCapacity) void producer.send(record);
+  expect(heapBytes() - before).toBeLessThan(1.25 * bufferBytes);
+  await producer.close();
+});
+
+test("client: send rejects records far beyond bufferBytes", async () => {
+  await using dead = new Client({ bootstrap: ["127.0.0.1:1"], retryMs: 0 });
+  const producer = dead.producer({ bufferBytes: 1 });
+  const value = new Uint8Array(64 * 2 ** 20);
+  const sends = Array.from({ length: 5 }, () => rejectionOf(producer.send({ topic: "t", value })));
+  expect((await Promise.all(sends)).findIndex((error) => error instanceof UsageError)).toBe(4);
+});
+
+test("client: partitions with a backlog alternate, beside an idle consumer", async () => {
+  const topic = "backlog";
+  await client.admin.createTopic({ name: topic, partitions: 3 });
+  await client.admin.createTopic({ name: "idle", partitions: 1 });
+  const idle = client.consumer([{ topic: "idle" }], { maxWaitMs: 3_600_000 });
+  await idle.start();
+  const ended = Array.fromAsync(idle);
+  const producer = client.producer();
+  for (let i = 0; i < 6; i += 1) await producer.send({ topic, partition: i % 3, value: "v" });
+  const order: number[] = [];
+  for await (const { partition } of client.consumer([{ topic }], { fetchBytes: 1 }))
+    if (order.push(partition) === 6) break;
+  expect(order).toEqual([0, 1, 2, 0, 1, 2]);
+  idle.close();
+  await ended;
+});
+
+test("client: a running producer and consumer use added partitions", async () => {
+  const topic = "grown";
+  await client.admin.createTopic({ name: topic, partitions: 1 });
+  const producer = client.producer();
+  await producer.send({ topic, value: "old" });
+  await using reader = new Client({ bootstrap: [server.address] });
+  const consumer = reader.consumer([{ topic, from: "latest" }]);
+  await consumer.start();
+  await client.admin.addPartitions(topic, 2);
+  await producer.send({ topic, partition: 1, value: "new" });
+  expect((await consumer[Symbol.asyncIterator]().next()).value?.partition).toBe(1);
+}, 30_000);
+
+test("client: every kind of consumer outlasts an outage, but not a wrong address", async () => {
+  const node = await Server.start();
+  const retrying = new Set<string>();
+  const readOne = (of: Client) =>
+    [
+      of.consumer([{ topic: "t" }], { onRetry: () => retrying.add("assigned") }),
+      of.groupConsumer("group", ["t"], { onRetry: () => retrying.add("group") }),
+      of.shareConsumer("queue", ["t"], { onRetry: () => retrying.add("queue") }),
+    ].map((consumer) => consumer[Symbol.asyncIterator]().next());
+  try {
+    await using wrong = new Client({ bootstrap: ["127.0.0.1:1"], retryMs: 0 });
+    for (const error of await Promise.all(readOne(wrong).map(rejectionOf)))
+      expect(error).toBeInstanceOf(UnreachableError);
+    await using writer = new Client({ bootstrap: [node.address] });
+    await writer.admin.createTopic({ name: "t", partitions: 1 });
+    await writer.admin.configure({ group: "queue" }, { "share.auto.offset.reset": "earliest" });
+    await using reader = new Client({ bootstrap: [node.address], retryMs: 0 });
+    await reader.admin.cluster();
+    await node.kill9();
+    const reads = Promise.all(readOne(reader));
+    await until("every consumer reports the outage", () => retrying.size === 3);
+    await node.start();
+    await writer.producer().send({ topic: "t", value: "v" });
+    expect((await reads).map(({ done }) => done)).toEqual([false, false, false]);
+  } finally {
+    await node.dispose();
+  }
+}, 120_000);

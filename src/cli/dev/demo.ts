@@ -165,6 +165,8 @@ class Demo {
   ): Promise<void> {
     const consumer = client.groupConsumer(group, topics, {
       autoCommitMs: 1000,
+      // The user stops nodes on purpose.
+      onRetry: () => {},
       onOutOfRange: "earliest",
     });
     const stop = (): void => consumer.stop();

@@ -11,6 +11,7 @@ const startedAt = Date.now();
 const [handledAt, fetchedAfter] = [new Map<number, number>(), new Map<number, number>()];
 const consumer = client.shareConsumer(group, [group], {
   maxRecords: 50,
+  onRetry() {},
   onAcknowledgment({ partition, offsets, error }) {
     fetchedAfter.set(partition, handledAt.get(partition) ?? startedAt);
     const now = Date.now();

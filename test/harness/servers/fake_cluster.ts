@@ -83,6 +83,10 @@ export class FakeCluster {
   readonly isolated = new Set<number>();
   /** Nodes that accept connections and never respond. */
   readonly frozen = new Set<number>();
+  /** Nodes that Metadata does not list. */
+  readonly fenced = new Set<number>();
+  /** Includes those to frozen nodes. */
+  readonly requests: { node: number; apiKey: number }[] = [];
   faults: Faults = {
     disconnectBefore: 0,
     disconnectAfter: 0,
@@ -144,6 +148,7 @@ export class FakeCluster {
           for (;;) {
             const size = frameSize(bytes, 0, bytes.length, frameBytesMax);
             if (size < 4 || size > bytes.length) break;
+            this.requests.push({ node: id, apiKey: bytes.readInt16BE(4) });
             if (this.frozen.has(id)) return;
             const response = this.#handle(id, bytes.subarray(4, size));
             bytes = bytes.subarray(size);
@@ -178,6 +183,12 @@ export class FakeCluster {
         return reply(apis.Metadata, this.#metadata(this.isolated.has(node)));
       case apis.DescribeHealth.key:
         return reply(apis.DescribeHealth, this.#health(node));
+      case apis.FindCoordinator.key: {
+        // The leader of partition 0 coordinates every group.
+        const empty = { errorCode: 0, errorMessage: null, nodeId: nodeId(0), host: "", port: 0 };
+        const found = { ...empty, key: "", nodeId: nodeId(elementAt(this.partitions, 0).leader) };
+        return reply(apis.FindCoordinator, { ...empty, throttleTimeMs: 0, coordinators: [found] });
+      }
       case apis.InitProducerId.key: {
         this.#nextProducer += 1;
         const id = { producerId: producerId(this.#nextProducer), producerEpoch: 0 };
@@ -244,7 +255,7 @@ export class FakeCluster {
   #versions(): ResponseOf<typeof apis.ApiVersions> {
     const supported = [
       ...[apis.ApiVersions, apis.Metadata, apis.DescribeHealth, apis.InitProducerId],
-      ...[apis.Produce, apis.ListOffsets, apis.Fetch],
+      ...[apis.Produce, apis.ListOffsets, apis.Fetch, apis.FindCoordinator],
     ];
     return {
       errorCode: 0,
@@ -280,12 +291,14 @@ export class FakeCluster {
   #metadata(isIsolated: boolean): ResponseOf<typeof apis.Metadata> {
     return {
       throttleTimeMs: 0,
-      brokers: this.#nodes.map(({ port }, id) => ({
-        nodeId: nodeId(id),
-        host: "127.0.0.1",
-        port,
-        rack: null,
-      })),
+      brokers: this.#nodes
+        .map(({ port }, id) => ({
+          nodeId: nodeId(id),
+          host: "127.0.0.1",
+          port,
+          rack: null,
+        }))
+        .filter((each) => !this.fenced.has(each.nodeId)),
       clusterId: "small",
       controllerId: isIsolated ? none : nodeId(0),
       topics: [
@@ -297,10 +310,10 @@ export class FakeCluster {
           partitions: this.partitions.map(({ leader, epoch }, index) => ({
             errorCode: 0,
             partitionIndex: partitionIndex(index),
-            leaderId: nodeId(leader),
+            leaderId: leader < 0 ? none : nodeId(leader),
             leaderEpoch: leaderEpoch(epoch),
-            replicaNodes: [nodeId(leader)],
-            isrNodes: [nodeId(leader)],
+            replicaNodes: leader < 0 ? [] : [nodeId(leader)],
+            isrNodes: leader < 0 ? [] : [nodeId(leader)],
             offlineReplicas: [],
           })),
           topicAuthorizedOperations: -2147483648,

@@ -1,0 +1,76 @@
+// Decides for every kind of consumer whether an error ends the iteration, and reports those that do not.
+
+import { isTransient, KafkaError, logCallbackError } from "./errors.ts";
+import { backoffMs, type Network } from "./network.ts";
+
+export interface RetryOptions {
+  /**
+   * How long to retry before the iteration throws. By default, a consumer without an end retries
+   * forever once the client has reached the cluster. Otherwise the client's `retryMs` applies.
+   */
+  readonly retryMs?: number;
+  /**
+   * Receives an error that is being retried, at most every 10 s. By default, a consumer without an end
+   * prints it to standard error.
+   */
+  readonly onRetry?: (error: Error) => void;
+}
+
+const reportIntervalMs = 10_000;
+/** A broker error that ends sooner is part of a routine leader change. */
+const routineErrorMs = 1000;
+
+/**
+ * How long the network retries one heartbeat before the policy sees its error. The heartbeat that
+ * leaves the group has no later attempt, so it gets the client's `retryMs`.
+ */
+export function heartbeatRetryMs(memberEpoch: number): number | undefined {
+  return memberEpoch < 0 ? undefined : routineErrorMs;
+}
+
+export class RetryPolicy {
+  readonly #network: Network;
+  readonly #options: RetryOptions;
+  readonly #hasEnd: boolean;
+  #reportedAt = -Infinity;
+
+  constructor(network: Network, options: RetryOptions, hasEnd = false) {
+    this.#network = network;
+    this.#options = options;
+    this.#hasEnd = hasEnd;
+  }
+
+  /** Returns whether to retry after `failingMs` of consecutive failures, and if so reports the error. */
+  admit(error: unknown, failingMs: number): boolean {
+    const isEndless = !this.#hasEnd && this.#network.hasReachedCluster;
+    const { retryMs = isEndless ? Infinity : this.#network.options.retryMs } = this.#options;
+    if (!(error instanceof Error) || !isTransient(error) || failingMs > retryMs) return false;
+    if (!(error instanceof KafkaError) || failingMs >= routineErrorMs) this.#report(error);
+    return true;
+  }
+
+  /** Repeats `attempt` while its errors are admitted. It must return once its consumer has stopped. */
+  async run<T>(attempt: () => Promise<T>): Promise<T> {
+    const since = performance.now();
+    for (let attempts = 0; ; attempts += 1) {
+      try {
+        return await attempt();
+      } catch (error) {
+        const pauseMs = backoffMs(attempts);
+        if (!this.admit(error, performance.now() + pauseMs - since)) throw error;
+        await Bun.sleep(pauseMs);
+      }
+    }
+  }
+
+  #report(error: Error): void {
+    if (performance.now() - this.#reportedAt < reportIntervalMs) return;
+    this.#reportedAt = performance.now();
+    try {
+      if (this.#options.onRetry !== undefined) this.#options.onRetry(error);
+      else if (!this.#hasEnd) console.warn(`pyralog-client: retrying: ${error.message}`);
+    } catch (thrown) {
+      logCallbackError("onRetry", thrown);
+    }
+  }
+}
