@@ -182,6 +182,16 @@ export const presets: Readonly<Record<string, Preset>> = {
     ...{ settings: noRebalance, faultMs: [1000, 3500], calmMs: [1000, 1000] },
     full: { minutes: 6 },
   },
+  "bun-client": {
+    description:
+      "the Bun client with its defaults, while nodes drop packets and the quorum is lost",
+    ...{ workloads: "bun-client,transactions", faults: "drop=3,outage", sizes: { clients: 0 } },
+    ...{ faultMs: [500, 5000], calmMs: [2000, 4000], volumeSize: "1G", isInMemory: true },
+    full: {
+      faults: "drop=3,outage,kill,pause,network,power,blackout,roll",
+      ...{ minutes: 10, sizes: { outageMs: 60_000 } },
+    },
+  },
   queue: {
     description: "a share group whose workers, coordinator and leaders are killed",
     ...{ workloads: "workers", faults: "leader=2", isPerStrategy: true, recoveryMsMax: 240_000 },

@@ -85,6 +85,23 @@ export const faults = {
     heal();
   },
 
+  /** Drops all packets of each machine in turn, until every workload has continued without it. */
+  async drop({ access, members, inTurn, hold, waitForProgress }) {
+    const victims = [inTurn(members.all)];
+    await access.waitForHealth();
+    isolate(victims);
+    await hold(victims);
+    await waitForProgress();
+    heal();
+  },
+
+  /** Drops all packets of a majority of the machines. */
+  async outage({ members, victim, plan }) {
+    isolate(members.except([victim]).slice(0, (members.all.length >> 1) + 1));
+    await Bun.sleep(plan.sizes.outageMs ?? 5000);
+    heal();
+  },
+
   /** Cuts off the largest minority. A leader there must stop acknowledging, and be replaced. */
   async split({ access, members, random, hold }) {
     const name = `split-${random.below(1e9)}`;

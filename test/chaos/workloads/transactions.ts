@@ -16,8 +16,6 @@ import type { Fixture, Workload } from "../workload.ts";
 import { textOf } from "./topics.ts";
 
 const recordsPerPartition = 3;
-/** A lost machine sends no resets, so only a timeout makes a client try another node. */
-const shortTimeouts = { connectTimeoutMs: 300, requestTimeoutMs: 1000 };
 
 class Writer {
   readonly id: string;
@@ -74,8 +72,9 @@ export async function startTransactions(fixture: Fixture): Promise<Workload> {
   };
   const random = new Random(seed, 6);
   for (const strategy of copysetStrategies) await create(strategy, "fsync");
-  const timeouts = /rack|machine/.test(plan.faults) ? shortTimeouts : { requestTimeoutMs: 5000 };
-  const timed = topics.map((topic) => new Writer(access.network(timeouts), topic, [topic]));
+  const timed = topics.map(
+    (topic) => new Writer(access.network({ retryMs: 30_000 }), topic, [topic]),
+  );
   if (clients > 0) await create(random.pick(copysetStrategies), "os");
   await access.waitForMetadata();
   const writers = [...timed];

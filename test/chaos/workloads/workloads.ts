@@ -10,6 +10,7 @@ import { startAlerts } from "./alerts.ts";
 import { billingCommand, connectCommand } from "./application.ts";
 import { startArchive } from "./archive.ts";
 import { Billing } from "./billing.ts";
+import { startBunClient } from "./bun_client.ts";
 import { ChangeCapture } from "./change_capture.ts";
 import { installConsumers, startConsumers } from "./consumers.ts";
 import { Hostile } from "./hostile.ts";
@@ -33,6 +34,7 @@ const needKcat = () => needTool("kcat", "kcat");
 
 export const workloadKinds: Readonly<Record<string, WorkloadKind>> = {
   records: { start: startRecords },
+  "bun-client": { start: startBunClient, needs: ["plaintext"] },
   archive: { start: startArchive },
   transactions: {
     start: startTransactions,

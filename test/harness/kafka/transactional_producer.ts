@@ -94,7 +94,7 @@ export class TransactionalProducer {
             index: partitionIndex(partition),
             records: batchOf(partition),
           }));
-          const connection = await this.#network.node(leader);
+          const connection = await this.#network.node(leader, "produce");
           const { topics } = await connection.request(apis.Produce, 12, {
             transactionalId: this.#id,
             acks: -1,
