@@ -547,9 +547,6 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
     if (this.#closed) return this.close();
     const version = connection.versionOf(apis.Fetch, 12);
     const { maxWaitMs, fetchBytes, partitionBytes } = this.#options;
-    // The broker fills the response in request order (KIP-74).
-    states.sort((a, b) => a.servedOrder - b.servedOrder);
-    const byTopic = Map.groupBy(states, ({ topic }) => topic);
     const response = await connection.request(
       apis.Fetch,
       version,
@@ -563,7 +560,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
         isolationLevel: IsolationLevel[this.#options.isolation],
         sessionId: 0,
         sessionEpoch: -1,
-        topics: [...byTopic].map(([topic, each]) => ({
+        topics: inFetchOrder(states).map(([topic, each]) => ({
           topic,
           topicId: noTopicId,
           partitions: each.map(({ partition, position, epoch }) => ({
@@ -727,6 +724,18 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
     if (!this.#closed) this.#failure ??= error instanceof Error ? error : new Error(String(error));
     this.#wake();
   }
+}
+
+/**
+ * The broker fills a response in request order (KIP-74), so the topic that last returned records goes
+ * last, and so does such a partition within its topic.
+ */
+function inFetchOrder(states: readonly PartitionState[]): [topic: string, PartitionState[]][] {
+  const sorted = states.toSorted((a, b) => a.servedOrder - b.servedOrder);
+  const orderOf = (each: PartitionState[]): number => each.at(-1)?.servedOrder ?? 0;
+  return [...Map.groupBy(sorted, ({ topic }) => topic)].sort(
+    ([, a], [, b]) => orderOf(a) - orderOf(b),
+  );
 }
 
 function hasEnded({ position, end }: PartitionState): boolean {

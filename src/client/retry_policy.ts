@@ -22,10 +22,10 @@ const routineErrorMs = 1000;
 
 /**
  * How long the network retries one heartbeat before the policy sees its error. The heartbeat that
- * leaves the group has no later attempt, so it gets the client's `retryMs`.
+ * leaves the group has no later attempt, so it must outlast a failover.
  */
-export function heartbeatRetryMs(memberEpoch: number): number | undefined {
-  return memberEpoch < 0 ? undefined : routineErrorMs;
+export function heartbeatRetryMs(memberEpoch: number): number {
+  return memberEpoch < 0 ? 5000 : routineErrorMs;
 }
 
 export class RetryPolicy {

@@ -8,7 +8,7 @@ import { AcknowledgeType, putBackType } from "../contracts/log/share.ts";
 import { apis } from "../wire/apis.ts";
 import { KafkaError, UsageError } from "./errors.ts";
 import { backoffMs, type Network } from "./network.ts";
-import type { PartitionId } from "./offsets.ts";
+import { keyOf, type PartitionId } from "./offsets.ts";
 import type { ConsumedRecord } from "./records.ts";
 import { check } from "./responses.ts";
 import { heartbeatRetryMs, type RetryOptions, RetryPolicy } from "./retry_policy.ts";
@@ -70,8 +70,8 @@ export class ShareConsumer implements AsyncIterable<SharedRecord> {
     [];
   /** The running loop of each leader. */
   readonly #loops = new Map<number, Promise<void>>();
-  /** With `untilEmpty`, the leaders that had no more records. */
-  readonly #drained = new Set<number>();
+  /** With `untilEmpty`, the partitions that had no more records. */
+  readonly #drained = new Set<string>();
   /** The first is being handled by the caller. */
   readonly #fetched: Fetched[] = [];
   /** The leaders with a fetch in flight, or with records whose outcome is not stored. */
@@ -236,8 +236,12 @@ export class ShareConsumer implements AsyncIterable<SharedRecord> {
       });
     });
     const byLeader = Map.groupBy(assigned, ({ leader }) => leader);
-    for (const leader of byLeader.keys())
-      if (!this.#isStopped && !this.#loops.has(leader) && !this.#drained.has(leader))
+    for (const [leader, partitions] of byLeader)
+      if (
+        !this.#isStopped &&
+        !this.#loops.has(leader) &&
+        partitions.some((each) => !this.#drained.has(keyOf(each)))
+      )
         this.#loops.set(leader, this.#runLoop(leader));
     return byLeader;
   }
@@ -273,7 +277,7 @@ export class ShareConsumer implements AsyncIterable<SharedRecord> {
         session = current;
         if (current.acquired.length > 0) await this.#handOver(current);
         else if (untilEmpty && error === null) {
-          this.#drained.add(leader);
+          for (const each of partitions) this.#drained.add(keyOf(each));
           break;
         }
         if (error !== null) throw error;
@@ -292,6 +296,8 @@ export class ShareConsumer implements AsyncIterable<SharedRecord> {
     this.#network.disconnect(purpose);
     this.#holding.delete(leader);
     this.#loops.delete(leader);
+    // A partition may have moved to this leader meanwhile.
+    this.#startLoops();
     if (untilEmpty && this.#loops.size === 0) this.stop();
   }
 

@@ -455,6 +455,18 @@ test("client: partitions with a backlog alternate, beside an idle consumer", asy
   await ended;
 });
 
+test("client: topics with a backlog alternate, although each has an empty partition", async () => {
+  const [topics, producer] = [[{ topic: "a" }, { topic: "b" }], client.producer()];
+  for (const { topic } of topics) {
+    await client.admin.createTopic({ name: topic, partitions: 2 });
+    for (const value of ["1", "2"]) await producer.send({ topic, partition: 1, value });
+  }
+  const order: string[] = [];
+  for await (const { topic } of client.consumer(topics, { fetchBytes: 1 }))
+    if (order.push(topic) === 4) break;
+  expect(order).toEqual(["a", "b", "a", "b"]);
+});
+
 test("client: a running producer and consumer use added partitions", async () => {
   const topic = "grown";
   await client.admin.createTopic({ name: topic, partitions: 1 });
