@@ -18,7 +18,7 @@ import {
   type Position,
   type StartAt,
 } from "./consumer.ts";
-import { isRetriable, isTransient, KafkaError, UsageError } from "./errors.ts";
+import { isRetriable, isTransient, KafkaError, UnreachableError, UsageError } from "./errors.ts";
 import { fetchOffsets } from "../admin/admin.ts";
 import { commitOffsets } from "./group_offsets.ts";
 import type { Network } from "./network.ts";
@@ -44,6 +44,9 @@ export interface GroupConsumerOptions extends ConsumerOptions {
 }
 
 type NamedPartition = GroupPartition & PartitionId;
+
+/** Less than the 30 s that Kubernetes allows a process after SIGTERM. */
+const closeTimeoutMs = 20_000;
 
 function heartbeatTransport(network: Network, retries: RetryPolicy): HeartbeatTransport {
   const api = apis.ConsumerGroupHeartbeat;
@@ -106,6 +109,7 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
     this.#group = group;
     this.#options = { onOutOfRange: "earliest", ...options };
     this.#retries = new RetryPolicy(network, options, options.untilEnd);
+    void this.#retries.reportMissing(topics);
     this.#membership = new Membership(
       { group, topics, rebalanceTimeoutMs },
       {
@@ -190,7 +194,7 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
     this.#interrupt();
   }
 
-  /** Stops, commits and leaves the group. Rejects if the commit fails. */
+  /** Stops, commits and leaves the group. Rejects if the commit fails or takes over 20 s. */
   close(): Promise<void> {
     this.stop();
     this.#closed ??= this.#commitAndLeave();
@@ -198,10 +202,18 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
   }
 
   async #commitAndLeave(): Promise<void> {
+    const { promise: timeout, resolve } = Promise.withResolvers<"timeout">();
+    const timer = setTimeout(() => resolve("timeout"), closeTimeoutMs);
     try {
-      if (this.#commitTimer !== undefined) await this.commit();
+      if (this.#commitTimer === undefined) return;
+      if ((await Promise.race([this.commit(), timeout])) === "timeout")
+        throw new UnreachableError(
+          `group ${this.#group}`,
+          "the final commit timed out, so its records may be delivered again",
+        );
     } finally {
-      await this.#membership.leave();
+      await Promise.race([this.#membership.leave(), timeout]);
+      clearTimeout(timer);
     }
   }
 

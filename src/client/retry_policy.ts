@@ -1,5 +1,6 @@
 // Decides for every kind of consumer whether an error ends the iteration, and reports those that do not.
 
+import { ErrorCode } from "../base/error_code.ts";
 import { isTransient, KafkaError, logCallbackError } from "./errors.ts";
 import { backoffMs, type Network } from "./network.ts";
 
@@ -61,6 +62,15 @@ export class RetryPolicy {
         await Bun.sleep(pauseMs);
       }
     }
+  }
+
+  /** A group waits for a topic that does not exist, which would hide a misspelled name. */
+  async reportMissing(topics: readonly string[]): Promise<void> {
+    // The heartbeats report an unreachable cluster.
+    const found = await this.#network.cluster(topics, undefined, 0).catch(() => null);
+    const missing = topics.filter((topic) => found?.topics.every(({ name }) => name !== topic));
+    if (missing.length > 0)
+      this.#report(new KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, `topic ${missing.join()}`));
   }
 
   #report(error: Error): void {

@@ -204,6 +204,7 @@ export class ShareConsumer implements AsyncIterable<SharedRecord> {
 
   async #runHeartbeats(): Promise<void> {
     const { untilEmpty } = this.#options;
+    void this.#retries.reportMissing(this.#topics);
     while (!this.#isStopped) {
       const response = await this.#retries.run(async () =>
         this.#isStopped ? null : this.#heartbeat(this.#epoch),

@@ -508,3 +508,30 @@ test("client: every kind of consumer outlasts an outage, but not a wrong address
     await node.dispose();
   }
 }, 120_000);
+
+test.each(["groupConsumer", "shareConsumer"] as const)(
+  "client: %s reports a missing topic",
+  async (kind) => {
+    const { promise: reported, resolve: onRetry } = Promise.withResolvers<Error>();
+    const consumer = client[kind](kind, ["misspelled"], { onRetry });
+    const next = consumer[Symbol.asyncIterator]().next();
+    expect((await reported).message).toBe("topic misspelled: UNKNOWN_TOPIC_OR_PARTITION");
+    consumer.stop();
+    await next;
+  },
+);
+
+test("[long] client: a group member that closes during an outage gives up its commit", async () => {
+  const node = await Server.start();
+  try {
+    await using own = new Client({ bootstrap: [node.address], retryMs: 3_600_000 });
+    await own.admin.createTopic({ name: "t", partitions: 1 });
+    await own.producer().send({ topic: "t", value: "v" });
+    const consumer = own.groupConsumer("g", ["t"], { onRetry() {} });
+    await consumer[Symbol.asyncIterator]().next();
+    await node.kill9();
+    expect((await rejectionOf(consumer.close())).message).toContain("the final commit timed out");
+  } finally {
+    await node.dispose();
+  }
+}, 120_000);
