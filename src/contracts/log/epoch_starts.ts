@@ -68,8 +68,16 @@ export class EpochStarts {
 
   /** The number of epochs that start at or below the offset. */
   countStartedBy(at: number): number {
-    if (this.count === 0 || this.startAt(this.count - 1) <= at) return this.count;
-    return countLeading(this.count, (index) => this.startAt(index) <= at);
+    // Repair and reads call this for each batch.
+    const { words, firstRow } = this;
+    let low = 0;
+    for (let high = this.count; low < high; ) {
+      const middle = (low + high) >>> 1;
+      const word = (firstRow + middle) * rowWords;
+      if (i32At(words, word + 2) * lowPartLimit + i32At(words, word + 3) <= at) low = middle + 1;
+      else high = middle;
+    }
+    return low;
   }
 
   with(newest: EpochStart): EpochStarts {
