@@ -1,7 +1,7 @@
 // The start offsets of a partition's sealed epochs, like Kafka's leader epoch cache. A partition that
 // keeps a year of records has about a thousand, so they are packed, bisected, and shared by versions.
 
-import { countLeading, i32At } from "../../base/arrays.ts";
+import { countLeading, elementAt } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import {
   type LeaderEpoch,
@@ -18,26 +18,27 @@ export interface EpochStart {
   readonly start: Offset;
 }
 
-/** A row has the epoch, its leader, and the high and low parts of its start. Unused rows have epoch 0. */
-const rowWords = 4;
-const lowPartLimit = 2 ** 31;
+/** A row has the epoch, its leader and its start. Unused rows have epoch 0. */
+const rowWords = 3;
+
+type Words = Uint32Array | Float64Array;
 
 /** An immutable list in ascending order. Adding or dropping an epoch takes amortized constant time. */
 export class EpochStarts {
   static readonly empty = EpochStarts.of([]);
 
   readonly count: number;
-  private readonly words: Int32Array;
+  private readonly words: Words;
   private readonly firstRow: number;
 
-  private constructor(words: Int32Array, firstRow: number, count: number) {
+  private constructor(words: Words, firstRow: number, count: number) {
     this.words = words;
     this.firstRow = firstRow;
     this.count = count;
   }
 
   static of(epochs: readonly EpochStart[]): EpochStarts {
-    const words = new Int32Array(epochs.length * rowWords);
+    const words = allocate(epochs.length, epochs.at(-1)?.start ?? 0);
     epochs.forEach((epoch, row) => writeRow(words, row, epoch));
     return new EpochStarts(words, 0, epochs.length);
   }
@@ -56,7 +57,7 @@ export class EpochStarts {
   }
 
   startAt(index: number): Offset {
-    return offset(this.wordAt(index, 2) * lowPartLimit + this.wordAt(index, 3));
+    return offset(this.wordAt(index, 2));
   }
 
   /** The number of epochs up to and including `epoch`. */
@@ -73,8 +74,7 @@ export class EpochStarts {
     let low = 0;
     for (let high = this.count; low < high; ) {
       const middle = (low + high) >>> 1;
-      const word = (firstRow + middle) * rowWords;
-      if (i32At(words, word + 2) * lowPartLimit + i32At(words, word + 3) <= at) low = middle + 1;
+      if (elementAt(words, (firstRow + middle) * rowWords + 2) <= at) low = middle + 1;
       else high = middle;
     }
     return low;
@@ -83,34 +83,40 @@ export class EpochStarts {
   with(newest: EpochStart): EpochStarts {
     assert(this.countUpTo(newest.epoch - 1) === this.count, "epochs increase");
     const isNextRowFree = this.words[(this.firstRow + this.count) * rowWords] === 0;
-    const { words, firstRow, count } = isNextRowFree ? this : this.reallocated();
+    const fits = isNextRowFree && (newest.start < 2 ** 32 || this.words instanceof Float64Array);
+    const { words, firstRow, count } = fits
+      ? this
+      : this.copyTo(allocate(this.count + 1, newest.start));
     writeRow(words, firstRow + count, newest);
     return new EpochStarts(words, firstRow, count + 1);
   }
 
   withoutFirst(count: number): EpochStarts {
-    assert(count <= this.count, "the epochs exist");
+    assert(count < this.count, "an epoch remains");
     const rest = new EpochStarts(this.words, this.firstRow + count, this.count - count);
-    return 2 * rest.count * rowWords < this.words.length ? rest.reallocated() : rest;
+    if (2 * rest.count * rowWords >= this.words.length) return rest;
+    return rest.copyTo(allocate(rest.count, this.startAt(this.count - 1)));
   }
 
-  /** Returns a copy with room for an eighth more. */
-  private reallocated(): EpochStarts {
+  private copyTo(words: Words): EpochStarts {
     const { firstRow, count } = this;
-    const words = new Int32Array((count + (count >> 3) + 1) * rowWords);
     words.set(this.words.slice(firstRow * rowWords, (firstRow + count) * rowWords));
     return new EpochStarts(words, 0, count);
   }
 
   private wordAt(index: number, column: number): number {
     assert(index >= 0 && index < this.count, "index is in range");
-    return i32At(this.words, (this.firstRow + index) * rowWords + column);
+    return elementAt(this.words, (this.firstRow + index) * rowWords + column);
   }
 }
 
-function writeRow(words: Int32Array, row: number, { epoch, leader, start }: EpochStart): void {
+function writeRow(words: Words, row: number, { epoch, leader, start }: EpochStart): void {
   words[row * rowWords] = epoch;
   words[row * rowWords + 1] = leader;
-  words[row * rowWords + 2] = Math.floor(start / lowPartLimit);
-  words[row * rowWords + 3] = start % lowPartLimit;
+  words[row * rowWords + 2] = start;
+}
+
+/** Leaves room for a sixteenth more. */
+function allocate(count: number, startMax: number): Words {
+  return new (startMax < 2 ** 32 ? Uint32Array : Float64Array)((count + (count >> 4)) * rowWords);
 }

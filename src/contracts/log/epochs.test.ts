@@ -34,8 +34,7 @@ test("epochs: many epochs form few ranges, and each can be looked up", () => {
 });
 
 test("epochs: versions of the starts that share an array do not change each other", () => {
-  const row = (epoch: number) =>
-    ({ epoch, leader: 1, start: 2 ** 53 - 1000 + epoch }) as EpochStart;
+  const row = (epoch: number) => ({ epoch, leader: 1, start: 2 ** 32 - 50 + epoch }) as EpochStart;
   let starts = EpochStarts.empty;
   for (let epoch = 1; epoch <= 100; epoch += 1) {
     const [next, fork] = [starts.with(row(epoch)), starts.with(row(epoch + 1))];

@@ -29,8 +29,8 @@ const coveredChunksMax = 4;
 const rangeWeight = 300;
 /** `partitionWeight` covers this many. */
 export const coveredAgesMax = 4;
-/** A sealed epoch takes 16 bytes in each image, and 22 in each copy of a snapshot. */
-const epochWeight = 100;
+/** A sealed epoch takes 12 or 24 bytes in each image, and 22 in each copy of a snapshot. */
+const epochWeight = 120;
 /** `partitionWeight` covers this much of a partition's sealed epochs and their ranges. */
 const coveredEpochsWeight = 3000;
 /** Assumes both mechanisms and the longest name and salts, so that a password change adds nothing. */

@@ -7,7 +7,7 @@
 // A read from the staging ring completes at once, so a loop of reads would never leave the thread.
 // The node's own reads, and those that follow from another read's result, therefore run in time slices.
 
-import { noBytes } from "../../base/arrays.ts";
+import { noBytes, freeBuffer } from "../../base/arrays.ts";
 import { Activity, countActivity, newActivityCounters } from "../process/stall_detector.ts";
 import { nativeCrc32c } from "../../storage/storage.ts";
 import type { ChunkTask } from "../../contracts/host/chunk_tasks.ts";
@@ -309,12 +309,14 @@ export class Host implements Effects {
     this.counters.steps += 1;
     if (input.kind === "read-done") this.#hasRead = true;
     this.node.step(input, this);
-    if (input.kind === "metadata") this.remote?.onMetadata(input.batches);
+    if (input.kind !== "metadata") return;
+    this.remote?.onMetadata(input.batches);
+    freeBuffer(input.batches);
   }
 
   /**
    * Applies a snapshot in consecutive steps, so that the control thread sees progress. No other input
-   * runs between them, because a half-loaded image must not serve requests.
+   * runs between them, because a half-loaded image must not serve requests. Frees the buffers.
    */
   applyMetadata(earlier: readonly Uint8Array[], last: Uint8Array): void {
     for (const batches of earlier) this.#queue.push({ kind: "metadata", batches });
