@@ -1,6 +1,7 @@
 // A simulated cluster with production limits and intervals, steady latency and no faults.
 
 import type { Command } from "../../../src/contracts/host/commands.ts";
+import { controlLimits } from "../../../src/core/controller/control_contract.ts";
 import type { Slot } from "../../../src/base/ids.ts";
 import type { Settings } from "../../../src/contracts/host/settings.ts";
 import { Cluster } from "../cluster.ts";
@@ -12,10 +13,12 @@ export class SteadyCluster extends Cluster {
     nodeCount: number,
     settings: Partial<Settings> = {},
     rackOf = (_node: number): string | null => null,
+    limits = controlLimits,
   ) {
     super(nodeCount, new SimRandom(1), {
       settings,
       rackOf,
+      controlLimits: limits,
       latency: { network: () => 0.2, read: () => 0.1, disk: () => ({ write: 0.1, sync: 1 }) },
     });
   }
