@@ -24,12 +24,14 @@ export function deepClone<T>(value: T, isShared: IsShared, seen = new Map<object
   if (value instanceof Map) {
     const copy = new Map<unknown, unknown>();
     seen.set(value, copy);
-    for (const [key, one] of value) copy.set(key, deepClone(one, isShared, seen));
+    for (const [key, one] of value)
+      copy.set(deepClone(key, isShared, seen), deepClone(one, isShared, seen));
     return copy as unknown as T;
   }
   if (value instanceof Set) {
-    const copy = new Set<unknown>(value);
+    const copy = new Set<unknown>();
     seen.set(value, copy);
+    for (const one of value) copy.add(deepClone(one, isShared, seen));
     return copy as unknown as T;
   }
   const copy = Object.create(Object.getPrototypeOf(value) as object) as Fields;
@@ -38,23 +40,26 @@ export function deepClone<T>(value: T, isShared: IsShared, seen = new Map<object
   return copy as unknown as T;
 }
 
+/** Statistics, which no decision reads. */
+const ignoredFields = new Set(["retryCount", "lastRequestId"]);
+
 /** Equal for nodes that behave identically. `nameOf` serializes shared objects. */
-export function textOf(value: unknown, nameOf: (value: object) => string | null): string {
-  if (typeof value !== "object" || value === null) return String(value);
-  const name = nameOf(value);
-  if (name !== null) return name;
-  if (ArrayBuffer.isView(value)) return `[${(value as unknown as Float64Array).join()}]`;
-  if (Array.isArray(value)) return `[${value.map((one) => textOf(one, nameOf)).join()}]`;
-  if (value instanceof Map) {
-    const entries = [...value].map(([key, one]) => `${String(key)}:${textOf(one, nameOf)}`);
-    return `{${entries.sort().join()}}`;
-  }
-  if (value instanceof Set)
-    return `(${[...value]
-      .map((one) => textOf(one, nameOf))
-      .sort()
-      .join()})`;
-  return `{${Object.values(value)
-    .map((one) => textOf(one, nameOf))
-    .join()}}`;
+export function textOf(root: object, nameOf: (value: object) => string | null): string {
+  const seen = new Set<object>();
+  const text = (value: unknown): string => {
+    if (typeof value !== "object" || value === null) return String(value);
+    const name = nameOf(value);
+    if (name !== null) return name;
+    if (ArrayBuffer.isView(value)) return `[${(value as unknown as Float64Array).join()}]`;
+    if (Array.isArray(value)) return `[${value.map(text).join()}]`;
+    if (value instanceof Map || value instanceof Set) return `(${[...value].map(text).join()})`;
+    // With one partition, a node has one instance of each class that it refers to more than once.
+    if (seen.has(value)) return value.constructor.name;
+    if (value.constructor !== Object) seen.add(value);
+    let fields = "";
+    for (const key in value)
+      if (!ignoredFields.has(key)) fields += `${text((value as Fields)[key])},`;
+    return `{${fields}}`;
+  };
+  return text(root);
 }

@@ -1,8 +1,8 @@
 // One node in the Raft explorer: the production state machine and its disk, serialized to text and
 // restored from it. Nodes with equal text behave identically, so steps can be memoized.
 //
-// Time is modeled by two events: an election timeout, and expiry of the leader lease. Heartbeats
-// are never delivered. A sync makes the oldest write durable, and a crash loses unsynced writes.
+// Time is modeled only by election timeouts. Heartbeats are never delivered, and a leader's lease has
+// always expired. A sync makes the oldest write durable, and a crash loses unsynced writes.
 
 import { memberId, type MemberId, toLogPosition } from "../../../src/base/ids.ts";
 import {
@@ -23,8 +23,6 @@ export type NodeInput =
   | { readonly kind: "deliver"; readonly message: Message }
   /** The election timeout passes. */
   | { readonly kind: "timeout" }
-  /** The follower's leader lease expires. */
-  | { readonly kind: "expireLease" }
   | { readonly kind: "propose"; readonly payload: number }
   | { readonly kind: "sync" }
   | { readonly kind: "crash" };
@@ -46,7 +44,6 @@ export interface NodeView {
   readonly log: readonly number[];
   readonly durable: readonly number[];
   readonly unsynced: boolean;
-  readonly hasLeader: boolean;
 }
 
 export const ids = ["a", "b", "c"].map((id) => memberId(id));
@@ -151,14 +148,17 @@ function textOf(node: ExploredNode): string {
         ];
   const campaign =
     election === null ? null : [election.pre, election.transfer, [...election.votes].sort()];
+  // The network repeats and reorders messages anyway.
+  const held = new Set(
+    journal.held.map((each) => JSON.stringify([each.position - journal.durable, each.message])),
+  );
   return JSON.stringify([
     machine.self,
     [machine.role, machine.term, machine.vote, machine.leader, machine.commit, machine.applied],
-    machine.hasRecentLeader,
     log.entries,
     [journal.stable, Math.max(0, journal.statePosition - journal.durable)],
     journal.pending.map((each) => each.lastIndex),
-    journal.held.map((each) => [each.message, each.position - journal.durable]),
+    [...held].sort().map((each): unknown => JSON.parse(each)),
     leaderFields,
     campaign,
     [stored.term, stored.vote, stored.commit, stored.entries],
@@ -169,11 +169,10 @@ function textOf(node: ExploredNode): string {
 type Parsed = [
   MemberId,
   [Raft["role"], number, MemberId | null, MemberId | null, number, number],
-  boolean,
   Entry[],
   [number, number],
   number[],
-  [Message, number][],
+  [number, Message][],
   (
     | [
         number,
@@ -189,8 +188,8 @@ type Parsed = [
 
 function nodeOf(text: string): ExploredNode {
   const parsed: Parsed = JSON.parse(text, revivePayload);
-  const [self, [role, term, vote, leader, commit, applied], hasLeader, entries, state] = parsed;
-  const [, , , , , reaches, held, leaderFields, campaign, durable, waiting] = parsed;
+  const [self, [role, term, vote, leader, commit, applied], entries, state] = parsed;
+  const [, , , , reaches, held, leaderFields, campaign, durable, waiting] = parsed;
   const [storedTerm, storedVote, storedCommit, storedEntries] = durable;
   const stored: Stored = {
     ...{ term: storedTerm, vote: storedVote, commit: storedCommit, entries: storedEntries },
@@ -202,11 +201,11 @@ function nodeOf(text: string): ExploredNode {
   const { journal } = machine;
   [journal.stable, journal.statePosition] = state;
   journal.pending = reaches.map((lastIndex, i) => ({ position: i + 1, lastIndex, since: 0 }));
-  journal.held = held.map(([message, at]) => ({ message, position: at }));
+  journal.held = held.map(([at, message]) => ({ message, position: at }));
   Object.assign(machine, { role, term, vote, leader, commit, applied });
-  // The last leader contact was either just now or exactly one timeout ago.
+  // The last leader contact was exactly one timeout ago.
   machine.now = timeoutMs;
-  machine.lastContactAt = hasLeader ? timeoutMs : 0;
+  machine.lastContactAt = 0;
   machine.electionAt = 3 * timeoutMs;
   if (campaign !== null)
     machine.election = {
@@ -223,7 +222,7 @@ function nodeOf(text: string): ExploredNode {
 
 function restoreLeader(
   machine: Raft["machine"],
-  [firstIndex, bytes, members]: NonNullable<Parsed[7]>,
+  [firstIndex, bytes, members]: NonNullable<Parsed[6]>,
 ): void {
   const progress = new Map<MemberId, Progress>();
   for (const [id, state, match, next, isProbeInFlight, sentCommit, inFlight] of members) {
@@ -276,9 +275,6 @@ function applyInput(node: ExploredNode, input: NodeInput): ExploredNode {
     case "timeout":
       node.step({ kind: "tick", now: node.raft.machine.electionAt });
       break;
-    case "expireLease":
-      node.raft.machine.lastContactAt = 0;
-      break;
     case "propose": {
       const payload = new Uint8Array([input.payload]);
       node.step({ kind: "propose", request: 1, payload });
@@ -305,6 +301,5 @@ export function viewOf(text: string): NodeView {
     log: raft.machine.log.entries.map((entry) => entry.term),
     durable: disk.stored.entries.map((entry) => entry.term),
     unsynced: disk.waiting.length > 0,
-    hasLeader: raft.role === "follower" && raft.machine.hasRecentLeader,
   };
 }

@@ -1,16 +1,28 @@
+// A search returns only when it has visited every state.
+
 import { expect, test } from "bun:test";
-import { Explorer } from "./replication.ts";
+import { Explorer, models } from "./replication.ts";
 
-const testMsMax = 120_000;
+const testMsMax = 600_000;
 
-test(
-  "replication explorer: the first 20,000 states of seal and recovery are safe",
-  () => {
-    const bounds = { states: 20_000, walks: 150, restarts: 1, lossy: 1, ticks: 0 };
-    const explored = new Explorer(bounds).run();
-    expect(explored.states).toBeGreaterThanOrEqual(bounds.states);
-    expect(explored.walked).toBeGreaterThan(bounds.walks * 10);
-    expect(explored.sealed).toBeGreaterThan(bounds.walks / 2);
-  },
-  testMsMax,
-);
+for (const name of [
+  "failover-older-disk",
+  "failover-empty-disk",
+  "catch-up-while-writing",
+] as const)
+  test(
+    `replication explorer: every state with one record is safe (${name})`,
+    () => {
+      expect(new Explorer({ ...models[name], records: 1 }).run().goals).toBeGreaterThan(0);
+    },
+    testMsMax,
+  );
+
+for (const [name, model] of Object.entries(models))
+  test(
+    `[long] replication explorer: every state is safe (${name})`,
+    () => {
+      expect(new Explorer(model).run().goals).toBeGreaterThan(0);
+    },
+    testMsMax,
+  );

@@ -1,615 +1,326 @@
-// Bounded state exploration of seal and recovery, using the production replicator: five nodes,
-// copysets of three, W = 2, two records, and two epochs.
+// Exhaustive state exploration of the production replicator: one partition on three nodes, W = 2. Node
+// 0 leads epoch 1, and node 1 takes over in a failover. Node 2 has a slow disk, and restarts.
 //
-//   bun test/sim/explore/replication.ts [--states 10000000] [--walks 1000] [--restarts 1]
-//                                       [--lossy 1] [--ticks 0]
+//   bun test/sim/explore/replication.ts [MODEL...] [--records N]
 //
-// The search stops at `--states`; `isComplete` in the output says whether it finished first.
-//
-// A sent message stays in the network forever, which models any reordering, loss and duplication. A
-// node's step depends only on its state and input, so steps are memoized and a cluster state is a
-// short list of interned ids.
+// A node's step depends only on its state and input, and is memoized.
 
-import type { ReplicaBatch } from "../../../src/contracts/log/replica_batch.ts";
 import { parseArgs } from "node:util";
-import { memberAt, type Placement, copysetIndex } from "../../../src/contracts/log/copyset.ts";
+import { Interner, search, type SearchState } from "./search.ts";
+import { elementAt } from "../../../src/base/arrays.ts";
+import { nodeId } from "../../../src/base/ids.ts";
 import {
-  type EpochRecord,
-  epochRecord,
   epochContaining,
-  type PartitionEpochs,
   listEpochs,
+  mergeGaps,
   packEpochs,
+  type PartitionEpochs,
 } from "../../../src/contracts/log/epochs.ts";
-import type { LeaderEpoch, NodeId, Offset, Slot } from "../../../src/base/ids.ts";
-import { Random } from "../../../src/base/random.ts";
-import type { Proposal } from "../../../src/core/replication/effects.ts";
-import type { PeerMessage } from "../../../src/core/replication/messages.ts";
-import { Replicator } from "../../../src/core/replication/replicator.ts";
-import { replicationLimits } from "../../../src/core/replication/settings.ts";
+import { epochsOf, placementOf } from "../../../src/core/replication/fixture.ts";
+import { fail } from "../violation.ts";
 import { deepClone, textOf } from "./clone.ts";
-import { Machine, Recorder, type Registry } from "./replication_node.ts";
-import { NumberSet } from "./number_set.ts";
-import type { Change } from "../component/replication/metadata.ts";
+import {
+  type Entry,
+  firstRecordOf,
+  type Input,
+  latestEpochs,
+  limits,
+  Machine,
+  type Output,
+  payload,
+  Recorder,
+  slot,
+} from "./replication_node.ts";
 
-export interface Bounds {
-  readonly states: number;
-  /** Random walks to a terminal state, run before the systematic search. */
-  readonly walks: number;
-  /** Maximum power failures, disk losses and ticks of the first leader, respectively. */
-  readonly restarts: number;
-  readonly lossy: number;
-  readonly ticks: number;
+interface Model {
+  readonly records: number;
+  readonly hasFailover: boolean;
+  /** The disk on which node 2 may restart once. `older` is any earlier state, or a power failure. */
+  readonly restart: "older" | "empty" | null;
+  /** By node: how often a second may pass. A node with any also ticks after each input. */
+  readonly timeouts: readonly [number, number, number];
+  /** How many reports of node 2's gaps the controller may record. */
+  readonly gaps: number;
+  /** A node that receives nothing. */
+  readonly cutOff: number | null;
 }
 
-export interface Explored {
-  readonly states: number;
-  /** Distinct states visited by the random walks. */
-  readonly walked: number;
-  readonly transitions: number;
-  readonly machineStates: number;
-  readonly sealed: number;
-  readonly deepest: number;
-  /** False if the search stopped at the state cap. */
-  readonly isComplete: boolean;
+const catchUp = { records: 1, hasFailover: false, restart: null, gaps: 0, cutOff: null };
+const failover = { ...catchUp, hasFailover: true, timeouts: [0, 0, 0] } as const;
+
+export const models = {
+  failover: { ...failover, records: 2 },
+  "failover-older-disk": { ...failover, restart: "older" },
+  "failover-empty-disk": { ...failover, restart: "empty" },
+  "catch-up-older-disk": { ...catchUp, restart: "older", timeouts: [0, 0, 2], gaps: 1 },
+  "catch-up-while-writing": {
+    ...catchUp,
+    restart: "older",
+    timeouts: [0, 0, 1],
+    records: 2,
+    cutOff: 1,
+  },
+  "catch-up-lag": { ...catchUp, timeouts: [1, 0, 2], gaps: 2 },
+} as const satisfies Record<string, Model>;
+
+/** Machines and the log are interned. */
+interface State extends SearchState {
+  readonly machines: readonly number[];
+  readonly log: number;
+  readonly parent: State | null;
+  /** The node and the input that led here. Node -1 is the controller. */
+  readonly node: number;
+  readonly input: Input | null;
 }
 
-const nodes = [0, 1, 2, 3, 4] as NodeId[];
-const slot = 0 as Slot;
-const records = 2;
-const width = 3;
-const writeQuorum = 2;
-const tickMs = 1000;
-const payload = new Uint8Array(1);
-
-function ring(): Placement {
-  const members = nodes.flatMap((node) => [node, (node + 1) % 5, (node + 2) % 5]);
-  const strategy = "per_record_coordinator";
-  const table = { id: 1, strategy, width, members: Int32Array.from(members) } as const;
-  return { table, salt: 0, shift: 0, writeQuorum };
-}
-
-const placement = ring();
-/** The counters of send windows would multiply the states, and safety does not depend on them. */
-const limits = {
-  ...replicationLimits,
-  earlyMessagesMax: 2,
-  sendWindowBytes: Infinity,
-  repairTasksMax: 1,
-};
-
-function epochOf(epoch: number, leader: number, state: EpochRecord["state"]): EpochRecord {
-  return {
-    epoch: epoch as LeaderEpoch,
-    leader: leader as NodeId,
-    leaderIncarnation: leader + 1,
-    state,
-    start: (state === "open" ? 0 : -1) as Offset,
-    end: -1,
-    placement,
-    lossPossible: false,
-  };
-}
-
-/** A node's new state and output after one input. */
 interface Step {
-  readonly host: number;
-  readonly messages: readonly number[];
-  readonly proposals: readonly number[];
-  /** High watermark of the first epoch's leader; -1 = not its leader. */
-  readonly committed: number;
+  readonly machine: number;
+  readonly sent: bigint;
 }
 
-type MachineInput =
-  | { readonly kind: "message"; readonly id: number }
-  | { readonly kind: "sync" | "append" | "tick" }
-  | { readonly kind: "learn"; readonly change: Change; readonly name: string }
-  | {
-      readonly kind: "restart";
-      readonly isLossy: boolean;
-      readonly log: readonly Change[];
-      readonly name: string;
-    };
+const nodes = [0, 1, 2].map(nodeId);
+const follower = nodeId(2);
+const placement = placementOf([nodes]);
+const [sync, append, timeout] = [
+  { kind: "sync" },
+  { kind: "append" },
+  { kind: "timeout" },
+] as const;
 
-/** An enabled action. It yields zero or more successor states. */
-type Move = (take: (after: State) => void) => void;
-
-/** A cluster state, as interned ids. */
-interface State {
-  readonly hosts: readonly number[];
-  /** Ascending ids. */
-  readonly messages: readonly number[];
-  readonly proposals: readonly number[];
-  readonly metadata: number;
-  readonly restarts: number;
-  readonly lossy: number;
-}
-
-class Interner<T> {
-  readonly ids = new Map<string, number>();
-  readonly values: T[] = [];
-
-  id(text: string, value: () => T): number {
-    let id = this.ids.get(text);
-    if (id === undefined) {
-      id = this.values.length;
-      this.ids.set(text, id);
-      this.values.push(value());
-    }
-    return id;
-  }
-
-  of(id: number): T {
-    const value = this.values[id];
-    if (value === undefined) throw new Error("unknown id");
-    return value;
-  }
-}
-
-interface Sent {
-  readonly from: NodeId;
-  readonly to: NodeId;
-  readonly message: PeerMessage;
-}
-
-const shared = new WeakSet<object>([placement, payload, limits]);
-
-export class Explorer implements Registry {
-  readonly #bounds: Bounds;
-  readonly #messages = new Interner<Sent>();
-  readonly #proposals = new Interner<Proposal>();
+export class Explorer {
+  readonly #model: Model;
+  readonly #outputs = new Interner<Output>();
   readonly #machines = new Interner<Machine>();
-  readonly #logs = new Interner<readonly Change[]>();
-  /** Memoized steps, keyed by node state and input. */
-  readonly #steps = new Map<number, Step>();
-  /** Inputs other than messages. */
-  readonly #inputs = new Interner<string>();
-  readonly #seen = new NumberSet();
-  readonly #walked = new NumberSet();
-  #transitions = 0;
-  #sealed = 0;
-  #deepest = 0;
+  readonly #logs = new Interner<readonly Entry[]>();
+  readonly #starts = new Interner<Input>();
+  /** Immutable objects, with short names. */
+  readonly #shared = new Map<object, string>([
+    [placement, "p"],
+    [payload, "b"],
+    [limits, "l"],
+  ]);
+  /** By machine. */
+  readonly #steps: Map<Input, Step>[] = [];
+  /** The states in which all records are sealed, or node 2 has caught up with them. */
+  #goals = 0;
 
-  constructor(bounds: Bounds) {
-    this.#bounds = bounds;
+  constructor(model: Model) {
+    this.#model = model;
   }
 
-  /** Runs the random walks, then a depth-first search. */
-  run(): Explored {
-    const random = new Random([1, 2, 3, 4], 0);
-    const first = this.#start();
-    for (let walk = 0; walk < this.#bounds.walks; walk += 1) this.#walk(first, random);
-    const waiting: { readonly state: State; readonly depth: number }[] = [];
-    const from = { state: first, depth: 0 };
-    for (let next: typeof from | undefined = from; next !== undefined; next = waiting.pop()) {
-      const { state, depth } = next;
-      if (this.#seen.size >= this.#bounds.states) return this.#outcome(false);
-      this.#deepest = Math.max(this.#deepest, depth);
-      this.#forEachSuccessor(state, (after) => {
-        if (this.#visit(after)) waiting.push({ state: after, depth: depth + 1 });
-      });
-    }
-    return this.#outcome(true);
+  run() {
+    const entries = nodes.map((node): Entry => ({ kind: "node", record: firstRecordOf(node) }));
+    entries.push(this.#partitionEntry(epochsOf({ placement, leader: 0 })));
+    const log = this.#logs.idOf("", () => entries);
+    const steps = nodes.map((node) => this.#execute(new Machine(node), this.#startOf(log, 0)));
+    const machines = steps.map(({ machine }) => machine);
+    const sent = steps.reduce((all, step) => all | step.sent, 0n);
+    const first = { machines, log, sent, parent: null, node: -1, input: null };
+    const counts = search<State>(first, { keyOf, traceOf, expand: (state) => this.#expand(state) });
+    return { ...counts, nodeStates: this.#machines.values.length, goals: this.#goals };
   }
 
-  /** Walks until no action changes the state. It terminates because messages are only added. */
-  #walk(first: State, random: Random): void {
-    for (let state: State | undefined = first, depth = 0; state !== undefined; depth += 1) {
-      this.#deepest = Math.max(this.#deepest, depth);
-      const moves = this.#moves(state);
-      const next: State[] = [];
-      while (next.length === 0 && moves.length > 0)
-        for (const move of moves.splice(random.below(moves.length), 1))
-          move((after) => next.push(after));
-      this.#transitions += next.length;
-      state = next[random.below(Math.max(1, next.length))];
-      if (state !== undefined) this.#walked.add(hashOf(state));
-    }
-  }
-
-  /** Returns true if the state is new. */
-  #visit(state: State): boolean {
-    this.#transitions += 1;
-    return this.#seen.add(hashOf(state));
-  }
-
-  #outcome(isComplete: boolean): Explored {
-    const { size } = this.#seen;
-    const walked = this.#walked.size;
-    const machineStates = this.#machines.values.length;
-    const [transitions, sealed, deepest] = [this.#transitions, this.#sealed, this.#deepest];
-    return { states: size, walked, transitions, machineStates, sealed, deepest, isComplete };
-  }
-
-  #start(): State {
-    const first = epochOf(1, 0, "open");
-    const epochs: PartitionEpochs = {
-      current: first.epoch,
-      logStart: 0 as Offset,
-      durability: "fsync",
-      placement,
-      reassignment: null,
-      ...packEpochs([first]),
-    };
-    const log: Change[] = nodes.map((node) => {
-      const record = { node, incarnation: node + 1, state: "active", isLimbo: false } as const;
-      return { kind: "node", record };
-    });
-    log.push({ kind: "partition", slot, epochs });
-    const metadata = this.#log(log);
-    const hosts = nodes.map((node) => {
-      const record = { node, incarnation: node + 1, state: "active", isLimbo: false } as const;
-      const machine = new Machine(new Replicator(record, limits, []));
-      const effects = new Recorder(this, node, machine);
-      for (const change of this.#logs.of(metadata)) effects.learn(change);
-      return this.#machine(machine);
-    });
-    return { hosts, messages: [], proposals: [], metadata, restarts: 0, lossy: 0 };
-  }
-
-  // Interning.
-
-  #log(log: readonly Change[]): number {
-    const text = JSON.stringify(log, (_, value: unknown) =>
-      ArrayBuffer.isView(value) ? 0 : value,
+  #expand(state: State): State[] {
+    this.#check(state);
+    const { records, timeouts, hasFailover, restart } = this.#model;
+    const log = this.#logs.at(state.log);
+    const outputs = this.#outputs.listOf(state.sent);
+    const next = outputs.flatMap((each) =>
+      each.kind === "message" ? this.#after(state, each.to, each) : [],
     );
-    return this.#logs.id(text, () => {
-      for (const change of log) if (change.kind === "partition") this.#share(change.epochs);
-      return log;
-    });
-  }
-
-  /** Returns the id of the log with one more entry. `what` identifies the entry for memoization. */
-  #extendLog(metadata: number, what: string, entry: (log: readonly Change[]) => Change): number {
-    const key = `${metadata} ${what}`;
-    const cached = this.#extensions.get(key);
-    if (cached !== undefined) return cached;
-    const log = this.#logs.of(metadata);
-    const longer = this.#log([...log, entry(log)]);
-    this.#extensions.set(key, longer);
-    return longer;
-  }
-
-  readonly #extensions = new Map<string, number>();
-
-  #share(epochs: PartitionEpochs): void {
-    shared.add(epochs);
-    for (const record of epochs.ranges) shared.add(record);
-  }
-
-  message(from: NodeId, to: NodeId, message: PeerMessage): number {
-    const text = JSON.stringify([from, to, message], (_, value: unknown) =>
-      ArrayBuffer.isView(value) ? [...(value as Float64Array)] : value,
-    );
-    return this.#messages.id(text, () => {
-      shared.add(message);
-      return { from, to, message };
-    });
-  }
-
-  proposal(proposal: Proposal): number {
-    return this.#proposals.id(JSON.stringify(proposal), () => proposal);
-  }
-
-  #machine(machine: Machine): number {
-    const text = textOf(machine, (value) => this.#nameOf(value));
-    return this.#machines.id(text, () => machine);
-  }
-
-  readonly #names = new WeakMap<object, string>();
-
-  #nameOf(value: object): string | null {
-    if (value === payload) return "payload";
-    if (value === limits) return "limits";
-    if (Array.isArray(value) && value[0]?.by !== undefined && "logPosition" in value[0])
-      return queueText(value);
-    if (!shared.has(value)) return null;
-    let name = this.#names.get(value);
-    if (name === undefined) {
-      name = JSON.stringify(value, (_, one: unknown) =>
-        ArrayBuffer.isView(one) ? [...(one as Float64Array)] : one,
-      );
-      this.#names.set(value, name);
-    }
-    return name;
-  }
-
-  // ---- steps
-
-  #step(node: number, host: number, input: MachineInput): Step {
-    const key = host * 2 ** 20 + this.#inputId(input);
-    const cached = this.#steps.get(key);
-    if (cached !== undefined) return cached;
-    const machine = deepClone(this.#machines.of(host), (value) => shared.has(value));
-    const recorder = new Recorder(this, node as NodeId, machine);
-    this.#perform(recorder, machine, node as NodeId, input);
-    recorder.runUntilIdle();
-    const leader = machine.replicator.leaderOf(slot);
-    const committed = leader?.currentEpoch === 1 ? leader.committedTo : -1;
-    const { messages, proposals } = recorder;
-    const step = { host: this.#machine(machine), messages, proposals, committed };
-    this.#steps.set(key, step);
-    return step;
-  }
-
-  /** Messages have even ids and other inputs odd ids. */
-  #inputId(input: MachineInput): number {
-    if (input.kind === "message") return input.id * 2;
-    const name = input.kind === "learn" || input.kind === "restart" ? input.name : input.kind;
-    return this.#inputs.id(name, () => name) * 2 + 1;
-  }
-
-  #perform(recorder: Recorder, machine: Machine, node: NodeId, input: MachineInput): void {
-    switch (input.kind) {
-      case "message": {
-        const { from, message } = this.#messages.of(input.id);
-        machine.replicator.receive(from, message, recorder);
-        return;
-      }
-      case "sync":
-        machine.store.write();
-        machine.store.sync(machine.store.written);
-        recorder.report();
-        return;
-      case "append":
-        machine.appended += 1;
-        machine.replicator.produce(slot, 1, machine.appended, payload, null, recorder);
-        return;
-      case "tick":
-        machine.ticks += 1;
-        machine.replicator.tick(machine.ticks * tickMs, recorder);
-        return;
-      case "learn":
-        recorder.learn(input.change);
-        return;
-      case "restart": {
-        const lose = (entry: {
-          readonly replica: ReplicaBatch;
-          readonly logPosition: number;
-        }): void => {
-          if (entry.logPosition <= machine.store.durable) machine.lost.push(entry.replica.base);
-        };
-        if (input.isLossy) machine.store.lose(lose);
-        else machine.store.crashToDurable();
-        const streams = machine.store.recover();
-        const registration = input.log.at(-1);
-        if (registration?.kind !== "node") throw new Error("the restarted node did not register");
-        machine.replicator = new Replicator(registration.record, limits, streams);
-        machine.applied = input.log.length;
-        recorder.report();
-        for (const change of input.log) {
-          if (change.kind === "node") machine.replicator.applyNode(change.record, recorder);
-        }
-        const newest = input.log.findLast(({ kind }) => kind === "partition");
-        if (newest?.kind === "partition")
-          machine.replicator.applyRegistration(slot, newest.epochs, recorder);
-        return void node;
-      }
-    }
-  }
-
-  // ---- the cluster
-
-  #forEachSuccessor(state: State, take: (after: State) => void): void {
-    for (const move of this.#moves(state)) move(take);
-  }
-
-  #moves(state: State): Move[] {
-    const log = this.#logs.of(state.metadata);
-    const moves: Move[] = state.messages.map((id) => {
-      const { to } = this.#messages.of(id);
-      return (take) => this.#move(state, to, { kind: "message", id }, take);
-    });
-    const add = (node: number, input: MachineInput): void => {
-      moves.push((take) => this.#move(state, node, input, take));
-    };
+    // A step that only sends messages disables nothing, so it can go first.
+    const larger = next.find(({ machines }) => machines === state.machines);
+    if (larger !== undefined) return [larger];
     for (const node of nodes) {
-      const machine = this.#machines.of(state.hosts[node] ?? 0);
-      if (machine.store.staged > machine.store.durable) add(node, { kind: "sync" });
-      const change = log[machine.applied];
-      const name = `l${state.metadata}.${machine.applied}`;
-      if (change !== undefined) add(node, { kind: "learn", change, name });
+      const machine = this.#machineOf(state, node);
+      const inputs: Input[] = log.slice(machine.applied, machine.applied + 1);
+      if (machine.store.staged > machine.store.durable) inputs.push(sync);
+      if (machine.timeouts < elementAt(timeouts, node)) inputs.push(timeout);
+      if (machine.appended < records && machine.replicator.leaderOf(slot)?.currentEpoch === 1)
+        inputs.push(append);
+      for (const input of inputs) next.push(...this.#after(state, node, input));
     }
-    const leader = this.#machines.of(state.hosts[0] ?? 0);
-    if (leader.replicator.leaderOf(slot)?.currentEpoch === 1) {
-      if (leader.appended < records) add(0, { kind: "append" });
-      if (leader.ticks < this.#bounds.ticks) add(0, { kind: "tick" });
-    }
-    moves.push((take) => this.#restarts(state, log, take));
-    if (latestEpochs(log).current === 1) moves.push((take) => take(this.#assign(state)));
-    for (const id of state.proposals)
-      moves.push((take) => this.#decide(state, log, this.#proposals.of(id), take));
-    return moves;
+    if (restart !== null && !hasRestarted(log)) next.push(...this.#restarts(state));
+    if (hasFailover && latestEpochs(log).current === 1)
+      next.push(
+        this.#commit(state, "failover", () =>
+          this.#partitionEntry(epochsOf({ placement, leader: 0, recoveredBy: 1 })),
+        ),
+      );
+    for (const output of outputs) next.push(...this.#decide(state, output));
+    return next;
   }
 
-  #move(state: State, node: number, input: MachineInput, take: (after: State) => void): void {
-    const before = state.hosts[node] ?? 0;
-    const { host, messages, proposals, committed } = this.#step(node, before, input);
-    const isNew =
-      host !== before ||
-      messages.some((id) => !state.messages.includes(id)) ||
-      proposals.some((id) => !state.proposals.includes(id));
-    if (!isNew) return;
-    const after = {
-      ...state,
-      hosts: state.hosts.with(node, host),
-      messages: union(state.messages, messages),
-      proposals: union(state.proposals, proposals),
+  /** Returns nothing if the input has no effect. */
+  #after(state: State, node: number, input: Input): State[] {
+    if (node === this.#model.cutOff) return [];
+    // What remains to check after the seal is that node 0 commits nothing more, and what node 2 keeps.
+    const isFinished = node === 1 || (node === 0 && input.kind === "partition");
+    if (isFinished && sealedEndOf(this.#logs.at(state.log)) !== undefined) return [];
+    const before = elementAt(state.machines, node);
+    const steps = (this.#steps[before] ??= new Map());
+    let step = steps.get(input);
+    if (step === undefined) {
+      const copy = deepClone(this.#machines.at(before), (value) => this.#shared.has(value));
+      steps.set(input, (step = this.#execute(copy, input)));
+    }
+    const sent = step.sent === 0n ? state.sent : state.sent | step.sent;
+    if (step.machine === before && sent === state.sent) return [];
+    const machines =
+      step.machine === before ? state.machines : state.machines.with(node, step.machine);
+    return [{ machines, log: state.log, sent, parent: state, node, input }];
+  }
+
+  #execute(machine: Machine, input: Input): Step {
+    const recorder = new Recorder(machine);
+    const hasTicks = elementAt(this.#model.timeouts, machine.node) > 0;
+    recorder.step(input, { syncsAtOnce: machine.node !== follower, hasTicks });
+    machine.isProven = machine.replicator.catchUp.isProven(slot);
+    machine.hasClosedGap =
+      machine.gap !== null && machine.replicator.catchUp.hasClosed(slot, machine.gap, recorder);
+    const sent = this.#outputs.bitsOf(recorder.outputs);
+    const text = textOf(machine, (value) => this.#shared.get(value) ?? acksText(value));
+    return { machine: this.#machines.idOf(text, () => machine), sent };
+  }
+
+  #restarts(state: State): State[] {
+    const isLimbo = this.#model.restart === "empty";
+    const record = {
+      ...firstRecordOf(follower),
+      incarnation: 9,
+      bootCount: isLimbo ? 1 : 2,
+      isLimbo,
+      isUnproven: !isLimbo,
     };
-    this.#check(after, node, committed);
-    take(after);
+    const registered = this.#commit(state, "restart", () => ({ kind: "node", record }));
+    const length = isLimbo ? 1 : this.#machineOf(state, follower).store.staged + 1;
+    const starts = Array.from({ length }, (_, count) => this.#startOf(registered.log, count));
+    return starts.flatMap((start) => this.#after(registered, follower, start));
   }
 
-  /** Restarts only followers, because restarting a leader would need a third epoch. */
-  #restarts(state: State, log: readonly Change[], take: (after: State) => void): void {
-    for (const node of nodes.slice(2)) {
-      for (const isLossy of [false, true]) {
-        const isAllowed = isLossy
-          ? state.lossy < this.#bounds.lossy
-          : state.restarts < this.#bounds.restarts;
-        if (!isAllowed) continue;
-        const metadata = this.#extendLog(state.metadata, `r${node}${isLossy}`, () => {
-          const record = {
-            node,
-            incarnation: log.length + 1,
-            state: "active",
-            isLimbo: isLossy,
-          } as const;
-          return { kind: "node", record };
-        });
-        const registered = this.#logs.of(metadata);
-        const name = `r${metadata}`;
-        const after = {
-          ...state,
-          metadata,
-          lossy: state.lossy + (isLossy ? 1 : 0),
-          restarts: state.restarts + (isLossy ? 0 : 1),
-        };
-        const input = { kind: "restart", isLossy, log: registered, name } as const;
-        this.#move(after, node, input, take);
-      }
+  #startOf(log: number, keptCount: number): Input {
+    const start = { kind: "start", keptCount, log: this.#logs.at(log) } as const;
+    return this.#starts.at(this.#starts.idOf(`${log} ${keptCount}`, () => start));
+  }
+
+  /** Acts as the controller. */
+  #decide(state: State, output: Output): State[] {
+    const log = this.#logs.at(state.log);
+    if (output.kind === "report" && output.gap.node === follower) {
+      const version = log.filter(({ kind }) => kind === "gap").length + 1;
+      if (version > this.#model.gaps) return [];
+      const entry = (): Entry => ({ kind: "gap", gap: { ...mergeGaps(output.gap), version } });
+      return [this.#commit(state, JSON.stringify(output), entry)];
+    }
+    if (output.kind !== "commit-seal" || sealedEndOf(log) !== undefined) return [];
+    const entry = () =>
+      this.#partitionEntry(epochsOf({ placement, leader: 1, ends: [output.end] }));
+    return [this.#commit(state, `seal ${output.end}`, entry)];
+  }
+
+  /** `name` identifies the entry. */
+  #commit(state: State, name: string, entry: () => Entry): State {
+    const key = `${state.log} ${name}`;
+    const log = this.#logs.idOf(key, () => [...this.#logs.at(state.log), entry()]);
+    return { ...state, log, parent: state, node: -1, input: this.#logs.at(log).at(-1) ?? null };
+  }
+
+  #partitionEntry(template: PartitionEpochs): Entry {
+    const records = listEpochs(template)
+      .filter(({ end }) => end !== 0)
+      .map((each) => ({ ...each, leaderIncarnation: firstRecordOf(each.leader).incarnation }));
+    const epochs = { ...template, ...packEpochs(records) };
+    this.#shared.set(epochs, records.map(({ epoch, start }) => `${epoch}@${start}`).join());
+    return { kind: "partition", slot, epochs };
+  }
+
+  #machineOf(state: State, node: number): Machine {
+    return this.#machines.at(elementAt(state.machines, node));
+  }
+
+  #check(state: State): void {
+    const machines = nodes.map((node) => this.#machineOf(state, node));
+    const { committedTo } = elementAt(machines, 0);
+    const end = sealedEndOf(this.#logs.at(state.log));
+    for (let base = 0; base < Math.max(committedTo, end ?? 0); base += 1) {
+      const { length } = machines.filter(
+        ({ store }) => store.isDurable(base) || store.lost.includes(base),
+      );
+      if (length < placement.writeQuorum)
+        fail(`offset ${base} is committed with ${length} replicas`);
+    }
+    this.#checkFollower(state);
+    if (end === undefined) return;
+    if (committedTo > end) fail(`offset ${end} was acknowledged, and the epoch ends there`);
+    if (end === this.#model.records) this.#goals += 1;
+    for (const { node, store, replicator } of machines) {
+      const known = replicator.member.epochsOf(slot) ?? fail("no metadata");
+      if (replicator.member.highWatermarkOf(slot) > end) fail(`node ${node} exposes offset ${end}`);
+      for (const { epoch, replica } of store.batchesOf(slot).values())
+        if (epochContaining(known, replica.base)?.epoch !== epoch)
+          fail(`node ${node} keeps an orphan`);
     }
   }
 
-  #assign(state: State): State {
-    const metadata = this.#extendLog(state.metadata, "assign", (log) => {
-      const epochs = latestEpochs(log);
-      const record = epochOf(2, 1, "recovering");
-      const next = {
-        ...epochs,
-        current: record.epoch,
-        ...packEpochs([...listEpochs(epochs), record]),
-      };
-      return { kind: "partition", slot, epochs: next };
-    });
-    return { ...state, metadata };
-  }
-
-  #decide(
-    state: State,
-    log: readonly Change[],
-    proposal: Proposal,
-    take: (after: State) => void,
-  ): void {
-    if (proposal.kind !== "commit-seal") return;
-    const epochs = latestEpochs(log);
-    const first = epochRecord(epochs, 1);
-    const second = epochRecord(epochs, 2);
-    if (second?.state !== "recovering" || first === undefined || first.end >= 0) return;
-    const { end } = proposal;
-    this.#checkEnd(state, end);
-    this.#sealed += 1;
-    const metadata = this.#extendLog(state.metadata, `end${end}`, () => {
-      const sealed: EpochRecord = { ...first, state: "sealed", end };
-      const opened: EpochRecord = { ...second, state: "open", start: end };
-      const retained = end > 0 ? [sealed, opened] : [opened];
-      return { kind: "partition", slot, epochs: { ...epochs, ...packEpochs(retained) } };
-    });
-    take({ ...state, metadata });
-  }
-
-  // ---- invariants
-
-  #check(state: State, node: number, committed: number): void {
-    const epochs = latestEpochs(this.#logs.of(state.metadata));
-    const second = epochRecord(epochs, 2);
-    // The first leader has acknowledged everything that it committed.
-    if (second?.state === "open" && committed > second.start)
-      throw new Error(`offset ${second.start} is acknowledged, the end is ${second.start}`);
-    if (committed > 0) this.#checkReplicated(state, 0, committed, "acknowledged");
-    const { replicator, store } = this.#machines.of(state.hosts[node] ?? 0);
-    const known = replicator.member.epochsOf(slot);
-    if (known === undefined || second?.state !== "open") return;
-    for (let at = second.start; at < replicator.member.highWatermarkOf(slot); at += 1) {
-      const owner = epochContaining(known, at);
-      if (owner?.epoch === 1 && store.find(slot, 1, at) !== undefined)
-        throw new Error(`node ${node} exposes an orphan at ${at}`);
-    }
-  }
-
-  #checkEnd(state: State, end: number): void {
-    const leader = this.#machines.of(state.hosts[0] ?? 0).replicator.leaderOf(slot);
-    const acked = leader?.currentEpoch === 1 ? leader.committedTo : 0;
-    if (acked > end) throw new Error(`offset ${end} was acknowledged, the end is ${end}`);
-    this.#checkReplicated(state, 0, end, "sealed");
-  }
-
-  #checkReplicated(state: State, from: number, to: number, how: string): void {
-    for (let base = from; base < to; base += 1) {
-      const copyset = copysetIndex(placement, base);
-      let replicas = 0;
-      for (let position = 0; position < width; position += 1) {
-        const machine = this.#machines.of(
-          state.hosts[memberAt(placement.table, copyset, position)] ?? 0,
-        );
-        const entry = machine.store.find(slot, 1, base);
-        const isDurable = entry !== undefined && entry.logPosition <= machine.store.durable;
-        if (isDurable || machine.lost.includes(base)) replicas += 1;
-      }
-      if (replicas < writeQuorum)
-        throw new Error(`offset ${base} is ${how} with ${replicas} replicas`);
-    }
+  #checkFollower(state: State): void {
+    const log = this.#logs.at(state.log);
+    const { committedTo, committedAtRestart } = this.#machineOf(state, 0);
+    const { store, replicator, gap, isProven, hasClosedGap } = this.#machineOf(state, follower);
+    const verifiedTo = replicator.repair.tasks.get(slot)?.verifiedTo ?? 0;
+    for (let base = 0; base < verifiedTo; base += 1)
+      if (store.find(slot, 1, base) === undefined)
+        fail(`node 2 has verified offset ${base}, and lacks it`);
+    const hasProof = isProven && this.#model.restart === "older" && hasRestarted(log);
+    const inSyncTo = Math.max(
+      hasProof ? (committedAtRestart ?? committedTo) : 0,
+      hasClosedGap && gap?.epoch === 1 ? gap.from + 1 : 0,
+    );
+    for (let base = 0; base < inSyncTo; base += 1)
+      if (!store.isDurable(base)) fail(`node 2 is in sync without offset ${base}`);
+    const hasMissed = gap !== null || store.lost.length > 0;
+    if (inSyncTo === this.#model.records && hasMissed) this.#goals += 1;
   }
 }
 
-/** Serializes a member's pending acknowledgments, ignoring duplicates. */
-function queueText(queue: readonly unknown[]): string {
-  return [...new Set(queue.map((ack) => JSON.stringify(ack)))].join();
+function keyOf({ machines, log }: State): string {
+  return `${machines.join()} ${log}`;
 }
 
-function latestEpochs(log: readonly Change[]): PartitionEpochs {
-  for (let at = log.length - 1; at >= 0; at -= 1) {
-    const change = log[at];
-    if (change?.kind === "partition") return change.epochs;
-  }
-  throw new Error("partition not found");
+function hasRestarted(log: readonly Entry[]): boolean {
+  return log.findLastIndex(({ kind }) => kind === "node") >= nodes.length;
 }
 
-function union(a: readonly number[], b: readonly number[]): readonly number[] {
-  const added = b.filter((id) => !a.includes(id));
-  return added.length === 0 ? a : [...new Set([...a, ...added])].sort((x, y) => x - y);
+function sealedEndOf(log: readonly Entry[]): number | undefined {
+  const [unsealed] = latestEpochs(log).unsealed;
+  return unsealed?.epoch === 2 ? unsealed.start : undefined;
 }
 
-/** 53 bits of two FNV-1a hashes; never 0. Two of ten million states collide with a chance of 0.6 %. */
-function hashOf(state: State): number {
-  const { hosts, messages, proposals, metadata, restarts, lossy } = state;
-  let high = 0x811c9dc5;
-  let low = 0x2b5a3f17;
-  const mix = (value: number): void => {
-    high = Math.imul(high ^ value, 0x01000193);
-    low = Math.imul(low ^ (value + 0x9e3779b9), 0x85ebca6b);
-    high ^= high >>> 15;
-    low ^= low >>> 13;
-  };
-  for (const host of hosts) mix(host);
-  mix(-1);
-  for (const id of messages) mix(id);
-  mix(-2);
-  for (const id of proposals) mix(id);
-  mix(metadata * 16 + restarts * 4 + lossy);
-  return ((high >>> 0) & 0x1fffff) * 2 ** 32 + (low >>> 0) + 1;
+/** Serializes a member's pending acknowledgments, ignoring duplicates. Null for other values. */
+function acksText(value: object): string | null {
+  if (!Array.isArray(value) || value[0]?.by === undefined || !("logPosition" in value[0]))
+    return null;
+  return [...new Set(value.map((ack) => JSON.stringify(ack)))].join();
+}
+
+function traceOf({ parent, node, input }: State): string {
+  if (parent === null) return "";
+  const omitted = ["log", "placement", "ranges", "sealed", "slot", "batch"];
+  const text = JSON.stringify(input, (key, value: unknown) =>
+    omitted.includes(key) ? undefined : value,
+  );
+  return `${traceOf(parent)}\n  ${node < 0 ? "controller" : `node ${node}`} ${text}`;
 }
 
 if (import.meta.main) {
-  const { values } = parseArgs({
-    options: {
-      states: { type: "string", default: "10000000" },
-      walks: { type: "string", default: "1000" },
-      restarts: { type: "string", default: "1" },
-      lossy: { type: "string", default: "1" },
-      ticks: { type: "string", default: "0" },
-    },
-  });
-  const bounds = {
-    states: Number(values.states),
-    walks: Number(values.walks),
-    restarts: Number(values.restarts),
-    lossy: Number(values.lossy),
-    ticks: Number(values.ticks),
-  };
-  const began = process.cpuUsage();
-  const explored = new Explorer(bounds).run();
-  const used = process.cpuUsage(began);
-  const cpuSeconds = Math.round((used.user + used.system) / 1e6);
-  console.log(JSON.stringify({ case: "replication-explorer", ...bounds, ...explored, cpuSeconds }));
+  const options = { records: { type: "string" } } as const;
+  const { values, positionals } = parseArgs({ options, allowPositionals: true });
+  const all = new Map<string, Model>(Object.entries(models));
+  for (const name of positionals.length > 0 ? positionals : all.keys()) {
+    const model = all.get(name) ?? fail(`the models are ${[...all.keys()].join(", ")}`);
+    const records = Number(values.records ?? model.records);
+    const began = process.cpuUsage();
+    const explored = new Explorer({ ...model, records }).run();
+    const cpuSeconds = Math.round(process.cpuUsage(began).user / 1e6);
+    console.log(JSON.stringify({ model: name, records, ...explored, cpuSeconds }));
+  }
 }

@@ -37,28 +37,40 @@ for (const [i, bug] of scriptedBugs.entries())
     expect(Bun.stripANSI(stderr)).toMatch(bug.violation);
   });
 
-for (const [name, bounds, violation] of [
-  ["votes-twice", "--timeouts 2 --crashes 0", /grant/],
-  ["own-disk-not-counted", "--timeouts 1 --crashes 1", /durable on 1/],
-] as const)
-  test(`[system] raft explorer: finds ${name} and prints a trace`, async () => {
-    const command = `test/sim/explore/raft.ts --proposals 0 --repeats 0 --states 100000 ${bounds}`;
-    const { stderr } = await runWithBug(name, command.split(" "));
-    expect(stderr).toMatch(violation);
-    expect(stderr).toMatch(/\n {2}a timeout/);
-  });
+const exploredBugs = [
+  [
+    "raft.ts --timeouts 2 --proposals 1",
+    /grant|leader completeness|durable on 1/,
+    "votes-twice no-log-check match-from-next",
+  ],
+  [
+    "raft.ts --timeouts 1 --crashes 1",
+    /durable on 1|unsynced/,
+    "own-disk-not-counted ack-before-sync vote-not-synced",
+  ],
+  [
+    "replication.ts failover --records 1",
+    /with 1 replicas|was acknowledged|orphan/,
+    "commit-before-repair truncate-at-high-watermark seal-lists-what-is-staged seal-without-fence one-absent-response keep-orphans",
+  ],
+  ["replication.ts failover-empty-disk", /was acknowledged/, "trust-a-lossy-restart"],
+  ["replication.ts failover-older-disk", /was acknowledged/, "unproven-absence-believed"],
+  [
+    "replication.ts catch-up-while-writing --records 1",
+    /in sync without|lacks it/,
+    "leader-vouches-for-restored-disk repair-skips-first-batch reassigned-before-durable",
+  ],
+  ["replication.ts catch-up-lag", /in sync without/, "rejoins-in-open-epoch"],
+] as const;
 
-for (const [tag, name] of [
-  ["[system]", "commit-before-repair"],
-  ["[long]", "truncate-at-high-watermark"],
-  ["[long]", "seal-lists-what-is-staged"],
-] as const)
-  test(`${tag} replication explorer: finds ${name}`, async () => {
-    const command = "test/sim/explore/replication.ts --states 1000 --walks 4000 --lossy 0";
-    const { exitCode, stderr } = await runWithBug(name, command.split(" "));
-    expect(stderr).toMatch(/\d was acknowledged|is sealed with/);
-    expect(exitCode).toBe(1);
-  });
+for (const [command, violation, names] of exploredBugs)
+  for (const [i, name] of names.split(" ").entries())
+    test(`${i === 0 ? "[system]" : "[long]"} explorer: finds ${name} and prints a trace (${command})`, async () => {
+      const { stderr } = await runWithBug(name, `test/sim/explore/${command}`.split(" "));
+      expect(
+        /^Violation: (.*)\n {2}(a|node|controller) /m.exec(Bun.stripANSI(stderr))?.[1],
+      ).toMatch(violation);
+    });
 
 test("[long] replication simulator: a failing run is shrunk, saved and replayed", async () => {
   const directory = scratchDir("shrink");
