@@ -1,4 +1,5 @@
 import { describe, expect, test } from "bun:test";
+import { metadataWeightsOf } from "../plan/metadata_space.ts";
 import fc from "fast-check";
 import type { PlannedCommand } from "../../../contracts/host/commands.ts";
 import { copysetStrategies } from "../../../contracts/log/copyset.ts";
@@ -497,6 +498,9 @@ describe("metadata: 100,000 partitions", () => {
     );
     const starts = () => fixture.image.epochsOf(fixture.slot("a", 7)).sealed;
     expect(starts()).toBe(starts());
+    expect(metadataWeightsOf(fixture.image).epochs).toBe(486_000);
+    perform(fixture, { kind: "delete", name: "a" });
+    expect(metadataWeightsOf(fixture.image).epochs).toBe(0);
   });
 
   test("the number of records does not grow with the number of partitions", () => {
