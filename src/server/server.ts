@@ -28,6 +28,7 @@ import {
 } from "./config/config.ts";
 import type { ControlThread } from "./host/control/control_thread.ts";
 import { DataPeers } from "./data_peers.ts";
+import { isUnknownHost } from "./peers/host_names.ts";
 import { corruptionFields } from "./host/disk/corruption.ts";
 import { Disk } from "./host/disk/disk.ts";
 import { ExitCode, FatalError } from "./process/exit.ts";
@@ -261,6 +262,9 @@ class Node {
         new Promise((resolve) =>
           this.#host.node.broker.clusterHealth.checkRestart(nodeId(server.node_id), resolve),
         ),
+      isDetached: async () =>
+        !this.#host.node.broker.hasController ||
+        (server.advertised_peer_host !== null && isUnknownHost(server.advertised_peer_host)),
     };
     if (oidc !== null || this.#host.remote !== null || this.#host.tracer !== null)
       await startFetchThread();

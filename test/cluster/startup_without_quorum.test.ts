@@ -26,6 +26,8 @@ test("cluster: a node without a quorum stops on SIGTERM, and becomes ready once 
   const node = cluster.server(1);
   await node.launch();
   await waitForLog(1, "not-registered");
+  // Stale DNS causes the same warning in an ordinary restart.
+  expect(node.log()).not.toMatch(/"level":"warn".*pyralog recover/);
   await node.stop();
   expect(node.log()).toContain('"event":"stopped"');
   await Promise.all([1, 2, 3].map((id) => cluster.server(id).launch()));

@@ -12,6 +12,14 @@ export async function lookUp(host: string): Promise<readonly string[]> {
   return [...new Set(results.map(({ address }) => unmapAddress(address)))];
 }
 
+/** Whether the resolver says that the name does not exist. False if the lookup fails for another reason. */
+export function isUnknownHost(host: string): Promise<boolean> {
+  return lookUp(host).then(
+    () => false,
+    (error: unknown) => error instanceof Error && "code" in error && error.code === "DNS_ENOTFOUND",
+  );
+}
+
 /** Whether this machine has the IP address. `networkInterfaces` omits those without a carrier. */
 export function isLocal(ip: string): boolean {
   try {

@@ -64,8 +64,6 @@ type Level = "debug" | "info" | "warn" | "error";
 const epoch = leaderEpoch(1);
 /** Bytes per read during replay. */
 const replayBytes = 1024 * 1024;
-const registerRemedy =
-  "start a majority of the nodes; if most disks are lost, see pyralog recover --help";
 const controllerRemedy =
   "start a majority of the nodes, or check that this node can connect to their peer ports, and they to this node's";
 /** How long shutdown waits for pending proposals, which never complete without a quorum. */
@@ -292,7 +290,7 @@ class ControlServer implements ControlEffects, PeerSink {
 
   #logNotRegistered(reason: string): void {
     if (!this.#node.isRemoved)
-      this.log("warn", "not-registered", { reason, remedy: registerRemedy });
+      this.log("warn", "not-registered", { reason, remedy: controllerRemedy });
   }
 
   #tick(now: number, intervalMs: number): void {

@@ -108,7 +108,11 @@ export function createApi(
     .use(healthRoutes(gateway))
     .use(rebalanceRoutes(gateway))
     .use(rpcRoutes(gateway))
-    .use(metricsGuard(gateway).use(monitoringRoutes(monitoring, gateway.budgets.logins)))
+    .use(
+      metricsGuard(gateway).use(
+        monitoringRoutes(monitoring, gateway.budgets.logins, gateway.sockets),
+      ),
+    )
     .use(consoleRoutes(sasl, gateway.budgets.logins))
     .use(documentationRoutes(gateway.version, (): Elysia["routes"] => httpRoutes));
 

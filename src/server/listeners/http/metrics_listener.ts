@@ -31,7 +31,7 @@ export function startMetricsListener(
 ): MetricsListener {
   const origins = new OriginCheck(allowedHosts);
   const start = (port: number, tls: ServerTls | null) => {
-    const routes = monitoringRoutes(monitoring, gateway.budgets.logins);
+    const routes = monitoringRoutes(monitoring, gateway.budgets.logins, gateway.sockets);
     // Elysia enables reusePort by default, which would let two nodes silently share the port. Only
     // a certificate reload needs it.
     const app = new Elysia()

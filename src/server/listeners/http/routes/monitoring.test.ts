@@ -1,6 +1,6 @@
 // The waits of the routes that have no charged session, without a node.
 
-import { expect, test } from "bun:test";
+import { expect, mock, spyOn, test } from "bun:test";
 import { Elysia } from "elysia";
 import { AddressBudget } from "../../../../limits/address_budget.ts";
 import { gatewayRequestBytes } from "../../../../limits/limits.ts";
@@ -9,15 +9,19 @@ import { Problem } from "../../../gateway/problems.ts";
 import { consoleRoutes } from "../console/routes.ts";
 import { monitoringRoutes } from "./monitoring.ts";
 
+const sockets = { identify: () => null };
+
 test("http: /restartz holds at most 64 requests until the node is safe to stop", async () => {
   let safe = false;
   const app = monitoringRoutes(
     {
       metrics: () => Promise.resolve(""),
       notReadyReasons: () => [],
+      isDetached: () => Promise.resolve(false),
       checkRestart: () => Promise.resolve({ safe, reasons: [], warnings: [] }),
     },
     new AddressBudget(Infinity),
+    sockets,
   );
   const responses = Array.from({ length: 65 }, () =>
     app.handle(new Request("http://localhost/restartz?waitSeconds=3600")),
@@ -25,6 +29,22 @@ test("http: /restartz holds at most 64 requests until the node is safe to stop",
   expect((await Promise.race(responses)).status).toBe(503);
   safe = true;
   expect((await Promise.all(responses)).filter(({ ok }) => ok)).toHaveLength(64);
+});
+
+test("http: /restartz keeps its connection open until the node has been detached for 20 polls in a row", async () => {
+  using _sleep = spyOn(Bun, "sleep").mockResolvedValue();
+  const identify = mock(() => null);
+  let polls = 0;
+  const monitoring = {
+    metrics: () => Promise.resolve(""),
+    notReadyReasons: () => [],
+    isDetached: () => Promise.resolve((polls += 1) > 100 || polls % 10 > 0),
+    checkRestart: () => Promise.resolve({ safe: polls > 200, reasons: [], warnings: [] }),
+  };
+  const app = monitoringRoutes(monitoring, new AddressBudget(Infinity), { identify });
+  const { status } = await app.handle(new Request("http://localhost/restartz?waitSeconds=3600"));
+  expect(status).toBe(503);
+  expect(identify).toHaveBeenCalledTimes(121);
 });
 
 test.each(["/metrics", "/restartz", loginMethodsPath])(
@@ -35,12 +55,13 @@ test.each(["/metrics", "/restartz", loginMethodsPath])(
     const monitoring = {
       metrics: () => promise.then(() => ""),
       notReadyReasons: () => [],
+      isDetached: () => Promise.resolve(false),
       checkRestart: () => promise.then(() => ({ safe: true, reasons: [], warnings: [] })),
     };
     const authenticator = { singleSignOn: () => promise.then(() => null) };
     const app = new Elysia()
       .onError(({ error }) => (error instanceof Problem ? error.response(path) : undefined))
-      .use(monitoringRoutes(monitoring, logins))
+      .use(monitoringRoutes(monitoring, logins, sockets))
       .use(consoleRoutes({ mechanisms: ["OAUTHBEARER"], authenticator } as never, logins));
     const responses = Array.from({ length: 30 }, () =>
       app.handle(new Request(`http://localhost${path}`)),

@@ -4,6 +4,7 @@
 import { type Static, Type } from "@sinclair/typebox";
 import { AddressBudget } from "../../../../limits/address_budget.ts";
 import { holdUntil } from "../../../access/auth/authenticator.ts";
+import type { SocketTable } from "../../../runtime/socket_table.ts";
 import { clientAddressOf, findSession, waitCharged } from "../authentication.ts";
 import { respond } from "../responses.ts";
 import { Elysia } from "elysia";
@@ -16,6 +17,8 @@ export interface Monitoring {
   readonly notReadyReasons: () => readonly string[];
   /** Whether this machine is safe to stop. */
   readonly checkRestart: () => Promise<RestartCheck>;
+  /** Whether this node has no controller, or DNS says that its advertised peer host does not exist. */
+  readonly isDetached: () => Promise<boolean>;
 }
 
 export const restartCheckSchema = Type.Object({
@@ -28,16 +31,28 @@ export const restartCheckSchema = Type.Object({
 export type RestartCheck = Static<typeof restartCheckSchema>;
 
 const restartPollMs = 500;
+/**
+ * A wait ends once the node has been detached for this many polls in a row, which outlast an election.
+ * The quorum is then already lost, or the cluster is being uninstalled (ADR 147).
+ */
+const detachedPollsMax = 20;
 /** The route needs no login, so beyond this the address with the most gets the current result. */
 const restartWaitersMax = 64;
 
 const statusSchema = Type.Object({ status: Type.String() });
 const notReadySchema = Type.Object({ status: Type.String(), reasons: Type.Array(Type.String()) });
 
-export function monitoringRoutes(monitoring: Monitoring, logins: AddressBudget) {
+export function monitoringRoutes(
+  monitoring: Monitoring,
+  logins: AddressBudget,
+  sockets: Pick<SocketTable, "identify">,
+) {
   const restartWaiters = new AddressBudget(restartWaitersMax);
   /** Concurrent scrapes share it. */
   let rendering: Promise<Uint8Array<ArrayBuffer>> | null = null;
+  let isDetached = false;
+  /** Waiters share it and do not await it, because a lookup can take longer than the login deadline. */
+  let detachedCheck: Promise<void> | null = null;
   return new Elysia({ normalize: false, tags: ["Monitoring"] })
     .get("/healthz", () => ({ status: "alive" }), {
       detail: { summary: "Liveness probe" },
@@ -68,11 +83,19 @@ export function monitoringRoutes(monitoring: Monitoring, logins: AddressBudget) 
         const deadline = performance.now() + 1000 * (query.waitSeconds ?? 0);
         const address = clientAddressOf(request, server);
         const slot = { budget: restartWaiters, address, amount: 1 };
-        for (;;) {
+        for (let detachedPolls = 0; ; ) {
           const check = await waitCharged(logins, request, server, monitoring.checkRestart());
           if (check.safe) return check;
           if (request.signal.aborted || performance.now() >= deadline) return status(503, check);
+          detachedCheck ??= monitoring.isDetached().then((result) => {
+            isDetached = result;
+            detachedCheck = null;
+          });
+          detachedPolls = isDetached ? detachedPolls + 1 : 0;
+          if (detachedPolls > detachedPollsMax) return status(503, check);
           server?.timeout(request, 0);
+          // Restarts the deadline of a connection without a login.
+          sockets.identify(server?.port ?? 0, server?.requestIP(request) ?? null, null);
           if ((await holdUntil(Bun.sleep(restartPollMs), slot)) === null) return status(503, check);
         }
       },
@@ -87,8 +110,9 @@ export function monitoringRoutes(monitoring: Monitoring, logins: AddressBudget) 
             waitSeconds: Type.Optional(
               Type.Integer({
                 minimum: 0,
-                maximum: 3600,
-                description: "How long to wait for it to become safe (default 0).",
+                maximum: 86_400,
+                description:
+                  "How long to wait for it to become safe (default 0). The wait also ends after 10 s without a controller, or without a DNS record for server.advertised_peer_host.",
               }),
             ),
           },
