@@ -17,10 +17,10 @@ jobs:
       fail-fast: false
       matrix:
         shard: [1, 2, 3, 4, 5, 6]
-    # The tests install Debian packages, create namespaces and mount loop devices.
+    # The tests install Debian packages, create namespaces and cgroups, and mount loop devices.
     container:
       image: node:20-bookworm
-      options: --privileged --init
+      options: --privileged --init --cgroupns=host
       volumes:
         - /dev:/dev
         - /mnt/tmp:/tmp

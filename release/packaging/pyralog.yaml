@@ -92,6 +92,9 @@ spec:
   replicas: 3
   # Bootstrap needs all initial voters, so the pods must start together.
   podManagementPolicy: Parallel
+  updateStrategy:
+    type: RollingUpdate
+    rollingUpdate: { partition: 0 }
   selector:
     matchLabels:
       app.kubernetes.io/name: pyralog
@@ -104,7 +107,7 @@ spec:
       automountServiceAccountToken: false
       # Service links would add PYRALOG_ variables that are not settings.
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 120
+      terminationGracePeriodSeconds: 3630
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -174,10 +177,12 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+            # A hung node does not respond to the preStop hook either.
+            terminationGracePeriodSeconds: 30
           # Holds a stopping pod while that would break a quorum, within the grace period.
           lifecycle:
             preStop:
-              httpGet: { path: "/restartz?waitSeconds=90", port: http, scheme: HTTPS }
+              httpGet: { path: "/restartz?waitSeconds=3600", port: http, scheme: HTTPS }
           # A restarted pod is ready once its replicas are in sync, so a rolling update waits for that.
           readinessProbe:
             httpGet: { path: /readyz, port: http, scheme: HTTPS }

@@ -163,12 +163,13 @@ function renderKind(kind: string, ...values: readonly string[]): readonly unknow
 }
 
 test(
-  "release: a change to node.toml restarts the pods, and a change to a Service does not",
+  "release: a change to node.toml restarts the pods, and a change to a Service or replaceNode does not",
   () => {
     const before = renderKind("StatefulSet");
     for (const value of ["configuration=[kafka]", "memoryLimit=1GiB", "superUsers={User:root}"])
       expect(renderKind("StatefulSet", "--set", value)).not.toEqual(before);
-    expect(renderKind("StatefulSet", "--set", "serviceAnnotations.a=b")).toEqual(before);
+    for (const value of ["serviceAnnotations.a=b", "storage.replaceNode=false"])
+      expect(renderKind("StatefulSet", "--set", value)).toEqual(before);
     expect(JSON.stringify(render("--set", "memoryLimit=1GiB"))).toContain(
       '\\nmemory_limit = \\"1GiB\\"\\n',
     );

@@ -7,16 +7,12 @@ import { join } from "node:path";
 import { version } from "../../package.json" with { type: "json" };
 import { exitOnSignals, removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { Sandbox } from "../harness/process/sandbox.ts";
-import { cached, needTool, root, run } from "../harness/tools/tools.ts";
+import { needTool, root } from "../harness/tools/tools.ts";
+import { needBaseImage } from "./image.ts";
 
 exitOnSignals();
 needTool("buildah", "buildah");
-/** The packages of debian:bookworm-slim, without apt. */
-const base = cached("bookworm-essential.tar", (scratch) => {
-  const options = ["--variant=essential", "--include=passwd", "bookworm", "base.tar"];
-  run([needTool("mmdebstrap", "mmdebstrap"), ...options], scratch);
-  return join(scratch, "base.tar");
-});
+const base = needBaseImage();
 
 const folder = scratchDir("container");
 const user = 10_001;

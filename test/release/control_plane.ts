@@ -8,7 +8,8 @@ import { Child, freePorts } from "../harness/process/child.ts";
 import { needCondaTool } from "../harness/tools/tools.ts";
 import { until } from "../harness/until.ts";
 
-const kubernetes = "kubernetes-server=1.34.3";
+export const etcdSpec = "etcd=3.4.16";
+export const kubernetesSpec = "kubernetes-server=1.34.3";
 const startMsMax = 300_000;
 
 export class ControlPlane {
@@ -38,13 +39,13 @@ export class ControlPlane {
     const { privateKey } = generateKeyPairSync("ec", { namedCurve: "P-256" });
     const key = plane.#write("key", privateKey.export({ type: "sec1", format: "pem" }).toString());
     const etcd = `http://127.0.0.1:${store}`;
-    plane.#run("etcd", "etcd=3.4.16", {
+    plane.#run("etcd", etcdSpec, {
       "data-dir": join(folder, "etcd"),
       "listen-client-urls": etcd,
       "advertise-client-urls": etcd,
       "listen-peer-urls": `http://127.0.0.1:${peer}`,
     });
-    plane.#run("kube-apiserver", kubernetes, {
+    plane.#run("kube-apiserver", kubernetesSpec, {
       "etcd-servers": etcd,
       "bind-address": "127.0.0.1",
       "advertise-address": "192.0.2.1",
@@ -67,8 +68,8 @@ export class ControlPlane {
     await until("the API server is ready", isReady, startMsMax);
     const client = { kubeconfig: plane.kubeconfig, "leader-elect": "false", "secure-port": "0" };
     const controllers = "statefulset,persistentvolume-binder";
-    plane.#run("kube-controller-manager", kubernetes, { ...client, controllers });
-    plane.#run("kube-scheduler", kubernetes, client);
+    plane.#run("kube-controller-manager", kubernetesSpec, { ...client, controllers });
+    plane.#run("kube-scheduler", kubernetesSpec, client);
     return plane;
   }
 

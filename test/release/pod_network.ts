@@ -3,7 +3,7 @@
 // process must have network and mount namespaces of its own.
 
 import { equal } from "node:assert/strict";
-import { mkdirSync, renameSync, symlinkSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { copyChart } from "../../release/archive/packaging.ts";
 import { formatAddress } from "../../src/base/address.ts";
@@ -112,17 +112,10 @@ export class PodNetwork {
     return Buffer.from([...response, 0xc0, 12, 0, type, 0, 1, 0, 0, 0, 5, 0, ip.length, ...ip]);
   }
 
-  /** Replaces the files of every Secret as the kubelet does, by swapping one link. */
-  async setSecret(files: Readonly<Record<string, string>>): Promise<void> {
-    const [folder, version] = [join(this.#folder, "secret"), `..${crypto.randomUUID()}`];
-    mkdirSync(join(folder, version));
+  /** Writes the files of every Secret. */
+  setSecret(files: Readonly<Record<string, string>>): void {
     for (const [name, text] of Object.entries(files))
-      writeFileSync(join(folder, version, name), text);
-    symlinkSync(version, join(folder, "..new"));
-    renameSync(join(folder, "..new"), join(folder, "..data"));
-    await this.#shell(
-      `cd secret; for file in $(ls ..data/); do [ -L $file ] || ln -s ..data/$file; done`,
-    );
+      writeFileSync(join(this.#folder, "secret", name), text);
   }
 
   /** Starts the pod with the volume that it had before. `values` is for Helm's `--set`. */

@@ -1,26 +1,24 @@
 // `bun test/release/pods.ts SCENARIO` runs the chart's pods in namespaces, with a producer. It fails if
-// a record is lost, repeated or reordered, or a write waits for over 10 s. It needs root.
+// a record is lost, repeated or reordered, or a write waits for over 10 s. It needs root. These scenarios
+// are the ones that kubernetes/main.ts does not cover:
 //
-//   updates   three rolling updates with reused addresses and stale DNS, and a certificate renewal
+//   updates   three rolling updates with reused addresses and stale DNS
 //   ipv6      one such update, on a network without IPv4
 //   staging   one pod that requires client certificates, and then grows to three
 
-import { deepEqual, ok } from "node:assert/strict";
+import { ok } from "node:assert/strict";
 import { Client } from "../../src/client/client.ts";
 import { exitOnSignals, scratchDir } from "../harness/process/child.ts";
 import { rejectionOf } from "../harness/rejection.ts";
 import { createAuthority, issueCertificate } from "../harness/servers/pki.ts";
 import { needRoot } from "../harness/tier.ts";
 import { needTool } from "../harness/tools/tools.ts";
-import { until } from "../harness/until.ts";
 import { needHelm } from "./helm.ts";
+import { verifyWrites, writeDuring } from "./numbered_writes.ts";
 import { clientHost, domain, PodNetwork } from "./pod_network.ts";
 
-const writeMsMax = 10_000;
-const firstCertificateMs = 45_000;
 /** How long the old address of a pod stays in the DNS caches of the clients and the other pods. */
 const staleMs = { client: 5000, pods: [2000, 12_000] };
-const partitions = [0, 1, 2, 3, 4, 5];
 const valuesByScenario: Readonly<Record<string, string>> = {
   updates: "replicas=3",
   ipv6: "ipv6=true",
@@ -58,9 +56,9 @@ const addressOf = (pod: number): string => `pyralog-${pod}.${domain}:9092`;
 let freeHost = 5;
 const previousHosts = new Map<number, number>();
 
-async function issue(days: number): Promise<void> {
-  const { cert, key } = await issueCertificate(authority, "CN=node", [`*.${domain}`], days);
-  await network.setSecret({
+async function writeSecret(): Promise<void> {
+  const { cert, key } = await issueCertificate(authority, "CN=node", [`*.${domain}`], 1);
+  network.setSecret({
     "tls.crt": cert,
     "tls.key": key,
     "ca.crt": authority.cert,
@@ -88,17 +86,6 @@ async function rollingUpdate(): Promise<void> {
   ok(network.staleResponseCount > 0, "DNS was stale");
 }
 
-/** No pod restarts or gets a signal until the first certificate has expired. */
-async function renewCertificate(expiresAt: number): Promise<void> {
-  await issue(1);
-  await until("the first certificate has expired", () => Date.now() > expiresAt + 1000);
-  for (const pod of network.pods.keys()) {
-    await using client = new Client({ bootstrap: [addressOf(pod)], ...login });
-    await client.admin.createTopic({ name: `renewed-${pod}`, partitions: 1 });
-  }
-  console.log("every pod accepts clients after the first certificate has expired");
-}
-
 async function grow(): Promise<void> {
   await using anonymous = new Client({
     bootstrap: [addressOf(0)],
@@ -112,54 +99,21 @@ async function grow(): Promise<void> {
   await client.admin.createTopic({ name: "wide", partitions: 1, replicas: 3 });
 }
 
-/** Writes 0, 1, 2 and so on to each partition until `work` is done, and then reads them. */
-async function produceDuring(work: () => Promise<void>): Promise<void> {
-  const bootstrap = Array.from(network.pods.keys(), addressOf);
-  await using client = new Client({ bootstrap, ...login });
-  await client.admin.createTopic({ name: "t", partitions: partitions.length });
-  const producer = client.producer();
-  const state = { isDone: false, slowestMs: 0 };
-  const write = async (partition: number): Promise<string[]> => {
-    const sent: string[] = [];
-    for (; !state.isDone; await Bun.sleep(100)) {
-      const [value, startMs] = [`${sent.length}`, performance.now()];
-      await producer.send({ topic: "t", partition, value });
-      sent.push(value);
-      state.slowestMs = Math.max(state.slowestMs, Math.ceil(performance.now() - startMs));
-      ok(state.slowestMs <= writeMsMax, `a write to t/${partition} took ${state.slowestMs} ms`);
-    }
-    return sent;
-  };
-  const [sent] = await Promise.all([
-    Promise.all(partitions.map(write)),
-    work().then(() => (state.isDone = true)),
-  ]);
-  // These end the read even if records are missing.
-  for (const partition of partitions) await producer.send({ topic: "t", partition, value: "end" });
-  const read = partitions.map((): string[] => []);
-  for await (const { partition, records } of client.consumer([{ topic: "t", from: "earliest" }])) {
-    read[partition]?.push(...records.map(({ value }) => Buffer.from(value ?? []).toString()));
-    if (read.every((each) => each.at(-1) === "end")) break;
-  }
-  deepEqual(
-    read,
-    sent.map((each) => [...each, "end"]),
-  );
-  console.log(`ok    ${sent.flat().length} records; the slowest write took ${state.slowestMs} ms`);
-}
-
 try {
-  await issue(scenario === "updates" ? firstCertificateMs / 86_400_000 : 1);
-  const expiresAt = Date.now() + firstCertificateMs;
+  await writeSecret();
   for (const pod of scenario === "staging" ? [0] : [0, 1, 2])
     await network.start(pod, 2 + pod, values);
   await network.whenReady();
-  await produceDuring(async () => {
+  await using client = new Client({
+    bootstrap: Array.from(network.pods.keys(), addressOf),
+    ...login,
+  });
+  const sent = await writeDuring(client, async () => {
     if (scenario === "staging") return grow();
     if (scenario === "ipv6") return rollingUpdate();
-    await renewCertificate(expiresAt);
     for (let round = 0; round < 3; round += 1) await rollingUpdate();
   });
+  await verifyWrites(client, sent);
 } catch (error) {
   console.error(error);
   process.exitCode = 1;

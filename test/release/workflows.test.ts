@@ -21,7 +21,10 @@ test("workflows: actionlint and shellcheck accept them, and reject mistakes", as
     output([actionlint, "-shellcheck", shellcheck, ...paths], { cwd: root, codes: [0, 1] });
   const paths = ["ci", "nightly", "release"].map((name) => `.github/workflows/${name}.yml`);
   expect(await lint(...paths)).toBe("");
-  expect(await output([shellcheck, "release/smoke.sh", ".ci/run"], { cwd: root })).toBe("");
+  const scripts = ["cluster", "images"].map((name) => `test/release/kubernetes/${name}.sh`);
+  expect(await output([shellcheck, "release/smoke.sh", ".ci/run", ...scripts], { cwd: root })).toBe(
+    "",
+  );
 
   const copy = join(folder, "ci.yml");
   writeFileSync(

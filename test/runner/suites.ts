@@ -175,6 +175,12 @@ export const suites: readonly Suite[] = [
   }),
   system.files("release", "archive and packaging", `test/release !${helmChart}`, sandbox),
   long.files("chart", "the Helm chart", helmChart, sandbox),
+  long.command(
+    "kubernetes",
+    "the chart on a real Kubernetes",
+    "bun test/release/kubernetes/main.ts",
+    machine,
+  ),
   ...["updates", "ipv6", "staging"].map((scenario) =>
     long.command(
       `pods-${scenario}`,

@@ -19,6 +19,12 @@ replicas: 3
 # To lower replicas by one, drain the last pod and give its ordinal here. 0 confirms nothing.
 drainedPod: 0
 
+# With OnDelete, an upgrade stops no pod, and a pod gets the new values when you delete it. Use it to
+# repair a pod that is not ready.
+updateStrategy: RollingUpdate
+# How long a terminating pod keeps serving while a quorum needs it. At most 86400.
+holdSeconds: 3600
+
 # server.nodes: give a pod one node for every two cores and 1Gi of memory. It can be raised later.
 nodesPerPod: 1
 
@@ -31,6 +37,7 @@ storage:
   volumePerNode: false
   # cluster.replace_node: a pod with an empty volume replaces its old disk and copies its data again.
   # Turn this off with local or hostPath volumes, which are also empty while their disk is not mounted.
+  # A change restarts no pod.
   replaceNode: true
 
 # The Secret with the keys "secret" (the cluster secret) and "admin.password". Defaults to the full

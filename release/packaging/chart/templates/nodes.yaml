@@ -1,8 +1,4 @@
 {{- $name := include "pyralog.fullname" . -}}
-{{- $scheme := ternary ", scheme: HTTPS" "" .Values.tls.enabled -}}
-{{- $secret := .Values.secret | default $name -}}
-{{- $volumes := ternary (int .Values.nodesPerPod) 1 .Values.storage.volumePerNode -}}
-{{- $account := .Values.serviceAccount.name | default (ternary $name "default" .Values.serviceAccount.create) -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -14,6 +10,16 @@ spec:
   replicas: {{ .Values.replicas }}
   # Bootstrap needs all initial voters, so the pods must start together.
   podManagementPolicy: Parallel
+  updateStrategy:
+    type: {{ .Values.updateStrategy | default "RollingUpdate" }}
+    {{- if eq .Values.updateStrategy "OnDelete" }}
+    # Removes the default that Kubernetes has filled in, which is invalid with this type.
+    rollingUpdate: null
+    {{- else }}
+    # Without this, a deleted pod could return with the old values, and server-side apply could not
+    # switch to OnDelete.
+    rollingUpdate: { partition: 0 }
+    {{- end }}
   selector:
     matchLabels:
       app.kubernetes.io/name: {{ $name }}
@@ -23,177 +29,14 @@ spec:
         {{- merge (dict) (omit .Values.podLabels "app.kubernetes.io/name") (include "pyralog.labels" . | fromYaml) | toYaml | nindent 8 }}
       annotations:
         # A node does not watch node.toml, so a new configuration must change the pod.
-        checksum/configuration: {{ include (print .Template.BasePath "/configuration.yaml") . | sha256sum }}
+        checksum/configuration: {{ include "pyralog.checksum" . }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      serviceAccountName: {{ $account }}
-      automountServiceAccountToken: false
-      {{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
-      {{- with get $.Values $key }}
-      {{ $key }}: {{ toJson . }}
-      {{- end }}
-      {{- end }}
-      # Service links would add PYRALOG_ variables that are not settings.
-      enableServiceLinks: false
-      terminationGracePeriodSeconds: 120
-      securityContext:
-        {{- if .Capabilities.APIVersions.Has "security.openshift.io/v1" }}
-        {{- omit .Values.podSecurityContext "runAsUser" "runAsGroup" "fsGroup" | toYaml | nindent 8 }}
-        {{- else }}
-        {{- toYaml .Values.podSecurityContext | nindent 8 }}
-        {{- end }}
-      {{- with .Values.zones.spread }}
-      topologySpreadConstraints:
-        - topologyKey: topology.kubernetes.io/zone
-          maxSkew: 1
-          whenUnsatisfiable: {{ . }}
-          labelSelector:
-            matchLabels:
-              app.kubernetes.io/name: {{ $name }}
-      {{- end }}
-      affinity:
-        {{- with .Values.affinity }}
-        {{- toYaml . | nindent 8 }}
-        {{- else }}
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels:
-                    app.kubernetes.io/name: {{ $name }}
-        {{- end }}
-      containers:
-        - name: node
-          image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
-          args: [--config, /etc/pyralog/node.toml]
-          env:
-            - name: PYRALOG_SERVER_NODE_ID
-              valueFrom:
-                fieldRef:
-                  fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
-            - name: POD_NAME
-              valueFrom:
-                fieldRef:
-                  fieldPath: metadata.name
-            - name: POD_NAMESPACE
-              valueFrom:
-                fieldRef:
-                  fieldPath: metadata.namespace
-            - name: PYRALOG_SERVER_ADVERTISED_ADDR
-              value: $(POD_NAME).{{ $name }}.$(POD_NAMESPACE).svc:9092
-            - name: PYRALOG_SERVER_ADVERTISED_PEER_HOST
-              value: $(POD_NAME).{{ $name }}.$(POD_NAMESPACE).svc
-            - name: PYRALOG_CLUSTER_BOOTSTRAP_SERVERS
-              value: {{ range until (min 3 .Values.replicas | int) }}{{ if . }},{{ end }}{{ $name }}-{{ . }}.{{ $name }}.$(POD_NAMESPACE).svc:7070{{ end }}
-            {{- if eq (int .Values.replicas) 1 }}
-            - name: PYRALOG_REPLICATION_REPLICATION_FACTOR
-              value: "1"
-            {{- end }}
-            {{- if .Values.ipv6 }}
-            - name: PYRALOG_SERVER_BIND_ADDR
-              value: "[::]:9092"
-            - name: PYRALOG_SERVER_HTTP_ADDR
-              value: "[::]:8080"
-            {{- end }}
-            {{- if .Values.tls.clientCaSecret }}
-            # The kubelet's probes have no certificate, so HTTP clients log in without one.
-            - name: PYRALOG_LISTENERS_HTTP_AUTHENTICATION
-              value: {{ without .Values.authentication "mTLS" | join "," | default "PLAIN" }}
-            {{- end }}
-            {{- if .Values.zones.rack }}
-            # Kubernetes 1.35 and later copy this label from the machine. Otherwise it is empty.
-            - name: PYRALOG_KAFKA_BROKER_RACK
-              valueFrom:
-                fieldRef:
-                  fieldPath: metadata.labels['topology.kubernetes.io/zone']
-            {{- end }}
-            {{- if or .Values.external.host .Values.external.domain }}
-            - name: PYRALOG_LISTENERS_EXTERNAL_BIND_ADDR
-              value: "{{ include "pyralog.wildcard" . }}:9094"
-            - name: PYRALOG_LISTENERS_EXTERNAL_ADVERTISED_ADDR
-              {{- with .Values.external.host }}
-              # The pod's ordinal is the last digit of its node port.
-              value: "{{ contains ":" . | ternary (printf "[%s]" (trimAll "[]" .)) . }}:{{ div $.Values.external.firstNodePort 10 }}$(PYRALOG_SERVER_NODE_ID)"
-              {{- else }}
-              value: $(POD_NAME).{{ .Values.external.domain }}:9094
-              {{- end }}
-            {{- end }}
-            {{- with .Values.env }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
-          ports:
-            - { name: kafka, containerPort: 9092 }
-            - { name: http, containerPort: 8080 }
-            - { name: peers, containerPort: 7070 }
-            - { name: records, containerPort: 7071 }
-          # The port opens after log recovery, once a majority of nodes is up. Restarting the pod
-          # would speed up neither.
-          startupProbe:
-            httpGet: { path: /healthz, port: http{{ $scheme }} }
-            periodSeconds: 5
-            failureThreshold: 720
-          livenessProbe:
-            httpGet: { path: /healthz, port: http{{ $scheme }} }
-            periodSeconds: 10
-            timeoutSeconds: 5
-            failureThreshold: 6
-          # Holds a stopping pod while that would break a quorum, within the grace period.
-          lifecycle:
-            preStop:
-              httpGet: { path: "/restartz?waitSeconds=90", port: http{{ $scheme }} }
-          # A restarted pod is ready once its replicas are in sync, so a rolling update waits for that.
-          readinessProbe:
-            httpGet: { path: /readyz, port: http{{ $scheme }} }
-            periodSeconds: 5
-            timeoutSeconds: 5
-          resources:
-            {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            {{- toYaml .Values.securityContext | nindent 12 }}
-          volumeMounts:
-            - { name: data, mountPath: /var/lib/pyralog }
-            {{- range untilStep 1 $volumes 1 }}
-            - { name: data-{{ . }}, mountPath: /var/lib/pyralog-{{ . }} }
-            {{- end }}
-            - { name: config, mountPath: /etc/pyralog }
-            - { name: secret, mountPath: /etc/pyralog-secret, readOnly: true }
-            {{- if .Values.tls.enabled }}
-            - { name: tls, mountPath: /etc/pyralog-tls, readOnly: true }
-            {{- end }}
-            {{- if .Values.tls.clientCaSecret }}
-            - { name: client-ca, mountPath: /etc/pyralog-client-ca, readOnly: true }
-            {{- end }}
-            {{- with .Values.extraVolumeMounts }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
-      volumes:
-        - name: config
-          configMap:
-            name: {{ $name }}
-        - name: secret
-          secret:
-            secretName: {{ $secret }}
-        {{- if .Values.tls.enabled }}
-        - name: tls
-          secret:
-            secretName: {{ .Values.tls.secret | default $secret }}
-        {{- end }}
-        {{- with .Values.tls.clientCaSecret }}
-        - name: client-ca
-          secret:
-            secretName: {{ . }}
-            items: [{ key: ca.crt, path: ca.crt }]
-        {{- end }}
-        {{- with .Values.extraVolumes }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+      {{- include "pyralog.podSpec" . | nindent 6 }}
   volumeClaimTemplates:
-    {{- range until $volumes }}
+    {{- range until (include "pyralog.volumeCount" . | int) }}
     - metadata:
         name: data{{ if . }}-{{ . }}{{ end }}
       spec:
@@ -222,7 +65,7 @@ spec:
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: {{ $account }}
+  name: {{ include "pyralog.account" . }}
   labels:
     {{- include "pyralog.labels" $ | nindent 4 }}
   {{- with .Values.serviceAccount.annotations }}
