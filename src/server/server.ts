@@ -263,8 +263,13 @@ class Node {
           this.#host.node.broker.clusterHealth.checkRestart(nodeId(server.node_id), resolve),
         ),
       isDetached: async () =>
-        !this.#host.node.broker.hasController ||
-        (server.advertised_peer_host !== null && isUnknownHost(server.advertised_peer_host)),
+        server.advertised_peer_host !== null && isUnknownHost(server.advertised_peer_host),
+      machineRank: () => {
+        const { image } = this.#host.node.broker;
+        const own = image.machineOf(nodeId(server.node_id));
+        return new Set([...image.nodes()].flatMap(({ machine }) => (machine < own ? machine : [])))
+          .size;
+      },
     };
     if (oidc !== null || this.#host.remote !== null || this.#host.tracer !== null)
       await startFetchThread();

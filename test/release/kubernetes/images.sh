@@ -13,7 +13,7 @@ buildah() {
 buildah from --name base scratch
 buildah add base "$1" /
 buildah commit --quiet base base
-buildah config --entrypoint '["sleep", "infinity"]' base
+buildah config --entrypoint '["/bin/sleep", "infinity"]' base
 buildah commit --quiet --rm base docker-archive:pause.tar:pause:1
 
 for tag in "${@:2}"; do

@@ -126,17 +126,21 @@ async function rollBackFailedUpgrade(): Promise<void> {
     await shell(`${upgrade} --set image.tag=missing`);
     await retry("kubectl get pod pyralog-2 | grep ErrImage");
     await shell(`${upgrade} --dry-run=server`);
-    await shell(takeBlock("Roll back"));
+    await shell(takeBlock("Roll back").replace("REVISION", ""));
   });
 }
 
-async function holdSecondPod(): Promise<void> {
+async function holdNeededPods(): Promise<void> {
   await breakFirstPod();
   await shell("helm rollback pyralog 2");
   setValues({ memoryLimit: "" });
   await retry("kubectl get pod pyralog-2 | grep Terminating");
+  await shell("kubectl delete pod pyralog-1 --wait=false");
   await keepingPods("1,2", () => Bun.sleep(receiveTimeoutMs + 10_000));
-  await shell("kubectl delete pod pyralog-0");
+  await keepingPods("2..2", async () => {
+    await shell("kubectl delete pod pyralog-0");
+    await retry("kubectl get pod pyralog-1 | grep Running");
+  });
 }
 
 async function scaleUp(): Promise<void> {
@@ -189,7 +193,6 @@ async function renewCertificate(): Promise<void> {
 async function reinstall(): Promise<void> {
   await breakFirstPod();
   await shell(takeBlock("Uninstall"));
-  await shell("kubectl wait --for delete pod/pyralog-{0..2} --timeout 100s");
   await shell(`${upgrade} --install`);
 }
 
@@ -233,7 +236,7 @@ try {
     ["upgrade and finalize", upgradeVersion],
     ["repair a pod with an upgrade", repairPod],
     ["roll back a failed upgrade", rollBackFailedUpgrade],
-    ["roll back while a pod is down", holdSecondPod],
+    ["roll back while a pod is down", holdNeededPods],
     ["scale up", scaleUp],
     ["scale down", scaleDown],
     ["replace a volume", () => shell(takeBlock("Replace a volume"))],

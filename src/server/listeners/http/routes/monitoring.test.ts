@@ -17,6 +17,7 @@ test("http: /restartz holds at most 64 requests until the node is safe to stop",
     {
       metrics: () => Promise.resolve(""),
       notReadyReasons: () => [],
+      machineRank: () => 2,
       isDetached: () => Promise.resolve(false),
       checkRestart: () => Promise.resolve({ safe, reasons: [], warnings: [] }),
     },
@@ -38,6 +39,7 @@ test("http: /restartz keeps its connection open until the node has been detached
   const monitoring = {
     metrics: () => Promise.resolve(""),
     notReadyReasons: () => [],
+    machineRank: () => 2,
     isDetached: () => Promise.resolve((polls += 1) > 100 || polls % 10 > 0),
     checkRestart: () => Promise.resolve({ safe: polls > 200, reasons: [], warnings: [] }),
   };
@@ -47,6 +49,28 @@ test("http: /restartz keeps its connection open until the node has been detached
   expect(identify).toHaveBeenCalledTimes(121);
 });
 
+test.each([
+  [5, 6],
+  [50, 91],
+])(
+  "http: after %d unsafe polls, /restartz releases the third machine at poll %d",
+  async (unsafe, last) => {
+    using _sleep = spyOn(Bun, "sleep").mockResolvedValue();
+    let polls = 0;
+    const monitoring = {
+      metrics: () => Promise.resolve(""),
+      notReadyReasons: () => [],
+      machineRank: () => 2,
+      isDetached: () => Promise.resolve(false),
+      checkRestart: () =>
+        Promise.resolve({ safe: (polls += 1) > unsafe, reasons: [], warnings: [] }),
+    };
+    const app = monitoringRoutes(monitoring, new AddressBudget(Infinity), sockets);
+    const { status } = await app.handle(new Request("http://localhost/restartz?waitSeconds=3600"));
+    expect([status, polls]).toEqual([200, last]);
+  },
+);
+
 test.each(["/metrics", "/restartz", loginMethodsPath])(
   "http: requests that wait for %s are charged and evicted",
   async (path) => {
@@ -55,6 +79,7 @@ test.each(["/metrics", "/restartz", loginMethodsPath])(
     const monitoring = {
       metrics: () => promise.then(() => ""),
       notReadyReasons: () => [],
+      machineRank: () => 2,
       isDetached: () => Promise.resolve(false),
       checkRestart: () => promise.then(() => ({ safe: true, reasons: [], warnings: [] })),
     };

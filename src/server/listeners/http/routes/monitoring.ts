@@ -17,8 +17,10 @@ export interface Monitoring {
   readonly notReadyReasons: () => readonly string[];
   /** Whether this machine is safe to stop. */
   readonly checkRestart: () => Promise<RestartCheck>;
-  /** Whether this node has no controller, or DNS says that its advertised peer host does not exist. */
+  /** Whether DNS says that this node's advertised peer host does not exist. */
   readonly isDetached: () => Promise<boolean>;
+  /** The number of machines with a lower ID than this one. */
+  readonly machineRank: () => number;
 }
 
 export const restartCheckSchema = Type.Object({
@@ -31,11 +33,13 @@ export const restartCheckSchema = Type.Object({
 export type RestartCheck = Static<typeof restartCheckSchema>;
 
 const restartPollMs = 500;
-/**
- * A wait ends once the node has been detached for this many polls in a row, which outlast an election.
- * The quorum is then already lost, or the cluster is being uninstalled (ADR 147).
- */
+/** A wait ends after this many polls in a row without a DNS name, as in an uninstall (ADR 147). */
 const detachedPollsMax = 20;
+/**
+ * Machines that wait for the same repair become safe together, but only one of them may stop. So after
+ * this many unsafe polls, the check must pass for as many per rank, which outlasts a usual shutdown.
+ */
+const staggerPolls = 20;
 /** The route needs no login, so beyond this the address with the most gets the current result. */
 const restartWaitersMax = 64;
 
@@ -83,20 +87,25 @@ export function monitoringRoutes(
         const deadline = performance.now() + 1000 * (query.waitSeconds ?? 0);
         const address = clientAddressOf(request, server);
         const slot = { budget: restartWaiters, address, amount: 1 };
-        for (let detachedPolls = 0; ; ) {
+        const polls = { unsafe: 0, safeInRow: 0, detachedInRow: 0 };
+        for (;;) {
           const check = await waitCharged(logins, request, server, monitoring.checkRestart());
-          if (check.safe) return check;
-          if (request.signal.aborted || performance.now() >= deadline) return status(503, check);
-          detachedCheck ??= monitoring.isDetached().then((result) => {
-            isDetached = result;
+          const result = check.safe ? check : status(503, check);
+          polls.unsafe += Number(!check.safe);
+          polls.safeInRow = check.safe ? polls.safeInRow + 1 : 0;
+          const rank = polls.unsafe < staggerPolls ? 0 : monitoring.machineRank();
+          if (polls.safeInRow > rank * staggerPolls) return result;
+          if (request.signal.aborted || performance.now() >= deadline) return result;
+          detachedCheck ??= monitoring.isDetached().then((value) => {
+            isDetached = value;
             detachedCheck = null;
           });
-          detachedPolls = isDetached ? detachedPolls + 1 : 0;
-          if (detachedPolls > detachedPollsMax) return status(503, check);
+          polls.detachedInRow = isDetached ? polls.detachedInRow + 1 : 0;
+          if (polls.detachedInRow > detachedPollsMax) return result;
           server?.timeout(request, 0);
           // Restarts the deadline of a connection without a login.
           sockets.identify(server?.port ?? 0, server?.requestIP(request) ?? null, null);
-          if ((await holdUntil(Bun.sleep(restartPollMs), slot)) === null) return status(503, check);
+          if ((await holdUntil(Bun.sleep(restartPollMs), slot)) === null) return result;
         }
       },
       {
@@ -112,7 +121,7 @@ export function monitoringRoutes(
                 minimum: 0,
                 maximum: 86_400,
                 description:
-                  "How long to wait for it to become safe (default 0). The wait also ends after 10 s without a controller, or without a DNS record for server.advertised_peer_host.",
+                  "How long to wait for it to become safe (default 0). The wait also ends after 10 s without a DNS record for server.advertised_peer_host.",
               }),
             ),
           },
