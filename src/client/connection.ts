@@ -16,6 +16,7 @@ import {
 } from "../wire/frame.ts";
 import { DecodeRejection } from "../wire/rejection.ts";
 import { Writer } from "../wire/writer.ts";
+import { connectUncached } from "./connect_uncached.ts";
 import {
   ConnectionRejectedError,
   KafkaError,
@@ -356,7 +357,7 @@ export class Connection implements Endpoint {
     );
     const { promise: secured, resolve: secure, reject: insecure } = Promise.withResolvers<void>();
     if (tls === false) secure();
-    const opening = Bun.connect({
+    const opening = connectUncached({
       hostname: host,
       port,
       ...(tls === false ? {} : { tls }),

@@ -23,8 +23,10 @@ export async function writeDuring(
       const [value, startMs] = [`${sent.length}`, performance.now()];
       await producer.send({ topic: "t", partition, value });
       sent.push(value);
-      state.slowestMs = Math.max(state.slowestMs, Math.ceil(performance.now() - startMs));
-      ok(state.slowestMs <= writeMsMax, `a write to t/${partition} took ${state.slowestMs} ms`);
+      const ms = Math.ceil(performance.now() - startMs);
+      state.slowestMs = Math.max(state.slowestMs, ms);
+      if (ms > 2000)
+        console.log(`${new Date().toISOString()} a write to t/${partition} took ${ms} ms`);
     }
     return sent;
   };
@@ -32,6 +34,7 @@ export async function writeDuring(
     Promise.all(partitions.map(write)),
     work().then(() => (state.isDone = true)),
   ]);
+  ok(state.slowestMs <= writeMsMax, `a write took ${state.slowestMs} ms`);
   console.log(`ok    the slowest write took ${state.slowestMs} ms`);
   return sent;
 }

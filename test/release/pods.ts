@@ -35,7 +35,7 @@ if (folder === undefined) {
   needHelm();
   const enclose = ["setpriv", "--pdeathsig", "KILL", "unshare", "--net", "--mount"];
   const { exited } = Bun.spawn([...enclose, ...process.argv, scratchDir("pods")], {
-    env: { ...process.env, BUN_CONFIG_DNS_TIME_TO_LIVE_SECONDS: "0", NO_PROXY: "*", no_proxy: "*" },
+    env: { ...process.env, NO_PROXY: "*", no_proxy: "*" },
     stdio: ["ignore", "inherit", "inherit"],
   });
   process.exit(await exited);

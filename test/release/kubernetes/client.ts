@@ -1,6 +1,6 @@
 // Runs in a pod, because the machine of the test may have no route to the nodes.
 //
-//   write              produces until the file /tmp/stop exists
+//   write              produces until the file /scratch/stop exists
 //   verify             reads what `write` has sent
 //   certificate HOST   prints the fingerprint of that node's certificate
 
@@ -14,7 +14,7 @@ import { verifyWrites, writeDuring } from "../numbered_writes.ts";
 const [command, host = ""] = process.argv.slice(2);
 const ca = readFileSync("/secrets/ca.crt", "utf8");
 const password = readFileSync("/secrets/admin.password", "utf8").trim();
-const sent = Bun.file("/tmp/sent.json");
+const sent = Bun.file("/scratch/sent.json");
 const client = new Client({
   bootstrap: ["pyralog-clients:9092"],
   tls: { ca },
@@ -22,7 +22,7 @@ const client = new Client({
 });
 
 if (command === "write") {
-  const whenStopped = () => until("the test ends", () => existsSync("/tmp/stop"), Infinity);
+  const whenStopped = () => until("the test ends", () => existsSync("/scratch/stop"), Infinity);
   await sent.write(JSON.stringify(await writeDuring(client, whenStopped)));
 } else if (command === "verify") await verifyWrites(client, await sent.json());
 else {

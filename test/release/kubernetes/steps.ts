@@ -16,7 +16,7 @@ const namespace = `pyralog-test-${crypto.randomUUID().slice(0, 8)}`;
 const waitMsMax = 240_000;
 const env = { KUBECONFIG: join(folder, "kubeconfig"), XDG_CONFIG_HOME: join(folder, "settings") };
 const upgrade = "helm upgrade pyralog share/helm/pyralog -f values.yaml";
-const runClient = "kubectl exec client -- env BUN_BE_BUN=1 pyralog /tmp/client.js";
+const runClient = "kubectl exec client -- env BUN_BE_BUN=1 pyralog /scratch/client.js";
 const prelude = `set -eo pipefail; pyralog() {
   if [ $1 = init ]; then command pyralog "$@"; return; fi
   kubectl exec client -- pyralog -b pyralog-clients:9092 --tls-ca /secrets/ca.crt \\
@@ -79,12 +79,18 @@ async function startClientPod(): Promise<void> {
     imagePullPolicy: "Never",
     command: ["sleep", "infinity"],
     resources: values.resources,
-    volumeMounts: [{ name: "secrets", mountPath: "/secrets" }],
+    volumeMounts: [
+      { name: "secrets", mountPath: "/secrets" },
+      { name: "scratch", mountPath: "/scratch" },
+    ],
     securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: ["ALL"] } },
   };
   const spec = {
     containers: [container],
-    volumes: [{ name: "secrets", secret: { secretName: "pyralog" } }],
+    volumes: [
+      { name: "secrets", secret: { secretName: "pyralog" } },
+      { name: "scratch", emptyDir: {} },
+    ],
     securityContext: { runAsNonRoot: true, seccompProfile: { type: "RuntimeDefault" } },
     automountServiceAccountToken: false,
     terminationGracePeriodSeconds: 1,
@@ -92,7 +98,7 @@ async function startClientPod(): Promise<void> {
   const pod = { apiVersion: "v1", kind: "Pod", metadata: { name: "client" }, spec };
   await retry(`kubectl create -f - <<< '${JSON.stringify(pod)}'`);
   await shell("kubectl wait pod/client --for condition=Ready --timeout 3m");
-  await shell("kubectl cp client.js client:/tmp/client.js");
+  await shell("kubectl cp client.js client:/scratch/client.js");
 }
 
 async function install(): Promise<void> {
@@ -246,10 +252,10 @@ try {
     await step(name, work);
     ok(producer.running, producer.log());
   }
-  await shell("kubectl exec client -- touch /tmp/stop");
+  await shell("kubectl exec client -- touch /scratch/stop");
   await until("the producer stops", () => !producer.running);
-  equal(await producer.exited, 0, producer.log());
   await step("uninstall while a pod is down, and install on the kept volumes", reinstall);
+  equal(await producer.exited, 0, producer.log());
   console.log(`${producer.log()}${await shell(`${runClient} verify`)}`);
   deepEqual([...sections.values()].flat(), [], "every command of the page has run");
 } catch (error) {
