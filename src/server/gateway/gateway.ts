@@ -20,11 +20,12 @@ import type { ClientQuotas } from "../access/quotas/client_quotas.ts";
 import { hasHeadroom, reserve } from "../process/reservations.ts";
 import type { Dispatcher } from "../requests/dispatcher.ts";
 import type { PeerRequests } from "../requests/peer_requests.ts";
-import { estimateSize } from "../requests/request.ts";
+import { estimateSize, isProduce } from "../requests/request.ts";
 import { expireBodies, type PendingBody } from "./bodies.ts";
 import { fetchChargeMaxOf } from "./fetch_memory.ts";
 import { noMemory, shuttingDown, tooManyStreams } from "./problems.ts";
-import { Router } from "./router.ts";
+import { ProduceMerger } from "./produce_merger.ts";
+import { Router, type Send } from "./router.ts";
 
 /** A long-lived request or response: NDJSON, server-sent events, a WebSocket or an RPC stream. */
 export interface Stream {
@@ -121,7 +122,7 @@ export class Gateway {
       transactionSlot: (id: string) => transactions.slotOf(id),
     };
     // Every attempt of every HTTP and RPC request passes here, so this is where logins are checked.
-    this.#router = new Router(topology, async (node, request) => {
+    const send: Send = async (node, request) => {
       const { identity } = request.caller;
       const owner = ownerOf(request.caller);
       const isDataPath = request.api === "Produce" || request.api === "Fetch";
@@ -134,6 +135,11 @@ export class Gateway {
       const isLocal = node === self || peers === null;
       const result = await (isLocal ? dispatcher.submit(request) : peers.send(node, request));
       return isResponseWithheld(identity, request.api) ? { kind: "revoked" } : result;
+    };
+    const merger = new ProduceMerger(send);
+    this.#router = new Router(topology, (node, request) => {
+      if (!isProduce(request)) return send(node, request);
+      return merger.send(node, request) as Promise<never>; // proof: the result of a Produce
     });
   }
 

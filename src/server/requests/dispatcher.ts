@@ -18,6 +18,7 @@ import {
   bodyBytesOf,
   type FailureReason,
   isKafkaApi,
+  isProduce,
   type RequestHandler,
   type RequestName,
   type RequestResult,
@@ -170,10 +171,6 @@ export class Dispatcher implements ClientConnection, RequestHandler {
   close(): void {
     assert(false, "only acks=0 closes the connection of a Produce, and it is never submitted");
   }
-}
-
-function isProduce(request: ApiRequest): request is ApiRequest<"Produce"> {
-  return request.api === "Produce";
 }
 
 /** Fetched records are views into a buffer that the next read overwrites. */

@@ -54,6 +54,10 @@ export function admitResult(
   return bytes === 0 || admitRecords?.(bytes) !== false ? result : { kind: "busy" };
 }
 
+export function isProduce(request: ApiRequest): request is ApiRequest<"Produce"> {
+  return request.api === "Produce";
+}
+
 export function isKafkaApi(name: string): name is ApiName {
   return name in apis;
 }

@@ -2,6 +2,7 @@
 // share one batch per partition, and so one append.
 
 import type { Topic } from "../../../../core/metadata/metadata.ts";
+import { callerKeyOf } from "../../../gateway/produce_merger.ts";
 import { ProduceResults, RecordBatcher } from "../../../gateway/record_batcher.ts";
 import type { Session } from "../../../gateway/session.ts";
 import type { IncomingRecord } from "../record_json.ts";
@@ -17,27 +18,23 @@ export class Coalescer {
   readonly #groups = new Map<string, Group>();
 
   /**
-   * Adds a record with acks=all. Its result is at `index` in `results` once `done` resolves. The record
+   * Adds a record. Its result is at `index` in `results` once `done` resolves. The record
    * must not be able to make the broker reject the whole batch.
    */
-  add(session: Session, topic: Topic, record: IncomingRecord) {
+  add(session: Session, topic: Topic, record: IncomingRecord, acks: number) {
     // The batch is sent with the login of its first request, so the others must end with that one.
     session.checkLogin();
-    const { principal, clientAddress, traceparent } = session.caller;
-    const { mechanism, expiresAt } = session.identity;
-    // Both the principal and the header can contain spaces.
-    const login = `${mechanism} ${expiresAt} ${principal.length} ${principal}`;
-    const key = `${topic.id} ${clientAddress} ${login} ${traceparent}`;
+    const key = `${topic.id} ${acks} ${callerKeyOf(session.caller)}`;
     const { batcher, results, appends, done } =
-      this.#groups.get(key) ?? this.#startGroup(key, session, topic);
+      this.#groups.get(key) ?? this.#startGroup(key, session, topic, acks);
     const index = results.count;
     batcher.add(record, batcher.partitionFor(record), results, appends);
     return { results, index, done };
   }
 
-  #startGroup(key: string, session: Session, topic: Topic): Group {
+  #startGroup(key: string, session: Session, topic: Topic, acks: number): Group {
     const { promise: done, resolve } = Promise.withResolvers();
-    const batcher = new RecordBatcher(session, topic, -1);
+    const batcher = new RecordBatcher(session, topic, acks);
     const group: Group = {
       batcher,
       results: new ProduceResults(),

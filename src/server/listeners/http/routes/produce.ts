@@ -223,7 +223,7 @@ async function produceDocument(
   // An out-of-range timestamp would fail the other requests in a shared batch.
   if (records.length > 1 || record?.timestamp !== nowMs || !canCoalesce(produce))
     return produceRecords(produce, records, [body]);
-  const { results, index, done } = coalescer.add(session, topic, record);
+  const { results, index, done } = coalescer.add(session, topic, record, produce.acks);
   await done;
   const problem = results.problems.get(index);
   if (problem !== undefined) throw problem;
@@ -255,7 +255,7 @@ async function produceEncoded(produce: Produce, body: Uint8Array): Promise<Respo
 /** Conditions apply to a whole batch, and one missing key or schema ID rejects a whole batch. */
 function canCoalesce({ topic, query, request: { headers } }: Produce): boolean {
   if (topic.configs.validatesKeySchema || topic.configs.validatesValueSchema) return false;
-  if (topic.compacts || query.acks !== undefined || query.partition !== undefined) return false;
+  if (topic.compacts || query.acks === "none" || query.partition !== undefined) return false;
   return !headers.has(keyHeader) && !headers.has(expectedHeader);
 }
 
