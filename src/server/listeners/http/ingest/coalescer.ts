@@ -21,7 +21,7 @@ export class Coalescer {
    * Adds a record. Its result is at `index` in `results` once `done` resolves. The record
    * must not be able to make the broker reject the whole batch.
    */
-  add(session: Session, topic: Topic, record: IncomingRecord, acks: number) {
+  add(session: Session, topic: Topic, record: IncomingRecord, acks = -1) {
     // The batch is sent with the login of its first request, so the others must end with that one.
     session.checkLogin();
     const key = `${topic.id} ${acks} ${callerKeyOf(session.caller)}`;
