@@ -5,7 +5,7 @@ import { ErrorCode } from "../../src/base/error_code.ts";
 import { type Effects, internalCaller } from "../../src/contracts/host/node_contract.ts";
 import { slot } from "../../src/base/ids.ts";
 import { shareBackoffsMax } from "../../src/limits/limits.ts";
-import { AcknowledgeType } from "../../src/contracts/log/share.ts";
+import { AcknowledgeType, ShareSessionEpoch } from "../../src/contracts/log/share.ts";
 import { clientStreamsMax } from "../../src/core/broker/client_proposals.ts";
 import { concatBytes } from "../../src/base/arrays.ts";
 import { decodeMessage } from "../../src/core/partition/peer_messages.ts";
@@ -104,6 +104,19 @@ test("share state: late loads and saves do not undo a confirmed accept", () => {
   expect([worker.take(), worker.settle(0, 8)]).toEqual(["0-9", 0]);
   messages.deliver();
   expect([progressOf(cluster, index)?.startOffset, worker.settle(9, 9)]).toEqual([9, 0]);
+});
+
+test("share state: a fetch without a session does not wait on after its state has failed to load", () => {
+  const { cluster, index, worker } = startApart();
+  holdMessages(worker.node);
+  const request = {
+    shareSessionEpoch: ShareSessionEpoch.sessionless,
+    maxRecords: 0,
+    maxWaitMs: 60_000,
+  };
+  const poll = new Worker(cluster, "b", index).startFetch(request);
+  cluster.tick(12_000, 100);
+  expect(poll()?.responses[0]?.partitions[0]?.errorCode).toBe(ErrorCode.NOT_LEADER_OR_FOLLOWER);
 });
 
 test("share state: a save of the previous leader is rejected", () => {

@@ -315,11 +315,17 @@ export class ShareFetches {
     return !authorizer.isEnabled || authorizer.isAllowed(call, "Read", "Group", session.group);
   }
 
-  /** Whether the client has to change its request. Other errors wait, so that it does not spin. */
-  #mustReroute({ parts }: Job): boolean {
+  /**
+   * Whether the client has to change its request. Other errors wait, so that it does not spin. An HTTP
+   * request backs off by itself, and would wait up to a minute without a partition that failed to load.
+   */
+  #mustReroute({ parts, session }: Job): boolean {
     return (
       parts.every(({ isRejected }) => isRejected) ||
-      parts.some(({ isRejected, code }) => isRejected && code === ErrorCode.NOT_LEADER_OR_FOLLOWER)
+      parts.some(
+        ({ isRejected, code }) =>
+          (isRejected || session.isTemporary) && code === ErrorCode.NOT_LEADER_OR_FOLLOWER,
+      )
     );
   }
 

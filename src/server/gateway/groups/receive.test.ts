@@ -150,3 +150,43 @@ test("receive: a group counts as started only after an authorized probe has succ
   errorCode = ErrorCode.NONE;
   expect([await probesUntil("acquiring"), await probesUntil("acquiring")]).toEqual([2, 0]);
 });
+
+/** Three leaders that always have a record. The first leads ten of twelve partitions. */
+function busySessionOf(onAcquire: (leader: number, signal: AbortSignal) => void) {
+  const records = buildBatch([{ key: null, value: null, timestamp: 0 }]);
+  const acquiredRecords = [{ firstOffset: 0, lastOffset: 0, deliveryCount: 1 }];
+  const partitions = [{ partitionIndex: 0, errorCode: 0, records, acquiredRecords }];
+  const base = sessionOf(new Budget(8_000_000), partitions, () => null);
+  return {
+    ...base,
+    gateway: {
+      ...base.gateway,
+      polls: new Set<AbortController>(),
+      leaderOf: (slot: number) => Math.max(1, slot - 8),
+    },
+    topic: () => ({ id: noTopicId, slots: [...Array(12).keys()] }),
+    requestAt(leader: number, _api: string, request: { maxRecords: number }, signal: AbortSignal) {
+      if (request.maxRecords > 0) onAcquire(leader, signal);
+      return base.requestAt();
+    },
+  };
+}
+
+test("receive: the leaders take turns", async () => {
+  let order = "";
+  const session = busySessionOf((leader) => (order += leader));
+  for (let i = 0; i < 8; i += 1) {
+    const receive = new Receive(session as never, "turns", "t");
+    await receive.next(1, 0);
+    receive.stop();
+  }
+  expect(order).toContain("123123");
+});
+
+test("receive: a shutdown does not cancel an acquisition", async () => {
+  const session = busySessionOf((_, signal) => {
+    for (const poll of session.gateway.polls) poll.abort();
+    signal.throwIfAborted();
+  });
+  expect((await new Receive(session as never, "stopping", "t").next(1, 0))?.page.count).toBe(1);
+});

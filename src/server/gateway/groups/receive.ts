@@ -57,6 +57,9 @@ const startIntervalMs = 5000;
 /** By group and topic: those that this node has started at every leader within the interval. */
 const started = new Set<number>();
 const startedMax = 1000;
+/** By group and topic, least recently used first: the leader of this node's latest delivery. */
+const lastLeaders = new Map<number, NodeId>();
+const lastLeadersMax = 10_000;
 /** A partition with one of these errors does not keep the others from being read. */
 const transientCodes: ReadonlySet<number> = new Set([
   ErrorCode.NOT_LEADER_OR_FOLLOWER,
@@ -65,12 +68,20 @@ const transientCodes: ReadonlySet<number> = new Set([
   ErrorCode.KAFKA_STORAGE_ERROR,
 ]);
 
+function rememberLeader(key: number, leader: NodeId): void {
+  lastLeaders.delete(key);
+  const [oldest = key] = lastLeaders.set(key, leader).keys();
+  if (lastLeaders.size > lastLeadersMax) lastLeaders.delete(oldest);
+}
+
 export class Receive {
   readonly #session: Session;
   readonly #group: string;
   readonly #topicName: string;
   readonly #holder = crypto.getRandomValues(new Uint8Array(8)).toHex();
   readonly #abort = new AbortController();
+  /** A shutdown fires only `#abort`, because a canceled acquisition can leave its records locked. */
+  readonly #stopped = new AbortController();
   readonly #memory: FetchMemory;
   /** Outlasts `stop`, because a worker may still be decoding the records. */
   readonly #acquired: AcquiredRecords;
@@ -96,6 +107,7 @@ export class Receive {
   stop(): void {
     this.#memory.close();
     this.#abort.abort();
+    this.#stopped.abort();
     this.#session.gateway.polls.delete(this.#abort);
   }
 
@@ -123,7 +135,10 @@ export class Receive {
             partitions,
             maxRecords + surplus,
           ).finally(() => this.#acquired.resize(0));
-          if (received !== null) return received;
+          if (received !== null) {
+            rememberLeader(this.#keyOf(topic), leader);
+            return received;
+          }
           if (this.#gapCount === 0) break;
           if (performance.now() - start >= Math.max(waitMs, retryMsMax)) throw busy();
         }
@@ -141,7 +156,7 @@ export class Receive {
    * a record from one leader would leave the others to skip what is produced next.
    */
   async #startGroup(leaders: Map<NodeId, PartitionIndex[]>, topic: Topic): Promise<void> {
-    const key = keyIdOf(topic.id + this.#group);
+    const key = this.#keyOf(topic);
     if (leaders.size === 1 || started.has(key)) return;
     const signal = AbortSignal.any([this.#abort.signal, AbortSignal.timeout(startWaitMs)]);
     const probes = await Promise.allSettled(this.#probe(leaders, topic, 0, signal));
@@ -174,12 +189,23 @@ export class Receive {
     );
   }
 
-  /** Requests start at different partitions, so that a backlog in one cannot starve the others. */
-  #leadersOf({ slots }: Topic): Map<NodeId, PartitionIndex[]> {
+  #keyOf(topic: Topic): number {
+    return keyIdOf(topic.id + this.#group);
+  }
+
+  /**
+   * A response has the records of one leader, so the leaders take turns. By chance alone, a leader of few
+   * partitions could be passed over dozens of times. Its partitions start at a random one.
+   */
+  #leadersOf(topic: Topic): Map<NodeId, PartitionIndex[]> {
+    const { slots } = topic;
     const { gateway } = this.#session;
     const first = Math.floor(Math.random() * slots.length);
     const order = Array.from(slots, (_, i) => partitionIndex((first + i) % slots.length));
-    return Map.groupBy(order, (index) => gateway.leaderOf(slot(elementAt(slots, index))));
+    const leaders = Map.groupBy(order, (index) => gateway.leaderOf(slot(elementAt(slots, index))));
+    const last = lastLeaders.get(this.#keyOf(topic));
+    if (last === undefined) return leaders;
+    return new Map([...leaders].sort(([a], [b]) => Number(a <= last) - Number(b <= last) || a - b));
   }
 
   #request(
@@ -243,7 +269,7 @@ export class Receive {
     const sentAt = Date.now();
     const request = this.#request(topic, partitions, maxRecords, 0);
     const response = await session
-      .requestAt(leader, "ShareFetch", request, this.#abort.signal, { acquired: this.#acquired })
+      .requestAt(leader, "ShareFetch", request, this.#stopped.signal, { acquired: this.#acquired })
       .catch((error: unknown) => {
         if (!(error instanceof Problem) || error.slug !== "not-leader") throw error;
         this.#failure = error;
