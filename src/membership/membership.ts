@@ -57,7 +57,7 @@ export function isFenced(code: number): boolean {
 }
 
 export class Membership {
-  readonly id = crypto.randomUUID();
+  readonly id: string;
   /** The member epoch; 0 until the member has joined. */
   epoch = joinEpoch;
   /** The partitions that the host may start to use. The array is replaced when they change. */
@@ -71,7 +71,9 @@ export class Membership {
   #isLeaving = false;
   #wake = (): void => undefined;
 
-  constructor(subscription: Subscription, host: MembershipHost) {
+  /** With the `id` of a current member, it takes over that member's assignment. */
+  constructor(subscription: Subscription, host: MembershipHost, id: string = crypto.randomUUID()) {
+    this.id = id;
     this.subscription = subscription;
     this.#host = host;
     this.#finished = this.#run();

@@ -61,6 +61,7 @@ import type { Signals } from "./process/signals.ts";
 import { planReload, type ReloadPlan } from "./config/reload.ts";
 import { Listeners } from "./listeners/listeners.ts";
 import type { Gateway } from "./gateway/gateway.ts";
+import type { LeaseService } from "./gateway/groups/lease_service.ts";
 import { MachineLink, mergeMetrics } from "./machine/machine_link.ts";
 import type { StopCause } from "./machine/messages.ts";
 import { loadedRegistry, loadRegistry } from "./registry/loader.ts";
@@ -230,6 +231,9 @@ class Node {
     const bound = { ...config.server, bind_addr: listeners.address };
     const dispatcher = new Dispatcher(host, advertisedAddress(bound));
     node.#dispatcher = dispatcher;
+    let leases: Promise<LeaseService> | undefined;
+    dispatcher.leases = async (request) =>
+      (await (leases ??= node.#loadLeases(dispatcher))).submit(request);
     node.#peerRequests = dataPeers?.requests ?? null;
     if (dataPeers !== null) dataPeers.requests.handler = dispatcher.forwarded;
     host.validator.schemas = {
@@ -283,6 +287,12 @@ class Node {
     const { Gateway } = await import("./gateway/gateway.ts");
     this.#gateway ??= new Gateway(this.#host, dispatcher, this.#peerRequests, this.#log);
     return this.#gateway;
+  }
+
+  /** A node without an HTTP listener can be the coordinator of a group that is polled. */
+  async #loadLeases(dispatcher: Dispatcher): Promise<LeaseService> {
+    const { LeaseService } = await import("./gateway/groups/lease_service.ts");
+    return new LeaseService(await this.#loadGateway(dispatcher));
   }
 
   /** Loads the registry on the first scrape, to keep startup fast. */

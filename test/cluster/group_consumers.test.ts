@@ -253,10 +253,12 @@ test("http poll: from=latest loses nothing to an expired lease, and partitions t
   const options = { from: "latest", leaseMs: 1, maxRecords: 1 };
   expect((await poll(2, "latest", { ...options, waitMs: 0 })).values).toEqual([]);
   await produce("latest", [2, 3]);
-  for (const value of [2, 3, 2]) {
-    expect((await poll(2, "latest", options)).values).toEqual([value]);
+  const seen: number[] = [];
+  for (const node of nodes) {
+    seen.push(...(await poll(node, "latest", options)).values);
     await Bun.sleep(2 * options.leaseMs);
   }
+  expect(seen.join()).toBeOneOf(["2,3,2", "3,2,3"]);
 });
 
 test("http poll: a leased partition moves to another member only after the acknowledgment", async () => {
@@ -270,7 +272,7 @@ test("http poll: a leased partition moves to another member only after the ackno
   // Without polls, the node leaves the group.
   await member.owns(2);
   await member.stop();
-  expect(seen).toEqual([0, 1]);
+  expect(sorted(seen)).toEqual([0, 1]);
 });
 
 test("groups: concurrent HTTP workers on every node and a Bun member get each record once", async () => {
@@ -284,7 +286,7 @@ test("groups: concurrent HTTP workers on every node and a Bun member get each re
     }
   });
   const member = startMember("mixed", seen);
-  await member.owns(1);
+  await member.owns(2);
   await produce("mixed", range(100, 200));
   await Promise.all(workers);
   await member.stop();
@@ -308,6 +310,31 @@ test("groups: read_committed members commit past markers and aborted records", a
   await ack(3, "txn", lease);
   const [end] = await committed("txn-bun");
   expect([end, ...(await committed("txn"))]).toEqual([6, 6]);
+});
+
+test("http poll: every node serves every partition, and a lease survives its coordinator", async () => {
+  await create("any", 1, 5);
+  for (const node of nodes) {
+    const { lease, values } = await poll(node, "any", { maxRecords: 1, waitMs: 0 });
+    expect([values, await ack(node, "any", lease)]).toEqual([[node - 1], "ok"]);
+  }
+  const coordinator = (await client.admin.topic("__consumer_offsets")).partitions[0]?.leader ?? -1;
+  const other = (coordinator % nodes.length) + 1;
+  const { lease } = await poll(coordinator, "any", { maxRecords: 1, leaseMs: 300_000 });
+  await cluster.server(coordinator).kill9();
+  await until(
+    "the group has a coordinator",
+    async () => (await http(other, "GET", "v1/groups/any")).status === 200,
+  );
+  expect((await poll(other, "any", { waitMs: 1000 })).values).toEqual([]);
+  expect(await ack(other, "any", lease)).toBe("ok");
+  expect((await poll(other, "any")).values).toEqual([4]);
+  expect(await membersOf("any")).toHaveLength(1);
+  await cluster.server(coordinator).start();
+  await until(
+    "the node has caught up",
+    async () => (await http(other, "GET", "restartz")).status === 200,
+  );
 });
 
 test("group consumer: rebalances, new partitions and a coordinator failure repeat nothing", async () => {

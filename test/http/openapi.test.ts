@@ -1,7 +1,7 @@
 // The OpenAPI document and Swagger UI.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { get, type HttpServer, startHttp } from "./http.ts";
+import { get, type HttpServer, send, startHttp } from "./http.ts";
 
 let node: HttpServer;
 let base: string;
@@ -32,6 +32,50 @@ test("http: the document lists the media types that routes really use", async ()
   expect(Object.keys(post.requestBody.content)).toEqual(["application/json"]);
   expect(Object.keys(post.responses[201].content)).toEqual(["application/json"]);
   expect(Object.keys(post.responses[409].content)).toEqual(["application/problem+json"]);
+});
+
+test("http: operations and objects have names, and integers have a width", async () => {
+  const { body } = await get(`${base}/openapi.json`);
+  const models = new Set(Object.values(body.components.schemas));
+  const faults: string[] = [];
+  JSON.stringify(body, (key, value) => {
+    const isUnnamed = Object.keys(value?.properties ?? {}).length > 0 && !models.has(value);
+    const lacksWidth = [value?.type].flat().includes("integer") && value.format === undefined;
+    const isFromPath = key === "operationId" && /^(get|put|post|patch|head|delete)V1/.test(value);
+    if (isUnnamed || lacksWidth || isFromPath) faults.push(JSON.stringify(value));
+    return value;
+  });
+  expect(faults).toEqual([]);
+  expect(body.components.schemas.ConsumerRecord.properties.offset.format).toBe("int64");
+});
+
+test("http: an optional field may be null", async () => {
+  const post = async (path: string, body: object) =>
+    (await send(`${base}/v1/${path}`, "POST", body)).status;
+  expect(await post("topics", { name: "t", partitions: 1, config: null })).toBe(201);
+  expect(await post("topics", { name: "u", partitons: null })).toBe(422);
+  const unset = {
+    key: null,
+    keyBase64: null,
+    value: null,
+    valueBase64: null,
+    partition: null,
+    headers: null,
+  };
+  const binary = {
+    ...unset,
+    keyBase64: "aw==",
+    valueBase64: "dg==",
+    headers: [{ key: "h", name: null }],
+  };
+  expect(await post("topics/t/records", { ...unset, records: [binary] })).toBe(200);
+  expect(await post("topics/t/records", { ...unset, records: null })).toBe(200);
+  expect(await post("topics/t/records", { value: 1, records: [binary] })).toBe(422);
+  expect(await post("topics/t/records", { records: null })).toBe(422);
+  expect((await get(`${base}/v1/topics/t/records`)).body.records).toMatchObject([
+    { key: "k", value: "v" },
+    { key: null, value: null },
+  ]);
 });
 
 test("http: the node serves Swagger UI and all its assets", async () => {

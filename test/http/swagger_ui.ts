@@ -5,7 +5,7 @@ import { needTool } from "../harness/tools/tools.ts";
 import { until } from "../harness/until.ts";
 import { get, send, startHttp } from "./http.ts";
 
-const operation = "#operations-Records-postV1TopicsByTopicRecords";
+const operation = "#operations-Records-produce";
 const statusCell = `${operation} .live-responses-table tbody .response-col_status`;
 
 export interface BrowserResult {

@@ -19,11 +19,19 @@ import { userRoutes } from "../../src/server/listeners/http/routes/users.ts";
 import { Rpc } from "../../src/server/listeners/rpc/rpc.ts";
 import { recordStats } from "../../src/server/observability/record_stats.ts";
 import { BodyWriter } from "../harness/kafka/connection.ts";
+import { generateDocument } from "../../src/server/listeners/http/openapi/document.ts";
 import { until } from "../harness/until.ts";
 import { startGateway } from "./in_process_gateway.ts";
 
 const { node, host, requests, responses, connections, log, gateway, app, handle, post, writer } =
   await startGateway();
+
+test("http: the OpenAPI document does not depend on which routes have been used", async () => {
+  const generate = async () => JSON.parse(await generateDocument(app.routes, "1"));
+  const before = await generate();
+  for (const route of app.routes) route.compile();
+  expect(await generate()).toEqual(before);
+});
 
 test("http: an NDJSON upload ends with its login", async () => {
   const body = new ReadableStream({ start: (to) => to.enqueue(Buffer.from('{"value":1}\n')) });
@@ -332,4 +340,21 @@ test("http: a reset does not look up its topic for each partition", async () => 
   const response = await post("/v1/groups/once/reset", { to: "latest", topics: ["wide"] });
   expect(await response.json()).toMatchObject({ lag: 0 });
   expect(lookups.mock.calls.length).toBeLessThan(10);
+});
+
+test("http: a lease from before an upgrade is finalized can be acknowledged, also afterward", async () => {
+  const poll = async () => {
+    const response = await post("/v1/groups/old/poll", {
+      topic: "wide",
+      maxRecords: 1,
+      waitMs: 20_000,
+    });
+    return (await response.json()) as { lease: string; records: object[] };
+  };
+  const ack = async (lease: string) => (await post("/v1/groups/old/ack", { lease })).status;
+  using level = spyOn(gateway, "sharesLeases").mockReturnValue(false);
+  expect(await ack((await poll()).lease)).toBe(204);
+  const { lease, records } = await poll();
+  level.mockReturnValue(true);
+  expect([records, await ack(lease)]).toMatchObject([[{ offset: 1 }], 204]);
 });

@@ -4,6 +4,7 @@ import { afterAll, expect } from "bun:test";
 import { partitionIndex } from "../../src/base/ids.ts";
 import { anonymousIdentity } from "../../src/server/access/auth/identity.ts";
 import { Gateway } from "../../src/server/gateway/gateway.ts";
+import { LeaseService } from "../../src/server/gateway/groups/lease_service.ts";
 import { RecordBatcher, sendRecords } from "../../src/server/gateway/record_batcher.ts";
 import { Session } from "../../src/server/gateway/session.ts";
 import { createApi } from "../../src/server/listeners/http/api.ts";
@@ -30,7 +31,10 @@ export async function startGateway() {
   const { requests, responses, connections } = host.budgets;
   const warn = (event: string) => expect(event).not.toBe("http-response-invalid");
   const log = { debug() {}, info() {}, warn, error: console.error };
-  const gateway = new Gateway(host, new Dispatcher(host, { host: "", port: 0 }), null, log);
+  const dispatcher = new Dispatcher(host, { host: "", port: 0 });
+  const gateway = new Gateway(host, dispatcher, null, log);
+  const leases = new LeaseService(gateway);
+  dispatcher.leases = (request) => leases.submit(request);
   const app = createApi(gateway, {} as never, () => {}).listen({
     hostname: "127.0.0.1",
     port: 0,

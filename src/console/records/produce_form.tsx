@@ -57,17 +57,18 @@ async function produce(topic: string, field: Fields, file: File | undefined): Pr
     query,
     body,
   });
-  if ("offsets" in result) {
+  if (result.offsets !== undefined) {
     const failures = result.offsets.filter((each) => "problem" in each);
-    if (file) return summarize(result.offsets.length, failures.length, failures[0]?.problem.detail);
+    if (file)
+      return summarize(result.offsets.length, failures.length, failures[0]?.problem?.detail);
     const [first] = result.offsets;
-    if (first === undefined || "problem" in first) throw new Error(first?.problem.detail);
+    if (first === undefined || "problem" in first) throw new Error(first?.problem?.detail);
     return `Produced to partition ${first.partition} at offset ${first.offset}`;
   }
-  const [failure] = result.problems;
+  const [failure] = result.problems ?? [];
   return summarize(
-    result.lines,
-    result.failed,
+    result.lines ?? 0,
+    result.failed ?? 0,
     `Line ${failure?.line}: ${failure?.problem.detail}`,
   );
 }

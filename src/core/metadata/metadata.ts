@@ -82,6 +82,7 @@ export {
   describeOldLevel,
   catchUpLevel,
   featureLevelMax,
+  sharedLeaseLevel,
   featureLevelMin,
   trimSnapshotLevel,
   featureName,

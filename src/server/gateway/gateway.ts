@@ -11,7 +11,7 @@ import { type Budgets, ownerOf, storedRecordsBytesMaxOf } from "../../limits/mem
 import type { SocketTable } from "../runtime/socket_table.ts";
 import type { Caller } from "../../contracts/host/node_contract.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
-import type { Topic, Authorizer } from "../../core/metadata/metadata.ts";
+import { type Authorizer, sharedLeaseLevel, type Topic } from "../../core/metadata/metadata.ts";
 import type { Host } from "../host/host.ts";
 import type { AuditLog } from "../access/audit_log.ts";
 import { isResponseWithheld } from "../access/auth/identity.ts";
@@ -61,6 +61,13 @@ export class Gateway {
   readonly clusterId: () => string;
   /** Only for choosing the node that a request goes to. */
   readonly leaderOf: (slot: Slot) => NodeId;
+  readonly nodeId: NodeId;
+  /** Undefined until `__consumer_offsets` exists. */
+  readonly coordinatorOf: (group: string) => { node: NodeId; epoch: number } | undefined;
+  /** Whether a group's HTTP member runs on its coordinator. */
+  readonly sharesLeases: () => boolean;
+  /** Whether the cluster has a password for the principal. */
+  readonly isStoredUser: (principal: string) => boolean;
   readonly audit: AuditLog;
   readonly quotas: ClientQuotas;
   readonly budgets: Budgets;
@@ -98,6 +105,16 @@ export class Gateway {
     this.authorizer = image.authorizer;
     this.clusterId = () => image.clusterId;
     this.leaderOf = (slot) => image.leaderOf(slot);
+    this.nodeId = settings.nodeId;
+    this.coordinatorOf = (group) => {
+      const slot = groups.slotOf(group);
+      return slot === undefined
+        ? undefined
+        : { node: image.leaderOf(slot), epoch: image.epochOf(slot) };
+    };
+    this.sharesLeases = () => image.featureLevel >= sharedLeaseLevel;
+    this.isStoredUser = (principal) =>
+      image.users.get(principal.replace(/^User:/, "")) !== undefined;
     this.audit = host.audit;
     this.quotas = host.quotas;
     this.budgets = host.budgets;
@@ -134,6 +151,8 @@ export class Gateway {
       if (identity?.isValid() === false) return { kind: "revoked" };
       const isLocal = node === self || peers === null;
       const result = await (isLocal ? dispatcher.submit(request) : peers.send(node, request));
+      // A poll checks its login again before it returns records.
+      if (request.api === "LeasePartitions") return result;
       return isResponseWithheld(identity, request.api) ? { kind: "revoked" } : result;
     };
     const merger = new ProduceMerger(send);

@@ -19,6 +19,7 @@ import {
   batchHeaderBytes,
   batchLastOffsetDelta,
 } from "../../wire/batch.ts";
+import { FetchEstimate } from "./fetch_estimate.ts";
 import { FetchMemory, heldBytesOf } from "./fetch_memory.ts";
 import { formatPositions, Page } from "./page.ts";
 import { type DecompressError, decompressReasons } from "../validation/compression.ts";
@@ -37,6 +38,7 @@ export { formatPositions };
 
 /** Next offset by partition. */
 export type Positions = Map<PartitionIndex, number>;
+type Position = readonly [partition: PartitionIndex, offset: number];
 
 export interface FetchedPartition {
   readonly partition: PartitionIndex;
@@ -59,7 +61,7 @@ const sessionless = -1;
 
 function requestOf(
   topic: Topic,
-  positions: readonly (readonly [PartitionIndex, number])[],
+  positions: readonly Position[],
   waitMs: number,
   bytesMax: number,
   isolation: Isolation,
@@ -106,8 +108,11 @@ export class Poll {
   #unread: Unread[] = [];
   /** The size of the last fetch, all of which stays in memory while a part is unread. */
   #fetchedBytes = 0;
-  /** The partition to read first. It rotates, so that a backlog cannot starve other partitions. */
-  firstPartition = 0;
+  /**
+   * The index in `positions` of the partition to read first. It rotates, so that a backlog cannot
+   * starve other partitions.
+   */
+  #firstIndex = 0;
 
   constructor(
     session: Session,
@@ -158,9 +163,74 @@ export class Poll {
    * `UndecodableRecord` only if the page is empty, so that skipping that record loses no other.
    */
   async next(limit: number, waitMs: number): Promise<Page> {
-    if (this.#unread.length === 0 || this.#abort.signal.aborted) await this.#refill(waitMs);
-    // A slow client can take long to read what one fetch has returned.
-    else this.#session.authorize("Read", "Topic", this.#topic.name);
+    if (this.#unread.length === 0 || this.#abort.signal.aborted) {
+      this.#keep(await this.fetch(waitMs));
+      this.#rotatePast(this.#unread[0]?.partition);
+    } else {
+      // A slow client can take long to read what one fetch has returned.
+      this.#session.authorize("Read", "Topic", this.#topic.name);
+    }
+    return this.#cutPage(limit);
+  }
+
+  /**
+   * Like `next`, for a caller that reads no further page. It fetches only what `limit` records are
+   * likely to take, and starts over with a larger fetch if that leaves the page short.
+   */
+  async readOnce(limit: number, waitMs: number): Promise<Page> {
+    const session = this.#session;
+    const estimate = FetchEstimate.of(this.#topic);
+    const starts = this.#rotated();
+    const deadline = performance.now() + waitMs;
+    const bytesMax = Math.min(this.#bytesMax, session.fetchBytesMax);
+    let count = estimate.partitionCountFor(starts, limit);
+    for (let bytes = 0; ; count = starts.length) {
+      bytes = Math.min(bytesMax, Math.max(4 * bytes, estimate.bytesFor(limit)));
+      const isPartial = count < starts.length;
+      const fetched = await (isPartial
+        ? this.#tryFetch(starts.slice(0, count), bytes)
+        : this.#fetch(starts, Math.max(0, Math.ceil(deadline - performance.now())), bytes));
+      estimate.update(fetched);
+      this.#keep(fetched);
+      const first = this.#unread[0]?.partition;
+      const page = await this.#cutPage(limit);
+      const hasMore = fetched.some(
+        ({ partition, end }) => (this.positions.get(partition) ?? end) < end,
+      );
+      const isCutOff = hasMore && first !== undefined;
+      const isFull =
+        page.count >= limit || this.#unread.length > 0 || (isCutOff && bytes >= bytesMax);
+      if (isFull && (hasMore || isPartial)) this.#rotatePast(first);
+      if (isFull || !(isCutOff || isPartial)) return page;
+      for (const [partition, at] of starts) this.positions.set(partition, at);
+    }
+  }
+
+  /** The positions as a `from` value, beginning with the partition whose turn is next. */
+  get cursor(): string {
+    return formatPositions(new Map(this.#rotated()));
+  }
+
+  /** Continues the rotation of a `cursor`. Any other `from` value has no effect. */
+  resumeRotation(from: string): void {
+    const first = Number(/^(\d+):/.exec(from)?.[1]);
+    this.#firstIndex = Math.max(0, this.#indexOf(first));
+  }
+
+  #rotatePast(partition: number | undefined): void {
+    this.#firstIndex = this.#indexOf(partition) + 1;
+  }
+
+  #indexOf(partition: number | undefined): number {
+    return [...this.positions.keys()].findIndex((each) => each === partition);
+  }
+
+  #rotated(): Position[] {
+    const all = [...this.positions];
+    return [...all.slice(this.#firstIndex), ...all.slice(0, this.#firstIndex)];
+  }
+
+  async #cutPage(limit: number): Promise<Page> {
     const roomBytes = Math.max(this.#session.readBytesMax, this.#memory.largestBytes);
     const bytes = Math.min(Math.max(this.#bytesMax, decodedBytesMax), roomBytes);
     const budget = { records: limit, bytes, headers: decodedHeadersMax };
@@ -185,10 +255,9 @@ export class Poll {
     this.#memory.holdOnly((this.#unread.length > 0 ? this.#fetchedBytes : 0) + bytes);
   }
 
-  async #refill(waitMs: number): Promise<void> {
-    const fetched = (await this.fetch(waitMs)).filter(({ records }) => records.length > 0);
+  #keep(all: readonly FetchedPartition[]): void {
+    const fetched = all.filter(({ records }) => records.length > 0);
     this.#fetchedBytes = fetched.reduce((sum, { records }) => sum + records.length, 0);
-    this.firstPartition = (fetched[0]?.partition ?? -1) + 1;
     this.#unread = fetched.map((each) => ({ ...each, filter: new BatchFilter(each.aborted) }));
   }
 
@@ -199,16 +268,40 @@ export class Poll {
   }
 
   /** Returns the stored batches at the positions, which change only if they are clamped. */
-  async fetch(waitMs: number): Promise<readonly FetchedPartition[]> {
-    const compare = (a: number, b: number): number =>
-      Number(a < this.firstPartition) - Number(b < this.firstPartition) || a - b;
-    const positions = [...this.positions].sort(([a], [b]) => compare(a, b));
-    const request = requestOf(this.#topic, positions, waitMs, this.#bytesMax, this.#isolation);
+  fetch(waitMs: number): Promise<readonly FetchedPartition[]> {
+    return this.#fetch(this.#rotated(), waitMs, this.#bytesMax);
+  }
+
+  /** Returns nothing if a leader is unavailable, because other partitions may have records. */
+  async #tryFetch(
+    positions: readonly Position[],
+    bytesMax: number,
+  ): Promise<readonly FetchedPartition[]> {
+    try {
+      return await this.#fetch(positions, 0, bytesMax, false);
+    } catch (error) {
+      if (error instanceof Problem && (error.status === 503 || error.status === 404)) return [];
+      throw error;
+    }
+  }
+
+  /** The result is in the order of `positions`. */
+  async #fetch(
+    positions: readonly Position[],
+    waitMs: number,
+    bytesMax: number,
+    canRetry = true,
+  ): Promise<readonly FetchedPartition[]> {
+    const request = requestOf(this.#topic, positions, waitMs, bytesMax, this.#isolation);
     this.#memory.reset();
-    const { responses } = await this.#session.fetch(request, this.#abort.signal, this.#memory);
-    const partitions = partitionsIn(responses).sort((a, b) =>
-      compare(a.partitionIndex, b.partitionIndex),
+    const { responses } = await this.#session.fetch(
+      request,
+      this.#abort.signal,
+      this.#memory,
+      canRetry,
     );
+    const byIndex = new Map(partitionsIn(responses).map((each) => [each.partitionIndex, each]));
+    const partitions = positions.flatMap(([partition]) => byIndex.get(partition) ?? []);
     const fetched: FetchedPartition[] = [];
     for (const {
       partitionIndex,

@@ -33,7 +33,8 @@ import {
   type ApiRequest,
   bodyBytesOf,
   estimateSize,
-  isKafkaApi,
+  isPeerApi,
+  peerApis,
   type RequestBody,
   type RequestName,
   type ResponseBody,
@@ -208,7 +209,7 @@ export class Session implements Endpoint, Cluster {
    * requests. Many results can arrive together, so it also needs a time slice to continue.
    */
   #continueWith<T>(api: RequestName, result: T): T | Promise<T> {
-    if (this.#isReleased || changesState(api)) return result;
+    if (this.#isReleased || api === "LeasePartitions" || changesState(api)) return result;
     const bytes = estimateSize(result, api !== "ShareFetch");
     // Acquired records must not be dropped, and their reader charges them.
     if (bytes > this.#resultBytes && api !== "ShareFetch") {
@@ -227,6 +228,11 @@ export class Session implements Endpoint, Cluster {
   get readBytesMax(): number {
     const room = this.gateway.budgets.responses.roomFor(this.owner);
     return Math.max(readBytesMin, Math.floor(room / 16));
+  }
+
+  /** What the caller's quota and memory allow one fetch to request. */
+  get fetchBytesMax(): number {
+    return Math.min(this.throttle.fetchBytesMax, this.readBytesMax);
   }
 
   /** Throws `unauthenticated` if the token has expired or the user has been deleted. */
@@ -327,8 +333,13 @@ export class Session implements Endpoint, Cluster {
     );
   }
 
+  /** Call before a long wait, so that the owner's other requests do not queue behind this one. */
+  park(): void {
+    this.#reservation?.park();
+  }
+
   #send<T>(request: ApiRequest, run: (router: Router) => Promise<T>): Promise<T> {
-    if (request.api === "Fetch" || request.api === "ShareFetch") this.#reservation?.park();
+    if (request.api === "Fetch" || request.api === "ShareFetch") this.park();
     return this.#run(bodyBytesOf(request, this.gateway.budgets.requests), run);
   }
 
@@ -417,9 +428,10 @@ export class Session implements Endpoint, Cluster {
     body: RequestBody<"Fetch">,
     signal: AbortSignal,
     memory: FetchMemory,
+    canRetry = true,
   ): Promise<ResponseBody<"Fetch">> {
     await this.throttle.pause("consumer_byte_rate", signal);
-    const maxBytes = Math.min(body.maxBytes, this.throttle.fetchBytesMax, this.readBytesMax);
+    const maxBytes = Math.min(body.maxBytes, this.fetchBytesMax);
     const request = {
       api: "Fetch",
       body: { ...body, maxBytes },
@@ -428,7 +440,11 @@ export class Session implements Endpoint, Cluster {
       admitRecords: memory.admit,
       waitForRoom: () => memory.waitForRoom(signal),
     } as const;
-    const response = await this.#send(request, (router) => router.longPoll(validate(request)));
+    const response = await this.#send(request, (router) =>
+      canRetry
+        ? router.longPoll(validate(request))
+        : router.request(validate(request), async () => false),
+    );
     this.throttle.charge("consumer_byte_rate", recordBytesOf(response.responses));
     return response;
   }
@@ -549,8 +565,8 @@ function produceProblem(topic: Topic, result: AppendResult): Problem {
  * A request built from JSON or protobuf gets the same guarantee by being encoded once.
  */
 function validate<R extends ApiRequest>(request: R): R {
-  if (!isKafkaApi(request.api)) return request;
-  const api: AnyApi = apis[request.api];
+  if (!isPeerApi(request.api)) return request;
+  const api: AnyApi = peerApis[request.api];
   try {
     encodeRequest(api, request.version ?? api.versions[1], new Writer(), request.body as never); // proof: this API's body
   } catch (error) {

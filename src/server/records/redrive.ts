@@ -85,7 +85,7 @@ export async function redrive(
     await startOf(session, topic, partitions, "latest"),
   ];
   const positions = new Map(
-    partitions.map((each) => [each, Math.max(committed.get(each) ?? 0, firstOf(each))]),
+    partitions.map((each) => [each, Math.max(committed.get(each)?.offset ?? 0, firstOf(each))]),
   );
   const backlog = (): number =>
     partitions.reduce(

@@ -8,7 +8,6 @@ import { frameOverheadBytes, gatewayRequestBytes } from "../../limits/limits.ts"
 import { ownerOf } from "../../limits/memory_plan.ts";
 import type { Call } from "../../contracts/host/node_contract.ts";
 import { gatewayApiKeys } from "../../core/node/node.ts";
-import { apis } from "../../wire/apis.ts";
 import type { ClientConnection, Host } from "../host/host.ts";
 import { recordBytesOf } from "../access/quotas/record_bytes.ts";
 import { hasHeadroom } from "../process/reservations.ts";
@@ -17,7 +16,8 @@ import {
   type ApiRequest,
   bodyBytesOf,
   type FailureReason,
-  isKafkaApi,
+  isPeerApi,
+  peerApis,
   isProduce,
   type RequestHandler,
   type RequestName,
@@ -31,6 +31,10 @@ type Complete = (result: RequestResult) => void;
 export class Dispatcher implements ClientConnection, RequestHandler {
   /** Produce requests that have been accepted and have no response yet. */
   producesInFlight = 0;
+  /** Serves the one API whose handler is not in the core. */
+  leases: (request: ApiRequest<"LeasePartitions">) => Promise<RequestResult> = async () => ({
+    kind: "unreachable",
+  });
   readonly #host: Host;
   readonly #advertised: Address;
   readonly #connection: number;
@@ -67,6 +71,7 @@ export class Dispatcher implements ClientConnection, RequestHandler {
       if (request.signal?.aborted) return resolve({ kind: "canceled" });
       const complete = resolve as Complete; // proof: the handler of N replies with the response of N
       if (isProduce(request)) this.#enqueue(request, complete);
+      else if (isLease(request)) void this.leases(request).then(complete);
       else this.#callCancelable(request, complete);
     });
   }
@@ -121,7 +126,7 @@ export class Dispatcher implements ClientConnection, RequestHandler {
 
   #call(connection: number, request: ApiRequest, complete: Complete): void {
     const { api, body, caller } = request;
-    const table = isKafkaApi(api) ? apis[api] : null;
+    const table = isPeerApi(api) ? peerApis[api] : null;
     const apiKey = table?.key ?? gatewayApiKeys.get(api);
     assert(apiKey !== undefined, "every request name has an API key");
     const order = this.#nextOrder;
@@ -171,6 +176,10 @@ export class Dispatcher implements ClientConnection, RequestHandler {
   close(): void {
     assert(false, "only acks=0 closes the connection of a Produce, and it is never submitted");
   }
+}
+
+function isLease(request: ApiRequest): request is ApiRequest<"LeasePartitions"> {
+  return request.api === "LeasePartitions";
 }
 
 /** Fetched records are views into a buffer that the next read overwrites. */

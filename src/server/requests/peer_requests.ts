@@ -13,7 +13,7 @@ import { type Budgets, ownerOf } from "../../limits/memory_plan.ts";
 import { assert } from "../../base/assert.ts";
 import { type NodeId, none } from "../../base/ids.ts";
 import { peerPingsMissedMax, peerRequestsMax, retryIntervalMs } from "../../limits/limits.ts";
-import { type AnyApi, apiOf, apis } from "../../wire/apis.ts";
+import type { AnyApi } from "../../wire/apis.ts";
 import { decodeMessage, encodeMessage } from "../../wire/codec.ts";
 import { type AnyMessage, hasVersion } from "../../wire/layout.ts";
 import { isRejected } from "../../wire/rejection.ts";
@@ -27,7 +27,9 @@ import {
   type ApiRequest,
   type FailureReason,
   failureReasons,
-  isKafkaApi,
+  isPeerApi,
+  peerApiOf,
+  peerApis,
   type RequestBody,
   type RequestHandler,
   type RequestName,
@@ -125,8 +127,8 @@ export class PeerRequests implements PeerSink {
     request: ApiRequest<N>,
     onDeclined?: (recordBytes: number) => void,
   ): Promise<RequestResult<N>> {
-    assert(isKafkaApi(request.api), "only Kafka APIs have a wire format");
-    const api: AnyApi = apis[request.api];
+    assert(isPeerApi(request.api), "the API has a wire format");
+    const api: AnyApi = peerApis[request.api];
     const { signal, version = api.versions[1], expectedEnd = none, atMostOnce = false } = request;
     return new Promise((resolve) => {
       if (signal?.aborted) return resolve({ kind: "canceled" });
@@ -249,8 +251,8 @@ export class PeerRequests implements PeerSink {
 
   async #serve(from: NodeId, envelope: Envelope): Promise<void> {
     const { id, apiVersion: version, principal, clientAddress } = envelope;
-    const api = apiOf(envelope.apiKey);
-    if (api === undefined || !isKafkaApi(api.name) || !hasVersion(api.request, version))
+    const api = peerApiOf(envelope.apiKey);
+    if (api === undefined || !isPeerApi(api.name) || !hasVersion(api.request, version))
       return this.#fail(from, id, "unreachable");
     const body = decodeMessage(api.request, version, envelope.body);
     const { handler } = this;

@@ -1,17 +1,22 @@
 // A typed request from code inside the server to the API handlers of this node or of a peer.
 
+import { LeasePartitions } from "../../../proto/records/lease_partitions.ts";
 import type { RequestOf, ResponseOf } from "../../../proto/schema.ts";
 import type { None, Offset } from "../../base/ids.ts";
 import type { Budget } from "../../limits/budget.ts";
 import type { Caller } from "../../contracts/host/node_contract.ts";
 import type { GatewayApis } from "../../core/node/node.ts";
-import { type ApiName, apis } from "../../wire/apis.ts";
+import { type AnyApi, apiOf, apis } from "../../wire/apis.ts";
 import type { Identity } from "../access/auth/identity.ts";
 import { recordBytesOf } from "../access/quotas/record_bytes.ts";
 import type { AcquiredRecords } from "./acquired_records.ts";
 
+/** The APIs that have a wire format, and so can be sent to a peer. */
+export const peerApis = { ...apis, LeasePartitions };
+type PeerApis = typeof peerApis;
+
 type Apis = GatewayApis & {
-  [N in ApiName]: { request: RequestOf<(typeof apis)[N]>; response: ResponseOf<(typeof apis)[N]> };
+  [N in keyof PeerApis]: { request: RequestOf<PeerApis[N]>; response: ResponseOf<PeerApis[N]> };
 };
 
 /** The client id of HTTP and RPC requests, for quotas. */
@@ -58,8 +63,12 @@ export function isProduce(request: ApiRequest): request is ApiRequest<"Produce">
   return request.api === "Produce";
 }
 
-export function isKafkaApi(name: string): name is ApiName {
-  return name in apis;
+export function isPeerApi(name: string): name is keyof PeerApis {
+  return name in peerApis;
+}
+
+export function peerApiOf(key: number): AnyApi | undefined {
+  return key === LeasePartitions.key ? LeasePartitions : apiOf(key);
 }
 
 /**
@@ -95,7 +104,7 @@ export interface RequestHandler {
  * of the pool, so that a listing of a large cluster can run on a small node.
  */
 export function bodyBytesOf({ api, body }: ApiRequest, requests: Budget): number {
-  if (!isKafkaApi(api)) return 0;
+  if (!isPeerApi(api)) return 0;
   // The handler has state for each entry, and the router splits a parked fetch by leader.
   const copies = api === "Fetch" ? 5 : 2;
   return Math.min(copies * estimateSize(body), Math.floor(requests.capacity / 8));

@@ -24,6 +24,8 @@ export const featureLevelMin = 5;
 export const epochRulesLevel = 3;
 /** From this level, a trim waits for a producer snapshot, which can name skipped offsets (ADR 14). */
 export const trimSnapshotLevel = 6;
+/** From this level, nodes send LeasePartitions to one HTTP member at the coordinator (ADR 53). */
+export const sharedLeaseLevel = 6;
 
 /** From this level, repair works on offsets, and a restarted node proves its replicas (ADR 40). */
 export const catchUpLevel = 6;

@@ -3,19 +3,29 @@
 
 import { type Static, Type } from "@sinclair/typebox";
 import { Value } from "@sinclair/typebox/value";
+import { LeaseAction } from "../../../../proto/records/lease_partitions.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import type { Topic } from "../../../core/metadata/metadata.ts";
 import { partitionsMax } from "../../../limits/limits.ts";
 import { isFenced } from "../../../membership/membership.ts";
-import { Problem } from "../problems.ts";
-import type { Session } from "../session.ts";
+import type { RequestBody, ResponseBody } from "../../requests/request.ts";
+import { Problem, problemOf, problems, type Slug } from "../problems.ts";
+import { partitionOf, type Session } from "../session.ts";
 import { commitOffsets, fetchStableOffsets } from "./requests.ts";
 import { checkResult } from "../../../admin/admin.ts";
 
+type Request = RequestBody<"LeasePartitions">;
+
+const timeoutReason = "leaseMs has passed";
+const reassignedReason = "its partitions were reassigned";
 const natural = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 const leaseSchema = Type.Object({
   group: Type.String(),
   topic: Type.String(),
   topicId: Type.String(),
   member: Type.Object({ id: Type.String(), epoch: natural }),
+  /** Absent if a node of version 0.5.0 granted the lease. */
+  token: Type.Optional(Type.String({ maxLength: 16 })),
   /** Unix ms. */
   expiresAt: natural,
   /** The next offset of each leased partition. */
@@ -54,17 +64,77 @@ export async function acknowledge(session: Session, group: string, id: string): 
     );
   const topic = session.topic(lease.topic);
   if (topic.id !== lease.topicId) throw expired("its topic was deleted");
-  const committed = await fetchStableOffsets(session, group, topic, [
-    ...new Set(lease.ends.map(({ partition }) => partition)),
-  ]);
-  const ends = lease.ends.filter(
-    ({ partition, offset }) => (committed.get(partition) ?? -1) < offset,
+  // The client can edit its lease, so a partition may be repeated.
+  const ends = new Map(
+    lease.ends.map(({ partition, offset }) => [partitionOf(topic, partition), offset]),
   );
-  if (ends.length === 0) return;
-  if (Date.now() > lease.expiresAt) throw expired("leaseMs has passed");
-  const errorCode = await commitOffsets(session, group, lease.member, [[topic, ends]]);
-  if (isFenced(errorCode)) throw expired("the node that granted it no longer has its partitions");
+  const partitions = Array.from(ends, ([partition, end]) => ({ partition, start: end, end }));
+  if (partitions.length === 0) return;
+  if (lease.member.id === sharedMemberIdOf(topic)) {
+    const request = { action: LeaseAction.acknowledge, token: lease.token ?? "", partitions };
+    if ((await requestLease(session, group, topic, request)).isApplied) return;
+    throw expired(Date.now() >= lease.expiresAt ? timeoutReason : reassignedReason);
+  }
+  // Below `sharedLeaseLevel`, the member may run on any node, and learns of this from the offsets.
+  const open = await findUncommitted(session, group, topic, partitions);
+  if (open.length === 0) return;
+  if (Date.now() > lease.expiresAt) throw expired(timeoutReason);
+  const commits = open.map(({ partition, end }) => ({ partition, offset: end }));
+  const member = { id: lease.member.id, epoch: lease.member.epoch };
+  const errorCode = await commitOffsets(session, group, member, [[topic, commits]]);
+  if (isFenced(errorCode)) throw expired(reassignedReason);
   checkResult(session, { errorCode }, `group ${group}`);
+}
+
+/** The member ID of a topic's HTTP workers, in every group and on every coordinator. */
+export function sharedMemberIdOf(topic: Topic): string {
+  return `http-${topic.id}`;
+}
+
+/** Returns the ranges whose end the group has not committed. */
+export async function findUncommitted(
+  session: Session,
+  group: string,
+  topic: Topic,
+  ranges: Request["partitions"],
+): Promise<Request["partitions"]> {
+  const partitions = ranges.map(({ partition }) => partition);
+  const commits = await fetchStableOffsets(session, group, topic, partitions);
+  return ranges.filter(({ partition, end }) => (commits.get(partition)?.offset ?? -1) < end);
+}
+
+/** Sends LeasePartitions to the group's HTTP member, and throws the problem that it reports. */
+export async function requestLease(
+  session: Session,
+  groupId: string,
+  topic: Topic,
+  fields: Pick<Request, "action"> & Partial<Request>,
+): Promise<ResponseBody<"LeasePartitions">> {
+  const response = await session.request("LeasePartitions", {
+    groupId,
+    topic: topic.name,
+    topicId: topic.id,
+    token: "",
+    leaseMs: 0,
+    partitions: [],
+    ...fields,
+  });
+  const { errorCode: kafkaCode, slug, detail } = response;
+  if (kafkaCode === ErrorCode.NONE) return response;
+  if (!isSlug(slug)) throw problemOf(kafkaCode, detail);
+  throw new Problem(slug, detail, { kafkaCode, retryable: problems[slug][0] === 503 });
+}
+
+function isSlug(text: string): text is Slug {
+  return Object.hasOwn(problems, text);
+}
+
+/** Returns the newest metadata of a topic. Throws `unknown-topic` if it was deleted. */
+export function currentTopic(session: Session, { name, id }: Pick<Topic, "name" | "id">): Topic {
+  const topic = session.topic(name);
+  if (topic.id === id) return topic;
+  const detail = `topic "${name}" was deleted and created again. Repeat the poll.`;
+  throw new Problem("unknown-topic", detail, { kafkaCode: ErrorCode.UNKNOWN_TOPIC_ID });
 }
 
 function expired(reason: string): Problem {

@@ -1,292 +1,281 @@
-// This node's member in a consumer group, on behalf of the HTTP clients that poll one topic. It
-// leases each assigned partition to one poll at a time, starting at the committed offset. A lease
-// ends when the committed offset reaches its end or when it expires (ADR 53).
+// The member of a consumer group that stands for the HTTP workers of one topic (ADR 53). It leases
+// each assigned partition to one poll at a time, and never sees a record.
 //
-// Concurrent polls read the same partitions, and the first to finish gets the lease:
+// It runs on the group's coordinator and sends heartbeats and commits only to its own node, so it can
+// change nothing once the coordinator has moved. A lease is stored as the metadata of the partition's
+// committed offset. The next coordinator joins with the same member ID, and continues from there.
 //
-//   1. Polls A and B both find partition 0 free, and remember its `Grant`.
-//   2. Records arrive. A replaces the grant and responds.
-//   3. B sees that the grant was replaced, discards its records and starts over.
+// Below `sharedLeaseLevel`, each node that gets polls runs a member with a random ID instead.
 
-import { elementAt } from "../../../base/arrays.ts";
-import { httpLeaseMsMax, streamBytes } from "../../../limits/limits.ts";
-import { partitionIndex } from "../../../base/ids.ts";
-import type { Topic } from "../../../core/metadata/metadata.ts";
-import { isFenced, Membership } from "../../../membership/membership.ts";
-import type { Isolation } from "../../../wire/markers.ts";
-import { Page } from "../page.ts";
-import type { Stream } from "../gateway.ts";
-import { Poll, UndecodableRecord } from "../poll.ts";
-import { earliest, latest, offsetsAt } from "../positions.ts";
-import { loginEnded, Problem, problemOf, shuttingDown } from "../problems.ts";
-import { Session } from "../session.ts";
-import { encodeLease, type Lease } from "./lease.ts";
-import { commitOffsets, fetchStableOffsets } from "./requests.ts";
 import { checkResult } from "../../../admin/admin.ts";
+import { assert } from "../../../base/assert.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import type { NodeId } from "../../../base/ids.ts";
+import type { Topic } from "../../../core/metadata/metadata.ts";
+import { httpLeaseMsMax, streamBytes } from "../../../limits/limits.ts";
+import { isFenced, Membership } from "../../../membership/membership.ts";
+import type { RequestBody } from "../../requests/request.ts";
+import type { Stream } from "../gateway.ts";
+import { Problem, problemOf } from "../problems.ts";
+import type { Session } from "../session.ts";
+import { currentTopic, sharedMemberIdOf } from "./lease.ts";
+import { commitOffsets, fetchStableOffsets } from "./requests.ts";
 
-export interface PollOptions {
-  readonly maxRecords: number;
-  readonly leaseMs: number;
-  readonly waitMs: number;
-  readonly from: "earliest" | "latest";
-  readonly isolation: Isolation;
-}
+type Ranges = RequestBody<"LeasePartitions">["partitions"];
 
-export interface Delivery {
-  readonly lease: Lease;
-  readonly page: Page;
-}
-
-interface ReadResult {
-  readonly page: Page;
-  readonly positions: ReadonlyMap<number, number>;
-  /** If set, `positions` skip only this record. */
-  readonly undecodable?: UndecodableRecord;
-}
-
-/** The latest lease on a partition. */
 interface Grant {
-  readonly end: number;
-  /** Monotonic ms; 0 once the lease has been acknowledged. */
-  deadline: number;
+  readonly token: string;
+  /** Unix ms. */
+  readonly expiresAt: number;
+  /** The principal, if it is a stored user, whose deletion ends the lease. A successor lacks it. */
+  readonly user: string | null;
 }
 
-/** How often a waiting poll looks for partitions that have become free. */
-const recheckMs = 500;
+/** Each commit replaces the object, which shows a concurrent read that its result is outdated. */
+interface PartitionState {
+  /** The committed offset or -1. Null if it is unknown, or pending in a transaction. */
+  offset: number | null;
+  grant: Grant | null;
+  readonly isCommitting: boolean;
+}
+
+const sweepMs = 500;
 /** A member without polls or leases leaves after this long, so that other members get its partitions. */
 const idleMsMax = 10_000;
-/** How long a poll may exceed its wait to skip aborted records. */
-const skipMsMax = 5000;
-const fetchBytes = 1024 * 1024;
-/** A partition's grant and assignment. */
-const grantBytes = 256;
+/** A partition's state and assignment. */
+const partitionBytes = 256;
 
 /** A member keeps its group ID, at up to two bytes per character, and may get every partition. */
 export function memberBytesOf(group: string, topic: Topic): number {
-  return streamBytes + 2 * group.length + grantBytes * topic.slots.length;
+  return streamBytes + 2 * group.length + partitionBytes * topic.slots.length;
+}
+
+/** The router retries this error, at the coordinator that it knows then. */
+export function memberUnavailable(group: string): Problem {
+  return problemOf(ErrorCode.COORDINATOR_NOT_AVAILABLE, `group "${group}" cannot serve polls now`);
 }
 
 export class LeaseMember implements Stream {
   readonly lastActive = null;
-  /** For heartbeats, which outlast the token of any one poll. Each poll reads with its own session. */
-  readonly #session: Session;
-  /** The login of the latest poll. */
-  #identity: Session["identity"];
+  /** Of the latest request. Heartbeats are sent as its caller. */
+  #session: Session;
   readonly #group: string;
   readonly #topic: Topic;
+  /** This node, and its leader epoch. Undefined below `sharedLeaseLevel`. */
+  readonly #coordinator: { readonly node: NodeId; readonly epoch: number } | undefined;
   readonly #membership: Membership;
   readonly #onEnd: () => void;
   readonly #sweepTimer: Timer;
-  /** By partition: the assigned ones, and revoked ones that were still leased. */
-  readonly #grants = new Map<number, Grant>();
-  #polls = 0;
+  /** The assigned partitions and the revoked ones that are still leased, least recently read first. */
+  readonly #partitions = new Map<number, PartitionState>();
   #usedAt = performance.now();
-  /** Carries the rotation over the partitions from one poll to the next. */
-  #firstPartition = 0;
-  /** Set when the member has ended. */
-  #failure: { readonly error: unknown } | null = null;
+  /** A detached member has stopped without leaving, so that a successor finds its assignment. */
+  #phase: "running" | "leaving" | "detached" = "running";
+  #heartbeatError: Problem | null = null;
 
-  constructor(session: Session, group: string, topic: Topic, onEnd: () => void) {
-    this.#session = new Session(session.gateway, session.caller);
-    this.#session.release();
-    this.#identity = session.identity;
+  /** `onEnd` is called once the member sends no more heartbeats, so that its ID can be used again. */
+  constructor(session: Session, group: string, topic: Topic, isShared: boolean, onEnd: () => void) {
+    this.#session = session;
     this.#group = group;
     this.#topic = topic;
+    this.#coordinator = isShared ? session.gateway.coordinatorOf(group) : undefined;
     this.#onEnd = onEnd;
     this.#membership = new Membership(
       { group, topics: [topic.name], rebalanceTimeoutMs: 2 * httpLeaseMsMax },
       {
-        send: (request) => this.#session.request("ConsumerGroupHeartbeat", request),
+        send: (request) => this.#sendHeartbeat(request),
         toError: ({ errorCode, errorMessage }) =>
-          problemOf(errorCode, errorMessage ?? `cannot join group "${group}"`),
-        canRetry: (error) => error instanceof Problem && error.status === 503,
+          (this.#heartbeatError = problemOf(
+            errorCode,
+            errorMessage ?? `cannot join group "${group}"`,
+          )),
+        canRetry: isTransient,
         partitionsInUse: () =>
-          [...this.#grants.keys()].map((partition) => ({ topicId: topic.id, partition })),
+          [...this.#partitions.keys()].map((partition) => ({ topicId: topic.id, partition })),
         onAssignment: () => this.#reconcile(),
-        onLost: () => this.#grants.clear(),
-        onFailure: (error) => this.end(error),
+        onLost: () => this.#partitions.clear(),
+        onFailure: () => this.#stop("detached"),
       },
+      isShared ? sharedMemberIdOf(topic) : undefined,
     );
-    this.#sweepTimer = setTimeout(() => void this.#sweep(), recheckMs);
+    this.#sweepTimer = setTimeout(() => void this.#sweep(), sweepMs);
     session.gateway.addStream(session.owner, this, memberBytesOf(group, topic));
   }
 
-  /** Leaves the group. Waiting polls fail with `error`. */
-  end(error: unknown = shuttingDown()): void {
-    if (this.#failure !== null) return;
-    this.#failure = { error };
-    this.#grants.clear();
-    clearTimeout(this.#sweepTimer);
-    this.#onEnd();
-    void this.#membership.leave().then(() => this.#session.gateway.removeStream(this));
+  /** Leaves the group, unless there are leases that a successor can take over. */
+  end(): void {
+    this.#stop(this.#coordinator !== undefined && this.#isInUse ? "detached" : "leaving");
   }
 
-  /** Leaves if the user was deleted. A lease outlasts a token that has only expired. */
-  checkLogin(): boolean {
-    const isRevoked = !this.#identity.isValid() && Date.now() < this.#identity.expiresAt;
-    if (isRevoked) this.end(loginEnded());
-    return !isRevoked;
-  }
-
-  /** Returns null if no free partition has records within `waitMs`, or if `signal` fires. */
-  async poll(
-    session: Session,
-    options: PollOptions,
-    signal: AbortSignal,
-  ): Promise<Delivery | null> {
-    const deadline = performance.now() + options.waitMs;
-    this.#polls += 1;
-    this.#identity = session.identity;
-    try {
-      if (this.#membership.epoch === 0) await this.#membership.settledEpoch();
-      for (;;) {
-        // An attempt visits every partition, and many polls can resume from one heartbeat or timer.
-        await session.gateway.nextSlice(session.owner);
-        if (signal.aborted) break;
-        const waitMs = Math.ceil(Math.max(0, Math.min(recheckMs, deadline - performance.now())));
-        const result = await this.#attempt(session, { ...options, waitMs }, signal);
-        if (this.#failure !== null) throw this.#failure.error;
-        if (typeof result === "object") return result;
-        if (performance.now() >= deadline + (result === "retry" ? skipMsMax : 0)) break;
-      }
-      return null;
-    } finally {
-      this.#polls -= 1;
-      this.#usedAt = performance.now();
-    }
-  }
-
-  async #attempt(
-    session: Session,
-    options: PollOptions,
-    signal: AbortSignal,
-  ): Promise<Delivery | "empty" | "retry"> {
-    const topic = this.#currentTopic(session);
-    const seen = new Map(this.#grants);
-    const starts = await this.#findFree(session, topic, seen);
-    const { page, positions, undecodable } = await this.#read(session, topic, starts, options);
-    const moved = [...positions]
-      .map(([partition, offset]) => ({ partition, offset }))
-      .filter(({ partition, offset }) => offset !== starts.get(partition));
-    if (moved.length === 0 || signal.aborted) return "empty";
-    // The permission may have been revoked since the last heartbeat.
-    session.authorize("Read", "Group", this.#group);
-    if (moved.some(({ partition }) => this.#grants.get(partition) !== seen.get(partition)))
-      return "retry";
-
-    const member = { id: this.#membership.id, epoch: this.#membership.epoch };
-    if (page.count === 0 && undecodable === undefined) {
-      // The position passed only markers or aborted records, or was reset.
-      const grants = this.#grant(moved, httpLeaseMsMax);
-      const errorCode = await commitOffsets(session, this.#group, member, [[topic, moved]]).finally(
-        () => {
-          for (const grant of grants) grant.deadline = 0;
-        },
-      );
-      if (isFenced(errorCode)) await Bun.sleep(recheckMs);
-      else checkResult(this.#session, { errorCode }, `group ${this.#group}`);
-      return "retry";
-    }
-    this.#grant(moved, options.leaseMs);
-    const expiresAt = Date.now() + options.leaseMs;
-    const lease = {
-      group: this.#group,
-      topic: topic.name,
-      topicId: topic.id,
-      member,
-      expiresAt,
-      ends: moved,
-    };
-    if (undecodable === undefined) return { page, lease };
-    // The record is leased like any other, so the next polls serve the remaining partitions.
-    throw new Problem(
-      undecodable.slug,
-      `${undecodable.summary}. To skip it, acknowledge the lease in "skipLease".`,
-      { ...undecodable.extra, skipLease: encodeLease(lease) },
+  /** See `LeaseAction` for this method and the next three. */
+  async list(session: Session): Promise<{ partition: number; offset: number }[]> {
+    await this.#prepare(session);
+    const free = [...this.#partitions].flatMap(([partition, { offset, grant }]) =>
+      offset === null || this.#isActive(grant) ? [] : [{ partition, offset }],
     );
+    // Concurrent polls begin with different partitions.
+    this.#moveToBack(free.slice(0, 1));
+    return free;
   }
 
-  #currentTopic(session: Session): Topic {
-    const topic = session.topic(this.#topic.name);
-    if (topic.id === this.#topic.id) return topic;
-    throw new Problem(
-      "unknown-topic",
-      `topic "${topic.name}" was deleted and created again. Repeat the poll.`,
+  /** Returns null if another poll was faster. */
+  async lease(session: Session, ranges: Ranges, token: string, leaseMs: number) {
+    await this.#prepare(session, ranges);
+    if (!this.#isFree(ranges) && !this.#isLeasedTo(token, ranges)) return null;
+    const { principal } = session.caller;
+    const user = session.gateway.isStoredUser(principal) ? principal : null;
+    const expiresAt = Date.now() + leaseMs;
+    this.#moveToBack(ranges);
+    await this.#commit(session, ranges, { token, expiresAt, user });
+    return { memberId: this.#membership.id, memberEpoch: this.#membership.epoch, expiresAt };
+  }
+
+  async skip(session: Session, ranges: Ranges): Promise<boolean> {
+    await this.#prepare(session, ranges);
+    if (!this.#isFree(ranges)) return false;
+    await this.#commit(session, ranges, null);
+    return true;
+  }
+
+  /** Unlike the action, it returns false if a partition has been acknowledged already. */
+  async acknowledge(session: Session, ranges: Ranges, token: string): Promise<boolean> {
+    await this.#prepare(session, ranges);
+    if (!this.#isLeasedTo(token, ranges)) return false;
+    await this.#commit(session, ranges, null);
+    return true;
+  }
+
+  /** Waits for the join, and reads the state of the given partitions or of all. */
+  async #prepare(session: Session, ranges?: Ranges): Promise<void> {
+    this.#session = session;
+    this.#usedAt = performance.now();
+    this.#reconcile();
+    if (this.#membership.epoch === 0 && (await this.#membership.settledEpoch()) === 0)
+      throw this.#heartbeatError ?? memberUnavailable(this.#group);
+    await this.#refresh(
+      session,
+      ranges?.map(({ partition }) => partition),
     );
+    if (this.#isDeposed) this.#stop("detached");
+    if (this.#phase !== "running") throw memberUnavailable(this.#group);
   }
 
-  /** Ends the acknowledged leases. Returns the committed offsets of the partitions that are free. */
-  async #findFree(
-    session: Session,
-    topic: Topic,
-    grants: ReadonlyMap<number, Grant>,
-  ): Promise<Map<number, number>> {
-    // A lease that ends during the request may have committed an offset that the response lacks.
-    const leased = new Set(grants.values().filter(isLeased));
-    // The coordinator can learn of a new partition before this node does.
-    const known = [...grants.keys()].filter((partition) => partition < topic.slots.length);
-    const offsets = await fetchStableOffsets(session, this.#group, topic, known);
-    for (const [partition, grant] of grants) {
-      if (!leased.has(grant)) continue;
-      if (offsets.get(partition) === grant.end) grant.deadline = 0;
-      else offsets.delete(partition);
+  async #refresh(session: Session, partitions = [...this.#partitions.keys()]): Promise<void> {
+    const topic = currentTopic(session, this.#topic);
+    // A shared member makes all commits itself. Otherwise, any node commits acknowledgments, and the
+    // coordinator can learn of a new partition before this node does.
+    const outdated = partitions.filter((partition) =>
+      this.#coordinator === undefined
+        ? partition < topic.slots.length
+        : this.#partitions.get(partition)?.offset === null,
+    );
+    if (outdated.length === 0) return;
+    const states = new Map(
+      outdated.map((partition) => [partition, this.#partitions.get(partition)]),
+    );
+    const commits = await fetchStableOffsets(session, this.#group, topic, outdated);
+    for (const [partition, state] of states) {
+      if (state === undefined || state.isCommitting) continue;
+      const commit = commits.get(partition);
+      state.offset = commit?.offset ?? null;
+      if (commit !== undefined && commit.metadata !== this.#encode(state.grant))
+        state.grant = this.#decode(commit.metadata);
     }
     this.#reconcile();
-    return new Map(offsets.entries().filter(([partition]) => this.#grants.has(partition)));
   }
 
-  /** Returns the next offsets. If one is new or was reset, no records come with them. */
-  async #read(
-    session: Session,
-    topic: Topic,
-    starts: ReadonlyMap<number, number>,
-    options: PollOptions,
-  ): Promise<ReadResult> {
-    if (starts.size === 0) {
-      await Bun.sleep(options.waitMs);
-      return { page: new Page(), positions: starts };
-    }
-    // "latest" must be committed first, or an expired lease would resume at a later offset.
-    const unset = [...starts].flatMap(([partition, offset]) => (offset < 0 ? [partition] : []));
-    if (unset.length > 0) {
-      const offsets = await offsetsAt(
-        session,
-        topic,
-        options.from === "latest" ? latest : earliest,
-        options.isolation,
-        unset,
-      );
-      const found = unset.map((partition) => [partition, elementAt(offsets, partition)] as const);
-      return { page: new Page(), positions: new Map(found) };
-    }
-    const positions = new Map(
-      starts.entries().map(([partition, offset]) => [partitionIndex(partition), offset]),
-    );
-    const poll = new Poll(session, topic, positions, fetchBytes, true, options.isolation);
-    let page = new Page();
-    poll.firstPartition = this.#firstPartition;
-    try {
-      page = await poll.next(options.maxRecords, options.waitMs);
-    } catch (error) {
-      if (!(error instanceof UndecodableRecord)) throw error;
-      this.#firstPartition = error.partition + 1;
-      return { page, positions: new Map([[error.partition, error.next]]), undecodable: error };
-    } finally {
-      poll.stop();
-    }
-    if (page.count > 0) this.#firstPartition = poll.firstPartition;
-    const rewound = new Map(
-      positions.entries().filter(([partition, offset]) => offset < (starts.get(partition) ?? 0)),
-    );
-    return rewound.size > 0 ? { page: new Page(), positions: rewound } : { page, positions };
-  }
-
-  #grant(ends: Lease["ends"], leaseMs: number): Grant[] {
-    return ends.map(({ partition, offset }) => {
-      const grant = { end: offset, deadline: performance.now() + leaseMs };
-      this.#grants.set(partition, grant);
-      return grant;
+  #isFree(ranges: Ranges): boolean {
+    return ranges.every(({ partition, start }) => {
+      const state = this.#partitions.get(partition);
+      return state?.offset === start && !this.#isHeld(state);
     });
+  }
+
+  /** Throws a retriable error while an earlier attempt of the request is committing. */
+  #isLeasedTo(token: string, ranges: Ranges): boolean {
+    return ranges.every(({ partition }) => {
+      const state = this.#partitions.get(partition);
+      if (state?.grant?.token !== token) return false;
+      if (state.isCommitting) throw memberUnavailable(this.#group);
+      return this.#isActive(state.grant);
+    });
+  }
+
+  /** Commits the start of each range with a grant, or its end without one. */
+  async #commit(session: Session, ranges: Ranges, grant: Grant | null): Promise<void> {
+    const metadata = this.#encode(grant);
+    const commits = ranges.map(({ partition, start, end }) => {
+      const before = this.#partitions.get(partition);
+      assert(before !== undefined, "the member holds the partitions that it commits");
+      const state = { ...before, grant: grant ?? before.grant, isCommitting: true };
+      this.#partitions.set(partition, state);
+      return { partition, offset: grant === null ? end : start, metadata, state };
+    });
+    const { id, epoch } = this.#membership;
+    let errorCode: number = ErrorCode.UNKNOWN_SERVER_ERROR;
+    try {
+      const member = { id, epoch, coordinator: this.#coordinator?.node };
+      errorCode = await commitOffsets(session, this.#group, member, [
+        [currentTopic(session, this.#topic), commits],
+      ]);
+    } finally {
+      for (const { partition, offset, state } of commits) {
+        // A failed commit may have been stored, which the next read shows.
+        const outcome =
+          errorCode === ErrorCode.NONE ? { offset, grant } : { ...state, offset: null };
+        if (this.#partitions.get(partition) === state)
+          this.#partitions.set(partition, { ...outcome, isCommitting: false });
+      }
+    }
+    if (isFenced(errorCode)) {
+      this.end();
+      throw memberUnavailable(this.#group);
+    }
+    checkResult(session, { errorCode }, `group ${this.#group}`);
+    this.#reconcile();
+  }
+
+  #encode(grant: Grant | null): string {
+    return grant === null ? "" : `${this.#membership.id} ${grant.token} ${grant.expiresAt}`;
+  }
+
+  /** Kafka consumers can store any metadata. */
+  #decode(metadata: string): Grant | null {
+    const [, memberId, token = "", expiresAt] =
+      /^(\S{1,40}) (\w{16}) (\d{1,15})$/.exec(metadata) ?? [];
+    return memberId === this.#membership.id
+      ? { token, expiresAt: Number(expiresAt), user: null }
+      : null;
+  }
+
+  #isActive(grant: Grant | null): boolean {
+    if (grant === null) return false;
+    if (grant.user !== null && !this.#session.gateway.isStoredUser(grant.user)) return false;
+    // The upper bound ends a lease that was granted by a clock far in the future.
+    const remainingMs = grant.expiresAt - Date.now();
+    return remainingMs > 0 && remainingMs < 2 * httpLeaseMsMax;
+  }
+
+  #isHeld({ grant, isCommitting }: PartitionState): boolean {
+    return isCommitting || this.#isActive(grant);
+  }
+
+  /** Another node may have been the coordinator, even if this one is again. */
+  get #isDeposed(): boolean {
+    if (this.#coordinator === undefined) return false;
+    return !Bun.deepEquals(this.#coordinator, this.#session.gateway.coordinatorOf(this.#group));
+  }
+
+  get #isInUse(): boolean {
+    return this.#partitions.values().some((state) => this.#isHeld(state));
+  }
+
+  #moveToBack(entries: readonly { readonly partition: number }[]): void {
+    for (const { partition } of entries) {
+      const state = this.#partitions.get(partition);
+      this.#partitions.delete(partition);
+      if (state !== undefined) this.#partitions.set(partition, state);
+    }
   }
 
   /** Adds newly assigned partitions, and releases revoked ones that are not leased. */
@@ -296,29 +285,49 @@ export class LeaseMember implements Stream {
         .filter(({ topicId }) => topicId === this.#topic.id)
         .map(({ partition }) => partition),
     );
-    for (const partition of assigned.difference(this.#grants))
-      this.#grants.set(partition, { end: -1, deadline: 0 });
-    for (const [partition, grant] of this.#grants)
-      if (!assigned.has(partition) && !isLeased(grant)) this.#grants.delete(partition);
-    this.#membership.acknowledge();
+    for (const partition of assigned.difference(this.#partitions))
+      this.#partitions.set(partition, { offset: null, grant: null, isCommitting: false });
+    const { size } = this.#partitions;
+    for (const [partition, state] of this.#partitions)
+      if (!assigned.has(partition) && !this.#isHeld(state)) this.#partitions.delete(partition);
+    if (this.#partitions.size < size) this.#membership.acknowledge();
   }
 
-  /** Notices acknowledgments and expiry while no client polls. */
+  async #sendHeartbeat(request: RequestBody<"ConsumerGroupHeartbeat">) {
+    if (this.#phase === "detached" || this.#isDeposed) throw memberUnavailable(this.#group);
+    return this.#coordinator === undefined
+      ? this.#session.request("ConsumerGroupHeartbeat", request)
+      : this.#session.requestAt(this.#coordinator.node, "ConsumerGroupHeartbeat", request);
+  }
+
+  #stop(phase: "leaving" | "detached"): void {
+    if (this.#phase !== "running") return;
+    this.#phase = phase;
+    clearTimeout(this.#sweepTimer);
+    void this.#membership.leave().then(() => {
+      this.#session.gateway.removeStream(this);
+      this.#onEnd();
+    });
+  }
+
+  /** Notices a new coordinator, a deleted topic and the end of leases while no client polls. */
   async #sweep(): Promise<void> {
+    const session = this.#session;
+    if (this.#isDeposed) return this.#stop("detached");
     try {
-      const topic = this.#currentTopic(this.#session);
-      if (this.#grants.values().some(isLeased)) {
+      currentTopic(session, this.#topic);
+      this.#reconcile();
+      if (this.#isInUse) {
         this.#usedAt = performance.now();
-        await this.#findFree(this.#session, topic, new Map(this.#grants));
-      } else if (this.#polls === 0 && performance.now() - this.#usedAt > idleMsMax) this.end();
-      else this.#reconcile();
+        await this.#refresh(session);
+      } else if (performance.now() - this.#usedAt > idleMsMax) this.end();
     } catch (error) {
-      if (!(error instanceof Problem && error.status === 503)) this.end(error);
+      if (!isTransient(error)) this.#stop("leaving");
     }
-    if (this.#failure === null) this.#sweepTimer.refresh();
+    if (this.#phase === "running") this.#sweepTimer.refresh();
   }
 }
 
-function isLeased({ deadline }: Grant): boolean {
-  return performance.now() < deadline;
+function isTransient(error: unknown): boolean {
+  return error instanceof Problem && error.status === 503;
 }

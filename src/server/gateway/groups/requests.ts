@@ -1,8 +1,9 @@
 // Requests to a group's coordinator.
 
 import { ErrorCode } from "../../../base/error_code.ts";
-import { none, offset } from "../../../base/ids.ts";
+import { type NodeId, none, offset } from "../../../base/ids.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
+import type { RequestBody } from "../../requests/request.ts";
 import { partitionsIn } from "../routing.ts";
 import { partitionOf, type Session } from "../session.ts";
 import { checkResult } from "../../../admin/admin.ts";
@@ -53,7 +54,7 @@ export async function fetchStableOffsets(
   group: string,
   topic: Topic,
   partitions: readonly number[],
-): Promise<Map<number, number>> {
+): Promise<Map<number, { readonly offset: number; readonly metadata: string }>> {
   const topics = [
     {
       name: topic.name,
@@ -73,40 +74,51 @@ export async function fetchStableOffsets(
   return new Map(
     stable.map((each) => [
       each.partitionIndex,
-      checkResult(session, each, `group ${group}`).committedOffset,
+      {
+        offset: checkResult(session, each, `group ${group}`).committedOffset,
+        metadata: each.metadata ?? "",
+      },
     ]),
   );
 }
 
-/** Returns the first error code, or NONE. A `retentionTimeMs` of -1 stands for the broker's. */
+/**
+ * Returns the first error code, or NONE. A `retentionTimeMs` of -1 stands for the broker's. If the
+ * member names a coordinator, the request goes only to that node.
+ */
 export async function commitOffsets(
   session: Session,
   group: string,
-  member: { readonly id: string; readonly epoch: number },
-  byTopic: Iterable<readonly [Topic, readonly { partition: number; offset: number }[]]>,
+  member: {
+    readonly id: string;
+    readonly epoch: number;
+    readonly coordinator?: NodeId | undefined;
+  },
+  byTopic: Iterable<
+    readonly [Topic, readonly { partition: number; offset: number; metadata?: string }[]]
+  >,
   retentionTimeMs = -1,
 ): Promise<number> {
-  const { topics } = await session.request(
-    "OffsetCommit",
-    {
-      groupId: group,
-      generationIdOrMemberEpoch: member.epoch,
-      memberId: member.id,
-      groupInstanceId: null,
-      retentionTimeMs,
-      topics: [...byTopic].map(([topic, commits]) => ({
-        name: topic.name,
-        topicId: topic.id,
-        partitions: commits.map((commit) => ({
-          partitionIndex: partitionOf(topic, commit.partition),
-          committedOffset: offset(commit.offset),
-          committedLeaderEpoch: none,
-          committedMetadata: null,
-        })),
+  const body: RequestBody<"OffsetCommit"> = {
+    groupId: group,
+    generationIdOrMemberEpoch: member.epoch,
+    memberId: member.id,
+    groupInstanceId: null,
+    retentionTimeMs,
+    topics: [...byTopic].map(([topic, commits]) => ({
+      name: topic.name,
+      topicId: topic.id,
+      partitions: commits.map((commit) => ({
+        partitionIndex: partitionOf(topic, commit.partition),
+        committedOffset: offset(commit.offset),
+        committedLeaderEpoch: none,
+        committedMetadata: commit.metadata ?? null,
       })),
-    },
-    retentionTimeMs < 0 ? {} : { version: retentionUntil },
-  );
+    })),
+  };
+  const { topics } = await (member.coordinator === undefined
+    ? session.request("OffsetCommit", body, retentionTimeMs < 0 ? {} : { version: retentionUntil })
+    : session.requestAt(member.coordinator, "OffsetCommit", body));
   return (
     partitionsIn(topics).find(({ errorCode }) => errorCode !== ErrorCode.NONE)?.errorCode ??
     ErrorCode.NONE

@@ -13,6 +13,7 @@ import { nearest } from "../../../text/suggestion.ts";
 import { RegistryError } from "../../../registry/contract.ts";
 import { Problem } from "../../gateway/problems.ts";
 import type { Log } from "../../observability/log.ts";
+import { dropNulls } from "./null_fields.ts";
 
 /** A body can contain an error every few bytes, so only the first ones are examined. */
 const errorsExaminedMax = 100;
@@ -46,12 +47,15 @@ export function toProblem(error: unknown, log: Log): Problem {
 
 /**
  * Returns a validator for values that Elysia does not parse, such as the lines of a stream. It returns
- * the value or throws a `validation` problem that refers to it as `subject`.
+ * the value or throws a `validation` problem that refers to it as `subject`. The `foreignFields` are
+ * not in the schema, and may only be null.
  */
-export function validator<T extends TSchema>(schema: T) {
+export function validator<T extends TSchema>(schema: T, foreignFields: readonly string[] = []) {
   let compiled: TypeCheck<T> | undefined;
   return (value: unknown, subject: string): Static<T> => {
     compiled ??= TypeCompiler.Compile(schema);
+    if (compiled.Check(value)) return value;
+    dropNulls(schema, value, foreignFields);
     if (compiled.Check(value)) return value;
     throw validationProblem(compiled.Errors(value), subject);
   };

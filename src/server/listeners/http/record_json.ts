@@ -12,25 +12,33 @@ import { timeOf } from "../../gateway/positions.ts";
 import { Problem } from "../../gateway/problems.ts";
 import { validator } from "./errors.ts";
 import { parseEnvelope } from "./json.ts";
-import { nullable, partitionSchema, strictObject, timeMsMax, timeSchema } from "./schemas.ts";
+import {
+  model,
+  nullable,
+  partitionSchema,
+  strictModel,
+  strictObject,
+  timeMsMax,
+  timeSchema,
+} from "./schemas.ts";
 
 const anyJson = "A string is stored as UTF-8, any other JSON value exactly as written.";
 const ignored = "Ignored. Accepted so that consumed records can be produced unchanged.";
 const base64 = Type.String({ pattern: "^[A-Za-z0-9+/]*={0,2}$" });
 
-export const headerSchema = strictObject({
+export const headerSchema = model("Header", {
   key: Type.String(),
   value: Type.Optional(nullable(Type.String())),
   valueBase64: Type.Optional(base64),
 });
 
-const incomingHeaderSchema = strictObject({
+const incomingHeaderSchema = strictModel("ProducerHeader", {
   ...headerSchema.properties,
   key: Type.Optional(Type.String()),
   name: Type.Optional(Type.String({ description: "Alias for key." })),
 });
 
-export const recordSchema = strictObject({
+export const recordSchema = strictModel("ProducerRecord", {
   key: Type.Optional(Type.Unknown({ description: `${anyJson} null or absent means no key.` })),
   keyBase64: Type.Optional(base64),
   value: Type.Optional(Type.Unknown({ description: `${anyJson} null is a tombstone.` })),
@@ -39,6 +47,7 @@ export const recordSchema = strictObject({
   partition: Type.Optional(partitionSchema),
   timestamp: Type.Optional(
     Type.Union([timeSchema, Type.Integer({ minimum: -1, maximum: timeMsMax }), Type.Null()], {
+      title: "RecordTimestamp",
       description: "Use RFC 3339 or epoch milliseconds; null, -1 or absent means the current time.",
     }),
   ),
@@ -72,12 +81,17 @@ export interface IncomingRecord extends NewRecord {
 
 type JsonRecord = Static<typeof recordSchema>;
 
-const validateRecord = validator(recordSchema);
-const validateList = validator(recordListSchema(Type.Unknown()));
+// A generated client has one type for both forms, and may send the fields of the other as null.
+const validateRecord = validator(recordSchema, ["records", "next"]);
+const validateList = validator(
+  recordListSchema(Type.Unknown()),
+  Object.keys(recordSchema.properties),
+);
 const recordScanner = new JsonScanner(["key", "value"]);
 const listScanner = new JsonScanner(["records"]);
 const encoder = new TextEncoder();
 const noParts: readonly RecordPart[] = [];
+const nullStart = 0x6e;
 const backslash = 0x5c;
 
 /** Parses one record or `{ records }`, and throws a problem if any record is invalid. */
@@ -88,7 +102,7 @@ export function parseJsonRecords(
 ): readonly IncomingRecord[] {
   const fields = listScanner.reset(body).readFields();
   const list = fields?.[0];
-  if (fields !== null && list === undefined)
+  if (fields !== null && (list === undefined || list[0] === nullStart))
     return [parseJsonRecord(body, nowMs, undefined, quoted)];
   const elements = listScanner.reset(list ?? body).readElements(jsonRecordsMax);
   const parsed = parseEnvelope(body, elements);
@@ -113,11 +127,11 @@ export function parseJsonRecord(
     subject,
   );
   const { key, keyBase64, value, valueBase64 } = record;
-  if ((value === undefined) === (valueBase64 === undefined)) {
+  if (valueBase64 === undefined ? value === undefined : (value ?? null) !== null) {
     const detail = `${subject} needs exactly one of value and valueBase64. Send "value": null for a tombstone.`;
     throw new Problem("validation", detail, { pointer: "/value" });
   }
-  if (key !== undefined && keyBase64 !== undefined) {
+  if ((key ?? null) !== null && keyBase64 !== undefined) {
     const detail = `${subject} has both key and keyBase64. Remove one of them.`;
     throw new Problem("validation", detail, { pointer: "/key" });
   }

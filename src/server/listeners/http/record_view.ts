@@ -2,7 +2,14 @@
 
 import { Type } from "@sinclair/typebox";
 import { headerSchema } from "./record_json.ts";
-import { nullable, offsetSchema, partitionSchema, strictObject, timeSchema } from "./schemas.ts";
+import {
+  model,
+  nullable,
+  offsetSchema,
+  partitionSchema,
+  strictObject,
+  timeSchema,
+} from "./schemas.ts";
 
 const formatSchema = Type.Union(
   [Type.Literal("auto"), Type.Literal("text"), Type.Literal("base64"), Type.Literal("schema")],
@@ -16,7 +23,7 @@ export const formatQuery = strictObject({
   valueFormat: Type.Optional(formatSchema),
 });
 
-export const recordViewSchema = Type.Object({
+export const recordViewSchema = model("ConsumerRecord", {
   partition: partitionSchema,
   offset: offsetSchema,
   timestamp: nullable(timeSchema),

@@ -7,6 +7,7 @@ import { abbreviate } from "../../../text/abbreviate.ts";
 import { Problem } from "../../gateway/problems.ts";
 import type { Log } from "../../observability/log.ts";
 import { pointerCharsMax, validationProblem } from "./errors.ts";
+import { dropNulls } from "./null_fields.ts";
 
 type Part = "headers" | "params" | "query" | "body";
 type Hook = { readonly fn: (values: Context & { readonly responseValue: unknown }) => void };
@@ -67,6 +68,8 @@ function requestCheck(part: Part, schema: TSchema): (value: unknown) => void {
     additionalProperties: part === "headers",
   });
   return (value) => {
+    if (violationsOf(value) === null) return;
+    if (part === "body") dropNulls(schema, value);
     const violations = violationsOf(value);
     if (violations === null) return;
     if (hasLongName(value))

@@ -2,6 +2,7 @@
 // (schema_checks.ts), and the OpenAPI document is generated from them.
 
 import {
+  type ObjectOptions,
   type Static,
   type TLiteral,
   type TProperties,
@@ -16,6 +17,24 @@ export { isoTime, timeMsMax } from "../../records/iso_time.ts";
 /** An object schema that rejects unknown fields. */
 export function strictObject<P extends TProperties>(properties: P) {
   return Type.Object(properties, { additionalProperties: false });
+}
+
+/** An object schema whose `title` is the name of its type in a generated client. */
+export function model<P extends TProperties>(
+  title: string,
+  properties: P,
+  options: ObjectOptions = {},
+) {
+  return Type.Object(properties, { ...options, title });
+}
+
+/** A model for requests. It rejects unknown fields, and treats an optional null as absent. */
+export function strictModel<P extends TProperties>(title: string, properties: P) {
+  return model(title, properties, { additionalProperties: false });
+}
+
+export function openModel<P extends TProperties>(title: string, properties: P) {
+  return model(title, properties, { additionalProperties: true });
 }
 
 export function nullable<T extends TSchema>(schema: T, description?: string) {
@@ -36,6 +55,10 @@ export const timeSchema = Type.String({
   examples: ["2026-01-02T03:04:05.678Z"],
 });
 export const topicNameSchema = Type.String({ minLength: 1, maxLength: 249, examples: ["orders"] });
+export const topicPartition = model("TopicPartition", {
+  topic: Type.String(),
+  partition: partitionSchema,
+});
 export const isolationSchema = Type.Union(
   [Type.Literal("read_uncommitted"), Type.Literal("read_committed")],
   {
@@ -55,14 +78,16 @@ export function responseSchema<T extends TSchema>(
   description: string,
   mediaTypes: readonly string[] = [MediaType.json],
 ): T {
-  return { ...schema, description, mediaTypes, noValidate: true };
+  // Elysia changes the copy when it compiles the route, so the document needs the original.
+  return { ...schema, response: { schema, description, mediaTypes }, noValidate: true };
 }
 
 export function emptyResponse(description: string) {
   return responseSchema(Type.Void(), description, []);
 }
 
-export const problemSchema = Type.Object(
+export const problemSchema = model(
+  "Problem",
   {
     type: Type.String(),
     title: Type.String(),
@@ -119,7 +144,10 @@ export const pageQuery = strictObject({
 
 /** The responses of a route that returns a page of `items`, such as "topics". */
 export function pageResponses<T extends TSchema>(element: T, items: string, ...statuses: 404[]) {
-  const page = Type.Object({ items: Type.Array(element), nextCursor: nullable(Type.String()) });
+  const page = model(`${element.title}Page`, {
+    items: Type.Array(element),
+    nextCursor: nullable(Type.String()),
+  });
   return { 200: responseSchema(page, `A page of ${items}.`), ...problems(...statuses) };
 }
 

@@ -1,41 +1,68 @@
 // Generates the OpenAPI document. Imported on first use, because the plugin is slow to load.
 
 import { swagger } from "@elysiajs/swagger";
+import type { TSchema } from "@sinclair/typebox";
 import { Elysia } from "elysia";
+import { MediaType } from "../media_types.ts";
+import { Models } from "./models.ts";
 
-/** What the swagger plugin generates from a `responseSchema`. */
-interface GeneratedResponse {
-  readonly description: string;
-  readonly mediaTypes: readonly string[];
-  readonly content?: Readonly<Record<string, unknown>>;
+type Content = Readonly<Record<string, { readonly schema?: TSchema }>>;
+
+/** The options of a route that describe it. */
+interface RouteOptions extends Partial<Record<"params" | "query" | "headers" | "body", TSchema>> {
+  /** By status, from `responseSchema`. */
+  readonly response?: Record<
+    string,
+    { response: { schema: TSchema; description: string; mediaTypes: readonly string[] } }
+  >;
+  readonly detail?: {
+    readonly hide?: boolean;
+    readonly requestBody?: { readonly content: Content };
+  };
 }
 
-/**
- * A JSON.stringify replacer that corrects two guesses of the swagger plugin. It lists JSON, form data
- * and text for every body, and it labels the document OpenAPI 3.0 although TypeBox schemas need 3.1.
- */
-function correctDocument(key: string, value: unknown): unknown {
-  if (key === "openapi") return "3.1.0";
-  if (key === "mediaTypes" || key === "noValidate") return undefined;
-  if (typeof value !== "object" || value === null) return value;
-  if ("multipart/form-data" in value) return { "application/json": value["multipart/form-data"] };
-  if (!("mediaTypes" in value && "content" in value)) return value;
-  const { description, mediaTypes, content } = value as GeneratedResponse; // proof: only responses have both fields
-  const entries = mediaTypes.map((type, i): [string, unknown] => [
-    type,
-    i === 0 ? content?.["application/json"] : {},
-  ]);
-  return { description, content: Object.fromEntries(entries) };
+function mapValues<T, R>(
+  values: Readonly<Record<string, T>>,
+  map: (value: T) => R,
+): Record<string, R> {
+  return Object.fromEntries(Object.entries(values).map(([key, value]) => [key, map(value)]));
+}
+
+/** The bodies are described here, because the plugin lists JSON, form data and text for each. */
+function describeRoute(
+  { params, query, headers, body, response = {}, detail }: RouteOptions,
+  models: Models,
+): object {
+  const convert = (content: Content) =>
+    mapValues(content, (each) => ({ ...each, schema: each.schema && models.convert(each.schema) }));
+  const responses = mapValues(response, (each) => {
+    const { schema, description, mediaTypes } = each.response;
+    const entries = mediaTypes.map((type, i) => [type, i === 0 ? { schema } : {}] as const);
+    return { description, content: convert(Object.fromEntries(entries)) };
+  });
+  const content =
+    body === undefined ? detail?.requestBody?.content : { [MediaType.json]: { schema: body } };
+  return {
+    ...mapValues({ params, query, headers }, (schema) => schema && models.convert(schema)),
+    detail: {
+      ...detail,
+      // Gives the Java client a builder, instead of a positional argument for each optional parameter.
+      "x-group-parameters": true,
+      responses,
+      requestBody: content && { required: true, content: convert(content) },
+    },
+  };
 }
 
 /** Returns the document as JSON. The plugin describes its own application, so it gets a copy of the routes. */
 export async function generateDocument(routes: Elysia["routes"], version: string): Promise<string> {
   const documentation = {
+    openapi: "3.1.0",
     info: {
       title: "Pyralog",
       version,
       description: "Produce and consume records, and manage topics, consumer groups and nodes.",
-      license: { name: "Apache-2.0" },
+      license: { name: "Apache-2.0", identifier: "Apache-2.0" },
     },
     servers: [{ url: "/" }],
     components: {
@@ -47,13 +74,20 @@ export async function generateDocument(routes: Elysia["routes"], version: string
     // The empty alternative is a listener without authentication.
     security: [{}, { basic: [] }, { bearer: [] }],
   };
+  const models = new Models();
   const app = new Elysia()
-    .onAfterHandle(({ responseValue }) => JSON.stringify(responseValue, correctDocument))
+    // Elysia gives each model an `$id`, which would change the base of the references in it.
+    .onAfterHandle(({ responseValue }) =>
+      JSON.stringify(responseValue, (key, value: unknown) => (key === "$id" ? undefined : value)),
+    )
     .use(swagger({ provider: "swagger-ui", documentation }));
   for (const { method, path, handler, hooks } of routes) {
-    app.route(method, path, handler, hooks);
+    const options = hooks as RouteOptions; // proof: all our schemas are TypeBox schemas
+    if (options.detail?.hide === true) continue;
+    app.route(method, path, handler, describeRoute(options, models));
     await new Promise(setImmediate); // This runs on the data thread.
   }
+  app.model(Object.fromEntries(models.byName));
   const response = await app.handle(new Request("http://localhost/swagger/json"));
   return response.text();
 }

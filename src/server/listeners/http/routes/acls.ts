@@ -13,7 +13,16 @@ import type { Gateway } from "../../../gateway/gateway.ts";
 import { Problem } from "../../../gateway/problems.ts";
 import { jsonParser } from "../json.ts";
 import { routeGroup } from "../route_group.ts";
-import { bodyErrors, noQuery, oneOf, problems, responseSchema, strictObject } from "../schemas.ts";
+import {
+  bodyErrors,
+  model,
+  noQuery,
+  oneOf,
+  problems,
+  responseSchema,
+  strictModel,
+  strictObject,
+} from "../schemas.ts";
 import { createAcls, deleteAcls, listAcls } from "../../../../admin/admin.ts";
 
 function name(description: string) {
@@ -34,19 +43,20 @@ const fields = {
   patternType: oneOf(["Literal", "Prefixed"]),
 };
 const defaults = { host: "*", permission: "Allow", patternType: "Literal" } as const;
-const newAcl = strictObject({
+const newAcl = strictModel("AclCreation", {
   ...fields,
   host: Type.Optional(fields.host),
   permission: Type.Optional(fields.permission),
   patternType: Type.Optional(fields.patternType),
 });
 const filter = Type.Partial(strictObject({ ...fields, patternType: oneOf(patternTypes) }));
-const aclList = Type.Object({ items: Type.Array(Type.Object(fields)) });
+const aclList = model("AclList", { items: Type.Array(model("Acl", fields)) });
 
 export function aclRoutes(gateway: Gateway) {
   return routeGroup(gateway, { tags: ["Security"] })
     .get("/v1/acls", async ({ session, query }) => ({ items: await listAcls(session, query) }), {
       detail: {
+        operationId: "listAcls",
         summary: "List ACLs",
         description:
           "patternType=Match selects all ACLs that apply to resourceName, including prefixes and wildcards.",
@@ -63,13 +73,14 @@ export function aclRoutes(gateway: Gateway) {
       },
       {
         detail: {
+          operationId: "createAcls",
           summary: "Create ACLs",
           description:
             "The defaults are host *, Allow and Literal. If the cluster rejects one ACL, the others are still created. The request is safe to repeat.",
         },
         query: noQuery,
         parse: jsonParser(gateway),
-        body: strictObject({
+        body: strictModel("CreateAclsRequest", {
           acls: Type.Array(newAcl, { minItems: 1, maxItems: aclsPerCommandMax }),
         }),
         response: {
@@ -89,7 +100,7 @@ export function aclRoutes(gateway: Gateway) {
         return { items: await deleteAcls(session, [query]) };
       },
       {
-        detail: { summary: "Delete the ACLs that match a filter" },
+        detail: { operationId: "deleteAcls", summary: "Delete the ACLs that match a filter" },
         query: filter,
         response: { 200: responseSchema(aclList, "The deleted ACLs."), ...problems(409, 504) },
       },

@@ -12,6 +12,7 @@ import { jsonParser } from "../json.ts";
 import { routeGroup } from "../route_group.ts";
 import {
   bodyErrors,
+  model,
   nodeSchema,
   pageQuery,
   pageResponses,
@@ -19,10 +20,9 @@ import {
   parseIntegers,
   problems,
   responseSchema,
-  strictObject,
 } from "../schemas.ts";
 import { describeCluster, unknownNode } from "./cluster.ts";
-import { configChanges, configEntry, deletionSchema, dryRunQuery } from "./topics.ts";
+import { alterConfigsBody, configEntry, deletionSchema, dryRunQuery } from "./topics.ts";
 
 async function requireNode(session: Session, node: number): Promise<void> {
   const { brokers } = await describeCluster(session);
@@ -32,7 +32,7 @@ async function requireNode(session: Session, node: number): Promise<void> {
 async function alter(
   session: Session,
   node: number | null,
-  changes: Static<typeof configChanges>,
+  changes: Static<typeof alterConfigsBody>["config"],
   dryRun = false,
 ) {
   if (node !== null) await requireNode(session, node);
@@ -56,9 +56,12 @@ export function brokerConfigRoutes(gateway: Gateway) {
   const update = {
     query: dryRunQuery,
     parse: jsonParser(gateway),
-    body: strictObject({ config: configChanges }),
+    body: alterConfigsBody,
     response: {
-      200: responseSchema(Type.Object({ deletion: deletionSchema }), "The change is valid."),
+      200: responseSchema(
+        model("AlterConfigsResponse", { deletion: deletionSchema }),
+        "The change is valid.",
+      ),
       ...problems(...bodyErrors, 404, 504),
     },
   };
@@ -69,12 +72,24 @@ export function brokerConfigRoutes(gateway: Gateway) {
       "/v1/cluster/config",
       async ({ session, query }) =>
         paginate(await admin.describeConfigs(session, { node: null }), nameOf, query),
-      { ...list, detail: { summary: "List the broker configs that are set for all nodes" } },
+      {
+        ...list,
+        detail: {
+          operationId: "listClusterConfigs",
+          summary: "List the broker configs that are set for all nodes",
+        },
+      },
     )
     .patch(
       "/v1/cluster/config",
       async ({ session, query, body }) => alter(session, null, body.config, query.dryRun),
-      { ...update, detail: { summary: "Alter broker configs for all nodes" } },
+      {
+        ...update,
+        detail: {
+          operationId: "alterClusterConfigs",
+          summary: "Alter broker configs for all nodes",
+        },
+      },
     )
     .get(
       "/v1/nodes/:node/config",
@@ -83,12 +98,20 @@ export function brokerConfigRoutes(gateway: Gateway) {
         const configs = await admin.describeConfigs(session.at(nodeId(node)), { node });
         return paginate(configs, nameOf, query);
       },
-      { ...list, params, detail: { summary: "List a node's broker configs" } },
+      {
+        ...list,
+        params,
+        detail: { operationId: "listNodeConfigs", summary: "List a node's broker configs" },
+      },
     )
     .patch(
       "/v1/nodes/:node/config",
       async ({ session, params: { node }, query, body }) =>
         alter(session, node, body.config, query.dryRun),
-      { ...update, params, detail: { summary: "Alter broker configs for one node" } },
+      {
+        ...update,
+        params,
+        detail: { operationId: "alterNodeConfigs", summary: "Alter broker configs for one node" },
+      },
     );
 }

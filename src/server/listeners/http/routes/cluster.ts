@@ -9,6 +9,7 @@ import type { Session } from "../../../gateway/session.ts";
 import { routeGroup } from "../route_group.ts";
 import {
   emptyResponse,
+  model,
   nodeSchema,
   noQuery,
   nullable,
@@ -20,7 +21,7 @@ import {
 
 const brokerEndpoints = 1;
 
-const nodeDescription = Type.Object({
+const nodeDescription = model("NodeDescription", {
   node: nodeSchema,
   host: Type.String(),
   port: Type.Integer({ description: "Advertised Kafka port." }),
@@ -63,7 +64,7 @@ const machineQuery = {
   ),
 };
 
-const clusterSchema = Type.Object({
+const clusterSchema = model("ClusterDescription", {
   clusterId: Type.String(),
   version: Type.String(),
   controller: nullable(nodeSchema, "The active controller, or null if none is reachable."),
@@ -167,22 +168,25 @@ export function clusterRoutes(gateway: Gateway) {
         };
       },
       {
-        detail: { summary: "Describe the cluster" },
+        detail: { operationId: "describeCluster", summary: "Describe the cluster" },
         query: noQuery,
         response: { 200: responseSchema(clusterSchema, "The cluster."), ...problems() },
       },
     )
     .get("/v1/nodes", async ({ session }) => ({ items: await describeNodes(session) }), {
-      detail: { summary: "List nodes" },
+      detail: { operationId: "listNodes", summary: "List nodes" },
       query: noQuery,
       response: {
-        200: responseSchema(Type.Object({ items: Type.Array(nodeDescription) }), "All nodes."),
+        200: responseSchema(
+          model("NodeList", { items: Type.Array(nodeDescription) }),
+          "All nodes.",
+        ),
         ...problems(),
       },
     })
     .get("/v1/nodes/:node", async ({ session, params }) => describeNode(session, params.node), {
       ...nodeRoute,
-      detail: { summary: "Describe a node" },
+      detail: { operationId: "describeNode", summary: "Describe a node" },
     })
     .post(
       "/v1/nodes/:node/drain",
@@ -194,6 +198,7 @@ export function clusterRoutes(gateway: Gateway) {
         ...nodeRoute,
         query: strictObject(machineQuery),
         detail: {
+          operationId: "drainNode",
           summary: "Move all partitions off a node",
           description:
             "New records go to other nodes immediately, and existing ones move in the background. GET /v1/nodes shows the progress. The node stays drained across restarts until it is undrained.",
@@ -212,7 +217,7 @@ export function clusterRoutes(gateway: Gateway) {
       {
         ...nodeRoute,
         query: strictObject(machineQuery),
-        detail: { summary: "Allow partitions on a drained node again" },
+        detail: { operationId: "undrainNode", summary: "Allow partitions on a drained node again" },
       },
     )
     .delete(
@@ -227,6 +232,7 @@ export function clusterRoutes(gateway: Gateway) {
       {
         ...nodeRoute,
         detail: {
+          operationId: "unregisterNode",
           summary: "Unregister a permanently stopped node",
           description: "Rejected while the node has replicas that have not moved to other nodes.",
         },

@@ -5,7 +5,7 @@ test("consume: a poll does not wait for a client that has already disconnected",
   const calls: string[] = [];
   const poll = {
     stop: () => void calls.push("stop"),
-    next: () => Promise.reject(new Error(calls.includes("stop") ? "canceled" : "waited")),
+    readOnce: () => Promise.reject(new Error(calls.includes("stop") ? "canceled" : "waited")),
   };
   const request = new Request("http://localhost/", { signal: AbortSignal.abort() });
   expect(await fetchPage(poll, request, 1, 1000).catch(String)).toBe("Error: canceled");

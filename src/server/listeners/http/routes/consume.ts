@@ -8,7 +8,7 @@ import {
   httpWaitMsMax,
 } from "../../../../limits/limits.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
-import { Poll, formatPositions } from "../../../gateway/poll.ts";
+import { Poll } from "../../../gateway/poll.ts";
 import { offsetRanges, partitionsOf, positionsFrom, startOf } from "../../../gateway/positions.ts";
 import { Problem } from "../../../gateway/problems.ts";
 import { partitionOf, type Session } from "../../../gateway/session.ts";
@@ -23,8 +23,9 @@ import { routeGroup } from "../route_group.ts";
 import {
   emptyResponse,
   isolationSchema,
-  parseIntegers,
+  model,
   offsetSchema,
+  parseIntegers,
   partitionSchema,
   problems,
   recordParams,
@@ -37,6 +38,8 @@ import { streamEvents } from "./events.ts";
 const { json, ndjson, events, msgpack, msgpackAlias, binary } = MediaType;
 const pageMediaTypes = [json, ndjson, events, msgpack, msgpackAlias, binary];
 const recordMediaTypes = [json, binary];
+/** By default, nginx rejects a response with more than 4 KB of headers. */
+const redundantHeaderCharsMax = 3500;
 const limitDefault = 100;
 const maxBytesDefault = 1024 * 1024;
 
@@ -84,18 +87,18 @@ const recordQuery = strictObject({
   isolation: Type.Optional(isolationSchema),
 });
 
-const recordPageSchema = Type.Object({
+const recordPageSchema = model("RecordPage", {
   records: Type.Array(recordViewSchema),
   next: Type.String({ description: "Pass this as `from` to continue." }),
 });
 
-const offsetsSchema = Type.Object({
-  items: Type.Array(Type.Object({ partition: partitionSchema, offset: offsetSchema })),
+const offsetsSchema = model("PartitionOffsetList", {
+  items: Type.Array(model("PartitionOffset", { partition: partitionSchema, offset: offsetSchema })),
 });
 
 /** Polls once and then stops the poll. A client disconnect cancels the wait. */
 export async function fetchPage(
-  poll: Pick<Poll, "next" | "stop">,
+  poll: Pick<Poll, "readOnce" | "stop">,
   { signal }: Request,
   limit: number,
   waitMs: number,
@@ -104,7 +107,7 @@ export async function fetchPage(
   if (signal.aborted) stop();
   else signal.addEventListener("abort", stop);
   try {
-    return await poll.next(limit, Math.min(waitMs, httpWaitMsMax));
+    return await poll.readOnce(limit, Math.min(waitMs, httpWaitMsMax));
   } finally {
     signal.removeEventListener("abort", stop);
     stop();
@@ -205,18 +208,23 @@ export function consumeRoutes(gateway: Gateway) {
         if (isStream || waitMs > 0) disableTimeout();
         if (isStream)
           return streamEvents(session, request, poll, query, query.partition === undefined);
+        poll.resumeRotation(from);
         const page = await fetchPage(poll, request, limit, waitMs);
-        const next = formatPositions(positions);
-        return respond(
-          session,
-          await renderPage(session, page, layoutOf(mediaType, next, query), query),
-          {
-            headers: { "pyralog-next": next, "content-type": mediaType, vary: "accept" },
+        const next = poll.cursor;
+        const layout = layoutOf(mediaType, next, query);
+        const isInBody = layout.kind === "object" || layout.kind === "msgpack";
+        const hasHeader = !isInBody || next.length <= redundantHeaderCharsMax;
+        return respond(session, await renderPage(session, page, layout, query), {
+          headers: {
+            ...(hasHeader && { "pyralog-next": next }),
+            "content-type": mediaType,
+            vary: "accept",
           },
-        );
+        });
       },
       {
         detail: {
+          operationId: "consume",
           summary: "Consume records",
           description:
             "The Accept header selects JSON, NDJSON, MessagePack, raw values or server-sent events.",
@@ -246,7 +254,10 @@ export function consumeRoutes(gateway: Gateway) {
         };
       },
       {
-        detail: { summary: "Resolve a position, such as a time, to offsets" },
+        detail: {
+          operationId: "listOffsets",
+          summary: "Resolve a position, such as a time, to offsets",
+        },
         query: strictObject({
           partition: Type.Optional(partitionSchema),
           from: Type.Optional(Type.String({ description: "As for consuming. Default: latest." })),
@@ -275,7 +286,10 @@ export function consumeRoutes(gateway: Gateway) {
         return new Response(null, { headers: { "pyralog-offsets": ranges.join(",") } });
       },
       {
-        detail: { summary: "Get the start and end offset of each partition" },
+        detail: {
+          operationId: "getOffsetRanges",
+          summary: "Get the start and end offset of each partition",
+        },
         query: strictObject({ partition: Type.Optional(partitionSchema) }),
         response: {
           200: emptyResponse("The Pyralog-Offsets header lists partition:start-end."),
@@ -287,7 +301,7 @@ export function consumeRoutes(gateway: Gateway) {
       "/v1/topics/:topic/partitions/:partition/records/:offset",
       async ({ session, request, params, query }) => getRecord(session, request, params, query),
       {
-        detail: { summary: "Get one record" },
+        detail: { operationId: "getRecord", summary: "Get one record" },
         params: recordParams,
         query: recordQuery,
         response: {

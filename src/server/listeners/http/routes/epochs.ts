@@ -10,6 +10,7 @@ import { problemOf } from "../../../gateway/problems.ts";
 import { partitionOf } from "../../../gateway/session.ts";
 import { routeGroup } from "../route_group.ts";
 import {
+  model,
   nodeSchema,
   noQuery,
   nullable,
@@ -20,7 +21,7 @@ import {
   responseSchema,
 } from "../schemas.ts";
 
-const epochSchema = Type.Object({
+const epochSchema = model("LeaderEpoch", {
   epoch: Type.Integer(),
   leader: Type.Integer(),
   state: Type.String({ description: "recovering, open or sealed." }),
@@ -33,13 +34,13 @@ const epochSchema = Type.Object({
     description: "A batch is stored on copysets[floor(baseOffset / blockOffsets) % length].",
   }),
 });
-const placementSchema = Type.Object({
+const placementSchema = model("PartitionPlacement", {
   epochs: Type.Array(epochSchema),
   tailStartOffset: Type.Integer({
     description: "The copysets apply from here on. Older records are compacted, remote or deleted.",
   }),
   reassignment: nullable(
-    Type.Object({ target: Type.Array(nodeSchema), caughtUp: Type.Array(nodeSchema) }),
+    model("Reassignment", { target: Type.Array(nodeSchema), caughtUp: Type.Array(nodeSchema) }),
     "Set while the sealed epochs are being copied to other nodes.",
   ),
 });
@@ -80,7 +81,10 @@ export function epochRoutes(gateway: Gateway) {
       };
     },
     {
-      detail: { summary: "List a partition's leader epochs and their copysets" },
+      detail: {
+        operationId: "getPartitionPlacement",
+        summary: "List a partition's leader epochs and their copysets",
+      },
       transform: parseIntegers("partition"),
       params: Type.Object({ topic: Type.String(), partition: partitionSchema }),
       query: noQuery,

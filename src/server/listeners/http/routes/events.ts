@@ -65,6 +65,11 @@ export function streamEvents(
     cancel: close,
   };
   return respondStream(session, new ReadableStream(source, { highWaterMark: 0 }), {
-    headers: { "content-type": MediaType.events, "cache-control": "no-store" },
+    // Without the last one, nginx holds events back until its buffer is full.
+    headers: {
+      "content-type": MediaType.events,
+      "cache-control": "no-store",
+      "x-accel-buffering": "no",
+    },
   });
 }

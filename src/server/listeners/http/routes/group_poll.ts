@@ -4,13 +4,7 @@ import { Type } from "@sinclair/typebox";
 import { httpLeaseMsMax, httpRecordsMax, httpWaitMsMax } from "../../../../limits/limits.ts";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import { acknowledge, encodeLease } from "../../../gateway/groups/lease.ts";
-import {
-  LeaseMember,
-  memberBytesOf,
-  type PollOptions,
-} from "../../../gateway/groups/lease_member.ts";
-import { awaitCoordinator } from "../../../gateway/groups/requests.ts";
-import type { Session } from "../../../gateway/session.ts";
+import { GroupPolls, type PollOptions } from "../../../gateway/groups/group_polls.ts";
 import { jsonParser } from "../json.ts";
 import { MediaType } from "../media_types.ts";
 import { renderPage } from "../../../records/record_workers.ts";
@@ -22,11 +16,12 @@ import {
   emptyResponse,
   isolationSchema,
   isoTime,
+  model,
   noQuery,
   nullable,
   problems,
   responseSchema,
-  strictObject,
+  strictModel,
   timeSchema,
   topicNameSchema,
 } from "../schemas.ts";
@@ -39,7 +34,7 @@ const defaults: PollOptions = {
   isolation: "read_uncommitted",
 };
 
-const pollBody = strictObject({
+const pollBody = strictModel("PollRequest", {
   topic: topicNameSchema,
   maxRecords: Type.Optional(
     Type.Integer({ minimum: 1, maximum: httpRecordsMax, description: "Default 100." }),
@@ -66,40 +61,28 @@ const pollBody = strictObject({
   isolation: Type.Optional(isolationSchema),
 });
 
-const pollResponse = Type.Object({
+const pollResponse = model("PollResponse", {
   records: Type.Array(recordViewSchema),
   lease: nullable(Type.String(), "Acknowledges all of the records; null if there are none."),
   expiresAt: nullable(timeSchema),
 });
 
 export function groupPollRoutes(gateway: Gateway) {
-  const members = new Map<string, LeaseMember>();
-  /** A closure inside `memberFor` would keep the session of the first poll alive. */
-  const forgetterOf = (key: string) => () => void members.delete(key);
-
-  async function memberFor(session: Session, group: string, name: string): Promise<LeaseMember> {
-    // Joining needs only Describe, and would take partitions that this caller cannot read.
-    session.authorize("Read", "Topic", name);
-    const topic = session.topic(name);
-    // Unhashed, the key could take 12 bytes per character of the group ID.
-    const { principal } = session.caller;
-    const key = Bun.SHA256.hash(JSON.stringify([principal, group, topic.id]), "base64");
-    if (!members.has(key)) await awaitCoordinator(session, group);
-    const existing = members.get(key);
-    if (existing !== undefined) return existing;
-    gateway.admitStream(session.owner, memberBytesOf(group, topic));
-    const member = new LeaseMember(session, group, topic, forgetterOf(key));
-    members.set(key, member);
-    return member;
-  }
-
+  const polls = new GroupPolls();
   return routeGroup(gateway, { tags: ["Groups"] })
     .post(
       "/v1/groups/:group/poll",
       async ({ session, request, params, query, body, disableTimeout }) => {
         disableTimeout();
-        const member = await memberFor(session, params.group, body.topic);
-        const delivery = await member.poll(session, { ...defaults, ...body }, request.signal);
+        session.authorize("Read", "Topic", body.topic);
+        const delivery = await polls.poll({
+          ...defaults,
+          ...body,
+          session,
+          group: params.group,
+          topic: session.topic(body.topic),
+          signal: request.signal,
+        });
         if (delivery === null) return Response.json({ records: [], lease: null, expiresAt: null });
         const { lease, page } = delivery;
         const fields = { lease: encodeLease(lease), expiresAt: isoTime(lease.expiresAt) };
@@ -113,9 +96,10 @@ export function groupPollRoutes(gateway: Gateway) {
       },
       {
         detail: {
+          operationId: "poll",
           summary: "Lease the group's next records",
           description:
-            "The node joins the group and returns records from its share of the partitions. No other poll reads those partitions until the lease is acknowledged or expires.",
+            "Any node returns records of any partition that no Kafka consumer in the group owns. No other poll reads their partitions until the lease is acknowledged or expires.",
         },
         query: formatQuery,
         parse: jsonParser(gateway),
@@ -134,13 +118,14 @@ export function groupPollRoutes(gateway: Gateway) {
       },
       {
         detail: {
+          operationId: "acknowledge",
           summary: "Acknowledge a lease",
           description:
             "Commits the offsets of the leased records. Any node accepts the request, and it is safe to repeat.",
         },
         query: noQuery,
         parse: jsonParser(gateway),
-        body: strictObject({ lease: Type.String({ maxLength: 1_000_000 }) }),
+        body: strictModel("AcknowledgeRequest", { lease: Type.String({ maxLength: 1_000_000 }) }),
         response: {
           204: emptyResponse("The offsets are committed."),
           ...problems(...bodyErrors, 404, 409),

@@ -16,6 +16,7 @@ import { respondInSlices } from "../sliced_json.ts";
 import {
   bodyErrors,
   emptyResponse,
+  model,
   noQuery,
   nullable,
   offsetSchema,
@@ -27,10 +28,12 @@ import {
   partitionSchema,
   problems,
   responseSchema,
+  strictModel,
   strictObject,
   topicNameSchema,
+  topicPartition,
 } from "../schemas.ts";
-import { configChanges, configEntry, dryRunQuery, listEndOffsets } from "./topics.ts";
+import { alterConfigsBody, configEntry, dryRunQuery, listEndOffsets } from "./topics.ts";
 import {
   alterConfigs,
   alterShareOffsets,
@@ -53,14 +56,13 @@ import {
   type PartitionId,
 } from "../../../../admin/admin.ts";
 
-const groupListing = Type.Object({
+const groupListing = model("GroupListing", {
   group: Type.String(),
   state: Type.String({ examples: ["Stable"] }),
   type: Type.String({ examples: ["classic"] }),
   protocol: Type.String({ examples: ["consumer"] }),
 });
-const topicPartition = Type.Object({ topic: Type.String(), partition: partitionSchema });
-const groupDescription = Type.Object({
+const groupDescription = model("GroupDescription", {
   group: Type.String(),
   state: Type.String(),
   protocol: Type.String(),
@@ -68,7 +70,7 @@ const groupDescription = Type.Object({
   type: Type.String({ description: "`classic`, `share`, or `consumer` for a KIP-848 group." }),
   epoch: Type.Optional(Type.Integer({ description: "The epoch of a KIP-848 group." })),
   members: Type.Array(
-    Type.Object({
+    model("GroupMember", {
       memberId: Type.String(),
       instanceId: nullable(Type.String()),
       clientId: Type.String(),
@@ -88,7 +90,7 @@ const groupDescription = Type.Object({
     }),
   ),
 });
-const partitionLag = Type.Object({
+const partitionLag = model("CommittedOffset", {
   ...topicPartition.properties,
   committed: nullable(
     Type.Integer(),
@@ -100,12 +102,12 @@ const partitionLag = Type.Object({
     "null if the partition is offline, or has records but no committed offset.",
   ),
 });
-const groupLag = Type.Object({
+const groupLag = model("GroupOffsets", {
   group: Type.String(),
   lag: nullable(offsetSchema, "Total lag, or null if it is unknown for any partition."),
   items: Type.Array(partitionLag),
 });
-const finding = Type.Object({
+const finding = model("LagFinding", {
   code: oneOf(lagFindingCodes),
   reason: Type.String(),
   remedy: Type.String(),
@@ -116,7 +118,8 @@ const seconds = nullable(
   "The age of the first unread record: 0 if there is none, and null if it is unknown.",
 );
 const queue = Type.Optional(
-  Type.Object(
+  model(
+    "QueueCounts",
     {
       waiting: nullable(Type.Integer(), "null while a leader does not respond."),
       inFlight: Type.Integer(),
@@ -129,7 +132,7 @@ const queue = Type.Optional(
     { description: "The records of a share group by state." },
   ),
 );
-const lagReport = Type.Object({
+const lagReport = model("GroupLag", {
   ...groupLag.properties,
   seconds,
   trend: Type.Unsafe<LagTrend["trend"]>(
@@ -142,13 +145,13 @@ const lagReport = Type.Object({
     description:
       "Unread records that retention has deleted, or will delete within a day, or an unusable dead-letter topic.",
   }),
-  history: Type.Array(Type.Object({ ageMs: Type.Integer(), lag: Type.Integer() }), {
+  history: Type.Array(model("LagSample", { ageMs: Type.Integer(), lag: Type.Integer() }), {
     description: "The total lag every 5 s for up to 10 minutes, oldest first.",
   }),
   queue,
-  items: Type.Array(Type.Object({ ...partitionLag.properties, seconds, queue })),
+  items: Type.Array(model("PartitionLag", { ...partitionLag.properties, seconds, queue })),
 });
-const resetRequest = strictObject({
+const resetRequest = strictModel("ResetGroupRequest", {
   to: Type.String({
     pattern: "^(earliest|latest|-\\d{1,9}|time:.+)$",
     description: "earliest, latest, -N (N records before the end) or time:2026-01-02T03:04:05Z.",
@@ -163,7 +166,7 @@ const resetRequest = strictObject({
   ),
 });
 const offsetsSchema = Type.Array(
-  strictObject({ ...topicPartition.properties, offset: offsetSchema }),
+  strictModel("TopicPartitionOffset", { ...topicPartition.properties, offset: offsetSchema }),
   { minItems: 1, maxItems: 10_000 },
 );
 
@@ -283,19 +286,22 @@ export function groupRoutes(gateway: Gateway) {
       async ({ session, query }) =>
         paginate(await listAllGroups(session), ({ group }) => group, query),
       {
-        detail: { summary: "List consumer groups" },
+        detail: { operationId: "listGroups", summary: "List consumer groups" },
         transform: parseIntegers("limit"),
         query: pageQuery,
         response: pageResponses(groupListing, "groups"),
       },
     )
     .get("/v1/groups/:group", async ({ session, params }) => describe(session, params.group), {
-      detail: { summary: "Describe a group and its members" },
+      detail: { operationId: "describeGroup", summary: "Describe a group and its members" },
       query: noQuery,
       response: { 200: responseSchema(groupDescription, "The group."), ...problems(404) },
     })
     .get("/v1/groups/:group/lag", async ({ session, params }) => explain(session, params.group), {
-      detail: { summary: "Get a group's consumer lag, its trend and its causes" },
+      detail: {
+        operationId: "getGroupLag",
+        summary: "Get a group's consumer lag, its trend and its causes",
+      },
       query: noQuery,
       response: { 200: responseSchema(lagReport, "The lag."), ...problems(404) },
     })
@@ -304,7 +310,7 @@ export function groupRoutes(gateway: Gateway) {
       async ({ session, params: { group }, query }) =>
         paginate(await describeConfigs(session, { group }), ({ name }) => name, query),
       {
-        detail: { summary: "List a group's configs" },
+        detail: { operationId: "listGroupConfigs", summary: "List a group's configs" },
         transform: parseIntegers("limit"),
         query: pageQuery,
         response: pageResponses(configEntry, "configs"),
@@ -317,10 +323,14 @@ export function groupRoutes(gateway: Gateway) {
         return status(204, undefined);
       },
       {
-        detail: { summary: "Alter a group's configs", description: "The group need not exist." },
+        detail: {
+          operationId: "alterGroupConfigs",
+          summary: "Alter a group's configs",
+          description: "The group need not exist.",
+        },
         query: dryRunQuery,
         parse: jsonParser(gateway),
-        body: strictObject({ config: configChanges }),
+        body: alterConfigsBody,
         response: {
           204: emptyResponse("The configs were changed."),
           ...problems(...bodyErrors, 504),
@@ -335,10 +345,13 @@ export function groupRoutes(gateway: Gateway) {
         return describeLag(session, params.group, await groupOffsets(session, params.group));
       },
       {
-        detail: { summary: "Reset the committed offsets of an empty group" },
+        detail: {
+          operationId: "alterGroupOffsets",
+          summary: "Reset the committed offsets of an empty group",
+        },
         query: noQuery,
         parse: jsonParser(gateway),
-        body: strictObject({ offsets: offsetsSchema }),
+        body: strictModel("AlterOffsetsRequest", { offsets: offsetsSchema }),
         response: {
           200: responseSchema(groupLag, "The lag after the reset."),
           ...problems(...bodyErrors, 404, 409),
@@ -354,7 +367,10 @@ export function groupRoutes(gateway: Gateway) {
         return describeLag(session, group, offsets);
       },
       {
-        detail: { summary: "Reset an empty group to a position in all of its topics, or in some" },
+        detail: {
+          operationId: "resetGroup",
+          summary: "Reset an empty group to a position in all of its topics, or in some",
+        },
         query: dryRunQuery,
         parse: jsonParser(gateway),
         body: resetRequest,
@@ -374,7 +390,10 @@ export function groupRoutes(gateway: Gateway) {
         return status(204, undefined);
       },
       {
-        detail: { summary: "Delete a group's offsets for a topic that it does not subscribe to" },
+        detail: {
+          operationId: "deleteGroupOffsets",
+          summary: "Delete a group's offsets for a topic that it does not subscribe to",
+        },
         transform: parseIntegers("partition"),
         query: strictObject({
           topic: Type.String({ minLength: 1, maxLength: 249 }),
@@ -391,7 +410,7 @@ export function groupRoutes(gateway: Gateway) {
         return status(204, undefined);
       },
       {
-        detail: { summary: "Delete an empty group" },
+        detail: { operationId: "deleteGroup", summary: "Delete an empty group" },
         query: noQuery,
         response: { 204: emptyResponse("The group was deleted."), ...problems(404, 409) },
       },

@@ -9,6 +9,7 @@ import { Problem, problemOf } from "../../../gateway/problems.ts";
 import type { Session } from "../../../gateway/session.ts";
 import { routeGroup } from "../route_group.ts";
 import {
+  model,
   nodeSchema,
   noQuery,
   nullable,
@@ -23,7 +24,7 @@ import { type RestartCheck, restartCheckSchema } from "./monitoring.ts";
 const severities = [Type.Literal("degraded"), Type.Literal("unavailable")] as const;
 const measurement = (description: string) => nullable(Type.Integer(), description);
 
-const healthSchema = Type.Object({
+const healthSchema = model("ClusterHealth", {
   status: Type.Union([Type.Literal("healthy"), ...severities], {
     description:
       "degraded: redundancy is reduced, or a configuration needs fixing. unavailable: some requests fail.",
@@ -33,7 +34,7 @@ const healthSchema = Type.Object({
     "The Raft leader. If null, `partitions` describes what this node reaches.",
   ),
   reasons: Type.Array(
-    Type.Object({
+    model("HealthReason", {
       code: Type.String({ examples: ["under-replicated"] }),
       severity: Type.Union([...severities]),
       node: nullable(nodeSchema),
@@ -43,14 +44,14 @@ const healthSchema = Type.Object({
     { description: "Everything that is wrong, the most severe first." },
   ),
   warnings: Type.Array(
-    Type.Object({
+    model("HealthWarning", {
       code: Type.String({ examples: ["memory-limits-differ"] }),
       message: Type.String(),
       remedy: Type.String(),
     }),
     { description: "Risks that do not affect the status." },
   ),
-  partitions: Type.Object({
+  partitions: model("PartitionCounts", {
     total: Type.Integer(),
     leaderless: Type.Integer(),
     unavailable: Type.Integer({ description: "Reads or writes fail; see `problems`." }),
@@ -59,7 +60,7 @@ const healthSchema = Type.Object({
     reassigning: Type.Integer(),
   }),
   problems: Type.Array(
-    Type.Object({
+    model("HealthProblem", {
       code: Type.String({ examples: ["leader-offline"] }),
       reason: Type.String(),
       remedy: Type.String(),
@@ -71,7 +72,7 @@ const healthSchema = Type.Object({
     { description: "The unavailable partitions by cause." },
   ),
   nodes: Type.Array(
-    Type.Object({
+    model("NodeHealth", {
       node: nodeSchema,
       state: Type.String({ description: "As in GET /v1/nodes." }),
       reachable: Type.Boolean({ description: "If false, the following fields are null." }),
@@ -83,12 +84,12 @@ const healthSchema = Type.Object({
       repairRemainingChunkBytes: measurement("Compacted data that it has yet to copy."),
       repairedBytes: measurement("Copied since the node started."),
       pools: Type.Array(
-        Type.Object({
+        model("MemoryPool", {
           name: Type.String({ examples: ["requests"] }),
           capacity: Type.Integer(),
           used: Type.Integer(),
           evictions: Type.Integer({ description: "Since the node started." }),
-          holders: Type.Array(Type.Object({ owner: Type.String(), held: Type.Integer() }), {
+          holders: Type.Array(model("PoolHolder", { owner: Type.String(), held: Type.Integer() }), {
             description:
               "The five largest. An owner is a principal or an address, or a kind of `metadata`.",
           }),
@@ -135,6 +136,7 @@ export function healthRoutes(gateway: Gateway) {
   return routeGroup(gateway, { tags: ["Cluster"] })
     .get("/v1/cluster/health", async ({ session }) => describeHealth(session), {
       detail: {
+        operationId: "getClusterHealth",
         summary: "Check the cluster's health",
         description: "Queries every node. The HTTP status is 200 even if the cluster is unhealthy.",
       },
@@ -147,6 +149,7 @@ export function healthRoutes(gateway: Gateway) {
       {
         ...nodeRoute,
         detail: {
+          operationId: "checkNodeRestart",
           summary: "Check whether a node is safe to restart",
           description: "Covers all nodes on the node's machine.",
         },
@@ -161,6 +164,7 @@ export function healthRoutes(gateway: Gateway) {
       {
         ...nodeRoute,
         detail: {
+          operationId: "shutDownNode",
           summary: "Shut a node down gracefully",
           description:
             "The node completes its requests, transfers its leaderships and exits with code 0. So do the other nodes on its machine.",

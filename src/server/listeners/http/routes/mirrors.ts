@@ -14,9 +14,9 @@ import { awaitCoordinator } from "../../../gateway/groups/requests.ts";
 import type { Session } from "../../../gateway/session.ts";
 import { listTopics } from "../../../gateway/topic_list.ts";
 import { routeGroup } from "../route_group.ts";
-import { nullable, pageQuery, pageResponses, paginate, parseIntegers } from "../schemas.ts";
+import { model, nullable, pageQuery, pageResponses, paginate, parseIntegers } from "../schemas.ts";
 
-const mirror = Type.Object({
+const mirror = model("MirroredTopic", {
   topic: Type.String(),
   source: Type.String({
     description: "The source's cluster ID and topic ID. Empty if a mirror has to skip the topic.",
@@ -70,6 +70,7 @@ export function mirrorRoutes(gateway: Gateway) {
     async ({ session, query }) => listMirrors(session, query),
     {
       detail: {
+        operationId: "listMirrors",
         summary: "List the mirrored topics and their progress",
         description:
           "Requires DescribeConfigs on a topic, and Describe on the group `pyralog-mirror`.",

@@ -8,7 +8,7 @@ import type { SocketTable } from "../../../runtime/socket_table.ts";
 import { clientAddressOf, findSession, waitCharged } from "../authentication.ts";
 import { respond } from "../responses.ts";
 import { Elysia } from "elysia";
-import { parseIntegers, problems, responseSchema } from "../schemas.ts";
+import { model, parseIntegers, problems, responseSchema } from "../schemas.ts";
 
 export interface Monitoring {
   /** In the text exposition format. */
@@ -23,7 +23,7 @@ export interface Monitoring {
   readonly machineRank: () => number;
 }
 
-export const restartCheckSchema = Type.Object({
+export const restartCheckSchema = model("RestartCheck", {
   safe: Type.Boolean(),
   reasons: Type.Array(Type.String(), { description: "Why the restart should wait." }),
   warnings: Type.Array(Type.String(), {
@@ -43,8 +43,11 @@ const staggerPolls = 20;
 /** The route needs no login, so beyond this the address with the most gets the current result. */
 const restartWaitersMax = 64;
 
-const statusSchema = Type.Object({ status: Type.String() });
-const notReadySchema = Type.Object({ status: Type.String(), reasons: Type.Array(Type.String()) });
+const statusSchema = model("ProbeStatus", { status: Type.String() });
+const notReadySchema = model("UnreadyStatus", {
+  status: Type.String(),
+  reasons: Type.Array(Type.String()),
+});
 
 export function monitoringRoutes(
   monitoring: Monitoring,
@@ -59,7 +62,7 @@ export function monitoringRoutes(
   let detachedCheck: Promise<void> | null = null;
   return new Elysia({ normalize: false, tags: ["Monitoring"] })
     .get("/healthz", () => ({ status: "alive" }), {
-      detail: { summary: "Liveness probe" },
+      detail: { operationId: "checkLiveness", summary: "Liveness probe" },
       response: { 200: responseSchema(statusSchema, "The process is running.") },
     })
     .get(
@@ -71,7 +74,7 @@ export function monitoringRoutes(
           : status(503, { status: "unready", reasons });
       },
       {
-        detail: { summary: "Readiness probe" },
+        detail: { operationId: "checkReadiness", summary: "Readiness probe" },
         response: {
           200: responseSchema(
             statusSchema,
@@ -110,6 +113,7 @@ export function monitoringRoutes(
       },
       {
         detail: {
+          operationId: "checkRestart",
           summary: "Check whether this node is safe to stop",
           description: "Covers all nodes of the machine. For a Kubernetes preStop hook.",
         },
@@ -148,7 +152,7 @@ export function monitoringRoutes(
         return session === undefined ? new Response(text, init) : respond(session, text, init);
       },
       {
-        detail: { summary: "Prometheus metrics" },
+        detail: { operationId: "getMetrics", summary: "Prometheus metrics" },
         response: { 200: responseSchema(Type.String(), "Text exposition format.", ["text/plain"]) },
       },
     );

@@ -15,6 +15,7 @@ import { Poll } from "../../../gateway/poll.ts";
 import { partitionOf, type Session } from "../../../gateway/session.ts";
 import { routeGroup } from "../route_group.ts";
 import {
+  model,
   nodeSchema,
   noQuery,
   nullable,
@@ -25,7 +26,7 @@ import {
 } from "../schemas.ts";
 import { fetchRecord, recordNotFound } from "./consume.ts";
 
-const placementSchema = Type.Object({
+const placementSchema = model("RecordPlacement", {
   ...recordParams.properties,
   nodes: Type.Array(nodeSchema, {
     description:
@@ -108,7 +109,7 @@ export function placementRoutes(gateway: Gateway) {
     "/v1/topics/:topic/partitions/:partition/records/:offset/copies",
     async ({ session, request, params }) => locateRecord(session, request, params),
     {
-      detail: { summary: "Show which nodes store a record" },
+      detail: { operationId: "getRecordPlacement", summary: "Show which nodes store a record" },
       transform: parseIntegers("partition", "offset"),
       params: recordParams,
       query: noQuery,

@@ -43,6 +43,7 @@ import { routeGroup } from "../route_group.ts";
 import {
   bodyErrors,
   isoTime,
+  model,
   nullable,
   offsetSchema,
   parseIntegers,
@@ -50,6 +51,7 @@ import {
   problems,
   problemSchema,
   responseSchema,
+  strictModel,
   strictObject,
   timeSchema,
 } from "../schemas.ts";
@@ -92,26 +94,37 @@ const produceHeaders = Type.Object({
   ),
 });
 
-const recordMetadata = Type.Object({
-  partition: partitionSchema,
-  offset: offsetSchema,
-  timestamp: nullable(timeSchema),
-});
-const resultSchema = Type.Union([
-  Type.Object({
-    offsets: Type.Array(Type.Union([recordMetadata, Type.Object({ problem: problemSchema })])),
+// These are not unions, for which generators make wrapper types that guess the alternative.
+const recordResult = model(
+  "RecordResult",
+  {
+    partition: Type.Optional(partitionSchema),
+    offset: Type.Optional(offsetSchema),
+    timestamp: Type.Optional(nullable(timeSchema)),
+    problem: Type.Optional(problemSchema),
+  },
+  { description: "Where the record is stored, or else its problem." },
+);
+const resultSchema = model(
+  "ProduceResponse",
+  {
+    offsets: Type.Optional(Type.Array(recordResult)),
+    done: Type.Optional(Type.Boolean()),
+    lines: Type.Optional(Type.Integer()),
+    failed: Type.Optional(Type.Integer()),
+    problems: Type.Optional(
+      Type.Array(model("LineProblem", { line: Type.Integer(), problem: problemSchema })),
+    ),
+  },
+  { description: "Has `offsets`, or for an NDJSON upload the other fields." },
+);
+const jsonBody: object = {
+  ...strictModel("ProduceRequest", {
+    ...Type.Partial(recordListSchema(recordSchema)).properties,
+    ...recordSchema.properties,
   }),
-  Type.Object(
-    {
-      done: Type.Boolean(),
-      lines: Type.Integer(),
-      failed: Type.Integer(),
-      problems: Type.Array(Type.Object({ line: Type.Integer(), problem: problemSchema })),
-    },
-    { description: "The summary of an NDJSON upload." },
-  ),
-]);
-const jsonBody: object = Type.Union([recordSchema, recordListSchema(recordSchema)]);
+  description: "Either `records`, or the fields of one record.",
+};
 
 interface Produce {
   readonly session: Session;
@@ -183,6 +196,7 @@ export function produceRoutes(gateway: Gateway) {
     },
     {
       detail: {
+        operationId: "produce",
         summary: "Produce records",
         description:
           "An NDJSON upload is acknowledged line by line if the client accepts application/x-ndjson. MessagePack has the same fields as JSON, with keys and values as bytes. For a raw value, each X-Record-Header-NAME header becomes a record header. Any body can be compressed with Content-Encoding gzip or deflate.",

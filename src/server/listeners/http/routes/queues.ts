@@ -18,18 +18,19 @@ import {
   bodyErrors,
   emptyResponse,
   isoTime,
+  model,
   noQuery,
   nullable,
   problems,
   responseSchema,
-  strictObject,
+  strictModel,
   timeSchema,
   topicNameSchema,
 } from "../schemas.ts";
 
 export type { RedriveResult } from "../../../records/redrive.ts";
 
-const receiveBody = strictObject({
+const receiveBody = strictModel("ReceiveRequest", {
   topic: topicNameSchema,
   maxRecords: Type.Optional(
     Type.Integer({ minimum: 1, maximum: httpReceiptsMax, description: "Default 1." }),
@@ -42,9 +43,9 @@ const receiveBody = strictObject({
     }),
   ),
 });
-const received = Type.Object({
+const received = model("ReceiveResponse", {
   records: Type.Array(
-    Type.Object({
+    model("QueueRecord", {
       ...recordViewSchema.properties,
       deliveryCount: Type.Integer({ description: "1 for the first delivery." }),
       receipt: Type.String({
@@ -54,13 +55,13 @@ const received = Type.Object({
   ),
   expiresAt: nullable(timeSchema, "When the locks end; null if there are no records."),
 });
-const receiptsBody = strictObject({
+const receiptsBody = strictModel("ReceiptList", {
   receipts: Type.Array(Type.String({ pattern: receiptPattern }), {
     minItems: 1,
     maxItems: httpReceiptsMax,
   }),
 });
-const redriveBody = strictObject({
+const redriveBody = strictModel("RedriveRequest", {
   topics: Type.Optional(
     Type.Array(topicNameSchema, {
       maxItems: 1000,
@@ -76,7 +77,7 @@ const redriveBody = strictObject({
     }),
   ),
 });
-const redriven = Type.Object({
+const redriven = model("RedriveResponse", {
   sent: Type.Integer(),
   withoutHeaders: Type.Integer({
     description: "Of those, copies of deleted records, whose headers are gone.",
@@ -94,8 +95,8 @@ const redriven = Type.Object({
 export function queueRoutes(gateway: Gateway) {
   const parse = jsonParser(gateway);
   const acknowledgeProblems = problems(...bodyErrors, 404, 409);
-  const settling = (summary: string, description: string) => ({
-    detail: { summary, description },
+  const settling = (operationId: string, summary: string, description: string) => ({
+    detail: { operationId, summary, description },
     query: noQuery,
     parse,
     body: receiptsBody,
@@ -129,6 +130,7 @@ export function queueRoutes(gateway: Gateway) {
       },
       {
         detail: {
+          operationId: "receiveRecords",
           summary: "Receive records from a share group",
           description:
             "Locks the records for share.record.lock.duration.ms. Any number of workers can receive from the same partition. A new group starts at share.auto.offset.reset, which is latest by default.",
@@ -147,6 +149,7 @@ export function queueRoutes(gateway: Gateway) {
       async ({ session, params, body, status }) =>
         status(204, await settle(session, params.group, body.receipts, AcknowledgeType.accept)),
       settling(
+        "acceptRecords",
         "Accept received records",
         "They are not delivered again. Any node accepts the request.",
       ),
@@ -156,6 +159,7 @@ export function queueRoutes(gateway: Gateway) {
       async ({ session, params, body, status }) =>
         status(204, await settle(session, params.group, body.receipts, AcknowledgeType.release)),
       settling(
+        "releaseRecords",
         "Release received records",
         "They are delivered again, unless they have reached share.delivery.count.limit.",
       ),
@@ -165,6 +169,7 @@ export function queueRoutes(gateway: Gateway) {
       async ({ session, params, body, status }) =>
         status(204, await settle(session, params.group, body.receipts, AcknowledgeType.reject)),
       settling(
+        "rejectRecords",
         "Reject received records",
         "They go to the group's dead-letter topic, if it has one.",
       ),
@@ -182,12 +187,15 @@ export function queueRoutes(gateway: Gateway) {
         return { expiresAt: new Date(sentAt + lockMs).toISOString() };
       },
       {
-        detail: { summary: "Renew the locks on received records" },
+        detail: { operationId: "renewLocks", summary: "Renew the locks on received records" },
         query: noQuery,
         parse,
         body: receiptsBody,
         response: {
-          200: responseSchema(Type.Object({ expiresAt: timeSchema }), "When the locks end."),
+          200: responseSchema(
+            model("RenewResponse", { expiresAt: timeSchema }),
+            "When the locks end.",
+          ),
           ...acknowledgeProblems,
         },
       },
@@ -206,6 +214,7 @@ export function queueRoutes(gateway: Gateway) {
       },
       {
         detail: {
+          operationId: "redriveDeadLetters",
           summary: "Send a share group's dead letters back to their topic",
           description:
             "Appends the records again, so every group that reads the topic gets them. The consumer group `{group}.redrive` stores the progress.",

@@ -7,20 +7,21 @@ import { routeGroup } from "../route_group.ts";
 import {
   bodyErrors,
   emptyResponse,
+  model,
   noQuery,
   nullable,
   problems,
   responseSchema,
-  strictObject,
+  strictModel,
 } from "../schemas.ts";
 import { alterQuotas, listQuotas } from "../../../../admin/admin.ts";
 
 const name = Type.Optional(nullable(Type.String(), "Use a name, or null for the default."));
-const entitySchema = strictObject({ user: name, clientId: name, ip: name });
+const entitySchema = strictModel("QuotaEntity", { user: name, clientId: name, ip: name });
 
-function valuesSchema<T extends TSchema>(value: T) {
+function valuesSchema<T extends TSchema>(title: string, value: T) {
   const optional = Type.Optional(value);
-  return strictObject({
+  return strictModel(title, {
     producer_byte_rate: optional,
     consumer_byte_rate: optional,
     request_percentage: optional,
@@ -29,14 +30,16 @@ function valuesSchema<T extends TSchema>(value: T) {
   });
 }
 
-const quotaList = Type.Object({
-  items: Type.Array(Type.Object({ entity: entitySchema, values: valuesSchema(Type.Number()) })),
+const quotaList = model("QuotaList", {
+  items: Type.Array(
+    model("Quota", { entity: entitySchema, values: valuesSchema("QuotaValues", Type.Number()) }),
+  ),
 });
 
 export function quotaRoutes(gateway: Gateway) {
   return routeGroup(gateway, { tags: ["Security"] })
     .get("/v1/quotas", async ({ session }) => ({ items: await listQuotas(session) }), {
-      detail: { summary: "List client quotas" },
+      detail: { operationId: "listQuotas", summary: "List client quotas" },
       query: noQuery,
       response: { 200: responseSchema(quotaList, "All quotas."), ...problems() },
     })
@@ -48,15 +51,17 @@ export function quotaRoutes(gateway: Gateway) {
       },
       {
         detail: {
+          operationId: "alterQuotas",
           summary: "Set or remove the quotas of an entity",
           description:
             "Rates are per second and per node. An ip has only connection_creation_rate. A user, a clientId or both have the other quotas.",
         },
         query: noQuery,
         parse: jsonParser(gateway),
-        body: strictObject({
+        body: strictModel("AlterQuotasRequest", {
           entity: entitySchema,
           values: valuesSchema(
+            "QuotaChanges",
             nullable(Type.Number(), "Use a number, or null to remove the quota."),
           ),
         }),

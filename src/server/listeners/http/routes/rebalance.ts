@@ -11,26 +11,28 @@ import { jsonParser } from "../json.ts";
 import { routeGroup } from "../route_group.ts";
 import {
   bodyErrors,
+  model,
   nodeSchema,
   noQuery,
   nullable,
   partitionSchema,
   problems,
   responseSchema,
+  strictModel,
   strictObject,
 } from "../schemas.ts";
 
-const loadSchema = Type.Object({
+const loadSchema = model("NodeLoad", {
   leaders: Type.Integer(),
   replicas: Type.Integer({ description: "Without striped partitions, which span all nodes." }),
   bytes: Type.Integer(),
 });
 
-const planSchema = Type.Object({
+const planSchema = model("RebalancePlan", {
   moveCount: Type.Integer(),
   bytes: Type.Integer({ description: "Estimated bytes to copy." }),
   moves: Type.Array(
-    Type.Object({
+    model("ReplicaMove", {
       topic: Type.String(),
       partition: partitionSchema,
       from: Type.Array(nodeSchema),
@@ -41,10 +43,12 @@ const planSchema = Type.Object({
     }),
     { description: `The ${httpPageMax} largest moves.` },
   ),
-  nodes: Type.Array(Type.Object({ node: nodeSchema, before: loadSchema, after: loadSchema })),
+  nodes: Type.Array(
+    model("NodeBalance", { node: nodeSchema, before: loadSchema, after: loadSchema }),
+  ),
 });
 
-const rebalanceSchema = Type.Object({
+const rebalanceSchema = model("RebalanceStatus", {
   state: Type.Union([
     Type.Literal("idle"),
     Type.Literal("running"),
@@ -65,7 +69,7 @@ const rebalanceSchema = Type.Object({
 });
 export type RebalanceDescription = Static<typeof rebalanceSchema>;
 
-const factorSchema = strictObject({
+const factorSchema = strictModel("ReplicationFactor", {
   replicationFactor: Type.Integer({ minimum: 1, maximum: replicationFactorMax }),
 });
 
@@ -128,7 +132,7 @@ export function rebalanceRoutes(gateway: Gateway) {
   const latest = responseSchema(rebalanceSchema, "The latest rebalance.");
   return routeGroup(gateway, { tags: ["Cluster"] })
     .get("/v1/cluster/rebalance", async ({ session }) => describeRebalance(session), {
-      detail: { summary: "Show the progress of a rebalance" },
+      detail: { operationId: "getRebalanceStatus", summary: "Show the progress of a rebalance" },
       query: noQuery,
       response: { 200: latest, ...problems() },
     })
@@ -146,6 +150,7 @@ export function rebalanceRoutes(gateway: Gateway) {
       },
       {
         detail: {
+          operationId: "startRebalance",
           summary: "Even out leaders and bytes across the nodes",
           description: "Runs in the background. Has no effect if a rebalance is already running.",
         },
@@ -160,6 +165,7 @@ export function rebalanceRoutes(gateway: Gateway) {
     )
     .delete("/v1/cluster/rebalance", async ({ session }) => alterRebalance(session, "cancel"), {
       detail: {
+        operationId: "cancelRebalance",
         summary: "Cancel the running rebalance",
         description:
           "Finished moves stay. Unfinished ones are reverted, except those of striped partitions.",
@@ -181,6 +187,7 @@ export function rebalanceRoutes(gateway: Gateway) {
       {
         detail: {
           tags: ["Topics"],
+          operationId: "setReplicationFactor",
           summary: "Change a topic's replication factor",
           description:
             "Existing records are copied in the background. GET /v1/cluster/health shows the progress.",

@@ -8,15 +8,16 @@ import { jsonParser } from "../json.ts";
 import { routeGroup } from "../route_group.ts";
 import {
   bodyErrors,
+  model,
   noQuery,
   offsetSchema,
   partitionSchema,
   problems,
   responseSchema,
-  strictObject,
+  strictModel,
 } from "../schemas.ts";
 
-const options = strictObject({
+const options = strictModel("RestoreRequest", {
   from: Type.Optional(
     Type.String({
       pattern: "^[A-Za-z0-9_-]{22}$",
@@ -43,13 +44,13 @@ const options = strictObject({
   ),
 });
 
-const report = Type.Object({
+const report = model("RestoreReport", {
   from: Type.String(),
   snapshot: Type.Integer(),
   takenAt: Type.Integer({ description: "When the snapshot was taken, in Unix ms." }),
   missingObjects: Type.Integer(),
   partitions: Type.Array(
-    Type.Object({
+    model("RestoredPartition", {
       topic: Type.String(),
       partition: partitionSchema,
       startOffset: offsetSchema,
@@ -60,7 +61,7 @@ const report = Type.Object({
 });
 
 const statusResponse = responseSchema(
-  Type.Object({
+  model("RestoreStatus", {
     state: Type.String({ description: "idle, checking, committing, completed or failed." }),
     done: Type.Optional(
       Type.Integer({ description: "Objects checked, or metadata entries committed." }),
@@ -75,7 +76,10 @@ const statusResponse = responseSchema(
 export function restoreRoutes(gateway: Gateway) {
   return routeGroup(gateway, { tags: ["Cluster"] })
     .get("/v1/cluster/restore", async ({ session }) => session.request("DescribeRestore", {}), {
-      detail: { summary: "Show the progress and result of a restore" },
+      detail: {
+        operationId: "getRestoreStatus",
+        summary: "Show the progress and result of a restore",
+      },
       query: noQuery,
       response: { 200: statusResponse, ...problems() },
     })
@@ -91,6 +95,7 @@ export function restoreRoutes(gateway: Gateway) {
       },
       {
         detail: {
+          operationId: "restoreCluster",
           summary: "Restore another cluster's topics from the bucket",
           description:
             "For a new cluster with the old one's storage.remote.url. Poll the same node for the result. Repeating the request resumes an interrupted restore.",

@@ -26,12 +26,13 @@ import { routeGroup } from "../route_group.ts";
 import {
   bodyErrors,
   isolationSchema,
+  model,
   noQuery,
   nullable,
   partitionSchema,
   problems,
   responseSchema,
-  strictObject,
+  strictModel,
 } from "../schemas.ts";
 import { listOnlinePartitions } from "./topics.ts";
 
@@ -54,7 +55,7 @@ const partitionerSchema = Type.Union(
   },
 );
 
-const searchRequest = strictObject({
+const searchRequest = strictModel("SearchRequest", {
   key: optionalText("The exact key. Only the partitions that `partitioner` selects are read.", {
     maxLength: 65_536,
   }),
@@ -69,7 +70,7 @@ const searchRequest = strictObject({
   }),
   headers: Type.Optional(
     Type.Array(
-      strictObject({
+      strictModel("HeaderFilter", {
         key: Type.String({ maxLength: 1024 }),
         value: optionalText("The exact value. Default: any.", { maxLength: 4096 }),
       }),
@@ -112,7 +113,7 @@ const searchRequest = strictObject({
   ...formatQuery.properties,
 });
 
-const searchResponse = Type.Object({
+const searchResponse = model("SearchResponse", {
   records: Type.Array(recordViewSchema),
   next: nullable(
     Type.String(),
@@ -122,7 +123,8 @@ const searchResponse = Type.Object({
   remaining: Type.Integer({ description: "Offsets in `next`." }),
   end: optionalText("In the first response, where the search ends. Pass it as a later `from`."),
   lookup: Type.Optional(
-    Type.Object(
+    model(
+      "KeyLookup",
       {
         partitioner: partitionerSchema,
         partition: partitionSchema,
@@ -132,7 +134,8 @@ const searchResponse = Type.Object({
     ),
   ),
   failed: Type.Optional(
-    Type.Object(
+    model(
+      "SearchFailures",
       { count: Type.Integer(), reason: Type.String() },
       { description: "Records that could not be tested, and the last reason." },
     ),
@@ -237,6 +240,7 @@ export function searchRoutes(gateway: Gateway) {
     },
     {
       detail: {
+        operationId: "searchRecords",
         summary: "Search records",
         description:
           "Returns the records that meet all given conditions. While `next` is not null, repeat the request with it as `ranges`. Disconnect to cancel. Text and expressions also see keys and values as the schema registry decodes them. All bytes that are read count toward consumer_byte_rate.",

@@ -10,11 +10,12 @@ import { MediaType } from "../media_types.ts";
 import { routeGroup } from "../route_group.ts";
 import {
   bodyErrors,
+  model,
   noQuery,
   nullable,
   problems,
   responseSchema,
-  strictObject,
+  strictModel,
 } from "../schemas.ts";
 import { respondInSlices } from "../sliced_json.ts";
 
@@ -27,7 +28,7 @@ function values(description: string) {
 
 const framedValues = values("Framed keys or values in base64.");
 const decodedSchema = nullable(
-  Type.Object({
+  model("DecodedValue", {
     id: Type.Optional(Type.Integer({ description: "Absent for an unknown GUID." })),
     json: Type.Optional(Type.String()),
     error: Type.Optional(Type.String()),
@@ -45,17 +46,17 @@ export function serdeRoutes(gateway: Gateway) {
         return respondInSlices(session, { values: await decodeFramed(session, inputs) });
       },
       {
-        detail: { summary: "Decode framed bytes to JSON" },
+        detail: { operationId: "decodeValues", summary: "Decode framed bytes to JSON" },
         parse,
         query: noQuery,
-        body: strictObject({
+        body: strictModel("DecodeRequest", {
           values: values(
             "Framed keys or values in base64. If a header has the schema ID, put its value in front.",
           ),
         }),
         response: {
           200: responseSchema(
-            Type.Object({ values: Type.Array(decodedSchema) }),
+            model("DecodeResponse", { values: Type.Array(decodedSchema) }),
             "One result per value.",
           ),
           ...problems(...bodyErrors),
@@ -70,10 +71,10 @@ export function serdeRoutes(gateway: Gateway) {
         return respondInSlices(session, { ...encoded, values: texts });
       },
       {
-        detail: { summary: "Encode JSON with a subject's schema" },
+        detail: { operationId: "encodeValues", summary: "Encode JSON with a subject's schema" },
         parse,
         query: noQuery,
-        body: strictObject({
+        body: strictModel("EncodeRequest", {
           subject: Type.String({ maxLength: stringBytesMax }),
           version: Type.Optional(Type.Integer({ minimum: 1, description: "Default: the latest." })),
           message: Type.Optional(
@@ -83,7 +84,11 @@ export function serdeRoutes(gateway: Gateway) {
         }),
         response: {
           200: responseSchema(
-            Type.Object({ id: Type.Integer(), version: Type.Integer(), values: framedValues }),
+            model("EncodeResponse", {
+              id: Type.Integer(),
+              version: Type.Integer(),
+              values: framedValues,
+            }),
             "The encoded values.",
           ),
           ...problems(...bodyErrors, 404),

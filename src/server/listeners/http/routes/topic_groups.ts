@@ -4,7 +4,7 @@ import { type Static, Type } from "@sinclair/typebox";
 import type { Gateway } from "../../../gateway/gateway.ts";
 import type { Session } from "../../../gateway/session.ts";
 import { routeGroup } from "../route_group.ts";
-import { nullable, pageQuery, pageResponses, paginate, parseIntegers } from "../schemas.ts";
+import { model, nullable, pageQuery, pageResponses, paginate, parseIntegers } from "../schemas.ts";
 import { listAllGroups } from "./groups.ts";
 import { listEndOffsets } from "./topics.ts";
 import {
@@ -15,7 +15,7 @@ import {
   totalLag,
 } from "../../../../admin/admin.ts";
 
-const topicGroup = Type.Object({
+const topicGroup = model("TopicGroup", {
   group: Type.String(),
   state: Type.String(),
   partitions: Type.Integer({ description: "Partitions with a committed offset." }),
@@ -56,6 +56,7 @@ export function topicGroupRoutes(gateway: Gateway) {
       listGroups(session, params.topic, query, request.signal),
     {
       detail: {
+        operationId: "listTopicGroups",
         summary: "List the groups that consume a topic",
         description: "`limit` bounds the groups examined, so an empty page may not be the last.",
       },

@@ -20,6 +20,7 @@ import { routeGroup } from "../route_group.ts";
 import {
   bodyErrors,
   emptyResponse,
+  model,
   nodeSchema,
   noQuery,
   nullable,
@@ -31,6 +32,7 @@ import {
   partitionSchema,
   problems,
   responseSchema,
+  strictModel,
   strictObject,
   topicNameSchema,
 } from "../schemas.ts";
@@ -40,23 +42,23 @@ import * as admin from "../../../../admin/admin.ts";
 export const dryRunQuery = strictObject({
   dryRun: Type.Optional(Type.Boolean({ description: "Validate the request without applying it." })),
 });
-const configValue = Type.Union([
-  Type.String({ maxLength: stringBytesMax }),
-  Type.Number(),
-  Type.Boolean(),
-]);
-export const configChanges = Type.Record(Type.String(), nullable(configValue), {
+const configValue = Type.Union(
+  [Type.String({ maxLength: stringBytesMax }), Type.Number(), Type.Boolean()],
+  { title: "ConfigValue" },
+);
+const configChanges = Type.Record(Type.String(), nullable(configValue), {
   description:
     "Configs to change. A value may have a unit, such as 7d or 10GiB. null resets a config to its default.",
   additionalProperties: false,
 });
 export const deletionSchema = Type.Optional(
   nullable(
-    Type.Object({ records: Type.Integer(), summary: Type.String() }),
+    model("RetentionDeletion", { records: Type.Integer(), summary: Type.String() }),
     "Only after a dry run: the records that the change would delete, or null if there are none.",
   ),
 );
-const newTopic = strictObject({
+export const alterConfigsBody = strictModel("AlterConfigsRequest", { config: configChanges });
+const newTopic = strictModel("CreateTopicRequest", {
   name: topicNameSchema,
   partitions: Type.Optional(
     Type.Integer({ minimum: 1, maximum: partitionsPerCommandMax, examples: [3] }),
@@ -64,25 +66,25 @@ const newTopic = strictObject({
   replicationFactor: Type.Optional(Type.Integer({ minimum: 1, maximum: 32_767, examples: [1] })),
   config: Type.Optional(Type.Record(Type.String(), configValue, { additionalProperties: false })),
 });
-const topicListing = Type.Object({
+const topicListing = model("Topic", {
   name: Type.String(),
   id: Type.String(),
   partitions: Type.Integer(),
   internal: Type.Boolean(),
 });
-const topicSummary = Type.Object({
+const topicSummary = model("TopicListing", {
   ...topicListing.properties,
   replicationFactor: Type.Integer(),
   strategy: Type.String({ description: "The value of pyralog.copyset.strategy." }),
   cleanupPolicy: Type.Array(Type.String(), { description: "The values of cleanup.policy." }),
 });
-const topicDescription = Type.Object({
+const topicDescription = model("TopicDescription", {
   ...topicListing.properties,
   config: Type.Record(Type.String(), nullable(Type.String()), {
     description: "Topic-level config overrides.",
   }),
 });
-const partitionDescription = Type.Object({
+const partitionDescription = model("Partition", {
   partition: partitionSchema,
   leader: nullable(nodeSchema),
   leaderEpoch: Type.Integer(),
@@ -91,9 +93,9 @@ const partitionDescription = Type.Object({
   startOffset: nullable(offsetSchema),
   endOffset: nullable(offsetSchema),
 });
-const topicStorage = Type.Object({
+const topicStorage = model("TopicStorage", {
   nodes: Type.Array(
-    Type.Object({
+    model("NodeStorage", {
       node: nodeSchema,
       topicBytes: Type.Integer({ description: "The topic's retained data on the node." }),
       liveBytes: Type.Integer({
@@ -105,7 +107,7 @@ const topicStorage = Type.Object({
     }),
   ),
   remote: Type.Array(
-    Type.Object({
+    model("RemotePartition", {
       partition: partitionSchema,
       logStartOffset: offsetSchema,
       localStartOffset: Type.Integer({
@@ -121,7 +123,7 @@ const topicStorage = Type.Object({
     { description: "Empty unless the topic is tiered." },
   ),
   compaction: Type.Array(
-    Type.Object({
+    model("PartitionCompaction", {
       partition: partitionSchema,
       firstDirtyOffset: offsetSchema,
       cleanBytes: Type.Integer({ description: "Size of the compacted records." }),
@@ -133,7 +135,7 @@ const topicStorage = Type.Object({
     { description: "Empty unless the topic is compacted." },
   ),
   problems: Type.Array(
-    Type.Object({
+    model("StorageProblem", {
       code: Type.String({ examples: ["leader-offline"] }),
       reason: Type.String(),
       remedy: Type.String(),
@@ -142,7 +144,7 @@ const topicStorage = Type.Object({
     { description: "The unavailable partitions by cause." },
   ),
 });
-export const configEntry = Type.Object({
+export const configEntry = model("ConfigEntry", {
   name: Type.String(),
   value: nullable(Type.String()),
   source: Type.String(),
@@ -153,13 +155,19 @@ export const configEntry = Type.Object({
 const topicResponse = responseSchema(topicDescription, "The topic.");
 const configResponse = responseSchema(configEntry, "The config.");
 const partitionsResponse = responseSchema(
-  Type.Object({ items: Type.Array(partitionDescription) }),
+  model("PartitionList", { items: Type.Array(partitionDescription) }),
   "All partitions. The offsets of a partition whose leader is missing or does not respond are null.",
 );
 const updateProblems = problems(...bodyErrors, 404, 504);
 
-function withDeletion<P extends TProperties>({ properties }: TObject<P>, description: string) {
-  return responseSchema(Type.Object({ ...properties, deletion: deletionSchema }), description);
+function withDeletion<P extends TProperties>(
+  { title, properties }: TObject<P>,
+  description: string,
+) {
+  return responseSchema(
+    model(`Altered${title}`, { ...properties, deletion: deletionSchema }),
+    description,
+  );
 }
 
 export async function fetchMetadata(session: Session, topic: string) {
@@ -328,7 +336,7 @@ export function topicRoutes(gateway: Gateway) {
         return { ...page, items: page.items.map(toSummary) };
       },
       {
-        detail: { summary: "List topics" },
+        detail: { operationId: "listTopics", summary: "List topics" },
         query: strictObject({
           ...pageQuery.properties,
           limit: { ...pageQuery.properties.limit, maximum: httpTopicPageMax },
@@ -346,7 +354,7 @@ export function topicRoutes(gateway: Gateway) {
         return status(201, topic);
       },
       {
-        detail: { summary: "Create a topic" },
+        detail: { operationId: "createTopic", summary: "Create a topic" },
         query: dryRunQuery,
         parse,
         body: newTopic,
@@ -358,7 +366,7 @@ export function topicRoutes(gateway: Gateway) {
       },
     )
     .get("/v1/topics/:topic", async ({ session, params }) => describeTopic(session, params.topic), {
-      detail: { summary: "Describe a topic" },
+      detail: { operationId: "describeTopic", summary: "Describe a topic" },
       query: noQuery,
       response: { 200: topicResponse, ...problems(404) },
     })
@@ -369,10 +377,10 @@ export function topicRoutes(gateway: Gateway) {
         return { ...(await describeTopic(session, params.topic)), ...preview };
       },
       {
-        detail: { summary: "Alter a topic's configs" },
+        detail: { operationId: "alterTopicConfigs", summary: "Alter a topic's configs" },
         query: dryRunQuery,
         parse,
-        body: strictObject({ config: configChanges }),
+        body: alterConfigsBody,
         response: { 200: withDeletion(topicDescription, "The topic."), ...updateProblems },
       },
     )
@@ -383,7 +391,7 @@ export function topicRoutes(gateway: Gateway) {
         return status(204, undefined);
       },
       {
-        detail: { summary: "Delete a topic and its records" },
+        detail: { operationId: "deleteTopic", summary: "Delete a topic and its records" },
         query: noQuery,
         response: { 204: emptyResponse("The topic was deleted."), ...problems(404, 504) },
       },
@@ -393,7 +401,7 @@ export function topicRoutes(gateway: Gateway) {
       async ({ session, params, query }) =>
         paginate(await describeConfigs(session, params.topic), ({ name }) => name, query),
       {
-        detail: { summary: "List a topic's configs" },
+        detail: { operationId: "listTopicConfigs", summary: "List a topic's configs" },
         query: pageQuery,
         response: pageResponses(configEntry, "configs", 404),
       },
@@ -402,7 +410,7 @@ export function topicRoutes(gateway: Gateway) {
       "/v1/topics/:topic/config/:setting",
       async ({ session, params }) => describeConfig(session, params.topic, params.setting),
       {
-        detail: { summary: "Get one config" },
+        detail: { operationId: "getTopicConfig", summary: "Get one config" },
         query: noQuery,
         response: { 200: configResponse, ...problems(404) },
       },
@@ -415,10 +423,10 @@ export function topicRoutes(gateway: Gateway) {
         return { ...(await describeConfig(session, topic, setting)), ...preview };
       },
       {
-        detail: { summary: "Set one config" },
+        detail: { operationId: "setTopicConfig", summary: "Set one config" },
         query: dryRunQuery,
         parse,
-        body: strictObject({ value: configValue }),
+        body: strictModel("SetConfigRequest", { value: configValue }),
         response: { 200: withDeletion(configEntry, "The config."), ...updateProblems },
       },
     )
@@ -427,6 +435,7 @@ export function topicRoutes(gateway: Gateway) {
       async ({ session, params }) => describeStorage(session, params.topic),
       {
         detail: {
+          operationId: "getTopicStorage",
           summary: "Show a topic's disk usage, compaction and upload state",
           description: "Unreachable nodes and the partitions that they lead are omitted.",
         },
@@ -441,7 +450,7 @@ export function topicRoutes(gateway: Gateway) {
       "/v1/topics/:topic/partitions",
       async ({ session, params }) => describePartitions(session, params.topic),
       {
-        detail: { summary: "List a topic's partitions" },
+        detail: { operationId: "listPartitions", summary: "List a topic's partitions" },
         query: noQuery,
         response: { 200: partitionsResponse, ...problems(404) },
       },
@@ -458,10 +467,16 @@ export function topicRoutes(gateway: Gateway) {
         return describePartitions(session, params.topic);
       },
       {
-        detail: { summary: "Add partitions to a topic", description: "`count` is the new total." },
+        detail: {
+          operationId: "addPartitions",
+          summary: "Add partitions to a topic",
+          description: "`count` is the new total.",
+        },
         query: dryRunQuery,
         parse,
-        body: strictObject({ count: Type.Integer({ minimum: 1, maximum: 1_000_000 }) }),
+        body: strictModel("AddPartitionsRequest", {
+          count: Type.Integer({ minimum: 1, maximum: 1_000_000 }),
+        }),
         response: { 200: partitionsResponse, ...updateProblems },
       },
     )
@@ -470,11 +485,17 @@ export function topicRoutes(gateway: Gateway) {
       async ({ session, params, query }) =>
         deleteRecords(session, params.topic, query.partition, query.before),
       {
-        detail: { summary: "Delete a partition's records before an offset" },
+        detail: {
+          operationId: "deleteRecords",
+          summary: "Delete a partition's records before an offset",
+        },
         query: strictObject({ partition: partitionSchema, before: offsetSchema }),
         response: {
           200: responseSchema(
-            Type.Object({ partition: partitionSchema, startOffset: offsetSchema }),
+            model("DeleteRecordsResponse", {
+              partition: partitionSchema,
+              startOffset: offsetSchema,
+            }),
             "The new log start offset.",
           ),
           ...problems(404, 416, 504),

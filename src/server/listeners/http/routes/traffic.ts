@@ -7,24 +7,27 @@ import type { Gateway } from "../../../gateway/gateway.ts";
 import { problemOf } from "../../../gateway/problems.ts";
 import type { Session } from "../../../gateway/session.ts";
 import { routeGroup } from "../route_group.ts";
-import { nodeSchema, problems, responseSchema, strictObject } from "../schemas.ts";
+import { model, nodeSchema, problems, responseSchema, strictObject } from "../schemas.ts";
 
-const nodeTraffic = Type.Object({
+const nodeTraffic = model("NodeTraffic", {
   node: nodeSchema,
   producedRecords: Type.Integer({ description: "Records appended as leader." }),
   producedBytes: Type.Integer(),
   fetchedBytes: Type.Integer(),
   produceCount: Type.Integer({ description: "Produce requests." }),
-  produceLatency: Type.Array(Type.Object({ ms: Type.Number(), count: Type.Integer() }), {
+  produceLatency: Type.Array(model("LatencyBucket", { ms: Type.Number(), count: Type.Integer() }), {
     description: "A cumulative histogram: `count` Produce requests took at most `ms`.",
   }),
 });
 
-const trafficSchema = Type.Object({
+const trafficSchema = model("ClusterTraffic", {
   items: Type.Array(nodeTraffic),
-  history: Type.Array(Type.Object({ ageMs: Type.Integer(), items: Type.Array(nodeTraffic) }), {
-    description: "With history=true, the counters every 5 s for up to 10 minutes, oldest first.",
-  }),
+  history: Type.Array(
+    model("TrafficSample", { ageMs: Type.Integer(), items: Type.Array(nodeTraffic) }),
+    {
+      description: "With history=true, the counters every 5 s for up to 10 minutes, oldest first.",
+    },
+  ),
 });
 
 async function describeTraffic(session: Session, includeHistory: boolean) {
@@ -63,6 +66,7 @@ export function trafficRoutes(gateway: Gateway) {
     async ({ session, query }) => describeTraffic(session, query.history === true),
     {
       detail: {
+        operationId: "getTraffic",
         summary: "Get the traffic counters of all nodes",
         description: "A node's counters reset when it restarts. Unreachable nodes are omitted.",
       },

@@ -10,6 +10,7 @@ import { routeGroup } from "../route_group.ts";
 import {
   emptyResponse,
   isoTime,
+  model,
   noQuery,
   nullable,
   offsetSchema,
@@ -17,10 +18,10 @@ import {
   pageResponses,
   paginate,
   parseIntegers,
-  partitionSchema,
   problems,
   responseSchema,
   timeSchema,
+  topicPartition,
 } from "../schemas.ts";
 import {
   describeProducers,
@@ -29,20 +30,19 @@ import {
   listTransactions,
 } from "../../../../admin/admin.ts";
 
-const listing = Type.Object({
+const listing = model("TransactionListing", {
   transactionalId: Type.String(),
   state: Type.String({ examples: ["Ongoing"] }),
   producerId: Type.Integer(),
 });
-const topicPartition = Type.Object({ topic: Type.String(), partition: partitionSchema });
-const description = Type.Object({
+const description = model("TransactionDescription", {
   ...listing.properties,
   producerEpoch: Type.Integer(),
   timeoutMs: Type.Integer(),
   startedAt: nullable(timeSchema),
   partitions: Type.Array(topicPartition),
 });
-const producer = Type.Object({
+const producer = model("ProducerState", {
   producerId: Type.Integer(),
   producerEpoch: Type.Integer(),
   lastSequence: Type.Integer({ description: "-1 if the producer has no batch in this epoch." }),
@@ -110,13 +110,16 @@ export function transactionRoutes(gateway: Gateway) {
       async ({ session, query }) =>
         paginate(await listTransactions(session), ({ transactionalId }) => transactionalId, query),
       {
-        detail: { summary: "List transactional ids" },
+        detail: { operationId: "listTransactions", summary: "List transactional ids" },
         query: pageQuery,
         response: pageResponses(listing, "transactional ids"),
       },
     )
     .get("/v1/transactions/:id", async ({ session, params }) => describe(session, params.id), {
-      detail: { summary: "Describe the latest transaction of a transactional id" },
+      detail: {
+        operationId: "describeTransaction",
+        summary: "Describe the latest transaction of a transactional id",
+      },
       query: noQuery,
       response: { 200: responseSchema(description, "The transaction."), ...problems(404) },
     })
@@ -127,7 +130,10 @@ export function transactionRoutes(gateway: Gateway) {
         return status(204, undefined);
       },
       {
-        detail: { summary: "Abort an ongoing transaction and fence its producer" },
+        detail: {
+          operationId: "abortTransaction",
+          summary: "Abort an ongoing transaction and fence its producer",
+        },
         query: noQuery,
         parse: "none",
         response: { 204: emptyResponse("The transaction has ended."), ...problems(404, 409) },
@@ -138,7 +144,10 @@ export function transactionRoutes(gateway: Gateway) {
       async ({ session, params, query }) =>
         paginate(await listProducers(session, params), ({ producerId }) => `${producerId}`, query),
       {
-        detail: { summary: "List a partition's producers and their open transactions" },
+        detail: {
+          operationId: "listProducers",
+          summary: "List a partition's producers and their open transactions",
+        },
         params: topicPartition,
         query: pageQuery,
         response: pageResponses(producer, "producers", 404),

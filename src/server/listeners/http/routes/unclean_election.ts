@@ -7,6 +7,7 @@ import { Problem, problemOf } from "../../../gateway/problems.ts";
 import { partitionOf } from "../../../gateway/session.ts";
 import { routeGroup } from "../route_group.ts";
 import {
+  model,
   nodeSchema,
   nullable,
   offsetSchema,
@@ -17,7 +18,7 @@ import {
   strictObject,
 } from "../schemas.ts";
 
-const electionSchema = Type.Object({
+const electionSchema = model("UncleanElection", {
   isNeeded: Type.Boolean({
     description: "False if the partition waits for no replica. Nothing changes then.",
   }),
@@ -25,7 +26,7 @@ const electionSchema = Type.Object({
     description: "Records stored only on these nodes are lost.",
   }),
   survivors: Type.Array(
-    Type.Object({
+    model("SurvivingReplica", {
       node: nodeSchema,
       missingFromOffset: nullable(
         offsetSchema,
@@ -77,6 +78,7 @@ export function uncleanElectionRoutes(gateway: Gateway) {
     },
     {
       detail: {
+        operationId: "electUncleanLeader",
         summary: "Resume a partition without its offline replicas",
         description: "Can lose acknowledged records. Use a dry run first.",
       },

@@ -7,9 +7,9 @@ import type { Gateway } from "../../../gateway/gateway.ts";
 import { problemOf } from "../../../gateway/problems.ts";
 import type { Session } from "../../../gateway/session.ts";
 import { routeGroup } from "../route_group.ts";
-import { nodeSchema, noQuery, problems, responseSchema, strictObject } from "../schemas.ts";
+import { model, nodeSchema, noQuery, problems, responseSchema, strictObject } from "../schemas.ts";
 
-const upgradeStatus = Type.Object({
+const upgradeStatus = model("UpgradeStatus", {
   state: Type.String({
     description:
       "finalized; mixed (some nodes do not support the target level); or ready (to be finalized).",
@@ -19,7 +19,7 @@ const upgradeStatus = Type.Object({
   }),
   targetLevel: Type.Integer({ description: "The highest level that any node supports." }),
   nodes: Type.Array(
-    Type.Object({
+    model("NodeVersion", {
       node: nodeSchema,
       machine: nodeSchema,
       state: Type.String(),
@@ -55,7 +55,7 @@ export function upgradeRoutes(gateway: Gateway) {
   const status = responseSchema(upgradeStatus, "The feature levels of the cluster and its nodes.");
   return routeGroup(gateway, { tags: ["Cluster"] })
     .get("/v1/cluster/upgrade", async ({ session }) => describeUpgrade(session), {
-      detail: { summary: "Show the progress of an upgrade" },
+      detail: { operationId: "getUpgradeStatus", summary: "Show the progress of an upgrade" },
       query: noQuery,
       response: { 200: status, ...problems() },
     })
@@ -80,6 +80,7 @@ export function upgradeRoutes(gateway: Gateway) {
       },
       {
         detail: {
+          operationId: "finalizeUpgrade",
           summary: "Finalize an upgrade",
           description:
             "Raises the feature level to the target level. Older versions can no longer run. Rejected unless every registered node supports that level.",

@@ -13,6 +13,7 @@ import {
   bodyErrors,
   emptyResponse,
   isoTime,
+  model,
   noQuery,
   nullable,
   pageQuery,
@@ -21,21 +22,21 @@ import {
   parseIntegers,
   problems,
   responseSchema,
-  strictObject,
+  strictModel,
   timeSchema,
 } from "../schemas.ts";
 import { deleteUser, listUsers, setPassword, type User } from "../../../../admin/admin.ts";
 
-const userSchema = Type.Object({
+const userSchema = model("User", {
   name: Type.String(),
   mechanisms: Type.Array(
-    Type.Object({
+    model("ScramCredential", {
       mechanism: Type.String({ examples: ["SCRAM-SHA-256"] }),
       iterations: Type.Integer(),
     }),
   ),
 });
-const identitySchema = Type.Object({
+const identitySchema = model("Identity", {
   principal: Type.String({ examples: ["User:alice"] }),
   mechanism: nullable(
     Type.String(),
@@ -58,7 +59,7 @@ export function userRoutes(gateway: Gateway, sasl: SaslOptions | null) {
         return { principal, mechanism, expiresAt: isoTime(expiresAt) };
       },
       {
-        detail: { summary: "Show the caller's principal" },
+        detail: { operationId: "getIdentity", summary: "Show the caller's principal" },
         query: noQuery,
         response: { 200: responseSchema(identitySchema, "The caller."), ...problems() },
       },
@@ -79,6 +80,7 @@ export function userRoutes(gateway: Gateway, sasl: SaslOptions | null) {
       },
       {
         detail: {
+          operationId: "createSession",
           summary: "Exchange a password for a session token",
           description:
             'Send the token as "Authorization: Session TOKEN". It works on all nodes for 12 hours, or until the password changes.',
@@ -87,7 +89,7 @@ export function userRoutes(gateway: Gateway, sasl: SaslOptions | null) {
         parse: "none",
         response: {
           200: responseSchema(
-            Type.Object({ token: Type.String(), expiresAt: nullable(timeSchema) }),
+            model("SessionToken", { token: Type.String(), expiresAt: nullable(timeSchema) }),
             "The token.",
           ),
           ...problems(),
@@ -98,13 +100,13 @@ export function userRoutes(gateway: Gateway, sasl: SaslOptions | null) {
       "/v1/users",
       async ({ session, query }) => paginate(await listUsers(session), ({ name }) => name, query),
       {
-        detail: { summary: "List users" },
+        detail: { operationId: "listUsers", summary: "List users" },
         query: pageQuery,
         response: pageResponses(userSchema, "users"),
       },
     )
     .get("/v1/users/:name", async ({ session, params }) => describeUser(session, params.name), {
-      detail: { summary: "Describe a user" },
+      detail: { operationId: "describeUser", summary: "Describe a user" },
       query: noQuery,
       response: { 200: responseSchema(userSchema, "The user."), ...problems(404) },
     })
@@ -121,10 +123,10 @@ export function userRoutes(gateway: Gateway, sasl: SaslOptions | null) {
         return describeUser(session, params.name);
       },
       {
-        detail: { summary: "Create a user or change its password" },
+        detail: { operationId: "setPassword", summary: "Create a user or change its password" },
         query: noQuery,
         parse: jsonParser(gateway),
-        body: strictObject({
+        body: strictModel("SetPasswordRequest", {
           password: Type.String({ minLength: passwordCharsMin, maxLength: 1024 }),
         }),
         response: { 200: responseSchema(userSchema, "The user."), ...problems(404, ...bodyErrors) },
@@ -137,7 +139,7 @@ export function userRoutes(gateway: Gateway, sasl: SaslOptions | null) {
         return status(204, undefined);
       },
       {
-        detail: { summary: "Delete a user and end its sessions" },
+        detail: { operationId: "deleteUser", summary: "Delete a user and end its sessions" },
         query: noQuery,
         parse: "none",
         response: { 204: emptyResponse("The user is deleted."), ...problems(404) },

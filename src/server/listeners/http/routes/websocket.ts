@@ -441,6 +441,7 @@ export function webSocketRoutes(gateway: Gateway) {
       },
       {
         detail: {
+          operationId: "openWebSocket",
           summary: "Produce and consume over a WebSocket (HTTP/1.1)",
           description:
             'Messages are JSON. {"op":"produce","id":1,"topic":"t","record":{"value":1}} returns {"id":1,"partition":0,"offset":0}. {"op":"consume","id":2,"topic":"t","from":"earliest"} returns {"id":2,"next":"0:1","record":{...}} for each record, until the client sends {"op":"stop","id":2}. A consume message also accepts partition, isolation, keyFormat and valueFormat.',

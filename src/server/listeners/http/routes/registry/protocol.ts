@@ -20,7 +20,7 @@ import type { Log } from "../../../../observability/log.ts";
 import { registryOf } from "../../../../registry/loader.ts";
 import { toProblem } from "../../errors.ts";
 import { MediaType } from "../../media_types.ts";
-import { nullable, responseSchema } from "../../schemas.ts";
+import { model, nullable, openModel, responseSchema } from "../../schemas.ts";
 
 export const registryPrefix = "/registry";
 export const v1 = "application/vnd.schemaregistry.v1+json";
@@ -52,17 +52,17 @@ export function optional<T extends TSchema>(schema: T) {
 }
 
 const errorSchema = responseSchema(
-  Type.Object({ error_code: Type.Integer(), message: Type.String() }),
+  model("RegistryError", { error_code: Type.Integer(), message: Type.String() }),
   "An error with Confluent's code.",
   [v1],
 );
 
 /** The options that every route has. */
-export function documented<T extends TSchema>(summary: string, result: T) {
+export function documented<T extends TSchema>(operationId: string, summary: string, result: T) {
   const e = errorSchema;
   const errors = { 400: e, 403: e, 404: e, 406: e, 409: e, 413: e, 415: e, 422: e, 500: e, 503: e };
   return {
-    detail: { summary },
+    detail: { operationId, summary },
     response: { 200: responseSchema(result, "Success.", [v1]), ...errors },
   };
 }
@@ -112,14 +112,18 @@ export function parseChoice<T extends string>(
 }
 
 const references = Type.Array(
-  openObject({ name: Type.String(), subject: Type.String(), version: Type.Integer() }),
+  openModel("SchemaReference", {
+    name: Type.String(),
+    subject: Type.String(),
+    version: Type.Integer(),
+  }),
 );
 const schemaType = Type.String({ description: "AVRO (the default), JSON or PROTOBUF." });
 const contract = Type.Optional(
   Type.Unknown({ description: "Stored for clients. Rules are not run." }),
 );
 
-export const schemaBody = openObject({
+export const schemaBody = openModel("SchemaRequest", {
   schema: optional(Type.String({ examples: ['{"type":"string"}'] })),
   schemaType: optional(schemaType),
   references: optional(references),
@@ -130,7 +134,7 @@ export const schemaBody = openObject({
   version: optional(Type.Integer()),
 });
 export const guid = Type.String({ description: "Identifies the schema in record headers." });
-export const schemaView = Type.Object({
+export const schemaView = model("RegisteredSchema", {
   guid,
   schemaType: Type.Optional(schemaType),
   references: Type.Optional(references),
@@ -138,7 +142,7 @@ export const schemaView = Type.Object({
   ruleSet: contract,
   schema: Type.String(),
 });
-export const versionView = Type.Object({
+export const versionView = model("SchemaVersion", {
   subject: Type.String(),
   version: Type.Integer(),
   id: Type.Integer(),

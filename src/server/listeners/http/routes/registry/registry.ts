@@ -11,14 +11,22 @@ import { settingRoutes } from "./settings.ts";
 import { subjectRoutes } from "./subjects.ts";
 
 function serverRoutes(gateway: Gateway) {
-  const probe = documented("Check that the registry responds", openObject({}));
+  const probe = documented("pingRegistry", "Check that the registry responds", openObject({}));
   return registryGroup(gateway)
     .get("", () => ({}), probe)
-    .post("", () => ({}), { ...probe, parse: "none" })
+    .post("", () => ({}), {
+      ...probe,
+      detail: { ...probe.detail, operationId: "pingRegistryByPost" },
+      parse: "none",
+    })
     .get(
       "/contexts",
       () => ["."],
-      documented("List contexts; only the default exists", Type.Array(Type.String())),
+      documented(
+        "listContexts",
+        "List contexts; only the default exists",
+        Type.Array(Type.String()),
+      ),
     )
     .get(
       "/v1/metadata/id",
@@ -31,12 +39,12 @@ function serverRoutes(gateway: Gateway) {
           },
         };
       },
-      documented("Get the cluster ID", openObject({})),
+      documented("getRegistryClusterId", "Get the cluster ID", openObject({})),
     )
     .get(
       "/v1/metadata/version",
       () => ({ version: gateway.version, commitId: "" }),
-      documented("Get the server version", openObject({})),
+      documented("getRegistryVersion", "Get the server version", openObject({})),
     );
 }
 

@@ -19,6 +19,7 @@ import { loadedRegistry } from "../../../../registry/loader.ts";
 import { identityOf, sessionOf } from "../../authentication.ts";
 import { chunkBytes, respond, respondShared } from "../../responses.ts";
 import { checkRoute } from "../../route_rules.ts";
+import { model } from "../../schemas.ts";
 import { registryGroup, responseTypeOf, tags } from "./group.ts";
 import {
   currentState,
@@ -109,7 +110,7 @@ export function lookupRoute(gateway: Gateway) {
       // An unread response keeps the body after a deletion has released it from the `state` pool.
       return respond(sessionOf(gateway, request, server), body, init);
     },
-    { ...documented("Get a schema by ID", schemaView), query: formatQuery },
+    { ...documented("getSchema", "Get a schema by ID", schemaView), query: formatQuery },
   );
 }
 
@@ -128,7 +129,7 @@ export function schemaRoutes(gateway: Gateway) {
     .get(
       "/schemas/types",
       () => [...schemaTypes],
-      documented("List the schema formats", Type.Array(Type.String())),
+      documented("listSchemaTypes", "List the schema formats", Type.Array(Type.String())),
     )
     .get(
       "/schemas",
@@ -145,7 +146,7 @@ export function schemaRoutes(gateway: Gateway) {
         return page(versions, query).map(viewOf);
       },
       {
-        ...documented("List schemas", Type.Array(versionView)),
+        ...documented("listSchemas", "List schemas", Type.Array(versionView)),
         query: openObject({
           subjectPrefix,
           deleted,
@@ -158,13 +159,16 @@ export function schemaRoutes(gateway: Gateway) {
       "/schemas/guids/:guid",
       async ({ session, params, query }) =>
         bodyOf(await readSchema(session, params.guid.toLowerCase(), query)),
-      { ...documented("Get a schema by GUID", schemaView), query: formatQuery },
+      { ...documented("getSchemaByGuid", "Get a schema by GUID", schemaView), query: formatQuery },
     )
     .get(
       "/schemas/ids/:id/schema",
       async ({ session, params, query }) =>
         (await readSchema(session, Number(params.id), query)).schema,
-      { ...documented("Get only the text of a schema", Type.Unknown()), query: formatQuery },
+      {
+        ...documented("getSchemaText", "Get only the text of a schema", Type.Unknown()),
+        query: formatQuery,
+      },
     )
     .get(
       "/schemas/ids/:id/subjects",
@@ -173,7 +177,11 @@ export function schemaRoutes(gateway: Gateway) {
         return page([...new Set(uses.map(({ subject }) => subject))], query);
       },
       {
-        ...documented("List the subjects that have a schema", Type.Array(Type.String())),
+        ...documented(
+          "listSchemaSubjects",
+          "List the subjects that have a schema",
+          Type.Array(Type.String()),
+        ),
         query: usesQuery,
       },
     )
@@ -182,8 +190,9 @@ export function schemaRoutes(gateway: Gateway) {
       async ({ session, params, query }) => page(await listUses(session, params.id, query), query),
       {
         ...documented(
+          "listSchemaVersions",
           "List the versions that have a schema",
-          Type.Array(Type.Object({ subject: Type.String(), version: Type.Integer() })),
+          Type.Array(model("SubjectVersion", { subject: Type.String(), version: Type.Integer() })),
         ),
         query: usesQuery,
       },

@@ -12,6 +12,7 @@ import type { Gateway } from "../../../../gateway/gateway.ts";
 import type { Session } from "../../../../gateway/session.ts";
 import { writerOf } from "../../../../registry/access.ts";
 import { loadRegistry } from "../../../../registry/loader.ts";
+import { openModel } from "../../schemas.ts";
 import { registryGroup, registryParser } from "./group.ts";
 import {
   currentState,
@@ -24,15 +25,15 @@ import {
 } from "./protocol.ts";
 
 const level = Type.String({ description: levels.join(", "), examples: ["FULL"] });
-const configBody = openObject({
+const configBody = openModel("RegistryConfigUpdate", {
   compatibility: optional(level),
   normalize: optional(Type.Boolean()),
 });
-const configView = openObject({
+const configView = openModel("RegistryConfig", {
   compatibilityLevel: level,
   normalize: Type.Optional(Type.Boolean()),
 });
-const modeBody = openObject({
+const modeBody = openModel("RegistryMode", {
   mode: Type.String({ description: modes.join(", "), examples: ["READWRITE"] }),
 });
 const fallbackQuery = openObject({
@@ -127,68 +128,83 @@ export function settingRoutes(gateway: Gateway) {
     .get(
       "/config",
       async ({ session }) => getConfig(session, null, true),
-      documented("Get the global compatibility level", configView),
+      documented("getGlobalConfig", "Get the global compatibility level", configView),
     )
     .put("/config", async ({ session, body }) => putConfig(session, null, body), {
-      ...documented("Set the global compatibility level", configBody),
+      ...documented("setGlobalConfig", "Set the global compatibility level", configBody),
       parse,
       body: configBody,
     })
     .delete("/config", async ({ session }) => setConfig(session, null, null), {
-      ...documented("Reset the global compatibility level", configView),
+      ...documented("resetGlobalConfig", "Reset the global compatibility level", configView),
       parse: "none",
     })
     .get(
       "/config/:subject",
       async ({ session, params, query }) =>
         getConfig(session, params.subject, isTrue(query.defaultToGlobal)),
-      { ...documented("Get a subject's compatibility level", configView), query: fallbackQuery },
+      {
+        ...documented("getSubjectConfig", "Get a subject's compatibility level", configView),
+        query: fallbackQuery,
+      },
     )
     .put(
       "/config/:subject",
       async ({ session, params, body }) => putConfig(session, params.subject, body),
-      { ...documented("Set a subject's compatibility level", configBody), parse, body: configBody },
+      {
+        ...documented("setSubjectConfig", "Set a subject's compatibility level", configBody),
+        parse,
+        body: configBody,
+      },
     )
     .delete(
       "/config/:subject",
       async ({ session, params }) => setConfig(session, params.subject, null),
-      { ...documented("Reset a subject's compatibility level", configView), parse: "none" },
+      {
+        ...documented("resetSubjectConfig", "Reset a subject's compatibility level", configView),
+        parse: "none",
+      },
     )
     .get(
       "/mode",
       async ({ session }) => getMode(session, null, true),
-      documented("Get the global mode", modeBody),
+      documented("getGlobalMode", "Get the global mode", modeBody),
     )
     .put(
       "/mode",
       async ({ session, body, query }) =>
         setMode(session, null, body.mode, query.force, query.reserveIds),
       {
-        ...documented("Set the global mode", modeBody),
+        ...documented("setGlobalMode", "Set the global mode", modeBody),
         parse,
         body: modeBody,
         query: globalModeQuery,
       },
     )
     .delete("/mode", async ({ session }) => setMode(session, null, null), {
-      ...documented("Reset the global mode", modeBody),
+      ...documented("resetGlobalMode", "Reset the global mode", modeBody),
       parse: "none",
     })
     .get(
       "/mode/:subject",
       async ({ session, params, query }) =>
         getMode(session, params.subject, isTrue(query.defaultToGlobal)),
-      { ...documented("Get a subject's mode", modeBody), query: fallbackQuery },
+      { ...documented("getSubjectMode", "Get a subject's mode", modeBody), query: fallbackQuery },
     )
     .put(
       "/mode/:subject",
       async ({ session, params, body, query }) =>
         setMode(session, params.subject, body.mode, query.force),
-      { ...documented("Set a subject's mode", modeBody), parse, body: modeBody, query: forceQuery },
+      {
+        ...documented("setSubjectMode", "Set a subject's mode", modeBody),
+        parse,
+        body: modeBody,
+        query: forceQuery,
+      },
     )
     .delete(
       "/mode/:subject",
       async ({ session, params }) => setMode(session, params.subject, null),
-      { ...documented("Reset a subject's mode", modeBody), parse: "none" },
+      { ...documented("resetSubjectMode", "Reset a subject's mode", modeBody), parse: "none" },
     );
 }

@@ -7,6 +7,7 @@ import type { Gateway } from "../../../../gateway/gateway.ts";
 import type { Session } from "../../../../gateway/session.ts";
 import { canRead, writerOf } from "../../../../registry/access.ts";
 import { loadRegistry, registryOf } from "../../../../registry/loader.ts";
+import { model, openModel } from "../../schemas.ts";
 import { registryGroup, registryParser } from "./group.ts";
 import {
   currentState,
@@ -39,7 +40,7 @@ const checkQuery = openObject({
   normalize,
   verbose: parameter("true lists the incompatibilities."),
 });
-const verdict = Type.Object({
+const verdict = model("CompatibilityResult", {
   is_compatible: Type.Boolean(),
   messages: Type.Optional(Type.Array(Type.String())),
 });
@@ -92,7 +93,7 @@ export function subjectRoutes(gateway: Gateway) {
         return page(subjects, query);
       },
       {
-        ...documented("List subjects", Type.Array(Type.String())),
+        ...documented("listSubjects", "List subjects", Type.Array(Type.String())),
         query: openObject({ subjectPrefix, deleted, deletedOnly, ...paging }),
       },
     )
@@ -104,7 +105,7 @@ export function subjectRoutes(gateway: Gateway) {
         return viewOf(await formatted(session, found, query));
       },
       {
-        ...documented("Find the version that has a schema", versionView),
+        ...documented("lookUpSchema", "Find the version that has a schema", versionView),
         ...withSchema,
         query: openObject({ normalize, deleted, format }),
       },
@@ -119,7 +120,11 @@ export function subjectRoutes(gateway: Gateway) {
         }));
         return (await loadRegistry(gateway)).deleteSubject(subject, permanent, writer);
       },
-      { ...documented("Delete a subject", integers), parse: "none", query: deleteQuery },
+      {
+        ...documented("deleteSubject", "Delete a subject", integers),
+        parse: "none",
+        query: deleteQuery,
+      },
     )
     .get(
       "/subjects/:subject/metadata",
@@ -133,7 +138,11 @@ export function subjectRoutes(gateway: Gateway) {
         return viewOf(await formatted(session, found, query));
       },
       {
-        ...documented("Get the latest version with these metadata properties", versionView),
+        ...documented(
+          "getVersionByMetadata",
+          "Get the latest version with these metadata properties",
+          versionView,
+        ),
         query: openObject({
           key: parameter("The name of a property. Repeat key and value to require several."),
           value: parameter("The value of that property."),
@@ -154,7 +163,7 @@ export function subjectRoutes(gateway: Gateway) {
         ).map(({ version }) => version);
       },
       {
-        ...documented("List the versions of a subject", integers),
+        ...documented("listVersions", "List the versions of a subject", integers),
         query: openObject({ deleted, deletedOnly, ...paging }),
       },
     )
@@ -183,8 +192,9 @@ export function subjectRoutes(gateway: Gateway) {
       },
       {
         ...documented(
+          "registerSchema",
           "Register a schema",
-          openObject({ id: Type.Integer(), guid: Type.Optional(guid) }),
+          openModel("SchemaId", { id: Type.Integer(), guid: Type.Optional(guid) }),
         ),
         ...withSchema,
         query: openObject({ normalize, format }),
@@ -193,12 +203,18 @@ export function subjectRoutes(gateway: Gateway) {
     .get(
       "/subjects/:subject/versions/:version",
       async ({ session, params, query }) => viewOf(await readVersion(session, params, query)),
-      { ...documented("Get a version, or the latest", versionView), query: readQuery },
+      {
+        ...documented("getVersion", "Get a version, or the latest", versionView),
+        query: readQuery,
+      },
     )
     .get(
       "/subjects/:subject/versions/:version/schema",
       async ({ session, params, query }) => (await readVersion(session, params, query)).schema,
-      { ...documented("Get only the schema text of a version", Type.Unknown()), query: readQuery },
+      {
+        ...documented("getVersionText", "Get only the schema text of a version", Type.Unknown()),
+        query: readQuery,
+      },
     )
     .get(
       "/subjects/:subject/versions/:version/referencedby",
@@ -213,7 +229,11 @@ export function subjectRoutes(gateway: Gateway) {
         );
       },
       {
-        ...documented("List the IDs of the schemas that reference a version", integers),
+        ...documented(
+          "listReferencingSchemas",
+          "List the IDs of the schemas that reference a version",
+          integers,
+        ),
         query: openObject(paging),
       },
     )
@@ -229,13 +249,17 @@ export function subjectRoutes(gateway: Gateway) {
         const registry = await loadRegistry(gateway);
         return registry.deleteVersion(subject, parseVersion(text), permanent, writer);
       },
-      { ...documented("Delete a version", Type.Integer()), parse: "none", query: deleteQuery },
+      {
+        ...documented("deleteVersion", "Delete a version", Type.Integer()),
+        parse: "none",
+        query: deleteQuery,
+      },
     )
     .post(
       "/compatibility/subjects/:subject/versions",
       async ({ session, params, body, query }) => check(session, params, body, query),
       {
-        ...documented("Check whether a schema can be registered", verdict),
+        ...documented("checkCompatibility", "Check whether a schema can be registered", verdict),
         ...withSchema,
         query: checkQuery,
       },
@@ -244,7 +268,7 @@ export function subjectRoutes(gateway: Gateway) {
       "/compatibility/subjects/:subject/versions/:version",
       async ({ session, params, body, query }) => check(session, params, body, query),
       {
-        ...documented("Check a schema against one version", verdict),
+        ...documented("checkVersionCompatibility", "Check a schema against one version", verdict),
         ...withSchema,
         query: checkQuery,
       },

@@ -1,0 +1,46 @@
+// LeasePartitions: from a node that serves an HTTP poll or acknowledgment to the node that runs the
+// group's HTTP member (ADR 53). Only the peer transport carries it.
+
+import { api, array, bool, int8, int16, int32, int64, string, uuid } from "../schema.ts";
+
+/** Each action applies to all of its partitions or to none, and is safe to repeat. */
+export const LeaseAction = {
+  /** Returns the partitions without a lease, in the order in which to read them. */
+  list: 0,
+  /** Leases partitions that are free and committed at `start`. */
+  lease: 1,
+  /** Commits `end` for partitions that are free and committed at `start`. */
+  skip: 2,
+  /** Commits `end` for the partitions that are below it, if `token` still has their lease. */
+  acknowledge: 3,
+} as const;
+
+export const LeasePartitions = api("LeasePartitions", {
+  key: 1040,
+  versions: [0, 0],
+  flexible: 0,
+  request: {
+    groupId: string,
+    topic: string,
+    topicId: uuid,
+    action: int8,
+    /** Identifies a lease. The sender chooses it. */
+    token: string,
+    leaseMs: int32,
+    partitions: array({ partition: int32, start: int64, end: int64 }),
+  },
+  response: {
+    errorCode: int16,
+    /** With an error: the type and detail of the problem for the HTTP client. */
+    slug: string,
+    detail: string,
+    /** False if the action's condition did not hold. */
+    isApplied: bool,
+    /** For `lease`: the member that holds the partitions, and the end of the lease in Unix ms. */
+    memberId: string,
+    memberEpoch: int32,
+    expiresAt: int64,
+    /** For `list`. The offset is -1 if none is committed. */
+    free: array({ partition: int32, offset: int64 }),
+  },
+});
