@@ -198,6 +198,11 @@ export const presets: Readonly<Record<string, Preset>> = {
     settings: { ...slowTimeouts, ...noRebalance },
     full: { faults: "leader=4", machines: 5, sizes: { records: 200_000, clients: 20 } },
   },
+  http: {
+    description: "writes, a group, a queue and events through nginx, under kills and restarts",
+    ...{ workloads: "http", faults: "kill,roll,leader", calmMs: [1000, 5000] },
+    full: { minutes: 10 },
+  },
   mirror: {
     description: "a mirror from Apache Kafka, while it and the leaders of both sides are killed",
     ...{ workloads: "mirror", faults: "application=2,leader", volumeSize: "16G" },

@@ -1,6 +1,7 @@
 // The list of workloads. The header of each file says what it checks.
 
 import { fail } from "node:assert/strict";
+import { needNginx } from "../../harness/servers/nginx.ts";
 import { kafkaLibs } from "../../harness/tools/kafka_jars.ts";
 import { needPrometheus } from "../../harness/tools/monitoring.ts";
 import { needTool } from "../../harness/tools/tools.ts";
@@ -14,6 +15,7 @@ import { startBunClient } from "./bun_client.ts";
 import { ChangeCapture } from "./change_capture.ts";
 import { installConsumers, startConsumers } from "./consumers.ts";
 import { Hostile } from "./hostile.ts";
+import { HttpService } from "./http_service.ts";
 import { startKafkaJs } from "./kafkajs.ts";
 import { startLargeTable } from "./large_table.ts";
 import { startMirror } from "./mirror.ts";
@@ -64,6 +66,7 @@ export const workloadKinds: Readonly<Record<string, WorkloadKind>> = {
   },
   producers: { start: startProducers, needs: ["plaintext"], install: installProducers },
   consumers: { start: startConsumers, needs: ["plaintext"], install: installConsumers },
+  http: { start: HttpService.start, needs: ["plaintext"], install: needNginx },
   mirror: { start: startMirror, needs: ["security"], install: () => [kafkaLibs(), needKcat()] },
   billing: { start: Billing.start, needs: ["security", "bucket"], install: billingCommand },
   "change-capture": {
