@@ -13,6 +13,8 @@ export const LeaseAction = {
   skip: 2,
   /** Commits `end` for the partitions that are below it, if `token` still has their lease. */
   acknowledge: 3,
+  /** Ends the lease of `token`, and leaves its partitions at `start`. */
+  release: 4,
 } as const;
 
 export const LeasePartitions = api("LeasePartitions", {

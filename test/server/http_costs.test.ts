@@ -2,6 +2,7 @@
 
 import { expect, spyOn, test } from "bun:test";
 import { recordBytesOf } from "../../src/server/access/quotas/record_bytes.ts";
+import { LeaseMember } from "../../src/server/gateway/groups/lease_member.ts";
 import { Session } from "../../src/server/gateway/session.ts";
 import { Dispatcher } from "../../src/server/requests/dispatcher.ts";
 import { partitionIndex } from "../../src/base/ids.ts";
@@ -101,4 +102,28 @@ test("gateway: concurrent writes share a Produce request, and fail separately", 
   });
   expect(await Promise.all(results)).toEqual(["0", "corrupt-batch", "1"]);
   expect(submit.mock.calls.filter(([{ api }]) => api === "Produce")).toHaveLength(1);
+});
+
+test("http: a lease is released if its client has left, and delivered during a shutdown", async () => {
+  node.createTopic("canceled", 1);
+  await fill("canceled", 0, 1, 1, 1);
+  using lease = spyOn(LeaseMember.prototype, "lease");
+  const pollWith = async (interrupt: (client: AbortController) => void) => {
+    const client = new AbortController();
+    lease.mockImplementationOnce(function (this: LeaseMember, ...args) {
+      interrupt(client);
+      return this.lease(...args);
+    });
+    const response = await handle("/v1/groups/canceled/poll", {
+      method: "POST",
+      headers: { "content-type": "application/json" },
+      body: JSON.stringify({ topic: "canceled", leaseMs: 300_000 }),
+      signal: client.signal,
+    });
+    return response.text();
+  };
+  await pollWith((client) => client.abort());
+  expect(await pollWith(() => gateway.polls.forEach((each) => each.abort()))).toContain(
+    '"offset":0',
+  );
 });

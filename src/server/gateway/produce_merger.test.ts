@@ -1,12 +1,24 @@
 import { expect, test } from "bun:test";
-import { nodeId, noTopicId, offset, partitionIndex } from "../../base/ids.ts";
+import {
+  nodeId,
+  noTopicId,
+  offset,
+  partitionIndex,
+  type TopicId,
+  topicId,
+} from "../../base/ids.ts";
 import { buildBatch } from "../../wire/records.ts";
 import { anonymousIdentity } from "../access/auth/identity.ts";
 import type { ApiRequest } from "../requests/request.ts";
 import { ProduceMerger } from "./produce_merger.ts";
 import { partitionsIn } from "./routing.ts";
 
-type Write = Partial<ApiRequest<"Produce">> & { node?: number; acks?: number; bytes?: number };
+type Write = Partial<ApiRequest<"Produce">> & {
+  node?: number;
+  acks?: number;
+  bytes?: number;
+  id?: TopicId;
+};
 
 const caller = { principal: "User:a", clientAddress: "::1", identity: anonymousIdentity };
 
@@ -17,11 +29,9 @@ async function requestsOf(...writes: Write[]): Promise<number[][]> {
     sent.push(partitionsIn(body.topics).map(({ index }) => index));
     return { kind: "lost" };
   });
-  const results = writes.map(({ node = 1, acks = -1, bytes = 1, ...fields }, i) => {
+  const results = writes.map(({ node = 1, acks = -1, bytes = 1, id = noTopicId, ...fields }, i) => {
     const records = buildBatch([{ key: null, value: new Uint8Array(bytes), timestamp: 1 }]);
-    const topics = [
-      { name: "", topicId: noTopicId, partitions: [{ index: partitionIndex(i), records }] },
-    ];
+    const topics = [{ name: "", topicId: id, partitions: [{ index: partitionIndex(i), records }] }];
     const body = { transactionalId: null, acks, timeoutMs: 1, topics };
     return merger.send(nodeId(node), { api: "Produce", body, caller: { ...caller }, ...fields });
   });
@@ -31,6 +41,7 @@ async function requestsOf(...writes: Write[]): Promise<number[][]> {
 
 test.each<Write>([
   { node: 2 },
+  { id: topicId("B".repeat(21) + "A") },
   { acks: 1 },
   { atMostOnce: true },
   { caller: { ...caller, principal: "User:b" } },

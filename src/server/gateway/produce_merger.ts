@@ -1,5 +1,5 @@
-// Merges the Produce requests that one client sends to one leader in the same turn. Each batch remains
-// an entry with its own result, so the router retries or fails it alone. Unlike Kafka's, our Produce
+// Merges the Produce requests that one client sends for one topic and leader in a turn. Each batch
+// remains an entry with its own result, so the router retries or fails it alone. Our Produce
 // handler accepts several entries for one partition, and responds to them in order.
 
 import { elementAt } from "../../base/arrays.ts";
@@ -45,7 +45,9 @@ export class ProduceMerger {
   /** `request` has one batch. Those with the same `caller` object reach a node in call order. */
   send(node: NodeId, request: Request): Promise<Result> {
     const { caller, body, atMostOnce } = request;
-    const key = `${node} ${body.acks} ${atMostOnce} ${callerKeyOf(caller)}`;
+    // A response waits for all of its batches, and a topic without a quorum must not delay others.
+    const { topicId } = elementAt(body.topics, 0);
+    const key = `${node} ${topicId} ${body.acks} ${atMostOnce} ${callerKeyOf(caller)}`;
     const bytes = mergeableBytesOf(request);
     const previous = this.#latest.get(caller)?.get(node);
     if (previous !== undefined && (bytes === null || previous.key !== key)) this.#flush(previous);

@@ -30,6 +30,9 @@ interface GroupPoll extends PollOptions {
   readonly session: Session;
   readonly group: string;
   readonly topic: Topic;
+  /** Fires when the client disconnects. */
+  readonly client: AbortSignal;
+  /** Also fires when the node shuts down. */
   readonly signal: AbortSignal;
 }
 
@@ -62,12 +65,12 @@ export class GroupPolls {
    */
   readonly #queues = new Map<string, Set<() => void>>();
 
-  /** Returns null if no free partition has records within `waitMs`, or if `signal` fires. */
-  async poll(request: GroupPoll): Promise<Delivery | null> {
+  /** Returns null if no free partition has records within `waitMs`, or if the client leaves. */
+  async poll(request: Omit<GroupPoll, "signal">): Promise<Delivery | null> {
     const { session, group, waitMs } = request;
     const { gateway } = session;
     const shutdown = new AbortController();
-    const poll = { ...request, signal: AbortSignal.any([request.signal, shutdown.signal]) };
+    const poll = { ...request, signal: AbortSignal.any([request.client, shutdown.signal]) };
     gateway.polls.add(shutdown);
     try {
       if (gateway.coordinatorOf(group) === undefined) await awaitCoordinator(session, group);
@@ -167,7 +170,7 @@ async function read(poll: GroupPoll, starts: Positions, reader: Poll): Promise<R
 
 /** Leases the partitions that the read has advanced, or commits them if it has nothing to deliver. */
 async function claim(
-  { session, group, topic, leaseMs, signal }: GroupPoll,
+  { session, group, topic, leaseMs, signal, client }: GroupPoll,
   starts: Positions,
   { page, ends, undecodable }: ReadResult,
 ): Promise<Outcome> {
@@ -178,14 +181,19 @@ async function claim(
   const action =
     page.count === 0 && undecodable === undefined ? LeaseAction.skip : LeaseAction.lease;
   const token = crypto.getRandomValues(new Uint8Array(8)).toHex();
-  const response = await requestLease(session, group, topic, {
-    action,
-    token,
-    leaseMs,
-    partitions,
+  // A lease that no worker receives would block its partitions. If this fails too, the lease expires.
+  const release = () =>
+    Promise.allSettled([
+      requestLease(session, group, topic, { action: LeaseAction.release, token, partitions }),
+    ]);
+  const request = { action, token, leaseMs, partitions };
+  const response = await requestLease(session, group, topic, request).catch((error: unknown) => {
+    void release();
+    throw error;
   });
   if (!response.isApplied) await Bun.sleep(conflictBackoffMs);
   if (!response.isApplied || action === LeaseAction.skip) return "retry";
+  if (client.aborted) return release().then(() => "empty");
   session.checkAccess();
   const lease = {
     group,

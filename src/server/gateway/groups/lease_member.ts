@@ -120,7 +120,7 @@ export class LeaseMember implements Stream {
 
   /** Returns null if another poll was faster. */
   async lease(session: Session, ranges: Ranges, token: string, leaseMs: number) {
-    await this.#prepare(session, ranges);
+    await this.#prepare(session);
     if (!this.#isFree(ranges) && !this.#isLeasedTo(token, ranges)) return null;
     const { principal } = session.caller;
     const user = session.gateway.isStoredUser(principal) ? principal : null;
@@ -131,7 +131,7 @@ export class LeaseMember implements Stream {
   }
 
   async skip(session: Session, ranges: Ranges): Promise<boolean> {
-    await this.#prepare(session, ranges);
+    await this.#prepare(session);
     if (!this.#isFree(ranges)) return false;
     await this.#commit(session, ranges, null);
     return true;
@@ -139,32 +139,29 @@ export class LeaseMember implements Stream {
 
   /** Unlike the action, it returns false if a partition has been acknowledged already. */
   async acknowledge(session: Session, ranges: Ranges, token: string): Promise<boolean> {
-    await this.#prepare(session, ranges);
+    await this.#prepare(session);
     if (!this.#isLeasedTo(token, ranges)) return false;
     await this.#commit(session, ranges, null);
     return true;
   }
 
-  /** Waits for the join, and reads the state of the given partitions or of all. */
-  async #prepare(session: Session, ranges?: Ranges): Promise<void> {
+  /** Waits for the join, and reads the offsets and leases that the member does not know. */
+  async #prepare(session: Session): Promise<void> {
     this.#session = session;
     this.#usedAt = performance.now();
     this.#reconcile();
     if (this.#membership.epoch === 0 && (await this.#membership.settledEpoch()) === 0)
       throw this.#heartbeatError ?? memberUnavailable(this.#group);
-    await this.#refresh(
-      session,
-      ranges?.map(({ partition }) => partition),
-    );
+    await this.#refresh(session);
     if (this.#isDeposed) this.#stop("detached");
     if (this.#phase !== "running") throw memberUnavailable(this.#group);
   }
 
-  async #refresh(session: Session, partitions = [...this.#partitions.keys()]): Promise<void> {
+  async #refresh(session: Session): Promise<void> {
     const topic = currentTopic(session, this.#topic);
     // A shared member makes all commits itself. Otherwise, any node commits acknowledgments, and the
     // coordinator can learn of a new partition before this node does.
-    const outdated = partitions.filter((partition) =>
+    const outdated = [...this.#partitions.keys()].filter((partition) =>
       this.#coordinator === undefined
         ? partition < topic.slots.length
         : this.#partitions.get(partition)?.offset === null,

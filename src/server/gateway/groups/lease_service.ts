@@ -82,6 +82,10 @@ export class LeaseService {
         // A concurrent attempt may have been faster.
         return { isApplied: (await findUncommitted(session, groupId, topic, open)).length === 0 };
       }
+      case LeaseAction.release: {
+        const empty = partitions.map((each) => ({ ...each, end: each.start }));
+        return { isApplied: await member().acknowledge(session, empty, token) };
+      }
       default:
         return { isApplied: false };
     }

@@ -81,7 +81,7 @@ export function groupPollRoutes(gateway: Gateway) {
           session,
           group: params.group,
           topic: session.topic(body.topic),
-          signal: request.signal,
+          client: request.signal,
         });
         if (delivery === null) return Response.json({ records: [], lease: null, expiresAt: null });
         const { lease, page } = delivery;
