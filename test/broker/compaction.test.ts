@@ -1,6 +1,7 @@
 // What clients see of a compacted topic, and how retention applies to it.
 
 import { describe, expect, test } from "bun:test";
+import { offset } from "../../src/base/ids.ts";
 import { baseOffsets, fetchPartition, listOffset, expire } from "./data_requests.ts";
 import { commit, committedOffset, shardSlot, startCoordinator } from "./group_requests.ts";
 import { slot, fastCleaner, never, largeValue, Table, filesOf } from "./compaction_fixture.ts";
@@ -189,4 +190,20 @@ describe("compaction: retention", () => {
     table.wait();
     expect([...cluster.nodes.values()].flatMap(filesOf)).toEqual([]);
   });
+});
+
+test("compaction: a lookup of the highest timestamp finds a record if a pass has overtaken it", () => {
+  const table = new Table();
+  table.write("a=1");
+  table.wait();
+  table.write("b=1");
+  table.wait();
+  table.write("a=2");
+  table.wait();
+  const { timeLookups } = table.leader.node.broker.partitions;
+  const find = timeLookups.find.bind(timeLookups);
+  // The high watermark was 1 when the lookup began, and that record has since been replaced.
+  timeLookups.find = (of, by, value, from, _limit, owner, done) =>
+    find(of, by, value, from, offset(1), owner, done);
+  expect(listOffset(table.leader, -3)?.offset).toBeGreaterThan(0);
 });

@@ -101,9 +101,10 @@ export class PrefixReads {
         if (read === "replaced") continue;
         if (read.status !== "ok") return { ...read, searchedTo: from };
         const view = viewOf(read.bytes);
+        // A pass may have added later records since the lookup began. A chunk returns only its maximum.
         if (
           view.byteLength > 0 &&
-          batchBaseOffset(view, 0) < limit &&
+          (by === "max-timestamp" || batchBaseOffset(view, 0) < limit) &&
           batchMaxTimestamp(view, 0) >= minimum
         ) {
           best = new Uint8Array(read.bytes);
