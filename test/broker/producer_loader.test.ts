@@ -73,6 +73,7 @@ class Loads {
       epochsOf: () => epochs,
       epochEnd: () => ({ end: Infinity }),
       tailStartOf: () => 0,
+      logStartOf: () => 0,
       isTransactional: () => this.isTransactional,
       nodeOf: (node: number) => (this.offline.has(node) ? undefined : { state: "active" }),
       slotTopic: () => undefined,
@@ -172,7 +173,11 @@ class Loads {
   }
 
   expectLoaded(slot: number): void {
-    expect(this.tables.get(slot)?.snapshot()).toEqual(this.stateAt(this.#limit));
+    const expected = this.stateAt(this.#limit);
+    const state = this.tables.get(slot)?.snapshot(true);
+    // After a gap, a flag in the header announces a trailer with the skipped offsets.
+    expected[2] = Number(this.gap >= 0);
+    expect(state?.subarray(0, this.gap >= 0 ? -16 : undefined)).toEqual(expected);
   }
 }
 
