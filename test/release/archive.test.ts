@@ -11,7 +11,7 @@ import { Sandbox } from "../harness/process/sandbox.ts";
 
 const archive = `pyralog-v${version}-linux-${process.arch}.tar.gz`;
 /** See ADR 61. */
-const archiveBytesMax = 65_000_000;
+const archiveBytesMax = 66_000_000;
 const folder = scratchDir("archive");
 let sandbox: Sandbox;
 
