@@ -259,6 +259,8 @@ test.each([
       const open = (): Session => new Session(cluster.node(1), partitionCount, "elsewhere");
       const [actual, reference] = [open(), open()];
       const { sessions } = actual.node.node.broker.fetches;
+      // The two fetches would wait for different barriers, and so see different high watermarks.
+      actual.node.node.broker.metadataBarrier.wait = (then) => then(true);
       // The cache still serves this session, but it never has idle partitions again.
       sessions.get(reference.id)?.close();
       let endFault: unknown;

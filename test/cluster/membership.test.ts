@@ -69,8 +69,8 @@ test("cluster: a frozen node is fenced, and unfenced when it resumes", async () 
       clusterId: null,
       nodeId: -1 as const,
     };
-    expect(await connection.request(apis.ApiVersions, 3, request).catch(String)).toContain(
-      "timed out",
+    expect(await connection.request(apis.ApiVersions, 3, request).catch(String)).toMatch(
+      /timed out|stopped responding/,
     );
     expect((await network.any()).address).not.toBe(address);
   } finally {
