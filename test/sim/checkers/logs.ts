@@ -1,6 +1,7 @@
 // Reads every partition from start to end, and checks that deleted topics have left the disks.
 
-import { topicId } from "../../../src/base/ids.ts";
+import { type NodeId, topicId } from "../../../src/base/ids.ts";
+import { nodesetOf } from "../../../src/contracts/log/copyset.ts";
 import { Client } from "../client.ts";
 import type { Scenario, Task } from "../scenario.ts";
 import type { Checker } from "../simulation.ts";
@@ -10,7 +11,24 @@ import { produce } from "../workloads/producers.ts";
 import type { PartitionModel } from "./topic_model.ts";
 
 export function checkLogs(scenario: Scenario): Checker {
+  const { image } = scenario.cluster;
+  const replicas = new Map<PartitionModel, readonly NodeId[]>();
   return {
+    // An empty partition moves without a reassignment, so nothing copies its producer snapshot
+    // (docs/reference/known_limits.md).
+    onCommitted() {
+      for (const { name, partitions } of scenario.createdTopics.values())
+        for (const model of partitions) {
+          const slot = image.topicByName(name)?.slotOf(model.index);
+          if (slot === undefined) continue;
+          const nodes = nodesetOf(image.targetPlacementOf(slot).table);
+          const hasMoved = replicas.get(model)?.some((node) => nodes.includes(node)) === false;
+          replicas.set(model, nodes);
+          if (!hasMoved || image.logStartOf(slot) < image.targetStartOf(slot)) continue;
+          scenario.trace?.(`${model.name} moves while empty at ${image.logStartOf(slot)}`);
+          model.forgottenTo = Math.max(model.forgottenTo, image.logStartOf(slot));
+        }
+    },
     onLog(_node, _level, event, fields) {
       if (event !== "trim-without-snapshot") return;
       const trim = fields as { topic: string; partition: number; offset: number; because: string };
