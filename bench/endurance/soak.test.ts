@@ -1,5 +1,6 @@
 import { describe, expect, test } from "bun:test";
-import { drift, windowMinimums } from "./soak.ts";
+import { splitResidentMemory } from "./resident_memory.ts";
+import { drift, memoryGrowth, windowMinimums } from "./soak.ts";
 
 /** Sample times at five-second intervals. */
 function timesOf(minutes: number): number[] {
@@ -45,6 +46,33 @@ describe("soak", () => {
       const lowest = windowMinimums(times, leaking);
       expect(drift(lowest.times, lowest.values)).toBeGreaterThan(0.01);
     }
+  });
+
+  test("soak: splits resident memory into heaps, compiled code, files and the rest", () => {
+    const smaps = [
+      "01a4-0684 r-xp 0183 fe:00 17 /bin/pyralog\nRss:  40 kB\nAnonymous:  0 kB",
+      "7f00-7f10 rwxp 0000 00:00 0\nRss:  8 kB\nAnonymous:  8 kB",
+      "7f20-7f30 rw-p 0000 00:00 0\nRss:  100 kB\nAnonymous:  100 kB",
+    ].join("\n");
+    const metrics =
+      'pyralog_heap_bytes{thread="data"} 2000\npyralog_heap_bytes{thread="control"} 400';
+    expect(splitResidentMemory(smaps, metrics)).toEqual({
+      heaps: 2400,
+      code: 8192,
+      files: 40_960,
+      native: 100_000,
+    });
+  });
+
+  test("soak: the summary shows which part grows", () => {
+    const samples = timesOf(6).map((seconds) => ({
+      seconds,
+      memory: { heaps: 20e6, code: 5000 * seconds, files: 40e6, native: 90e6 },
+    }));
+    expect(memoryGrowth(samples)).toMatchObject({
+      heaps: { mb_per_hour: 0, mb_lows: [20, 20, 20] },
+      code: { mb_per_hour: 18 },
+    });
   });
 
   test("soak: ignores a window with too few samples", () => {

@@ -12,7 +12,7 @@
 // rdkafka_performance busy-waits at rates above 1,000 records per second. On a shared machine, use
 // fewer, larger records.
 
-import { readdirSync, statSync } from "node:fs";
+import { readdirSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { coordinatorSegmentMsMax } from "../../src/limits/limits.ts";
 import { Child, exitOnSignals } from "../../test/harness/process/child.ts";
@@ -24,7 +24,9 @@ import { start as startKafka } from "../systems/kafka.ts";
 import type { System } from "../systems/system.ts";
 import { start as startNode } from "../systems/pyralog.ts";
 import { descriptorCount } from "../../test/harness/process/proc.ts";
+import { metricsPort } from "../harness/metrics.ts";
 import { median, rounded, slope } from "../harness/stats.ts";
+import { memoryParts, type ResidentMemory, splitResidentMemory } from "./resident_memory.ts";
 
 const partitions = 6;
 const sampleSeconds = 5;
@@ -90,6 +92,7 @@ interface Sample {
   readonly seconds: number;
   readonly diskBytes: number;
   readonly rssBytes: number;
+  readonly memory: ResidentMemory;
   readonly descriptors: number;
   /** Records between log start and log end of both topics. */
   readonly liveRecords: number;
@@ -184,7 +187,14 @@ interface Observations {
   readonly files: number;
 }
 
-async function observe(system: System, options: Options, load: readonly Child[]) {
+/** Kafka does not report its heap here, so it counts as native memory. */
+async function memoryOf({ name, pid }: System, port: number): Promise<ResidentMemory> {
+  const url = `http://127.0.0.1:${port}/metrics`;
+  const metrics = name === "pyralog" ? await (await fetch(url)).text() : "";
+  return splitResidentMemory(readFileSync(`/proc/${pid}/smaps`, "utf8"), metrics);
+}
+
+async function observe(system: System, port: number, options: Options, load: readonly Child[]) {
   const startMs = performance.now();
   const samples: Sample[] = [];
   let known = new Set<number>();
@@ -198,6 +208,7 @@ async function observe(system: System, options: Options, load: readonly Child[])
       throw new Error(`the load exited early:\n${exited.log().slice(-2000)}`);
     const { bytes, inodes } = diskUse(system.dataDir);
     const { live, produced } = await recordsOf(system.address);
+    const memory = await memoryOf(system, port);
     const seconds = elapsedSeconds();
     if (seconds >= options.warmupMinutes * 60) newFiles += inodes.difference(known).size;
     known = known.union(inodes);
@@ -206,6 +217,7 @@ async function observe(system: System, options: Options, load: readonly Child[])
       seconds,
       diskBytes: bytes,
       rssBytes: system.rssBytes(),
+      memory,
       descriptors: descriptorCount(system.pid),
       liveRecords: live,
       producedRecords: produced,
@@ -214,6 +226,7 @@ async function observe(system: System, options: Options, load: readonly Child[])
       `${Math.round(seconds)} s`,
       `disk ${Math.round(bytes / 1e6)} MB in ${files} files`,
       `rss ${Math.round(system.rssBytes() / 1e6)} MB`,
+      ...memoryParts.map((part) => `${part} ${rounded(memory[part] / 1e6)} MB`),
       `descriptors ${descriptorCount(system.pid)}`,
       `records ${live} of ${produced}`,
     ];
@@ -259,6 +272,19 @@ function growthOfMinimum(values: readonly number[]): number {
   return Math.min(...values.slice(half)) - Math.min(...values.slice(0, half));
 }
 
+/** Returns the window minimums of each part of the memory, and their slope. */
+export function memoryGrowth(samples: readonly Pick<Sample, "seconds" | "memory">[]) {
+  const seconds = samples.map((sample) => sample.seconds);
+  return Object.fromEntries(
+    memoryParts.map((part) => {
+      const megabytes = samples.map(({ memory }) => memory[part] / 1e6);
+      const { times, values } = windowMinimums(seconds, megabytes);
+      const mb_per_hour = rounded(3600 * slope(times, values));
+      return [part, { mb_per_hour, mb_lows: values.map((value) => rounded(value)) }];
+    }),
+  );
+}
+
 function evaluate({ samples, newFiles, files }: Observations, options: Options) {
   const steady = samples.filter(({ seconds }) => seconds >= options.warmupMinutes * 60);
   const last = steady.at(-1);
@@ -292,6 +318,7 @@ function evaluate({ samples, newFiles, files }: Observations, options: Options) 
     disk_mb: [first.diskBytes, last.diskBytes, diskMax].map((bytes) => Math.round(bytes / 1e6)),
     rss_mb: [first.rssBytes, last.rssBytes].map((bytes) => Math.round(bytes / 1e6)),
     rss_mb_lows: lowest.values.map((bytes) => Math.round(bytes / 1e6)),
+    memory: memoryGrowth(steady),
     descriptors: [first.descriptors, last.descriptors],
     descriptor_growth: descriptorGrowth,
     files,
@@ -308,10 +335,11 @@ async function main(): Promise<number> {
   const args = process.argv.slice(2);
   const options = parse(args);
   rdkafkaPerformance();
+  const { port, setting } = metricsPort();
   const system =
     options.subject === "kafka"
       ? await startKafka({ extra: { "log.retention.check.interval.ms": "5000" } })
-      : await startNode({ settings: [...soakSettings, ...options.settings] });
+      : await startNode({ settings: [...soakSettings, setting, ...options.settings] });
   const { address, folder } = system;
   let load: readonly Child[] = [];
   try {
@@ -319,7 +347,7 @@ async function main(): Promise<number> {
     await createTopics(client, options);
     client.close();
     load = startLoad(address, folder, options);
-    const verdict = evaluate(await observe(system, options, load), options);
+    const verdict = evaluate(await observe(system, port, options, load), options);
     const { minutes, consumers, recordBytes, megabytesPerSecond: mb_per_s } = options;
     const { name, version, config } = system;
     const line = JSON.stringify({
