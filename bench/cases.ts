@@ -4,9 +4,13 @@ import { elementAt } from "../src/base/arrays.ts";
 import { benchCold, coldWorkloads } from "./cases/cold.ts";
 import { benchConsume, benchDistant } from "./cases/consume.ts";
 import { benchCoordinator } from "./cases/coordinator.ts";
+import { benchCrash, crashWorkloads } from "./cases/crash.ts";
+import { benchEngine } from "./cases/engine.ts";
 import { benchEtcd } from "./cases/etcd.ts";
 import { benchFailover } from "./cases/failover.ts";
+import { benchHttp } from "./cases/http.ts";
 import { benchLatency } from "./cases/latency.ts";
+import { benchLeaderDisk } from "./cases/leader_disk.ts";
 import { benchPartitions } from "./cases/partitions.ts";
 import { benchReplay, benchSustained, replayWorkloads } from "./cases/replay.ts";
 import { benchSameLoad } from "./cases/same_load.ts";
@@ -72,6 +76,7 @@ export const cases: Readonly<Record<string, Case>> = {
   latency: {
     description: "produce latency at a fixed rate; on one node, also that of a minimal server",
     runOn: benchLatency,
+    workloads: ["default", "os"],
     nodes: [1, 3],
     vs: brokers,
   },
@@ -110,6 +115,12 @@ export const cases: Readonly<Record<string, Case>> = {
     nodes: [3],
     vs: brokers,
   },
+  crash: {
+    description: "the time until all partitions take writes after a crash, by their number",
+    run: benchCrash,
+    workloads: crashWorkloads,
+    nodes: [3],
+  },
   startup: {
     description: "time to the first acknowledged record, and idle memory",
     run: benchStartup,
@@ -132,6 +143,20 @@ export const cases: Readonly<Record<string, Case>> = {
     description: "the partitions that a dedicated coordinator leads on slow disks; needs root",
     run: benchCoordinator,
     nodes: [9],
+  },
+  "leader-disk": {
+    description:
+      "the bytes that a leader's disk writes as a replica and as a coordinator; needs root",
+    run: benchLeaderDisk,
+    nodes: [4],
+  },
+  engine: {
+    description: "appends and reads per second of the storage engine alone, from one thread",
+    run: benchEngine,
+  },
+  http: {
+    description: "JSON records per second that the HTTP API writes and reads",
+    run: benchHttp,
   },
 };
 

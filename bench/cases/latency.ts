@@ -1,5 +1,6 @@
 // Measures the latency of single-record Produce requests with acks=all, at a fixed rate. On one node,
-// each round also measures a minimal durable server, which shows what the disk allows.
+// each round also measures a minimal durable server, which shows what the disk allows. The `os`
+// workload gives Pyralog's topic that durability.
 
 import { join } from "node:path";
 import {
@@ -17,12 +18,11 @@ import { leaderOf, type Server, withTopic } from "../harness/servers.ts";
 import { percentile } from "../harness/stats.ts";
 import { nativeProgram } from "../native/native.ts";
 
-const topic = "latency";
 const recordBytes = 100;
 /** The first requests of new connections are not counted. */
 const skipped = 20;
 
-async function measure(address: string, rate: number, count: number) {
+async function measure(address: string, topic: string, rate: number, count: number) {
   const numbers = [recordBytes, rate, skipped + count].map(String);
   const text = await output([await nativeProgram("open_loop"), address, topic, ...numbers]);
   const micros = text
@@ -50,7 +50,12 @@ async function startMinimalServer(cleanup: AsyncDisposableStack): Promise<string
   return `127.0.0.1:${port}`;
 }
 
-export async function benchLatency(servers: readonly Server[], options: Options): Promise<void> {
+async function compareLatency(
+  servers: readonly Server[],
+  options: Options,
+  workload: string,
+): Promise<void> {
+  const topic = `latency-${workload}`;
   // At the higher rate, a Kafka cluster on a small machine would show its queues instead.
   const rate = options.nodes === 1 ? 500 : 250;
   const count = options.count ?? (options.quick ? 100 : 4 * rate);
@@ -62,7 +67,7 @@ export async function benchLatency(servers: readonly Server[], options: Options)
         const speedup = round < 0 ? 4 : 1;
         const meter = startCpuMeter(system);
         return {
-          ...(await measure(address, speedup * rate, speedup * count)),
+          ...(await measure(address, topic, speedup * rate, speedup * count)),
           jit_share: meter().jitShare,
         };
       },
@@ -71,10 +76,20 @@ export async function benchLatency(servers: readonly Server[], options: Options)
   await withTopic(servers, topic, 1, async () => {
     await warmUpJit(sides, options, 15);
     await using cleanup = new AsyncDisposableStack();
-    if (options.nodes === 1) {
+    if (options.nodes === 1 && workload === "default") {
       const address = await startMinimalServer(cleanup);
-      sides.push({ name: "minimal", measure: () => measure(address, rate, count) });
+      sides.push({ name: "minimal", measure: () => measure(address, topic, rate, count) });
     }
-    await compare(sides, options);
+    await compare(sides, options, workload);
   });
+}
+
+export async function benchLatency(servers: readonly Server[], options: Options): Promise<void> {
+  const topicConfigs = { "pyralog.durability": "os" };
+  const unsynced = servers.map(({ name, system }) => ({
+    name,
+    system: name.startsWith("kafka") ? system : { ...system, topicConfigs },
+  }));
+  for (const workload of options.workloads)
+    await compareLatency(workload === "os" ? unsynced : servers, options, workload);
 }

@@ -1,9 +1,9 @@
-//! Benchmarks single-threaded store throughput: validated appends at several batch sizes, and
+//! Benchmarks single-threaded store throughput: validated appends at two batch sizes, and
 //! random single-batch reads from the write ring. The baselines are one pwrite per batch and a
 //! memcpy from a random position in a mapped file.
 //!
 //! The store's background threads run as in production. Rates use the calling thread's CPU time,
-//! except `append_N_wall_records_per_s`, which includes waiting for ring space.
+//! except those named `wall`, which include waiting for ring space.
 
 const std = @import("std");
 const abi = @import("../abi/abi_types.zig");
@@ -14,12 +14,13 @@ const cpu_ns = @import("clock.zig").cpu_ns;
 const Io = @import("../os/io.zig").Real;
 const Store = @import("fixture.zig").Store;
 
-const value_size = 100;
+const value_size = 1024;
 const bytes_max = 1 << 18;
 /// Large enough to wrap the ring several times, small enough to stay in the page cache.
 const append_bytes = 512 << 20;
 const streams_count = 100;
-const read_batches = 200_000;
+/// As many as stay in the ring.
+const read_batches = 50_000;
 const reads = 2_000_000;
 const stride = 1_000_003;
 
@@ -28,10 +29,9 @@ pub fn run(io: *Io, allocator: std.mem.Allocator, out: *std.Io.Writer) !void {
     defer allocator.free(buffer);
 
     try out.print("{{\"bench\":\"engine\",\"value\":{d}", .{value_size});
-    inline for (.{ 1, 10, 1000 }) |count| {
+    inline for (.{ 1, 100 }) |count| {
         const bytes = batches.build(buffer, value_size, count);
-        // Cap the batch count, or the small sizes would take minutes.
-        const rounds = @min(append_bytes / bytes.len, 1_000_000);
+        const rounds = append_bytes / bytes.len;
         const appended = try append_rate(io, bytes, count, rounds);
         const written = try write_rate(io, bytes, count, rounds);
         try out.print(",\"append_{d}_records_per_s\":{d:.0}", .{ count, appended.cpu });
@@ -42,6 +42,7 @@ pub fn run(io: *Io, allocator: std.mem.Allocator, out: *std.Io.Writer) !void {
     const read = try read_rate(io, bytes);
     const copied = try map_rate(io, allocator, bytes);
     const ratio = read.cpu / copied.cpu;
+    try out.print(",\"read_wall_records_per_s\":{d:.0}", .{read.wall});
     try out.print(",\"reads_per_s\":{d:.0},\"reads_to_mmap\":{d:.2}}}\n", .{ read.cpu, ratio });
 }
 
