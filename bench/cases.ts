@@ -102,9 +102,13 @@ export const cases: Readonly<Record<string, Case>> = {
     vs: brokers,
   },
   failover: {
-    description: "the longest gap between acknowledgments when one of three nodes fails",
+    description:
+      "the longest gap between acknowledgments when one of three nodes fails; drop needs root",
     run: benchFailover,
-    workloads: ["kill-leader", "kill-controller", "freeze-leader", "freeze-controller"],
+    workloads: ["kill", "drop", "freeze"].flatMap((fault) => [
+      `${fault}-leader`,
+      `${fault}-controller`,
+    ]),
     nodes: [3],
     vs: brokers,
   },

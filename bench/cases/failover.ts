@@ -2,13 +2,17 @@
 // a steady rate, and injects a fault into the partition leader.
 //
 // The `kill` workloads send SIGKILL and report the longest gap that an unmodified client sees. The
-// `freeze` workloads send SIGSTOP, so connections stay open and that gap would be the client's
-// timeout. They report the time until a write on a new connection is acknowledged. In the
-// `controller` workloads, the leader is also Pyralog's controller.
+// `drop` workloads discard the node's packets, as after a power loss, and the `freeze` workloads send
+// SIGSTOP. Connections then stay open and that gap would be the client's timeout, so they report the
+// time until a write on a new connection is acknowledged. In the `controller` workloads, the leader is
+// also Pyralog's controller.
 
 import { KafkaClient } from "../../test/harness/kafka/client.ts";
 import { produce } from "../../test/harness/kafka/apis.ts";
 import { singleRecordBatch } from "../../test/harness/kafka/batch.ts";
+import { output } from "../../test/harness/process/child.ts";
+import { needRoot } from "../../test/harness/tier.ts";
+import { needTool, run } from "../../test/harness/tools/tools.ts";
 import { steadyProducer } from "../load/steady.ts";
 import type { Options } from "../harness/options.ts";
 import type { Member, System } from "../systems/system.ts";
@@ -18,7 +22,7 @@ import { controllerOf } from "../harness/servers.ts";
 
 const topic = "failover";
 const recoveredMsMax = 60_000;
-/** The retry interval, which is the resolution of the `freeze` workloads. */
+/** The retry interval, which is the resolution of `firstWrite`. */
 const pauseMs = 5;
 
 interface Target {
@@ -56,8 +60,13 @@ async function findTarget(system: System, isController: boolean): Promise<Target
 }
 
 /** Retries a write on each surviving node and returns the ms until one is acknowledged. */
-async function firstWrite(system: System, { partition, victim }: Target): Promise<number> {
+async function firstWrite(
+  system: System,
+  { partition, victim }: Target,
+  inject: () => void,
+): Promise<number> {
   const startMs = performance.now();
+  inject();
   const batch = singleRecordBatch(new Uint8Array(100), Date.now());
   let isDone = false;
   const tries = system.members
@@ -77,12 +86,37 @@ async function firstWrite(system: System, { partition, victim }: Target): Promis
   return millis;
 }
 
+/** Drops the loopback packets of every TCP port of the victim. */
+async function measureDrop(system: System, target: Target): Promise<number> {
+  needRoot("drop packets");
+  const nft = needTool("nft", "nftables");
+  const sockets = (await output([needTool("ss", "iproute2"), "-Htanp"])).split("\n");
+  const ports = sockets
+    .filter((line) => line.includes(`pid=${target.victim.pid},`))
+    .map((line) => /:(\d+) /.exec(line)?.[1]);
+  const table = `inet pyralog_bench_${process.pid}`;
+  const rules = ["sport", "dport"].map(
+    (side) => `add rule ${table} in iif lo tcp ${side} { ${[...new Set(ports)].join()} } drop`,
+  );
+  const remove = () => run([nft, `delete table ${table}`], ".");
+  run(
+    [nft, `add table ${table}; add chain ${table} in { type filter hook input priority 0; }`],
+    ".",
+  );
+  process.once("exit", remove);
+  try {
+    return await firstWrite(system, target, () => run([nft, rules.join("; ")], "."));
+  } finally {
+    process.off("exit", remove);
+    remove();
+  }
+}
+
 async function measureGap(system: System, workload: string): Promise<number> {
   const target = await findTarget(system, workload.endsWith("controller"));
-  if (workload.startsWith("freeze")) {
-    target.victim.kill("SIGSTOP");
-    return firstWrite(system, target);
-  }
+  if (workload.startsWith("drop")) return measureDrop(system, target);
+  if (workload.startsWith("freeze"))
+    return firstWrite(system, target, () => target.victim.kill("SIGSTOP"));
   const addresses = system.members.map(({ address }) => address);
   const load = await steadyProducer(addresses, topic, target.partition);
   return load.gapAfter(() => target.victim.kill("SIGKILL"));
@@ -102,7 +136,9 @@ export async function benchFailover(options: Options): Promise<void> {
       },
     });
     // The other workloads are specific to Pyralog.
-    const others = workload === "kill-leader" ? options.systems : [];
+    const others = options.systems.filter(
+      (name) => workload === "kill-leader" || name === "baseline",
+    );
     await compare([sideOf("pyralog"), ...others.map(sideOf)], options, workload);
   }
 }

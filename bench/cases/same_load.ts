@@ -53,9 +53,9 @@ async function compareSizes(three: System, ten: System, options: Options): Promi
 }
 
 export function benchSameLoad(options: Options): Promise<void> {
-  const settings = [...scaleSettings, ...options.settings];
+  const settingsOf = (nodes: number) => [...(nodes > 5 ? scaleSettings : []), ...options.settings];
   const withCluster = (nodes: number, body: (system: System) => Promise<void>) =>
-    withServers({ ...options, nodes, settings }, (server) =>
+    withServers({ ...options, nodes, settings: settingsOf(nodes) }, (server) =>
       withTopic([server], topic, nodes * partitionsPerNode, () => body(server.system)),
     );
   return withCluster(3, (three) => withCluster(10, (ten) => compareSizes(three, ten, options)));
