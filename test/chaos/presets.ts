@@ -64,8 +64,6 @@ export const defaults: Omit<Plan, "faults"> = {
   ...{ settings: {}, sizes: {} },
 };
 
-/** For nodes that share their cores with a heavy load. */
-const slowTimeouts = { "raft.heartbeat_interval_ms": 400, "raft.election_timeout_ms": 2000 };
 const noRebalance = { "kafka.pyralog_auto_rebalance_delay_ms": 86_400_000 };
 const basicFaults = "network,power,corrupt,pause,blackout,kill,roll";
 
@@ -75,7 +73,7 @@ function tiered(backend: Backend, strategy: string): Preset {
     ...{ workloads: "tiered", faults: "leader", backend, volumeSize: "8G" },
     // Striping needs more nodes than replicas.
     machines: strategy === "per_partition" ? 3 : 4,
-    settings: { ...slowTimeouts, "replication.copyset_strategy": strategy },
+    settings: { "replication.copyset_strategy": strategy },
     full: {
       faults: "leader=2",
       sizes: { megabytes: 100, localMegabytes: 16, megabytesPerSecond: 10 },
@@ -89,9 +87,7 @@ export const presets: Readonly<Record<string, Preset>> = {
     workloads: "records,transactions,table,retention,queue",
     ...{ faults: "kill,pause,network,power,blackout", machines: 4, faultMs: [0, 3000] },
     ...{ sizes: { restMs: 1000, keys: 500 }, volumeSize: "1G", isInMemory: true },
-    settings: { ...slowTimeouts, "storage.remote.upload_interval_ms": 4000 },
-    // The queue's one worker must first get through its backlog.
-    recoveryMsMax: 300_000,
+    settings: { "storage.remote.upload_interval_ms": 4000 },
     full: { minutes: 10, faultMs: [0, 6000] },
   },
   cluster: {
@@ -118,7 +114,6 @@ export const presets: Readonly<Record<string, Preset>> = {
     ...{
       workloads: "records,transactions",
       sizes: { replicas: 2, restMs: 400 },
-      settings: slowTimeouts,
     },
     faults: "restore,blackout-restore,unmounted,clone=2,wipe",
     ...{ volumeSize: "1G", isInMemory: true },
@@ -127,7 +122,7 @@ export const presets: Readonly<Record<string, Preset>> = {
   extents: {
     description: "zeroed, unreadable, truncated and deleted files on one machine at a time",
     ...{ workloads: "records,table", faults: "extents=2", volumeSize: "1G", isInMemory: true },
-    settings: { ...slowTimeouts, "storage.scrub_interval_ms": 2000, "storage.scrub_rate": 200e6 },
+    settings: { "storage.scrub_interval_ms": 2000, "storage.scrub_rate": 200e6 },
     full: { minutes: 10 },
   },
   transactions: {
@@ -151,14 +146,14 @@ export const presets: Readonly<Record<string, Preset>> = {
   compaction: {
     description: "a node that missed the tombstones brings no key back",
     ...{ workloads: "table", faults: "kill,absence", machines: 5, faultMs: [0, 0] },
-    ...{ settings: { ...slowTimeouts, ...noRebalance }, volumeSize: "8G" },
+    ...{ settings: noRebalance, volumeSize: "8G" },
     full: { faults: "kill=3,absence,kill=3", sizes: { keys: 100_000, records: 2_000_000 } },
   },
   "large-table": {
     description: "a compacted table on disks that are 70% full",
     ...{ workloads: "large-table", faults: "kill", minutes: 0.4, volumeSize: "400MB" },
     ...{ faultMs: [0, 0], calmMs: [8000, 8000], recoveryMsMax: 600_000 },
-    ...{ settings: { ...slowTimeouts, ...noRebalance }, forbiddenLogs: /disk-full/ },
+    ...{ settings: noRebalance, forbiddenLogs: /disk-full/ },
     full: {
       ...{ minutes: 20, calmMs: [45_000, 45_000], volumeSize: "9GB" },
       settings: { "storage.segment_max_size": 256 * 1024 ** 2 },
@@ -168,7 +163,6 @@ export const presets: Readonly<Record<string, Preset>> = {
   retention: {
     description: "retention configs change while nodes are paused, drained and replaced",
     ...{ workloads: "retention", faults: "pause,drain,pause,wipe", machines: 5 },
-    settings: slowTimeouts,
     full: { minutes: 10, faultMs: [0, 8000], calmMs: [4000, 4000] },
   },
   producers: {
@@ -195,7 +189,7 @@ export const presets: Readonly<Record<string, Preset>> = {
   queue: {
     description: "a share group whose workers, coordinator and leaders are killed",
     ...{ workloads: "workers", faults: "leader=2", isPerStrategy: true, recoveryMsMax: 240_000 },
-    settings: { ...slowTimeouts, ...noRebalance },
+    settings: noRebalance,
     full: { faults: "leader=4", machines: 5, sizes: { records: 200_000, clients: 20 } },
   },
   http: {
@@ -206,7 +200,7 @@ export const presets: Readonly<Record<string, Preset>> = {
   mirror: {
     description: "a mirror from Apache Kafka, while it and the leaders of both sides are killed",
     ...{ workloads: "mirror", faults: "application=2,leader", volumeSize: "16G" },
-    ...{ settings: slowTimeouts, calmMs: [0, 1000], recoveryMsMax: 600_000 },
+    ...{ calmMs: [0, 1000], recoveryMsMax: 600_000 },
     full: {
       faults: "application=3,leader,application=2,leader,application=2",
       sizes: { megabytes: 2000 },
@@ -235,14 +229,13 @@ export const presets: Readonly<Record<string, Preset>> = {
   "tiered-directory": tiered("file", "per_record_coordinator"),
   "catch-up": {
     description: "every health signal stays bad until a returning node has its data",
-    ...{ workloads: "", faults: "catch-up", settings: slowTimeouts },
+    ...{ workloads: "", faults: "catch-up" },
     full: { sizes: { megabytes: 1000 }, volumeSize: "8G" },
   },
   resize: {
     description: "a cluster grows from 1 to 3 to 5 nodes and shrinks to 3 under transactions",
     ...{ workloads: "kafkajs", faults: "resize", machines: 1, isPerStrategy: true },
     settings: {
-      ...slowTimeouts,
       "replication.replication_factor": 1,
       // With few partitions, one leader more would count as uneven.
       "kafka.transaction_state_log_num_partitions": 50,
@@ -257,7 +250,6 @@ export const presets: Readonly<Record<string, Preset>> = {
     ...{ isSecure: true, isThrottled: true, waitsForHealth: true, recoveryMsMax: 300_000 },
     sizes: { restMs: 1000, keys: 500, clients: 0 },
     settings: {
-      ...slowTimeouts,
       "kafka.log_cleaner_backoff_ms": 5000,
       "kafka.log_retention_check_interval_ms": 5000,
       "kafka.pyralog_auto_rebalance_delay_ms": 5000,
@@ -284,7 +276,9 @@ export const presets: Readonly<Record<string, Preset>> = {
       /^(?!.*coordinator-log-unreadable)\{"level":"(error|fatal|warn.*"event":"[^"]*(corrupt|unreadable))/,
     // Short intervals fit days of background work into minutes.
     settings: {
-      ...slowTimeouts,
+      // Six nodes share the cores with a dozen applications.
+      "raft.heartbeat_interval_ms": 400,
+      "raft.election_timeout_ms": 2000,
       "kafka.log_roll_ms": 30_000,
       "kafka.log_retention_check_interval_ms": 2000,
       "kafka.pyralog_auto_rebalance_delay_ms": 5000,

@@ -9,7 +9,7 @@ import { TestBucket } from "../harness/servers/object_stores.ts";
 import { previousExecutable } from "../harness/tools/releases.ts";
 import { Access } from "./cluster/access.ts";
 import { Members } from "./cluster/members.ts";
-import { type FaultName, faults, faultsOf } from "./faults/faults.ts";
+import { type FaultName, faults, faultsOf, silencingFaults } from "./faults/faults.ts";
 import { Monitor } from "./monitor.ts";
 import { Random } from "./payload.ts";
 import type { Plan } from "./presets.ts";
@@ -68,17 +68,18 @@ export async function runScenario(plan: Plan, seed: number, logFolder: string): 
 class Scenario {
   readonly #fixture: Fixture;
   readonly #random: Random;
+  readonly #monitor: Monitor;
   readonly #workloads: Workload[] = [];
   readonly #faultCounts: Partial<Record<FaultName, number>> = {};
 
   constructor(fixture: Fixture) {
     this.#fixture = fixture;
+    this.#monitor = new Monitor(fixture);
     this.#random = new Random(fixture.seed);
   }
 
   async run(): Promise<void> {
     const { plan, members, access, tasks } = this.#fixture;
-    const monitor = new Monitor(this.#fixture);
     if (faultsOf(plan.faults).includes("upgrade"))
       for (const member of members.all) member.install([previousExecutable()]);
     if (plan.isThrottled)
@@ -96,7 +97,7 @@ class Scenario {
     members.checkRunning();
     tasks[Symbol.dispose]();
     await this.#each((workload) => workload.afterAll?.());
-    report(await monitor.finish());
+    report(await this.#monitor.finish());
   }
 
   async #runRounds(): Promise<void> {
@@ -127,6 +128,8 @@ class Scenario {
     members.checkRunning();
     report(`round ${round + 1}: ${name}`);
     const figures = this.#measureFault();
+    const [silenced, startedAt] = [silencingFaults[name], Date.now()];
+    if (silenced === "all") this.#monitor.expectSilence(members.all, startedAt);
     await faults[name]({
       ...this.#fixture,
       random: this.#random,
@@ -134,12 +137,14 @@ class Scenario {
       victim: this.#random.pick(members.all),
       inTurn: (choices) => elementAt(choices, count % choices.length),
       hold: async (victims) => {
+        if (silenced === "victims") this.#monitor.expectSilence(victims ?? [], startedAt);
         if (victims?.length) report(`  of machine ${victims.map(({ id }) => id).join(" and ")}`);
         if (victims) await this.#each((workload) => workload.duringFault?.(name, victims));
         await this.#sleep(plan.faultMs);
       },
       waitForProgress: () => this.#expectProgress(`during ${name}`),
     });
+    this.#monitor.onHealed();
     const healedAt = performance.now();
     await this.#expectProgress(`after ${name}`);
     report(`  recovered in ${Math.round(performance.now() - healedAt)} ms`);

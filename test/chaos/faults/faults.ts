@@ -183,6 +183,13 @@ export const faults = {
 
 export type FaultName = keyof typeof faults;
 
+/** The faults that stop heartbeats without a refused connection, and the machines that they affect. */
+export const silencingFaults: Partial<Record<FaultName, "victims" | "all">> = {
+  ...{ pause: "victims", drop: "victims", machine: "victims", rack: "victims" },
+  // A controller on either side may fence the other.
+  ...{ network: "all", outage: "all", split: "all" },
+};
+
 /** Expands a list such as "kill=2,pause". */
 export function faultsOf(text: string): FaultName[] {
   return text.split(",").flatMap((part) => {
