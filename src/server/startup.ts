@@ -95,6 +95,7 @@ export function open(options: StartOptions, config: Config, control: ControlThre
     peers: peersOf(config),
     electionTimeoutMs: config.raft.election_timeout_ms,
     heartbeatMs: config.raft.heartbeat_interval_ms,
+    pauseGraceMs: config.raft.pause_grace_ms,
     rebuildDelayMs: config.replication.rebuild_delay_ms,
   });
   return { config, read, directory, settings, control, loopStats, activity };

@@ -2,7 +2,7 @@
 // change that file instead.
 
 /** The `pyralog_abi_hash()` of a compatible library. */
-export const abiHash = 0x4912eec2;
+export const abiHash = 0x3e43e591;
 
 export const Status = {
   ok: 0,
@@ -195,6 +195,11 @@ export const layouts = {
     bytes: 8,
     size: 16,
   },
+  SocketDelivery: {
+    acked_bytes: 0,
+    is_window_full: 4,
+    size: 8,
+  },
   ByteCount: {
     bytes: 0,
     pad: 4,
@@ -368,6 +373,11 @@ export const symbols = {
   // pyralog_socket_send(socket, vectors, vectors_length, count, out)
   pyralog_socket_send: {
     args: ["i32", "buffer", "buffer_length", "u32", "buffer"],
+    returns: "i32",
+  },
+  // pyralog_socket_delivery(socket, out)
+  pyralog_socket_delivery: {
+    args: ["i32", "buffer"],
     returns: "i32",
   },
   // pyralog_socket_set_user_timeout(socket, timeout_ms)

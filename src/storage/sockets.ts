@@ -45,3 +45,14 @@ export function sendTo(socket: number, parts: readonly Uint8Array[]): number {
 export function setUserTimeout(socket: number, timeoutMs: number): void {
   library().pyralog_socket_set_user_timeout(socket, timeoutMs);
 }
+
+const delivery = new Uint32Array(new ArrayBuffer(layouts.SocketDelivery.size));
+
+/**
+ * Returns the bytes that the peer's kernel has acknowledged, modulo 2^32, and whether more are waiting
+ * only for its process to read (TCP_INFO). Returns 0 and false on an error, and except on Linux.
+ */
+export function deliveryOf(socket: number): { ackedBytes: number; isWindowFull: boolean } {
+  library().pyralog_socket_delivery(socket, delivery);
+  return { ackedBytes: delivery[0] ?? 0, isWindowFull: delivery[1] === 1 };
+}

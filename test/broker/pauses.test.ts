@@ -1,4 +1,4 @@
-// A false alarm of the failure detector is harmless. All times are virtual, and therefore exact.
+// Paused processes and machines, and false alarms. All times are virtual, and therefore exact.
 
 import { expect, setDefaultTimeout, test } from "bun:test";
 import type { ProduceResponse } from "../../proto/kafka/00_produce.ts";
@@ -63,11 +63,22 @@ test("deposed leader: rejects a batch that its successor did not recover", () =>
   expect(cluster.readAll()).toEqual([1]);
 });
 
-function pause(cluster: SteadyCluster, { process }: SimNode, ms: number): void {
+function pauseProcess(cluster: SteadyCluster, { process }: SimNode, ms: number): void {
   const loops = [process?.control.loop, process?.data.loop];
   for (const loop of loops) loop?.pause();
   cluster.runFor(ms);
   for (const loop of loops) loop?.resume();
+}
+
+/** Pauses the whole machine, whose kernel then acknowledges nothing. */
+function pause(cluster: SteadyCluster, node: SimNode, ms: number): void {
+  const heal = cluster.network.partition(
+    [node.id],
+    cluster.nodes.map(({ id }) => id),
+    "both",
+  );
+  pauseProcess(cluster, node, ms);
+  heal();
 }
 
 function start(nodeCount: number, partitions: number, settings = {}) {
@@ -87,6 +98,49 @@ function start(nodeCount: number, partitions: number, settings = {}) {
     );
   return { cluster, victim, fenced, slots, ledBy };
 }
+
+test.each([3, 4, 6])("pauses: no process of %d is fenced for less than 2 s", (nodeCount) => {
+  const { cluster, fenced, slots } = start(nodeCount, 12);
+  const epochs = () => slots.map((slot) => cluster.image.epochOf(slot));
+  const before = epochs();
+  for (const node of cluster.nodes) {
+    pauseProcess(cluster, node, 1900);
+    cluster.runFor(2000);
+  }
+  expect(fenced).toEqual([]);
+  expect(epochs()).toEqual(before);
+});
+
+test.each([
+  ["a frozen process", Infinity, 1940, 2020],
+  ["a power loss", 0, 190, 270],
+  ["a power loss during a pause", 600, 790, 870],
+])("pauses: the time to detect %s", (_, powerMs, msMin, msMax) => {
+  const { cluster, victim, fenced } = start(3, 3);
+  victim.process?.control.loop.pause();
+  if (powerMs < Infinity) cluster.clock.schedule(powerMs, () => victim.cutPower(1));
+  expect(cluster.runUntil("a fence", () => fenced.length > 0)).toBeWithin(msMin, msMax);
+});
+
+test("pauses: a new controller does not fence a paused learner", () => {
+  const { cluster, fenced } = start(4, 4);
+  const { controller } = cluster;
+  const voters: readonly string[] = controller?.process?.control.core.members.voters ?? [];
+  const learners = cluster.nodes.filter(({ drive }) => !voters.includes(drive.id));
+  expect(learners).toHaveLength(1);
+  cluster.clock.schedule(500, () => controller?.crash());
+  for (const learner of learners) pauseProcess(cluster, learner, 1500);
+  expect(fenced).toEqual([controller?.id]);
+});
+
+test("pauses: a process that hardly runs is fenced", () => {
+  const { cluster, victim, fenced } = start(3, 3);
+  for (let i = 0; i < 4; i += 1) {
+    pauseProcess(cluster, victim, 1500);
+    cluster.runFor(100);
+  }
+  expect(fenced).toEqual([victim.id]);
+});
 
 test.each([
   ["a voter", 3],

@@ -61,7 +61,7 @@ export const faults = {
     return noRepair;
   },
 
-  /** Stalls one or both threads, as garbage collection or SIGSTOP would. */
+  /** Stalls one or both threads, as garbage collection or SIGSTOP would. TCP still acknowledges. */
   pause: ({ process }, { random }) => {
     const loops = random.pick(channelSets).map((channel) => process?.[channel].loop);
     for (const loop of loops) loop?.pause();

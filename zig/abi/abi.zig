@@ -36,6 +36,7 @@ pub const Completion = types.Completion;
 pub const SlotMemory = types.SlotMemory;
 pub const Stats = types.Stats;
 pub const Snapshot = types.Snapshot;
+pub const SocketDelivery = types.SocketDelivery;
 pub const ByteCount = types.ByteCount;
 
 /// The default reserves 256 KiB of thread-local signal stack for every thread of the process.
@@ -555,6 +556,15 @@ fn socket_send(
     return .ok;
 }
 
+fn socket_delivery(socket: i32, out: *SocketDelivery) callconv(.c) Status {
+    const delivery = sockets.delivery(socket);
+    out.* = .{
+        .acked_bytes = @truncate(delivery.acked_bytes),
+        .is_window_full = @intFromBool(delivery.is_window_full),
+    };
+    return .ok;
+}
+
 fn socket_set_user_timeout(socket: i32, timeout_ms: u32) callconv(.c) Status {
     sockets.set_user_timeout(socket, timeout_ms);
     return .ok;
@@ -683,6 +693,7 @@ pub const structs = .{
     .{ "SlotMemory", SlotMemory },
     .{ "Stats", Stats },
     .{ "Snapshot", Snapshot },
+    .{ "SocketDelivery", SocketDelivery },
     .{ "ByteCount", ByteCount },
 };
 
@@ -765,6 +776,7 @@ pub const functions = .{
     .{ "slot_take", .{ "store", "slot", "destination", "destination_length" }, &slot_take },
     .{ "socket_receive", .{ "socket", "target", "target_length", "out" }, &socket_receive },
     .{ "socket_send", .{ "socket", "vectors", "vectors_length", "count", "out" }, &socket_send },
+    .{ "socket_delivery", .{ "socket", "out" }, &socket_delivery },
     .{ "socket_set_user_timeout", .{ "socket", "timeout_ms" }, &socket_set_user_timeout },
     .{
         "batch_check",

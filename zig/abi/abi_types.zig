@@ -229,6 +229,12 @@ pub const Snapshot = extern struct {
     bytes: f64 = 0,
 };
 
+pub const SocketDelivery = extern struct {
+    /// Wraps around.
+    acked_bytes: u32,
+    is_window_full: u32,
+};
+
 pub const ByteCount = extern struct {
     bytes: u32,
     pad: u32 = 0,

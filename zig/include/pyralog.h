@@ -9,7 +9,7 @@
 #include <stdint.h>
 
 /* The pyralog_abi_hash() of a compatible library. */
-#define PYRALOG_ABI_HASH 0x4912eec2u
+#define PYRALOG_ABI_HASH 0x3e43e591u
 
 typedef int32_t pyralog_status;
 
@@ -353,6 +353,15 @@ static_assert(offsetof(struct pyralog_snapshot, index) == 0, "offset");
 static_assert(offsetof(struct pyralog_snapshot, bytes) == 8, "offset");
 static_assert(sizeof(struct pyralog_snapshot) == 16, "size");
 
+struct pyralog_socket_delivery {
+  uint32_t acked_bytes;
+  uint32_t is_window_full;
+};
+
+static_assert(offsetof(struct pyralog_socket_delivery, acked_bytes) == 0, "offset");
+static_assert(offsetof(struct pyralog_socket_delivery, is_window_full) == 4, "offset");
+static_assert(sizeof(struct pyralog_socket_delivery) == 8, "size");
+
 struct pyralog_byte_count {
   uint32_t bytes;
   uint32_t pad;
@@ -543,6 +552,9 @@ pyralog_status pyralog_socket_send(
     size_t vectors_length,
     uint32_t count,
     struct pyralog_byte_count *out);
+pyralog_status pyralog_socket_delivery(
+    int32_t socket,
+    struct pyralog_socket_delivery *out);
 pyralog_status pyralog_socket_set_user_timeout(
     int32_t socket,
     uint32_t timeout_ms);

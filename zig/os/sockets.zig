@@ -44,6 +44,40 @@ pub fn set_user_timeout(socket: i32, timeout_ms: u32) void {
     _ = c.setsockopt(socket, c.IPPROTO.TCP, option, &value, @sizeOf(c_int));
 }
 
+/// The fields that are read from `struct tcp_info` of Linux 5.4 and later.
+const TcpInfo = extern struct {
+    skipped_0: [16]u8,
+    snd_mss: u32,
+    skipped_20: u32,
+    unacked: u32,
+    skipped_28: [92]u8,
+    bytes_acked: u64,
+    skipped_128: [16]u8,
+    notsent_bytes: u32,
+    skipped_148: [80]u8,
+    snd_wnd: u32,
+};
+
+pub const Delivery = struct {
+    /// The bytes that the peer's kernel has acknowledged, whether or not its process has read them.
+    acked_bytes: u64 = 0,
+    /// All sent bytes are acknowledged, and more wait until the peer's process reads.
+    is_window_full: bool = false,
+};
+
+/// Reads TCP_INFO. What the platform does not report stays zero.
+pub fn delivery(socket: i32) Delivery {
+    if (builtin.os.tag != .linux) return .{};
+    var info = std.mem.zeroes(TcpInfo);
+    var length: c.socklen_t = @sizeOf(TcpInfo);
+    if (c.getsockopt(socket, c.IPPROTO.TCP, std.os.linux.TCP.INFO, &info, &length) != 0) return .{};
+    return .{
+        .acked_bytes = info.bytes_acked,
+        .is_window_full = length == @sizeOf(TcpInfo) and info.unacked == 0 and
+            info.snd_wnd < @min(info.notsent_bytes, info.snd_mss),
+    };
+}
+
 /// The most buffers of one `send`. Linux allows 1024.
 pub const buffers_max = 256;
 /// The most bytes of one call, which keeps their count within the return type.

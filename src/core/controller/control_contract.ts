@@ -53,6 +53,13 @@ export interface ControlOptions {
   diskWaitMs(): number;
   /** The data thread's `PeerProbes.silentPeerCount`. */
   silentPeerCount(): number;
+  /**
+   * Whether the node's kernel has acknowledged bytes of the control connection since the previous
+   * call. It does so even while the node's process does not run.
+   */
+  pollHost(node: NodeId): boolean;
+  /** `raft.pause_grace_ms`. */
+  readonly pauseGraceMs: number;
   readonly electionTimeoutMs: number;
   readonly heartbeatMs: number;
   readonly rebuildDelayMs: number;

@@ -68,6 +68,8 @@ const options: ControlOptions = {
   electionTimeoutMs: 500,
   heartbeatMs: 50,
   rebuildDelayMs: 600_000,
+  pauseGraceMs: 0,
+  pollHost: () => false,
   limits: { ...controlLimits, sliceBytes: Infinity },
 };
 

@@ -649,7 +649,7 @@ export class ControlNode {
       membership.onLateReport(node);
       for (const voter of voters) this.#send(voter, { kind: "heartbeat-late", node });
     }
-    if (ring.isEnabled && (this.#leaderTerm > 0 || voters.includes(this.#options.member)))
+    if (this.#leaderTerm > 0 || voters.includes(this.#options.member))
       for (const node of membership.pollHeartbeatRequests(this.image, raft))
         this.#sendToNode(node, { kind: "heartbeat-request" });
   }

@@ -8,9 +8,12 @@
 //                      reports that it is loading a metadata snapshot
 //   fenced -> lost     after `lostAfterMs` without a heartbeat; its replicas are rebuilt
 //
+// While a late node's kernel keeps acknowledging packets, its process is only busy or paused, and its
+// timeout is `pauseGraceMs`.
+//
 // A node that is fenced and then turns out to have only paused gets twice that pause as its timeout,
 // up to `pausedTimeoutMsMax`, until it has not paused for `pauseMemoryMs` (ADR 65). A node that is
-// paused for longer than it runs has the normal timeout, or it would keep its leaderships.
+// paused for longer than it runs gets neither extension, or it would keep its leaderships.
 //
 // A flapping node is always unfenced, because it may have the only remaining replicas. It regains
 // its leaderships only after an exponential backoff.
@@ -46,6 +49,8 @@ interface Health {
   stableSince: number;
   /** The timeout starts no earlier than this. Infinite from `trust` until any other event. */
   trustedUntil: number;
+  /** The last TCP acknowledgment since the node became late. */
+  hostRespondedAt: number;
   /** A connection was refused, so the process has exited. */
   isDead: boolean;
   /** How long the data thread had been stalled at the last heartbeat. */
@@ -71,11 +76,13 @@ export class FailureDetector {
   readonly #timeoutMs: number;
   readonly #announcementGapMs: number;
   readonly #lostAfterMs: number;
+  readonly #pauseGraceMs: number;
   readonly #health = new Map<NodeId, Health>();
   /** The nodes that are not trusted. Only they can need a command. */
   readonly untrusted = new Set<NodeId>();
 
-  constructor(timeoutMs: number, lostAfterMs: number) {
+  constructor(timeoutMs: number, lostAfterMs: number, pauseGraceMs = 0) {
+    this.#pauseGraceMs = pauseGraceMs;
     this.#timeoutMs = timeoutMs;
     this.#announcementGapMs = timeoutMs + announceIntervalMs;
     this.#lostAfterMs = lostAfterMs;
@@ -88,6 +95,7 @@ export class FailureDetector {
         lastHeartbeatAt: now,
         stableSince: now,
         trustedUntil: now,
+        hostRespondedAt: Number.NEGATIVE_INFINITY,
         isDead: false,
         dataAgeMs: 0,
         announcingSince: Number.NEGATIVE_INFINITY,
@@ -125,14 +133,21 @@ export class FailureDetector {
 
   #timeoutMsOf(health: Health, now: number): number {
     const isMostlyPaused = health.caughtUpAt - health.lastHeartbeatAt > pausedTimeoutMsMax;
-    return now < health.extendedUntil && !isMostlyPaused
-      ? health.extendedTimeoutMs
-      : this.#timeoutMs;
+    if (isMostlyPaused) return this.#timeoutMs;
+    return Math.max(
+      now < health.extendedUntil ? health.extendedTimeoutMs : this.#timeoutMs,
+      now - health.hostRespondedAt < this.#timeoutMs ? this.#pauseGraceMs : 0,
+    );
+  }
+
+  /** The node is late, but its kernel has acknowledged more bytes. */
+  onHostResponse(node: NodeId, now: number): void {
+    this.#healthOf(node, now).hostRespondedAt = now;
   }
 
   /** The data thread may pause for at least as long as the whole process. */
   #hangMsOf(health: Health, now: number): number {
-    return Math.max(this.#timeoutMsOf(health, now), dataThreadHangMs);
+    return Math.max(this.#timeoutMsOf(health, now), this.#pauseGraceMs, dataThreadHangMs);
   }
 
   onHeartbeat(node: NodeId, dataAgeMs: number, now: number): void {
@@ -159,6 +174,7 @@ export class FailureDetector {
     const health = this.#healthOf(node, now);
     if (!this.isAlive(node, now) || dataAgeMs >= loadingDataAgeMs) health.stableSince = now;
     health.lastHeartbeatAt = now;
+    health.hostRespondedAt = Number.NEGATIVE_INFINITY;
     health.isDead = false;
     health.dataAgeMs = dataAgeMs;
   }
@@ -194,6 +210,7 @@ export class FailureDetector {
     for (const health of this.#health.values()) {
       health.lastHeartbeatAt += ms;
       health.trustedUntil += ms;
+      health.hostRespondedAt += ms;
     }
   }
 
@@ -256,7 +273,8 @@ export class FailureDetector {
   isStable(node: NodeId, now: number): boolean {
     const { flaps } = this.#healthOf(node, now);
     const holdMs = Math.min(leadershipBackoffMsMin * 2 ** flaps, leadershipBackoffMsMax);
-    return this.isAlive(node, now) && this.#stableMs(node, now) >= holdMs;
+    const isRunning = this.heartbeatAgeMs(node, now) < this.#timeoutMs;
+    return isRunning && this.isAlive(node, now) && this.#stableMs(node, now) >= holdMs;
   }
 
   /** Ends at the last heartbeat, because an extended timeout can be longer than a hold. */

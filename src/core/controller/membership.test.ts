@@ -58,6 +58,8 @@ test("membership: a returned node regains its leaderships once, after a delay", 
   const membership = new Membership(nodeId(1), {
     heartbeatMs: 50,
     rebuildDelayMs: 600_000,
+    pauseGraceMs: 0,
+    pollHost: () => false,
     dataAgeMs: () => 0,
     diskWaitMs: () => 0,
     silentPeerCount: () => 0,

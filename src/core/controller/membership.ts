@@ -34,6 +34,8 @@ interface MembershipOptions {
   readonly heartbeatMs: number;
   /** A node that is unreachable for this long is declared lost. */
   readonly rebuildDelayMs: number;
+  readonly pauseGraceMs: number;
+  pollHost(node: NodeId): boolean;
   dataAgeMs(): number;
   diskWaitMs(): number;
   silentPeerCount(): number;
@@ -80,6 +82,8 @@ export class Membership {
   #ringConfiguration: Configuration | null = null;
   /** The nodes that the next tick requests a heartbeat from. */
   readonly #requests = new Set<NodeId>();
+  /** The online nodes that were late at the previous tick. */
+  readonly #late = new Set<NodeId>();
   #nextRoundAt = 0;
   #round = 0;
   #wasOverdue = false;
@@ -97,6 +101,7 @@ export class Membership {
     this.#detector = new FailureDetector(
       missedHeartbeatsMax * options.heartbeatMs,
       options.rebuildDelayMs,
+      options.pauseGraceMs,
     );
   }
 
@@ -170,6 +175,7 @@ export class Membership {
 
   onHeartbeat(node: NodeId, dataAgeMs: number): void {
     this.#detector.onHeartbeat(node, dataAgeMs, this.#now);
+    this.#late.delete(node);
     this.ring.onHeartbeat(node, this.#now);
     if (this.ring.monitored.includes(node)) this.#detector.trust(node, this.#now);
   }
@@ -212,7 +218,10 @@ export class Membership {
     return this.ring.pollLate(this.#now, this.#lateMs);
   }
 
-  /** On a voter: returns the nodes to request a heartbeat from now. */
+  /**
+   * On a voter, at each tick: returns the nodes to request a heartbeat from now. The requests also
+   * give the kernel of a paused node something to acknowledge.
+   */
   pollHeartbeatRequests(image: ClusterImage, raft: Raft): readonly NodeId[] {
     const { heartbeatMs } = this.#options;
     const isNewRound = this.#now >= this.#nextRoundAt;
@@ -222,6 +231,8 @@ export class Membership {
       if (state === undefined) continue;
       const ageMs = this.#detector.heartbeatAgeMs(node, this.#now);
       isOverdue ||= !isOffline(state) && ageMs >= overdueIntervals * heartbeatMs;
+      if (isOffline(state) || ageMs < this.#lateMs) this.#late.delete(node);
+      else this.#pollHost(node);
       // A late node may not know yet that it was fenced or promoted and has left the ring.
       if (isNewRound && (ageMs >= this.#lateMs || this.ring.monitored.includes(node)))
         this.#requests.add(node);
@@ -236,6 +247,13 @@ export class Membership {
     const requests = [...this.#requests];
     this.#requests.clear();
     return requests;
+  }
+
+  /** The first poll does not count, because it also covers the time before a machine failed. */
+  #pollHost(node: NodeId): void {
+    if (this.#options.pollHost(node) && this.#late.has(node))
+      this.#detector.onHostResponse(node, this.#now);
+    this.#late.add(node);
   }
 
   /**

@@ -5,8 +5,10 @@
 import { isWildcard, parseAddress } from "../../base/address.ts";
 import { copysetStrategies, type CopysetStrategy } from "../../contracts/log/copyset.ts";
 import {
+  dataThreadHangMs,
   erasureIntervalMs,
   machineNodesMax,
+  pausedTimeoutMsMax,
   stagingBytesMin,
   segmentBytesMin,
 } from "../../limits/limits.ts";
@@ -594,6 +596,11 @@ export const configKeys = {
       "Time without a heartbeat from the controller before a voter starts an election.",
     ),
     heartbeat_interval_ms: integer(50, { min: 10, max: 600_000 }, "Time between heartbeats."),
+    pause_grace_ms: integer(
+      dataThreadHangMs,
+      { min: 0, max: pausedTimeoutMsMax },
+      "Time without a heartbeat before a node is fenced if its machine still acknowledges TCP packets. With 0, and except on Linux, five missed heartbeats always suffice.",
+    ),
   },
   observability: {
     metrics_host: nonEmptyText(

@@ -18,7 +18,8 @@ import {
   peerReconnectMsMax,
   peerReconnectMsMin,
 } from "../../limits/limits.ts";
-import { hasFreeDescriptors } from "../runtime/descriptor.ts";
+import { deliveryOf } from "../../storage/storage.ts";
+import { descriptorOf, hasFreeDescriptors } from "../runtime/descriptor.ts";
 import { FrameDecoder, type FrameSink } from "../sockets/frame_decoder.ts";
 import {
   type TransportShared,
@@ -78,6 +79,7 @@ export class OutboundConnection implements FrameSink {
   /** Cleared when `lastNode` appears at another address, because it may have moved there. */
   isVerified = false;
   #upSince = 0;
+  #ackedBytes = 0;
   /** The last attempt failed with ECONNREFUSED. */
   isRejected = false;
   /** Errors already logged since the connection was last up. */
@@ -404,6 +406,16 @@ export class OutboundConnection implements FrameSink {
     this.peer = null;
     this.outbox.clear();
     socket?.end();
+  }
+
+  /** See `ControlOptions.pollHost`. */
+  pollHost(): boolean {
+    if (this.#socket === null) return false;
+    const { ackedBytes, isWindowFull } = deliveryOf(descriptorOf(this.#socket));
+    const hasAdvanced = ackedBytes !== this.#ackedBytes;
+    this.#ackedBytes = ackedBytes;
+    // A large metadata change fills the window of a busy node, whose kernel then has nothing to acknowledge.
+    return hasAdvanced || isWindowFull;
   }
 
   /** Returns false if the send buffer is full. */

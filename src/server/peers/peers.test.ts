@@ -110,6 +110,29 @@ test("server: all nodes connect to each other, and frames arrive intact and in o
   expect(nodes.every((each) => each.idles > 0)).toBe(true);
 });
 
+test.each(["plaintext", "TLS"])(
+  "server: a peer's kernel responds while the peer does not run (%s)",
+  async (kind) => {
+    const authority = await createAuthority();
+    const certificate = await issueCertificate(authority, "CN=node", ["127.0.0.1"]);
+    const tls = kind === "TLS" ? { ...certificate, ca: authority.cert } : null;
+    const [local, peer] = [new TestNode({ node: one, tls }), new TestNode({ node: two, tls })];
+    local.peers.setPeers([peer.address]);
+    await until("up", () => local.events.length === 1);
+    // The peer shares this thread, so it reads nothing from here on.
+    const pollAfter = (bytes: number): boolean => {
+      if (bytes > 0) local.peers.send(two, [new Uint8Array(bytes)]);
+      local.peers.flush();
+      // Longer than the longest delay of an acknowledgment.
+      Bun.sleepSync(250);
+      return local.peers.pollHost(two);
+    };
+    expect([10, 0, 10].map(pollAfter)).toEqual([true, false, true]);
+    expect([8_000_000, 0, 0, 0].map(pollAfter)).toEqual([true, true, true, true]);
+    expect(local.peers.pollHost(three)).toBe(false);
+  },
+);
+
 test("server: a closed peer is reported immediately and reconnected when it returns", async () => {
   const [local, peer] = [new TestNode({ node: one }), new TestNode({ node: two })];
   const { address } = peer;

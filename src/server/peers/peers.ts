@@ -217,6 +217,11 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
     return this.#up.has(node) && this.#inbound.has(node);
   }
 
+  /** Whether the peer's kernel has acknowledged bytes since the previous call. */
+  pollHost(node: NodeId): boolean {
+    return this.#up.get(node)?.pollHost() ?? false;
+  }
+
   /** Returns the peer's identity if the outbound connection is up. */
   identityOf(node: NodeId): Identity | null {
     return this.#up.get(node)?.peer ?? null;

@@ -131,6 +131,8 @@ class ControlServer implements ControlEffects, PeerSink {
       dataIndex: () => f64At(start.dataActivity, Activity.metadataIndex),
       diskWaitMs: () => f64At(start.dataActivity, Activity.diskWaitMs),
       silentPeerCount: () => f64At(start.dataActivity, Activity.silentPeerCount),
+      pollHost: (node) => this.#peers?.pollHost(node) ?? false,
+      pauseGraceMs: start.pauseGraceMs,
       electionTimeoutMs,
       heartbeatMs,
       rebuildDelayMs,

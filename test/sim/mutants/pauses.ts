@@ -38,9 +38,23 @@ export const pauseBugs: readonly ScriptedBug[] = [
   {
     name: "mostly-paused-node-leads",
     description: "a node that is paused most of the time keeps its longer timeout",
-    edits: [["src/core/controller/failure_detector.ts", "&& !isMostlyPaused", ""]],
+    edits: [["src/core/controller/failure_detector.ts", "if (isMostlyPaused)", "if (false)"]],
     test: ["src/core/controller/failure_detector.test.ts", "between pauses"],
     violation: /Expected: 250/,
+  },
+  {
+    name: "busy-node-is-dead",
+    description: "a paused process is fenced although its machine responds",
+    edits: [["src/core/controller/membership.ts", "else this.#pollHost(node);", ""]],
+    test: [clusterTests, "no process of 3"],
+    violation: /expect\(fenced\)/,
+  },
+  {
+    name: "dead-machine-gets-grace",
+    description: "an acknowledgment from before a power loss delays the failover",
+    edits: [["src/core/controller/membership.ts", " && this.#late.has(node)", ""]],
+    test: [clusterTests, "detect a power loss$"],
+    violation: /Received: 3\d\d/,
   },
   {
     name: "every-pause-fences",

@@ -50,6 +50,8 @@ export class ControlThread implements ControlEffects {
       dataIndex: () => data.image.index,
       diskWaitMs: () => data.node.broker.partitions.diskWatch.waitMs,
       silentPeerCount: () => data.node.broker.peerProbes.silentPeerCount,
+      pollHost: (peer) => this.transport.pollHost(peer),
+      pauseGraceMs: 2000,
       electionTimeoutMs: 500,
       heartbeatMs: 50,
       rebuildDelayMs: options.rebuildDelayMs,

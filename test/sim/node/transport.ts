@@ -28,6 +28,8 @@ export class Transport {
   readonly #handler: PeerHandler;
   /** Outbound connections. Null while dialing. */
   readonly #peers = new Map<NodeId, { readonly pipe: Pipe; readonly other: Transport } | null>();
+  /** The peers whose machines have acknowledged a message since `pollHost`. */
+  readonly #acknowledged = new Set<NodeId>();
 
   constructor(node: SimNode, channel: Channel, handler: PeerHandler) {
     this.#node = node;
@@ -78,12 +80,17 @@ export class Transport {
     if (!connection) return;
     const { other, pipe } = connection;
     this.#node.countSent(this.#channel, bytes);
-    pipe.send(() =>
+    pipe.send(() => {
+      if (!other.#handler.loop.isStopped && this.#canReach(to)) this.#acknowledged.add(to);
       other.#handler.loop.run(() => {
         other.#node.countReceived(this.#channel, bytes);
         other.#handler.onMessage(this.#node.id, bytes);
-      }),
-    );
+      });
+    });
+  }
+
+  pollHost(peer: NodeId): boolean {
+    return this.#acknowledged.delete(peer);
   }
 
   /** Breaks the connection, which loses its in-flight messages, and redials. */

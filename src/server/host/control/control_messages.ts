@@ -36,6 +36,7 @@ export interface ControlStart {
   readonly peers: PeerConfig | null;
   readonly electionTimeoutMs: number;
   readonly heartbeatMs: number;
+  readonly pauseGraceMs: number;
   readonly rebuildDelayMs: number;
 }
 
