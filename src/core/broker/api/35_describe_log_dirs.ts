@@ -1,6 +1,6 @@
 // DescribeLogDirs (35), v1-5. A node has one log directory. Partitions share segments, so a
-// partition's size is its live bytes in them plus its chunks, or 0 if this node has not opened it. A repeated
-// partition is returned once, as in Kafka.
+// partition's size is its live bytes in them plus its chunks, or 0 if this node has not opened it. As in
+// Kafka, the response has only this node's replicas, and a repeated partition is returned once.
 
 import type {
   DescribeLogDirsRequest,
@@ -9,6 +9,7 @@ import type {
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
+import { hasReplica } from "../../../contracts/log/copyset.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { PartitionSet } from "./partition_set.ts";
@@ -32,7 +33,7 @@ function handle(broker: Broker, call: Call<DescribeLogDirsRequest, DescribeLogDi
   const directory = {
     errorCode: broker.partitions.disk.isWritable ? ErrorCode.NONE : ErrorCode.KAFKA_STORAGE_ERROR,
     logDir: broker.image.configs.brokerValue("log.dirs") ?? "",
-    topics,
+    topics: topics.filter(({ partitions }) => partitions.length > 0),
     totalBytes: broker.partitions.disk.totalBytes,
     usableBytes: broker.partitions.disk.freeBytes,
     isCordoned: false,
@@ -45,6 +46,10 @@ function describe(broker: Broker, topic: Topic, partitions: Iterable<number>): T
   for (const index of partitions) {
     const slot: Slot | undefined = topic.slotOf(index);
     if (slot === undefined) continue;
+    const isReplica = broker.image
+      .placementsOf(slot)
+      .some((each) => hasReplica(each, broker.settings.nodeId));
+    if (!isReplica) continue;
     const partitionIndex = broker.image.slotPartition(slot);
     responses.push({
       partitionIndex,
