@@ -337,9 +337,11 @@ export const replicationFactorMax = 31;
  */
 export const leaderRebalanceIntervalMs = 300_000;
 export const leaderRebalancePartitionsMax = 10_000;
-/** How often leaderships move back to nodes that have returned, and how many at once. */
+/** How often leaderships move back to a node, and how many it recovers at once. */
 export const leadershipReturnIntervalMs = 500;
-export const leadershipReturnsMax = 1000;
+export const leadershipReturnsMax = 50;
+/** The age that a partition's epoch needs before a return or a rebalance changes its leader. */
+export const epochSettleMs = 5000;
 /** Placements that an image accumulates before it drops the unused ones. */
 export const placementsKeptMin = 4096;
 /** A block is the unit that a striped topic assigns to a copyset. The first ones have 2^12 offsets. */

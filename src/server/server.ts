@@ -479,6 +479,7 @@ class Node {
   async stop(cause: StopCause = "signal"): Promise<void> {
     if (this.#stopping) return;
     this.#stopping = true;
+    this.#control.announceStop();
     if (this.#peerRequests !== null) this.#peerRequests.handler = null;
     this.#listeners?.stopAccepting();
     this.#host.node.broker.clientProposals.isStopping = true;

@@ -155,6 +155,7 @@ test.each([
     cluster.runFor(2000);
   }
   expect(fenced).toEqual([node.id]);
+  cluster.runFor(2000);
   expect(ledBy(node)).toEqual(before);
   node.crash();
   const isFenced = () => cluster.image.nodeOf(node.id)?.state === "fenced";
@@ -162,13 +163,13 @@ test.each([
 });
 
 test.each([...copysetStrategies])(
-  "pauses: leaderships move within 300 ms and return within 2 s (%s)",
+  "pauses: leaderships move within 300 ms and return within 7 s (%s)",
   (copysetStrategy) => {
     const { cluster, victim, ledBy } = start(3, 30, { copysetStrategy });
     const counts = () => cluster.nodes.map((node) => ledBy(node).length);
     pause(cluster, victim, 290);
     expect([ledBy(victim).length, counts().reduce((a, b) => a + b)]).toEqual([0, 30]);
-    cluster.runFor(2000);
+    cluster.runFor(7000);
     expect(counts()).toEqual([10, 10, 10]);
   },
 );
@@ -183,6 +184,6 @@ test("pauses: the return of leaderships does not undo a later transfer", () => {
     topic === undefined ? [] : [{ topic, partition: cluster.image.slotPartition(slot), leader }],
   );
   cluster.commit({ kind: "transfer", partitions });
-  cluster.runFor(2000);
+  cluster.runFor(7000);
   expect(ledBy(victim)).toEqual([]);
 });

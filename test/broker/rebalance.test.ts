@@ -1,6 +1,7 @@
 // Rebalances, changes of the replication factor, and the leadership handover.
 
 import { expect, test } from "bun:test";
+import type { DescribeLogDirsResponse } from "../../proto/kafka/35_describe_log_dirs.ts";
 import {
   copysetStrategies,
   type CopysetStrategy,
@@ -8,6 +9,7 @@ import {
 } from "../../src/contracts/log/copyset.ts";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import type { Slot } from "../../src/base/ids.ts";
+import { epochSettleMs } from "../../src/limits/limits.ts";
 import type { ScriptedOptions } from "../sim/scripted.ts";
 import { OperatedCluster } from "./operations_fixture.ts";
 
@@ -52,6 +54,7 @@ test.each([...copysetStrategies])(
     cluster.fence(1);
     cluster.unfence(1);
     expect(leaderCounts(cluster)[0]).toBe(0);
+    expect(cluster.tickUntil(() => leaderCounts(cluster)[0] !== 0)).toBeGreaterThan(epochSettleMs);
     complete(cluster);
     expect(leaderCounts(cluster).sort()).toEqual([3, 3, 4]);
     expect(cluster.image.rebalance).toMatchObject({ isAutomatic: true, bytesDone: 0 });
@@ -85,6 +88,31 @@ test.each(striped)(
     expectStriped(cluster, strategy, nodes);
   },
 );
+
+test("rebalance: a new replica becomes the leader only after the move's epoch has settled", () => {
+  const cluster = start(3);
+  cluster.addNode();
+  cluster.tickUntil(() => cluster.storedBatches(4) > 0);
+  expect(cluster.tickUntil(() => leaderCounts(cluster)[3] !== 0)).toBeGreaterThan(
+    epochSettleMs - 100,
+  );
+});
+
+test("rebalance: DescribeLogDirs lists only the replicas that a node has", () => {
+  const cluster = start(3);
+  cluster.addNode();
+  const listed = (id: number) =>
+    cluster
+      .node(id)
+      .request<DescribeLogDirsResponse>("DescribeLogDirs", 4, { topics: null })
+      ?.results[0]?.topics.map((topic) => topic.partitions.map((each) => each.partitionIndex));
+  expect(listed(4)).toEqual([]);
+  complete(cluster);
+  for (const id of cluster.nodes.keys()) {
+    const assigned = cluster.partitions().filter(({ replicaNodes }) => replicaNodes.includes(id));
+    expect(listed(id)).toEqual([assigned.map((each) => each.partitionIndex)]);
+  }
+});
 
 test("rebalance: does not start by itself when switched off", () => {
   const cluster = start(3);

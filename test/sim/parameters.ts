@@ -232,6 +232,7 @@ export function clusterOptions(parameters: RunParameters, random: SimRandom): Cl
       replicationFactor,
       writeQuorum,
       blockShift,
+      epochSettleMs: 100,
       kafka,
       copysetStrategy: parameters.strategy,
       ...(parameters.bucket === 1 && {

@@ -40,6 +40,8 @@ export interface Settings {
   readonly copysetStrategy: CopysetStrategy;
   /** Overrides the `blockShift` limit, so that short simulated logs span several copysets. */
   readonly blockShift?: number;
+  /** Overrides the `epochSettleMs` limit, so that leaderships return during a short simulation. */
+  readonly epochSettleMs?: number;
   /** The `[kafka]` section, keyed by Kafka's config names ("num.partitions"). */
   readonly kafka: ReadonlyMap<string, string>;
   /** Undefined unless storage.remote.url is set. */

@@ -75,7 +75,9 @@ export type ControlInput =
   /** At startup: the journal record at this offset is corrupt. */
   | { readonly kind: "replay-corrupt"; readonly offset: number }
   | { readonly kind: "start" }
-  /** The node is shutting down. If it is the controller, it transfers leadership. */
+  /** The node has begun to shut down, so no leaderships should return to it. */
+  | { readonly kind: "stopping" }
+  /** The node is about to exit. If it is the controller, it transfers leadership. */
   | { readonly kind: "leave" }
   | { readonly kind: "propose"; readonly request: number; readonly command: Command }
   /** Progress of the metadata store: written and durable log positions, and free buffer bytes. */

@@ -243,8 +243,10 @@ export class ControlNode {
         return this.#journal.markCorrupt(input.offset);
       case "start":
         return this.#start();
-      case "leave":
+      case "stopping":
         for (const voter of this.members.voters) this.#send(voter, { kind: "stopping" });
+        return void this.#membership.stopping.add(this.#settings.nodeId);
+      case "leave":
         return this.#transferLeadership();
       case "propose": {
         const proposer = { node: null, bootId: this.#settings.bootId, request: input.request };

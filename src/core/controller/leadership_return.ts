@@ -1,18 +1,33 @@
 // Gives leaderships back to a node that can lead again, as after a pause, a restart or a stalled disk
 // (ADR 65). The node gets the partitions that prefer it, and an even share of the striped ones, which
-// have no preferred leader.
+// have no preferred leader. A periodic election adds the partitions that have left their preferred
+// leader for any other reason.
 //
-// Each partition is offered once per return, as soon as the node has its records. A later transfer,
-// resignation or controlled shutdown is therefore not undone.
+// None of this is urgent, so a transfer waits until:
+//
+// - the node is stable and has caught up on all its replicas. Otherwise it would serve clients while
+//   it repairs. The periodic election ends this wait, because one replica may never catch up;
+// - the node has the partition's records, and the partition's epoch has settled (epoch_age.ts);
+// - the node recovers fewer than `leadershipReturnsMax` of the partitions that it got before.
+//
+// Each partition is offered once per return. A later transfer, resignation or controlled shutdown is
+// therefore not undone.
 
 import { elementAt } from "../../base/arrays.ts";
-import type { Command, PartitionName } from "../../contracts/host/commands.ts";
+import type { Command, PartitionName, RebalanceStatus } from "../../contracts/host/commands.ts";
 import { copysetStrategies, memberAt } from "../../contracts/log/copyset.ts";
 import { type NodeId, type Slot, slot as slotOf } from "../../base/ids.ts";
-import { leadershipReturnIntervalMs, leadershipReturnsMax } from "../../limits/limits.ts";
+import {
+  leaderRebalanceIntervalMs,
+  leaderRebalancePartitionsMax,
+  leadershipReturnIntervalMs,
+  leadershipReturnsMax,
+} from "../../limits/limits.ts";
 import {
   canLead,
   type ClusterImage,
+  EpochAge,
+  findLeaderTransfers,
   hasOnlineQuorum,
   hasRecords,
   isCaughtUp,
@@ -22,11 +37,24 @@ import {
 
 type Transfer = Extract<Command, { kind: "transfer" }>["partitions"][number];
 
+/** The leaderships that are moving back to one node. */
+interface Return {
+  /** The key only prevents duplicates, because slots change when the image is rebuilt. */
+  readonly owed: Map<Slot, PartitionName & { readonly age: EpochAge }>;
+  /** The rebalance status when the node's share of the striped partitions was chosen. */
+  readonly rebalance: RebalanceStatus;
+  isCatchingUp: boolean;
+  /** Transfers whose epoch the node has yet to open. */
+  inFlight: readonly Transfer[];
+}
+
 export class LeadershipReturn {
   /** The incarnation of each node while it can lead, otherwise null. */
   readonly #incarnations = new Map<NodeId, number | null>();
-  /** The partitions that each returned node is still owed. Null until they have been listed. */
-  readonly #owed = new Map<NodeId, readonly PartitionName[] | null>();
+  /** Null until the node's partitions have been listed. */
+  readonly #returns = new Map<NodeId, Return | null>();
+  /** Null until this node first becomes the controller. */
+  #nextElectionAt: number | null = null;
   #nextPollAt = -Infinity;
 
   /** Every node tracks returns, because any voter may become the controller before they end. */
@@ -35,38 +63,57 @@ export class LeadershipReturn {
     const incarnation = canLead(record) ? (record?.incarnation ?? null) : null;
     if (record === undefined) this.#incarnations.delete(node);
     else this.#incarnations.set(node, incarnation);
-    if (incarnation === null) this.#owed.delete(node);
-    else if (before !== undefined && before !== incarnation) this.#owed.set(node, null);
+    if (incarnation === null) this.#returns.delete(node);
+    else if (before !== undefined && before !== incarnation) this.#returns.set(node, null);
   }
 
   /** On the controller: returns the transfers to propose now. */
   poll(image: ClusterImage, now: number, isStable: (node: NodeId) => boolean): readonly Transfer[] {
     if (now < this.#nextPollAt) return [];
-    // The previous controller may have just handed over its partitions in order to stop.
-    const isNewController = now >= this.#nextPollAt + leadershipReturnIntervalMs;
     this.#nextPollAt = now + leadershipReturnIntervalMs;
-    if (isNewController) return [];
-    for (const [node, owed] of this.#owed)
-      if (owed === null && isStable(node)) this.#owed.set(node, this.#listOwed(image, node));
+    for (const [node, pending] of this.#returns)
+      if (pending === null && isStable(node))
+        this.#add(image, node, this.#listOwed(image, node), now);
+    this.#nextElectionAt ??= now + leaderRebalanceIntervalMs;
+    if (now >= this.#nextElectionAt) this.#electPreferred(image, now, isStable);
     const transfers: Transfer[] = [];
-    for (const [node, owed] of this.#owed) {
-      if (owed === null || !isStable(node)) continue;
-      const remaining = owed.filter((name) => {
-        const slot = image.topicById(name.topic)?.slotOf(name.partition);
-        if (slot === undefined || image.isLedBy(slot, node)) return false;
-        const preferred = preferredLeaderOf(image, slot);
-        if (preferred === null ? !canMoveStripes(image, slot) : preferred !== node) return false;
-        if (transfers.length === leadershipReturnsMax || !isReady(image, slot, node)) return true;
-        transfers.push({ ...name, leader: node });
-        return false;
-      });
-      if (remaining.length === 0) this.#owed.delete(node);
-      else this.#owed.set(node, remaining);
+    for (const [node, pending] of this.#returns) {
+      if (pending === null || !isStable(node)) continue;
+      pending.isCatchingUp &&= isCatchingUp(image, node);
+      if (!pending.isCatchingUp) transfers.push(...takePortion(image, node, pending, now));
+      if (pending.owed.size === 0) this.#returns.delete(node);
     }
     return transfers;
   }
 
-  #listOwed(image: ClusterImage, node: NodeId): readonly PartitionName[] {
+  #electPreferred(image: ClusterImage, now: number, isStable: (node: NodeId) => boolean): void {
+    this.#nextElectionAt = now + leaderRebalanceIntervalMs;
+    const found = findLeaderTransfers(image, leaderRebalancePartitionsMax, isStable);
+    for (const [node, names] of Map.groupBy(found, ({ leader }) => leader)) {
+      const slots = names.flatMap((name) => findSlot(image, name) ?? []);
+      this.#add(image, node, slots, now);
+    }
+    for (const pending of this.#returns.values())
+      if (pending !== null) pending.isCatchingUp = false;
+  }
+
+  #add(image: ClusterImage, node: NodeId, slots: readonly Slot[], now: number): void {
+    const { rebalance } = image;
+    const pending: Return = this.#returns.get(node) ?? {
+      owed: new Map(),
+      rebalance,
+      isCatchingUp: true,
+      inFlight: [],
+    };
+    this.#returns.set(node, pending);
+    for (const slot of slots) {
+      const [topic, partition] = [image.slotTopic(slot)?.id, image.slotPartition(slot)];
+      if (topic !== undefined)
+        pending.owed.set(slot, { topic, partition, age: new EpochAge(image, slot, now) });
+    }
+  }
+
+  #listOwed(image: ClusterImage, node: NodeId): readonly Slot[] {
     const owed: Slot[] = [];
     const striped: Slot[] = [];
     const nodes = [...image.nodes()];
@@ -82,16 +129,55 @@ export class LeadershipReturn {
       }
     // Nodes that return together, such as a rack, must not claim the same partitions.
     const leaders = new Map(striped.map((slot) => [slot, image.leaderOf(slot)]));
-    for (const [other, names] of this.#owed)
-      for (const { topic, partition } of names ?? []) {
-        const slot = image.topicById(topic)?.slotOf(partition);
+    for (const [other, pending] of this.#returns)
+      for (const name of pending?.owed.values() ?? []) {
+        const slot = findSlot(image, name);
         if (slot !== undefined && leaders.has(slot)) leaders.set(slot, other);
       }
-    return [...owed, ...evenShare(image, leaders, node)].flatMap((slot) => {
-      const topic = image.slotTopic(slot)?.id;
-      return topic === undefined ? [] : [{ topic, partition: image.slotPartition(slot) }];
-    });
+    return [...owed, ...evenShare(image, leaders, node)].filter(
+      (slot) => !image.isLedBy(slot, node),
+    );
   }
+}
+
+/** Removes and returns the partitions that can move now, and drops those that are no longer owed. */
+function takePortion(image: ClusterImage, node: NodeId, pending: Return, now: number): Transfer[] {
+  const inFlight = pending.inFlight.filter((name) => {
+    const slot = findSlot(image, name);
+    if (slot === undefined || !image.isLedBy(slot, node)) return false;
+    return image.epochStateOf(slot) !== "open" && hasOnlineQuorum(image, slot);
+  });
+  const isOwed = (slot: Slot): boolean => {
+    if (image.isLedBy(slot, node)) return false;
+    const preferred = preferredLeaderOf(image, slot);
+    return preferred === null ? canMoveStripes(image, slot, pending.rebalance) : preferred === node;
+  };
+  const portion: Transfer[] = [];
+  for (const [key, each] of pending.owed) {
+    if (inFlight.length + portion.length >= leadershipReturnsMax) break;
+    const slot = findSlot(image, each);
+    if (slot !== undefined && isOwed(slot)) {
+      if (!each.age.pollSettled(image, slot, now) || !isReady(image, slot, node)) continue;
+      portion.push({ topic: each.topic, partition: each.partition, leader: node });
+    }
+    pending.owed.delete(key);
+  }
+  pending.inFlight = [...inFlight, ...portion];
+  return portion;
+}
+
+function findSlot(image: ClusterImage, { topic, partition }: PartitionName): Slot | undefined {
+  return image.topicById(topic)?.slotOf(partition);
+}
+
+/** A gap cannot close while its partition recovers, which may need another node to return. */
+function isCatchingUp(image: ClusterImage, node: NodeId): boolean {
+  if (image.nodeOf(node)?.isUnproven === true) return true;
+  return image.gaps
+    .slots()
+    .some(
+      (slot) => image.gaps.find(slot, node) !== undefined && image.epochStateOf(slot) === "open",
+    );
 }
 
 function preferredLeaderOf(image: ClusterImage, slot: Slot): NodeId | null {
@@ -99,9 +185,14 @@ function preferredLeaderOf(image: ClusterImage, slot: Slot): NodeId | null {
   return table.strategy === "per_partition" ? memberAt(table, 0, 0) : null;
 }
 
-/** A new leader gets a new table, which would restart a move of the partition's records. */
-function canMoveStripes(image: ClusterImage, slot: Slot): boolean {
-  return image.reassignmentOf(slot) === null && image.rebalance.moving.length === 0;
+/**
+ * A new leader gets a new table, which would restart a move of the partition's records. A rebalance
+ * that has made moves since `before` evens out the leaders by itself.
+ */
+function canMoveStripes(image: ClusterImage, slot: Slot, before: RebalanceStatus): boolean {
+  const { id, moving, movesDone } = image.rebalance;
+  const hasRebalanced = moving.length > 0 || movesDone > (id === before.id ? before.movesDone : 0);
+  return image.reassignmentOf(slot) === null && !hasRebalanced;
 }
 
 function isReady(image: ClusterImage, slot: Slot, node: NodeId): boolean {

@@ -5,19 +5,12 @@ import { type Command, isOffline } from "../../contracts/host/commands.ts";
 import type { MemberId, NodeId } from "../../base/ids.ts";
 import {
   diskSlowMs,
-  leaderRebalancePartitionsMax,
-  leaderRebalanceIntervalMs,
   missedHeartbeatsMax,
   proposalRetryMs,
   voterReplaceAfterMs,
 } from "../../limits/limits.ts";
 import { dueInRound } from "../../base/rotation.ts";
-import {
-  type ClusterImage,
-  findLeaderTransfers,
-  isImpaired,
-  type Node,
-} from "../metadata/metadata.ts";
+import { type ClusterImage, isImpaired, type Node } from "../metadata/metadata.ts";
 import type { Configuration, Raft } from "../raft/raft.ts";
 import { chooseMembers } from "./voters.ts";
 import { DiskMonitor, DiskReport } from "./disk_monitor.ts";
@@ -91,8 +84,6 @@ export class Membership {
   #previousIndex = 0;
   #checkedIndex = 0;
   #nextVoterCheckAt = 0;
-  /** Null until this node first becomes the controller. */
-  #nextLeaderCheckAt: number | null = null;
 
   constructor(self: NodeId, options: MembershipOptions) {
     this.ring = new HeartbeatRing(self);
@@ -331,13 +322,9 @@ export class Membership {
   /** Moves leaderships back to stable nodes when they return, and periodically as Kafka does. */
   pollLeaderTransfers(image: ClusterImage): Extract<Command, { kind: "transfer" }> | null {
     if (!image.configs.brokerBoolean("auto.leader.rebalance.enable")) return null;
-    this.#nextLeaderCheckAt ??= this.#now + leaderRebalanceIntervalMs;
-    const isDue = this.#now >= this.#nextLeaderCheckAt;
-    if (isDue) this.#nextLeaderCheckAt = this.#now + leaderRebalanceIntervalMs;
-    const isStable = (node: NodeId): boolean => this.#detector.isStable(node, this.#now);
-    const partitions = isDue
-      ? findLeaderTransfers(image, leaderRebalancePartitionsMax, isStable)
-      : this.#returns.poll(image, this.#now, isStable);
+    const isStable = (node: NodeId): boolean =>
+      !this.stopping.has(node) && this.#detector.isStable(node, this.#now);
+    const partitions = this.#returns.poll(image, this.#now, isStable);
     return partitions.length === 0 ? null : { kind: "transfer", partitions };
   }
 

@@ -77,6 +77,7 @@ export {
   validateAddedPartitions,
   coordinatorTopic,
 } from "./plan/plan_topics.ts";
+export { EpochAge } from "./image/epoch_age.ts";
 export { findLeaderTransfers } from "./plan/plan_partitions.ts";
 export {
   describeOldLevel,

@@ -229,6 +229,10 @@ class ControlServer implements ControlEffects, PeerSink {
     outbox.postMetadata("metadata-copy", this.#node.copyMetadata(this.#snapshot));
   }
 
+  announceStop(): void {
+    this.#step({ kind: "stopping" });
+  }
+
   stop(): void {
     this.#stopping = true;
     this.#stopBy = performance.now() + proposalDrainMsMax;
@@ -550,6 +554,8 @@ self.onmessage = (event: MessageEvent<ToControl>) => {
       return server?.renew(message.credentials);
     case "isolate":
       return server?.isolate(message.nodes);
+    case "stopping":
+      return server?.announceStop();
     case "copy-metadata":
       return server?.copyMetadata();
     case "stop":

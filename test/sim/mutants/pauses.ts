@@ -29,10 +29,17 @@ export const pauseBugs: readonly ScriptedBug[] = [
     violation: /Received: "committed discarded"/,
   },
   {
+    name: "leader-changes-twice",
+    description: "a leadership returns while consumers still validate the previous epoch",
+    edits: [["src/core/metadata/image/epoch_age.ts", "epoch === 1 ||", "true ||"]],
+    test: ["test/broker/leadership_return.test.ts", "waits for the epoch to settle"],
+    violation: /moved too early/,
+  },
+  {
     name: "leaderships-stay-away",
     description: "a node that paused waits for the periodic election to lead again",
     edits: [["src/core/controller/membership.ts", "this.#returns.onNodeChange(node, record);", ""]],
-    test: [clusterTests, "return within 2 s .per_partition"],
+    test: [clusterTests, "return within 7 s .per_partition"],
     violation: /\+ +15,/,
   },
   {

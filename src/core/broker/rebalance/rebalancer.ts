@@ -19,6 +19,7 @@ import { run, Signal, type Steps, waitFor } from "../../../base/steps.ts";
 import {
   type BalancePlan,
   Balancer,
+  EpochAge,
   hasRecords,
   type PlannedMove,
 } from "../../metadata/metadata.ts";
@@ -29,8 +30,10 @@ const roundsMax = 3;
 /** A moving partition takes space on both sets of nodes, and pauses briefly if its leader changes. */
 const movesPerWaveMax = 128;
 const bytesPerWaveAndNode = 1024 * 1024 * 1024;
-/** Replicas of an overloaded cluster may not catch up until it has been rebalanced. */
+/** Replicas of an overloaded cluster may not catch up, nor its epochs settle, until it is rebalanced. */
 const catchUpWaitMsMax = 60_000;
+
+type Transfer = PartitionName & { readonly leader: NodeId };
 
 export class Rebalancer {
   readonly #env: Environment;
@@ -171,7 +174,11 @@ export class Rebalancer {
         bytesTotal: bytesDone + bytes,
         waitingFor: null,
       };
-      for (const wave of wavesOf(plan)) {
+      // The epochs of all waves age together, so usually only the first wave waits.
+      const waves = Array.from(wavesOf(plan), (wave) => ({ wave, ages: this.#agesOf(wave) }));
+      for (const { wave, ages } of waves) {
+        yield* this.#awaitEpochs(ages);
+        if (nodeChanges !== this.#nodeChanges) return null;
         const moving = wave.map((move) => ({
           topic: move.topic,
           partition: move.partition,
@@ -221,6 +228,31 @@ export class Rebalancer {
     }
   }
 
+  /** Starts to measure the epoch ages of the partitions whose leader would change. */
+  #agesOf(moves: readonly Transfer[]): ReadonlyMap<Slot, EpochAge> {
+    const { image, now } = this.#env;
+    const ages = new Map<Slot, EpochAge>();
+    for (const { topic, partition, leader } of moves) {
+      const slot = image.topicById(topic)?.slotOf(partition);
+      if (slot !== undefined && !image.isLedBy(slot, leader))
+        ages.set(slot, new EpochAge(image, slot, now));
+    }
+    return ages;
+  }
+
+  *#awaitEpochs(ages: ReadonlyMap<Slot, EpochAge>): Steps {
+    const { image } = this.#env;
+    const deadline = this.#env.now + catchUpWaitMsMax;
+    while (this.#env.now < deadline) {
+      const recent = [...ages].filter(
+        ([slot, age]) =>
+          image.slotTopic(slot) !== undefined && !age.pollSettled(image, slot, this.#env.now),
+      );
+      if (recent.length === 0) return;
+      yield* this.#setWaitingFor(null);
+    }
+  }
+
   #findFencedNode(): string | null {
     for (const {
       node,
@@ -251,7 +283,18 @@ export class Rebalancer {
     const { image } = this.#env;
     if (image.rebalance.moving.length === 0) return true;
     while (this.status().moving.length > 0) yield* this.#setWaitingFor(this.#findFencedNode());
-    const partitions = image.rebalance.moving.flatMap(({ topic, partition }) => {
+    yield* this.#awaitEpochs(this.#agesOf(this.#findTransfers()));
+    const partitions = this.#findTransfers();
+    if (partitions.length > 0)
+      yield* waitFor((done) => this.#env.propose({ kind: "transfer", partitions }, done));
+    while (this.status().moving.length > 0) yield* this.#setWaitingFor(this.#findFencedNode());
+    return yield* this.#update(this.status());
+  }
+
+  /** The partitions of the wave whose new preferred leader can take over. */
+  #findTransfers(): readonly Transfer[] {
+    const { image } = this.#env;
+    return image.rebalance.moving.flatMap(({ topic, partition }) => {
       const slot = image.topicById(topic)?.slotOf(partition);
       if (slot === undefined) return [];
       const { table } = image.placementOf(slot);
@@ -259,10 +302,6 @@ export class Rebalancer {
       if (table.strategy !== "per_partition" || image.isLedBy(slot, leader)) return [];
       return hasRecords(image, slot, leader) ? [{ topic, partition, leader }] : [];
     });
-    if (partitions.length > 0)
-      yield* waitFor((done) => this.#env.propose({ kind: "transfer", partitions }, done));
-    while (this.status().moving.length > 0) yield* this.#setWaitingFor(this.#findFencedNode());
-    return yield* this.#update(this.status());
   }
 
   #isMoving({ topic, partition }: PartitionName): boolean {

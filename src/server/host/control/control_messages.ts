@@ -54,6 +54,7 @@ export type ToControl =
   | { readonly kind: "renew"; readonly credentials: PeerCredentials }
   /** Simulates a network partition from exactly these nodes. */
   | { readonly kind: "isolate"; readonly nodes: ReadonlySet<NodeId> }
+  | { readonly kind: "stopping" }
   /** The response is `metadata-copy`. */
   | { readonly kind: "copy-metadata" }
   /** Starts the shutdown. The response is `stopped`, once all appends are durable. */

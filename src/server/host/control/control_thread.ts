@@ -102,6 +102,10 @@ export class ControlThread implements ControlPort {
     this.#post({ kind: "propose", request, command });
   }
 
+  announceStop(): void {
+    this.#post({ kind: "stopping" });
+  }
+
   stop(): Promise<void> {
     return new Promise((resolve) => {
       this.#onStopped = resolve;
