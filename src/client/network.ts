@@ -545,12 +545,14 @@ function metadataRequest(names: readonly string[] | null): RequestOf<typeof apis
 
 /**
  * Keeps the higher leader epoch of each partition, since a lagging node reports old ones (KIP-320).
+ * A partition without a leader is reported with the previous epoch (ADR 68).
  */
 function newest(before: TopicMetadata | undefined, found: TopicMetadata): TopicMetadata {
   if (before?.topicId !== found.topicId) return found;
   const partitions = found.partitions.map((each, i) => {
     const cached = before.partitions[i];
-    return cached !== undefined && cached.leaderEpoch > each.leaderEpoch ? cached : each;
+    const epoch = each.leaderEpoch + Number(each.leader < 0);
+    return cached !== undefined && cached.leaderEpoch > epoch ? cached : each;
   });
   return { ...found, partitions };
 }

@@ -16,7 +16,7 @@ import type { SimNode } from "./node/node.ts";
 import { addressOf, type Channel } from "./node/transport.ts";
 import { SteadyCluster } from "./scaling/steady_cluster.ts";
 import { fail } from "./violation.ts";
-import { restartSkewMs } from "../../src/limits/limits.ts";
+import { epochSettleMs, restartSkewMs } from "../../src/limits/limits.ts";
 
 setDefaultTimeout(120_000);
 
@@ -59,6 +59,11 @@ class ObservedCluster extends SteadyCluster {
       brokers: brokers.map(({ nodeId }) => nodeId).sort((a, b) => a - b),
       leaders: topics[0]?.partitions.map(({ leaderId }): number => leaderId) ?? [],
     };
+  }
+
+  epochs(node: SimNode): number[] {
+    const { topics } = this.request(node, "Metadata", 12, { topics: null });
+    return topics[0]?.partitions.map(({ leaderEpoch }) => leaderEpoch) ?? [];
   }
 
   /** The report of `pyralog health` when it asks this node first. */
@@ -309,6 +314,7 @@ test.each<[Channel[]]>([[["control", "data"]], [["control"]]])(
     cluster.request(node, "FindCoordinator", 3, { key: "g" });
     const heal = cluster.cut(node, channels);
     cluster.runFor(2300);
+    const hidden = cluster.epochs(node);
     expect(cluster.metadata(node)).toMatchObject({
       brokers: [1, 2, 3],
       leaders: indexes.map(() => -1),
@@ -322,8 +328,44 @@ test.each<[Channel[]]>([[["control", "data"]], [["control"]]])(
     heal();
     cluster.runFor(500);
     expect(cluster.metadata(node).leaders).not.toContain(-1);
+    expect(cluster.epochs(node).filter((epoch, i) => epoch <= (hidden[i] ?? epoch))).toEqual([]);
   },
 );
+
+test.each([
+  [5, [1, 0, 1]],
+  [6, [1, 1, 2]],
+])(
+  "availability: a fenced sole replica returns with a higher epoch (level %d)",
+  (level, expected) => {
+    const cluster = new ObservedCluster(3, { replicationFactor: 1, writeQuorum: 1 }, level);
+    const [node = fail("there is a follower"), other = node] = cluster.followers;
+    const index = cluster.metadata(other).leaders.indexOf(node.id);
+    const epochs = [cluster.epochs(other)[index]];
+    const heal = cluster.cut(node, ["control", "data"]);
+    cluster.runFor(1000);
+    expect(cluster.metadata(other).leaders[index]).toBe(-1);
+    epochs.push(cluster.epochs(other)[index]);
+    heal();
+    cluster.runFor(3000);
+    expect([...epochs, cluster.epochs(other)[index]]).toEqual([...expected]);
+    expect(cluster.write()).toEqual(indexes);
+  },
+);
+
+test("availability: a node that is cut off sends a producer away after its first timeout", () => {
+  const cluster = new ObservedCluster(3);
+  const [node = fail("there is a follower")] = cluster.followers;
+  const closed: number[] = [];
+  (node.process?.data ?? fail("it runs")).close = (connection) => void closed.push(connection);
+  const index = cluster.metadata(node).leaders.indexOf(node.id);
+  cluster.cut(node, ["control", "data"]);
+  const client = cluster.connect(node);
+  const request = { ...produceRequest(batchOf(["x"]), { index }), timeoutMs: 30_000 };
+  client.send("Produce", 9, request, () => client.send("Metadata", 12, { topics: null }, () => {}));
+  cluster.runFor(6000);
+  expect(closed).toHaveLength(1);
+});
 
 test.each([5, 6])(
   "availability: a write quorum keeps serving without a controller (level %d)",
@@ -407,7 +449,7 @@ test.each<[number, number[], "both" | "inbound"]>([
       for (const id of "abcde") expect(cluster.transact(id), "committed").toBe(true);
     }
     heal();
-    cluster.runFor(8000);
+    cluster.runFor(8000 + epochSettleMs);
     expect([cluster.isolated, cluster.write()]).toEqual([[], indexes]);
     expect(leaders()).toEqual(expect.arrayContaining(blocked));
   },

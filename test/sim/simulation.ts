@@ -15,6 +15,7 @@ import { checkChunks } from "./checkers/compaction.ts";
 import { awaitConvergence, checkUnfencing } from "./checkers/convergence.ts";
 import { checkErrorLogs } from "./checkers/error_logs.ts";
 import { awaitCatchUp, checkIsr } from "./checkers/isr.ts";
+import { checkLeaderEpochs } from "./checkers/leader_epochs.ts";
 import { checkLimbo } from "./checkers/limbo.ts";
 import { checkLogs } from "./checkers/logs.ts";
 import { checkMetadata } from "./checkers/metadata.ts";
@@ -80,6 +81,7 @@ const checkers: readonly ((scenario: Scenario) => Checker)[] = [
   checkTruncation,
   checkLimbo,
   checkIsr,
+  checkLeaderEpochs,
   checkStriping,
   checkRebalance,
   checkLogs,

@@ -362,6 +362,19 @@ export const clusterBugs: readonly PlantedBug[] = [
     overrides: { faults: "journalCorruption", workloads: "", nodes: 3, thinkMs: 500 },
   },
   {
+    name: "hidden-leader-keeps-epoch",
+    description: "Metadata reports an open epoch without its leader, and later with it",
+    edits: [
+      [
+        "src/core/broker/api/admin.ts",
+        "withoutLeader(partition, ErrorCode.LEADER_NOT_AVAILABLE)",
+        '{ ...partition, leaderId: none, leaderEpoch: partition.leaderEpoch - Number(image.epochStateOf(slot) !== "open") }',
+      ],
+    ],
+    violation: /E1/,
+    overrides: { nodes: 3, workloads: "", outage: "nodes" },
+  },
+  {
     name: "old-epoch-fetch-served",
     description: "a leader serves a fetch that names one of its own older epochs",
     edits: [

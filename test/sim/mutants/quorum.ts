@@ -177,7 +177,7 @@ export const quorumBugs: readonly ScriptedBug[] = [
   {
     name: "epoch-reported-without-leader",
     description: "Metadata reports the new epoch before its leader, so consumers skip validation",
-    edits: [["src/core/broker/api/admin.ts", " - Number(isPending)", ""]],
+    edits: [["src/core/broker/api/admin.ts", "leaderEpoch(epoch - 1)", "epoch"]],
     test: [uncleanTests, "raises the leader epoch"],
     violation,
   },

@@ -23,7 +23,7 @@ import {
   validateTopicName,
 } from "../../metadata/metadata.ts";
 import { auditAutoCreation } from "../access/auto_creation.ts";
-import { addressOf, operationsNotRequested, describeTopic } from "./admin.ts";
+import { addressOf, operationsNotRequested, describeTopic, withoutLeader } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { PairSet } from "./partition_set.ts";
 
@@ -198,7 +198,7 @@ function hideLeadersWithoutListener(
   return topics.map((topic) => ({
     ...topic,
     partitions: topic.partitions.map((each) =>
-      hidden.has(each.leaderId) ? { ...each, errorCode, leaderId: none } : each,
+      hidden.has(each.leaderId) ? withoutLeader(each, errorCode) : each,
     ),
   }));
 }

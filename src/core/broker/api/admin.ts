@@ -4,7 +4,7 @@
 import type { Denial } from "../../../contracts/access/acls.ts";
 import type { CommandResult } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { type NodeId, type None, none, type Slot } from "../../../base/ids.ts";
+import { leaderEpoch, type NodeId, none, type Slot } from "../../../base/ids.ts";
 import { topicConfigWarning } from "../../../contracts/operations/ineffective_configs.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import type { ClusterImage, Node, PartitionStatuses, Topic } from "../../metadata/metadata.ts";
@@ -87,22 +87,30 @@ export function addressOf(broker: Environment, call: Call, node: Node): Address 
 
 /** A partition's leader and replicas. The leader is -1 while no node is known to serve it. */
 function describePartition(image: ClusterImage, statuses: PartitionStatuses, slot: Slot) {
-  const leaderId: NodeId | None = statuses.leaderOf(slot) ?? none;
-  const errorCode = leaderId === none ? ErrorCode.LEADER_NOT_AVAILABLE : ErrorCode.NONE;
-  // Consumers check for truncation when the epoch rises (KIP-320), but librdkafka skips the check if
-  // there is no leader at that time. So a new epoch is first reported together with its leader.
-  const isPending = leaderId === none && image.epochStateOf(slot) !== "open";
-  const leaderEpoch = image.asEpoch(Math.max(0, image.epochOf(slot) - Number(isPending)));
-  const partitionIndex = image.slotPartition(slot);
-  const elr = { eligibleLeaderReplicas: noNodes, lastKnownElr: noNodes };
-  return {
+  const partition = {
     ...statuses.replicas.of(slot),
-    ...elr,
-    partitionIndex,
-    leaderId,
-    leaderEpoch,
-    errorCode,
+    eligibleLeaderReplicas: noNodes,
+    lastKnownElr: noNodes,
+    partitionIndex: image.slotPartition(slot),
+    leaderId: image.leaderOf(slot),
+    leaderEpoch: image.epochOf(slot),
+    errorCode: ErrorCode.NONE,
   };
+  return statuses.leaderOf(slot) === null
+    ? withoutLeader(partition, ErrorCode.LEADER_NOT_AVAILABLE)
+    : partition;
+}
+
+/**
+ * Hides the leader of a partition, and reports the previous epoch. As in Kafka, the leader then appears
+ * with a higher epoch. librdkafka 2.4 to 2.6 ignores it otherwise, and later versions skip their check
+ * for truncation (KIP-320) if the epoch rises while there is no leader.
+ */
+export function withoutLeader<
+  T extends { readonly leaderId: number; readonly leaderEpoch: number },
+>(partition: T, errorCode: number) {
+  const { leaderId: _leader, leaderEpoch: epoch, ...rest } = partition;
+  return { ...rest, errorCode, leaderId: none, leaderEpoch: leaderEpoch(epoch - 1) };
 }
 
 /** A topic's entry in a Metadata or DescribeTopicPartitions response. */

@@ -147,6 +147,15 @@ export class Availability implements Observations {
     return count > leaderlessResponsesMax;
   }
 
+  /**
+   * A producer that knows the epoch ignores a response without a leader, and would wait for another
+   * timeout after each one. So its first such response already counts as too many.
+   */
+  onProduceExpired(connection: number): void {
+    if (this.controller.unreachable.length > 0)
+      this.#leaderlessResponses.set(connection, leaderlessResponsesMax);
+  }
+
   onConnectionClosed(connection: number): void {
     this.#leaderlessResponses.delete(connection);
   }

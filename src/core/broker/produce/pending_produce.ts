@@ -130,6 +130,7 @@ export class PendingProduce implements Expiring {
   /** Fails the uncommitted batches, whose results are preset to REQUEST_TIMED_OUT. */
   expire(): void {
     const isEarly = this.#broker.now < this.#receivedAt + this.request.timeoutMs;
+    if (isEarly) this.#broker.availability.onProduceExpired(this.connection);
     for (const { partitions } of this.topics)
       for (const result of partitions) {
         if (result.errorCode !== ErrorCode.REQUEST_TIMED_OUT) continue;

@@ -18,7 +18,7 @@ import {
   type None,
 } from "../../../base/ids.ts";
 import type { MetadataRecord, MetadataRecordOf } from "../../../../proto/records/metadata.ts";
-import { epochRulesLevel } from "../plan/plan_features.ts";
+import { epochRulesLevel, offlineEpochLevel } from "../plan/plan_features.ts";
 import { ConfigResource } from "../configs/configs.ts";
 import { textWeightOf } from "../metadata_weights.ts";
 import { EpochMoves } from "./epoch_moves.ts";
@@ -287,6 +287,13 @@ export class ClusterImage extends MetadataView {
     onChange({ kind: "node-changed", node });
     for (const slot of this.reassignmentTable.discardReports(node))
       onChange({ kind: "epochs-changed", slot });
+    this.#startEpochs(node, onChange);
+    this.#readmit(node, onChange);
+    return true;
+  }
+
+  /** Starts a recovering epoch in each partition that the node leads. */
+  #startEpochs(node: NodeId, onChange: OnChange): void {
     for (let at = 0; at < this.partitionTable.count; at += 1) {
       const slot = at as Slot; // proof: below the count
       if (this.partitionTable.leaderAt(slot) !== node) continue;
@@ -294,8 +301,6 @@ export class ClusterImage extends MetadataView {
       this.visitCount += 1;
       onChange({ kind: "epochs-changed", slot });
     }
-    this.#readmit(node, onChange);
-    return true;
   }
 
   #changeNode(record: MetadataRecordOf<"node-state">, onChange: OnChange): boolean {
@@ -313,6 +318,10 @@ export class ClusterImage extends MetadataView {
     });
     onChange({ kind: "node-changed", node: record.node });
     if (!isOffline(stateOf(record.state))) this.#readmit(record.node, onChange);
+    // No other node could take these partitions. Metadata responses now report the previous epoch,
+    // and clients would ignore them if that were lower than the epoch that they know (ADR 68).
+    else if (!isOffline(known.state) && this.featureLevel >= offlineEpochLevel)
+      this.#startEpochs(record.node, onChange);
     return true;
   }
 

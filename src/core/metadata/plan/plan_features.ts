@@ -26,6 +26,8 @@ export const epochRulesLevel = 3;
 export const trimSnapshotLevel = 6;
 /** From this level, nodes send LeasePartitions to one HTTP member at the coordinator (ADR 53). */
 export const sharedLeaseLevel = 6;
+/** From this level, a fence starts an epoch in the partitions that get no other leader (ADR 68). */
+export const offlineEpochLevel = 6;
 
 /** From this level, repair works on offsets, and a restarted node proves its replicas (ADR 40). */
 export const catchUpLevel = 6;
