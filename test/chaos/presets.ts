@@ -176,6 +176,13 @@ export const presets: Readonly<Record<string, Preset>> = {
     ...{ settings: noRebalance, faultMs: [1000, 3500], calmMs: [1000, 1000] },
     full: { minutes: 6 },
   },
+  "client-versions": {
+    description:
+      "clients of several ages through a rolling restart, a kill, a pause and a cut link",
+    ...{ workloads: "client-versions", faults: "shutdown,kill,short-pause,split" },
+    ...{ faultMs: [3000, 10_000], volumeSize: "1G", isInMemory: true, waitsForHealth: true },
+    full: { faults: "shutdown=3,kill,short-pause=3,split,roll,pause" },
+  },
   "bun-client": {
     description:
       "the Bun client with its defaults, while nodes drop packets and the quorum is lost",

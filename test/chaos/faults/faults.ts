@@ -73,6 +73,14 @@ export const faults = {
     victim.signal("SIGCONT");
   },
 
+  /** Pauses each machine in turn for longer than the failure timeout, as a CPU limit does. */
+  async "short-pause"({ members, inTurn }) {
+    const victim = inTurn(members.all);
+    victim.signal("SIGSTOP");
+    await Bun.sleep(800);
+    victim.signal("SIGCONT");
+  },
+
   /** Drops, resets or thins the packets between two random groups, in one or both directions. */
   async network({ members, random, hold }) {
     const { all } = members;

@@ -13,6 +13,7 @@ import { startArchive } from "./archive.ts";
 import { Billing } from "./billing.ts";
 import { startBunClient } from "./bun_client.ts";
 import { ChangeCapture } from "./change_capture.ts";
+import { installClientVersions, startClientVersions } from "./client_versions.ts";
 import { installConsumers, startConsumers } from "./consumers.ts";
 import { Hostile } from "./hostile.ts";
 import { HttpService } from "./http_service.ts";
@@ -66,6 +67,11 @@ export const workloadKinds: Readonly<Record<string, WorkloadKind>> = {
   },
   producers: { start: startProducers, needs: ["plaintext"], install: installProducers },
   consumers: { start: startConsumers, needs: ["plaintext"], install: installConsumers },
+  "client-versions": {
+    start: startClientVersions,
+    needs: ["plaintext"],
+    install: installClientVersions,
+  },
   http: { start: HttpService.start, needs: ["plaintext"], install: needNginx },
   mirror: { start: startMirror, needs: ["security"], install: () => [kafkaLibs(), needKcat()] },
   billing: { start: Billing.start, needs: ["security", "bucket"], install: billingCommand },
