@@ -372,7 +372,7 @@ export const clusterBugs: readonly PlantedBug[] = [
       ],
     ],
     violation: /E1/,
-    overrides: { nodes: 3, workloads: "", outage: "nodes" },
+    overrides: { nodes: 3, workloads: "", outage: "nodes", outageFaults: "oneWay" },
   },
   {
     name: "old-epoch-fetch-served",
