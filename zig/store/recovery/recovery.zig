@@ -8,6 +8,9 @@
 //! 3. Past the durable position with valid frames after it, it is corruption after a process crash,
 //!    because writes are sequential and the page cache survived. After a power loss, any subset of
 //!    the unsynced writes may survive, so it is a torn tail.
+//!
+//! An I/O error may pass, and the offsets of a batch that recovery misses are assigned again. So recovery
+//! fails if such an error hides batches after the checkpoint that no index lists, or their stream's name.
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -43,6 +46,9 @@ pub fn RecoveryType(comptime Store: type) type {
         link: segment_replay.Link = .{},
         /// The last segment ends with its padding frame.
         padded: bool = false,
+        /// The flags of `Replay`, for all segments so far.
+        has_hidden_frames: bool = false,
+        has_unnamed_batches: bool = false,
 
         pub fn run(store: *Store) OpenError!void {
             const recovery = std.heap.page_allocator.create(Recovery) catch return error.OutOfMemory;
@@ -287,6 +293,7 @@ pub fn RecoveryType(comptime Store: type) type {
                         .end => break,
                     }
                 }
+                if (scan.unreadable != null) return error.Io;
             }
         }
 
@@ -381,6 +388,14 @@ pub fn RecoveryType(comptime Store: type) type {
                 },
                 else => |other| return other,
             };
+            try recovery.check_hidden(&replay, !segment.index_corrupt);
+        }
+
+        fn check_hidden(recovery: *Recovery, replay: *const Replay, has_index: bool) error{Io}!void {
+            if (replay.has_hidden_frames and !has_index) return error.Io;
+            if (replay.has_hidden_frames) recovery.has_hidden_frames = true;
+            if (replay.has_unnamed_batches) recovery.has_unnamed_batches = true;
+            if (recovery.has_hidden_frames and recovery.has_unnamed_batches) return error.Io;
         }
 
         fn replay_unsealed(recovery: *Recovery, file_id: u32, last: bool) OpenError!void {
@@ -401,25 +416,18 @@ pub fn RecoveryType(comptime Store: type) type {
             try replay.run();
             recovery.link = replay.link;
             recovery.padded = replay.scan.finished;
-            if (replay.scan.finished) return if (last) {} else recovery.seal_early(file_id);
             // Frames were written up to this offset. If another segment follows, so was the padding
             // frame.
             const written_end = if (last)
                 @min(recovery.end - segment.first_position, segment.bytes)
             else
                 segment.bytes;
-            if (segment.used < written_end) {
-                try Store.LostRanges.add(store, .{
-                    .position = segment.end_position(),
-                    .end = segment.first_position + written_end,
-                    .may_return = @intFromBool(replay.may_return(@intCast(written_end))),
-                    .end_offset = corruption.end_unknown,
-                    .stream = 0,
-                    .segment = file_id,
-                });
+            if (!replay.scan.finished and segment.used < written_end) {
+                try replay.add_corruption(segment.used, @intCast(written_end), .{});
                 segment.used = @intCast(written_end);
                 recovery.link = .{};
             }
+            try recovery.check_hidden(&replay, false);
             if (!last) try recovery.seal_early(file_id);
         }
 

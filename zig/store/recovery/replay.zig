@@ -30,6 +30,10 @@ pub fn ReplayType(comptime Store: type) type {
         spare: ?*active.Table = null,
         /// The previous frame.
         link: Link = .{},
+        /// An I/O error hides frames after the checkpoint.
+        has_hidden_frames: bool = false,
+        /// There are batches after the checkpoint whose stream is deleted, or has lost its name frame.
+        has_unnamed_batches: bool = false,
 
         /// Replays the segment's frames below `end`.
         pub fn run(replay: *Replay) Error!void {
@@ -87,6 +91,7 @@ pub fn ReplayType(comptime Store: type) type {
                 return;
             }
             const stream = store.streams.get(header.stream) orelse {
+                if (position >= replay.from) replay.has_unnamed_batches = true;
                 if (store.streams.get_any(header.stream) == null) try replay.handle_unknown_stream(header);
                 // The index must list the batch, or the stream id could be reused while it exists.
                 if (segment.table == segments.table_none) return;
@@ -143,7 +148,7 @@ pub fn ReplayType(comptime Store: type) type {
                 const payload = replay.scan.payload_at(header.offset, header.length);
                 if (frame.StreamName.of(payload, store.seed)) |name| {
                     replay.name_stream(header.stream, name);
-                }
+                } else if (replay.scan.unreadable != null) replay.has_hidden_frames = true;
                 return;
             }
             if (header.kind == .truncate and store.truncations.is_full()) return error.Corrupt;
@@ -204,16 +209,20 @@ pub fn ReplayType(comptime Store: type) type {
 
         const Evidence = struct { link: Link = .{}, payload: []const u8 = "" };
 
-        fn add_corruption(replay: *Replay, offset: u32, end: u32, evidence: Evidence) Error!void {
+        pub fn add_corruption(replay: *Replay, offset: u32, end: u32, evidence: Evidence) Error!void {
             const store = replay.store;
             const first_position = replay.current_segment().first_position;
+            const is_unreadable = replay.scan.unreadable != null;
+            // After the checkpoint, a later scan could not apply the state frames that it finds.
+            const can_rescan = replay.spare != null or first_position + end <= replay.from;
+            if (is_unreadable and !can_rescan) replay.has_hidden_frames = true;
             var range: corruption.Range = .{
                 .position = first_position + offset,
                 .end = first_position + end,
                 .end_offset = corruption.end_unknown,
                 .stream = evidence.link.stream,
                 .segment = replay.file_id,
-                .may_return = @intFromBool(replay.may_return(end)),
+                .may_return = @intFromBool(is_unreadable and can_rescan),
             };
             if (replay.spare != null) store.lock.lock();
             defer if (replay.spare != null) store.lock.unlock();
@@ -233,13 +242,6 @@ pub fn ReplayType(comptime Store: type) type {
             try Store.LostRanges.add(store, range);
         }
 
-        /// Whether a later scan may add the frames before `end` that this one could not read. After the
-        /// checkpoint, their offsets may be assigned again.
-        pub fn may_return(replay: *const Replay, end: u32) bool {
-            if (replay.scan.unreadable == null) return false;
-            return replay.spare != null or replay.current_segment().first_position + end <= replay.from;
-        }
-
         /// Like `run`, for a segment whose last frame is known.
         pub fn run_to_end(replay: *Replay) Error!void {
             try replay.run();
@@ -254,7 +256,10 @@ pub fn ReplayType(comptime Store: type) type {
             const segment = replay.current_segment();
             if (store.corruption.count_within(segment.first_position, segment.end_position()) == 0) return;
             while (try iterator.next()) |header| {
-                const stream = store.streams.get(header.stream) orelse continue;
+                const stream = store.streams.get(header.stream) orelse {
+                    replay.has_unnamed_batches = true;
+                    continue;
+                };
                 stream.end = @max(stream.end, store.truncations.visible_end(stream.truncations, header.end, segment.first_position));
                 stream.mark_unordered();
             }
@@ -323,6 +328,7 @@ pub fn ReplayType(comptime Store: type) type {
             const store = replay.store;
             const segment = replay.current_segment();
             const stream = store.streams.get(header.stream) orelse {
+                replay.has_unnamed_batches = true;
                 if (store.streams.get_any(header.stream) != null) return;
                 if (!store.streams.restore_deleted(header.stream, segment.first_position)) {
                     return error.Corrupt;

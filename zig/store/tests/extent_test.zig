@@ -198,7 +198,8 @@ fn destroy_and_repair(replica: *Replica, random: std.Random) !void {
     const victims = buffer[0 .. 1 + random.uintLessThan(usize, buffer.len)];
     for (victims) |*victim| victim.* = store.segments.segments[store.segments.live[random.uintLessThan(u32, store.segments.live_count - 1)]];
     const is_stopped = random.boolean();
-    if (is_stopped) try replica.stop(random.boolean());
+    const has_crashed = is_stopped and !random.boolean();
+    if (is_stopped) try replica.stop(!has_crashed);
     next: for (victims, 0..) |victim, nth| {
         for (victims[0..nth]) |earlier| if (earlier.file_id == victim.file_id) continue :next;
         const files = random.enumValue(enum { segment, index, both });
@@ -206,7 +207,10 @@ fn destroy_and_repair(replica: *Replica, random: std.Random) !void {
         const keeps_header = is_stopped and victim.first_position >= checkpoint;
         for ([_][]const u8{ "seg", "index" }, [_]bool{ files != .index, files != .segment }) |suffix, is_hit| {
             const at = if (random.uintLessThan(u8, 4) == 0) 0 else random.uintLessThan(u64, victim.used);
-            const fault = random.enumValue(Fault);
+            var fault = random.enumValue(Fault);
+            // The store would not open until the operator has copied the file, which leaves zeros.
+            const hides_batches = has_crashed and victim.end_position() > checkpoint and files == .both;
+            if (hides_batches and fault == .unreadable and std.mem.eql(u8, suffix, "seg")) fault = .zeros;
             if (keeps_header and victims.len + @intFromBool(files == .both) > 1 and fault == .unreadable and at < 8192) continue;
             if (is_hit) try replica.destroy_extent(victim.file_id, suffix, fault, at, @as(u64, 512) << random.int(u3));
         }
@@ -283,6 +287,54 @@ test "extents: the only copy of a batch outlasts an I/O error, and other streams
         try replica.run(30);
         try replica.expect_whole();
     }
+}
+
+test "extents: the only copy of the last batches before a crash outlasts an I/O error" {
+    for (std.enums.values(enum { unsealed, sealed, without_index, new_stream })) |case| {
+        errdefer std.debug.print("{t}\n", .{case});
+        var replica: Replica = try .start(Node.segment_bytes);
+        defer replica.node.destroy();
+
+        const node = replica.node;
+        const file_id = node.log().open_file_id;
+        replica.has_peer = @splat(false);
+        if (case == .new_stream) try node.put(try node.open_stream(streams_count), .{ .base = 0 });
+        var appended: abi.AppendResult = undefined;
+        try testing.expectEqual(.ok, Store.Append.fence(node.log(), replica.ids[0], 1, &appended));
+        try replica.write(30, 10);
+        try replica.write(1, 1);
+        if (case != .unsealed) try node.roll();
+        try replica.stop(false);
+        try replica.destroy_extent(file_id, "seg", .unreadable, 4096, 24 << 10);
+        if (case == .without_index) try replica.destroy_extent(file_id, "index", .missing, 0, 0);
+        if (case == .sealed) {
+            try replica.open();
+            try replica.run(60);
+        } else try testing.expectEqual(.io, node.open());
+
+        try replica.destroy_extent(file_id, "seg", .unreadable, 0, 0);
+        if (case != .sealed) try replica.open();
+        try replica.run(120);
+        try replica.expect_whole();
+        if (case == .new_stream) try testing.expectEqual(1, (try node.describe(try node.open_stream(streams_count))).end);
+    }
+}
+
+test "extents: an I/O error in the payload of the last batch is not a torn write" {
+    var replica: Replica = .{ .node = try Node.start(.{ .log_segment_bytes = 4 << 20, .log_ring_bytes = 4 << 20 }) };
+    const node = replica.node;
+    defer node.destroy();
+
+    const id = try node.open_stream(0);
+    const file_id = node.log().open_file_id;
+    var buffer: [601 << 10]u8 = undefined;
+    try testing.expectEqual(.ok, Node.append_batch(node.log(), id, 0, batches.batch(&buffer, .{ .body = 600 << 10, .seed = 1 })));
+    try replica.stop(false);
+    try replica.destroy_extent(file_id, "seg", .unreadable, 500 << 10, 512);
+    try testing.expectEqual(.io, node.open());
+    try replica.destroy_extent(file_id, "seg", .unreadable, 0, 0);
+    try testing.expectEqual(.ok, node.open());
+    try testing.expectEqual(1, (try node.describe(id)).end);
 }
 
 test "extents: batches without another replica are readable soon after an outage of all reads" {
