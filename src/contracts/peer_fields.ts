@@ -1,7 +1,7 @@
 // The field types of messages between nodes about partitions. A message is a 68-byte little-endian
 // header, then an optional payload. Its table places each field in one of these cells:
 //
-//    1, 2 flags u8    24, 28 epochs i32    32, 40, 56 numbers f64    48, 52 counts u32    68 payload
+//    1-3 flags u8    24, 28 epochs i32    32, 40, 56 numbers f64    48, 52 counts u32    68 payload
 //
 // The rest of the header is the same for every kind; see `core/partition/peer_messages.ts`.
 
@@ -75,11 +75,17 @@ export function oneOf<const T>(...values: readonly T[]): Field<T> {
 
 export const flag: Field<boolean> = oneOf(false, true);
 
+function booleanAt(position: 2 | 3): Field<boolean> {
+  return {
+    write: ({ header }, value) => header.setUint8(position, Number(value)),
+    read: ({ header }) => header.getUint8(position) === 1,
+  };
+}
+
 /** Whether the sender's absences are proven (core/replication/absence.ts). 0.5.0 sends 0 and ignores it. */
-export const isProven: Field<boolean> = {
-  write: ({ header }, value) => header.setUint8(2, Number(value)),
-  read: ({ header }) => header.getUint8(2) === 1,
-};
+export const isProven = booleanAt(2);
+/** The sender may have batches that an I/O error hides. 0.5.0 sends 0 and ignores it. */
+export const hasReadError = booleanAt(3);
 
 /** The ID that a response echoes; see `core/partition/peer_requests.ts`. */
 export const request = numberAt(56);

@@ -77,6 +77,7 @@ const examples: readonly AnyMessage[] = [
     to: end,
     limbo: true,
     isProven: false,
+    hasReadError: false,
     digest,
   },
   {
@@ -171,6 +172,10 @@ const examples: readonly AnyMessage[] = [
   { kind: "catch-up-response", slot, epoch, target: end, version: 89, incarnation },
   { kind: "snapshot-sync-request", slot, request, epoch, at: base, state: bytes },
   { kind: "snapshot-sync-response", slot, request, isDurable: true },
+  {
+    ...{ kind: "digest-response", slot, epoch, from: base, to: end, digest },
+    ...{ limbo: true, isProven: false, hasReadError: true },
+  },
 ];
 
 test("peer messages: the bytes are those of the previous release", () => {

@@ -165,9 +165,13 @@ export class Fixture {
   }
 
   /** Completes the oldest disk read. */
-  finishDigest(digest: Float64Array | null, isConclusive = digest !== null): void {
+  finishDigest(
+    digest: Float64Array | null,
+    isConclusive = digest !== null,
+    hasReadError = false,
+  ): void {
     const { request } = elementAt(this.reads.splice(0, 1), 0);
-    this.replicator.onDigest(request, digest, isConclusive, this.effects);
+    this.replicator.onDigest(request, digest, isConclusive, this.effects, hasReadError);
   }
 
   /** Completes the oldest disk read. */

@@ -157,22 +157,26 @@ export class MemberReads {
     digest: Float64Array | null,
     isConclusive: boolean,
     effects: ReplicationEffects,
+    hasReadError: boolean,
   ): void {
     const pending = this.member.finishRead(request);
     if (pending.kind === "digest-request") {
       const { slot, epoch, from, to } = pending.message;
       if (this.member.epochsOf(slot) === undefined) return; // The replica was removed during the read.
       if (digest === null) return;
+      // Release 0.5.0 would give up on the omitted batches, although the error may pass.
+      if (hasReadError && !effects.repairsByOffsets) return;
       const result = {
         limbo: !isConclusive || pending.isInLimbo,
         isProven: pending.isProven,
+        hasReadError,
         digest,
       };
       effects.send(pending.from, { kind: "digest-response", slot, epoch, from, to, ...result });
       return;
     }
     assert(pending.kind === "seal", "only seals and repairs read digests");
-    this.member.onTailDigest(pending, digest, isConclusive, effects);
+    this.member.onTailDigest(pending, hasReadError ? null : digest, isConclusive, effects);
   }
 
   /** `isTrusted` is true for a peer. A client's high watermark is never adopted. */

@@ -8,6 +8,7 @@ import {
   epochAt,
   type Field,
   flag,
+  hasReadError,
   isProven,
   isUnsigned,
   type MessagesOf,
@@ -131,7 +132,7 @@ export const replicationTables = {
   /** If `limbo`, the digest may be incomplete. */
   "digest-response": {
     type: 14,
-    fields: { epoch, ...range, limbo: flag, isProven, digest: triples },
+    fields: { epoch, ...range, limbo: flag, isProven, hasReadError, digest: triples },
   },
 
   /**

@@ -15,6 +15,7 @@ function digestResponse(to: number, digest: Float64Array, limbo = false) {
     ...window,
     limbo,
     isProven: true,
+    hasReadError: false,
     digest,
   } as const;
 }
@@ -448,6 +449,7 @@ function repairAll(ends: readonly number[], limits: Partial<ReplicationLimits>) 
         kind: "digest-response",
         limbo: false,
         isProven: true,
+        hasReadError: false,
         digest,
       });
     }

@@ -287,15 +287,22 @@ export class Repair {
     if (task === undefined || window?.epoch !== message.epoch) return;
     if (window.from !== message.from || window.to !== message.to) return;
     window.addDigest(from, message.digest, evidenceOf(!message.limbo, message.isProven));
+    if (message.hasReadError) window.unreadable.add(from);
+    else window.unreadable.delete(from);
     if (task.state === "comparing") this.compare(task, window);
     this.advanceAll(effects);
   }
 
   /** Those of `nodes` that owe a digest. None is expected from a removed or abandoned node. */
-  private pendingOf({ digests, range }: RepairWindow, nodes: readonly NodeId[]): NodeId[] {
+  private pendingOf(
+    { digests, unreadable, range }: RepairWindow,
+    nodes: readonly NodeId[],
+  ): NodeId[] {
     return [...new Set(nodes)].filter(
       (node) =>
-        !digests.has(node) && this.peers.has(node) && range.abandoned?.includes(node) !== true,
+        (!digests.has(node) || unreadable.has(node)) &&
+        this.peers.has(node) &&
+        range.abandoned?.includes(node) !== true,
     );
   }
 

@@ -21,6 +21,7 @@ function listing(...bounds: number[]) {
     to: offset(30),
     limbo: false,
     isProven: true,
+    hasReadError: false,
     digest,
   } as const;
 }
@@ -74,6 +75,33 @@ test("repair: if a peer cannot read a batch that its index lists, another contin
   for (const peer of [1, 2]) node.receive(peer, { ...listing(12, 30), from: offset(12) });
   expect(requests(node)).toEqual(["1: 0-30", "1: 12-30", "2: 12-30"]);
 });
+
+test.each([10, 5])(
+  "repair: pulls from a peer with a read error, and waits for the rest (%d of 10 offsets)",
+  (count) => {
+    const node = new Fixture(epochsOf({ ends: [30], placement: placementOf([[0, 1]]) }));
+    for (let tick = 0; tick < 20 && requests(node).length === 0; tick += 1) {
+      node.tick(100);
+      if (node.reads.length > 0) node.finishDigest(listing(10, 30).digest, false, true);
+      node.receive(1, { ...listing(0, count), limbo: true, hasReadError: true });
+    }
+    send(node, 1, 0, count);
+    node.sync();
+    node.tick(1000);
+    expect([node.appended, node.pendingCount]).toEqual([[0], Number(count < 10)]);
+  },
+);
+
+test.each([true, false])(
+  "repair: a digest with a read error needs the feature level (%p)",
+  (hasLevel) => {
+    const node = new Fixture(sealed);
+    node.effects.repairsByOffsets = hasLevel;
+    node.receive(1, { ...listing(), kind: "digest-request", shift: 0 });
+    node.finishDigest(digestOf(0), false, true);
+    expect(node.takeSent()).toMatchObject(hasLevel ? [{ limbo: true, hasReadError: true }] : []);
+  },
+);
 
 test("repair: sixteen partitions with gaps are pulled at once, and compared four at a time", () => {
   const node = new Fixture(null);

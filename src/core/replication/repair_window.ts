@@ -45,6 +45,8 @@ export class RepairWindow {
   readonly target: Placement | null;
   /** Includes this node's, once the task is comparing. */
   readonly digests = new Map<NodeId, { readonly evidence: Evidence; digest: Float64Array }>();
+  /** The peers whose last `digest-response` had a read error. They still owe a whole digest. */
+  readonly unreadable = new Set<NodeId>();
   /** While pulling, in ascending order. */
   missing: MissingRun[] = [];
   /** While pulling: the status of the offsets once `missing` is stored. Null if they are done then. */

@@ -639,8 +639,7 @@ export class Replicator {
     hasReadError = false,
   ): void {
     if (this.repair.onDigest(request, digest, isConclusive, effects)) return;
-    // A peer would give up on the omitted batches, although the error may pass.
-    this.reads.onDigest(request, hasReadError ? null : digest, isConclusive, effects);
+    this.reads.onDigest(request, digest, isConclusive, effects, hasReadError);
     this.repairSource.onRead(request, 0, effects);
   }
 

@@ -163,14 +163,8 @@ export const scriptedBugs: readonly ScriptedBug[] = [
   },
   {
     name: "failed-digest-is-empty",
-    description: "a replica that cannot read its disk reports that it has no batches",
-    edits: [
-      [
-        "src/core/replication/member_reads.ts",
-        "if (digest === null) return;",
-        "digest ??= new Float64Array(0);",
-      ],
-    ],
+    description: "repair believes that a replica that cannot read its disk has no batches",
+    edits: [["src/core/replication/repair.ts", " || unreadable.has(node)", ""]],
     test: ["test/broker/replication.test.ts", "its source cannot read its disk"],
     violation: /error: the only replica/,
   },
