@@ -173,6 +173,7 @@ pub fn MergeType(comptime Store: type) type {
                 .runs_max = @intCast(@min(store.maintenance.order.len, store.options.index_table_bytes / @sizeOf(active.Run))),
                 .segment_bytes = store.options.segment_bytes,
                 .is_disk_full = store.out_of_space,
+                .has_sort_demand = store.io.now_ns() < store.merge.demand_until_ns.load(.monotonic),
                 .are_tables_filling = store.truncations.is_half_full() or store.streams.has_many_deleted(),
             };
         }

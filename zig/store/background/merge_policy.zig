@@ -48,6 +48,8 @@ pub const Policy = struct {
     is_space_low: bool,
     is_disk_full: bool,
     are_tables_filling: bool,
+    /// Background reads have recently waited for a sort.
+    has_sort_demand: bool,
 
     /// Updates `turns`. Returns null if no merge is worthwhile. Requires the store's lock.
     pub fn choose(policy: *const Policy, turns: *Turns) ?Inputs {
@@ -153,6 +155,9 @@ pub const Policy = struct {
         if (policy.is_disk_full) return usage.reclaimable >= bytes / 10;
         if (can_wait and usage.expiring > usage.live / 2) return false;
         if (usage.unowned > 0 and usage.unowned >= bytes / 10) return true;
+        // Uploads and compaction trim one partition after another. A merge would copy their backlog, and
+        // delay the sorts that they wait for.
+        if (can_wait and policy.has_sort_demand and !policy.is_space_low) return false;
         return usage.reclaimable >= if (policy.is_space_low) bytes / 4 else bytes / 2;
     }
 

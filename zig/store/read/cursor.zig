@@ -65,6 +65,8 @@ pub fn CursorType(comptime Store: type) type {
         minimum_timestamp: i64 = std.math.minInt(i64),
         /// `load` selects one run at a time, and leaves `read_chunk` to the caller (digest.zig).
         defers_reads: bool = false,
+        /// This background read must leave the disk to clients.
+        is_paused: bool = false,
         scratch: []align(8) u8,
         /// The most bytes that `scratch` has held.
         scratch_used: u32 = 0,
@@ -331,7 +333,7 @@ pub fn CursorType(comptime Store: type) type {
             defer store.lock.unlock();
 
             if (store.maintenance.is_space_low) return false;
-            if (cursor.next_offset == cursor.query.offset and !store.pacer.can_read(now)) return true;
+            if (cursor.is_paused) return true;
             return cursor.query.priority == .background and now < store.segments.segments[cursor.chunk.?.file_id].sort_by_ns;
         }
 

@@ -33,6 +33,9 @@ pub fn ReaderType(comptime Store: type) type {
         queue_count: u32,
         /// Running requests for headers.
         scan_count: u32,
+        /// Background reads run one at a time. That leaves threads to clients, and the pacer would count
+        /// the time of concurrent reads twice.
+        has_background_read: bool,
         /// All slots, followed by `big`.
         memory: []u8,
         slots: []u8,
@@ -57,6 +60,8 @@ pub fn ReaderType(comptime Store: type) type {
             bisection: Bisection,
             /// Where a lookup continues after a chunk without a match.
             resume_offset: ?i64 = null,
+            /// The pacer decides at submission. Later, the first jobs of each tick would starve the others.
+            is_paused: bool,
             needs_big: bool,
             holds_big: bool,
             /// Location of the result in `memory`.
@@ -86,6 +91,7 @@ pub fn ReaderType(comptime Store: type) type {
             reader.queue_head = 0;
             reader.queue_count = 0;
             reader.scan_count = 0;
+            reader.has_background_read = false;
             reader.big_in_use = false;
             reader.big_shrink_ns = limits.never_ns;
             reader.free_first = 0;
@@ -129,6 +135,7 @@ pub fn ReaderType(comptime Store: type) type {
                 .by = by,
                 .value = value,
                 .bisection = .init(stream),
+                .is_paused = query.priority != .client and !store.pacer.can_read(store.io.now_ns()),
                 .needs_big = false,
                 .holds_big = false,
                 .start = 0,
@@ -153,13 +160,19 @@ pub fn ReaderType(comptime Store: type) type {
             return (if (reader.scan_count > 0) pop_except(reader, .headers) else null) orelse pop_except(reader, null);
         }
 
-        /// Dequeues the oldest request of another kind that is not waiting for the `big` buffer.
+        fn can_run(reader: *const Reader, slot: u32) bool {
+            const request = &reader.requests[slot];
+            if (request.needs_big and reader.big_in_use) return false;
+            return request.query.priority == .client or !reader.has_background_read;
+        }
+
+        /// Dequeues the oldest request of another kind that can run.
         fn pop_except(reader: *Reader, kind: ?Kind) ?u32 {
             const capacity: u32 = @intCast(reader.queue.len);
             for (0..reader.queue_count) |nth| {
                 const at = (reader.queue_head + @as(u32, @intCast(nth))) % capacity;
                 const slot = reader.queue[at];
-                if (reader.requests[slot].needs_big and reader.big_in_use) continue;
+                if (!can_run(reader, slot)) continue;
                 if (reader.requests[slot].kind == kind) continue;
                 var hole = at;
                 while (hole != reader.queue_head) {
@@ -191,7 +204,7 @@ pub fn ReaderType(comptime Store: type) type {
         fn has_runnable(reader: *Reader) bool {
             for (0..reader.queue_count) |nth| {
                 const at = (reader.queue_head + nth) % reader.queue.len;
-                if (!reader.requests[reader.queue[at]].needs_big or !reader.big_in_use) return true;
+                if (can_run(reader, reader.queue[at])) return true;
             }
             return false;
         }
@@ -207,6 +220,8 @@ pub fn ReaderType(comptime Store: type) type {
             };
             const request = &reader.requests[slot];
             request.state = .running;
+            const is_for_client = request.query.priority == .client;
+            if (!is_for_client) reader.has_background_read = true;
             reader.scan_count += @intFromBool(request.kind == .headers);
             if (request.needs_big) {
                 reader.big_in_use = true;
@@ -220,7 +235,6 @@ pub fn ReaderType(comptime Store: type) type {
             const start_ns = store.io.now_ns();
             result.status = serve(store, request, target, scratch, &result);
             const end_ns = store.io.now_ns();
-            const is_for_client = request.query.priority == .client;
             if (result.is_uncached and is_for_client) store.pacer.record(.{ .start_ns = start_ns, .end_ns = end_ns });
 
             const needs_big = result.status == .too_small and result.bytes <= reader.big.len and !request.holds_big;
@@ -230,7 +244,11 @@ pub fn ReaderType(comptime Store: type) type {
             defer store.lock.unlock();
 
             reader.scan_count -= @intFromBool(request.kind == .headers);
-            if (result.is_uncached and !is_for_client) store.pacer.record_background(.{ .start_ns = start_ns, .end_ns = end_ns });
+            if (!is_for_client) {
+                if (result.is_uncached) store.pacer.record_background(.{ .start_ns = start_ns, .end_ns = end_ns });
+                reader.has_background_read = false;
+                if (reader.queue_count > 0) store.readers_condition.signal();
+            }
             if (!is_done) {
                 release_big(store, request);
                 request.needs_big = needs_big;
@@ -301,6 +319,7 @@ pub fn ReaderType(comptime Store: type) type {
             defer cursor.deinit();
             defer result.is_uncached = cursor.is_uncached;
 
+            cursor.is_paused = request.is_paused;
             switch (request.kind) {
                 .producer_snapshot, .spans => unreachable,
                 .read, .replica_read => return serve_batches(&cursor, request, target, result),

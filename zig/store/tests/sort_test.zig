@@ -194,8 +194,7 @@ test "sort: an idle reader continues a slow read once, and stops for a request" 
     }
 }
 
-/// Reads all of stream 1, and returns false if the read is deferred.
-fn read_in_background(node: *Node, priority: Priority) !bool {
+fn submit_read(node: *Node, priority: Priority) !void {
     try testing.expectEqual(.ok, Store.Reader.submit(node.log(), .read, 1, .{
         .stream = 1,
         .offset = 0,
@@ -204,6 +203,11 @@ fn read_in_background(node: *Node, priority: Priority) !bool {
         .min_one_batch = true,
         .priority = priority,
     }, .timestamp, 0));
+}
+
+/// Reads all of stream 1, and returns false if the read is deferred.
+fn read_in_background(node: *Node, priority: Priority) !bool {
+    try submit_read(node, priority);
     while (Store.Reader.step(node.log(), 0)) {}
     var done: [1]abi.Completion = undefined;
     try testing.expectEqual(1, (try node.poll(&done)).completions);
@@ -238,6 +242,36 @@ test "sort: background reads yield to clients and wait for a sort, but not forev
             .low_space => store.maintenance.is_space_low = true,
         }
         try testing.expect(try read_in_background(node, if (case == .overdue) .overdue else .background));
+    }
+}
+
+test "sort: a client's read passes the background reads that wait for a running one" {
+    const node = try Node.start(settings);
+    defer node.destroy();
+
+    try fill(node, small, 1);
+    const store = node.log();
+    store.reader.has_background_read = true;
+    for ([_]Priority{ .background, .client }) |priority| try submit_read(node, priority);
+    while (Store.Reader.step(store, 0)) {}
+    try testing.expectEqual(1, store.reader.queue_count);
+    store.reader.has_background_read = false;
+    while (Store.Reader.step(store, 0)) {}
+    try testing.expectEqual(0, store.reader.queue_count);
+}
+
+test "sort: a half-dead segment is not copied while background reads need sorts" {
+    const node = try Node.start(settings);
+    defer node.destroy();
+
+    try fill(node, &@as([3]Piece, @splat(.{ .count = 6, .bytes = 15_000 })), 1);
+    for ([_]u32{ 1, 2 }) |id| try node.trim(id, node.next[id]);
+    node.log().options.merge_bytes_per_s = 1 << 30;
+    node.log().merge.demand_until_ns.raw = node.disk.clock_ns + limits.sort_demand_ns;
+    for ([_]f64{ 0, 1 }) |merges| {
+        run(node, 3000);
+        try testing.expectEqual(merges, (try node.stats()).merges);
+        node.disk.clock_ns += limits.sort_demand_ns;
     }
 }
 
