@@ -106,7 +106,14 @@ async function waitForCleanScrub({ access, victim }: Round): Promise<void> {
     const chunks = readdirSync(join(victim.server.dataDir, "chunks")).filter((name) =>
       name.endsWith(".corrupt"),
     );
-    return (passes >= since.passes + 2 && segments + chunks.length === 0) || { segments, chunks };
+    return (
+      (passes >= since.passes + 2 && segments + chunks.length === 0) || {
+        segments,
+        chunks,
+        passes,
+        since,
+      }
+    );
   });
 }
 
