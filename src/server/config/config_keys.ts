@@ -599,7 +599,7 @@ export const configKeys = {
     pause_grace_ms: integer(
       dataThreadHangMs,
       { min: 0, max: pausedTimeoutMsMax },
-      "Time without a heartbeat before a node is fenced if its machine still acknowledges TCP packets. With 0, and except on Linux, five missed heartbeats always suffice.",
+      "Time without a heartbeat before a node is fenced if its machine still acknowledges TCP packets. With 0, and on systems other than Linux, such a node is treated like an unreachable one.",
     ),
   },
   observability: {
