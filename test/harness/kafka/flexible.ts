@@ -1,4 +1,4 @@
-// Hand-encoded flexible versions of three APIs. They return every tagged field of the response, so
+// Hand-encoded flexible versions of a few APIs. They return every tagged field of the response, so
 // tests can check that a version omits the tags it does not define.
 
 import { BodyWriter, Reader, type Connection } from "./connection.ts";
@@ -125,4 +125,18 @@ export async function produceFlexible(
   });
   response.int32();
   return { error, top: response.tags(), partition };
+}
+
+/** AlterPartitionReassignments v0 for partition 0. Returns the error code. */
+export async function reassign(
+  connection: Connection,
+  topic: string,
+  replicas: readonly number[],
+): Promise<number> {
+  const body = compact(new BodyWriter().int32(30_000).int8(2), topic).int8(2).int32(0);
+  body.int8(replicas.length + 1);
+  for (const node of replicas) body.int32(node);
+  const response = await connection.requestFlexible(45, 0, body.int8(0).int8(0).int8(0));
+  response.int32(); // throttle time
+  return response.int16();
 }

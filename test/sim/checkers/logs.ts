@@ -14,8 +14,8 @@ export function checkLogs(scenario: Scenario): Checker {
   const { image } = scenario.cluster;
   const replicas = new Map<PartitionModel, readonly NodeId[]>();
   return {
-    // An empty partition moves without a reassignment, so nothing copies its producer snapshot
-    // (docs/reference/known_limits.md).
+    // An empty partition moves without a reassignment, so nothing copies its producer snapshot. Kafka 4.4
+    // also stores the retry twice then (test/differential/purged_producers.test.ts).
     onCommitted() {
       for (const { name, partitions } of scenario.createdTopics.values())
         for (const model of partitions) {
