@@ -155,8 +155,10 @@ export function runOutage(scenario: Scenario): void {
 }
 
 /**
- * A node that is cut off from the controller may hold a request, which then extends the bound. A task
- * that reports progress extends only its own.
+ * A node that is cut off from the controller holds a request for up to `proposalWaitMs`
+ * (docs/reference/known_limits.md), which extends the bound while a client waits there. A task that
+ * gets further in a finite job extends only its own, because liveness promises no speed
+ * (docs/development/simulator.md).
  */
 function awaitTasks(scenario: Scenario, isPromised: (task: string) => boolean): void {
   const { clock } = scenario.cluster;

@@ -4,11 +4,20 @@
 import { equal, ok } from "node:assert/strict";
 import { Kafka, logLevel, Partitioners } from "kafkajs";
 import type { Client } from "../../../src/client/client.ts";
-import { waitForGrowth } from "../tasks.ts";
+import { report, type Tasks, waitForGrowth } from "../tasks.ts";
 import type { Fixture, Workload } from "../workload.ts";
 
 const [topic, partitions] = ["kafkajs", 15];
 const padding = "x".repeat(200);
+
+/**
+ * A lost connection, or an error code that the Kafka protocol marks as retriable, such as NOT_COORDINATOR.
+ * kafkajs does not retry EndTxn after those. It wraps the cause when it has run out of retries.
+ */
+function isRetriable(error: unknown): boolean {
+  if (!(error instanceof Error)) return false;
+  return ("retriable" in error && error.retriable === true) || isRetriable(error.cause);
+}
 
 /** Each transaction writes its number to every partition. Every fifth one is aborted. */
 class Load {
@@ -18,9 +27,10 @@ class Load {
   readonly #done: Promise<void>;
   #isStopped = false;
 
-  constructor(address: string) {
+  constructor(address: string, tasks: Tasks) {
     const retry = { initialRetryTime: 20, maxRetryTime: 200, retries: 50 };
     this.#done = this.#run(new Kafka({ brokers: [address], logLevel: logLevel.NOTHING, retry }));
+    tasks.spawn("kafkajs", () => this.#done);
   }
 
   stop(): Promise<void> {
@@ -53,8 +63,10 @@ class Load {
           }
           await Bun.sleep(20);
         }
-      } catch {
-        // kafkajs does not follow a coordinator that moves. The next producer resolves the transaction.
+      } catch (error) {
+        // The next producer resolves the transaction.
+        if (!isRetriable(error)) throw error;
+        report(`  kafkajs starts a new producer after ${String(error)}`);
         await Bun.sleep(100);
       }
       await producer.disconnect();
@@ -62,11 +74,11 @@ class Load {
   }
 }
 
-export async function startKafkaJs({ access, members, plan }: Fixture): Promise<Workload> {
+export async function startKafkaJs({ access, members, plan, tasks }: Fixture): Promise<Workload> {
   const { records = 2000 } = plan.sizes;
   await access.admin.createTopic({ name: topic, partitions });
   await access.fill(topic, partitions * records, padding.length);
-  const load = new Load(members.of(1).address);
+  const load = new Load(members.of(1).address, tasks);
   return {
     topics: [topic],
     waitForProgress: () => waitForGrowth("kafkajs commits", () => [load.committed.length], 3),

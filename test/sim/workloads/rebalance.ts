@@ -67,7 +67,8 @@ export function checkRebalance(scenario: Scenario): Checker {
 
 function* verify(scenario: Scenario): Task {
   const { image } = scenario.cluster;
-  // Other checkers may still create topics or cause a leader change, so one repeat is allowed.
+  // A rebalance ends after three rounds even if the load has changed again (docs/operations/rebalancing.md),
+  // and other checkers still write and create topics. So a second one may move replicas, but no third.
   for (let attempt = 0; attempt < 3; attempt += 1) {
     const before = image.rebalance.id;
     yield* scenario.waitFor(() => {
