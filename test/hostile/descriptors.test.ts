@@ -17,8 +17,11 @@ import { until } from "../harness/until.ts";
 import { batchOf, targetOf } from "./target.ts";
 
 const descriptorsMax = 300;
-/** More than the node has descriptors, and more than Bun's backlog of 512. */
-const burstCount = 600;
+/**
+ * Connections per listener. Each count exceeds the node's free descriptors, and the larger one also Bun's
+ * backlog of 512. Together they fit in this process under `ulimit -n 1024`.
+ */
+const [largeBurst, smallBurst] = [600, descriptorsMax];
 
 /** The connections that wait for `accept`. Source: `rx_queue` of a listening socket in proc_net(5). */
 function backlogOf(port: number): number {
@@ -28,22 +31,29 @@ function backlogOf(port: number): number {
 }
 
 /** Opens the connections while the node is stopped, so that it accepts them in one turn. */
-async function duringBurst<T>(server: Server, send: () => Promise<T>): Promise<T> {
-  const { http, registry } = targetOf(server);
+async function duringBurst<T>(
+  server: Server,
+  busiest: "http" | "registry",
+  send: () => Promise<T>,
+): Promise<T> {
+  const bursts = (["http", "registry"] as const).map((listener) => ({
+    port: targetOf(server)[listener],
+    count: listener === busiest ? largeBurst : smallBurst,
+  }));
   const sockets: Socket[] = [];
   process.kill(server.pid, "SIGSTOP");
   try {
     await until("the node is stopped", () =>
       readFileSync(`/proc/${server.pid}/stat`, "latin1").includes(") T "),
     );
-    for (const port of [http, registry])
-      for (let i = 0; i < burstCount; i += 1)
+    for (const { port, count } of bursts)
+      for (let i = 0; i < count; i += 1)
         sockets.push(
           connect({ port, host: "127.0.0.1", localAddress: "127.0.0.2" }).on("error", () => {}),
         );
     await Promise.all(sockets.map((socket) => once(socket, "connect")));
     // In the SYN queue, idle connections would force SYN cookies on other clients.
-    for (const port of [http, registry]) expect(backlogOf(port)).toBeGreaterThanOrEqual(burstCount);
+    for (const { port, count } of bursts) expect(backlogOf(port)).toBeGreaterThanOrEqual(count);
     const result = send();
     process.kill(server.pid, "SIGCONT");
     return await result;
@@ -72,11 +82,11 @@ test("isolation: a burst of HTTP connections fails no worker, segment or topic",
     // Validating it starts the first batch worker.
     const record = { key: null, value: Buffer.alloc(6_000_000), timestamp: Date.now() };
     const compressed = encodeBatch([record], { codec: "gzip" });
-    expect((await duringBurst(server, () => produce(connection, "a", 0, compressed))).error).toBe(
-      0,
-    );
+    expect(
+      (await duringBurst(server, "http", () => produce(connection, "a", 0, compressed))).error,
+    ).toBe(0);
     const batch = batchOf(900_000);
-    const results = await duringBurst(server, () =>
+    const results = await duringBurst(server, "registry", () =>
       Promise.all([
         createTopic(connection, "b"),
         ...Array.from({ length: 20 }, () => produce(connection, "a", 0, batch)),
