@@ -57,8 +57,10 @@ class Loads {
   corruptNode = -1;
   /** The end of the compacted prefix, and the state there. */
   prefix: { end: number; state: Uint8Array } = { end: 0, state: noBytes };
+  logStart = 0;
+  readonly events: string[] = [];
   producerOf = (base: number): number => base % 7;
-  finishPrefixRead = (): void => {};
+  finishPrefixRead = (_status?: string): void => {};
   readonly #loader: ProducerLoader;
   readonly #copysets: number[][];
   readonly #plans = new Map<number, Plan>();
@@ -72,15 +74,15 @@ class Loads {
     const image = {
       epochsOf: () => epochs,
       epochEnd: () => ({ end: Infinity }),
-      tailStartOf: () => 0,
-      logStartOf: () => 0,
+      tailStartOf: () => this.logStart,
+      logStartOf: () => this.logStart,
       isTransactional: () => this.isTransactional,
       nodeOf: (node: number) => (this.offline.has(node) ? undefined : { state: "active" }),
       slotTopic: () => undefined,
       slotPartition: () => 0,
     };
     const budgets = { state: { capacity: 64 * 100 * batchHeaderBytes } };
-    const effects = { log: () => {} };
+    const effects = { log: (_: string, event: string) => this.events.push(event) };
     let count = 0;
     const peers = {
       send: (to: number, message: Omit<Request, "to">) =>
@@ -99,7 +101,8 @@ class Loads {
       readProducers: () =>
         waitFor((done) => {
           const { end, state } = this.prefix;
-          this.finishPrefixRead = () => done({ status: "ok", bytes: state, searchedTo: end });
+          this.finishPrefixRead = (status = "ok") =>
+            done({ status, bytes: state, searchedTo: end });
         }),
     };
     this.#loader = new ProducerLoader(env as never, peers as never, prefix as never);
@@ -305,6 +308,78 @@ describe("producer loader", () => {
     loads.run();
     loads.expectLoaded(0);
     expect(loads.openCount).toBe(0);
+  });
+
+  /** A compaction up to offset 5 has overtaken a load, whose request for headers is still in flight. */
+  function readingPrefix(state?: Uint8Array): Loads {
+    const loads = new Loads([[0]], 1);
+    loads.producerOf = (base) => base;
+    loads.start(0, 20);
+    loads.respond();
+    loads.prefix = { end: 5, state: state ?? loads.stateAt(5) };
+    loads.tick();
+    return loads;
+  }
+
+  test("a failed read of the last chunk is repeated, and not taken for lost state", () => {
+    const loads = readingPrefix(noBytes);
+    loads.respond();
+    loads.finishPrefixRead("failed");
+    loads.prefix.state = loads.stateAt(5);
+    loads.tick();
+    loads.finishPrefixRead();
+    loads.run();
+    loads.expectLoaded(0);
+    expect(loads.events).toEqual([]);
+  });
+
+  test("the chunk read of a replaced load sends no request", () => {
+    const loads = readingPrefix();
+    loads.start(0, 30);
+    loads.finishPrefixRead();
+    expect(loads.openCount).toBe(1);
+    loads.respond();
+    loads.finishPrefixRead();
+    loads.run();
+    loads.expectLoaded(0);
+  });
+
+  test.each([
+    ["complete", undefined, 0, "out-of-order", []],
+    ["lost", noBytes, 0, "append", ["producers-incomplete"]],
+    ["built after a trim", undefined, 2, "append", []],
+  ] as const)(
+    "an unseen producer may continue only if a chunk's state lacks batches (%s)",
+    (_, state, logStart, kind, events) => {
+      const loads = Object.assign(readingPrefix(state), { logStart });
+      loads.finishPrefixRead();
+      loads.run();
+      expect(loads.tables.get(0)?.validate(99, 0, 3, 1, true).kind).toBe(kind);
+      expect(loads.events).toEqual([...events]);
+    },
+  );
+
+  test("a transactional load continues from a log start offset that has overtaken it", () => {
+    const loads = Object.assign(new Loads([[0]], 1), { isTransactional: true });
+    loads.start(0, 40);
+    loads.respond();
+    loads.logStart = 25;
+    loads.tick();
+    expect(loads.requestTo(0).from).toBe(25);
+    loads.run();
+    expect(loads.tables.get(0)?.validate(39 % 7, 0, 39, 1).kind).toBe("duplicate");
+  });
+
+  test("an uncertain replica gets no request while its last page is being applied", () => {
+    const pageSize = 3 * headersPerStepMax;
+    const loads = Object.assign(new Loads([[0]], 1), { pageSize, isConclusive: false });
+    loads.start(0, pageSize + 1);
+    loads.respond();
+    loads.respond();
+    loads.tick();
+    expect(loads.requestTo(0)).toBeUndefined();
+    loads.run();
+    loads.expectLoaded(0);
   });
 
   test("a paused replica that has repaired a gap is read again", () => {

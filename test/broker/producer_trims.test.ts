@@ -2,12 +2,17 @@
 
 import { describe, expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
-import { slot } from "../../src/base/ids.ts";
+import { offset as offsetOf, slot } from "../../src/base/ids.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
+import { trimSnapshotLevel } from "../../src/core/metadata/metadata.ts";
 import { HeaderReplay } from "../../src/core/partition/producers/header_replay.ts";
 import { ProducerTable } from "../../src/core/partition/producers/producers.ts";
-import { producerSnapshotDelayMs, trimSnapshotWaitMsMax } from "../../src/limits/limits.ts";
-import type { ScriptedNode } from "../sim/scripted.ts";
+import {
+  producerLoadsMax,
+  producerSnapshotDelayMs,
+  trimSnapshotWaitMsMax,
+} from "../../src/limits/limits.ts";
+import type { ScriptedNode, ScriptedOptions } from "../sim/scripted.ts";
 import { batchOf, expire, produceBatch, withTopic } from "./data_requests.ts";
 import { OperatedCluster } from "./operations_fixture.ts";
 
@@ -89,6 +94,110 @@ describe.each(Object.entries(trims))("producer state after %s", (_, trim) => {
     });
     expect(starts).toEqual([0, 3]);
   });
+});
+
+describe("trim barrier", () => {
+  /** Three replicas have three batches, and no snapshot. */
+  function start(options: ScriptedOptions = {}) {
+    const cluster = new OperatedCluster(3, options);
+    cluster.createTopic("t", 1);
+    cluster.runUntilIdle();
+    const leader = cluster.leader();
+    produce(leader, 0, 1, 2);
+    cluster.tick(500, 50);
+    const followers = [...cluster.nodes.values()].filter((node) => node !== leader);
+    const state = () => ({
+      logStart: Number(cluster.image.logStartOf(slot(0))),
+      hasGivenUp: leader.logs.some(({ event }) => event === "trim-without-snapshot"),
+    });
+    const snapshots = () =>
+      followers.map(({ store }): number => store.readProducerSnapshot(slot(0)).at);
+    return { cluster, leader, followers, state, snapshots };
+  }
+
+  /** The result gets the barrier's error code. */
+  function wait(node: ScriptedNode, to: number): number[] {
+    const { broker } = node.node;
+    const codes: number[] = [];
+    broker.begin(node);
+    broker.partitions.trimBarrier.wait(slot(0), offsetOf(to), (code) => codes.push(code));
+    broker.end();
+    node.runUntilIdle();
+    return codes;
+  }
+
+  test("rejects a trim on a follower, or above the high watermark", () => {
+    const { leader, followers } = start();
+    const codes = [wait(leader, 4), ...followers.map((node) => wait(node, 1))];
+    expect(codes).toEqual(Array(3).fill([ErrorCode.NOT_LEADER_OR_FOLLOWER]));
+  });
+
+  test("a leader that is replaced while it waits proposes no trim", () => {
+    const { cluster, leader, followers } = start();
+    for (const node of followers) spyOn(node, "appendProducerSnapshot").mockReturnValue(false);
+    const propose = spyOn(leader, "propose");
+    trims.retention(leader, 3);
+    const codes = wait(leader, 2);
+    cluster.fence(leader.machine.id);
+    cluster.tick(trimSnapshotWaitMsMax, 100);
+    expect(codes).toEqual([ErrorCode.NOT_LEADER_OR_FOLLOWER]);
+    expect(propose.mock.calls.map(([, { kind }]) => kind)).not.toContain("trim");
+  });
+
+  test("waits for a slow sync, and a repeated request stores no second snapshot", () => {
+    const { cluster, leader, followers, state } = start();
+    const appends = followers.map((node) => spyOn(node, "appendProducerSnapshot"));
+    for (const node of followers) node.autoSync = false;
+    const codes = wait(leader, 3);
+    cluster.tick(1000, 50);
+    expect(codes).toEqual([]);
+    for (const node of followers) node.autoSync = true;
+    cluster.runUntilIdle();
+    expect([codes, state().hasGivenUp]).toEqual([[ErrorCode.NONE], false]);
+    for (const append of appends) expect(append).toHaveBeenCalledTimes(1);
+  });
+
+  test("does not wait for followers with full disks", () => {
+    const { leader, followers, state } = start();
+    for (const node of followers) node.post({ kind: "disk-state", isWritable: false });
+    trims.DeleteRecords(leader, 3);
+    expect(state()).toEqual({ logStart: 3, hasGivenUp: true });
+  });
+
+  test("sends a snapshot without waiting for it until the upgrade is finalized", () => {
+    const { leader, state, snapshots } = start({ featureLevel: trimSnapshotLevel - 1 });
+    trims.DeleteRecords(leader, 3);
+    expect(state()).toEqual({ logStart: 3, hasGivenUp: true });
+    expect(snapshots()).toEqual([3, 3]);
+  });
+
+  test("still stores a snapshot whose last batch commits after the timeout", () => {
+    const node = withOldSnapshot();
+    node.autoSync = false;
+    produce(node, 3);
+    const codes = wait(node, 3);
+    node.tick(trimSnapshotWaitMsMax);
+    const snapshotAt = (): number => node.store.readProducerSnapshot(slot(0)).at;
+    expect([codes, snapshotAt()]).toEqual([[ErrorCode.NONE], 1]);
+    node.autoSync = true;
+    node.runUntilIdle();
+    expect(snapshotAt()).toBe(4);
+  });
+});
+
+test("producer state: a replaced disk gets the snapshots of more partitions than it pulls at once", () => {
+  const cluster = new OperatedCluster(3);
+  cluster.createTopic("t", producerLoadsMax / 16 + 4);
+  cluster.runUntilIdle();
+  cluster.fill(1);
+  cluster.tick(producerSnapshotDelayMs + 1000, 500);
+  const { store } = cluster.restart(3, { losesDisk: true });
+  const { slots } = cluster.topic;
+  const waitedMs = cluster.tickUntil(() =>
+    slots.every((each) => store.readProducerSnapshot(slot(each)).at === 1),
+  );
+  // After that time, a leader could have sent them.
+  expect(waitedMs).toBeLessThan(producerSnapshotDelayMs);
 });
 
 test("producer state: a chunk's state gets the deleted batches from the snapshot", () => {

@@ -2,9 +2,10 @@
 
 import { expect, spyOn, test } from "bun:test";
 import { slot as slotOf } from "../../src/base/ids.ts";
-import { trimSnapshotWaitMsMax } from "../../src/limits/limits.ts";
+import { diskStallMs, trimSnapshotWaitMsMax } from "../../src/limits/limits.ts";
 import type { Input } from "../../src/contracts/host/node_contract.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
+import { type Span, spansOf } from "../../src/contracts/log/spans.ts";
 import { ScriptedCluster, type ScriptedNode, type ScriptedOptions } from "../sim/scripted.ts";
 import { mediumValue, steppedTable } from "./compaction_fixture.ts";
 import { batchOf, produceBatch } from "./data_requests.ts";
@@ -135,6 +136,65 @@ test("retention: records without a timestamp expire by the time of their append"
   expect(log.wait(1900)).toBe(0);
   log.writeAt(-1);
   expect([log.wait(1000), log.wait(900), log.wait(1500)]).toEqual([1, 1, 2]);
+});
+
+test("retention: records without a timestamp expire separately, although one span has them", () => {
+  const log = new Log(1);
+  log.configure("retention.ms", 2000);
+  log.writeAt(-1);
+  log.writeAt(-1);
+  log.wait(1900);
+  log.writeAt(-1);
+  log.write(9);
+  expect(log.wait(1000)).toBe(2);
+});
+
+/** Changes what the node's indexes report. Null omits a batch. */
+function editSpans({ store }: ScriptedNode, edit: (span: Span) => Partial<Span> | null): void {
+  const readSpans = store.readSpans.bind(store);
+  store.readSpans = (query) => {
+    const page = readSpans({ ...query, bytesMax: 0 });
+    const spans = spansOf(page)
+      .filter((span) => edit(span) !== null)
+      .flatMap((span) => Object.values({ ...span, ...edit(span) }));
+    return { ...page, spans: Float64Array.from(spans) };
+  };
+}
+
+test("retention: a long check deletes after each GiB, and stops at a batch that contradicts its index", () => {
+  const log = new Log(1);
+  editSpans(log.leader, () => ({ bytes: 2 ** 29, timestamp: 1 }));
+  log.write(9, 9, 9, 0, 9, 9);
+  expect(log.wait()).toBe(2);
+});
+
+test("retention: the batches of another epoch do not count toward retention.bytes", () => {
+  const log = new Log(3);
+  editSpans(log.leader, ({ epoch }) => ({ epoch: epoch - 1, bytes: 100 * batchBytes }));
+  log.write(0, 0, 0, 0);
+  log.configure("retention.bytes", 3 * batchBytes);
+  expect(log.wait()).toBe(1);
+});
+
+test("retention: batches on an offline replica count toward retention.bytes once it returns", () => {
+  const log = new Log(3);
+  log.write(0, 0, 0, 0);
+  const { follower } = log;
+  log.cluster.fence(follower.machine.id);
+  for (const node of log.cluster.nodes.values())
+    if (node !== follower) editSpans(node, ({ start }) => (start === 2 ? null : {}));
+  log.configure("retention.bytes", 3 * batchBytes);
+  expect(log.wait()).toBe(0);
+  log.cluster.unfence(follower.machine.id);
+  expect(log.wait()).toBe(1);
+});
+
+test("retention: a leader whose index read hangs on a full disk uses another replica's", () => {
+  const log = new Log(3);
+  spyOn(log.leader, "readSpans").mockImplementation(() => {});
+  log.write(9, 0);
+  log.leader.post({ kind: "disk-state", isWritable: false });
+  expect([log.wait(), log.wait(diskStallMs)]).toEqual([0, 1]);
 });
 
 test("retention: a check reads no index until something can have expired", () => {

@@ -6,7 +6,7 @@ const percentMin = 80;
 
 /** In these modules, every line must be covered or be an assertion. */
 export function isStrict(path: string): boolean {
-  return /^src\/core\/(raft|replication|coordinator)\//.test(path);
+  return /^src\/core\/(raft|replication|coordinator|partition\/(producers|retention))\//.test(path);
 }
 
 export interface Line {

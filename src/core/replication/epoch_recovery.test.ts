@@ -485,3 +485,14 @@ test.each<[string, (node: Fixture) => void]>([
   node.receive(0, sealed());
   expect(node.proposals).toMatchObject([{ kind: "commit-seal", end: 0 }]);
 });
+
+test("recovery: a duplicate of a batch that has reached its write quorum is not replicated again", () => {
+  const node = new Fixture(recovering);
+  node.receive(0, sealed());
+  node.receive(2, sealed(0, 1));
+  node.receive(2, batchResponse);
+  node.receive(0, stored);
+  expect(node.takeSent("recovery-store")).not.toEqual([]);
+  node.receive(2, batchResponse);
+  expect(node.takeSent()).toEqual([]);
+});

@@ -368,3 +368,15 @@ test("member: a waiting read of a removed replica does not reach the disk", () =
   node.tick();
   expect(node.takeSent("read-response")).toMatchObject([{ result: { kind: "behind" } }]);
 });
+
+test("member: repair of the open epoch waits until the metadata has its truncated high watermark", () => {
+  const node = new Fixture(epochsOf());
+  const release = { kind: "release", storedTo: offset(0), incarnation: 0, slot } as const;
+  node.receive(1, { ...release, epoch: e1, highWatermark: offset(5) });
+  for (const divergedTo of [0, 5]) {
+    node.apply({ ...epochsOf({ ends: [2] }), divergedTo });
+    node.receive(1, { ...release, epoch: e2, highWatermark: offset(3) });
+    node.replicator.member.storeCommitted(slot, batchAt(2), node.effects);
+    expect(node.appended).toEqual(divergedTo === 0 ? [] : [2]);
+  }
+});

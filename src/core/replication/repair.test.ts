@@ -520,3 +520,27 @@ test("repair: a gap passes endless moves, also after a timeout", () => {
   }
   expect(node.appended).toEqual([0]);
 });
+
+test("repair: a batch from another epoch than the requested one is not stored", () => {
+  const node = comparing(1);
+  node.receive(1, digestResponse(1, digestOf(0)));
+  node.receive(1, { ...batchResponse(0), epoch: leaderEpoch(2) });
+  expect(node.appended).toEqual([]);
+  node.receive(1, batchResponse(0));
+  expect(node.appended).toEqual([0]);
+});
+
+test("repair: a peer that returns during a pull is queried for the offsets that no digest had", () => {
+  const node = new Fixture(epochsOf({ ends: [2] }));
+  node.register(2, 1, "fenced");
+  node.tick();
+  node.finishDigest(digestOf());
+  node.receive(1, digestResponse(2, digestOf(0)));
+  expect(node.takeSent("batch-request")).toMatchObject([{ node: 1, base: 0 }]);
+  node.register(2, 1);
+  node.receive(1, batchResponse(0));
+  node.sync();
+  node.tick();
+  node.finishDigest(digestOf(0));
+  expect(node.takeSent("digest-request")).toMatchObject([{ node: 1 }, { node: 2 }]);
+});

@@ -257,3 +257,52 @@ test("partition: the new producers of one request search the owners once", () =>
   expect(searches.mock.calls.length).toBe(1);
   expect(charged.get("user 3")).toBe(101 * (rowBytes + cellBytes));
 });
+
+test("producers: skipped offsets allow no gap for an idempotency key, and none once they have expired", () => {
+  const table = new ProducerTable();
+  const ids = [7, keyedProducerIdMin];
+  for (const [base, id] of ids.entries()) table.recordBatch(id, 0, 0, 1, base, 0, 100);
+  table.markSkipped(5, 100);
+  expect(ids.map((id) => table.validate(id, 0, 3, 1).kind)).toEqual(["append", "out-of-order"]);
+  const firstBatches = [100, 101].map((wall) => {
+    table.expire(wall);
+    return table.validate(8, 0, 3, 1, true).kind;
+  });
+  expect(firstBatches).toEqual(["append", "out-of-order"]);
+});
+
+test("producers: deleted batches of an older epoch are not inherited", () => {
+  const [older, table] = [new ProducerTable(), new ProducerTable()];
+  older.recordBatch(7, 0, 0, 1, 0, 0, 0);
+  table.recordBatch(7, 1, 0, 1, 1, 0, 0);
+  table.inheritDeleted(older, 1);
+  expect([0, 1].map((epoch) => table.validate(7, epoch, 0, 1).kind)).toEqual([
+    "fenced",
+    "duplicate",
+  ]);
+});
+
+test("producers: the oldest idempotency key becomes the newest if a replay meets it again", () => {
+  const table = new ProducerTable();
+  const keys = [0, 1, 2].map((each) => keyedProducerIdMin + each);
+  for (const [base, id] of keys.entries()) table.recordBatch(id, 0, 0, 1, base, 0, 0);
+  table.evictKey(Infinity);
+  table.prepareReplayedKey(keyedProducerIdMin + 1);
+  table.evictKey(Infinity);
+  expect(keys.map((id) => table.has(id))).toEqual([false, true, false]);
+});
+
+test.each([
+  [-1, 0],
+  [0.5, 0],
+  [0, Number.NaN],
+])("producers: a snapshot with offset %p and timestamp %p is rejected", (base, timestamp) => {
+  const table = new ProducerTable();
+  table.recordBatch(7, 0, 0, 1, 0, 0, 0);
+  const state = Buffer.from(table.snapshot());
+  expect(ProducerTable.fromSnapshot(state, 5)).not.toBeNull();
+  // The only batch takes the last 24 bytes.
+  state.writeDoubleLE(base, state.length - 24);
+  state.writeDoubleLE(timestamp, state.length - 16);
+  expect(ProducerTable.fromSnapshot(state, 5)).toBeNull();
+});

@@ -82,3 +82,10 @@ describe("partition: rejected batches", () => {
     expect(rejected.mayOvertake(first, 7, 0, 1)).toBe(false);
   });
 });
+
+test("rejected batches: a late rejection from an older epoch does not replace the current one", () => {
+  const rejected = create();
+  rejected.record(first, 7, 3, 0, 100);
+  rejected.record(first, 7, 2, 9, 100);
+  expect(rejected.mayOvertake(first, 7, 3, 1)).toBe(true);
+});
