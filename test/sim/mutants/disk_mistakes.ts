@@ -33,33 +33,6 @@ export const diskMistakeBugs: readonly PlantedBug[] = [
     overrides: { ...small, upgrade: 0, strategy: "per_partition", diskMistakes: "restore" },
   },
   {
-    name: "any-restart-delays-recovery",
-    description:
-      "a node in a crash loop keeps the recoveries of other nodes waiting for a dead replica",
-    edits: [
-      [
-        "src/core/replication/restarts.ts",
-        "restartedAt + restartSkewMs",
-        "Math.max(...this.restartedAt.values()) + restartSkewMs",
-      ],
-    ],
-    violation: /no progress during the outage/,
-    overrides: {
-      ...small,
-      nodes: 6,
-      partitions: 6,
-      replicationFactor: 3,
-      writeQuorum: 2,
-      strategy: "per_partition",
-      durability: "fsync",
-      faults: "crash",
-      faultIntervalMs: 100,
-      outage: "rack",
-      outageFaults: "dead,restarting",
-      outageMs: 300,
-    },
-  },
-  {
     name: "match-index-never-falls",
     description: "the controller does not resend the entries that a restored node has lost",
     edits: [

@@ -380,4 +380,18 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     test: ["test/broker/second_failure.test.ts", "a batch that only offline nodes have"],
     violation: /error: expect\(received\)/,
   },
+  {
+    name: "any-restart-delays-recovery",
+    description:
+      "a node in a crash loop keeps the recoveries of other nodes waiting for a dead replica",
+    edits: [
+      [
+        "src/core/replication/restarts.ts",
+        "restartedAt + restartSkewMs",
+        "Math.max(...this.restartedAt.values()) + restartSkewMs",
+      ],
+    ],
+    test: ["test/broker/restored_disks.test.ts", "the restarts of an unrelated node"],
+    violation: /error: expect\(received\)/,
+  },
 ];
