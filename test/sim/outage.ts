@@ -79,7 +79,7 @@ export const outageFaults: Readonly<Record<string, Fault>> = {
   },
 };
 
-/** Counts the rebuilds and the new topics that find no active node in a rack or machine. */
+/** Counts the rebuilds, spares and new topics that find no active node in a rack or machine. */
 export function countLostDomains(scenario: Scenario): void {
   const { cluster } = scenario;
   const isEmpty = (domain: readonly SimNode[]): boolean =>
@@ -89,7 +89,13 @@ export function countLostDomains(scenario: Scenario): void {
     onCommitted() {
       const { size } = seen;
       for (const { id } of cluster.image.topics()) seen.add(id);
-      if (seen.size > size && domainsOf(scenario).some(isEmpty)) scenario.count("lostDomains");
+      // A striped table follows the healthy nodes without a rebalance.
+      const isStriped = scenario.parameters.strategy !== "per_partition";
+      for (const slot of isStriped ? [] : slotsOf(scenario))
+        seen.add(`${slot}: ${cluster.image.placementOf(slot).table.members.toSorted().join()}`);
+      if (seen.size === size || !domainsOf(scenario).some(isEmpty)) return;
+      scenario.trace?.(`placed without a domain: ${[...seen].slice(size).join("; ")}`);
+      scenario.count("lostDomains");
     },
     onLog(_node, _level, event, fields) {
       if (event !== "node-lost" || !("node" in fields)) return;
@@ -259,8 +265,8 @@ class Outage {
       return "placement: the voters are still changing";
     if (!this.#leavesController(this.faulty)) return `placement: the voters do not survive ${loss}`;
     if (!this.isTolerated) return null;
-    // A drain, a rebuild or a new topic may have left out a domain, and only a rebalance moves replicas
-    // there (ADR 64).
+    // A drain, a rebuild, a spare or a new topic may have left out a domain, and only a rebalance moves
+    // replicas there (ADR 64).
     const { counters, parameters } = this.#scenario;
     const isRebalanceLate = parameters.autoRebalanceDelayMs > placementTimeoutMs;
     const wasEmptied = "drains" in counters || "lostDomains" in counters;
