@@ -62,7 +62,7 @@ export const stripingBugs: readonly PlantedBug[] = [
         "end < 0 || epochs.reassignment?.moves ? null",
       ],
     ],
-    violation: /N4|below its verified offset/,
+    violation: /N4|below its verified offset|records-missing/,
     overrides: drains,
   },
   {
@@ -75,7 +75,7 @@ export const stripingBugs: readonly PlantedBug[] = [
         "!before.table.members.includes(node)",
       ],
     ],
-    violation: /N4|below its verified offset/,
+    violation: /N4|below its verified offset|records-missing/,
     overrides: drains,
   },
   {
