@@ -42,6 +42,8 @@ const steps: readonly (readonly [args: string, sizes?: string])[] = [
   ["sustained"],
   ["failover --workload kill-leader --vs none"],
   ["failover --workload kill-controller"],
+  ["failover --workload drop-leader"],
+  ["failover --workload drop-controller"],
   ["failover --workload freeze-leader"],
   ["failover --workload freeze-controller"],
   ["crash"],

@@ -9,8 +9,8 @@ import { compare, type Side, warmUp } from "../harness/rounds.ts";
 import { withServers, withTopic } from "../harness/servers.ts";
 import { recordBytes } from "./saturation.ts";
 
-const httpConnections = 32;
-const recordsPerRequest = 100;
+export const httpConnections = 32;
+export const recordsPerRequest = 100;
 const topic = "http";
 
 /** Returns requests per second. Throws unless every request succeeds. */

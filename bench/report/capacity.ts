@@ -1,25 +1,8 @@
 // Generates docs/capacity.md.
 
-import { diskBytesPerSecond } from "../cases/coordinator.ts";
-import { batchesPerNodeSecond } from "../cases/same_load.ts";
-import { recordBytes } from "../cases/saturation.ts";
 import { format, table } from "./markdown.ts";
 import type { Measurements } from "./results.ts";
-
-/** Scaling counts as linear if a record costs ten nodes at most this many times what it costs three. */
-const linearCostMax = 1.25;
-const [large, medium, single] = [
-  "saturation/large-batches/3",
-  "saturation/16k-batches/3",
-  "saturation/single-record/3",
-] as const;
-
-/** The data threads' CPU seconds per GB of values, on all nodes together. */
-const costOf = (measured: Measurements, key: string) =>
-  measured.median(key, "data_threads_s_per_gb");
-
-/** The records per second that fill one core. */
-const ceilingOf = (secondsPerGb: number) => 1e9 / secondsPerGb / recordBytes;
+import { ceilingOf, costOf, designTargets, large, medium, single } from "./targets.ts";
 
 function ceilingTable(measured: Measurements): string {
   const shapes = [
@@ -42,59 +25,6 @@ function example(measured: Measurements): string {
   const ceiling = Number(ceilingOf(cost).toPrecision(2));
   const nodes = Math.max(3, Math.ceil(2e6 / (ceiling / 2)) + 1);
   return `For example, take 2,000,000 records/s of 100 B in 16 KiB batches, with one consumer group. The ceiling is ${format(ceiling)} records/s per node, so plan for ${format(ceiling / 2)}. With the spare, that is ${nodes} nodes.`;
-}
-
-function verdict(isMet: boolean, basis: "measured" | "modeled"): string {
-  return `**${isMet ? basis : "missed"}**`;
-}
-
-function targetTable(measured: Measurements): string {
-  const rate = (key: string, side?: string) => measured.median(key, "records_per_s", side);
-  const [tenMedium, tenLarge] = ["scale/coordinator-16k/10", "scale/coordinator-large/10"];
-  const tenNodes = (key: string) => 10 * ceilingOf(costOf(measured, key));
-  const sameLoad = (size: string) => measured.median("same-load/10", `${size}_s_per_gb`);
-  const growth = sameLoad("ten") / sameLoad("three");
-  const saturatedGrowth = costOf(measured, "scale/16k-batches/10") / costOf(measured, medium);
-  const p99Ms = (nodes: number) => measured.median(`latency/${nodes}`, "p99_us") / 1000;
-  const overEtcd = (key: string) => rate(key) / rate("etcd/3", "etcd");
-  const dedicated = (figure: string) => measured.median("coordinator/9", figure);
-  const led = dedicated("coordinator") / dedicated("per_partition");
-  const ledAtCeiling = led / dedicated("coordinator_cores");
-  return table(
-    ["Target", "Status", "Evidence"],
-    [
-      [
-        "1 million writes/s on 3 nodes",
-        verdict(rate(large) >= 1e6, "measured"),
-        `${format(rate(large))} records/s of 100 B in 1 MB batches, which decide the status, and ${format(rate(medium))} in 16 KiB batches, with fsync.`,
-      ],
-      [
-        "5 million writes/s on 10 coordinator-only nodes",
-        verdict(tenNodes(tenMedium) >= 5e6, "modeled"),
-        `Ten nodes on this machine took ${format(rate(tenMedium))} records/s in 16 KiB batches, which decide the status, and ${format(rate(tenLarge))} in 1 MB batches. At the same cost per record, a core for each data thread would allow ${format(tenNodes(tenMedium))} and ${format(tenNodes(tenLarge))}, without headroom or consumers.`,
-      ],
-      [
-        "Linear scaling to 50 nodes",
-        verdict(Math.max(growth, saturatedGrowth) <= linearCostMax, "modeled"),
-        `Side by side, at a light load of ${batchesPerNodeSecond} batches of 16 KiB per second and node, a record cost the data threads of ten nodes ${format(growth)} times what it cost those of three; we accept ${linearCostMax}. ${measured.isCold("same-load/10", "pyralog") ? "Both had the same warm-up, but were still compiling code. " : ""}When each cluster saturated this machine, which gives ten nodes less load each, the ratio was ${format(saturatedGrowth)}. The worse ratio decides the status. A busy node with more peers [combines fewer messages](scaling.md#what-still-grows). Larger clusters are [only simulated](scaling.md).`,
-      ],
-      [
-        "p99 latency under 1 ms",
-        verdict(Math.max(p99Ms(1), p99Ms(3)) < 1, "measured"),
-        `${format(p99Ms(1))} ms on one node and ${format(p99Ms(3))} ms on three. A minimal server that only writes and syncs took ${format(measured.median("latency/1", "p99_us", "minimal") / 1000)} ms.`,
-      ],
-      [
-        "100 times the throughput of consensus per record",
-        verdict(overEtcd(large) >= 100, "measured"),
-        `${format(overEtcd(large))} times the rate of etcd on three nodes with 1 MB batches, and ${format(overEtcd(single), 2)} times with one record per request.`,
-      ],
-      [
-        "20 to 50 times the partitions on a dedicated coordinator, if disks are the limit",
-        verdict(ledAtCeiling >= 20, "modeled"),
-        `With ${dedicated("storage_nodes")} storage nodes whose disks write ${diskBytesPerSecond / 1e6} MB/s, [a coordinator](concepts/copyset_strategies.md#dedicate-nodes-to-leading) led ${format(led, 2)} times the partitions of a default node. With more storage nodes, its data thread would allow ${format(ledAtCeiling, 2)} times. That falls below 20 with disks faster than ${format(((ledAtCeiling / 20) * diskBytesPerSecond) / 1e6, 2)} MB/s.`,
-      ],
-    ],
-  );
 }
 
 export function capacityPage(measured: Measurements): string {
@@ -121,7 +51,7 @@ ${ceilingTable(measured)}
 
 Each consumer of a backlog adds ${format(costOf(measured, "consume/1") * 100, 2)} ms of the data thread per 100 MB. Consumers at the tail cost more, because their fetches are small. A node at a light load also spends more CPU per batch, because fewer batches share each wakeup and fsync: under the [steady load](performance.md) of 10 MB/s, three nodes together used ${format(measured.median("typical/1-group/3", "cores"), 2)} cores.
 
-The loads use \`acks=all\`, fsync, and uncompressed batches without idempotence or TLS. ${measured.source}
+The loads use \`acks=all\`, fsync, and uncompressed batches without idempotence or TLS. The [method](performance.md#method) names the machine and commits.
 
 ## Check your own cluster
 
@@ -149,8 +79,6 @@ Meanwhile, watch \`rate(pyralog_thread_cpu_seconds_total{thread="pyralog"}[1m])\
 
 ## Design targets
 
-A target is **measured** if real processes reached it, **modeled** if only an extrapolation supports it, and **missed** otherwise. The machine's speed varies by almost a factor of two, which affects the ratios that were not measured side by side.
-
-${targetTable(measured)}
+${designTargets(measured)}
 `;
 }

@@ -32,9 +32,21 @@ test("pages: the README gets its figures, and each target a verdict", () => {
   const pages = pagesOf(measurements([2e6], [4e6]));
   expect(pages["README.md"]).toContain("[0.5 times the CPU]");
   expect<unknown>(pages["docs/capacity.md"]?.match(/(?<=\| \*\*)\w+/g)).toEqual([
-    ...["measured", "missed", "modeled"],
-    ...["missed", "missed", "missed"],
+    ...["met", "missed", "missed", "missed", "met"],
+    ...["missed", "met", "missed"],
+    ...["met", "met", "missed"],
+    ...["modeled", "modeled"],
   ]);
+});
+
+test("pages: the source names each commit, and marks uncommitted changes", () => {
+  const results = readResults(join(root, resultsPath)).map((result) => ({
+    ...result,
+    commit: result.case === "http" || result.workload === "os" ? "bbbbbbbbbbbb+" : "aaaaaaaaaaaa",
+  }));
+  expect(measurementsOf(results).source).toContain(
+    "commit aaaaaaaa (`latency/os`, `http` at bbbbbbbb+),",
+  );
 });
 
 test("pages: the published figures are those of the saved results (bun run bench page)", () => {

@@ -13,11 +13,13 @@ import { rowOf } from "./rows.ts";
 function readme(measured: Measurements): string {
   const milliseconds = (key: string, figure: string) =>
     `about ${format(measured.median(key, figure), 2)} ms`;
-  const { ratio } = rowOf(measured, "", "typical/1-group/1", "cores");
+  const { ratio } = rowOf(measured, "", "typical/1-group/3", "cores");
+  const sustained = rowOf(measured, "", "sustained/1", "mb_per_s");
   const figures = {
     "consume the first record in": milliseconds("test-start/1", "first_record_ms"),
     "partitions take writes again": `about ${format(measured.median("cold/crash/3", "pause_ms") / 1000, 2)} s`,
-    "a node takes": `${format(ratio, 2)} times the CPU`,
+    "three nodes take": `${format(ratio, 2)} times the CPU`,
+    "a throttled volume sustains": `${format(sustained.ratio, 2)} times Kafka's write rate`,
   };
   return Object.entries(figures).reduce(
     (text, [words, figure]) => {

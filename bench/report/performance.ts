@@ -2,6 +2,7 @@
 
 import { cloudLimits } from "../../test/harness/disks/throttled_device.ts";
 import { kafkaVersion } from "../../test/harness/tools/kafka_jars.ts";
+import { httpConnections, recordsPerRequest } from "../cases/http.ts";
 import { partitionCount } from "../cases/partitions.ts";
 import { drawChart } from "./chart.ts";
 import { format, table } from "./markdown.ts";
@@ -66,13 +67,14 @@ export function performancePage(measured: Measurements): string {
   const losses = rows.filter(({ isLoss }) => isLoss).length;
   const of = (key: string, figure: string, side?: string) =>
     format(measured.median(key, figure, side));
-  const gap = (workload: string) => of(`failover/${workload}/3`, "gap_ms");
+  const gap = (fault: string) =>
+    `${of(`failover/${fault}-leader/3`, "gap_ms")} ms (${of(`failover/${fault}-controller/3`, "gap_ms")})`;
   const diskMs = (figure: string) => format(measured.median("latency/1", figure, "minimal") / 1000);
   return `# Performance
 
-This page compares Pyralog with Apache Kafka ${kafkaVersion}, both with default durability: Pyralog acknowledges after fsync, and Kafka does not. All nodes and clients share one small virtual machine, so the ratios say more than the rates. To size a cluster, see [capacity planning](capacity.md).
+This page compares Pyralog with Apache Kafka ${kafkaVersion}, both with default durability: Pyralog acknowledges after fsync, and Kafka does not. All nodes and clients share one small virtual machine, so the ratios say more than the rates. See also [capacity planning](capacity.md).
 
-The ratio is Pyralog's figure divided by Kafka's. It is **bold** where Kafka wins, which is in ${losses} of ${rows.length} rows. ≈ means that the two systems' rounds overlap. † marks a server that was still compiling code, and would do better after a longer warm-up.
+The ratio is Pyralog's figure divided by Kafka's. It is **bold** where Kafka wins: ${losses} of ${rows.length} rows. ≈ means that the two systems' rounds overlap. † marks a server that was still compiling code.
 
 ## On a local disk
 
@@ -87,7 +89,7 @@ ${tableOf(local)}
 
 ## On throttled volumes
 
-The volume is a model of a cloud volume: a local device limited to ${format(cloudLimits.iops)} IOPS and ${cloudLimits.bytesPerSecond / 2 ** 20} MiB/s, with added latency. Scrubbing is off, because the systems share it.
+A local device models a cloud volume: it is limited to ${format(cloudLimits.iops)} IOPS and ${cloudLimits.bytesPerSecond / 2 ** 20} MiB/s, with added latency. Scrubbing is off, because the systems share it.
 
 ${tableOf(onVolumes)}
 
@@ -96,7 +98,7 @@ ${tableOf(onVolumes)}
 
 ## Where Pyralog loses
 
-- **A write waits for the disk.** Here, a minimal server that only writes, syncs and responds has a p50 of ${diskMs("p50_us")} ms and a p99 of ${diskMs("p99_us")} ms. Slower disks raise Pyralog's latency, but not Kafka's. A topic can [skip the fsync](concepts/durability.md).
+- **A write waits for the disk.** Here, a minimal server that only writes, syncs and responds has a p50 of ${diskMs("p50_us")} ms and a p99 of ${diskMs("p99_us")} ms. A topic can [skip the fsync](concepts/durability.md).
 - **Small batches are written twice.** [Sorting](concepts/storage.md#size-its-throughput) them for replays lowers the write rate that a volume sustains.
 - **One thread handles a node's requests.** A Kafka broker uses all its cores, which this machine cannot show. A large machine needs [several Pyralog nodes](operations/machines.md), and one partition cannot exceed [one thread](capacity.md#the-data-thread-ceiling).
 - **Reads are copied.** Kafka uses \`sendfile\` on plaintext connections, while Pyralog reads and verifies stored batches first.
@@ -106,9 +108,9 @@ These results do not cover separate machines, TLS, compaction or tiered storage.
 
 ## Pyralog alone
 
-- In an empty cluster, a leader crash pauses writes for ${gap("kill-leader")} ms, or ${gap("kill-controller")} ms if it was also the controller.
-- If a leader freezes, another node accepts writes after ${gap("freeze-leader")} ms, or ${gap("freeze-controller")} ms if it was also the controller. A connected client also waits for its own timeout.
-- An idle node uses ${of("startup/1", "rss_mb")} MB. With ${format(partitionCount)} partitions, it uses ${of("partitions/1", "rss_mb")} MB and restarts after \`kill -9\` in ${of("partitions/1", "restart_ms")} ms.
+- In an empty cluster, a failover takes ${gap("kill")} after a crash, ${gap("drop")} with dropped packets, and ${gap("freeze")} for a frozen process, which gets \`raft.pause_grace_ms\`. The figures in parentheses are for the controller. Except after a crash, connected clients also await their own timeout.
+- Over ${httpConnections} HTTP connections, a node writes ${of("http/1", "single_writes_per_s")} JSON records of 100 B per second. With ${recordsPerRequest} per request, it writes ${of("http/1", "batched_writes_per_s")} and reads ${of("http/1", "reads_per_s")}.
+- An idle node uses ${of("startup/1", "rss_mb")} MB. With ${format(partitionCount)} partitions and a 4 GiB limit, it uses ${of("partitions/1", "rss_mb")} MB and restarts after \`kill -9\` in ${of("partitions/1", "restart_ms")} ms.
 - In a [test](getting_started/testing.md), a group consumes its first record ${of("test-start/1", "first_record_ms")} ms after \`start()\`.
 
 ## Method

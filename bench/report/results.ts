@@ -42,13 +42,26 @@ export function samplesOf(result: Result, side: string, figure: string): readonl
 
 /** What the pages are generated from. */
 export interface Measurements {
-  /** Names the commit and the machine. */
+  /** Names the commits and the machine. */
   readonly source: string;
   /** Throws if the figure was not measured. */
   samples(key: string, figure: string, side?: string): readonly number[];
   median(key: string, figure: string, side?: string): number;
   /** Whether JIT compilation still took much of the side's CPU. */
   isCold(key: string, side: string): boolean;
+}
+
+/** Names the commit of the first result, and the cases that were measured at each other commit. */
+function commitsOf(results: readonly Result[]): string {
+  const byCommit = Map.groupBy(results, ({ commit }) => commit.replace(/(?<=^\w{8})\w+/, ""));
+  const [first, ...others] = Array.from(byCommit, ([commit, own], index) => {
+    const names = own.map((result) => {
+      const isWhole = results.every((each) => each.case !== result.case || own.includes(each));
+      return `\`${isWhole ? result.case : `${result.case}/${result.workload}`}\``;
+    });
+    return index === 0 ? commit : `${[...new Set(names)].join(", ")} at ${commit}`;
+  });
+  return `commit ${first}${others.length > 0 ? ` (${others.join("; ")})` : ""}`;
 }
 
 export function measurementsOf(results: readonly Result[]): Measurements {
@@ -59,11 +72,11 @@ export function measurementsOf(results: readonly Result[]): Measurements {
     if (found === undefined) throw new Error(`${key} has no ${figure} of ${side}`);
     return found;
   };
-  const { commit, cpus, cpu, memory_gb, fs } = elementAt(results, 0);
+  const { cpus, cpu, memory_gb, fs } = elementAt(results, 0);
   const rounds = sum(results.map((result) => result.rounds));
   const disturbed = rounds - sum(results.map((result) => result.quiet_rounds));
   return {
-    source: `All figures come from \`bun run bench release\` at commit ${commit.slice(0, 8)}, on ${cpus} cores (${cpu}) with ${memory_gb} GB of memory and ${fs}. Other processes disturbed ${disturbed} of ${rounds} rounds.`,
+    source: `The steps of \`bun run bench release\` ran at ${commitsOf(results)}, on ${cpus} cores (${cpu}) with ${memory_gb} GB of memory and ${fs}. Other processes disturbed ${disturbed} of ${rounds} rounds.`,
     samples,
     median: (key, figure, side) => median(samples(key, figure, side)),
     isCold: (key, side) => median(find(key, "jit_share", side) ?? [0]) >= warmJitShare,
