@@ -18,7 +18,7 @@ const partitionCount = 12;
 /** The last version for which confluent-kafka 1.9 has a wheel. */
 const pythonVersion = "3.10";
 /** This client accepts a leader only with a higher epoch. A second one starts on a cut-off node. */
-const [strictClient, lateClient] = ["librdkafka-2.5.3", "librdkafka-2.5.3-late"];
+const [strictClient, lateClient] = ["confluent-kafka-2.5.3", "confluent-kafka-2.5.3-late"];
 
 /** Returns the command of each client. */
 export async function installClientVersions(): Promise<Record<string, string[]>> {
@@ -42,7 +42,7 @@ export async function installClientVersions(): Promise<Record<string, string[]>>
   for (const version of ["1.9.2", "2.2.0", "2.5.3", "2.16.2"]) {
     const path = pipInstall([`--python-version=${pythonVersion}`, `confluent-kafka==${version}`]);
     const program = [join(python, "bin/python3"), join(import.meta.dir, "round_trip.py")];
-    commands[`librdkafka-${version}`] = ["env", `PYTHONPATH=${path}`, ...program];
+    commands[`confluent-kafka-${version}`] = ["env", `PYTHONPATH=${path}`, ...program];
   }
   for (const version of ["2.8.2", "3.9.1"]) {
     const libs = libsOf(["org.apache.kafka", "kafka-clients", version]);

@@ -14,8 +14,9 @@ async function produce() {
     const value = String(Date.now());
     const messages = Array.from({ length: Number(partitionCount) }, (_, partition) => ({ partition, value }));
     try {
-      await producer.send({ topic, messages, acks: -1 });
-      for (const { partition } of messages) report("wrote", partition, value);
+      // A retry can omit partitions, also with Kafka (docs/reference/tested_clients.md).
+      const results = await producer.send({ topic, messages, acks: -1 });
+      for (const { partition } of results) report("wrote", partition, value);
     } catch (error) {
       console.log(String(error));
     }
