@@ -29,7 +29,7 @@ export const defaultRuns: readonly (readonly string[])[] = [
     ...["src", "broker", "test/sim/explore", "http", "cli", "server"],
     ...filesIn("access", "audit cluster routes"),
     ...filesIn("authentication", "config http sasl"),
-    ...filesIn("cli", "bench running test_cluster transfer"),
+    ...filesIn("cli", "bench rebalance running slow_node test_cluster transfer"),
     ...filesIn("client", "admin_retries client faults hanging_transactions"),
     ...filesIn("cluster", "cutover direct_reads disaster_recovery group_consumers"),
     ...filesIn("cluster", "machines mirror queues"),

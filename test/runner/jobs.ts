@@ -91,9 +91,9 @@ function shareProcesses(jobs: readonly Job[]): readonly Job[] {
 
 /**
  * Returns the jobs of `tiers` and the setup steps they need, in table order. `filters` are suite
- * names, files or folders; an empty list selects everything. A file that is named explicitly runs in
- * the tier of its suite too. Throws if a filter matches no job. `isWanted` sees each match once,
- * in order, and can leave it out.
+ * names, files or folders; an empty list selects everything. A file or a system command that is named
+ * explicitly runs in the tier of its suite too. Throws if a filter matches no job. `isWanted` sees each
+ * match once, in order, and can leave it out.
  */
 export function selectJobs(
   suites: readonly Suite[],
@@ -108,7 +108,9 @@ export function selectJobs(
     const matches = all.filter((job) =>
       tiers.includes(job.tier)
         ? job.suite.name === filter || `${job.target}/`.startsWith(`${path}/`)
-        : job.suite.kind === "files" && job.tier === job.suite.tier && job.target === path,
+        : (job.suite.kind === "files" || job.tier === "system") &&
+          job.tier === job.suite.tier &&
+          job.target === path,
     );
     if (matches.length === 0) {
       throw new SetupError(`"${filter}" matches no ${tiers.join(" or ")} test; see --list`);

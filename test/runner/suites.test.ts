@@ -36,6 +36,11 @@ test("runner: every test script is run by a suite, directly or through another f
   expect(orphans, "add a suite for each script to test/runner/suites.ts").toEqual([]);
 });
 
+test("runner: the static checks of the system tier run when they are named", () => {
+  const names = ["lint", "types", "knip"];
+  expect(selectJobs(suites, ["plain"], names).map(({ target }) => target)).toEqual(names);
+});
+
 test("runner: a job that is left out needs no setup", () => {
   const jobs = selectJobs(suites, ["long"], ["counts", "abi"], ({ target }) => target === "abi");
   expect(jobs.map(({ target }) => target)).toEqual(["zig-build", "abi"]);

@@ -86,12 +86,17 @@ const slowFiles = [
   "test/server/{registry_requests,rpc_memory}.test.ts",
 ];
 const notSlow = slowFiles.map((pattern) => `!${pattern}`).join(" ");
-const slowCommands = "test/cli/{bench,running,test_cluster,transfer}.test.ts";
+const slowCommands = "test/cli/{bench,rebalance,running,slow_node,test_cluster,transfer}.test.ts";
 const slowBroker = `test/broker/{${[
   ...["compaction_costs", "compaction_memory", "compaction_oversized", "compaction_steps"],
   ...["remote_compaction", "remote_costs", "remote_limits", "remote_manifests", "remote_replay"],
   ...["fetch_sessions", "group_steps", "groups_fuzz", "history_costs", "wide_assignments"],
+  ...["amplification", "fetch_costs", "many_partitions", "metadata_costs", "request_costs"],
+  ...["group_memory", "share_limits", "slot_reuse", "state_memory"],
+  ...["bucket_claims", "consumer_group_fuzz", "producer_loads", "transaction_floods"],
 ].join()}}.test.ts`;
+const slowSim = "test/sim/availability.test.ts";
+const slowCore = "src/core/metadata/plan/plan_{costs,limits}.test.ts";
 const exhaustiveCodecs = "test/wire/codec.test.ts";
 const helmChart = "test/release/chart.test.ts";
 const featureClusters = "test/{access,authentication,registry}/cluster.test.ts";
@@ -122,14 +127,14 @@ export const suites: readonly Suite[] = [
 
   plain.command("zig", "Zig unit tests", zigTests, background),
   plain.command("format", "biome", "bun node_modules/@biomejs/biome/bin/biome format", background),
-  plain.command(
+  system.command(
     "lint",
     "oxlint",
     "bun node_modules/oxlint/bin/oxlint --type-aware --quiet",
     typeChecker,
   ),
-  plain.command("types", "tsc", "bun node_modules/typescript/bin/tsc --checkers 1", typeChecker),
-  plain.command(
+  system.command("types", "tsc", "bun node_modules/typescript/bin/tsc --checkers 1", typeChecker),
+  system.command(
     "knip",
     "unused files, exports and packages",
     "bun node_modules/knip/bin/knip-bun.js",
@@ -144,15 +149,25 @@ export const suites: readonly Suite[] = [
   plain.command("rpc", "generated RPC code is current", "bun run rpc --check"),
 
   plain.files("broker", "broker on in-memory disks", `test/broker !${slowBroker}`, inProcess),
-  plain.files("sim", "simulators", "test/sim !test/sim/{explore,mutants,scaling}", inProcess),
+  plain.files(
+    "sim",
+    "simulators",
+    `test/sim !test/sim/{explore,mutants,scaling} !${slowSim}`,
+    inProcess,
+  ),
   plain.files("explore", "exhaustive searches of small clusters", "test/sim/explore", cpuBound),
   system.files(
     "broker-full",
     "the broker at scale and under random requests",
-    slowBroker,
+    `${slowBroker} ${slowSim} ${slowCore}`,
     inProcess,
   ),
-  plain.files("core", "tests next to the code without I/O", `proto ${pureModules}`, inProcess),
+  plain.files(
+    "core",
+    "tests next to the code without I/O",
+    `proto ${pureModules} !${slowCore}`,
+    inProcess,
+  ),
   plain.files("planted", "planted bugs", "test/sim/mutants test/engine", cpuBound),
   plain.files("engine", "Zig against TypeScript", "test/zig", cpuBound),
   plain.files("wire", "protocol codecs", `test/wire !${exhaustiveCodecs}`, cpuBound),

@@ -137,7 +137,8 @@ for (const [tag, seeds] of [
   });
 
 test.each([
-  ["", 12],
+  ["", 3],
+  ["[system] ", 12],
   ["[long] ", 50],
 ])("%scluster: %d nodes survive crashes and partitions", (_, nodes) => {
   const overrides = {
