@@ -81,6 +81,8 @@ const slowFiles = [
   "test/client/package.test.ts",
   "test/e2e/{batch_validation,concurrent_fetch,limits,memory_limits}.test.ts",
   "test/fuzz/live.test.ts",
+  // Under `ulimit -n 1024`, a node accepts fewer connections without a login than this test opens.
+  "test/hostile/login_burst.test.ts",
   "test/http/search.test.ts",
   "test/registry/{hostile,repetition,restore}.test.ts",
   "test/server/{registry_requests,rpc_memory}.test.ts",
@@ -257,7 +259,12 @@ export const suites: readonly Suite[] = [
     `test/authentication !${featureClusters}`,
     executable,
   ),
-  plain.files("isolation", "hostile clients on each listener", "test/hostile", executable),
+  plain.files(
+    "isolation",
+    "hostile clients on each listener",
+    `test/hostile ${notSlow}`,
+    executable,
+  ),
   plain.files("server", "startup, shutdown, reload and TLS", `test/server ${notSlow}`, executable),
   plain.files(
     "unit",
