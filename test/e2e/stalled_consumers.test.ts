@@ -39,9 +39,9 @@ function addStalledConsumer(): Promise<void> {
   const socket = connect({ host, port: Number(port) }, () => {
     socket.pause();
     const framed = Buffer.concat([new BodyWriter().int32(request.length).done(), request]);
-    socket.write(Buffer.concat(Array.from({ length: requestsPerClient }, () => framed)), () =>
-      resolve(),
-    );
+    socket.write(Buffer.concat(Array.from({ length: requestsPerClient }, () => framed)));
+    // Until it responds, the node may not have charged them, and the caller would add too many.
+    socket.once("readable", resolve);
   });
   socket.on("error", reject);
   stalledSockets.push(socket);
