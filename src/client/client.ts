@@ -123,9 +123,7 @@ export class Client implements AsyncDisposable {
 
   /** Creates a producer with its own producer ID, buffer and ordering. */
   producer(options: ProducerOptions = {}): Producer {
-    const producer = new Producer(this.#network, options);
-    this.#producers.add(producer);
-    return producer;
+    return keepUntilClosed(this.#producers, new Producer(this.#network, options));
   }
 
   /** The last broker error for a batch that is waiting for a retry, in any producer; or null. */
@@ -136,9 +134,7 @@ export class Client implements AsyncDisposable {
 
   /** Creates a consumer with manually assigned partitions. Iterate over it to read. */
   consumer(assignments: readonly Assignment[], options: ConsumerOptions = {}): Consumer {
-    const consumer = new Consumer(this.#network, assignments, options);
-    this.#consumers.add(consumer);
-    return consumer;
+    return keepUntilClosed(this.#consumers, new Consumer(this.#network, assignments, options));
   }
 
   /** Joins a consumer group (KIP-848). Iterate over the result to read this member's partitions. */
@@ -147,9 +143,10 @@ export class Client implements AsyncDisposable {
     topics: readonly string[],
     options: GroupConsumerOptions = {},
   ): GroupConsumer {
-    const consumer = new GroupConsumer(this.#network, group, topics, options);
-    this.#groupConsumers.add(consumer);
-    return consumer;
+    return keepUntilClosed(
+      this.#groupConsumers,
+      new GroupConsumer(this.#network, group, topics, options),
+    );
   }
 
   /** Creates a member of a share group (KIP-932). Iterate over it to join and to handle its records. */
@@ -158,9 +155,10 @@ export class Client implements AsyncDisposable {
     topics: readonly string[],
     options: ShareConsumerOptions = {},
   ): ShareConsumer {
-    const consumer = new ShareConsumer(this.#network, group, topics, options);
-    this.#groupConsumers.add(consumer);
-    return consumer;
+    return keepUntilClosed(
+      this.#groupConsumers,
+      new ShareConsumer(this.#network, group, topics, options),
+    );
   }
 
   /** Flushes the producers, then closes the consumers and the connections. */
@@ -178,4 +176,13 @@ export class Client implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     await this.close();
   }
+}
+
+function keepUntilClosed<T extends { onClosed: (() => void) | undefined }>(
+  open: { add(each: NoInfer<T>): unknown; delete(each: NoInfer<T>): unknown },
+  created: T,
+): T {
+  open.add(created);
+  created.onClosed = () => void open.delete(created);
+  return created;
 }

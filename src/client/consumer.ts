@@ -164,6 +164,8 @@ type FetchResponse = ResponseOf<typeof apis.Fetch>;
 type PartitionResponse = FetchResponse["responses"][number]["partitions"][number];
 
 export class Consumer implements AsyncIterable<ConsumedBatch> {
+  /** Called when `close` has finished. @internal */
+  onClosed: (() => void) | undefined;
   readonly #network: Network;
   readonly #options: Required<Omit<ConsumerOptions, keyof RetryOptions>>;
   readonly #retries: RetryPolicy;
@@ -300,6 +302,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
     clearTimeout(this.#discoveryTimer);
     if (!this.#options.untilEnd) this.#network.disconnect(this.#purpose);
     this.#wake();
+    this.onClosed?.();
   }
 
   /**

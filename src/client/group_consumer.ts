@@ -74,6 +74,8 @@ function heartbeatTransport(network: Network, retries: RetryPolicy): HeartbeatTr
 }
 
 export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
+  /** Called when `close` has finished. @internal */
+  onClosed: (() => void) | undefined;
   readonly #network: Network;
   readonly #group: string;
   readonly #options: GroupConsumerOptions;
@@ -197,7 +199,7 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
   /** Stops, commits and leaves the group. Rejects if the commit fails or takes over 20 s. */
   close(): Promise<void> {
     this.stop();
-    this.#closed ??= this.#commitAndLeave();
+    this.#closed ??= this.#commitAndLeave().finally(this.onClosed);
     return this.#closed;
   }
 

@@ -120,6 +120,8 @@ interface Leader {
 }
 
 export class Producer {
+  /** Called when `close` has finished. @internal */
+  onClosed: (() => void) | undefined;
   readonly #network: Network;
   readonly #options: Required<ProducerOptions>;
   readonly #topics = new Map<string, Topic>();
@@ -236,6 +238,7 @@ export class Producer {
     await this.flush();
     this.#closed = true;
     if (this.#timer !== null) clearTimeout(this.#timer);
+    this.onClosed?.();
   }
 
   #topic(name: string, now: number): Topic {

@@ -60,6 +60,8 @@ const fencingErrors: ReadonlySet<number> = new Set([
 ]);
 
 export class ShareConsumer implements AsyncIterable<SharedRecord> {
+  /** Called when `close` has finished. @internal */
+  onClosed: (() => void) | undefined;
   readonly #network: Network;
   readonly #member: { readonly groupId: string; readonly memberId: string };
   readonly #topics: readonly string[];
@@ -168,7 +170,7 @@ export class ShareConsumer implements AsyncIterable<SharedRecord> {
       await Promise.all(this.#loops.values());
       // If this fails, the member's session times out.
       if (this.#epoch > 0) await Promise.allSettled([this.#heartbeat(-1)]);
-    })();
+    })().finally(this.onClosed);
     return this.#closed;
   }
 

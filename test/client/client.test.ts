@@ -43,6 +43,20 @@ async function readAll(topic: string, reader = client): Promise<string[][]> {
   return found;
 }
 
+test("client: it does not keep the producers and consumers that have closed", async () => {
+  const owner = new Client({ bootstrap: [server.address] });
+  const closed = [
+    owner.producer(),
+    owner.consumer([{ topic: "t" }]),
+    owner.groupConsumer("g", ["t"]),
+    owner.shareConsumer("q", ["t"]),
+  ];
+  for (const each of closed) await each.close();
+  const spies = [...closed, owner.producer()].map((each) => spyOn(each, "close"));
+  await owner.close();
+  expect(spies.map(({ mock }) => mock.calls.length)).toEqual([0, 0, 0, 0, 1]);
+});
+
 test("client: a record round-trips with its key, headers and timestamp", async () => {
   await client.admin.createTopic({ name: "whole", partitions: 3 });
   const producer = client.producer();
