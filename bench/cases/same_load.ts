@@ -12,7 +12,7 @@ import { recordBytes, recordsPer16k, scaleSettings } from "./saturation.ts";
 const topic = "same-load";
 const partitionsPerNode = 12;
 /** Thirteen nodes at this rate do not fill two cores. */
-export const batchesPerNodeSecond = 48;
+const batchesPerNodeSecond = 48;
 
 /** Sends `rounds` batches to each partition. The cost excludes what idle data threads use. */
 async function measureCost(system: System, rounds: number, isPaced: boolean) {
