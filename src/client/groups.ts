@@ -42,13 +42,21 @@ export class Groups {
    */
   async list(): Promise<readonly GroupSummary[]> {
     return this.#network.withRetries(async () => {
-      const responses = await this.#network.eachNode(async (node, id) => ({
-        id,
-        ...(await admin.listGroups(node)),
-      }));
-      const found = responses
-        .flatMap(({ groups }) => groups)
-        .sort((a, b) => (a.group < b.group ? -1 : 1));
+      const responses = await this.#network.eachNode(async (node, id) => {
+        // A node omits, without an error, the groups of a partition that it has yet to get or has just lost.
+        const before = await this.#network.partitionsAt(node, offsetsTopic);
+        const response = await admin.listGroups(node);
+        const after = await this.#network.partitionsAt(node, offsetsTopic);
+        const hasLed = (partition: number): boolean =>
+          before[partition]?.leader === id &&
+          before[partition].leaderEpoch === after[partition]?.leaderEpoch;
+        return { id, hasLed, ...response };
+      });
+      const found = [
+        ...new Map(
+          responses.flatMap(({ groups }) => groups.map((each) => [each.group, each] as const)),
+        ).values(),
+      ].sort((a, b) => (a.group < b.group ? -1 : 1));
       const successful = responses.filter(({ errorCode }) => errorCode === ErrorCode.NONE);
       const { topics } = await this.#network.cluster([offsetsTopic]);
       const partitions = topics.flatMap((topic) => topic.partitions);
@@ -56,7 +64,8 @@ export class Groups {
       if (partitions.length === 0)
         for (const { errorCode } of responses) check(errorCode, "groups");
       const missing = partitions.filter(
-        ({ leader }) => !successful.some(({ id }) => id === leader),
+        ({ leader, partition }) =>
+          !successful.some(({ id, hasLed }) => id === leader && hasLed(partition)),
       );
       if (missing.length > 0)
         throw new IncompleteListError(found, missing.length, partitions.length);

@@ -308,6 +308,13 @@ export class Network {
     return responses;
   }
 
+  /** The partitions of a topic as this connection's node sees them. Empty if it reports no such topic. */
+  async partitionsAt(connection: Connection, name: string): Promise<TopicMetadata["partitions"]> {
+    const version = connection.versionOf(apis.Metadata, 12);
+    const { topics } = await connection.request(apis.Metadata, version, metadataRequest([name]));
+    return topics.flatMap((topic) => topicOf(topic).partitions);
+  }
+
   async controller(): Promise<Connection> {
     if (this.#controller < 0) await this.#metadata([]);
     return this.#controller < 0 ? this.any() : this.node(this.#controller);
