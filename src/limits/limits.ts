@@ -337,7 +337,11 @@ export const replicationFactorMax = 31;
  */
 export const leaderRebalanceIntervalMs = 300_000;
 export const leaderRebalancePartitionsMax = 10_000;
-/** How often leaderships move back to a node, and how many it recovers at once. */
+/**
+ * How often leaderships move back to a node, and how many it recovers at once. A restarted node that
+ * gets hundreds at once pauses them all for seconds. The rest keep their present leaders meanwhile, so
+ * a third of 10,000 partitions return in about 35 s.
+ */
 export const leadershipReturnIntervalMs = 500;
 export const leadershipReturnsMax = 50;
 /** The age that a partition's epoch needs before a return or a rebalance changes its leader. */
