@@ -91,6 +91,7 @@ function parse(args: readonly string[]): Options {
 interface Sample {
   readonly seconds: number;
   readonly diskBytes: number;
+  /** Without mapped files: the kernel may evict them at any time, which would hide a leak. */
   readonly rssBytes: number;
   readonly memory: ResidentMemory;
   readonly descriptors: number;
@@ -216,7 +217,7 @@ async function observe(system: System, port: number, options: Options, load: rea
     samples.push({
       seconds,
       diskBytes: bytes,
-      rssBytes: system.rssBytes(),
+      rssBytes: memory.heaps + memory.code + memory.native,
       memory,
       descriptors: descriptorCount(system.pid),
       liveRecords: live,
