@@ -55,17 +55,20 @@ export const intendedDifferences: readonly IntendedDifference[] = [
       hasErrors(d, "UNRELEASED_INSTANCE_ID", "NONE") && d.command.includes('"isRestart":false'),
   },
   {
-    title: "An upgrade to KIP-848 finishes a pending rebalance",
+    title: "A KIP-848 member without a subscription joins during a rebalance",
     behavior:
-      "Upgrading a classic group during a rebalance always raises the group epoch and computes a new assignment. Kafka keeps the epoch if the joining member subscribes to nothing.",
-    reason: "The old assignment can lack the partitions of a member that has left.",
+      "Upgrading a classic group during a rebalance always raises the group epoch and computes a new assignment. Kafka keeps the epoch if the joining member subscribes to nothing. If such a member joins right after another has left, Kafka can also empty the target assignments of the remaining members.",
+    reason: "Some partitions would have no consumer.",
     endsSequence: true,
     example: { family: "consumer-groups", seed: 23 },
     matches: (d) =>
-      /^Join .*"topics":\[\]/.test(d.command) &&
-      d.history.includes("JoinGroup") &&
-      d.path === "/memberEpoch" &&
-      d.pyralog === Number(d.kafka) + 1,
+      (/^Join .*"topics":\[\]/.test(d.command) &&
+        d.history.includes("JoinGroup") &&
+        d.path === "/memberEpoch" &&
+        d.pyralog === Number(d.kafka) + 1) ||
+      (/^Leave.*^Join [^\n]*"topics":\[\]/ms.test(d.history) &&
+        d.path.endsWith("/targetAssignment/topicPartitions/$t") &&
+        d.kafka === undefined),
   },
   {
     title: "A classic heartbeat detects new partitions",
@@ -90,7 +93,9 @@ export const intendedDifferences: readonly IntendedDifference[] = [
     matches: (d) =>
       /^JoinGroup.*^Leave(Group)? \{"name":"[abc]"(?!.*^JoinGroup)/ms.test(d.history) &&
       ((d.api === "Heartbeat" && hasErrors(d, "NONE", "REBALANCE_IN_PROGRESS")) ||
-        (/\/members\/\w+\/assignment\/topicPartitions\//.test(d.path) && d.pyralog === undefined)),
+        // A partition that only Kafka lists shifts the rest of the sorted list.
+        (/\/members\/\w+\/assignment\/topicPartitions\//.test(d.path) &&
+          (d.pyralog === undefined || Number(d.kafka) < Number(d.pyralog)))),
   },
   {
     title: "A share group stores its start offset before its first fetch returns",
@@ -254,12 +259,13 @@ export const intendedDifferences: readonly IntendedDifference[] = [
   {
     title: "Duplicate entries in a request",
     behavior:
-      "OffsetFetch, FindCoordinator, DescribeTopicPartitions and DeleteTopics return one result for an entry that is listed twice, and ListOffsets returns its error twice. Kafka does the opposite.",
+      "OffsetFetch, FindCoordinator, DescribeTopicPartitions and DeleteTopics return one result for an entry that is listed twice, and ListOffsets and a verifying AddPartitionsToTxn return theirs twice. Kafka does the opposite.",
     reason:
       "Clients look results up by name. Repeating large results would let a small request cause a huge response.",
     matches: (d) =>
       d.path.endsWith("'") &&
-      /OffsetFetch|FindCoordinator|DeleteTopics|DescribeTopicP|ListOffsets/.test(d.api),
+      (/OffsetFetch|FindCoordinator|DeleteTopics|DescribeTopicP|ListOffsets/.test(d.api) ||
+        d.command.includes('"verifyOnly":true')),
   },
   {
     title: "Incidental response fields",
