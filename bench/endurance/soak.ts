@@ -31,7 +31,10 @@ import { memoryParts, type ResidentMemory, splitResidentMemory } from "./residen
 const partitions = 6;
 const sampleSeconds = 5;
 const retentionSeconds = 60;
-/** Maximum growth after the warm-up that counts as flat, as a fraction of the median. */
+/**
+ * Maximum growth after the warm-up that counts as flat, as a fraction of the median. Native memory
+ * takes about 45 minutes to level off, so look for a slow leak with `--minutes 120 --warmup 60`.
+ */
 const driftMax = { disk: 0.01, rss: 0.05 };
 /** Retention and a merge may each hold one more file at the moment of a sample. */
 const descriptorGrowthMax = 2;
