@@ -49,6 +49,20 @@ test("http: operations and objects have names, and integers have a width", async
   expect(body.components.schemas.ConsumerRecord.properties.offset.format).toBe("int64");
 });
 
+test("http: every integer in a request has a range, because its width is not validated", async () => {
+  const { body } = await get(`${base}/openapi.json`);
+  const unbounded: string[] = [];
+  JSON.stringify(body.paths, (key, value) => {
+    if (key === "responses") return undefined;
+    if (key === "$ref") return body.components.schemas[value.split("/").at(-1)];
+    const isInteger = [value?.type].flat().includes("integer");
+    if (isInteger && !value.enum && ![value.minimum, value.maximum].every(Number.isSafeInteger))
+      unbounded.push(`${key}: ${JSON.stringify(value)}`);
+    return value;
+  });
+  expect(unbounded).toEqual([]);
+});
+
 test("http: an optional field may be null", async () => {
   const post = async (path: string, body: object) =>
     (await send(`${base}/v1/${path}`, "POST", body)).status;

@@ -52,7 +52,9 @@ export const recordSchema = strictModel("ProducerRecord", {
     }),
   ),
   topic: Type.Optional(Type.String({ description: ignored })),
-  offset: Type.Optional(Type.Integer({ minimum: 0, description: ignored })),
+  offset: Type.Optional(
+    Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER, description: ignored }),
+  ),
 });
 
 export function recordListSchema<T extends TSchema>(record: T) {

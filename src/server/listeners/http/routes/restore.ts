@@ -25,7 +25,11 @@ const options = strictModel("RestoreRequest", {
     }),
   ),
   snapshot: Type.Optional(
-    Type.Integer({ minimum: 0, description: "Metadata index of a snapshot. Default: the newest." }),
+    Type.Integer({
+      minimum: 0,
+      maximum: Number.MAX_SAFE_INTEGER,
+      description: "Metadata index of a snapshot. Default: the newest.",
+    }),
   ),
   replicationFactor: Type.Optional(
     Type.Integer({

@@ -76,7 +76,13 @@ export function serdeRoutes(gateway: Gateway) {
         query: noQuery,
         body: strictModel("EncodeRequest", {
           subject: Type.String({ maxLength: stringBytesMax }),
-          version: Type.Optional(Type.Integer({ minimum: 1, description: "Default: the latest." })),
+          version: Type.Optional(
+            Type.Integer({
+              minimum: 1,
+              maximum: Number.MAX_SAFE_INTEGER,
+              description: "Default: the latest.",
+            }),
+          ),
           message: Type.Optional(
             Type.String({ description: "The Protobuf message. Default: the first." }),
           ),

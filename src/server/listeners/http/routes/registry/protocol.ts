@@ -111,11 +111,13 @@ export function parseChoice<T extends string>(
   throw new RegistryError(code, `Invalid ${what}. Use one of ${choices.join(", ")}.`);
 }
 
+/** The registry validates the narrower ranges itself, with the error codes that its clients expect. */
+const safeRange = { minimum: Number.MIN_SAFE_INTEGER, maximum: Number.MAX_SAFE_INTEGER };
 const references = Type.Array(
   openModel("SchemaReference", {
     name: Type.String(),
     subject: Type.String(),
-    version: Type.Integer(),
+    version: Type.Integer(safeRange),
   }),
 );
 const schemaType = Type.String({ description: "AVRO (the default), JSON or PROTOBUF." });
@@ -129,9 +131,9 @@ export const schemaBody = openModel("SchemaRequest", {
   references: optional(references),
   metadata: optional(openObject({})),
   ruleSet: optional(openObject({})),
-  id: optional(Type.Integer({ description: "Only in IMPORT mode." })),
+  id: optional(Type.Integer({ ...safeRange, description: "Only in IMPORT mode." })),
   guid: optional(Type.String({ description: "Only with an id.", pattern: guidPattern })),
-  version: optional(Type.Integer()),
+  version: optional(Type.Integer(safeRange)),
 });
 export const guid = Type.String({ description: "Identifies the schema in record headers." });
 export const schemaView = model("RegisteredSchema", {
