@@ -62,6 +62,8 @@ async function expectLogins({ saslAddress }: GoldenCluster): Promise<void> {
 }
 
 async function expectQueueToContinue(cluster: GoldenCluster): Promise<void> {
+  const epoch = async () => (await cluster.client.admin.topic("jobs")).partitions[0]?.leaderEpoch;
+  const firstEpoch = await epoch();
   const jobs: Job[] = [];
   await until(
     "two jobs are delivered",
@@ -71,7 +73,13 @@ async function expectQueueToContinue(cluster: GoldenCluster): Promise<void> {
     { offset: 2, deliveryCount: 2 },
     { offset: 5, deliveryCount: 1 },
   ]);
-  await cluster.settleJobs("reject", jobs);
+  try {
+    await cluster.settleJobs("reject", jobs);
+  } catch (error) {
+    // Leaderships return a few seconds after a start. That ends the locks, and the delivery is not counted.
+    if ((await epoch()) === firstEpoch) throw error;
+    return expectQueueToContinue(cluster);
+  }
   const letters = async () => (await cluster.read("dlq.jobs")).map((line) => line.split(" ")[3]);
   await until("the dead letters are written", async () => (await letters()).length > 2);
   expect(await letters()).toEqual(["job-1", "job-2", "job-5"]);
