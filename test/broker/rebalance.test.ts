@@ -122,6 +122,23 @@ test("rebalance: does not start by itself when switched off", () => {
   expect([cluster.image.rebalance.state, cluster.storedBatches(4)]).toEqual(["idle", 0]);
 });
 
+test("rebalance: waits one minute for a replica that does not catch up", () => {
+  const cluster = start(3);
+  cluster.configure("broker", "follower.replication.throttled.rate", "1000");
+  cluster.kill(3);
+  cluster.fence(3);
+  cluster.fill(batches, 100_000);
+  cluster.restart(3);
+  cluster.addNode();
+  cluster.tickUntil(() => cluster.image.rebalance.waitingFor === "replicas to catch up");
+  const waitedMs = cluster.tickUntil(
+    () => cluster.image.rebalance.waitingFor !== "replicas to catch up",
+  );
+  expect(Math.round(waitedMs / 1000)).toBe(60);
+  expect([...cluster.image.gaps.slots()]).not.toEqual([]);
+  cluster.tickUntil(() => cluster.image.rebalance.movesTotal > 0);
+});
+
 test("rebalance: survives a failure of the node that runs it", () => {
   const cluster = growSlowly();
   expect(cluster.reasons()).toEqual([]);

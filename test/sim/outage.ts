@@ -268,7 +268,9 @@ class Outage {
     // A drain, a rebuild, a spare or a new topic may have left out a domain, and only a rebalance moves
     // replicas there (ADR 64).
     const { counters, parameters } = this.#scenario;
-    const isRebalanceLate = parameters.autoRebalanceDelayMs > placementTimeoutMs;
+    // With tiny pools, some replica may always be behind, and a rebalance waits a minute for it.
+    const isOverloaded = parameters.tinyPools !== null && image.rebalance.waitingFor !== null;
+    const isRebalanceLate = isOverloaded || parameters.autoRebalanceDelayMs > placementTimeoutMs;
     const wasEmptied = "drains" in counters || "lostDomains" in counters;
     if (parameters.outage !== "nodes" && isRebalanceLate && wasEmptied) return null;
     for (const slot of slotsOf(this.#scenario)) {
