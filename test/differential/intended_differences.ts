@@ -66,7 +66,7 @@ export const intendedDifferences: readonly IntendedDifference[] = [
         d.history.includes("JoinGroup") &&
         d.path === "/memberEpoch" &&
         d.pyralog === Number(d.kafka) + 1) ||
-      (/^Leave.*^Join [^\n]*"topics":\[\]/ms.test(d.history) &&
+      (/^Leave.*\n((Offset|ConsumerGroupDescribe).*\n)*Join .*"topics":\[\]/m.test(d.history) &&
         d.path.endsWith("/targetAssignment/topicPartitions/$t") &&
         d.kafka === undefined),
   },
