@@ -12,6 +12,7 @@ function measurements(ours: readonly number[], theirs: readonly number[]): Measu
   const samples = (_: string, __: string, side = "pyralog") => (side === "pyralog" ? ours : theirs);
   return {
     source: "",
+    comparedVersions: ["1.2.3"],
     samples,
     median: (key, figure, side) => median(samples(key, figure, side)),
     isCold: (_, side) => side === "kafka",
@@ -42,10 +43,11 @@ test("pages: the README gets its figures, and each target a verdict", () => {
 test("pages: the source names each commit, and marks uncommitted changes", () => {
   const results = readResults(join(root, resultsPath)).map((result) => ({
     ...result,
+    version: "1.2.3",
     commit: result.case === "http" || result.workload === "os" ? "bbbbbbbbbbbb+" : "aaaaaaaaaaaa",
   }));
   expect(measurementsOf(results).source).toContain(
-    "commit aaaaaaaa (`latency/os`, `http` at bbbbbbbb+),",
+    "commit aaaaaaaa of 1.2.3 (`latency/os`, `http` at bbbbbbbb+ of 1.2.3),",
   );
 });
 

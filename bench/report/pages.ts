@@ -18,7 +18,7 @@ function readme(measured: Measurements): string {
   const figures = {
     "consume the first record in": milliseconds("test-start/1", "first_record_ms"),
     "partitions take writes again": `about ${format(measured.median("cold/crash/3", "pause_ms") / 1000, 2)} s`,
-    "three nodes take": `${format(ratio, 2)} times the CPU`,
+    "two cores take": `${format(ratio, 2)} times the CPU`,
     "a throttled volume sustains": `${format(sustained.ratio, 2)} times Kafka's write rate`,
   };
   return Object.entries(figures).reduce(

@@ -72,7 +72,7 @@ export function performancePage(measured: Measurements): string {
   const diskMs = (figure: string) => format(measured.median("latency/1", figure, "minimal") / 1000);
   return `# Performance
 
-This page compares Pyralog with Apache Kafka ${kafkaVersion}, both with default durability: Pyralog acknowledges after fsync, and Kafka does not. All nodes and clients share one small virtual machine, so the ratios say more than the rates. See also [capacity planning](capacity.md).
+This page compares Pyralog ${measured.comparedVersions.join(" and ")} with Apache Kafka ${kafkaVersion}, both with default durability: Pyralog acknowledges after fsync, and Kafka does not. All nodes and clients share one small virtual machine, so the ratios say more than the rates. See also [capacity planning](capacity.md).
 
 The ratio is Pyralog's figure divided by Kafka's. It is **bold** where Kafka wins: ${losses} of ${rows.length} rows. ≈ means that the two systems' rounds overlap. † marks a server that was still compiling code.
 

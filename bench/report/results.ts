@@ -44,6 +44,8 @@ export function samplesOf(result: Result, side: string, figure: string): readonl
 export interface Measurements {
   /** Names the commits and the machine. */
   readonly source: string;
+  /** The releases of Pyralog that ran beside Kafka. */
+  readonly comparedVersions: readonly string[];
   /** Throws if the figure was not measured. */
   samples(key: string, figure: string, side?: string): readonly number[];
   median(key: string, figure: string, side?: string): number;
@@ -59,7 +61,8 @@ function commitsOf(results: readonly Result[]): string {
       const isWhole = results.every((each) => each.case !== result.case || own.includes(each));
       return `\`${isWhole ? result.case : `${result.case}/${result.workload}`}\``;
     });
-    return index === 0 ? commit : `${[...new Set(names)].join(", ")} at ${commit}`;
+    const source = `${commit} of ${elementAt(own, 0).version}`;
+    return index === 0 ? source : `${[...new Set(names)].join(", ")} at ${source}`;
   });
   return `commit ${first}${others.length > 0 ? ` (${others.join("; ")})` : ""}`;
 }
@@ -77,6 +80,9 @@ export function measurementsOf(results: readonly Result[]): Measurements {
   const disturbed = rounds - sum(results.map((result) => result.quiet_rounds));
   return {
     source: `The steps of \`bun run bench release\` ran at ${commitsOf(results)}, on ${cpus} cores (${cpu}) with ${memory_gb} GB of memory and ${fs}. Other processes disturbed ${disturbed} of ${rounds} rounds.`,
+    comparedVersions: [
+      ...new Set(results.filter(({ sides }) => "kafka" in sides).map(({ version }) => version)),
+    ],
     samples,
     median: (key, figure, side) => median(samples(key, figure, side)),
     isCold: (key, side) => median(find(key, "jit_share", side) ?? [0]) >= warmJitShare,

@@ -103,6 +103,9 @@ function reliabilityTargets(measured: Measurements): Target[] {
   const pauses = crashWorkloads.map(
     (each) => `${format(pause(each))} ms with ${format(Number(each))}`,
   );
+  const largest = crashWorkloads.findLast((each) => pause(each) < failoverMsMax) ?? "3";
+  const scope =
+    worst("kill") < failoverMsMax ? `It holds for crashes with up to ${largest} partitions. ` : "";
   return [
     [
       "Full test coverage of the critical paths",
@@ -117,7 +120,7 @@ function reliabilityTargets(measured: Measurements): Target[] {
     [
       `Failover under ${failoverMsMax} ms`,
       metIf(Math.max(worst("kill"), worst("drop"), ...crashWorkloads.map(pause)) < failoverMsMax),
-      `A crash takes ${format(worst("kill"))} ms with 3 partitions, ${new Intl.ListFormat("en-US").format(pauses)}. With 3, dropped packets take ${format(gap("drop-leader"))} ms (${format(gap("drop-controller"))} for the controller), and a frozen process ${format(worst("freeze"))} ms.`,
+      `${scope}A crash takes ${format(worst("kill"))} ms with 3 partitions, ${new Intl.ListFormat("en-US").format(pauses)}. With 3, dropped packets take ${format(gap("drop-leader"))} ms (${format(gap("drop-controller"))} for the controller), and a frozen process ${format(worst("freeze"))} ms.`,
     ],
   ];
 }

@@ -2,6 +2,7 @@
 
 import { readFileSync } from "node:fs";
 import { arch, cpus, release, totalmem } from "node:os";
+import { version } from "../../../package.json" with { type: "json" };
 import { zigVersion } from "../../../release/build/toolchain.ts";
 import { root } from "../tools/tools.ts";
 
@@ -9,6 +10,8 @@ export interface Machine {
   readonly at: string;
   /** The short commit hash, followed by `+` if there are uncommitted changes. */
   readonly commit: string;
+  /** The release that the commit belongs to. */
+  readonly version: string;
   readonly bun: string;
   readonly zig: string;
   readonly kernel: string;
@@ -54,6 +57,7 @@ export function describeMachine(folder: string): Machine {
   return {
     at: new Date().toISOString(),
     commit: `${git("rev-parse", "--short=12", "HEAD")}${changed}`,
+    version,
     bun: Bun.version,
     zig: zigVersion,
     kernel: `${release()} ${arch()}`,
