@@ -309,10 +309,10 @@ export const clusterBugs: readonly PlantedBug[] = [
     violation: /is still fenced/,
     overrides: {
       nodes: 3,
-      durationMs: 10000,
-      faultIntervalMs: 250,
+      durationMs: 30000,
+      faultIntervalMs: 1000,
       thinkMs: 500,
-      faults: "crash,pause",
+      faults: "crash,suspend",
       workloads: "",
     },
   },
