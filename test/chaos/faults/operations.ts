@@ -51,14 +51,15 @@ export const operations = {
 
   /** Adds a machine, and waits for the automatic rebalance. */
   async add({ access, members }) {
-    const id = members.all.length + 1;
+    const [id, addedAt] = [members.all.length + 1, Date.now()];
     members.all.push(await members.prepare(id));
     await members.startAll();
     await access.waitForHealth();
     await access.waitForNode(id, "in use", ({ replicaCount }) => replicaCount > 0);
     await waitFor("the rebalance has completed", async () => {
-      const { state } = await access.get<RebalanceDescription>("/v1/cluster/rebalance");
-      return state === "completed" || state;
+      // Until the new rebalance starts, the status is that of the previous one.
+      const status = await access.get<RebalanceDescription>("/v1/cluster/rebalance");
+      return (status.state === "completed" && (status.finishedAt ?? 0) > addedAt) || status;
     });
   },
 
