@@ -1,7 +1,7 @@
 // Reads every partition from start to end, and checks that deleted topics have left the disks.
 
 import { type NodeId, topicId } from "../../../src/base/ids.ts";
-import { nodesetOf } from "../../../src/contracts/log/copyset.ts";
+import { copysetAt, nodesetOf } from "../../../src/contracts/log/copyset.ts";
 import { Client } from "../client.ts";
 import type { Scenario, Task } from "../scenario.ts";
 import type { Checker } from "../simulation.ts";
@@ -21,9 +21,11 @@ export function checkLogs(scenario: Scenario): Checker {
         for (const model of partitions) {
           const slot = image.topicByName(name)?.slotOf(model.index);
           if (slot === undefined) continue;
-          const nodes = nodesetOf(image.targetPlacementOf(slot).table);
+          const placement = image.targetPlacementOf(slot);
+          const nodes = nodesetOf(placement.table);
           const hasMoved = replicas.get(model)?.some((node) => nodes.includes(node)) === false;
-          replicas.set(model, nodes);
+          // A striped partition stores the snapshot on one copyset, not on its whole nodeset.
+          replicas.set(model, copysetAt(placement, image.logStartOf(slot)));
           if (!hasMoved || image.logStartOf(slot) < image.targetStartOf(slot)) continue;
           scenario.trace?.(`${model.name} moves while empty at ${image.logStartOf(slot)}`);
           model.forgottenTo = Math.max(model.forgottenTo, image.logStartOf(slot));
