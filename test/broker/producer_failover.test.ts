@@ -62,6 +62,24 @@ describe.each([...copysetStrategies])("producer failover (%s)", (strategy) => {
     expect([takeReads(), reads.flatMap(({ mock }) => mock.calls)]).toEqual([[], []]);
   });
 
+  test("batches that were in flight at the old leader keep their offsets behind newer ones", () => {
+    const { cluster, awaitSnapshot, failOver, restartAll } = start(3, { strategy });
+    const expectOffsets = (from: number, to: number): void => {
+      for (let baseSequence = from; baseSequence < to; baseSequence += 1) {
+        const batch = batchOf(["a"], { producerId: 1, producerEpoch: 0, baseSequence });
+        const response = produceBatch(cluster.leader(), batch);
+        expect(response).toMatchObject({ errorCode: 0, baseOffset: baseSequence });
+      }
+    };
+    expectOffsets(0, 8);
+    failOver();
+    expectOffsets(8, 30);
+    awaitSnapshot();
+    expectOffsets(3, 8);
+    restartAll();
+    expectOffsets(25, 31);
+  });
+
   test.each([4, 1000])("a ring of %d headers is completed from disk", (ring) => {
     const { nodes, expectOffsets, failOver, takeReads } = start(5, { strategy });
     for (const { node } of nodes()) node.broker.partitions.recentHeaders.limits = { ring, page: 3 };

@@ -418,6 +418,13 @@ export const scriptedClusterBugs: readonly ScriptedBug[] = [
     violation: /"kind": "read"/,
   },
   {
+    name: "new-batches-evict-loaded-ones",
+    description: "a new leader forgets the batches that were in flight at the old one",
+    edits: [["src/core/partition/producers/producer_state.ts", "KeptMs = 600_000", "KeptMs = 0"]],
+    test: ["test/broker/producer_failover.test.ts", "in flight at the old leader"],
+    violation: /"errorCode": 45/,
+  },
+  {
     name: "deposed-leader-rejects-sequence",
     description: "a deposed leader returns a fatal sequence error from stale state",
     edits: [

@@ -128,10 +128,11 @@ export class ProducerRows {
     return cell;
   }
 
-  /** Frees the cells that `cell` links to, and returns their number. */
-  truncate(cell: number): number {
+  /** Frees the batches that `cell` links to, except those below `keptTo`, and returns their number. */
+  truncate(cell: number, keptTo = 0): number {
     let count = 0;
     for (let next = this.linkOf(cell); next !== noCell; next = this.linkOf(cell)) {
+      if (keptTo > 0 && this.wide(next, Wide.baseOffset) < keptTo) break;
       this.setNarrow(cell, Narrow.link, this.linkOf(next));
       this.#release(next);
       count += 1;

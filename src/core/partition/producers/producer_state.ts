@@ -80,6 +80,11 @@ const expiryIntervalRatio = 1 / 24;
 const topicReserve = 1 / 16;
 /** Aborted transactions are an uncharged cache, which takes about a sixteenth of the pool's size. */
 const poolBytesPerAborted = 1024;
+/**
+ * A request to the previous leader can hang for request.timeout.ms, which is 30 s in the Java producer
+ * and a few minutes in some applications. Meanwhile, an active producer takes up to twice the memory.
+ */
+const loadedBatchesKeptMs = 600_000;
 /** A smaller table is not worth pruning. */
 const replayedProducersMin = 1000;
 /** Once the number of tables has grown by this factor, all are cut to their new `abortedMax`. */
@@ -444,6 +449,7 @@ export class ProducerStates implements PartitionFeature {
       return this.#release(slot, ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.NONE);
     }
     this.#expire(slot, table);
+    table.keepLoadedBatches(this.#logs.endOf(slot), this.#env.wall + loadedBatchesKeptMs);
     this.#retryAt.delete(slot);
     // The snapshot saves the next load this replay, and reaches replicas that missed the last one.
     this.schedule.onChange(slot, 0, this.#env.now);

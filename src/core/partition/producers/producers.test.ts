@@ -41,6 +41,31 @@ describe("partition: idempotent producers", () => {
     expect(table.validate(9, 2, 70, 9).kind).toBe("out-of-order");
   });
 
+  test("loaded batches outlast newer ones for a time, are charged, and stay out of snapshots", () => {
+    const [table, plain] = [new ProducerTable(), new ProducerTable()];
+    let charged = 0;
+    table.chargeTo((_, bytes) => (charged += bytes));
+    const append = (from: number, to: number, wall: number): void => {
+      for (let i = from; i < to; i += 1)
+        for (const each of [table, plain]) each.recordBatch(9, 0, i, 1, i, 0, wall);
+    };
+    const duplicates = (): number[] =>
+      [...Array(30).keys()].filter((i) => table.validate(9, 0, i, 1).kind === "duplicate");
+    append(0, 7, 0);
+    table.keepLoadedBatches(7, 1000);
+    append(7, 9, 999);
+    expect(duplicates()).toEqual([2, 3, 4, 5, 6, 7, 8]);
+    expect(table.snapshot()).toEqual(plain.snapshot());
+    append(9, 20, 999);
+    expect(duplicates()).toEqual([2, 3, 4, 5, 6, 15, 16, 17, 18, 19]);
+    expect(table.snapshot()).toEqual(plain.snapshot());
+    expect(charged).toBe(rowBytes + 10 * cellBytes);
+    append(20, 21, 1000);
+    expect(duplicates()).toEqual([16, 17, 18, 19, 20]);
+    expect(charged).toBe(rowBytes + 5 * cellBytes);
+    expect(table.snapshotBytesMax).toBe(plain.snapshotBytesMax);
+  });
+
   test("sequences wrap from 2^31 - 1 to 0", () => {
     expect(isNextSequence(2147483647, 0)).toBe(true);
     expect(isNextSequence(2147483647, 1)).toBe(false);

@@ -4,6 +4,7 @@
 //
 // An unknown producer may start at any sequence, with the exception in rejected_batches.ts. One whose
 // last batches may have been deleted unseen may continue at any later sequence; see `markSkipped`.
+// After a leader change, a producer can have up to ten batches; see `keepLoadedBatches`.
 //
 // Snapshot format, little-endian:
 //
@@ -105,6 +106,8 @@ export class ProducerTable {
 
   #transactions: TransactionIndex | null = null;
   #skipped: { readonly to: number; readonly wall: number } | null = null;
+  #loadedTo = 0;
+  #loadedKeptUntil = 0;
 
   /** Created on first use. */
   get transactions(): TransactionIndex {
@@ -187,6 +190,20 @@ export class ProducerTable {
     for (let position = 0; position < this.count; position += 1)
       wallMax = Math.max(wallMax, this.#rows.wide(this.#rows.rowAt(position), Wide.lastSeen));
     this.#skipped = { to, wall: wallMax };
+  }
+
+  /**
+   * Until the Unix ms `wall`, newer batches do not evict those below offset `to`. The Java producer
+   * limits the requests in flight per connection, not per partition (KAFKA-9199):
+   *
+   * 1. The leader replicates batch 0, and is cut off before it responds.
+   * 2. The producer learns of the next leader, which appends its batches 1 to 5.
+   * 3. The first request fails. With only the last five batches, the retry would be out of order, and
+   *    the producer would repeat it and block the partition until delivery.timeout.ms.
+   */
+  keepLoadedBatches(to: number, wall: number): void {
+    this.#loadedTo = to;
+    this.#loadedKeptUntil = wall;
   }
 
   /** Whether the producer has not been seen since the skipped offsets. A marker leaves only its time. */
@@ -341,9 +358,10 @@ export class ProducerTable {
     let lastKept = row;
     for (let i = 1; i < batchesPerProducerMax && rows.linkOf(lastKept) !== noCell; i += 1)
       lastKept = rows.linkOf(lastKept);
-    if (rows.truncate(lastKept) === 0) {
-      this.#batchCount += 1;
-      this.#charge(row, cellBytes);
+    const growth = 1 - rows.truncate(lastKept, wall < this.#loadedKeptUntil ? this.#loadedTo : 0);
+    if (growth !== 0) {
+      this.#batchCount += growth;
+      this.#charge(row, growth * cellBytes);
     }
     const batch = rows.allocate();
     rows.setWide(batch, Wide.baseOffset, baseOffset);
@@ -534,13 +552,14 @@ export class ProducerTable {
     const newest = includesBatches ? rows.linkOf(row) : noCell;
     let batchCount = 0;
     for (let batch = newest; batch !== noCell; batch = rows.linkOf(batch)) batchCount += 1;
+    batchCount = Math.min(batchCount, batchesPerProducerMax);
     view.setFloat64(start, rows.wide(row, Wide.id), true);
     view.setFloat64(start + 8, rows.wide(row, Wide.lastSeen), true);
     view.setInt16(start + 16, rows.narrow(row, Narrow.epoch), true);
     view.setUint16(start + 18, batchCount, true);
     const end = start + producerBytes + batchCount * batchBytes;
     let at = end;
-    for (let batch = newest; batch !== noCell; batch = rows.linkOf(batch)) {
+    for (let batch = newest; at > start + producerBytes; batch = rows.linkOf(batch)) {
       at -= batchBytes;
       view.setFloat64(at, rows.wide(batch, Wide.baseOffset), true);
       view.setFloat64(at + 8, rows.wide(batch, Wide.timestamp), true);
