@@ -82,7 +82,7 @@ const topicReserve = 1 / 16;
 const poolBytesPerAborted = 1024;
 /**
  * A request to the previous leader can hang for request.timeout.ms, which is 30 s in the Java producer
- * and a few minutes in some applications. Meanwhile, an active producer takes up to twice the memory.
+ * and a few minutes in some applications. A producer's first batch after this time frees them.
  */
 const loadedBatchesKeptMs = 600_000;
 /** A smaller table is not worth pruning. */

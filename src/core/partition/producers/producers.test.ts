@@ -66,6 +66,15 @@ describe("partition: idempotent producers", () => {
     expect(table.snapshotBytesMax).toBe(plain.snapshotBytesMax);
   });
 
+  test("a batch that reuses a loaded sequence after the wrap is no duplicate", () => {
+    const [table, count] = [new ProducerTable(), 2 ** 20];
+    table.recordBatch(9, 0, 0, count, 0, 0, 0);
+    table.keepLoadedBatches(count, 1000);
+    for (let base = count; base < 2 ** 31; base += count)
+      table.recordBatch(9, 0, base, count, base, 0, 0);
+    expect(table.validate(9, 0, 0, count).kind).toBe("append");
+  });
+
   test("sequences wrap from 2^31 - 1 to 0", () => {
     expect(isNextSequence(2147483647, 0)).toBe(true);
     expect(isNextSequence(2147483647, 1)).toBe(false);

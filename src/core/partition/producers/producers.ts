@@ -358,7 +358,10 @@ export class ProducerTable {
     let lastKept = row;
     for (let i = 1; i < batchesPerProducerMax && rows.linkOf(lastKept) !== noCell; i += 1)
       lastKept = rows.linkOf(lastKept);
-    const growth = 1 - rows.truncate(lastKept, wall < this.#loadedKeptUntil ? this.#loadedTo : 0);
+    // Once the sequence has wrapped, a new batch could be mistaken for a loaded one.
+    const keepsLoaded =
+      wall < this.#loadedKeptUntil && baseOffset + count - this.#loadedTo < sequenceModulus / 2;
+    const growth = 1 - rows.truncate(lastKept, keepsLoaded ? this.#loadedTo : 0);
     if (growth !== 0) {
       this.#batchCount += growth;
       this.#charge(row, growth * cellBytes);
