@@ -67,7 +67,7 @@ async function startupFailure(
     child
       .log()
       .split("\n")
-      .find((each) => each.startsWith("pyralog: ")) ?? "";
+      .find((each) => /^pyralog: (?!warning)/.test(each)) ?? "";
   return [code, line];
 }
 
