@@ -420,7 +420,13 @@ export const scriptedClusterBugs: readonly ScriptedBug[] = [
   {
     name: "new-batches-evict-loaded-ones",
     description: "a new leader forgets the batches that were in flight at the old one",
-    edits: [["src/core/partition/producers/producer_state.ts", "KeptMs = 600_000", "KeptMs = 0"]],
+    edits: [
+      [
+        "src/core/partition/producers/producer_state.ts",
+        "loadedBatchesKeptMs = 600_000",
+        "loadedBatchesKeptMs = 0",
+      ],
+    ],
     test: ["test/broker/producer_failover.test.ts", "in flight at the old leader"],
     violation: /"errorCode": 45/,
   },
