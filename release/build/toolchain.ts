@@ -143,8 +143,8 @@ export interface Toolchain {
 export async function findTools(): Promise<Toolchain> {
   checkBun();
   mkdirSync(join(root, ".cache"), { recursive: true });
-  await installPackages();
-  return { bun: process.execPath, zig: await findZig() };
+  const [zig] = await Promise.all([findZig(), installPackages()]);
+  return { bun: process.execPath, zig };
 }
 
 /** Prepares everything needed to run a node from source. */
