@@ -62,6 +62,7 @@ describe("client: compression", () => {
   });
 });
 
+// This file needs its own process: each new WebAssembly instance causes a collection of the whole heap.
 test("client: LZ4 still works after thousands of corrupt batches", () => {
   const frame = Buffer.from("04224d1860408202000080616200000000", "hex");
   for (let i = 0; i < 3000; i += 1)

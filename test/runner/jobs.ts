@@ -19,9 +19,13 @@ export interface Job {
 
 const taggedTiers = ["system", "long"] as const;
 /** More files repay the JIT better, but one long job would leave a core idle at the end of a run. */
-const sharedFilesMax = 32;
-/** Other files' garbage distorts a heap measurement, and a spy on a built-in slows later files. */
-const needsOwnProcess = /\bBun\.gc\(|\bspyOn\((Map|Number|RegExp|\w+Array)\b/;
+const sharedFilesMax = 40;
+/**
+ * Other files' garbage distorts a memory measurement, and a spy on a built-in slows later files. For any
+ * other reason, a file says in a comment that it "needs its own process".
+ */
+const needsOwnProcess =
+  /\bBun\.gc\(|\bmemoryUsage\b|\bspyOn\((Map|Number|RegExp|\w+Array)\b|needs its own process/;
 
 function sourceOf(file: string): string {
   return readFileSync(join(root, file), "utf8");

@@ -82,7 +82,7 @@ function jitOptionsOf({ suite, tier }: Job): Record<string, string> {
   const threshold = "15000";
   return {
     BUN_JSC_useFTLJIT: "0",
-    ...(!suite.sharesProcess && {
+    ...(!(suite.sharesProcess && suite.background) && {
       BUN_JSC_thresholdForOptimizeAfterWarmUp: threshold,
       BUN_JSC_thresholdForOptimizeAfterLongWarmUp: threshold,
       BUN_JSC_thresholdForOptimizeSoon: threshold,

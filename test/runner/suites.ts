@@ -58,7 +58,8 @@ const long = suitesOf("long");
 const background = { background: true } as const;
 const library = { needs: ["library"] };
 const cpuBound = { ...library, ...background };
-const inProcess = { ...cpuBound, sharesProcess: true } as const;
+const sharesProcess = { sharesProcess: true } as const;
+const inProcess = { ...cpuBound, ...sharesProcess };
 /** Each thread of the TypeScript compiler would resolve the same types again. */
 const typeChecker = { ...background, env: { GOMAXPROCS: "1", GOGC: "400", GOMEMLIMIT: "3GiB" } };
 const executable = { needs: ["build"] };
@@ -230,9 +231,27 @@ export const suites: readonly Suite[] = [
   plain.files("cluster", "multi-node clusters", clusterBasics, executable),
   system.files("bench", "benchmark harness", "bench", executable),
   system.files("node-full", "large inputs and limits of one node", slowFiles.join(" "), executable),
-  plain.files("e2e", "Kafka protocol against the executable", `test/e2e ${notSlow}`, executable),
-  plain.files("http", "HTTP and RPC APIs", `test/http ${notSlow}`, executable),
   system.files("golden", "data written by each release", "test/golden", executable),
+  // The next three mostly wait, and would leave the cores idle at the end of a run.
+  plain.files(
+    "unit",
+    "the other tests next to the code",
+    `src test/runner test/harness test/coverage !${pureModules}`,
+    { ...library, ...sharesProcess },
+  ),
+  plain.files("client", "client library", `test/client ${notSlow}`, executable),
+  plain.files(
+    "authentication",
+    "logins, listeners and peer TLS",
+    `test/authentication !${featureClusters}`,
+    executable,
+  ),
+  plain.files("e2e", "Kafka protocol against the executable", `test/e2e ${notSlow}`, executable),
+  plain.files("server", "startup, shutdown, reload and TLS", `test/server ${notSlow}`, {
+    ...executable,
+    ...sharesProcess,
+  }),
+  plain.files("http", "HTTP and RPC APIs", `test/http ${notSlow}`, executable),
   plain.files(
     "registry",
     "schema registry",
@@ -240,23 +259,15 @@ export const suites: readonly Suite[] = [
     executable,
   ),
   plain.files(
-    "access",
-    "ACLs, quotas and the audit log",
-    `test/access !${featureClusters} ${notSlow}`,
-    executable,
-  ),
-  plain.files("client", "client library", `test/client ${notSlow}`, executable),
-  plain.files("fuzz", "malformed input", `test/fuzz !${inProcessFuzzers} ${notSlow}`, executable),
-  plain.files(
     "corruption",
     "bit flips and the history checker",
     "test/chaos/{flips,history}.test.ts",
     library,
   ),
   plain.files(
-    "authentication",
-    "logins, listeners and peer TLS",
-    `test/authentication !${featureClusters}`,
+    "access",
+    "ACLs, quotas and the audit log",
+    `test/access !${featureClusters} ${notSlow}`,
     executable,
   ),
   plain.files(
@@ -265,13 +276,7 @@ export const suites: readonly Suite[] = [
     `test/hostile ${notSlow}`,
     executable,
   ),
-  plain.files("server", "startup, shutdown, reload and TLS", `test/server ${notSlow}`, executable),
-  plain.files(
-    "unit",
-    "the other tests next to the code",
-    `src test/runner test/harness test/coverage !${pureModules}`,
-    library,
-  ),
+  plain.files("fuzz", "malformed input", `test/fuzz !${inProcessFuzzers} ${notSlow}`, executable),
 
   ...[1, 2, 3, 4, 5, 6, 7, 8].map((part) =>
     long.command(
