@@ -37,7 +37,7 @@ test("runner: every test script is run by a suite, directly or through another f
 });
 
 test("runner: the static checks of the system tier run when they are named", () => {
-  const names = ["lint", "types", "knip"];
+  const names = ["format", "lint", "types", "knip"];
   expect(selectJobs(suites, ["plain"], names).map(({ target }) => target)).toEqual(names);
 });
 

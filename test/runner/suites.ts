@@ -70,10 +70,8 @@ const machine = { ...executable, lock: "machine" } as const;
 const sandbox = { needs: ["archive"], lock: "sandbox" } as const;
 /** `pyralog dev` takes the first free ports, including those of another test's killed node. */
 const devPorts = { ...executable, lock: "dev-ports" } as const;
-/** One file for each main path through a cluster. The other files are in the system tier. */
-const clusterBasics = `test/cluster/{${[
-  ...["membership", "metadata", "records", "request_path", "startup_without_quorum"],
-].join()}}.test.ts`;
+/** Failure detection and the data path of a cluster. The other files are in the system tier. */
+const clusterBasics = "test/cluster/{membership,records}.test.ts";
 const pureModules = "src/{admin,base,contracts,core,limits,text,wire}";
 const inProcessFuzzers = "test/fuzz/{requests,wire}.test.ts";
 /** The slow files of folders that are otherwise in the plain tier. */
@@ -97,14 +95,23 @@ const slowBroker = `test/broker/{${[
   ...["amplification", "fetch_costs", "many_partitions", "metadata_costs", "request_costs"],
   ...["group_memory", "share_limits", "slot_reuse", "state_memory"],
   ...["bucket_claims", "consumer_group_fuzz", "producer_loads", "transaction_floods"],
+  ...["compaction_faults", "producer_failover", "producer_loader", "share_state", "shared_reads"],
+  ...["pauses", "racks", "record_strings", "second_failure", "shared_queues"],
 ].join()}}.test.ts`;
-const slowSim = "test/sim/availability.test.ts";
+const slowSim = "test/sim/{availability,disk_faults}.test.ts";
 const slowCore = "src/core/metadata/plan/plan_{costs,limits}.test.ts";
 const exhaustiveCodecs = "test/wire/codec.test.ts";
 const helmChart = "test/release/chart.test.ts";
 const featureClusters = "test/{access,authentication,registry}/cluster.test.ts";
 /** `zig build test` prints stack traces, but first compiles its build runner. */
 const zigTests = "zig test zig/tests.zig -lc -fllvm -fstrip -mcpu baseline";
+const slowZig = /(early_roll|fault|merge|summary)_test/;
+/** A filter can only select tests. A test's name starts with the path of its file. */
+const fastZigFilters = [...new Bun.Glob("**/*.zig").scanSync(`${import.meta.dir}/../../zig`)]
+  .filter((path) => !slowZig.test(path))
+  .map((path) => `--test-filter ${path.replace(/zig$/, "test").replaceAll("/", ".")}`)
+  .sort()
+  .join(" ");
 const prepare = "bun test/runner/prepare.ts";
 const chaosPresets = Object.entries(presets).flatMap(([name, { description, isPerStrategy }]) => {
   const row = (suffix: string, flags: string) =>
@@ -128,8 +135,9 @@ export const suites: readonly Suite[] = [
     zigBuild,
   ),
 
-  plain.command("zig", "Zig unit tests", zigTests, background),
-  plain.command("format", "biome", "bun node_modules/@biomejs/biome/bin/biome format", background),
+  plain.command("zig", "most Zig unit tests", `${zigTests} ${fastZigFilters}`, background),
+  system.command("zig-full", "all Zig unit tests", zigTests, background),
+  system.command("format", "biome", "bun node_modules/@biomejs/biome/bin/biome format", background),
   system.command(
     "lint",
     "oxlint",
@@ -161,7 +169,7 @@ export const suites: readonly Suite[] = [
   plain.files("explore", "exhaustive searches of small clusters", "test/sim/explore", cpuBound),
   system.files(
     "broker-full",
-    "the broker at scale and under random requests",
+    "the broker at scale, under random requests and through rare faults",
     `${slowBroker} ${slowSim} ${slowCore}`,
     inProcess,
   ),
@@ -232,7 +240,13 @@ export const suites: readonly Suite[] = [
   system.files("bench", "benchmark harness", "bench", executable),
   system.files("node-full", "large inputs and limits of one node", slowFiles.join(" "), executable),
   system.files("golden", "data written by each release", "test/golden", executable),
-  // The next three mostly wait, and would leave the cores idle at the end of a run.
+  // The next four mostly wait, and would leave the cores idle at the end of a run.
+  plain.files(
+    "corruption",
+    "bit flips and the history checker",
+    "test/chaos/{flips,history}.test.ts",
+    library,
+  ),
   plain.files(
     "unit",
     "the other tests next to the code",
@@ -257,12 +271,6 @@ export const suites: readonly Suite[] = [
     "schema registry",
     `test/registry !${featureClusters} ${notSlow}`,
     executable,
-  ),
-  plain.files(
-    "corruption",
-    "bit flips and the history checker",
-    "test/chaos/{flips,history}.test.ts",
-    library,
   ),
   plain.files(
     "access",
