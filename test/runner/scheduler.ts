@@ -5,15 +5,17 @@ import type { Job } from "./jobs.ts";
 
 /**
  * Runs every job, honoring `needs` and `lock`. At most `width` background jobs run at a time, and
- * one lane is kept for them until they have all started. `run` gets a lane in [0, 2 * width) that no
- * other running job has.
+ * one lane is kept for them until they have all started. They get more only if no other job can start.
+ * `run` gets a lane in [0, 2 * width) that no other running job has.
  */
 export async function schedule(
   jobs: readonly Job[],
   width: number,
   run: (job: Job, lane: number) => Promise<void>,
 ): Promise<void> {
-  const pending = new Set(jobs);
+  // Otherwise the background jobs would finish early, and leave only jobs that wait.
+  const rankOf = ({ suite }: Job): number => Number(suite.background === true);
+  const pending = new Set(jobs.toSorted((a, b) => rankOf(a) - rankOf(b)));
   const running = new Map<Job, Promise<void>>();
   const freeLanes = Array.from({ length: 2 * width }, (_, lane) => lane);
   const canStart = ({ suite: { needs, lock, background } }: Job): boolean => {

@@ -240,7 +240,7 @@ export const suites: readonly Suite[] = [
   system.files("bench", "benchmark harness", "bench", executable),
   system.files("node-full", "large inputs and limits of one node", slowFiles.join(" "), executable),
   system.files("golden", "data written by each release", "test/golden", executable),
-  // The next four mostly wait, and would leave the cores idle at the end of a run.
+  // Suites that mostly wait alternate with busy ones, and none of them is last.
   plain.files(
     "corruption",
     "bit flips and the history checker",
@@ -253,18 +253,18 @@ export const suites: readonly Suite[] = [
     `src test/runner test/harness test/coverage !${pureModules}`,
     { ...library, ...sharesProcess },
   ),
-  plain.files("client", "client library", `test/client ${notSlow}`, executable),
+  plain.files("e2e", "Kafka protocol against the executable", `test/e2e ${notSlow}`, executable),
   plain.files(
     "authentication",
     "logins, listeners and peer TLS",
     `test/authentication !${featureClusters}`,
     executable,
   ),
-  plain.files("e2e", "Kafka protocol against the executable", `test/e2e ${notSlow}`, executable),
   plain.files("server", "startup, shutdown, reload and TLS", `test/server ${notSlow}`, {
     ...executable,
     ...sharesProcess,
   }),
+  plain.files("client", "client library", `test/client ${notSlow}`, executable),
   plain.files("http", "HTTP and RPC APIs", `test/http ${notSlow}`, executable),
   plain.files(
     "registry",
