@@ -22,6 +22,23 @@ test("controller: a barrier does not pass without a quorum", () => {
   expect(outcomes).toEqual(["describe-quorum", "rejected"]);
 });
 
+test("controller: a proposal fails at once if the connection with its response is reset", () => {
+  const cluster = new SteadyCluster(3).start();
+  const { id, process } = cluster.controller ?? fail("there is no controller");
+  const follower = cluster.nodes.find((node) => node.id !== id) ?? fail("there is no follower");
+  const { clock, network } = cluster;
+  const outcomes: string[] = [];
+  const [from, to] = [addressOf(id, "control"), addressOf(follower.id, "control")];
+  const heal = network.partition([from], [to], "outbound");
+  follower.process?.control.propose({ kind: "describe-quorum" }, ({ kind }) => outcomes.push(kind));
+  clock.runTo(clock.now + 100);
+  expect(outcomes).toEqual([]);
+  process?.control.transport.reset(follower.id);
+  heal();
+  clock.runTo(clock.now + 1000);
+  expect(outcomes).toEqual(["rejected"]);
+});
+
 test.each([1, 3])("controller: a node exits if it registers in an older cluster of %d", (count) => {
   const cluster = new SteadyCluster(count);
   for (const node of cluster.nodes) node.featureLevelMax = featureLevelMin - 1;

@@ -95,6 +95,8 @@ export type ControlInput =
   | { readonly kind: "peer-up"; readonly node: NodeId; readonly member: MemberId }
   /** The connection closed. A refused reconnect means that the peer's process has exited. */
   | { readonly kind: "peer-down"; readonly node: NodeId; readonly isRejected: boolean }
+  /** The connection from the peer closed, so its responses may be lost. */
+  | { readonly kind: "inbound-closed"; readonly node: NodeId }
   /** Ownership of `bytes` passes to the control node. */
   | { readonly kind: "frame"; readonly from: NodeId; readonly bytes: Uint8Array };
 

@@ -270,6 +270,8 @@ export class ControlNode {
         return this.#onPeerUp(input.node, input.member);
       case "peer-down":
         return this.#onPeerDown(input.node, input.isRejected);
+      case "inbound-closed":
+        return this.#proposals.onDisconnect(input.node);
       case "frame":
         return this.#handleMessage(input.from, input.bytes);
     }

@@ -485,6 +485,10 @@ class ControlServer implements ControlEffects, PeerSink {
     this.#step({ kind: "peer-down", node, isRejected: reason === "refused" });
   }
 
+  onInboundClosed(node: NodeId): void {
+    this.#step({ kind: "inbound-closed", node });
+  }
+
   log(
     level: "debug" | "info" | "warn" | "error",
     event: string,

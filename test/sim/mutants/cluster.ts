@@ -431,6 +431,19 @@ export const scriptedClusterBugs: readonly ScriptedBug[] = [
     violation: /"errorCode": 45/,
   },
   {
+    name: "lost-outcome-awaited",
+    description: "a proposal waits out its timeout after its response was lost in a reset",
+    edits: [
+      [
+        "src/core/controller/controller.ts",
+        "this.#proposals.onDisconnect(input.node)",
+        "undefined",
+      ],
+    ],
+    test: ["test/sim/controller.test.ts", "its response is reset"],
+    violation: /-\s+"rejected"/,
+  },
+  {
     name: "deposed-leader-rejects-sequence",
     description: "a deposed leader returns a fatal sequence error from stale state",
     edits: [

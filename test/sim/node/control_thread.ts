@@ -152,6 +152,10 @@ export class ControlThread implements ControlEffects {
     this.#step({ kind: "peer-down", node, isRejected });
   }
 
+  onInboundClosed(node: NodeId): void {
+    this.#step({ kind: "inbound-closed", node });
+  }
+
   onMessage(from: NodeId, bytes: Uint8Array): void {
     this.#step({ kind: "frame", from, bytes });
   }
