@@ -360,7 +360,7 @@ export class ProducerTable {
       lastKept = rows.linkOf(lastKept);
     // Once the sequence has wrapped, a new batch could be mistaken for a loaded one.
     const keepsLoaded =
-      wall < this.#loadedKeptUntil && baseOffset + count - this.#loadedTo < sequenceModulus / 2;
+      wall < this.#loadedKeptUntil && baseOffset + count - this.#loadedTo < sequenceModulus / 4;
     const growth = 1 - rows.truncate(lastKept, keepsLoaded ? this.#loadedTo : 0);
     if (growth !== 0) {
       this.#batchCount += growth;
