@@ -22,22 +22,34 @@ test("controller: a barrier does not pass without a quorum", () => {
   expect(outcomes).toEqual(["describe-quorum", "rejected"]);
 });
 
-test("controller: a proposal fails at once if the connection with its response is reset", () => {
-  const cluster = new SteadyCluster(3).start();
-  const { id, process } = cluster.controller ?? fail("there is no controller");
-  const follower = cluster.nodes.find((node) => node.id !== id) ?? fail("there is no follower");
-  const { clock, network } = cluster;
-  const outcomes: string[] = [];
-  const [from, to] = [addressOf(id, "control"), addressOf(follower.id, "control")];
-  const heal = network.partition([from], [to], "outbound");
-  follower.process?.control.propose({ kind: "describe-quorum" }, ({ kind }) => outcomes.push(kind));
-  clock.runTo(clock.now + 100);
-  expect(outcomes).toEqual([]);
-  process?.control.transport.reset(follower.id);
-  heal();
-  clock.runTo(clock.now + 1000);
-  expect(outcomes).toEqual(["rejected"]);
-});
+test.each(["before", "after"])(
+  "controller: a proposal fails soon if its response is lost %s a reset",
+  (when) => {
+    const cluster = new SteadyCluster(3).start();
+    const { id, process } = cluster.controller ?? fail("there is no controller");
+    const follower = cluster.nodes.find((node) => node.id !== id) ?? fail("there is no follower");
+    const { clock, network } = cluster;
+    const outcomes: string[] = [];
+    const [from, to] = [addressOf(id, "control"), addressOf(follower.id, "control")];
+    const heal = network.partition([from], [to], "outbound");
+    const reset = (): void => {
+      process?.control.transport.reset(follower.id);
+      clock.runTo(clock.now + 10);
+    };
+    if (when === "after") reset();
+    follower.process?.control.propose({ kind: "describe-quorum" }, ({ kind }) =>
+      outcomes.push(kind),
+    );
+    clock.runTo(clock.now + 100);
+    expect(outcomes).toEqual([]);
+    if (when === "before") reset();
+    else {
+      heal();
+      clock.runTo(clock.now + 2000);
+    }
+    expect(outcomes).toEqual(["rejected"]);
+  },
+);
 
 test.each([1, 3])("controller: a node exits if it registers in an older cluster of %d", (count) => {
   const cluster = new SteadyCluster(count);

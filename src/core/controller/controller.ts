@@ -271,9 +271,10 @@ export class ControlNode {
       case "peer-down":
         return this.#onPeerDown(input.node, input.isRejected);
       case "inbound-closed":
-        return this.#proposals.onDisconnect(input.node);
+        return this.#proposals.onInboundClosed(input.node);
       case "frame":
-        return this.#handleMessage(input.from, input.bytes);
+        this.#handleMessage(input.from, input.bytes);
+        return this.#proposals.onFrame(input.from);
     }
   }
 

@@ -54,6 +54,8 @@ export class Proposals {
   readonly waiting: Proposal[] = [];
   #planned: Planned[] = [];
   readonly #forwarded = new Map<number, Forwarded>();
+  /** The nodes that have sent no frame since their connection to this node closed. */
+  readonly #reconnecting = new Set<NodeId>();
   readonly #respond: Respond;
 
   constructor(respond: Respond) {
@@ -164,6 +166,16 @@ export class Proposals {
     this.#forwarded.delete(request);
     if (outcome === null) this.waiting.push(forwarded.proposal);
     else this.#respond(forwarded.proposal, outcome, index);
+  }
+
+  onInboundClosed(node: NodeId): void {
+    this.#reconnecting.add(node);
+    this.onDisconnect(node);
+  }
+
+  /** Call after handling a frame. Its sender has dropped its responses while it was reconnecting. */
+  onFrame(from: NodeId): void {
+    if (this.#reconnecting.delete(from)) this.onDisconnect(from);
   }
 
   /** Fails the proposals that were forwarded to a disconnected node and have no response. */

@@ -436,11 +436,11 @@ export const scriptedClusterBugs: readonly ScriptedBug[] = [
     edits: [
       [
         "src/core/controller/controller.ts",
-        "this.#proposals.onDisconnect(input.node)",
+        "this.#proposals.onInboundClosed(input.node)",
         "undefined",
       ],
     ],
-    test: ["test/sim/controller.test.ts", "its response is reset"],
+    test: ["test/sim/controller.test.ts", "its response is lost"],
     violation: /-\s+"rejected"/,
   },
   {
