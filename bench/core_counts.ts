@@ -5,7 +5,9 @@ import { countStatements, statements } from "../test/sim/scaling/statements.ts";
 
 countStatements();
 const { ScriptedCluster } = await import("../test/sim/scripted.ts");
-const { batchOf, createTopic, produceRequest } = await import("../test/broker/data_requests.ts");
+const { batchOf, createTopic, produceRequest } = await import(
+  "../test/sim/broker/data_requests.ts"
+);
 
 const partitions = 100;
 /** The requests that reach a leader in one turn of its event loop. */

@@ -43,7 +43,7 @@ jobs:
       - name: Use GNU tar
         if: runner.os == 'macOS'
         run: brew install gnu-tar && echo "$(brew --prefix gnu-tar)/libexec/gnubin" >> "$GITHUB_PATH"
-      - run: bun install --frozen-lockfile && bun test ./test/release/packages.test.ts
+      - run: bun install --frozen-lockfile && bun test ./test/release/packages.long.test.ts
 
   publish:
     needs: test-packages

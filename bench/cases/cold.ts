@@ -11,7 +11,7 @@ import { readdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { elementAt } from "../../src/base/arrays.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
-import { countReads, Volume } from "../../test/chaos/volume.ts";
+import { countReads, Volume } from "../../test/cluster/chaos/volume.ts";
 import { cloudLimits } from "../../test/harness/disks/throttled_device.ts";
 import * as api from "../../test/harness/kafka/apis.ts";
 import { Connection } from "../../test/harness/kafka/connection.ts";

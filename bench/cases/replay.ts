@@ -2,7 +2,7 @@
 // producer writes to the same node. The batches of 120 partitions are interleaved. `sustained` measures
 // the rate at which such a volume takes them.
 
-import { Volume } from "../../test/chaos/volume.ts";
+import { Volume } from "../../test/cluster/chaos/volume.ts";
 import { cloudLimits } from "../../test/harness/disks/throttled_device.ts";
 import * as api from "../../test/harness/kafka/apis.ts";
 import { Connection } from "../../test/harness/kafka/connection.ts";

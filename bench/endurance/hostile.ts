@@ -35,7 +35,7 @@ import {
   targetOf,
   userOf,
   wellBehaved,
-} from "../../test/hostile/target.ts";
+} from "../../test/node/hostile/target.ts";
 import { rounded } from "../harness/stats.ts";
 
 const { values: options } = parseArgs({
@@ -148,7 +148,7 @@ async function run(cluster: Cluster): Promise<boolean> {
   const metrics: string = await call(target.metrics, "admin", "GET /metrics");
   const limit = Number(/^pyralog_memory_limit_bytes (\S+)/m.exec(metrics)?.[1]);
   const usual = await work(target, Math.min(ms / 4, 30_000));
-  const program = join(import.meta.dir, "../../test/hostile/attacks.ts");
+  const program = join(import.meta.dir, "../../test/node/hostile/attacks.ts");
   const logPath = join(tmpdir(), `pyralog-hostile-${process.pid}.log`);
   const args = [JSON.stringify(target), options.seed, String(limit / 512e6)];
   const attackers = new Child({

@@ -13,7 +13,7 @@ import {
 } from "node:fs";
 import { join } from "node:path";
 import type { NodeDescription } from "../../src/server/listeners/http/api.ts";
-import { Volume } from "../../test/chaos/volume.ts";
+import { Volume } from "../../test/cluster/chaos/volume.ts";
 import { Cluster, type ClusterOptions } from "../../test/harness/servers/cluster.ts";
 import { Operator } from "./operator.ts";
 

@@ -3,7 +3,7 @@
 // in ApiVersions. Flexible from v0.
 //
 // A batch is stored on copyset (floor(baseOffset / 2^shift) + salt) mod (number of copysets) of its
-// table. test/data/copyset has test vectors. A client may fetch from any node of the copyset, using
+// table. test/compat/copyset has test vectors. A client may fetch from any node of the copyset, using
 // the leader epoch in this response. A node that lacks the batch reads it from a peer, so a stale
 // placement only adds latency.
 

@@ -1,7 +1,7 @@
 // Builds the native library for this machine if its sources have changed.
 //
 // This calls the compiler directly, because `zig build` first spends minutes compiling its build
-// runner on a new machine. test/toolchain/library.test.ts checks that the flags match build.zig.
+// runner on a new machine. test/release/library_flags.test.ts checks that the flags match build.zig.
 
 import { existsSync, mkdirSync, readFileSync, renameSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";

@@ -1,5 +1,5 @@
 // `bun run docs` generates the reference pages that are derived from the code.
-// test/tidy.test.ts fails if they are stale.
+// test/runner/tidy/tidy.test.ts fails if they are stale.
 
 import { join } from "node:path";
 import { ranges } from "../../src/core/broker/apis.ts";
@@ -9,7 +9,10 @@ import { documentedKeys } from "../../src/server/config/config_keys.ts";
 import { replacedKafkaConfigs } from "../../src/server/config/kafka_properties.ts";
 import { problemTypes } from "../../src/server/gateway/problems.ts";
 import { apis } from "../../src/wire/apis.ts";
-import { compatibilityDocument, compatibilityPath } from "../../test/differential/document.ts";
+import {
+  compatibilityDocument,
+  compatibilityPath,
+} from "../../test/compat/differential/document.ts";
 import { root, logLine } from "../build/progress.ts";
 
 /**

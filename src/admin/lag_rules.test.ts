@@ -1,4 +1,4 @@
-// The rules for lag, over facts that are made up. test/cluster/lag.test.ts stages real consumers.
+// The rules for lag, over facts that are made up. test/cluster/lag.long.test.ts stages real consumers.
 
 import { expect, test } from "bun:test";
 import { partitionIndex } from "../base/ids.ts";

@@ -9,7 +9,7 @@ import {
   type HeartbeatTransport,
   isFenced,
   Membership,
-} from "../membership/membership.ts";
+} from "../client_membership/client_membership.ts";
 import { apis } from "../wire/apis.ts";
 import {
   type ConsumedBatch,

@@ -3,7 +3,7 @@
 //
 //    1-3 flags u8    24, 28 epochs i32    32, 40, 56 numbers f64    48, 52 counts u32    68 payload
 //
-// The rest of the header is the same for every kind; see `core/partition/peer_messages.ts`.
+// The rest of the header is the same for every kind; see `core/partition/peers/peer_messages.ts`.
 
 import type { LeaderEpoch, Offset, Slot } from "../base/ids.ts";
 
@@ -87,7 +87,7 @@ export const isProven = booleanAt(2);
 /** The sender may have batches that an I/O error hides. 0.5.0 sends 0 and ignores it. */
 export const hasReadError = booleanAt(3);
 
-/** The ID that a response echoes; see `core/partition/peer_requests.ts`. */
+/** The ID that a response echoes; see `core/partition/peers/peer_requests.ts`. */
 export const request = numberAt(56);
 
 /** Not copied. When read, it is a view of the received bytes and valid only during the step. */

@@ -1,5 +1,5 @@
 // `pyralog mirror promote` and `rollback` between two nodes: what is in the way, what a promotion
-// records, and interruptions of the way back. test/conformance/migration.test.ts runs real applications.
+// records, and interruptions of the way back. test/compat/migration.long.test.ts runs real applications.
 
 import { afterAll, beforeAll, expect, spyOn, test } from "bun:test";
 import { randomBytes } from "node:crypto";
@@ -22,8 +22,8 @@ import { convertBatches } from "../../src/wire/mirrored_batches.ts";
 import { TransactionalProducer } from "../harness/kafka/transactional_producer.ts";
 import { cli, RunningCli } from "../harness/process/cli.ts";
 import { until } from "../harness/until.ts";
-import { get, startHttp } from "../http/http.ts";
-import { call } from "../registry/http.ts";
+import { get, startHttp } from "../node/http/http.ts";
+import { call } from "../node/registry/http.ts";
 
 type Side = Awaited<ReturnType<typeof start>>;
 const stack = new AsyncDisposableStack();

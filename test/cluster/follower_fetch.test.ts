@@ -4,7 +4,7 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { Client } from "../../src/client/client.ts";
-import { javaSession } from "../conformance/clients/java_driver.ts";
+import { javaSession } from "../compat/clients/java_driver.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
 import { kcat, kcatCommand } from "../harness/tools/kcat.ts";
 import { until } from "../harness/until.ts";

@@ -9,7 +9,7 @@ import { cleanEnvironment, cli } from "../harness/process/cli.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
 import { nodeCommand } from "../harness/servers/pyralog.ts";
 import { until } from "../harness/until.ts";
-import { send, slugOf } from "../http/http.ts";
+import { send, slugOf } from "../node/http/http.ts";
 
 const nodes = [1, 2, 3];
 let cluster: Cluster;

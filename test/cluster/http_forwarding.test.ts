@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { Client } from "../../src/client/client.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
 import { until } from "../harness/until.ts";
-import { linesType, send } from "../http/http.ts";
+import { linesType, send } from "../node/http/http.ts";
 
 let cluster: Cluster;
 beforeEach(async () => {

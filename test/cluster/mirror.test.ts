@@ -1,5 +1,5 @@
 // `pyralog mirror` between two Pyralog nodes: following the source, the errors that stop a partition,
-// and the failover of a standby. test/conformance/migration.test.ts covers the planned cutover.
+// and the failover of a standby. test/compat/migration.long.test.ts covers the planned cutover.
 
 import { afterAll, afterEach, beforeAll, expect, spyOn, test } from "bun:test";
 import { randomBytes } from "node:crypto";
@@ -26,8 +26,8 @@ import { openNetwork, TransactionalProducer } from "../harness/kafka/transaction
 import { cli, RunningCli } from "../harness/process/cli.ts";
 import { Server } from "../harness/servers/server.ts";
 import { until } from "../harness/until.ts";
-import { get, type HttpServer, startHttp } from "../http/http.ts";
-import { call } from "../registry/http.ts";
+import { get, type HttpServer, startHttp } from "../node/http/http.ts";
+import { call } from "../node/registry/http.ts";
 
 let from: HttpServer;
 let to: HttpServer;

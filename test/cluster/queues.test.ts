@@ -7,7 +7,7 @@ import { shareFetchBytes } from "../../src/server/requests/acquired_records.ts";
 import { cli } from "../harness/process/cli.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
 import { until } from "../harness/until.ts";
-import { get, send, slugOf } from "../http/http.ts";
+import { get, send, slugOf } from "../node/http/http.ts";
 
 let cluster: Cluster;
 let client: Client;

@@ -10,12 +10,12 @@ import { Client } from "../../src/client/client.ts";
 import { Connection } from "../../src/client/connection.ts";
 import { PyralogService } from "../../src/server/listeners/rpc/pyralog.gen.ts";
 import { apis } from "../../src/wire/apis.ts";
-import { batchOf, produceRequest } from "../broker/data_requests.ts";
+import { batchOf, produceRequest } from "../sim/broker/data_requests.ts";
 import { cli } from "../harness/process/cli.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
 import { kcat } from "../harness/tools/kcat.ts";
 import { until } from "../harness/until.ts";
-import { get, send, slugOf } from "../http/http.ts";
+import { get, send, slugOf } from "../node/http/http.ts";
 
 const ids = [1, 2, 3, 4];
 const producers: Producer[] = [];

@@ -4,7 +4,7 @@ import { expect, test } from "bun:test";
 import { ClusterFixture } from "../harness/servers/cluster_fixture.ts";
 import { until } from "../harness/until.ts";
 
-test("[system] cluster: an unclean election resumes a partition after saying what may be lost", async () => {
+test("cluster: an unclean election resumes a partition after saying what may be lost", async () => {
   const fixture = await ClusterFixture.start(3, 1);
   try {
     const { admin } = fixture.client;

@@ -26,7 +26,7 @@ async function startStrict() {
   return { fixture, follower, write };
 }
 
-test("[system] cluster: without a write quorum, appended batches fail early with an unknown outcome", async () => {
+test("cluster: without a write quorum, appended batches fail early with an unknown outcome", async () => {
   const { fixture, follower, write } = await startStrict();
   try {
     expect((await write("first", "a")).status).toBe(200);
@@ -47,7 +47,7 @@ test("[system] cluster: without a write quorum, appended batches fail early with
   }
 }, 120_000);
 
-test("[system] cluster: health and the restart check follow a lower min.insync.replicas", async () => {
+test("cluster: health and the restart check follow a lower min.insync.replicas", async () => {
   const { fixture, follower, write } = await startStrict();
   const { cluster, client } = fixture;
   const underMinIsr = async () =>

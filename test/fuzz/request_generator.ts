@@ -4,7 +4,7 @@
 
 import type { FieldSpec } from "../../proto/schema.ts";
 import { defaultOf, elementOf, isPresent, isNullable, membersOf } from "../../src/wire/layout.ts";
-import type { Random } from "../chaos/payload.ts";
+import type { Random } from "../cluster/chaos/payload.ts";
 import { batches } from "./batches.ts";
 import { pick, type Vocabulary } from "./vocabulary.ts";
 

@@ -5,8 +5,8 @@
 import { type AnyApi, apis } from "../../src/wire/apis.ts";
 import { encodeRequestFrame } from "../../src/wire/frame.ts";
 import { Writer } from "../../src/wire/writer.ts";
-import { Random } from "../chaos/payload.ts";
-import { mutate } from "../wire/mutate.ts";
+import { Random } from "../cluster/chaos/payload.ts";
+import { mutate } from "./codec/mutate.ts";
 import { connections, type Step } from "./run.ts";
 import { RequestGenerator } from "./request_generator.ts";
 import type { Vocabulary } from "./vocabulary.ts";

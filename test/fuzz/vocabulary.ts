@@ -2,7 +2,7 @@
 
 import type { FieldSpec } from "../../proto/schema.ts";
 import { elementOf, isPresent, membersOf } from "../../src/wire/layout.ts";
-import type { Random } from "../chaos/payload.ts";
+import type { Random } from "../cluster/chaos/payload.ts";
 
 /** Values remembered per field. */
 const learnedMax = 8;

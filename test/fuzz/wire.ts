@@ -14,13 +14,13 @@ import { summaryStride } from "../../src/contracts/log/batch_summary.ts";
 import { batchHeaderBytes, checkBatch, stampCrc } from "../../src/wire/batch.ts";
 import { decodeMessage, encodeMessage } from "../../src/wire/codec.ts";
 import { decodeRequestHeader } from "../../src/wire/frame.ts";
-import { interpretDecode } from "../wire/interpreter.ts";
+import { interpretDecode } from "./codec/interpreter.ts";
 import type { AnyMessage } from "../../src/wire/layout.ts";
 import { buildBatch, readBatch } from "../../src/wire/records.ts";
 import { isRejected } from "../../src/wire/rejection.ts";
 import { Writer } from "../../src/wire/writer.ts";
-import { allVersions, valuesOf } from "../wire/arbitrary.ts";
-import { mutate } from "../wire/mutate.ts";
+import { allVersions, valuesOf } from "./codec/arbitrary.ts";
+import { mutate } from "./codec/mutate.ts";
 
 const samplesPerPair = 6;
 const hangMs = 100;

@@ -4,7 +4,7 @@ import { afterAll, expect, test } from "bun:test";
 import { readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { version } from "../../package.json" with { type: "json" };
-import { stepsOf } from "../docs/markdown.ts";
+import { stepsOf } from "./docs/markdown.ts";
 import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { Sandbox } from "../harness/process/sandbox.ts";
 import { raftTimeoutsEnv } from "../harness/servers/cluster.ts";

@@ -11,7 +11,7 @@ import type { Suite } from "./suites.ts";
 export interface Job {
   readonly suite: Suite;
   readonly tier: Suite["tier"];
-  /** Names the job and its log: a test file, a command suite, or `SUITE-N` for several files. */
+  /** Names the job and its log: a test file, a command suite, or `SUITE-TIER-N` for several files. */
   readonly target: string;
   /** Relative to the repository root. Empty for a command. */
   readonly files: readonly string[];
@@ -31,42 +31,46 @@ function sourceOf(file: string): string {
   return readFileSync(join(root, file), "utf8");
 }
 
-/**
- * Returns the matching files, sorted. A pattern that starts with `!` removes files. Throws if a
- * pattern matches none, so a move cannot drop tests.
- */
+/** Returns the matching files, sorted. Throws if a pattern matches none, so a move cannot drop tests. */
 export function filesOf(patterns: readonly string[]): readonly string[] {
-  const files = new Set<string>();
-  for (const pattern of patterns) {
-    const matches = [...new Glob(pattern.replace(/^!/, "")).scanSync(root)];
+  const files = patterns.flatMap((pattern) => {
+    const matches = [...new Glob(pattern).scanSync(root)];
     if (matches.length === 0) throw new SetupError(`no test file matches ${pattern}`);
-    for (const file of matches)
-      if (pattern.startsWith("!")) files.delete(file);
-      else files.add(file);
-  }
-  return [...files].sort();
+    return matches;
+  });
+  return [...new Set(files)].sort();
 }
 
-/** The tiers, other than the suite's own, whose tag occurs in the source of `file`. */
+/** The tier of the tests in `file` that have no tag of their own. */
+function tierOfFile(suite: Suite, file: string): Suite["tier"] {
+  return taggedTiers.find((tier) => file.endsWith(`.${tier}.test.ts`)) ?? suite.tier;
+}
+
+/** The tiers, other than the file's own, whose tag occurs in the source of `file`. */
 function tagsIn(suite: Suite, file: string): readonly Tier[] {
-  const source = sourceOf(file);
-  return taggedTiers.filter((tier) => tier !== suite.tier && source.includes(`[${tier}]`));
+  const [source, own] = [sourceOf(file), tierOfFile(suite, file)];
+  return taggedTiers.filter((tier) => tier !== own && source.includes(`[${tier}]`));
+}
+
+/** Whether the job runs only the tests of its file that are tagged for another tier than the file's. */
+export function isTagged({ suite, tier, files: [file] }: Job): boolean {
+  return file !== undefined && tier !== tierOfFile(suite, file);
 }
 
 /**
  * Returns the `--test-name-pattern` that selects the job's tests, or null for all tests. A tag
  * is excluded only if another job of the same file includes it, so every test runs in some tier.
  */
-export function namePatternOf({ suite, tier, files }: Job): string | null {
-  if (tier !== suite.tier) return `\\[${tier}\\]`;
-  const tags = [...new Set(files.flatMap((file) => tagsIn(suite, file)))];
+export function namePatternOf(job: Job): string | null {
+  if (isTagged(job)) return `\\[${job.tier}\\]`;
+  const tags = [...new Set(job.files.flatMap((file) => tagsIn(job.suite, file)))];
   return tags.length === 0 ? null : `^(?!.*\\[(${tags.join("|")})\\])`;
 }
 
 function jobsOf(suite: Suite): readonly Job[] {
   if (suite.kind === "command") return [{ suite, tier: suite.tier, target: suite.name, files: [] }];
   return filesOf(suite.patterns).flatMap((target) =>
-    [suite.tier, ...tagsIn(suite, target)].map((tier) => ({
+    [tierOfFile(suite, target), ...tagsIn(suite, target)].map((tier) => ({
       suite,
       tier,
       target,
@@ -75,11 +79,11 @@ function jobsOf(suite: Suite): readonly Job[] {
   );
 }
 
-/** Merges the jobs of one suite that may share a process. The merged jobs come first. */
+/** Merges the jobs of one suite and tier that may share a process. The merged jobs come first. */
 function shareProcesses(jobs: readonly Job[]): readonly Job[] {
   const shared = jobs.filter(
-    ({ suite, tier, target }) =>
-      suite.sharesProcess && tier === suite.tier && !needsOwnProcess.test(sourceOf(target)),
+    (job) =>
+      job.suite.sharesProcess && !isTagged(job) && !needsOwnProcess.test(sourceOf(job.target)),
   );
   const [first, second] = shared;
   if (first === undefined || second === undefined) return jobs;
@@ -87,7 +91,7 @@ function shareProcesses(jobs: readonly Job[]): readonly Job[] {
   const size = Math.ceil(shared.length / count);
   const merged = Array.from({ length: count }, (_, i) => ({
     ...first,
-    target: `${first.suite.name}-${i + 1}`,
+    target: `${first.suite.name}-${first.tier}-${i + 1}`,
     files: shared.slice(i * size, (i + 1) * size).map(({ target }) => target),
   }));
   return [...merged, ...jobs.filter((job) => !shared.includes(job))];
@@ -96,7 +100,7 @@ function shareProcesses(jobs: readonly Job[]): readonly Job[] {
 /**
  * Returns the jobs of `tiers` and the setup steps they need, in table order. `filters` are suite
  * names, files or folders; an empty list selects everything. A file or a system command that is named
- * explicitly runs in the tier of its suite too. Throws if a filter matches no job. `isWanted` sees each
+ * explicitly runs in its own tier too. Throws if a filter matches no job. `isWanted` sees each
  * match once, in order, and can leave it out.
  */
 export function selectJobs(
@@ -113,7 +117,7 @@ export function selectJobs(
       tiers.includes(job.tier)
         ? job.suite.name === filter || `${job.target}/`.startsWith(`${path}/`)
         : (job.suite.kind === "files" || job.tier === "system") &&
-          job.tier === job.suite.tier &&
+          !isTagged(job) &&
           job.target === path,
     );
     if (matches.length === 0) {
@@ -126,7 +130,8 @@ export function selectJobs(
   for (const { suite } of selected) {
     for (const job of all) if (suite.needs?.includes(job.suite.name)) selected.add(job);
   }
-  return suites.flatMap((suite) =>
-    shareProcesses(all.filter((job) => job.suite === suite && selected.has(job))),
-  );
+  return suites.flatMap((suite) => {
+    const jobs = all.filter((job) => job.suite === suite && selected.has(job));
+    return [...Map.groupBy(jobs, ({ tier }) => tier).values()].flatMap(shareProcesses);
+  });
 }

@@ -42,7 +42,11 @@ test("runner: a tagged test runs only in its own tier", async () => {
   expect(await runFile(source, "plain")).toMatchObject({ passed: 1, failed: 0 });
   expect(await runFile(source, "system")).toMatchObject({ passed: 2, failed: 0 });
   expect(await runFile(source, "long")).toMatchObject({ passed: 3, failed: 0 });
-  expect(await runFile(tagged("system", 1), "plain")).toMatchObject({ passed: 0, failed: 0 });
+});
+
+test("runner: a job without a test in its tier fails, because its file needs the tag", async () => {
+  const source = `test("[${"system"}] a", () => {});`;
+  expect(await runFile(source, "plain")).toMatchObject({ passed: 0, failed: 1 });
 });
 
 test.each([

@@ -8,7 +8,7 @@ import type { Toolchain } from "../../release/build/toolchain.ts";
 import { plainPrograms } from "../harness/tier.ts";
 import type { Checkpoint } from "./checkpoint.ts";
 import { commandCounts, type Counts, junitCounts, zigCounts } from "./counts.ts";
-import { type Job, namePatternOf } from "./jobs.ts";
+import { isTagged, type Job, namePatternOf } from "./jobs.ts";
 import { schedule } from "./scheduler.ts";
 
 const failureLinesMax = 150;
@@ -49,8 +49,8 @@ function wrapperOf({ tier, background, lock }: Job["suite"]): readonly string[] 
   return lock === "machine" && process.getuid?.() === 0 ? ["unshare", "--mount"] : [];
 }
 
-function labelOf({ suite, tier, target }: Job): string {
-  return tier === suite.tier ? target : `${target} [${tier}]`;
+function labelOf(job: Job): string {
+  return isTagged(job) ? `${job.target} [${job.tier}]` : job.target;
 }
 
 function commandOf(
@@ -68,7 +68,7 @@ function commandOf(
     // The timeout only ends a hang. No test may depend on it.
     ...[tools.bun, "test", `--timeout=${(job.suite.background ? 10 : 3) * minuteMs}`],
     ...["--reporter=junit", `--reporter-outfile=${reportPath}`],
-    ...(pattern === null ? [] : ["--pass-with-no-tests", `--test-name-pattern=${pattern}`]),
+    ...(pattern === null ? [] : [`--test-name-pattern=${pattern}`]),
     ...job.files.map((file) => `./${file}`),
   ];
 }
@@ -117,6 +117,9 @@ export async function runJob(
       PYTHONDONTWRITEBYTECODE: "",
       // Without this, the first `zig build` spends minutes optimizing its own build runner.
       ZIG_DEBUG_CMD: "1",
+      ...(suite.needs?.includes("build") && {
+        TEST_EXECUTABLE: process.env["TEST_EXECUTABLE"] ?? join(root, "dist", "pyralog"),
+      }),
       ...jitOptionsOf(job),
       ...suite.env,
       TEST_TIER: tier,

@@ -16,7 +16,7 @@ test("runner: every test file belongs to exactly one suite", () => {
 
 /** Commands that run the tests, or that print or record something and check nothing. */
 const tools = ["test", "golden", "golden:finalize", "scaling", "wire:show"] as const;
-const runByGuides = "test/docs/open_transaction.ts";
+const runByGuides = "test/release/docs/open_transaction.ts";
 
 test("runner: every test script is run by a suite, directly or through another file", () => {
   const byName: Readonly<Record<string, string>> = scripts;
@@ -31,7 +31,15 @@ test("runner: every test script is run by a suite, directly or through another f
       for (const file of [join(folder, name), join(".", name)])
         if (unreached.delete(file)) visit(readFileSync(file, "utf8"), dirname(file));
   };
-  visit([...commands, runByGuides, ...tools.map((name) => scripts[name])].join(" "), ".");
+  visit(
+    [
+      ...commands,
+      runByGuides,
+      readFileSync("bunfig.toml", "utf8"),
+      ...tools.map((name) => scripts[name]),
+    ].join(" "),
+    ".",
+  );
   const orphans = [...unreached].filter((file) => /^(test|bench\/endurance)\//.test(file));
   expect(orphans, "add a suite for each script to test/runner/suites.ts").toEqual([]);
 });
@@ -47,7 +55,7 @@ test("runner: a job that is left out needs no setup", () => {
 });
 
 test("runner: a pattern or filter that matches nothing is an error", () => {
-  expect(() => filesOf(["test/*.test.ts", "test/moved/*.test.ts"])).toThrow("test/moved");
+  expect(() => filesOf(["test/sim/*.test.ts", "test/moved/*.test.ts"])).toThrow("test/moved");
   expect(() => selectJobs(suites, ["plain"], ["chaos"])).toThrow("matches no plain test");
 });
 
@@ -74,11 +82,11 @@ test("runner: selecting a file also selects the setup it needs, transitively", (
 });
 
 test("runner: every file is in one job of its suite's tier, alone if it measures the heap", () => {
-  const files = filesOf(["test/broker/**/*.test.ts"]);
+  const files = filesOf(["test/sim/broker/**/*.test.ts"]);
   const jobs = selectJobs(suites, ["plain"], files);
   expect(jobs.flatMap((job) => job.files).sort()).toEqual([...files]);
   expect(jobs.length).toBeLessThan(files.length / 4);
-  expect(jobs.map(({ target }) => target)).toContain("test/broker/group_memory.test.ts");
+  expect(jobs.map(({ target }) => target)).toContain("test/sim/broker/group_memory.system.test.ts");
 });
 
 test("runner: the scheduler fills both pools and honors needs, locks and lanes", async () => {

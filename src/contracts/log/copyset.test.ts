@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import vectors from "../../../test/data/copyset/vectors.json";
+import vectors from "../../../test/compat/copyset/vectors.json";
 import {
   minCopysetOverlap,
   memberAt,

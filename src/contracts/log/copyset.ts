@@ -3,7 +3,7 @@
 // through a table.
 //
 // Clients in any language must compute the same result, so no runtime-specific hash is involved.
-// Test vectors are in test/data/copyset.
+// Test vectors are in test/compat/copyset.
 
 import { i32At } from "../../base/arrays.ts";
 import type { NodeId } from "../../base/ids.ts";

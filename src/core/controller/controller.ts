@@ -65,7 +65,7 @@ import type { ControlEffects, ControlInput, ControlOptions } from "./control_con
 import { Bootstrap } from "./bootstrap.ts";
 import { Discovery } from "./discovery.ts";
 import { Journal, type Origin } from "./journal.ts";
-import { Membership } from "./membership.ts";
+import { Membership } from "./cluster_membership.ts";
 import { historyOf, MetadataReplica } from "./metadata_replica.ts";
 import {
   type Proposer,

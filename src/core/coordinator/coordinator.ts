@@ -48,7 +48,7 @@ import {
   planLeave,
   planSync,
   type SyncRequest,
-} from "./group/membership.ts";
+} from "./group/classic_membership.ts";
 import {
   type CommitRequest,
   committedOf,
@@ -99,12 +99,12 @@ import {
   heartbeatError,
   planConsumerHeartbeat,
 } from "./consumer/heartbeat.ts";
-import { expireMembers, resumeGroup } from "./consumer/membership.ts";
+import { expireMembers, resumeGroup } from "./consumer/consumer_membership.ts";
 import { validateConsumerFetch } from "./consumer/offset_fencing.ts";
 import { RegexResolver } from "./consumer/regex_resolver.ts";
 import { storeRegex } from "./consumer/target.ts";
 import type { ConsumerRecord } from "./consumer/records.ts";
-import { expireShareMembers, resumeShareMembers } from "./share/membership.ts";
+import { expireShareMembers, resumeShareMembers } from "./share/share_membership.ts";
 import { ShareGroups } from "./share/share_groups.ts";
 
 export { assignorNames } from "./consumer/cluster_view.ts";
@@ -119,7 +119,7 @@ export type {
   LeaveRequest,
   LeavingMember,
   SyncRequest,
-} from "./group/membership.ts";
+} from "./group/classic_membership.ts";
 export type {
   CommitRequest,
   CommitTopic,
@@ -134,7 +134,7 @@ export type {
 export { recordCost, recordWeight } from "./group/records.ts";
 export type { GroupSettings, SubscribedTopics } from "./group/state.ts";
 export { Operation, Waiter } from "./group/operation.ts";
-export { planShareHeartbeat } from "./share/membership.ts";
+export { planShareHeartbeat } from "./share/share_membership.ts";
 export { planReset } from "./share/partitions.ts";
 export type { StoredPartition } from "./share/records.ts";
 export { shardOf } from "./runtime/runtime.ts";

@@ -5,7 +5,7 @@
 import { assert } from "../../base/assert.ts";
 import type { NodeId, Slot } from "../../base/ids.ts";
 import type { OpenedPartition, PartitionInput } from "../../contracts/host/node_contract.ts";
-import type { AnyMessage, MessageOf } from "./peer_messages.ts";
+import type { AnyMessage, MessageOf } from "./peers/peer_messages.ts";
 
 export type MessageHandlers = {
   readonly [Kind in AnyMessage["kind"]]?: (from: NodeId, message: MessageOf<Kind>) => void;

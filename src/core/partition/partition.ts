@@ -52,8 +52,12 @@ import { nodeOwner } from "../../limits/memory_plan.ts";
 import { IsrReporter } from "./isr_reporter.ts";
 import { LogOffsets } from "./log_offsets.ts";
 import { type AppendContext, PendingAppend } from "./pending_append.ts";
-import { PeerChannel } from "./peer_channel.ts";
-import { type AnyMessage, isReplicationMessage, kindsWithoutReplica } from "./peer_messages.ts";
+import { PeerChannel } from "./peers/peer_channel.ts";
+import {
+  type AnyMessage,
+  isReplicationMessage,
+  kindsWithoutReplica,
+} from "./peers/peer_messages.ts";
 import { ProducerLoader } from "./producers/producer_loader.ts";
 import { ProducerStates } from "./producers/producer_state.ts";
 import { ProducerStateSource } from "./producers/producer_state_source.ts";
@@ -86,8 +90,8 @@ export { ClientLookups, lookupWeightMax } from "./reads/client_lookups.ts";
 export type { CommitWaiter } from "./commit_waiters.ts";
 export { type Environment, isOnline, logPartition } from "./environment.ts";
 export type { MessageHandlers, PartitionFeature } from "./features.ts";
-export type { PeerChannel } from "./peer_channel.ts";
-export { type PeerRequest, PeerRequests } from "./peer_requests.ts";
+export type { PeerChannel } from "./peers/peer_channel.ts";
+export { type PeerRequest, PeerRequests } from "./peers/peer_requests.ts";
 export type { SealWaiter } from "./deposed_appends.ts";
 export { ProducerTable } from "./producers/producers.ts";
 export {

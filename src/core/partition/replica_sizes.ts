@@ -9,11 +9,11 @@ import { type NodeId, type Offset, type Slot, slot as slotOf, topicId } from "..
 import { run, Signal, type Steps } from "../../base/steps.ts";
 import { readUuid, writeUuid } from "../../wire/text.ts";
 import type { DiskUsage } from "../metadata/metadata.ts";
-import type { MessageOf } from "./peer_messages.ts";
+import type { MessageOf } from "./peers/peer_messages.ts";
 import type { DiskCredit } from "./disk_credit.ts";
 import type { Environment } from "./environment.ts";
 import type { MessageHandlers, PartitionFeature } from "./features.ts";
-import type { PeerChannel } from "./peer_channel.ts";
+import type { PeerChannel } from "./peers/peer_channel.ts";
 
 const entryBytes = 28;
 const slotsPerPage = 1024;

@@ -26,7 +26,7 @@ import { isOrphan } from "./coverage.ts";
 import type { DiskCredit } from "./disk_credit.ts";
 import { type Environment, isSynced, logPartition } from "./environment.ts";
 import type { IsrReporter } from "./isr_reporter.ts";
-import type { PeerChannel } from "./peer_channel.ts";
+import type { PeerChannel } from "./peers/peer_channel.ts";
 import type { StreamStates } from "./stream_states.ts";
 import { RecentHeaders } from "./producers/recent_headers.ts";
 

@@ -6,7 +6,7 @@ import type { NodeId, TopicId } from "../../base/ids.ts";
 import { creditRequiredMax } from "../../limits/limits.ts";
 import type { DiskCredit } from "./disk_credit.ts";
 import type { Environment } from "./environment.ts";
-import type { AnyMessage } from "./peer_messages.ts";
+import type { AnyMessage } from "./peers/peer_messages.ts";
 
 /** The heap that a message takes besides its bytes. */
 const entryOverheadBytes = 320;

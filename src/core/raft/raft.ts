@@ -3,7 +3,7 @@
 //
 //   election.ts     PreVote, voting, CheckQuorum
 //   replication.ts  appends, heartbeats, commit
-//   membership.ts   learners and joint consensus
+//   raft_membership.ts  learners and joint consensus
 //   reads.ts        ReadIndex
 //   snapshots.ts    compaction and snapshot transfer
 //   repair.ts       repair of corrupt entries
@@ -61,7 +61,7 @@ import {
   requestVote,
 } from "./election.ts";
 import { RaftState, type RaftLimits, type RaftSettings, type Role } from "./machine.ts";
-import { change, advanceChange } from "./membership.ts";
+import { change, advanceChange } from "./raft_membership.ts";
 import { advanceReads, read } from "./reads.ts";
 import { onRepairReply, onRepairRequest, repairTick } from "./repair.ts";
 import {

@@ -1,5 +1,5 @@
 // The messages of the replication protocol. The decoder checks ranges; the receiving state machine
-// checks epochs and fences. `partition/peer_messages.ts` encodes them and uses the types 17 to 35.
+// checks epochs and fences. `partition/peers/peer_messages.ts` encodes them and uses the types 17 to 35.
 
 import { leaderEpoch } from "../../base/ids.ts";
 import type { ReplicaBatch } from "../../contracts/log/replica_batch.ts";

@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { connect as connectTcp, type Socket } from "node:net";
 import { readFileSync } from "node:fs";
 import { until } from "../../../test/harness/until.ts";
-import { stallHandshakes } from "../../../test/hostile/stalled_handshake.ts";
+import { stallHandshakes } from "../../../test/node/hostile/stalled_handshake.ts";
 import { nodeId, type NodeId } from "../../base/ids.ts";
 import { peerFrameBytesMax, peerHandshakeMs, peerUnauthenticatedMax } from "../../limits/limits.ts";
 import { resolveLibrary, Store } from "../../storage/storage.ts";

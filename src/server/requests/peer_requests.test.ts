@@ -1,7 +1,7 @@
 // Two nodes' request channels over real sockets. The test plays the API handlers.
 
 import { afterEach, beforeEach, expect, spyOn, test } from "bun:test";
-import { complete } from "../../../test/differential/session.ts";
+import { complete } from "../../../test/compat/differential/session.ts";
 import { until } from "../../../test/harness/until.ts";
 import { type NodeId, nodeId, noTopicId, offset, partitionIndex } from "../../base/ids.ts";
 import { Budget } from "../../limits/budget.ts";

@@ -1,5 +1,5 @@
 // A block device with the limits and the latency of a network volume, which stores its blocks in an
-// image file and counts its traffic. `Volume` in test/chaos/volume.ts puts a file system on it.
+// image file and counts its traffic. `Volume` in test/cluster/chaos/volume.ts puts a file system on it.
 
 import { existsSync, mkdirSync, readFileSync, renameSync, rmdirSync } from "node:fs";
 import { join } from "node:path";

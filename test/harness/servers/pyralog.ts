@@ -1,23 +1,18 @@
-// Starts Pyralog for a test. Uses PYRALOG_BIN if set, then dist/pyralog, then the sources.
+// Starts Pyralog for a test, from the sources unless TEST_EXECUTABLE names an executable. The test runner
+// sets that variable to the executable that it has just built.
 
 import { existsSync } from "node:fs";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import { root } from "../tools/tools.ts";
 import type { Launcher, ServerKind, ServerOptions } from "./server.ts";
 
 /** Returns the command that runs Pyralog, without arguments. */
 export function nodeCommand(): readonly string[] {
-  const override = process.env["PYRALOG_BIN"];
-  if (override !== undefined) {
-    if (!existsSync(override))
-      throw new Error(`PYRALOG_BIN names ${override}, which does not exist`);
-    return [override];
-  }
-  const compiled = join(root, "dist", "pyralog");
-  if (existsSync(compiled)) return [compiled];
-  const source = join(root, "src", "main.ts");
-  if (existsSync(source)) return [process.execPath, source];
-  throw new Error(`neither ${compiled} nor ${source} exists; build with: bun run build`);
+  const executable = process.env["TEST_EXECUTABLE"];
+  if (executable === undefined) return [process.execPath, join(root, "src", "main.ts")];
+  if (!existsSync(executable))
+    throw new Error(`TEST_EXECUTABLE names ${executable}, which does not exist`);
+  return [resolve(executable)];
 }
 
 function settings(options: ServerOptions): string[] {

@@ -5,7 +5,7 @@ import { X509Certificate } from "node:crypto";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { receiveTimeoutMs } from "../../../src/limits/limits.ts";
-import { stepsOf } from "../../docs/markdown.ts";
+import { stepsOf } from "../docs/markdown.ts";
 import { Child, exitOnSignals, output } from "../../harness/process/child.ts";
 import { root } from "../../harness/tools/tools.ts";
 import { until } from "../../harness/until.ts";

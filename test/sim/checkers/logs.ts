@@ -15,7 +15,7 @@ export function checkLogs(scenario: Scenario): Checker {
   const replicas = new Map<PartitionModel, readonly NodeId[]>();
   return {
     // An empty partition moves without a reassignment, so nothing copies its producer snapshot. Kafka 4.4
-    // also stores the retry twice then (test/differential/purged_producers.test.ts).
+    // also stores the retry twice then (test/compat/differential/purged_producers.test.ts).
     onCommitted() {
       for (const { name, partitions } of scenario.createdTopics.values())
         for (const model of partitions) {

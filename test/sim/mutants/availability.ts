@@ -2,7 +2,7 @@
 
 import type { ScriptedBug } from "./plant.ts";
 
-const tests = "test/sim/availability.test.ts";
+const tests = "test/sim/availability.system.test.ts";
 const status = "src/core/metadata/image/partition_status.ts";
 const availability = "src/core/broker/health/availability.ts";
 

@@ -173,7 +173,7 @@ export const clusterBugs: readonly PlantedBug[] = [
     description: "a corrupt replication message is accepted",
     edits: [
       [
-        "src/core/partition/peer_channel.ts",
+        "src/core/partition/peers/peer_channel.ts",
         "checksum !== view.getInt32(envelope.checksum, true)",
         "false",
       ],
@@ -185,8 +185,8 @@ export const clusterBugs: readonly PlantedBug[] = [
     name: "row-checksum-ignored",
     description: "a corrupt row or batch of a replication frame is accepted",
     edits: [
-      ["src/core/partition/row_frames.ts", "!== view.getUint32(rowsEnd, true)", "=== -1"],
-      ["src/core/partition/row_frames.ts", "!== message.checksum", "=== -1"],
+      ["src/core/partition/peers/row_frames.ts", "!== view.getUint32(rowsEnd, true)", "=== -1"],
+      ["src/core/partition/peers/row_frames.ts", "!== message.checksum", "=== -1"],
     ],
     violation: /malformed|never sent|changed from/,
     overrides: { nodes: 3, faults: "bitFlips", workloads: "" },
@@ -401,7 +401,7 @@ export const scriptedClusterBugs: readonly ScriptedBug[] = [
         "false",
       ],
     ],
-    test: ["test/broker/unclean_election.test.ts", "old limit to a peer .replica kept"],
+    test: ["test/sim/broker/unclean_election.test.ts", "old limit to a peer .replica kept"],
     violation: /"kind": "read"/,
   },
   {
@@ -414,7 +414,7 @@ export const scriptedClusterBugs: readonly ScriptedBug[] = [
         "this.highWatermarkOf(slot) : this.highWatermarkOf(slot);",
       ],
     ],
-    test: ["test/broker/unclean_election.test.ts", "old limit to a peer .replica removed"],
+    test: ["test/sim/broker/unclean_election.test.ts", "old limit to a peer .replica removed"],
     violation: /"kind": "read"/,
   },
   {
@@ -427,7 +427,7 @@ export const scriptedClusterBugs: readonly ScriptedBug[] = [
         "loadedBatchesKeptMs = 0",
       ],
     ],
-    test: ["test/broker/producer_failover.test.ts", "in flight at the old leader"],
+    test: ["test/sim/broker/producer_failover.test.ts", "in flight at the old leader"],
     violation: /"errorCode": 45/,
   },
   {
@@ -453,7 +453,7 @@ export const scriptedClusterBugs: readonly ScriptedBug[] = [
         "((then) => then(true))(",
       ],
     ],
-    test: ["test/broker/stale_metadata.test.ts", "does not reject the sequence"],
+    test: ["test/sim/broker/stale_metadata.test.ts", "does not reject the sequence"],
     violation: /Expected: 6\nReceived: 45/,
   },
   {

@@ -174,7 +174,7 @@ export const scriptedCompactionBugs: readonly ScriptedBug[] = [
         "expiredOf(prefix.tombstones, retentionMs - (this.env.wall - prefix.cleanedAt),",
       ],
     ],
-    test: ["test/broker/compaction_scheduling.test.ts", "a jump of the wall clock"],
+    test: ["test/sim/broker/compaction_scheduling.test.ts", "a jump of the wall clock"],
     violation: /Received: "2:b"/,
   },
   {
@@ -183,7 +183,7 @@ export const scriptedCompactionBugs: readonly ScriptedBug[] = [
     edits: [
       ["src/core/partition/compaction/read_lease.ts", "return leaseMs > 0 &&", "return false &&"],
     ],
-    test: ["test/broker/compaction_faults.test.ts", "stops serving a key"],
+    test: ["test/sim/broker/compaction_faults.system.test.ts", "stops serving a key"],
     violation: /Expected: 56\nReceived: 0/,
   },
   {
@@ -196,7 +196,10 @@ export const scriptedCompactionBugs: readonly ScriptedBug[] = [
         "false",
       ],
     ],
-    test: ["test/broker/compaction_faults.test.ts", "a compacted offset as out of range"],
+    test: [
+      "test/sim/broker/compaction_faults.system.test.ts",
+      "a compacted offset as out of range",
+    ],
     violation: /Expected: 56\nReceived: 1\n/,
   },
   {
@@ -206,7 +209,7 @@ export const scriptedCompactionBugs: readonly ScriptedBug[] = [
       [cleaner, "|| prefix.cleanedTo > image.logStartOf(slot)", ""],
       [pass, "cleanedTo: 0, cleanedAt", "cleanedAt"],
     ],
-    test: ["test/broker/compaction_steps.test.ts", "interrupted after any step"],
+    test: ["test/sim/broker/compaction_steps.system.test.ts", "interrupted after any step"],
     violation: /error: expect\(received\)/,
   },
   {
@@ -214,14 +217,14 @@ export const scriptedCompactionBugs: readonly ScriptedBug[] = [
     description:
       'a step drops a record in favor of one that is only in the tail, at durability "os"',
     edits: [[pass, "isSynced(env, slot) && !env.image.isUploading(slot)", "true"]],
-    test: ["test/broker/compaction_steps.test.ts", "every step is a complete table"],
+    test: ["test/sim/broker/compaction_steps.system.test.ts", "every step is a complete table"],
     violation: /error: expect\(received\)/,
   },
   {
     name: "unreadable-batch-not-mapped-again",
     description: "a leader that can decode a kept batch does not map the keys from there again",
     edits: [[pass, "isResolved ? unreadableAt : this.#mappedTo", "this.#mappedTo"]],
-    test: ["test/broker/compaction_oversized.test.ts", "until a leader can decode it"],
+    test: ["test/sim/broker/compaction_oversized.system.test.ts", "until a leader can decode it"],
     violation: /Received: "0:a/,
   },
 ];

@@ -52,7 +52,7 @@ export const consumerGroupBugs: readonly PlantedBug[] = [
   {
     name: "loaded-consumers-never-expire",
     description: "a new coordinator does not start the session timers",
-    edits: [[`${folder}/membership.ts`, "of writer.group.members.values()", "of []"]],
+    edits: [[`${folder}/consumer_membership.ts`, "of writer.group.members.values()", "of []"]],
     violation: /members own/,
     overrides: { ...overrides, faults: "crash" },
   },

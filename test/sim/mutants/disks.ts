@@ -2,8 +2,8 @@
 
 import type { ScriptedBug } from "./plant.ts";
 
-const tests = "test/sim/disk_faults.test.ts";
-const backlogTests = "test/broker/send_windows.test.ts";
+const tests = "test/sim/disk_faults.system.test.ts";
+const backlogTests = "test/sim/broker/send_windows.test.ts";
 const failedExpectation = /error: expect\(received\)/;
 
 export const diskBugs: readonly ScriptedBug[] = [
@@ -17,7 +17,7 @@ export const diskBugs: readonly ScriptedBug[] = [
         "canRespond: isOnline",
       ],
     ],
-    test: ["test/broker/second_failure.test.ts", "whose disks are stalled"],
+    test: ["test/sim/broker/second_failure.test.ts", "whose disks are stalled"],
     violation: /\(fail\) second failure/,
   },
   {
@@ -25,12 +25,12 @@ export const diskBugs: readonly ScriptedBug[] = [
     description: "a probe leaves before the batches that wait for the end of the turn",
     edits: [
       [
-        "src/core/partition/peer_channel.ts",
+        "src/core/partition/peers/peer_channel.ts",
         "if (frame !== undefined) this.#transmit(to, frame);",
         "",
       ],
     ],
-    test: ["test/broker/row_frames.test.ts", "does not overtake"],
+    test: ["test/sim/broker/row_frames.test.ts", "does not overtake"],
     violation: failedExpectation,
   },
   {
@@ -103,7 +103,9 @@ export const diskBugs: readonly ScriptedBug[] = [
   {
     name: "impaired-controller-stays",
     description: "a controller with an impaired disk keeps its role",
-    edits: [["src/core/controller/membership.ts", "2 * healthy.length <= voters.length", "true"]],
+    edits: [
+      ["src/core/controller/cluster_membership.ts", "2 * healthy.length <= voters.length", "true"],
+    ],
     test: [tests, "with a slow disk delays"],
     violation: /Expected: not/,
   },
@@ -166,7 +168,7 @@ export const diskBugs: readonly ScriptedBug[] = [
   {
     name: "cpu-wait-blames-disk",
     description: "the time that a node waits for a CPU counts as a wait for its journal",
-    edits: [["src/core/controller/membership.ts", "- this.#cpuWaitMs", ""]],
+    edits: [["src/core/controller/cluster_membership.ts", "- this.#cpuWaitMs", ""]],
     test: [tests, "short of CPU"],
     violation: failedExpectation,
   },

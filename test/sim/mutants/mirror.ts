@@ -2,7 +2,7 @@
 
 import type { PlantedBug, ScriptedBug } from "./plant.ts";
 
-const tests = "test/broker/mirror.test.ts";
+const tests = "test/sim/broker/mirror.test.ts";
 
 export const mirrorBugs: readonly PlantedBug[] = [
   {

@@ -46,7 +46,11 @@ export const outageBugs: readonly PlantedBug[] = [
     name: "outage-with-voters-in-one-rack",
     description: "the voters stay the nodes with the lowest IDs",
     edits: [
-      ["src/core/controller/membership.ts", "member, rack, isAlive", "member, rack: null, isAlive"],
+      [
+        "src/core/controller/cluster_membership.ts",
+        "member, rack, isAlive",
+        "member, rack: null, isAlive",
+      ],
     ],
     violation: /liveness: .*the voters/,
     overrides: { ...oneRack, nodes: 4 },
@@ -68,7 +72,11 @@ export const outageBugs: readonly PlantedBug[] = [
     name: "outage-with-voters-on-one-machine",
     description: "the controller chooses the voters as if each node had its own machine",
     edits: [
-      ["src/core/controller/membership.ts", "machine, member, rack", "machine: node, member, rack"],
+      [
+        "src/core/controller/cluster_membership.ts",
+        "machine, member, rack",
+        "machine: node, member, rack",
+      ],
     ],
     violation: /liveness: .*voters/,
     overrides: oneMachine,

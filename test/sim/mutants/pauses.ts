@@ -3,7 +3,7 @@
 import type { ScriptedBug } from "./plant.ts";
 
 const appends = "src/core/partition/deposed_appends.ts";
-const clusterTests = "test/broker/pauses.test.ts";
+const clusterTests = "test/sim/broker/pauses.system.test.ts";
 
 export const pauseBugs: readonly ScriptedBug[] = [
   {
@@ -25,20 +25,26 @@ export const pauseBugs: readonly ScriptedBug[] = [
     name: "deposed-leader-ignores-loss",
     description: "a deposed leader acknowledges a batch of an epoch that may have lost data",
     edits: [[appends, "|| containing.lossPossible", ""]],
-    test: ["test/broker/deposed_appends.test.ts", "may have lost data"],
+    test: ["test/sim/broker/deposed_appends.test.ts", "may have lost data"],
     violation: /Received: "committed discarded"/,
   },
   {
     name: "leader-changes-twice",
     description: "a leadership returns while consumers still validate the previous epoch",
     edits: [["src/core/metadata/image/epoch_age.ts", "epoch === 1 ||", "true ||"]],
-    test: ["test/broker/leadership_return.test.ts", "waits for the epoch to settle"],
+    test: ["test/sim/broker/leadership_return.test.ts", "waits for the epoch to settle"],
     violation: /moved too early/,
   },
   {
     name: "leaderships-stay-away",
     description: "a node that paused waits for the periodic election to lead again",
-    edits: [["src/core/controller/membership.ts", "this.#returns.onNodeChange(node, record);", ""]],
+    edits: [
+      [
+        "src/core/controller/cluster_membership.ts",
+        "this.#returns.onNodeChange(node, record);",
+        "",
+      ],
+    ],
     test: [clusterTests, "return within 7 s .per_partition"],
     violation: /\+ +15,/,
   },
@@ -52,14 +58,14 @@ export const pauseBugs: readonly ScriptedBug[] = [
   {
     name: "busy-node-is-dead",
     description: "a paused process is fenced although its machine responds",
-    edits: [["src/core/controller/membership.ts", "else this.#pollHost(node);", ""]],
+    edits: [["src/core/controller/cluster_membership.ts", "else this.#pollHost(node);", ""]],
     test: [clusterTests, "no process of 3"],
     violation: /expect\(fenced\)/,
   },
   {
     name: "dead-machine-gets-grace",
     description: "an acknowledgment from before a power loss delays the failover",
-    edits: [["src/core/controller/membership.ts", " && this.#late.has(node)", ""]],
+    edits: [["src/core/controller/cluster_membership.ts", " && this.#late.has(node)", ""]],
     test: [clusterTests, "detect a power loss$"],
     violation: /Received: 3\d\d/,
   },

@@ -2,9 +2,9 @@
 
 import type { ScriptedBug } from "./plant.ts";
 
-const quorumTests = "test/broker/write_quorum.test.ts";
-const uncleanTests = "test/broker/unclean_election.test.ts";
-const reconfigurationTests = "test/broker/reconfiguration.test.ts";
+const quorumTests = "test/sim/broker/write_quorum.test.ts";
+const uncleanTests = "test/sim/broker/unclean_election.test.ts";
+const reconfigurationTests = "test/sim/broker/reconfiguration.test.ts";
 const memberTests = "src/core/replication/member.test.ts";
 const violation = /error: (expect\(received\)|never true)/;
 

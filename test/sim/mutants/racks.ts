@@ -2,7 +2,7 @@
 
 import type { ScriptedBug } from "./plant.ts";
 
-const clusterTests = "test/broker/racks.test.ts";
+const clusterTests = "test/sim/broker/racks.system.test.ts";
 const placementTests = "src/core/metadata/placement/racks.test.ts";
 
 export const rackBugs: readonly ScriptedBug[] = [
@@ -10,7 +10,11 @@ export const rackBugs: readonly ScriptedBug[] = [
     name: "voters-ignore-racks",
     description: "the voters stay the nodes with the lowest IDs",
     edits: [
-      ["src/core/controller/membership.ts", "member, rack, isAlive", "member, rack: null, isAlive"],
+      [
+        "src/core/controller/cluster_membership.ts",
+        "member, rack, isAlive",
+        "member, rack: null, isAlive",
+      ],
     ],
     test: [clusterTests, "a controller remains .* .aabc"],
     violation: /waiting for a controller without rack a/,

@@ -160,7 +160,7 @@ export const raftBugs: readonly PlantedBug[] = [
     description: "a leader starts a membership change before the previous one commits",
     edits: [
       [
-        "src/core/raft/membership.ts",
+        "src/core/raft/raft_membership.ts",
         "commit >= leaderState.firstIndex && log.configurationIndex <= commit",
         "commit >= leaderState.firstIndex",
       ],
@@ -173,7 +173,7 @@ export const raftBugs: readonly PlantedBug[] = [
     description: "a leader changes membership before committing an entry of its term",
     edits: [
       [
-        "src/core/raft/membership.ts",
+        "src/core/raft/raft_membership.ts",
         "commit >= leaderState.firstIndex && log.configurationIndex <= commit",
         "log.configurationIndex <= commit",
       ],
@@ -222,7 +222,7 @@ export const raftBugs: readonly PlantedBug[] = [
     description: "a removed member can be added again",
     edits: [
       [
-        "src/core/raft/membership.ts",
+        "src/core/raft/raft_membership.ts",
         "all.some((member) => removed.includes(member))",
         "all.some((member) => removed.length < 0 && removed.includes(member))",
       ],

@@ -23,9 +23,9 @@ const faulty = { ...oneNode, faults: "bucketFaults", faultIntervalMs: 250 };
 const manifests = "src/server/background/tiered_storage/manifests.ts";
 const claims = "src/core/partition/tiered_storage/claims.ts";
 const remoteIo = "src/core/partition/tiered_storage/remote_io.ts";
-const claimTests = "test/broker/bucket_claims.test.ts";
-const manifestTests = "test/broker/remote_manifests.test.ts";
-const restoreTests = "test/broker/remote_storage.test.ts";
+const claimTests = "test/sim/broker/bucket_claims.system.test.ts";
+const manifestTests = "test/sim/broker/remote_manifests.system.test.ts";
+const restoreTests = "test/sim/broker/remote_storage.test.ts";
 
 export const scriptedRemoteBugs: readonly ScriptedBug[] = [
   {
@@ -108,7 +108,7 @@ export const scriptedRemoteBugs: readonly ScriptedBug[] = [
         "isRemote: false, dirtyStart }",
       ],
     ],
-    test: ["test/broker/remote_compaction.test.ts", "is written once"],
+    test: ["test/sim/broker/remote_compaction.system.test.ts", "is written once"],
     violation: /expect\(received\)/,
   },
 ];

@@ -710,7 +710,7 @@ export const scriptedReplicationBugs: readonly ScriptedBug[] = [
     edits: [
       ["src/core/replication/leader.ts", "this.windows.isPending(node, mark) &&", "false &&"],
     ],
-    test: ["test/broker/send_windows.test.ts", "stalls for 2 s"],
+    test: ["test/sim/broker/send_windows.test.ts", "stalls for 2 s"],
     violation: /error: the stall ends the epoch/,
   },
   {

@@ -17,7 +17,7 @@ import { scriptedCompactionBugs } from "./compaction.ts";
 import { scriptedReplicationBugs } from "./replication.ts";
 import { scriptedRaftBugs } from "./raft.ts";
 
-const coordinatorTests = "test/broker/transaction_coordinator.test.ts";
+const coordinatorTests = "test/sim/broker/transaction_coordinator.test.ts";
 const ringTests = "test/sim/scaling/failure_detection.test.ts";
 const order = "src/core/coordinator/transaction/message_order.ts";
 
@@ -40,11 +40,19 @@ export const scriptedBugs: readonly ScriptedBug[] = [
   ...scriptedRemoteBugs,
   ...scriptedMirrorBugs,
   ...scriptedShareBugs,
-  alsoScripted("unsynced-transactions", "test/broker/read_committed.test.ts", "waits for its sync"),
-  alsoScripted("abort-outlives-its-marker", "test/broker/read_committed.test.ts", "is not listed"),
+  alsoScripted(
+    "unsynced-transactions",
+    "test/sim/broker/read_committed.test.ts",
+    "waits for its sync",
+  ),
+  alsoScripted(
+    "abort-outlives-its-marker",
+    "test/sim/broker/read_committed.test.ts",
+    "is not listed",
+  ),
   alsoScripted(
     "reassignment-without-chunks",
-    "test/broker/compaction_faults.test.ts",
+    "test/sim/broker/compaction_faults.system.test.ts",
     "a drain waits",
   ),
   alsoScripted("barrier-without-quorum", "test/sim/controller.test.ts", "a barrier"),
@@ -74,9 +82,9 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     name: "request-ids-repeat-after-restart",
     description: "a response to the previous process is taken for one to a new request",
     edits: [
-      ["src/core/partition/peer_requests.ts", "settings.bootId + this.#count", "this.#count"],
+      ["src/core/partition/peers/peer_requests.ts", "settings.bootId + this.#count", "this.#count"],
     ],
-    test: ["test/broker/replication.test.ts", "a lookup of the previous process"],
+    test: ["test/sim/broker/replication.test.ts", "a lookup of the previous process"],
     violation: /\+ +"offset": -1/,
   },
   {
@@ -104,7 +112,9 @@ export const scriptedBugs: readonly ScriptedBug[] = [
   {
     name: "failed-monitor-hides-failure",
     description: "voters keep trusting the nodes whose monitors have failed",
-    edits: [["src/core/controller/membership.ts", "isOverdue && !this.#wasOverdue", "false"]],
+    edits: [
+      ["src/core/controller/cluster_membership.ts", "isOverdue && !this.#wasOverdue", "false"],
+    ],
     test: [ringTests, "cut off together with their monitors"],
     violation: /error: expect\(received\)/,
   },
@@ -125,21 +135,21 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     name: "reader-misses-high-watermark",
     description: "a follower with consumers gets only the high watermarks of its own batches",
     edits: [["src/core/replication/leader.ts", "recipients.add(reader);", ""]],
-    test: ["test/broker/follower_fetch.test.ts", "a commit to any copyset"],
+    test: ["test/sim/broker/follower_fetch.test.ts", "a commit to any copyset"],
     violation: /error: expect\(received\)/,
   },
   {
     name: "idle-partition-misses-metadata",
     description: "a fetch session does not report the new log start offset of an idle partition",
     edits: [["src/core/broker/fetch/fetches.ts", "this.sessions.activate(change.slot)", "void 0"]],
-    test: ["test/broker/fetch_sessions.test.ts", "full evaluation .1 node"],
+    test: ["test/sim/broker/fetch_sessions.system.test.ts", "full evaluation .1 node"],
     violation: /differs from a full evaluation/,
   },
   {
     name: "idle-partition-misses-acl",
     description: "a fetch session does not report that an idle partition is now denied",
     edits: [["src/core/broker/fetch/fetches.ts", "this.#broker.image.authorizer.version,", ""]],
-    test: ["test/broker/fetch_sessions.test.ts", "full evaluation .1 node"],
+    test: ["test/sim/broker/fetch_sessions.system.test.ts", "full evaluation .1 node"],
     violation: /differs from a full evaluation/,
   },
   {
@@ -158,14 +168,14 @@ export const scriptedBugs: readonly ScriptedBug[] = [
       ],
       ["src/core/replication/member.ts", "before?.logStart ?? 0", "before?.logStart ?? Infinity"],
     ],
-    test: ["test/broker/epochs.test.ts", "the log start survives"],
+    test: ["test/sim/broker/epochs.test.ts", "the log start survives"],
     violation: /Expected: 3\nReceived: 0/,
   },
   {
     name: "failed-digest-is-empty",
     description: "repair believes that a replica that cannot read its disk has no batches",
     edits: [["src/core/replication/repair.ts", " || unreadable.has(node)", ""]],
-    test: ["test/broker/replication.test.ts", "its source cannot read its disk"],
+    test: ["test/sim/broker/replication.test.ts", "its source cannot read its disk"],
     violation: /error: the only replica/,
   },
   {
@@ -218,14 +228,14 @@ export const scriptedBugs: readonly ScriptedBug[] = [
         "continue;",
       ],
     ],
-    test: ["test/broker/read_committed.test.ts", "a snapshot does not reopen a transaction"],
+    test: ["test/sim/broker/read_committed.test.ts", "a snapshot does not reopen a transaction"],
     violation: /error: expect\(received\)/,
   },
   {
     name: "reused-slot-keeps-fence",
     description: "a new partition inherits the fence and high watermark of a deleted one",
     edits: [["src/core/replication/replicator.ts", "this.member.reset(slot);", ""]],
-    test: ["test/broker/slot_reuse.test.ts", "a reused slot starts without"],
+    test: ["test/sim/broker/slot_reuse.system.test.ts", "a reused slot starts without"],
     violation: /\(fail\) slots/,
   },
   {
@@ -234,7 +244,7 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     edits: [
       ["src/core/partition/producers/header_replay.ts", "if (base <= next) next =", "next ="],
     ],
-    test: ["test/broker/second_failure.test.ts", "a batch that only offline nodes have"],
+    test: ["test/sim/broker/second_failure.test.ts", "a batch that only offline nodes have"],
     violation: /error: expect\(received\)/,
   },
   {
@@ -247,7 +257,7 @@ export const scriptedBugs: readonly ScriptedBug[] = [
         "false",
       ],
     ],
-    test: ["test/broker/producer_failover.test.ts", "a ring of 4 headers"],
+    test: ["test/sim/broker/producer_failover.test.ts", "a ring of 4 headers"],
     violation: /Received: 30/,
   },
   {
@@ -260,14 +270,18 @@ export const scriptedBugs: readonly ScriptedBug[] = [
         "image.epochOf(slot), followed.highWatermark",
       ],
     ],
-    test: ["test/broker/unclean_election.test.ts", "probe does not carry"],
+    test: ["test/sim/broker/unclean_election.test.ts", "probe does not carry"],
     violation: /Received: 5/,
   },
   {
     name: "announcing-node-stays-active",
     description: "a node that sends heartbeats stays active although it receives nothing",
     edits: [
-      ["src/core/controller/membership.ts", "this.#detector.onAnnouncement(node, this.#now);", ""],
+      [
+        "src/core/controller/cluster_membership.ts",
+        "this.#detector.onAnnouncement(node, this.#now);",
+        "",
+      ],
     ],
     test: ["test/sim/scaling/failure_detection.test.ts", "can send but not receive .3 nodes"],
     violation: /nodes \d to be fenced/,
@@ -290,14 +304,14 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     description: "a restored follower forgets in a second restart how far the log was committed",
     edits: [["src/core/replication/catch_up.ts", "target > replica.storedHighWatermark", "false"]],
     violation: /error: expect\(received\)/,
-    test: ["test/broker/restored_disks.test.ts", "do not end the epoch"],
+    test: ["test/sim/broker/restored_disks.test.ts", "do not end the epoch"],
   },
   {
     name: "unproven-absence-believed",
     description: "a seek by time takes a restored replica's word that it has no match",
     edits: [["src/core/replication/absence.ts", "&& !isAnyAwaited()", ""]],
     violation: /error: expect\(received\)/,
-    test: ["test/broker/restored_disks.test.ts", "a seek by time"],
+    test: ["test/sim/broker/restored_disks.test.ts", "a seek by time"],
   },
   {
     name: "verified-by-last-process",
@@ -377,7 +391,7 @@ export const scriptedBugs: readonly ScriptedBug[] = [
         "({ isStored, sources, base }) => base > this.from || isStored ||",
       ],
     ],
-    test: ["test/broker/second_failure.test.ts", "a batch that only offline nodes have"],
+    test: ["test/sim/broker/second_failure.test.ts", "a batch that only offline nodes have"],
     violation: /error: expect\(received\)/,
   },
   {
@@ -391,7 +405,7 @@ export const scriptedBugs: readonly ScriptedBug[] = [
         "Math.max(...this.restartedAt.values()) + restartSkewMs",
       ],
     ],
-    test: ["test/broker/restored_disks.test.ts", "the restarts of an unrelated node"],
+    test: ["test/sim/broker/restored_disks.test.ts", "the restarts of an unrelated node"],
     violation: /error: expect\(received\)/,
   },
 ];

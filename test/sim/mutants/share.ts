@@ -5,7 +5,7 @@ import type { PlantedBug, ScriptedBug } from "./plant.ts";
 const stateMachine = "src/core/partition/share/share_partition.ts";
 const loadedPartition = "src/core/broker/share/loaded_partition.ts";
 const storedState = "src/core/coordinator/share/partitions.ts";
-const stateTests = "test/broker/share_state.test.ts";
+const stateTests = "test/sim/broker/share_state.system.test.ts";
 const calm = { nodes: 1, faults: "", workloads: "share" };
 
 export const shareBugs: readonly PlantedBug[] = [

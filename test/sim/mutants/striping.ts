@@ -4,7 +4,7 @@ import type { PlantedBug, ScriptedBug } from "./plant.ts";
 
 const stripes = "src/core/metadata/placement/stripes.ts";
 const unowned = "src/core/partition/striping/unowned_batches.ts";
-const tests = "test/broker/striping.test.ts";
+const tests = "test/sim/broker/striping.test.ts";
 const striped = {
   nodes: 6,
   strategy: "per_record_coordinator",

@@ -2,7 +2,7 @@
 // loops that send no message.
 
 import { readFileSync } from "node:fs";
-import { instrument } from "../../coverage/instrument.ts";
+import { instrument } from "../../runner/coverage/instrument.ts";
 
 export const statements = { count: 0 };
 

@@ -1,4 +1,4 @@
-//! On-disk format regression tests. test/golden/store.bin contains the files of a recorded store
+//! On-disk format regression tests. test/release/golden/store.bin contains the files of a recorded store
 //! and the batches that it must serve. The tests also flip a bit in, and truncate at, every header
 //! and frame byte of the segments and sampled positions in the other files.
 //!
@@ -18,7 +18,7 @@ const Status = @import("../../abi/status.zig").Status;
 
 const DataDir = data_dir.DataDirType(faulty.Faulty);
 const Store = DataDir.Store;
-const golden_path = "test/golden/store.bin";
+const golden_path = "test/release/golden/store.bin";
 
 const options: abi.OpenOptions = .{
     .log_segment_bytes = 8 << 10,

@@ -14,13 +14,18 @@ import type {
   LeaveRequest,
   LeaveResult,
   SyncRequest,
-} from "../group/membership.ts";
+} from "../group/classic_membership.ts";
 import { joinError } from "../group/rebalance.ts";
 import { type ConsumerGroup, type ConsumerMember, MemberState } from "./consumer_group.ts";
 import { encodeClassicAssignment, parseClassicMember } from "./embedded_protocol.ts";
 import type { GroupWriter } from "./group_writer.ts";
 import { validateMetadata } from "./heartbeat.ts";
-import { findMember, removeMembers, replaceStaticMember, updateMember } from "./membership.ts";
+import {
+  findMember,
+  removeMembers,
+  replaceStaticMember,
+  updateMember,
+} from "./consumer_membership.ts";
 import { canDowngrade, downgrade, isMigrationEnabled } from "./migration.ts";
 import { refreshTopics } from "./target.ts";
 

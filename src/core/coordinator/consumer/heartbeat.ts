@@ -25,7 +25,12 @@ import {
   noPartitions,
 } from "./consumer_group.ts";
 import { GroupWriter } from "./group_writer.ts";
-import { findMember, removeMembers, replaceStaticMember, updateMember } from "./membership.ts";
+import {
+  findMember,
+  removeMembers,
+  replaceStaticMember,
+  updateMember,
+} from "./consumer_membership.ts";
 import { upgrade } from "./migration.ts";
 import { isSame, sizeOf } from "./records.ts";
 

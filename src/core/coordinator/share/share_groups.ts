@@ -1,6 +1,6 @@
 // The share groups of one shard (KIP-932, ADR 91). They use the same IDs as its other groups.
 //
-//   membership.ts   heartbeats and session timeouts
+//   share_membership.ts  heartbeats and session timeouts
 //   target.ts       the assignment
 //   partitions.ts   the delivery state that partition leaders load and save, and its administration
 //

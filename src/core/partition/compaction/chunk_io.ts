@@ -11,9 +11,9 @@ import type {
   ChunkTask,
 } from "../../../contracts/host/chunk_tasks.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
-import { hashOwner, type MessageOf } from "../peer_messages.ts";
+import { hashOwner, type MessageOf } from "../peers/peer_messages.ts";
 import { type Environment, logPartition } from "../environment.ts";
-import type { PeerChannel } from "../peer_channel.ts";
+import type { PeerChannel } from "../peers/peer_channel.ts";
 import { type Steps, waitFor } from "../../../base/steps.ts";
 
 /** `bytes` is valid only during the step, and empty unless the status is "ok". */

@@ -7,8 +7,8 @@ import { Signal, type Steps } from "../../../base/steps.ts";
 import type { ChunkAck } from "../../../contracts/host/commands.ts";
 import { type Chunk, compareIds, isReplicated, replicasOf } from "../../../contracts/log/prefix.ts";
 import { type Environment, isOnline, isResponsive } from "../environment.ts";
-import type { PeerChannel } from "../peer_channel.ts";
-import type { MessageOf } from "../peer_messages.ts";
+import type { PeerChannel } from "../peers/peer_channel.ts";
+import type { MessageOf } from "../peers/peer_messages.ts";
 
 interface OfferHost {
   readonly env: Environment;

@@ -18,13 +18,13 @@ import {
   totalBytes,
 } from "../../../contracts/log/prefix.ts";
 import type { Throttle } from "../../replication/replication.ts";
-import type { MessageOf } from "../peer_messages.ts";
+import type { MessageOf } from "../peers/peer_messages.ts";
 import { rejectDeletion } from "../deletion_checks.ts";
 import { type Environment, isOnline, isResponsive, logPartition } from "../environment.ts";
 import type { InputHandlers, MessageHandlers, PartitionFeature } from "../features.ts";
 import type { IsrReporter } from "../isr_reporter.ts";
-import type { PeerChannel } from "../peer_channel.ts";
-import { SendWaits } from "../send_waits.ts";
+import type { PeerChannel } from "../peers/peer_channel.ts";
+import { SendWaits } from "../peers/send_waits.ts";
 import { ChunkIo, type ChunkRead, failedRead } from "./chunk_io.ts";
 import type { ReadLease } from "./read_lease.ts";
 import { run, Signal, type Steps } from "../../../base/steps.ts";

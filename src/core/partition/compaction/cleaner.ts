@@ -36,7 +36,7 @@ import type { DiskCredit } from "../disk_credit.ts";
 import { type Environment, erasureIntervalOf, logPartition } from "../environment.ts";
 import type { MessageHandlers, PartitionFeature } from "../features.ts";
 import { JobMemory } from "../job_memory.ts";
-import type { PeerChannel } from "../peer_channel.ts";
+import type { PeerChannel } from "../peers/peer_channel.ts";
 import type { ProducerStates } from "../producers/producer_state.ts";
 import type { Reads } from "../reads/reads.ts";
 import { sampleSize } from "../sample_size.ts";

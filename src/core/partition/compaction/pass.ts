@@ -46,7 +46,7 @@ import type { Throttle } from "../../replication/replication.ts";
 import { checkTailRead } from "../deletion_checks.ts";
 import type { DiskCredit } from "../disk_credit.ts";
 import { type Environment, isSynced, logPartition } from "../environment.ts";
-import type { PeerChannel } from "../peer_channel.ts";
+import type { PeerChannel } from "../peers/peer_channel.ts";
 import { replayRuns } from "../producers/header_replay.ts";
 import type { ProducerStates } from "../producers/producer_state.ts";
 import { ProducerTable } from "../producers/producers.ts";

@@ -32,7 +32,7 @@ import {
 import { trimSnapshotLevel } from "../../metadata/metadata.ts";
 import type { Environment } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";
-import type { PeerChannel } from "../peer_channel.ts";
+import type { PeerChannel } from "../peers/peer_channel.ts";
 import type { ProducerLoader } from "./producer_loader.ts";
 import { cellBytes, rowBytes } from "./producer_rows.ts";
 import type { Snapshot } from "./producer_state_source.ts";

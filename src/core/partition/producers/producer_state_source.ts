@@ -9,12 +9,12 @@ import type {
   HeadersOutcome,
   ProducerSnapshotOutcome,
 } from "../../../contracts/host/node_contract.ts";
-import type { MessageOf } from "../peer_messages.ts";
+import type { MessageOf } from "../peers/peer_messages.ts";
 import type { PrefixReads } from "../compaction/prefix_reads.ts";
 import type { DiskCredit } from "../disk_credit.ts";
 import { type Environment, logPartition } from "../environment.ts";
 import type { InputHandlers, MessageHandlers, PartitionFeature } from "../features.ts";
-import type { PeerChannel } from "../peer_channel.ts";
+import type { PeerChannel } from "../peers/peer_channel.ts";
 import type { RecentHeaders } from "./recent_headers.ts";
 import { scaleToLimit } from "../../../limits/memory_plan.ts";
 import { RequestQueue } from "./request_queue.ts";

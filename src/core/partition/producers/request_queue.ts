@@ -4,7 +4,7 @@
 import type { NodeId, Slot } from "../../../base/ids.ts";
 import { retryIntervalMs } from "../../../limits/limits.ts";
 import type { Environment } from "../environment.ts";
-import type { MessageOf } from "../peer_messages.ts";
+import type { MessageOf } from "../peers/peer_messages.ts";
 
 type Request = MessageOf<"snapshot-request" | "headers-request">;
 

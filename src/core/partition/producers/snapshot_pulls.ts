@@ -5,8 +5,8 @@ import type { Slot } from "../../../base/ids.ts";
 import { producerLoadsMax } from "../../../limits/limits.ts";
 import { type Environment, isOnline } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";
-import type { PeerChannel } from "../peer_channel.ts";
-import type { PeerRequest } from "../peer_requests.ts";
+import type { PeerChannel } from "../peers/peer_channel.ts";
+import type { PeerRequest } from "../peers/peer_requests.ts";
 import type { ProducerStateSource } from "./producer_state_source.ts";
 import { searchSnapshot } from "./snapshot_search.ts";
 

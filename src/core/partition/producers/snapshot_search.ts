@@ -6,9 +6,9 @@ import { retryIntervalMs } from "../../../limits/limits.ts";
 import { epochsBetween, isCovered, membersOf } from "../coverage.ts";
 import { type Evidence, evidenceOf, isAbsenceBelieved } from "../../replication/replication.ts";
 import { type Environment, logPartition } from "../environment.ts";
-import type { PeerChannel } from "../peer_channel.ts";
-import type { MessageOf } from "../peer_messages.ts";
-import type { PeerRequest } from "../peer_requests.ts";
+import type { PeerChannel } from "../peers/peer_channel.ts";
+import type { MessageOf } from "../peers/peer_messages.ts";
+import type { PeerRequest } from "../peers/peer_requests.ts";
 import { ProducerTable } from "./producers.ts";
 
 interface Search {

@@ -12,9 +12,9 @@ import { trimSnapshotLevel } from "../../metadata/metadata.ts";
 import type { DiskCredit } from "../disk_credit.ts";
 import { type Environment, isResponsive, logPartition } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";
-import type { PeerChannel } from "../peer_channel.ts";
-import type { MessageOf } from "../peer_messages.ts";
-import type { PeerRequest } from "../peer_requests.ts";
+import type { PeerChannel } from "../peers/peer_channel.ts";
+import type { MessageOf } from "../peers/peer_messages.ts";
+import type { PeerRequest } from "../peers/peer_requests.ts";
 import type { ProducerStates } from "./producer_state.ts";
 import type { Snapshot } from "./producer_state_source.ts";
 

@@ -25,10 +25,10 @@ import {
 } from "../../../limits/limits.ts";
 import { rotationRoundsMax } from "../../../base/rotation.ts";
 import { ReplicaStates } from "../../metadata/metadata.ts";
-import type { MessageOf } from "../peer_messages.ts";
+import type { MessageOf } from "../peers/peer_messages.ts";
 import type { Environment } from "../environment.ts";
 import type { InputHandlers, PartitionFeature } from "../features.ts";
-import type { PeerChannel } from "../peer_channel.ts";
+import type { PeerChannel } from "../peers/peer_channel.ts";
 
 /** Long-polling fetches and fetch sessions. */
 export interface FetchWaiters {

@@ -31,7 +31,7 @@ import { hideMirroredMarkers } from "../../../wire/mirrored_batches.ts";
 import { buildEmptyBatch } from "../../../wire/records.ts";
 import { nodeOwner, ownerOf } from "../../../limits/memory_plan.ts";
 import { type Client, ClientLookups, lookupWeightMax } from "./client_lookups.ts";
-import type { MessageOf } from "../peer_messages.ts";
+import type { MessageOf } from "../peers/peer_messages.ts";
 import type { PrefixReads } from "../compaction/prefix_reads.ts";
 import { run, type Steps, waitFor } from "../../../base/steps.ts";
 import { hasMoved, withoutAbandoned } from "../coverage.ts";
@@ -43,7 +43,7 @@ import {
   logPartition,
 } from "../environment.ts";
 import type { InputHandlers, PartitionFeature } from "../features.ts";
-import type { PeerChannel } from "../peer_channel.ts";
+import type { PeerChannel } from "../peers/peer_channel.ts";
 import { PendingRead, retained } from "./pending_read.ts";
 import { RecentBatches } from "./recent_batches.ts";
 import { BucketFetches } from "../tiered_storage/bucket_fetches.ts";

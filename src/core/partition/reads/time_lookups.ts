@@ -7,14 +7,14 @@ import { type NodeId, type Offset, offset, type Slot } from "../../../base/ids.t
 import { retryIntervalMs, lookupWaitMsMax } from "../../../limits/limits.ts";
 import type { LookupBy, ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import { batchBaseOffset, batchMaxTimestamp } from "../../../wire/batch.ts";
-import { hashOwner, type MessageOf } from "../peer_messages.ts";
+import { hashOwner, type MessageOf } from "../peers/peer_messages.ts";
 import type { PrefixReads } from "../compaction/prefix_reads.ts";
 import { run, type Steps, waitFor } from "../../../base/steps.ts";
 import { type Evidence, evidenceOf, isAbsenceBelieved } from "../../replication/replication.ts";
 import { epochsBetween, hasMoved, isCovered, isOrphan, membersOf } from "../coverage.ts";
 import { type Environment, isResponsive } from "../environment.ts";
 import type { InputHandlers, MessageHandlers, PartitionFeature } from "../features.ts";
-import type { PeerChannel } from "../peer_channel.ts";
+import type { PeerChannel } from "../peers/peer_channel.ts";
 
 type Query = Omit<MessageOf<"lookup-request">, "kind" | "request" | "ownerHash">;
 

@@ -22,8 +22,8 @@ import {
 import { hasMoved, withoutAbandoned } from "../coverage.ts";
 import { type Environment, isOnline, isResponsive } from "../environment.ts";
 import type { InputHandlers, MessageHandlers, PartitionFeature } from "../features.ts";
-import type { PeerChannel } from "../peer_channel.ts";
-import type { MessageOf } from "../peer_messages.ts";
+import type { PeerChannel } from "../peers/peer_channel.ts";
+import type { MessageOf } from "../peers/peer_messages.ts";
 import type { Reads } from "../reads/reads.ts";
 
 /** The next part of the log. No replica has a "lost" part, and an "unknown" one may be on any. */

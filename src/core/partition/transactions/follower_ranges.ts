@@ -13,9 +13,9 @@ import { elementAt } from "../../../base/arrays.ts";
 import { type NodeId, type Offset, offset, type Slot } from "../../../base/ids.ts";
 import { followerFetchIdleMs, peerRequestMsMax, retryIntervalMs } from "../../../limits/limits.ts";
 import { ClientLookups, lookupWeightMax } from "../reads/client_lookups.ts";
-import { hashOwner, type MessageOf } from "../peer_messages.ts";
+import { hashOwner, type MessageOf } from "../peers/peer_messages.ts";
 import type { Environment } from "../environment.ts";
-import type { PeerChannel } from "../peer_channel.ts";
+import type { PeerChannel } from "../peers/peer_channel.ts";
 import { overlapping, type StableRange } from "./transaction_index.ts";
 
 type Part = "tail" | "older";

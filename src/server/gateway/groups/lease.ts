@@ -7,7 +7,7 @@ import { LeaseAction } from "../../../../proto/records/lease_partitions.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
 import { partitionsMax } from "../../../limits/limits.ts";
-import { isFenced } from "../../../membership/membership.ts";
+import { isFenced } from "../../../client_membership/client_membership.ts";
 import type { RequestBody, ResponseBody } from "../../requests/request.ts";
 import { Problem, problemOf, problems, type Slug } from "../problems.ts";
 import { partitionOf, type Session } from "../session.ts";

@@ -13,7 +13,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
 import { httpLeaseMsMax, streamBytes } from "../../../limits/limits.ts";
-import { isFenced, Membership } from "../../../membership/membership.ts";
+import { isFenced, Membership } from "../../../client_membership/client_membership.ts";
 import type { RequestBody } from "../../requests/request.ts";
 import type { Stream } from "../gateway.ts";
 import { Problem, problemOf } from "../problems.ts";

@@ -8,7 +8,7 @@ import { type SavedRun, shrink } from "./shrink.ts";
 import { type Options, type Outcome, Simulation, strategies } from "./simulation.ts";
 
 /** The tests replay every run in this directory. */
-export const savedRuns = join(import.meta.dir, "../../../data/simulator");
+export const savedRuns = join(import.meta.dir, "./saved_runs");
 const shrinkTriesMax = 400;
 
 function optionsOf(seed: number, { strategy: name, ...rates }: Overrides): Options {

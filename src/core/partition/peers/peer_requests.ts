@@ -1,0 +1,174 @@
+// Requests to other nodes: their IDs, resends and timeouts, and the suppression of duplicates on the
+// node that serves them (ADR 71). Messages can be lost, delayed and repeated.
+//
+// A response can arrive after its requester has restarted:
+//
+// 1. Node 1 sends lookup 7 to node 2, whose disk is slow, and restarts.
+// 2. Node 1 sends another lookup. If that were number 7 too, node 2 would take it for a resend.
+// 3. Node 1 would accept the result of the first lookup for the second.
+//
+// So IDs count up from the boot ID, which is 52 random bits.
+
+import type { NodeId, Slot } from "../../../base/ids.ts";
+import { peerRequestMsMax, retryIntervalMs } from "../../../limits/limits.ts";
+import { run, type Steps, waitFor } from "../../../base/steps.ts";
+import { type Environment, isOnline } from "../environment.ts";
+import type { AnyMessage } from "./peer_messages.ts";
+
+/** A request, or a response that echoes its ID. */
+interface Numbered {
+  readonly kind: string;
+  readonly request: number;
+}
+
+/** A request may go to any number of nodes, and takes responses until it ends. */
+interface Plan<Response extends Numbered> {
+  /** The partition by which `cancel` finds the request. */
+  readonly slot?: Slot;
+  readonly responses: readonly Response["kind"][];
+  /** The time between calls of `send`. With 0, every tick calls it. */
+  readonly resendMs: number;
+  readonly timeoutMs?: number;
+  /** When this value changes, such as the recipient's leader epoch, the next tick calls `send`. */
+  route?(): number;
+  send(): void;
+  onResponse(from: NodeId, response: Response): void;
+  /** The request has timed out or was canceled, and has ended. */
+  onFailure?(): void;
+}
+
+/** Times are monotonic ms. Its owner may move `resendAt` and `deadline`. */
+export interface PeerRequest {
+  readonly id: number;
+  readonly startedAt: number;
+  resendAt: number;
+  deadline: number;
+  /** Calls the plan's `send`, and restarts the resend timer. */
+  send(): void;
+  /** No callback of the plan runs afterward. */
+  end(): void;
+}
+
+interface Pending extends PeerRequest {
+  readonly plan: Plan<Numbered>;
+  route: number | undefined;
+}
+
+type Send = (to: NodeId, message: AnyMessage) => void;
+
+export class PeerRequests {
+  readonly #env: Environment;
+  readonly #send: Send;
+  readonly #pending = new Map<number, Pending>();
+  /** Those that have a slot. Deleting a topic cancels for each of its partitions. */
+  readonly #bySlot = new Map<Slot, Set<Pending>>();
+  readonly #serving = new Set<string>();
+  #count = 0;
+
+  constructor(env: Environment, send: Send) {
+    this.#env = env;
+    this.#send = send;
+  }
+
+  /** The caller sends the request for the first time, and must end it. */
+  open<Response extends Numbered>(plan: Plan<Response>): PeerRequest {
+    const { settings, now } = this.#env;
+    const { slot } = plan;
+    this.#count += 1;
+    const request: Pending = {
+      id: settings.bootId + this.#count,
+      plan,
+      startedAt: now,
+      resendAt: Infinity,
+      deadline: now + (plan.timeoutMs ?? Infinity),
+      route: undefined,
+      send: () => {
+        request.resendAt = this.#env.now + plan.resendMs;
+        request.route = plan.route?.();
+        plan.send();
+      },
+      end: () => {
+        this.#pending.delete(request.id);
+        if (slot === undefined) return;
+        const ofSlot = this.#bySlot.get(slot);
+        if (ofSlot?.delete(request) === true && ofSlot.size === 0) this.#bySlot.delete(slot);
+      },
+    };
+    this.#pending.set(request.id, request);
+    if (slot !== undefined)
+      this.#bySlot.set(slot, (this.#bySlot.get(slot) ?? new Set<Pending>()).add(request));
+    return request;
+  }
+
+  /**
+   * Sends one message to one node, with exponential backoff, and returns the response. Returns null
+   * after `peerRequestMsMax`, or sooner if the node is offline.
+   */
+  call<Response extends AnyMessage & Numbered>(
+    to: NodeId,
+    responseKind: Response["kind"],
+    messageOf: (request: number) => AnyMessage,
+  ): Steps<Response | null> {
+    return waitFor((done) => {
+      const request = this.open<Response>({
+        responses: [responseKind],
+        resendMs: 2 * retryIntervalMs,
+        timeoutMs: peerRequestMsMax,
+        send: () => {
+          const { now } = this.#env;
+          if (now > request.startedAt && !isOnline(this.#env, to)) return this.#fail(request.id);
+          request.resendAt = Math.max(request.resendAt, now + (now - request.startedAt));
+          this.#send(to, messageOf(request.id));
+        },
+        onResponse: (_, response) => {
+          request.end();
+          done(response);
+        },
+        onFailure: () => done(null),
+      });
+      request.send();
+    });
+  }
+
+  /** Responds with the result of `work`, which is not started for a resend of the same request. */
+  serve(from: NodeId, { kind, request }: Numbered, work: Steps<AnyMessage>): void {
+    const key = `${from}/${kind}/${request}`;
+    if (this.#serving.has(key)) return;
+    this.#serving.add(key);
+    run(work, (response) => {
+      this.#serving.delete(key);
+      this.#send(from, response);
+    });
+  }
+
+  /** Ignores a message that no request waits for. */
+  receive(from: NodeId, message: Numbered): void {
+    const plan = this.#pending.get(message.request)?.plan;
+    if (plan?.responses.includes(message.kind) === true) plan.onResponse(from, message);
+  }
+
+  /** Fails the partition's requests that wait for this kind of response. */
+  cancel(slot: Slot, responseKind: string): void {
+    for (const { id, plan } of this.#bySlot.get(slot) ?? [])
+      if (plan.responses.includes(responseKind)) this.#fail(id);
+  }
+
+  countOf(responseKind: string): number {
+    return [...this.#pending.values()].filter(({ plan }) => plan.responses.includes(responseKind))
+      .length;
+  }
+
+  tick(): void {
+    const { now } = this.#env;
+    for (const request of this.#pending.values()) {
+      if (now >= request.deadline) this.#fail(request.id);
+      else if (now >= request.resendAt || request.route !== request.plan.route?.()) request.send();
+    }
+  }
+
+  #fail(id: number): void {
+    const request = this.#pending.get(id);
+    request?.end();
+    request?.plan.onFailure?.();
+  }
+}

@@ -1,0 +1,95 @@
+// The list of workloads. The header of each file says what it checks.
+
+import { fail } from "node:assert/strict";
+import { needNginx } from "../../../harness/servers/nginx.ts";
+import { kafkaLibs } from "../../../harness/tools/kafka_jars.ts";
+import { needPrometheus } from "../../../harness/tools/monitoring.ts";
+import { needTool } from "../../../harness/tools/tools.ts";
+import type { Plan } from "../presets.ts";
+import type { WorkloadKind } from "../workload.ts";
+import { startAlerts } from "./alerts.ts";
+import { billingCommand, connectCommand } from "./application.ts";
+import { startArchive } from "./archive.ts";
+import { Billing } from "./billing.ts";
+import { startBunClient } from "./bun_client.ts";
+import { ChangeCapture } from "./change_capture.ts";
+import { installClientVersions, startClientVersions } from "./client_versions.ts";
+import { installConsumers, startConsumers } from "./consumers.ts";
+import { Hostile } from "./hostile.ts";
+import { HttpService } from "./http_service.ts";
+import { startKafkaJs } from "./kafkajs.ts";
+import { startLargeTable } from "./large_table.ts";
+import { startMirror } from "./mirror.ts";
+import { startMoves } from "./moves.ts";
+import { installPostgres } from "./postgres.ts";
+import { installProducers, startProducers } from "./producers.ts";
+import { Queue } from "./queue.ts";
+import { startRecords } from "./records.ts";
+import { startResources } from "./resources.ts";
+import { startRetention } from "./retention.ts";
+import { Standby } from "./standby.ts";
+import { Tables, tableSettings } from "./table.ts";
+import { Tiered, tieredSettings } from "./tiered.ts";
+import { startTransactions } from "./transactions.ts";
+import { startWorkers } from "./workers.ts";
+
+const needKcat = () => needTool("kcat", "kcat");
+
+export const workloadKinds: Readonly<Record<string, WorkloadKind>> = {
+  records: { start: startRecords },
+  "bun-client": { start: startBunClient, needs: ["plaintext"] },
+  archive: { start: startArchive },
+  transactions: {
+    start: startTransactions,
+    settings: ({ sizes, machines }) => ({
+      "kafka.transaction_state_log_num_partitions": sizes.partitions ?? machines,
+    }),
+  },
+  kafkajs: { start: startKafkaJs, needs: ["plaintext"] },
+  table: { start: Tables.start, settings: tableSettings },
+  "large-table": { start: startLargeTable },
+  retention: {
+    start: startRetention,
+    needs: ["bucket"],
+    settings: () => ({ "storage.remote.upload_interval_ms": 1000 }),
+  },
+  tiered: {
+    start: Tiered.start,
+    needs: ["plaintext", "bucket"],
+    install: needKcat,
+    settings: tieredSettings,
+  },
+  queue: { start: Queue.start, needs: ["bucket"] },
+  workers: {
+    start: startWorkers,
+    needs: ["plaintext"],
+    settings: () => ({ "kafka.offsets_topic_num_partitions": 1 }),
+  },
+  producers: { start: startProducers, needs: ["plaintext"], install: installProducers },
+  consumers: { start: startConsumers, needs: ["plaintext"], install: installConsumers },
+  "client-versions": {
+    start: startClientVersions,
+    needs: ["plaintext"],
+    install: installClientVersions,
+  },
+  http: { start: HttpService.start, needs: ["plaintext"], install: needNginx },
+  mirror: { start: startMirror, needs: ["security"], install: () => [kafkaLibs(), needKcat()] },
+  billing: { start: Billing.start, needs: ["security", "bucket"], install: billingCommand },
+  "change-capture": {
+    start: ChangeCapture.start,
+    needs: ["security", "bucket"],
+    install: () => [connectCommand(), installPostgres()],
+  },
+  standby: { start: Standby.start, needs: ["security"] },
+  hostile: { start: Hostile.start, needs: ["security"] },
+  alerts: { start: startAlerts, needs: ["plaintext"], install: () => needPrometheus("prometheus") },
+  moves: { start: startMoves },
+  resources: { start: startResources },
+};
+
+export function workloadsOf({ workloads }: Plan): WorkloadKind[] {
+  const names = workloads.split(",").filter(Boolean);
+  return names.map(
+    (name) => workloadKinds[name] ?? fail(`there is no workload "${name}"; see --help`),
+  );
+}

@@ -1,0 +1,286 @@
+// Every intended difference from Apache Kafka. The differential test fails on any other difference,
+// and `bun run docs` publishes this list as docs/reference/kafka_compatibility.md. Fix a difference rather than
+// list it, and keep each matcher as narrow as its description.
+
+import { ErrorCode } from "../../../src/base/error_code.ts";
+import type { Difference } from "./compare.ts";
+
+export interface IntendedDifference {
+  readonly title: string;
+  /** What each server does, in Markdown. */
+  readonly behavior: string;
+  readonly reason: string;
+  /** The servers are in different states afterward, so the rest of the sequence is not run. */
+  readonly endsSequence?: true;
+  /** A sequence that shows a rare difference. Changing the commands of its family invalidates it. */
+  readonly example?: { readonly family: string; readonly seed: number };
+  readonly matches: (difference: Difference) => boolean;
+}
+
+type ErrorName = keyof typeof ErrorCode;
+
+function hasErrors(d: Difference, kafka: ErrorName, pyralog: ErrorName): boolean {
+  return (
+    d.path.endsWith("/errorCode") &&
+    d.kafka === ErrorCode[kafka] &&
+    d.pyralog === ErrorCode[pyralog]
+  );
+}
+
+const isAlterBroker = (d: Difference): boolean => d.command.startsWith("Alter(4)");
+
+export const intendedDifferences: readonly IntendedDifference[] = [
+  {
+    title: "min.insync.replicas above the replication factor",
+    behavior:
+      "If a topic overrides `min.insync.replicas` with more than its replication factor, `acks=all` fails with NOT_ENOUGH_REPLICAS. Kafka lowers the minimum to the replication factor. Both lower a broker-level default.",
+    reason: "A write is never acknowledged with fewer replicas than its topic explicitly requires.",
+    endsSequence: true,
+    example: { family: "records", seed: 1165 },
+    matches: (d) =>
+      d.api === "Produce" &&
+      d.pyralog === ErrorCode.NOT_ENOUGH_REPLICAS &&
+      d.path.endsWith("/errorCode") &&
+      d.history.includes('"min.insync.replicas":"2"'),
+  },
+  {
+    title: "A static KIP-848 member rejoins with its own member ID",
+    behavior:
+      "The member keeps its instance ID and its partitions. Kafka returns UNRELEASED_INSTANCE_ID.",
+    reason:
+      "A client rejoins this way after it was fenced or missed the response to its join, and the error is fatal.",
+    endsSequence: true,
+    example: { family: "consumer-groups", seed: 104 },
+    matches: (d) =>
+      hasErrors(d, "UNRELEASED_INSTANCE_ID", "NONE") && d.command.includes('"isRestart":false'),
+  },
+  {
+    title: "A KIP-848 member without a subscription joins during a rebalance",
+    behavior:
+      "Upgrading a classic group during a rebalance always raises the group epoch and computes a new assignment. Kafka keeps the epoch if the joining member subscribes to nothing. If such a member joins right after another has left, Kafka can also empty the target assignments of the remaining members.",
+    reason: "Some partitions would have no consumer.",
+    endsSequence: true,
+    example: { family: "consumer-groups", seed: 23 },
+    matches: (d) =>
+      (/^Join .*"topics":\[\]/.test(d.command) &&
+        d.history.includes("JoinGroup") &&
+        d.path === "/memberEpoch" &&
+        d.pyralog === Number(d.kafka) + 1) ||
+      (/^Leave.*\n((Offset|ConsumerGroupDescribe).*\n)*Join .*"topics":\[\]/m.test(d.history) &&
+        d.path.endsWith("/targetAssignment/topicPartitions/$t") &&
+        d.kafka === undefined),
+  },
+  {
+    title: "A classic heartbeat detects new partitions",
+    behavior:
+      "In a KIP-848 group, the Heartbeat of a classic member raises the group epoch if a subscribed topic has changed. Kafka waits for the next ConsumerGroupHeartbeat or JoinGroup.",
+    reason:
+      "Such a group has no leader that watches the topics, and only classic members may be running.",
+    endsSequence: true,
+    example: { family: "consumer-groups", seed: 216 },
+    matches: (d) =>
+      /^Join .*^CreatePartitions.*^Heartbeat \{"name":"classic"/ms.test(d.history) &&
+      ((d.api === "Heartbeat" && hasErrors(d, "NONE", "REBALANCE_IN_PROGRESS")) ||
+        (/\/(member|group)Epoch$/.test(d.path) && d.pyralog === Number(d.kafka) + 1)),
+  },
+  {
+    title: "Classic members after a KIP-848 member leaves",
+    behavior:
+      "A classic member's next Heartbeat asks it to rejoin, and until then it has only the partitions that it was given. Kafka can ask later, and can describe its target as its assignment.",
+    reason: "The partitions of the member that left have no consumer until the others rejoin.",
+    endsSequence: true,
+    example: { family: "consumer-groups", seed: 927727864 },
+    matches: (d) =>
+      /^JoinGroup.*^Leave(Group)? \{"name":"[abc]"(?!.*^JoinGroup)/ms.test(d.history) &&
+      ((d.api === "Heartbeat" && hasErrors(d, "NONE", "REBALANCE_IN_PROGRESS")) ||
+        // A partition that only Kafka lists shifts the rest of the sorted list.
+        (/\/members\/\w+\/assignment\/topicPartitions\//.test(d.path) &&
+          (d.pyralog === undefined || Number(d.kafka) < Number(d.pyralog)))),
+  },
+  {
+    title: "A share group stores its start offset before its first fetch returns",
+    behavior:
+      "DescribeShareGroupOffsets reports a start offset and lag as soon as the group has fetched. Kafka reports -1 until a record is acknowledged.",
+    reason:
+      "With `share.auto.offset.reset=latest`, Kafka skips the records that arrive while such a group has no members.",
+    example: { family: "share-groups", seed: 16 },
+    matches: (d) =>
+      d.api === "DescribeShareGroupOffsets" &&
+      /\/(startOffset|lag)$/.test(d.path) &&
+      d.kafka === -1,
+  },
+  {
+    title: "The start offset of a share group includes the last acknowledgment",
+    behavior:
+      "DescribeShareGroupOffsets reports the first unfinished record. Kafka can report an earlier offset, with the same lag.",
+    reason:
+      "Kafka stores the start offset from before each acknowledgment. After six records are accepted in pairs, it keeps reporting start offset 4 with a lag of 0.",
+    example: { family: "share-groups", seed: 14 },
+    matches: (d) =>
+      d.api === "DescribeShareGroupOffsets" &&
+      d.path.endsWith("/startOffset") &&
+      Number(d.kafka) >= 0 &&
+      Number(d.kafka) < Number(d.pyralog),
+  },
+  {
+    title: "Batches that contradict themselves",
+    behavior:
+      "A produced batch with the LogAppendTime flag fails with INVALID_TIMESTAMP, and one whose offset deltas are not consecutive fails with INVALID_RECORD. Kafka usually accepts both.",
+    reason:
+      "Kafka can serve such a batch with duplicate offsets, or with timestamps that it has not validated.",
+    endsSequence: true,
+    matches: (d) => {
+      const batches = d.command.startsWith("RetryProduce") ? d.history : d.command;
+      const code = d.path.endsWith("/errorCode")
+        ? d.pyralog
+        : d.path.includes("/recordErrors/") && d.errorCode;
+      return (
+        (code === ErrorCode.INVALID_TIMESTAMP && batches.includes("logAppendTimeFlag")) ||
+        (code === ErrorCode.INVALID_RECORD && batches.includes("firstOffsetDeltaWrong"))
+      );
+    },
+  },
+  {
+    title: "MAX_TIMESTAMP ignores deleted records",
+    behavior:
+      "After DeleteRecords, ListOffsets returns the highest timestamp among the remaining records. Kafka can return a deleted record until its segment is removed.",
+    reason: "The offset of a deleted record cannot be fetched.",
+    example: { family: "records", seed: 1008 },
+    matches: (d) =>
+      d.command.includes('"special":-3') &&
+      d.history.includes("DeleteRecords") &&
+      (d.pyralog === -1 ||
+        (d.path.endsWith("/offset") && Number(d.kafka) < Number(d.pyralog)) ||
+        (d.path.endsWith("/timestamp") && Number(d.kafka) > Number(d.pyralog))),
+  },
+  {
+    title: "Leader epochs start at 1",
+    behavior:
+      "A new partition has leader epoch 1. In Kafka it has 0. The first transaction in a partition, a change of its copysets and the return of a lagging replica also raise its epoch.",
+    reason:
+      "The storage engine uses 0 for a partition that was never fenced. Clients only compare epochs.",
+    matches: (d) =>
+      /\/(leaderEpoch|coordinatorEpoch|divergingEpoch\/epoch)$/.test(d.path) &&
+      d.kafka === 0 &&
+      (d.pyralog === 1 || (d.pyralog === 2 && /^(Read|Describe) /.test(d.command))),
+  },
+  {
+    title: "Config and logger names",
+    behavior:
+      "DescribeConfigs adds the `pyralog.*` and `confluent.*.schema.validation` configs. It omits Kafka's listener and security configs, which cannot be altered dynamically, and the read-only broker configs that Pyralog does not have. The loggers are `root`, `kafka.controller` and `kafka.request.logger`.",
+    reason:
+      "Listeners and security are configured in node.toml, and most of Kafka's loggers are Java class names.",
+    matches: (d) =>
+      /\/configs\/(pyralog\.|confluent\.|ssl\.|sasl\.|principal\.|listener|advertised\.listeners|log\.dirs)/.test(
+        d.path,
+      ) ||
+      /\/configs\/(kafka|org\.apache)\./.test(d.path) ||
+      (d.command.startsWith("Describe(4)") && Object(d.kafka).readOnly === true),
+  },
+  {
+    title: "Validation of dynamic broker configs",
+    behavior:
+      "Kafka rejects a thread count that is less than half or more than double the current one, a per-broker `min.insync.replicas`, and deletion of the cluster-wide one. Pyralog accepts these. It rejects `max.connections=0`, and treats a read-only Kafka config that it does not have as an unknown name, which both servers accept.",
+    reason:
+      "Kafka's rules protect its thread pools and eligible leader replicas (KIP-966), which Pyralog does not have. With no connections allowed, the change could not be reverted.",
+    endsSequence: true,
+    example: { family: "broker-configs", seed: 1009 },
+    matches: (d) =>
+      isAlterBroker(d) &&
+      hasErrors(d, "INVALID_CONFIG", "NONE") &&
+      /min\.insync|"AlterConfigs","version":\d,"name":""/.test(d.command),
+  },
+  {
+    title: "Unused groups are dropped immediately",
+    behavior:
+      "A group that never had a member and has no offsets does not exist, for example after its first JoinGroup was rejected or its last offset was deleted. Kafka shows it as Empty until the next offset retention check.",
+    reason: "Such a group holds no state, and rejected requests should not consume memory.",
+    endsSequence: true,
+    example: { family: "groups", seed: 39 },
+    matches: (d) =>
+      d.path === "/unusedGroup" &&
+      d.kafka === ErrorCode.NONE &&
+      d.pyralog === ErrorCode.GROUP_ID_NOT_FOUND,
+  },
+  {
+    title: "A fenced producer cannot abort a transaction",
+    behavior:
+      "InitProducerId with a wrong epoch fails with PRODUCER_FENCED and changes nothing. Kafka first aborts the ongoing transaction of the current producer.",
+    reason: "A producer that has been replaced should not be able to fence its successor.",
+    endsSequence: true,
+    example: { family: "transactions", seed: 19 },
+    matches: (d) =>
+      /^InitProducerId.*"(old|next)-epoch"/.test(d.command) &&
+      (d.api === "DescribeTransactions" ||
+        hasErrors(d, "NONE", "PRODUCER_FENCED") ||
+        hasErrors(d, "NONE", "INVALID_PRODUCER_EPOCH")),
+  },
+  {
+    title: "A rejected transactional write leaves no state",
+    behavior:
+      "If a transactional batch is rejected for its epoch, or its sequence number is then used outside a transaction, the next transactional batch is accepted. Kafka returns OUT_OF_ORDER_SEQUENCE_NUMBER.",
+    reason: "The sequence numbers in the log are consecutive.",
+    endsSequence: true,
+    example: { family: "transactions", seed: 355 },
+    matches: (d) =>
+      hasErrors(d, "OUT_OF_ORDER_SEQUENCE_NUMBER", "NONE") &&
+      /("isTransactional":true.*"isTransactional":false|Produce [^\n]*"next-epoch").*"isTransactional":true\}$/s.test(
+        d.history,
+      ),
+  },
+  {
+    title: "Offsets under another transactional ID",
+    behavior:
+      "A TxnOffsetCommit whose transactional ID does not own its producer ID fails with INVALID_PRODUCER_ID_MAPPING. Kafka accepts it if that producer has already committed offsets in its open transaction.",
+    reason: "One user could otherwise add offsets to the transaction of another.",
+    endsSequence: true,
+    example: { family: "transactions", seed: 148 },
+    matches: (d) =>
+      d.api === "TxnOffsetCommit" && hasErrors(d, "NONE", "INVALID_PRODUCER_ID_MAPPING"),
+  },
+  {
+    title: "Specific errors",
+    behavior:
+      "Where Kafka fails with UNKNOWN_SERVER_ERROR on an invalid request, such as a batch that cannot be decompressed, Pyralog returns a specific error code for the invalid part. It also reports the index of a malformed record. A write to a partition that is not in the transaction gets INVALID_TXN_STATE or TRANSACTION_ABORTABLE according to its request version; under concurrent load, Kafka returns either.",
+    reason:
+      "UNKNOWN_SERVER_ERROR does not tell the user what is wrong, and old clients do not know TRANSACTION_ABORTABLE.",
+    matches: (d) =>
+      (/^(Produce|TxnOffsetCommit)$/.test(d.api) &&
+        (hasErrors(d, "INVALID_TXN_STATE", "TRANSACTION_ABORTABLE") ||
+          hasErrors(d, "TRANSACTION_ABORTABLE", "INVALID_TXN_STATE"))) ||
+      (d.path === "/nextCursor" && d.command.includes('""')) ||
+      (d.path.endsWith("/recordErrors/0") &&
+        d.kafka === undefined &&
+        d.errorCode === ErrorCode.INVALID_RECORD) ||
+      (d.path.endsWith("/errorCode") &&
+        d.kafka === ErrorCode.UNKNOWN_SERVER_ERROR &&
+        (d.pyralog !== ErrorCode.NONE || d.api === "DescribeTopicPartitions")),
+  },
+  {
+    title: "Duplicate entries in a request",
+    behavior:
+      "OffsetFetch, FindCoordinator, DescribeTopicPartitions and DeleteTopics return one result for an entry that is listed twice, and ListOffsets and a verifying AddPartitionsToTxn return theirs twice. Kafka does the opposite.",
+    reason:
+      "Clients look results up by name. Repeating large results would let a small request cause a huge response.",
+    matches: (d) =>
+      d.path.endsWith("'") &&
+      (/OffsetFetch|FindCoordinator|DeleteTopics|DescribeTopicP|ListOffsets/.test(d.api) ||
+        d.command.includes('"verifyOnly":true')),
+  },
+  {
+    title: "Incidental response fields",
+    behavior:
+      "A Fetch that fails with OFFSET_OUT_OF_RANGE includes the valid range. A failed Produce has no log start offset. A deduplicated Produce has an append time only on a LogAppendTime topic. Empty lists may be present or absent, and a Fetch omits aborted transactions beyond the last stable offset.",
+    reason:
+      "The range saves a ListOffsets request. The other values carry no information in Kafka.",
+    matches: (d) =>
+      (d.api === "Fetch" && d.errorCode === ErrorCode.OFFSET_OUT_OF_RANGE && d.kafka === -1) ||
+      (d.path.endsWith("/abortedTransactions") && Bun.deepEquals(d.kafka ?? {}, d.pyralog ?? {})) ||
+      (d.kafka === undefined && Bun.deepEquals(Object(d.pyralog).resultsByPartition, {})) ||
+      (d.pyralog === undefined && Object(d.kafka).isUnstable === true) ||
+      (d.api === "Produce" &&
+        d.errorCode !== ErrorCode.NONE &&
+        d.path.endsWith("/logStartOffset")) ||
+      (d.path.endsWith("/logAppendTimeMs") && d.pyralog === -1 && d.kafka !== "broker time"),
+  },
+];

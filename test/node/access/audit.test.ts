@@ -1,0 +1,77 @@
+// The audit log of a node in its own process.
+
+import { expect, test } from "bun:test";
+import { connect } from "node:net";
+import { cli } from "../../harness/process/cli.ts";
+import { basic } from "../../harness/servers/secured.ts";
+import { Server } from "../../harness/servers/server.ts";
+import { until } from "../../harness/until.ts";
+import { call, settingsFor, targetOf, userOf } from "../hostile/target.ts";
+import { jsonType, send, startHttp } from "../http/http.ts";
+
+test("audit: changes and offset resets are recorded without authorization", async () => {
+  const { server, base } = await startHttp({ node: { "kafka.offsets_topic_num_partitions": 1 } });
+  const awaitLine = (pattern: RegExp) =>
+    until(`the log has ${pattern}`, () => pattern.test(server.log()));
+  try {
+    await send(`${base()}/v1/topics`, "POST", { name: "orders", partitions: 1 }, jsonType);
+    await awaitLine(/"User:ANONYMOUS".*"CreateTopics".*orders.*"admin-change"/);
+    for (const offset of [7, 8]) {
+      await send(
+        `${base()}/v1/groups/billing/offsets`,
+        "PUT",
+        { offsets: [{ topic: "orders", partition: 0, offset }] },
+        jsonType,
+      );
+      await awaitLine(new RegExp(`billing.*orders.*committedOffset..:${offset}.*"offsets-reset"`));
+    }
+    await cli(`group reset billing --topic orders --to earliest -b ${server.address}`.split(" "));
+    await awaitLine(/billing.*committedOffset..:0.*"offsets-reset"/);
+  } finally {
+    await server.dispose();
+  }
+});
+
+test("audit: a change has its client's address although the connection was reset", async () => {
+  const server = await Server.start({ node: settingsFor("512MB") });
+  const { http } = targetOf(server);
+  const addresses = () =>
+    Array.from(
+      server.log().matchAll(/"clientAddress":"([^"]*)","api":"DeleteTopics"/g),
+      ([, address]) => address,
+    );
+  try {
+    const acl = { principal: "User:*", operation: "All", resourceType: "Topic", resourceName: "*" };
+    await call(http, "admin", "POST /v1/acls", { acls: [acl] });
+    let count = 0;
+    // The reset must arrive while the new user's password is being hashed.
+    await until("six topics are deleted", async () => {
+      const user = userOf(`u${(count += 1)}`);
+      await call(http, "admin", `PUT /v1/users/${user.username}`, { password: user.password });
+      await call(http, "admin", "POST /v1/topics", { name: user.username, partitions: 1 });
+      const socket = connect(http, "127.0.0.1").on("error", () => {});
+      const head = `host: localhost\r\nauthorization: ${basic(user).authorization}\r\n\r\n`;
+      const request = `DELETE /v1/topics/${user.username} HTTP/1.1\r\n${head}`;
+      await new Promise((resolve) => socket.write(request, resolve));
+      await fetch(`http://127.0.0.1:${http}/healthz`);
+      socket.resetAndDestroy();
+      return addresses().length >= 6;
+    });
+    expect(new Set(addresses())).toEqual(new Set(["127.0.0.1"]));
+  } finally {
+    await server.dispose();
+  }
+}, 30_000);
+
+test("audit: a clean shutdown reports the events that it has suppressed", async () => {
+  const server = await Server.start({ node: settingsFor("512MB") });
+  try {
+    const url = `http://127.0.0.1:${targetOf(server).http}/v1/whoami`;
+    const headers = { authorization: "Session invalid" };
+    await Promise.all(Array.from({ length: 60 }, () => fetch(url, { headers })));
+    await server.stop();
+    expect(server.log()).toMatch(/"authentication-failed","count":\d+,"event":"audit-suppressed"/);
+  } finally {
+    await server.dispose();
+  }
+});

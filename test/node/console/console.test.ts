@@ -1,0 +1,464 @@
+// The console in Chromium. The tests on the secured node share one page and build on each other.
+
+import { afterAll, afterEach, beforeAll, expect, test } from "bun:test";
+import type { Browser } from "playwright-core";
+import { Client } from "../../../src/client/client.ts";
+import { RunningCli } from "../../harness/process/cli.ts";
+import { startIssuer } from "../../harness/servers/oidc_issuer.ts";
+import { admin } from "../../harness/servers/secured.ts";
+import { Server } from "../../harness/servers/server.ts";
+import { until } from "../../harness/until.ts";
+import { get, jsonType, send } from "../http/http.ts";
+import { ConsolePage, launch } from "./browser.ts";
+import { startDemo } from "./demo.ts";
+import { startSecured } from "./secured.ts";
+
+let browser: Browser;
+let node: Awaited<ReturnType<typeof startSecured>>;
+let issuer: Awaited<ReturnType<typeof startIssuer>>;
+let ui: ConsolePage;
+
+const markup = '<img src=x onerror="document.title=1">';
+const avro = (...extra: object[]) =>
+  JSON.stringify({
+    type: "record",
+    name: "Order",
+    fields: [{ name: "id", type: "long" }, ...extra],
+  });
+
+beforeAll(async () => {
+  issuer = await startIssuer();
+  const settings = { ...issuer.settings, "security.authentication": "SCRAM-SHA-256,OAUTHBEARER" };
+  [browser, node] = await Promise.all([launch(), startSecured(settings)]);
+  ui = await ConsolePage.open(browser, node.base);
+}, 600_000);
+
+afterEach(() => expect(ui.errors.splice(0)).toEqual([]));
+
+afterAll(() => Promise.all([browser.close(), node.server.dispose(), issuer.stop()]));
+
+test("console: log in, create a topic and configure it", async () => {
+  await ui.logIn({ ...admin, password: "wrong" });
+  await ui.page.getByRole("alert").waitFor();
+  await ui.logIn(admin);
+  await ui.see("The cluster is healthy");
+  const stored = await ui.page.evaluate(() => JSON.stringify([sessionStorage, localStorage]));
+  expect(stored).toContain("Session ");
+  for (const secret of [admin.password, btoa(`${admin.username}:${admin.password}`)])
+    expect(stored).not.toContain(secret);
+  expect(await ui.audit()).toEqual([]);
+  await ui.page.keyboard.press("Control+k");
+  await ui.fill({ "Page, topic, group or subject": "topics" });
+  await ui.page.keyboard.press("Enter");
+  await ui.click("Create topic");
+  await ui.submit({ Name: "orders", Partitions: "1" });
+  await ui.see("No records");
+  await ui.go("/topics/orders/configuration?q=max.message.bytes");
+  await ui.click("Edit");
+  await ui.submit({ Value: "2000000" });
+  expect((await node.call("GET", "/v1/topics/orders")).config).toEqual({
+    "max.message.bytes": "2000000",
+  });
+});
+
+test("console: register, check and compare schemas", async () => {
+  await ui.go("/schemas");
+  await ui.click("Register schema");
+  await ui.submit({ Subject: "orders-value", Schema: avro() });
+  await ui.click("New version");
+  await ui.fill({ Schema: avro({ name: "note", type: "string" }) });
+  await ui.click("Check compatibility");
+  await ui.see(/Incompatible.*note/s);
+  await ui.submit({ Schema: avro({ name: "note", type: "string", default: "" }) });
+  await ui.fill({ "Compare with": "1" });
+  await ui.see('"name": "note"', ui.page.locator("ins"));
+});
+
+test("console: produce Avro, find it by a 64-bit field, and export it", async () => {
+  await ui.go("/topics/orders");
+  await ui.click("Produce");
+  await ui.submit({
+    Value: '{"id":9007199254740993,"note":"needle"}',
+  });
+  const stored = await node.call(
+    "GET",
+    "/v1/topics/orders/partitions/0/records/0?valueFormat=base64",
+  );
+  expect(stored.valueBase64).toStartWith("AAAAAA");
+  const records = Array.from({ length: 999 }, () => ({ value: { id: 2 ** 53, note: "hay" } }));
+  await node.call("POST", "/v1/topics/orders/records?valueSubject=orders-value", { records });
+  await ui.fill({ Match: "cel", Filter: "value.id == 9007199254740993" });
+  await ui.page.keyboard.press("Enter");
+  await ui.see("1 record · 1,000 scanned");
+  await ui.page.reload();
+  await ui.see("1 record · 1,000 scanned");
+  await ui.see('{"id":9007199254740993,"note":"needle"}');
+  const [file] = await Promise.all([ui.page.waitForEvent("download"), ui.click("Export NDJSON")]);
+  expect(await Bun.file(await file.path()).text()).toContain('"value":{"id":9007199254740993,');
+  await ui.go("/topics/orders?from=offset&at=993");
+  await ui.see(/^7 records$/);
+  await ui.go("/topics/orders?from=time&at=2020-01-01T00:00:00Z&filter=NEEDLE");
+  await ui.see("1 record · 1,000 scanned");
+});
+
+test("console: a live tail shows markup, binary and 1 MB values literally", async () => {
+  await node.call("POST", "/v1/topics", {
+    name: "secret",
+    partitions: 1,
+    config: { "max.message.bytes": 2e6 },
+  });
+  await ui.go("/topics/secret?from=live");
+  await ui.see("Waiting for records");
+  const large = `${"x".repeat(1e6)}end`;
+  const records = [
+    { key: markup, value: markup, headers: [{ key: markup, value: markup }] },
+    { valueBase64: "/wBB" },
+    { value: large },
+  ];
+  await node.call("POST", "/v1/topics/secret/records", { records });
+  await ui.see("ff 00 41");
+  await ui.click("Open record 0:0");
+  await ui.see("Headers");
+  expect(await ui.scope.getByText(markup, { exact: true }).count()).toBe(4);
+  expect(await ui.page.locator("img").count()).toBe(0);
+  expect(await ui.audit()).toEqual([]);
+  await ui.page.keyboard.press("Escape");
+  await ui.click("Open record 0:2");
+  await ui.click("Show all 1,000,003 characters");
+  expect(await ui.scope.locator("pre").textContent()).toBe(large);
+});
+
+test("console: a group shows its members, and is reset to the previewed offsets", async () => {
+  const group = `a/b?${markup}`;
+  const path = `/groups/${encodeURIComponent(group)}`;
+  await node.call("PUT", `/v1${path}/offsets`, {
+    offsets: [{ topic: "orders", partition: 0, offset: 1000 }],
+  });
+  {
+    const sasl = { mechanism: "SCRAM-SHA-256", ...admin } as const;
+    await using client = new Client({ bootstrap: [node.server.address], clientId: markup, sasl });
+    client.groupConsumer(group, ["orders"]);
+    await ui.go("/topics/orders/consumers");
+    await ui.page.getByRole("link", { name: group }).click();
+    await ui.see(markup, ui.page.getByRole("table", { name: "Members" }));
+    expect(await ui.page.locator("img").count()).toBe(0);
+    await ui.click("Reset offsets");
+    await ui.see("The group has 1 active member");
+  }
+  await ui.fill({ "Reset to": "shift", "Shift by": "-40" });
+  await ui.see("Replays 40");
+  expect((await node.call("GET", `/v1${path}/lag`)).lag).toBe(0);
+  await ui.submit();
+  expect((await node.call("GET", `/v1${path}/lag`)).lag).toBe(40);
+  await ui.click("Reset offsets");
+  await ui.fill({ "Reset to": "time", "Local time": "2100-01-01T00:00" });
+  await ui.see(/Skips|No change/);
+  await ui.fill({ "Local time": "2020-01-01T00:00" });
+  await ui.see("Replays");
+  await ui.submit();
+  expect((await node.call("GET", `/v1${path}/lag`)).lag).toBe(1000);
+});
+
+test("console: a group explains its lag, and its offsets for a topic are deleted", async () => {
+  const offsets = [{ topic: "secret", partition: 0, offset: 0 }];
+  await node.call("PUT", "/v1/groups/idle/offsets", {
+    offsets: [...offsets, { ...offsets[0], topic: "orders" }],
+  });
+  await ui.go("/groups/idle");
+  await ui.see("no consumer is committing offsets for orders/0, secret/0");
+  await ui.click("Delete offsets");
+  await ui.submit({ Topic: "secret" });
+  expect((await node.call("GET", "/v1/groups/idle/lag")).items).toMatchObject([
+    { topic: "orders" },
+  ]);
+  await node.call("DELETE", "/v1/groups/idle");
+});
+
+test("console: a share group counts its records, and sends its dead letters back", async () => {
+  await node.createQueue("workers", "jobs");
+  await ui.go("/groups/workers");
+  await ui.see(/Waiting\s*2\s*In flight\s*1\s*Retried\s*1\s*Dead\s*1/);
+  await ui.click("Send dead letters back");
+  await ui.submit();
+  await ui.see("Sent 1 record back");
+  await ui.see(/Waiting\s*3/);
+  await ui.page.route(/workers\/lag/, (route) =>
+    route.fulfill({ status: 503, json: { detail: "no coordinator" } }),
+  );
+  await ui.go("/groups");
+  await ui.see(/no coordinator/i);
+  await ui.page.unrouteAll({ behavior: "ignoreErrors" });
+  for (const path of ["groups/workers", "groups/workers.redrive", "topics/jobs", "topics/dlq.jobs"])
+    await node.call("DELETE", `/v1/${path}`);
+});
+
+test("console: a broker config takes a unit, and asks before it deletes records", async () => {
+  await ui.go("/nodes/1?q=log.retention.ms");
+  await ui.click("Edit");
+  await ui.fill({ Value: "0s" });
+  await ui.click("Save");
+  await ui.see(/This deletes about [\d,]+ of the [\d,]+ records of orders, secret/);
+  await ui.submit({ Value: "30d" });
+  expect((await node.call("GET", "/v1/cluster/config")).items).toMatchObject([
+    { value: "2592000000" },
+  ]);
+});
+
+test("console: abort a transaction, import a file, and delete a topic after typing its name", async () => {
+  await node.call("POST", "/v1/topics", { name: "scratch" });
+  await node.leaveTransactionOpen("stuck", "scratch");
+  await ui.go("/transactions");
+  await ui.click("Abort");
+  await ui.submit();
+  await ui.see("No open transactions");
+  await ui.go("/topics/scratch?isolation=committed");
+  await ui.click("Produce");
+  await ui.fill({ Source: "file" });
+  await ui.scope
+    .locator("[type=file]")
+    .setInputFiles({ name: "a", mimeType: "", buffer: Buffer.from('{"value":1}\n{"value":2}\n') });
+  await ui.submit();
+  await ui.see(/^2 records$/);
+  await ui.click("Delete");
+  expect(await ui.scope.locator("[type=submit]").isDisabled()).toBe(true);
+  await ui.submit({ 'Type "scratch" to confirm': "scratch" });
+  await ui.see("3 topics");
+});
+
+test("console: a restricted user sees only what the ACLs allow", async () => {
+  const alice = { username: "alice", password: "password-of-alice" };
+  await ui.go("/security");
+  await ui.click("Create user");
+  await ui.submit({ Name: alice.username, Password: alice.password });
+  await ui.go("/security/acls");
+  await ui.click("Create ACL");
+  await ui.scope.getByLabel("Read").check();
+  await ui.submit({ User: "alice", "Resource name": "orders" });
+  await ui.go("/security/quotas");
+  await ui.click("Set quota");
+  await ui.submit({ User: "alice", "Produce bytes/s": "1048576" });
+  await ui.see("1 MiB");
+  await ui.click("Log out admin");
+  await ui.logIn(alice);
+  await ui.see("Cluster status is restricted");
+  for (const [path, text] of Object.entries({
+    "/topics?internal=true": "1 topic ·",
+    "/topics/secret": "Not authorized",
+    "/groups": "No groups found",
+    "/security/acls": "Not authorized",
+    "/topics/orders/consumers": "No consumers",
+    "/topics/orders?from=oldest": "needle",
+  })) {
+    await ui.go(path);
+    await ui.see(text);
+  }
+  await ui.click("Produce");
+  await ui.fill({ Value: '{"id":1,"note":""}' });
+  await ui.click("Produce");
+  await ui.see("Write", ui.page.getByRole("alert"));
+});
+
+test("console: tabs share a login and a logout, and a token logs in", async () => {
+  await ui.page.keyboard.press("Escape");
+  const tab = await ui.page.context().newPage();
+  await tab.goto(`${node.base}/console/groups`, { timeout: 60_000 });
+  await tab.getByText("Log out alice").click({ timeout: 60_000 });
+  await ui.click("Use an access token");
+  await tab.close();
+  expect(await ui.page.evaluate(() => sessionStorage.length)).toBe(0);
+  await ui.page.locator("textarea").fill(await issuer.token({ aud: "other" }));
+  await ui.click("Log in");
+  await ui.page.getByRole("alert").waitFor();
+  await ui.page.locator("textarea").fill(`Bearer ${await issuer.token()}\n`);
+  await ui.click("Log in");
+  await ui.see("Log out admin");
+});
+
+test("console: importing an export of Avro records restores their bytes", async () => {
+  await ui.go("/topics/orders?filter=needle");
+  await ui.see("1 record · 1,000 scanned");
+  const [file] = await Promise.all([ui.page.waitForEvent("download"), ui.click("Export NDJSON")]);
+  await ui.click("Produce");
+  await ui.fill({ Source: "file" });
+  await ui.scope.locator("[type=file]").setInputFiles(await file.path());
+  await ui.submit();
+  const read = (offset: number) =>
+    node.call("GET", `/v1/topics/orders/partitions/0/records/${offset}?valueFormat=base64`);
+  expect((await read(1000)).valueBase64).toBe((await read(0)).valueBase64);
+});
+
+test("console: trim, add partitions and set a compatibility level", async () => {
+  await ui.go("/topics/secret/partitions");
+  await ui.click("Trim");
+  await ui.submit({ "Delete all records before offset": "3" });
+  await ui.click("Add partitions");
+  await ui.submit({ "New total": "10" });
+  const { items } = await node.call("GET", "/v1/topics/secret/partitions");
+  expect([items.length, items[0].startOffset]).toEqual([10, 3]);
+  await ui.go("/schemas/orders-value");
+  await ui.see("BACKWARD");
+  await ui.click("Compatibility");
+  await ui.submit({ Level: "FULL" });
+  await ui.see("FULL", ui.page.locator(".stats"));
+});
+
+test("console: a filtered tail reports its lag, and catches up without skipping", async () => {
+  await ui.go("/topics/secret?from=live&filter=needle");
+  await ui.see("Waiting for records");
+  await ui.page.waitForResponse(/search/);
+  const [produced, shown] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+  const held = Promise.withResolvers<void>();
+  // Without time to search, the node responds after one turn.
+  await ui.page.route(/search/, async (route) => {
+    const body = route.request().postDataJSON();
+    held.resolve();
+    await (body.ranges === undefined ? produced : shown).promise;
+    await route.continue({ postData: { ...body, timeoutMs: 0 } });
+  });
+  await held.promise;
+  const records = Array.from({ length: 5000 }, (_, i) => ({ value: i % 1000 ? "hay" : "needle" }));
+  await node.call("POST", "/v1/topics/secret/records?partition=1", { records });
+  produced.resolve();
+  await ui.see("4,900 records behind");
+  await ui.page.unrouteAll({ behavior: "ignoreErrors" }).then(shown.resolve);
+  await ui.see("5 records · 5,000 scanned · 5,000 arrived");
+  await ui.see(/^Live$/);
+});
+
+test("console: a key lookup names its partitioner, and can search all partitions", async () => {
+  await node.call("POST", "/v1/topics/secret/records", { key: "k", value: "stray", partition: 7 });
+  await ui.go("/topics/secret");
+  await ui.fill({ Match: "key", Filter: "k" });
+  await ui.page.keyboard.press("Enter");
+  await ui.see(/Searching only partition [^7]+, assuming the common partitioner/);
+  await ui.see("No matching records");
+  await ui.click("Search all partitions");
+  await ui.see("stray");
+});
+
+test("console: a mirrored topic shows its progress, and why it has stopped", async () => {
+  await using stack = new AsyncDisposableStack();
+  const source = stack.adopt(await Server.start(), (each) => each.dispose());
+  const client = stack.use(new Client({ bootstrap: [source.address] }));
+  await client.admin.createTopic({ name: "standby" });
+  await client.producer().send({ topic: "standby", value: "copied" });
+  const mirror = new RunningCli(
+    ["mirror", "--from", source.address, "-b", node.server.address, "--username", admin.username],
+    { env: { PYRALOG_PASSWORD: admin.password } },
+  );
+  stack.defer(() => mirror.signal("SIGKILL"));
+  await ui.go("/topics");
+  await ui.see("synced", ui.page.getByLabel("Mirrored topics"));
+  expect(await ui.audit()).toEqual([]);
+  await client.admin.deleteTopic("standby");
+  await ui.go("/topics/standby");
+  await ui.see("Read-only mirror: stopped");
+  await ui.see("the topic was deleted in the source");
+  await node.call("DELETE", "/v1/topics/standby");
+});
+
+test("console: delete a group, a subject, a quota, an ACL and a user", async () => {
+  for (const [path, before, after] of [
+    [`/groups/${encodeURIComponent(`a/b?${markup}`)}`, "Total lag", "No groups found"],
+    ["/schemas/orders-value", "Compare with", "No subjects found"],
+    ["/security/quotas", "1 MiB", "No quotas"],
+    ["/security/acls", "User:alice", "No ACLs found"],
+  ] as const) {
+    await ui.go(path);
+    await ui.see(before);
+    await ui.click("Delete");
+    await ui.submit();
+    await ui.see(after);
+  }
+  await ui.go("/security");
+  await ui.click("Delete", ui.page.getByRole("row", { name: "alice" }));
+  await ui.submit();
+  expect((await node.call("GET", "/v1/users")).items).toMatchObject([{ name: "admin" }]);
+});
+
+test("[long] console: the demo recovers from a killed, a partitioned and a paused node", async () => {
+  await ui.page.close();
+  await using demo = await startDemo();
+  const foreign = await send(`${demo.base}/dev/kill/1`, "POST", undefined, {
+    origin: "http://example.com",
+  });
+  expect(foreign.status).toBe(403);
+  type Row = { partition: number; leader: number; endOffset: number };
+  let rows: Row[] = [];
+  const waitFor = (what: string, test: (row: Row) => boolean) =>
+    until(what, async () => {
+      await Bun.sleep(250);
+      rows = (await get(`${demo.base}/v1/topics/orders/partitions`)).body.items ?? [];
+      return rows.some(test);
+    });
+  // Node 1 also serves the console's requests.
+  await waitFor(
+    "node 1 leads a partition with records",
+    (row) => row.leader === 1 && row.endOffset > 0,
+  );
+  const partition = rows.findIndex((row) => row.leader === 1 && row.endOffset > 0);
+  ui = await ConsolePage.open(
+    browser,
+    demo.base,
+    `/console/topics/orders/placement?partition=${partition}`,
+  );
+  const single = `${demo.base}/v1/topics/single`;
+  await send(
+    `${demo.base}/v1/topics`,
+    "POST",
+    { name: "single", partitions: 6, replicationFactor: 1 },
+    jsonType,
+  );
+  const records = Array.from({ length: 6 }, (_, i) => ({ partition: i, value: "readable" }));
+  await send(`${single}/records`, "POST", { records }, jsonType);
+  const panel = (id: number) => ui.page.getByRole("group", { name: `Node ${id}` });
+  await ui.click("Kill", panel(1));
+  await ui.page
+    .locator(".epoch")
+    .last()
+    .getByRole("img", { name: /Led by node [23]/ })
+    .waitFor();
+  await ui.see("fenced");
+  await waitFor("there is a new leader", (row) => row.partition === partition && row.leader > 1);
+  const end = rows[partition]?.endOffset ?? 0;
+  await waitFor(
+    "the demo produces again",
+    (row) => row.partition === partition && row.endOffset > end,
+  );
+  // An offline partition does not hide the rest of its topic.
+  await ui.go("/topics/single/partitions");
+  await ui.see(/^offline$/);
+  await ui.go("/topics/single");
+  await ui.see(/partitions? unavailable/);
+  await ui.see("readable");
+  // A rebalance cannot finish while a node is fenced.
+  await send(`${demo.base}/v1/cluster/rebalance`, "POST");
+  await ui.go("/nodes");
+  await ui.see("node 1 to return");
+  await ui.click("Stop");
+  await ui.submit();
+  await ui.see("canceled");
+  await ui.go("");
+  await ui.see("The cluster is unavailable");
+  // `clicks` has two replicas, so a write in flight can make it wait for node 1.
+  for (const topic of ["single", "clicks"]) await send(`${demo.base}/v1/topics/${topic}`, "DELETE");
+  await ui.see("The cluster is degraded");
+  await ui.click("Start");
+  await ui.see("The cluster is healthy");
+  for (const [fault, remedy] of [
+    ["Partition", "Heal network"],
+    ["Pause", "Resume"],
+  ] as const) {
+    await ui.click(fault, panel(1));
+    await ui.see("2 of 3");
+    await ui.click(remedy);
+    await ui.see("The cluster is healthy");
+  }
+  await ui.go("/nodes");
+  await ui.click("Drain");
+  await ui.submit();
+  await ui.see(/\d+ replicas left/);
+  await ui.click("Undrain");
+  await ui.submit();
+  await ui.page.close();
+}, 280_000);

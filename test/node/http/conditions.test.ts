@@ -1,0 +1,137 @@
+// Idempotency-Key and Pyralog-Expected-Offset. The broker enforces both, so they hold across
+// crashes and races.
+
+import { afterAll, beforeAll, expect, test } from "bun:test";
+import {
+  type HttpServer,
+  jsonType,
+  linesType,
+  send,
+  slugOf,
+  startHttp,
+  type HttpResult,
+} from "./http.ts";
+
+type Page = { records: { value: string }[]; next: string };
+
+let node: HttpServer;
+let base: string;
+
+beforeAll(async () => {
+  node = await startHttp();
+  base = node.base();
+});
+
+afterAll(() => node.server.dispose());
+
+async function topic(name: string, partitions = 1): Promise<void> {
+  await send(`${base}/v1/topics`, "POST", { name, partitions });
+}
+
+function produce(
+  name: string,
+  body: unknown,
+  headers: Record<string, string>,
+): Promise<HttpResult | null> {
+  const url = `${base}/v1/topics/${name}/records`;
+  return send(url, "POST", body, { ...jsonType, ...headers }).catch(() => null);
+}
+
+async function values(name: string): Promise<readonly string[]> {
+  const all: string[] = [];
+  for (let from = "earliest"; ; ) {
+    const response = await fetch(`${base}/v1/topics/${name}/records?from=${from}&valueFormat=text`);
+    const { records, next } = (await response.json()) as Page;
+    if (records.length === 0) return all;
+    all.push(...records.map(({ value }) => value));
+    from = next;
+  }
+}
+
+test("http: 1,000 idempotent requests are stored once despite concurrent retries and kill -9", async () => {
+  await topic("once", 3);
+  const count = 1000;
+  const one = (n: number) => produce("once", { value: n }, { "idempotency-key": `key-${n}` });
+  const first: (HttpResult | null)[] = [];
+  for (let n = 0; n < count; n += 50) {
+    const round = Array.from({ length: 50 }, (_, i) => one(n + i));
+    // The interrupted round is retried below, whatever its outcome.
+    if (n === 500) {
+      await Promise.race(round);
+      await node.server.kill9();
+      await node.server.start();
+      base = node.base();
+    }
+    first.push(...(await Promise.all(round)));
+  }
+  const again: (HttpResult | null)[] = [];
+  for (let n = 0; n < count; n += 50) {
+    const twice = Array.from({ length: 50 }, (_, i) => [one(n + i), one(n + i)]).flat();
+    const both = await Promise.all(twice);
+    for (let i = 0; i < both.length; i += 2) {
+      expect(both[i]?.body.offsets).toEqual(both[i + 1]?.body.offsets);
+      again.push(both[i] ?? null);
+    }
+  }
+  for (const [n, result] of again.entries()) {
+    expect(result?.status).toBe(200);
+    // A request acknowledged before the kill gets an identical response.
+    if (first[n]?.status === 200) expect(result?.body).toEqual(first[n]?.body);
+  }
+  const stored = await values("once");
+  expect(stored).toHaveLength(count);
+  expect(new Set(stored).size).toBe(count);
+});
+
+test("http: reusing a key with another payload is 422, and a new key stores the payload again", async () => {
+  await topic("reused");
+  const key = { "idempotency-key": "k" };
+  expect((await produce("reused", { value: 1 }, key))?.status).toBe(200);
+  const other = await produce("reused", { value: 2 }, key);
+  expect([other?.status, other && slugOf(other)]).toEqual([422, "idempotency-reused"]);
+  await produce("reused", { value: 1 }, { "idempotency-key": "l" });
+  expect(await values("reused")).toEqual(["1", "1"]);
+});
+
+test("http: many records under one key are stored once in every partition", async () => {
+  await topic("group", 4);
+  const records = Array.from({ length: 100 }, (_, i) => ({ value: i, key: `k${i}` }));
+  const key = { "idempotency-key": "all" };
+  const first = await produce("group", { records }, key);
+  const again = await produce("group", { records }, key);
+  expect(again?.body).toEqual(first?.body);
+  expect(await values("group")).toHaveLength(100);
+});
+
+test("http: exactly one of 100 writers with the same expected offset succeeds", async () => {
+  await topic("race");
+  for (const offset of [0, 1, 2]) {
+    const writers = Array.from({ length: 100 }, (_, i) =>
+      produce("race", { value: i }, { "pyralog-expected-offset": `${offset}` }),
+    );
+    const result = await Promise.all(writers);
+    expect(result.filter((each) => each?.status === 200)).toHaveLength(1);
+    const lost = result.filter((each) => each?.status === 409);
+    expect(lost).toHaveLength(99);
+    expect(lost[0] && slugOf(lost[0])).toBe("offset-mismatch");
+  }
+  expect(await values("race")).toHaveLength(3);
+});
+
+test("http: invalid conditions are rejected (NDJSON, several partitions, bad offset, empty key)", async () => {
+  await topic("invalid", 2);
+  const records = [
+    { value: 1, partition: 0 },
+    { value: 2, partition: 1 },
+  ];
+  for (const [body, headers] of [
+    ['{"value":1}\n', { ...linesType, "idempotency-key": "k" }],
+    [{ records }, { "pyralog-expected-offset": "0" }],
+    [{ value: 1 }, { "pyralog-expected-offset": "last" }],
+    [{ value: 1 }, { "idempotency-key": "" }],
+  ] as const) {
+    const result = await produce("invalid", body, { ...headers });
+    expect([result?.status, result && slugOf(result)]).toEqual([422, "validation"]);
+  }
+  expect(await values("invalid")).toEqual([]);
+});

@@ -1,0 +1,46 @@
+// The guide's nginx configuration.
+
+import { expect, test } from "bun:test";
+import { once } from "node:events";
+import { startNginx } from "../../harness/servers/nginx.ts";
+import { get, linesType, send, startHttp } from "./http.ts";
+
+test("http: events, WebSockets, uploads and wide pages pass through nginx", async () => {
+  await using cleanup = new AsyncDisposableStack();
+  const { base } = cleanup.adopt(await startHttp(), ({ server }) => server.dispose());
+  const { host } = new URL(base());
+  const { url } = cleanup.use(await startNginx([host, host, host]));
+  await send(`${url}/v1/topics`, "POST", { name: "t", partitions: 500 });
+  const records = `${url}/v1/topics/t/records`;
+
+  const events = await fetch(`${records}?partition=0`, {
+    headers: { accept: "text/event-stream" },
+  });
+  const socket = new WebSocket(`${url.replace("http", "ws")}/v1/stream`);
+  await once(socket, "open");
+  socket.send(
+    JSON.stringify({ op: "produce", id: 1, topic: "t", record: { partition: 0, value: "live" } }),
+  );
+  expect((await once(socket, "message"))[0].data).toContain('"offset":0');
+  socket.close();
+  let text = "";
+  for await (const chunk of events.body ?? []) {
+    text += Buffer.from(chunk).toString();
+    if (text.includes("live")) break;
+  }
+  expect(text).toContain("event: record");
+
+  const lines = Array.from({ length: 50_000 }, (_, i) =>
+    JSON.stringify({ partition: Math.floor(i / 100), value: "x".repeat(200) }),
+  );
+  expect((await send(records, "POST", lines.join("\n"), linesType)).body).toMatchObject({
+    done: true,
+    lines: 50_000,
+    failed: 0,
+  });
+
+  const page = await get(`${records}?from=latest`);
+  expect(page.headers.has("pyralog-next")).toBe(false);
+  const next = await get(`${records}?from=${page.body.next}`, { accept: linesType.accept });
+  expect(next.headers.get("pyralog-next")).toBe(page.body.next);
+});

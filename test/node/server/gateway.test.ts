@@ -1,0 +1,258 @@
+// What sessions, polls and batches hold and charge, on a node in this process.
+
+import { heapStats } from "bun:jsc";
+import { expect, mock, spyOn, test } from "bun:test";
+import { describeGroup } from "../../../src/admin/admin.ts";
+import { nodeId, partitionIndex } from "../../../src/base/ids.ts";
+import { anonymousIdentity } from "../../../src/server/access/auth/identity.ts";
+import { Receive } from "../../../src/server/gateway/groups/receive.ts";
+import { chargedRecordsOf, Page } from "../../../src/server/gateway/page.ts";
+import { Poll } from "../../../src/server/gateway/poll.ts";
+import { shuttingDown } from "../../../src/server/gateway/problems.ts";
+import { ProduceQueue } from "../../../src/server/gateway/produce_queue.ts";
+import { RecordBatcher, sendRecords } from "../../../src/server/gateway/record_batcher.ts";
+import { Session } from "../../../src/server/gateway/session.ts";
+import { Coalescer } from "../../../src/server/listeners/http/ingest/coalescer.ts";
+import { recordStats } from "../../../src/server/observability/record_stats.ts";
+import { renderPage } from "../../../src/server/records/record_workers.ts";
+import { buildBatch } from "../../../src/wire/records.ts";
+import { rejectionOf } from "../../harness/rejection.ts";
+import { caller, produce, recordOf, startGateway } from "./in_process_gateway.ts";
+
+const { node, host, requests, responses, connections, gateway, server, handle, writer } =
+  await startGateway();
+
+test("gateway: a batcher keeps no buffer for the partitions that it has written", async () => {
+  const session = new Session(gateway, caller);
+  session.release();
+  // The simulated disk would keep the batches in this heap.
+  session.produce = () => Promise.resolve({ baseOffset: 0, logAppendTimeMs: -1 } as never);
+  const batcher = new RecordBatcher(session, session.topic("wide"), -1);
+  const bufferBytes = () => (Bun.gc(true), heapStats().extraMemorySize);
+  const before = bufferBytes();
+  for (let partition = 0; partition < 100; partition += 1)
+    await sendRecords(batcher, [recordOf(500_000)], partition);
+  expect(bufferBytes() - before).toBeLessThan(10_000_000);
+  expect(batcher.bytesInFlight).toBe(0);
+});
+
+test("gateway: a session keeps a partition's queue only while it has batches in flight", async () => {
+  const session = new Session(gateway, caller);
+  using submit = spyOn(ProduceQueue.prototype, "submit");
+  await Promise.all([produce(session), produce(session)]);
+  await produce(session);
+  const [first, second, third] = submit.mock.contexts;
+  expect([first === second, first === third]).toEqual([true, false]);
+});
+
+test("gateway: a request whose connection has been reset does not run", async () => {
+  using _reset = spyOn(server, "requestIP").mockReturnValue(null);
+  using authorize = spyOn(Session.prototype, "authorize");
+  const response = await handle("/v1/topics/narrow");
+  expect([response.status, await response.text()]).toEqual([503, ""]);
+  expect(authorize).not.toHaveBeenCalled();
+});
+
+test("gateway: a full pool rejects the result of a read, but not that of a ShareFetch", async () => {
+  const session = new Session(gateway, caller);
+  const result = { responses: ["x".repeat(100_000)] };
+  // The pool has filled up while the request was in flight.
+  using _admit = spyOn(gateway, "admit").mockResolvedValue(result);
+  const held = requests.limit;
+  requests.charge(session.owner, held);
+  const send = (api: "Metadata" | "ShareFetch") => session.requestAt(nodeId(1), api, {} as never);
+  const results = await Promise.allSettled([send("Metadata"), send("ShareFetch")]);
+  session.release();
+  requests.charge(session.owner, -held);
+  expect(results).toMatchObject([{ reason: { slug: "busy" } }, { value: result }]);
+});
+
+test("gateway: batches that span several turns keep their order", async () => {
+  const session = new Session(gateway, caller);
+  const results = await Promise.all(Array.from({ length: 300 }, () => produce(session)));
+  const offsets = results.map(({ baseOffset }) => baseOffset);
+  expect(offsets).toEqual(offsets.toSorted((a, b) => a - b));
+});
+
+test("gateway: only a request that could fit on an idle node gets a retriable error", () => {
+  const sessionOf = () => new Session(gateway, { ...caller, principal: "User:large" });
+  const [first, second] = [sessionOf(), sessionOf()];
+  const half = Math.ceil(requests.limit / 2) + 1;
+  first.retain(half);
+  expect(() => second.retain(half)).toThrow("Retry after");
+  expect(() => first.retain(half)).toThrow("a retry cannot succeed");
+  first.release();
+});
+
+test("gateway: a body waits for its owner's room, and only an overflow of waiting input is rejected", async () => {
+  const sessionOf = (principal: string) => new Session(gateway, { ...caller, principal });
+  const [first, second, other] = [sessionOf("User:a"), sessionOf("User:a"), sessionOf("User:b")];
+  const client = new AbortController();
+  await first.admit(client, requests.limit);
+  first.retain(requests.roomFor(first.owner));
+  const waiting = second.admit(client, requests.limit, 1e6);
+  await other.admit(client, 1e6);
+  expect(Bun.peek.status(waiting)).toBe("pending");
+  const overflow = sessionOf("User:a").admit(client, 1e6, gateway.readAhead.limit);
+  expect(await rejectionOf(overflow)).toMatchObject({ slug: "busy" });
+  first.release();
+  await waiting;
+  second.retain(requests.roomFor(second.owner));
+  const abandoned = rejectionOf(sessionOf("User:a").admit(client, requests.limit));
+  client.abort();
+  await abandoned;
+  for (const each of [second, other]) each.release();
+  expect([requests.heldBy("User:a"), requests.waitingCount, gateway.readAhead.used]).toEqual([
+    0, 0, 0,
+  ]);
+});
+
+test("gateway: an owner with little waiting input has room beside one that has overflowed", () => {
+  const [greedy, other] = [gateway.readAhead.hold("User:a"), gateway.readAhead.hold("User:b")];
+  greedy.resize(2 * gateway.readAhead.limit);
+  const results = [1e6, 1e7].map((bytes) => gateway.tryReadAhead("User:b", other, bytes));
+  for (const holding of [greedy, other]) holding.resize(0);
+  expect(results).toEqual([true, false]);
+});
+
+test("gateway: a client is closed only if it has not read for 30 s while memory is short", () => {
+  const close = mock();
+  const output = gateway.holdOutput("User:a", close);
+  output.resize(1000);
+  gateway.sweep(host.now() + 31_000, Infinity);
+  output.resize(responses.limit);
+  gateway.sweep(host.now() + 29_000, Infinity);
+  expect(close).not.toHaveBeenCalled();
+  gateway.sweep(host.now() + 31_000, Infinity);
+  output.resize(0);
+  expect(close).toHaveBeenCalledTimes(1);
+});
+
+test("gateway: one turn renders a limited amount, and huge JSON goes to a worker", async () => {
+  const pageOf = (text: string): Page => {
+    const page = new Page();
+    const batch = buildBatch([{ key: null, value: Buffer.from(text), timestamp: 1 }]);
+    page.add(0, { batch, count: 1, headerCount: 0 });
+    return page;
+  };
+  const render = (page: Page) => renderPage(writer, page, { kind: "lines" });
+  await new Promise(setImmediate);
+  const before = recordStats.tasks.render;
+  await Promise.all(new Array(50).fill(pageOf("x".repeat(100_000))).map(render));
+  expect(recordStats.tasks.render - before).toBe(9);
+  const line = await render(pageOf(`[${"0,".repeat(1_000_000)}0]`));
+  expect(Buffer.from(line).toString("utf8", 0, 200)).toContain('"value":[0,');
+  expect(recordStats.tasks.render - before).toBe(10);
+});
+
+test("gateway: the positions in a stream's page count toward its size", async () => {
+  const page = new Page();
+  const batch = buildBatch(new Array(200).fill({ key: null, value: null, timestamp: 1 }));
+  page.add(0, { batch, count: 200, headerCount: 0 });
+  for (const kind of ["events", "messages"] as const)
+    for (const partitionCount of [1, 500]) {
+      const positions = new Map(Array.from({ length: partitionCount }, (_, i) => [i, 0]));
+      await new Promise(setImmediate);
+      const tasks = recordStats.tasks.render;
+      await renderPage(writer, page, { kind, id: 1, positions });
+      expect(recordStats.tasks.render - tasks).toBe(partitionCount === 1 ? 0 : 1);
+    }
+});
+
+test("gateway: neither fetched records nor a shared batch outlast a permission", async () => {
+  const topic = writer.topic("wide");
+  const poll = new Poll(writer, topic, new Map([[partitionIndex(0), 0]]), 1e6, false);
+  await poll.next(1, 0);
+  using isAllowed = spyOn(gateway.authorizer, "isAllowed");
+  isAllowed.mockReturnValue(false);
+  expect(await rejectionOf(poll.next(1, 0))).toMatchObject({ slug: "forbidden" });
+  poll.stop();
+  const ended = new Session(gateway, caller, { ...anonymousIdentity, isValid: () => false });
+  const record = { ...recordOf(1), partition: null };
+  expect(() => new Coalescer().add(ended, topic, record)).toThrow("expired");
+});
+
+test("gateway: a traceparent cannot make two users share a batch", async () => {
+  const [coalescer, topic] = [new Coalescer(), writer.topic("wide")];
+  const add = (principal: string, traceparent: string) => {
+    const session = new Session(gateway, { ...caller, principal });
+    session.caller = { ...session.caller, traceparent };
+    return coalescer.add(session, topic, { ...recordOf(1), partition: null });
+  };
+  const [first, second] = [add("User:a", "b c"), add("User:a b", "c")];
+  await Promise.all([first.done, second.done]);
+  expect(first.results === second.results).toBe(false);
+});
+
+test.each(["/v1/cluster/traffic", "/v1/topics/narrow/storage"])(
+  "gateway: %s returns nothing if its permission ends while it waits for a node",
+  async (path) => {
+    using isAllowed = spyOn(gateway.authorizer, "isAllowed");
+    using requestAt = spyOn(Session.prototype, "requestAt");
+    requestAt.mockImplementation(() => {
+      isAllowed.mockReturnValue(false);
+      return Promise.reject(shuttingDown());
+    });
+    expect((await handle(path)).status).toBe(403);
+    expect(requestAt).toHaveBeenCalled();
+  },
+);
+
+test("gateway: a receive whose client has already disconnected acquires nothing", async () => {
+  using requestAt = spyOn(Session.prototype, "requestAt");
+  using next = spyOn(Receive.prototype, "next");
+  await handle("/v1/groups/queue/receive", {
+    method: "POST",
+    headers: { "content-type": "application/json", "content-length": "18" },
+    body: JSON.stringify({ topic: "narrow" }),
+    signal: AbortSignal.abort(),
+  });
+  expect([next.mock.calls.length, requestAt.mock.calls.length]).toEqual([1, 0]);
+});
+
+test("admin: one limit covers the assignments of all members of a group", async () => {
+  const memberAssignment = Buffer.alloc(13 + 4 * 60_000);
+  memberAssignment.write("000000000001000174", "hex");
+  memberAssignment.writeInt32BE(60_000, 9);
+  const members = new Array(3).fill({ clientHost: "", memberAssignment });
+  const groups = [{ errorCode: 0, protocolType: "consumer", members }];
+  const group = await describeGroup({ call: () => Promise.resolve({ groups }) } as never, "g");
+  expect(group.members.map(({ assigned }) => assigned.length)).toEqual([60_000, 0, 0]);
+});
+
+test("gateway: a page that is over half full takes no batch that exceeds its room", async () => {
+  node.createTopic("large", 3);
+  const topic = writer.topic("large");
+  const positions = new Map([0, 1, 2].map((index) => [partitionIndex(index), 0]));
+  for (const index of positions.keys())
+    await writer.produce(topic, index, buildBatch([recordOf(900_000)]), -1);
+  using _ = spyOn(writer, "fetch").mockImplementation((body, ...rest) =>
+    Session.prototype.fetch.call(writer, { ...body, maxBytes: 3e6 }, ...rest),
+  );
+  const poll = new Poll(writer, topic, positions, 1e6, false);
+  expect([(await poll.next(10, 0)).count, (await poll.next(10, 0)).count]).toEqual([2, 1]);
+  poll.stop();
+});
+
+test("gateway: a stream over its owner's allowance names the owner and the limit", () => {
+  const capacity = connections.limit;
+  connections.charge("User:alice", capacity);
+  try {
+    expect(() => gateway.admitStream("User:alice")).toThrow(/User:alice .* server.memory_limit/);
+  } finally {
+    connections.charge("User:alice", -capacity);
+  }
+});
+
+test("gateway: what outlives a poll is a copied header, or is charged with its bytes", async () => {
+  const batch = buildBatch([recordOf(100_000)]);
+  const [topic, index] = [writer.topic("narrow"), partitionIndex(0)];
+  const { baseOffset } = await writer.produce(topic, index, batch, -1);
+  const poll = new Poll(writer, topic, new Map([[index, baseOffset]]), 1, false);
+  const [header, page] = [await poll.batchHeader(), await poll.next(1, 0)];
+  poll.stop();
+  let reservedBytes = 0;
+  chargedRecordsOf({ retain: (bytes) => void (reservedBytes += bytes) })(page);
+  expect(header.buffer.byteLength).toBe(61);
+  expect(reservedBytes).toBeGreaterThan(batch.length);
+});

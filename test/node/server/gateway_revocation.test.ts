@@ -1,0 +1,339 @@
+// Requests that lose a permission while they wait, on a node in this process.
+
+import { afterEach, expect, spyOn, test } from "bun:test";
+import { ErrorCode } from "../../../src/base/error_code.ts";
+import { partitionIndex } from "../../../src/base/ids.ts";
+import { inlineBatchBytesMax } from "../../../src/limits/limits.ts";
+import { clusterResource } from "../../../src/contracts/access/acls.ts";
+import { frameWithSchemaId } from "../../../src/contracts/log/schema_frame.ts";
+import { DeadLetterHeader } from "../../../src/contracts/log/share.ts";
+import { redrive } from "../../../src/server/records/redrive.ts";
+import { Session } from "../../../src/server/gateway/session.ts";
+import { SessionThrottle } from "../../../src/server/gateway/session_throttle.ts";
+import { createApi } from "../../../src/server/listeners/http/api.ts";
+import { Coalescer } from "../../../src/server/listeners/http/ingest/coalescer.ts";
+import { Connection } from "../../../src/server/listeners/http/routes/websocket.ts";
+import { respondInSlices } from "../../../src/server/listeners/http/sliced_json.ts";
+import { WorkerPool } from "../../../src/server/process/worker_pool.ts";
+import { Dispatcher } from "../../../src/server/requests/dispatcher.ts";
+import { buildBatch } from "../../../src/wire/records.ts";
+import { rejectionOf } from "../../harness/rejection.ts";
+import { until } from "../../harness/until.ts";
+import { caller, recordOf, startGateway } from "./in_process_gateway.ts";
+
+const { node, gateway, handle, post, writer } = await startGateway();
+
+/** The resource on which the client has no permission. */
+let revoked: string | null = null;
+gateway.authorizer.isAllowed = (_caller, _operation, _type, name) => name !== revoked;
+afterEach(() => revoke(null));
+
+function revoke(name: string | null): void {
+  revoked = name;
+  gateway.authorizer.version += 1;
+}
+
+const registered = await post("/registry/subjects/secret-value/versions", {
+  schemaType: "PROTOBUF",
+  schema: 'syntax = "proto3"; message M {}',
+});
+const { id } = (await registered.json()) as { id: number };
+await post("/registry/subjects/public/versions", { schema: '"int"' });
+await post("/registry/subjects/secret-key/versions", { schema: '"int"' });
+const value = frameWithSchemaId(id, Uint8Array.of(0));
+const framed = buildBatch([{ ...recordOf(0), value }]);
+await writer.produce(writer.topic("narrow"), partitionIndex(0), framed, -1);
+const references = [...new Array(20).fill("public"), "secret-key"].map((subject, i) => ({
+  name: `n${i}`,
+  subject,
+  version: 1,
+}));
+
+/** Removes the ACLs on "secret" once this many worker tasks have ended. */
+function revokeAfterTasks(taskCount: number) {
+  const run = Reflect.get(WorkerPool.prototype, "run");
+  let count = 0;
+  return spyOn(WorkerPool.prototype, "run").mockImplementation(function (this: unknown, ...args) {
+    return run.apply(this, args).finally(() => {
+      if ((count += 1) === taskCount) revoke("secret");
+    });
+  });
+}
+
+test.each([
+  ["a serialized schema", 1, () => handle(`/registry/schemas/ids/${id}?format=serialized`)],
+  ["a decoded value", 1, () => post("/v1/schemas/decode", { values: [value.toBase64()] })],
+  ["a page", 2, () => handle("/v1/topics/narrow/records?valueFormat=schema")],
+  ["a search", 2, () => post("/v1/topics/narrow/search", { valueFormat: "schema" })],
+  ["a reference", 1, () => post("/registry/subjects/s/versions", { schema: '"int"', references })],
+])("registry: a subject's ACL is checked again after a task (%s)", async (_, taskCount, send) => {
+  using _run = revokeAfterTasks(taskCount);
+  expect((await send()).status).toBe(403);
+});
+
+test("registry: an event stream withholds a page if its subject's ACL is removed during the task", async () => {
+  using _run = revokeAfterTasks(2);
+  const headers = { accept: "text/event-stream" };
+  const response = await handle("/v1/topics/narrow/records?valueFormat=schema&from=0:0", {
+    headers,
+  });
+  let text = "";
+  for await (const chunk of response.body ?? []) {
+    text += Buffer.from(chunk).toString();
+    if (/offset|error/.test(text)) break;
+  }
+  expect(text).toContain('"status":403');
+  expect(text).not.toContain("valueSchemaId");
+});
+
+node.createTopic("large", 1);
+const large = writer.topic("large");
+await writer.produce(
+  large,
+  partitionIndex(0),
+  buildBatch([recordOf(inlineBatchBytesMax - 64)]),
+  -1,
+);
+
+test.each([
+  ["schema", "secret", () => post("/v1/schemas/encode", { subject: "secret-key", values: ["1"] })],
+  ["render", "narrow", () => handle("/v1/topics/narrow/records?valueFormat=schema")],
+  ["scan", "narrow", () => post("/v1/topics/narrow/search", {})],
+  ["batch", "large", () => handle("/v1/topics/large/partitions/0/records/0")],
+])(
+  "workers: a result is withheld if its ACL is removed while the task waits (%s)",
+  async (_, name, send) => {
+    const run = Reflect.get(WorkerPool.prototype, "run");
+    using _run = spyOn(WorkerPool.prototype, "run").mockImplementation(function (
+      this: unknown,
+      ...args
+    ) {
+      revoke(name);
+      return run.apply(this, args);
+    });
+    expect((await send()).status).toBe(403);
+  },
+);
+
+test.each(["application/octet-stream", "application/json"])(
+  "http: one record is withheld if its ACL is removed while a worker decodes it (%s)",
+  async (accept) => {
+    // With its framing, this is too large to decode inline, and within max.message.bytes.
+    const batch = buildBatch([recordOf(inlineBatchBytesMax - 64)]);
+    const { baseOffset } = await writer.produce(large, partitionIndex(0), batch, -1);
+    const run = Reflect.get(WorkerPool.prototype, "run");
+    using _run = spyOn(WorkerPool.prototype, "run").mockImplementation(function (
+      this: unknown,
+      ...args
+    ) {
+      return run.apply(this, args).finally(() => revoke("large"));
+    });
+    const path = `/v1/topics/large/partitions/0/records/${baseOffset}`;
+    expect((await handle(path, { headers: { accept } })).status).toBe(403);
+  },
+);
+
+test.each([0, 1])(
+  "http: a merged record depends only on its own login (%d ends)",
+  async (ended) => {
+    const pause = Promise.withResolvers<void>();
+    using pauseProduce = spyOn(SessionThrottle.prototype, "pauseProduce");
+    pauseProduce.mockReturnValue(pause.promise);
+    const coalescer = new Coalescer();
+    let nowMs = 0;
+    const outcomes = [0, 1].map(async (i) => {
+      const expiresAt = i === ended ? 1 : 2;
+      const identity = { ...writer.identity, expiresAt, isValid: () => nowMs < expiresAt };
+      const session = new Session(gateway, caller, identity);
+      const record = { ...recordOf(1), partition: null };
+      const { results, index, done } = coalescer.add(session, session.topic("wide"), record);
+      await done;
+      session.release();
+      return results.problems.get(index)?.slug ?? "stored";
+    });
+    await until("the quota pauses the batch", () => pauseProduce.mock.calls.length > 0);
+    nowMs = 1;
+    pause.resolve();
+    expect([await outcomes[ended], await outcomes[1 - ended]]).toEqual([
+      "unauthenticated",
+      "stored",
+    ]);
+  },
+);
+
+test("registry: a lookup by ID checks the login after its wait", async () => {
+  using _isValid = spyOn(writer.identity, "isValid").mockReturnValue(false);
+  expect((await handle(`/registry/schemas/ids/${id}?format=plain`)).status).toBe(401);
+});
+
+test("registry: a lookup by ID checks the login also without authorization", async () => {
+  expect((await handle(`/registry/schemas/ids/${id}`)).status).toBe(200);
+  using _isValid = spyOn(writer.identity, "isValid").mockReturnValue(false);
+  expect((await handle(`/registry/schemas/ids/${id}`)).status).toBe(401);
+});
+
+test("gateway: a request repeats its ACL checks only after the ACLs have changed", () => {
+  const session = new Session(gateway, caller);
+  for (let i = 0; i < 100; i += 1) session.authorize("Describe", "Subject", `s${i}`);
+  using checks = spyOn(session, "isAllowed");
+  for (let i = 0; i < 100; i += 1) session.checkAccess();
+  expect(checks).toHaveBeenCalledTimes(100);
+  revoke("s99");
+  for (let i = 0; i < 2; i += 1) expect(() => session.checkAccess()).toThrow("not authorized");
+});
+
+test("http: /metrics checks the login and the ACL after its wait", async () => {
+  const statusAfter = async (revoke: () => void) => {
+    const metrics = () =>
+      Promise.resolve()
+        .then(revoke)
+        .then(() => "");
+    const api = createApi(gateway, { metrics } as never, () => {});
+    return (await api.handle(new Request("http://localhost/metrics"))).status;
+  };
+  using isValid = spyOn(writer.identity, "isValid");
+  expect(await statusAfter(() => {})).toBe(200);
+  expect(await statusAfter(() => revoke(clusterResource))).toBe(403);
+  revoke(null);
+  expect(await statusAfter(() => isValid.mockReturnValue(false))).toBe(401);
+});
+
+node.createTopic("framed", 1);
+const framedPair = buildBatch(new Array(2).fill({ ...recordOf(0), value }));
+await writer.produce(writer.topic("framed"), partitionIndex(0), framedPair, -1);
+
+test.each([
+  ["wide", { topic: "wide" }],
+  ["secret", { topic: "framed", valueFormat: "schema" }],
+])("http: a WebSocket sends no more of a page once it loses an ACL (%s)", async (name, fields) => {
+  const sent: string[] = [];
+  const connection = new Connection(writer);
+  // -1 means backpressure.
+  const sendText = (text: string) => (sent.push(text) === 1 ? -1 : 1);
+  connection.onOpen({ sendText, close() {}, raw: { getBufferedAmount: () => 0 } } as never);
+  connection.onMessage(
+    Buffer.from(JSON.stringify({ op: "consume", id: 1, from: "0:0", ...fields })),
+  );
+  await until("the first record", () => sent.length > 0);
+  revoke(name);
+  connection.onDrain();
+  await until("the next message", () => sent.length > 1);
+  connection.onClose();
+  expect(sent.map((text) => JSON.parse(text).problem?.status)).toEqual([undefined, 403]);
+});
+
+/** Creates a share group with three dead letters in the topic `dlq.GROUP`. */
+async function createQueue(group: string): Promise<void> {
+  const topic = `dlq.${group}`;
+  node.createTopic(topic, 1);
+  await handle(`/v1/groups/${group}/config`, {
+    method: "PATCH",
+    headers: { "content-type": "application/json" },
+    body: JSON.stringify({ config: { "errors.deadletterqueue.topic.name": topic } }),
+  });
+  await post(`/v1/groups/${group}/receive`, { topic: "narrow" });
+  const headers = [
+    { key: DeadLetterHeader.group, value: Buffer.from(group) },
+    { key: DeadLetterHeader.topic, value: Buffer.from("narrow") },
+    { key: DeadLetterHeader.partition, value: Buffer.from("0") },
+    { key: DeadLetterHeader.offset, value: Buffer.from("0") },
+  ];
+  const letters = buildBatch(new Array(3).fill({ ...recordOf(1), headers }));
+  await writer.produce(writer.topic(topic), partitionIndex(0), letters, -1);
+}
+
+/** Returns how many records a redrive appends if `interrupt` runs after the first. */
+async function redriveUntil(group: string, interrupt: (client: AbortController) => void) {
+  const [session, client] = [new Session(gateway, caller), new AbortController()];
+  using produce = spyOn(session, "produce").mockImplementation(async () => {
+    interrupt(client);
+    return {} as never;
+  });
+  await Promise.allSettled([redrive(session, group, 10, ["narrow"], client.signal)]);
+  session.release();
+  return produce.mock.calls.length;
+}
+
+test("gateway: a redrive stops when its client disconnects, and the next one continues", async () => {
+  await createQueue("left");
+  expect(await redriveUntil("left", (client) => client.abort())).toBe(1);
+  expect(await redriveUntil("left", () => {})).toBe(2);
+});
+
+test("gateway: the progress of a redrive outlasts the retention of offsets", async () => {
+  await createQueue("kept");
+  await redriveUntil("kept", () => {});
+  const { groups, wall } = node.host.node.broker;
+  const cursor = groups.logOf("kept.redrive")?.shard?.byId.get("kept.redrive");
+  const committed = cursor?.offsets.get("dlq.kept")?.get(partitionIndex(0));
+  expect(committed?.expireTimestamp).toBeGreaterThan(wall + 3650 * 86_400_000);
+});
+
+test("gateway: a redrive stops when it may no longer read the dead letters", async () => {
+  await createQueue("denied");
+  expect(await redriveUntil("denied", () => revoke("dlq.denied"))).toBe(1);
+});
+
+test("gateway: a result is withheld if an ACL is removed while the route waits", async () => {
+  const session = new Session(gateway, caller);
+  session.authorize("Describe", "Topic", "wide");
+  using _slice = spyOn(gateway, "nextSlice").mockImplementation(async () => {
+    revoke("wide");
+  });
+  const error = await rejectionOf(session.request("ListTopics", { from: "" }));
+  session.release();
+  expect(error).toMatchObject({ slug: "forbidden" });
+});
+
+test("http: a response that is built in slices is withheld if an ACL is removed", async () => {
+  const session = new Session(gateway, caller);
+  session.authorize("Describe", "Group", "g");
+  const response = respondInSlices(session, { items: new Array(100).fill("x".repeat(1000)) });
+  revoke("g");
+  const error = await rejectionOf(response);
+  session.release();
+  expect(error).toMatchObject({ slug: "forbidden" });
+});
+
+test.each(["its retry is denied", "the node stops"])(
+  "http: the abort of a transaction is audited if %s",
+  async (ending) => {
+    const transactionalId = ending === "the node stops" ? "y" : "x";
+    const init = {
+      transactionalId,
+      transactionTimeoutMs: 60_000,
+      producerId: -1,
+      producerEpoch: -1,
+    };
+    await writer.request("FindCoordinator", { key: "", keyType: 1, coordinatorKeys: ["x"] });
+    const producer = await writer.request("InitProducerId", init as never);
+    await writer.request("AddOffsetsToTxn", {
+      ...producer,
+      transactionalId,
+      groupId: "g",
+    } as never);
+    using audit = spyOn(gateway.audit, "recordChange");
+    const submit = Reflect.get(Dispatcher.prototype, "submit");
+    let count = 0;
+    using _submit = spyOn(Dispatcher.prototype, "submit").mockImplementation(async function (
+      this: unknown,
+      request,
+    ) {
+      if (request.api !== "InitProducerId") return submit.call(this, request) as never;
+      const failure = (errorCode: number) => ({ kind: "response", body: { errorCode } }) as never;
+      if (count > 0) return failure(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
+      await submit.call(this, request);
+      count += 1;
+      if (transactionalId === "y") await new Promise(() => {});
+      return failure(ErrorCode.CONCURRENT_TRANSACTIONS);
+    });
+    const response = post(`/v1/transactions/${transactionalId}/abort`, {});
+    await until("the abort", () => count > 0);
+    // This ends the gateway, so it must be the last test.
+    if (transactionalId === "y") gateway.stop();
+    else expect((await response).status).toBe(403);
+    expect(audit.mock.calls.map((args) => args.slice(1))).toEqual([
+      ["AbortTransaction", { transactionalId }, { errorCode: ErrorCode.REQUEST_TIMED_OUT }],
+    ]);
+  },
+);

@@ -1,0 +1,129 @@
+// What HTTP requests cost the broker, in requests and fetched bytes.
+
+import { expect, spyOn, test } from "bun:test";
+import { recordBytesOf } from "../../../src/server/access/quotas/record_bytes.ts";
+import { LeaseMember } from "../../../src/server/gateway/groups/lease_member.ts";
+import { Session } from "../../../src/server/gateway/session.ts";
+import { Dispatcher } from "../../../src/server/requests/dispatcher.ts";
+import { partitionIndex } from "../../../src/base/ids.ts";
+import { buildBatch } from "../../../src/wire/records.ts";
+import { until } from "../../harness/until.ts";
+import { caller, recordOf, startGateway } from "./in_process_gateway.ts";
+
+const { node, gateway, handle, post, writer } = await startGateway();
+
+interface Page {
+  readonly records: { readonly partition: number; readonly offset: number }[];
+  readonly next: string;
+  readonly lease: string;
+}
+
+const pageOf = async (response: Promise<Response>) => (await (await response).json()) as Page;
+
+async function fill(
+  name: string,
+  partition: number,
+  batchCount: number,
+  length: number,
+  bytes: number,
+) {
+  const batch = buildBatch(Array.from({ length }, () => recordOf(bytes)));
+  const produce = () => writer.produce(writer.topic(name), partitionIndex(partition), batch, -1);
+  await Promise.all(Array.from({ length: batchCount }, produce));
+}
+
+test.each(["get", "poll"])(
+  "http: pages fetch about what they return, and partitions take turns (%s)",
+  async (topic) => {
+    node.createTopic(topic, 8);
+    for (const partition of [2, 3, 4]) await fill(topic, partition, 30, 30, 100);
+    let from = "earliest";
+    const read = async (): Promise<Page> => {
+      const page = await pageOf(
+        topic === "get"
+          ? handle(`/v1/topics/get/records?from=${from}`)
+          : post("/v1/groups/g/poll", { topic, waitMs: 20_000 }),
+      );
+      if (topic === "poll") await post("/v1/groups/g/ack", { lease: page.lease });
+      from = page.next;
+      return page;
+    };
+    const { records } = await read();
+    using fetch = spyOn(Session.prototype, "fetch");
+    for (let i = 0; i < 8; i += 1) records.push(...(await read()).records);
+    let bytes = 0;
+    for (const { value } of fetch.mock.results)
+      bytes += recordBytesOf((await (value as ReturnType<Session["fetch"]>)).responses);
+    expect(bytes).toBeLessThan(2.5 * 800 * 100);
+    for (const own of Map.groupBy(records, ({ partition }) => partition).values())
+      expect(own.map(({ offset }) => offset)).toEqual(Array.from({ length: 300 }, (_, i) => i));
+  },
+);
+
+test("http: a page is full even if its records are larger than earlier ones", async () => {
+  node.createTopic("growing", 2);
+  await fill("growing", 0, 20, 1, 1);
+  await handle("/v1/topics/growing/records");
+  for (const partition of [0, 1]) await fill("growing", partition, 30, 1, 5000);
+  const { records, next } = await pageOf(handle("/v1/topics/growing/records"));
+  expect([records.length, next]).toEqual([80, "0:50,1:30"]);
+});
+
+test("http: idle workers of a group share one waiting fetch", async () => {
+  node.createTopic("idle", 1);
+  const poll = (waitMs: number) =>
+    pageOf(post("/v1/groups/idle/poll", { topic: "idle", waitMs, maxRecords: 1 }));
+  await poll(0);
+  using fetch = spyOn(Session.prototype, "fetch");
+  const workers = Array.from({ length: 4 }, async () => {
+    const { lease, records } = await poll(60_000);
+    await post("/v1/groups/idle/ack", { lease });
+    return records[0]?.offset;
+  });
+  await until("all workers wait", () => fetch.mock.calls.length > workers.length);
+  const pending = () =>
+    fetch.mock.results.filter(({ value }) => Bun.peek.status(value) === "pending");
+  await until("only one fetches", () => pending().length === 1);
+  await fill("idle", 0, 1, workers.length, 1);
+  expect(new Set(await Promise.all(workers))).toEqual(new Set(workers.keys()));
+});
+
+test("gateway: concurrent writes share a Produce request, and fail separately", async () => {
+  using submit = spyOn(Dispatcher.prototype, "submit");
+  const results = [0, 1, 2].map((i) => {
+    const batch = buildBatch([recordOf(10)]);
+    if (i === 1) batch.fill(1, -3);
+    return new Session(gateway, caller)
+      .produce(writer.topic("narrow"), partitionIndex(0), batch, -1)
+      .then(
+        ({ baseOffset }) => `${baseOffset}`,
+        ({ slug }) => slug,
+      );
+  });
+  expect(await Promise.all(results)).toEqual(["0", "corrupt-batch", "1"]);
+  expect(submit.mock.calls.filter(([{ api }]) => api === "Produce")).toHaveLength(1);
+});
+
+test("http: a lease is released if its client has left, and delivered during a shutdown", async () => {
+  node.createTopic("canceled", 1);
+  await fill("canceled", 0, 1, 1, 1);
+  using lease = spyOn(LeaseMember.prototype, "lease");
+  const pollWith = async (interrupt: (client: AbortController) => void) => {
+    const client = new AbortController();
+    lease.mockImplementationOnce(function (this: LeaseMember, ...args) {
+      interrupt(client);
+      return this.lease(...args);
+    });
+    const response = await handle("/v1/groups/canceled/poll", {
+      method: "POST",
+      headers: { "content-type": "application/json" },
+      body: JSON.stringify({ topic: "canceled", leaseMs: 300_000 }),
+      signal: client.signal,
+    });
+    return response.text();
+  };
+  await pollWith((client) => client.abort());
+  expect(await pollWith(() => gateway.polls.forEach((each) => each.abort()))).toContain(
+    '"offset":0',
+  );
+});

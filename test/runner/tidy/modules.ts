@@ -1,0 +1,194 @@
+// The modules of src/, the imports allowed between them, and the definition of purity. Changing the
+// table changes the architecture; keep ARCHITECTURE.md in step.
+
+const shared = ["base", "limits", "text", "contracts"];
+
+/** Maps each module to the modules it may import. A module may list only modules above it. */
+export const modules: Readonly<Record<string, readonly string[]>> = {
+  base: [],
+  limits: ["base"],
+  text: ["base", "limits"],
+  contracts: ["base", "limits"],
+  proto: [],
+  wire: [...shared, "proto"],
+  raft: shared,
+  metadata: shared,
+  replication: shared,
+  partition: [...shared, "wire", "metadata", "replication"],
+  coordinator: [...shared, "wire", "metadata", "partition"],
+  broker: [...shared, "wire", "metadata", "partition", "coordinator"],
+  controller: [...shared, "wire", "raft", "metadata"],
+  node: [...shared, "broker", "controller"],
+  disaster_recovery: [...shared, "wire", "metadata", "partition", "coordinator", "controller"],
+  storage: shared,
+  client_membership: shared,
+  admin: [...shared, "wire"],
+  client: [...shared, "wire", "admin", "client_membership"],
+  mirror: [...shared, "wire", "admin", "client"],
+  registry: shared,
+  object_store: shared,
+  // metadata declares the `[kafka]` settings that the server's configuration validates.
+  server: [
+    ...shared,
+    ...["wire", "metadata", "broker", "node", "client_membership", "disaster_recovery"],
+    ...["admin", "storage", "registry", "object_store"],
+  ],
+  cli: [...shared, "client", "mirror"],
+  console: shared,
+  main: [...shared, "server", "cli"],
+};
+
+const core = [
+  "controller",
+  ...shared,
+  "raft",
+  "metadata",
+  "replication",
+  "partition",
+  "coordinator",
+  "broker",
+  "node",
+  "disaster_recovery",
+];
+const pure = new Set([...core, "proto", "wire"]);
+/** Modules without an entry file. Their files are imported directly. */
+const withoutEntryFile = new Set([...shared, "proto", "wire"]);
+/**
+ * Files that other modules may import besides the entry file. Going through the entry file would
+ * create a cycle or load code that the importer does not need.
+ */
+const extraEntryFiles = new Set([
+  "src/client/internal.ts",
+  "src/core/broker/apis.ts",
+  "src/core/controller/offline.ts",
+  "src/core/coordinator/groups.ts",
+  "src/core/coordinator/transactions.ts",
+  "src/registry/contract.ts",
+  "src/registry/formats/tasks.ts",
+  "src/server/config/config_report.ts",
+  "src/server/disaster_recovery/recover.ts",
+  "src/server/start.ts",
+]);
+/** Modules that encode and decode the internal records declared in proto/records. */
+const recordModules = new Set(["server", "coordinator", "controller"]);
+
+const ambient =
+  /(?<![.\w$])(Date|performance|crypto|process|console|fetch|Bun|Worker|WeakRef|FinalizationRegistry|globalThis|setTimeout|setInterval|setImmediate|queueMicrotask|async|await|Promise|eval)\b(?!\s*:)|Math\.random|new Function/;
+
+export function moduleOf(path: string): string {
+  const [top = "", second = "", third = ""] = path.split("/");
+  if (top === "proto") return "proto";
+  if (path === "src/main.ts") return "main";
+  return second === "core" ? third : second;
+}
+
+/**
+ * Allows type-only imports of branded IDs in proto, of message types in every module above base,
+ * and of the HTTP API's types in its clients.
+ */
+function typeOnly(module: string, target: string): boolean {
+  if (module === "proto") return /^src\/(base|contracts)\//.test(target);
+  if (target.startsWith("proto/")) return !shared.includes(module);
+  return (
+    target === "src/server/listeners/http/api.ts" && (module === "cli" || module === "console")
+  );
+}
+
+/** Loaded only with `import()`, so it costs nothing at startup or on an idle node. */
+const onDemand = "src/server/listeners/rpc/";
+
+interface Import {
+  readonly spec: string;
+  readonly isTypeOnly: boolean;
+  /** A dynamic `import()`. */
+  readonly isDynamic: boolean;
+}
+
+function importsOf(text: string): readonly Import[] {
+  const statement = /^\s*((?:import|export)\s[^;"]*?\bfrom\s*|import\s*)"([^"]+)"/gm;
+  const call = /\bimport\s*\(\s*"([^"]+)"/g;
+  const statements = [...text.matchAll(statement)].map((match) => ({
+    spec: match[2] ?? "",
+    isTypeOnly: /^(import|export)\s+type\b/.test(match[1] ?? ""),
+    isDynamic: false,
+  }));
+  const calls = [...text.matchAll(call)].map((match) => ({
+    spec: match[1] ?? "",
+    isTypeOnly: false,
+    isDynamic: true,
+  }));
+  return [...statements, ...calls];
+}
+
+function resolveImport(path: string, spec: string): string {
+  return new URL(spec, `file:///${path}`).pathname.slice(1);
+}
+
+/** Returns the repository files that a file imports, including type-only and dynamic imports. */
+export function importedPaths(path: string, text: string): readonly string[] {
+  const relative = importsOf(text).filter(({ spec }) => spec.startsWith("."));
+  return relative.map(({ spec }) => resolveImport(path, spec));
+}
+
+function checkImport(
+  path: string,
+  module: string,
+  { spec, isTypeOnly, isDynamic }: Import,
+): string | null {
+  const isTest = path.endsWith(".test.ts");
+  if (!spec.startsWith(".")) {
+    if (spec === "bun:ffi" && module !== "storage" && path !== "src/server/runtime/tcp_sockets.ts")
+      return "bun:ffi belongs to storage/";
+    // The regex engine is itself pure.
+    if (spec === "re2js" && path === "src/text/regex.ts") return null;
+    const foreign = pure.has(module) && !isTest;
+    return foreign ? `a pure module imports package '${spec}'; move it to server/` : null;
+  }
+  if (!/\.(ts|tsx|json)$/.test(spec)) return `import '${spec}' with its extension`;
+  const target = resolveImport(path, spec);
+  if (!/^(src|proto)\//.test(target)) {
+    return isTest || target === "package.json"
+      ? null
+      : `src imports '${target}', which never ships`;
+  }
+  if (
+    !isTypeOnly &&
+    !isDynamic &&
+    !isTest &&
+    target.startsWith(onDemand) &&
+    !path.startsWith(onDemand)
+  )
+    return `'${target}' is loaded on demand; use import()`;
+  const other = moduleOf(target);
+  if (other === module || (isTypeOnly && typeOnly(module, target))) return null;
+  if (target.startsWith("proto/records/") && recordModules.has(module)) return null;
+  if (!modules[module]?.includes(other)) {
+    return `${module} may not import ${other}; emit an effect or move the type to contracts/`;
+  }
+  const isExempt = withoutEntryFile.has(other) || extraEntryFiles.has(target);
+  return isExempt || target.endsWith(`/${other}/${other}.ts`)
+    ? null
+    : `import ${other} through its entry file ${other}/${other}.ts`;
+}
+
+/** Checks the transpiled source, so comments and types are ignored but template strings are not. */
+function checkPurity(module: string, text: string): string | null {
+  const code = new Bun.Transpiler({ loader: "ts" }).transformSync(text);
+  const bare = code.replace(/"(?:\\.|[^"\\])*"/g, '""');
+  const token = ambient.exec(module === "wire" ? bare.replaceAll("new Function", "") : bare);
+  if (token === null) return null;
+  return `'${token[0]}' in a pure module; take it as an argument, an input or an effect`;
+}
+
+/** Returns the violations in one file of src/ or proto/. */
+export function checkModule(path: string, text: string): readonly string[] {
+  const module = moduleOf(path);
+  if (modules[module] === undefined) {
+    return [
+      `${path}: unknown module '${module}'; add it to test/runner/tidy/modules.ts and ARCHITECTURE.md`,
+    ];
+  }
+  const violations = importsOf(text).map((each) => checkImport(path, module, each));
+  if (pure.has(module) && !path.endsWith(".test.ts")) violations.push(checkPurity(module, text));
+  return violations.flatMap((message) => (message === null ? [] : [`${path}: ${message}`]));
+}
