@@ -485,9 +485,6 @@ export const httpLeaseMsMax = 300_000;
 export const httpPageMax = 1000;
 /** Topics per page. */
 export const httpTopicPageMax = 20_000;
-/** Unacknowledged produces, and subscriptions, per WebSocket. */
-export const socketProducesMax = 1024;
-export const socketSubscriptionsMax = 16;
 /** Keep-alive interval of an idle event stream. */
 export const eventPingMs = 15_000;
 /** Size of an RPC message (gRPC's default). */

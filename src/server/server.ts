@@ -388,8 +388,6 @@ class Node {
     });
     limitWorkers(config.memory.limit);
     this.#memoryWatch = new MemoryWatch(config.memory.limit, (isFull) => {
-      // Only a scan finds the unfinished WebSocket messages that may have caused the growth.
-      host.sockets.scanAtOnce();
       host.activity[Activity.isCollecting] = 1;
       this.#periodicGc.collectNow(isFull);
       host.activity[Activity.isCollecting] = 0;

@@ -150,7 +150,7 @@ test("access: a restricted user lists its schemas, and a schema ID reveals no hi
 test("access: a Deny ends every kind of open stream before it delivers another record", async () => {
   const { user, leader, base, url } = await setUp("streams");
   await http(user, "POST", url, records("visible"));
-  const outputs = { events: "", rpc: "", socket: "", upload: "" };
+  const outputs = { events: "", rpc: "", upload: "" };
   const collect = async (
     name: keyof typeof outputs,
     target: string,
@@ -177,12 +177,6 @@ test("access: a Deny ends every kind of open stream before it delivers another r
     collect("upload", url, linesType, upload.readable),
   ]);
   await writer.write('{"value":"visible"}\n');
-  const socket = new WebSocket(
-    `${base.replace("http", "ws")}/v1/stream`,
-    Object({ headers: basic(user) }),
-  );
-  socket.onopen = () => socket.send('{"op":"consume","id":1,"topic":"streams","from":"earliest"}');
-  socket.onmessage = ({ data }) => (outputs.socket += data);
   await until("all streams are open", () =>
     Object.values(outputs).every((text) => /offset/i.test(text)),
   );
@@ -199,15 +193,9 @@ test("access: a Deny ends every kind of open stream before it delivers another r
   );
   await awaitMetadata();
   await http(admin, "POST", url, records("secret"));
-  socket.send('{"op":"produce","id":2,"topic":"streams","record":{"value":"forged"}}');
   await writer.write('{"value":"forged"}\n');
   await writer.close();
   await ended;
-  await until(
-    "the WebSocket reports both errors",
-    () => outputs.socket.split("problems/forbidden").length === 3,
-  );
-  socket.close();
   for (const text of Object.values(outputs)) {
     expect(text).toMatch(/forbidden|permission_denied/);
     expect(text).not.toMatch(new RegExp(`secret|${btoa("secret")}`));
@@ -394,31 +382,28 @@ test("quotas: HTTP and RPC get 429, and an open stream pauses and resumes in ord
       entity: { user: "web" },
       values: { producer_byte_rate: rate, consumer_byte_rate: rate },
     });
+  const upload = new TransformStream<string, string>();
+  const writer = upload.writable.getWriter();
+  void writer.write('{"value":"first"}\n');
+  const headers = { ...basic(user), ...linesType };
+  const acks = await fetch(url, { method: "POST", headers, body: upload.readable });
   await setRate(10);
-  const socket = new WebSocket(
-    `${base.replace("http", "ws")}/v1/stream`,
-    Object({ headers: basic(user) }),
-  );
-  const acks: unknown[] = [];
-  socket.onmessage = ({ data }) => acks.push(JSON.parse(data));
-  await until("the WebSocket is open", () => socket.readyState === WebSocket.OPEN);
   expect((await http(user, "POST", url, records("x".repeat(10_000)))).status).toBe(200);
-  expect((await http(user, "GET", `${url}?from=earliest`)).status).toBe(200);
+  expect((await http(user, "GET", `${url}?from=-1`)).status).toBe(200);
   const requests = [
     ["POST", url, records("x")],
     ["GET", url],
     ["POST", `${base}/${rpc}/Produce`, { topic: "web", records: [{}] }],
   ] as const;
   for (const [id, [method, target, body]] of requests.entries()) {
-    socket.send(JSON.stringify({ op: "produce", id, topic: "web", record: { value: id } }));
+    await writer.write(`{"value":${id}}\n`);
     expect((await http(user, method, target, body)).status).toBe(429);
   }
   expect(Number((await http(user, "GET", url)).headers.get("retry-after"))).toBeGreaterThan(900);
   expect((await http(admin, "POST", url, records("unlimited"))).status).toBe(200);
   await setRate(null);
-  await until("the stream resumes", () => acks.length === 3);
-  expect(acks).toMatchObject([0, 1, 2].map((id) => ({ id, offset: 2 + id })));
-  socket.close();
+  await writer.close();
+  expect((await acks.text()).match(/(?<="offset":)\d+/g)).toEqual(["0", "3", "4", "5"]);
 });
 
 test("quotas: request time and connection rate are limited", async () => {

@@ -128,23 +128,13 @@ test.each([...copysetStrategies])(
   },
 );
 
-test("read_committed: so do the WebSocket, pyralog consume and pyralog export", async () => {
-  const socket = new WebSocket(url(1, "/v1/stream").replace("http", "ws"));
-  const values: string[] = [];
-  socket.onopen = () =>
-    socket.send(
-      JSON.stringify({
-        op: "consume",
-        id: 1,
-        topic: "per_partition",
-        from: "earliest",
-        isolation: "read_committed",
-      }),
-    );
-  socket.onmessage = ({ data }) => values.push(JSON.parse(data).record.value);
-  await until("two records", () => values.length >= 2);
-  socket.close();
-  expect(values).toEqual(["a", "b"]);
+test("read_committed: so do server-sent events, pyralog consume and pyralog export", async () => {
+  const path = "/v1/topics/per_partition/records?from=earliest&isolation=read_committed";
+  const events = await fetch(url(1, path), { headers: { accept: "text/event-stream" } });
+  let received = "";
+  for await (const chunk of events.body ?? [])
+    if ((received += text(chunk)).includes('"value":"b"')) break;
+  expect(received.match(/(?<="value":")\w+/g)).toEqual(["a", "b"]);
   expect((await pyralog("consume per_partition --raw --isolation read_committed")).out).toBe(
     "a\nb\n",
   );

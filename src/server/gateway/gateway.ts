@@ -2,7 +2,7 @@
 // requests share: routing, memory budgets and open streams. Each request runs in a `Session`.
 //
 // A request waits for room in the `requests` pool before its body is read. Bun reads ahead of us, up to
-// a megabyte of each body and all messages of a WebSocket, so that input has a bound of its own.
+// a megabyte of each body, so that input has a bound of its own.
 
 import type { NodeId, Slot } from "../../base/ids.ts";
 import { receiveTimeoutMs, smallRequestBytesMax, streamBytes } from "../../limits/limits.ts";
@@ -27,7 +27,7 @@ import { noMemory, shuttingDown, tooManyStreams } from "./problems.ts";
 import { ProduceMerger } from "./produce_merger.ts";
 import { Router, type Send } from "./router.ts";
 
-/** A long-lived request or response: NDJSON, server-sent events, a WebSocket or an RPC stream. */
+/** A long-lived request or response: NDJSON, server-sent events or an RPC stream. */
 export interface Stream {
   /** Ends the stream because the node is shutting down. */
   end(): void;
@@ -35,8 +35,8 @@ export interface Stream {
   readonly lastActive: number | null;
   /** Ends the stream because the client exceeded the idle timeout. */
   expire?(): void;
-  /** For a stream that can be idle without limit: ends it, and returns false, if its login has ended. */
-  checkLogin?(): boolean;
+  /** For a stream that can be idle without limit: ends it if its login has ended. */
+  checkLogin?(): void;
 }
 
 /** Response memory that is freed when the client reads. */
@@ -230,9 +230,7 @@ export class Gateway {
   tryReadAhead(owner: string, holding: Holding, bytes: number): boolean {
     const growth = bytes - holding.amount;
     const isSmall = this.readAhead.heldBy(owner) + growth <= readAheadBytesMin;
-    // A WebSocket keeps its buffer until it is closed, so it would never repay the loan.
-    const needed = growth === 0 && this.#host.isNearMemoryLimit() ? bytes : growth;
-    if (needed > 0 && !isSmall && !this.readAhead.canCharge(owner, needed)) {
+    if (growth > 0 && !isSmall && !this.readAhead.canCharge(owner, growth)) {
       this.budgets.requests.recordRejection(owner);
       return false;
     }

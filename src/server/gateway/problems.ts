@@ -34,7 +34,6 @@ export const problems = {
   "record-too-large": [413, "The record is too large"],
   "unsupported-media-type": [415, "Unsupported media type"],
   "offset-out-of-range": [416, "Offset out of range"],
-  "upgrade-required": [426, "Protocol upgrade required"],
   validation: [422, "Validation failed"],
   "invalid-topic-name": [422, "Invalid topic name"],
   "invalid-config": [422, "Invalid config"],

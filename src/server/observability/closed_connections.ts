@@ -24,7 +24,6 @@ const remedies = new Map([
     "too many unauthenticated connections",
     "clients can reconnect; if this lasts, block the address, or raise server.memory_limit and the open file limit",
   ],
-  ["too much WebSocket input waits", "send less at a time, or raise server.memory_limit"],
   ["too many streams", "close unused streams, or raise server.memory_limit"],
   ["connection rate exceeded", "reuse connections, or raise the connection_creation_rate quota"],
   ["producer_byte_rate exceeded", "make the client respect throttling, or raise its quota"],

@@ -127,7 +127,7 @@ function admitInline(page: Page, layout: Layout): boolean {
 }
 
 /** Call after a wait. The session of a stream does not remember what a page relies on. */
-export function authorizePage(
+function authorizePage(
   session: Session,
   { topic }: Pick<Page, "topic">,
   subjects: Iterable<string>,
@@ -137,17 +137,14 @@ export function authorizePage(
   for (const subject of subjects) session.authorize("Describe", "Subject", subject);
 }
 
-/**
- * Schemas are untrusted, so the `schema` format needs a worker at any size. Their subjects are added
- * to `subjects`, for a caller that waits before it has sent the whole page.
- */
+/** Schemas are untrusted, so the `schema` format needs a worker at any size. */
 export async function renderPage(
   session: Session,
   page: Page,
   layout: Layout,
   { keyFormat, valueFormat }: Formats = {},
-  subjects = new Set<string>(),
 ): Promise<Uint8Array<ArrayBuffer>> {
+  const subjects = new Set<string>();
   const formats = { keyFormat, valueFormat };
   const needsSchemas = page.count > 0 && (keyFormat === "schema" || valueFormat === "schema");
   const onWorker = (schemas: SchemaSelection | null) => {

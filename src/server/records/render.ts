@@ -12,11 +12,6 @@ export type Layout =
   | { readonly kind: "receipts"; readonly receipts: Receipts; readonly expiresAt: string | null }
   | { readonly kind: "lines" }
   | { readonly kind: "events"; readonly positions: ReadonlyMap<number, number> }
-  | {
-      readonly kind: "messages";
-      readonly id: number;
-      readonly positions: ReadonlyMap<number, number>;
-    }
   | { readonly kind: "values"; readonly delimiter: string }
   | { readonly kind: "msgpack"; readonly next: string }
   | { readonly kind: "rpc"; readonly next: string; readonly isJson: boolean }
@@ -63,14 +58,11 @@ export async function render(
     }
     case "lines":
       return text(page.map((each) => `${json(each)}\n`).join(""));
-    case "events":
-    case "messages": {
+    case "events": {
       const positions = new Map(layout.positions);
       const entries = page.map((each) => {
         const next = formatPositions(positions.set(each[0], each[1].offset + 1));
-        return layout.kind === "events"
-          ? `event: record\nid: ${next}\ndata: ${json(each)}\n\n`
-          : `{"id":${layout.id},"next":"${next}","record":${json(each)}}\n`;
+        return `event: record\nid: ${next}\ndata: ${json(each)}\n\n`;
       });
       return text(entries.join(""));
     }

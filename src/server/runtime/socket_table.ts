@@ -51,10 +51,6 @@ export interface ClientSocket {
   readonly owner: string | null;
   /** Requests that Bun had already read still arrive after `close`. */
   readonly isClosed: boolean;
-  /** Called in each scan with the bytes that Bun has read since the connection opened. */
-  onScan: ((readBytes: number) => void) | null;
-  /** Called when the connection has been closed, or a scan has found that it has ended. */
-  onEnd: (() => void) | null;
   readonly close: (reason: string) => void;
 }
 
@@ -83,7 +79,6 @@ export class SocketTable {
   readonly #byDescriptor = new Map<number, Entry>();
   #scan = 0;
   #scanAt = 0;
-  #isUrgent = false;
   /** The running scan has yet to visit [cursor, end). */
   #cursor = 0;
   #end = 0;
@@ -148,13 +143,6 @@ export class SocketTable {
     this.#scanAt = 0;
   }
 
-  /** Makes the next tick run a whole scan. Bun reads up to 512 KiB of every connection between two. */
-  scanAtOnce(): void {
-    this.#cursor = this.#end;
-    this.#isUrgent = true;
-    this.scanSoon();
-  }
-
   /** Continues the scan. Returns true while it needs frequent ticks. */
   tick(now: number): boolean {
     if (this.#system === null) return false;
@@ -183,13 +171,12 @@ export class SocketTable {
       this.#end = system.tableSize();
       this.#unused = [];
     }
-    const end = this.#isUrgent ? this.#end : Math.min(this.#end, this.#cursor + descriptorsPerTick);
-    this.#isUrgent = false;
+    const end = Math.min(this.#end, this.#cursor + descriptorsPerTick);
     for (; this.#cursor < end; this.#cursor += 1) this.#visit(system, this.#cursor);
     if (end < this.#end) return true;
     for (let next = end; this.#unused.length < burstCount; next += 1) this.#unused.push(next);
     for (const entry of this.#byKey.values())
-      if (entry.descriptor < 0 && entry.scan < this.#scan) this.#forget(entry);
+      if (entry.descriptor < 0 && entry.scan < this.#scan) this.#byKey.delete(entry.key);
     return isBurst;
   }
 
@@ -223,7 +210,6 @@ export class SocketTable {
       if (!entry.isClosed) this.#host.connectionTable.admit(entry, entry.owner);
     }
     if (entry.isClosed) system.reset(descriptor);
-    else entry.onScan?.(system.readByteCountOf(descriptor));
   }
 
   #entryOf(key: string, address: string, port: Port): Entry {
@@ -245,8 +231,6 @@ export class SocketTable {
       cookie: 0,
       scan: this.#scan,
       isClosed: false,
-      onScan: null,
-      onEnd: null,
       close: (reason, remedy) => this.#close(entry, reason, remedy),
     };
     this.#byKey.set(key, entry);
@@ -271,7 +255,6 @@ export class SocketTable {
     if (entry.isClosed) return;
     entry.isClosed = true;
     this.#host.connectionTable.remove(entry);
-    entry.onEnd?.();
     this.#host.countRejection(reason, entry.address, { owner: entry.owner ?? undefined, remedy });
     if (entry.descriptor < 0) this.scanSoon();
     else if (this.#hasDescriptor(entry)) this.#system?.reset(entry.descriptor);
@@ -281,11 +264,6 @@ export class SocketTable {
     entry.isClosed = true;
     this.#host.connectionTable.remove(entry);
     this.#byDescriptor.delete(entry.descriptor);
-    this.#forget(entry);
-  }
-
-  #forget(entry: Entry): void {
     this.#byKey.delete(entry.key);
-    entry.onEnd?.();
   }
 }

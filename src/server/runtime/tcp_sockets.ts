@@ -11,7 +11,6 @@ const signatures = {
   getsockopt: { args: ["i32", "i32", "i32", "buffer", "buffer"], returns: "i32" },
   setsockopt: { args: ["i32", "i32", "i32", "buffer", "u32"], returns: "i32" },
   fcntl: { args: ["i32", "i32", "i32"], returns: "i32" },
-  ioctl: { args: ["i32", "u64", "buffer"], returns: "i32" },
   listen: { args: ["i32", "i32"], returns: "i32" },
   shutdown: { args: ["i32", "i32"], returns: "i32" },
   connect: { args: ["i32", "buffer", "u32"], returns: "i32" },
@@ -23,15 +22,11 @@ const signatures = {
 type Libc = ReturnType<typeof dlopen<typeof signatures>>["symbols"];
 
 /** Source: sys/socket.h, fcntl.h, sys/epoll.h and linux/tcp.h. */
-const [ipv4, ipv6, tcpLevel, tcpInfo, bothDirections, getFlags] = [2, 10, 6, 11, 2, 1];
+const [ipv4, ipv6, tcpLevel, bothDirections, getFlags] = [2, 10, 6, 2, 1];
 const [socketLevel, acceptsConnections, cookie, deferAccept] = [1, 30, 57, 9];
-/** Source: FIONREAD in tcp(7). */
-const unreadCount = 0x541b;
 const [epollModify, epollReadable] = [3, 1];
 /** `epoll_event` is packed only on x64. */
 const epollDataAt = process.arch === "x64" ? 4 : 8;
-/** Of `tcpi_bytes_received`. */
-const receivedAt = 128;
 const unspecifiedAddress = new Uint8Array(16);
 const fallbackTableSize = 65_536;
 
@@ -168,16 +163,6 @@ export class TcpSockets {
     this.#length[0] = 8;
     const status = this.#libc.getsockopt(descriptor, socketLevel, cookie, result, this.#length);
     return status === 0 ? result.readUIntLE(0, 6) : 0;
-  }
-
-  /** The received bytes that this process has read. Bytes that arrive during the call lower it. */
-  readByteCountOf(descriptor: number): number {
-    const result = this.#result;
-    this.#length[0] = result.length;
-    if (this.#libc.getsockopt(descriptor, tcpLevel, tcpInfo, result, this.#length) !== 0) return 0;
-    const received = Number(result.readBigUInt64LE(receivedAt));
-    const status = this.#libc.ioctl(descriptor, unreadCount, result);
-    return Math.max(0, received - (status === 0 ? result.readInt32LE(0) : 0));
   }
 
   /**

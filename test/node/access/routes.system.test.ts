@@ -56,8 +56,7 @@ const samples: Partial<Record<keyof typeof routeRules, Sample | Sample[]>> = {
   "POST /v1/topics/:topic/records": [{ body: records }, { body: records, query: "acks=none" }],
   "POST /v1/topics/:topic/search": { body: { text: "1" } },
   "DELETE /v1/topics/:topic/records": { query: "partition=0&before=1" },
-  // cluster.test.ts covers the messages of an open WebSocket, and the Consume RPC.
-  "GET /v1/stream": { needs: [], status: 426 },
+  // test/cluster/access.test.ts covers the Consume RPC.
   "POST /pyralog.v1.PyralogService/:method": [
     {
       params: { method: "Produce" },

@@ -1,4 +1,4 @@
-// Basic and Bearer credentials on the HTTP, WebSocket, RPC and metrics endpoints.
+// Basic and Bearer credentials on the HTTP, RPC and metrics endpoints.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { once } from "node:events";
@@ -265,25 +265,9 @@ test("authentication: gRPC and Connect take both schemes", async () => {
   }
 });
 
-test("authentication: a WebSocket needs credentials, and streams end with their token", async () => {
+test("authentication: an event stream ends with its token", async () => {
   const tls = { ca: node.pki.ca };
-  const url = `${node.http.replace("https", "wss")}/v1/stream`;
-  const events: string[] = [];
-  const watch = (name: string, headers: Record<string, string>): WebSocket => {
-    const socket = new WebSocket(url, { headers, tls } as never); // Bun's options
-    for (const type of ["open", "close"])
-      socket.addEventListener(type, () => events.push(`${name} ${type}`));
-    socket.addEventListener("message", ({ data }) => events.push(String(data)));
-    return socket;
-  };
-  watch("anonymous", {});
-  await until("the upgrade fails", () => events.length > 0);
-  expect(events).toEqual(["anonymous close"]);
-
   const headers = bearer(await node.issuer.token({ exp: Date.now() / 1000 + 4 }));
-  const socket = watch("admin", headers);
-  await until("the socket is open", () => events.includes("admin open"));
-  socket.send(JSON.stringify({ op: "consume", id: 1, topic: "orders", from: "earliest" }));
   const stream = await fetch(`${node.http}/v1/topics/orders/records?from=earliest`, {
     headers: { ...headers, accept: "text/event-stream" },
     tls,
@@ -296,12 +280,9 @@ test("authentication: a WebSocket needs credentials, and streams end with their 
     async () => (await call("GET /v1/whoami", headers)).status === 401,
   );
   await produce("too late");
-  await until("the socket reports it", () => events.join().includes("unauthenticated"));
-  for (const text of [await stream.text(), events.join()]) {
-    expect(text).toContain("in time");
-    expect(text).not.toContain("too late");
-  }
-  socket.close();
+  const text = await stream.text();
+  expect(text).toMatch(/in time.*unauthenticated/s);
+  expect(text).not.toContain("too late");
 });
 
 test("authentication: only a password starts a session", async () => {

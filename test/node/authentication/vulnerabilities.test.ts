@@ -67,13 +67,6 @@ test("security: a batch that expires in flight never gets another topic's record
       expect(Buffer.alloc(900_000, topic).equals(value ?? Buffer.of())).toBe(true);
 });
 
-test("security: WebSocket compression is never negotiated (CVE-2026-27571)", async () => {
-  const socket = new WebSocket(`${node.base().replace("http", "ws")}/v1/stream`);
-  await new Promise((resolve) => socket.addEventListener("open", resolve));
-  expect(socket.extensions).toBe("");
-  socket.close();
-});
-
 test("security: a body or cookie cannot pollute prototypes (CVE-2025-66456, CVE-2026-31865)", async () => {
   const headers = { "content-type": "application/json", cookie: '__proto__={"partitions":7}' };
   const post = (body: string) =>

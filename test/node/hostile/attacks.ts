@@ -67,25 +67,6 @@ function post(user: string, path: string, length: number, type = "application/js
   return head(user, `POST ${path}`, `content-type: ${type}`, `content-length: ${length}`);
 }
 
-function openWebSocket(socket: Socket, user: string): Promise<Buffer> {
-  const upgrade = ["upgrade: websocket", "connection: upgrade", "sec-websocket-version: 13"];
-  return exchange(
-    socket,
-    head(user, "GET /v1/stream", ...upgrade, `sec-websocket-key: ${"A".repeat(22)}==`),
-  );
-}
-
-/** The header of a text message, masked with zeros. */
-function messageHeader(length: number): Buffer {
-  const header = new BodyWriter().int8(-127);
-  if (length < 126)
-    return header
-      .int8(length - 128)
-      .int32(0)
-      .done();
-  return header.int8(-1).int64(length).int32(0).done();
-}
-
 function http2Frame(type: number, flags: number, stream: number, payload: Uint8Array): Buffer {
   const header = new BodyWriter().int8(0).int16(payload.length).int8(type).int8(flags);
   return header.int32(stream).raw(payload).done();
@@ -204,27 +185,7 @@ function afterLogin(
   };
 }
 
-function overWebSocket(
-  pool: Attack["pool"],
-  count: number,
-  user: string,
-  start: (socket: Socket) => unknown,
-): Attack {
-  return {
-    listener: "http",
-    pool,
-    count,
-    start: (socket) => openWebSocket(socket, user).then(() => void start(socket)),
-  };
-}
-
 const readPath = "/v1/topics/t-reads/records?from=earliest";
-const subscription = JSON.stringify({
-  op: "consume",
-  id: 1,
-  topic: "t-reads",
-  from: "earliest",
-});
 const encodeBody = JSON.stringify({ subject: "t-slow-value", values: ['"a"'] });
 
 export const attacks = {
@@ -291,7 +252,6 @@ export const attacks = {
     10,
     http2Requests(100, rpc("tenant", "Consume"), envelope("\n\x07t-empty")),
   ),
-  WebSockets: overWebSocket("connections", 800, "guest", () => {}),
   "event streams": send(
     "http",
     "connections",
@@ -338,15 +298,6 @@ export const attacks = {
     post("tenant", "/v1/topics/t-writes/records", 9 * megabyte, "application/x-ndjson"),
     zeros.subarray(0, megabyte),
   ),
-  "unfinished WebSocket messages": overWebSocket(null, 48, "guest", (socket) => {
-    socket.write(messageHeader(2 * megabyte));
-    socket.write(zeros.subarray(0, 2 * megabyte - 1));
-  }),
-  "completed WebSocket messages": overWebSocket(null, 250, "guest", (socket) => {
-    // It does not respond to a close frame.
-    socket.pause().write(messageHeader(2 * megabyte));
-    socket.write(zeros.subarray(0, 2 * megabyte));
-  }),
 
   "unread Kafka fetches": afterLogin("responses", 60, "tenant", (socket) =>
     socket.pause().write(Buffer.concat(new Array(64).fill(largeFetch()))),
@@ -363,10 +314,6 @@ export const attacks = {
     30,
     head("tenant", `GET ${readPath}`, "accept: text/event-stream"),
   ),
-  "unread WebSocket messages": overWebSocket("responses", 30, "tenant", (socket) => {
-    socket.pause().write(messageHeader(subscription.length));
-    socket.write(subscription);
-  }),
   "unread Connect streams": send(
     "http",
     "responses",
@@ -418,10 +365,6 @@ export const attacks = {
   "requests with too many names": afterLogin(null, 2, "guest", (socket) =>
     socket.write(tooManyTopics()),
   ),
-  "invalid WebSocket messages": overWebSocket(null, 4, "guest", (socket) => {
-    const message = Buffer.concat([messageHeader(1), Buffer.from("x")]);
-    socket.write(Buffer.alloc(100_000 * message.length, message));
-  }),
   "invalid frame lengths": send("kafka", null, 20, new BodyWriter().int32(-1).done()),
 } satisfies Record<string, Attack>;
 

@@ -148,20 +148,6 @@ async function useEvents({ http }: Target): Promise<void> {
   check(bytes > 900_000, `status ${response.status} with ${bytes} bytes`);
 }
 
-async function useWebSocket({ http }: Target): Promise<void> {
-  const options = { headers: basic(userOf("other")) };
-  const socket = new WebSocket(`ws://127.0.0.1:${http}/v1/stream`, options as never); // proof: Bun's options
-  const record = { value: "x".repeat(100_000) };
-  socket.onopen = () =>
-    socket.send(JSON.stringify({ op: "produce", id: 1, topic: "o-writes", record }));
-  const text = await new Promise<string>((resolve) => {
-    socket.onmessage = ({ data }) => resolve(data);
-    socket.onclose = ({ code }) => resolve(`closed with ${code}`);
-  });
-  socket.close();
-  check(text.includes('"offset"'), text);
-}
-
 async function useGrpc({ grpc }: Target): Promise<void> {
   const session = connectHttp2(`http://127.0.0.1:${grpc}`);
   const status = await new Promise((resolve) => {
@@ -188,7 +174,6 @@ export const wellBehaved: Readonly<Record<string, (target: Target) => Promise<un
     await call(target.http, "other", "GET /v1/topics/o-reads/records?limit=1");
     await useEvents(target);
   },
-  WebSocket: useWebSocket,
   gRPC: useGrpc,
   registry: ({ registry }) =>
     call(registry, "other", `POST /subjects/o${(subjects += 1)}-value/versions`, {

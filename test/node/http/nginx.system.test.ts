@@ -1,11 +1,10 @@
 // The guide's nginx configuration.
 
 import { expect, test } from "bun:test";
-import { once } from "node:events";
 import { startNginx } from "../../harness/servers/nginx.ts";
 import { get, linesType, send, startHttp } from "./http.ts";
 
-test("http: events, WebSockets, uploads and wide pages pass through nginx", async () => {
+test("http: events, uploads and wide pages pass through nginx", async () => {
   await using cleanup = new AsyncDisposableStack();
   const { base } = cleanup.adopt(await startHttp(), ({ server }) => server.dispose());
   const { host } = new URL(base());
@@ -16,13 +15,7 @@ test("http: events, WebSockets, uploads and wide pages pass through nginx", asyn
   const events = await fetch(`${records}?partition=0`, {
     headers: { accept: "text/event-stream" },
   });
-  const socket = new WebSocket(`${url.replace("http", "ws")}/v1/stream`);
-  await once(socket, "open");
-  socket.send(
-    JSON.stringify({ op: "produce", id: 1, topic: "t", record: { partition: 0, value: "live" } }),
-  );
-  expect((await once(socket, "message"))[0].data).toContain('"offset":0');
-  socket.close();
+  await send(records, "POST", { partition: 0, value: "live" });
   let text = "";
   for await (const chunk of events.body ?? []) {
     text += Buffer.from(chunk).toString();

@@ -18,7 +18,7 @@ afterAll(() => node.server.dispose());
 
 const json = ["-H", "content-type: application/json"];
 
-test("http: a cross-origin page cannot produce, call RPC methods or open a WebSocket", async () => {
+test("http: a cross-origin page cannot produce, call RPC methods or follow a topic", async () => {
   const origins = ["http://evil.example", "null", "http://127.0.0.1:1", `${base}.evil.example`];
   for (const origin of origins) {
     const plain = { "content-type": "text/plain", origin };
@@ -27,18 +27,10 @@ test("http: a cross-origin page cannot produce, call RPC methods or open a WebSo
       await send(records, "POST", "x", plain),
       await send(records, "POST", { value: 1 }, { ...jsonType, origin }),
       await send(rpc, "POST", {}, { ...jsonType, origin }),
-      await send(`${base}/v1/stream`, "GET", undefined, { origin }),
+      await send(records, "GET", undefined, { accept: "text/event-stream", origin }),
     ])
       expect([origin, reply.status, slugOf(reply)]).toEqual([origin, 403, "cross-origin"]);
   }
-  const upgrade = ["connection: upgrade", "upgrade: websocket", "sec-websocket-version: 13"];
-  const payload = [
-    ...upgrade,
-    "sec-websocket-key: AAAAAAAAAAAAAAAAAAAAAA==",
-    "origin: http://x.example",
-  ];
-  const headers = payload.flatMap((header) => ["-H", header]);
-  expect((await curl(["--http1.1", ...headers, `${base}/v1/stream`]))[1]).toBe("403");
   const stored = await fetch(records, { method: "HEAD" });
   expect(stored.headers.get("pyralog-offsets")).toBe("0:0-0");
 });

@@ -3,7 +3,7 @@
 import { expect, test } from "bun:test";
 import { admin, basic, createUser, saslSettings } from "../../harness/servers/secured.ts";
 import { Server } from "../../harness/servers/server.ts";
-import { jsonType, send } from "../http/http.ts";
+import { jsonType, linesType, send } from "../http/http.ts";
 import { until } from "../../harness/until.ts";
 import { baseOf, call } from "./http.ts";
 
@@ -79,7 +79,7 @@ test("registry: a subject has the ACLs of its topic, and users need none on _sch
   }
 });
 
-test("registry: a deleted user's queued writes fail, and its WebSocket is closed", async () => {
+test("registry: a deleted user's queued writes fail, and its idle upload ends", async () => {
   const server = await Server.start({ node: saslSettings });
   try {
     const base = baseOf(server);
@@ -92,11 +92,12 @@ test("registry: a deleted user's queued writes fail, and its WebSocket is closed
       resourceName: "t",
     };
     await send(`${base}/v1/acls`, "POST", { acls: [acl] }, asAdmin);
-    const socket = new WebSocket(`${base.replace("http", "ws")}/v1/stream`, {
-      headers: eve,
-    } as never);
-    const closed = new Promise((resolve) => (socket.onclose = ({ code }) => resolve(code)));
-    await until("the socket is open", () => socket.readyState === WebSocket.OPEN);
+    await send(`${base}/v1/topics`, "POST", { name: "t" }, asAdmin);
+    const upload = await fetch(`${base}/v1/topics/t/records`, {
+      method: "POST",
+      headers: { ...eve, ...linesType },
+      body: new ReadableStream({ start: (to) => to.enqueue(Buffer.from('{"value":1}\n')) }),
+    });
     const write = () => send(`${base}/registry/config/t`, "PUT", { compatibility: "NONE" }, eve);
     const first = Array.from({ length: 200 }, write);
     // The queue stays full however long the deletion takes.
@@ -108,7 +109,7 @@ test("registry: a deleted user's queued writes fail, and its WebSocket is closed
     await Promise.race(first);
     await send(`${base}/v1/users/eve`, "DELETE", undefined, asAdmin);
     expect((await Promise.all(writes)).map(({ status }) => status)).toContain(401);
-    expect(await closed).toBe(1008);
+    expect(await upload.text()).toContain("unauthenticated");
     // The log is written asynchronously. Its first such line is the user's creation.
     const parts = () => server.log().split("AlterUserScramCredentials");
     await until("the deletion is logged", () => parts().length > 2);

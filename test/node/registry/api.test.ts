@@ -261,22 +261,13 @@ test("registry: each transport applies a schema parameter or rejects it", async 
   for (const { body } of rejections)
     expect(body).toMatchObject({ status: 422, detail: expect.stringContaining("not apply to") });
 
-  const socket = new WebSocket(`${baseOf(server).replace("http", "ws")}/v1/stream`);
-  const messages: string[] = [];
-  socket.onmessage = ({ data }) => messages.push(data);
-  await until("the socket is open", () => socket.readyState === WebSocket.OPEN);
-  for (const message of [
-    { op: "produce", record: { value: 1 }, valueSubject: "cdc-value" },
-    { op: "consume", from: "earliest", valueFormat: "schema" },
-  ])
-    socket.send(JSON.stringify({ id: 1, topic: "cdc", ...message }));
-  await until("all records arrive", () => messages.length === 5);
-  socket.close();
-  expect(messages[1]).toContain(`"value":${debeziumEvent}`);
-  expect(messages.map((text) => JSON.parse(text))).toMatchObject([
-    { problem: { status: 422, detail: expect.stringContaining("valueSubject") } },
-    ...[1, 2, 3, 4].map((offset) => ({ next: `0:${offset}` })),
-  ]);
+  const events = await fetch(`${url}?from=earliest&valueFormat=schema`, {
+    headers: { accept: "text/event-stream" },
+  });
+  let text = "";
+  for await (const chunk of events.body ?? [])
+    if ((text += Buffer.from(chunk).toString()).includes("id: 0:4")) break;
+  expect(text).toContain(`"value":${debeziumEvent}`);
 });
 
 test("registry: a cached decoding error ends when the schema arrives", async () => {

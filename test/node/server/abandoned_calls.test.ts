@@ -125,7 +125,7 @@ test("rpc: a call over HTTP is charged while it waits, like any request", async 
   expect(await chargedAfter(call)).toBeGreaterThan(4096);
 });
 
-test("http: a time cannot be padded, because its lookup outlasts an evicted WebSocket", () => {
+test("http: a time cannot be padded, because its lookup outlasts an evicted stream", () => {
   const padded = (digits: number) => `1970-01-01T00:00:01.${"0".repeat(digits)}+00:00`;
   expect(timeOf(padded(12), "from")).toBe(1000);
   expect(() => timeOf(padded(1000), "from")).toThrow("not a timestamp");

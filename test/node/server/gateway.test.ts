@@ -149,14 +149,13 @@ test("gateway: the positions in a stream's page count toward its size", async ()
   const page = new Page();
   const batch = buildBatch(new Array(200).fill({ key: null, value: null, timestamp: 1 }));
   page.add(0, { batch, count: 200, headerCount: 0 });
-  for (const kind of ["events", "messages"] as const)
-    for (const partitionCount of [1, 500]) {
-      const positions = new Map(Array.from({ length: partitionCount }, (_, i) => [i, 0]));
-      await new Promise(setImmediate);
-      const tasks = recordStats.tasks.render;
-      await renderPage(writer, page, { kind, id: 1, positions });
-      expect(recordStats.tasks.render - tasks).toBe(partitionCount === 1 ? 0 : 1);
-    }
+  for (const partitionCount of [1, 500]) {
+    const positions = new Map(Array.from({ length: partitionCount }, (_, i) => [i, 0]));
+    await new Promise(setImmediate);
+    const tasks = recordStats.tasks.render;
+    await renderPage(writer, page, { kind: "events", positions });
+    expect(recordStats.tasks.render - tasks).toBe(partitionCount === 1 ? 0 : 1);
+  }
 });
 
 test("gateway: neither fetched records nor a shared batch outlast a permission", async () => {

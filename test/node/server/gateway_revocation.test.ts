@@ -12,7 +12,6 @@ import { Session } from "../../../src/server/gateway/session.ts";
 import { SessionThrottle } from "../../../src/server/gateway/session_throttle.ts";
 import { createApi } from "../../../src/server/listeners/http/api.ts";
 import { Coalescer } from "../../../src/server/listeners/http/ingest/coalescer.ts";
-import { Connection } from "../../../src/server/listeners/http/routes/websocket.ts";
 import { respondInSlices } from "../../../src/server/listeners/http/sliced_json.ts";
 import { WorkerPool } from "../../../src/server/process/worker_pool.ts";
 import { Dispatcher } from "../../../src/server/requests/dispatcher.ts";
@@ -199,27 +198,23 @@ test("http: /metrics checks the login and the ACL after its wait", async () => {
 });
 
 node.createTopic("framed", 1);
-const framedPair = buildBatch(new Array(2).fill({ ...recordOf(0), value }));
-await writer.produce(writer.topic("framed"), partitionIndex(0), framedPair, -1);
 
 test.each([
-  ["wide", { topic: "wide" }],
-  ["secret", { topic: "framed", valueFormat: "schema" }],
-])("http: a WebSocket sends no more of a page once it loses an ACL (%s)", async (name, fields) => {
-  const sent: string[] = [];
-  const connection = new Connection(writer);
-  // -1 means backpressure.
-  const sendText = (text: string) => (sent.push(text) === 1 ? -1 : 1);
-  connection.onOpen({ sendText, close() {}, raw: { getBufferedAmount: () => 0 } } as never);
-  connection.onMessage(
-    Buffer.from(JSON.stringify({ op: "consume", id: 1, from: "0:0", ...fields })),
-  );
-  await until("the first record", () => sent.length > 0);
+  ["framed", /^event: error.*"status":403/s],
+  ["secret", /^event: record.*"valueBase64"/s],
+])("http: an event stream checks its ACLs for each page (%s)", async (name, expected) => {
+  const path = "/v1/topics/framed/records?from=latest&valueFormat=schema";
+  const response = await handle(path, { headers: { accept: "text/event-stream" } });
+  const reader = response.body?.getReader();
+  const read = async () => Buffer.from((await reader?.read())?.value ?? []).toString();
+  const append = () => writer.produce(writer.topic("framed"), partitionIndex(0), framed, -1);
+  expect(await read()).toStartWith("event: position");
+  await append();
+  expect(await read()).toContain('"value":{}');
+  await append();
   revoke(name);
-  connection.onDrain();
-  await until("the next message", () => sent.length > 1);
-  connection.onClose();
-  expect(sent.map((text) => JSON.parse(text).problem?.status)).toEqual([undefined, 403]);
+  expect(await read()).toMatch(expected);
+  await reader?.cancel();
 });
 
 /** Creates a share group with three dead letters in the topic `dlq.GROUP`. */

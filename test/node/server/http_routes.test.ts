@@ -2,7 +2,6 @@
 
 import { expect, spyOn, test } from "bun:test";
 import { Elysia } from "elysia";
-import { connect } from "node:net";
 import { lagFindingCodes } from "../../../src/admin/admin.ts";
 import { lagPartitionBytes } from "../../../src/limits/limits.ts";
 import { frameWithSchemaId } from "../../../src/contracts/log/schema_frame.ts";
@@ -76,23 +75,6 @@ test("http: an event stream ends if its client leaves before the response starts
   expect(gateway.polls.size).toBe(1);
   client.abort();
   expect([gateway.polls.size, connections.used]).toEqual([0, 0]);
-});
-
-test("http: a WebSocket that does not read is charged for its page", async () => {
-  const socket = connect(app.server?.port ?? 0, "127.0.0.1");
-  const upgrade = "Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13";
-  const key = `Sec-WebSocket-Key: ${Buffer.alloc(16).toString("base64")}`;
-  socket.write(`GET /v1/stream HTTP/1.1\r\nHost: localhost\r\n${upgrade}\r\n${key}\r\n\r\n`);
-  await new Promise((resolve) => socket.once("data", resolve));
-  socket.pause();
-  const from = Array(1500).fill("0000000000:0000000000000000").join();
-  const message = Buffer.from(JSON.stringify({ op: "consume", id: 1, topic: "wide", from }));
-  // A text frame with a 16-bit length and a mask of zeros.
-  socket.write(Buffer.from([0x81, 0xfe, message.length >> 8, message.length & 255, 0, 0, 0, 0]));
-  socket.write(message);
-  await until("the page is charged", () => responses.used > 1_500_000);
-  socket.destroy();
-  await until("it is released", () => responses.used === 0 && requests.used < from.length);
 });
 
 test.each([
@@ -195,18 +177,21 @@ test("rpc: a call that is canceled before its response is read leaves no timer",
   expect(isCleared()).toBe(true);
 });
 
-test("http: the cookies of a WebSocket upgrade are not parsed", async () => {
+test("http: no route lets Elysia parse cookies", async () => {
   using parse = spyOn(JSON, "parse");
   const headers = { cookie: 'a={"999":0}' };
-  const socket = new WebSocket(`ws://127.0.0.1:${app.server?.port}/v1/stream`, Object({ headers }));
-  await new Promise((resolve) => socket.addEventListener("open", resolve));
-  socket.close();
-  expect(parse.mock.calls.join()).not.toContain('"999"');
+  for (const { method, path } of app.routes) {
+    // This node has no monitoring.
+    if (["/readyz", "/restartz", "/metrics"].includes(path)) continue;
+    const init = { method: method === "ALL" ? "TRACE" : method, headers };
+    await (await handle(`${path.replace(/:\w+/g, "99")}?unknown`, init)).body?.cancel();
+    expect([path, parse.mock.calls.join().includes('"999"')]).toEqual([path, false]);
+  }
 });
 
 test("http: no route lets Elysia read a body", async () => {
   for (const { method, path } of app.routes) {
-    if (["GET", "HEAD", "WS", "ALL"].includes(method) || path.startsWith("/pyralog")) continue;
+    if (["GET", "HEAD", "ALL"].includes(method) || path.startsWith("/pyralog")) continue;
     const init = { method, headers: { "content-type": "text/plain" }, body: "x" };
     const request = new Request(`http://localhost${path.replace(/:\w+/g, "99")}?unknown`, init);
     await (await app.handle(request)).text();

@@ -8,7 +8,6 @@ import { LeaseService } from "../../../src/server/gateway/groups/lease_service.t
 import { RecordBatcher, sendRecords } from "../../../src/server/gateway/record_batcher.ts";
 import { Session } from "../../../src/server/gateway/session.ts";
 import { createApi } from "../../../src/server/listeners/http/api.ts";
-import { rawMessages } from "../../../src/server/listeners/http/routes/websocket.ts";
 import { Dispatcher } from "../../../src/server/requests/dispatcher.ts";
 import { buildBatch } from "../../../src/wire/records.ts";
 import { InProcessNode } from "../../fuzz/in_process_node.ts";
@@ -38,7 +37,6 @@ export async function startGateway() {
   const app = createApi(gateway, {} as never, () => {}).listen({
     hostname: "127.0.0.1",
     port: 0,
-    websocket: rawMessages,
   });
   // A request from `app.handle` has no connection, and would look like one that has been reset.
   const { server } = app;

@@ -5,10 +5,8 @@ import { expect, setDefaultTimeout, spyOn, test } from "bun:test";
 import { connect } from "node:http2";
 import { encodeEnvelope } from "@connectrpc/connect/protocol";
 import { partitionIndex } from "../../../src/base/ids.ts";
-import { Connection } from "../../../src/server/listeners/http/routes/websocket.ts";
 import { GrpcListener } from "../../../src/server/listeners/rpc/grpc_listener.ts";
 import { buildBatch } from "../../../src/wire/records.ts";
-import { until } from "../../harness/until.ts";
 import { recordOf, startGateway } from "./in_process_gateway.ts";
 
 // Full collections take seconds on a busy machine.
@@ -126,21 +124,6 @@ test("memory: a gRPC stream that is idle does not keep its last page", async () 
       .on("data", onData)
       .end(consume);
     await promise;
-  });
-});
-
-test("memory: a WebSocket subscription that is idle does not keep its last page", async () => {
-  const connections: Connection[] = [];
-  using _close = { [Symbol.dispose]: () => connections.forEach((each) => each.onClose()) };
-  await expectRetainedBelow(recordBytes, async () => {
-    const connection = new Connection(writer);
-    connections.push(connection);
-    let sentCount = 0;
-    // -1 means backpressure.
-    const sendText = () => (setImmediate(() => connection.onDrain()), (sentCount += 1), -1);
-    connection.onOpen({ sendText, raw: { getBufferedAmount: () => 0 } } as never);
-    connection.onMessage(Buffer.from('{"op":"consume","id":1,"topic":"large","from":"earliest"}'));
-    await until("both records", () => sentCount === 2);
   });
 });
 

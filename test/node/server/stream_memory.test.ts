@@ -4,10 +4,8 @@ import { heapSize } from "bun:jsc";
 import { expect, test } from "bun:test";
 import { partitionIndex } from "../../../src/base/ids.ts";
 import { Poll } from "../../../src/server/gateway/poll.ts";
-import { Connection } from "../../../src/server/listeners/http/routes/websocket.ts";
 import { Rpc } from "../../../src/server/listeners/rpc/rpc.ts";
 import { buildBatch } from "../../../src/wire/records.ts";
-import { until } from "../../harness/until.ts";
 import { recordOf, startGateway } from "./in_process_gateway.ts";
 
 const { node, host, gateway, responses, handle, post, writer } = await startGateway();
@@ -50,19 +48,6 @@ test("http: an event stream is charged for its events in place of the page", asy
   const copies = chargedCopies();
   await reader?.cancel();
   expect(copies).toBe(1);
-});
-
-test("http: a WebSocket is charged for its messages in place of the page", async () => {
-  let sentCount = 0;
-  const connection = new Connection(writer);
-  // -1 means backpressure.
-  const sendText = () => ((sentCount += 1), -1);
-  connection.onOpen({ sendText, close() {}, raw: { getBufferedAmount: () => 0 } } as never);
-  connection.onMessage(Buffer.from('{"op":"consume","id":1,"topic":"narrow","from":"0:2"}'));
-  await until("the record", () => sentCount > 0);
-  const copies = chargedCopies();
-  connection.onClose();
-  expect(copies).toBe(3);
 });
 
 test("poll: a fetch stays charged until its last page has been rendered", async () => {

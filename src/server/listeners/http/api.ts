@@ -40,7 +40,6 @@ import { trafficRoutes } from "./routes/traffic.ts";
 import { transactionRoutes } from "./routes/transactions.ts";
 import { upgradeRoutes } from "./routes/upgrade.ts";
 import { userRoutes } from "./routes/users.ts";
-import { webSocketRoutes } from "./routes/websocket.ts";
 import type { SaslOptions } from "../../access/auth/sasl_session.ts";
 import { authentication } from "./authentication.ts";
 
@@ -86,7 +85,6 @@ export function createApi(
     .use(trafficRoutes(gateway))
     .use(topicGroupRoutes(gateway))
     .use(mirrorRoutes(gateway))
-    .use(webSocketRoutes(gateway))
     .use(topicRoutes(gateway))
     // Nested, because each link of this chain deepens a type that is near TypeScript's limit.
     .use(
@@ -114,12 +112,12 @@ export function createApi(
       ),
     )
     .use(consoleRoutes(sasl, gateway.budgets.logins))
-    .use(documentationRoutes(gateway.version, (): Elysia["routes"] => httpRoutes));
+    .use(documentationRoutes(gateway.version, (): Elysia["routes"] => routes));
+  const routes = [...app.routes];
 
   // Elysia responds with 404 when only the method is wrong. RFC 9110, 15.5.6 calls for 405.
-  const httpRoutes = app.routes.filter(({ method }) => method !== "WS");
-  for (const [path, routes] of Map.groupBy(httpRoutes, (route) => route.path)) {
-    const allow = routes.map(({ method }) => method).join(", ");
+  for (const [path, methods] of Map.groupBy(routes, (route) => route.path)) {
+    const allow = methods.map(({ method }) => method).join(", ");
     const detail = `this path does not support the request method. Use ${allow}.`;
     const reject = (): never => {
       throw new Problem("method-not-allowed", detail, {}, { allow });

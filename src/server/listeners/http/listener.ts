@@ -9,7 +9,6 @@ import { createApi, createRegistryApi } from "./api.ts";
 import { listen, type Server } from "./listen.ts";
 import { OriginCheck } from "./origin_check.ts";
 import type { Monitoring } from "./routes/monitoring.ts";
-import { rawMessages } from "./routes/websocket.ts";
 import type { SaslOptions } from "../../access/auth/sasl_session.ts";
 
 export interface HttpListenerOptions {
@@ -68,14 +67,13 @@ export class HttpListener {
       // A certificate reload binds the port a second time. Without TLS, reuse stays off so that two
       // nodes cannot silently share a port; with TLS, the port probe at startup detects that.
       reusePort: tls !== null,
-      websocket: rawMessages,
       ...(tls !== null && { tls }),
     });
     this.#servers.add(server);
     return server;
   }
 
-  /** Uses these certificates for new connections. Existing requests and WebSockets continue. */
+  /** Uses these certificates for new connections. Existing requests continue. */
   renew(tls: ServerTls): void {
     const old = this.#server;
     this.#server = this.#listen(old.port ?? 0, tls);

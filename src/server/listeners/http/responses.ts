@@ -196,8 +196,6 @@ export function trackRequests(
       gateway.checkMemory();
       return gateway.endOfTurn.then(() => new Response(null, { status: 503 }));
     }
-    // No route reads cookies, but Elysia would parse their names and JSON values for a WebSocket.
-    request.headers.delete("cookie");
     completeUrl(request);
     try {
       return finish(request, socket, await handle(request));

@@ -61,7 +61,6 @@ export const routeRules = {
   "DELETE /v1/topics/:topic/records": on("Topic", "Delete"),
   "GET /v1/topics/:topic/partitions/:partition/records/:offset": consume,
   "GET /v1/topics/:topic/partitions/:partition/records/:offset/copies": consume,
-  "GET /v1/stream": perResource,
   "POST /pyralog.v1.PyralogService/:method": perResource,
 
   "GET /v1/groups": perResource,
@@ -230,10 +229,10 @@ export function checkRoute(
   if (rule.quota !== undefined) session.throttle.admit(rule.quota);
 }
 
-/** "METHOD /path" for each route in Elysia's route tree. HEAD and WebSockets count as GET. */
+/** "METHOD /path" for each route in Elysia's route tree. HEAD counts as GET. */
 type RouteNames<Tree, Path extends string = ""> = {
   [K in keyof Tree & string]: Tree[K] extends { response: unknown }
-    ? `${K extends "subscribe" | "head" ? "GET" : Uppercase<K>} ${Path extends "" ? "/" : Path}`
+    ? `${K extends "head" ? "GET" : Uppercase<K>} ${Path extends "" ? "/" : Path}`
     : RouteNames<Tree[K], `${Path}/${K}`>;
 }[keyof Tree & string];
 

@@ -19,8 +19,6 @@ const attackNames = [
   "unfinished HTTP bodies",
   "unread event streams",
   "requests with too many names",
-  "unfinished WebSocket messages",
-  "unread WebSocket messages",
   "invalid frame lengths",
   "unfinished NDJSON lines",
   "wrong passwords with unread bodies",

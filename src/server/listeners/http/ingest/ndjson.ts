@@ -158,10 +158,8 @@ class ProduceStream implements Stream {
     this.#response?.error(problem);
   }
 
-  checkLogin(): boolean {
-    const isValid = this.#session.identity.isValid();
-    if (!isValid) this.end(loginEnded());
-    return isValid;
+  checkLogin(): void {
+    if (!this.#session.identity.isValid()) this.end(loginEnded());
   }
 
   #charge(chunkBytes: number): void {
