@@ -77,7 +77,12 @@ export async function produce(
     const { partitions } = await client.admin.topic(topic);
     notice.pause();
     if (partition !== null) requirePartition(topic, partitions.length, partition);
-    const producer = client.producer({ acks, compression, deliveryTimeoutMs });
+    const producer = client.producer({
+      acks,
+      compression,
+      deliveryTimeoutMs,
+      allowAutoTopicCreation: false,
+    });
     const source = new Source(values);
     const report = new DeliveryReport(format, options.quiet ?? false, (error) =>
       source.stop(error),

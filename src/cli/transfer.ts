@@ -132,6 +132,7 @@ export async function importTopic(
       const { partitions } = await client.admin.topic(topic);
       notice.pause();
       const producer = client.producer({
+        allowAutoTopicCreation: false,
         compression,
         compressesOversized: true,
         deliveryTimeoutMs,

@@ -129,6 +129,10 @@ export function isTransient(error: unknown): boolean {
   return error instanceof UnreachableError || (error instanceof KafkaError && error.retriable);
 }
 
+export function isUnknownTopic(error: unknown): boolean {
+  return error instanceof KafkaError && error.code === ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
+}
+
 const tlsProblems = {
   "only-tls": "the node requires TLS",
   "no-tls": "the node closed the connection during the TLS handshake; it may not use TLS",

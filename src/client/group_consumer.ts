@@ -18,7 +18,14 @@ import {
   type Position,
   type StartAt,
 } from "./consumer.ts";
-import { isRetriable, isTransient, KafkaError, UnreachableError, UsageError } from "./errors.ts";
+import {
+  isRetriable,
+  isTransient,
+  isUnknownTopic,
+  KafkaError,
+  UnreachableError,
+  UsageError,
+} from "./errors.ts";
 import { fetchOffsets } from "../admin/admin.ts";
 import { commitOffsets } from "./group_offsets.ts";
 import type { Network } from "./network.ts";
@@ -168,8 +175,7 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
         yield batch;
       }
     } catch (error) {
-      if (!(error instanceof KafkaError && error.code === ErrorCode.UNKNOWN_TOPIC_OR_PARTITION))
-        throw error;
+      if (!isUnknownTopic(error)) throw error;
       // A topic was deleted. The rebalance is retried until a heartbeat has revoked its partitions.
       this.#interrupt();
     }

@@ -7,7 +7,14 @@ import { noTopicId } from "../base/ids.ts";
 import type { RequestOf, ResponseOf } from "../../proto/schema.ts";
 import { apis } from "../wire/apis.ts";
 import { Connection, type ConnectionOptions, parseAddress } from "./connection.ts";
-import { isStale, isTransient, KafkaError, UnreachableError, UsageError } from "./errors.ts";
+import {
+  isStale,
+  isTransient,
+  isUnknownTopic,
+  KafkaError,
+  UnreachableError,
+  UsageError,
+} from "./errors.ts";
 import { Failover, type Role } from "./failover.ts";
 
 export interface NetworkOptions extends ConnectionOptions {
@@ -85,6 +92,8 @@ const fallbackMetadataMs = 1000;
 /** Without a controller, a node that was that slow to connect to is skipped for this long. */
 const unresponsiveMs = 10_000;
 const backoffMsMax = 1000;
+/** Kafka reports a topic as unknown while it creates the topic, just as when it will not create it. */
+const topicCreationMs = 5000;
 
 type MetadataResponse = ResponseOf<typeof apis.Metadata>;
 type TopicResponse = MetadataResponse["topics"][number];
@@ -199,6 +208,30 @@ export class Network {
       this.#lookups.set(name, lookup);
     }
     return lookup;
+  }
+
+  /**
+   * Like `topic`, but lets the broker create a missing topic for as long as `isNeeded` returns true.
+   * That takes a lookup of its own, because `topic` shares its lookups among all callers.
+   */
+  async topicOrCreate(name: string, isNeeded: () => boolean): Promise<TopicMetadata> {
+    try {
+      return await this.topic(name);
+    } catch (error) {
+      if (!isUnknownTopic(error) || !isNeeded()) throw error;
+    }
+    const deadline = performance.now() + topicCreationMs;
+    return this.withRetries(() =>
+      this.#lookUp(name, isNeeded()).catch((error: unknown) => {
+        if (!isUnknownTopic(error)) throw error;
+        throw new KafkaError(
+          ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+          `topic ${name}`,
+          "does not exist, and the broker did not create it; create the topic, or set auto.create.topics.enable",
+          performance.now() < deadline,
+        );
+      }),
+    );
   }
 
   /** Fetches the nodes and the named topics (null: all). `timeoutMs` applies to each attempt. */
@@ -412,9 +445,9 @@ export class Network {
     return found.nodeId;
   }
 
-  async #lookUp(name: string): Promise<TopicMetadata> {
+  async #lookUp(name: string, mayCreate = false): Promise<TopicMetadata> {
     const before = this.#topics.get(name)?.topic;
-    const response = await this.#metadata([name]);
+    const response = await this.#metadataAt(await this.any(), [name], undefined, mayCreate);
     const topic = response.topics[0];
     if (topic === undefined) throw new KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR, `topic ${name}`);
     if (topic.errorCode !== ErrorCode.NONE) {
@@ -460,9 +493,10 @@ export class Network {
     connection: Connection,
     names: readonly string[] | null,
     timeoutMs?: number,
+    allowAutoTopicCreation = false,
   ): Promise<MetadataResponse> {
     const version = connection.versionOf(apis.Metadata, 12);
-    const request = metadataRequest(names);
+    const request = { ...metadataRequest(names), allowAutoTopicCreation };
     const response = await connection.request(apis.Metadata, version, request, timeoutMs);
     this.hasReachedCluster = true;
     for (const id of this.#nodes.keys())

@@ -60,6 +60,11 @@ export interface ProducerOptions {
   readonly bufferBytes?: number;
   /** Kafka's delivery.timeout.ms. Default 120 s. */
   readonly deliveryTimeoutMs?: number;
+  /**
+   * A record for a missing topic creates the topic with the broker's defaults, if the broker's
+   * auto.create.topics.enable and its ACLs allow that. Default true.
+   */
+  readonly allowAutoTopicCreation?: boolean;
 }
 
 /** Requests in flight per leader. */
@@ -150,6 +155,7 @@ export class Producer {
       batchBytes: options.batchBytes ?? 1_000_000,
       bufferBytes: options.bufferBytes ?? 64 * 1024 * 1024,
       deliveryTimeoutMs: options.deliveryTimeoutMs ?? 120_000,
+      allowAutoTopicCreation: options.allowAutoTopicCreation ?? true,
     };
     this.#needsIdentity = this.#options.acks === "all";
   }
@@ -268,7 +274,7 @@ export class Producer {
     topic.loading = true;
     topic.metadataRequestedAt = performance.now();
     this.#network
-      .topic(name)
+      .topicOrCreate(name, () => this.#options.allowAutoTopicCreation && hasRecords(topic))
       .then((metadata) => this.#applyMetadata(name, topic, metadata))
       .catch((error: unknown) => this.#failTopic(name, topic, error))
       .finally(() => {
@@ -718,6 +724,11 @@ export class Producer {
     }
     return { producerId: response.producerId, producerEpoch: response.producerEpoch };
   }
+}
+
+/** True while a record for the topic has neither succeeded nor failed. */
+function hasRecords({ waiting, queues }: Topic): boolean {
+  return waiting.length > 0 || [...queues.values()].some(({ isEmpty }) => !isEmpty);
 }
 
 /** A closure inside `send` would keep the caller's record alive. */

@@ -70,7 +70,10 @@ export function isPromoted({ promoted }: Ownership, { name, topicId }: TopicMeta
 
 /** Brings `promotionsTopic` up to date. A failure is only logged, because a running mirror retries. */
 export async function savePromotions(destination: Cluster, log: Log): Promise<void> {
-  const producer = new Producer(destination.network, { deliveryTimeoutMs });
+  const producer = new Producer(destination.network, {
+    deliveryTimeoutMs,
+    allowAutoTopicCreation: false,
+  });
   try {
     const { exists, changes } = await readPromotions(destination);
     const topic = {

@@ -105,6 +105,7 @@ async function run(
   options: BenchOptions,
 ): Promise<BenchResult & { readonly failure: Error | null }> {
   const producer = client.producer({
+    allowAutoTopicCreation: false,
     acks: parseAcks(options.acks),
     compression: parseCompression(options.compression),
     lingerMs: 1,

@@ -378,7 +378,7 @@ test("client: a delivery timeout reports the last broker error", async () => {
 });
 
 test("client: an unknown topic, an invalid partition and an unreachable address fail promptly", async () => {
-  const producer = client.producer();
+  const producer = client.producer({ allowAutoTopicCreation: false });
   expect((await rejectionOf(producer.send({ topic: "nowhere", value: "x" }))).message).toContain(
     "UNKNOWN_TOPIC_OR_PARTITION",
   );
