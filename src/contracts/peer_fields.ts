@@ -82,9 +82,9 @@ function booleanAt(position: 2 | 3): Field<boolean> {
   };
 }
 
-/** Whether the sender's absences are proven (core/replication/absence.ts). 0.5.0 sends 0 and ignores it. */
+/** Whether the sender's absences are proven (core/replication/absence.ts). */
 export const isProven = booleanAt(2);
-/** The sender may have batches that an I/O error hides. 0.5.0 sends 0 and ignores it. */
+/** The sender may have batches that an I/O error hides. */
 export const hasReadError = booleanAt(3);
 
 /** The ID that a response echoes; see `core/partition/peers/peer_requests.ts`. */

@@ -369,16 +369,9 @@ export const replicationBytesMax = 32 * 1024 * 1024;
 export const sendWindowBytes = 16 * 1024 * 1024;
 /** The leader stops resending to a follower that lags for this long. Repair catches it up later. */
 export const laggingMs = 500;
-/**
- * A lagging follower repairs its gap only after the epoch ends, so the leader ends the epoch after
- * this long. The time doubles with each epoch in which the follower falls behind again.
- */
-export const gapEpochMsMin = 1000;
-export const gapEpochMsMax = 3_600_000;
-/**
- * A follower that has missed no batch for this long has recovered, and the epoch ends at once. This
- * is also the longest that the epoch stays open for batches in flight to a stalled follower's disk.
- */
+/** How often a replica that may have lost batches of the open epoch asks its leader to end that epoch. */
+export const bumpRequestIntervalMs = 1000;
+/** The longest that a lagging follower's repair waits for the batches in flight to its stalled disk. */
 export const gapRecoveredMs = 5000;
 /** A tick later than this means that the node stalled. Stalls do not count against its peers. */
 export const tickLateMsMax = 10;

@@ -7,7 +7,6 @@ import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import type { Settings } from "../../src/contracts/host/settings.ts";
 import type { ResponseOf } from "../../proto/schema.ts";
 import type { ApiName, apis } from "../../src/wire/apis.ts";
-import { featureLevelMax } from "../../src/core/metadata/metadata.ts";
 import { combineHealth } from "../../src/admin/health.ts";
 import { combineStorage } from "../../src/admin/storage.ts";
 import { batchOf, produceRequest } from "./broker/data_requests.ts";
@@ -25,9 +24,8 @@ const indexes = [0, 1, 2, 3, 4];
 const reportMsMax = 7000;
 
 class ObservedCluster extends SteadyCluster {
-  constructor(nodeCount: number, settings: Partial<Settings> = {}, level = featureLevelMax) {
+  constructor(nodeCount: number, settings: Partial<Settings> = {}) {
     super(nodeCount, settings);
-    for (const node of this.nodes) node.featureLevelMax = level;
     this.start().createTopic("t", indexes.length);
     this.runFor(100);
     expect(this.write()).toEqual(indexes);
@@ -332,26 +330,20 @@ test.each<[Channel[]]>([[["control", "data"]], [["control"]]])(
   },
 );
 
-test.each([
-  [5, [1, 0, 1]],
-  [6, [1, 1, 2]],
-])(
-  "availability: a fenced sole replica returns with a higher epoch (level %d)",
-  (level, expected) => {
-    const cluster = new ObservedCluster(3, { replicationFactor: 1, writeQuorum: 1 }, level);
-    const [node = fail("there is a follower"), other = node] = cluster.followers;
-    const index = cluster.metadata(other).leaders.indexOf(node.id);
-    const epochs = [cluster.epochs(other)[index]];
-    const heal = cluster.cut(node, ["control", "data"]);
-    cluster.runFor(1000);
-    expect(cluster.metadata(other).leaders[index]).toBe(-1);
-    epochs.push(cluster.epochs(other)[index]);
-    heal();
-    cluster.runFor(3000);
-    expect([...epochs, cluster.epochs(other)[index]]).toEqual([...expected]);
-    expect(cluster.write()).toEqual(indexes);
-  },
-);
+test("availability: a fenced sole replica returns with a higher epoch", () => {
+  const cluster = new ObservedCluster(3, { replicationFactor: 1, writeQuorum: 1 });
+  const [node = fail("there is a follower"), other = node] = cluster.followers;
+  const index = cluster.metadata(other).leaders.indexOf(node.id);
+  const epochs = [cluster.epochs(other)[index]];
+  const heal = cluster.cut(node, ["control", "data"]);
+  cluster.runFor(1000);
+  expect(cluster.metadata(other).leaders[index]).toBe(-1);
+  epochs.push(cluster.epochs(other)[index]);
+  heal();
+  cluster.runFor(3000);
+  expect([...epochs, cluster.epochs(other)[index]]).toEqual([1, 1, 2]);
+  expect(cluster.write()).toEqual(indexes);
+});
 
 test("availability: a node that is cut off sends a producer away after its first timeout", () => {
   const cluster = new ObservedCluster(3);
@@ -367,28 +359,24 @@ test("availability: a node that is cut off sends a producer away after its first
   expect(closed).toHaveLength(1);
 });
 
-test.each([5, 6])(
-  "availability: a write quorum keeps serving without a controller (level %d)",
-  (level) => {
-    const cluster = new ObservedCluster(5, {}, level);
-    const [index = 0] = indexes;
-    const { topics } = cluster.request(cluster.node(1), "Metadata", 12, { topics: null });
-    const survivors = topics[0]?.partitions[index]?.replicaNodes.slice(0, 2) ?? [];
-    for (const node of cluster.nodes) if (!survivors.includes(node.id)) node.cutPower(1);
-    // Longer than a leader waits for a stalled member before it closes a gap.
-    for (let i = 0; i < 14; i += 1) expect(cluster.write(), "writes stopped").toContain(index);
-    const leader = cluster.node(survivors[0] ?? 0);
-    for (const node of cluster.running)
-      expect(cluster.metadata(node).leaders[index], "hidden although it serves").toBe(leader.id);
-    // The simulated node fails the test if it closes a connection.
-    let responses = 0;
-    const client = cluster.connect(leader);
-    for (let i = 0; i < 10; i += 1)
-      client.send("Metadata", 12, { topics: null }, () => (responses += 1));
-    cluster.runFor(100);
-    expect(responses).toBe(10);
-  },
-);
+test("availability: a write quorum keeps serving without a controller", () => {
+  const cluster = new ObservedCluster(5);
+  const [index = 0] = indexes;
+  const { topics } = cluster.request(cluster.node(1), "Metadata", 12, { topics: null });
+  const survivors = topics[0]?.partitions[index]?.replicaNodes.slice(0, 2) ?? [];
+  for (const node of cluster.nodes) if (!survivors.includes(node.id)) node.cutPower(1);
+  for (let i = 0; i < 14; i += 1) expect(cluster.write(), "writes stopped").toContain(index);
+  const leader = cluster.node(survivors[0] ?? 0);
+  for (const node of cluster.running)
+    expect(cluster.metadata(node).leaders[index], "hidden although it serves").toBe(leader.id);
+  // The simulated node fails the test if it closes a connection.
+  let responses = 0;
+  const client = cluster.connect(leader);
+  for (let i = 0; i < 10; i += 1)
+    client.send("Metadata", 12, { topics: null }, () => (responses += 1));
+  cluster.runFor(100);
+  expect(responses).toBe(10);
+});
 
 test.each<[string, number, number, (node: SimNode, cluster: ObservedCluster) => void]>([
   [

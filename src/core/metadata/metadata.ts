@@ -81,11 +81,8 @@ export { EpochAge } from "./image/epoch_age.ts";
 export { findLeaderTransfers } from "./plan/plan_partitions.ts";
 export {
   describeOldLevel,
-  catchUpLevel,
   featureLevelMax,
-  sharedLeaseLevel,
   featureLevelMin,
-  trimSnapshotLevel,
   featureName,
 } from "./plan/plan_features.ts";
 export {

@@ -535,7 +535,7 @@ export class Partitions {
       return !(gap.conflictEpoch > 0 ? this.#keepsStream(slot) : this.streams.isAssigned(slot));
     const hasBatches = this.isLocal(slot)
       ? !this.isInLimbo(slot)
-      : this.roles.started.catchUp.hasClosed(slot, gap, this.#host);
+      : this.roles.started.catchUp.hasClosed(slot, gap);
     return hasBatches && this.chunks.isComplete(slot);
   }
 

@@ -21,7 +21,6 @@ import {
   hasProducer,
 } from "../../wire/batch.ts";
 import type { PeerMessage, Proposal, ReplicationEffects } from "../replication/replication.ts";
-import { catchUpLevel } from "../metadata/metadata.ts";
 import { isOrphan } from "./coverage.ts";
 import type { DiskCredit } from "./disk_credit.ts";
 import { type Environment, isSynced, logPartition } from "./environment.ts";
@@ -63,10 +62,6 @@ export class ReplicationHost implements ReplicationEffects {
     this.#peers = peers;
     this.#disk = disk;
     this.#streams = streams;
-  }
-
-  get repairsByOffsets(): boolean {
-    return this.#env.image.featureLevel >= catchUpLevel;
   }
 
   get isProposing(): boolean {

@@ -182,8 +182,7 @@ export class Roles {
     const { image, settings, now } = this.#env;
     const record = image.nodeOf(node);
     if (record === undefined) return this.replicator?.removeNode(node);
-    if (this.replicator !== null)
-      return this.replicator.applyNode(record, this.#host, image.isLoadingSnapshot);
+    if (this.replicator !== null) return this.replicator.applyNode(record, this.#host);
     if (node !== settings.nodeId || record.bootId !== settings.bootId) return;
     // A snapshot lists the nodes before the partitions, which must all be known to enter limbo.
     if (image.isLoadingSnapshot) return;

@@ -21,7 +21,7 @@ function withGap(limits = {}): Fixture {
 test("catch-up: a follower closes only the version of its gap that the leader has confirmed", () => {
   const node = withGap();
   const hasClosed = (version: number) =>
-    node.replicator.catchUp.hasClosed(slot, { ...gap, version }, node.effects);
+    node.replicator.catchUp.hasClosed(slot, { ...gap, version });
   node.receive(1, response(2));
   node.tick();
   expect(node.takeSent()).toEqual([]);

@@ -97,11 +97,14 @@ export class CatchUp {
   }
 
   tick(now: number, effects: ReplicationEffects): void {
-    if (this.suspects.size > 0 && now - this.bumpsRequestedAt >= this.limits.gapEpochMsMin) {
+    if (
+      this.suspects.size > 0 &&
+      now - this.bumpsRequestedAt >= this.limits.bumpRequestIntervalMs
+    ) {
       this.bumpsRequestedAt = now;
       for (const [slot, epoch] of this.suspects) this.requestBump(slot, epoch, effects);
     }
-    if (this.rounds.size === 0 || !effects.repairsByOffsets) return;
+    if (this.rounds.size === 0) return;
     for (const [slot, round] of this.rounds.entries().take(requestsPerTick)) {
       if (now < round.sendAt) return;
       const task = this.repair.tasks.get(slot);
@@ -185,10 +188,10 @@ export class CatchUp {
   }
 
   /** Whether the replica may return to the ISR. */
-  hasClosed(slot: Slot, { epoch, version }: RecordedGap, effects: ReplicationEffects): boolean {
+  hasClosed(slot: Slot, { epoch, version }: RecordedGap): boolean {
     const task = this.repair.tasks.get(slot);
     if (task === undefined || task.own.isPending() || this.isSuspect(task)) return false;
-    if (effects.repairsByOffsets && !this.isProven(slot)) return false;
+    if (!this.isProven(slot)) return false;
     return this.isSealed(task, epoch) || this.member.replicaOf(slot).confirmedVersion === version;
   }
 }

@@ -60,8 +60,6 @@ export type Proposal =
   | { readonly kind: "repaired"; readonly node: NodeId; readonly incarnation: number };
 
 export interface ReplicationEffects {
-  /** Whether the feature level lets repair span epochs and work in the open one. */
-  readonly repairsByOffsets: boolean;
   /** Equal for the nodes that share a machine. */
   machineOf(node: NodeId): NodeId;
   /** `to` may be this node. */

@@ -131,8 +131,6 @@ export class EpochRecovery {
   private readonly offline: ReadonlySet<NodeId>;
   private readonly memory: RecoveryMemory;
   private readonly restarts: Restarts;
-  /** Below feature level 6, a member counts as proven if it last restarted before this time. */
-  private readonly trustedUntil: number;
   /** When the end was first known only through the absences of restarted members. */
   private unconfirmedAt: number | null = null;
   /** The nodes of the recovering epoch. None of them drops the partition while that is current. */
@@ -169,7 +167,6 @@ export class EpochRecovery {
     offline: ReadonlySet<NodeId>,
     memory: RecoveryMemory,
     restarts: Restarts,
-    trustedUntil: number,
   ) {
     const own = epochRecord(epochs, by);
     assert(own !== undefined, "the recovering epoch is in the chain");
@@ -183,7 +180,6 @@ export class EpochRecovery {
     this.offline = offline;
     this.memory = memory;
     this.restarts = restarts;
-    this.trustedUntil = trustedUntil;
     this.spareCandidates = nodesetOf(own.placement.table);
     this.epochs = epochs;
   }
@@ -440,8 +436,7 @@ export class EpochRecovery {
     const evidenceFrom = (node: NodeId): Evidence => {
       const response = responses.get(node);
       if (response === undefined || at >= response.omittedFrom) return "none";
-      const isProven = response.isProven || restarts.timeOf(node) <= this.trustedUntil;
-      return evidenceOf(!response.limbo, isProven);
+      return evidenceOf(!response.limbo, response.isProven);
     };
     const isAnyAwaited = (): boolean => {
       // The decision relies on the members that have been running the longest.

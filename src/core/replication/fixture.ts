@@ -104,8 +104,7 @@ export class Fixture {
   #staged = 0;
   #now = 0;
 
-  readonly effects: ReplicationEffects & { repairsByOffsets: boolean } = {
-    repairsByOffsets: true,
+  readonly effects: ReplicationEffects = {
     machineOf: (node) => node,
     send: (node, message) => this.#sent.push({ ...message, node }),
     canSend: (_, bytes) => bytes <= this.sendBufferRoom,

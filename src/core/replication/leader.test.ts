@@ -202,40 +202,6 @@ test("leader: a slow member gets one window of batches, and the rest after its u
   expect(node.replicator.windows.resentBytes).toBe(0);
 });
 
-/** Member 2 has missed offset 0, below feature level 6. */
-function withGap() {
-  const { node, produce, acknowledge } = leading({ laggingMs: 100, gapEpochMsMin: 100 });
-  node.effects.repairsByOffsets = false;
-  produce();
-  acknowledge(0, [0, 1]);
-  node.tick(100);
-  return { node, produce, acknowledge };
-}
-
-test("leader: a stalled member keeps the epoch of its gap open only for a while", () => {
-  const { node } = withGap();
-  node.tick(4999);
-  expect(node.proposals).toEqual([]);
-  node.tick(1);
-  expect(node.proposals).toMatchObject([{ kind: "soft-bump", end: 1 }]);
-});
-
-test.each([
-  ["commits", 2, 0],
-  ["stalls", 1, 20],
-])("leader: a gap ends the epoch once the last batch %s", (outcome, end, resentBytes) => {
-  const { node, produce, acknowledge } = withGap();
-  node.updateWindows();
-  produce();
-  node.tick(999);
-  expect(node.proposals).toEqual([]);
-  if (outcome === "commits") acknowledge(1, [0, 1]);
-  else node.tick(1);
-  expect(node.proposals).toMatchObject([{ kind: "soft-bump", end }]);
-  node.apply(epochsOf({ leader: 0, ends: [end] }));
-  expect(node.replicator.windows.resentBytes).toBe(resentBytes);
-});
-
 test("leader: each member that misses a committed batch lags until it acknowledges one", () => {
   const { node, produce, acknowledge } = leading({ laggingMs: 100 }, placementOf([[0, 2, 1]], 1));
   const leader = node.replicator.leaderOf(slot);
@@ -249,7 +215,7 @@ test("leader: each member that misses a committed batch lags until it acknowledg
 });
 
 test("leader: a gap in the previous epoch is reported, but does not end the current one", () => {
-  const { node, produce, acknowledge } = leading({ laggingMs: 100, gapEpochMsMin: 100 });
+  const { node, produce, acknowledge } = leading({ laggingMs: 100 });
   const reportGap = spyOn(node.effects, "reportGap");
   produce();
   acknowledge(0, [0, 1]);

@@ -75,8 +75,7 @@ interface Missed {
   /** A restart alone is not reported as a gap. */
   readonly isReported: boolean;
   readonly firstAt: number;
-  readonly lastAt: number;
-  /** The end of the member's send window at `lastAt`. */
+  /** The end of the member's send window at its latest miss. */
   readonly mark: number;
 }
 
@@ -99,13 +98,7 @@ export class Leader {
   /** Members too far behind to retain batches for. Any acknowledgment removes a member. */
   private lagging: readonly NodeId[] = noNodes;
   private readonly missed = new Map<NodeId, Missed>();
-  /** Below feature level 6, a member can repair what it missed or lost only after a bump. */
-  private hasLaggedMember = false;
-  private hasRestartedMember = false;
   private start: Offset;
-  private openedAt: number;
-  /** How long an epoch stays open although a member has a gap in it. */
-  private gapEpochMs: number;
   private epoch: LeaderEpoch;
   private placement: Placement;
   /** Whether `placement` has only this node. */
@@ -150,8 +143,6 @@ export class Leader {
     this.highWatermark = this.next;
     this.start = this.next;
     this.committedAt = now;
-    this.openedAt = now;
-    this.gapEpochMs = limits.gapEpochMsMin;
     this.releasedAt = now;
   }
 
@@ -321,13 +312,11 @@ export class Leader {
             effects.reportGap(this.slot, { node, from: oldest.base, epoch: oldest.epoch });
           if (oldest.epoch !== this.epoch) continue;
           const { from = oldest.base, to = 0, firstAt = now } = this.missed.get(node) ?? {};
-          this.hasLaggedMember = !effects.repairsByOffsets;
           this.missed.set(node, {
             from,
             to: offset(Math.max(to, oldest.end)),
             isReported: true,
             firstAt,
-            lastAt: now,
             mark: this.windows.lastMarkOf(node),
           });
         }
@@ -405,10 +394,9 @@ export class Leader {
   /** False if a tick at `now` would have no effect, because every batch in flight is recent. */
   isDue(now: number): boolean {
     const { probeMs, laggingMs, leaderResignAfterMs } = this.limits;
-    if (this.hasRestartedMember) return true;
     if (!this.isAppending || this.isReleaseUrgent || this.lagging.length > 0) return true;
     const waitedMs = now - (this.window[0]?.firstSentAt ?? now);
-    return waitedMs >= Math.min(probeMs, laggingMs, leaderResignAfterMs) || this.hasLaggedMember;
+    return waitedMs >= Math.min(probeMs, laggingMs, leaderResignAfterMs);
   }
 
   tick(now: number, effects: ReplicationEffects, heldBytesMax = Infinity): void {
@@ -417,9 +405,6 @@ export class Leader {
       this.propose(now, effects);
     this.evict(now, effects, heldBytesMax);
     this.resend(now, effects);
-    if (effects.repairsByOffsets) [this.hasLaggedMember, this.hasRestartedMember] = [false, false];
-    for (const [node, { mark }] of this.hasLaggedMember ? this.missed : [])
-      this.windows.probe(node, this.slot, mark, now, effects);
     if (this.isReleaseUrgent && now - this.releasedAt >= this.limits.highWatermarkDelayMs)
       this.release(now, effects);
   }
@@ -456,8 +441,7 @@ export class Leader {
 
   /** Whether ticks have no effect until the next input. */
   get isIdle(): boolean {
-    if (this.isReleaseUrgent || this.hasRestartedMember) return false;
-    return this.window.length === 0 && !this.hasLaggedMember && this.isAppending;
+    return !this.isReleaseUrgent && this.window.length === 0 && this.isAppending;
   }
 
   /** Whether commits have stalled for so long that another replica should try to lead. */
@@ -500,35 +484,6 @@ export class Leader {
 
   private transferMs(bytes: number): number {
     return this.isSoleReplica ? 0 : Math.floor(bytes / transferBytesPerMs);
-  }
-
-  /**
-   * Whether an online member has missed batches, and the feature level requires a bump for their repair.
-   * A gap counts once it is recorded: if the controller has failed too, a bump would stop all writes.
-   *
-   * A slow member first gets time to store what it was sent. The next epoch would fence those batches
-   * off, and repair would pull them again.
-   */
-  hasGap(now: number, offline: ReadonlySet<NodeId>, effects: ReplicationEffects): boolean {
-    if (!this.isAppending || effects.repairsByOffsets) return false;
-    if (this.hasRestartedMember) return true;
-    const isDue = now - this.openedAt >= this.gapEpochMs;
-    const { gapRecoveredMs } = this.limits;
-    for (const [node, { firstAt, lastAt, mark }] of this.missed) {
-      if (offline.has(node) || !effects.isGapRecorded(this.slot, node)) continue;
-      if (this.windows.isPending(node, mark) && now - firstAt < gapRecoveredMs) continue;
-      if (isDue || now - lastAt >= gapRecoveredMs) return true;
-    }
-    return false;
-  }
-
-  closeGap(now: number, effects: ReplicationEffects): void {
-    const { gapEpochMsMin, gapEpochMsMax } = this.limits;
-    const gapAt = Math.min(...this.missed.values().map(({ firstAt }) => firstAt));
-    if (gapAt - this.openedAt >= 2 * this.gapEpochMs) this.gapEpochMs = gapEpochMsMin;
-    else if (now - this.openedAt >= this.gapEpochMs)
-      this.gapEpochMs = Math.min(2 * this.gapEpochMs, gapEpochMsMax);
-    this.freeze(now, effects, this.limits.leaderResignAfterMs);
   }
 
   release(now: number, effects: ReplicationEffects): void {
@@ -614,10 +569,7 @@ export class Leader {
     this.isSoleReplica = isSoleMember(next.placement.table, this.node);
     this.state = "open";
     this.missed.clear();
-    this.hasLaggedMember = false;
-    this.hasRestartedMember = false;
     this.start = this.highWatermark;
-    this.openedAt = now;
     this.committedAt = now;
     this.releasedHighWatermark = -1;
     for (const entry of this.uncommitted()) {
@@ -650,16 +602,13 @@ export class Leader {
 
   /**
    * The node may run on an earlier copy of its disk. Call with `discardAcks`, after which only its new
-   * process commits batches. Returns whether a tick has to bump the epoch.
+   * process commits batches.
    */
-  onRestart(node: NodeId, effects: ReplicationEffects): boolean {
+  onRestart(node: NodeId): void {
     const { start: from, highWatermark: to } = this;
-    if (to === from || !hasMember(this.placement.table, node)) return false;
+    if (to === from || !hasMember(this.placement.table, node)) return;
     const isReported = this.missed.get(node)?.isReported ?? false;
-    const never = { firstAt: -Infinity, lastAt: -Infinity, mark: unsent };
-    this.missed.set(node, { from, to, isReported, ...never });
-    this.hasRestartedMember = !effects.repairsByOffsets;
-    return this.hasRestartedMember;
+    this.missed.set(node, { from, to, isReported, firstAt: -Infinity, mark: unsent });
   }
 
   /** The message must be from the member's current incarnation; see `catch_up.ts`. */

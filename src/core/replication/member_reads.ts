@@ -164,8 +164,6 @@ export class MemberReads {
       const { slot, epoch, from, to } = pending.message;
       if (this.member.epochsOf(slot) === undefined) return; // The replica was removed during the read.
       if (digest === null) return;
-      // Release 0.5.0 would give up on the omitted batches, although the error may pass.
-      if (hasReadError && !effects.repairsByOffsets) return;
       const result = {
         limbo: !isConclusive || pending.isInLimbo,
         isProven: pending.isProven,

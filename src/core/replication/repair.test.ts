@@ -472,17 +472,11 @@ test("repair: large gaps do not all stay open until the last one closes", () => 
   expect(Math.min(...seconds)).toBeLessThan(0.3 * Math.max(...seconds));
 });
 
-test.each([
-  [true, [3]],
-  [false, [1, 2, 3]],
-])("repair: a window spans epochs if the feature level allows it (%p)", (isAllowed, ends) => {
+test("repair: a window spans epochs", () => {
   const node = new Fixture(epochsOf({ ends: [1, 2, 3] }));
-  node.effects.repairsByOffsets = isAllowed;
   node.tick();
-  for (const to of ends) {
-    expect(node.reads).toMatchObject([{ to }]);
-    node.finishDigest(digestOf(...[0, 1, 2].slice(node.reads[0]?.from, to)));
-  }
+  expect(node.reads).toMatchObject([{ to: 3 }]);
+  node.finishDigest(digestOf(0, 1, 2));
   expect(node.pendingCount).toBe(0);
 });
 

@@ -226,7 +226,7 @@ export class Repair {
         this.running.delete(task);
         return this.schedule(task, true);
       }
-      task.openWindow(this.now, this.limits.repairOffsetsMax, effects.repairsByOffsets);
+      task.openWindow(this.now, this.limits.repairOffsetsMax);
       this.unread.add(task);
     }
     const { window } = task;

@@ -92,16 +92,12 @@ test.each([10, 5])(
   },
 );
 
-test.each([true, false])(
-  "repair: a digest with a read error needs the feature level (%p)",
-  (hasLevel) => {
-    const node = new Fixture(sealed);
-    node.effects.repairsByOffsets = hasLevel;
-    node.receive(1, { ...listing(), kind: "digest-request", shift: 0 });
-    node.finishDigest(digestOf(0), false, true);
-    expect(node.takeSent()).toMatchObject(hasLevel ? [{ limbo: true, hasReadError: true }] : []);
-  },
-);
+test("repair: a digest reports a read error, and proves no absence", () => {
+  const node = new Fixture(sealed);
+  node.receive(1, { ...listing(), kind: "digest-request", shift: 0 });
+  node.finishDigest(digestOf(0), false, true);
+  expect(node.takeSent()).toMatchObject([{ limbo: true, hasReadError: true }]);
+});
 
 test("repair: sixteen partitions with gaps are pulled at once, and compared four at a time", () => {
   const node = new Fixture(null);

@@ -178,8 +178,8 @@ export class RepairTask {
     return this.moving.next(now) === undefined ? null : "moving";
   }
 
-  /** Requires a `nextBacklog`. A peer of release 0.5.0 serves no window that `spansEpochs`. */
-  openWindow(now: number, offsetsMax: number, spansEpochs: boolean): void {
+  /** Requires a `nextBacklog`. */
+  openWindow(now: number, offsetsMax: number): void {
     const backlog = this[this.nextBacklog(now) ?? "own"];
     const interval = backlog.next(now);
     assert(interval !== undefined && interval.to <= this.plannedTo, "committed offsets can run");
@@ -189,12 +189,7 @@ export class RepairTask {
     const first = epochContaining(this.epochs, from);
     // The batches of a digest's entry must all have the same replicas.
     const sparesFrom = range.placement.spares?.from ?? 0;
-    const to = Math.min(
-      limit,
-      from + offsetsMax,
-      sparesFrom > from ? sparesFrom : Infinity,
-      spansEpochs ? Infinity : endOf(first),
-    );
+    const to = Math.min(limit, from + offsetsMax, sparesFrom > from ? sparesFrom : Infinity);
     const epoch = epochContaining(this.epochs, to - 1)?.epoch;
     assert(first !== undefined && epoch !== undefined, "a retained offset has an epoch");
     const target = backlog === this.own ? null : targetOf(this.epochs, range);

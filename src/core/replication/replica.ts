@@ -59,8 +59,6 @@ export class Replica {
   /** The highest epoch that this process has led, and recovered. Neither is repeated. */
   ledEpoch = 0;
   recoveredEpoch = 0;
-  /** Later epochs began after the last restart of any node. */
-  restartEpoch = 0;
 
   constructor(slot: Slot) {
     this.slot = slot;

@@ -83,7 +83,6 @@ class Cluster {
       truncate: (...orphans) => store.drop(...orphans),
       trim: (...trimmed) => store.trim(...trimmed),
       propose: (proposal) => this.proposals.push(proposal),
-      repairsByOffsets: true,
       reportGap: () => {},
       isGapRecorded: () => true,
       splitBatches: (_, run) => [run],

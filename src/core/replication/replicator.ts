@@ -57,8 +57,6 @@ export interface NodeRecord {
 
 export type ProduceResult = "accepted" | "no-quorum" | "not-leader";
 
-/** Limits epoch bumps per tick: a returning node has a gap in most of its partitions. */
-const gapsPerTick = 16;
 /**
  * Limits recovery retries per tick. When a node with thousands of partitions fails, unlimited
  * retries would keep the members from responding to the first requests.
@@ -204,7 +202,7 @@ export class Replicator {
   }
 
   /** Call when any node registers or changes state. */
-  applyNode(record: NodeRecord, effects: ReplicationEffects, isSnapshot = false): void {
+  applyNode(record: NodeRecord, effects: ReplicationEffects): void {
     const { node, incarnation, isLimbo, state } = record;
     const before = this.incarnations.get(node);
     this.incarnations.set(node, incarnation);
@@ -227,10 +225,7 @@ export class Replicator {
     if (before === undefined || before === incarnation) return;
     for (const replica of this.member.replicas) {
       replica?.leader?.discardAcks(node);
-      if (!hasRestarted || replica?.epochs === undefined) continue;
-      // A metadata snapshot lists the nodes first, and so may have later epochs from before the restart.
-      replica.restartEpoch = isSnapshot ? Infinity : replica.epochs.current;
-      if (replica.leader?.onRestart(node, effects) === true) this.markBusy(replica);
+      if (hasRestarted) replica?.leader?.onRestart(node);
     }
     for (const recovery of this.recoveries.values()) recovery.discardResponses(node, effects);
   }
@@ -240,8 +235,6 @@ export class Replicator {
   }
 
   applyEpochs(slot: Slot, epochs: PartitionEpochs, effects: ReplicationEffects): void {
-    if (this.member.epochsOf(slot) === undefined)
-      this.member.replicaOf(slot).restartEpoch = Infinity;
     this.member.applyEpochs(slot, epochs, effects);
     this.repair.applyEpochs(slot, epochs);
     const { reassignment, placement } = epochs;
@@ -250,7 +243,6 @@ export class Replicator {
       this.reassigning.add(slot);
     else this.reassigning.delete(slot);
     const replica = this.member.replicaOf(slot);
-    replica.restartEpoch = Math.min(replica.restartEpoch, epochs.current);
     const { leader } = replica;
     this.markBusy(replica);
     if (leader !== undefined && !leader.applyEpochs(epochs, this.now, effects)) {
@@ -326,7 +318,6 @@ export class Replicator {
       const target = unsealedEpoch(epochs);
       assert(target !== undefined, "a recovering epoch has an unsealed predecessor");
       replica.recoveredEpoch = current.epoch;
-      const distrustMs = target.epoch > replica.restartEpoch ? 0 : this.limits.restartWaitMs;
       const recovery = new EpochRecovery(
         slot,
         current.epoch,
@@ -336,7 +327,6 @@ export class Replicator {
         this.offline,
         this.recoveryMemory,
         this.restarts,
-        effects.repairsByOffsets ? -Infinity : this.now - distrustMs,
       );
       this.recoveries.set(slot, recovery);
       recovery.tick(this.now, effects);
@@ -477,7 +467,6 @@ export class Replicator {
   private tickLeaders(lastTick: number, effects: ReplicationEffects, heldBytesMax: number): void {
     const { now, busy } = this;
     const heldFraction = this.heldFraction(heldBytesMax);
-    let gaps = 0;
     this.busy = [];
     for (const slot of busy) {
       const replica = this.member.replicas[slot];
@@ -489,10 +478,6 @@ export class Replicator {
       this.markBusy(replica);
       if (!leader.isDue(now) && replica.parked === null && heldFraction === Infinity) continue;
       leader.tick(now, effects, heldFraction);
-      if (gaps < gapsPerTick && leader.hasGap(now, this.offline, effects)) {
-        gaps += 1;
-        leader.closeGap(now, effects);
-      }
       this.appendParked(replica, effects);
       this.assertInvariants(slot);
       const wasOffline = leader.isQuorumOffline(lastTick);

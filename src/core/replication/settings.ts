@@ -11,8 +11,7 @@ export interface ReplicationLimits {
   readonly sendWindowBytes: number;
   readonly laggingBytesMax: number;
   readonly laggingMs: number;
-  readonly gapEpochMsMin: number;
-  readonly gapEpochMsMax: number;
+  readonly bumpRequestIntervalMs: number;
   readonly gapRecoveredMs: number;
   readonly resendMs: number;
   readonly probeMs: number;
@@ -44,8 +43,7 @@ export const replicationLimits: ReplicationLimits = {
   // A smaller limit would make a follower lag that is only working through a full window.
   laggingBytesMax: limits.replicationBytesMax,
   laggingMs: limits.laggingMs,
-  gapEpochMsMin: limits.gapEpochMsMin,
-  gapEpochMsMax: limits.gapEpochMsMax,
+  bumpRequestIntervalMs: limits.bumpRequestIntervalMs,
   gapRecoveredMs: limits.gapRecoveredMs,
   resendMs: limits.resendMs,
   probeMs: limits.probeMs,

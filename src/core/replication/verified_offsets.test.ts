@@ -63,7 +63,7 @@ test.each([
 
 test("verified offsets: a leader reports nothing past a missed batch, or after a restart", () => {
   const node = new Fixture(epochsOf({ leader: 0 }), {
-    gapEpochMsMin: 60_000,
+    bumpRequestIntervalMs: 60_000,
     gapRecoveredMs: 60_000,
   });
   const commit = (base: number, members: readonly number[]) => {

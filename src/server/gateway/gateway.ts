@@ -11,7 +11,7 @@ import { type Budgets, ownerOf, storedRecordsBytesMaxOf } from "../../limits/mem
 import type { SocketTable } from "../runtime/socket_table.ts";
 import type { Caller } from "../../contracts/host/node_contract.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
-import { type Authorizer, sharedLeaseLevel, type Topic } from "../../core/metadata/metadata.ts";
+import { type Authorizer, type Topic } from "../../core/metadata/metadata.ts";
 import type { Host } from "../host/host.ts";
 import type { AuditLog } from "../access/audit_log.ts";
 import { isResponseWithheld } from "../access/auth/identity.ts";
@@ -64,8 +64,6 @@ export class Gateway {
   readonly nodeId: NodeId;
   /** Undefined until `__consumer_offsets` exists. */
   readonly coordinatorOf: (group: string) => { node: NodeId; epoch: number } | undefined;
-  /** Whether a group's HTTP member runs on its coordinator. */
-  readonly sharesLeases: () => boolean;
   /** Whether the cluster has a password for the principal. */
   readonly isStoredUser: (principal: string) => boolean;
   readonly audit: AuditLog;
@@ -112,7 +110,6 @@ export class Gateway {
         ? undefined
         : { node: image.leaderOf(slot), epoch: image.epochOf(slot) };
     };
-    this.sharesLeases = () => image.featureLevel >= sharedLeaseLevel;
     this.isStoredUser = (principal) =>
       image.users.get(principal.replace(/^User:/, "")) !== undefined;
     this.audit = host.audit;

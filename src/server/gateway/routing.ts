@@ -3,7 +3,7 @@
 import { assert } from "../../base/assert.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import type { NodeId, Slot } from "../../base/ids.ts";
-import { type ClusterImage, sharedLeaseLevel, type Topic } from "../../core/metadata/metadata.ts";
+import { type ClusterImage, type Topic } from "../../core/metadata/metadata.ts";
 import type { RequestBody, RequestName, ResponseBody } from "../requests/request.ts";
 
 /** Used only to choose a node. Nothing read from it is returned to a client. */
@@ -179,10 +179,7 @@ export const routes: { readonly [N in RequestName]?: Route<N> } = {
     entries: ({ responses }) => partitionsIn(responses),
   },
   LeasePartitions: {
-    split: (topology, body) =>
-      topology.image.featureLevel >= sharedLeaseLevel
-        ? toCoordinator(topology, body.groupId, body)
-        : [[topology.self, body]],
+    split: (topology, body) => toCoordinator(topology, body.groupId, body),
     entries: (response) => [response],
   },
   AlterShareGroupOffsets: byGroupId(),

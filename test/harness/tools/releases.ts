@@ -12,7 +12,7 @@ export function buildRelease(commit: string): string {
   });
 }
 
-export const previousRelease = { version: "0.5.0", commit: "00bb00da", featureLevel: 5 };
+export const previousRelease = { version: "0.6.0", commit: "e7aff121", featureLevel: 6 };
 
 /** PYRALOG_PREVIOUS_BIN saves the build. */
 export function previousExecutable(): string {

@@ -1,5 +1,4 @@
-// Startup, shutdown and startup errors of the server process. XXX, and
-// the sources otherwise.
+// Startup, shutdown and startup errors of the server process.
 
 import { afterAll, expect, test } from "bun:test";
 import { existsSync, mkdirSync, writeFileSync } from "node:fs";

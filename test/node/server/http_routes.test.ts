@@ -326,20 +326,3 @@ test("http: a reset does not look up its topic for each partition", async () => 
   expect(await response.json()).toMatchObject({ lag: 0 });
   expect(lookups.mock.calls.length).toBeLessThan(10);
 });
-
-test("http: a lease from before an upgrade is finalized can be acknowledged, also afterward", async () => {
-  const poll = async () => {
-    const response = await post("/v1/groups/old/poll", {
-      topic: "wide",
-      maxRecords: 1,
-      waitMs: 20_000,
-    });
-    return (await response.json()) as { lease: string; records: object[] };
-  };
-  const ack = async (lease: string) => (await post("/v1/groups/old/ack", { lease })).status;
-  using level = spyOn(gateway, "sharesLeases").mockReturnValue(false);
-  expect(await ack((await poll()).lease)).toBe(204);
-  const { lease, records } = await poll();
-  level.mockReturnValue(true);
-  expect([records, await ack(lease)]).toMatchObject([[{ offset: 1 }], 204]);
-});

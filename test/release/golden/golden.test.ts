@@ -1,7 +1,7 @@
 // Opens the data directories and the bucket that each release has written (see record.ts). A failure
 // means that users cannot upgrade: fix the code, and leave the files as they are.
 //
-// VERSION-finalized.tar.zst is the cluster of an older release after 0.5.0 has finalized it, so its logs
+// VERSION-finalized.tar.zst is the cluster of an older release after 0.6.0 has finalized it, so its logs
 // still have that release's records.
 
 import { afterAll, expect, test } from "bun:test";
@@ -24,7 +24,7 @@ import {
   user,
 } from "./golden_cluster.ts";
 
-const tooOld = "0.4.0.tar.zst";
+const tooOld = "0.5.0.tar.zst";
 const archives = readdirSync(import.meta.dir).filter(
   (name) => name.endsWith(".tar.zst") && name !== tooOld,
 );
@@ -37,6 +37,13 @@ async function unpack(archive: string, ...members: string[]): Promise<[string, E
   const tar = Bun.zstdDecompressSync(readFileSync(join(import.meta.dir, archive)));
   await Bun.$`tar -x -C ${folder} ${members} < ${tar}`;
   return [folder, await Bun.file(join(folder, "expected.json")).json()];
+}
+
+function hashFiles(folder: string): Record<string, bigint | number> {
+  const paths = [...new Bun.Glob("**").scanSync(folder)];
+  return Object.fromEntries(
+    paths.map((path) => [path, Bun.hash(readFileSync(join(folder, path)))]),
+  );
 }
 
 async function expectOpenTransactionToCommit(cluster: GoldenCluster): Promise<void> {
@@ -114,9 +121,10 @@ test("golden: `bun run golden` has been run for this version", () => {
 });
 
 test.each([1, 3])(
-  "golden: node %d of 0.4.0 exits, and names the version that upgrades it",
+  "golden: node %d of 0.5.0 exits with its disk unchanged, and names the version that upgrades it",
   async (id) => {
     const [folder] = await unpack(tooOld, `./node-${id}`, "./expected.json");
+    const before = hashFiles(folder);
     const settings = [
       `node_id=${id}`,
       `data_dir=${folder}/node-${id}`,
@@ -124,7 +132,8 @@ test.each([1, 3])(
       "http_addr=127.0.0.1:0",
     ];
     const { code, err } = await cli(settings.flatMap((each) => ["--set", `server.${each}`]));
-    expect(err).toMatch(/data directory has feature level 4.* run version 0\.5\.0/);
+    expect(err).toMatch(/data directory has feature level 5.* run version 0\.6\.0/);
+    expect(hashFiles(folder)).toEqual(before);
     expect(code).toBe(2);
   },
 );

@@ -177,7 +177,7 @@ class Loads {
 
   expectLoaded(slot: number): void {
     const expected = this.stateAt(this.#limit);
-    const state = this.tables.get(slot)?.snapshot(true);
+    const state = this.tables.get(slot)?.snapshot();
     // After a gap, a flag in the header announces a trailer with the skipped offsets.
     expected[2] = Number(this.gap >= 0);
     expect(state?.subarray(0, this.gap >= 0 ? -16 : undefined)).toEqual(expected);

@@ -4,7 +4,6 @@ import { describe, expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { offset as offsetOf, slot } from "../../../src/base/ids.ts";
 import { copysetStrategies } from "../../../src/contracts/log/copyset.ts";
-import { trimSnapshotLevel } from "../../../src/core/metadata/metadata.ts";
 import { HeaderReplay } from "../../../src/core/partition/producers/header_replay.ts";
 import { ProducerTable } from "../../../src/core/partition/producers/producers.ts";
 import {
@@ -164,13 +163,6 @@ describe("trim barrier", () => {
     expect(state()).toEqual({ logStart: 3, hasGivenUp: true });
   });
 
-  test("sends a snapshot without waiting for it until the upgrade is finalized", () => {
-    const { leader, state, snapshots } = start({ featureLevel: trimSnapshotLevel - 1 });
-    trims.DeleteRecords(leader, 3);
-    expect(state()).toEqual({ logStart: 3, hasGivenUp: true });
-    expect(snapshots()).toEqual([3, 3]);
-  });
-
   test("still stores a snapshot whose last batch commits after the timeout", () => {
     const node = withOldSnapshot();
     node.autoSync = false;
@@ -221,18 +213,6 @@ test("producer state: a marker after skipped offsets makes the next transaction 
   table.markSkipped(5, 100);
   expect(table.validate(7, 1, 3, 1, true).kind).toBe("append");
   table.recordMarker({ ...marker, producerEpoch: 2 }, 5, 200, 200);
-  const loaded = ProducerTable.fromSnapshot(table.snapshot(true), 6);
-  expect(loaded?.validate(7, 2, 1, 1, true).kind).toBe("out-of-order");
-});
-
-test("producer state: a snapshot for an older version enforces no sequence from before skipped offsets", () => {
-  const table = new ProducerTable();
-  table.recordBatch(7, 0, 0, 1, 0, 0, 0);
-  table.recordBatch(8, 0, 0, 1, 5, 0, 0);
-  table.markSkipped(5, 0);
   const loaded = ProducerTable.fromSnapshot(table.snapshot(), 6);
-  expect([7, 8].map((id) => loaded?.validate(id, 0, 3, 1).kind)).toEqual([
-    "append",
-    "out-of-order",
-  ]);
+  expect(loaded?.validate(7, 2, 1, 1, true).kind).toBe("out-of-order");
 });

@@ -91,16 +91,10 @@ test("a restored follower closes a gap again, and nothing before it is compared"
   expect(stored(2)).toEqual([...all, 5, 6]);
 });
 
-test.each([
-  [5, 1],
-  [6, 1],
-  [6, 2],
-])(
-  "a restored and a lagging follower do not end the epoch below its commits (level %d, %d starts)",
-  (featureLevel, starts) => {
-    const { cluster, slot, restore, snapshot, produce, stored } = start([1, 2, 3], {
-      featureLevel,
-    });
+test.each([1, 2])(
+  "a restored and a lagging follower do not end the epoch below its commits (%d starts)",
+  (starts) => {
+    const { cluster, slot, restore, snapshot, produce, stored } = start([1, 2, 3]);
     const old = snapshot(2);
     cluster.partition(1, 3);
     for (const sequence of [5, 6]) expect(produce(sequence)?.errorCode).toBe(0);

@@ -48,14 +48,10 @@ test("send windows: a follower whose ring is full gets every batch once", () => 
   expect(peers.used).toBe(0);
 });
 
-test.each([
-  [8 * 1024, 5],
-  [8 * 1024, 6],
-  [1 << 20, 6],
-])(
-  "send windows: a disk that stalls for 2 s causes no batch to be sent twice (ring of %d bytes, level %d)",
-  (ringBytes, featureLevel) => {
-    const cluster = new ScriptedCluster(3, { ringBytes, featureLevel });
+test.each([8 * 1024, 1 << 20])(
+  "send windows: a disk that stalls for 2 s causes no batch to be sent twice (ring of %d bytes)",
+  (ringBytes) => {
+    const cluster = new ScriptedCluster(3, { ringBytes });
     createTopic(cluster.node(1), "t", 1);
     const slot = cluster.image.topicByName("t")?.slotOf(0) ?? (-1 as Slot);
     const leader = cluster.node(cluster.image.leaderOf(slot));

@@ -5,7 +5,7 @@
 import { copysetAt } from "../../../src/contracts/log/copyset.ts";
 import { type RecordedGap, epochContaining } from "../../../src/contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../src/base/ids.ts";
-import { catchUpLevel, isCaughtUp } from "../../../src/core/metadata/metadata.ts";
+import { isCaughtUp } from "../../../src/core/metadata/metadata.ts";
 import { placementsHash } from "../../../src/core/replication/verified_offsets.ts";
 import type { Cluster } from "../cluster.ts";
 import type { Scenario } from "../scenario.ts";
@@ -140,7 +140,7 @@ function watchProofs(scenario: Scenario): () => void {
     for (const { node, incarnation, bootId } of image.nodes()) {
       const before = incarnations.get(node) ?? incarnation;
       incarnations.set(node, incarnation);
-      if (before === incarnation || image.featureLevel < catchUpLevel) continue;
+      if (before === incarnation) continue;
       for (const topic of image.topics())
         for (const slot of topic.partitionSlots())
           owed.add({ node, bootId, slot, topic, to: committedTo(slot) });

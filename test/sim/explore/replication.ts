@@ -177,7 +177,7 @@ export class Explorer {
     recorder.step(input, { syncsAtOnce: machine.node !== follower, hasTicks });
     machine.isProven = machine.replicator.catchUp.isProven(slot);
     machine.hasClosedGap =
-      machine.gap !== null && machine.replicator.catchUp.hasClosed(slot, machine.gap, recorder);
+      machine.gap !== null && machine.replicator.catchUp.hasClosed(slot, machine.gap);
     const sent = this.#outputs.bitsOf(recorder.outputs);
     const text = textOf(machine, (value) => this.#shared.get(value) ?? acksText(value));
     return { machine: this.#machines.idOf(text, () => machine), sent };

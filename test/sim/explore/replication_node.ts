@@ -96,7 +96,6 @@ export class Machine {
 
 /** Performs one step and records its outputs. Reads and messages to itself complete within it. */
 export class Recorder implements ReplicationEffects {
-  readonly repairsByOffsets = true;
   readonly outputs: Output[] = [];
   readonly #machine: Machine;
   readonly #later: (() => void)[] = [];

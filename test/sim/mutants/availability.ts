@@ -65,13 +65,6 @@ export const availabilityBugs: readonly ScriptedBug[] = [
     violation: /hidden although it serves/,
   },
   {
-    name: "bump-without-controller",
-    description: "a leader stops for a bump because of a member that failed with the controller",
-    edits: [["src/core/replication/leader.ts", " || !effects.isGapRecorded(this.slot, node)", ""]],
-    test: [tests, "keeps serving without a controller"],
-    violation: /writes stopped/,
-  },
-  {
     name: "resigning-leaders-not-reported",
     description: "a partition counts as available while its leaders resign one after another",
     edits: [[availability, "count >= repeatedFailoversMin", "false"]],

@@ -8,7 +8,13 @@ export const diskMistakeBugs: readonly PlantedBug[] = [
   {
     name: "restarted-replica-ends-epoch",
     description: "a recovery trusts the absences of a node that has just restarted",
-    edits: [["src/core/replication/epoch_recovery.ts", "response.isProven ||", "true ||"]],
+    edits: [
+      [
+        "src/core/replication/epoch_recovery.ts",
+        "!response.limbo, response.isProven",
+        "!response.limbo, true",
+      ],
+    ],
     violation: /replica-conflict|changed from|were lost|fell/,
     overrides: { ...small, diskMistakes: "restoreAfterPowerCut", replicationFactor: 2 },
   },
@@ -25,7 +31,7 @@ export const diskMistakeBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/replication/leader.ts",
-        "this.missed.set(node, { from, to, isReported, ...never });",
+        "this.missed.set(node, { from, to, isReported, firstAt: -Infinity, mark: unsent });",
         "",
       ],
     ],

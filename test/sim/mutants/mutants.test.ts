@@ -75,7 +75,8 @@ for (const [command, violation, names] of exploredBugs)
 test("[long] replication simulator: a failing run is shrunk, saved and replayed", async () => {
   const directory = scratchDir("shrink");
   const file = join(directory, "run.json");
-  const sim = (...args: string[]) => runWithBug("gap-stays-open", ["test/sim/main.ts", ...args]);
+  const sim = (...args: string[]) =>
+    runWithBug("limbo-waits-for-a-write", ["test/sim/main.ts", ...args]);
   try {
     const failed = await sim("--of", "replication", "--shrink", file);
     expect(failed.stderr).toMatch(/reproduce: bun run sim --of replication --seed \d+/);

@@ -46,11 +46,7 @@ export const operationsBugs: readonly PlantedBug[] = [
         "task.own.isPending() || this.isSuspect(task)",
         "this.isSuspect(task)",
       ],
-      [
-        "src/core/replication/catch_up.ts",
-        "effects.repairsByOffsets && !this.isProven(slot)",
-        "false",
-      ],
+      ["src/core/replication/catch_up.ts", "if (!this.isProven(slot)) return false;", ""],
     ],
     violation: /but rejoined/,
     overrides: { ...crashes, diskMsMax: 40 },

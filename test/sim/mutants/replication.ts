@@ -640,14 +640,6 @@ export const replicationBugs: readonly PlantedBug[] = [
     violation: /I14|I20/,
   },
   {
-    name: "gap-stays-open",
-    description: "an epoch with a lagging replica stays open, so the gap is never repaired",
-    edits: [
-      ["src/core/replication/replicator.ts", "leader.hasGap(now, this.offline, effects)", "false"],
-    ],
-    violation: /I20/,
-  },
-  {
     name: "limbo-waits-for-a-write",
     description: "a replaced disk gets the open epoch's batches only after the next write",
     edits: [
@@ -705,19 +697,10 @@ export const scriptedReplicationBugs: readonly ScriptedBug[] = [
     violation: /error: expect\(received\)/,
   },
   {
-    name: "bump-during-stall",
-    description: "a leader ends the epoch while a stalled member still has its batches to store",
-    edits: [
-      ["src/core/replication/leader.ts", "this.windows.isPending(node, mark) &&", "false &&"],
-    ],
-    test: ["test/sim/broker/send_windows.test.ts", "stalls for 2 s"],
-    violation: /error: the stall ends the epoch/,
-  },
-  {
-    name: "gap-bump-at-once",
-    description: "a leader closes a gap without waiting for its uncommitted batches",
+    name: "planned-bump-at-once",
+    description: "a leader changes its placement without waiting for its uncommitted batches",
     edits: [["src/core/replication/leader.ts", "canWait || batch === null", "batch === null"]],
-    test: ["src/core/replication/leader.test.ts", "a gap ends the epoch"],
+    test: ["src/core/replication/leader.test.ts", "a table that keeps its nodes"],
     violation: /error: expect\(received\)/,
   },
   {

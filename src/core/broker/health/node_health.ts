@@ -18,7 +18,6 @@ import {
   type LocalFaults,
   metadataWeightMaxOf,
   totalMetadataWeightOf,
-  catchUpLevel,
 } from "../../metadata/metadata.ts";
 import { type Availability, sampleMs, stallSamples } from "./availability.ts";
 import type { OversizedBatches } from "../oversized_batches.ts";
@@ -113,12 +112,7 @@ export class NodeHealth {
   }
 
   get #isCatchingUp(): boolean {
-    const { isr, replication } = this.#host.partitions;
-    if (this.#isLimbo || this.#isUnproven || isr.outOfSync.size > 0) return true;
-    if (this.#hasCaughtUp || this.#host.image.featureLevel >= catchUpLevel) return false;
-    if (replication === null || replication.catchUp.unproven.size === 0) return false;
-    // Below that level, the node can only give the leaders time for their bumps, and compare what follows.
-    return this.#repair.samples === 0 || replication.repair.backlog().ownPartitions > 0;
+    return this.#isLimbo || this.#isUnproven || this.#host.partitions.isr.outOfSync.size > 0;
   }
 
   repairProgress() {

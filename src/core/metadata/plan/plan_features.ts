@@ -1,8 +1,8 @@
 // The cluster's feature level selects the formats and messages that nodes may write (KIP-584, ADR 46).
 // A new executable writes nothing new until an operator raises the level, so it can be rolled back.
 //
-//   5   the formats and messages of release 0.5.0
 //   6   the formats and messages of release 0.6.0
+//   7   the formats and messages of release 0.7.0
 //
 // Invariants: the level never decreases, and every registered node supports it.
 
@@ -14,27 +14,20 @@ import { errorResult, type Plan, success } from "./plan_result.ts";
 /** The name of the level in ApiVersions and UpdateFeatures. */
 export const featureName = "pyralog.version";
 /** The highest feature level that this version can read and write. */
-export const featureLevelMax = 6;
+export const featureLevelMax = 7;
 /** The lowest level at which this version runs. */
-export const featureLevelMin = 5;
+export const featureLevelMin = 6;
 /**
  * A cluster that was finalized from an earlier level may still have that level's records in its journal.
  * Below this one, a prefix folds no epochs (ADR 43) and a reassignment moves no single ones (ADR 97).
  */
 export const epochRulesLevel = 3;
-/** From this level, a trim waits for a producer snapshot, which can name skipped offsets (ADR 14). */
-export const trimSnapshotLevel = 6;
-/** From this level, nodes send LeasePartitions to one HTTP member at the coordinator (ADR 53). */
-export const sharedLeaseLevel = 6;
-/** From this level, a fence starts an epoch in the partitions that get no other leader (ADR 68). */
+/** Below this level, a fence in the journal started no epoch in a partition without a new leader (ADR 68). */
 export const offlineEpochLevel = 6;
-
-/** From this level, repair works on offsets, and a restarted node proves its replicas (ADR 40). */
-export const catchUpLevel = 6;
 
 /** Says what to do about metadata below `featureLevelMin`. */
 export function describeOldLevel(level: number): string {
-  return `has feature level ${level}, but this version needs ${featureLevelMin}: run version 0.5.0 on every node, and then "pyralog cluster upgrade finalize"`;
+  return `has feature level ${level}, but this version needs ${featureLevelMin}: run version 0.6.0 on every node, and then "pyralog cluster upgrade finalize"`;
 }
 
 export function planFeatures(

@@ -22,7 +22,7 @@ import {
   validateEpochsLeft,
 } from "./plan_partitions.ts";
 import { type PlacementNode, storageNodes } from "../placement/node_roles.ts";
-import { catchUpLevel, featureLevelMax } from "./plan_features.ts";
+import { featureLevelMax } from "./plan_features.ts";
 import { formatAddress } from "../../../base/address.ts";
 import { rebalance } from "./assignment.ts";
 import { success, type Plan, errorResult } from "./plan_result.ts";
@@ -91,8 +91,7 @@ export function planRegister(
     logPosition: toLogPosition(command.logPosition),
     isLimbo,
     isSyncedDataIntact: lost === "unsynced",
-    isUnproven:
-      image.featureLevel >= catchUpLevel && image.nodeCount > 1 && image.nodeOf(node) !== undefined,
+    isUnproven: image.nodeCount > 1 && image.nodeOf(node) !== undefined,
   });
   for (const user of command.bootstrapUsers)
     if (image.users.get(user.name) === undefined) records.push({ kind: "user", ...user });

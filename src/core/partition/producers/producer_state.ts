@@ -29,7 +29,6 @@ import {
   producerSnapshotIntervalBytes,
   producerSnapshotIntervalRatio,
 } from "../../../limits/limits.ts";
-import { trimSnapshotLevel } from "../../metadata/metadata.ts";
 import type { Environment } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";
 import type { PeerChannel } from "../peers/peer_channel.ts";
@@ -313,7 +312,7 @@ export class ProducerStates implements PartitionFeature {
     const table = this.#tables.get(slot) ?? new ProducerTable();
     table.bytesSinceSnapshot = 0;
     const at = this.#logs.endOf(slot);
-    const state = table.snapshot(this.#env.image.featureLevel >= trimSnapshotLevel);
+    const state = table.snapshot();
     this.schedule.onSnapshot(slot, state.byteLength);
     const committed = (): void => then({ epoch: this.#logs.epochOf(slot), at, state });
     if (at === this.#logs.highWatermarkOf(slot)) committed();

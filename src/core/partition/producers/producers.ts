@@ -507,13 +507,9 @@ export class ProducerTable {
     return snapshotHeaderBytes + rowsBytes + (this.#transactions?.encodedBytes(this.count) ?? 0);
   }
 
-  /**
-   * Nodes below `trimSnapshotLevel` cannot read a snapshot that `includesSkipped`. For them, the affected
-   * producers have no batches instead, which also lets them continue at any sequence.
-   */
-  snapshot(includesSkipped = false): Uint8Array {
-    const state = this.#encode(includesSkipped);
-    if (this.#skipped === null || !includesSkipped) return state;
+  snapshot(): Uint8Array {
+    const state = this.#encode();
+    if (this.#skipped === null) return state;
     const bytes = new Uint8Array(state.byteLength + skippedBytes);
     const view = new DataView(bytes.buffer);
     bytes.set(state);
@@ -523,7 +519,7 @@ export class ProducerTable {
     return bytes;
   }
 
-  #encode(includesSkipped: boolean): Uint8Array {
+  #encode(): Uint8Array {
     const rows = this.#rows;
     const bytes = new Uint8Array(this.snapshotBytesMax);
     const view = new DataView(bytes.buffer);
@@ -537,7 +533,7 @@ export class ProducerTable {
     const markers: number[] = [];
     for (let position = 0; position < rows.count - this.#keyed.size; position += 1) {
       const row = rows.rowAt(position);
-      at = this.#writeProducer(view, at, row, includesSkipped || !this.#mayLackBatches(row));
+      at = this.#writeProducer(view, at, row);
       if ((rows.narrow(row, Narrow.flags) & Flag.hasMarker) === 0) continue;
       const coordinatorEpoch = rows.narrow(row, Narrow.coordinatorEpoch);
       markers.push(rows.wide(row, Wide.id), coordinatorEpoch, this.#markerTimestamp(row));
@@ -550,9 +546,9 @@ export class ProducerTable {
   }
 
   /** Returns the position after the producer. */
-  #writeProducer(view: DataView, start: number, row: number, includesBatches = true): number {
+  #writeProducer(view: DataView, start: number, row: number): number {
     const rows = this.#rows;
-    const newest = includesBatches ? rows.linkOf(row) : noCell;
+    const newest = rows.linkOf(row);
     let batchCount = 0;
     for (let batch = newest; batch !== noCell; batch = rows.linkOf(batch)) batchCount += 1;
     batchCount = Math.min(batchCount, batchesPerProducerMax);

@@ -8,7 +8,6 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { NodeId, Offset, Slot } from "../../../base/ids.ts";
 import { copysetAt } from "../../../contracts/log/copyset.ts";
 import { retryIntervalMs, trimSnapshotWaitMsMax } from "../../../limits/limits.ts";
-import { trimSnapshotLevel } from "../../metadata/metadata.ts";
 import type { DiskCredit } from "../disk_credit.ts";
 import { type Environment, isResponsive, logPartition } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";
@@ -98,10 +97,6 @@ export class TrimBarrier implements PartitionFeature {
       save.state = { kind: "loading" };
     if (save.state.kind !== "loading" || producers.isLoading(slot)) return;
     if (!producers.isLoaded(slot)) return this.#giveUp(slot, "producer state is not loaded");
-    if (this.#env.image.featureLevel < trimSnapshotLevel) {
-      producers.writeSnapshot(slot);
-      return this.#giveUp(slot, "the upgrade is not finalized");
-    }
     save.state = { kind: "committing" };
     producers.takeSnapshot(slot, (snapshot) => {
       if (this.#saves.get(slot) === save) this.#sync(slot, save, snapshot);

@@ -21,7 +21,7 @@ import {
 import { RecordFilter, releaseFilterBuffers } from "./record_filter.ts";
 
 const temporarySuffix = ".tmp";
-/** An empty file beside a chunk that has failed a read. 0.5.0 ignores it. */
+/** An empty file beside a chunk that has failed a read. */
 const markerSuffix = ".corrupt";
 
 interface Pass {

@@ -7,12 +7,10 @@ import { LeaseAction } from "../../../../proto/records/lease_partitions.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
 import { partitionsMax } from "../../../limits/limits.ts";
-import { isFenced } from "../../../client_membership/client_membership.ts";
 import type { RequestBody, ResponseBody } from "../../requests/request.ts";
 import { Problem, problemOf, problems, type Slug } from "../problems.ts";
 import { partitionOf, type Session } from "../session.ts";
-import { commitOffsets, fetchStableOffsets } from "./requests.ts";
-import { checkResult } from "../../../admin/admin.ts";
+import { fetchStableOffsets } from "./requests.ts";
 
 type Request = RequestBody<"LeasePartitions">;
 
@@ -23,9 +21,9 @@ const leaseSchema = Type.Object({
   group: Type.String(),
   topic: Type.String(),
   topicId: Type.String(),
+  /** A node of version 0.6.0 accepts no lease without it. */
   member: Type.Object({ id: Type.String(), epoch: natural }),
-  /** Absent if a node of version 0.5.0 granted the lease. */
-  token: Type.Optional(Type.String({ maxLength: 16 })),
+  token: Type.String({ maxLength: 16 }),
   /** Unix ms. */
   expiresAt: natural,
   /** The next offset of each leased partition. */
@@ -70,20 +68,9 @@ export async function acknowledge(session: Session, group: string, id: string): 
   );
   const partitions = Array.from(ends, ([partition, end]) => ({ partition, start: end, end }));
   if (partitions.length === 0) return;
-  if (lease.member.id === sharedMemberIdOf(topic)) {
-    const request = { action: LeaseAction.acknowledge, token: lease.token ?? "", partitions };
-    if ((await requestLease(session, group, topic, request)).isApplied) return;
-    throw expired(Date.now() >= lease.expiresAt ? timeoutReason : reassignedReason);
-  }
-  // Below `sharedLeaseLevel`, the member may run on any node, and learns of this from the offsets.
-  const open = await findUncommitted(session, group, topic, partitions);
-  if (open.length === 0) return;
-  if (Date.now() > lease.expiresAt) throw expired(timeoutReason);
-  const commits = open.map(({ partition, end }) => ({ partition, offset: end }));
-  const member = { id: lease.member.id, epoch: lease.member.epoch };
-  const errorCode = await commitOffsets(session, group, member, [[topic, commits]]);
-  if (isFenced(errorCode)) throw expired(reassignedReason);
-  checkResult(session, { errorCode }, `group ${group}`);
+  const request = { action: LeaseAction.acknowledge, token: lease.token, partitions };
+  if ((await requestLease(session, group, topic, request)).isApplied) return;
+  throw expired(Date.now() >= lease.expiresAt ? timeoutReason : reassignedReason);
 }
 
 /** The member ID of a topic's HTTP workers, in every group and on every coordinator. */

@@ -4,8 +4,6 @@
 // It runs on the group's coordinator and sends heartbeats and commits only to its own node, so it can
 // change nothing once the coordinator has moved. A lease is stored as the metadata of the partition's
 // committed offset. The next coordinator joins with the same member ID, and continues from there.
-//
-// Below `sharedLeaseLevel`, each node that gets polls runs a member with a random ID instead.
 
 import { checkResult } from "../../../admin/admin.ts";
 import { assert } from "../../../base/assert.ts";
@@ -22,6 +20,12 @@ import { currentTopic, sharedMemberIdOf } from "./lease.ts";
 import { commitOffsets, fetchStableOffsets } from "./requests.ts";
 
 type Ranges = RequestBody<"LeasePartitions">["partitions"];
+
+/** This node, and its leader epoch in the group's partition of `__consumer_offsets`. */
+interface Coordinator {
+  readonly node: NodeId;
+  readonly epoch: number;
+}
 
 interface Grant {
   readonly token: string;
@@ -61,8 +65,7 @@ export class LeaseMember implements Stream {
   #session: Session;
   readonly #group: string;
   readonly #topic: Topic;
-  /** This node, and its leader epoch. Undefined below `sharedLeaseLevel`. */
-  readonly #coordinator: { readonly node: NodeId; readonly epoch: number } | undefined;
+  readonly #coordinator: Coordinator;
   readonly #membership: Membership;
   readonly #onEnd: () => void;
   readonly #sweepTimer: Timer;
@@ -74,11 +77,17 @@ export class LeaseMember implements Stream {
   #heartbeatError: Problem | null = null;
 
   /** `onEnd` is called once the member sends no more heartbeats, so that its ID can be used again. */
-  constructor(session: Session, group: string, topic: Topic, isShared: boolean, onEnd: () => void) {
+  constructor(
+    session: Session,
+    group: string,
+    topic: Topic,
+    coordinator: Coordinator,
+    onEnd: () => void,
+  ) {
     this.#session = session;
     this.#group = group;
     this.#topic = topic;
-    this.#coordinator = isShared ? session.gateway.coordinatorOf(group) : undefined;
+    this.#coordinator = coordinator;
     this.#onEnd = onEnd;
     this.#membership = new Membership(
       { group, topics: [topic.name], rebalanceTimeoutMs: 2 * httpLeaseMsMax },
@@ -96,7 +105,7 @@ export class LeaseMember implements Stream {
         onLost: () => this.#partitions.clear(),
         onFailure: () => this.#stop("detached"),
       },
-      isShared ? sharedMemberIdOf(topic) : undefined,
+      sharedMemberIdOf(topic),
     );
     this.#sweepTimer = setTimeout(() => void this.#sweep(), sweepMs);
     session.gateway.addStream(session.owner, this, memberBytesOf(group, topic));
@@ -104,7 +113,7 @@ export class LeaseMember implements Stream {
 
   /** Leaves the group, unless there are leases that a successor can take over. */
   end(): void {
-    this.#stop(this.#coordinator !== undefined && this.#isInUse ? "detached" : "leaving");
+    this.#stop(this.#isInUse ? "detached" : "leaving");
   }
 
   /** See `LeaseAction` for this method and the next three. */
@@ -159,12 +168,9 @@ export class LeaseMember implements Stream {
 
   async #refresh(session: Session): Promise<void> {
     const topic = currentTopic(session, this.#topic);
-    // A shared member makes all commits itself. Otherwise, any node commits acknowledgments, and the
-    // coordinator can learn of a new partition before this node does.
-    const outdated = [...this.#partitions.keys()].filter((partition) =>
-      this.#coordinator === undefined
-        ? partition < topic.slots.length
-        : this.#partitions.get(partition)?.offset === null,
+    // The member makes all commits itself, so an offset that it knows is current.
+    const outdated = [...this.#partitions.keys()].filter(
+      (partition) => this.#partitions.get(partition)?.offset === null,
     );
     if (outdated.length === 0) return;
     const states = new Map(
@@ -211,7 +217,7 @@ export class LeaseMember implements Stream {
     const { id, epoch } = this.#membership;
     let errorCode: number = ErrorCode.UNKNOWN_SERVER_ERROR;
     try {
-      const member = { id, epoch, coordinator: this.#coordinator?.node };
+      const member = { id, epoch, coordinator: this.#coordinator.node };
       errorCode = await commitOffsets(session, this.#group, member, [
         [currentTopic(session, this.#topic), commits],
       ]);
@@ -259,7 +265,6 @@ export class LeaseMember implements Stream {
 
   /** Another node may have been the coordinator, even if this one is again. */
   get #isDeposed(): boolean {
-    if (this.#coordinator === undefined) return false;
     return !Bun.deepEquals(this.#coordinator, this.#session.gateway.coordinatorOf(this.#group));
   }
 
@@ -292,9 +297,7 @@ export class LeaseMember implements Stream {
 
   async #sendHeartbeat(request: RequestBody<"ConsumerGroupHeartbeat">) {
     if (this.#phase === "detached" || this.#isDeposed) throw memberUnavailable(this.#group);
-    return this.#coordinator === undefined
-      ? this.#session.request("ConsumerGroupHeartbeat", request)
-      : this.#session.requestAt(this.#coordinator.node, "ConsumerGroupHeartbeat", request);
+    return this.#session.requestAt(this.#coordinator.node, "ConsumerGroupHeartbeat", request);
   }
 
   #stop(phase: "leaving" | "detached"): void {

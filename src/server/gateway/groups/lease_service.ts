@@ -93,19 +93,18 @@ export class LeaseService {
 
   /** Unhashed, the key would be a second copy of the group ID. */
   #keyOf(group: string, topic: Topic): string {
-    return Bun.SHA256.hash(`${this.#gateway.sharesLeases()} ${topic.id} ${group}`, "base64");
+    return Bun.SHA256.hash(`${topic.id} ${group}`, "base64");
   }
 
   #memberFor(session: Session, group: string, topic: Topic): LeaseMember {
     const gateway = this.#gateway;
-    const isShared = gateway.sharesLeases();
-    if (isShared && gateway.coordinatorOf(group)?.node !== gateway.nodeId)
-      throw memberUnavailable(group);
+    const coordinator = gateway.coordinatorOf(group);
+    if (coordinator?.node !== gateway.nodeId) throw memberUnavailable(group);
     const key = this.#keyOf(group, topic);
     const existing = this.#members.get(key);
     if (existing !== undefined) return existing;
     gateway.admitStream(session.owner, memberBytesOf(group, topic));
-    const member = new LeaseMember(session, group, topic, isShared, () =>
+    const member = new LeaseMember(session, group, topic, coordinator, () =>
       this.#members.delete(key),
     );
     this.#members.set(key, member);

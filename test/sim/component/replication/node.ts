@@ -27,7 +27,6 @@ export interface Environment {
   schedule(host: Host, delay: number, run: () => void): void;
   send(from: Host, to: NodeId, message: PeerMessage): void;
   propose(from: Host, proposal: Proposal): void;
-  readonly repairsByOffsets: boolean;
   /** Reports a gap, or closes a version of the host's own. */
   alterIsr(from: Host, slot: Slot, change: Gap | number): void;
   /** Undefined while the host has metadata to apply. */
@@ -125,7 +124,7 @@ export class Host implements ReplicationEffects {
       const gap = this.#environment.gapOf(this, slot, this.node);
       if (gap === undefined) continue;
       replicator.catchUp.applyGap(slot, gap);
-      if (replicator.catchUp.hasClosed(slot, gap, this))
+      if (replicator.catchUp.hasClosed(slot, gap))
         this.#environment.alterIsr(this, slot, gap.version);
     }
     for (const slot of this.#staleSlots)
@@ -222,10 +221,6 @@ export class Host implements ReplicationEffects {
   /** The model store reads one batch at a time. */
   splitBatches(_slot: Slot, run: ReplicaBatch): Iterable<ReplicaBatch> {
     return [run];
-  }
-
-  get repairsByOffsets(): boolean {
-    return this.#environment.repairsByOffsets;
   }
 
   reportGap(slot: Slot, gap: Gap): void {

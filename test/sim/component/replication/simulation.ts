@@ -81,8 +81,6 @@ const messagesPerNodeSecondMax = 20_000;
 
 export class Simulation implements Environment {
   readonly limits = limits;
-  /** Every fourth seed repairs as below feature level 6. */
-  readonly repairsByOffsets: boolean;
   readonly #random: SimRandom;
   readonly #clock = new Clock();
   readonly #rates: Rates;
@@ -111,7 +109,6 @@ export class Simulation implements Environment {
     const { seed, strategy, knobs, disk = () => new ModelStore() } = options;
     const random = new SimRandom(seed);
     this.#random = random;
-    this.repairsByOffsets = seed % 4 !== 0;
     this.#strategy = strategy ?? random.pick(strategies);
     this.#rates = { ...drawRates((of) => random.pick(of)), ...knobs };
     this.#network = new Network(this.#clock, random, () => this.#delay());
