@@ -42,7 +42,10 @@ jobs:
       - uses: oven-sh/setup-bun@v2
         with:
           bun-version-file: package.json
-      - run: bun run test:long --shard ${{ matrix.shard }}/${{ strategy.job-total }}
+      # This runner has cgroup v2. The skipped suites need v1, or have only ever run with it.
+      - run: >-
+          bun run test:long --shard ${{ matrix.shard }}/${{ strategy.job-total }}
+          --skip long-cpu-quota --skip kubernetes --skip bench
       - uses: actions/upload-artifact@v5
         if: failure()
         with:

@@ -15,6 +15,7 @@ import { suites } from "./suites.ts";
 const usage = `usage: bun run test [options] [SUITE | FILE | FOLDER]...
   --tier NAME  also run this tier: ${tiers.join(", ")}
   --jobs N     cores to use, with two jobs on each (default: all, but at most 4)
+  --skip SUITE leave this suite out
   --list       list the suites
 The long tier skips the jobs that have passed on the current source:
   --remaining  only list the others, and exit with 1 if there are any
@@ -28,6 +29,7 @@ function parseOptions() {
       options: {
         tier: { type: "string", multiple: true, default: ["plain"] },
         jobs: { type: "string", default: `${Math.min(4, availableParallelism())}` },
+        skip: { type: "string", multiple: true, default: [] },
         list: { type: "boolean" },
         remaining: { type: "boolean" },
         again: { type: "boolean" },
@@ -37,6 +39,8 @@ function parseOptions() {
     });
     const unknown = values.tier.find((name) => tiers.every((tier) => tier !== name));
     if (unknown !== undefined) throw new Error(`unknown tier "${unknown}"`);
+    const missing = values.skip.find((name) => suites.every((suite) => suite.name !== name));
+    if (missing !== undefined) throw new Error(`--skip names no suite: "${missing}"`);
     if (!/^[1-9]\d*$/.test(values.jobs)) throw new Error("--jobs must be a positive integer");
     const [, shard = 0, shardCount = 0] = /^(\d+)\/(\d+)$/.exec(values.shard)?.map(Number) ?? [];
     if (shard < 1 || shard > shardCount) throw new Error("--shard must be I/N, with I from 1 to N");
@@ -73,13 +77,18 @@ await runMain(async () => {
   const startMs = performance.now();
   let total: Counts = { passed: 0, failed: 1 };
   try {
-    const { tier, filters, shard, shardCount } = options;
+    const { tier, filters, skip, shard, shardCount } = options;
     const checkpoint = tier.includes("long") ? new Checkpoint("long", ["."]) : null;
     const select = (failures: Readonly<Record<string, number>> = {}) => {
       let index = 0;
       const isDue = ({ target }: Job) =>
         index++ % shardCount === shard - 1 && failures[target] !== 0;
-      return selectJobs(suites, tier, filters, (job) => job.tier !== "long" || isDue(job));
+      return selectJobs(
+        suites,
+        tier,
+        filters,
+        (job) => !skip.includes(job.suite.name) && (job.tier !== "long" || isDue(job)),
+      );
     };
     if (checkpoint !== null && options.remaining)
       return Math.min(1, printRemaining(select(), checkpoint));

@@ -1,7 +1,7 @@
 // Runs three nodes with a CPU quota each, as under a Kubernetes limit, and with the default failure
 // timeouts. At 200 records per second no leader may change, and a rolling restart must then succeed.
 // With --baseline, it only prints the produce latency of new clusters of this version and of a commit.
-// Needs root.
+// Needs root and cgroup v1.
 //
 //   bun test/cluster/load/cpu_quota.ts [--seconds 600] [--cores 0.25] [--baseline COMMIT [--pairs 3]]
 

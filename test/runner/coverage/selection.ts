@@ -4,7 +4,7 @@
  * Only these test files count for the strict modules. A line that a real cluster or a random seed
  * happens to reach could be uncovered in the next run or after an unrelated change.
  */
-export const deterministicTests = /\/(src|test\/broker|test\/sim\/explore)\/.*\.test\.ts$/;
+export const deterministicTests = /\/(src|test\/sim\/(broker|explore))\/.*\.test\.ts$/;
 
 function filesIn(folder: string, names: string): readonly string[] {
   return names.split(" ").map((name) => `test/${folder}/${name}.test.ts`);
@@ -16,7 +16,7 @@ function filesIn(folder: string, names: string): readonly string[] {
  * A suite's name selects only its plain tests, and a file's name also selects a file of another tier.
  */
 export const defaultRuns: readonly (readonly string[])[] = [
-  [...["--tier=system", "broker-full", "src/core/metadata"], ...filesIn("cli", "dev")],
+  [...["--tier=system", "broker", "src/core/metadata"], ...filesIn("node/cli", "dev")],
   [
     "--tier=system",
     "--tier=long",
@@ -27,15 +27,17 @@ export const defaultRuns: readonly (readonly string[])[] = [
   ],
   [
     ...["src", "broker", "test/sim/explore", "http", "cli", "server"],
-    ...filesIn("access", "audit cluster routes"),
-    ...filesIn("authentication", "config http sasl"),
-    ...filesIn("cli", "bench rebalance running slow_node test_cluster transfer"),
-    ...filesIn("client", "admin_retries client faults hanging_transactions"),
-    ...filesIn("cluster", "cutover direct_reads disaster_recovery group_consumers"),
+    ...filesIn("sim", "availability.system disk_faults.system"),
+    ...filesIn("node/access", "audit routes.system"),
+    ...filesIn("node/authentication", "config http sasl"),
+    ...filesIn("node/cli", "bench.system rebalance.system running.system slow_node.system"),
+    ...filesIn("node/cli", "test_cluster.system transfer.system"),
+    ...filesIn("node/client", "admin_retries client faults hanging_transactions"),
+    ...filesIn("cluster", "access cutover direct_reads disaster_recovery group_consumers"),
     ...filesIn("cluster", "machines mirror queues"),
-    ...filesIn("e2e", "executable kafka_listener metrics shutdown"),
-    ...filesIn("http", "search"),
-    ...filesIn("registry", "access api formats hostile restore store"),
-    ...filesIn("server", "registry_requests rpc_memory"),
+    ...filesIn("node/kafka", "executable kafka_listener metrics shutdown"),
+    ...filesIn("node/http", "search.system"),
+    ...filesIn("node/registry", "access api formats hostile.system restore.system store"),
+    ...filesIn("node/server", "registry_requests.system rpc_memory.system"),
   ],
 ];
