@@ -10,6 +10,7 @@ test.each([
   ["retention.bytes", "10GiB", "10737418240"],
   ["storage.cache.max_size", "2GB", "2000000000"],
   ["leader.replication.throttled.rate", "1MiB", "1048576"],
+  ["pyralog.repair.rate", "200MB", "200000000"],
   ["kafka.leader_replication_throttled_rate", "1Mi", "1048576"],
 ])("text: %s=%s is %s", (name, text, expected) => expect(withoutUnit(name, text)).toBe(expected));
 

@@ -68,7 +68,7 @@ const msPerConfigUnit: Readonly<Record<string, number>> = {
 export function withoutUnit(name: string, text: string): string {
   if (!/[a-z]\s*$/i.test(text)) return text;
   const [, timeUnit = ""] = /[._](ms|seconds|minutes|hours)$/.exec(name) ?? [];
-  const isSize = /[._](bytes|size|throttled[._]rate)$|[._]bytes[._]/.test(name);
+  const isSize = /[._](bytes|size|(throttled|repair)[._]rate)$|[._]bytes[._]/.test(name);
   const isMemberCount = /group[._]/.test(name) && /max[._]size$/.test(name);
   const value =
     timeUnit !== ""

@@ -20,7 +20,10 @@ const ignoredConfigs: readonly (readonly [names: RegExp, reason: string])[] = [
     /(?<!^log\.cleaner)\.threads|(?<!copier)\.thread\.pool|\.fetchers$|cached\.buffer|buffer\.load\.factor/,
     "Pyralog sizes its own threads and buffers",
   ],
-  [/\.throttled\.replicas$/, "the throttled rates apply to all repairs and reassignments"],
+  [
+    /\.throttled\.replicas$/,
+    "the throttled rates apply to all reassignments, drains and rebalances",
+  ],
   [/^(cordoned|replica\.alter)\.log\.dirs/, "a node has one data directory"],
   [/^(metric\.reporters|config\.providers)$/, "Java plugins cannot be loaded"],
   [/^(log\.)?flush\./, "pyralog.durability controls fsync"],

@@ -35,6 +35,7 @@ import {
 import { diskStallMs, repairBytesPerMs } from "../../limits/limits.ts";
 import type { PartitionInput } from "../../contracts/host/node_contract.ts";
 import { crcOf, stampAppendTime } from "../../wire/batch.ts";
+import { validateStaticBrokerConfig } from "../metadata/metadata.ts";
 import type { Proposal, Replicator } from "../replication/replication.ts";
 import { BatchBuffers } from "./batch_buffers.ts";
 import { type CommitWaiter, CommitWaiters } from "./commit_waiters.ts";
@@ -520,14 +521,16 @@ export class Partitions {
     const { index, configs } = this.#env.image;
     if (index === this.#throttlesIndex) return;
     this.#throttlesIndex = index;
-    const rateOf = (name: string): number =>
-      configs.brokerValue(name) === null
-        ? repairBytesPerMs
-        : Math.max(1, configs.brokerNumber(name) / 1000);
-    this.roles.started.repair.throttle.bytesPerMs = rateOf("follower.replication.throttled.rate");
-    this.roles.started.repairSource.throttle.bytesPerMs = rateOf(
-      "leader.replication.throttled.rate",
-    );
+    const rateOf = (name: string): number | null => {
+      const text = configs.brokerValue(name);
+      // A release that does not know a config stores any value for it.
+      if (text === null || validateStaticBrokerConfig(name, text) !== null) return null;
+      return Math.max(1, configs.brokerNumber(name) / 1000);
+    };
+    const { repair, repairSource } = this.roles.started;
+    const repairs = rateOf("pyralog.repair.rate") ?? repairBytesPerMs;
+    repair.throttle.setRates(repairs, rateOf("follower.replication.throttled.rate"));
+    repairSource.throttle.setRates(repairs, rateOf("leader.replication.throttled.rate"));
   }
 
   #hasClosed(slot: Slot, gap: RecordedGap): boolean {

@@ -8,6 +8,7 @@
 
 import { assert } from "../../base/assert.ts";
 import { leaderEpoch, type LogPosition, type NodeId, offset, type Slot } from "../../base/ids.ts";
+import type { NodeState } from "../../contracts/host/commands.ts";
 import { replicaNodesOf } from "../../contracts/log/copyset.ts";
 import { epochContaining, type PartitionEpochs } from "../../contracts/log/epochs.ts";
 import { evidenceOf, isAbsenceBelieved } from "./absence.ts";
@@ -16,11 +17,11 @@ import type { Member } from "./member.ts";
 import { anyEpoch, type MessageOf, noDigest } from "./messages.ts";
 import type { Status } from "./repair_backlog.ts";
 import { readsInFlightMax, runBytesMax } from "./repair_source.ts";
-import { RepairTask } from "./repair_task.ts";
+import { RepairTask, type Work } from "./repair_task.ts";
+import { RepairThrottle } from "./repair_throttle.ts";
 import { type MissingRun, type RepairWindow, runBatchesMax } from "./repair_window.ts";
 import type { Restarts } from "./restarts.ts";
 import type { ReplicationLimits } from "./settings.ts";
-import { Throttle } from "./throttle.ts";
 import { VerifiedOffsets } from "./verified_offsets.ts";
 
 /** In retry intervals: a window's first timeout, and the longest time between two requests. */
@@ -36,7 +37,7 @@ const switchCost = 2.5;
 
 export class Repair {
   /** Incoming repair traffic. */
-  readonly throttle: Throttle;
+  readonly throttle: RepairThrottle;
   readonly verified = new VerifiedOffsets();
   /** One for each replica whose metadata is applied. */
   readonly tasks = new Map<Slot, RepairTask>();
@@ -51,12 +52,27 @@ export class Repair {
   private readonly restarts: Restarts;
   /** The registered nodes, and when each last sent batches. */
   private readonly peers = new Map<NodeId, number>();
+  /** Those of them that are both offline and leaving. */
+  private readonly lost = new Set<NodeId>();
   /** The tasks that are not idle. */
   private readonly unfinished = new Set<RepairTask>();
-  /** Queued tasks that have yet to get a turn. */
+  /** Queued tasks that have yet to get a turn. Planned moves have their own queue. */
   private readonly fresh = new Set<RepairTask>();
-  /** Those that have used one up or have failed, by the backlog that they would run. */
-  private readonly slow = { own: new Set<RepairTask>(), moving: new Set<RepairTask>() };
+  private readonly freshMoves = new Set<RepairTask>();
+  /** Those that have used one up or have failed, by the work that they would do. */
+  private readonly slow: Readonly<Record<Work, Set<RepairTask>>> = {
+    own: new Set(),
+    rebuild: new Set(),
+    move: new Set(),
+  };
+  /** In order of priority, each with the work that limits it to half of the places. */
+  private readonly queues = new Map<Set<RepairTask>, Work | null>([
+    [this.fresh, null],
+    [this.slow.own, "own"],
+    [this.slow.rebuild, "rebuild"],
+    [this.freshMoves, null],
+    [this.slow.move, "move"],
+  ]);
   /** With the start of their turns, oldest first. */
   private readonly running = new Map<RepairTask, number>();
   /** Running tasks whose local read has yet to start, oldest window first. */
@@ -79,7 +95,7 @@ export class Repair {
     this.member = member;
     this.offline = offline;
     this.restarts = restarts;
-    this.throttle = new Throttle(limits.repairBytesPerMs);
+    this.throttle = new RepairThrottle(limits.repairBytesPerMs);
   }
 
   /** The partitions with work left, those of them that lack more than a move, and the offsets. */
@@ -100,15 +116,34 @@ export class Repair {
     return task !== undefined && (task.own.isPending() || task.moving.isPending());
   }
 
-  /** Call when a node changes state. Repair does not wait for an unregistered one. */
-  setRegistered(node: NodeId, isRegistered: boolean): void {
-    if (isRegistered) this.peers.set(node, -Infinity);
+  /** Call when a node changes state, with null if it is unregistered. Repair then stops waiting for it. */
+  setNodeState(node: NodeId, state: NodeState | null): void {
+    const wasPresent = this.isPresent(node);
+    if (state !== null) this.peers.set(node, -Infinity);
     else this.peers.delete(node);
+    if (state === "lost" || state === "retired") this.lost.add(node);
+    else this.lost.delete(node);
+    if (this.isPresent(node) !== wasPresent)
+      for (const task of this.tasks.values()) this.classifyMove(task);
     for (const { own, moving, window } of this.unfinished) {
       own.wake();
       moving.wake();
       if (window?.outcome) window.outcome = { ...window.outcome, retryAt: 0 };
     }
+  }
+
+  private isPresent(node: NodeId): boolean {
+    return this.peers.has(node) && !this.lost.has(node);
+  }
+
+  /** The metadata does not record why a reassignment began, so the state of the replicas decides. */
+  private classifyMove(task: RepairTask): void {
+    const { reassignment, ranges } = task.epochs;
+    task.isMovePlanned =
+      reassignment !== null &&
+      ranges.every(({ placement }) =>
+        replicaNodesOf(placement).every((node) => this.isPresent(node)),
+      );
   }
 
   /** Forgets what was verified, so that the next `applyEpochs` plans the whole partition. */
@@ -117,12 +152,8 @@ export class Repair {
     this.verified.remove(slot);
     this.tasks.delete(slot);
     if (task === undefined) return;
-    for (const each of [this.unfinished, this.running, this.unread, ...this.queues])
+    for (const each of [this.unfinished, this.running, this.unread, ...this.queues.keys()])
       each.delete(task);
-  }
-
-  private get queues(): readonly Set<RepairTask>[] {
-    return [this.fresh, this.slow.own, this.slow.moving];
   }
 
   applyEpochs(slot: Slot, epochs: PartitionEpochs): void {
@@ -131,6 +162,7 @@ export class Repair {
       new RepairTask(this.node, slot, epochs, this.verified.takeRestored(slot, epochs));
     this.tasks.set(slot, task);
     task.applyEpochs(epochs);
+    this.classifyMove(task);
     this.verified.markChanged(slot);
     this.schedule(task, false);
   }
@@ -142,15 +174,16 @@ export class Repair {
     if (!task.own.isPending()) task.reportAt = Infinity;
     if (this.running.has(task)) return;
     assert(task.window === null, "only a running task has a window");
-    const next = task.nextBacklog(this.now);
+    const next = task.nextWork(this.now);
+    const fresh = next === "move" ? this.freshMoves : this.fresh;
+    for (const queue of this.queues.keys())
+      if (next === null || (queue !== fresh && queue !== this.slow[next])) queue.delete(task);
     if (next !== null) {
-      if (next === "own") this.slow.moving.delete(task);
-      if (!this.queues.some((queue) => queue.has(task)))
-        (isSlow ? this.slow[next] : this.fresh).add(task);
+      if (!fresh.has(task) && !this.slow[next].has(task))
+        (isSlow ? this.slow[next] : fresh).add(task);
       this.unfinished.add(task);
       return task.enter("queued");
     }
-    for (const queue of this.queues) queue.delete(task);
     if (backlogs.some(({ start, unsyncedTo }) => start < Infinity || unsyncedTo > 0))
       return task.enter("waiting");
     this.unfinished.delete(task);
@@ -186,16 +219,15 @@ export class Repair {
   }
 
   /**
-   * Slow tasks of each backlog get half of the places, and the oldest keep theirs until they finish. So a
+   * Slow tasks of each work get half of the places, and the oldest keep theirs until they finish. So a
    * gap passes a rebuild, whose partitions still finish one after another instead of all at its end.
    */
   private advanceAll(effects: ReplicationEffects): void {
     const { running } = this;
     for (const task of running.keys()) this.advance(task, effects);
-    for (const backlog of [null, "own", "moving"] as const) {
-      const queue = backlog === null ? this.fresh : this.slow[backlog];
+    for (const [queue, work] of this.queues) {
       for (const task of queue) {
-        if (running.size >= this.limits.repairTasksMax || (backlog && this.hasHalf(backlog))) break;
+        if (running.size >= this.limits.repairTasksMax || (work && this.hasHalf(work))) break;
         queue.delete(task);
         running.set(task, this.now);
         this.advance(task, effects);
@@ -204,16 +236,31 @@ export class Repair {
     for (const task of this.unread) this.readLocal(task, effects);
   }
 
-  private hasHalf(backlog: "own" | "moving"): boolean {
-    const tasks = [...this.running.keys()].filter((task) => task.nextBacklog(this.now) === backlog);
+  private hasHalf(work: Work): boolean {
+    const tasks = [...this.running.keys()].filter((task) => task.nextWork(this.now) === work);
     return tasks.length >= this.limits.repairTasksMax / 2;
+  }
+
+  private isWaiting(work: Work): boolean {
+    return this.slow[work].size > 0 && !this.hasHalf(work);
+  }
+
+  /** A planned move gives its place to any repair at once, because its throttle may stall it for long. */
+  private isPreempted(task: RepairTask): boolean {
+    if (this.running.size < this.limits.repairTasksMax || task.nextWork(this.now) !== "move")
+      return false;
+    return this.fresh.size > 0 || this.isWaiting("own") || this.isWaiting("rebuild");
   }
 
   private isTurnOver(task: RepairTask): boolean {
     const { repairTurnMs, repairTasksMax } = this.limits;
     const startedAt = this.running.get(task);
     assert(startedAt !== undefined, "only a running task has a turn");
-    const isContended = this.fresh.size > 0 || (this.slow.own.size > 0 && !this.hasHalf("own"));
+    if (this.isPreempted(task)) return true;
+    const isContended =
+      this.fresh.size > 0 ||
+      this.isWaiting("own") ||
+      (this.freshMoves.size > 0 && task.nextWork(this.now) === "move");
     if (!isContended || this.now - startedAt < repairTurnMs) return false;
     return task.failures > 0 || [...this.running.keys()].indexOf(task) >= repairTasksMax / 2;
   }
@@ -232,10 +279,16 @@ export class Repair {
     const { window } = task;
     assert(window !== null, "a running task has a window");
     if (task.state !== "pulling") return;
-    if (window.missing.length > 0) return this.pull(task, window, effects);
-    if (window.outcome === null) task.failures = Math.max(0, task.failures - 1);
+    if (window.missing.length > 0) {
+      const yields = task.isMoving && (this.hasNewGap(task, window) || this.isPreempted(task));
+      if (!yields) return this.pull(task, window, effects);
+    } else if (window.outcome === null) task.failures = Math.max(0, task.failures - 1);
     this.closeWindow(task, window);
     this.advance(task, effects);
+  }
+
+  private hasNewGap(task: RepairTask, window: RepairWindow): boolean {
+    return window.target !== null && task.own.next(this.now)?.kind === "due";
   }
 
   private readLocal(task: RepairTask, effects: ReplicationEffects): void {
@@ -356,8 +409,11 @@ export class Repair {
 
   private pull(task: RepairTask, window: RepairWindow, effects: ReplicationEffects): void {
     for (const run of window.missing.slice(0, requestsPerTask)) {
-      if (run.isRequested || !this.throttle.hasCredit) continue;
-      const inFlight = [...this.running.keys()].flatMap((each) => inFlightOf(each.window));
+      if (run.isRequested || !this.throttle.of(task.isMoving).hasCredit) continue;
+      // The requests of a move may only be waiting for their source's throttle.
+      const inFlight = [...this.running.keys()].flatMap((each) =>
+        each.isMoving && !task.isMoving ? [] : inFlightOf(each.window),
+      );
       if (run !== window.missing[0] && inFlight.length >= requestsInFlightTarget) break;
       const costOf = (node: NodeId): number => {
         if (this.offline.has(node)) return Infinity;
@@ -373,13 +429,14 @@ export class Repair {
   }
 
   private requestRun(
-    { slot, epochs }: RepairTask,
+    { slot, epochs, isMoving }: RepairTask,
     window: RepairWindow,
     run: MissingRun,
     effects: ReplicationEffects,
   ): void {
     // The throttle is charged afterward, so all requests in flight share one burst.
-    const credit = this.throttle.burstBytes / Math.max(requestsInFlightTarget, this.running.size);
+    const { burstBytes } = this.throttle.of(isMoving);
+    const credit = burstBytes / Math.max(requestsInFlightTarget, this.running.size);
     const countMax = Math.min(runBatchesMax, credit / this.limits.repairBatchCostMin);
     const bytesMax = Math.ceil(Math.min(credit, countMax * window.batchBytes, runBytesMax));
     const [base, end, by] = [offset(run.base), offset(run.end), leaderEpoch(0)];
@@ -406,7 +463,7 @@ export class Repair {
       if (batch.base !== run.base || batch.base + batch.count > run.end) break;
       const logPosition = this.member.storeCommitted(slot, batch, effects);
       if (logPosition === null) break;
-      this.throttle.take(batch.batch.byteLength, this.limits.repairBatchCostMin);
+      this.throttle.of(task.isMoving).take(batch.batch.byteLength, this.limits.repairBatchCostMin);
       // A batch that was already staged returns its earlier position.
       backlog.unsyncedTo = Math.max(backlog.unsyncedTo, logPosition);
       run.base += batch.count;
@@ -419,8 +476,7 @@ export class Repair {
     window.batchBytes = bytes / count;
     if (this.peers.has(from)) this.peers.set(from, this.now);
     this.countProgress(task, window);
-    const hasNewGap = backlog === task.moving && task.own.next(this.now)?.kind === "due";
-    if (hasNewGap || this.isTurnOver(task)) this.closeWindow(task, window);
+    if (this.hasNewGap(task, window) || this.isTurnOver(task)) this.closeWindow(task, window);
     this.advanceAll(effects);
   }
 

@@ -4,11 +4,13 @@
 // each, are being read for repair, however many nodes request them and however often they retry. A slow
 // disk therefore causes no extra work.
 
-import type { NodeId } from "../../base/ids.ts";
+import type { NodeId, Slot } from "../../base/ids.ts";
 import type { ReplicationEffects } from "./effects.ts";
 import type { MemberReads } from "./member_reads.ts";
 import type { MessageOf } from "./messages.ts";
-import { Throttle } from "./throttle.ts";
+import type { RepairTask } from "./repair_task.ts";
+import { RepairThrottle } from "./repair_throttle.ts";
+import type { Throttle } from "./throttle.ts";
 
 type Request = MessageOf<"digest-request" | "batch-request">;
 
@@ -28,20 +30,23 @@ interface Read {
   readonly kind: Request["kind"];
   /** The weights of each kind add up to at most 1. */
   readonly weight: number;
+  readonly throttle: Throttle;
 }
 
 export class RepairSource {
   /** Outgoing repair traffic. */
-  readonly throttle: Throttle;
+  readonly throttle: RepairThrottle;
   private readonly member: MemberReads;
+  private readonly tasks: ReadonlyMap<Slot, RepairTask>;
   /** In order of first arrival. */
   private readonly waiting = new Map<string, Waiting>();
   /** By the id of the member's disk read. */
   private readonly reads = new Map<number, Read>();
 
-  constructor(member: MemberReads, bytesPerMs: number) {
+  constructor(member: MemberReads, tasks: ReadonlyMap<Slot, RepairTask>, bytesPerMs: number) {
     this.member = member;
-    this.throttle = new Throttle(bytesPerMs);
+    this.tasks = tasks;
+    this.throttle = new RepairThrottle(bytesPerMs);
   }
 
   receive(from: NodeId, message: Request, effects: ReplicationEffects): void {
@@ -54,9 +59,8 @@ export class RepairSource {
 
   /** Call after the member has handled any disk read, with the size of the batches in it. */
   onRead(request: number, bytes: number, effects: ReplicationEffects): void {
-    if (!this.reads.delete(request)) return;
-    this.throttle.take(bytes);
-    this.admit(effects);
+    this.reads.get(request)?.throttle.take(bytes);
+    if (this.reads.delete(request)) this.admit(effects);
   }
 
   tick(elapsedMs: number, effects: ReplicationEffects): void {
@@ -70,11 +74,15 @@ export class RepairSource {
 
   private admit(effects: ReplicationEffects): void {
     if (this.waiting.size === 0) return;
-    const room = { "digest-request": 1, "batch-request": Number(this.throttle.hasCredit) };
+    const room = { "digest-request": 1, "batch-request": 1 };
     for (const { kind, weight } of this.reads.values()) room[kind] -= weight;
-    const bytesLimit = Math.min(runBytesMax, this.throttle.burstBytes);
     for (const [key, { from, message }] of this.waiting) {
-      const { kind } = message;
+      const { kind, slot } = message;
+      const throttle = this.throttle.of(
+        kind === "batch-request" && this.tasks.get(slot)?.isMovingTo(from, message.base) === true,
+      );
+      if (kind === "batch-request" && !throttle.hasCredit) continue;
+      const bytesLimit = Math.min(runBytesMax, throttle.burstBytes);
       const bytesMax =
         kind === "batch-request" ? Math.min(bytesLimit, message.bytesMax || Infinity) : 0;
       const readsEveryBatch = kind === "digest-request" && message.shift === 0;
@@ -87,7 +95,7 @@ export class RepairSource {
         message.kind === "digest-request"
           ? this.member.serveDigest(from, message, effects)
           : this.member.serveRun(from, message, bytesMax, effects);
-      if (id !== null) this.reads.set(id, { key, kind, weight });
+      if (id !== null) this.reads.set(id, { key, kind, weight, throttle });
       else room[kind] += weight;
     }
   }

@@ -10,6 +10,7 @@ import type { NodeId, Slot } from "../../base/ids.ts";
 import {
   copysetCount,
   hasMember,
+  isReplicaAt,
   type Placement,
   positionOf,
   replicaNodesOf,
@@ -37,6 +38,9 @@ import { hasSameBlocks, RepairWindow } from "./repair_window.ts";
  */
 type State = "idle" | "queued" | "reading" | "comparing" | "pulling" | "waiting";
 
+/** The `moving` backlog is a rebuild if its reassignment replaces a lost replica, and else a move. */
+export type Work = "own" | "rebuild" | "move";
+
 const nextStates: Readonly<Record<State, readonly State[]>> = {
   idle: ["queued"],
   queued: ["reading", "waiting", "idle"],
@@ -58,6 +62,8 @@ export class RepairTask {
   readonly own = new RepairBacklog();
   /** Offsets under the placement that a reassignment gives them. */
   readonly moving = new RepairBacklog();
+  /** Whether a reassignment runs that replaces no lost replica. `Repair` keeps it current. */
+  isMovePlanned = false;
   /** Raised by each window that fails, and lowered by the others. It doubles the timeouts. */
   failures = 0;
   /** The last peer that listed batches and did not send them. */
@@ -176,6 +182,25 @@ export class RepairTask {
   nextBacklog(now: number): "own" | "moving" | null {
     if (this.own.next(now) !== undefined) return "own";
     return this.moving.next(now) === undefined ? null : "moving";
+  }
+
+  /** Null if no interval can run. */
+  nextWork(now: number): Work | null {
+    const backlog = this.nextBacklog(now);
+    if (backlog !== "moving") return backlog;
+    return this.isMovePlanned ? "move" : "rebuild";
+  }
+
+  /** Whether the window copies batches for a planned move. */
+  get isMoving(): boolean {
+    return this.isMovePlanned && this.window !== null && this.window.target !== null;
+  }
+
+  /** Whether only a planned move gives the batch at this offset to the node. */
+  isMovingTo(node: NodeId, base: number): boolean {
+    if (!this.isMovePlanned) return false;
+    const range = this.epochs.ranges.find((each) => base < endOf(each));
+    return range !== undefined && !isReplicaAt(range.placement, base, node);
   }
 
   /** Requires a `nextBacklog`. */

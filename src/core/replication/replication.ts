@@ -20,4 +20,6 @@ export type { Leader } from "./leader.ts";
 export { type PeerMessage, replicationTables } from "./messages.ts";
 export { Replicator } from "./replicator.ts";
 export { replicationLimits, replicationLimitsOf } from "./settings.ts";
+export type { Repair } from "./repair.ts";
+export type { RepairSource } from "./repair_source.ts";
 export { Throttle } from "./throttle.ts";

@@ -122,7 +122,7 @@ export class Replicator {
     this.repair = new Repair(self.node, limits, this.member, this.offline, this.restarts);
     this.catchUp = new CatchUp(self.node, self.incarnation, limits, this.member, this.repair);
     this.reads = new MemberReads(self.node, this.member, this.catchUp);
-    this.repairSource = new RepairSource(this.reads, limits.repairBytesPerMs);
+    this.repairSource = new RepairSource(this.reads, this.repair.tasks, limits.repairBytesPerMs);
     this.windows = new SendWindows(self.node, self.incarnation, limits);
     for (const stream of streams) this.member.restore(stream);
   }
@@ -208,7 +208,7 @@ export class Replicator {
     this.incarnations.set(node, incarnation);
     if (isOffline(state)) this.offline.add(node);
     else this.offline.delete(node);
-    this.repair.setRegistered(node, true);
+    this.repair.setNodeState(node, state);
     const isImpaired = record.isDiskImpaired === true || record.isIsolated === true;
     this.restarts.setResponsive(node, !isOffline(state) && !isImpaired);
     // A process that is starting cannot tell how long ago the others did.
@@ -231,7 +231,7 @@ export class Replicator {
   }
 
   removeNode(node: NodeId): void {
-    this.repair.setRegistered(node, false);
+    this.repair.setNodeState(node, null);
   }
 
   applyEpochs(slot: Slot, epochs: PartitionEpochs, effects: ReplicationEffects): void {

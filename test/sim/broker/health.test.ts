@@ -29,47 +29,43 @@ function start(options: ScriptedOptions = {}) {
   };
 }
 
-test.each(["follower", "leader"])(
-  "health: a returning replica is out of sync until it has the data (%s throttle)",
-  (side) => {
-    const { cluster, follower, victim, isInSync, isReady, checkRestart, stop } = start();
-    cluster.configure("broker", `${side}.replication.throttled.rate`, "20000");
-    stop(victim);
-    cluster.fill(100);
-    cluster.tick(1000);
-    expect(cluster.reasons()).toEqual(["node-offline", "under-replicated"]);
-    expect(checkRestart(follower).reasons).toHaveLength(2);
-    const node = cluster.restart(victim);
-    const remaining = new Set<number>();
-    const ms = cluster.tickUntil(() => {
-      if (cluster.storedBatches(victim) === 100) return true;
-      expect([isInSync(victim), isReady(victim), checkRestart(follower).safe]).toEqual([
-        false,
-        false,
-        false,
-      ]);
-      expect(cluster.reasons(node)).toEqual(["catching-up", "under-replicated"]);
-      remaining.add(node.node.broker.health.repairProgress().repairRemainingOffsets);
-      return false;
-    });
-    // Two sources can each send at the leader rate.
-    expect(ms).toBeGreaterThan(side === "leader" ? 2400 : 4800);
-    expect(remaining.size).toBeGreaterThan(20);
-    cluster.tickUntil(() => isInSync(victim));
-    expect([cluster.reasons(node), isReady(victim), checkRestart(follower).safe]).toEqual([
-      [],
-      true,
-      true,
+test("health: a returning replica is out of sync until it has the data", () => {
+  const { cluster, follower, victim, isInSync, isReady, checkRestart, stop } = start();
+  cluster.configure("broker", "pyralog.repair.rate", "20000");
+  stop(victim);
+  cluster.fill(100);
+  cluster.tick(1000);
+  expect(cluster.reasons()).toEqual(["node-offline", "under-replicated"]);
+  expect(checkRestart(follower).reasons).toHaveLength(2);
+  const node = cluster.restart(victim);
+  const remaining = new Set<number>();
+  const ms = cluster.tickUntil(() => {
+    if (cluster.storedBatches(victim) === 100) return true;
+    expect([isInSync(victim), isReady(victim), checkRestart(follower).safe]).toEqual([
+      false,
+      false,
+      false,
     ]);
-  },
-);
+    expect(cluster.reasons(node)).toEqual(["catching-up", "under-replicated"]);
+    remaining.add(node.node.broker.health.repairProgress().repairRemainingOffsets);
+    return false;
+  });
+  expect(ms).toBeGreaterThan(4800);
+  expect(remaining.size).toBeGreaterThan(20);
+  cluster.tickUntil(() => isInSync(victim));
+  expect([cluster.reasons(node), isReady(victim), checkRestart(follower).safe]).toEqual([
+    [],
+    true,
+    true,
+  ]);
+});
 
 test("health: a replica that lacks only chunks is out of sync, and copies them under the throttle", () => {
   const { cluster, victim, isInSync, stop } = start({
     kafka: { "log.cleaner.backoff.ms": "50", "log.roll.ms": "100" },
   });
   cluster.fill(2, 600_000);
-  cluster.configure("broker", "follower.replication.throttled.rate", "200000");
+  cluster.configure("broker", "pyralog.repair.rate", "200000");
   stop(victim);
   cluster.configure("topic", "cleanup.policy", "compact");
   cluster.tickUntil(() => cluster.image.prefixOf(cluster.topic.slots[0] as Slot).end === 2);

@@ -102,7 +102,7 @@ test("leadership return: a node that still repairs one replica gets no partition
   const cluster = new OperatedCluster(3, { kafka: { "auto.leader.rebalance.enable": "true" } });
   cluster.createTopic("t", 3);
   const { id } = cluster.leader(0).machine;
-  cluster.configure("broker", "follower.replication.throttled.rate", "100000");
+  cluster.configure("broker", "pyralog.repair.rate", "100000");
   cluster.kill(id);
   cluster.fence(id);
   for (let i = 0; i < 30; i += 1)

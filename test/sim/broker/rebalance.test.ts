@@ -124,7 +124,7 @@ test("rebalance: does not start by itself when switched off", () => {
 
 test("rebalance: waits one minute for a replica that does not catch up", () => {
   const cluster = start(3);
-  cluster.configure("broker", "follower.replication.throttled.rate", "1000");
+  cluster.configure("broker", "pyralog.repair.rate", "1000");
   cluster.kill(3);
   cluster.fence(3);
   cluster.fill(batches, 100_000);

@@ -21,8 +21,7 @@ function failTwice(strategy: CopysetStrategy, { hasGap = false, isMixed = false 
       cluster.leader(),
       batchOf(["x".repeat(20_000)], { producerId: 7, producerEpoch: 0, baseSequence }),
     );
-  const throttle = (rate: number) =>
-    cluster.configure("broker", "follower.replication.throttled.rate", `${rate}`);
+  const throttle = (rate: number) => cluster.configure("broker", "pyralog.repair.rate", `${rate}`);
   const lose = (id: number): void => {
     cluster.kill(id);
     cluster.fence(id);

@@ -90,7 +90,7 @@ test("spares: members repair from the spare", () => {
 test("spares: reads reach the spare, which keeps its batches when the partition moves on", () => {
   const { cluster, slot, leader, survivor, spare, copyset } = failOverToSpare();
   cluster.restart(leader);
-  cluster.configure("broker", "follower.replication.throttled.rate", "1");
+  cluster.configure("broker", "pyralog.repair.rate", "1");
   for (const id of copyset)
     for (const { batches } of cluster.node(id).store.streams.values()) batches.length = 0;
   cluster.kill(leader);

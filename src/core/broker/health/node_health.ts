@@ -335,7 +335,7 @@ export class NodeHealth {
         "catching-up",
         "degraded",
         this.#describeCatchUp(),
-        "wait; follower.replication.throttled.rate and leader.replication.throttled.rate limit the speed",
+        "wait; the broker config pyralog.repair.rate limits the speed",
       );
   }
 }

@@ -5,6 +5,7 @@
 import {
   fetchBytesMax,
   fetchSessionsMax,
+  repairBytesPerMs,
   requestBytesMax,
   shareLocksMax,
 } from "../../../limits/limits.ts";
@@ -465,6 +466,13 @@ const dynamicConfigs: readonly ConfigSpec[] = [
     "The most nodes, besides its leader, over which a striped partition spreads new records. It is at least the replication factor plus one. Existing partitions adopt a change when a node next joins, leaves or restarts.",
   ),
   dynamic(
+    "pyralog.repair.rate",
+    "long",
+    String(repairBytesPerMs * 1000),
+    atLeast(1),
+    "Bytes per second that a node sends, and that it receives, to catch up, to repair corruption and to rebuild the replicas of a lost node.",
+  ),
+  dynamic(
     "log.cleaner.threads",
     "int",
     "1",
@@ -517,14 +525,14 @@ const dynamicConfigs: readonly ConfigSpec[] = [
     "long",
     null,
     atLeast(0),
-    "Bytes per second that a node receives for repairs and reassignments. 90 MB/s if not set.",
+    "Bytes per second that a node receives for reassignments, drains and rebalances. If not set, they share pyralog.repair.rate.",
   ),
   dynamic(
     "leader.replication.throttled.rate",
     "long",
     null,
     atLeast(0),
-    "Bytes per second that a node sends for repairs and reassignments. 90 MB/s if not set.",
+    "Bytes per second that a node sends for reassignments, drains and rebalances. If not set, they share pyralog.repair.rate.",
   ),
   dynamic("replica.alter.log.dirs.io.max.bytes.per.second", "long", null, atLeast(0)),
 ];

@@ -17,7 +17,7 @@ import {
   replicasOf,
   totalBytes,
 } from "../../../contracts/log/prefix.ts";
-import type { Throttle } from "../../replication/replication.ts";
+import type { Repair, RepairSource } from "../../replication/replication.ts";
 import type { MessageOf } from "../peers/peer_messages.ts";
 import { rejectDeletion } from "../deletion_checks.ts";
 import { type Environment, isOnline, isResponsive, logPartition } from "../environment.ts";
@@ -50,9 +50,9 @@ interface ChunkFile {
 
 /**
  * Concurrent jobs. Repair has its own, because a client can keep passes running, and with them the pulls
- * of offered chunks and the deletions of replaced ones.
+ * of offered chunks and the deletions of replaced ones. So do planned moves, whose throttle may stall them.
  */
-const jobsMax = { pass: 8, repair: 2 } as const;
+const jobsMax = { pass: 8, repair: 2, move: 2 } as const;
 type JobKind = keyof typeof jobsMax;
 const partitionsPerTick = 64;
 /** How many partitions a finished repair searches for the next one. */
@@ -65,7 +65,7 @@ const scrubDelayMs = 60_000;
 
 interface ReplicaHost {
   readonly isr: IsrReporter;
-  readonly replication: Record<"repair" | "repairSource", { readonly throttle: Throttle }> | null;
+  readonly replication: { readonly repair: Repair; readonly repairSource: RepairSource } | null;
 }
 
 export class ChunkReplicas implements PartitionFeature {
@@ -93,7 +93,7 @@ export class ChunkReplicas implements PartitionFeature {
   readonly #ticked = new Signal();
   #isListed = false;
   /** Running pulls and deletions. */
-  readonly #jobCounts: Record<JobKind, number> = { pass: 0, repair: 0 };
+  readonly #jobCounts: Record<JobKind, number> = { pass: 0, repair: 0, move: 0 };
   /** Raised by `nextId`, so the chunks of one epoch are numbered in the order of their writing. */
   #sequence = 0;
   /** The last pull that reached this node's disk could not write its file. */
@@ -258,24 +258,28 @@ export class ChunkReplicas implements PartitionFeature {
   *#serve(from: NodeId, message: MessageOf<"chunk-request">): Steps<MessageOf<"chunk-response">> {
     const { slot, request } = message;
     const deadline = this.#env.now + peerRequestMsMax;
-    let read = yield* this.#readForPeer(message);
+    let read = yield* this.#readForPeer(from, message);
     while (!this.#sendWaits.canSend(from, read.bytes.byteLength)) {
       const { byteLength } = read.bytes;
       read = failedRead;
       if (yield* this.#sendWaits.wait(from, slot, byteLength, deadline))
-        read = yield* this.#readForPeer(message);
+        read = yield* this.#readForPeer(from, message);
     }
     return { kind: "chunk-response", slot, request, ...read };
   }
 
   /** Copies of committed files are repair traffic. Consumer reads and offered chunks are not. */
-  *#readForPeer({ slot, chunk, query, ownerHash }: MessageOf<"chunk-request">): Steps<ChunkRead> {
+  *#readForPeer(
+    from: NodeId,
+    { slot, chunk, query, ownerHash }: MessageOf<"chunk-request">,
+  ): Steps<ChunkRead> {
     const { nodeId } = this.#env.settings;
     if ("value" in query && ownerHash !== 0)
       return yield* this.io.read(nodeId, slot, chunk, { ...query, owner: String(ownerHash) });
-    const throttle = this.#host.replication?.repairSource.throttle;
-    if (query.kind !== "file" || throttle === undefined || this.#canBeCommitted(slot, chunk))
+    const source = this.#host.replication?.repairSource;
+    if (query.kind !== "file" || source === undefined || this.#canBeCommitted(slot, chunk))
       return yield* this.io.read(nodeId, slot, chunk, query);
+    const throttle = source.throttle.of(this.#isMovingTo(from, slot, chunk));
     const deadline = this.#env.now + throttleWaitMsMax;
     while (!throttle.hasCredit && this.#env.now < deadline) yield* this.#ticked.wait();
     const bytesMax = Math.min(query.bytesMax, throttle.burstBytes);
@@ -292,10 +296,12 @@ export class ChunkReplicas implements PartitionFeature {
       this.#visit(slot);
   }
 
-  #startRepair(slot: Slot, file: ChunkFile, chunk: Chunk): void {
+  #tryRepair(slot: Slot, file: ChunkFile, chunk: Chunk): void {
+    const kind = this.#isMovingTo(this.#env.settings.nodeId, slot, chunk) ? "move" : "repair";
+    if (!this.#canStart(kind)) return;
     const { version } = this.#env.image.prefixOf(slot);
     const pull = this.#pull(slot, file.name, chunk.bytes, this.sourcesOf(slot, chunk));
-    this.#startJob("repair", file, pull, () => this.#continueRepair(slot, file, version));
+    this.#startJob(kind, file, pull, () => this.#continueRepair(kind, slot, file, version));
   }
 
   /**
@@ -303,14 +309,14 @@ export class ChunkReplicas implements PartitionFeature {
    * A partition keeps the job, because it frees its replaced chunks only once it is complete. But a new
    * prefix version or a failed pull lets the next partition go, because passes can add missing chunks forever.
    */
-  #continueRepair(slot: Slot, file: ChunkFile, version: ChunkId): void {
+  #continueRepair(kind: JobKind, slot: Slot, file: ChunkFile, version: ChunkId): void {
     const { image } = this.#env;
     if (this.#unsettled.delete(slot)) this.#unsettled.add(slot);
     if (file.state !== "stored" || image.isLoadingSnapshot) return;
     const waiting = this.#unsettled.values().take(partitionsPerRepair);
     const keepsJob = compareIds(image.prefixOf(slot).version, version) === 0;
     for (const next of keepsJob ? [slot, ...waiting] : [...waiting, slot])
-      if (this.#canStart("repair")) this.#visit(next);
+      if (this.#canStart(kind)) this.#visit(next);
   }
 
   #visit(slot: Slot): void {
@@ -339,17 +345,23 @@ export class ChunkReplicas implements PartitionFeature {
       if (chunk === undefined && this.#keepFor(slot, newer)) continue;
       if (chunk === undefined && canDelete && this.#canStart("pass"))
         this.#startJob("pass", file, this.#delete(slot, name));
-      else if (chunk !== undefined && this.#canStart("repair"))
-        this.#startRepair(slot, file, chunk);
+      else if (chunk !== undefined) this.#tryRepair(slot, file, chunk);
     }
     return isSettled;
   }
 
   /** False for a chunk that only a reassignment in progress gives to this node. The ISR ignores those. */
-  #isOwn(slot: Slot, chunk: Chunk): boolean {
-    const { image, settings } = this.#env;
-    const epochs = { ...image.epochsOf(slot), reassignment: null };
-    return replicasOf(epochs, chunk).includes(settings.nodeId);
+  #isOwn(slot: Slot, chunk: Chunk, node = this.#env.settings.nodeId): boolean {
+    const epochs = { ...this.#env.image.epochsOf(slot), reassignment: null };
+    return replicasOf(epochs, chunk).includes(node);
+  }
+
+  /** Whether only a planned move gives the chunk to the node. */
+  #isMovingTo(node: NodeId, slot: Slot, of: Chunk | ChunkId): boolean {
+    if (this.#host.replication?.repair.tasks.get(slot)?.isMovePlanned !== true) return false;
+    const { chunks } = this.#env.image.prefixOf(slot);
+    const chunk = "end" in of ? of : chunks.find((each) => compareIds(each, of) === 0);
+    return chunk !== undefined && !this.#isOwn(slot, chunk, node);
   }
 
   #leaveIsr(slot: Slot, chunk: Chunk): void {
@@ -425,11 +437,15 @@ export class ChunkReplicas implements PartitionFeature {
   }
 
   *#copy(slot: Slot, chunk: ChunkName, size: number, source: NodeId): Steps<ChunkRead["status"]> {
+    const { nodeId } = this.#env.settings;
     for (let position = 0; position < size; ) {
       const throttle = this.#canBeCommitted(slot, chunk)
         ? undefined
-        : this.#host.replication?.repair.throttle;
-      while (throttle?.hasCredit === false) yield* this.#ticked.wait();
+        : this.#host.replication?.repair.throttle.of(this.#isMovingTo(nodeId, slot, chunk));
+      if (throttle?.hasCredit === false) {
+        yield* this.#ticked.wait();
+        continue;
+      }
       const bytesMax = Math.min(this.pageBytes, throttle?.burstBytes ?? Infinity);
       const query = { kind: "file", from: position, bytesMax } as const;
       const page = yield* this.io.read(source, slot, chunk, query);

@@ -132,7 +132,7 @@ async function catchUp({ access, members, plan, random }: Round): Promise<void> 
   const probe = async (id: number, request: string) =>
     (await access.fetch(members.of(id), request)).status;
   const throttle = (rate: number) =>
-    admin.configure({ node: null }, { "follower.replication.throttled.rate": `${rate}` });
+    admin.configure({ node: null }, { "pyralog.repair.rate": `${rate}` });
   await admin.createTopic({ name: topic, partitions });
   await waitFor("node 3 leads a partition", async () =>
     (await admin.topic(topic)).partitions.some(({ leader }) => leader === 3),
