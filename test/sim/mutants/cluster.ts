@@ -121,9 +121,9 @@ export const clusterBugs: readonly PlantedBug[] = [
     description: "a batch overtakes one that the node rejected before it became leader",
     edits: [
       [
-        "src/core/broker/api/00_produce.ts",
-        "rejectNotLeader(broker, pending, slot, result); return reserveSequenceOf(broker, slot, summaries, at);",
-        "rejectNotLeader(broker, pending, slot, result); return rejectNotLeader(broker, pending, slot, result);",
+        "src/core/broker/produce/pending_produce.ts",
+        "ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.NOT_ENOUGH_REPLICAS,",
+        "ErrorCode.NOT_ENOUGH_REPLICAS,",
       ],
     ],
     violation: /duplicate or reordered|as out of order/,

@@ -33,7 +33,6 @@ import {
   PendingBatch,
   rejectNotLeader,
   reject,
-  reserveSequence,
 } from "../produce/pending_produce.ts";
 import {
   noRecordErrors,
@@ -83,14 +82,15 @@ function handle(broker: Broker, call: Call<ProduceRequest, ProduceResponse>): vo
         reject(result, denial.code, null);
         continue;
       }
-      if (topic === undefined) {
-        result.errorCode = byId ? ErrorCode.UNKNOWN_TOPIC_ID : ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
-        if (records !== null) reserveSequenceOf(broker, none, call.summaries, summaryAt);
-        continue;
-      }
+      const slot = (topic?.slots[index] ?? none) as Slot | None; // proof: a slot of the image
+      if (topic === undefined && byId) reject(result, ErrorCode.UNKNOWN_TOPIC_ID, null);
       // Kafka rejects this too. Each producer would need a verification of its own.
-      if (producerCount > 1) reject(result, ErrorCode.INVALID_PRODUCER_ID_MAPPING, mixedMessage);
-      else planPartition(broker, pending, topic, result, records, call.summaries, summaryAt);
+      else if (topic !== undefined && producerCount > 1)
+        reject(result, ErrorCode.INVALID_PRODUCER_ID_MAPPING, mixedMessage);
+      else if (topic === undefined || slot === none)
+        reject(result, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, null);
+      else planPartition(broker, pending, topic, slot, result, records, call.summaries, summaryAt);
+      if (records !== null) pending.reserveIfRetried(slot, result, call.summaries, summaryAt);
     }
     pending.topics.push({
       name: requestTopic.name,
@@ -134,16 +134,12 @@ function planPartition(
   broker: Broker,
   pending: PendingProduce,
   topic: Topic,
+  slot: Slot,
   result: PartitionResult,
   records: Uint8Array | null,
   summaries: Float64Array,
   at: number,
 ): void {
-  const slot = topic.slots[result.index] as Slot | undefined; // proof: a slot of the image
-  if (slot === undefined) {
-    if (records !== null) reserveSequenceOf(broker, none, summaries, at);
-    return reject(result, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, null);
-  }
   const replicationFactor = broker.image.placementOf(slot).table.width;
   const isValid =
     validateRequest(pending, topic, replicationFactor, result, records, summaries, at) &&
@@ -152,17 +148,11 @@ function planPartition(
       ? validateMirroredBatch(broker, pending, topic, result, summaries, at)
       : validateBatch(broker, pending, topic, result, records, summaries, at));
   if (!isValid) {
-    // The client retries this, for too few replicas, an unavailable registry or a lack of memory.
-    if (result.errorCode === ErrorCode.NOT_ENOUGH_REPLICAS)
-      reserveSequenceOf(broker, slot, summaries, at);
-    else if (result.errorCode === ErrorCode.MESSAGE_TOO_LARGE)
+    if (result.errorCode === ErrorCode.MESSAGE_TOO_LARGE)
       broker.oversized.logRejection(slot, records?.byteLength ?? 0, result.errorMessage ?? "");
     return;
   }
-  if (!broker.partitions.isLeader(slot)) {
-    rejectNotLeader(broker, pending, slot, result);
-    return reserveSequenceOf(broker, slot, summaries, at);
-  }
+  if (!broker.partitions.isLeader(slot)) return rejectNotLeader(broker, pending, slot, result);
   pending.isReplicated ||= !broker.partitions.isLocal(slot);
   const producerId = f64At(summaries, at + BatchSummary.producerId);
   const producerEpoch = f64At(summaries, at + BatchSummary.producerEpoch);
@@ -179,10 +169,8 @@ function planPartition(
   const idBytes = 3 * (transactionalId?.length ?? 0);
   const requestBytes = pending.hasWaited ? 0 : waitingRequestBytes;
   const copyBytes = records.byteLength + requestElementBytes + idBytes + requestBytes;
-  if (isGracePeriodOver(broker, slot)) {
-    reject(result, ErrorCode.NOT_ENOUGH_REPLICAS, quorumOfflineMessage);
-    return reserveSequenceOf(broker, slot, summaries, at);
-  }
+  if (isGracePeriodOver(broker, slot))
+    return reject(result, ErrorCode.NOT_ENOUGH_REPLICAS, quorumOfflineMessage);
   pending.memory.charge(copyBytes);
   pending.hasWaited = true;
   // The batch outlives this step, so copy it and its summary. Later batches queue behind it.
@@ -192,17 +180,15 @@ function planPartition(
   result.errorCode = ErrorCode.REQUEST_TIMED_OUT;
   const resume = (code: number): void => {
     pending.memory.charge(-copyBytes);
-    if (pending.isComplete) return reserveSequenceOf(broker, slot, summary, 0);
-    result.errorCode = ErrorCode.NONE;
-    if (code === ErrorCode.NONE) {
-      appendBatch(broker, pending, topic, slot, result, batch, summary, 0);
-    } else if (code === ErrorCode.NOT_LEADER_OR_FOLLOWER) {
-      rejectNotLeader(broker, pending, slot, result);
-      reserveSequenceOf(broker, slot, summary, 0);
-    } else {
-      reject(result, ...admissionError(broker, code, pending.version));
-      if (retriableAdmissionErrors.includes(code)) reserveSequenceOf(broker, slot, summary, 0);
+    if (!pending.isComplete) {
+      result.errorCode = ErrorCode.NONE;
+      if (code === ErrorCode.NONE)
+        appendBatch(broker, pending, topic, slot, result, batch, summary, 0);
+      else if (code === ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        rejectNotLeader(broker, pending, slot, result);
+      else reject(result, ...admissionError(broker, code, pending.version));
     }
+    pending.reserveIfRetried(slot, result, summary, 0);
     pending.completeBatch();
   };
   if (transactionalId === null)
@@ -223,12 +209,6 @@ const waitingRequestBytes = 1024;
 
 const deferredMessage = "an earlier batch of this producer must be retried first";
 const mixedMessage = "the transactional batches of a request must have one producer ID and epoch";
-
-const retriableAdmissionErrors: readonly number[] = [
-  ErrorCode.KAFKA_STORAGE_ERROR,
-  ErrorCode.CONCURRENT_TRANSACTIONS,
-  ErrorCode.COORDINATOR_NOT_AVAILABLE,
-];
 
 /** Older clients treat coordinator errors as fatal in Produce, so they get NOT_ENOUGH_REPLICAS. */
 function admissionError(
@@ -285,10 +265,12 @@ function appendBatch(
     const outcome = table.validate(producerId, epoch, sequence, count, startsAtZero);
     const isValid = outcome.kind === "append";
     const isNew = isValid || outcome.kind === "out-of-order";
-    if (isNew && producers.defer(slot, producerId, epoch, sequence, isValid))
+    if (isNew && producers.defer(slot, producerId, epoch, sequence, isValid)) {
+      pending.deferred = result;
       return broker.partitions.disk.isWritable
         ? reject(result, ErrorCode.NOT_ENOUGH_REPLICAS, deferredMessage)
         : reject(result, ErrorCode.KAFKA_STORAGE_ERROR, diskFullMessage);
+    }
     switch (outcome.kind) {
       case "append":
         if (inTransaction || !table.isInTransaction(producerId)) break;
@@ -333,15 +315,10 @@ function appendBatch(
       message,
     );
   }
-  if (!validateCapacity(broker, slot, result, batch, count))
-    return reserveSequenceOf(broker, slot, summaries, at);
+  if (!validateCapacity(broker, slot, result, batch, count)) return;
   const overLimit =
     producerId < 0 ? null : broker.partitions.producers.admit(slot, producerId, pending.owner);
-  if (overLimit !== null) {
-    // The pool may have room again for the producer's next batch, which must not overtake this one.
-    reserveSequenceOf(broker, slot, summaries, at);
-    return reject(result, ErrorCode.POLICY_VIOLATION, overLimit);
-  }
+  if (overLimit !== null) return reject(result, ErrorCode.POLICY_VIOLATION, overLimit);
   const logAppendTime = topic.logAppendTime && !isMirrored ? broker.partitions.clock.stamp : -1;
   const timestamp = topic.logAppendTime
     ? broker.wall
@@ -423,23 +400,6 @@ function rejectIfStillLeader(
     else rejectNotLeader(broker, pending, slot, result);
     pending.completeBatch();
   });
-}
-
-function reserveSequenceOf(
-  broker: Broker,
-  slot: Slot | None,
-  summaries: Float64Array,
-  at: number,
-): void {
-  const producerId = f64At(summaries, at + BatchSummary.producerId);
-  const epoch = f64At(summaries, at + BatchSummary.producerEpoch);
-  reserveSequence(
-    broker,
-    slot,
-    producerId,
-    epoch,
-    f64At(summaries, at + BatchSummary.baseSequence),
-  );
 }
 
 /** Checks that there are offsets and log space for the batch, and that no restore would delete it. */

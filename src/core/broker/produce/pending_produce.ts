@@ -25,6 +25,18 @@ export const quorumOfflineMessage = "too few replicas are online to commit the b
 const leadershipLostMessage = "leadership changed before the batch committed";
 const unvalidated = { summaries: new Float64Array(0), validationResults: undefined };
 
+/** After these errors, the producer's next batch could succeed although this one was not appended. */
+const passingErrors: ReadonlySet<number> = new Set([
+  ErrorCode.UNKNOWN_TOPIC_ID,
+  ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+  ErrorCode.NOT_LEADER_OR_FOLLOWER,
+  ErrorCode.NOT_ENOUGH_REPLICAS,
+  ErrorCode.KAFKA_STORAGE_ERROR,
+  ErrorCode.CONCURRENT_TRANSACTIONS,
+  // The `state` pool may have room for the producer again.
+  ErrorCode.POLICY_VIOLATION,
+]);
+
 /** A request that completes when its last batch commits or its deadline passes. */
 export class PendingProduce implements Expiring {
   topics: TopicResult[] = [];
@@ -42,6 +54,8 @@ export class PendingProduce implements Expiring {
   hasWaited = false;
   /** Whether an entry waits for an earlier batch or for the controller, and is not itself written. */
   hasWaiter = false;
+  /** The last batch that `ProducerStates.defer` has rejected, which keeps its own record of it. */
+  deferred: PartitionResult | null = null;
   #broker: Broker;
   #call: Call<ProduceRequest, ProduceResponse>;
   /** Uncommitted batches, plus one until all batches have been submitted. */
@@ -121,6 +135,27 @@ export class PendingProduce implements Expiring {
 
   get isComplete(): boolean {
     return this.#isComplete;
+  }
+
+  /**
+   * Call once a batch has been appended or rejected. If the client will retry it, the producer's later
+   * batches must not overtake that retry, even if this node becomes the leader in between. A batch that
+   * is still waiting when its request ends is retried too.
+   */
+  reserveIfRetried(
+    slot: Slot | None,
+    result: PartitionResult,
+    summaries: Float64Array,
+    at: number,
+  ): void {
+    const isRetried = this.#isComplete || passingErrors.has(result.errorCode);
+    if (!isRetried || result === this.deferred) return;
+    this.#broker.partitions.producers.onRejected(
+      slot,
+      f64At(summaries, at + BatchSummary.producerId),
+      f64At(summaries, at + BatchSummary.producerEpoch),
+      f64At(summaries, at + BatchSummary.baseSequence),
+    );
   }
 
   addBatch(): void {
@@ -278,7 +313,8 @@ export class PendingBatch implements CommitWaiter, SealWaiter {
 
   #reject(slot: Slot, code: number): void {
     this.#pending.memory.charge(-this.#bytes);
-    reserveSequence(this.#broker, slot, this.#producerId, this.#producerEpoch, this.#baseSequence);
+    const { producers } = this.#broker.partitions;
+    producers.onRejected(slot, this.#producerId, this.#producerEpoch, this.#baseSequence);
     if (this.#hasResult) return;
     clearOffsets(this.#result);
     rejectNotLeader(this.#broker, this.#pending, slot, this.#result);
@@ -308,19 +344,4 @@ export function rejectNotLeader(
 export function reject(result: PartitionResult, code: number, message: string | null): void {
   result.errorCode = code;
   result.errorMessage = message;
-}
-
-/**
- * Records a retriable rejection so that the producer's later batches cannot overtake the retry, even
- * if this node becomes the leader in between.
- */
-export function reserveSequence(
-  broker: Broker,
-  slot: Slot | None,
-  producerId: number,
-  epoch: number,
-  sequence: number,
-): void {
-  if (producerId < 0) return;
-  broker.partitions.producers.onRejected(slot, producerId, epoch, sequence);
 }

@@ -263,6 +263,7 @@ export class ProducerStates implements PartitionFeature {
 
   /** Records a retriable rejection, so that the producer's later batches cannot overtake the retry. */
   onRejected(slot: Slot | None, producerId: number, epoch: number, sequence: number): void {
+    if (producerId < 0) return;
     // The partitions of a deleted topic reject their pending batches.
     if (slot !== none && this.#env.image.slotTopic(slot) === undefined) return;
     this.#rejected.record(slot, producerId, epoch, sequence, this.#env.wall);
