@@ -189,6 +189,8 @@ export const proposalsMax = 4096;
  */
 export const topicMetricsMax = 1000;
 export const partitionMetricsMax = 10_000;
+/** The busiest topics in one traffic sample of a node. The samples and their copies take up to 8 MB. */
+export const topicHistoriesMax = 1000;
 /** Configs per resource. */
 export const configsPerResourceMax = 1000;
 export const configNameCharsMax = 255;

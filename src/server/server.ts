@@ -542,8 +542,12 @@ class Node {
     else this.#host.onDiskProgress();
     if (now >= this.#diskSpaceAt) void this.#measureDiskSpace(now);
     const { history } = this.#host;
-    if (history.isDue && !this.#stopping)
+    if (history.isDue && !this.#stopping) {
       void history.sample(this.#host.produceLatency(), this.#listOffsetsAt);
+      void history.traffic.copyPeers(async (node, request) =>
+        this.#peerRequests?.send(node, request),
+      );
+    }
     if (now < this.#sweptAt + sweepMs) return;
     this.#sweptAt = now;
     void this.#credentials.poll(now);

@@ -71,6 +71,7 @@ import { DeleteShareGroupOffsets } from "../../proto/kafka/92_delete_share_group
 import { DescribeShareProgress } from "../../proto/kafka/1030_describe_share_progress.ts";
 import { DescribeCopysets } from "../../proto/kafka/1000_describe_copysets.ts";
 import { DescribeTraffic } from "../../proto/kafka/1010_describe_traffic.ts";
+import { DescribeTopicStats } from "../../proto/kafka/1011_describe_topic_stats.ts";
 import { DescribeProgress } from "../../proto/kafka/1020_describe_progress.ts";
 import { DescribeBacklog } from "../../proto/kafka/1021_describe_backlog.ts";
 import { PreviewRetention } from "../../proto/kafka/1022_preview_retention.ts";
@@ -152,6 +153,7 @@ export const apis = {
   DescribeHealth,
   ShutdownNode,
   DescribeTraffic,
+  DescribeTopicStats,
   DescribeProgress,
   DescribeBacklog,
   PreviewRetention,

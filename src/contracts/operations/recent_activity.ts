@@ -1,5 +1,7 @@
 // What a node remembers about the last few minutes, for charts and for the diagnosis of lag (ADR 88).
 
+import type { NodeId, TopicId } from "../../base/ids.ts";
+
 export const sampleIntervalMs = 5000;
 export const historyMs = 600_000;
 
@@ -41,9 +43,31 @@ export interface TrafficSample {
   readonly produceLatency: readonly { readonly ms: number; readonly count: number }[];
 }
 
+/** One node's share of a topic's traffic, averaged over a sample interval. */
+export interface TopicRates {
+  readonly recordsPerSecond: number;
+  readonly bytesInPerSecond: number;
+  readonly bytesOutPerSecond: number;
+}
+
+export interface TrafficCopy extends TrafficSample {
+  /** The busiest topics. */
+  readonly topics: readonly (TopicRates & { readonly topicId: TopicId })[];
+}
+
+/** This node's samples and its copies of those of other nodes. Each node's are oldest first. */
+export interface RecentTraffic {
+  samples(): readonly (TrafficSample & { readonly node: NodeId })[];
+  /** The topic's rates in each of the samples. */
+  historyOf(topicId: TopicId): readonly (TopicRates & { node: NodeId; timeMs: number })[];
+  /** The topic's rates in this node's latest sample. */
+  ratesOf(topicId: TopicId): TopicRates;
+  /** This node's latest samples after a time, for another node to keep. */
+  copiesAfter(timeMs: number): readonly TrafficCopy[];
+}
+
 export interface RecentActivity {
-  /** Oldest first. */
-  readonly traffic: readonly TrafficSample[];
+  readonly traffic: RecentTraffic;
   /** Null if the group does not exist. */
   progressOf(groupId: string): GroupProgress | null;
   /** The quota that has recently delayed the client's fetches or requests, or null. */

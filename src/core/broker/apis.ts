@@ -73,6 +73,7 @@ import { deleteShareGroupOffsets } from "./api/92_delete_share_group_offsets.ts"
 import { describeShareProgress } from "./api/1030_describe_share_progress.ts";
 import { describeCopysets } from "./api/1000_describe_copysets.ts";
 import { describeTraffic } from "./api/1010_describe_traffic.ts";
+import { describeTopicStats } from "./api/1011_describe_topic_stats.ts";
 import { describeProgress } from "./api/1020_describe_progress.ts";
 import { describeBacklog } from "./api/1021_describe_backlog.ts";
 import { previewRetention } from "./api/1022_preview_retention.ts";
@@ -157,6 +158,7 @@ export const handlers: readonly ApiHandler[] = [
   describeHealth,
   shutdownNode,
   describeTraffic,
+  describeTopicStats,
   describeProgress,
   describeBacklog,
   previewRetention,

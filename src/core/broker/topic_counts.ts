@@ -12,13 +12,15 @@ interface Counts {
   fetchedBytes: number;
 }
 
+const noCounts: Counts = { producedRecords: 0, producedBytes: 0, fetchedBytes: 0 };
+
 export class TopicCounts {
   /** All topics, including deleted ones. */
   readonly total: Counts = { producedRecords: 0, producedBytes: 0, fetchedBytes: 0 };
   readonly #image: ClusterImage;
   readonly #partitions: Pick<Partitions, "isStored">;
   /** In order of first use, so busy topics tend to be within the reporting limit. */
-  readonly #counts = new Map<Topic, Counts>();
+  readonly #counts = new Map<Topic, Counts & { taken: Counts }>();
 
   constructor(image: ClusterImage, partitions: Pick<Partitions, "isStored">) {
     this.#image = image;
@@ -42,6 +44,25 @@ export class TopicCounts {
 
   remove(topic: Topic): void {
     this.#counts.delete(topic);
+  }
+
+  /** Returns what the counters have gained since the last call, for the topics that had traffic. */
+  takeIncreases(): (readonly [Topic, Counts])[] {
+    const increases: (readonly [Topic, Counts])[] = [];
+    for (const [topic, counts] of this.#counts) {
+      const { producedRecords, producedBytes, fetchedBytes, taken } = counts;
+      if (producedBytes === taken.producedBytes && fetchedBytes === taken.fetchedBytes) continue;
+      counts.taken = { producedRecords, producedBytes, fetchedBytes };
+      increases.push([
+        topic,
+        {
+          producedRecords: producedRecords - taken.producedRecords,
+          producedBytes: producedBytes - taken.producedBytes,
+          fetchedBytes: fetchedBytes - taken.fetchedBytes,
+        },
+      ]);
+    }
+    return increases;
   }
 
   /** Counters of the topics used since startup, up to `topicMetricsMax`. */
@@ -79,7 +100,7 @@ export class TopicCounts {
     if (topic === undefined) return null;
     let counts = this.#counts.get(topic);
     if (counts === undefined) {
-      counts = { producedRecords: 0, producedBytes: 0, fetchedBytes: 0 };
+      counts = { producedRecords: 0, producedBytes: 0, fetchedBytes: 0, taken: noCounts };
       this.#counts.set(topic, counts);
     }
     return counts;

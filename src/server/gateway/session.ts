@@ -415,9 +415,9 @@ export class Session implements Endpoint, Cluster {
     api: N,
     body: RequestBody<N>,
     signal?: AbortSignal,
-    memory: Pick<ApiRequest, "acquired"> = {},
+    options: Pick<ApiRequest, "acquired" | "version"> = {},
   ): Promise<ResponseBody<N>> {
-    const request = { api, body, caller: this.caller, ...(signal && { signal }), ...memory };
+    const request = { api, body, caller: this.caller, ...(signal && { signal }), ...options };
     return this.#send(request, (router) => router.requestAt(node, validate(request))).then(
       (response) => this.#continueWith(api, response),
     );

@@ -4,46 +4,43 @@
 import type { LatencyHistogram } from "../../contracts/host/node_contract.ts";
 import {
   type GroupProgress,
-  historyMs,
   type RecentActivity,
   sampleIntervalMs,
-  type TrafficSample,
 } from "../../contracts/operations/recent_activity.ts";
 import type { Broker } from "../../core/broker/broker.ts";
 import { type ListOffsetsAt, type SampledGroup, sampleGroups } from "./group_sampler.ts";
 import { GroupTracker } from "./group_tracker.ts";
+import { TrafficLog } from "./traffic_log.ts";
 
 const unsampled = { isStandalone: false, rebalanceAgesMs: [], history: [], partitions: [] };
 
 export class History implements RecentActivity {
-  readonly traffic: TrafficSample[] = [];
+  readonly traffic: TrafficLog;
   readonly throttleOf: RecentActivity["throttleOf"];
   readonly #broker: Broker;
+  #sampledMs = -1;
   #groups = new WeakMap<SampledGroup, GroupTracker>();
   /** A group without offsets has no tracker. */
   readonly #activeSince = new WeakMap<SampledGroup, number>();
 
   constructor(broker: Broker, throttleOf: RecentActivity["throttleOf"]) {
     this.#broker = broker;
+    this.traffic = new TrafficLog(broker);
     this.throttleOf = throttleOf;
   }
 
   /** Whether the wall clock has entered another sample interval. */
   get isDue(): boolean {
-    return this.#timeMs !== this.traffic.at(-1)?.timeMs;
+    return this.#timeMs !== this.#sampledMs;
   }
 
   get #timeMs(): number {
     return this.#broker.wall - (this.#broker.wall % sampleIntervalMs);
   }
 
-  async sample({ count, buckets }: LatencyHistogram, request: ListOffsetsAt): Promise<void> {
-    const timeMs = this.#timeMs;
-    // The wall clock was set back.
-    if (timeMs < (this.traffic.at(-1)?.timeMs ?? 0)) this.traffic.length = 0;
-    const { total } = this.#broker.topicCounts;
-    this.traffic.push({ timeMs, ...total, produceCount: count, produceLatency: buckets });
-    while (timeMs - (this.traffic[0]?.timeMs ?? timeMs) > historyMs) this.traffic.shift();
+  async sample(latency: LatencyHistogram, request: ListOffsetsAt): Promise<void> {
+    this.#sampledMs = this.#timeMs;
+    this.traffic.sample(this.#sampledMs, latency);
 
     // The tick that called this may be running at the start of another request.
     await Promise.resolve();

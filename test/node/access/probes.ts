@@ -320,6 +320,9 @@ export const probes: readonly Probe[] = [
   probe("DescribeCopysets", [topic("Describe")], ({ name }) => ({ topics: [name] })),
   probe("DescribeHealth", [cluster("Describe")], empty),
   probe("DescribeTraffic", [cluster("Describe")], empty),
+  probe("DescribeTopicStats", [topic("Describe")], ({ name }) => ({ topics: [name] }), {
+    isListing,
+  }),
   probe("DescribeProgress", [group("Describe")], ({ name }) => ({ groupId: name })),
   probe("DescribeBacklog", [topic("Describe")], ({ name }) => ({ topics: [{ name }] }), {
     isListing,

@@ -48,7 +48,7 @@ const unknownNode = { params: { node: "99" }, status: 404 };
 
 /** A route that is not listed is requested without a query or a body. */
 const samples: Partial<Record<keyof typeof routeRules, Sample | Sample[]>> = {
-  "GET /v1/topics": listing("Topic"),
+  "GET /v1/topics": [listing("Topic"), { ...listing("Topic"), query: "stats=true" }],
   "POST /v1/topics": { body: { name: "$" }, needs: [["Create", "Topic"]], status: 409 },
   "PATCH /v1/topics/:topic": { body: { config: { "retention.ms": -1 } } },
   "PUT /v1/topics/:topic/config/:setting": { body: { value: -1 } },
@@ -67,7 +67,7 @@ const samples: Partial<Record<keyof typeof routeRules, Sample | Sample[]>> = {
     { params: { method: "GetMetadata" }, body: {}, ...listing("Topic") },
   ],
   "GET /v1/mirrors": { needs: [] },
-  "GET /v1/groups": listing("Group"),
+  "GET /v1/groups": [listing("Group"), { ...listing("Group"), query: "lag=true" }],
   "GET /v1/topics/:topic/groups": listing("Group"),
   "GET /": { status: 404 },
   "GET /console/assets/:file": { params: { file: "console.css" } },

@@ -72,6 +72,25 @@ test("http: a topic lists only its own groups", async () => {
   ]);
 });
 
+test("http: the listings report the size and traffic of topics, and the lag of groups", async () => {
+  const { items } = (await get(`${base}/v1/topics?stats=true`)).body;
+  const whole = { leaders: 2, replicas: 2, uncountedPartitions: 0, missingNodes: [] };
+  expect(items).toMatchObject([
+    { name: "other", stats: { ...whole, records: 0, localBytes: 0 } },
+    { name: "t", stats: { ...whole, records: 3, unavailablePartitions: 0 } },
+  ]);
+  const { nodes } = (await get(`${base}/v1/topics/t/storage`)).body;
+  expect(items[1].stats.localBytes).toBe(nodes[0].topicBytes);
+  expect((await get(`${base}/v1/topics?stats=true&node=2`)).body.items[1].stats).toMatchObject({
+    replicas: 0,
+    localBytes: 0,
+  });
+  expect((await get(`${base}/v1/groups?lag=true`)).body.items).toMatchObject([
+    { group: "of-other", lag: { topics: ["other"], records: 0 } },
+    { group: "of-t", lag: { topics: ["t"], records: 2, uncountedPartitions: 0 } },
+  ]);
+});
+
 test("http: placement lists the open epoch", async () => {
   const { body } = await get(`${base}/v1/topics/t/partitions/1/placement`);
   expect(body.epochs).toMatchObject([

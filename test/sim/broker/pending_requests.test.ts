@@ -89,6 +89,8 @@ const requests: Record<string, (node: ScriptedNode, indexes: number[]) => () => 
     const partitions = indexes.map((partition) => ({ partition, offset: 0 }));
     return begin(node, "DescribeBacklog", 0, { topics: [{ name: "t", partitions }] });
   },
+  DescribeTopicStats: (node) =>
+    begin(node, "DescribeTopicStats", 0, { topics: ["t"], includeReplicas: true }),
   PreviewRetention(node) {
     const configs = [{ name: "retention.ms", value: "1" }];
     return begin(node, "PreviewRetention", 0, { resourceType: 2, resourceName: "t", configs });

@@ -262,7 +262,13 @@ export class DataThread implements Effects {
   }
 
   recentActivity() {
-    return { traffic: [], progressOf: () => null, throttleOf: () => null };
+    const traffic = {
+      samples: () => [],
+      historyOf: () => [],
+      copiesAfter: () => [],
+      ratesOf: () => ({ recordsPerSecond: 0, bytesInPerSecond: 0, bytesOutPerSecond: 0 }),
+    };
+    return { traffic, progressOf: () => null, throttleOf: () => null };
   }
 
   /** All parts of a simulated read complete together. */

@@ -175,6 +175,7 @@ export const apiRules: Rules = {
   DescribeHealth: { ...onCluster("Describe"), isRepeatable: true },
   ShutdownNode: alterCluster,
   DescribeTraffic: onCluster("Describe"),
+  DescribeTopicStats: { ...describeTopics, isRepeatable: true },
   DescribeProgress: { ...onGroup("Describe"), ...describeTopics, isRepeatable: true },
   DescribeShareProgress: { ...onGroup("Describe"), ...describeTopics, isRepeatable: true },
   DescribeBacklog: { ...describeTopics, isRepeatable: true },

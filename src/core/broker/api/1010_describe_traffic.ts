@@ -11,12 +11,19 @@ import { type Broker, defineHandler } from "../broker.ts";
 
 function handle(broker: Broker, call: Call<DescribeTrafficRequest, DescribeTrafficResponse>): void {
   const { count, buckets } = broker.effects.produceLatency();
+  const { includeHistory, copyAfterMs } = call.request;
+  const { traffic } = broker.effects.recentActivity();
+  const samples = includeHistory ? traffic.samples() : [];
   broker.reply(call, {
     errorCode: ErrorCode.NONE,
     ...broker.topicCounts.total,
     produceCount: count,
     produceLatency: buckets,
-    history: call.request.includeHistory ? [...broker.effects.recentActivity().traffic] : [],
+    history: samples.flatMap(({ node, ...sample }) =>
+      node === broker.settings.nodeId ? sample : [],
+    ),
+    peerHistory: samples.filter(({ node }) => node !== broker.settings.nodeId),
+    copies: copyAfterMs < 0 ? [] : traffic.copiesAfter(copyAfterMs),
   });
 }
 

@@ -1,4 +1,5 @@
-// Shared by DescribeBacklog and PreviewRetention, which may search every partition of a node.
+// Shared by DescribeBacklog, DescribeTopicStats and PreviewRetention, which may visit every partition
+// of a node.
 
 import type { Slot } from "../../../base/ids.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
@@ -21,7 +22,8 @@ export interface LogExtent {
 
 /**
  * Opens the partitions that this node leads, and runs `visit` for a few of them at a time. It skips
- * those that do not open. `canSearch` is false if a lookup would probably time out.
+ * those that do not open. `canSearch` is false if a lookup would probably time out. A visit
+ * that does not wait returns null.
  *
  * A client can delay its survey until a topic that it may not describe has the slot of a deleted one. So
  * a visit does not start or continue once its topic is deleted.
@@ -30,7 +32,7 @@ export function surveyLogs<T extends { readonly slot: Slot }>(
   broker: Broker,
   call: Call,
   targets: readonly T[],
-  visit: (target: T, extent: LogExtent, canSearch: boolean) => Steps,
+  visit: (target: T, extent: LogExtent, canSearch: boolean) => Steps | null,
   done: () => void,
 ): void {
   const { image, partitions } = broker;
@@ -62,6 +64,7 @@ export function surveyLogs<T extends { readonly slot: Slot }>(
       if (isDeleted() || !partitions.isOpen(slot)) continue;
       const extent = { start: partitions.logStartOf(slot), end: partitions.highWatermarkOf(slot) };
       const steps = visit(target, extent, canSearch);
+      if (steps === null) continue;
       yield (resume) => run<unknown>(steps, resume, () => isClosed || isDeleted() || undefined);
     }
   }

@@ -48,6 +48,7 @@ export const routeRules = {
   "GET /v1/topics/:topic/config/:setting": on("Topic", "Describe", "DescribeConfigs"),
   "PUT /v1/topics/:topic/config/:setting": on("Topic", "Describe", "AlterConfigs"),
   "GET /v1/topics/:topic/storage": on("Topic", "Describe"),
+  "GET /v1/topics/:topic/traffic": on("Topic", "Describe"),
   "GET /v1/topics/:topic/offsets": on("Topic", "Describe"),
   "GET /v1/topics/:topic/groups": on("Topic", "Describe"),
   "GET /v1/topics/:topic/partitions/:partition/placement": on("Topic", "Describe"),

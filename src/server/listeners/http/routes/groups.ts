@@ -33,6 +33,7 @@ import {
   topicNameSchema,
   topicPartition,
 } from "../schemas.ts";
+import { groupLagQuery, groupLagTotal, withLagTotals } from "./listing_stats.ts";
 import { alterConfigsBody, configEntry, dryRunQuery, listEndOffsets } from "./topics.ts";
 import {
   alterConfigs,
@@ -61,6 +62,7 @@ const groupListing = model("GroupListing", {
   state: Type.String({ examples: ["Stable"] }),
   type: Type.String({ examples: ["classic"] }),
   protocol: Type.String({ examples: ["consumer"] }),
+  lag: groupLagTotal,
 });
 const groupDescription = model("GroupDescription", {
   group: Type.String(),
@@ -231,7 +233,10 @@ async function explain(session: Session, group: string): Promise<Response> {
 }
 
 export async function listAllGroups(session: Session): Promise<GroupSummary[]> {
-  const { errorCode, groups } = await listGroups(session);
+  const { errorCode, groups } = await listGroups(session).catch((error: unknown) => {
+    if (!(error instanceof Problem) || error.slug !== "not-leader") throw error;
+    return { errorCode: ErrorCode.COORDINATOR_NOT_AVAILABLE, groups: [] };
+  });
   if (errorCode === ErrorCode.NONE) return groups;
   throw problemOf(
     errorCode,
@@ -283,12 +288,16 @@ export function groupRoutes(gateway: Gateway) {
   return routeGroup(gateway, { tags: ["Groups"] })
     .get(
       "/v1/groups",
-      async ({ session, query }) =>
-        paginate(await listAllGroups(session), ({ group }) => group, query),
+      async ({ session, query }) => {
+        const page = paginate(await listAllGroups(session), ({ group }) => group, query);
+        return query.lag === true
+          ? { ...page, items: await withLagTotals(session, page.items) }
+          : page;
+      },
       {
         detail: { operationId: "listGroups", summary: "List consumer groups" },
         transform: parseIntegers("limit"),
-        query: pageQuery,
+        query: strictObject({ ...pageQuery.properties, ...groupLagQuery }),
         response: pageResponses(groupListing, "groups"),
       },
     )

@@ -37,6 +37,7 @@ import {
   topicNameSchema,
 } from "../schemas.ts";
 import { describeCluster } from "./cluster.ts";
+import { topicStats, topicStatsOf, topicStatsQuery } from "./listing_stats.ts";
 import * as admin from "../../../../admin/admin.ts";
 
 export const dryRunQuery = strictObject({
@@ -77,6 +78,7 @@ const topicSummary = model("TopicListing", {
   replicationFactor: Type.Integer(),
   strategy: Type.String({ description: "The value of pyralog.copyset.strategy." }),
   cleanupPolicy: Type.Array(Type.String(), { description: "The values of cleanup.policy." }),
+  stats: topicStats,
 });
 const topicDescription = model("TopicDescription", {
   ...topicListing.properties,
@@ -326,14 +328,18 @@ async function deleteRecords(session: Session, name: string, partition: number, 
 export function topicRoutes(gateway: Gateway) {
   const parse = jsonParser(gateway);
   return routeGroup(gateway, { tags: ["Topics"] })
-    .onTransform(parseIntegers("limit", "partition", "before"))
+    .onTransform(parseIntegers("limit", "partition", "before", "node"))
     .get(
       "/v1/topics",
       async ({ session, query }) => {
         const isWanted = (topic: Topic): boolean => query.internal === true || !topic.internal;
         const topics = await listTopics(session, { limit: httpPageMax, ...query, isWanted });
         const page = paginate(topics, (topic) => topic.name, query);
-        return { ...page, items: page.items.map(toSummary) };
+        const statsOf = await topicStatsOf(session, page.items, query);
+        return {
+          ...page,
+          items: page.items.map((each) => ({ ...toSummary(each), ...statsOf(each) })),
+        };
       },
       {
         detail: { operationId: "listTopics", summary: "List topics" },
@@ -341,6 +347,7 @@ export function topicRoutes(gateway: Gateway) {
           ...pageQuery.properties,
           limit: { ...pageQuery.properties.limit, maximum: httpTopicPageMax },
           internal: Type.Optional(Type.Boolean({ description: "Include internal topics." })),
+          ...topicStatsQuery,
         }),
         response: pageResponses(topicSummary, "topics"),
       },

@@ -1,0 +1,140 @@
+// The total lag of many groups, with a few requests to each node instead of several for each group.
+
+import {
+  describeShareProgress,
+  type GroupSummary,
+  type PartitionId,
+  PartitionMap,
+} from "../../../admin/admin.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import { type NodeId, partitionIndex } from "../../../base/ids.ts";
+import { gatewayElementBytes } from "../../../limits/limits.ts";
+import { type NodePoll, pollNodes } from "../node_poll.ts";
+import { Problem } from "../problems.ts";
+import type { Session } from "../session.ts";
+
+interface LagTotal {
+  readonly topics: string[];
+  /** Of the partitions whose lag is known. */
+  readonly records: number;
+  readonly uncountedPartitions: number;
+  readonly unavailablePartitions: number;
+}
+
+/** Bounds the offsets in one response, and the time that a coordinator takes to collect them. */
+const groupsPerRequest = 100;
+/** Later versions of OffsetFetch identify topics by ID. */
+const namedTopicsVersion = 9;
+
+/** The high watermark is null if no leader has reported it. */
+type Ends = PartitionMap<{ readonly end: number | null; readonly isUnavailable: boolean }>;
+
+/** Omits a group that the caller may not describe, or whose coordinator does not respond. */
+export async function collectLagTotals(
+  session: Session,
+  all: readonly GroupSummary[],
+): Promise<Map<string, LagTotal>> {
+  const groups = all.filter(({ group }) => session.isAllowed("Describe", "Group", group));
+  const poll = await pollNodes(session);
+  const totals = new Map<string, LagTotal>();
+  const ends: Ends = new PartitionMap();
+  const wanted = new Set(groups.flatMap(({ group, type }) => (type === "share" ? [] : group)));
+  const listings = await poll.request("ListGroups", () => ({ statesFilter: [], typesFilter: [] }));
+  for (const { node, response } of listings) {
+    const ids = response.groups.map(({ groupId }) => groupId).filter((id) => wanted.has(id));
+    for (let i = 0; i < ids.length; i += groupsPerRequest) {
+      const committed = await fetchOffsets(poll, node, ids.slice(i, i + groupsPerRequest));
+      await addEnds(session, poll, ends, [...committed.values()].flat());
+      for (const [group, offsets] of committed) {
+        const lagOf = ({ offset }: (typeof offsets)[number], end: number) => end - offset;
+        totals.set(group, totalOf(session, offsets, ends, lagOf));
+      }
+    }
+  }
+  // Only the coordinator of a share group knows how many records are unfinished.
+  for (const { group } of groups.filter(({ type }) => type === "share")) {
+    const progress = await describeShareProgress(session, group).catch((error: unknown) => {
+      if (error instanceof Problem) return null;
+      throw error;
+    });
+    if (progress === null) continue;
+    const started = progress.filter(({ startOffset }) => startOffset >= 0);
+    await addEnds(session, poll, ends, started);
+    totals.set(
+      group,
+      totalOf(session, started, ends, ({ lag }) => (lag < 0 ? null : lag)),
+    );
+  }
+  return totals;
+}
+
+async function fetchOffsets(poll: NodePoll, coordinator: NodeId, ids: readonly string[]) {
+  const groups = ids.map((groupId) => ({ groupId, memberId: null, memberEpoch: -1, topics: null }));
+  const [result] = await poll.request(
+    "OffsetFetch",
+    () => ({ groupId: "", topics: [], groups, requireStable: false }),
+    (node) => node === coordinator,
+    namedTopicsVersion,
+  );
+  const found = result?.response.groups.filter(({ errorCode }) => errorCode === ErrorCode.NONE);
+  return new Map(
+    found?.map(({ groupId, topics }) => [
+      groupId,
+      topics.flatMap(({ name: topic, partitions }) =>
+        partitions.flatMap(({ partitionIndex: partition, committedOffset: offset }) =>
+          offset < 0 ? [] : { topic, partition, offset },
+        ),
+      ),
+    ]),
+  );
+}
+
+/** Requests the ends that are not known yet. A partition that no longer exists gets no entry. */
+async function addEnds(session: Session, poll: NodePoll, ends: Ends, ids: readonly PartitionId[]) {
+  const missing = PartitionMap.of(ids.filter((id) => ends.get(id) === undefined)).values();
+  if (missing.length === 0) return;
+  session.retain(missing.length * gatewayElementBytes);
+  const topics = Array.from(
+    Map.groupBy(missing, ({ topic }) => topic),
+    ([name, ofTopic]) => ({
+      name,
+      // An offset beyond the end leaves the leader no unread record to look up.
+      partitions: ofTopic.map(({ partition }) => ({
+        partition: partitionIndex(partition),
+        offset: Number.MAX_SAFE_INTEGER,
+      })),
+    }),
+  );
+  const results = await poll.request("DescribeBacklog", () => ({ topics, clients: [] }));
+  const described = results.flatMap(({ response }) => response.topics);
+  const counts = new Map(described.map(({ name, partitionCount }) => [name, partitionCount]));
+  for (const id of missing)
+    if (id.partition < (counts.get(id.topic) ?? 0))
+      ends.set(id, { end: null, isUnavailable: true });
+  for (const { name: topic, partitions, problems } of described) {
+    const failing = new Set(problems.flatMap((problem) => problem.partitions));
+    for (const { partition, end } of partitions)
+      ends.set({ topic, partition }, { end, isUnavailable: failing.has(partition) });
+  }
+}
+
+function totalOf<T extends PartitionId>(
+  session: Session,
+  positions: readonly T[],
+  ends: Ends,
+  lagOf: (position: T, end: number) => number | null,
+): LagTotal {
+  const topics = new Set<string>();
+  const total = { records: 0, uncountedPartitions: 0, unavailablePartitions: 0 };
+  for (const position of positions) {
+    const found = ends.get(position);
+    if (found === undefined) continue;
+    topics.add(position.topic);
+    const lag = found.end === null ? null : lagOf(position, found.end);
+    if (lag === null) total.uncountedPartitions += 1;
+    else total.records = Math.min(Number.MAX_SAFE_INTEGER, total.records + Math.max(0, lag));
+    if (found.isUnavailable) total.unavailablePartitions += 1;
+  }
+  session.retain(topics.size * gatewayElementBytes);
+  return { topics: [...topics].sort(), ...total };
+}
