@@ -173,7 +173,7 @@ export async function warnBatchSize(
     throw error;
   });
   for (const each of largestBatchesOf(report?.nodes ?? [])) {
-    const warning = sizeWarning("batch", name, size, `node ${each.node}`, each.memory);
+    const warning = sizeWarning(name, size, `node ${each.node}`, each.memory);
     if (warning !== null && (node ?? each.node) === each.node) return printMessage(warning);
   }
 }

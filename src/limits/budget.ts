@@ -224,6 +224,13 @@ export class Budget {
     this.chargeReserved(reservation.owner, reservation.amount);
   }
 
+  /** Like `reserve`, but never waits. For parts of work that already has a reservation, which bounds them. */
+  reserveAtOnce(owner: string, amount: number): Reservation {
+    const reservation = new OpenReservation(this, owner, amount, () => {});
+    this.#grant(reservation);
+    return reservation;
+  }
+
   /** Only for a `Reservation`. A smaller one behind it may fit. */
   leaveQueue(reservation: OpenReservation): void {
     if (this.#waiting.size === 0) return;

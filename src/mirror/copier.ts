@@ -254,7 +254,7 @@ function withSizeAdvice(error: unknown, appends: readonly Append[]): unknown {
   const bytes = appends.reduce((sum, { batch }) => sum + batch.byteLength, 0);
   return new UnreachableError(
     error.address,
-    `no response to a request with ${bytes} bytes of batches; if the destination logs request-too-large, raise its socket.request.max.bytes or server.memory_limit`,
+    `no response to a request with ${bytes} bytes of batches; if the destination logs request-too-large, raise its socket.request.max.bytes`,
   );
 }
 

@@ -5,6 +5,7 @@
 import { requestBytesMax } from "../../src/limits/limits.ts";
 import type { Input } from "../../src/contracts/host/node_contract.ts";
 import { decompressedBatchBytesMax } from "../../src/limits/limits.ts";
+import { type ListenerPools, planMemory } from "../../src/limits/memory_plan.ts";
 import { TimeSlices } from "../../src/server/admission/time_slices.ts";
 import { executeTask } from "../../src/server/validation/batch_tasks.ts";
 import { Host, type HostDisk } from "../../src/server/host/host.ts";
@@ -140,12 +141,13 @@ export class InProcessNode {
     this.runUntilIdle();
   }
 
-  connect(peer: MemorySocket): KafkaConnection {
+  connect(peer: MemorySocket, memory: ListenerPools = planMemory(4e9)): KafkaConnection {
     // proof: a connection uses only these members of a socket
     const connection = new KafkaConnection(this.host, peer as unknown as KafkaSocket, this.pool, {
       listener: undefined,
       advertised: null,
       bytesMax: requestBytesMax,
+      memory,
       onTooLarge() {},
       onOwnerFull() {},
       isPlaintext: false,

@@ -2,7 +2,7 @@
 // log, DescribeConfigs, the CLI and the documentation all take their explanation from here.
 
 import { requestBytesMax } from "../../limits/limits.ts";
-import { largestBatchOf, largestRequestOf, type ListenerPools } from "../../limits/memory_plan.ts";
+import { largestBatchOf, type ListenerPools } from "../../limits/memory_plan.ts";
 
 /** Topic and broker config names with the reason that they are ignored. The first match wins. */
 const ignoredConfigs: readonly (readonly [names: RegExp, reason: string])[] = [
@@ -66,16 +66,14 @@ export function topicConfigWarning(
   return configWarning(name, value);
 }
 
-/** Returns a warning if server.memory_limit keeps `node` from accepting a request or batch of `bytes`. */
+/** Returns a warning if server.memory_limit keeps `node` from accepting a batch of `bytes`. */
 export function sizeWarning(
-  kind: "request" | "batch",
   name: string,
   bytes: number,
   node: string,
   pools: ListenerPools,
 ): string | null {
-  const bytesMax = kind === "request" ? largestRequestOf(pools) : largestBatchOf(pools);
+  const bytesMax = largestBatchOf(pools);
   if (!(Math.min(bytes, requestBytesMax) > bytesMax)) return null;
-  const effect = kind === "request" ? "closes its connection" : "is rejected";
-  return `${name} (${bytes} bytes) exceeds the largest ${kind} that ${node} has memory for (${bytesMax} bytes), and a larger one ${effect}; raise server.memory_limit, or lower ${name}`;
+  return `${name} (${bytes} bytes) exceeds the largest batch that ${node} has memory for (${bytesMax} bytes), and a larger one is rejected; raise server.memory_limit, or lower ${name}`;
 }

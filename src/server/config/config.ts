@@ -620,14 +620,9 @@ export function explainConfig(input: ConfigInput): {
   const memory = memoryPlanOf(values, count);
   for (const warning of [
     memoryWarningOf(values, count, memory),
-    ...(
-      [
-        ["batch", "message_max_bytes"],
-        ["request", "socket_request_max_bytes"],
-      ] as const
-    )
-      .filter(([, name]) => rawPath.origins.has(`kafka.${name}`))
-      .map(([kind, name]) => sizeWarning(kind, `kafka.${name}`, number(name), "a node", memory)),
+    rawPath.origins.has("kafka.message_max_bytes")
+      ? sizeWarning("kafka.message_max_bytes", number("message_max_bytes"), "a node", memory)
+      : null,
     superUsersWarningOf(machine.values, machine.listeners, machineListeners),
   ])
     if (warning !== null) input.warn(warning);

@@ -75,18 +75,16 @@ test("memory: a limit above the memory of the machine or container causes a warn
   expect(warnings).toEqual([expect.stringContaining("lower it, or add memory")]);
 });
 
-test.each(["kafka.message_max_bytes", "kafka.socket_request_max_bytes"])(
-  "memory: a size that the limit does not allow causes a warning (%s)",
-  (name) => {
-    const warningsOf = (limit: string, size: string): string[] => {
-      const warnings: string[] = [];
-      load([`server.memory_limit=${limit}`, `${name}=${size}`], (line) => warnings.push(line));
-      return warnings.filter((line) => line.includes(name));
-    };
-    expect(warningsOf("512MB", "50MB")).toEqual([
-      expect.stringContaining("raise server.memory_limit"),
-    ]);
-    expect(warningsOf("512MB", "3MB")).toEqual([]);
-    expect(warningsOf("4GB", "50MB")).toEqual([]);
-  },
-);
+test("memory: a batch size that the limit does not allow causes a warning", () => {
+  const name = "kafka.message_max_bytes";
+  const warningsOf = (limit: string, size: string): string[] => {
+    const warnings: string[] = [];
+    load([`server.memory_limit=${limit}`, `${name}=${size}`], (line) => warnings.push(line));
+    return warnings.filter((line) => line.includes(name));
+  };
+  expect(warningsOf("512MB", "50MB")).toEqual([
+    expect.stringContaining("raise server.memory_limit"),
+  ]);
+  expect(warningsOf("512MB", "3MB")).toEqual([]);
+  expect(warningsOf("4GB", "50MB")).toEqual([]);
+});

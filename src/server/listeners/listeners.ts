@@ -3,7 +3,7 @@
 
 import { isLoopback, parseAddress } from "../../base/address.ts";
 import { bytesPerConnection } from "../admission/connection_table.ts";
-import { largestRequestOf, trackedKeysMaxOf } from "../../limits/memory_plan.ts";
+import { trackedKeysMaxOf } from "../../limits/memory_plan.ts";
 import { anonymous } from "../../base/principals.ts";
 import { Authenticator, type LoginAttempt } from "../access/auth/authenticator.ts";
 import type { Login } from "../access/auth/identity.ts";
@@ -257,14 +257,10 @@ function lowestNode(host: Host) {
 }
 
 function limitsOf({ kafka, memory }: Config): KafkaLimits {
-  const bytesMax = Math.min(kafka.socket_request_max_bytes, largestRequestOf(memory));
   return {
     idleMsMax: kafka.connections_max_idle_ms,
-    bytesMax,
-    bytesMaxSetting:
-      bytesMax < kafka.socket_request_max_bytes
-        ? "server.memory_limit"
-        : "kafka.socket_request_max_bytes",
+    bytesMax: kafka.socket_request_max_bytes,
+    memory,
   };
 }
 

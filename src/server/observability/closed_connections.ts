@@ -53,6 +53,8 @@ export interface CloseDetails {
   readonly owner?: string | undefined;
   /** Replaces the usual remedy for the reason. */
   readonly remedy?: string | undefined;
+  /** The request that caused it. */
+  readonly request?: { api: string; apiVersion: number; clientId: string } | undefined;
 }
 
 /** The connections with one reason since its last warning. The fields describe the last of them. */
@@ -75,7 +77,7 @@ export class ClosedConnections {
   record(now: number, reason: string, peer: string, details: CloseDetails = {}): void {
     if (routineReasons.has(reason)) return this.#log.debug("connection-closed", { reason, peer });
     const { owner = peer, remedy = remedies.get(reason) ?? defaultRemedy } = details;
-    const fields = { reason, peer, owner, remedy };
+    const fields = { reason, peer, owner, ...details.request, remedy };
     const interval = this.#intervals.get(reason);
     if (interval === undefined) return this.#warn(now, reason, 1, fields);
     interval.count += 1;

@@ -2,6 +2,8 @@
 // of it, and a frame that spans chunks is assembled in a pooled buffer. Chunks are freed as soon as
 // they are consumed, so a stream of large frames reuses the same memory. Leaving them to the
 // garbage collector costs a page fault for every 4 KiB received.
+//
+// A frame that is too large to hold can be delivered in pieces instead, whose bounds the sink chooses.
 
 import { freeBuffer } from "../../base/arrays.ts";
 import { requestBytesMax } from "../../limits/limits.ts";
@@ -50,6 +52,8 @@ const pulledFrameBytesMin = 128 * 1024;
 const pulledBytesMax = 4 * 1024 * 1024;
 /** A buffer is at most this large unless its frame needs it. Smaller ones are powers of two. */
 const roundedBytesMax = 2 * 1024 * 1024;
+/** What a piece has beyond the bytes that its sink needs. It is also the size of the first piece. */
+export const pieceExtraBytes = pulledFrameBytesMin;
 /** Initial size of an assembly buffer. */
 const assemblyBytesMin = 64;
 
@@ -65,8 +69,20 @@ export interface FrameSink {
   admit(bytes: Uint8Array, start: number, end: number): boolean;
   /** One frame without its length prefix. The bytes are valid during the call only. */
   onFrame(bytes: Uint8Array, start: number, end: number): void;
+  /**
+   * Replaces `onFrame` for each piece of a frame above `wholeBytesMax`, after `admit`. `restBytes` of
+   * the frame follow the piece. Returns null only if the sink has closed the connection.
+   */
+  onPiece?(bytes: Uint8Array, start: number, end: number, restBytes: number): NextPiece | null;
   /** The length prefix is invalid. The sink must close the connection. */
   onInvalidLength(length: number): void;
+}
+
+export interface NextPiece {
+  /** The first position of this piece that the sink has not used. The next piece starts with it. */
+  readonly end: number;
+  /** More than the sink has left unused. */
+  readonly neededBytes: number;
 }
 
 export class FrameDecoder {
@@ -74,11 +90,15 @@ export class FrameDecoder {
   readonly #pool: AssemblyPool;
   /** A change applies from the next frame on. */
   bytesMax: number;
+  /** A larger frame goes to the sink's `onPiece`. */
+  wholeBytesMax = Infinity;
   /** Bytes of a frame that spans chunks, its prefix included; null between frames. */
   #assembly: Uint8Array | null = null;
   #filled = 0;
   /** Size of that frame including its prefix, or 0 while the prefix is incomplete. */
   #frameBytes = 0;
+  /** Null unless that frame is a piece. Otherwise the bytes after it, and its prefix is unused. */
+  #restBytes: number | null = null;
   /** Chunks left unconsumed while paused. */
   #backlog: Uint8Array[] = [];
   #isPaused = false;
@@ -93,6 +113,11 @@ export class FrameDecoder {
 
   get isPaused(): boolean {
     return this.#isPaused;
+  }
+
+  /** Whether the frame that is being assembled is a piece of a larger one. */
+  get isSplitting(): boolean {
+    return this.#restBytes !== null;
   }
 
   /** The announced size of the frame that is being assembled, or 0. */
@@ -167,7 +192,7 @@ export class FrameDecoder {
       }
       const length = lengthAt(this.#assembly, 0);
       if (length <= 0 || length > this.bytesMax) return this.#reject(length);
-      this.#frameBytes = 4 + length;
+      this.#frameBytes = this.#plan(length);
       if (!canReceive(this.#frameBytes)) break;
     }
     this.#shrink();
@@ -190,9 +215,9 @@ export class FrameDecoder {
   }
 
   #consume(chunk: Uint8Array): void {
-    let at = this.#assembly === null ? 0 : this.#fill(chunk);
+    let at = 0;
     while (!this.#isPaused && !this.#isReleased && at < chunk.byteLength)
-      at = this.#consumeFrame(chunk, at);
+      at = this.#assembly === null ? this.#consumeFrame(chunk, at) : this.#fill(chunk, at);
     if (at < chunk.byteLength && !this.#isReleased) this.#backlog.unshift(chunk.subarray(at));
     else freeBuffer(chunk);
   }
@@ -205,6 +230,10 @@ export class FrameDecoder {
       this.#reject(length);
       return chunk.byteLength;
     }
+    if (length > this.wholeBytesMax) {
+      this.#begin(chunk.subarray(at, at + 4), 0, this.#plan(length));
+      return at + 4;
+    }
     const end = at + 4 + length;
     if (left < 4 || end > chunk.byteLength) {
       this.#begin(chunk, at, left < 4 ? 0 : 4 + length);
@@ -216,6 +245,17 @@ export class FrameDecoder {
     }
     this.#sink.onFrame(chunk, at + 4, end);
     return end;
+  }
+
+  /** Returns the size to assemble for a frame of this length: all of it, or its first piece. */
+  #plan(length: number): number {
+    return length > this.wholeBytesMax ? this.#planPiece(0, length) : 4 + length;
+  }
+
+  #planPiece(neededBytes: number, leftBytes: number): number {
+    const size = Math.min(neededBytes + pieceExtraBytes, leftBytes);
+    this.#restBytes = leftBytes - size;
+    return 4 + size;
   }
 
   #reject(length: number): void {
@@ -236,20 +276,20 @@ export class FrameDecoder {
     this.#frameBytes = frameBytes;
   }
 
-  /** Continues the frame being assembled. Returns the number of bytes consumed. */
-  #fill(chunk: Uint8Array): number {
-    let at = 0;
+  /** Continues the frame being assembled. Returns the position after the consumed bytes. */
+  #fill(chunk: Uint8Array, start: number): number {
+    let at = start;
     if (this.#frameBytes === 0) {
-      const missing = Math.min(4 - this.#filled, chunk.byteLength);
-      this.#append(chunk, 0, missing);
-      at = missing;
+      const missing = Math.min(4 - this.#filled, chunk.byteLength - at);
+      this.#append(chunk, at, missing);
+      at += missing;
       if (this.#filled < 4) return at;
       const length = this.#assembly === null ? 0 : lengthAt(this.#assembly, 0);
       if (length <= 0 || length > this.bytesMax) {
         this.#reject(length);
         return chunk.byteLength;
       }
-      this.#frameBytes = 4 + length;
+      this.#frameBytes = this.#plan(length);
     }
     const take = Math.min(this.#frameBytes - this.#filled, chunk.byteLength - at);
     this.#append(chunk, at, take);
@@ -270,8 +310,17 @@ export class FrameDecoder {
     this.#assembly = null;
     this.#filled = 0;
     this.#frameBytes = 0;
-    this.#sink.onFrame(frame, 4, end);
+    if (this.#restBytes === null) this.#sink.onFrame(frame, 4, end);
+    else this.#deliverPiece(frame.subarray(0, end), this.#restBytes);
     this.#pool.release(frame);
+  }
+
+  #deliverPiece(piece: Uint8Array, restBytes: number): void {
+    this.#restBytes = null;
+    const next = this.#sink.onPiece?.(piece, 4, piece.length, restBytes) ?? null;
+    if (next === null || restBytes === 0 || this.#isReleased) return;
+    const frameBytes = this.#planPiece(next.neededBytes, piece.length - next.end + restBytes);
+    this.#begin(piece, next.end - 4, frameBytes);
   }
 
   /** Grows the assembly buffer to twice `atLeast`, up to the frame's size. */

@@ -36,10 +36,12 @@ import {
   batchAttributes,
   batchCodec,
   batchHeaderBytes,
+  batchLeaderEpoch,
   stampMaxTimestamp,
 } from "../../wire/batch.ts";
 import { errorsOf, limitRecordErrors, unsafeInt64Message } from "../../wire/record_validation.ts";
 import { isMirroredBatch } from "../../wire/mirrored_batches.ts";
+import type { SplitPartition } from "../../wire/produce_splitter.ts";
 import type { SchemaIds } from "../../wire/schema_ids.ts";
 import type { Identity } from "../access/auth/identity.ts";
 import type { TaskResult, ValidateTask } from "./batch_tasks.ts";
@@ -197,6 +199,11 @@ export class ProduceValidator {
         if (!image.authorizer.isAllowed(call, "Write", "Topic", topic.name)) {
           summarizeRejected(batch, summaries, at);
           validationResults.set(at, rejections.denied);
+          continue;
+        }
+        const { oversizedBytes }: SplitPartition = partition;
+        if (oversizedBytes !== undefined) {
+          summarizeOversized(batch, oversizedBytes, summaries, at);
           continue;
         }
         summarizeBatch(batch, summaries, at);
@@ -434,6 +441,20 @@ function summarizeRejected(batch: Uint8Array, summaries: Float64Array, at: numbe
   if (batch.length >= batchHeaderBytes)
     summaries[at + BatchSummary.attributes] =
       batchAttributes(viewOf(batch), 0) & Attribute.transactional;
+}
+
+/** Describes a batch of which only the header was kept. The broker checks its size before its CRC. */
+function summarizeOversized(
+  header: Uint8Array,
+  bytes: number,
+  summaries: Float64Array,
+  at: number,
+): void {
+  summarizeRejected(header, summaries, at);
+  summaries[at + BatchSummary.bytes] = bytes;
+  summaries[at + BatchSummary.errors] = BatchError.crc;
+  // This field marks a mirrored batch.
+  summaries[at + BatchSummary.partitionLeaderEpoch] = batchLeaderEpoch(viewOf(header), 0);
 }
 
 function batchCount({ topics }: ProduceRequest): number {

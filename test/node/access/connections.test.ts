@@ -4,6 +4,7 @@ import { afterEach, expect, jest, setSystemTime, test } from "bun:test";
 import { once } from "node:events";
 import { connect as connectHttp2 } from "node:http2";
 import { requestBytesMax } from "../../../src/limits/limits.ts";
+import { planMemory } from "../../../src/limits/memory_plan.ts";
 import { Connection } from "../../../src/client/connection.ts";
 import { quotaChangeOf } from "../../../src/contracts/access/quotas.ts";
 import { createBudgets } from "../../../src/limits/memory_plan.ts";
@@ -38,7 +39,7 @@ function listenWithMutualTls() {
   const listener = new KafkaListener(node.host, {
     idleMsMax: Infinity,
     bytesMax: requestBytesMax,
-    bytesMaxSetting: "",
+    memory: planMemory(4e9),
   });
   const { address } = listener.bind(
     {

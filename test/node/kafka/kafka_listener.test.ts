@@ -6,6 +6,7 @@ import { apiVersions, createTopic, listOffset, produce } from "../../harness/kaf
 import { stampCrc } from "../../../src/wire/batch.ts";
 import { encodeBatch } from "../../harness/kafka/batch.ts";
 import { Server } from "../../harness/servers/server.ts";
+import { until } from "../../harness/until.ts";
 
 let server: Server;
 let healthy: Connection;
@@ -60,6 +61,16 @@ const malformedRequests: readonly (readonly [string, Buffer])[] = [
   ["a TLS ClientHello", Buffer.from("16030100c8010000c40303", "hex")],
   ["an HTTP request", Buffer.from("GET / HTTP/1.1\r\nHost: x\r\n\r\n")],
 ];
+
+// This comes first, because the log has one line for each reason in ten seconds.
+test("listener: the log names the request and the client that is too old", async () => {
+  const client = await Connection.open(server.address);
+  client.sendWithoutResponse(1, 3, new BodyWriter());
+  await client.whenClosed();
+  const line =
+    /"api":"Fetch","apiVersion":3,"clientId":"pyralog-tests","remedy":"[^"]*raise the Kafka version/;
+  await until("the node logs the request", () => line.test(server.log()));
+});
 
 for (const [description, bytes] of malformedRequests) {
   test(`listener: a malformed request closes only its own connection (${description})`, async () => {

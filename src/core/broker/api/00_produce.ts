@@ -149,7 +149,11 @@ function planPartition(
       : validateBatch(broker, pending, topic, result, records, summaries, at));
   if (!isValid) {
     if (result.errorCode === ErrorCode.MESSAGE_TOO_LARGE)
-      broker.oversized.logRejection(slot, records?.byteLength ?? 0, result.errorMessage ?? "");
+      broker.oversized.logRejection(
+        slot,
+        f64At(summaries, at + BatchSummary.bytes),
+        result.errorMessage ?? "",
+      );
     return;
   }
   if (!broker.partitions.isLeader(slot)) return rejectNotLeader(broker, pending, slot, result);

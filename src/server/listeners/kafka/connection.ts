@@ -4,6 +4,8 @@
 // As in Kafka, a request starts only after the previous one has completed, so it sees that
 // request's effects. The exception is Produce, which may be pipelined after other Produce requests.
 //
+// A Produce that is too large to hold runs as several, which share one response (split_produce.ts).
+//
 // At most one other request starts per event loop turn, so a pipelining client cannot starve the
 // rest. A client that keeps it up is throttled to one request per millisecond.
 //
@@ -13,7 +15,13 @@
 import type { Socket } from "bun";
 import { type Address, unmapAddress } from "../../../base/address.ts";
 import type { Reservation } from "../../../limits/budget.ts";
-import { ownerOf, responseBytesMaxOf } from "../../../limits/memory_plan.ts";
+import {
+  largestBatchOf,
+  largestRequestOf,
+  type ListenerPools,
+  ownerOf,
+  responseBytesMaxOf,
+} from "../../../limits/memory_plan.ts";
 import { bytesPerConnection, type TableConnection } from "../../admission/connection_table.ts";
 import { dropFirst } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
@@ -32,17 +40,31 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { anonymous } from "../../../base/principals.ts";
 import { noSummaries } from "../../../contracts/log/batch_summary.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
-import { type AnyApi, apiOf, isFetch } from "../../../wire/apis.ts";
+import { type AnyApi, apiOf, apis, isFetch } from "../../../wire/apis.ts";
 import { decodeRequest } from "../../../wire/codec.ts";
-import { decodeRequestHeader, encodeResponseFrame } from "../../../wire/frame.ts";
-import { isRejected } from "../../../wire/rejection.ts";
+import { abbreviate } from "../../../text/abbreviate.ts";
+import {
+  decodeRequestHeader,
+  encodeResponseFrame,
+  type RequestHeader,
+} from "../../../wire/frame.ts";
+import { isRejected, type RejectionReason } from "../../../wire/rejection.ts";
 import { Writer } from "../../../wire/writer.ts";
-import type { ClientConnection, Host } from "../../host/host.ts";
+import type { ClientConnection, Host, ReceivedCall } from "../../host/host.ts";
 import { receiveFrom } from "../../../storage/storage.ts";
 import { ConnectionThrottle } from "../../access/quotas/connection_throttle.ts";
 import { closeSocket } from "../../runtime/close_socket.ts";
 import { descriptorOf } from "../../runtime/descriptor.ts";
-import { type AssemblyPool, FrameDecoder, type FrameSink } from "../../sockets/frame_decoder.ts";
+import {
+  type AssemblyPool,
+  FrameDecoder,
+  type FrameSink,
+  type NextPiece,
+  pieceExtraBytes,
+} from "../../sockets/frame_decoder.ts";
+import type { CloseDetails } from "../../observability/closed_connections.ts";
+import { SplitProduce } from "./split_produce.ts";
+import type { ProduceResponse } from "../../../../proto/kafka/00_produce.ts";
 import type { Pause } from "./pause_log.ts";
 import { Output } from "./output.ts";
 import { ConnectionMemory, unchargedBytesMax } from "./connection_memory.ts";
@@ -76,7 +98,9 @@ export interface ConnectionOptions {
   readonly advertised: Address | null;
   /** Largest request. */
   readonly bytesMax: number;
-  /** Called for a request above `bytesMax`, unless the client has yet to log in. */
+  /** Decides the largest request that is held whole. Above that, only Produce is accepted. */
+  readonly memory: ListenerPools;
+  /** Called for a request that is too large, unless the client has yet to log in. */
   readonly onTooLarge: (principal: string, bytes: number) => void;
   /** Must call `updateReading` of the owner's connections now, and `resume` of this one soon. */
   readonly onOwnerFull: (connection: KafkaConnection) => void;
@@ -98,6 +122,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
   readonly #listener: string | undefined;
   readonly #sasl: SaslSession | null;
   readonly #bytesMax: number;
+  readonly #batchBytesMax: number;
   readonly #onTooLarge: ConnectionOptions["onTooLarge"];
   readonly #onOwnerFull: ConnectionOptions["onOwnerFull"];
   readonly peer: string;
@@ -132,7 +157,10 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     readonly apiKey: number;
     readonly bytes: number;
     readonly reservation: Reservation | null;
+    readonly split: SplitProduce | null;
   }[] = [];
+  /** The request whose first piece has started, and whose last has not. */
+  #split: SplitProduce | null = null;
   #isPaused = false;
   #pausedAt = 0;
   #isClosed = false;
@@ -152,6 +180,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
       listener,
       advertised,
       bytesMax,
+      memory,
       onTooLarge,
       onOwnerFull,
       isPlaintext,
@@ -176,6 +205,8 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
       pool,
       sasl === null ? bytesMax : unauthenticatedRequestBytesMax,
     );
+    this.#decoder.wholeBytesMax = largestRequestOf(memory);
+    this.#batchBytesMax = largestBatchOf(memory);
     this.#output = new Output(socket, this.#isPlaintext, host.budgets.responses.capacity);
     this.connectionBytes = bytesPerConnection("kafka", !isPlaintext);
     this.#advertised = advertised ?? {
@@ -286,7 +317,8 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
 
   /** Whether a Produce is in flight or a response is unsent. */
   get hasPendingWork(): boolean {
-    return !this.#isClosed && (this.#output.pendingBytes > 0 || this.#isProducing);
+    if (this.#isClosed) return false;
+    return this.#output.pendingBytes > 0 || this.#isProducing || this.#split !== null;
   }
 
   /** Takes over the chunk, which must not be a Buffer, whose `slice` does not copy. */
@@ -313,7 +345,16 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     frameBytes <= unchargedBytesMax ||
     (this.throttle.isMuted
       ? this.#memory.hasReservation
-      : this.#memory.reserve(frameBytes, (this.#decoder.peek(1) ?? produceKey) === produceKey));
+      : this.#reserve(frameBytes, (this.#decoder.peek(1) ?? produceKey) === produceKey));
+
+  #reserve(frameBytes: number, mayBeProduce: boolean): boolean {
+    if (this.#decoder.isSplitting) return this.#memory.reserve(this.#pieceBytesMax, true);
+    return this.#memory.reserve(frameBytes, mayBeProduce);
+  }
+
+  get #pieceBytesMax(): number {
+    return this.#batchBytesMax + pieceExtraBytes;
+  }
 
   /** Called when the socket is writable again. */
   onDrain(): void {
@@ -367,18 +408,20 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
   }
 
   /** Closes the connection. `reason` is logged and used as a metric label. */
-  close(reason: string, remedy?: string): void {
+  close(reason: string, remedy?: string, request?: CloseDetails["request"]): void {
     if (this.#isClosed) return;
-    this.#host.countRejection(reason, this.peer, { owner: this.owner, remedy });
+    this.#host.countRejection(reason, this.peer, { owner: this.owner, remedy, request });
     this.#output.flush();
     closeSocket(this.#socket, this.#isPlaintext);
     this.onClose();
   }
 
   admit(bytes: Uint8Array, start: number, end: number): boolean {
-    if (this.#isClosed || this.#isFinishing || this.throttle.isMuted) return false;
+    // Neither a shutdown nor a quota interrupts a request, whose client would only send all of it again.
+    const isNew = this.#split === null;
+    if (this.#isClosed || (isNew && (this.#isFinishing || this.throttle.isMuted))) return false;
     if (this.#cancelSliceWait !== null) return false;
-    const isProduce = isProduceFrame(bytes, start);
+    const isProduce = !isNew || isProduceFrame(bytes, start);
     const inFlight = this.#inFlight.length;
     if (inFlight > 0 && (this.#isExclusive || !isProduce)) return false;
     if (this.#hasStartedThisTurn && !isProduce) {
@@ -386,14 +429,14 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
       return false;
     }
     if (inFlight >= connectionRequestsMax) return false;
-    if (this.#host.failures?.mustWait(this, bytes.subarray(start, end))) return false;
-    if (this.#bytesInFlight > 0 && this.#bytesInFlight + (end - start) > connectionBytesInFlightMax)
-      return false;
+    if (isNew && this.#host.failures?.mustWait(this, bytes.subarray(start, end))) return false;
+    const bytesMax = Math.min(connectionBytesInFlightMax, isNew ? Infinity : this.#pieceBytesMax);
+    if (this.#bytesInFlight > 0 && this.#bytesInFlight + (end - start) > bytesMax) return false;
     const pendingBytes = this.#output.pendingBytes + this.#outOfOrderBytes;
     if (pendingBytes > connectionOutputBytesMax || this.#memory.hasTooMuchOutput) return false;
     const needsMemory = isProduce || end - start > unchargedBytesMax || this.#memory.isWaiting;
-    if (needsMemory && !this.#memory.reserve(end - start, isProduce)) return false;
-    if (this.#host.quotas.isActive && this.isEstablished) {
+    if (needsMemory && !this.#reserve(end - start, isProduce)) return false;
+    if (isNew && this.#host.quotas.isActive && this.isEstablished) {
       const header = decodeRequestHeader(bytes, start, end);
       const clientId = isRejected(header) ? null : header.clientId;
       const client = { principal: this.#principal, clientId, clientAddress: this.peer };
@@ -408,7 +451,9 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
       this.#host.waitForDisk(this);
       return false;
     }
-    if (this.#host.slices.tryStart(this.owner, isExpensive(bytes, start, end))) return true;
+    // Produce is mostly bytes, but another large request has many elements.
+    const isExpensive = !isProduce && end - start > expensiveRequestBytesMin;
+    if (this.#host.slices.tryStart(this.owner, isExpensive)) return true;
     this.#cancelSliceWait = this.#host.slices.wait(this.owner, () => {
       this.#cancelSliceWait = null;
       this.resume();
@@ -420,14 +465,14 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
   onInvalidLength(length: number): void {
     // A TLS handshake record, version 3.x (RFC 8446, section 5.1).
     if (length >>> 16 === 0x1603) return this.close("TLS handshake on a plaintext listener");
-    if (length > this.#bytesMax && this.isEstablished) this.#onTooLarge(this.#principal, length);
+    const bytesMax = Math.min(this.#bytesMax, this.#decoder.wholeBytesMax);
+    if (length > bytesMax && this.isEstablished) this.#onTooLarge(this.#principal, length);
     this.close(length > 0 ? "request larger than the limit" : "request length below 1");
   }
 
   onFrame(bytes: Uint8Array, start: number, end: number): void {
     if (this.#isClosed) return;
-    const receivedMs = this.#diskWaitStart === 0 ? performance.now() : this.#diskWaitStart;
-    this.#diskWaitStart = 0;
+    const receivedMs = this.#takeReceivedMs();
     if (this.certificate?.isValid() === false) return this.close("session expired");
     const sasl = this.#sasl;
     if (sasl?.expectsBareMessage) return this.#onBareSaslMessage(sasl, bytes.slice(start, end));
@@ -438,7 +483,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     const violation = sasl?.admit(api.name);
     if (violation) return this.close(violation);
     const isNewerVersion = api.key === apiVersionsKey && header.apiVersion > api.versions[1];
-    if (!header.versionKnown && !isNewerVersion) return this.close("unsupported API version");
+    if (!header.versionKnown && !isNewerVersion) return this.#closeForVersion(api, header);
     let body = bytes;
     let from = header.bodyStart;
     let to = end;
@@ -454,21 +499,98 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     const elementsMax = elementsMaxOf(this.#host.node.broker);
     const elements = { left: elementsMax };
     const request = decodeRequest(api, version, body, from, to, elements);
-    if (isRejected(request) && request.reason === "elements")
-      return this.close(
-        `too many elements in a ${api.name} request`,
-        "name fewer topics, partitions or groups at once, or raise server.memory_limit",
-      );
-    if (isRejected(request)) return this.close(`malformed ${api.name} request: ${request.reason}`);
-    const order = this.#nextRequest;
-    const reservation = this.#startRequest(api.key, end - start);
+    if (isRejected(request)) return this.#closeForBody(api, request.reason);
+    const reservation = this.#memory.takeReservation();
+    const order = this.#startRequest(api.key, end - start, reservation);
     // Strings are copied from the body, but batches are not.
     const copiedBytes = api.key === produceKey ? 0 : to - from;
     reservation?.grow((elementsMax - elements.left) * requestElementBytes + copiedBytes);
-    const call = {
+    const call = this.#callOf(header, request, order, reservation, receivedMs);
+    if (sasl !== null && (sasl.isExchanging || api.name === "SaslHandshake"))
+      return this.#onSaslRequest(sasl, call, end - start);
+    this.#submit(api, call);
+  }
+
+  onPiece(bytes: Uint8Array, start: number, end: number, restBytes: number): NextPiece | null {
+    const receivedMs = this.#takeReceivedMs();
+    const isFirst = this.#split === null;
+    if (isFirst) this.#startSplit(bytes, start, end, restBytes);
+    if (this.certificate?.isValid() === false) this.close("session expired");
+    const violation = this.#sasl?.admit(apis.Produce.name);
+    if (violation) this.close(violation);
+    const split = this.#split;
+    if (split === null || this.#isClosed) return null;
+    const from = isFirst ? split.header.bodyStart : start;
+    const piece = split.splitter.next(bytes, from, end, restBytes);
+    if (!isRejected(piece)) split.elementCount += piece.elementCount;
+    if (isRejected(piece) || split.elementCount > elementsMaxOf(this.#host.node.broker)) {
+      this.#closeForBody(apis.Produce, isRejected(piece) ? piece.reason : "elements");
+      return null;
+    }
+    const [isLast, size] = [restBytes === 0, piece.end - start];
+    const resultBytes = piece.elementCount * requestElementBytes;
+    const reservation = isLast
+      ? this.#memory.takeReservation()
+      : this.#memory.reservePiece(size, resultBytes);
+    if (isLast) reservation?.grow(resultBytes);
+    const order = this.#startRequest(produceKey, size, reservation);
+    split.addPiece(order, isLast);
+    if (isLast) this.#split = null;
+    this.#submit(
+      apis.Produce,
+      this.#callOf(split.header, piece.request, order, reservation, receivedMs),
+    );
+    return piece;
+  }
+
+  /** Sets `#split` from the first piece, or closes the connection. */
+  #startSplit(bytes: Uint8Array, start: number, end: number, restBytes: number): void {
+    if (!isProduceFrame(bytes, start)) return this.onInvalidLength(end - start + restBytes);
+    const header = decodeRequestHeader(bytes, start, end);
+    if (isRejected(header)) return this.close("malformed request header");
+    if (!header.versionKnown) return this.#closeForVersion(apis.Produce, header);
+    this.#split = new SplitProduce(header, this.#batchBytesMax);
+  }
+
+  #takeReceivedMs(): number {
+    const receivedMs = this.#diskWaitStart === 0 ? performance.now() : this.#diskWaitStart;
+    this.#diskWaitStart = 0;
+    return receivedMs;
+  }
+
+  /** The protocol has no response for this, so only the log can tell the user. */
+  #closeForVersion({ name, versions: [min, max] }: AnyApi, header: RequestHeader): void {
+    const { apiVersion, clientId } = header;
+    const remedy =
+      apiVersion < min
+        ? "raise the Kafka version that the client is set to, to 2.1 or later, or upgrade its library"
+        : "lower the Kafka version that the client is set to, or let it negotiate the version";
+    this.close("unsupported API version", `${name} has versions ${min} to ${max}; ${remedy}`, {
+      api: name,
+      apiVersion,
+      clientId: abbreviate(clientId ?? "", 256),
+    });
+  }
+
+  #closeForBody({ name }: AnyApi, reason: RejectionReason): void {
+    if (reason !== "elements") return this.close(`malformed ${name} request: ${reason}`);
+    this.close(
+      `too many elements in a ${name} request`,
+      "name fewer topics, partitions or groups at once, or raise server.memory_limit",
+    );
+  }
+
+  #callOf(
+    header: RequestHeader,
+    request: unknown,
+    order: number,
+    reservation: Reservation | null,
+    receivedMs: number,
+  ): ReceivedCall {
+    return {
       connection: this.id,
       order,
-      apiKey: api.key,
+      apiKey: header.apiKey,
       version: header.apiVersion,
       correlationId: header.correlationId,
       clientId: header.clientId,
@@ -484,22 +606,23 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
       receivedMs,
       reservation,
     };
-    if (sasl !== null && (sasl.isExchanging || api.name === "SaslHandshake"))
-      return this.#onSaslRequest(sasl, call, end - start);
+  }
+
+  #submit(api: AnyApi, call: ReceivedCall): void {
     if (this.#host.failures?.rejects(this, api, call)) return;
     this.#host.request(this.throttle.onRequest(call));
   }
 
-  #startRequest(apiKey: number, bytes: number): Reservation | null {
-    const reservation = this.#memory.takeReservation();
+  /** Returns the request's `order`. */
+  #startRequest(apiKey: number, bytes: number, reservation: Reservation | null): number {
     this.#nextRequest += 1;
     this.#isExclusive = apiKey !== produceKey;
     if (this.#isExclusive) this.#hasStartedThisTurn = true;
     else this.hasProduced = true;
     this.#bytesInFlight += bytes;
-    this.#inFlight.push({ apiKey, bytes, reservation });
+    this.#inFlight.push({ apiKey, bytes, reservation, split: this.#split });
     this.#host.counters.requests += 1;
-    return reservation;
+    return this.#nextRequest - 1;
   }
 
   #onSaslRequest(sasl: SaslSession, call: Call, frameBytes: number): void {
@@ -518,7 +641,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
 
   /** This format has no error response, so a failure only closes the connection. */
   #onBareSaslMessage(sasl: SaslSession, message: Uint8Array): void {
-    this.#startRequest(saslAuthenticateKey, message.byteLength);
+    this.#startRequest(saslAuthenticateKey, message.byteLength, this.#memory.takeReservation());
     void this.#authenticate(sasl, message, message.byteLength, ({ errorCode, authBytes }) => {
       if (errorCode !== ErrorCode.NONE) return;
       const prefix = Buffer.alloc(4);
@@ -547,8 +670,13 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
   }
 
   /** Encodes a response. A null response (acks=0) sends nothing but still completes the request. */
-  respond(call: Call, response: unknown): void {
-    if (this.#isClosed || this.#host.failures?.replacesResponse(this, call, response)) return;
+  respond(call: Call, result: unknown): void {
+    if (this.#isClosed || this.#host.failures?.replacesResponse(this, call, result)) return;
+    // The pieces of a request are consecutive, so any one of them can carry its response.
+    const split = this.#inFlight[call.order - this.#nextResponse]?.split;
+    const response = split
+      ? split.addResponse(call.order, result as ProduceResponse | null) // proof: a piece is a Produce
+      : result;
     const api = apiOf(call.apiKey);
     assert(api !== undefined, "the API has a schema");
     // During a SASL exchange, the client is replacing its login.
@@ -656,11 +784,6 @@ function encode(
   const version = call.version > api.versions[1] ? 0 : call.version;
   const value = response as Readonly<Record<string, unknown>>; // proof: built by this API's handler
   return encodeResponseFrame(api, version, call.correlationId, writer, value, bytesMax);
-}
-
-/** Whether this frame is large enough to have many elements. Produce is mostly bytes. */
-function isExpensive(bytes: Uint8Array, start: number, end: number): boolean {
-  return !isProduceFrame(bytes, start) && end - start > expensiveRequestBytesMin;
 }
 
 function isProduceFrame(bytes: Uint8Array, start: number): boolean {

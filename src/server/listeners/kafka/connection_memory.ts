@@ -70,6 +70,15 @@ export class ConnectionMemory {
     return reservation;
   }
 
+  /**
+   * Returns the reservation of a piece that is not the last of its request. The request keeps its own,
+   * so that it never waits for memory again, and adds `resultBytes` to it for the response.
+   */
+  reservePiece(bytes: number, resultBytes: number): Reservation {
+    this.#next?.grow(resultBytes);
+    return this.#budgets.requests.reserveAtOnce(this.#owner, bytes);
+  }
+
   /** Records the received bytes that no reservation covers. */
   setUnread(bytes: number): void {
     this.#unread.resize(bytes > unchargedBytesMax ? bytes : 0);

@@ -4,6 +4,7 @@
 import type { TCPSocketListener } from "bun";
 import { type Address, formatAddress, unmapAddress } from "../../../base/address.ts";
 import { receiveTimeoutMs, requestBytesMax } from "../../../limits/limits.ts";
+import { largestRequestOf, type ListenerPools } from "../../../limits/memory_plan.ts";
 import {
   certificateIdentity,
   type PrincipalSource,
@@ -23,8 +24,7 @@ export interface KafkaLimits {
   readonly idleMsMax: number;
   /** Largest request. */
   readonly bytesMax: number;
-  /** The setting that decides `bytesMax`. */
-  readonly bytesMaxSetting: string;
+  readonly memory: ListenerPools;
 }
 
 /** One named listener. */
@@ -176,6 +176,7 @@ export class KafkaListener {
       listener: endpoint.name,
       advertised: endpoint.advertised,
       bytesMax: limits.bytesMax,
+      memory: limits.memory,
       onTooLarge: (principal, bytes) => this.#countTooLarge(address, principal, bytes, limits),
       onOwnerFull: this.#onOwnerFull,
       isPlaintext,
@@ -211,8 +212,12 @@ export class KafkaListener {
     clientAddress: string,
     principal: string,
     bytes: number,
-    { bytesMax, bytesMaxSetting }: KafkaLimits,
+    limits: KafkaLimits,
   ): void {
+    const [bytesMax, bytesMaxSetting] =
+      bytes > limits.bytesMax
+        ? [limits.bytesMax, "kafka.socket_request_max_bytes"]
+        : [largestRequestOf(limits.memory), "server.memory_limit"];
     const count = (this.#tooLarge?.count ?? 0) + 1;
     // No setting allows more, and the first bytes of a text protocol read as such a length.
     const remedy =
