@@ -3,6 +3,7 @@
 
 import { Histogram, Registry } from "prom-client";
 import { recordStats } from "./record_stats.ts";
+import type { RequestDurations } from "./request_duration.ts";
 import { nodeStates } from "../../contracts/host/commands.ts";
 import { healthStatuses, statusOf } from "../../contracts/operations/health.ts";
 import type { Broker } from "../../core/broker/broker.ts";
@@ -29,7 +30,7 @@ import { stateRejectionCounts } from "./state_rejections.ts";
 export function createRegistry(sources: MetricSources): Registry {
   const registry = new Registry();
   registry.setDefaultLabels(sources.labels);
-  registry.registerMetric(requestDurationMetric(sources));
+  for (const metric of latencyMetrics(sources)) registry.registerMetric(metric);
   for (const group of [
     requestMetrics,
     accessMetrics,
@@ -53,31 +54,50 @@ export function createRegistry(sources: MetricSources): Registry {
   return registry;
 }
 
+function latencyMetrics({ counters: { requestDuration } }: MetricSources): Histogram[] {
+  return [
+    histogram(
+      "pyralog_request_duration_seconds",
+      "Time from receiving a request to responding, by API. Excludes fetches that waited for records.",
+      requestDuration,
+      () => requestDuration.apis().map((api) => [api, { api }]),
+    ),
+    histogram(
+      "pyralog_write_latency_seconds",
+      "Time from receiving a Produce request to responding, including the disk and replication.",
+      requestDuration,
+      () => [["Produce", {}]],
+    ),
+  ];
+}
+
 /** prom-client cannot set the buckets of a histogram, so this one replaces its samples. */
-function requestDurationMetric({ counters: { requestDuration } }: MetricSources): Histogram {
-  const name = "pyralog_request_duration_seconds";
-  const help =
-    "Time from receiving a request to responding, by API. Excludes fetches that waited for records.";
-  const samplesOf = (api: string) => {
-    const { count, buckets } = requestDuration.histogramOf(api);
-    const sample = (suffix: string, value: number, labels = {}) => ({
+function histogram(
+  name: string,
+  help: string,
+  durations: RequestDurations,
+  series: () => readonly (readonly [api: string, labels: object])[],
+): Histogram {
+  const samplesOf = ([api, labels]: readonly [string, object]) => {
+    const { count, buckets } = durations.histogramOf(api);
+    const sample = (suffix: string, value: number, bucket = {}) => ({
       metricName: `${name}_${suffix}`,
-      labels: { ...labels, api },
+      labels: { ...bucket, ...labels },
       value,
     });
     return [
       ...buckets.map((bucket) => sample("bucket", bucket.count, { le: bucket.ms / 1000 })),
       sample("bucket", count, { le: "+Inf" }),
-      sample("sum", requestDuration.sumMsOf(api) / 1000),
+      sample("sum", durations.sumMsOf(api) / 1000),
       sample("count", count),
     ];
   };
-  return Object.assign(new Histogram({ name, help, labelNames: ["api"], registers: [] }), {
+  return Object.assign(new Histogram({ name, help, registers: [] }), {
     getForPromString: () => ({
       name,
       help,
       type: "histogram",
-      values: requestDuration.apis().flatMap(samplesOf),
+      values: series().flatMap(samplesOf),
     }),
   });
 }
@@ -214,7 +234,13 @@ function requestMetrics({
   const perRole = () =>
     Object.entries({ leader: broker.fetches.leaderBytes, follower: broker.fetches.followerBytes });
   return [
-    gauge("connections", "Open Kafka client connections.", connections),
+    gauge("active_connections", "Open Kafka client connections.", connections),
+    gauge("connections", "Deprecated: use pyralog_active_connections.", connections),
+    counter(
+      "records_written_total",
+      "Records appended as leader, in all topics.",
+      () => broker.topicCounts.total.producedRecords,
+    ),
     counter("requests_total", "Kafka requests.", () => counters.requests),
     counter("steps_total", "Inputs processed by the node's state machine.", () => counters.steps),
     counter(

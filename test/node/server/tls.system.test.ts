@@ -124,10 +124,10 @@ test("server: plaintext, TLS 1.1 and a client that trusts another CA all fail", 
   expect(handshake(["-tls1_3"])).toBe(0);
   expect(handshake(["-tls1_1", "-cipher", "ALL:@SECLEVEL=0"])).not.toBe(0);
   expect(handshake(["-CAfile", second.cert])).not.toBe(0);
-  const [, before] = /pyralog_connections (\d+)/.exec(await metrics()) ?? [];
+  const [, before] = /pyralog_active_connections (\d+)/.exec(await metrics()) ?? [];
   const idle = connect({ port: node.server.port, host: "127.0.0.1" });
   await until("a connection counts before its handshake", async () =>
-    (await metrics()).includes(`pyralog_connections ${Number(before) + 1}`),
+    (await metrics()).includes(`pyralog_active_connections ${Number(before) + 1}`),
   );
   idle.destroy();
   const plain = await Connection.open(node.server.address);
