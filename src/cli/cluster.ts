@@ -3,6 +3,7 @@
 
 import { formatAddress } from "../base/address.ts";
 import { UnreachableError } from "../client/client.ts";
+import { strategyWarning } from "../contracts/operations/ineffective_configs.ts";
 import type { NodeDescription, RecordPlacement } from "../server/listeners/http/api.ts";
 import {
   type Target,
@@ -368,6 +369,19 @@ async function alterNode(
   await showNodes(target, address, format);
 }
 
+/** Says why a leader that should only coordinate stores the record. Null if it does not. */
+function strategyNoteOf({
+  strategy,
+  nodes,
+  epochLeader,
+  copysetCount,
+}: RecordPlacement): string | null {
+  if (strategy !== "per_record_coordinator" || !nodes.includes(epochLeader)) return null;
+  // With one copyset, its nodes were all that the partition could use.
+  if (copysetCount === 1) return strategyWarning(strategy, nodes.length, nodes.length);
+  return "the leader stores this record, because a reassignment chose it, or because the replicas need its rack or machine";
+}
+
 export async function explain(
   target: ClusterTarget,
   format: Format,
@@ -402,11 +416,13 @@ export async function explain(
   const { offlineNodes: offline, recoveringNodes: recovering } = placement;
   const stored = placement.nodes.filter((node) => ![...offline, ...recovering].includes(node));
   const missing = Object.entries({ offline, recovering }).filter(([, nodes]) => nodes.length > 0);
+  const note = strategyNoteOf(placement);
   await showOne(format, placement, [
     ["replicas", stored.join(", ") || "none"],
     ...missing.map(([state, nodes]) => [state, nodes.join(", ")] as const),
     ...object,
     ["strategy", placement.strategy],
+    ...(note === null ? [] : [["note", note] as const]),
     ["write quorum", durable],
     ["epoch", `${placement.epoch}, led by node ${placement.epochLeader}`],
     batch,

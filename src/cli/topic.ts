@@ -13,7 +13,12 @@ import {
 } from "../client/client.ts";
 import { largestBatchOf, memoryLimitMin, planMemory } from "../limits/memory_plan.ts";
 import { largestBatchesOf } from "../contracts/operations/batch_limits.ts";
-import { sizeWarning, topicConfigWarning } from "../contracts/operations/ineffective_configs.ts";
+import {
+  sizeWarning,
+  strategyConfig,
+  strategyWarning,
+  topicConfigWarning,
+} from "../contracts/operations/ineffective_configs.ts";
 import { plural } from "../text/plural.ts";
 import { bytesOf } from "../text/units.ts";
 import { type Target, withClient } from "./connect.ts";
@@ -222,7 +227,14 @@ export async function create(
     // A user without DescribeConfigs on the topic gets -1 for both counts (KIP-525).
     const known = (value = -1) => (value < 0 ? undefined : value);
     const factor = known(rows[0]?.replicas) ?? requested.replicas ?? Number.NaN;
-    await warnIneffective(client, configs, factor, configs["remote.storage.enable"]);
+    const created = rows.find(({ status }) => status === "created");
+    const inherited = created === undefined ? {} : await strategyOf(client, created.name);
+    await warnIneffective(
+      client,
+      { ...inherited, ...configs },
+      factor,
+      configs["remote.storage.enable"],
+    );
     await show(format, rows, rows, [
       { header: "TOPIC", value: ({ name }) => name },
       { header: "PARTITIONS", value: (row) => known(row.partitions) ?? "-" },
@@ -232,6 +244,17 @@ export async function create(
     ]);
     if (last !== undefined) throw last;
   });
+}
+
+/** Returns the topic's copyset strategy as a config, also if it is the cluster's default. */
+async function strategyOf(client: Client, topic: string): Promise<Record<string, string | null>> {
+  // The topic has been created, and a user may lack the ACL for its configs.
+  const configs = await client.admin.topicConfigs(topic).catch((error: unknown) => {
+    if (error instanceof KafkaError || error instanceof UnreachableError) return [];
+    throw error;
+  });
+  const strategy = configs.find(({ name }) => name === strategyConfig);
+  return strategy === undefined ? {} : { [strategyConfig]: strategy.value };
 }
 
 /**
@@ -253,15 +276,16 @@ async function describeExisting(client: Client, name: string, requested?: number
 export async function describe(target: Target, format: Format, name: string): Promise<void> {
   await withClient(target, async (client) => {
     // This moves on from a node that is cut off. If the topic is missing, `topic` throws the reason.
-    const { topics } = await client.admin.cluster([name]);
+    const { topics, nodes } = await client.admin.cluster([name]);
     const topic = topics[0] ?? (await client.admin.topic(name));
-    const [offsets, sizes, configs, moves, storage, [widths]] = await Promise.all([
+    const [offsets, sizes, configs, moves, storage, [widths], [factor = 0]] = await Promise.all([
       fetchOffsetRanges(client, [topic]),
       unlessDenied("sizes", client.admin.sizes(name)),
       unlessDenied("configs", client.admin.topicConfigs(name)),
       unlessDenied("reassignments", client.admin.reassignments(topic)),
       client.admin.storage(name),
       client.admin.stripeWidths([topic]),
+      client.admin.replicationFactors([topic]),
     ]);
     const sizeOf = Map.groupBy(sizes, key);
     const unknown = { start: null, end: null };
@@ -289,6 +313,12 @@ export async function describe(target: Target, format: Format, name: string): Pr
       for (const each of moves) printMessage(`  ${key(each)} is moving${formatMove(each)}`);
       printStorage(name, storage);
     }
+    // Internal topics are never striped.
+    const strategy = topic.internal
+      ? null
+      : configs.find((each) => each.name === strategyConfig)?.value;
+    const warning = strategyWarning(strategy ?? "", nodes.length, factor);
+    if (warning !== null) printMessage(`  ${warning}`);
     const isCompacted = storage.compaction.length > 0;
     const isUnreplicated = partitions.every(({ replicas }) => replicas.length < 2);
     await show(format, data, partitions, [

@@ -150,6 +150,7 @@ function addRestart(cluster: Command): void {
 export function addHealth(program: Command): void {
   const state = program
     .command("health")
+    .alias("status")
     .description("check the controller, disks and replicas, and show repair progress");
   state.option("--node", "only check that the node responds (for liveness probes)");
   state.option("--memory", "show what each memory pool holds, and for whom");

@@ -50,6 +50,15 @@ export function configWarning(name: string, value: string): string | null {
   return reason === null ? null : `${name} has no effect: ${reason}`;
 }
 
+export const strategyConfig = "pyralog.copyset.strategy";
+
+/** Returns a warning if `nodes` nodes are too few for the copyset strategy to have an effect. */
+export function strategyWarning(strategy: string, nodes: number, replicas: number): string | null {
+  if (!strategy.startsWith("per_record") || nodes > replicas) return null;
+  const stores = strategy === "per_record_coordinator" ? "the leader" : "every replica";
+  return `${strategy} has no effect, and ${stores} stores all records: with replication factor ${replicas} it needs at least ${replicas + 1} nodes, but has ${nodes}`;
+}
+
 /** Like `configWarning`, for a topic with this replication factor in a cluster of `nodes` nodes. */
 export function topicConfigWarning(
   name: string,
@@ -57,8 +66,7 @@ export function topicConfigWarning(
   nodes: number,
   replicas: number,
 ): string | null {
-  if (name === "pyralog.copyset.strategy" && value.trim() !== "per_partition" && nodes <= replicas)
-    return `${name} has no effect until there are more nodes (${nodes}) than replicas (${replicas})`;
+  if (name === strategyConfig) return strategyWarning(value.trim(), nodes, replicas);
   if (name === "min.insync.replicas" && Number(value) > replicas)
     return `${name} (${value.trim()}) exceeds the replication factor (${replicas}): every produce with acks=all will be rejected`;
   if (name === "pyralog.write.quorum.floor" && value.trim() === "none" && replicas > 1)

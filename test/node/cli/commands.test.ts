@@ -161,7 +161,8 @@ test("cli: --if-not-exists and --if-exists make create and delete idempotent", a
 
 test("cli: a config without effect is accepted with a warning", async () => {
   const strategy = "pyralog.copyset.strategy=per_record_coordinator";
-  const message = "pyralog.copyset.strategy has no effect until there are more nodes (1)";
+  const message =
+    "the leader stores all records: with replication factor 1 it needs at least 2 nodes";
   expect((await runOk(["topic", "create", "idle", "-c", strategy])).err).toContain(message);
   expect((await runOk(["topic", "config", "idle", "--set", strategy])).err).toContain(message);
   const ignored = await runOk(["topic", "config", "idle", "--set", "flush.ms=1"]);
@@ -334,6 +335,7 @@ test("cli: health and doctor report min.insync.replicas above the replication fa
   ]);
   await runOk(["topic", "config", "never", "--unset", "min.insync.replicas"]);
   await runOk(["health"]);
+  expect((await runOk(["status", "-o", "json"])).out).toContain('"healthy"');
   await runOk(["topic", "delete", "never", "--yes"]);
 });
 

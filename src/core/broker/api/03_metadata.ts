@@ -22,8 +22,15 @@ import {
   type Topic,
   validateTopicName,
 } from "../../metadata/metadata.ts";
+import { warnedResourcesMax } from "../../../limits/limits.ts";
 import { auditAutoCreation } from "../access/auto_creation.ts";
-import { addressOf, operationsNotRequested, describeTopic, withoutLeader } from "./admin.ts";
+import {
+  addressOf,
+  operationsNotRequested,
+  describeTopic,
+  warnAboutNewTopic,
+  withoutLeader,
+} from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { PairSet } from "./partition_set.ts";
 
@@ -55,6 +62,9 @@ function handle(broker: Broker, call: MetadataCall): void {
           : outcome.topics;
       for (const each of results)
         auditAutoCreation(broker.effects, call, { api: "Metadata", createdTopic: each.name }, each);
+      if (outcome.kind !== "rejected")
+        for (const created of outcome.topics.slice(0, warnedResourcesMax))
+          warnAboutNewTopic(broker, created, new Map());
       confirmLeaders(broker, call, new Map([...denied, ...failedCreations(missing, outcome)]));
     },
   );

@@ -20,7 +20,7 @@ import { noTopicId } from "../../../base/ids.ts";
 import { warnedResourcesMax } from "../../../limits/limits.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { coordinatorTopic } from "../../metadata/metadata.ts";
-import { duplicatesOf, warnAboutConfig } from "./admin.ts";
+import { duplicatesOf, warnAboutNewTopic } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { type EntryOptions, topicEntries } from "./config_entries.ts";
 
@@ -56,9 +56,7 @@ function handle(broker: Broker, call: Call<CreateTopicsRequest, CreateTopicsResp
       if (outcome.kind === "rejected")
         return reply(requested.map(({ name }) => errorResponse(name, outcome.result)));
       for (const [i, created] of outcome.topics.slice(0, warnedResourcesMax).entries())
-        if (created.code === ErrorCode.NONE)
-          for (const [name, value] of overridesOf(requested[i]))
-            warnAboutConfig(broker, created.name, created.replicationFactor, name, value);
+        warnAboutNewTopic(broker, created, overridesOf(requested[i]));
       const options: EntryOptions = {
         keys: new Set(),
         synonyms: false,

@@ -2,12 +2,21 @@
 // states.
 
 import type { Denial } from "../../../contracts/access/acls.ts";
-import type { CommandResult } from "../../../contracts/host/commands.ts";
+import type { CommandResult, CreatedTopic } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { leaderEpoch, type NodeId, none, type Slot } from "../../../base/ids.ts";
-import { topicConfigWarning } from "../../../contracts/operations/ineffective_configs.ts";
+import {
+  strategyConfig,
+  topicConfigWarning,
+} from "../../../contracts/operations/ineffective_configs.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
-import type { ClusterImage, Node, PartitionStatuses, Topic } from "../../metadata/metadata.ts";
+import {
+  type ClusterImage,
+  isInternalTopic,
+  type Node,
+  type PartitionStatuses,
+  type Topic,
+} from "../../metadata/metadata.ts";
 import type { Environment } from "../../partition/partition.ts";
 import type { Access } from "../access/access.ts";
 import type { Availability } from "../health/availability.ts";
@@ -58,6 +67,21 @@ export function warnAboutConfig(
     replicationFactor,
   );
   if (warning !== null) broker.effects.log("warn", "config-warning", { topic, warning });
+}
+
+/** Warns about a new topic's own configs, and about its copyset strategy even if that is the default. */
+export function warnAboutNewTopic(
+  broker: Environment & { readonly availability: Availability },
+  created: CreatedTopic,
+  overrides: ReadonlyMap<string, string>,
+): void {
+  if (created.code !== ErrorCode.NONE) return;
+  const { copysetStrategy } = broker.image.configs.topicDefaults;
+  const inherited = isInternalTopic(created.name)
+    ? []
+    : [[strategyConfig, copysetStrategy] as const];
+  for (const [name, value] of new Map<string, string>([...inherited, ...overrides]))
+    warnAboutConfig(broker, created.name, created.replicationFactor, name, value);
 }
 
 export interface Address {
