@@ -208,13 +208,13 @@ function openFailure(config: Config, failure: OpenFailure): FatalError {
 
 /** Returns null if the node has no peer listener. */
 function peersOf(config: Config): PeerConfig | null {
-  const { server, cluster, peerCredentials: credentials } = config;
+  const { server, bootstrapPeers, peerCredentials: credentials } = config;
   if (server.peer_addr === null) return null;
   return {
     ...parseAddress(server.peer_addr),
     advertisedHost: server.advertised_peer_host,
     credentials,
-    servers: cluster.bootstrap_servers.map(parseAddress),
+    servers: bootstrapPeers,
   };
 }
 

@@ -400,8 +400,13 @@ export class DevNodes {
       return this.#channels.get(node)?.onExit(`was ${state}`);
     this.#states.set(node, "failed");
     const lines = readFileSync(this.#logOf(node), "utf8").trimEnd().split("\n");
+    const start = lines.findLastIndex((line) => line.startsWith("pyralog: "));
+    // A list of problems continues on numbered and indented lines.
+    const end = lines.findIndex((line, at) => at > start && !/^(\d+\.|  ) /.test(line));
     const reason =
-      lines.findLast((line) => line.startsWith("pyralog: ")) ?? `see ${this.#logOf(node)}`;
+      start < 0
+        ? `see ${this.#logOf(node)}`
+        : lines.slice(start, end < 0 ? lines.length : end).join("\n");
     const message = `exited with ${code ?? "a signal"}: ${reason.replace("pyralog: ", "")}`;
     this.onUnexpectedExit(node, message);
     this.#channels.get(node)?.onExit(message);

@@ -4,6 +4,7 @@ import { expect, test } from "bun:test";
 import { hostname } from "node:os";
 import { type Config, describeDefault, loadConfig } from "./config.ts";
 import { configKeys, keyByPath } from "./config_keys.ts";
+import { describeOpenPorts } from "./exposure.ts";
 import { ConfigError } from "./config_error.ts";
 
 interface Sources {
@@ -218,9 +219,9 @@ test("server: a setting without effect is accepted with a warning", () => {
 test("server: a plaintext listener outside loopback must be allowed explicitly", () => {
   for (const host of ["0.0.0.0", "[::]", "node1.example.net", "128.0.0.1"]) {
     const error = problem({ set: [`server.bind_addr=${host}:9092`] });
-    expect(error.message).toContain("bind it to 127.0.0.1:9092");
+    expect(error.message).toContain("bind to 127.0.0.1");
     expect(error.message).toContain('insecure_listeners = ["kafka"]');
-    expect(error.message).toContain('tls = { cert = "node.pem", key = "node.key" }');
+    expect(error.message).toContain("pyralog init --tls");
   }
   const two = ["server.bind_addr=0.0.0.0:9092", "server.http_addr=0.0.0.0:8080"];
   expect(problem({ set: two }).message).toContain('insecure_listeners = ["kafka", "http"]');
@@ -291,7 +292,6 @@ test("server: replication settings that one node cannot satisfy are rejected", (
 
 test("server: a cluster defaults to replication factor 3 and write quorum 2", () => {
   const peers = ["cluster.bootstrap_servers=127.0.0.1:7070,127.0.0.1:7080"];
-  expect(problem({ set: peers }).message).toContain("set server.peer_addr");
   const set = [...peers, "server.peer_addr=127.0.0.1:7070"];
   const { config, warnings } = load({ set });
   expect(warnings).toEqual([]);
@@ -337,6 +337,159 @@ test("server: peers outside loopback need a secret, which is never printed", () 
   for (const weak of ["", secret.slice(0, 31), "ab".repeat(32), `${secret}\nx`])
     expect(problem({ set: [`cluster.secret=${weak}`] }).message).toContain("too weak");
   expect(keyByPath.get("cluster.secret")?.isSecret).toBe(true);
+});
+
+const kafkaList = "cluster.bootstrap_servers=192.0.2.1:9092,192.0.2.2:9092,192.0.2.3:9092";
+const trusted = "security.trusted_network=true";
+const exposed = ["server.bind_addr=0.0.0.0:9092", kafkaList];
+
+test("server: without peer_addr, the peer ports follow from the Kafka ports", () => {
+  const { config, warnings } = load({ set: [...exposed, trusted] });
+  expect(config.server).toMatchObject({
+    peer_addr: "0.0.0.0:10092",
+    replication_addr: "0.0.0.0:11092",
+  });
+  expect(config.bootstrapPeers).toEqual(
+    [1, 2, 3].map((n) => ({ host: `192.0.2.${n}`, port: 10_092 })),
+  );
+  expect(warnings).toEqual([]);
+  expect(load({ set: [trusted] }).config.server.peer_addr).toBeNull();
+});
+
+test("server: derived ports are distinct for three machines of 16 nodes on one host", () => {
+  const list = "cluster.bootstrap_servers=127.0.0.1:9092,127.0.0.1:9093,127.0.0.1:9094";
+  const addresses = [9092, 9093, 9094].flatMap((port) =>
+    Array.from({ length: 16 }, (_, index) => {
+      const set = [list, `server.bind_addr=127.0.0.1:${port}`, "server.nodes=16"];
+      const { server } = load({ set, env: { PYRALOG_MACHINE_NODE: `${index}/16` } }).config;
+      return [server.bind_addr, server.peer_addr, server.replication_addr];
+    }),
+  );
+  expect(new Set(addresses.flat()).size).toBe(3 * 16 * 3);
+});
+
+test.each([
+  ["by its name", `${hostname()}.example.invalid`],
+  ["by its IP address", "127.0.0.9"],
+  ["through the resolver", "localhost"],
+])("server: a node on a wildcard advertises its entry in the list, found %s", (_, host) => {
+  const set = [...exposed, trusted, `cluster.bootstrap_servers=192.0.2.1:9092,${host}:9092`];
+  expect(load({ set }).config.server).toMatchObject({
+    advertised_addr: `${host}:9092`,
+    advertised_peer_host: host,
+  });
+  const { server } = load({ set: [...set, "server.advertised_addr=example.com:9092"] }).config;
+  expect(server.advertised_addr).toBe("example.com:9092");
+});
+
+test("server: a list with the wrong kind of address is named as the mistake", () => {
+  const peer = "server.peer_addr=127.0.0.1:7070";
+  const list = (text: string): string => `cluster.bootstrap_servers=${text}`;
+  for (const entries of ["a:9092,b:9092", "127.0.0.1:9092,b:7070"])
+    expect(problem({ set: [peer, list(entries)] }).message).toContain("9092 is a Kafka port");
+  // The peers of host b may really use that port.
+  expect(load({ set: [peer, list("a:7070,b:9092")] }).warnings).toEqual([
+    expect.stringContaining('peer addresses, such as "b:7070"'),
+  ]);
+  expect(
+    load({ set: ["server.peer_addr=127.0.0.2:9092", list("127.0.0.2:9092")] }).warnings,
+  ).toEqual([]);
+  expect(load({ set: [list("a:7070,b:7070")] }).warnings).toEqual([
+    expect.stringContaining("no entry with this node's Kafka port"),
+  ]);
+  expect(problem({ set: ["server.advertised_addr=a:19092", list("a:19092")] }).message).toContain(
+    "at another port",
+  );
+  expect(problem({ set: [list("a:9092,b:65000")] }).message).toContain(
+    "cannot follow from b:65000",
+  );
+});
+
+test("server: an open cluster gets one message, which offers both ways", () => {
+  const { message } = problem({ set: exposed });
+  expect(message).toStartWith('server.bind_addr = "0.0.0.0:9092" is open');
+  for (const text of ["no TLS and no secret", "trusted_network = true", "pyralog init --tls"])
+    expect(message).toContain(text);
+});
+
+test("server: a trusted network accepts open ports, and the banner names them", () => {
+  const { config } = load({ set: [...exposed, trusted, "observability.metrics_port=9090"] });
+  expect(config.peerCredentials).toEqual({ secrets: [], tls: null, trustsAnyPeer: true });
+  expect(describeOpenPorts(config, config.clientListeners)).toEndWith(
+    "no TLS and no authentication on kafka, metrics; no TLS and no secret on peer.",
+  );
+  expect(load({}).config.peerCredentials.trustsAnyPeer).toBe(false);
+});
+
+test.each([
+  "security.authentication=SCRAM-SHA-256",
+  "listeners.http.authentication=SCRAM-SHA-256",
+  "security.authorization=on",
+])("server: with %s, a cluster on a trusted network still needs a secret", (setting) => {
+  const set = [...exposed, trusted, setting];
+  expect(problem({ set }).message).toContain("peers bypass both");
+  const secret = crypto.randomUUID();
+  const { peerCredentials } = load({ set: [...set, `cluster.secret=${secret}`] }).config;
+  expect(peerCredentials).toMatchObject({ secrets: [secret], trustsAnyPeer: false });
+});
+
+test("server: only on a trusted network, the metrics port follows bind_addr and keeps the logins", () => {
+  const metricsOf = (...set: string[]) =>
+    load({
+      set: ["server.bind_addr=0.0.0.0:9092", "observability.metrics_port=9090", ...set],
+    }).config.clientListeners.at(-1);
+  expect(metricsOf("security.insecure_listeners=kafka,metrics")?.address).toBe("127.0.0.1:9090");
+  expect(metricsOf(trusted, "observability.metrics_host=127.0.0.1")?.address).toBe(
+    "127.0.0.1:9090",
+  );
+  expect(metricsOf(trusted, "security.authentication=SCRAM-SHA-256")).toMatchObject({
+    address: "0.0.0.0:9090",
+    mechanisms: ["SCRAM-SHA-256"],
+  });
+});
+
+test("server: all problems are reported at once", () => {
+  const toml = '[server]\nnod_id = 1\nbind_addr = "0.0.0.0:8080"\n[storage]\nio = "fast"\n';
+  const set = ["raft.heartbeat_interval_ms=400", "cluster.secret=weak", "security.oidc.audience=a"];
+  const { message } = problem({ toml, set, env: { PYRALOG_NODE_ID: "pyralog" } });
+  expect(message.split("\n").filter((line) => !line.startsWith(" "))).toEqual(
+    [
+      "the configuration has 8 problems:",
+      '1. node.toml:2:1: unknown setting "server.nod_id"',
+      "2. node.toml:5:1: storage.io must be",
+      "3. PYRALOG_NODE_ID: server.node_id must be",
+      "at least twice",
+      "conflicts with",
+      "too weak",
+      "both issuer and audience",
+      "open to anyone",
+    ].map((text) => expect.stringContaining(text)),
+  );
+});
+
+test.each([
+  ["cluster.bootstrap_servers=a", "replication.replication_factor=3"],
+  ["security.trusted_network=yes", "server.bind_addr=0.0.0.0:9092"],
+  ["server.bind_addr=9093", "server.http_addr=127.0.0.1:9092"],
+])("server: the invalid %s causes no second problem with %s", (invalid, other) => {
+  expect(problem({ set: [invalid, other] }).message).toStartWith("--set: ");
+});
+
+test("server: the node ID may be the name of a StatefulSet's pod", () => {
+  const idOf = (name: string): number =>
+    load({ env: { PYRALOG_NODE_ID: name } }).config.server.node_id;
+  expect(["pyralog-0", "eu-1-log-12"].map(idOf)).toEqual([0, 12]);
+  for (const name of ["-1", "pyralog-5d8f7-x2k4q"]) expect(() => idOf(name)).toThrow("must be");
+});
+
+test("server: a key of the copyset strategy that has no effect causes a warning", () => {
+  const warningsOf = (table: string) =>
+    load({ toml: `replication.copyset_strategy = { ${table} }` }).warnings;
+  expect(warningsOf('type = "PerRecord", leader_stores_data = false')).toEqual([]);
+  expect(warningsOf('type = "PerPartition", seed = 42, leader_stores_data = false')).toEqual([
+    expect.stringContaining("replication.copyset_strategy.seed (node.toml) has no effect"),
+    expect.stringContaining("leader_stores_data (node.toml) has no effect"),
+  ]);
 });
 
 test("server: every spelling of the copyset strategy is accepted", () => {

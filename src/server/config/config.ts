@@ -1,18 +1,22 @@
 // Loads the node configuration. In increasing precedence: defaults, the TOML file,
-// PYRALOG_SECTION_KEY variables, and `--set section.key=value`. An invalid setting stops the
-// startup with its location and a remedy. A setting without effect causes a warning.
+// PYRALOG_SECTION_KEY variables, and `--set section.key=value`. Invalid settings stop the
+// startup, and are reported together, each with its location and a remedy. A setting without effect
+// causes a warning.
 
 import { hostname } from "node:os";
 import { parse, TomlError } from "smol-toml";
 import { type Address, formatAddress, isWildcard, parseAddress } from "../../base/address.ts";
 import { elementAt } from "../../base/arrays.ts";
+import { assert } from "../../base/assert.ts";
 import {
   brokerConfigByName,
   brokerConfigNames,
   validateStaticBrokerConfig,
   numberOf,
 } from "../../core/metadata/metadata.ts";
-import { ConfigError, type Location, noLocation, readProblem } from "./config_error.ts";
+import { peerAddressOf, validateBootstrapServers, withPeerAddresses } from "./bootstrap_servers.ts";
+import { ConfigError, type Location, Problems, readProblem } from "./config_error.ts";
+import { rejectOpenPorts, trustsAnyPeer } from "./exposure.ts";
 import {
   configKeys,
   keyByPath,
@@ -65,6 +69,8 @@ export interface Config extends Sections, SecurityConfig {
   readonly memory: MemoryPlan;
   /** The nodes that this machine runs. The ID of the first also identifies the machine. */
   readonly machineNodes: readonly MachineNode[];
+  /** The peer addresses that `cluster.bootstrap_servers` stands for. */
+  readonly bootstrapPeers: readonly Address[];
   /** The `[listeners.NAME]` sections as written. */
   readonly listeners: Readonly<Record<string, ListenerSection>>;
   /** Every enabled client listener, with the defaults applied. */
@@ -164,43 +170,51 @@ class ConfigBuilder {
   readonly kafka = new Map<string, string>();
   /** By path, `[kafka]` included. */
   readonly origins = new Map<string, Origin>();
+  readonly problems = new Problems();
+  /** The settings whose value was invalid, and which therefore have their default. */
+  readonly #invalidPaths: string[] = [];
   readonly #warn: (line: string) => void;
 
   constructor(warn: (line: string) => void) {
     this.#warn = warn;
   }
 
-  /** `source` is a name such as "node.toml" or "--set". */
-  set(rawPath: string, raw: unknown, fromText: boolean, source: string, location: Location): void {
+  /** A check of these settings would otherwise complain about values that the user did not write. */
+  areValid(paths: RegExp): boolean {
+    return !this.#invalidPaths.some((path) => paths.test(path));
+  }
+
+  /** Returns the problem, or null. `source` is a name such as "node.toml" or "--set". */
+  set(rawPath: string, raw: unknown, fromText: boolean, source: string): string | null {
     const ownPath = fromText && isKafkaName(rawPath) ? kafkaPathOf(rawPath) : rawPath;
     const path = aliases.get(ownPath) ?? ownPath;
     const plain = typeof raw === "string" ? withoutUnit(path, raw) : raw;
     const kafkaName = kafkaPaths.get(path);
     if (kafkaName !== undefined) {
-      this.#setKafka(rawPath, kafkaName, plain, location);
       this.origins.set(path, { source, key: rawPath });
-      return;
+      return this.#setKafka(rawPath, kafkaName, plain);
     }
     const key = keyOf(path);
     if (key === undefined) {
       const counterpart = /^kafka\./.test(path) ? counterpartOf(kafkaNameOf(path)) : null;
-      if (counterpart?.kind === "unneeded")
-        return this.#warn(`${rawPath} (${source}) has no effect: ${counterpart.reason}`);
-      throw new ConfigError(`unknown setting "${rawPath}"${hint(rawPath)}`, location);
+      if (counterpart?.kind !== "unneeded") return `unknown setting "${rawPath}"${hint(rawPath)}`;
+      this.#warn(`${rawPath} (${source}) has no effect: ${counterpart.reason}`);
+      return null;
     }
     const isText = typeof plain === "string" && (fromText || plain !== raw);
     const read = key.read(isText ? key.fromText(plain) : raw);
     if (read.kind === "invalid") {
       const actual = read.actual === undefined ? "" : `, which is ${read.actual}`;
-      throw new ConfigError(
-        `${rawPath} must be ${read.expected}${key.isSecret ? "" : `, not ${formatValue(raw)}${actual}`}`,
-        location,
-      );
+      this.#invalidPaths.push(path);
+      return `${rawPath} must be ${read.expected}${key.isSecret ? "" : `, not ${formatValue(raw)}${actual}`}`;
     }
     if (key.noEffectReason !== null)
       this.#warn(`${rawPath} (${source}) has no effect: ${key.noEffectReason}`);
+    for (const [name, reason] of Object.entries(read.ignored ?? {}))
+      this.#warn(`${rawPath}.${name} (${source}) has no effect: ${reason}`);
     this.values.set(path, read.value);
     this.origins.set(path, { source, key: rawPath });
+    return null;
   }
 
   /** Fills in the replication factor and write quorum if they are unset. */
@@ -221,18 +235,17 @@ class ConfigBuilder {
       );
   }
 
-  #setKafka(rawPath: string, name: string, raw: unknown, location: Location): void {
+  #setKafka(rawPath: string, name: string, raw: unknown): string | null {
     const replacement = replacedKafkaConfigs.get(name);
-    if (replacement !== undefined)
-      throw new ConfigError(`${rawPath} must be set through ${replacement}`, location);
+    if (replacement !== undefined) return `${rawPath} must be set through ${replacement}`;
     const text = kafkaText(raw);
-    if (text === null)
-      throw new ConfigError(`${rawPath} must be a string, a number or a list`, location);
+    if (text === null) return `${rawPath} must be a string, a number or a list`;
     const problem = validateStaticBrokerConfig(name, text);
-    if (problem !== null) throw new ConfigError(`${rawPath}: ${problem}`, location);
+    if (problem !== null) return `${rawPath}: ${problem}`;
     const warning = configWarning(name, text);
     if (warning !== null) this.#warn(warning);
     this.kafka.set(name, text);
+    return null;
   }
 }
 
@@ -357,7 +370,7 @@ function syntaxError(file: string, text: string, error: TomlError): ConfigError 
   return new ConfigError(`${message}\n\n${error.codeblock.trimEnd()}\n\n${next}`, location);
 }
 
-function readToml(file: string, input: ConfigInput, rawPath: ConfigBuilder): void {
+function readToml(file: string, input: ConfigInput, builder: ConfigBuilder): void {
   let text: string;
   try {
     text = input.readFile(file);
@@ -376,18 +389,13 @@ function readToml(file: string, input: ConfigInput, rawPath: ConfigBuilder): voi
     throw error;
   }
   for (const [path, raw] of leaves(table, [])) {
-    try {
-      rawPath.set(path.join("."), raw, false, file, noLocation);
-    } catch (error) {
-      // Locating a key is slow, so do it only for errors.
-      if (error instanceof ConfigError)
-        throw new ConfigError(error.message, locate(file, text, path));
-      throw error;
-    }
+    const problem = builder.set(path.join("."), raw, false, file);
+    // Locating a key is slow, so do it only for errors.
+    if (problem !== null) builder.problems.add(problem, locate(file, text, path));
   }
 }
 
-function readEnvironment(input: ConfigInput, rawPath: ConfigBuilder): void {
+function readEnvironment(input: ConfigInput, builder: ConfigBuilder): void {
   for (const [name, text] of Object.entries(input.env)) {
     const setting = name.startsWith("KAFKA_") ? settingFor(kafkaNameOf(name)) : null;
     if (setting !== null)
@@ -402,31 +410,21 @@ function readEnvironment(input: ConfigInput, rawPath: ConfigBuilder): void {
       input.warn(`${name} is not a known setting${best === null ? "" : `; did you mean ${best}?`}`);
       continue;
     }
-    try {
-      rawPath.set(path, text, true, name, noLocation);
-    } catch (error) {
-      if (error instanceof ConfigError) throw new ConfigError(`${name}: ${error.message}`);
-      throw error;
-    }
+    const problem = builder.set(path, text, true, name);
+    if (problem !== null) builder.problems.add(`${name}: ${problem}`);
   }
 }
 
-function readArguments(input: ConfigInput, rawPath: ConfigBuilder): void {
+function readArguments(input: ConfigInput, builder: ConfigBuilder): void {
   for (const argument of input.set) {
     const at = argument.indexOf("=");
-    if (at <= 0) throw new ConfigError(`--set ${argument}: expected section.key=value`);
-    try {
-      rawPath.set(
-        argument.slice(0, at).trim(),
-        argument.slice(at + 1).trim(),
-        true,
-        "--set",
-        noLocation,
-      );
-    } catch (error) {
-      if (error instanceof ConfigError) throw new ConfigError(`--set: ${error.message}`);
-      throw error;
+    if (at <= 0) {
+      builder.problems.add(`--set ${argument}: expected section.key=value`);
+      continue;
     }
+    const [path, text] = [argument.slice(0, at).trim(), argument.slice(at + 1).trim()];
+    const problem = builder.set(path, text, true, "--set");
+    if (problem !== null) builder.problems.add(`--set: ${problem}`);
   }
 }
 
@@ -458,9 +456,18 @@ export function advertisedAddressOf({ server }: Sections, listener: ListenerConf
   });
 }
 
-/** Validates constraints between settings. */
-function validate(rawPath: Sections, kafka: ReadonlyMap<string, string>): void {
-  const { cluster, replication, raft } = rawPath;
+function validateRaft({ raft }: Sections, reject: (problem: string) => void): void {
+  if (raft.heartbeat_interval_ms * 2 > raft.election_timeout_ms)
+    reject(
+      `raft.election_timeout_ms = ${raft.election_timeout_ms} must be at least twice raft.heartbeat_interval_ms = ${raft.heartbeat_interval_ms}`,
+    );
+}
+
+function validateReplication(
+  { cluster, replication }: Sections,
+  kafka: ReadonlyMap<string, string>,
+  reject: (problem: string) => void,
+): void {
   const replicas: readonly (readonly [string, number])[] = [
     ["replication.replication_factor", replication.replication_factor],
     [
@@ -474,29 +481,25 @@ function validate(rawPath: Sections, kafka: ReadonlyMap<string, string>): void {
   ];
   for (const [name, count] of replicas) {
     if (count > 1 && cluster.bootstrap_servers.length === 0)
-      throw new ConfigError(
+      reject(
         `${name} = ${count} needs ${count} nodes, but this is a single node; set it to 1, or list the nodes in cluster.bootstrap_servers`,
       );
   }
-  if (raft.heartbeat_interval_ms * 2 > raft.election_timeout_ms)
-    throw new ConfigError(
-      `raft.election_timeout_ms = ${raft.election_timeout_ms} must be at least twice raft.heartbeat_interval_ms = ${raft.heartbeat_interval_ms}`,
-    );
   const { replication_factor: factor, write_quorum: quorum } = replication;
   if (quorum > factor) {
-    throw new ConfigError(
+    return reject(
       `replication.write_quorum = ${quorum} can never be met with replication.replication_factor = ${factor}`,
     );
   }
   const derived = factor - quorum + 1;
   if (replication.read_quorum !== null && replication.read_quorum !== derived) {
-    throw new ConfigError(
+    reject(
       `replication.read_quorum must be replication_factor - write_quorum + 1, which is ${derived}, not ${replication.read_quorum}; remove it`,
     );
   }
 }
 
-/** Returns the replication listener's address. The default is the peer port + 1. */
+/** Returns the replication listener's address. With a configured peer port, it defaults to the next. */
 export function replicationAddress({
   peer_addr,
   replication_addr,
@@ -506,13 +509,18 @@ export function replicationAddress({
   return formatAddress({ host, port: port === 0 ? 0 : port + 1 });
 }
 
+type NodeSettings = ReturnType<typeof settingsOfNode>;
+
 /** Without this check, the bind error would blame another process. */
-function rejectPortConflicts(nodes: readonly ReturnType<typeof settingsOfNode>[]): void {
+function rejectPortConflicts(
+  nodes: readonly NodeSettings[],
+  reject: (problem: string) => void,
+): void {
   const listeners = nodes.flatMap(({ values, listeners: named }, index) => {
     const { server } = values;
     const owner = index === 0 ? "" : ` of node ${server.node_id}`;
     return [
-      ...resolveListeners(values, named).map(
+      ...resolveListeners(values, named, () => {}).map(
         ({ setting, address }) => [setting + owner, address] as const,
       ),
       [`server.peer_addr${owner}`, server.peer_addr] as const,
@@ -524,9 +532,7 @@ function rejectPortConflicts(nodes: readonly ReturnType<typeof settingsOfNode>[]
     if (address === null || port(address) === 0) continue;
     const other = bound.find(([, each]) => overlaps(parseAddress(each), parseAddress(address)));
     if (other !== undefined)
-      throw new ConfigError(
-        `${name} (${address}) conflicts with ${other[0]} (${other[1]}); use a different port`,
-      );
+      reject(`${name} (${address}) conflicts with ${other[0]} (${other[1]}); use a different port`);
     bound.push([name, address]);
   }
 }
@@ -538,22 +544,6 @@ function overlaps(a: Address, b: Address): boolean {
 /** True if a listener bound to `bound` accepts connections to `host`. `::` includes IPv4. */
 function covers(bound: string, host: string): boolean {
   return bound === host || (isWildcard(bound) && (bound.includes(":") || !host.includes(":")));
-}
-
-function validateCluster(
-  { server, cluster }: Sections,
-  listeners: readonly ListenerConfig[],
-): void {
-  if (cluster.bootstrap_servers.length === 0) return;
-  if (server.peer_addr === null)
-    throw new ConfigError(
-      'cluster.bootstrap_servers requires a peer listener: set server.peer_addr, such as "127.0.0.1:7070"',
-    );
-  for (const { protocol, setting, address, advertised } of listeners)
-    if (protocol === "kafka" && port(advertised ?? address) === 0)
-      throw new ConfigError(
-        `${setting} = "${address}" picks a random port, but a cluster member must advertise a fixed one; specify a port`,
-      );
 }
 
 /** Kafka configs that are derived from Pyralog settings, so that Kafka's tools can show them. */
@@ -581,6 +571,46 @@ export function loadConfig(input: ConfigInput): Config {
   return explainConfig(input).config;
 }
 
+/** Checks the settings against each other, and reads the files that they name. */
+function validate(
+  builder: ConfigBuilder,
+  written: Sections,
+  machine: NodeSettings,
+  nodes: readonly NodeSettings[],
+  { readFile, warn }: ConfigInput,
+): SecurityConfig | null {
+  const { problems } = builder;
+  const { values } = machine;
+  const reject = problems.add;
+  if (builder.areValid(/^raft\./)) validateRaft(values, reject);
+  if (builder.areValid(/_(factor|quorum)$|bootstrap_servers$/))
+    validateReplication(values, builder.kafka, reject);
+  const hasValidSecurity = builder.areValid(/^(security|listeners)\.|^cluster\.secret/);
+  const listeners = resolveListeners(
+    values,
+    machine.listeners,
+    hasValidSecurity ? reject : () => {},
+  );
+  if (builder.areValid(/_addr$|\.metrics_/)) {
+    rejectPortConflicts(nodes, reject);
+    validateBootstrapServers(written, listeners, reject, warn);
+  }
+  if (!hasValidSecurity) return null;
+  const security = readSecurity(values, readFile, problems);
+  validateListeners(values, listeners, reject, warn);
+  rejectOpenPorts(values, machine.listeners, listeners, reject);
+  const warning = superUsersWarningOf(values, machine.listeners, listeners);
+  if (warning !== null) warn(warning);
+  const { peerCredentials } = security;
+  return {
+    ...security,
+    peerCredentials: {
+      ...peerCredentials,
+      trustsAnyPeer: trustsAnyPeer(values, machine.listeners, listeners),
+    },
+  };
+}
+
 /**
  * Returns the configuration and the origin of each value. Defaults have no origin. In a process that
  * a supervisor has started, it is the configuration of that node, and otherwise of the machine.
@@ -589,41 +619,42 @@ export function explainConfig(input: ConfigInput): {
   readonly config: Config;
   readonly origins: ReadonlyMap<string, Origin>;
 } {
-  const rawPath = new ConfigBuilder(input.warn);
-  if (input.file !== null) readToml(input.file, input, rawPath);
-  readEnvironment(input, rawPath);
-  readArguments(input, rawPath);
-  rawPath.applyReplicationDefaults();
+  const builder = new ConfigBuilder(input.warn);
+  const { problems } = builder;
+  if (input.file !== null) readToml(input.file, input, builder);
+  readEnvironment(input, builder);
+  readArguments(input, builder);
+  builder.applyReplicationDefaults();
+  const written = sectionsOf(builder.values);
   const machine = {
-    values: sectionsOf(rawPath.values),
-    listeners: listenerSectionsOf(rawPath.values),
+    values: withPeerAddresses(written),
+    listeners: listenerSectionsOf(builder.values),
   };
-  validate(machine.values, rawPath.kafka);
-  const machineListeners = resolveListeners(machine.values, machine.listeners);
   const position = positionOf(input.env[positionVariable]);
-  const machineNodes = machineNodesOf(machine.values.server, position, input.warn);
-  const count = machineNodes.length;
-  const nodes = machineNodes.map((_, index) =>
-    count === 1 ? machine : settingsOfNode(machine.values, machine.listeners, { index, count }),
-  );
-  rejectPortConflicts(nodes);
-  validateCluster(machine.values, machineListeners);
-  const security = readSecurity(machine.values, input.readFile);
-  validateListeners(machine.values, machineListeners, input.warn);
+  const machineNodes =
+    problems.attempt(() => machineNodesOf(machine.values.server, position, input.warn)) ?? [];
+  const count = Math.max(machineNodes.length, 1);
+  const settingsOfNodes = (): NodeSettings[] =>
+    machineNodes.map((_, index) =>
+      settingsOfNode(machine.values, machine.listeners, { index, count }),
+    );
+  const nodes = (count === 1 ? null : problems.attempt(settingsOfNodes)) ?? [machine];
+  const security = validate(builder, written, machine, nodes, input);
+  const memory = problems.attempt(() => memoryPlanOf(machine.values, count));
+  problems.throwIfAny();
+  assert(security !== null && memory !== null, "a step that has no result reports a problem");
   const { values, listeners } = position === null ? machine : elementAt(nodes, position.index);
-  const clientListeners = resolveListeners(values, listeners);
-  for (const [name, text] of derivedKafka(values, clientListeners)) rawPath.kafka.set(name, text);
+  const clientListeners = resolveListeners(values, listeners, () => {});
+  for (const [name, text] of derivedKafka(values, clientListeners)) builder.kafka.set(name, text);
   const number = (snake: string): number => {
     const name = kafkaPaths.get(`kafka.${snake}`) ?? "";
-    return numberOf(rawPath.kafka.get(name) ?? brokerConfigByName.get(name)?.default ?? "");
+    return numberOf(builder.kafka.get(name) ?? brokerConfigByName.get(name)?.default ?? "");
   };
-  const memory = memoryPlanOf(values, count);
   for (const warning of [
     memoryWarningOf(values, count, memory),
-    rawPath.origins.has("kafka.message_max_bytes")
+    builder.origins.has("kafka.message_max_bytes")
       ? sizeWarning("kafka.message_max_bytes", number("message_max_bytes"), "a node", memory)
       : null,
-    superUsersWarningOf(machine.values, machine.listeners, machineListeners),
   ])
     if (warning !== null) input.warn(warning);
   const config = {
@@ -631,6 +662,7 @@ export function explainConfig(input: ConfigInput): {
     ...security,
     memory,
     machineNodes,
+    bootstrapPeers: values.cluster.bootstrap_servers.map((entry) => peerAddressOf(written, entry)),
     listeners,
     clientListeners,
     kafka: {
@@ -638,9 +670,9 @@ export function explainConfig(input: ConfigInput): {
       log_retention_check_interval_ms: number("log_retention_check_interval_ms"),
       socket_request_max_bytes: number("socket_request_max_bytes"),
     },
-    kafkaSettings: rawPath.kafka,
+    kafkaSettings: builder.kafka,
   };
-  return { config, origins: rawPath.origins };
+  return { config, origins: builder.origins };
 }
 
 /** Where the Kafka and peer listeners bind. */

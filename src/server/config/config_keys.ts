@@ -18,7 +18,12 @@ import { bytesOf } from "../../text/units.ts";
 
 /** The result of validating one value. */
 export type Parsed<T> =
-  | { readonly kind: "value"; readonly value: T }
+  /** `ignored` has the keys of a table that have no effect, each with the reason. */
+  | {
+      readonly kind: "value";
+      readonly value: T;
+      readonly ignored?: Readonly<Record<string, string>>;
+    }
   /** `expected` completes the sentence "... must be". `actual` is what the text was read as. */
   | { readonly kind: "invalid"; readonly expected: string; readonly actual?: string };
 
@@ -156,6 +161,13 @@ function byteSize(
 /** Null until it is set. */
 function optionalByteSize(range: SizeRange, documentation: string): Key<number | null> {
   return optional(byteSize(0, range, documentation));
+}
+
+/** As text, it also accepts the name of a StatefulSet's pod, which ends in the pod's index. */
+function nodeId(documentation: string): Key<number> {
+  const fromText = (text: string): unknown =>
+    integerOfText(/^[a-z][a-z0-9.-]*-(\d+)$/.exec(text)?.[1] ?? text);
+  return { ...integer(1, { min: 0, max: 2_147_483_647 }, documentation), fromText };
 }
 
 function nodeCount(documentation: string): Key<number | "auto"> {
@@ -299,7 +311,7 @@ function readStrategy(raw: unknown): Parsed<CopysetStrategy> {
 
 /**
  * Accepts a strategy name or a table with a `type`. "PerRecord" with `leader_stores_data` selects
- * the hybrid strategy. Copysets are deterministic, so `seed` is accepted and ignored.
+ * the hybrid strategy, and without it the coordinator strategy.
  */
 function strategy(documentation: string): Key<CopysetStrategy> {
   const names = { enum: copysetStrategies };
@@ -320,8 +332,19 @@ function strategy(documentation: string): Key<CopysetStrategy> {
     const unknown = Object.keys(rest)[0];
     if (unknown !== undefined || !Number.isSafeInteger(seed) || typeof stores !== "boolean")
       return invalid("a strategy, or a table with type, seed and leader_stores_data");
+    const isPerRecord = type === "PerRecord" || type === "per_record";
     const perRecord = stores ? "per_record_hybrid" : "per_record_coordinator";
-    return type === "PerRecord" || type === "per_record" ? value(perRecord) : readStrategy(type);
+    const read = readStrategy(isPerRecord ? perRecord : type);
+    if (read.kind === "invalid")
+      return invalid('a table whose type is "PerPartition" or "PerRecord"');
+    const ignored = {
+      ...("seed" in raw && {
+        seed: "each partition keeps its own salt, because a new seed could change the copysets of stored records",
+      }),
+      ...("leader_stores_data" in raw &&
+        !isPerRecord && { leader_stores_data: 'it applies only to type = "PerRecord"' }),
+    };
+    return { ...read, ignored };
   });
 }
 
@@ -360,7 +383,9 @@ export type ListenerSection = Values<typeof listenerKeys>;
 
 export const configKeys = {
   server: {
-    node_id: integer(1, { min: 0, max: 2_147_483_647 }, "ID of this node, unique in its cluster."),
+    node_id: nodeId(
+      "ID of this node, unique in its cluster. The variable PYRALOG_NODE_ID sets it too, and may hold the name of a StatefulSet's pod: pyralog-0 is node 0.",
+    ),
     nodes: nodeCount(
       'Number of nodes to run on this machine, so that it uses more cores. "auto" runs one for every two cores and 1 GiB of memory_limit. Each further node adds 1000 to node_id, and 10 to the Kafka and peer ports.',
     ),
@@ -383,11 +408,11 @@ export const configKeys = {
     http2: optional(
       boolean(
         true,
-        "Serve HTTP/2 as well as HTTP/1.1 on http_addr and registry_addr. By default, only on loopback and on listeners in security.insecure_listeners, because HTTP/2 lets a client without a login delay other users.",
+        "Serve HTTP/2 as well as HTTP/1.1 on http_addr and registry_addr. By default, only on loopback, on a trusted network and on listeners in security.insecure_listeners, because HTTP/2 lets a client without a login delay other users.",
       ),
     ),
     peer_addr: optionalAddress(
-      "Address for metadata traffic between nodes. Required in a cluster.",
+      "Address for metadata traffic between nodes. In a cluster, it defaults to bind_addr with the port plus 1000. If you set it, set it on all nodes, and list peer addresses in cluster.bootstrap_servers.",
     ),
     advertised_peer_host: optional(
       nonEmptyText(
@@ -396,7 +421,7 @@ export const configKeys = {
       ),
     ),
     replication_addr: optionalAddress(
-      "Address for replication and forwarded requests. Defaults to the port of peer_addr plus 1.",
+      "Address for replication and forwarded requests. Defaults to the port of bind_addr plus 2000, or to the port of peer_addr plus 1 if that is set.",
     ),
     data_dir: path("./pyralog-data", "Directory for all of the node's data."),
     extra_data_dirs: list(
@@ -413,7 +438,7 @@ export const configKeys = {
       noEffectReason: "producers use the state pool, whose size follows server.memory_limit",
     },
     advertised_addr: advertisedAddress(
-      "Kafka address that clients receive in metadata. Defaults to bind_addr. If that is a wildcard, the node reports the address that the client connected to, and other nodes report the host of its peer_addr or its host name.",
+      "Kafka address that clients receive in metadata. Defaults to bind_addr. If that is a wildcard, it defaults to the node's own Kafka address in cluster.bootstrap_servers. Without such an entry, the node reports the address that the client connected to, and other nodes report the host of its peer_addr or its host name.",
     ),
   },
   cluster: {
@@ -421,16 +446,16 @@ export const configKeys = {
       noEffectReason: "it is not displayed anywhere",
     }),
     bootstrap_servers: list(
-      "Peer addresses of the initial nodes, including this one; use the same list on all of them. A node that joins later can list any members. Empty for a single node.",
+      "Kafka addresses of the initial nodes, including this one; use the same list on all of them. If server.peer_addr is set, list their peer addresses instead. A node that joins later can list any members. Empty for a single node.",
       isAddress,
-      'a list of addresses such as ["node1:7070"]',
+      'a list of addresses such as ["node1:9092"]',
     ),
     replace_node: boolean(
       false,
       "Lets an empty data directory replace the lost disk of a stopped node with this node_id. The old disk can then never rejoin.",
     ),
     secret: optionalText(
-      "Shared secret that authenticates the nodes: at least 32 random characters. Required unless all peers use loopback.",
+      "Shared secret that authenticates the nodes: at least 32 random characters. Required unless all peers use loopback, or the cluster is on a trusted network and has neither logins nor ACLs.",
       { isSecret: true, reloadable: true },
     ),
     secret_file: optionalFile(
@@ -576,7 +601,7 @@ export const configKeys = {
       "If set, must equal replication_factor - write_quorum + 1.",
     ),
     copyset_strategy: strategy(
-      "How replicas are placed: per_partition, per_record_hybrid or per_record_coordinator.",
+      'How the replicas of a topic are placed by default: per_partition, per_record_hybrid or per_record_coordinator. It can also be a table whose type is "PerPartition" or "PerRecord". "PerRecord" means per_record_hybrid, or per_record_coordinator if its leader_stores_data is false. A seed in the table has no effect.',
     ),
     durability: choice(
       "fsync",
@@ -603,9 +628,11 @@ export const configKeys = {
     ),
   },
   observability: {
-    metrics_host: nonEmptyText(
-      "127.0.0.1",
-      "Host that metrics_port binds to, without brackets. Beyond loopback it uses TLS and authentication, unless security.insecure_listeners names it.",
+    metrics_host: optional(
+      nonEmptyText(
+        "",
+        "Host that metrics_port binds to, without brackets. Defaults to 127.0.0.1, or to the host of server.bind_addr on a trusted network. Beyond loopback it uses the node's TLS and authentication, unless security.insecure_listeners names it.",
+      ),
     ),
     metrics_port: optionalInteger(
       port,
@@ -645,6 +672,10 @@ export const configKeys = {
     ),
   },
   security: {
+    trusted_network: boolean(
+      false,
+      "Lets listeners and peers bind beyond loopback without TLS, logins or a cluster secret. Those that are configured stay in effect, and a cluster with logins or ACLs still needs a secret.",
+    ),
     tls: {
       cert: optionalFile(
         "PEM file with this node's certificate chain. Enables TLS on the Kafka, HTTP and gRPC listeners. Peers also need peer_ca.",

@@ -1,9 +1,7 @@
-// Resolves the address, TLS and authentication of every client listener, and enforces the rule that
-// a listener beyond loopback needs both unless security.insecure_listeners names it.
+// Resolves the address, TLS and authentication of every client listener.
 
 import { formatAddress, isLoopback, parseAddress } from "../../base/address.ts";
 import { type SaslMechanism, saslMechanisms } from "../../contracts/access/sasl.ts";
-import { ConfigError } from "./config_error.ts";
 import type { ListenerSection, Sections } from "./config_keys.ts";
 
 export interface ListenerConfig {
@@ -21,6 +19,7 @@ export interface ListenerConfig {
 
 type Binding = Omit<ListenerConfig, "tls" | "mechanisms">;
 type Named = Readonly<Record<string, ListenerSection>>;
+type Reject = (problem: string) => void;
 
 const builtInSettings = {
   kafka: "server.bind_addr",
@@ -31,19 +30,31 @@ const builtInSettings = {
 } as const;
 
 /** Returns the enabled listeners. The default Kafka listener comes first. */
-export function resolveListeners(sections: Sections, named: Named): readonly ListenerConfig[] {
-  return bindings(sections, named).map((each) => secure(each, sections, named[each.name]));
+export function resolveListeners(
+  sections: Sections,
+  named: Named,
+  reject: Reject,
+): readonly ListenerConfig[] {
+  return bindings(sections, named, reject).map((each) =>
+    secure(each, sections, named[each.name], reject),
+  );
 }
 
-/** Rejects listeners that are less protected than the settings suggest or their address requires. */
+/** Rejects listeners that are less protected than the settings suggest. */
 export function validateListeners(
   sections: Sections,
   listeners: readonly ListenerConfig[],
+  reject: Reject,
   warn: (line: string) => void,
 ): void {
   const { tls, oidc, insecure_listeners } = sections.security;
-  if (tls.client_ca !== null && listeners.every((each) => each.tls !== "mutual"))
-    throw new ConfigError(
+  // A missing certificate has its own message.
+  if (
+    tls.cert !== null &&
+    tls.client_ca !== null &&
+    listeners.every((each) => each.tls !== "mutual")
+  )
+    reject(
       'security.tls.client_ca is set, but no listener requires a certificate; add "mTLS" to security.authentication',
     );
   const names = new Set([
@@ -53,10 +64,7 @@ export function validateListeners(
   ]);
   const unknown = insecure_listeners.find((name) => !names.has(name));
   if (unknown !== undefined)
-    throw new ConfigError(
-      `security.insecure_listeners must be a list of ${quote([...names])}, not "${unknown}"`,
-    );
-  rejectInsecure(listeners, insecure_listeners);
+    reject(`security.insecure_listeners must be a list of ${quote([...names])}, not "${unknown}"`);
   if (
     oidc.issuer !== null &&
     !listeners.some(({ mechanisms }) => mechanisms.includes("OAUTHBEARER"))
@@ -86,8 +94,14 @@ export function superUsersWarningOf(
   return `security.super_users is empty, so ACLs can lock out every administrator, and none can use the reserved connections and memory of an overloaded node; add one, such as "User:${user}"`;
 }
 
-function bindings({ server, observability }: Sections, named: Named): readonly Binding[] {
-  const { metrics_host: host, metrics_port: port } = observability;
+function bindings(
+  { server, observability, security }: Sections,
+  named: Named,
+  reject: Reject,
+): readonly Binding[] {
+  const { metrics_host, metrics_port: port } = observability;
+  const host =
+    metrics_host ?? (security.trusted_network ? parseAddress(server.bind_addr).host : "127.0.0.1");
   const builtIn = [
     ["kafka", server.bind_addr, server.advertised_addr],
     ["http", server.http_addr, null],
@@ -99,9 +113,7 @@ function bindings({ server, observability }: Sections, named: Named): readonly B
   for (const [name, address, advertised] of builtIn) {
     const setting = builtInSettings[name];
     if (named[name]?.bind_addr ?? named[name]?.advertised_addr)
-      throw new ConfigError(
-        `[listeners.${name}] takes only tls and authentication; its address is ${setting}`,
-      );
+      reject(`[listeners.${name}] takes only tls and authentication; its address is ${setting}`);
     if (address !== null)
       all.push({
         name,
@@ -115,16 +127,14 @@ function bindings({ server, observability }: Sections, named: Named): readonly B
     if (Object.hasOwn(builtInSettings, name)) continue;
     const setting = `listeners.${name}.bind_addr`;
     if (name === "peer")
-      throw new ConfigError(
-        "[listeners.peer] is reserved; use server.peer_addr and security.tls.peer_ca",
-      );
-    if (address === null) throw new ConfigError(`${setting} is missing`);
-    all.push({ name, protocol: "kafka", setting, address, advertised });
+      reject("[listeners.peer] is reserved; use server.peer_addr and security.tls.peer_ca");
+    else if (address === null) reject(`${setting} is missing`);
+    else all.push({ name, protocol: "kafka", setting, address, advertised });
   }
   return all;
 }
 
-/** Whether the listener must withstand untrusted clients. `exempt` is security.insecure_listeners. */
+/** Whether the listener is beyond loopback and not in `exempt`, which is security.insecure_listeners. */
 export function isExposed({ name, address }: Binding, exempt: readonly string[]): boolean {
   return !isLoopback(parseAddress(address).host) && !exempt.includes(name);
 }
@@ -133,6 +143,7 @@ function secure(
   binding: Binding,
   { security }: Sections,
   own: ListenerSection | undefined,
+  report: Reject,
 ): ListenerConfig {
   const { name, protocol } = binding;
   const { cert, client_ca } = security.tls;
@@ -140,9 +151,7 @@ function secure(
   const inherits = protocol !== "metrics" || isExposed(binding, security.insecure_listeners);
   const hasTls = own?.tls ?? (inherits && cert !== null);
   const methods = own?.authentication ?? (inherits ? security.authentication : []);
-  const reject = (problem: string): never => {
-    throw new ConfigError(`listener "${name}": ${problem}`);
-  };
+  const reject = (problem: string): void => report(`listener "${name}": ${problem}`);
   if (hasTls && cert === null) reject("TLS needs security.tls.cert and security.tls.key");
   for (const method of protocol === "kafka" ? ["PLAIN", "mTLS"] : ["mTLS"])
     if (methods.includes(method) && !hasTls)
@@ -160,29 +169,6 @@ function secure(
     methods.includes("mTLS") ||
     (client_ca !== null && methods.length === 0 && !own?.authentication);
   return { ...binding, mechanisms, tls: hasTls ? (isMutual ? "mutual" : "on") : "off" };
-}
-
-function rejectInsecure(listeners: readonly ListenerConfig[], exempt: readonly string[]): void {
-  const open = listeners.filter(
-    (each) => isExposed(each, exempt) && missingProtection(each) !== "",
-  );
-  const [first] = open;
-  if (first === undefined) return;
-  throw new ConfigError(
-    `${first.setting} = "${first.address}" is open to anyone on the network and has ${missingProtection(first)}.\n` +
-      'To secure it, run "pyralog init --tls", or set:\n' +
-      '  [security]\n  tls = { cert = "node.pem", key = "node.key" }\n  authentication = ["SCRAM-SHA-256"]\n' +
-      `To accept local connections only, bind it to 127.0.0.1:${parseAddress(first.address).port}.\n` +
-      "To allow it anyway:\n" +
-      `  [security]\n  insecure_listeners = [${quote([...exempt, ...open.map(({ name }) => name)])}]`,
-  );
-}
-
-function missingProtection({ tls, mechanisms }: ListenerConfig): string {
-  const isAnonymous = tls !== "mutual" && mechanisms.length === 0;
-  return [...(tls === "off" ? ["no TLS"] : []), ...(isAnonymous ? ["no authentication"] : [])].join(
-    " and ",
-  );
 }
 
 function quote(names: readonly string[]): string {

@@ -55,6 +55,7 @@ export function planReload(before: Config, after: Config, now = Date.now()): Rel
     (value) => value && value.clientCa === null,
   );
   const peerCredentials = {
+    ...before.peerCredentials,
     tls: rotate("peer certificates", (config) => config.peerCredentials.tls, Boolean),
     secrets: rotate(
       "cluster.secret",

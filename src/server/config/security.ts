@@ -3,7 +3,7 @@
 import { isLoopback, parseAddress } from "../../base/address.ts";
 import { clusterSecretsMax, passwordCharsMin, userNameCharsMax } from "../../limits/limits.ts";
 import { type Certificates, certificatesProblem, peerCertificateProblem } from "./certificates.ts";
-import { ConfigError, readProblem } from "./config_error.ts";
+import { ConfigError, Problems, readProblem } from "./config_error.ts";
 import type { Sections } from "./config_keys.ts";
 
 export interface OidcConfig {
@@ -19,6 +19,8 @@ export interface OidcConfig {
 export interface PeerCredentials {
   /** Two nodes connect if they share one. If empty, only loopback connections are accepted. */
   readonly secrets: readonly string[];
+  /** Without secrets, connections from beyond loopback are accepted too. A reload never changes it. */
+  readonly trustsAnyPeer?: boolean;
   /** PEM-encoded. Null for plaintext. */
   readonly tls: { readonly cert: string; readonly key: string; readonly ca: string } | null;
 }
@@ -40,13 +42,18 @@ type Read = (setting: string, path: string) => string;
 const secretCharsMin = 32;
 const secretDistinctCharsMin = 8;
 
+/** The result is incomplete if this adds to `problems`. */
 export function readSecurity(
   sections: Sections,
   readFile: (path: string) => string,
+  problems: Problems,
 ): SecurityConfig {
-  const credentials = readCredentials(sections, readFile);
-  const bootstrapPassword = bootstrapPasswordOf(sections, readerOf(readFile));
-  return { ...credentials, bootstrapPassword, oidc: oidcOf(sections) };
+  const read = readerOf(readFile);
+  return {
+    ...credentialsOf(sections, read, problems),
+    bootstrapPassword: problems.attempt(() => bootstrapPasswordOf(sections, read)),
+    oidc: problems.attempt(() => oidcOf(sections)),
+  };
 }
 
 function readerOf(readFile: (path: string) => string): Read {
@@ -73,14 +80,20 @@ export function readCredentials(
   sections: Sections,
   readFile: (path: string) => string,
 ): Credentials {
-  const read = readerOf(readFile);
-  const certificates = certificatesOf(sections, read);
-  const peerCredentials = {
-    secrets: clusterSecretsOf(sections, read),
-    tls: peerTlsOf(sections, read),
+  const problems = new Problems();
+  const credentials = credentialsOf(sections, readerOf(readFile), problems);
+  problems.throwIfAny();
+  return credentials;
+}
+
+function credentialsOf(sections: Sections, read: Read, problems: Problems): Credentials {
+  return {
+    certificates: problems.attempt(() => certificatesOf(sections, read)),
+    peerCredentials: {
+      secrets: problems.attempt(() => clusterSecretsOf(sections, read)) ?? [],
+      tls: problems.attempt(() => peerTlsOf(sections, read)),
+    },
   };
-  rejectInsecurePeers(sections, peerCredentials);
-  return { certificates, peerCredentials };
 }
 
 function certificatesOf({ security }: Sections, read: Read): Certificates | null {
@@ -159,25 +172,6 @@ function clusterSecretsOf({ cluster }: Sections, read: Read): readonly string[] 
       `the cluster secret is too weak: it needs at least ${secretCharsMin} random characters. Generate one with: openssl rand -hex 32`,
     );
   return secrets;
-}
-
-function rejectInsecurePeers(
-  { server, security }: Sections,
-  { secrets, tls }: PeerCredentials,
-): void {
-  for (const name of ["peer_addr", "replication_addr"] as const) {
-    const address = server[name];
-    if (address === null || isLoopback(parseAddress(address).host)) continue;
-    const exposed = `server.${name} = "${address}" is reachable from the network`;
-    if (secrets.length === 0)
-      throw new ConfigError(
-        `${exposed}, so peers must authenticate: set the same cluster.secret (or secret_file) on all nodes`,
-      );
-    if (tls === null && !security.insecure_listeners.includes("peer"))
-      throw new ConfigError(
-        `${exposed} and has no TLS. Set security.tls.peer_ca on all nodes ("pyralog init --tls" does), or add "peer" to security.insecure_listeners`,
-      );
-  }
 }
 
 function bootstrapPasswordOf({ security }: Sections, read: Read): string | null {

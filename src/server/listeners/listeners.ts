@@ -10,6 +10,7 @@ import type { Login } from "../access/auth/identity.ts";
 import { type SaslOptions, SaslSession } from "../access/auth/sasl_session.ts";
 import { tlsOptions } from "../config/certificates.ts";
 import { type Config, kafkaAndPeerAddresses } from "../config/config.ts";
+import { describeOpenPorts } from "../config/exposure.ts";
 import { isExposed, type ListenerConfig, securityProtocolOf } from "../config/listeners.ts";
 import type { Gateway } from "../gateway/gateway.ts";
 import type { Host } from "../host/host.ts";
@@ -75,7 +76,10 @@ export class Listeners {
   /** Bun decodes about 1,000 HTTP/2 requests of a connection before any limit can apply. */
   #hasHttp2(listener: ListenerConfig): boolean {
     const { server, security } = this.#config;
-    return server.http2 ?? !isExposed(listener, security.insecure_listeners);
+    return (
+      server.http2 ??
+      (security.trusted_network || !isExposed(listener, security.insecure_listeners))
+    );
   }
 
   async #bindAll(
@@ -192,11 +196,11 @@ export class Listeners {
     return first?.address ?? "";
   }
 
-  /** One line per listener, for the startup banner. */
+  /** One line per listener, and one if the node is open, for the startup banner. */
   describe(): string {
-    return [...this.#bound]
-      .map(([listener, { address }]) => `  ${describe(listener, address)}\n`)
-      .join("");
+    const open = describeOpenPorts(this.#config, this.#config.clientListeners);
+    const lines = [...this.#bound].map(([listener, { address }]) => describe(listener, address));
+    return [...lines, ...(open === null ? [] : [open])].map((line) => `  ${line}\n`).join("");
   }
 
   renewSecrets({ peerCredentials }: Config): void {

@@ -63,9 +63,9 @@ export interface TransportShared {
   deliver(from: NodeId, frame: Uint8Array): void;
 }
 
-/** Without a cluster secret, only loopback peers are trusted. */
-export function isTrusted({ secrets }: PeerSelf, address: string): boolean {
-  return secrets.length > 0 || isLoopback(address);
+/** Without a cluster secret, only loopback peers are trusted, unless the whole network is. */
+export function isTrusted({ secrets, trustsAnyPeer }: PeerSelf, address: string): boolean {
+  return secrets.length > 0 || trustsAnyPeer === true || isLoopback(address);
 }
 
 /** With TLS, call this after the TLS handshake. Source of the binding: RFC 9266. */

@@ -7,7 +7,8 @@
 //   server -> welcome    identity and the server's HMAC; or `rejected` with a reason
 //
 // The client proves itself first, so merely connecting yields nothing for guessing the secret
-// offline. Without a secret the key is empty, and both ends must be on loopback.
+// offline. Without a secret the key is empty, and both ends must be on loopback or on a trusted
+// network.
 //
 // With TLS, the HMACs also cover a value that is unique to the TLS session. The holder of another
 // certificate from the same CA therefore cannot relay the handshake and read the traffic.
@@ -58,7 +59,7 @@ export type RejectionReason = (typeof rejectionReasons)[number];
 export const remedies: Readonly<Record<RejectionReason, string>> = {
   version: "run compatible Pyralog versions on both nodes",
   channel: "the peer port and the replication port are mixed up; check server.peer_addr",
-  secret: "set the same cluster.secret on both nodes",
+  secret: "set the same cluster.secret on both nodes, or else security.trusted_network on both",
   self: "the address is this node's own",
   "node-id-in-use":
     "two nodes have the same server.node_id; give each a unique ID. A replacement for a dead node is accepted within 20 s",

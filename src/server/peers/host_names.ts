@@ -2,6 +2,7 @@
 
 import { isIP } from "node:net";
 import { unmapAddress } from "../../base/address.ts";
+import { isLocal } from "../runtime/local_address.ts";
 
 /**
  * Returns the IP addresses of a name from the system's resolver, or rejects with its error. Unlike the
@@ -18,17 +19,6 @@ export function isUnknownHost(host: string): Promise<boolean> {
     () => false,
     (error: unknown) => error instanceof Error && "code" in error && error.code === "DNS_ENOTFOUND",
   );
-}
-
-/** Whether this machine has the IP address. `networkInterfaces` omits those without a carrier. */
-export function isLocal(ip: string): boolean {
-  try {
-    Bun.listen({ hostname: ip, port: 0, socket: { data: () => {} } }).stop(true);
-    return true;
-  } catch {
-    // A link-local address cannot be bound without its interface, and DNS does not serve those.
-    return /^(fe80:|::1$)/i.test(ip);
-  }
 }
 
 /**

@@ -18,7 +18,7 @@ import type { DisconnectReason, PeerAddress, PeerOptions, PeerSelf, PeerSink } f
 import { appendChecksum, checksumBytes, stripChecksum } from "./checksum.ts";
 import { InboundConnection, type InboundOwner, type InboundSocket } from "./inbound.ts";
 import { incompatibility, type Channel, type Identity } from "./handshake.ts";
-import { isLocal } from "./host_names.ts";
+import { isLocal } from "../runtime/local_address.ts";
 import { OutboundConnection, type OutboundOwner } from "./outbound.ts";
 import type { PeerCredentials } from "../config/security.ts";
 

@@ -290,8 +290,9 @@ class ControlServer implements ControlEffects, PeerSink {
         ? "no controller has admitted this node"
         : "not all bootstrap servers are reachable";
     const remedy =
-      "a new cluster needs all of cluster.bootstrap_servers, and an existing one a majority of its disks; if those are lost, see pyralog recover --help";
-    this.log("info", "waiting-for-cluster", { reason, remedy });
+      "start the other nodes, and open these peer ports to this node. cluster.bootstrap_servers must list peer addresses if the nodes set server.peer_addr, and Kafka addresses if they do not. A new cluster needs all listed nodes, and an existing one a majority of its disks; if those are lost, see pyralog recover --help";
+    const peers = (this.#start.peers?.servers ?? []).map(formatAddress).join(", ");
+    this.log("info", "waiting-for-cluster", { reason, peers, remedy });
   }
 
   #logNotRegistered(reason: string): void {

@@ -307,7 +307,7 @@ export class ClusterHealth {
           severity: "degraded",
           node,
           message: `node ${node} cannot reach most nodes on the replication port, so other nodes have taken over its leaderships`,
-          remedy: `allow connections to and from server.replication_addr of node ${node}, which defaults to the port of peer_addr plus 1`,
+          remedy: `allow connections to and from server.replication_addr of node ${node}, which defaults to its Kafka port plus 2000, or to the port of peer_addr plus 1 if that is set`,
         };
     yield* missingListeners(image);
     yield* differingDefaults(image);
