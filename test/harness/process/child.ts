@@ -17,6 +17,8 @@ export interface ChildOptions {
   readonly cwd?: string;
   /** Set to false to skip the `setpriv --pdeathsig` wrapper, which adds to the startup time. */
   readonly guarded?: boolean;
+  /** Opens an IPC channel, and receives its messages. */
+  readonly onMessage?: (message: unknown) => void;
 }
 
 export class Child {
@@ -36,6 +38,7 @@ export class Child {
         stderr: log,
         env: { ...process.env, ...options.env },
         ...(options.cwd === undefined ? {} : { cwd: options.cwd }),
+        ...(options.onMessage === undefined ? {} : { ipc: options.onMessage }),
       });
     } finally {
       closeSync(log);
@@ -59,6 +62,11 @@ export class Child {
 
   log(): string {
     return readFileSync(this.#logPath, "utf8");
+  }
+
+  /** Requires `onMessage`. */
+  send(message: object): void {
+    this.#process.send(message);
   }
 
   kill(signal: NodeJS.Signals): void {
