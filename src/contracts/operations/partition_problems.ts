@@ -33,8 +33,10 @@ export const leaderProblems = {
   },
   replicaLost: {
     code: "replica-lost",
-    reason: "cannot be read or written: the disk of the only replica was replaced or has lost data",
-    remedy: "give up the lost records: pyralog topic elect-unclean TOPIC/PARTITION",
+    reason:
+      "cannot be read or written: the only replica may have lost records, because its disk was replaced, restored or corrupt",
+    remedy:
+      "continue with all records that the disk still has: pyralog topic elect-unclean TOPIC/PARTITION",
   },
   failoverStalled: {
     code: "failover-stalled",
@@ -89,6 +91,11 @@ export const localProblems = {
     code: "lookups-failing",
     reason: "cannot serve timestamp lookups: too few replicas are reachable and readable",
     remedy: `${restoreQuorum}; check the disks of the replicas for I/O errors`,
+  },
+  recordsAwaited: {
+    code: "records-offline",
+    reason: "cannot be read completely: no online replica has some of the committed records",
+    remedy: `${startNodes}, or ${elect}`,
   },
   readsFailing: {
     code: "reads-failing",

@@ -32,7 +32,7 @@ import {
   toLogPosition,
   type TopicId,
 } from "../../base/ids.ts";
-import { diskStallMs, repairBytesPerMs } from "../../limits/limits.ts";
+import { diskStallMs, producerSnapshotDelayMs, repairBytesPerMs } from "../../limits/limits.ts";
 import type { PartitionInput } from "../../contracts/host/node_contract.ts";
 import { crcOf, stampAppendTime } from "../../wire/batch.ts";
 import { validateStaticBrokerConfig } from "../metadata/metadata.ts";
@@ -120,6 +120,7 @@ export class Partitions {
   readonly streams: StreamStates;
   readonly roles: Roles;
   readonly producers: ProducerStates;
+  readonly producerLoader: ProducerLoader;
   readonly trimBarrier: TrimBarrier;
   readonly recentHeaders: RecentHeaders;
   readonly transactions: PartitionTransactions;
@@ -145,7 +146,6 @@ export class Partitions {
   readonly #backlog: StoreBacklog;
   readonly #conflicts: Conflicts;
   readonly #source: ProducerStateSource;
-  readonly #loader: ProducerLoader;
   readonly #pulls: SnapshotPulls;
   #reservedSlots = 0;
   /** The metadata index at which the throttles were last configured. */
@@ -177,9 +177,7 @@ export class Partitions {
     const bucket = features.register(new RemoteIo(env, lease));
     this.chunks = features.register(new ChunkReplicas(env, peers, lease, this));
     const prefix = new PrefixReads(env, this.chunks, lease, bucket);
-    this.timeLookups = features.register(
-      new TimeLookups(env, peers, prefix, (slot) => this.isProven(slot)),
-    );
+    this.timeLookups = features.register(new TimeLookups(env, peers, prefix, this));
     // A former leader that is no longer a replica does not learn of a truncation.
     const committedTo = (slot: Slot): Offset =>
       this.isOpen(slot) || this.isStored(slot) ? this.highWatermarkOf(slot) : offset(0);
@@ -189,9 +187,9 @@ export class Partitions {
     this.spans = features.register(new SpanReads(env, peers, this.reads));
     this.recentHeaders = features.register(this.#host.recentHeaders);
     this.#source = features.register(new ProducerStateSource(env, peers, this, prefix));
-    this.#loader = features.register(new ProducerLoader(env, peers, prefix));
+    this.producerLoader = features.register(new ProducerLoader(env, peers, this.#source, prefix));
     this.#pulls = features.register(new SnapshotPulls(env, peers, this.#source));
-    this.producers = features.register(new ProducerStates(env, this, this.#loader));
+    this.producers = features.register(new ProducerStates(env, this, this.producerLoader));
     this.trimBarrier = features.register(new TrimBarrier(env, this));
     this.#trims = new TrimProposals(env, this.trimBarrier);
     const uploader = features.register(new Uploader(env, bucket, this));
@@ -251,9 +249,14 @@ export class Partitions {
   isProven(slot: Slot): boolean {
     return !this.isInLimbo(slot) && this.roles.started.catchUp.isProven(slot);
   }
-  /** Whether this process has stored a batch of the partition from an idempotent producer. */
-  hasStoredProducers(slot: Slot): boolean {
-    return this.#host.idempotent.has(slot);
+  /** Whether the local replica may lack committed batches that it should store. */
+  isRepairing(slot: Slot): boolean {
+    return this.roles.started.repair.isPending(slot);
+  }
+  /** Whether the local replica has lately stored a batch from an idempotent producer. */
+  hasActiveProducers(slot: Slot): boolean {
+    const storedAt = this.#host.producerStoredAt.get(slot) ?? -Infinity;
+    return this.#env.now < storedAt + 2 * producerSnapshotDelayMs;
   }
   /** Whether the appends to an open partition are stored only on this node's disk. */
   isSoleReplica(slot: Slot): boolean {
@@ -270,7 +273,7 @@ export class Partitions {
   get hasBacklog(): boolean {
     return (
       this.streams.hasBacklog ||
-      this.#loader.hasBacklog ||
+      this.producerLoader.hasBacklog ||
       this.#retention.hasBacklog ||
       this.roles.hasBacklog
     );
@@ -554,7 +557,8 @@ export class Partitions {
 
   /** Must run at the end of every step. */
   flush(): void {
-    this.peers.drainLoopback(this.#receive);
+    do this.peers.drainLoopback(this.#receive);
+    while (this.producerLoader.flush());
     this.#host.flushProposals(this.#canPropose);
     this.#trims.flush();
   }

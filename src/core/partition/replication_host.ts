@@ -32,8 +32,8 @@ import { RecentHeaders } from "./producers/recent_headers.ts";
 const resignationLogIntervalMs = 5000;
 
 export class ReplicationHost implements ReplicationEffects {
-  /** Partitions for which this process has stored a batch from an idempotent producer. */
-  readonly idempotent = new Set<Slot>();
+  /** When this process last stored a batch from an idempotent producer, in monotonic ms. */
+  readonly producerStoredAt = new Map<Slot, number>();
   /** Partitions that their next epoch bump makes transactional. */
   readonly transactional = new Set<Slot>();
   readonly recentHeaders: RecentHeaders;
@@ -89,7 +89,7 @@ export class ReplicationHost implements ReplicationEffects {
     const { base, count, batch } = replica;
     // A large batch can exceed any credit. The store itself decides whether it fits now.
     if (!this.#disk.canStage(Math.min(batch.byteLength, creditRequiredMax))) return null;
-    if (hasProducer(batch)) this.idempotent.add(slot);
+    if (hasProducer(batch)) this.producerStoredAt.set(slot, this.#env.now);
     const sync = isSynced(this.#env, slot) || this.#env.image.isTransactional(slot);
     const position = this.#env.effects.append(slot, epoch, base, count, highWatermark, sync, batch);
     // A single node changes leaders only by restarting.

@@ -379,7 +379,7 @@ export class Roles {
   #closeReplica(slot: Slot, code: number): void {
     this.#reconfigured.delete(slot);
     this.#epochsAtRegistration.delete(slot);
-    this.#host.idempotent.delete(slot);
+    this.#host.producerStoredAt.delete(slot);
     this.replicator?.remove(slot);
     this.#stepDown(slot, code);
     for (const feature of this.#logs.features.all) feature.onRemoved?.(slot, code);

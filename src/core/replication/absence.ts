@@ -1,5 +1,6 @@
-// The one rule for when replicas' reports that they lack something may be believed. Epoch recovery,
-// repair, timestamp lookups and the loading of producer state all use it (ADR 130).
+// When replicas' reports that they lack something may be believed (ADR 130). Epoch recovery, timestamp
+// lookups and the search for a producer snapshot cannot know whether that thing has ever existed. Repair
+// and the producer loader know that a hole was committed, so they count only proven reports (ADR 148).
 
 import type { NodeId } from "../../base/ids.ts";
 

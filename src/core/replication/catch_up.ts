@@ -171,7 +171,7 @@ export class CatchUp {
   isProven(slot: Slot): boolean {
     if (!this.unproven.has(slot)) return true;
     const task = this.repair.tasks.get(slot);
-    if (task === undefined || task.own.start < Infinity || task.own.isPending()) return false;
+    if (task === undefined || task.own.isPending()) return false;
     const { epoch, placement } = task.unsealed;
     const needsTarget = epoch <= this.member.replicaOf(slot).unprovenEpoch || this.isSuspect(task);
     if (needsTarget && hasPeers(placement, this.node)) return false;

@@ -2,7 +2,7 @@
 // the node was offline, lagged, lost data or is the target of a reassignment. One window of offsets at a
 // time, it compares its own digest with those of its peers and requests the difference (ADR 41).
 //
-// Invariants: offsets leave a backlog only if the digests list all of them or their holes are believed,
+// Invariants: offsets leave a backlog only if the digests list all of them or their holes are lost,
 // and every listed batch of this node is staged; only running tasks have a window, and at most
 // `repairTasksMax` run; at most `readsInFlightMax` local digests are in flight, and none times out.
 
@@ -11,7 +11,7 @@ import { leaderEpoch, type LogPosition, type NodeId, offset, type Slot } from ".
 import type { NodeState } from "../../contracts/host/commands.ts";
 import { replicaNodesOf } from "../../contracts/log/copyset.ts";
 import { epochContaining, type PartitionEpochs } from "../../contracts/log/epochs.ts";
-import { evidenceOf, isAbsenceBelieved } from "./absence.ts";
+import { evidenceOf } from "./absence.ts";
 import type { ReplicationEffects } from "./effects.ts";
 import type { Member } from "./member.ts";
 import { anyEpoch, type MessageOf, noDigest } from "./messages.ts";
@@ -26,7 +26,7 @@ import { VerifiedOffsets } from "./verified_offsets.ts";
 
 /** In retry intervals: a window's first timeout, and the longest time between two requests. */
 const timeoutIntervals = 10;
-/** The timeout then exceeds `restartWaitMs`, so that a window can outwait an unresponsive peer. */
+/** Each doubles the timeouts, which lets a window outwait a peer with a slow disk. */
 const failuresMax = 4;
 /** A task starts a second request only while the node has fewer than this many in flight. */
 const requestsInFlightTarget = 8;
@@ -109,6 +109,19 @@ export class Repair {
         total.offsets += to - Math.max(from, from === window?.from ? window.cursor : 0);
     }
     return total;
+  }
+
+  /** The partitions that lack committed batches which no online node has, and the nodes that may. */
+  *awaitedNodes(): Iterable<readonly [Slot, readonly NodeId[]]> {
+    for (const { slot, own, moving, epochs } of this.unfinished) {
+      const hole = [...own.intervals, ...moving.intervals].find(({ kind }) => kind === "offline");
+      const range = hole && epochContaining(epochs, hole.from);
+      if (range === undefined) continue;
+      const isAwaited = (node: NodeId): boolean =>
+        this.offline.has(node) && this.peers.has(node) && range.abandoned?.includes(node) !== true;
+      const nodes = replicaNodesOf(range.placement).filter(isAwaited);
+      if (nodes.length > 0) yield [slot, nodes];
+    }
   }
 
   isPending(slot: Slot): boolean {
@@ -359,51 +372,43 @@ export class Repair {
     );
   }
 
-  /** While a peer is away, the rest of a striped nodeset can show that a hole is in other blocks. */
-  private recipientsOf(window: RepairWindow): readonly NodeId[] {
+  /** While a peer is silent, the rest of a striped nodeset can show that a hole is in other blocks. */
+  private recipientsOf({ failures }: RepairTask, window: RepairWindow): readonly NodeId[] {
     const pending = this.pendingOf(window, window.copysets().flat());
-    if (pending.every((node) => this.restarts.isResponsive(node))) return pending;
+    if (failures === 0 && pending.every((node) => this.restarts.isResponsive(node))) return pending;
     return this.pendingOf(window, replicaNodesOf(window.range.placement));
   }
 
   /** Starts pulling, unless another digest is worth the wait. */
   private compare(task: RepairTask, window: RepairWindow): void {
-    if (!window.isFullyListed(task.failedSource)) {
-      const { restarts, offline } = this;
-      const restartedAt = Math.max(...window.digests.keys().map((node) => restarts.timeOf(node)));
-      const pending = this.recipientsOf(window);
-      const isAwaited = pending.some((node) =>
-        restarts.isAwaited(node, window.progressAt, restartedAt),
-      );
-      const canRespond = isAwaited || pending.some((node) => !offline.has(node));
-      if (!this.areHolesBelieved(window, true)) {
-        const kind = this.areHolesBelieved(window, isAwaited) ? "unconfirmed" : "blocked";
-        if (kind === "blocked" && canRespond && !this.isOverdue(task, window.progressAt)) return;
-        if (!window.isFullyListed(null))
-          window.outcome = { kind, retryAt: canRespond ? this.backOff(task) : Infinity };
-      }
+    if (!window.isFullyListed(task.failedSource) && !this.areHolesLost(window)) {
+      const canRespond = this.recipientsOf(task, window).some((node) => !this.offline.has(node));
+      if (canRespond && !this.isOverdue(task, window.progressAt)) return;
+      if (!window.isFullyListed(null))
+        window.outcome = canRespond
+          ? { kind: "blocked", retryAt: this.backOff(task) }
+          : { kind: "offline", retryAt: Infinity };
     }
     window.findMissing();
     window.progressAt = this.now;
     task.enter("pulling");
     // The target of a reassignment is not in the ISR yet.
-    if (window.target === null && (window.missing.length > 0 || window.outcome?.kind === "blocked"))
+    if (window.target === null && (window.missing.length > 0 || window.outcome !== null))
       task.reportAt = Math.min(task.reportAt, this.now + this.limits.laggingMs);
   }
 
   /**
-   * Whether no peer can have a batch that the digests lack. A committed batch is on W nodes of its
-   * copyset, unless this node was one of them and has lost it: then every peer has to respond.
+   * Whether no peer can have a batch that the digests lack. Its offsets are committed, so it was on W
+   * nodes of its copyset, and a proven one lacks it only if it has given it up before (ADR 148). If this
+   * node is known to have lost batches, every peer has to respond.
    */
-  private areHolesBelieved(window: RepairWindow, isAnyAwaited: boolean): boolean {
+  private areHolesLost(window: RepairWindow): boolean {
     const evidenceFrom = (node: NodeId) => window.digests.get(node)?.evidence ?? "none";
     return window.copysets().every((copyset) => {
       if (this.pendingOf(window, copyset).length === 0) return true;
       if (copyset.includes(this.node) && evidenceFrom(this.node) === "none") return false;
-      const isQuorum = (counts: (node: NodeId) => boolean): boolean =>
-        copyset.filter((node) => !counts(node)).length < window.range.placement.writeQuorum &&
-        copyset.some((node) => node !== this.node && counts(node));
-      return isAbsenceBelieved(evidenceFrom, isQuorum, () => isAnyAwaited);
+      const uncertain = copyset.filter((node) => evidenceFrom(node) !== "proven");
+      return uncertain.length < window.range.placement.writeQuorum;
     });
   }
 
@@ -507,7 +512,7 @@ export class Repair {
     const [from, to] = [offset(window.from), offset(window.to)];
     window.sentAt = this.now;
     for (const run of inFlightOf(window)) this.requestRun(task, window, run, effects);
-    for (const node of task.state === "comparing" ? this.recipientsOf(window) : [])
+    for (const node of task.state === "comparing" ? this.recipientsOf(task, window) : [])
       effects.send(node, { kind: "digest-request", slot: task.slot, epoch, from, to, shift });
   }
 
@@ -534,7 +539,7 @@ export class Repair {
     assert(task.state === "pulling", "only compared offsets are settled");
     const { from, missing, outcome, digests } = window;
     // If no peer has responded, the following windows would fare no better.
-    const end = outcome?.kind === "blocked" && digests.size === 1 ? window.limit : window.end;
+    const end = outcome !== null && digests.size === 1 ? window.limit : window.end;
     assert(end <= task.plannedTo, "a window has only committed offsets");
     const start = Math.max(from, task.epochs.logStart);
     task.backlogOf(window).set(start, missing[0]?.base ?? end, outcome);

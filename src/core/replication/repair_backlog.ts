@@ -5,12 +5,12 @@ import { assert } from "../../base/assert.ts";
 /**
  * Why offsets are still in a backlog.
  *
- *   due           they have not been compared
- *   blocked       too few peers responded, or a source did not send its batches
- *   unconfirmed   a hole was believed on unproven evidence, and a peer that was away may yet fill it
+ *   due       they have not been compared
+ *   blocked   an online peer has not responded, or a source did not send its batches
+ *   offline   they have a hole that only an offline peer can fill
  */
 export interface Status {
-  readonly kind: "due" | "blocked" | "unconfirmed";
+  readonly kind: "due" | "blocked" | "offline";
   /** On the replicator's clock. Infinity if only a change of nodes or placements can help. */
   readonly retryAt: number;
 }
@@ -62,12 +62,9 @@ export class RepairBacklog {
     return best;
   }
 
-  /** Whether a batch in [from, to) may be missing or unsynced. Unconfirmed holes do not count. */
+  /** Whether a batch in [from, to) may be missing or unsynced. */
   isPending(from = 0, to = Infinity): boolean {
-    return (
-      this.unsyncedTo > 0 ||
-      this.intervals.some((each) => each.kind !== "unconfirmed" && each.from < to && each.to > from)
-    );
+    return this.unsyncedTo > 0 || this.intervals.some((each) => each.from < to && each.to > from);
   }
 
   /** The lowest offset of any status, or Infinity. */

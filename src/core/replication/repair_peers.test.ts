@@ -120,7 +120,7 @@ test("repair: a slow local digest is not read again", () => {
   expect(node.reads).toHaveLength(1);
 });
 
-test("repair: a hole waits a bounded time for an online peer, and stays unverified without it", () => {
+test("repair: a hole stays pending while a peer that may have the batch is silent or offline", () => {
   const node = comparing();
   const run = (ms: number): void => {
     for (let elapsedMs = 0; elapsedMs < ms; elapsedMs += 500) {
@@ -129,15 +129,14 @@ test("repair: a hole waits a bounded time for an online peer, and stays unverifi
       node.tick(500);
     }
   };
-  run(replicationLimits.restartWaitMs);
-  expect(node.pendingCount).toBe(1);
-  run(3 * replicationLimits.restartWaitMs);
-  expect(node.pendingCount).toBe(0);
+  const awaited = () => Array.from(node.replicator.repair.awaitedNodes(), ([, nodes]) => nodes);
+  run(4 * replicationLimits.restartWaitMs);
+  expect([node.pendingCount, awaited()]).toEqual([1, []]);
   node.register(2, 1, "fenced");
   run(2000);
   node.apply(sealed);
   node.tick(1000);
-  expect([node.pendingCount, node.verified.offset]).toEqual([0, 0]);
+  expect<unknown>([node.pendingCount, node.verified.offset, awaited()]).toEqual([1, 0, [[2]]]);
   node.register(2, 2);
   node.tick();
   node.finishDigest(digestOf());

@@ -113,6 +113,22 @@ test.each([1, 3])(
   },
 );
 
+test.each(["recent", "idle"])("producer failover: %s state loads without a message", (kind) => {
+  const { cluster, nodes, expectOffsets, awaitSnapshot, failOver } = start(3);
+  expectOffsets(0, 5);
+  awaitSnapshot();
+  if (kind === "recent") expectOffsets(5, 8);
+  else for (let round = 0; round < 2; round += 1) awaitSnapshot();
+  const sends = nodes().map(({ node }) => spyOn(node.broker.partitions.peers, "send"));
+  failOver();
+  const { producerLoader } = cluster.leader().node.broker.partitions;
+  expect(producerLoader.memoryLoadCount).toBe(Number(kind === "recent"));
+  expectOffsets(0, 9);
+  expect(producerLoader.memoryLoadCount).toBe(1);
+  const kinds = sends.flatMap(({ mock }) => mock.calls.map(([, message]) => message.kind));
+  expect(kinds.filter((each) => /^(snapshot|headers)-/.test(each))).toEqual([]);
+});
+
 test("producer failover: a transfer to a restarted node leaves nothing to replay", () => {
   const { cluster, expectOffsets, takeReads } = start(3);
   expectOffsets(0, 5);
@@ -158,5 +174,5 @@ test("producer failover: a long log without a snapshot is replayed only for an i
   cluster.tick(producerSnapshotDelayMs + 200, 100);
   const blocked: Slot[] = [...cluster.leader().node.broker.partitions.producers.blockedSlots()];
   expect([takeReads(), blocked]).toEqual([[], []]);
-  expect([produce(7), takeReads()]).toEqual([2001, [0, 2000]]);
+  expect([produce(7), takeReads()]).toEqual([2001, [0]]);
 });

@@ -1,4 +1,4 @@
-// What a producer state load buffers, keeps and applies per step, against scripted replicas.
+// What a producer state load requests, keeps and applies per step, against scripted replicas.
 
 import { describe, expect, spyOn, test } from "bun:test";
 import { elementAt, noBytes, viewOf } from "../../../src/base/arrays.ts";
@@ -48,6 +48,8 @@ class Loads {
   pageSize = 10;
   isTransactional = false;
   isConclusive = true;
+  isProven = true;
+  now = 0;
   isNeeded = true;
   /** The offset of the snapshot that every replica has, or 0. */
   snapshotAt = 0;
@@ -67,27 +69,28 @@ class Loads {
   readonly #requests = new Map<string, Request>();
   #limit = 0;
 
-  /** The loads share room for 100 headers. */
   constructor(copysets: number[][], writeQuorum: number) {
     this.#copysets = copysets;
-    const epochs = epochsOf({ placement: placementOf(copysets, writeQuorum), leader: 0 });
+    const epochs = epochsOf({ ends: [1e9], placement: placementOf(copysets, writeQuorum) });
     const image = {
       epochsOf: () => epochs,
       epochEnd: () => ({ end: Infinity }),
+      targetStartOf: () => 1e9,
       tailStartOf: () => this.logStart,
       logStartOf: () => this.logStart,
       isTransactional: () => this.isTransactional,
-      nodeOf: (node: number) => (this.offline.has(node) ? undefined : { state: "active" }),
+      nodeOf: (node: number) => ({ state: this.offline.has(node) ? "fenced" : "active" }),
       slotTopic: () => undefined,
       slotPartition: () => 0,
     };
-    const budgets = { state: { capacity: 64 * 100 * batchHeaderBytes } };
+    const budgets = { state: { capacity: 1e6 } };
     const effects = { log: (_: string, event: string) => this.events.push(event) };
     let count = 0;
     const peers = {
       send: (to: number, message: Omit<Request, "to">) =>
         this.#requests.set(`${message.slot}/${to}`, { to, ...message }),
       requests: {
+        isOverdue: () => true,
         open: (plan: Plan) => {
           const id = count++;
           this.#plans.set(id, plan);
@@ -96,6 +99,8 @@ class Loads {
       },
     };
     const env = { wall, image, budgets, effects, settings: { nodeId: 0 } };
+    Object.defineProperty(env, "now", { get: () => this.now });
+    const source = { canServeFromMemory: () => false };
     const prefix = {
       overlaps: (_: Slot, from: number) => from < this.prefix.end,
       readProducers: () =>
@@ -105,15 +110,22 @@ class Loads {
             done({ status, bytes: state, searchedTo: end });
         }),
     };
-    this.#loader = new ProducerLoader(env as never, peers as never, prefix as never);
+    this.#loader = new ProducerLoader(
+      env as never,
+      peers as never,
+      source as never,
+      prefix as never,
+    );
   }
 
   start(slot: number, limit: number): void {
     this.#limit = limit;
+    this.#loader.cancel(slot as Slot);
     this.#loader.load(slot as Slot, offset(limit), {
       isNeeded: () => this.isNeeded,
       done: (table) => this.tables.set(slot, table),
     });
+    this.#loader.flush();
   }
 
   /** Responds to the outstanding requests, except those for headers that `isDelayed` selects. */
@@ -152,11 +164,12 @@ class Loads {
     this.sentCount += readable.length;
     const headers = pageOf(readable, this.producerOf);
     const isConclusive = this.isConclusive && readable.length === bases.length;
-    return { kind: "headers-response", headers, next, isConclusive };
+    return { kind: "headers-response", headers, next, isConclusive, isProven: this.isProven };
   }
 
   /** Also resends every request. */
   tick(): void {
+    this.now += 100;
     this.#loader.tick();
     for (const plan of [...this.#plans.values()]) if (plan.resendMs < Infinity) plan.send();
   }
@@ -200,12 +213,11 @@ describe("producer loader", () => {
     },
   );
 
-  test("loads share a bound on the headers that wait for a delayed replica", () => {
+  test("a load keeps one page per replica while it waits for a delayed one", () => {
     const loads = new Loads([[0], [1]], 1);
     for (const slot of [0, 1, 2]) loads.start(slot, 2000);
-    loads.run((node) => node === 1);
-    expect(loads.sentCount).toBeLessThanOrEqual(100 + 3 * loads.pageSize);
-    // The other loads keep the room.
+    for (let round = 0; round < 10; round += 1) loads.respond((node) => node === 1);
+    expect(loads.sentCount).toBeLessThanOrEqual(3 * loads.pageSize);
     loads.run((node, slot) => node === 1 && slot !== 2);
     expect([...loads.tables.keys()]).toEqual([2]);
     loads.run();
@@ -213,7 +225,7 @@ describe("producer loader", () => {
   });
 
   test.each([false, true])(
-    "a read quorum passes a gap once a delayed replica is offline (transactional: %p)",
+    "a proven read quorum passes a gap once a delayed replica is offline (transactional: %p)",
     (isTransactional) => {
       const loads = Object.assign(new Loads([[0, 1, 2]], 2), { gap: 15, isTransactional });
       loads.start(0, 2000);
@@ -222,6 +234,18 @@ describe("producer loader", () => {
       loads.offline.add(2);
       loads.run((node) => node === 2);
       loads.expectLoaded(0);
+    },
+  );
+
+  test.each([false, true])(
+    "unproven replicas do not pass a gap that an offline one may fill (transactional: %p)",
+    (isTransactional) => {
+      const faults = { gap: 15, isProven: false, isTransactional };
+      const loads = Object.assign(new Loads([[0, 1, 2]], 2), faults);
+      loads.offline.add(2);
+      loads.start(0, 2000);
+      loads.run();
+      expect([loads.tables.get(0), loads.events]).toEqual([null, ["producers-not-loaded"]]);
     },
   );
 
@@ -241,7 +265,7 @@ describe("producer loader", () => {
     loads.start(0, 2000);
     loads.run();
     expect(loads.tables.get(0)).toBeNull();
-    expect(loads.sentCount).toBeLessThanOrEqual(100 + loads.pageSize);
+    expect(loads.sentCount).toBeLessThanOrEqual(loads.pageSize);
   });
 
   test.each([false, true])(
@@ -275,21 +299,13 @@ describe("producer loader", () => {
     },
   );
 
-  test.each([
-    ["finished", 40],
-    ["paused", 2000],
-  ])("a late duplicate page does not make a %s replica conclusive", (_, limit) => {
-    const loads = Object.assign(new Loads([[0, 1]], 2), { corruptNode: 0 });
-    loads.producerOf = (base) => base;
-    loads.start(0, limit);
+  test("a late duplicate of a page is not taken for the next page", () => {
+    const loads = new Loads([[0]], 1);
+    loads.start(0, 40);
     loads.respond();
-    let last = loads.requestTo(0);
-    while (loads.requestTo(0) !== undefined) {
-      last = loads.requestTo(0);
-      loads.respond((node) => node === 1);
-    }
-    loads.tick();
-    loads.respondTo(last);
+    const first = loads.requestTo(0);
+    loads.respond();
+    loads.respondTo(first);
     loads.run();
     loads.expectLoaded(0);
     expect(loads.openCount).toBe(0);
@@ -300,7 +316,7 @@ describe("producer loader", () => {
     loads.producerOf = (base) => base;
     loads.start(0, 40);
     for (let round = 0; round < 3; round += 1) loads.respond((node) => node === 1);
-    const late = loads.requestTo(0);
+    const late = loads.requestTo(1);
     loads.prefix = { end: 5, state: loads.stateAt(5) };
     loads.tick();
     loads.finishPrefixRead();
@@ -370,19 +386,7 @@ describe("producer loader", () => {
     expect(loads.tables.get(0)?.validate(39 % 7, 0, 39, 1).kind).toBe("duplicate");
   });
 
-  test("an uncertain replica gets no request while its last page is being applied", () => {
-    const pageSize = 3 * headersPerStepMax;
-    const loads = Object.assign(new Loads([[0]], 1), { pageSize, isConclusive: false });
-    loads.start(0, pageSize + 1);
-    loads.respond();
-    loads.respond();
-    loads.tick();
-    expect(loads.requestTo(0)).toBeUndefined();
-    loads.run();
-    loads.expectLoaded(0);
-  });
-
-  test("a paused replica that has repaired a gap is read again", () => {
+  test("a replica that has repaired a gap is read again", () => {
     const loads = Object.assign(new Loads([[0, 1]], 1), { gap: 15, isConclusive: false });
     loads.start(0, 2000);
     loads.run((node) => node === 1);

@@ -197,7 +197,9 @@ test("producer state: a chunk's state gets the deleted batches from the snapshot
   snapshot.recordBatch(7, 0, 0, 1, 0, 0, 0);
   snapshot.recordBatch(8, 0, 0, 1, 1, 0, 0);
   chunk.recordBatch(7, 0, 1, 1, 2, 0, 0);
-  const { table, skippedTo } = new HeaderReplay(snapshot, 2).continueFrom(chunk, 3, 2);
+  const replay = new HeaderReplay(snapshot, 2);
+  replay.continueFrom(chunk, 3, 2);
+  const { table, skippedTo } = replay;
   const kindsOf = (id: number) => [0, 1, 2].map((each) => table.validate(id, 0, each, 1).kind);
   expect([skippedTo, kindsOf(7), kindsOf(8)]).toEqual([
     0,

@@ -167,6 +167,7 @@ describe("replication", () => {
     expect(produceBatch(first, batch(0))?.errorCode).toBe(ErrorCode.NONE);
     // Snapshot reads hang on every node, so the next leader's load does not complete.
     const resumes = Array.from(cluster.nodes.values(), (node) => {
+      node.node.broker.partitions.recentHeaders.read = () => null;
       const read = spyOn(node, "readProducerSnapshot").mockReturnValue();
       return () => {
         const calls = [...read.mock.calls];

@@ -29,8 +29,8 @@ export const clusterBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/partition/producers/header_replay.ts",
-        "else left -= replayCounted(this.table, header, wall);",
-        "",
+        "batchProducerId(header, 0) >= 0 ?",
+        "false ?",
       ],
     ],
     violation: /duplicate or reordered|as out of order/,
@@ -43,7 +43,7 @@ export const clusterBugs: readonly PlantedBug[] = [
       [
         "src/core/partition/producers/producer_loader.ts",
         "new HeaderReplay(table, at)",
-        "new HeaderReplay(table, limit)",
+        "new HeaderReplay(table, load.limit)",
       ],
     ],
     violation: /duplicate or reordered|as out of order/,
@@ -142,8 +142,8 @@ export const clusterBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/partition/producers/producer_loader.ts",
-        "if (load.replay.contiguousTo >= limit ||",
-        "if (members.some(isDone) || load.replay.contiguousTo >= limit ||",
+        "if (awaited.length === 0) return this.#passHole(load, range, nodes, isLost);",
+        "if (awaited.length < nodes.length) return this.#passHole(load, range, nodes, true);",
       ],
     ],
     violation: /duplicate or reordered|as out of order/,

@@ -11,6 +11,7 @@ const busy = {
   partitions: 1,
 };
 const purged = { ...busy, nodes: 1, workloads: "deleteRecords" };
+const failovers = { ...busy, nodes: 3, replicationFactor: 3, workloads: "" };
 const violation = /duplicate or reordered|as out of order/;
 
 export const producerBugs: readonly PlantedBug[] = [
@@ -42,9 +43,29 @@ export const producerBugs: readonly PlantedBug[] = [
   {
     name: "skipped-batches-leave-gap",
     description: "a leader enforces a producer snapshot from before the deleted batches",
-    edits: [[`${folder}/producer_loader.ts`, "load.replay.skippedTo,", "0,"]],
+    edits: [[`${folder}/header_replay.ts`, "markSkipped(this.skippedTo,", "markSkipped(0,"]],
     violation: /as out of order/,
     overrides: { ...purged, faults: "crash,diskFull" },
+  },
+  {
+    name: "memory-load-keeps-orphans",
+    description: "a new leader replays the recent header of a batch that a seal has discarded",
+    edits: [[`${folder}/header_replay.ts`, "&& !isOrphan(epochs, view, this.#position)", ""]],
+    violation: /producer state from memory|memory has covered/,
+    overrides: { ...failovers, faults: "partition,pause" },
+  },
+  {
+    name: "memory-load-skips-gap",
+    description: "a new leader loads from memory although its replica has missed a batch",
+    edits: [
+      [
+        `${folder}/producer_loader.ts`,
+        "if (!replay.canApply(load.epochs)) return false;",
+        "if (!replay.canApply(load.epochs)) replay.at = page.seek(replay.at, load.epochs);",
+      ],
+    ],
+    violation: /producer state from memory/,
+    overrides: { ...failovers, nodes: 5, strategy: "per_record_hybrid", faults: "crash" },
   },
   {
     name: "lookup-takes-last-response",

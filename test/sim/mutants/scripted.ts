@@ -222,11 +222,7 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     name: "trimmed-marker-leaves-transaction-open",
     description: "a snapshot below the log start offset contributes its open transactions",
     edits: [
-      [
-        "src/core/partition/producers/header_replay.ts",
-        "this.table.transactions.open.clear();",
-        "continue;",
-      ],
+      ["src/core/partition/producers/header_replay.ts", "this.table.forgetOpenTransactions();", ""],
     ],
     test: ["test/sim/broker/read_committed.test.ts", "a snapshot does not reopen a transaction"],
     violation: /error: expect\(received\)/,
@@ -242,7 +238,11 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     name: "producer-replay-skips-gap",
     description: "headers count as contiguous although a batch is missing",
     edits: [
-      ["src/core/partition/producers/header_replay.ts", "if (base <= next) next =", "next ="],
+      [
+        "src/core/partition/producers/header_replay.ts",
+        "page.seek(this.at, epochs) === this.at",
+        "page.seek(this.at, epochs) < page.end",
+      ],
     ],
     test: ["test/sim/broker/second_failure.test.ts", "a batch that only offline nodes have"],
     violation: /error: expect\(received\)/,
@@ -341,11 +341,11 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     edits: [
       [
         "src/core/replication/repair.ts",
-        "!this.areHolesBelieved(window, true)",
-        "!this.areHolesBelieved(window, isAwaited)",
+        'evidenceFrom(node) !== "proven"',
+        'evidenceFrom(node) === "none"',
       ],
     ],
-    test: ["src/core/replication/repair_peers.test.ts", "stays unverified"],
+    test: ["src/core/replication/repair_peers.test.ts", "stays pending"],
     violation: /error: expect\(received\)/,
   },
   {
@@ -374,8 +374,8 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     edits: [
       [
         "src/core/replication/repair.ts",
-        "copyset.filter((node) => !counts(node)).length < window.range.placement.writeQuorum &&",
-        "",
+        "uncertain.length < window.range.placement.writeQuorum",
+        "uncertain.length < copyset.length",
       ],
     ],
     test: ["src/core/replication/repair_peers.test.ts", "the third is offline"],

@@ -107,8 +107,8 @@ export const transactionBugs: readonly PlantedBug[] = [
     edits: [
       [
         loader,
-        "if (load.replay.contiguousTo >= limit ||",
-        "if ((isTransactional && members.some(isDone)) || load.replay.contiguousTo >= limit ||",
+        "if (awaited.length === 0)",
+        "if (image.isTransactional(load.slot) && awaited.length < nodes.length) return this.#passHole(load, range, nodes, true); if (awaited.length === 0)",
       ],
     ],
     violation: /T[1-4]/,

@@ -8,7 +8,7 @@ import {
   localProblems,
   type PartitionProblem,
 } from "../../../contracts/operations/partition_problems.ts";
-import type { Slot } from "../../../base/ids.ts";
+import type { NodeId, Slot } from "../../../base/ids.ts";
 import { plural, pluralWithExample } from "../../../text/plural.ts";
 import { totalBytes } from "../../../contracts/log/prefix.ts";
 import { abbreviate } from "../../../text/abbreviate.ts";
@@ -74,6 +74,9 @@ export class NodeHealth {
   #repair = { progress: "", samples: 0 };
   readonly #blockedWrites = new StalledSlots();
   readonly #blockedProducers = new StalledSlots();
+  readonly #awaitedRecords = new StalledSlots();
+  /** The offline nodes that may have those records, as of the last sample. */
+  #awaitedNodes = new Map<Slot, readonly NodeId[]>();
   /** All replicas have been in sync at some point since this process started. */
   #hasCaughtUp = false;
 
@@ -90,6 +93,8 @@ export class NodeHealth {
     this.#host.availability.sample();
     this.#blockedWrites.sample(replication.blockedSlots());
     this.#blockedProducers.sample(producers.blockedSlots());
+    this.#awaitedNodes = new Map(replication.repair.awaitedNodes());
+    this.#awaitedRecords.sample(this.#awaitedNodes.keys());
     for (const [slot, at] of timeLookups.failedAt)
       if (now - at > readFailureMs) timeLookups.failedAt.delete(slot);
     for (const [slot, { lastAt }] of reads.failures)
@@ -173,6 +178,7 @@ export class NodeHealth {
     );
     return [
       [localProblems.writesBlocked, this.#blockedWrites.list()],
+      [localProblems.recordsAwaited, this.#awaitedRecords.list()],
       [localProblems.producersBlocked, this.#blockedProducers.list()],
       [localProblems.lookupsFailing, [...timeLookups.failedAt.keys()]],
       [localProblems.readsFailing, failingReads],
@@ -276,7 +282,10 @@ export class NodeHealth {
       const read = problem === localProblems.readsFailing ? reads.failures.get(slot) : undefined;
       const example = nameOf(image, slot) + (read === undefined ? "" : ` at offset ${read.offset}`);
       const message = `${pluralWithExample(slots.length, "partition", example)} ${problem.reason}`;
-      yield reason(problem.code, "unavailable", message, problem.remedy);
+      const awaited = problem === localProblems.recordsAwaited ? slots : [];
+      const nodes = new Set(awaited.flatMap((each) => this.#awaitedNodes.get(each) ?? []));
+      const where = nodes.size === 0 ? "" : `; waiting for node ${[...nodes].join(" or ")}`;
+      yield reason(problem.code, "unavailable", message + where, problem.remedy);
     }
     for (const batch of this.#host.oversized.requested().take(oversizedReasonsMax))
       yield reason(

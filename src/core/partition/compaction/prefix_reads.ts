@@ -19,7 +19,7 @@ import type { ReadOptions, RemoteIo } from "../tiered_storage/remote_io.ts";
 import type { RemoteQuery } from "../../../contracts/host/remote_tasks.ts";
 
 /** `searchedTo` is the offset at which the caller continues if there was no match. */
-type Search = ChunkRead & { readonly searchedTo: number };
+export type Search = ChunkRead & { readonly searchedTo: number };
 
 export class PrefixReads {
   readonly lease: ReadLease;

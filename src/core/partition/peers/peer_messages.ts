@@ -99,7 +99,7 @@ export const messageTables = {
   /** One page, as in `HeadersOutcome`. The next starts at `next`, which is 0 after an I/O error. */
   "headers-response": {
     type: 21,
-    fields: { request, isConclusive: flag, next: offsetAt(32), headers: payload },
+    fields: { request, isConclusive: flag, isProven, next: offsetAt(32), headers: payload },
   },
 
   // trim_barrier.ts

@@ -56,6 +56,10 @@ interface Pending extends PeerRequest {
 
 type Send = (to: NodeId, message: AnyMessage) => void;
 
+const silenceMs = 2 * retryIntervalMs;
+/** A busy node may have dropped the request, and its queues forget one that is not repeated. */
+const queuedMsMax = 15 * retryIntervalMs;
+
 export class PeerRequests {
   readonly #env: Environment;
   readonly #send: Send;
@@ -63,6 +67,8 @@ export class PeerRequests {
   /** Those that have a slot. Deleting a topic cancels for each of its partitions. */
   readonly #bySlot = new Map<Slot, Set<Pending>>();
   readonly #serving = new Set<string>();
+  /** By kind of response. */
+  readonly #respondedAt = new Map<string, Map<NodeId, number>>();
   #count = 0;
 
   constructor(env: Environment, send: Send) {
@@ -144,7 +150,20 @@ export class PeerRequests {
   /** Ignores a message that no request waits for. */
   receive(from: NodeId, message: Numbered): void {
     const plan = this.#pending.get(message.request)?.plan;
-    if (plan?.responses.includes(message.kind) === true) plan.onResponse(from, message);
+    if (plan?.responses.includes(message.kind) !== true) return;
+    const times = this.#respondedAt.get(message.kind) ?? new Map<NodeId, number>();
+    this.#respondedAt.set(message.kind, times.set(from, this.#env.now));
+    plan.onResponse(from, message);
+  }
+
+  /**
+   * Whether a request that was last sent at `sentAt` should be sent again. While the node responds to
+   * others of its kind, the request is only waiting in that node's queue, and a resend would add work.
+   */
+  isOverdue(to: NodeId, responseKind: AnyMessage["kind"], sentAt: number): boolean {
+    const { now } = this.#env;
+    const respondedAt = this.#respondedAt.get(responseKind)?.get(to) ?? -Infinity;
+    return now >= Math.min(Math.max(sentAt, respondedAt) + silenceMs, sentAt + queuedMsMax);
   }
 
   /** Fails the partition's requests that wait for this kind of response. */

@@ -1,7 +1,8 @@
 // Builds producer state from batch headers.
 
 import { elementAt, viewOf } from "../../../base/arrays.ts";
-import { keyedProducerIdMin } from "../../../base/ids.ts";
+import { assert } from "../../../base/assert.ts";
+import { keyedProducerIdMin, type NodeId } from "../../../base/ids.ts";
 import type { Signal, Steps } from "../../../base/steps.ts";
 import { Attribute } from "../../../contracts/log/batch_summary.ts";
 import type { PartitionEpochs } from "../../../contracts/log/epochs.ts";
@@ -19,6 +20,7 @@ import {
   hasProducer,
 } from "../../../wire/batch.ts";
 import { readMarker } from "../../../wire/markers.ts";
+import type { Evidence } from "../../replication/replication.ts";
 import { isOrphan } from "../coverage.ts";
 import { ProducerTable } from "./producers.ts";
 
@@ -33,81 +35,92 @@ export function headerBytesAt(view: DataView, at: number): number {
   return Math.max(batchHeaderBytes, isMarker ? batchBytes(view, at) : 0);
 }
 
-/**
- * Takes pages from several replicas, in any order and with duplicates. A header is buffered until
- * `advanceTo` passes it, and is then in the backlog until `apply` has time for it.
- */
+/** The headers that one replica stores from a requested offset on, in offset order. */
+export class HeaderPage {
+  /** The replica has no other batch that starts below this offset. */
+  readonly end: number;
+  /** What that absence is worth. A page that has "failed" with an I/O error says nothing. */
+  readonly evidence: Evidence | "failed";
+  /** Monotonic ms. */
+  readonly readAt: number;
+  readonly #view: DataView;
+  #position = 0;
+
+  /** Keeps `headers`. */
+  constructor(headers: Uint8Array, end: number, evidence: Evidence | "failed", readAt: number) {
+    this.#view = viewOf(headers);
+    this.end = end;
+    this.evidence = evidence;
+    this.readAt = readAt;
+  }
+
+  /** Returns the base offset of the first committed batch from `from` on, or else `end`. */
+  seek(from: number, epochs: PartitionEpochs): number {
+    const view = this.#view;
+    while (this.#position + batchHeaderBytes <= view.byteLength) {
+      const base = batchBaseOffset(view, this.#position);
+      if (base >= from && !isOrphan(epochs, view, this.#position)) return base;
+      this.#position += headerBytesAt(view, this.#position);
+    }
+    return this.end;
+  }
+
+  /** The header that `seek` has found. */
+  get header(): DataView {
+    const { buffer, byteOffset, byteLength } = this.#view;
+    return new DataView(buffer, byteOffset + this.#position, byteLength - this.#position);
+  }
+}
+
+/** A cursor that applies the header of each batch from any replica's page. */
 export class HeaderReplay {
-  /** The state after all batches below `replayedTo`, once there is no backlog. */
-  readonly table: ProducerTable;
-  replayedTo: number;
-  /** The initial state and the received headers cover every retained offset below this one. */
-  contiguousTo: number;
+  /** The state after all batches below `at`. */
+  table: ProducerTable;
+  at: number;
   /** Batches below this offset were deleted or lost before the replay saw them. 0 if none were. */
   skippedTo = 0;
-  /** The offsets of received headers that `contiguousTo` has not reached. New ranges may overlap. */
-  #ranges: { readonly base: number; end: number }[] = [];
-  /** Headers with a producer id at or above `replayedTo`, by base offset. */
-  readonly #buffered = new Map<number, DataView>();
-  /** In offset order. `table` has the first `#appliedCount`. */
-  #backlog: (DataView | "trimmed")[] = [];
-  #appliedCount = 0;
+  /** The last page of each replica. None starts above `at`. */
+  readonly pages = new Map<NodeId, HeaderPage>();
 
-  /** `table` is the state after all batches below `at`. */
   constructor(table: ProducerTable, at: number) {
     this.table = table;
-    this.replayedTo = at;
-    this.contiguousTo = at;
+    this.at = at;
   }
 
-  get hasBacklog(): boolean {
-    return this.#backlog.length > 0;
+  /** The replica's page, if it says whether the replica has the batch at the cursor. */
+  pageOf(node: NodeId): HeaderPage | undefined {
+    const page = this.pages.get(node);
+    return page !== undefined && page.end > this.at ? page : undefined;
   }
 
-  addPage(page: Uint8Array, epochs: PartitionEpochs): void {
-    const { buffer } = new Uint8Array(page);
-    for (let at = 0; at + batchHeaderBytes <= buffer.byteLength; ) {
-      const header = new DataView(buffer, at);
-      at += headerBytesAt(header, 0);
-      const base = batchBaseOffset(header, 0);
-      if (base < this.replayedTo || isOrphan(epochs, header, 0)) continue;
-      if (batchProducerId(header, 0) >= 0) this.#buffered.set(base, header);
-      const last = this.#ranges.at(-1);
-      const end = batchEndOffset(header, 0);
-      if (last?.end === base) last.end = end;
-      else this.#ranges.push({ base, end });
+  canApply(epochs: PartitionEpochs): boolean {
+    return this.#nextHeader(epochs) !== null;
+  }
+
+  #nextHeader(epochs: PartitionEpochs): DataView | null {
+    for (const page of this.pages.values())
+      if (page.end > this.at && page.seek(this.at, epochs) === this.at) return page.header;
+    return null;
+  }
+
+  /** Applies consecutive headers with the work of at most `headersMax`, and returns what is left of it. */
+  apply(epochs: PartitionEpochs, headersMax: number, wall: number): number {
+    let left = headersMax;
+    while (left > 0) {
+      const header = this.#nextHeader(epochs);
+      if (header === null) break;
+      left -= batchProducerId(header, 0) >= 0 ? replayCounted(this.table, header, wall) : 1;
+      assert(batchEndOffset(header, 0) > this.at, "a batch has an offset");
+      this.at = batchEndOffset(header, 0);
     }
+    return left;
   }
 
-  /** Advances to the first offset in [tailStart, limit) for which no replica has sent a header. */
-  advanceToGap(tailStart: number, limit: number): void {
-    if (Math.min(tailStart, limit) > this.contiguousTo)
-      this.skippedTo = Math.max(this.skippedTo, Math.min(tailStart, limit));
-    let next = Math.max(this.contiguousTo, tailStart);
-    const merged: { base: number; end: number }[] = [];
-    for (const { base, end } of this.#ranges.toSorted((a, b) => a.base - b.base)) {
-      if (base <= next) next = Math.max(next, end);
-      if (end <= Math.max(next, this.replayedTo)) continue;
-      const last = merged.at(-1);
-      if (last !== undefined && base <= last.end) last.end = Math.max(last.end, end);
-      else merged.push({ base, end });
-    }
-    this.#ranges = merged;
-    this.contiguousTo = Math.min(next, limit);
-    this.advanceTo(this.contiguousTo);
-  }
-
-  /** Declares that no further header below `to` is awaited. */
-  advanceTo(to: number): void {
-    if (to <= this.replayedTo) return;
-    if (to > this.contiguousTo) this.skippedTo = to;
-    const ready: [number, DataView][] = [];
-    this.#buffered.forEach((header, base) => base < to && ready.push([base, header]));
-    for (const [base, header] of ready.sort(([a], [b]) => a - b)) {
-      this.#buffered.delete(base);
-      this.#backlog.push(header);
-    }
-    this.replayedTo = to;
+  /** Passes the offsets that all current pages lack, up to `to`. */
+  skipHole(epochs: PartitionEpochs, to: number): void {
+    const pages = this.pages.values().filter((page) => page.end > this.at);
+    const known = pages.filter(({ evidence }) => evidence !== "failed");
+    this.#skipTo(Math.min(to, ...known.map((page) => page.seek(this.at, epochs))));
   }
 
   /**
@@ -115,35 +128,33 @@ export class HeaderReplay {
    * never end. The replay finds the open transactions that still have records.
    */
   skipTrimmed(tailStart: number): void {
-    this.advanceTo(tailStart);
-    this.#backlog.push("trimmed");
+    this.#skipTo(tailStart);
+    this.table.forgetOpenTransactions();
+  }
+
+  #skipTo(to: number): void {
+    assert(to > this.at, "a cursor advances");
+    [this.at, this.skippedTo] = [to, to];
   }
 
   /**
-   * Returns the replay that continues from a chunk's state at `end`, which is null if it is lost. That
-   * state was built from the log, so it may lack the batches below `logStart`.
+   * Continues from a chunk's state at `end`, which is null if it is lost. That state was built from the
+   * log, so it may lack the batches below `logStart`.
    */
-  continueFrom(table: ProducerTable | null, end: number, logStart: number): HeaderReplay {
-    const next = new HeaderReplay(table ?? new ProducerTable(), end);
-    next.table.inheritDeleted(this.table, logStart);
-    const isComplete = this.skippedTo === 0 && this.replayedTo >= logStart && !this.hasBacklog;
-    if (table === null) next.skippedTo = end;
-    else if (!isComplete) next.skippedTo = logStart;
-    return next;
+  continueFrom(table: ProducerTable | null, end: number, logStart: number): void {
+    assert(end > this.at, "the prefix ends above the cursor");
+    const older = this.table;
+    if (table === null) this.skippedTo = end;
+    else if (this.skippedTo > 0 || this.at < logStart) this.skippedTo = logStart;
+    [this.table, this.at] = [table ?? new ProducerTable(), end];
+    this.table.inheritDeleted(older, logStart);
   }
 
-  /** Applies the backlog with the work of at most `headersMax` headers, and returns what is left of it. */
-  apply(headersMax: number, wall: number): number {
-    let left = headersMax;
-    for (; this.#appliedCount < this.#backlog.length; this.#appliedCount += 1) {
-      if (left <= 0) return left;
-      const header = elementAt(this.#backlog, this.#appliedCount);
-      if (header === "trimmed") this.table.transactions.open.clear();
-      else left -= replayCounted(this.table, header, wall);
-    }
-    this.#backlog = [];
-    this.#appliedCount = 0;
-    return left;
+  /** Returns the state after all batches below `limit`. */
+  finish(limit: number, wall: number): ProducerTable {
+    assert(this.at >= limit, "the replay has passed every offset");
+    this.table.markSkipped(this.skippedTo, wall);
+    return this.table;
   }
 }
 

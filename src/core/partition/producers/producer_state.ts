@@ -8,7 +8,7 @@
 // No batch overtakes another. During a load, idempotent batches wait, and so does every batch that
 // arrives after one. All are released in arrival order within one step.
 
-import { ensureCapacity, u8At } from "../../../base/arrays.ts";
+import { ensureCapacity, f64At, u8At } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import { Budget, type Reservation } from "../../../limits/budget.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
@@ -18,6 +18,7 @@ import {
   type None,
   none,
   type Offset,
+  offset,
   type Slot,
   type TopicId,
 } from "../../../base/ids.ts";
@@ -43,7 +44,7 @@ import { copysetAt } from "../../../contracts/log/copyset.ts";
 interface PartitionLogs {
   readonly peers: PeerChannel;
   readonly transactions: { onChange(slot: Slot): void };
-  hasStoredProducers(slot: Slot): boolean;
+  hasActiveProducers(slot: Slot): boolean;
   isStored(slot: Slot): boolean;
   isOpen(slot: Slot): boolean;
   epochOf(slot: Slot): LeaderEpoch;
@@ -103,6 +104,8 @@ export class ProducerStates implements PartitionFeature {
   readonly #loader: ProducerLoader;
   /** Set by a load or for an empty log, and cleared when the leadership ends. */
   #isLoaded = new Uint8Array(0);
+  /** The log end offset when the leadership began. Until a load ends, no later batch has a producer. */
+  #ledFrom = new Float64Array(0);
   /** Only loaded partitions have a table. */
   readonly #tables = new Map<Slot, ProducerTable>();
   /** No table has more aborted transactions than `abortedMax` was with this many tables. */
@@ -126,6 +129,7 @@ export class ProducerStates implements PartitionFeature {
 
   onSlotsAdded(count: number): void {
     this.#isLoaded = ensureCapacity(this.#isLoaded, count);
+    this.#ledFrom = ensureCapacity(this.#ledFrom, count);
     this.#rejected.onSlotsAdded(count);
   }
 
@@ -356,7 +360,8 @@ export class ProducerStates implements PartitionFeature {
 
   /** If producer state is likely to be needed, the load runs while clients are still failing over. */
   onLeadershipGained(slot: Slot): void {
-    const preload = this.#logs.hasStoredProducers(slot) || this.#env.image.isTransactional(slot);
+    this.#ledFrom[slot] = this.#logs.endOf(slot);
+    const preload = this.#logs.hasActiveProducers(slot) || this.#env.image.isTransactional(slot);
     if (this.#logs.endOf(slot) === 0) this.#isLoaded[slot] = 1;
     else if (preload && this.#canPreload) this.#load(slot);
   }
@@ -428,7 +433,7 @@ export class ProducerStates implements PartitionFeature {
   #start(slot: Slot): void {
     // The partitions of a deleted topic are closed one by one.
     if (this.#env.image.slotTopic(slot) === undefined) return;
-    this.#loader.load(slot, this.#logs.endOf(slot), {
+    this.#loader.load(slot, offset(f64At(this.#ledFrom, slot)), {
       isNeeded: () => this.#isNeeded(slot),
       done: (table) => {
         this.#onLoaded(slot, table);

@@ -3,7 +3,8 @@
 // no longer in memory.
 
 import { noBytes, viewOf } from "../../../base/arrays.ts";
-import { leaderEpoch, type NodeId, offset, type Slot } from "../../../base/ids.ts";
+import { assert } from "../../../base/assert.ts";
+import { leaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../../base/ids.ts";
 import { producerSnapshotCacheBytes, producerSnapshotHeaderBytes } from "../../../limits/limits.ts";
 import type {
   HeadersOutcome,
@@ -15,6 +16,8 @@ import type { DiskCredit } from "../disk_credit.ts";
 import { type Environment, logPartition } from "../environment.ts";
 import type { InputHandlers, MessageHandlers, PartitionFeature } from "../features.ts";
 import type { PeerChannel } from "../peers/peer_channel.ts";
+import { type Evidence, evidenceOf } from "../../replication/replication.ts";
+import { HeaderPage } from "./header_replay.ts";
 import type { RecentHeaders } from "./recent_headers.ts";
 import { scaleToLimit } from "../../../limits/memory_plan.ts";
 import { RequestQueue } from "./request_queue.ts";
@@ -36,7 +39,7 @@ const noSnapshot: Snapshot = { epoch: leaderEpoch(0), at: offset(0), state: noBy
 const entryOverheadBytes = 256;
 
 /** The `next` of a headers response after an I/O error. No page ends at offset 0. */
-export const readFailed = offset(0);
+const readFailed = offset(0);
 
 export class ProducerStateSource implements PartitionFeature {
   readonly messages: MessageHandlers = {
@@ -50,7 +53,7 @@ export class ProducerStateSource implements PartitionFeature {
     "headers-request": (from, message) => {
       const page = this.#replica.recentHeaders.read(message.slot, message.from, message.limit);
       if (page === null) this.#headerReads.add(from, message);
-      else this.#sendHeaders(from, message, page);
+      else this.#sendHeaders(from, message, page, this.#evidenceOf(message.slot));
     },
   };
   readonly inputs: InputHandlers = {
@@ -62,8 +65,10 @@ export class ProducerStateSource implements PartitionFeature {
       this.#sendSnapshot(served.from, served.message, snapshot);
     },
     "headers-read": ({ slot, outcome }) => {
+      const evidence = this.#readEvidence.get(slot) ?? "none";
+      this.#readEvidence.delete(slot);
       const served = this.#headerReads.complete(slot);
-      if (served !== null) this.#sendHeaders(served.from, served.message, outcome);
+      if (served !== null) this.#sendHeaders(served.from, served.message, outcome, evidence);
     },
   };
   readonly #env: Environment;
@@ -72,6 +77,8 @@ export class ProducerStateSource implements PartitionFeature {
   readonly #prefix: PrefixReads;
   readonly #snapshotReads: RequestQueue<MessageOf<"snapshot-request">>;
   readonly #headerReads: RequestQueue<MessageOf<"headers-request">>;
+  /** As of the start of each read of headers, which may miss the batches that end a repair. */
+  readonly #readEvidence = new Map<Slot, Evidence>();
   /** The newest snapshots, least recently written first. */
   readonly #snapshots = new Map<Slot, Snapshot>();
   #snapshotBytes = 0;
@@ -86,9 +93,32 @@ export class ProducerStateSource implements PartitionFeature {
     this.#snapshotReads = new RequestQueue(env, ({ slot }) =>
       env.effects.disk.readProducerSnapshot(slot),
     );
-    this.#headerReads = new RequestQueue(env, ({ slot, from, limit }) =>
-      env.effects.disk.readHeaders(slot, from, limit),
-    );
+    this.#headerReads = new RequestQueue(env, ({ slot, from, limit }) => {
+      this.#readEvidence.set(slot, this.#evidenceOf(slot));
+      env.effects.disk.readHeaders(slot, from, limit);
+    });
+  }
+
+  #evidenceOf(slot: Slot): Evidence {
+    return evidenceOf(!this.#replica.isInLimbo(slot), this.#replica.isProven(slot));
+  }
+
+  /** Whether a load on this node may rely on the caches, without asking another replica. */
+  canServeFromMemory(slot: Slot): boolean {
+    return this.#evidenceOf(slot) === "proven";
+  }
+
+  /** Its offset is 0 if none is cached. Requires `canServeFromMemory`. */
+  cachedSnapshotOf(slot: Slot): Snapshot {
+    assert(this.#replica.isProven(slot), "only a proven replica loads from memory");
+    return this.#snapshots.get(slot) ?? noSnapshot;
+  }
+
+  /** Returns null if only the store has all headers from `from` on. */
+  recentPageOf(slot: Slot, from: Offset, limit: Offset): HeaderPage | null {
+    const page = this.#replica.recentHeaders.read(slot, from, limit);
+    if (page === null) return null;
+    return new HeaderPage(page.headers, page.nextOffset, this.#evidenceOf(slot), this.#env.now);
   }
 
   /** Stays the same while a read hangs, and is 0 if none is pending. */
@@ -194,7 +224,12 @@ export class ProducerStateSource implements PartitionFeature {
     this.#peers.send(to, { kind: "snapshot-response", ...fields });
   }
 
-  #sendHeaders(to: NodeId, message: MessageOf<"headers-request">, page: HeadersOutcome): void {
+  #sendHeaders(
+    to: NodeId,
+    message: MessageOf<"headers-request">,
+    page: HeadersOutcome,
+    evidence: Evidence,
+  ): void {
     const { slot, request, from } = message;
     const { image } = this.#env;
     // The requester continues from the chunks once its metadata has them.
@@ -208,7 +243,8 @@ export class ProducerStateSource implements PartitionFeature {
       kind: "headers-response",
       slot,
       request,
-      isConclusive: !this.#replica.isInLimbo(slot) && (status === "ok" || isTrimmed),
+      isConclusive: evidence !== "none" && (status === "ok" || isTrimmed),
+      isProven: evidence === "proven",
       next: status === "failed" ? readFailed : next,
       headers: status === "ok" ? headers : noBytes,
     });

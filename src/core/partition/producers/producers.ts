@@ -118,6 +118,11 @@ export class ProducerTable {
     return this.#transactions?.open.has(producerId) === true;
   }
 
+  /** For a replay that has skipped offsets, which may have had their markers. */
+  forgetOpenTransactions(): void {
+    this.#transactions?.open.clear();
+  }
+
   /** Reports the table's memory now, and every later change. Null takes it back. */
   chargeTo(onResize: ((owner: string, bytes: number) => void) | null): void {
     for (const { name, bytes } of this.#owners) {

@@ -32,6 +32,7 @@ export class SnapshotPulls implements PartitionFeature {
     if (this.#running.has(slot)) return false;
     const search = searchSnapshot(this.#env, this.#peers, {
       slot,
+      from: 0,
       limit: this.#env.image.targetStartOf(slot),
       canRespond: isOnline,
       onNewer: (snapshot) => this.#source.store(snapshot),

@@ -5,21 +5,38 @@ import type { NodeId, Offset, Slot } from "../../../base/ids.ts";
 import { retryIntervalMs } from "../../../limits/limits.ts";
 import { epochsBetween, isCovered, membersOf } from "../coverage.ts";
 import { type Evidence, evidenceOf, isAbsenceBelieved } from "../../replication/replication.ts";
-import { type Environment, logPartition } from "../environment.ts";
+import { type Environment, isOnline, logPartition } from "../environment.ts";
 import type { PeerChannel } from "../peers/peer_channel.ts";
 import type { MessageOf } from "../peers/peer_messages.ts";
 import type { PeerRequest } from "../peers/peer_requests.ts";
+import type { Snapshot } from "./producer_state_source.ts";
 import { ProducerTable } from "./producers.ts";
 
 interface Search {
   readonly slot: Slot;
-  /** Snapshots above this offset are ignored. */
+  /** Only snapshots above `from` and up to `limit` count. */
+  readonly from: number;
   readonly limit: Offset;
   /** Whether a response of the node is worth waiting for. */
   readonly canRespond: (env: Environment, node: NodeId) => boolean;
   /** Gets each snapshot that is newer than those before. Its `state` is valid only during the call. */
   onNewer(snapshot: MessageOf<"snapshot-response">, table: ProducerTable): void;
   onEnd(): void;
+}
+
+/** Returns null unless the snapshot is valid, above `from` and at most at `limit`. */
+export function decodeSnapshot(
+  env: Environment,
+  slot: Slot,
+  { epoch, at, state }: Snapshot,
+  from: number,
+  limit: Offset,
+): ProducerTable | null {
+  if (at <= from || at > Math.min(env.image.epochEnd(slot, epoch, limit).end, limit)) return null;
+  const table = ProducerTable.fromSnapshot(state, at);
+  const because = "unknown format";
+  if (table === null) logPartition(env, slot, "warn", "producer-snapshot-unreadable", { because });
+  return table;
 }
 
 /**
@@ -31,7 +48,8 @@ export function searchSnapshot(env: Environment, peers: PeerChannel, search: Sea
   const { slot, limit } = search;
   const { nodeId } = env.settings;
   const responses = new Map<NodeId, Evidence>();
-  let newest = 0;
+  const sentAt = new Map<NodeId, number>();
+  let newest = search.from;
   const evidenceFrom = (node: NodeId): Evidence => responses.get(node) ?? "none";
   const isPending = (node: NodeId): boolean => !responses.has(node) && search.canRespond(env, node);
 
@@ -52,7 +70,8 @@ export function searchSnapshot(env: Environment, peers: PeerChannel, search: Sea
         )) ||
       !members.some(isPending);
     if (hasEnough && responses.has(nodeId)) return end();
-    return [...new Set([nodeId, ...members])].filter((node) => evidenceFrom(node) === "none");
+    const online = members.filter((node) => isOnline(env, node));
+    return [...new Set([nodeId, ...online])].filter((node) => evidenceFrom(node) === "none");
   };
   const end = (): readonly NodeId[] => {
     request.end();
@@ -60,21 +79,21 @@ export function searchSnapshot(env: Environment, peers: PeerChannel, search: Sea
     return [];
   };
   const offer = (snapshot: MessageOf<"snapshot-response">): void => {
-    const { epoch, at, state } = snapshot;
-    if (at <= newest || at > Math.min(env.image.epochEnd(slot, epoch, limit).end, limit)) return;
-    const table = ProducerTable.fromSnapshot(state, at);
-    const because = "unknown format";
-    if (table === null)
-      return logPartition(env, slot, "warn", "producer-snapshot-unreadable", { because });
-    newest = at;
+    const table = decodeSnapshot(env, slot, snapshot, newest, limit);
+    if (table === null) return;
+    newest = snapshot.at;
     search.onNewer(snapshot, table);
   };
   const request: PeerRequest = peers.requests.open({
     responses: ["snapshot-response"],
     resendMs: retryIntervalMs,
     send: () => {
-      for (const to of advance())
+      for (const to of advance()) {
+        if (!peers.requests.isOverdue(to, "snapshot-response", sentAt.get(to) ?? -Infinity))
+          continue;
+        sentAt.set(to, env.now);
         peers.send(to, { kind: "snapshot-request", slot, request: request.id });
+      }
     },
     onResponse: (from, message: MessageOf<"snapshot-response">) => {
       offer(message);

@@ -6,6 +6,8 @@ import { Callbacks } from "../../../base/callbacks.ts";
 import { type NodeId, type Offset, offset, type Slot } from "../../../base/ids.ts";
 import { retryIntervalMs, lookupWaitMsMax } from "../../../limits/limits.ts";
 import type { LookupBy, ReadOutcome } from "../../../contracts/host/node_contract.ts";
+import { copysetCount, hasMember } from "../../../contracts/log/copyset.ts";
+import type { EpochRange } from "../../../contracts/log/epochs.ts";
 import { batchBaseOffset, batchMaxTimestamp } from "../../../wire/batch.ts";
 import { hashOwner, type MessageOf } from "../peers/peer_messages.ts";
 import type { PrefixReads } from "../compaction/prefix_reads.ts";
@@ -17,6 +19,11 @@ import type { InputHandlers, MessageHandlers, PartitionFeature } from "../featur
 import type { PeerChannel } from "../peers/peer_channel.ts";
 
 type Query = Omit<MessageOf<"lookup-request">, "kind" | "request" | "ownerHash">;
+
+interface LocalReplica {
+  isProven(slot: Slot): boolean;
+  isRepairing(slot: Slot): boolean;
+}
 
 export class TimeLookups implements PartitionFeature {
   readonly messages: MessageHandlers = {
@@ -34,18 +41,13 @@ export class TimeLookups implements PartitionFeature {
   readonly #env: Environment;
   readonly #peers: PeerChannel;
   readonly #prefix: PrefixReads;
-  readonly #isProven: (slot: Slot) => boolean;
+  readonly #replica: LocalReplica;
   /** The owners of lookups, by request id. Other replicas learn only a hash. */
   readonly #owners = new Map<number, string>();
   readonly local = new Callbacks<ReadOutcome>();
 
-  constructor(
-    env: Environment,
-    peers: PeerChannel,
-    prefix: PrefixReads,
-    isProven: (slot: Slot) => boolean,
-  ) {
-    this.#isProven = isProven;
+  constructor(env: Environment, peers: PeerChannel, prefix: PrefixReads, replica: LocalReplica) {
+    this.#replica = replica;
     this.#prefix = prefix;
     this.#env = env;
     this.#peers = peers;
@@ -116,7 +118,11 @@ export class TimeLookups implements PartitionFeature {
       const epochs = epochsBetween(image.epochsOf(slot), from, limit);
       const missing = membersOf(epochs).filter((node) => evidenceFrom(node) === "none");
       const pending = missing.filter((node) => replicas.get(node) !== "none");
-      const isAnyAwaited = (): boolean => pending.some((node) => isResponsive(this.#env, node));
+      // Unless this node has every batch, the match may be on an offline replica only.
+      const isAwaited = (node: NodeId): boolean =>
+        isResponsive(this.#env, node) ||
+        (image.nodeOf(node) !== undefined && !this.#hasEveryBatch(slot, epochs));
+      const isAnyAwaited = (): boolean => pending.some(isAwaited);
       if (isAbsenceBelieved(evidenceFrom, (counts) => isCovered(epochs, counts), isAnyAwaited))
         finish(best);
       else if (pending.length === 0) finish(null);
@@ -158,6 +164,13 @@ export class TimeLookups implements PartitionFeature {
     request.send();
   }
 
+  #hasEveryBatch(slot: Slot, epochs: readonly EpochRange[]): boolean {
+    const isMember = ({ placement: { table } }: EpochRange): boolean =>
+      copysetCount(table) === 1 && hasMember(table, this.#env.settings.nodeId);
+    const replica = this.#replica;
+    return epochs.every(isMember) && replica.isProven(slot) && !replica.isRepairing(slot);
+  }
+
   onLeadershipLost(slot: Slot): void {
     this.onRemoved(slot);
   }
@@ -173,7 +186,7 @@ export class TimeLookups implements PartitionFeature {
   ): Steps<MessageOf<"lookup-response">> {
     const { slot, request, by, value, from, limit } = message;
     // Before the search, which may miss the batches that complete the proof.
-    const isProven = this.#isProven(slot);
+    const isProven = this.#replica.isProven(slot);
     const isOwn = sender === this.#env.settings.nodeId;
     const { status, records } = yield* waitFor<ReadOutcome>((done) =>
       this.#env.effects.disk.lookup(this.local.add(done, stalledLookup), {
