@@ -26,7 +26,9 @@ export function drawParameters(
   const isDiskSeed = seed % 10 === 4 && Object.keys(fixed).length === 0;
   const diskMistakes = chooseDiskMistakes(random, mistakes ?? (isDiskSeed ? "any" : ""));
   const overrides =
-    diskMistakes.length === 0 ? fixed : { ...drawRedundancy(random, names.workloads), ...fixed };
+    diskMistakes.length === 0
+      ? fixed
+      : { ...drawRedundancy(random, names.workloads, diskMistakes), ...fixed };
   const unused = new Set(Object.keys(overrides));
   const draw = (name: string, choices: readonly (string | number)[]): string | number => {
     const choice = random.pick(choices);
@@ -162,14 +164,21 @@ export function drawParameters(
 /** "any" stands for a restore and maybe one other mistake, none of which may lose a record. */
 function chooseDiskMistakes(random: SimRandom, list: string | number): readonly string[] {
   if (list !== "any") return list === "" ? [] : String(list).split(",");
-  const restore = random.pick(["restore", "restoreAfterPowerCut"]);
+  const restore = random.pick(["restore", "restoreAfterPowerCut", "restoreAndFailure"]);
   return [...random.pick([[], ["unmountedVolume"], ["clone"]]), restore];
 }
 
 /** A cluster that has every record and every metadata entry on two disks. */
-function drawRedundancy(random: SimRandom, workloads: readonly string[]): Overrides {
+function drawRedundancy(
+  random: SimRandom,
+  workloads: readonly string[],
+  mistakes: readonly string[],
+): Overrides {
+  // A second failure needs a node to rebuild on, and markers that a load could miss.
+  const hasFailure = mistakes.includes("restoreAndFailure");
+  const required = hasFailure ? ["transactions"] : [];
   return {
-    nodes: random.pick([3, 3, 3, 4, 5]),
+    nodes: random.pick(hasFailure ? [3, 4, 4, 4, 5] : [3, 3, 3, 4, 5]),
     replicationFactor: random.pick([2, 3, 3]),
     durationMs: random.pick([500, 1500]),
     durability: "fsync",
@@ -178,9 +187,10 @@ function drawRedundancy(random: SimRandom, workloads: readonly string[]): Overri
     // These runs are long, so they have few workloads. The unclean topic has a write quorum of 1.
     workloads: random
       .sample(
-        workloads.filter((name) => name !== "uncleanElections"),
-        3,
+        workloads.filter((name) => name !== "uncleanElections" && !required.includes(name)),
+        3 - required.length,
       )
+      .concat(required)
       .join(),
     bucket: random.pick([0, 0, 0, 1]),
   };

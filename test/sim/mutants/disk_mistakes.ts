@@ -3,6 +3,7 @@
 import type { PlantedBug } from "./plant.ts";
 
 const small = { nodes: 3, faults: "", workloads: "", bucket: 0, durationMs: 500 };
+const failure = { ...small, diskMistakes: "restoreAndFailure", replicationFactor: 3 };
 
 export const diskMistakeBugs: readonly PlantedBug[] = [
   {
@@ -37,6 +38,32 @@ export const diskMistakeBugs: readonly PlantedBug[] = [
     ],
     violation: /from before its start/,
     overrides: { ...small, upgrade: 0, strategy: "per_partition", diskMistakes: "restore" },
+  },
+  {
+    name: "producer-load-passes-offline-batches",
+    description: "a leader builds producer state without the batches that only an offline node has",
+    edits: [
+      [
+        "src/core/partition/producers/producer_loader.ts",
+        'replay.pageOf(node)?.evidence === "proven"',
+        'replay.pageOf(node)?.evidence.endsWith("proven") === true',
+      ],
+    ],
+    violation: /producer state from|T[1-4]|duplicate or reordered|as out of order/,
+    overrides: { ...failure, strategy: "per_partition", workloads: "transactions" },
+  },
+  {
+    name: "rebuild-drops-offline-batches",
+    description: "a rebuild ends without the batches that only the offline node has",
+    edits: [
+      [
+        "src/core/replication/repair_backlog.ts",
+        "each.from < to && each.to > from",
+        'each.kind !== "offline" && each.from < to && each.to > from',
+      ],
+    ],
+    violation: /records-missing|N4|from before its start|stuck: final read/,
+    overrides: { ...failure, nodes: 4, strategy: "per_partition" },
   },
   {
     name: "match-index-never-falls",
