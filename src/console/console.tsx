@@ -8,6 +8,7 @@ import { useEffect, useErrorBoundary } from "preact/hooks";
 import { restoreCredentials } from "./api/credentials.ts";
 import { queryClient, useApi } from "./api/queries.ts";
 import { hasStatus } from "./api/request.ts";
+import { HealthBanner } from "./cluster/health.tsx";
 import { NodePage } from "./cluster/node_page.tsx";
 import { NodesPage } from "./cluster/nodes_page.tsx";
 import { OverviewPage } from "./cluster/overview_page.tsx";
@@ -45,7 +46,7 @@ function Pages() {
     <Router>
       <Route path="/console" component={OverviewPage} />
       <Route path="/console/nodes" component={NodesPage} />
-      <Route path="/console/nodes/:node" component={NodePage} />
+      <Route path="/console/nodes/:node/:tab?" component={NodePage} />
       <Route path="/console/topics" component={TopicsPage} />
       <Route path="/console/topics/:topic/:tab?" component={TopicPage} />
       <Route path="/console/groups" component={GroupsPage} />
@@ -61,6 +62,7 @@ function Pages() {
 
 function Console() {
   const identity = useApi("GET /v1/whoami", {}, 0);
+  const isOverview = useLocation().path === "/console";
   if (hasStatus(identity.error, 401)) return <Login />;
   if (identity.data === undefined)
     return (
@@ -72,6 +74,7 @@ function Console() {
     <>
       <Sidebar principal={identity.data.principal} />
       <main id="main" tabIndex={-1}>
+        {!isOverview && <HealthBanner />}
         <Pages />
       </main>
       <div id="toasts" role="status" />

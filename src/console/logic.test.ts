@@ -4,6 +4,7 @@ import { rangesOf } from "./placement/ranges.ts";
 import { parseRecord, toCsv } from "./records/record.ts";
 import { merge } from "./records/scan.ts";
 import { indentJson } from "./ui/json_text.ts";
+import { sortRows } from "./ui/sort_rows.ts";
 
 function record(value: string, partition = 0, offset = 0, timeMs = 0) {
   const timestamp = new Date(timeMs).toISOString();
@@ -62,6 +63,12 @@ test("console: the placement map covers an epoch without gaps", () => {
   ]);
   expect(rangesOf(epoch, 10, 10, 2)).toEqual([{ start: 10, end: 10, nodes: [1, 3], copyset: 1 }]);
   expect(rangesOf(epoch, 0, 2 ** 50, 8)).toHaveLength(9);
+});
+
+test("console: names sort by their numbers, and unknown values come last in both directions", () => {
+  expect(sortRows(["app-10", "app-9"], (name) => name, 1)).toEqual(["app-9", "app-10"]);
+  expect(sortRows([null, 10, 9], (lag) => lag, 1)).toEqual([9, 10, null]);
+  expect(sortRows([null, 9, 10], (lag) => lag, -1)).toEqual([10, 9, null]);
 });
 
 test("console: rates ignore a node that restarted", () => {

@@ -40,9 +40,11 @@ export function usePolled<T>(
   queryKey: readonly unknown[],
   load: (signal: AbortSignal, previous: T | undefined) => Promise<T>,
   intervalMs = 3000,
+  isEnabled = true,
 ): Query<T> {
   const query = useQuery({
     queryKey,
+    enabled: isEnabled,
     queryFn: ({ signal }) => load(signal, queryClient.getQueryData<T>(queryKey)),
     // Repeating a denied request would only fill the audit log.
     refetchInterval: ({ state: { error } }) =>

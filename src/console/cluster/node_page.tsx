@@ -1,13 +1,43 @@
-// One node's broker configs.
+// One node: what it is doing, and its broker configs.
 
-import { useList } from "../api/queries.ts";
+import { useMemo } from "preact/hooks";
+import { useApi, useList } from "../api/queries.ts";
 import { request } from "../api/request.ts";
 import { ConfigTable, type Scope } from "../topics/config_tab.tsx";
-import { Page } from "../ui/layout.tsx";
+import { figureColumn, type Topic, useTopicStats } from "../topics/stats.tsx";
+import { bytes, count, sum, unknown } from "../ui/format.ts";
+import { Badge, Card, Empty, Loaded, Meter, Page, State, Stats, Tabs } from "../ui/layout.tsx";
 import { href } from "../ui/location.ts";
+import { Table } from "../ui/table.tsx";
+import { Reasons, useHealth } from "./health.tsx";
+import { Drain, type Node, type NodeHealth, stateOf } from "./nodes_page.tsx";
+import { TrafficCharts } from "./traffic_charts.tsx";
 
-export function NodePage({ node }: { readonly node: string }) {
-  const params = { node: Number(node) };
+/** The pools that divide the memory limit. Health also reports limits that count other things. */
+const poolContents = new Map([
+  ["requests", "Requests, until their response"],
+  ["responses", "What clients have not read yet"],
+  ["state", "Producers, groups, transactions and schemas"],
+  ["replication", "Messages between nodes"],
+  ["background", "Compaction, uploads and searches"],
+  ["connections", "Client sockets and streams"],
+  ["metadata", "Topics, partitions and ACLs"],
+]);
+
+function ConfigurationTab({ node, health }: { node: number; health: NodeHealth }) {
+  if (health?.reachable !== false) return <Configs node={node} />;
+  return (
+    <Card>
+      <Empty title={`Node ${node} does not respond`}>
+        Only the node itself can report its configs. To change a config for all nodes, open{" "}
+        <a href={href("nodes")}>another node</a>.
+      </Empty>
+    </Card>
+  );
+}
+
+function Configs({ node }: { readonly node: number }) {
+  const params = { node };
   const allNodes: Scope = {
     source: "cluster",
     label: "All nodes",
@@ -19,15 +49,177 @@ export function NodePage({ node }: { readonly node: string }) {
     alter: (body, query) => request("PATCH /v1/nodes/:node/config", { params, body, query }),
   };
   return (
-    <Page
-      title={`Node ${node}`}
-      parent={["Nodes", href("nodes")]}
-      note="Broker configs. Those without an Edit button are set in node.toml."
-    >
+    <>
+      <p class="muted">A broker config without an Edit button is set in node.toml.</p>
       <ConfigTable
         configs={useList("GET /v1/nodes/:node/config", { params })}
         scopes={[allNodes, thisNode]}
       />
+    </>
+  );
+}
+
+function Usage({ used, total }: { readonly used: number; readonly total: number }) {
+  if (total === 0) return <>{unknown}</>;
+  return (
+    <>
+      {bytes(used)} <small>of {bytes(total)}</small>
+    </>
+  );
+}
+
+function Replicas({ topics }: { readonly topics: readonly Topic[] }) {
+  const rows = useMemo(
+    () =>
+      topics
+        .filter(({ stats }) => stats !== undefined && stats.replicas + stats.leaders > 0)
+        .sort((a, b) => (b.stats?.outOfSyncReplicas ?? 0) - (a.stats?.outOfSyncReplicas ?? 0)),
+    [topics],
+  );
+  return (
+    <Table
+      label="Replicas"
+      rows={rows}
+      keyOf={(row) => row.id}
+      empty={<Empty title="No replicas">The node stores no partition.</Empty>}
+      columns={(column) => [
+        column.link("Topic", "topics", (row) => row.name, "partitions"),
+        {
+          title: "Replication",
+          width: 140,
+          isLargestFirst: true,
+          sortBy: ({ stats }) => stats?.outOfSyncReplicas,
+          cell: ({ stats }) =>
+            stats?.outOfSyncReplicas ? (
+              <Badge tone="warn">{count(stats.outOfSyncReplicas)} out of sync</Badge>
+            ) : (
+              <span class="muted">In sync</span>
+            ),
+        },
+        column.optional(
+          column.number("Leaders", (row) => row.stats?.leaders, 88),
+          3,
+        ),
+        column.optional(
+          column.number("Replicas", (row) => row.stats?.replicas, 88),
+          1,
+        ),
+        column.optional(figureColumn("In", "bytesInPerSecond"), 2),
+        column.optional(figureColumn("Out", "bytesOutPerSecond")),
+        column.optional(figureColumn("Size", "localBytes"), 2),
+      ]}
+    />
+  );
+}
+
+function Pools({ pools }: { readonly pools: NonNullable<NodeHealth>["pools"] }) {
+  return (
+    <Card title="Memory pools">
+      <Table
+        label="Pools"
+        rows={pools}
+        keyOf={(row) => row.name}
+        columns={(column) => [
+          column.text("Pool", (row) => row.name, 124),
+          column.optional(
+            column.text("Holds", (row) => poolContents.get(row.name) ?? ""),
+            1,
+          ),
+          column.optional(
+            column.text("Largest holder", (row) => row.holders[0]?.owner ?? unknown, 180),
+          ),
+          {
+            title: "Used",
+            width: 232,
+            isLargestFirst: true,
+            sortBy: ({ used, capacity }) => used / capacity,
+            cell: ({ used, capacity }) => (
+              <Meter
+                label={`${bytes(used)} of ${bytes(capacity)}`}
+                value={used}
+                max={capacity}
+                tone={used > 0.9 * capacity ? "bad" : "neutral"}
+              />
+            ),
+          },
+        ]}
+      />
+    </Card>
+  );
+}
+
+function NodeDetails({ node, tab }: { readonly node: Node; readonly tab: string }) {
+  const cluster = useHealth(2000).data;
+  const health = cluster?.nodes.find((each) => each.node === node.node);
+  const topics = useTopicStats(node.node);
+  const pools = health?.pools.filter(({ name }) => poolContents.has(name)) ?? [];
+  const isCounted = topics.data?.every(({ stats }) => stats !== undefined) === true;
+  const total = (name: "leaders" | "outOfSyncReplicas") =>
+    isCounted ? sum(topics.data ?? [], ({ stats }) => stats?.[name] ?? 0) : null;
+  // The metadata lags behind a node that is catching up, and a dead node reports nothing.
+  const outOfSync = Math.max(health?.outOfSyncReplicas ?? 0, total("outOfSyncReplicas") ?? 0);
+  const diskBytes = health?.diskTotalBytes ?? 0;
+  const isDown = health?.reachable === false;
+  return (
+    <>
+      <Reasons
+        tone={isDown ? "bad" : "warn"}
+        title={isDown ? `Node ${node.node} does not respond` : `Node ${node.node} needs attention`}
+        reasons={cluster?.reasons.filter((reason) => reason.node === node.node) ?? []}
+      />
+      <Stats
+        values={{
+          State: (
+            <>
+              <State value={stateOf(node, health)} />{" "}
+              {cluster?.controller === node.node && <Badge tone="accent">controller</Badge>}
+            </>
+          ),
+          Leaders: count(isDown ? total("leaders") : node.leaderCount),
+          Replicas: count(node.replicaCount),
+          "Out of sync": (
+            <span class={outOfSync > 0 ? "toned warn" : ""}>
+              {count(outOfSync > 0 || isCounted ? outOfSync : null)}
+            </span>
+          ),
+          Disk: <Usage used={diskBytes - (health?.diskFreeBytes ?? 0)} total={diskBytes} />,
+          "Memory pools": (
+            <Usage
+              used={sum(pools, ({ used }) => used)}
+              total={sum(pools, ({ capacity }) => capacity)}
+            />
+          ),
+        }}
+      />
+      <Tabs base={href("nodes", node.node)} names={["Activity", "Configuration"]} current={tab} />
+      {tab === "configuration" && <ConfigurationTab node={node.node} health={health} />}
+      {tab === "activity" && (
+        <>
+          <TrafficCharts node={node.node} />
+          <Card title="Topics on this node">
+            <Loaded query={isCounted ? topics : { ...topics, data: undefined }}>
+              {(all) => <Replicas topics={all} />}
+            </Loaded>
+          </Card>
+          {pools.length > 0 && <Pools pools={pools} />}
+        </>
+      )}
+    </>
+  );
+}
+
+export function NodePage({ node, tab = "activity" }: { node: string; tab?: string }) {
+  const description = useApi("GET /v1/nodes/:node", { params: { node: Number(node) } }, 2000);
+  const { data } = description;
+  return (
+    <Page
+      key={node}
+      title={`Node ${node}`}
+      parent={["Nodes", href("nodes")]}
+      note={data && `${data.host}:${data.port}${data.rack ? ` · rack ${data.rack}` : ""}`}
+      actions={data && <Drain nodes={[data]} />}
+    >
+      <Loaded query={description}>{(each) => <NodeDetails node={each} tab={tab} />}</Loaded>
     </Page>
   );
 }

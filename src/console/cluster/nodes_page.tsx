@@ -2,29 +2,41 @@
 
 import { useRef } from "preact/hooks";
 import { useApi } from "../api/queries.ts";
-import { type ItemOf, type Output, request } from "../api/request.ts";
+import { type ItemOf, request } from "../api/request.ts";
 import { bytes, plural, unknown } from "../ui/format.ts";
 import { Action, Form } from "../ui/forms.tsx";
 import { Badge, Card, Loaded, Meter, Page } from "../ui/layout.tsx";
 import { href } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
 import { Faults } from "./faults.tsx";
+import { type Health, useHealth } from "./health.tsx";
 import { Rebalance } from "./rebalance.tsx";
 
-type Node = ItemOf<"GET /v1/nodes">;
-type NodeHealth = Output<"GET /v1/cluster/health">["nodes"][number] | undefined;
+export type Node = ItemOf<"GET /v1/nodes">;
+export type NodeHealth = Health["nodes"][number] | undefined;
+
+/** Only a controller can fence a node, so without one a dead node stays active in the metadata. */
+export function stateOf({ state }: Node, health: NodeHealth): string {
+  return state === "active" && health?.reachable === false ? "unreachable" : state;
+}
+
+function diskUseOf(health: NodeHealth): number | null {
+  const total = health?.diskTotalBytes;
+  return total ? 1 - (health.diskFreeBytes ?? 0) / total : null;
+}
 
 function Disk({ health }: { readonly health: NodeHealth }) {
-  const total = health?.diskTotalBytes;
-  if (!total) return <>{unknown}</>;
-  const used = total - (health.diskFreeBytes ?? 0);
+  const use = diskUseOf(health);
+  if (use === null) return <>{unknown}</>;
   return (
-    <Meter
-      label={`${bytes(used)} of ${bytes(total)}`}
-      value={used}
-      max={total}
-      tone={used > 0.9 * total ? "bad" : "neutral"}
-    />
+    <span title={`${bytes(health?.diskFreeBytes)} of ${bytes(health?.diskTotalBytes)} free`}>
+      <Meter
+        label={`${Math.round(100 * use)}%`}
+        value={use}
+        max={1}
+        tone={use > 0.9 ? "bad" : "neutral"}
+      />
+    </span>
   );
 }
 
@@ -60,7 +72,7 @@ function sumOf(nodes: readonly Node[], field: "leaderCount" | "replicaCount"): n
 }
 
 /** Drains one node, or all nodes of a machine. */
-function Drain({ nodes }: { readonly nodes: readonly Node[] }) {
+export function Drain({ nodes }: { readonly nodes: readonly Node[] }) {
   const [first] = nodes;
   if (first === undefined) return null;
   const machine = nodes.length > 1;
@@ -91,7 +103,7 @@ function Drain({ nodes }: { readonly nodes: readonly Node[] }) {
 
 export function NodeTable() {
   const nodes = useApi("GET /v1/nodes", {}, 1000);
-  const health = useApi("GET /v1/cluster/health", {}, 1000).data;
+  const health = useHealth(1000).data;
   const healthOf = (row: Node) => health?.nodes.find(({ node }) => node === row.node);
   return (
     <Card>
@@ -99,37 +111,59 @@ export function NodeTable() {
         {({ items }) => (
           <Table
             label="Nodes"
-            rows={items}
+            // A new array sorts the table again, whose columns also depend on the health.
+            rows={[...items]}
             keyOf={(row) => row.node}
             columns={(column) => [
               {
                 title: "Node",
-                width: 160,
+                width: 168,
+                narrowWidth: 96,
+                sortBy: (row) => row.node,
                 cell: ({ node }) => (
                   <>
-                    <a href={href("nodes", `${node}`)} title={`Configs of node ${node}`}>
-                      Node {node}
-                    </a>{" "}
+                    <a href={href("nodes", `${node}`)}>Node {node}</a>{" "}
                     {node === health?.controller && <Badge tone="accent">controller</Badge>}
                   </>
                 ),
               },
-              column.state((row) => row.state, 104),
-              column.optional(
-                column.text(
+              column.state((row) => stateOf(row, healthOf(row)), 126),
+              column.optional({
+                ...column.text(
                   "Address",
                   ({ host, port, rack }) => `${host}:${port}${rack ? ` (${rack})` : ""}`,
                 ),
+                minWidth: 150,
+              }),
+              column.optional(
+                column.number("Leaders", (row) => row.leaderCount, 80),
+                2,
               ),
-              column.number("Leaders", (row) => row.leaderCount, 80),
-              column.number("Replicas", (row) => row.replicaCount, 80),
-              { title: "Disk", width: 216, cell: (row) => <Disk health={healthOf(row)} /> },
-              {
-                title: "Replication",
-                width: 190,
-                cell: (row) => <Activity node={row} health={healthOf(row)} />,
-              },
-              column.actions(104, (row) => <Drain nodes={[row]} />),
+              column.optional(
+                column.number("Replicas", (row) => row.replicaCount, 84),
+                1,
+              ),
+              column.optional(
+                {
+                  title: "Disk",
+                  width: 112,
+                  isLargestFirst: true,
+                  sortBy: (row) => diskUseOf(healthOf(row)),
+                  cell: (row) => <Disk health={healthOf(row)} />,
+                },
+                3,
+              ),
+              column.optional(
+                {
+                  title: "Replication",
+                  width: 176,
+                  isLargestFirst: true,
+                  sortBy: (row) => healthOf(row)?.outOfSyncReplicas,
+                  cell: (row) => <Activity node={row} health={healthOf(row)} />,
+                },
+                4,
+              ),
+              column.actions(96, (row) => <Drain nodes={[row]} />),
             ]}
           />
         )}
@@ -151,11 +185,18 @@ function MachineTable() {
         rows={machines}
         keyOf={([machine]) => machine}
         columns={(column) => [
-          { title: "Machine", width: 160, cell: ([machine]) => <>Machine {machine}</> },
+          {
+            title: "Machine",
+            width: 120,
+            sortBy: ([machine]) => machine,
+            cell: ([machine]) => <>Machine {machine}</>,
+          },
           column.text("Nodes", ([, nodes]) => nodes.map(({ node }) => node).join(", ")),
-          column.text("Active", ([, nodes]) => `${active(nodes)} of ${nodes.length}`),
-          column.number("Leaders", ([, nodes]) => sumOf(nodes, "leaderCount"), 80),
-          column.number("Replicas", ([, nodes]) => sumOf(nodes, "replicaCount"), 80),
+          column.text("Active", ([, nodes]) => `${active(nodes)} of ${nodes.length}`, 100),
+          column.optional(column.number("Leaders", ([, nodes]) => sumOf(nodes, "leaderCount"), 80)),
+          column.optional(
+            column.number("Replicas", ([, nodes]) => sumOf(nodes, "replicaCount"), 84),
+          ),
           column.actions(104, ([, nodes]) => <Drain nodes={nodes} />),
         ]}
       />
@@ -167,7 +208,7 @@ export function NodesPage() {
   return (
     <Page
       title="Nodes"
-      note="Open a node to see its configs. Drain a node before you remove it, and rebalance to even out the load."
+      note="Open a node to see what it is doing. Drain a node before you remove it, and rebalance to even out the load."
     >
       <MachineTable />
       <NodeTable />

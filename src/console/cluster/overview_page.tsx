@@ -1,33 +1,59 @@
 // The state of the cluster at a glance.
 
-import { useApi } from "../api/queries.ts";
-import { hasStatus, type Output } from "../api/request.ts";
-import { count, plural } from "../ui/format.ts";
-import { Card, Empty, Loaded, Notice, Page, Stats } from "../ui/layout.tsx";
+import { useApi, useTopics } from "../api/queries.ts";
+import { hasStatus } from "../api/request.ts";
+import { count, plural, sum, unknown } from "../ui/format.ts";
+import { Card, Empty, Loaded, Page, Stats } from "../ui/layout.tsx";
 import { href } from "../ui/location.ts";
 import { Faults } from "./faults.tsx";
+import { type Health, HealthReport, useHealth } from "./health.tsx";
 import { NodeTable } from "./nodes_page.tsx";
 import { TrafficCharts } from "./traffic_charts.tsx";
 
-function Health({ status, reasons }: Output<"GET /v1/cluster/health">) {
-  const tone = status === "degraded" ? "warn" : "bad";
+function Summary({ nodes, controller, partitions }: Health) {
+  const topics = useTopics().data;
+  /** Counts like the topic list, which hides internal topics by default. */
+  const counted = (sizeOf: (topic: { partitions: number }) => number) => {
+    if (topics === undefined) return unknown;
+    const internal = sum(topics, (topic) => (topic.internal ? sizeOf(topic) : 0));
+    return (
+      <>
+        <a href={href("topics")}>{count(sum(topics, sizeOf) - internal)}</a>{" "}
+        {internal > 0 && <small>+ {count(internal)} internal</small>}
+      </>
+    );
+  };
+  const affected = (value: number, tone: string) =>
+    value === 0 ? (
+      "0"
+    ) : (
+      <a class={`toned ${tone}`} href={`${href("topics")}?internal=true&sort.topics=-status`}>
+        {count(value)}
+      </a>
+    );
+  const onlineCount = nodes.filter((node) => node.reachable).length;
   return (
-    <Notice tone={status === "healthy" ? "good" : tone} title={`The cluster is ${status}`}>
-      {reasons.length === 0 && "Every partition has a leader, and all replicas are in sync."}
-      <ul>
-        {reasons.map(({ message, remedy }) => (
-          <li>
-            {message} <small>Next: {remedy}</small>
-          </li>
-        ))}
-      </ul>
-    </Notice>
+    <Stats
+      values={{
+        "Nodes online": (
+          <a class={onlineCount < nodes.length ? "toned bad" : ""} href={href("nodes")}>
+            {onlineCount} of {nodes.length}
+          </a>
+        ),
+        Controller:
+          controller === null ? <span class="toned bad">None</span> : `Node ${controller}`,
+        Topics: counted(() => 1),
+        Partitions: counted((topic) => topic.partitions),
+        "Under-replicated": affected(partitions.underReplicated, "warn"),
+        Unavailable: affected(partitions.unavailable, "bad"),
+      }}
+    />
   );
 }
 
 export function OverviewPage() {
   const cluster = useApi("GET /v1/cluster", {}, 5000).data;
-  const health = useApi("GET /v1/cluster/health", {}, 1000);
+  const health = useHealth(1000);
   if (hasStatus(health.error, 403)) {
     return (
       <Page title="Overview">
@@ -52,17 +78,8 @@ export function OverviewPage() {
       <Loaded query={health}>
         {(data) => (
           <>
-            <Health {...data} />
-            <Stats
-              values={{
-                "Nodes online": `${data.nodes.filter((node) => node.reachable).length} of ${data.nodes.length}`,
-                Controller: data.controller === null ? "None" : `Node ${data.controller}`,
-                Topics: count(cluster?.topics),
-                Partitions: count(data.partitions.total),
-                "Under-replicated": count(data.partitions.underReplicated),
-                Unavailable: count(data.partitions.unavailable),
-              }}
-            />
+            {health.error === null && <HealthReport {...data} />}
+            <Summary {...data} />
             <TrafficCharts />
             <NodeTable />
           </>

@@ -11,9 +11,8 @@ export function trafficBetween(before: Sample<Counters[]>, after: Sample<Counter
   // A node that joined or restarted in between has no usable difference.
   const pairs = after.value.flatMap((next) => {
     const last = before.value.find(({ node }) => node === next.node);
-    return last && last.produceCount <= next.produceCount && last.fetchedBytes <= next.fetchedBytes
-      ? [{ last, next }]
-      : [];
+    const names = ["produceCount", "producedBytes", "fetchedBytes"] as const;
+    return last && names.every((name) => last[name] <= next[name]) ? [{ last, next }] : [];
   });
   const increase = (read: (counters: Counters) => number) =>
     sum(pairs, ({ last, next }) => read(next) - read(last));

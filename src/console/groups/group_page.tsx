@@ -147,7 +147,7 @@ function Members({ members }: { readonly members: readonly Member[] }) {
           column.text("Client ID", (row) => row.clientId),
           column.optional(column.text("Member", (row) => row.instanceId ?? row.memberId)),
           column.optional(column.text("Host", (row) => row.host, 160)),
-          column.text("Assignment", assignment),
+          { ...column.text("Assignment", assignment), minWidth: 280 },
         ]}
       />
     </Card>
@@ -220,12 +220,15 @@ export function GroupPage({ group }: { readonly group: string }) {
                         column.number(
                           type === "share" ? "Start offset" : "Committed",
                           (row) => row.committed,
-                          160,
+                          132,
                         ),
                       ),
-                      column.optional(column.number("End offset", (row) => row.end, 160)),
+                      column.optional(column.number("End offset", (row) => row.end, 132)),
                       column.number("Lag", (row) => row.lag, 108),
-                      column.optional(column.number("Behind", (row) => row.seconds, 108, behind)),
+                      column.optional(
+                        column.number("Behind", (row) => row.seconds, 80, behind),
+                        1,
+                      ),
                     ]}
                   />
                 )}

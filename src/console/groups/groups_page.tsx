@@ -1,53 +1,133 @@
-// The list of consumer groups.
+// The list of consumer groups. The listing has the lag of all groups. A diagnosis takes several
+// requests, so only the visible rows load theirs, unless the table is sorted by it.
 
 import type { ComponentChildren } from "preact";
-import { useApi, useList } from "../api/queries.ts";
-import type { Output } from "../api/request.ts";
-import { contains, count, plural, unknown } from "../ui/format.ts";
+import { useEffect, useMemo, useState } from "preact/hooks";
+import { useList, usePolled } from "../api/queries.ts";
+import { type ItemOf, type Output, request } from "../api/request.ts";
+import type { Column } from "../ui/columns.tsx";
+import { contains, largeCount, plural, unknown } from "../ui/format.ts";
 import { SearchBox } from "../ui/forms.tsx";
-import { Badge, Card, Empty, Loaded, Page } from "../ui/layout.tsx";
+import { Badge, Card, Empty, Figure, Loaded, Page, type Tone } from "../ui/layout.tsx";
 import { useParams } from "../ui/location.ts";
+import type { SortKey } from "../ui/sort_rows.ts";
 import { Table } from "../ui/table.tsx";
 import { behind, findingTitles } from "./lag.ts";
 
+type Group = ItemOf<"GET /v1/groups">;
 type Report = Output<"GET /v1/groups/:group/lag">;
 
-/** Each row loads its own lag, so these columns cannot be sorted. */
-function LagCell({ group, show }: { group: string; show: (report: Report) => ComponentChildren }) {
-  const { data, error } = useApi("GET /v1/groups/:group/lag", { params: { group } }, 5000);
-  if (error !== null)
-    return (
-      <span title={error.message}>
-        {show === statusOf ? error.message : <Badge tone="bad">Error</Badge>}
-      </span>
-    );
-  return <>{data === undefined ? unknown : show(data)}</>;
+interface Diagnosis {
+  readonly tone: Tone;
+  readonly label: string;
+  readonly detail?: string;
+  readonly seconds: number | null;
 }
 
-function topicsOf({ items }: Report): string {
-  return [...new Set(items.map(({ topic }) => topic))].join(", ");
+const severities: readonly Tone[] = ["good", "neutral", "accent", "warn", "bad"];
+const trends = {
+  // A group that reads live records is rarely at a lag of 0, so one label covers both.
+  "caught-up": { tone: "good", label: "Keeping up" },
+  steady: { tone: "good", label: "Keeping up" },
+  shrinking: { tone: "neutral", label: "Catching up" },
+  growing: { tone: "warn", label: "Falling behind" },
+} as const;
+
+/** Returns null if only the group's report can tell. */
+function diagnoseListing({ lag, type, state }: Group): Diagnosis | null {
+  if (lag === undefined) return null;
+  if (lag.unavailablePartitions > 0) {
+    const detail = `${plural(lag.unavailablePartitions, "partition")} unavailable`;
+    return { tone: "bad", label: findingTitles["unavailable-partition"], detail, seconds: null };
+  }
+  if (lag.records > 0 || lag.topics.length === 0 || type === "share") return null;
+  // Members can be stuck on a partition for which they have never committed.
+  return state === "Empty" ? { tone: "good", label: "Caught up", seconds: 0 } : null;
 }
 
-function statusOf({ causes, warnings, trend }: Report) {
-  const [first] = [...causes, ...warnings];
-  if (first === undefined) return <span class="muted">{trend?.replace("-", " ")}</span>;
-  return <Badge tone={warnings.length > 0 ? "bad" : "warn"}>{findingTitles[first.code]}</Badge>;
+function diagnoseReport({ causes, warnings, trend, lag, seconds, items }: Report): Diagnosis {
+  const [first] = [...warnings, ...causes];
+  if (first !== undefined) {
+    const tone = warnings.length > 0 || first.code === "unavailable-partition" ? "bad" : "warn";
+    return { tone, label: findingTitles[first.code], detail: first.reason, seconds };
+  }
+  if (lag === 0) return { ...trends["caught-up"], seconds };
+  if (trend !== null) return { ...trends[trend], seconds };
+  const hasOffsets = items.some(({ committed }) => committed !== null);
+  return { tone: "neutral", label: hasOffsets ? "Has unread records" : "No offsets", seconds };
+}
+
+async function loadDiagnosis({ group }: Group, signal: AbortSignal): Promise<Diagnosis> {
+  return diagnoseReport(await request("GET /v1/groups/:group/lag", { params: { group } }, signal));
+}
+
+function Diagnosed({
+  row,
+  show,
+}: {
+  row: Group;
+  show: (diagnosis: Diagnosis) => ComponentChildren;
+}) {
+  const known = diagnoseListing(row);
+  const load = (signal: AbortSignal) => loadDiagnosis(row, signal);
+  const { data, error } = usePolled(["diagnosis", row.group], load, 10_000, known === null);
+  const failed =
+    error && ({ tone: "bad", label: "Unknown", detail: error.message, seconds: null } as const);
+  const diagnosis = known ?? failed ?? data;
+  return <>{diagnosis ? show(diagnosis) : unknown}</>;
+}
+
+function diagnosed(
+  show: (diagnosis: Diagnosis) => ComponentChildren,
+  keyOf: (diagnosis: Diagnosis) => SortKey,
+): Pick<Column<Group>, "cell" | "loadSortKey" | "isLargestFirst"> {
+  return {
+    isLargestFirst: true,
+    cell: (row) => <Diagnosed row={row} show={show} />,
+    loadSortKey: async (row, signal) =>
+      keyOf(diagnoseListing(row) ?? (await loadDiagnosis(row, signal))),
+  };
+}
+
+function Lag({ lag }: Group) {
+  if (lag?.topics.length === 0) return <>{unknown}</>;
+  const lack =
+    lag === undefined
+      ? "the group's coordinator did not report its offsets"
+      : lag.uncountedPartitions > 0
+        ? `no leader has responded for ${plural(lag.uncountedPartitions, "partition")}`
+        : null;
+  return <Figure value={lag?.records ?? 0} format={largeCount} lack={lack} />;
 }
 
 export function GroupsPage() {
   const [{ q }, update] = useParams({ q: "" });
-  const groups = useList("GET /v1/groups", {}, 5000);
+  // The coordinators visit every offset, so a long list refreshes less often.
+  const [intervalMs, setIntervalMs] = useState(3000);
+  const groups = useList("GET /v1/groups", { query: { lag: true } }, intervalMs);
+  const groupCount = groups.data?.length ?? 0;
+  useEffect(() => setIntervalMs(Math.max(3000, 10 * groupCount)), [groupCount]);
+  const rows = useMemo(
+    () => (groups.data ?? []).filter(({ group }) => contains(group, q)),
+    [groups.data, q],
+  );
   return (
-    <Page title="Consumer groups" note={plural(groups.data?.length ?? 0, "group")}>
+    <Page title="Consumer groups" note={groups.data && plural(rows.length, "group")}>
       <Card>
         <div class="toolbar">
           <SearchBox label="Search groups" value={q} onInput={(text) => update({ q: text })} />
         </div>
+        {rows.some(({ lag }) => lag?.uncountedPartitions !== 0) && (
+          <p class="footnote">
+            Figures with <b>≥</b> or <b>?</b> are incomplete, because a leader or a coordinator did
+            not respond.
+          </p>
+        )}
         <Loaded query={groups}>
-          {(all) => (
+          {() => (
             <Table
               label="Groups"
-              rows={all.filter(({ group }) => contains(group, q))}
+              rows={rows}
               keyOf={(row) => row.group}
               empty={
                 <Empty title="No groups found">
@@ -56,31 +136,46 @@ export function GroupsPage() {
               }
               columns={(column) => [
                 column.link("Group", "groups", (row) => row.group),
-                column.optional(column.state((row) => row.state)),
-                column.optional(column.text("Protocol", (row) => row.type, 100)),
-                column.optional({
-                  title: "Topics",
-                  cell: (row) => <LagCell group={row.group} show={topicsOf} />,
-                }),
+                column.optional(
+                  {
+                    title: "Status",
+                    width: 204,
+                    ...diagnosed(
+                      ({ tone, label, detail }) => (
+                        <Badge tone={tone} title={detail ?? label}>
+                          {label}
+                        </Badge>
+                      ),
+                      ({ tone, label }) => `${severities.indexOf(tone)} ${label}`,
+                    ),
+                  },
+                  4,
+                ),
+                column.optional(
+                  column.state((row) => row.state, 140),
+                  1,
+                ),
+                column.optional(column.text("Protocol", (row) => row.type, 96)),
+                column.optional(
+                  column.text("Topics", (row) => row.lag?.topics.join(", ") ?? ""),
+                  2,
+                ),
                 {
-                  title: "Lag",
-                  kind: "number",
-                  width: 110,
-                  cell: (row) => <LagCell group={row.group} show={({ lag }) => count(lag)} />,
+                  ...column.number("Lag", (row) => row.lag?.records, 128),
+                  cell: (row) => <Lag {...row} />,
                 },
-                column.optional({
-                  title: "Behind",
-                  kind: "number",
-                  width: 90,
-                  cell: (row) => (
-                    <LagCell group={row.group} show={({ seconds }) => behind(seconds)} />
-                  ),
-                }),
-                column.optional({
-                  title: "Diagnosis",
-                  width: 200,
-                  cell: (row) => <LagCell group={row.group} show={statusOf} />,
-                }),
+                column.optional(
+                  {
+                    title: "Behind",
+                    kind: "number",
+                    width: 96,
+                    ...diagnosed(
+                      ({ seconds }) => behind(seconds),
+                      ({ seconds }) => seconds,
+                    ),
+                  },
+                  3,
+                ),
               ]}
             />
           )}

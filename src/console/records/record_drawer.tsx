@@ -122,10 +122,17 @@ export function RecordDrawer(props: {
                   rows={[...headers.entries()]}
                   keyOf={([index]) => index}
                   columns={() => [
-                    { title: "Key", width: 160, kind: "wrap", cell: ([, header]) => header.key },
+                    {
+                      title: "Key",
+                      width: 160,
+                      kind: "wrap",
+                      sortBy: ([, header]) => header.key,
+                      cell: ([, header]) => header.key,
+                    },
                     {
                       title: "Value",
                       kind: "wrap",
+                      sortBy: ([, header]) => header.value.text,
                       cell: ([, header]) => (
                         <Preview payload={header.value} length={Number.POSITIVE_INFINITY} />
                       ),

@@ -258,12 +258,16 @@ function Results({ progress }: { readonly progress: ScanProgress }) {
       keyOf={idOf}
       empty={empty()}
       columns={(column) => [
-        column.optional({
-          title: "Timestamp",
-          width: 208,
-          kind: "mono",
-          cell: (row) => <span class="muted">{localTime(row.timestamp)}</span>,
-        }),
+        column.optional(
+          {
+            title: "Timestamp",
+            width: 208,
+            sortBy: (row) => Date.parse(row.timestamp ?? "") || null,
+            kind: "mono",
+            cell: (row) => <span class="muted">{localTime(row.timestamp)}</span>,
+          },
+          1,
+        ),
         column.optional(column.number("Partition", (row) => row.partition, 88)),
         {
           ...column.number(
@@ -282,13 +286,23 @@ function Results({ progress }: { readonly progress: ScanProgress }) {
             </button>
           ),
         },
-        column.optional({
-          title: "Key",
-          width: 160,
+        column.optional(
+          {
+            title: "Key",
+            width: 140,
+            kind: "mono",
+            sortBy: (row) => row.key.text,
+            cell: (row) => <Preview payload={row.key} />,
+          },
+          2,
+        ),
+        {
+          title: "Value",
           kind: "mono",
-          cell: (row) => <Preview payload={row.key} />,
-        }),
-        { title: "Value", kind: "mono", cell: (row) => <Preview payload={row.value} /> },
+          minWidth: 260,
+          sortBy: (row) => row.value.text,
+          cell: (row) => <Preview payload={row.value} />,
+        },
       ]}
     />
   );

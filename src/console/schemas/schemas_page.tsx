@@ -2,12 +2,28 @@
 
 import { Plus } from "lucide-preact";
 import { useApi } from "../api/queries.ts";
+import { request } from "../api/request.ts";
 import { contains, plural, unknown } from "../ui/format.ts";
 import { Action, SearchBox } from "../ui/forms.tsx";
 import { Badge, Card, Empty, Loaded, Page } from "../ui/layout.tsx";
 import { useParams } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
 import { SchemaForm } from "./schema_form.tsx";
+
+function latest(shows: "format" | "version" | "id") {
+  return {
+    cell: (subject: string) => <Latest subject={subject} shows={shows} />,
+    async loadSortKey(subject: string, signal: AbortSignal) {
+      const params = { subject, version: "latest" };
+      const found = await request(
+        "GET /registry/subjects/:subject/versions/:version",
+        { params },
+        signal,
+      );
+      return shows === "format" ? (found.schemaType ?? "AVRO") : found[shows];
+    },
+  };
+}
 
 function Latest({ subject, shows }: { subject: string; shows: "format" | "version" | "id" }) {
   const { data } = useApi(
@@ -50,19 +66,19 @@ export function SchemasPage() {
                 {
                   title: "Format",
                   width: 130,
-                  cell: (subject) => <Latest subject={subject} shows="format" />,
+                  ...latest("format"),
                 },
                 column.optional({
                   title: "Latest version",
                   kind: "number",
                   width: 140,
-                  cell: (subject) => <Latest subject={subject} shows="version" />,
+                  ...latest("version"),
                 }),
                 column.optional({
                   title: "Schema ID",
                   kind: "number",
                   width: 140,
-                  cell: (subject) => <Latest subject={subject} shows="id" />,
+                  ...latest("id"),
                 }),
               ]}
             />

@@ -138,12 +138,17 @@ export function AclsTab() {
             }
             columns={(column) => [
               column.text("Principal", (row) => row.principal),
-              { title: "Permission", width: 110, cell: (row) => <State value={row.permission} /> },
-              column.text("Operation", (row) => row.operation, 140),
+              {
+                title: "Permission",
+                width: 100,
+                sortBy: (row) => row.permission,
+                cell: (row) => <State value={row.permission} />,
+              },
+              { ...column.text("Operation", (row) => row.operation, 140), narrowWidth: 110 },
               column.text("Resource", (row) => `${row.resourceType} ${row.resourceName}`),
-              column.text("Pattern", (row) => row.patternType, 100),
-              column.text("Host", (row) => row.host, 130),
-              column.actions(96, (row) => (
+              column.text("Pattern", (row) => row.patternType, 84),
+              { ...column.text("Host", (row) => row.host, 130), narrowWidth: 72 },
+              column.actions(92, (row) => (
                 <Confirm verb="Delete" subject="this ACL" onSubmit={() => remove(row)}>
                   {row.permission} {row.principal} to {row.operation} {row.resourceType}{" "}
                   {row.resourceName}. The change also affects connected clients.

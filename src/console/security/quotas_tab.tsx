@@ -101,14 +101,16 @@ export function QuotasTab() {
             }
             columns={(column) => [
               column.text("Applies to", nameOf),
-              ...limits.map(([name, label]) =>
-                column.number(
-                  label,
-                  (row) => row.values[name],
-                  140,
-                  name.includes("byte") ? bytes : (value) => `${value ?? "–"}`,
+              ...limits
+                .filter(([name]) => items.some((row) => name in row.values))
+                .map(([name, label]) =>
+                  column.number(
+                    label,
+                    (row) => row.values[name],
+                    140,
+                    name.includes("byte") ? bytes : (value) => `${value ?? "–"}`,
+                  ),
                 ),
-              ),
               column.actions(150, (row) => (
                 <>
                   <Action label="Edit" title={nameOf(row)}>

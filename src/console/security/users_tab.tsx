@@ -60,6 +60,7 @@ export function UsersTab() {
             columns={(column) => [
               {
                 title: "Name",
+                sortBy: (row) => row.name,
                 cell: ({ name }) => (
                   <a href={`${href("security", "acls")}?q=${encodeURIComponent(`User:${name}`)}`}>
                     {name}
@@ -68,6 +69,8 @@ export function UsersTab() {
               },
               column.optional({
                 title: "Mechanisms",
+                minWidth: 280,
+                sortBy: (row) => row.mechanisms.map(({ mechanism }) => mechanism).join(),
                 cell: (row) => row.mechanisms.map(({ mechanism }) => <Badge>{mechanism}</Badge>),
               }),
               column.actions(180, ({ name }) => (

@@ -18,6 +18,7 @@ import { useLocation } from "preact-iso/router";
 import { useEffect, useState } from "preact/hooks";
 import { logOut } from "../api/credentials.ts";
 import { connection } from "../api/request.ts";
+import { HealthBadge } from "../cluster/health.tsx";
 import { href } from "../ui/location.ts";
 import { Palette } from "./palette.tsx";
 
@@ -53,7 +54,7 @@ export function Brand() {
         <path fill="#fb8c2c" d="M7 11h10l2.3 4H4.7z" />
         <path fill="#ef5423" d="M3.6 17h16.8l2.3 4H1.3z" />
       </svg>
-      Pyralog
+      <span>Pyralog</span>
       {connection.isDev && <small>dev</small>}
     </div>
   );
@@ -81,6 +82,9 @@ export function Sidebar({ principal }: { readonly principal: string }) {
           Skip to content
         </a>
         <Brand />
+        <div class="health-slot">
+          <HealthBadge />
+        </div>
         <button
           type="button"
           class="menu"
@@ -91,23 +95,23 @@ export function Sidebar({ principal }: { readonly principal: string }) {
           <Menu />
         </button>
         <nav aria-label="Main">
-          <button type="button" class="jump" onClick={() => setPaletteOpen(true)}>
+          <button type="button" class="jump" title="Go to…" onClick={() => setPaletteOpen(true)}>
             <Search /> Go to… <kbd>Ctrl K</kbd>
           </button>
           {sections.map(({ label, url, Icon }) => (
-            <a href={url} aria-current={url === current?.url && "page"}>
+            <a href={url} title={label} aria-current={url === current?.url && "page"}>
               <Icon /> {label}
             </a>
           ))}
           <hr />
-          <a href="/docs" target="_blank" rel="noopener">
+          <a href="/docs" title="API reference" target="_blank" rel="noopener">
             <BookOpen /> API reference
           </a>
-          <button type="button" onClick={switchTheme}>
+          <button type="button" title="Switch theme" onClick={switchTheme}>
             <SunMoon /> Switch theme
           </button>
           {connection.authorization !== null && (
-            <button type="button" onClick={logOut}>
+            <button type="button" title="Log out" onClick={logOut}>
               <LogOut /> Log out {principal.replace(/^User:/, "")}
             </button>
           )}

@@ -1,9 +1,10 @@
 // The configs of a topic or a node, with overrides first.
 
 import { useState } from "preact/hooks";
+import { ignoredReason } from "../../contracts/operations/ineffective_configs.ts";
 import { type Query, useList } from "../api/queries.ts";
 import { type ItemOf, type Output, request } from "../api/request.ts";
-import { bytes, contains, duration } from "../ui/format.ts";
+import { bytes, contains, duration, plural } from "../ui/format.ts";
 import { Action, Checkbox, Field, Form, SearchBox, Select } from "../ui/forms.tsx";
 import { Badge, Card, Empty, Loaded, Notice } from "../ui/layout.tsx";
 import { useParams } from "../ui/location.ts";
@@ -110,24 +111,38 @@ export function ConfigTable(props: {
   scopes: readonly [Scope, ...Scope[]];
 }) {
   const { configs, scopes } = props;
-  const [{ q }, update] = useParams({ q: "" });
+  const [{ q, all }, update] = useParams({ q: "", all: "false" });
   const isOverride = (config: Config) => scopes.some(({ source }) => source === config.source);
   const rank = (config: Config) => (isOverride(config) ? 0 : config.readOnly ? 2 : 1);
+  const matching = (configs.data ?? []).filter(({ name }) => contains(name, q));
+  // A user who has set such a config needs to see that it has no effect.
+  const effective = matching.filter(
+    (each) => ignoredReason(each.name) === null || isOverride(each),
+  );
+  const hiddenCount = matching.length - effective.length;
   return (
     <Card>
       <div class="toolbar">
         <SearchBox label="Search configs" value={q} onInput={(text) => update({ q: text })} />
+        {hiddenCount > 0 && (
+          <Checkbox
+            label={`Show ${plural(hiddenCount, "config")} without effect`}
+            isChecked={all === "true"}
+            onChange={(isChecked) => update({ all: String(isChecked) })}
+          />
+        )}
       </div>
       <Loaded query={configs}>
-        {(all) => (
+        {() => (
           <Table
             label="Configs"
-            rows={all.filter(({ name }) => contains(name, q)).sort((a, b) => rank(a) - rank(b))}
+            rows={(all === "true" ? matching : effective).toSorted((a, b) => rank(a) - rank(b))}
             keyOf={(row) => row.name}
             empty={<Empty title="No matching configs">Try a shorter search.</Empty>}
             columns={(column) => [
               {
                 title: "Name",
+                sortBy: (row) => row.name,
                 kind: "wrap",
                 cell: (row) => (
                   <>
@@ -138,6 +153,7 @@ export function ConfigTable(props: {
               },
               {
                 title: "Value",
+                sortBy: (row) => row.value,
                 kind: "wrap",
                 width: 200,
                 narrowWidth: 100,
@@ -150,6 +166,7 @@ export function ConfigTable(props: {
               },
               column.optional({
                 title: "Source",
+                sortBy: (row) => row.source,
                 width: 100,
                 cell: (row) => (
                   <Badge tone={isOverride(row) ? "accent" : "neutral"}>{row.source}</Badge>

@@ -77,6 +77,7 @@ export function PartitionsTab({ topic, partitionCount, partitions }: PartitionsP
               {
                 title: "Partition",
                 width: 90,
+                sortBy: (row) => row.partition,
                 cell: ({ partition }) => (
                   <a href={`${href("topics", topic, "placement")}?partition=${partition}`}>
                     {partition}
@@ -85,15 +86,28 @@ export function PartitionsTab({ topic, partitionCount, partitions }: PartitionsP
               },
               {
                 title: "Leader",
-                width: 100,
+                width: 88,
+                sortBy: (row) => row.leader ?? -1,
                 cell: ({ leader }) =>
                   leader === null ? <Badge tone="bad">offline</Badge> : `Node ${leader}`,
               },
-              { title: "Replicas", narrowWidth: 280, cell: replicas },
+              {
+                title: "Replicas",
+                minWidth: 280,
+                isLargestFirst: true,
+                sortBy: (row) => row.replicas.length - row.inSync.length,
+                cell: replicas,
+              },
               column.optional(column.number("Leader epoch", (row) => row.leaderEpoch)),
-              column.number("Start offset", (row) => row.startOffset, 140),
-              column.number("End offset", (row) => row.endOffset, 140),
-              column.actions(100, (row) => (
+              column.optional(
+                column.number("Start offset", (row) => row.startOffset, 132),
+                1,
+              ),
+              column.optional(
+                column.number("End offset", (row) => row.endOffset, 132),
+                2,
+              ),
+              column.actions(84, (row) => (
                 <Action label="Trim" title={`Trim ${topic}/${row.partition}`}>
                   <TrimForm topic={topic} row={row} />
                 </Action>

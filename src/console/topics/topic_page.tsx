@@ -5,10 +5,11 @@ import { useLocation } from "preact-iso/router";
 import { useState } from "preact/hooks";
 import { useApi, useList } from "../api/queries.ts";
 import { hasStatus, request } from "../api/request.ts";
+import { TopicTrafficCharts } from "../cluster/traffic_charts.tsx";
 import { PlacementTab } from "../placement/placement_tab.tsx";
 import { ProduceForm } from "../records/produce_form.tsx";
 import { RecordsTab } from "../records/records_tab.tsx";
-import { bytes, count, plural, sum } from "../ui/format.ts";
+import { count, plural } from "../ui/format.ts";
 import { Action, Confirm } from "../ui/forms.tsx";
 import { Card, Empty, Loaded, Notice, Page, Stats, Tabs } from "../ui/layout.tsx";
 import { href } from "../ui/location.ts";
@@ -16,10 +17,10 @@ import { Table } from "../ui/table.tsx";
 import { ConfigTab } from "./config_tab.tsx";
 import { MirrorNotice } from "./mirrors.tsx";
 import { PartitionsTab } from "./partitions_tab.tsx";
-import { useTopicSize } from "./size.ts";
+import { IncompleteNote, TopicFigure, TopicStatus } from "./stats.tsx";
 import { strategyLabel } from "./strategies.ts";
 
-const tabs = ["Records", "Partitions", "Placement", "Consumers", "Configuration"];
+const tabs = ["Records", "Traffic", "Partitions", "Placement", "Consumers", "Configuration"];
 
 function ConsumersTab({ topic }: { readonly topic: string }) {
   const groups = useList("GET /v1/topics/:topic/groups", { params: { topic } }, 5000);
@@ -47,6 +48,16 @@ function ConsumersTab({ topic }: { readonly topic: string }) {
   );
 }
 
+function Problems({ topic }: { readonly topic: string }) {
+  const { data } = useApi("GET /v1/topics/:topic/storage", { params: { topic } });
+  return (data?.problems ?? []).map(({ partitions, reason, remedy }) => (
+    <Notice tone="bad" title={`${plural(partitions.length, "partition")} unavailable`}>
+      Partition {partitions[0]} {reason}. Searches skip partitions without a leader.{" "}
+      <small>Next: {remedy}</small>
+    </Notice>
+  ));
+}
+
 export function TopicPage({ topic, tab = "records" }: { topic: string; tab?: string }) {
   const router = useLocation();
   const params = { topic };
@@ -54,11 +65,14 @@ export function TopicPage({ topic, tab = "records" }: { topic: string; tab?: str
   const listing = useApi(
     "GET /v1/topics",
     { query: { prefix: topic, limit: 1, internal: true } },
-    10_000,
+    0,
   );
-  const summary = listing.data?.items.find(({ name }) => name === topic);
+  // The figures can wait for a node that hangs, and the rest of the page must not.
+  const query = { prefix: topic, limit: 1, internal: true, stats: true };
+  const figures = useApi("GET /v1/topics", { query });
+  const current = figures.error === null ? figures.data : undefined;
+  const summary = (current ?? listing.data)?.items.find(({ name }) => name === topic);
   const partitions = useApi("GET /v1/topics/:topic/partitions", { params }, 2000);
-  const size = useTopicSize(topic, 5000);
   const [revision, setRevision] = useState(0);
   const parent = ["Topics", href("topics")] as const;
   if (summary === undefined) {
@@ -87,30 +101,33 @@ export function TopicPage({ topic, tab = "records" }: { topic: string; tab?: str
       </Action>
     </>
   );
-  const offsetCount = partitions.data?.items.every(({ endOffset }) => endOffset !== null)
-    ? sum(partitions.data.items, (each) => (each.endOffset ?? 0) - (each.startOffset ?? 0))
-    : null;
+  const note = [
+    plural(summary.partitions, "partition"),
+    `replication factor ${count(summary.replicationFactor)}`,
+    `${strategyLabel(summary.strategy).toLowerCase()} strategy`,
+    ...(summary.cleanupPolicy.includes("compact") ? ["compacted"] : []),
+  ].join(" · ");
   return (
-    <Page key={topic} title={topic} parent={parent} actions={actions}>
+    <Page key={topic} title={topic} parent={parent} note={note} actions={actions}>
       <Stats
         values={{
-          [summary.cleanupPolicy.includes("compact") ? "Offsets" : "Records"]: count(offsetCount),
-          "Local size": bytes(size?.local),
-          "Remote size": bytes(size?.remote),
-          Partitions: count(summary.partitions),
-          "Replication factor": summary.replicationFactor,
-          Strategy: strategyLabel(summary.strategy),
+          Status: <TopicStatus topic={summary} />,
+          [summary.cleanupPolicy.includes("compact") ? "Offsets" : "Records"]: (
+            <TopicFigure topic={summary} name="records" />
+          ),
+          "Records/s": <TopicFigure topic={summary} name="recordsPerSecond" />,
+          "Local size": <TopicFigure topic={summary} name="localBytes" />,
+          ...((summary.stats?.remoteBytes ?? 0) > 0 && {
+            "Remote size": <TopicFigure topic={summary} name="remoteBytes" />,
+          }),
         }}
       />
-      {size?.problems.map(({ partitions: affected, reason, remedy }) => (
-        <Notice tone="bad" title={`${plural(affected.length, "partition")} unavailable`}>
-          Partition {affected[0]} {reason}. Searches skip partitions without a leader.{" "}
-          <small>Next: {remedy}</small>
-        </Notice>
-      ))}
+      <IncompleteNote topics={[summary]} />
+      {(summary.stats?.unavailablePartitions ?? 0) > 0 && <Problems topic={topic} />}
       <MirrorNotice topic={topic} />
       <Tabs base={href("topics", topic)} names={tabs} current={tab} />
       {tab === "records" && <RecordsTab {...shared} revision={revision} />}
+      {tab === "traffic" && <TopicTrafficCharts topic={topic} />}
       {tab === "partitions" && <PartitionsTab {...shared} partitions={partitions} />}
       {tab === "placement" && <PlacementTab {...shared} partitions={partitions} />}
       {tab === "consumers" && <ConsumersTab topic={topic} />}

@@ -3,9 +3,8 @@
 import { Plus } from "lucide-preact";
 import { useLocation } from "preact-iso/router";
 import { useMemo, useState } from "preact/hooks";
-import { useTopics } from "../api/queries.ts";
 import { request } from "../api/request.ts";
-import { bytes, contains, plural, sum } from "../ui/format.ts";
+import { contains, plural, sum } from "../ui/format.ts";
 import {
   Action,
   Checkbox,
@@ -20,7 +19,13 @@ import { Card, Empty, Loaded, Page } from "../ui/layout.tsx";
 import { href, useParams } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
 import { MirrorsCard } from "./mirrors.tsx";
-import { useTopicSize } from "./size.ts";
+import {
+  figureColumn,
+  IncompleteNote,
+  statusColumn,
+  TopicFigure,
+  useTopicStats,
+} from "./stats.tsx";
 import { strategies, strategyLabel } from "./strategies.ts";
 
 const clusterDefault = ["", "Cluster default"] as const;
@@ -86,13 +91,9 @@ function CreateForm() {
   );
 }
 
-function Size({ topic, tier }: { readonly topic: string; readonly tier: "local" | "remote" }) {
-  return <>{bytes(useTopicSize(topic, 15_000)?.[tier])}</>;
-}
-
 export function TopicsPage() {
   const [{ q, internal }, update] = useParams({ q: "", internal: "false" });
-  const topics = useTopics();
+  const topics = useTopicStats();
   const rows = useMemo(
     () =>
       (topics.data ?? []).filter(
@@ -100,6 +101,7 @@ export function TopicsPage() {
       ),
     [topics.data, q, internal],
   );
+  const isTiered = rows.some(({ stats }) => (stats?.remoteBytes ?? 0) > 0);
   const empty = q ? (
     <Empty title="No matching topics">Try a shorter search.</Empty>
   ) : (
@@ -128,6 +130,7 @@ export function TopicsPage() {
             onChange={(isChecked) => update({ internal: String(isChecked) })}
           />
         </div>
+        <IncompleteNote topics={rows} />
         <Loaded query={topics}>
           {() => (
             <Table
@@ -136,25 +139,41 @@ export function TopicsPage() {
               keyOf={(row) => row.id}
               empty={empty}
               columns={(column) => [
-                column.link("Name", "topics", (row) => row.name),
-                column.optional(column.text("Strategy", (row) => strategyLabel(row.strategy), 140)),
+                { ...column.link("Name", "topics", (row) => row.name), minWidth: 160 },
+                statusColumn,
+                column.optional(
+                  column.text("Strategy", (row) => strategyLabel(row.strategy), 116),
+                  1,
+                ),
                 column.optional(
                   column.text("Cleanup", (row) => row.cleanupPolicy.join() || "none", 128),
                 ),
-                column.optional(column.number("Partitions", (row) => row.partitions, 110)),
-                column.optional(column.number("Replicas", (row) => row.replicationFactor, 100)),
-                {
-                  title: "Local size",
-                  kind: "number",
-                  width: 120,
-                  cell: (row) => <Size topic={row.name} tier="local" />,
-                },
-                column.optional({
-                  title: "Remote size",
-                  kind: "number",
-                  width: 120,
-                  cell: (row) => <Size topic={row.name} tier="remote" />,
-                }),
+                column.optional(
+                  column.number("Partitions", (row) => row.partitions, 88),
+                  4,
+                ),
+                column.optional(
+                  column.number("Replicas", (row) => row.replicationFactor, 84),
+                  1,
+                ),
+                column.optional(figureColumn("Records", "records", 124), 6),
+                column.optional(
+                  {
+                    ...figureColumn("Records/s", "recordsPerSecond", 96),
+                    cell: (row) => (
+                      <a class="plain" href={href("topics", row.name, "traffic")}>
+                        <TopicFigure topic={row} name="recordsPerSecond" />
+                      </a>
+                    ),
+                  },
+                  5,
+                ),
+                column.optional(figureColumn("In", "bytesInPerSecond"), 3),
+                column.optional(figureColumn("Out", "bytesOutPerSecond"), 2),
+                column.optional(figureColumn("Local size", "localBytes"), 7),
+                ...(isTiered
+                  ? [column.optional(figureColumn("Remote size", "remoteBytes"), 2)]
+                  : []),
               ]}
             />
           )}

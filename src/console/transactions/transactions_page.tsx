@@ -27,17 +27,24 @@ function Detail({
   return <>{data ? cell(data) : unknown}</>;
 }
 
-function Age({ state, startedAt, timeoutMs }: Transaction) {
+function load({ transactionalId: id }: { transactionalId: string }, signal: AbortSignal) {
+  return request("GET /v1/transactions/:id", { params: { id } }, signal);
+}
+
+function ageOf({ state, startedAt }: Transaction, now: number): number | null {
+  return startedAt !== null && isOpen(state) ? Math.max(0, now - Date.parse(startedAt)) : null;
+}
+
+function Age(transaction: Transaction) {
   const [now, setNow] = useState(Date.now());
   useEffect(() => {
     const timer = setInterval(() => setNow(Date.now()), 1000);
     return () => clearInterval(timer);
   }, []);
-  const ageMs =
-    startedAt !== null && isOpen(state) ? Math.max(0, now - Date.parse(startedAt)) : null;
   return (
     <>
-      {duration(ageMs)} <span class="muted">/ {duration(timeoutMs)}</span>
+      {duration(ageOf(transaction, now))}{" "}
+      <span class="muted">/ {duration(transaction.timeoutMs)}</span>
     </>
   );
 }
@@ -91,9 +98,14 @@ export function TransactionsPage() {
               }
               columns={(column) => [
                 column.text("Transactional ID", (row) => row.transactionalId),
-                column.state((row) => row.state, 160),
+                column.optional(
+                  column.state((row) => row.state, 160),
+                  1,
+                ),
                 column.optional({
                   title: "Partitions",
+                  loadSortKey: async (row, signal) =>
+                    partitionList((await load(row, signal)).partitions),
                   cell: (row) => (
                     <Detail
                       id={row.transactionalId}
@@ -106,6 +118,7 @@ export function TransactionsPage() {
                   title: "Age / timeout",
                   kind: "number",
                   width: 170,
+                  loadSortKey: async (row, signal) => ageOf(await load(row, signal), Date.now()),
                   cell: (row) => (
                     <Detail id={row.transactionalId} cell={(each) => <Age {...each} />} />
                   ),

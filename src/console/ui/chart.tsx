@@ -92,6 +92,10 @@ export function Chart(props: Props) {
       ),
     ]);
   }, [timesMs.at(-1)]);
+  const peak = Math.max(
+    0,
+    ...Object.values(series).flatMap((values) => values.map((value) => value ?? 0)),
+  );
   return (
     <Card>
       <div class="chart-header">
@@ -104,7 +108,12 @@ export function Chart(props: Props) {
           </span>
         ))}
       </div>
-      <div class="chart" ref={container} role="img" aria-label={`${title} over time`} />
+      <div
+        class="chart"
+        ref={container}
+        role="img"
+        aria-label={`${title} over time, with a peak of ${format(peak)}`}
+      />
     </Card>
   );
 }

@@ -4,19 +4,26 @@ import type { ComponentChildren } from "preact";
 import { count } from "./format.ts";
 import { State } from "./layout.tsx";
 import { href } from "./location.ts";
+import type { SortKey } from "./sort_rows.ts";
 
 export interface Column<T> {
   readonly title: string;
   readonly cell: (row: T) => ComponentChildren;
   /** In pixels. Columns without a width share the remaining space. */
   readonly width?: number;
-  /** Replaces `width` on narrow screens. */
+  /** For a column without a width: the space that it gets before optional columns are shown. */
+  readonly minWidth?: number;
+  /** Replaces `width` if the table is too wide even without its optional columns. */
   readonly narrowWidth?: number;
   /** `number` and `actions` are aligned right. */
   readonly kind?: "number" | "actions" | "mono" | "wrap";
-  readonly sortBy?: (row: T) => string | number;
-  /** Hidden on narrow screens. */
-  readonly isOptional?: boolean;
+  readonly sortBy?: (row: T) => SortKey;
+  /** Replaces `sortBy` if each cell loads its own value. A sort then loads the values of all rows. */
+  readonly loadSortKey?: (row: T, signal: AbortSignal) => Promise<SortKey>;
+  /** Whether the first click sorts in descending order. By default, it does for numbers. */
+  readonly isLargestFirst?: boolean;
+  /** A table that is too wide hides the columns that have a priority, starting with the lowest. */
+  readonly priority?: number;
 }
 
 export class Columns<T> {
@@ -36,17 +43,17 @@ export class Columns<T> {
       width,
       kind: "number",
       cell: (row) => format(valueOf(row)),
-      sortBy: (row) => valueOf(row) ?? -1,
+      sortBy: valueOf,
     };
   }
 
-  /** Links each name to `/console/SECTION/NAME`. */
-  link(title: string, section: string, nameOf: (row: T) => string): Column<T> {
+  /** Links each name to `/console/SECTION/NAME`, or to a tab of that page. */
+  link(title: string, section: string, nameOf: (row: T) => string, ...tab: string[]): Column<T> {
     return {
       title,
       sortBy: nameOf,
       cell: (row) => (
-        <a href={href(section, nameOf(row))} title={nameOf(row)}>
+        <a href={href(section, nameOf(row), ...tab)} title={nameOf(row)}>
           {nameOf(row)}
         </a>
       ),
@@ -66,7 +73,7 @@ export class Columns<T> {
     return { title: "Actions", kind: "actions", width, cell };
   }
 
-  optional(column: Column<T>): Column<T> {
-    return { ...column, isOptional: true };
+  optional(column: Column<T>, priority = 0): Column<T> {
+    return { ...column, priority };
   }
 }

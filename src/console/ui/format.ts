@@ -2,6 +2,11 @@
 
 const integers = new Intl.NumberFormat("en-US", { maximumFractionDigits: 0 });
 const rounded = new Intl.NumberFormat("en-US", { maximumSignificantDigits: 3 });
+const compact = new Intl.NumberFormat("en-US", {
+  notation: "compact",
+  compactDisplay: "long",
+  maximumSignificantDigits: 3,
+});
 const byteUnits = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
 const timeUnits = [
   ["d", 86_400_000],
@@ -17,6 +22,11 @@ export function count(value: Maybe): string {
   return typeof value === "number" ? integers.format(value) : unknown;
 }
 
+/** Fits a column at any size: `999,999,999`, and then `1.23 billion`. */
+export function largeCount(value: number): string {
+  return value < 1e9 ? count(value) : compact.format(value);
+}
+
 export function plural(value: number, noun: string): string {
   return `${count(value)} ${noun}${value === 1 ? "" : "s"}`;
 }
@@ -25,6 +35,21 @@ export function bytes(value: Maybe): string {
   if (typeof value !== "number") return unknown;
   const power = Math.min(5, Math.floor(Math.log2(Math.max(1, value)) / 10));
   return `${rounded.format(value / 1024 ** power)} ${byteUnits[power]}`;
+}
+
+/** A rate per second, with decimals if it is low. */
+export function rate(value: Maybe): string {
+  return typeof value === "number" && value < 10 ? `${Number(value.toFixed(1))}` : count(value);
+}
+
+export function byteRate(value: Maybe): string {
+  return typeof value === "number" ? `${bytes(Math.round(value))}/s` : unknown;
+}
+
+/** `node 2` or `nodes 2 and 3` */
+export function nodeList(nodes: readonly number[]): string {
+  const ids = new Intl.ListFormat("en-US").format(nodes.toSorted((a, b) => a - b).map(String));
+  return `${nodes.length === 1 ? "node" : "nodes"} ${ids}`;
 }
 
 export function duration(ms: Maybe): string {

@@ -83,26 +83,43 @@ export function Tabs(props: { base: string; names: readonly string[]; current: s
   );
 }
 
-export function Badge({
-  tone = "neutral",
-  children,
-}: {
-  tone?: Tone;
-  children: ComponentChildren;
+export function Badge(props: { tone?: Tone; title?: string; children: ComponentChildren }) {
+  return (
+    <span class={`badge ${props.tone ?? "neutral"}`} title={props.title}>
+      {props.children}
+    </span>
+  );
+}
+
+/** A sum over nodes or partitions. `lack` says why it leaves some out, which makes it a minimum. */
+export function Figure(props: {
+  readonly value: number;
+  readonly format: (value: number) => string;
+  readonly lack: string | null;
 }) {
-  return <span class={`badge ${tone}`}>{children}</span>;
+  const { value, format, lack } = props;
+  if (lack === null) return <span class={value === 0 ? "muted" : ""}>{format(value)}</span>;
+  return (
+    <span class="incomplete" title={`Incomplete: ${lack}`}>
+      {value === 0 ? "?" : `≥ ${format(value)}`}
+    </span>
+  );
 }
 
 const stateTones: readonly (readonly [RegExp, Tone])[] = [
   [/^(active|running|open|stable|completecommit|completed|allow)$/i, "good"],
-  [/^(fenced|lost|killed|failed|dead|deny)$/i, "bad"],
+  [/^(fenced|unreachable|lost|killed|failed|dead|deny)$/i, "bad"],
   [/^(empty|sealed|stopped|retired|canceled|completeabort)$/i, "neutral"],
 ];
 
 /** The state of a node, epoch, group or transaction. Transitional states are yellow. */
 export function State({ value }: { readonly value: string }) {
   const tone = stateTones.find(([pattern]) => pattern.test(value))?.[1] ?? "warn";
-  return <span class={`badge state ${tone}`}>{value}</span>;
+  return (
+    <span class={`badge state ${tone}`} title={value}>
+      {value}
+    </span>
+  );
 }
 
 export function Empty({ title, children }: Section) {
@@ -128,11 +145,18 @@ export function Notice({ tone, title, children }: Section & { readonly tone: Ton
   );
 }
 
-export function Failure({ error }: { readonly error: Error | null }) {
+export function Failure({
+  error,
+  children,
+}: {
+  error: Error | null;
+  children?: ComponentChildren;
+}) {
   if (error === null) return null;
   return (
     <Notice tone="bad" title={error instanceof ApiError ? error.title : "Error"}>
       {error.message}
+      {children}
     </Notice>
   );
 }
@@ -151,7 +175,9 @@ export function Loaded<T>(props: { query: Query<T>; children: (data: T) => Compo
   }
   return (
     <>
-      <Failure error={error} />
+      <Failure error={error}>
+        {data !== undefined && <small>The data below is from before this error.</small>}
+      </Failure>
       {data !== undefined && props.children(data)}
       {data === undefined && error === null && <Spinner />}
     </>

@@ -1,4 +1,5 @@
-// A sortable table. A long one renders only the visible rows, which then have a fixed height.
+// A sortable table. A long one renders only the visible rows, which then have a fixed height. A
+// narrow one hides optional columns instead of scrolling sideways.
 
 import {
   elementScroll,
@@ -7,8 +8,10 @@ import {
   Virtualizer,
 } from "@tanstack/virtual-core";
 import type { ComponentChildren } from "preact";
-import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { type Column, Columns } from "./columns.tsx";
+import { sum } from "./format.ts";
+import { useOrder } from "./order.ts";
 
 interface Props<T> {
   readonly label: string;
@@ -20,8 +23,8 @@ interface Props<T> {
 
 /** Equals the cell height in table.css. */
 const rowHeight = 42;
-const flexibleWidthMin = 170;
-const narrowScreen = matchMedia("(max-width: 760px)");
+/** For a column without a width: what it gets before an optional one is shown, and what it needs. */
+const flexibleWidth = { preferred: 170, min: 96 };
 
 function useVisibleRange(count: number) {
   const scroller = useRef<HTMLDivElement>(null);
@@ -41,34 +44,52 @@ function useVisibleRange(count: number) {
   virtualizer.setOptions(options);
   useLayoutEffect(() => virtualizer._didMount(), []);
   useLayoutEffect(() => virtualizer._willUpdate());
-  useLayoutEffect(() => {
-    narrowScreen.addEventListener("change", rerender);
-    return () => narrowScreen.removeEventListener("change", rerender);
-  }, []);
   const indexes = virtualizer.getVirtualIndexes();
   return { scroller, start: indexes[0] ?? 0, end: (indexes.at(-1) ?? 0) + 1 };
 }
 
+function useWidth(element: { readonly current: HTMLElement | null }, isMounted: boolean): number {
+  const [width, setWidth] = useState(Number.POSITIVE_INFINITY);
+  useLayoutEffect(() => {
+    const { current } = element;
+    if (current === null) return undefined;
+    // A closed dialog has no width yet.
+    const measure = () => setWidth(current.clientWidth || Number.POSITIVE_INFINITY);
+    const observer = new ResizeObserver(measure);
+    observer.observe(current);
+    measure();
+    return () => observer.disconnect();
+  }, [isMounted]);
+  return width;
+}
+
+/** The column that the table is sorted by is the last to be hidden. */
+function fitColumns<T>(all: readonly Column<T>[], width: number, sortedTitle?: string) {
+  const rank = ({ title, priority = 0 }: Column<T>) => (title === sortedTitle ? 99 : priority);
+  const optional = all.filter(({ priority }) => priority !== undefined).reverse();
+  let columns = all;
+  const fits = () =>
+    sum(columns, (each) => each.width ?? each.minWidth ?? flexibleWidth.preferred) <= width;
+  for (const hidden of optional.sort((a, b) => rank(a) - rank(b)))
+    if (!fits()) columns = columns.filter((column) => column !== hidden);
+  if (fits()) return columns;
+  return columns.map((each) => (each.narrowWidth ? { ...each, width: each.narrowWidth } : each));
+}
+
 export function Table<T>(props: Props<T>) {
   const { label, rows, keyOf } = props;
-  const columns = props.columns(new Columns()).flatMap((column) => {
-    if (!narrowScreen.matches) return column;
-    return column.isOptional
-      ? []
-      : { ...column, ...(column.narrowWidth && { width: column.narrowWidth }) };
-  });
-  const [order, setOrder] = useState({ title: "", sign: 1 });
-  const sorted = useMemo(() => {
-    const by = columns.find(({ title }) => title === order.title)?.sortBy;
-    if (by === undefined) return rows;
-    return rows.toSorted((a, b) => order.sign * (Number(by(a) > by(b)) - Number(by(a) < by(b))));
-  }, [rows, order]);
+  const all = props.columns(new Columns());
+  const order = useOrder(label, rows, all, keyOf);
   const visible = useVisibleRange(rows.length);
+  const columns = fitColumns(all, useWidth(visible.scroller, rows.length > 0), order.title);
   if (rows.length === 0) return <>{props.empty}</>;
   const isVirtual = rows.length > 30 && columns.every(({ kind }) => kind !== "wrap");
   const { start, end } = isVirtual ? visible : { start: 0, end: rows.length };
-  const minWidth = columns.reduce((total, { width }) => total + (width ?? flexibleWidthMin), 0);
-  const direction = order.sign > 0 ? "ascending" : "descending";
+  const minWidth = sum(columns, ({ width }) => width ?? flexibleWidth.min);
+  const sort = (column: Column<T>) => {
+    order.toggle(column);
+    visible.scroller.current?.scrollTo({ top: 0 });
+  };
   const spacer = (count: number) =>
     count > 0 && <tr aria-hidden="true" style={{ height: `${count * rowHeight}px` }} />;
   return (
@@ -81,28 +102,25 @@ export function Table<T>(props: Props<T>) {
     >
       <table
         aria-label={label}
+        aria-busy={order.isLoading}
         aria-rowcount={rows.length + 1}
         style={{ minWidth: `${minWidth}px` }}
       >
         <thead>
           <tr>
-            {columns.map(({ title, width, kind, sortBy }) => (
+            {columns.map((column) => (
               <th
-                class={kind}
-                style={{ width: width ? `${width}px` : "auto" }}
-                aria-sort={title === order.title ? direction : undefined}
+                key={column.title}
+                class={column.kind}
+                style={{ width: column.width ? `${column.width}px` : "auto" }}
+                aria-sort={column.title === order.title ? order.direction : undefined}
               >
-                {sortBy ? (
-                  <button
-                    type="button"
-                    onClick={() =>
-                      setOrder({ title, sign: title === order.title ? -order.sign : 1 })
-                    }
-                  >
-                    {title}
+                {column.sortBy || column.loadSortKey ? (
+                  <button type="button" onClick={() => sort(column)}>
+                    {column.title}
                   </button>
                 ) : (
-                  <span class={kind === "actions" ? "offscreen" : ""}>{title}</span>
+                  <span class={column.kind === "actions" ? "offscreen" : ""}>{column.title}</span>
                 )}
               </th>
             ))}
@@ -110,10 +128,12 @@ export function Table<T>(props: Props<T>) {
         </thead>
         <tbody>
           {spacer(start)}
-          {sorted.slice(start, end).map((row, i) => (
+          {order.rows.slice(start, end).map((row, i) => (
             <tr key={keyOf(row)} aria-rowindex={start + i + 2}>
-              {columns.map(({ kind, cell }) => (
-                <td class={kind}>{cell(row)}</td>
+              {columns.map(({ title, kind, cell }) => (
+                <td key={title} class={kind}>
+                  {cell(row)}
+                </td>
               ))}
             </tr>
           ))}

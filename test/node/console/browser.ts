@@ -96,6 +96,18 @@ export class ConsolePage {
     await this.page.keyboard.press("Enter");
   }
 
+  /** Returns the tables that scroll sideways, and the cells that cut off a number, badge or button. */
+  findClipped(): Promise<string[]> {
+    return this.page.evaluate(async () => {
+      // A table adapts to a new width in the next frame.
+      for (let i = 0; i < 2; i += 1) await new Promise(requestAnimationFrame);
+      const selector = "html, .table, .tabs, th, td.number, td:has(> .badge, > button, .meter)";
+      return [...document.querySelectorAll(selector)]
+        .filter((each) => each.scrollWidth > each.clientWidth)
+        .map((each) => `${each.tagName} is clipped: ${each.textContent.slice(0, 60)}`);
+    });
+  }
+
   /** Returns the serious and critical findings of axe-core. */
   async audit(): Promise<string[]> {
     if (await this.page.evaluate("typeof axe === 'undefined'"))

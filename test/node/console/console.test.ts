@@ -186,14 +186,15 @@ test("console: a share group counts its records, and sends its dead letters back
     route.fulfill({ status: 503, json: { detail: "no coordinator" } }),
   );
   await ui.go("/groups");
-  await ui.see(/no coordinator/i);
+  await ui.page.reload();
+  await ui.page.getByTitle(/no coordinator/i).waitFor();
   await ui.page.unrouteAll({ behavior: "ignoreErrors" });
   for (const path of ["groups/workers", "groups/workers.redrive", "topics/jobs", "topics/dlq.jobs"])
     await node.call("DELETE", `/v1/${path}`);
 });
 
 test("console: a broker config takes a unit, and asks before it deletes records", async () => {
-  await ui.go("/nodes/1?q=log.retention.ms");
+  await ui.go("/nodes/1/configuration?q=log.retention.ms");
   await ui.click("Edit");
   await ui.fill({ Value: "0s" });
   await ui.click("Save");

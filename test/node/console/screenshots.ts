@@ -1,5 +1,6 @@
-// Visits every page in both themes at laptop and phone widths. Fails on a serious axe-core finding or
-// horizontal overflow, and saves screenshots in .cache/console. `--docs` also updates docs/console.
+// Visits every page in both themes at three widths, also while nodes are down. Fails on a serious
+// axe-core finding or clipped content, and saves screenshots in .cache/console. Arguments select the
+// parts `secured`, `healthy` and `failing`. `--docs` also updates docs/console.
 
 import { copyFileSync, mkdirSync } from "node:fs";
 import { join } from "node:path";
@@ -12,27 +13,38 @@ import { startSecured } from "./secured.ts";
 
 const folder = join(cacheDir, "console");
 const findings: string[] = [];
-const published = { overview: "light", records: "light", placement: "dark", schema: "dark" };
+const published = {
+  overview: "light",
+  "topics-one-down": "light",
+  groups: "light",
+  node: "dark",
+  records: "light",
+  placement: "dark",
+  schema: "dark",
+};
+const parts = process.argv.slice(2).filter((each) => !each.startsWith("--"));
+const isWanted = (part: string) => parts.length === 0 || parts.includes(part);
 
 async function capture(ui: ConsolePage, name: string, text: string): Promise<void> {
   await ui.see(text);
+  // Contrast depends on the theme and structure on the width, so two audits cover both.
   const variants = [
-    ["phone", 390, "light"],
-    ["phone", 390, "dark"],
-    ["laptop", 1366, "dark"],
-    ["laptop", 1366, "light"],
+    [390, "light", true],
+    [800, "light", false],
+    [800, "dark", false],
+    [1280, "dark", true],
+    [1280, "light", false],
   ] as const;
-  for (const [device, width, colorScheme] of variants) {
-    const label = `${name}-${device}-${colorScheme}`;
-    await ui.page.setViewportSize({ width, height: 900 });
+  for (const [width, colorScheme, isAudited] of variants) {
+    const label = `${name}-${width}-${colorScheme}`;
+    await ui.page.setViewportSize({ width, height: 860 });
     await ui.page.emulateMedia({ colorScheme });
     await ui.page.locator(`[data-theme=${colorScheme}]`).waitFor();
-    // Contrast depends on the theme and structure on the width, so two variants cover both.
-    if ((device === "phone") === (colorScheme === "light"))
-      findings.push(...(await ui.audit()).map((finding) => `${label}: ${finding}`));
+    // On a phone, a table may scroll sideways.
+    const clipped = (await ui.findClipped()).filter((each) => width > 390 || /^HTML/.test(each));
+    const found = [...clipped, ...(isAudited ? await ui.audit() : [])];
+    findings.push(...found.map((finding) => `${label}: ${finding}`));
     await ui.page.screenshot({ path: join(folder, `${label}.png`), caret: "initial" });
-    if (await ui.page.evaluate("document.documentElement.scrollWidth > innerWidth"))
-      findings.push(`${label}: overflows`);
   }
   findings.push(...ui.errors.splice(0));
 }
@@ -50,7 +62,7 @@ async function visit(ui: ConsolePage, visits: readonly Visit[]): Promise<void> {
 
 {
   await using browser = await launch();
-  {
+  if (isWanted("secured")) {
     const provider = await startProvider();
     await using node = await startSecured(provider.settings);
     provider.register(node.base);
@@ -81,49 +93,64 @@ async function visit(ui: ConsolePage, visits: readonly Visit[]): Promise<void> {
     await ui.page.close();
     provider.stop();
   }
-  await using demo = await startDemo();
-  const ui = await ConsolePage.open(browser, demo.base);
-  // Lets the charts fill.
-  await Bun.sleep(30_000);
-  await visit(ui, [
-    ["overview", "", "healthy"],
-    ["topics", "/topics", "KiB"],
-    ["records", "/topics/orders?mode=cel&filter=value.total > 100", "product"],
-    [
-      "lookup",
-      "/topics/orders?mode=key&filter=customer-4&from=time&at=2020-01-01T00:00:00Z",
-      "assuming",
-    ],
-    ["record", "/topics/payments?record=0:0", "orderId"],
-    ["consumers", "/topics/orders/consumers", "billing"],
-    ["groups", "/groups", "payments"],
-    ["reset", "/groups/billing", "Replays", "Reset offsets"],
-    ["group", "/groups/billing", "billing-1"],
-    ["schemas", "/schemas", "AVRO"],
-    ["schema", "/schemas/payments-value?compare=1", "currency"],
-    ["remote", "/topics/orders/placement", "Remote only"],
-  ]);
-  await ui.click("Kill");
-  await visit(ui, [
-    ["degraded", "", "degraded"],
-    ["partitions", "/topics/orders/partitions", "out of sync"],
-    ["placement", "/topics/clicks/placement", "fenced"],
-  ]);
-  await ui.click("Start");
-  await visit(ui, [
-    ["nodes", "/nodes", "In sync"],
-    ["node", "/nodes/1", "log.cleanup.policy"],
-    ["rebalance", "/nodes", "→", "Rebalance"],
-  ]);
-  await ui.page.close();
+  if (isWanted("healthy") || isWanted("failing")) {
+    await using demo = await startDemo();
+    const ui = await ConsolePage.open(browser, demo.base);
+    // Lets the charts fill.
+    await Bun.sleep(20_000);
+    if (isWanted("healthy"))
+      await visit(ui, [
+        ["topics", "/topics?sort.topics=-records", "KiB"],
+        ["records", "/topics/orders?mode=cel&filter=value.total > 100", "product"],
+        [
+          "lookup",
+          "/topics/orders?mode=key&filter=customer-4&from=time&at=2020-01-01T00:00:00Z",
+          "assuming",
+        ],
+        ["record", "/topics/payments?record=0:0", "orderId"],
+        ["consumers", "/topics/orders/consumers", "billing"],
+        ["groups", "/groups?sort.groups=-lag", "payments"],
+        ["reset", "/groups/billing", "Replays", "Reset offsets"],
+        ["group", "/groups/billing", "billing-1"],
+        ["schemas", "/schemas", "AVRO"],
+        ["schema", "/schemas/payments-value?compare=1", "currency"],
+        ["remote", "/topics/orders/placement", "Remote only"],
+        ["traffic", "/topics/orders/traffic", "Throughput"],
+        ["nodes", "/nodes", "In sync"],
+        ["node", "/nodes/1", "In sync"],
+        ["node-config", "/nodes/1/configuration", "log.cleanup.policy"],
+        ["rebalance", "/nodes", "→", "Rebalance"],
+        ["overview", "", "The cluster is healthy"],
+      ]);
+    if (isWanted("failing")) {
+      await ui.go("");
+      await ui.click("Kill");
+      await visit(ui, [
+        ["overview-one-down", "", "node 1 is offline"],
+        ["topics-one-down", "/topics?sort.topics=-status", "They leave out"],
+        ["groups-one-down", "/groups", "payments"],
+        ["partitions", "/topics/orders/partitions", "out of sync"],
+        ["placement", "/topics/clicks/placement", "fenced"],
+        ["node-one-down", "/nodes/1", "__consumer_offsets"],
+      ]);
+      await ui.go("");
+      await ui.click("Kill");
+      await visit(ui, [
+        ["overview-two-down", "", "1 of 3"],
+        ["topics-two-down", "/topics", "nodes 1 and 2"],
+        ["topic-two-down", "/topics/orders/traffic", "Throughput"],
+        ["groups-two-down", "/groups", "coordinators are unavailable"],
+        ["nodes-two-down", "/nodes", "unreachable"],
+        ["node-two-down", "/nodes/2/configuration", "Only the node itself"],
+      ]);
+    }
+    await ui.page.close();
+  }
 }
 if (process.argv.includes("--docs")) {
   mkdirSync(join(root, "docs/console"), { recursive: true });
   for (const [name, theme] of Object.entries(published))
-    copyFileSync(
-      join(folder, `${name}-laptop-${theme}.png`),
-      join(root, `docs/console/${name}.png`),
-    );
+    copyFileSync(join(folder, `${name}-1280-${theme}.png`), join(root, `docs/console/${name}.png`));
 }
 console.error(findings.join("\n") || `no findings; the screenshots are in ${folder}`);
 process.exit(findings.length === 0 ? 0 : 1);
