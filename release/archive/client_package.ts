@@ -1,40 +1,36 @@
 // `bun run client-package [FOLDER]` writes pyralog-client-VERSION.tgz, by default to dist. It is the
-// client library for Bun: one bundled module, its type declarations and the examples.
+// client library for Node and Bun: one bundled module, its type declarations and the examples.
 
 import { version, license, engines } from "../../package.json" with { type: "json" };
 import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { runStep, root, logLine } from "../build/progress.ts";
 import { runMain } from "../build/toolchain.ts";
+import { bundleForNode, nodeLibs } from "./node_bundle.ts";
 
 const name = "pyralog-client";
 const source = "src/client/client.ts";
 
 const readme = `# ${name}
 
-A Kafka client for Bun: idempotent producer, consumers with or without a group, administration.
+A Kafka client for Node 20 or newer and Bun: idempotent producer, consumers with or without a group, administration.
 
-    bun add ./${name}-VERSION.tgz
+    npm install ./${name}-VERSION.tgz
 
     import { Client } from "${name}";
 
-    await using client = new Client({ bootstrap: ["127.0.0.1:9092"] });
+    const client = new Client({ bootstrap: ["127.0.0.1:9092"] });
     const producer = client.producer();
     await producer.send({ topic: "orders", key: "c-42", value: '{"id":1}' });
     for await (const { records } of client.consumer([{ topic: "orders" }], { untilEnd: true })) {
       for (const { offset, value } of records) console.log(offset, value && new TextDecoder().decode(value));
     }
+    await client.close();
 
 See \`examples/\` for sample programs. The type declarations document every method.
 `;
 
-async function bundle(folder: string): Promise<void> {
-  await runStep(
-    [process.execPath, "build", source, "--target=bun", `--outfile=${join(folder, "client.js")}`],
-    "bundling the client",
-  );
-}
-
+/** Also fails if the client uses an API of Bun, or a part of JavaScript that Node 20 lacks. */
 async function emitDeclarations(folder: string): Promise<void> {
   const project = join(folder, "tsconfig.json");
   writeFileSync(
@@ -46,6 +42,8 @@ async function emitDeclarations(folder: string): Promise<void> {
         declaration: true,
         emitDeclarationOnly: true,
         stripInternal: true,
+        lib: nodeLibs,
+        types: ["node"],
         rootDir: root,
         outDir: join(folder, "types"),
         typeRoots: [join(root, "node_modules/@types")],
@@ -59,12 +57,16 @@ async function emitDeclarations(folder: string): Promise<void> {
   rmSync(project);
 }
 
+/** The examples have no type annotations, so Node can run them as JavaScript. */
 function copyExamples(folder: string): void {
   const from = join(root, "src/client/examples");
   mkdirSync(join(folder, "examples"));
   for (const file of readdirSync(from)) {
     const text = readFileSync(join(from, file), "utf8");
-    writeFileSync(join(folder, "examples", file), text.replace('"../client.ts"', `"${name}"`));
+    writeFileSync(
+      join(folder, "examples", file.replace(/ts$/, "js")),
+      text.replace('"../client.ts"', `"${name}"`),
+    );
   }
 }
 
@@ -73,7 +75,7 @@ await runMain(async () => {
   const folder = join(dist, `.client-${process.pid}`);
   mkdirSync(folder, { recursive: true });
   try {
-    await bundle(folder);
+    await bundleForNode(join(root, source), join(folder, "client.js"));
     await emitDeclarations(folder);
     copyExamples(folder);
     cpSync(join(root, "LICENSE"), join(folder, "LICENSE"));
@@ -84,10 +86,10 @@ await runMain(async () => {
         {
           name,
           version,
-          description: "A Kafka client for Bun",
+          description: "A Kafka client for Node and Bun",
           license,
           type: "module",
-          engines: { bun: `>=${engines.bun}` },
+          engines: { node: ">=20", bun: `>=${engines.bun}` },
           exports: {
             ".": { types: `./types/${source.replace(".ts", ".d.ts")}`, default: "./client.js" },
           },

@@ -1,4 +1,4 @@
-// Admin operations, written once for the Bun client and the HTTP API. Each builds a Kafka request,
+// Admin operations, written once for the TypeScript client and the HTTP API. Each builds a Kafka request,
 // checks the response and returns plain data. The caller's `Endpoint` routes and retries it.
 
 export * from "./access.ts";

@@ -445,12 +445,10 @@ export async function diagnose(
   pause: () => Promise<void> | null = () => null,
 ): Promise<LagTrend & Record<"causes" | "warnings", LagFinding[]>> {
   const trend = trendOf(group);
-  const totals = Map.groupBy(group.partitions, ({ topic }) => topic)
-    .entries()
-    .map(([topic, all]) => {
-      const produceRate = sum(all, ({ progress }) => progress?.produceRate);
-      return [topic, { count: all.length, lag: sum(all, ({ lag }) => lag), produceRate }] as const;
-    });
+  const totals = [...Map.groupBy(group.partitions, ({ topic }) => topic)].map(([topic, all]) => {
+    const produceRate = sum(all, ({ progress }) => progress?.produceRate);
+    return [topic, { count: all.length, lag: sum(all, ({ lag }) => lag), produceRate }] as const;
+  });
   const busyMembers = new Set(group.partitions.filter(isSlow).map(({ member }) => member));
   const netRate = sum(group.partitions, ({ progress }) =>
     progress ? (1 - trendShareMin) * progress.consumeRate - progress.produceRate : 0,

@@ -2,7 +2,7 @@
 // Secrets come from files or the environment, because other users can read a process's arguments.
 
 import { readFileSync } from "node:fs";
-import type { SaslOptions } from "../client/client.ts";
+import type { SaslOptions, TlsOptions } from "../client/client.ts";
 import { usageError } from "./command_error.ts";
 
 /** The global options that a profile saves. */
@@ -19,7 +19,7 @@ export interface CredentialOptions {
 }
 
 export interface Credentials {
-  readonly tls: boolean | Bun.TLSOptions;
+  readonly tls: boolean | TlsOptions;
   readonly sasl: SaslOptions | undefined;
 }
 

@@ -1,6 +1,7 @@
 // The admin client: topics, configs, partitions and nodes. Metadata changes go to the controller.
 // Each method acts on one resource and throws a KafkaError if the request is rejected.
 
+import { setTimeout as sleep } from "node:timers/promises";
 import { ErrorCode } from "../base/error_code.ts";
 import { partitionIndex } from "../base/ids.ts";
 import { apis } from "../wire/apis.ts";
@@ -184,7 +185,7 @@ export class Admin {
         // Create does not imply Describe.
         if (error.codeName === "TOPIC_AUTHORIZATION_FAILED") return;
       }
-      await Bun.sleep(backoffMs(attempts));
+      await sleep(backoffMs(attempts));
     }
   }
 

@@ -1,5 +1,5 @@
-// A Kafka client for Bun. One `Client` per cluster holds the connections and the metadata cache,
-// which its producers, consumers and admin client share.
+// A Kafka client for Node and Bun. One `Client` per cluster holds the connections and the metadata
+// cache, which its producers, consumers and admin client share.
 //
 //   const client = new Client({ bootstrap: ["127.0.0.1:9092"] });
 //   const producer = client.producer();
@@ -7,7 +7,10 @@
 //   for await (const { records } of client.consumer([{ topic: "orders" }])) ...
 //   await client.close();
 
+/// <reference lib="esnext.disposable" preserve="true" />
+
 import { Admin } from "./admin.ts";
+import type { TlsOptions } from "./connection.ts";
 import { type Assignment, Consumer, type ConsumerOptions } from "./consumer.ts";
 import type { KafkaError } from "./errors.ts";
 import { GroupConsumer, type GroupConsumerOptions } from "./group_consumer.ts";
@@ -83,6 +86,7 @@ export type {
   OpenTransaction,
   Transactions,
 } from "./transactions.ts";
+export type { TlsOptions } from "./connection.ts";
 export type { SaslOptions } from "./sasl.ts";
 export type { Isolation } from "../wire/markers.ts";
 export type { Bytes, ConsumedRecord, Delivered, OnDelivery, OutgoingRecord } from "./records.ts";
@@ -90,7 +94,7 @@ export type { Bytes, ConsumedRecord, Delivered, OnDelivery, OutgoingRecord } fro
 export interface ClientOptions {
   /** Bootstrap servers as `host:port`, with an IPv6 host in brackets. */
   readonly bootstrap: readonly string[];
-  /** Kafka's client.id, shown in broker logs. Default "pyralog-bun". */
+  /** Kafka's client.id, shown in broker logs. Default "pyralog-client". */
   readonly clientId?: string;
   /** Time to connect and, if there are other nodes to try, for the first response. Default 5 s. */
   readonly connectTimeoutMs?: number;
@@ -101,8 +105,8 @@ export interface ClientOptions {
    * without an end, it limits only the client's first contact with the cluster.
    */
   readonly retryMs?: number;
-  /** True to use the system's CAs, or TLS options for `Bun.connect`. Default false. */
-  readonly tls?: boolean | Bun.TLSOptions;
+  /** True to connect with TLS and trust the runtime's CAs. Default false. */
+  readonly tls?: boolean | TlsOptions;
   /** Credentials for a SASL listener. PLAIN requires `tls`. For mTLS, set `tls.cert` and `tls.key`. */
   readonly sasl?: SaslOptions | undefined;
 }

@@ -1,6 +1,8 @@
 // A connection to one node. Requests are pipelined and responses arrive in request order, so one
 // timeout closes the whole connection. `open` negotiates API versions first.
 
+import { connect, isIP, type Socket } from "node:net";
+import { type ConnectionOptions as TlsConnectOptions, connect as connectTls } from "node:tls";
 import { version as softwareVersion } from "../../package.json" with { type: "json" };
 import { assert } from "../base/assert.ts";
 import { ErrorCode } from "../base/error_code.ts";
@@ -16,7 +18,6 @@ import {
 } from "../wire/frame.ts";
 import { DecodeRejection } from "../wire/rejection.ts";
 import { Writer } from "../wire/writer.ts";
-import { connectUncached } from "./connect_uncached.ts";
 import {
   ConnectionRejectedError,
   KafkaError,
@@ -29,14 +30,31 @@ import { check } from "./responses.ts";
 import type { SaslOptions } from "./sasl.ts";
 import { type Endpoint } from "../admin/admin.ts";
 
+/** Certificates and keys are in PEM format. */
+export interface TlsOptions {
+  /** The CAs to trust instead of the runtime's. */
+  readonly ca?: Pem | Pem[];
+  /** The client's certificate chain and private key, for mTLS. */
+  readonly cert?: Pem;
+  readonly key?: Pem;
+  /** Decrypts `key`. */
+  readonly passphrase?: string;
+  /** The name that each node's certificate must have. Default: the node's host. */
+  readonly serverName?: string;
+  /** False accepts any certificate. Default true. */
+  readonly rejectUnauthorized?: boolean;
+}
+
+type Pem = string | Uint8Array;
+
 export interface ConnectionOptions {
   /** Sent in every request header. */
   readonly clientId: string;
   readonly connectTimeoutMs: number;
   /** Time to wait for a response, in addition to any long-poll wait. */
   readonly requestTimeoutMs: number;
-  /** Passed to `Bun.connect`. False means plaintext. */
-  readonly tls: boolean | Bun.TLSOptions;
+  /** False means plaintext. */
+  readonly tls: boolean | TlsOptions;
   readonly sasl?: SaslOptions | undefined;
 }
 
@@ -48,7 +66,7 @@ const sweepMs = 250;
 const overdueMs = 1000;
 /** The part of a session's lifetime after which the client authenticates again (KIP-368). */
 const sessionUsedMax = 0.8;
-const softwareName = "pyralog-bun";
+const softwareName = "pyralog-client";
 
 interface PendingRequest {
   readonly api: AnyApi;
@@ -78,18 +96,19 @@ export class Connection implements Endpoint {
   #abortConnect: ((error: Error) => void) | null = null;
   readonly #options: ConnectionOptions;
   readonly #input = new FrameDecoder();
-  readonly #output: Uint8Array[] = [];
   /** Requests in flight, in send order. */
   readonly #pending: PendingRequest[] = [];
   readonly #slotWaiters: (() => void)[] = [];
   readonly #drainWaiters: (() => void)[] = [];
-  #socket: Bun.Socket | null = null;
+  #socket: Socket | null = null;
+  /** Requests that the kernel has not accepted in full. */
+  #unwrittenCount = 0;
   #versions: ReadonlyMap<number, readonly [min: number, max: number]> = new Map();
   #correlationId = 0;
   /** A broker that throttles this client does not read its requests, so they must not time out. */
   #throttledUntil = -Infinity;
   #closeReason: Error | null = null;
-  #sweep: Timer | null = null;
+  #sweep: NodeJS.Timeout | null = null;
   /** Monotonic ms. */
   #reauthenticateAt = Number.POSITIVE_INFINITY;
   #reauthentication: Promise<void> = Promise.resolve();
@@ -125,7 +144,7 @@ export class Connection implements Endpoint {
 
   /** When the client began to wait for the node, in monotonic ms. Infinite if it is not waiting. */
   get waitingSince(): number {
-    const isBlocked = this.#abortConnect !== null || this.#output.length > 0;
+    const isBlocked = this.#abortConnect !== null || (this.#unwrittenCount > 0 && !this.isClosed);
     return this.#pending[0]?.sentAt ?? (isBlocked ? this.#sentAt : Infinity);
   }
 
@@ -145,7 +164,6 @@ export class Connection implements Endpoint {
 
   /** The requests in flight fail with `reason`. */
   close(reason = new UnreachableError(this.address, "the client closed the connection")): void {
-    this.#abortConnect?.(reason);
     this.#fail(reason);
   }
 
@@ -260,7 +278,7 @@ export class Connection implements Endpoint {
       this.#throwIfClosed();
       this.#send(api, version, value);
     });
-    while (this.#output.length > 0) {
+    while (this.#unwrittenCount > 0 && !this.isClosed) {
       const { promise, resolve } = Promise.withResolvers<void>();
       this.#drainWaiters.push(resolve);
       await promise;
@@ -314,32 +332,18 @@ export class Connection implements Endpoint {
     value: Struct<Q>,
   ): number {
     this.#correlationId = (this.#correlationId + 1) % 0x7fffffff;
-    // The output queue retains the bytes, so each request needs its own writer.
+    // The socket retains the bytes, so each request needs its own writer.
     const writer = new Writer(256);
     const { clientId } = this.#options;
     encodeRequestFrame(api, version, this.#correlationId, clientId, writer, value);
     this.#sentAt = performance.now();
-    this.#output.push(writer.written());
-    this.#flush();
+    this.#unwrittenCount += 1;
+    this.#socket?.write(writer.written(), (error) => {
+      if (error) return this.#fail(this.#disconnectError());
+      this.#unwrittenCount -= 1;
+      if (this.#unwrittenCount === 0) for (const resume of this.#drainWaiters.splice(0)) resume();
+    });
     return this.#correlationId;
-  }
-
-  #flush(): void {
-    const socket = this.#socket;
-    if (socket === null) return;
-    for (;;) {
-      const first = this.#output[0];
-      if (first === undefined) {
-        for (const resume of this.#drainWaiters.splice(0)) resume();
-        return;
-      }
-      const taken = Math.max(0, socket.write(first));
-      if (taken < first.length) {
-        this.#output[0] = first.subarray(taken);
-        return;
-      }
-      this.#output.shift();
-    }
   }
 
   async #connect(): Promise<void> {
@@ -347,54 +351,39 @@ export class Connection implements Endpoint {
     const { connectTimeoutMs, tls } = this.#options;
     const parsed = parseAddress(address);
     if (parsed === null) throw new UnreachableError(address, "invalid address");
-    const { host, port } = parsed;
-    const { promise: timeout, reject } = Promise.withResolvers<never>();
+    const { promise: connected, resolve, reject } = Promise.withResolvers<void>();
     this.#abortConnect = reject;
     const timer = setTimeout(
       () =>
         reject(new UnreachableError(address, `connection timed out after ${connectTimeoutMs} ms`)),
       connectTimeoutMs,
     );
-    const { promise: secured, resolve: secure, reject: insecure } = Promise.withResolvers<void>();
-    if (tls === false) secure();
-    const opening = connectUncached({
-      hostname: host,
-      port,
-      ...(tls === false ? {} : { tls }),
-      socket: {
-        binaryType: "uint8array",
-        data: (_, chunk) => this.#receive(chunk),
-        drain: () => this.#flush(),
-        close: () => {
-          if (this.#mayNeedLogin) this.#fail(new LoginRequiredError(address));
-          else if (this.#isNew) this.#fail(new ConnectionRejectedError(address));
-          else this.#fail(new UnreachableError(address, "the node closed the connection"));
-        },
-        error: (_, error) => this.#fail(new UnreachableError(address, error.message)),
-        connectError: () => {},
-        handshake: (_, success, error) => {
-          if (success && error === null) secure();
-          else insecure(handshakeFailure(address, error));
-        },
-      },
-    });
     try {
-      const socket = await Promise.race([opening, timeout]);
+      const socket = openSocket(parsed, tls);
       this.#socket = socket;
-      await Promise.race([secured, timeout]);
+      socket.once(tls === false ? "connect" : "secureConnect", resolve);
+      socket.on("data", (chunk: Uint8Array) => this.#receive(chunk));
+      // A close event follows each error. Once connected, a reset means the same as any other close.
+      socket.on("error", reject);
+      socket.on("close", () => this.#fail(this.#disconnectError()));
+      await connected;
       socket.setNoDelay(true);
+      // The close event would wait for unwritten requests.
+      socket.on("end", () => this.#fail(this.#disconnectError()));
     } catch (error) {
-      opening.then((socket) => socket.terminate()).catch(() => {});
-      if (error instanceof UnreachableError) throw error;
-      throw new UnreachableError(address, reasonOf(error));
+      throw error instanceof UnreachableError
+        ? error
+        : connectFailure(address, error, tls !== false);
     } finally {
       this.#abortConnect = null;
       clearTimeout(timer);
-      timeout.catch(() => {});
-      secured.catch(() => {});
     }
-    // `close` may have run before the socket was known.
-    if (this.isClosed) this.#socket.terminate();
+  }
+
+  #disconnectError(): UnreachableError {
+    if (this.#mayNeedLogin) return new LoginRequiredError(this.address);
+    if (this.#isNew) return new ConnectionRejectedError(this.address);
+    return new UnreachableError(this.address, "the node closed the connection");
   }
 
   async #negotiate(timeoutMs: number): Promise<void> {
@@ -473,8 +462,8 @@ export class Connection implements Endpoint {
     if (this.#closeReason !== null) return;
     this.#closeReason = error;
     if (this.#sweep !== null) clearInterval(this.#sweep);
-    this.#socket?.terminate();
-    this.#output.length = 0;
+    this.#abortConnect?.(error);
+    this.#socket?.destroy();
     for (const pending of this.#pending.splice(0)) pending.fail(error);
     for (const resume of this.#slotWaiters.splice(0)) resume();
     for (const resume of this.#drainWaiters.splice(0)) resume();
@@ -538,24 +527,35 @@ class FrameDecoder {
   }
 }
 
+/** Looks the host up anew each time, because a restarted pod has a new IP address. */
+function openSocket(
+  { host, port }: { readonly host: string; readonly port: number },
+  tls: ConnectionOptions["tls"],
+): Socket {
+  if (tls === false) return connect({ host, port });
+  const { serverName, ...options } = tls === true ? {} : tls;
+  // The TLS extension takes only names (RFC 6066, 3).
+  const servername = serverName ?? (isIP(host) === 0 ? host : undefined);
+  const given = options as TlsConnectOptions; // proof: node:tls takes any Uint8Array as PEM
+  return connectTls({ servername, ...given, host, port });
+}
+
 /** A plaintext listener closes the connection on a ClientHello, or responds with non-TLS bytes. */
 const noTls = /^ECONNRESET$|WRONG_VERSION_NUMBER/;
 /** The certificate does not chain to a trusted CA. */
 const notTrusted = /SELF_SIGNED|ISSUER|VERIFY_LEAF|UNTRUSTED/;
 
-function handshakeFailure(address: string, error: Error | null): UnreachableError {
-  const message = error?.message ?? "the TLS handshake failed";
-  const code = error !== null && "code" in error ? String(error.code) : "";
-  if (noTls.test(code) || noTls.test(message)) return new TlsMismatchError(address, "no-tls");
+function connectFailure(address: string, thrown: unknown, usesTls: boolean): UnreachableError {
+  // A name with several addresses has an error for each.
+  const error: unknown = thrown instanceof AggregateError ? thrown.errors[0] : thrown;
+  const message = error instanceof Error ? error.message : String(error);
+  const code = error instanceof Error && "code" in error ? String(error.code) : "";
+  if (code === "ECONNREFUSED") return new UnreachableError(address, "connection refused");
+  if (code === "ENOTFOUND") return new UnreachableError(address, "unknown host");
+  if (usesTls && (noTls.test(code) || noTls.test(message)))
+    return new TlsMismatchError(address, "no-tls");
   if (notTrusted.test(code)) return new TlsMismatchError(address, "not-trusted", message);
   return new UnreachableError(address, message);
-}
-
-function reasonOf(error: unknown): string {
-  const code = error instanceof Error && "code" in error ? error.code : null;
-  if (code === "ECONNREFUSED") return "connection refused";
-  if (code === "ENOTFOUND" || code === "DNS_ENOTFOUND") return "unknown host";
-  return error instanceof Error ? error.message : String(error);
 }
 
 /** Parses `host[:port]`, with an IPv6 host in brackets and 9092 as default. Null if invalid. */

@@ -12,7 +12,7 @@
 
 import { viewOf } from "../base/arrays.ts";
 import { ErrorCode } from "../base/error_code.ts";
-import { Attribute } from "../contracts/log/batch_summary.ts";
+import { Attribute, Codec } from "../contracts/log/batch_summary.ts";
 import { leaderEpoch, noTopicId, none, offset as offsetId, partitionIndex } from "../base/ids.ts";
 import type { ResponseOf } from "../../proto/schema.ts";
 import { apis } from "../wire/apis.ts";
@@ -31,7 +31,7 @@ import {
 import { crc32c } from "../wire/crc32c.ts";
 import { readRecords } from "../wire/records.ts";
 import { DecodeRejection } from "../wire/rejection.ts";
-import { CorruptBatchError, decompressSection } from "./compression.ts";
+import { CorruptBatchError, decompressSection, hasZstd, missingZstd } from "./compression.ts";
 import { isRetriable, isTransient, KafkaError, UsageError } from "./errors.ts";
 import { Copysets } from "./copysets.ts";
 import { describeOversizedBatch } from "./health.ts";
@@ -198,8 +198,8 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
   /** The error of the first partition that was given up. */
   #skipped: Error | null = null;
   readonly #incomplete = new Set<string>();
-  #timer: Timer | undefined;
-  #discoveryTimer: Timer | undefined;
+  #timer: NodeJS.Timeout | undefined;
+  #discoveryTimer: NodeJS.Timeout | undefined;
   #closed = false;
 
   constructor(
@@ -245,7 +245,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
       !hasEnded(state) &&
       (state.failingSince === 0 || performance.now() - state.failingSince < failingMsMax);
     this.#advance();
-    while (!this.#closed && this.#partitions.values().some(isPending)) {
+    while (!this.#closed && [...this.#partitions.values()].some(isPending)) {
       if (this.#failure !== null) throw this.#failure;
       await this.#changed.promise;
     }
@@ -365,7 +365,8 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
   }
 
   get #isAtEnd(): boolean {
-    return this.#partitions.values().every(hasEnded);
+    for (const state of this.#partitions.values()) if (!hasEnded(state)) return false;
+    return true;
   }
 
   #wake(): void {
@@ -793,6 +794,7 @@ export function decodeBatch(location: string, batch: Uint8Array): readonly Consu
 }
 
 function decompressAt(location: string, section: Uint8Array, codec: number): Uint8Array {
+  if (codec === Codec.zstd && !hasZstd) throw missingZstd(`${location} is compressed with zstd`);
   try {
     return decompressSection(section, codec);
   } catch (error) {

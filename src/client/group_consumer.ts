@@ -88,7 +88,7 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
   readonly #options: GroupConsumerOptions;
   readonly #retries: RetryPolicy;
   readonly #membership: Membership;
-  readonly #commitTimer: Timer | undefined;
+  readonly #commitTimer: NodeJS.Timeout | undefined;
   /** The assignment that `#consumer` reads. It trails the membership's until the next batch. */
   #inUse: readonly GroupPartition[] = [];
   /** The topics of `#inUse`, by name. A topic that is created again has a new id. */

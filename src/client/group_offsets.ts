@@ -41,7 +41,7 @@ export async function commitOffsets(
       })),
     });
     for (const { name, topicId, partitions } of response.topics) {
-      const topic = byTopic.keys().find((each) => topicIds?.get(each) === topicId) ?? name;
+      const topic = [...byTopic.keys()].find((each) => topicIds?.get(each) === topicId) ?? name;
       for (const { partitionIndex: partition, errorCode } of partitions) {
         if (errorCode !== ErrorCode.UNKNOWN_TOPIC_ID)
           check(errorCode, `group ${group}, ${keyOf({ topic, partition })}`);

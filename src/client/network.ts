@@ -1,6 +1,7 @@
 // The client's connections and its cache of nodes, partition leaders and group coordinators. When a
 // response shows that the cache is stale, the caller invalidates it and retries.
 
+import { setTimeout as sleep } from "node:timers/promises";
 import { formatAddress } from "../base/address.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { noTopicId } from "../base/ids.ts";
@@ -32,7 +33,7 @@ export function networkOptionsOf(
     throw new UsageError("PLAIN would send the password unencrypted; use TLS or SCRAM");
   return {
     bootstrap: options.bootstrap,
-    clientId: options.clientId ?? "pyralog-bun",
+    clientId: options.clientId ?? "pyralog-client",
     connectTimeoutMs: options.connectTimeoutMs ?? 5000,
     requestTimeoutMs: options.requestTimeoutMs ?? 30_000,
     retryMs: options.retryMs ?? 30_000,
@@ -272,7 +273,7 @@ export class Network {
         const pauseMs = backoffMs(attempts);
         if (!isTransient(error) || this.#closed || performance.now() + pauseMs > deadline)
           throw error;
-        await Bun.sleep(pauseMs);
+        await sleep(pauseMs);
       }
     }
   }

@@ -3,6 +3,7 @@
 // backlog of small ones. Batches for the same leader share a request. `#pump` sends whatever is ready
 // and runs after every state change.
 
+import { setTimeout as sleep } from "node:timers/promises";
 import { ErrorCode } from "../base/error_code.ts";
 import { noTopicId, none, partitionIndex } from "../base/ids.ts";
 import type { RequestOf, ResponseOf } from "../../proto/schema.ts";
@@ -11,7 +12,7 @@ import { apis } from "../wire/apis.ts";
 import { batchCodec } from "../wire/batch.ts";
 import { partitionOfKey } from "../wire/murmur2.ts";
 import type { NewRecord } from "../wire/records.ts";
-import { compressBatch, type Compression } from "./compression.ts";
+import { compressBatch, type Compression, hasZstd, missingZstd } from "./compression.ts";
 import type { Connection } from "./connection.ts";
 import {
   codeName,
@@ -45,7 +46,7 @@ import {
 export interface ProducerOptions {
   /** Kafka's acks=all, 1 or 0. Only "all" is idempotent. Default "all". */
   readonly acks?: "all" | "leader" | "none";
-  /** Default none. */
+  /** On Node, zstd needs 22.15 or newer. Default none. */
   readonly compression?: Compression;
   /** Retries an uncompressed record with zstd if it exceeds max.message.bytes. Default false. */
   readonly compressesOversized?: boolean;
@@ -141,7 +142,7 @@ export class Producer {
   readonly #usage: BufferUsage = { bytes: 0 };
   #unacknowledged = 0;
   #flushing = 0;
-  #timer: Timer | null = null;
+  #timer: NodeJS.Timeout | null = null;
   #wakeAt = Number.POSITIVE_INFINITY;
   #closed = false;
 
@@ -184,6 +185,8 @@ export class Producer {
    */
   enqueue(record: OutgoingRecord, onDelivery: OnDelivery | null = null): void {
     if (this.#closed) throw new UsageError("the producer is closed");
+    if (!hasZstd && this.#options.compression === "zstd")
+      throw missingZstd("the producer compresses with zstd");
     const encoded = newRecord(record);
     this.#unacknowledged += 1;
     const now = performance.now();
@@ -551,6 +554,12 @@ export class Producer {
       queue.retry(batch, mayBeAppended(code), isRedirected ? 0 : notBefore);
     } else if (code === ErrorCode.MESSAGE_TOO_LARGE && batch.count > 1 && !batch.isInDoubt) {
       queue.split(batch, this.#options.compression);
+    } else if (
+      code === ErrorCode.MESSAGE_TOO_LARGE &&
+      this.#options.compressesOversized &&
+      !hasZstd
+    ) {
+      this.#reject(queue, batch, missingZstd("a record above max.message.bytes needs zstd"));
     } else if (code === ErrorCode.MESSAGE_TOO_LARGE && this.#compress(batch)) {
       queue.retry(batch, false, 0);
     } else {
@@ -697,7 +706,7 @@ export class Producer {
         this.#needsIdentity = false;
       })
       .catch((error: unknown) => {
-        if (!(error instanceof KafkaError) || error.retriable) return Bun.sleep(initBackoffMs);
+        if (!(error instanceof KafkaError) || error.retriable) return sleep(initBackoffMs);
         // The error is not retriable, so fail all queued records.
         for (const queue of queues) {
           queue.seal("none");

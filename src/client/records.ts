@@ -1,5 +1,6 @@
 // The record types of the client's public API.
 
+import { inspect } from "node:util";
 import type { NewRecord, RecordHeader } from "../wire/records.ts";
 import { UsageError } from "./errors.ts";
 
@@ -47,17 +48,18 @@ export interface ConsumedRecord {
 }
 
 const encoder = new TextEncoder();
+/** For a short string, each is at least three times as fast as the other on its runtime. */
+const encodeText: (text: string) => Uint8Array =
+  "bun" in process.versions ? (text) => encoder.encode(text) : (text) => Buffer.from(text);
 
 function invalid(field: string, expected: string, value: unknown): UsageError {
   const isObject = typeof value === "object" && value !== null;
-  const found = isObject
-    ? `an instance of ${value.constructor?.name ?? "Object"}`
-    : Bun.inspect(value);
+  const found = isObject ? `an instance of ${value.constructor?.name ?? "Object"}` : inspect(value);
   return new UsageError(`a record's ${field} must be ${expected}, not ${found}`);
 }
 
 function bytesOf(field: string, value: unknown): Uint8Array | null {
-  if (typeof value === "string") return encoder.encode(value);
+  if (typeof value === "string") return encodeText(value);
   if (value === null || value instanceof Uint8Array) return value;
   throw invalid(field, "a string, a Uint8Array or null", value);
 }
@@ -70,7 +72,7 @@ function headerOf(pair: unknown): RecordHeader {
 }
 
 /**
- * Validates every field, because Bun does not check types. The result shares the caller's buffers.
+ * Validates every field, because the caller may not check types. The result shares the caller's buffers.
  * @throws UsageError
  */
 export function newRecord(record: OutgoingRecord): NewRecord {

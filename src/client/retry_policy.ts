@@ -1,5 +1,6 @@
 // Decides for every kind of consumer whether an error ends the iteration, and reports those that do not.
 
+import { setTimeout as sleep } from "node:timers/promises";
 import { ErrorCode } from "../base/error_code.ts";
 import { isTransient, KafkaError, logCallbackError } from "./errors.ts";
 import { backoffMs, type Network } from "./network.ts";
@@ -59,7 +60,7 @@ export class RetryPolicy {
       } catch (error) {
         const pauseMs = backoffMs(attempts);
         if (!this.admit(error, performance.now() + pauseMs - since)) throw error;
-        await Bun.sleep(pauseMs);
+        await sleep(pauseMs);
       }
     }
   }

@@ -2,6 +2,7 @@
 // that fetches records, waits until the caller has handled them, and acknowledges them. Delivery is at
 // least once.
 
+import { setTimeout as sleep } from "node:timers/promises";
 import { ErrorCode } from "../base/error_code.ts";
 import type { TopicId } from "../base/ids.ts";
 import { AcknowledgeType, putBackType } from "../contracts/log/share.ts";
@@ -144,7 +145,7 @@ export class ShareConsumer implements AsyncIterable<SharedRecord> {
         for (const held of session.acquired) held.type ??= putBackType;
         handled();
       }
-      await Bun.sleep(isolationPollMs);
+      await sleep(isolationPollMs);
     }
   }
 
@@ -291,7 +292,7 @@ export class ShareConsumer implements AsyncIterable<SharedRecord> {
         this.#handleError(error, performance.now() - failing.since);
         // One failing partition must not slow down those that have records.
         if (!this.#isStopped && !session?.acquired.length)
-          await Bun.sleep(backoffMs(failing.count - 1));
+          await sleep(backoffMs(failing.count - 1));
       }
     }
     // `onAcknowledgment` reports a failure.

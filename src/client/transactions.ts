@@ -1,6 +1,7 @@
 // Transaction administration (KIP-664): list and describe transactions, and find and abort hanging
 // ones. This library's producer is not transactional.
 
+import { isDeepStrictEqual } from "node:util";
 import { ErrorCode } from "../base/error_code.ts";
 import { none, partitionIndex, producerId } from "../base/ids.ts";
 import { apis } from "../wire/apis.ts";
@@ -40,7 +41,7 @@ export class Transactions {
         if (node < 0) throw new KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "transactions");
         found.push(...(await admin.listTransactions(await this.#network.node(node))));
       }
-      if (!Bun.deepEquals(leaders, await this.#coordinators()))
+      if (!isDeepStrictEqual(leaders, await this.#coordinators()))
         throw new KafkaError(
           ErrorCode.COORDINATOR_NOT_AVAILABLE,
           "transactions",

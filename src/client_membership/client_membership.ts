@@ -1,10 +1,11 @@
-// The client side of the consumer group protocol (KIP-848), shared by the Bun client and the HTTP
+// The client side of the consumer group protocol (KIP-848), shared by the TypeScript client and the HTTP
 // gateway. A `Membership` joins a group, sends heartbeats and follows its assignment. Its host
 // provides the transport, and fetches records and commits offsets.
 //
 // Invariant: a revoked partition is reported as owned for as long as the host uses it. Until then the
 // coordinator accepts this member's commits for it and gives it to no other member.
 
+import { isDeepStrictEqual } from "node:util";
 import type {
   ConsumerGroupHeartbeatRequest as Request,
   ConsumerGroupHeartbeatResponse as Response,
@@ -128,7 +129,7 @@ export class Membership {
     const assigned = response.assignment?.topicPartitions.flatMap(({ topicId, partitions }) =>
       partitions.map((partition) => ({ topicId, partition })),
     );
-    if (assigned !== undefined && !Bun.deepEquals(byTopic(assigned), byTopic(this.assigned))) {
+    if (assigned !== undefined && !isDeepStrictEqual(byTopic(assigned), byTopic(this.assigned))) {
       this.assigned = assigned;
       this.#host.onAssignment();
     }
@@ -159,7 +160,7 @@ export class Membership {
   }
 
   get #isAcknowledged(): boolean {
-    return Bun.deepEquals(this.#owned(), this.#reported);
+    return isDeepStrictEqual(this.#owned(), this.#reported);
   }
 
   async #sleep(ms: number): Promise<void> {

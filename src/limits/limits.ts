@@ -258,7 +258,7 @@ export const producerSnapshotHeaderBytes = 16;
 
 /** Largest protocol message: its length is an int32. */
 export const messageBytesMax = 2 ** 31 - 1;
-/** Largest Fetch response, and the largest response that the Bun client accepts. */
+/** Largest Fetch response, and the largest response that the TypeScript client accepts. */
 export const responseBytesMax = 128 * 1024 * 1024;
 assert(Math.max(fetchBytesMax, batchBytesMax) < responseBytesMax, "a Fetch response must fit");
 assert(partitionsMax * 100 < responseBytesMax, "a response must be able to list every partition");

@@ -403,7 +403,7 @@ export function mayLackRecords(batches: Uint8Array, offset: number): boolean {
   const size = batchBytes(view, 0);
   if (size > batchHeaderBytes && offset < batchBaseOffset(view, 0) + batchRecordsCount(view, 0))
     return false;
-  return batchesOf(batches.subarray(size)).every(
-    ({ byteLength }) => byteLength === batchHeaderBytes,
-  );
+  for (const { byteLength } of batchesOf(batches.subarray(size)))
+    if (byteLength !== batchHeaderBytes) return false;
+  return true;
 }

@@ -1,4 +1,4 @@
-// The Bun client, the CLI and HTTP polls as members of consumer groups, on three nodes.
+// The TypeScript client, the CLI and HTTP polls as members of consumer groups, on three nodes.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { nodeId, partitionIndex } from "../../src/base/ids.ts";

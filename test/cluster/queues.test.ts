@@ -1,4 +1,4 @@
-// A share group as a work queue on three nodes: over HTTP, with the Bun client and with the CLI.
+// A share group as a work queue on three nodes: over HTTP, with the TypeScript client and with the CLI.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Kafka, logLevel } from "kafkajs";

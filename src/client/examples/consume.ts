@@ -1,11 +1,11 @@
 // Reads a topic from the beginning to its current end.
 //
-//   bun consume.ts 127.0.0.1:9092
+//   node consume.js 127.0.0.1:9092
 
 import { Client } from "../client.ts";
 
 const [address = "127.0.0.1:9092"] = process.argv.slice(2);
-await using client = new Client({ bootstrap: [address] });
+const client = new Client({ bootstrap: [address] });
 
 const decoder = new TextDecoder();
 let count = 0;
@@ -16,3 +16,4 @@ for await (const batch of client.consumer([{ topic: "orders" }], { untilEnd: tru
   console.log(`${batch.partition}@${first?.offset} ${text}`);
 }
 console.log(`${count} records`);
+await client.close();

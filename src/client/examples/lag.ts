@@ -1,11 +1,11 @@
 // Prints the lag of every consumer group.
 //
-//   bun lag.ts 127.0.0.1:9092
+//   node lag.js 127.0.0.1:9092
 
 import { Client } from "../client.ts";
 
 const [address = "127.0.0.1:9092"] = process.argv.slice(2);
-await using client = new Client({ bootstrap: [address] });
+const client = new Client({ bootstrap: [address] });
 
 const { nodes, topics } = await client.admin.cluster();
 console.log(`${nodes.length} nodes, ${topics.filter(({ internal }) => !internal).length} topics`);
@@ -16,3 +16,4 @@ for (const { group, state } of await client.admin.groups.list()) {
   const more = unknown === 0 ? "" : `, and has committed nothing in ${unknown} partitions`;
   console.log(`${group} (${state}) is ${behind} records behind${more}`);
 }
+await client.close();

@@ -1,11 +1,11 @@
 // Sends one record and prints its offset, then sends many records in batches.
 //
-//   bun produce.ts 127.0.0.1:9092
+//   node produce.js 127.0.0.1:9092
 
 import { Client, KafkaError } from "../client.ts";
 
 const [address = "127.0.0.1:9092"] = process.argv.slice(2);
-await using client = new Client({ bootstrap: [address] });
+const client = new Client({ bootstrap: [address] });
 
 try {
   await client.admin.createTopic({ name: "orders", partitions: 3 });
@@ -14,7 +14,7 @@ try {
   if (!(error instanceof KafkaError && error.codeName === "TOPIC_ALREADY_EXISTS")) throw error;
 }
 
-const producer = client.producer({ compression: "zstd" });
+const producer = client.producer({ compression: "gzip" });
 const order = { id: 1, item: "tea" };
 const { partition, offset } = await producer.send({
   topic: "orders",
@@ -34,3 +34,4 @@ for (let id = 2; id <= 1000; id += 1) {
 }
 await producer.flush();
 console.log(`999 more, ${failed} of them failed`);
+await client.close();

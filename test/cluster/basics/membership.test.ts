@@ -62,7 +62,7 @@ test("cluster: a frozen node is fenced, and unfenced when it resumes", async () 
     const fenced = `"node":${frozen},"reason":"heartbeat timeout"`;
     await until("it is fenced", () => cluster.hasLogged(fenced));
     await waitForFailover(frozen, seenBy);
-    // After one timeout, the Bun client must not wait for that node's metadata too.
+    // After one timeout, the TypeScript client must not wait for that node's metadata too.
     const request = {
       clientSoftwareName: "test",
       clientSoftwareVersion: "1",

@@ -101,7 +101,7 @@ async function createGroup(group: string): Promise<string> {
   return group;
 }
 
-test("compaction: the Bun client reads to the end from every offset", async () => {
+test("compaction: the TypeScript client reads to the end from every offset", async () => {
   const assignments = starts.map((offset) => ({ topic, partition: offset, from: { offset } }));
   const found: string[] = [];
   for await (const { partition, records } of client.consumer(assignments, {

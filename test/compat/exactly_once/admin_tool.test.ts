@@ -22,7 +22,7 @@ const steps: readonly (readonly [command: string, expected: RegExp])[] = [
   ["TransactionsCommand list", /^tx\s.*Empty/m],
   ["GroupsCommand --list", /live\s+Consumer\s+consumer/],
   [`${groups} --list --type consumer --state empty`, /idle\s+Consumer\s+Empty/],
-  [`${groups} --describe --group live --members --verbose`, /pyralog-bun\s+1\s+\d+\s+t:0/],
+  [`${groups} --describe --group live --members --verbose`, /pyralog-client\s+1\s+\d+\s+t:0/],
   [`${groups} --describe --group idle`, /idle\s+t\s+0\s+5\s/],
   [`${groups} --reset-offsets --group idle --topic t --to-offset 1 --execute`, /idle\s+t\s+0\s+1/],
   [`${groups} --describe --group idle`, /idle\s+t\s+0\s+1\s/],

@@ -100,6 +100,17 @@ export function npmInstall(folder: string, packages: Readonly<Record<string, str
   run([process.execPath, "install", "--ignore-scripts", "--backend=copyfile"], folder);
 }
 
+/** Returns the path of exactly this version of Node. */
+export function needNode(version: string): string {
+  needSystemTier(`Node ${version}`);
+  const name = `node-${process.platform}-${process.arch}`;
+  const prefix = cached(`node-${version}`, (scratch) => {
+    npmInstall(scratch, { [name]: version });
+    return join(scratch, "node_modules", name);
+  });
+  return join(prefix, "bin/node");
+}
+
 /**
  * Installs packages from PyPI, and returns the value of PYTHONPATH. Their programs are in its `bin`.
  * It uses uv because pip takes half a CPU-minute to resolve a few dozen packages.

@@ -5,7 +5,7 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { dependencies, engines } from "../../../package.json" with { type: "json" };
-import { Client } from "../../../src/client/client.ts";
+import { Client, type TlsOptions } from "../../../src/client/client.ts";
 import { runExchange } from "../../../src/client/sasl.ts";
 import { rejectionOf } from "../../harness/rejection.ts";
 import { createAuthority, issueCertificate } from "../../harness/servers/pki.ts";
@@ -95,7 +95,7 @@ test("security: dependencies have their fixes (CVE-2025-66457, CVE-2026-24910)",
 
 async function connectTo(
   server: Bun.TCPSocketListener,
-  tls: false | Bun.TLSOptions,
+  tls: false | TlsOptions,
 ): Promise<string> {
   await using victim = new Client({ bootstrap: [`127.0.0.1:${server.port}`], tls, retryMs: 0 });
   return (await rejectionOf(victim.admin.cluster())).message;

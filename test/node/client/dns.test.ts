@@ -1,4 +1,6 @@
 import { expect, spyOn, test } from "bun:test";
+import dns from "node:dns";
+import type { LookupFunction } from "node:net";
 import { Client } from "../../../src/client/client.ts";
 import { rejectionOf } from "../../harness/rejection.ts";
 import { createAuthority, issueCertificate } from "../../harness/servers/pki.ts";
@@ -12,10 +14,12 @@ test("client: each connection looks its host up anew, and checks the certificate
     socket.end();
   };
   using listener = Bun.listen({ hostname: "127.0.0.1", port: 0, tls, socket: { data } });
-  using lookup = spyOn(Bun.dns, "lookup");
+  using lookup = spyOn(dns, "lookup");
   const isReached = async (host: string, address: string): Promise<boolean> => {
     requestCount = 0;
-    lookup.mockResolvedValue([{ address, family: 4, ttl: 0 }]);
+    const resolve: LookupFunction = (_, { all }, done) =>
+      setImmediate(() => done(null, all ? [{ address, family: 4 }] : address, 4));
+    lookup.mockImplementation(resolve as never);
     const bootstrap = [`${host}:${listener.port}`];
     await using client = new Client({ bootstrap, tls: { ca: authority.cert }, retryMs: 0 });
     await rejectionOf(client.admin.cluster());

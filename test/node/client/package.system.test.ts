@@ -1,76 +1,153 @@
-// Installs the client's tarball into an empty project, runs its examples against a node, and
-// type-checks its declarations in strict mode.
+// Installs the client's tarball into an empty project with npm, runs programs that use it on the
+// oldest supported Node, a recent Node and Bun, and type-checks its declarations.
 
-import { afterAll, beforeAll, expect, test } from "bun:test";
-import { readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { afterAll, beforeAll, describe, expect, test } from "bun:test";
+import { copyFileSync, readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { version } from "../../../package.json" with { type: "json" };
+import type { ClientOptions } from "../../../src/client/client.ts";
 import { output, removeScratchDir, scratchDir } from "../../harness/process/child.ts";
-import { root } from "../../harness/tools/tools.ts";
+import { broker } from "../../harness/servers/apache_kafka.ts";
+import { admin } from "../../harness/servers/secured.ts";
 import { Server } from "../../harness/servers/server.ts";
+import { needNode, root } from "../../harness/tools/tools.ts";
+import { type SecuredNode, startSecuredNode } from "../authentication/node.ts";
 
 const folder = scratchDir("client-package");
-const { version } = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
-const tarball = join(root, "dist", `pyralog-client-${version}.tgz`);
-let server: Server;
+const installed = join(folder, "node_modules/pyralog-client");
+const [oldestNode, recentNode] = [needNode("20.0.0"), needNode("24.24.0")];
+const timeoutMs = 120_000;
+const complete = "1000 committed, 1000 accepted\n";
+let secured: SecuredNode;
 
 beforeAll(async () => {
-  server = await Server.start();
-  await output([process.execPath, join(root, "release/archive/client_package.ts")], { cwd: root });
+  secured = await startSecuredNode();
+  await output([process.execPath, join(root, "release/archive/client_package.ts"), folder]);
   writeFileSync(join(folder, "package.json"), '{ "name": "example", "type": "module" }\n');
-  await output([process.execPath, "add", tarball], { cwd: folder });
-}, 120_000);
+  const install = ["npm", "install", "--offline", "--no-audit", `./pyralog-client-${version}.tgz`];
+  await output(install, { cwd: folder });
+  copyFileSync(join(import.meta.dir, "round_trip.mjs"), join(folder, "round_trip.mjs"));
+}, timeoutMs);
 
 afterAll(async () => {
-  await server.dispose();
+  await secured.dispose();
   removeScratchDir(folder);
 });
 
-function example(name: string): Promise<string> {
-  const file = join("node_modules/pyralog-client/examples", `${name}.ts`);
-  return output([process.execPath, file, server.address], { cwd: folder, timeoutMs: 60_000 });
+/** By default with TLS and SCRAM, and to a topic that the producer creates. */
+function roundTrip(runtime: string, options: object, connection?: ClientOptions): Promise<string> {
+  connection ??= {
+    bootstrap: [secured.server.address],
+    tls: { ca: secured.pki.ca },
+    sasl: { mechanism: "SCRAM-SHA-256", ...admin },
+  };
+  const argument = JSON.stringify({ topic: crypto.randomUUID(), connection, ...options });
+  return output([runtime, "round_trip.mjs", argument], { cwd: folder, timeoutMs });
 }
 
-test("client: the packed examples run in an empty project", async () => {
-  expect(readdirSync(join(folder, "node_modules"))).toEqual(["pyralog-client"]);
-  expect(await example("produce")).toMatch(
-    /^order 1 is at offset 0 of partition [0-2]\n999 more, 0 of them failed\n$/,
-  );
-  const read = await example("consume");
-  expect(read).toEndWith("1000 records\n");
-  expect(read).toContain('{"id":1,"item":"tea"}');
-  expect(await example("lag")).toBe("1 nodes, 1 topics\n");
-}, 120_000);
+/** The broker compresses these, so that the client reads the codecs that it does not write. */
+const storedAs = (codec: string) => ({ configs: { "compression.type": codec } });
 
-test("client: the package contains every example", () => {
-  const packed = readdirSync(join(folder, "node_modules/pyralog-client/examples")).sort();
-  expect(packed).toEqual(readdirSync(join(root, "src/client/examples")).sort());
+describe.each([
+  ["Node 20", oldestNode],
+  ["Node 24", recentNode],
+  ["Bun", process.execPath],
+])("client: the package on %s", (_, runtime) => {
+  test(
+    "the examples run",
+    async () => {
+      const server = await Server.start();
+      const run = (name: string) =>
+        output([runtime, join(installed, "examples", name), server.address], { timeoutMs });
+      try {
+        expect(await run("produce.js")).toMatch(
+          /^order 1 is at offset 0 of partition [0-2]\n999 more, 0 of them failed\n$/,
+        );
+        const read = await run("consume.js");
+        expect(read).toEndWith("1000 records\n");
+        expect(read).toContain('{"id":1,"item":"tea"}');
+        expect(await run("lag.js")).toBe("1 nodes, 1 topics\n");
+      } finally {
+        await server.dispose();
+      }
+    },
+    timeoutMs,
+  );
+
+  test(
+    "records round-trip with TLS, SCRAM and each codec that the runtime has",
+    async () => {
+      const cases = [
+        ...["none", "gzip", "zstd"].map((compression) => ({ compression })),
+        ...["lz4", "snappy", "zstd"].map(storedAs),
+      ];
+      const zstd = (need: string) =>
+        runtime === oldestNode
+          ? expect.stringMatching(new RegExp(`^UsageError: .*${need}.* use Node 22.15`))
+          : complete;
+      expect(await Promise.all(cases.map((each) => roundTrip(runtime, each)))).toEqual([
+        ...[complete, complete, zstd("the producer")],
+        ...[complete, complete, zstd("/0 at offset 0")],
+      ]);
+    },
+    timeoutMs,
+  );
+
+  test(
+    "a failed connection names its cause",
+    async () => {
+      const [{ address }, { plaintext }] = [secured.server, secured];
+      const failureOf = (at: string, tls: NonNullable<ClientOptions["tls"]>) =>
+        roundTrip(runtime, {}, { bootstrap: [at], tls, retryMs: 0 });
+      expect(await failureOf(address, false)).toStartWith("only-tls");
+      expect(await failureOf(address, true)).toStartWith("not-trusted");
+      expect(await failureOf(plaintext, true)).toStartWith("no-tls");
+      expect(await failureOf(address, { ca: secured.pki.ca, serverName: "other" })).toContain(
+        "does not match",
+      );
+      expect(await failureOf("localhost:1", false)).toEndWith("connection refused\n");
+    },
+    timeoutMs,
+  );
 });
 
-test("client: the package's declarations pass a strict type check and catch misuse", async () => {
-  const good = readFileSync(join(root, "src/client/examples/produce.ts"), "utf8");
-  writeFileSync(join(folder, "good.ts"), good.replace('"../client.ts"', '"pyralog-client"'));
-  writeFileSync(
-    join(folder, "bad.ts"),
-    'import { Client } from "pyralog-client";\nnew Client({ bootstrap: 9092 });\n',
+test("[long] client: the package on Node round-trips records through Apache Kafka", async () => {
+  const kafka = await Server.start({}, broker);
+  try {
+    const connection = { bootstrap: [kafka.address] };
+    expect(await roundTrip(oldestNode, { compression: "gzip" }, connection)).toBe(complete);
+  } finally {
+    await kafka.dispose();
+  }
+}, 300_000);
+
+test("client: the package has no dependencies, and contains every example", () => {
+  const packages = readdirSync(join(folder, "node_modules"));
+  expect(packages.filter((name) => !name.startsWith("."))).toEqual(["pyralog-client"]);
+  expect(readdirSync(join(installed, "examples"))).toHaveLength(
+    readdirSync(join(root, "src/client/examples")).length,
   );
-  const check = (file: string): Promise<string> => {
-    const settings = {
-      compilerOptions: {
-        strict: true,
-        noEmit: true,
-        target: "ESNext",
-        module: "Preserve",
-        lib: ["ESNext", "DOM"],
-        skipLibCheck: true,
-        types: ["bun"],
-        typeRoots: [join(root, "node_modules/@types")],
-      },
-      files: [file],
+});
+
+test(
+  "client: the package's declarations need no other types, and catch misuse",
+  async () => {
+    const program = `import { Client } from "pyralog-client";
+      await using client = new Client({ bootstrap: ["a"], tls: { ca: "pem" } });
+      const { offset } = await client.producer().send({ topic: "t", value: "v" });
+      for await (const { records } of client.groupConsumer("g", ["t"])) records[offset]?.value?.length;
+      new Client({ bootstrap: 9092 });`;
+    writeFileSync(join(folder, "main.ts"), program);
+    const compilerOptions = {
+      ...{ strict: true, noEmit: true, skipLibCheck: false, types: [], lib: ["ES2022"] },
+      ...{ target: "ES2022", module: "nodenext", moduleResolution: "nodenext" },
     };
-    writeFileSync(join(folder, "tsconfig.json"), JSON.stringify(settings));
+    const project = JSON.stringify({ compilerOptions, files: ["main.ts"] });
+    writeFileSync(join(folder, "tsconfig.json"), project);
     const compiler = join(root, "node_modules/typescript/bin/tsc");
-    return output([process.execPath, compiler, "-p", folder], { codes: [0, 1, 2] });
-  };
-  expect(await check("good.ts")).toBe("");
-  expect(await check("bad.ts")).toContain("Type 'number' is not assignable");
-}, 120_000);
+    expect(await output([process.execPath, compiler], { cwd: folder, codes: [0, 1, 2] })).toMatch(
+      /^main.ts\(5,\d+\): .*Type 'number' is not assignable.*\n$/,
+    );
+  },
+  timeoutMs,
+);
