@@ -26,10 +26,15 @@ export interface ConfluentPackage {
   readonly libraryPath: string;
 }
 
-/** The Node add-on. It links the librdkafka of Confluent's Python wheel, which needs no build. */
-export function confluentPackage(): ConfluentPackage {
+/**
+ * The Node add-on. It links the librdkafka of Confluent's Python wheel, which needs no build. It is
+ * built for the system's Node without optimization, or for a benchmark on the Node at `optimizedFor`.
+ */
+export function confluentPackage(optimizedFor?: string): ConfluentPackage {
   needSystemTier("a C compiler");
-  const home = cached(`confluent-addon-${confluentVersion}`, (scratch) => {
+  const [level, variant] =
+    optimizedFor === undefined ? ["-O0", ""] : ["-O2", `-${Bun.hash(optimizedFor).toString(36)}`];
+  const home = cached(`confluent-addon-${confluentVersion}${variant}`, (scratch) => {
     console.error(`building Confluent's Node add-on ${confluentVersion}`);
     needCompiler();
     npmInstall(scratch, {
@@ -47,8 +52,8 @@ export function confluentPackage(): ConfluentPackage {
     writeFileSync(join(paths.librdkafka, "config.h"), "");
     mergeSourcesInto(join(cpp, "ConfImpl.cpp"));
     const link = ["-L../src", "-lrdkafka", "-o", "librdkafka++.so"];
-    run(["g++", "-shared", "-fPIC", "-I../src", "ConfImpl.cpp", ...link], cpp);
-    buildAddon(paths);
+    run(["g++", level, "-shared", "-fPIC", "-I../src", "ConfImpl.cpp", ...link], cpp);
+    buildAddon(paths, optimizedFor ?? needTool("node", "nodejs"), level);
     return scratch;
   });
   return layout(home);
@@ -181,18 +186,18 @@ function mergeSourcesInto(target: string): void {
   }
 }
 
-function buildAddon(paths: ConfluentPackage): void {
-  const prefix = join(dirname(needTool("node", "nodejs")), "..");
+function buildAddon(paths: ConfluentPackage, node: string, level: string): void {
+  const prefix = join(dirname(node), "..");
   const headers = existsSync(join(prefix, "include/node/node.h")) ? [`--nodedir=${prefix}`] : [];
   const { librdkafka } = paths;
   const environment = [
     "BUILD_LIBRDKAFKA=0",
-    `CXXFLAGS=-O0 -I${join(librdkafka, "src")} -I${join(librdkafka, "src-cpp")}`,
+    `CXXFLAGS=${level} -I${join(librdkafka, "src")} -I${join(librdkafka, "src-cpp")}`,
     `LDFLAGS=-L${join(librdkafka, "src")} -L${join(librdkafka, "src-cpp")}`,
   ];
   const gyp = join(paths.home, "node_modules/node-gyp/bin/node-gyp.js");
   const addon = join(paths.home, "node_modules/@confluentinc/kafka-javascript");
   // It specializes templates that the other files use.
   mergeSourcesInto(join(addon, "src/common.cc"));
-  run(["env", ...environment, "node", gyp, "rebuild", "-j", "2", ...headers], addon);
+  run(["env", ...environment, node, gyp, "rebuild", "-j", "2", ...headers], addon);
 }
