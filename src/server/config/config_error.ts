@@ -61,7 +61,7 @@ export interface Location {
   readonly column: number | null;
 }
 
-export const noLocation: Location = { file: null, line: null, column: null };
+const noLocation: Location = { file: null, line: null, column: null };
 
 export function readProblem(error: unknown): string {
   const code = error instanceof Error && "code" in error ? error.code : null;
