@@ -3,32 +3,32 @@
 import { Throttle } from "./throttle.ts";
 
 export class RepairThrottle {
-  readonly #repairs: Throttle;
-  readonly #moves = new Throttle(0);
-  #hasMoveRate = false;
+  private readonly repairs: Throttle;
+  private readonly moves = new Throttle(0);
+  private hasMoveRate = false;
 
   constructor(bytesPerMs: number) {
-    this.#repairs = new Throttle(bytesPerMs);
+    this.repairs = new Throttle(bytesPerMs);
   }
 
   /** Bytes transferred since this process started. */
   get totalBytes(): number {
-    return this.#repairs.totalBytes + this.#moves.totalBytes;
+    return this.repairs.totalBytes + this.moves.totalBytes;
   }
 
   /** In bytes per millisecond. Planned moves without a rate of their own share that of repairs. */
   setRates(repairs: number, moves: number | null): void {
-    this.#repairs.bytesPerMs = repairs;
-    this.#moves.bytesPerMs = moves ?? repairs;
-    this.#hasMoveRate = moves !== null;
+    this.repairs.bytesPerMs = repairs;
+    this.moves.bytesPerMs = moves ?? repairs;
+    this.hasMoveRate = moves !== null;
   }
 
   of(isPlannedMove: boolean): Throttle {
-    return isPlannedMove && this.#hasMoveRate ? this.#moves : this.#repairs;
+    return isPlannedMove && this.hasMoveRate ? this.moves : this.repairs;
   }
 
   tick(elapsedMs: number): void {
-    this.#repairs.tick(elapsedMs);
-    this.#moves.tick(elapsedMs);
+    this.repairs.tick(elapsedMs);
+    this.moves.tick(elapsedMs);
   }
 }
