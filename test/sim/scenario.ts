@@ -3,7 +3,7 @@
 // They are written as tasks: generators that read like async functions, with `yield*` in place of
 // `await`. Unlike promises, they are resumed by the simulated clock, so a run stays deterministic.
 
-import { checkProducerLoads } from "./checkers/producer_loads.ts";
+import { watchProducerLoads } from "./checkers/producer_loads.ts";
 import { TopicModel } from "./checkers/topic_model.ts";
 import { Cluster } from "./cluster.ts";
 import type { SimNode } from "./node/node.ts";
@@ -63,7 +63,7 @@ export class Scenario {
       createDataThread: (node, settings) => {
         const thread = options.createDataThread(node, settings);
         shrinkPools(this, thread);
-        checkProducerLoads(this, thread);
+        watchProducerLoads(this, thread);
         return thread;
       },
     });

@@ -19,6 +19,7 @@ import { checkLeaderEpochs } from "./checkers/leader_epochs.ts";
 import { checkLimbo } from "./checkers/limbo.ts";
 import { checkLogs } from "./checkers/logs.ts";
 import { checkMetadata } from "./checkers/metadata.ts";
+import { checkProducerLoads } from "./checkers/producer_loads.ts";
 import { checkStriping, fillDisks } from "./checkers/striping.ts";
 import type { Observer } from "./cluster.ts";
 import { faults, injectFaults } from "./faults.ts";
@@ -85,6 +86,7 @@ const checkers: readonly ((scenario: Scenario) => Checker)[] = [
   checkStriping,
   checkRebalance,
   checkLogs,
+  checkProducerLoads,
   checkRetention,
   checkChunks,
   checkRemoteStorage,

@@ -226,10 +226,13 @@ test.each([
 );
 
 test("repair: after corruption, a striped replica waits for its whole copyset and pulls its share", () => {
-  const placement = placementOf([
-    [0, 1, 2],
-    [1, 2, 3],
-  ]);
+  const placement = placementOf(
+    [
+      [0, 1, 2],
+      [1, 2, 3],
+    ],
+    3,
+  );
   const node = new Fixture(epochsOf({ ends: [2], placement }));
   node.register(2, 1, "fenced");
   node.tick();

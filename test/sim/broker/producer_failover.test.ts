@@ -129,6 +129,27 @@ test.each(["recent", "idle"])("producer failover: %s state loads without a messa
   expect(kinds.filter((each) => /^(snapshot|headers)-/.test(each))).toEqual([]);
 });
 
+test("producer failover: a load from memory skips the orphans of an earlier leadership", () => {
+  const { cluster, produce, expectOffsets } = start(3);
+  expectOffsets(0, 1);
+  const first = cluster.leader().machine.id;
+  for (const other of [1, 2, 3]) if (other !== first) cluster.partition(first, other);
+  expect(produce(2)).toBeUndefined();
+  cluster.fence(first);
+  cluster.tick(500, 50);
+  expectOffsets(1, 2);
+  cluster.heal();
+  cluster.unfence(first);
+  cluster.tick(2000, 50);
+  // A handover would write a snapshot.
+  cluster.kill(cluster.leader().machine.id);
+  const partitions = [{ topic: cluster.topic.id, partition: partitionIndex(0), leader: first }];
+  cluster.commit({ kind: "transfer", partitions });
+  cluster.tick(500, 50);
+  expect(cluster.node(first).node.broker.partitions.producerLoader.memoryLoadCount).toBe(1);
+  expect([produce(2), produce(1)]).toEqual([2, 1]);
+});
+
 test("producer failover: a transfer to a restarted node leaves nothing to replay", () => {
   const { cluster, expectOffsets, takeReads } = start(3);
   expectOffsets(0, 5);

@@ -138,6 +138,7 @@ test("second failure: producer state loads without two nodes whose disks are sta
     });
   }
   cluster.tick(500, 50);
+  cluster.node(successor).node.broker.partitions.recentHeaders.read = () => null;
   const name = { topic: cluster.topic.id, partition: partitionIndex(0) };
   // The snapshot of the handover is lost. It would end the search without a quorum.
   spyOn(cluster.leader().node.broker.partitions.peers, "send").mockImplementation(function (

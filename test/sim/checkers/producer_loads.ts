@@ -7,9 +7,22 @@ import { ProducerTable } from "../../../src/core/partition/producers/producers.t
 import { hasProducer } from "../../../src/wire/batch.ts";
 import type { DataThread } from "../node/data_thread.ts";
 import type { Scenario } from "../scenario.ts";
+import type { Checker } from "../simulation.ts";
 import { fail } from "../violation.ts";
 
-export function checkProducerLoads(scenario: Scenario, thread: DataThread): void {
+/** The first difference. It fails the run at the end, so that a client's symptom is reported first. */
+const differences = new WeakMap<Scenario, string>();
+
+export function checkProducerLoads(scenario: Scenario): Checker {
+  return {
+    verify() {
+      const difference = differences.get(scenario);
+      if (difference !== undefined) fail(difference);
+    },
+  };
+}
+
+export function watchProducerLoads(scenario: Scenario, thread: DataThread): void {
   const loader = thread.node.broker.partitions.producerLoader;
   const load = loader.load.bind(loader);
   let seenCount = 0;
@@ -22,7 +35,10 @@ export function checkProducerLoads(scenario: Scenario, thread: DataThread): void
         if (table !== null && !scenario.mayHaveLostData) {
           scenario.count(kind === "memory" ? "producerMemoryLoads" : "producerLoads");
           const difference = compare(scenario, thread, slot, limit, table);
-          if (difference !== null) fail(`producer state from ${kind}: ${difference}`);
+          if (difference !== null && !differences.has(scenario)) {
+            scenario.trace?.(`node ${thread.machine.id} loads wrong producer state: ${difference}`);
+            differences.set(scenario, `producer state from ${kind}: ${difference}`);
+          }
         }
         caller.done(table);
       },

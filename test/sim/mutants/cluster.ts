@@ -33,7 +33,7 @@ export const clusterBugs: readonly PlantedBug[] = [
         "false ?",
       ],
     ],
-    violation: /duplicate or reordered|as out of order/,
+    violation: /producer state from|duplicate or reordered|as out of order/,
     overrides: { nodes: 1, faults: "crash", workloads: "" },
   },
   {
@@ -46,7 +46,7 @@ export const clusterBugs: readonly PlantedBug[] = [
         "new HeaderReplay(table, load.limit)",
       ],
     ],
-    violation: /duplicate or reordered|as out of order/,
+    violation: /producer state from|duplicate or reordered|as out of order/,
     overrides: { nodes: 1, faults: "crash", workloads: "" },
   },
   {
@@ -146,7 +146,7 @@ export const clusterBugs: readonly PlantedBug[] = [
         "if (awaited.length < nodes.length) return this.#passHole(load, range, nodes, true);",
       ],
     ],
-    violation: /duplicate or reordered|as out of order/,
+    violation: /producer state from|duplicate or reordered|as out of order/,
     overrides: {
       nodes: 5,
       strategy: "per_record_hybrid",

@@ -57,12 +57,12 @@ export const diskMistakeBugs: readonly PlantedBug[] = [
     description: "a rebuild ends without the batches that only the offline node has",
     edits: [
       [
-        "src/core/replication/repair_backlog.ts",
-        "each.from < to && each.to > from",
-        'each.kind !== "offline" && each.from < to && each.to > from',
+        "src/core/replication/replicator.ts",
+        "this.repair.isPending(slot)",
+        "(this.repair.isPending(slot) && !new Map(this.repair.awaitedNodes()).has(slot))",
       ],
     ],
-    violation: /records-missing|N4|from before its start|stuck: final read/,
+    violation: /records-missing|N4|stuck: final read|from before its start/,
     overrides: { ...failure, nodes: 4, strategy: "per_partition" },
   },
   {

@@ -11,7 +11,6 @@ const busy = {
   partitions: 1,
 };
 const purged = { ...busy, nodes: 1, workloads: "deleteRecords" };
-const failovers = { ...busy, nodes: 3, replicationFactor: 3, workloads: "" };
 const violation = /duplicate or reordered|as out of order/;
 
 export const producerBugs: readonly PlantedBug[] = [
@@ -48,13 +47,6 @@ export const producerBugs: readonly PlantedBug[] = [
     overrides: { ...purged, faults: "crash,diskFull" },
   },
   {
-    name: "memory-load-keeps-orphans",
-    description: "a new leader replays the recent header of a batch that a seal has discarded",
-    edits: [[`${folder}/header_replay.ts`, "&& !isOrphan(epochs, view, this.#position)", ""]],
-    violation: /producer state from memory|memory has covered/,
-    overrides: { ...failovers, faults: "partition,pause" },
-  },
-  {
     name: "memory-load-skips-gap",
     description: "a new leader loads from memory although its replica has missed a batch",
     edits: [
@@ -64,8 +56,8 @@ export const producerBugs: readonly PlantedBug[] = [
         "if (!replay.canApply(load.epochs)) replay.at = page.seek(replay.at, load.epochs);",
       ],
     ],
-    violation: /producer state from memory/,
-    overrides: { ...failovers, nodes: 5, strategy: "per_record_hybrid", faults: "crash" },
+    violation: /producer state from memory|duplicate or reordered|as out of order/,
+    overrides: { ...busy, nodes: 5, strategy: "per_record_hybrid", faults: "crash", workloads: "" },
   },
   {
     name: "lookup-takes-last-response",

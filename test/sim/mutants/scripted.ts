@@ -248,6 +248,19 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     violation: /error: expect\(received\)/,
   },
   {
+    name: "memory-load-keeps-orphans",
+    description: "a new leader replays the recent header of a batch that a seal has discarded",
+    edits: [
+      [
+        "src/core/partition/producers/header_replay.ts",
+        "&& !isOrphan(epochs, view, this.#position)",
+        "",
+      ],
+    ],
+    test: ["test/sim/broker/producer_failover.test.ts", "skips the orphans"],
+    violation: /error: expect\(received\)/,
+  },
+  {
     name: "overwritten-headers-prove-absence",
     description: "a replica serves recent headers although the ring has lost some",
     edits: [

@@ -111,7 +111,7 @@ export const transactionBugs: readonly PlantedBug[] = [
         "if (image.isTransactional(load.slot) && awaited.length < nodes.length) return this.#passHole(load, range, nodes, true); if (awaited.length === 0)",
       ],
     ],
-    violation: /T[1-4]/,
+    violation: /T[1-4]|producer state from/,
     overrides: {
       ...replicated,
       nodes: 5,
