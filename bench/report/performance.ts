@@ -109,7 +109,7 @@ These results do not cover separate machines, TLS, compaction or tiered storage.
 ## Pyralog alone
 
 - In an empty cluster, a failover takes ${gap("kill")} after a crash, ${gap("drop")} with dropped packets, and ${gap("freeze")} for a frozen process, which gets \`raft.pause_grace_ms\`. The figures in parentheses are for the controller. Except after a crash, connected clients also await their own timeout.
-- Over ${httpConnections} HTTP connections, a node writes ${of("http/1", "single_writes_per_s")} JSON records of 100 B per second. With ${recordsPerRequest} per request, it writes ${of("http/1", "batched_writes_per_s")} and reads ${of("http/1", "reads_per_s")}.
+- Over ${httpConnections} HTTP connections, a node writes ${of("http/1", "single_writes_per_s")} small JSON records per second. With ${recordsPerRequest} per request, it writes ${of("http/1", "batched_writes_per_s")} and reads ${of("http/1", "reads_per_s")}.
 - An idle node uses ${of("startup/1", "rss_mb")} MB. With ${format(partitionCount)} partitions and a 4 GiB limit, it uses ${of("partitions/1", "rss_mb")} MB and restarts after \`kill -9\` in ${of("partitions/1", "restart_ms")} ms.
 - In a [test](getting_started/testing.md), a group consumes its first record ${of("test-start/1", "first_record_ms")} ms after \`start()\`.
 

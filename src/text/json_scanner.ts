@@ -1,6 +1,6 @@
 // Examines a JSON text in linear time without building its values, which can take many times
 // their size in the text. `JsonScanner` finds the source bytes of values, so that they can be stored
-// exactly as written. It only matches brackets and quotes; `isJson` checks the syntax.
+// exactly as written. It only matches brackets and quotes; `afterValue` checks the syntax.
 
 import { jsonDepthMax } from "../limits/limits.ts";
 
@@ -45,17 +45,25 @@ export function hasMoreJsonValues(bytes: Uint8Array, countMax: number): boolean 
   return countJsonValues(bytes, countMax) > countMax;
 }
 
-/** For `isJson`: the byte that closes each open array or object. */
+/** For `afterValue`: the byte that closes each open array or object. */
 const closers = new Uint8Array(jsonDepthMax);
 
 /** Whether the bytes are one JSON value (RFC 8259) within `jsonDepthMax`. UTF-8 is not checked. */
 export function isJson(bytes: Uint8Array): boolean {
+  const end = afterValue(bytes, 0, jsonDepthMax);
+  return end >= 0 && afterWhitespace(bytes, end) === bytes.length;
+}
+
+// Each `after` function returns the position after the token at `start`, or -1 if it is malformed.
+
+/** Skips leading whitespace, and a value that is nested at most `depthMax` (<= `jsonDepthMax`) deep. */
+export function afterValue(bytes: Uint8Array, start: number, depthMax: number): number {
   let depth = 0;
-  for (let at = 0; at >= 0; ) {
+  for (let at = start; at >= 0; ) {
     at = afterWhitespace(bytes, at);
     const byte = bytes[at];
     if (byte === openBrace || byte === openBracket) {
-      if (depth === jsonDepthMax) return false;
+      if (depth === depthMax) return -1;
       const closer = byte === openBrace ? closeBrace : closeBracket;
       closers[depth] = closer;
       depth += 1;
@@ -66,21 +74,20 @@ export function isJson(bytes: Uint8Array): boolean {
       }
     } else {
       at = afterScalar(bytes, at);
-      if (at < 0) return false;
-      at = afterWhitespace(bytes, at);
+      if (at < 0) return -1;
     }
-    for (; depth > 0 && bytes[at] === closers[depth - 1]; depth -= 1)
-      at = afterWhitespace(bytes, at + 1);
-    if (depth === 0) return at === bytes.length;
-    if (bytes[at] !== comma) return false;
+    for (; depth > 0; depth -= 1, at += 1) {
+      at = afterWhitespace(bytes, at);
+      if (bytes[at] !== closers[depth - 1]) break;
+    }
+    if (depth === 0) return at;
+    if (bytes[at] !== comma) return -1;
     at = closers[depth - 1] === closeBrace ? afterKey(bytes, at + 1) : at + 1;
   }
-  return false;
+  return -1;
 }
 
-// Each `after` function returns the position after the token at `start`, or -1 if it is malformed.
-
-function afterWhitespace(bytes: Uint8Array, start: number): number {
+export function afterWhitespace(bytes: Uint8Array, start: number): number {
   let at = start;
   while (at < bytes.length && isJsonWhitespace(bytes[at])) at += 1;
   return at;
@@ -139,7 +146,8 @@ function isOneOf(byte: number | undefined, characters: string): boolean {
   return false;
 }
 
-function spells(bytes: Uint8Array, start: number, word: string): boolean {
+/** Whether the bytes at `start` are those of the ASCII `word`. */
+export function spells(bytes: Uint8Array, start: number, word: string): boolean {
   for (let i = 0; i < word.length; i += 1)
     if (bytes[start + i] !== word.charCodeAt(i)) return false;
   return true;

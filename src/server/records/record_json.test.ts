@@ -35,3 +35,13 @@ test("http: control characters do not multiply the size of a record", () => {
   for (const text of ["\x01".repeat(256), "\x1b[0mcolored log line\n".repeat(1000)])
     expect(valueOf(text)).toBe(text);
 });
+
+test("http: a key is a string unless it is a JSON object or array", () => {
+  const keyOf = (text: string): unknown => {
+    const record = { offset: 0, timestamp: 0, key: Buffer.from(text), value: null, headers: [] };
+    return JSON.parse(renderRecord(0, record, {})).key;
+  };
+  const strings = ["42", "1.10", "-0", "true", "null", '"a"', "{", "[1,]", ""];
+  expect(strings.map(keyOf)).toEqual(strings);
+  expect(['{"id":\r\n1}', " [1]"].map(keyOf)).toEqual([{ id: 1 }, [1]]);
+});

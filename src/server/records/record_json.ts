@@ -1,18 +1,21 @@
-// Renders a stored record as JSON. A key or value that is itself JSON is embedded as stored, other text
-// becomes a string, and binary data goes in `keyBase64` or `valueBase64`. Producing the result again
-// stores the same bytes, except for line breaks in embedded JSON and whitespace around it. The `text`
-// format preserves those too. If a record consists largely of control characters, the fields that
-// contain any are binary data.
+// Renders a stored record as JSON. A value that is itself JSON is embedded as stored, and so is a
+// key that is a JSON object or array. Other text becomes a string, and binary data goes in
+// `keyBase64` or `valueBase64`. Producing the result again stores the same bytes, except for line
+// breaks in embedded JSON and whitespace around it. The `text` format preserves those too. If a
+// record consists largely of control characters, the fields that contain any are binary data.
 
+import { isUtf8 } from "node:buffer";
 import { u8At } from "../../base/arrays.ts";
 import type { RecordPart } from "../../contracts/log/schema_frame.ts";
-import { isJson } from "../../text/json_scanner.ts";
+import { afterWhitespace, isJson } from "../../text/json_scanner.ts";
 import { encodeHeaders, packedHeaderKey } from "../../wire/packed_headers.ts";
 import type { RecordHeader, StoredRecord } from "../../wire/records.ts";
 import type { Decoded } from "../registry/serde.ts";
 import { isoTime } from "./iso_time.ts";
 
 type Format = "auto" | "text" | "base64" | "schema";
+/** For a field that is not embedded. */
+type Encoding = "text" | "base64";
 
 export interface Formats {
   readonly keyFormat?: Format | undefined;
@@ -24,45 +27,86 @@ const controlsMax = 256;
 
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
+const [lineFeed, carriageReturn, space] = [0x0a, 0x0d, 0x20];
+
+/** Collects a JSON text as UTF-8, so that embedded JSON is copied and never decoded. */
+export class JsonWriter {
+  readonly #sink = new Bun.ArrayBufferSink();
+  /** Text that follows what the sink has. One write costs more than several concatenations. */
+  #text = "";
+
+  write(text: string): void {
+    this.#text += text;
+  }
+
+  /** Writes a single line that matches `recordViewSchema`, without the closing brace. */
+  writeOpenRecord(
+    partition: number,
+    record: StoredRecord,
+    formats: Formats,
+    decodedKey: Decoded = null,
+    decodedValue: Decoded = null,
+  ): void {
+    const { key, value, offset } = record;
+    const embedsKey = decodedKey === null && canEmbed("key", key, formats.keyFormat);
+    const embedsValue = decodedValue === null && canEmbed("value", value, formats.valueFormat);
+    const headers = jsonHeadersOf(record.headers);
+    const hasManyControls = isBinary(record, headers, embedsValue);
+    const formatOf = (bytes: Uint8Array | null, wanted?: Format): Encoding =>
+      wanted === "base64" || (hasManyControls && controlCountOf(bytes) > 0) ? "base64" : "text";
+    const time = isoTime(record.timestamp);
+    this.write(`{"partition":${partition},"offset":${offset},"timestamp":${time && `"${time}"`},`);
+    if (key !== null && embedsKey) this.#embed('"key":', key);
+    else this.write(renderPart("key", key, formatOf(key, formats.keyFormat), decodedKey));
+    if (value !== null && embedsValue) this.#embed(',"value":', value);
+    else
+      this.write(
+        `,${renderPart("value", value, formatOf(value, formats.valueFormat), decodedValue)}`,
+      );
+    if (headers.length === 0) return;
+    this.write(
+      `,"headers":[${headers.map((each) => renderHeader(each, formatOf(each.value))).join()}]`,
+    );
+  }
+
+  /** Line breaks in valid JSON are only whitespace, because strings escape theirs. */
+  #embed(prefix: string, json: Uint8Array): void {
+    this.#sink.write(this.#text + prefix);
+    this.#text = "";
+    const isOneLine = !json.includes(lineFeed) && !json.includes(carriageReturn);
+    this.#sink.write(
+      isOneLine
+        ? json
+        : json.map((byte) => (byte === lineFeed || byte === carriageReturn ? space : byte)),
+    );
+  }
+
+  end(suffix = ""): Uint8Array<ArrayBuffer> {
+    this.#sink.write(this.#text + suffix);
+    return new Uint8Array(this.#sink.end() as ArrayBuffer); // proof: the sink was not started with `asUint8Array`
+  }
+}
+
 /** Returns a single line of JSON that matches `recordViewSchema`. */
-export function renderRecord(
-  partition: number,
-  record: StoredRecord,
-  formats: Formats,
-  decodedKey: Decoded = null,
-  decodedValue: Decoded = null,
-): string {
-  const timestamp = JSON.stringify(isoTime(record.timestamp));
-  const jsonHeaders = jsonHeadersOf(record.headers);
-  const hasManyControls = isBinary(record, jsonHeaders);
-  const formatOf = (bytes: Uint8Array | null, wanted: Format = "auto"): Format =>
-    hasManyControls && controlCountOf(bytes) > 0 ? "base64" : wanted;
-  const { keyFormat, valueFormat } = formats;
-  const key = renderPart("key", record.key, formatOf(record.key, keyFormat), decodedKey);
-  const value = renderPart(
-    "value",
-    record.value,
-    formatOf(record.value, valueFormat),
-    decodedValue,
-  );
-  const entries = jsonHeaders.map((header) => renderHeader(header, formatOf(header.value, "text")));
-  const headers = entries.length === 0 ? "" : `,"headers":[${entries.join(",")}]`;
-  return `{"partition":${partition},"offset":${record.offset},"timestamp":${timestamp},${key},${value}${headers}}`;
+export function renderRecord(...view: Parameters<JsonWriter["writeOpenRecord"]>): string {
+  const writer = new JsonWriter();
+  writer.writeOpenRecord(...view);
+  return decoder.decode(writer.end("}"));
 }
 
 function renderPart(
   part: RecordPart,
   bytes: Uint8Array | null,
-  format: Format,
+  format: Encoding,
   decoded: Decoded,
 ): string {
-  if (decoded === null) return renderField(part, bytes, format === "schema" ? "auto" : format);
+  if (decoded === null) return renderField(part, bytes, format);
   const id = decoded.id === undefined ? "" : `,"${part}SchemaId":${decoded.id}`;
   if ("json" in decoded) return `"${part}":${decoded.json}${id}`;
   return `${renderField(part, bytes, "base64")}${id},"${part}SchemaError":${JSON.stringify(decoded.error)}`;
 }
 
-function renderHeader({ key, value }: RecordHeader, format: Format): string {
+function renderHeader({ key, value }: RecordHeader, format: Encoding): string {
   return `{"key":${JSON.stringify(key)},${renderField("value", value, format)}}`;
 }
 
@@ -71,11 +115,16 @@ function isControl(code: number): boolean {
   return code < 0x20 && code !== 0x09 && code !== 0x0a && code !== 0x0d;
 }
 
-function isBinary({ key, value }: StoredRecord, headers: readonly RecordHeader[]): boolean {
+/** JSON has no control characters, so a value that is known to be JSON is not scanned again. */
+function isBinary(
+  { key, value }: StoredRecord,
+  headers: readonly RecordHeader[],
+  isValueJson: boolean,
+): boolean {
   let size = (key?.length ?? 0) + (value?.length ?? 0);
   for (const header of headers) size += header.value?.length ?? 0;
   if (size <= controlsMax) return false;
-  let count = controlCountOf(key) + controlCountOf(value);
+  let count = controlCountOf(key) + (isValueJson ? 0 : controlCountOf(value));
   for (const header of headers) count += controlCountOf(header.value);
   return count > Math.max(controlsMax, size / 8);
 }
@@ -99,13 +148,10 @@ export function jsonHeadersOf(headers: readonly RecordHeader[]): readonly Record
   return [{ key: packedHeaderKey, value: Buffer.concat(encodeHeaders(headers)) }];
 }
 
-function renderField(name: string, bytes: Uint8Array | null, format: Format): string {
+function renderField(name: string, bytes: Uint8Array | null, format: Encoding): string {
   if (bytes === null) return `"${name}":null`;
   const text = format === "base64" ? null : decodeUtf8(bytes);
   if (text === null) return `"${name}Base64":"${Buffer.from(bytes).toString("base64")}"`;
-  // Line breaks in valid JSON are only whitespace, because strings escape theirs.
-  if (format === "auto" && canEmbed(text, bytes))
-    return `"${name}":${text.replace(/[\r\n]/g, " ")}`;
   return `"${name}":${JSON.stringify(text)}`;
 }
 
@@ -118,14 +164,17 @@ export function decodeUtf8(bytes: Uint8Array): string | null {
 }
 
 /**
- * Whether the text is JSON that can be embedded unambiguously. A JSON string cannot, because it would
- * lose its quotes, and neither can `null`, which would look like a tombstone.
+ * Whether the bytes are JSON that can be embedded unambiguously. A JSON string cannot, because it would
+ * lose its quotes, and neither can `null`, which would look like a tombstone. A key is compared with
+ * an ID, so its type must not depend on whether it looks like a number.
  */
-function canEmbed(text: string, bytes: Uint8Array): boolean {
-  // The first character rules out most text that is not JSON.
-  if (!/^\s*[-{[0-9tf]/.test(text)) return false;
-  if (!isJson(bytes)) return false;
-  if (!/^\s*[-0-9]/.test(text)) return true;
+function canEmbed(part: RecordPart, bytes: Uint8Array | null, format: Format = "auto"): boolean {
+  if (bytes === null || format === "text" || format === "base64") return false;
+  const first = String.fromCharCode(bytes[afterWhitespace(bytes, 0)] ?? 0);
+  if (first === "{" || first === "[") return isJson(bytes) && isUtf8(bytes);
+  if (part === "key" || first === '"' || first === "n" || !isJson(bytes)) return false;
+  if (first === "t" || first === "f") return true;
+  const text = decoder.decode(bytes);
   const value = Number(text);
   return JSON.stringify(value) === text || isExact(text, value);
 }

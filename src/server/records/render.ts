@@ -3,7 +3,7 @@
 
 import { isJson as isJsonText } from "../../text/json_scanner.ts";
 import { formatPositions, type PageRecord, type Receipts } from "../gateway/page.ts";
-import { decodeUtf8, type Formats, renderRecord } from "./record_json.ts";
+import { decodeUtf8, type Formats, JsonWriter } from "./record_json.ts";
 import type { SchemaDecoder } from "./schema_decoder.ts";
 
 /** `positions` are the next offsets before the page. */
@@ -28,44 +28,12 @@ export async function render(
   formats: Formats,
   schemas?: SchemaDecoder,
 ): Promise<Rendered> {
-  const json = ([partition, record]: PageRecord): string => {
-    const key = formats.keyFormat === "schema" ? schemas?.decode(record, "key") : null;
-    const value = formats.valueFormat === "schema" ? schemas?.decode(record, "value") : null;
-    return renderRecord(partition, record, formats, key, value);
-  };
-  const text = (body: string) => ({ body: encoder.encode(body) });
   switch (layout.kind) {
     case "object":
-      return text(
-        `{"records":[${page.map(json).join()}],${JSON.stringify(layout.fields).slice(1)}`,
-      );
-    case "receipts": {
-      // In a compacted batch, the records read for one range can reach into the next.
-      const rendered = new Map<string, string>();
-      for (const each of page) {
-        const [partition, { offset }] = each;
-        const own = layout.receipts.get(partition);
-        const count = own?.counts.get(offset);
-        const receipt = `${own?.prefix}${offset}`;
-        if (count !== undefined)
-          rendered.set(
-            receipt,
-            `${json(each).slice(0, -1)},"deliveryCount":${count},"receipt":"${receipt}"}`,
-          );
-      }
-      const records = [...rendered.values()].join();
-      return text(`{"records":[${records}],"expiresAt":${JSON.stringify(layout.expiresAt)}}`);
-    }
+    case "receipts":
     case "lines":
-      return text(page.map((each) => `${json(each)}\n`).join(""));
-    case "events": {
-      const positions = new Map(layout.positions);
-      const entries = page.map((each) => {
-        const next = formatPositions(positions.set(each[0], each[1].offset + 1));
-        return `event: record\nid: ${next}\ndata: ${json(each)}\n\n`;
-      });
-      return text(entries.join(""));
-    }
+    case "events":
+      return { body: renderJson(page, layout, formats, schemas) };
     case "values": {
       const delimiter = encoder.encode(layout.delimiter);
       const parts = page.flatMap(([, { value }]) => (value ? [value, delimiter] : [delimiter]));
@@ -75,12 +43,66 @@ export async function render(
       return { body: (await import("./record_msgpack.ts")).encodeMsgpackPage(page, layout.next) };
     case "rpc": {
       const { encodeJsonPage, encodeProtobufPage } = await import("./record_protobuf.ts");
-      return layout.isJson
-        ? text(encodeJsonPage(page, layout.next))
-        : { body: encodeProtobufPage(page, layout.next) };
+      const { isJson, next } = layout;
+      return {
+        body: isJson ? encoder.encode(encodeJsonPage(page, next)) : encodeProtobufPage(page, next),
+      };
     }
     case "rest-proxy":
       return renderForRestProxy(page, layout.topic, layout.isJson);
+  }
+}
+
+function renderJson(
+  page: readonly PageRecord[],
+  layout: Extract<Layout, { kind: "object" | "receipts" | "lines" | "events" }>,
+  formats: Formats,
+  schemas?: SchemaDecoder,
+): Uint8Array<ArrayBuffer> {
+  const writer = new JsonWriter();
+  /** `suffix` must close the record. */
+  const write = (prefix: string, [partition, record]: PageRecord, suffix: string): void => {
+    const key = formats.keyFormat === "schema" ? schemas?.decode(record, "key") : null;
+    const value = formats.valueFormat === "schema" ? schemas?.decode(record, "value") : null;
+    writer.write(prefix);
+    writer.writeOpenRecord(partition, record, formats, key, value);
+    writer.write(suffix);
+  };
+  switch (layout.kind) {
+    case "object":
+      writer.write('{"records":[');
+      page.forEach((each, i) => write(i === 0 ? "" : ",", each, "}"));
+      return writer.end(`],${JSON.stringify(layout.fields).slice(1)}`);
+    case "receipts": {
+      writer.write('{"records":[');
+      // In a compacted batch, the records read for one range can reach into the next.
+      const written = new Set<string>();
+      for (const each of page) {
+        const [partition, { offset }] = each;
+        const own = layout.receipts.get(partition);
+        const count = own?.counts.get(offset);
+        const receipt = `${own?.prefix}${offset}`;
+        if (count === undefined || written.has(receipt)) continue;
+        write(
+          written.size === 0 ? "" : ",",
+          each,
+          `,"deliveryCount":${count},"receipt":"${receipt}"}`,
+        );
+        written.add(receipt);
+      }
+      return writer.end(`],"expiresAt":${JSON.stringify(layout.expiresAt)}}`);
+    }
+    case "lines":
+      for (const each of page) write("", each, "}\n");
+      return writer.end();
+    case "events": {
+      const positions = new Map(layout.positions);
+      for (const each of page) {
+        const next = formatPositions(positions.set(each[0], each[1].offset + 1));
+        write(`event: record\nid: ${next}\ndata: `, each, "}\n\n");
+      }
+      return writer.end();
+    }
   }
 }
 

@@ -12,6 +12,7 @@ import { timeOf } from "../../gateway/positions.ts";
 import { Problem } from "../../gateway/problems.ts";
 import { validator } from "./errors.ts";
 import { parseEnvelope } from "./json.ts";
+import { RecordReader, type RecordSource } from "./record_reader.ts";
 import {
   model,
   nullable,
@@ -85,15 +86,17 @@ type JsonRecord = Static<typeof recordSchema>;
 
 // A generated client has one type for both forms, and may send the fields of the other as null.
 const validateRecord = validator(recordSchema, ["records", "next"]);
-const validateList = validator(
-  recordListSchema(Type.Unknown()),
-  Object.keys(recordSchema.properties),
-);
+const fieldNames = Object.keys(recordSchema.properties);
+const validateList = validator(recordListSchema(Type.Unknown()), fieldNames);
 const recordScanner = new JsonScanner(["key", "value"]);
 const listScanner = new JsonScanner(["records"]);
 const encoder = new TextEncoder();
+const decoder = new TextDecoder();
+const noFields: JsonRecord = {};
+const noHeaders: readonly RecordHeader[] = [];
 const noParts: readonly RecordPart[] = [];
 const nullStart = 0x6e;
+const quote = 0x22;
 const backslash = 0x5c;
 
 /** Parses one record or `{ records }`, and throws a problem if any record is invalid. */
@@ -102,6 +105,11 @@ export function parseJsonRecords(
   nowMs: number,
   quoted = noParts,
 ): readonly IncomingRecord[] {
+  const sources = new RecordReader(fieldNames, body).readList();
+  if (sources !== null)
+    return sources.map((each, i) => recordOf(each, nowMs, `record ${i}`, quoted));
+  const source = new RecordReader(fieldNames, body).readOne();
+  if (source !== null) return [recordOf(source, nowMs, "the record", quoted)];
   const fields = listScanner.reset(body).readFields();
   const list = fields?.[0];
   if (fields !== null && (list === undefined || list[0] === nullStart))
@@ -123,41 +131,55 @@ export function parseJsonRecord(
   subject = "the record",
   quoted = noParts,
 ): IncomingRecord {
+  const source = new RecordReader(fieldNames, bytes).readOne() ?? readAnyRecord(bytes, subject);
+  return recordOf(source, nowMs, subject, quoted);
+}
+
+/** The slow way, for what `RecordReader` does not read. Throws a problem that says what is invalid. */
+function readAnyRecord(bytes: Uint8Array, subject: string): RecordSource {
   const raw = recordScanner.reset(bytes).readFields();
-  const record = validateRecord(
-    parseEnvelope(bytes, raw ?? [], raw === null ? undefined : recordScanner.depth),
-    subject,
-  );
-  const { key, keyBase64, value, valueBase64 } = record;
-  if (valueBase64 === undefined ? value === undefined : (value ?? null) !== null) {
+  const parsed = parseEnvelope(bytes, raw ?? [], raw === null ? undefined : recordScanner.depth);
+  return { key: raw?.[0], value: raw?.[1], fields: validateRecord(parsed, subject) };
+}
+
+function recordOf(
+  { key, value, fields }: RecordSource,
+  nowMs: number,
+  subject: string,
+  quoted: readonly RecordPart[],
+): IncomingRecord {
+  const record = fields === null ? noFields : validateRecord(fields, subject);
+  const { keyBase64, valueBase64, headers } = record;
+  if (valueBase64 === undefined ? value === undefined : isPresent(value)) {
     const detail = `${subject} needs exactly one of value and valueBase64. Send "value": null for a tombstone.`;
     throw new Problem("validation", detail, { pointer: "/value" });
   }
-  if ((key ?? null) !== null && keyBase64 !== undefined) {
+  if (isPresent(key) && keyBase64 !== undefined) {
     const detail = `${subject} has both key and keyBase64. Remove one of them.`;
     throw new Problem("validation", detail, { pointer: "/key" });
   }
   return {
-    key: toBytes(key, keyBase64, raw?.[0], quoted.includes("key")),
-    value: toBytes(value, valueBase64, raw?.[1], quoted.includes("value")),
-    headers: parseHeaders(record, subject),
+    key: isPresent(key) ? bytesOf(key, quoted.includes("key")) : fromBase64(keyBase64),
+    value: isPresent(value) ? bytesOf(value, quoted.includes("value")) : fromBase64(valueBase64),
+    headers: headers === undefined ? noHeaders : parseHeaders(headers, subject),
     timestamp: parseTimestamp(record.timestamp, subject) ?? nowMs,
     partition: record.partition ?? null,
   };
 }
 
-/** `raw` is the JSON source text of `value`. */
-function toBytes(
-  value: unknown,
-  base64?: string,
-  raw?: Uint8Array,
-  isQuoted = false,
-): Uint8Array | null {
-  if (value === undefined || value === null)
-    return base64 === undefined ? null : Buffer.from(base64, "base64");
-  if (typeof value !== "string" || isQuoted) return raw ?? null;
-  if (raw !== undefined && !raw.includes(backslash)) return raw.subarray(1, -1);
-  return encoder.encode(checkWellFormed(value));
+function isPresent(json: Uint8Array | undefined): json is Uint8Array {
+  return json !== undefined && json[0] !== nullStart;
+}
+
+/** Returns what is stored for a valid JSON text. */
+function bytesOf(json: Uint8Array, isQuoted: boolean): Uint8Array {
+  if (json[0] !== quote || isQuoted) return json;
+  if (!json.includes(backslash)) return json.subarray(1, -1);
+  return encoder.encode(checkWellFormed(JSON.parse(decoder.decode(json))));
+}
+
+function fromBase64(text: string | undefined): Uint8Array | null {
+  return text === undefined ? null : Buffer.from(text, "base64");
 }
 
 function checkWellFormed(text: string): string {
@@ -168,13 +190,22 @@ function checkWellFormed(text: string): string {
   );
 }
 
-function parseHeaders({ headers = [] }: JsonRecord, subject: string): readonly RecordHeader[] {
+function parseHeaders(
+  headers: NonNullable<JsonRecord["headers"]>,
+  subject: string,
+): readonly RecordHeader[] {
   return headers.map(({ key, name, value, valueBase64 }, i) => {
     if ((key === undefined) === (name === undefined)) {
       const detail = `header ${i} of ${subject} needs exactly one key. Send either "key" or "name".`;
       throw new Problem("validation", detail, { pointer: `/headers/${i}/key` });
     }
-    return { key: checkWellFormed(key ?? name ?? ""), value: toBytes(value, valueBase64) };
+    return {
+      key: checkWellFormed(key ?? name ?? ""),
+      value:
+        typeof value === "string"
+          ? encoder.encode(checkWellFormed(value))
+          : fromBase64(valueBase64),
+    };
   });
 }
 

@@ -15,7 +15,7 @@ const formatSchema = Type.Union(
   [Type.Literal("auto"), Type.Literal("text"), Type.Literal("base64"), Type.Literal("schema")],
   {
     description:
-      "Use auto (default) to embed JSON as JSON, text for a string, base64 for raw bytes, or schema to decode with the schema registry where possible.",
+      "Use auto (default) to embed a JSON value, or a key that is a JSON object or array. Use text for a string, base64 for raw bytes, or schema to decode with the schema registry where possible.",
   },
 );
 export const formatQuery = strictObject({
