@@ -46,6 +46,7 @@ test("server: without any configuration a node has its defaults", () => {
     grpc_addr: null,
     registry_addr: null,
     http2: null,
+    cors_origins: [],
     coordinator_only: false,
     peer_addr: null,
     advertised_peer_host: null,
@@ -503,6 +504,15 @@ test("server: every spelling of the copyset strategy is accepted", () => {
   expect(strategyOf(table)).toBe("per_record_hybrid");
   expect(() => strategyOf('[replication.copyset_strategy]\ntype = "PerNode"')).toThrow("must be");
   expect(() => strategyOf(`${table}sed = 7`)).toThrow("a table with type, seed");
+});
+
+test("server: cors_origins accepts only what a browser sends as its origin", () => {
+  const originsOf = (text: string) =>
+    load({ set: [`server.cors_origins=${text}`] }).config.server.cors_origins;
+  const origins = ["http://localhost:5173", "https://app.example.com"];
+  expect(originsOf(origins.join())).toEqual(origins);
+  for (const text of ["*", "null", "https://*.example.com", "https://a.example/", "a.example"])
+    expect(() => originsOf(text)).toThrow("exact origins");
 });
 
 test.each([

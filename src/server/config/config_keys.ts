@@ -411,6 +411,11 @@ export const configKeys = {
         "Serve HTTP/2 as well as HTTP/1.1 on http_addr and registry_addr. By default, only on loopback, on a trusted network and on listeners in security.insecure_listeners, because HTTP/2 lets a client without a login delay other users.",
       ),
     ),
+    cors_origins: list(
+      'Origins whose web pages may call the HTTP API, such as ["https://app.example.com"]. By default, only pages that the node serves may.',
+      (text) => !text.includes("*") && URL.parse(text)?.origin === text,
+      'a list of exact origins such as ["http://localhost:5173"], in lowercase and without a wildcard, a path or a default port',
+    ),
     peer_addr: optionalAddress(
       "Address for metadata traffic between nodes. In a cluster, it defaults to bind_addr with the port plus 1000. If you set it, set it on all nodes, and list peer addresses in cluster.bootstrap_servers.",
     ),

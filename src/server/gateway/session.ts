@@ -17,6 +17,7 @@ import {
   type None,
   nodeId,
   none,
+  noTopicId,
   type Offset,
   type PartitionIndex,
   partitionIndex,
@@ -75,6 +76,10 @@ type ResourceType = GuardedType | "Subject";
 
 export const unreadResponseReason = "response not read while memory is short";
 const produceTimeoutMs = 30_000;
+const creationFailures: ReadonlyMap<number, string> = new Map([
+  [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ""],
+  [ErrorCode.TOPIC_AUTHORIZATION_FAILED, ", and creating it needs the Create ACL"],
+]);
 
 export class Session implements Endpoint, Cluster {
   readonly timeoutMs = 30_000;
@@ -312,6 +317,27 @@ export class Session implements Endpoint, Cluster {
     const topic = this.findTopic(name);
     if (topic !== undefined) return topic;
     throw problemOf(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, `topic "${name}" does not exist`);
+  }
+
+  /**
+   * For a write to a topic that `findTopic` has not found. Creates it as a Kafka producer would: if
+   * auto.create.topics.enable is set, and the caller has the Create ACL. Otherwise throws a problem.
+   */
+  async createTopicForWrite(name: string): Promise<Topic> {
+    this.authorize("Write", "Topic", name);
+    const { topics } = await this.request("Metadata", {
+      topics: [{ topicId: noTopicId, name }],
+      allowAutoTopicCreation: true,
+      includeClusterAuthorizedOperations: false,
+      includeTopicAuthorizedOperations: false,
+    });
+    const topic = this.findTopic(name);
+    if (topic !== undefined) return topic;
+    const code = topics[0]?.errorCode || ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
+    throw problemOf(
+      code,
+      `topic "${name}" does not exist${creationFailures.get(code) ?? ", and could not be created"}`,
+    );
   }
 
   /** A request for a leader or coordinator must name exactly one topic or group. */

@@ -8,7 +8,7 @@ let base: string;
 let records: string;
 
 beforeAll(async () => {
-  node = await startHttp();
+  node = await startHttp({ kafka: { "auto.create.topics.enable": false } });
   base = node.base();
   await send(`${base}/v1/topics`, "POST", { name: "t", partitions: 2 });
   records = `${base}/v1/topics/t/records`;
@@ -16,7 +16,7 @@ beforeAll(async () => {
 
 afterAll(() => node.server.dispose());
 
-test("http: an unknown topic is 404 and is not auto-created", async () => {
+test("http: without auto.create.topics.enable, an unknown topic is 404", async () => {
   const url = `${base}/v1/topics/nowhere/records`;
   for (const reply of [await send(url, "POST", { value: 1 }), await get(url)])
     expect([reply.status, slugOf(reply), reply.body.kafkaCode]).toEqual([

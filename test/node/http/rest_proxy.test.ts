@@ -9,7 +9,7 @@ let node: HttpServer;
 let base: string;
 
 beforeAll(async () => {
-  node = await startHttp();
+  node = await startHttp({ kafka: { "auto.create.topics.enable": false } });
   base = node.base();
   await send(`${base}/v1/topics`, "POST", { name: "jsontest" });
   await send(`${base}/v1/topics`, "POST", { name: "wide", partitions: 3 });

@@ -56,11 +56,11 @@ export type { RecordPlacement } from "./routes/placement.ts";
 /** Gives a typed client with Eden: `treaty<HttpApi>(url)`. */
 export type HttpApi = ReturnType<typeof createApi>;
 
-/** `admit` runs before routing and rejects a request by throwing a `Problem`. */
+/** `admit` runs before authentication. It may respond itself, or reject by throwing a `Problem`. */
 export function createApi(
   gateway: Gateway,
   monitoring: Monitoring,
-  admit: (request: Request) => void,
+  admit: (request: Request) => Response | void,
   sasl: SaslOptions | null = null,
 ) {
   const respond = (error: unknown, path: string): Response =>
@@ -69,9 +69,7 @@ export function createApi(
       : toProblem(error, gateway.log).response(path);
   // With `normalize`, Elysia would silently drop a misspelled field instead of rejecting it.
   const app = new Elysia({ normalize: false })
-    .onRequest(({ request }) => {
-      admit(request);
-    })
+    .onRequest(({ request }) => admit(request))
     .use(authentication(sasl, respond))
     // Registered before the error hook, because the REST Proxy API has its own error format.
     .use(restProxyRoutes(gateway))
@@ -132,14 +130,12 @@ export function createApi(
 /** Only the schema registry, at the root path, for `server.registry_addr`. */
 export function createRegistryApi(
   gateway: Gateway,
-  admit: (request: Request) => void,
+  admit: (request: Request) => Response | void,
   sasl: SaslOptions | null,
 ) {
   const respond = (error: unknown): Response => registryErrorResponse(error, gateway.log);
   const app = new Elysia({ normalize: false })
-    .onRequest(({ request }) => {
-      admit(request);
-    })
+    .onRequest(({ request }) => admit(request))
     .use(authentication(sasl, respond, () => false))
     .onError(({ error }) => respond(error))
     .use(registryRoutes(gateway, ""));

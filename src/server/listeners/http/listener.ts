@@ -7,7 +7,7 @@ import type { Gateway } from "../../gateway/gateway.ts";
 import { shuttingDown } from "../../gateway/problems.ts";
 import { createApi, createRegistryApi } from "./api.ts";
 import { listen, type Server } from "./listen.ts";
-import { OriginCheck } from "./origin_check.ts";
+import { addCors, OriginCheck } from "./origin_check.ts";
 import type { Monitoring } from "./routes/monitoring.ts";
 import type { SaslOptions } from "../../access/auth/sasl_session.ts";
 
@@ -16,6 +16,8 @@ export interface HttpListenerOptions {
   readonly port: number;
   /** Host names accepted besides `localhost` and IP addresses. Null accepts any name. */
   readonly allowedHosts: readonly string[] | null;
+  /** server.cors_origins */
+  readonly corsOrigins: readonly string[];
   readonly http2: boolean;
   readonly isRegistry: boolean;
   readonly gateway: Gateway;
@@ -47,16 +49,19 @@ export class HttpListener {
   }
 
   #listen(port: number, tls: ServerTls | null): Server {
-    const { gateway, monitoring, hostname, http2, allowedHosts } = this.#options;
-    const origins = new OriginCheck(allowedHosts);
-    const admit = (request: Request): void => {
-      if (this.#isDraining) throw shuttingDown();
-      origins.check(request);
+    const { gateway, monitoring, hostname, http2, allowedHosts, corsOrigins } = this.#options;
+    const origins = new OriginCheck(allowedHosts, corsOrigins);
+    const admit = (request: Request): Response | undefined => {
+      // A browser would hide the 503 of a request whose preflight has failed.
+      const preflight = origins.check(request);
+      if (preflight === undefined && this.#isDraining) throw shuttingDown();
+      return preflight;
     };
     const { isRegistry, sasl } = this.#options;
     const app = isRegistry
       ? createRegistryApi(gateway, admit, sasl)
       : createApi(gateway, monitoring, admit, sasl);
+    if (corsOrigins.length > 0) addCors(app, origins);
     const server = listen(app, {
       hostname,
       port,

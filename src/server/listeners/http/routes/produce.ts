@@ -28,6 +28,7 @@ import { partitionOf, type Session } from "../../../gateway/session.ts";
 import { schemaHeaders } from "../../../../contracts/log/schema_frame.ts";
 import { encodeFramed } from "../../../registry/serde.ts";
 import { batchHeaderBytes, batchProducerId } from "../../../../wire/batch.ts";
+import { bufferedBytesOf } from "../authentication.ts";
 import { withBody } from "../body.ts";
 import { Coalescer } from "../ingest/coalescer.ts";
 import { produceNdjson } from "../ingest/ndjson.ts";
@@ -158,13 +159,25 @@ function withRawBody<T>(
   return withBody(session, request, topic.maxMessageBytes, use, explain);
 }
 
+/** For a write to a topic that does not exist. Bun reads the body meanwhile, so this charges it. */
+export async function createTopic(
+  session: Session,
+  request: Request,
+  name: string,
+): Promise<Topic> {
+  const bufferedBytes = bufferedBytesOf(request);
+  await session.admit(request, bufferedBytes, bufferedBytes);
+  return session.createTopicForWrite(name);
+}
+
 export function produceRoutes(gateway: Gateway) {
   const coalescer = new Coalescer();
   return routeGroup(gateway, { tags: ["Records"] }).post(
     "/v1/topics/:topic/records",
     async ({ session, request, params, query, disableTimeout }) => {
       const mediaType = requireContentType(request, mediaTypes);
-      const topic = session.topic(params.topic);
+      const topic =
+        session.findTopic(params.topic) ?? (await createTopic(session, request, params.topic));
       const acks = kafkaAcks[query.acks ?? "all"];
       const produce = { session, request, topic, query, mediaType, acks };
       const hasSubject = (query.keySubject ?? query.valueSubject) !== undefined;
@@ -199,12 +212,12 @@ export function produceRoutes(gateway: Gateway) {
         operationId: "produce",
         summary: "Produce records",
         description:
-          "An NDJSON upload is acknowledged line by line if the client accepts application/x-ndjson. MessagePack has the same fields as JSON, with keys and values as bytes. For a raw value, each X-Record-Header-NAME header becomes a record header. Any body can be compressed with Content-Encoding gzip or deflate.",
+          "Appends one record, or a list of `records`, and returns their offsets. Records with the same key go to the same partition. A topic that does not exist is created if auto.create.topics.enable is set.\n\nAn NDJSON upload is acknowledged line by line if the client accepts application/x-ndjson. MessagePack has the same fields as JSON, with keys and values as bytes. For a raw value, each X-Record-Header-NAME header becomes a record header. Any body can be compressed with Content-Encoding gzip or deflate.",
         requestBody: {
           required: true,
           content: {
             ...Object.fromEntries(mediaTypes.map((type) => [type, { schema: { type: "string" } }])),
-            [json]: { schema: jsonBody, example: { key: "user-1", value: { amount: 12.5 } } },
+            [json]: { schema: jsonBody },
           },
         },
       },

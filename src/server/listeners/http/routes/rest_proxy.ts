@@ -24,6 +24,7 @@ import { respond } from "../responses.ts";
 import { routeGroup } from "../route_group.ts";
 import { nullable, partitionSchema, strictObject } from "../schemas.ts";
 import { describeCluster } from "./cluster.ts";
+import { createTopic } from "./produce.ts";
 import { fetchPage } from "./consume.ts";
 import { describeConfigs, fetchMetadata } from "./topics.ts";
 
@@ -118,9 +119,9 @@ function parseRecords(body: Uint8Array, mediaType: string, timestamp: number, pa
   });
 }
 
-function produce(session: Session, request: Request, name: string, partition?: number) {
+async function produce(session: Session, request: Request, name: string, partition?: number) {
   const mediaType = requireContentType(request, [binary, json]);
-  const topic = session.topic(name);
+  const topic = session.findTopic(name) ?? (await createTopic(session, request, name));
   return withBody(session, request, jsonBytesMax, async (body) => {
     const records = parseRecords(body, mediaType, session.gateway.wallMs(), partition);
     const results = await sendRecords(new RecordBatcher(session, topic, -1), records);

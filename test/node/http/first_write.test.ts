@@ -1,0 +1,91 @@
+// A write to a topic that does not exist, and calls from a web page on another origin.
+
+import { afterAll, expect, test } from "bun:test";
+import { admin, basic, createUser, saslSettings } from "../../harness/servers/secured.ts";
+import { get, jsonType, linesType, send, slugOf, startHttp } from "./http.ts";
+
+const origin = "http://localhost:5173";
+const node = await startHttp({ node: { ...saslSettings, "server.cors_origins": origin } });
+afterAll(() => node.server.dispose());
+const base = node.base();
+const asAdmin = { ...jsonType, ...basic(admin) };
+
+/** Each returns the status of a write through one route. */
+const writers: Record<string, (topic: string, login: object) => Promise<{ status: number }>> = {
+  json: (topic, login) =>
+    send(`${base}/v1/topics/${topic}/records`, "POST", { value: 1 }, { ...login, ...jsonType }),
+  ndjson: (topic, login) =>
+    send(`${base}/v1/topics/${topic}/records`, "POST", { value: 1 }, { ...login, ...linesType }),
+  proxy: (topic, login) =>
+    send(
+      `${base}/topics/${topic}`,
+      "POST",
+      { records: [{ value: 1 }] },
+      { ...login, "content-type": "application/vnd.kafka.json.v2+json" },
+    ),
+  rpc: (topic, login) =>
+    send(
+      `${base}/pyralog.v1.PyralogService/Produce`,
+      "POST",
+      { topic, records: [{}] },
+      { ...login, ...jsonType },
+    ),
+};
+const read = (topic: string) => get(`${base}/v1/topics/${topic}/records`, asAdmin);
+
+test.each(Object.entries(writers))(
+  "http: a first write needs Write and Create (%s)",
+  async (name, write) => {
+    const login = basic(await createUser(node.server, name));
+    const allow = (operation: string, resourceName: string) => {
+      const acls = [{ principal: `User:${name}`, operation, resourceType: "Topic", resourceName }];
+      return send(`${base}/v1/acls`, "POST", { acls }, asAdmin);
+    };
+    await allow("Write", name);
+    await allow("Create", `${name}-2`);
+    await allow("Describe", `${name}-2`);
+    for (const topic of [name, `${name}-2`])
+      expect([(await write(topic, login)).status, (await read(topic)).status]).toEqual([403, 404]);
+    await allow("Create", name);
+    const results = await Promise.all([1, 2, 3].map(() => write(name, login)));
+    expect(results.map(({ status }) => status)).toEqual([200, 200, 200]);
+    expect((await read(name)).body.records).toHaveLength(3);
+  },
+);
+
+test("http: a listed origin passes its preflight without a login, and can read every response", async () => {
+  const url = `${base}/v1/topics/web/records`;
+  const preflight = {
+    "access-control-request-method": "POST",
+    "access-control-request-headers": "authorization",
+  };
+  const allowed = await send(url, "OPTIONS", undefined, { ...preflight, origin });
+  expect([allowed.status, allowed.headers.get("access-control-allow-headers")]).toEqual([
+    204,
+    "authorization",
+  ]);
+  const headers = { ...asAdmin, origin };
+  const responses = [
+    allowed,
+    await get(url, { origin }),
+    await send(url, "POST", { value: "x".repeat(100_000) }, headers),
+    await get(url, headers),
+    await fetch(url, { headers: { ...headers, accept: "text/event-stream" } }),
+    await get(`${base}/nowhere`, headers),
+  ];
+  expect(responses.map(({ status }) => status)).toEqual([204, 401, 200, 200, 200, 404]);
+  for (const each of responses) {
+    expect(each.headers.get("access-control-allow-origin")).toBe(origin);
+    expect(each.headers.get("vary")).toContain("origin");
+  }
+  expect(responses[3]?.headers.get("access-control-expose-headers")).toContain("pyralog-next");
+
+  for (const other of [`${origin}0`, "https://localhost:5173", "null"]) {
+    const result = await send(url, "OPTIONS", undefined, { ...preflight, origin: other });
+    expect([slugOf(result), result.headers.has("access-control-allow-origin")]).toEqual([
+      "cross-origin",
+      false,
+    ]);
+  }
+  expect(slugOf(await get(url, { ...headers, host: "evil.example" }))).toBe("cross-origin");
+});
