@@ -492,8 +492,8 @@ export const rpcFieldsMax = 120_000;
 export const rpcTopicsMax = 20_000;
 /** A client's side of a mutual TLS handshake. Crafted certificates of this size take about 0.1 s to verify. */
 export const tlsHandshakeBytesMax = 16 * 1024;
-/** Concurrent calls per gRPC connection. */
-export const grpcCallsMax = 100;
+/** Concurrent calls per gRPC connection. A consumer may open a stream for each of 1,000 partitions. */
+export const grpcCallsMax = 2000;
 assert(jsonBytesMax < batchBytesMax, "the record of a JSON body fits in a batch");
 
 /** Consecutive missed heartbeats after which a node is fenced. */

@@ -150,6 +150,7 @@ export class Listeners {
       const http = new HttpListener({
         ...options,
         allowedHosts: this.#allowedHostsOf(listener),
+        corsOrigins: this.#config.server.cors_origins,
         http2: this.#hasHttp2(listener),
         monitoring,
         isRegistry: listener.name === "registry",
@@ -159,7 +160,10 @@ export class Listeners {
     });
     await this.#bindAll("grpc", async (listener) => {
       const { GrpcListener } = await import("./rpc/grpc_listener.ts");
-      const grpc = await GrpcListener.listen(optionsOf(listener));
+      const grpc = await GrpcListener.listen({
+        ...optionsOf(listener),
+        isReady: () => monitoring.notReadyReasons().length === 0,
+      });
       this.#grpc.push(grpc);
       return grpc;
     });

@@ -96,6 +96,7 @@ test("certificates: a gRPC connection ends when its certificate expires", async 
     countRejection: (reason) => void rejections.push(reason),
   };
   const listener = await GrpcListener.listen({
+    isReady: () => true,
     hostname: "127.0.0.1",
     port: 0,
     gateway: gateway as Gateway,

@@ -141,8 +141,8 @@ const largeFetch = once(() => {
       .int32(50 * megabyte);
   return kafka(1, 4, body);
 });
-/** ConsumeRequest { topic: "t-reads" } in protobuf. */
-const consumeMessage = envelope("\n\x07t-reads");
+/** ConsumeRequest { topic: "t-reads", until_end: true } in protobuf. Its first response has records. */
+const consumeMessage = envelope("\n\x07t-reads\x28\x01");
 const tooManyTopics = once(() => {
   const body = new BodyWriter().int32(499_000);
   return kafka(19, 2, body.raw(zeros.subarray(0, 16 * 499_000 + 5)));

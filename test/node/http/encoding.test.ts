@@ -112,7 +112,7 @@ test("http: an unsupported or stacked encoding is rejected with Accept-Encoding"
   }
   // The Connect protocol defines its own error for this.
   const call = gzipSync('{"topic":"unsupported","records":[{}]}');
-  expect((await post("/pyralog.v1.PyralogService/Produce", json, "gzip", call)).body.code).toBe(
+  expect((await post("/pyralog.v1.PyralogService/Produce", json, "br", call)).body.code).toBe(
     "unimplemented",
   );
   expect(await values(records)).toEqual([]);

@@ -40,6 +40,7 @@ def main(address, topic, ca=None):
 
     # A record produced later must reach the waiting stream.
     stream = client.Consume(pb.ConsumeRequest(topic=topic, partition=0), timeout=60)
+    report("position", next(stream).next)
     first = next(stream)
     report("read", [[r.offset, r.value.decode(), r.HasField("value")] for r in first.records])
     report("header", first.records[3].headers[0].value.hex())

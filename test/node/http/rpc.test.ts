@@ -20,7 +20,10 @@ const folder = scratchDir("rpc");
 let node: HttpServer;
 
 beforeAll(async () => {
-  node = await startHttp({ node: { "server.grpc_addr": "127.0.0.1:0" } });
+  node = await startHttp({
+    node: { "server.grpc_addr": "127.0.0.1:0" },
+    kafka: { "auto.create.topics.enable": false },
+  });
   for (const name of ["grpc", "connect", "grpc-web"])
     await send(`${node.base()}/v1/topics`, "POST", { name, partitions: 2 });
 });
@@ -62,6 +65,7 @@ test("[long] http: grpcio produces, streams records and receives error statuses"
   expect(await runGrpcClient(grpcAddress(node))).toEqual({
     partitions: [1, 1],
     offsets: [0, 1, 2, 3],
+    position: "0:0",
     read: [
       [0, "v0", true],
       [1, "v1", true],
@@ -105,6 +109,7 @@ for (const [topic, transport] of Object.entries(transports)) {
   test(`http: the HTTP port serves ${topic}`, async () => {
     const client = createClient(PyralogService, transport(node.base()));
     const stream = client.consume({ topic })[Symbol.asyncIterator]();
+    expect((await stream.next()).value).toMatchObject({ records: [], next: "0:0,1:0" });
     const first = stream.next();
     const { stored } = await client.produce({
       topic,

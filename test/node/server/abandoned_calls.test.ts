@@ -18,6 +18,7 @@ import { recordOf, startGateway } from "./in_process_gateway.ts";
 
 const { requests, gateway, handle, post } = await startGateway();
 const grpc = await GrpcListener.listen({
+  isReady: () => true,
   hostname: "127.0.0.1",
   port: 0,
   gateway,

@@ -17,6 +17,7 @@ test("rpc: a new connection logs in during a busy turn, and its frames leave the
     identity: expiringIdentity(`User:${user}`, "Basic", Infinity),
   });
   const grpc = await GrpcListener.listen({
+    isReady: () => true,
     hostname: "127.0.0.1",
     port: 0,
     gateway,

@@ -70,7 +70,9 @@ async function readUntilIdle(response: Response) {
 test("rpc: an unread message stays charged after the deadline, which then ends the stream", async () => {
   using timers = spyOn(globalThis, "setTimeout");
   const headers = { "connect-timeout-ms": "3600000" };
-  const response = await call("Consume", "connect+json", consume, headers);
+  // With untilEnd, the first message has records.
+  const request = envelopeOf('{"topic":"large","untilEnd":true}');
+  const response = await call("Consume", "connect+json", request, headers);
   const charged = responses.used;
   // A real deadline could pass before the first page is rendered.
   const [expire] = timers.mock.calls.find(([, ms]) => ms === 3_600_000) ?? [];
@@ -102,7 +104,7 @@ test.each([
 
 test("memory: a gRPC stream that is idle does not keep its last page", async () => {
   const options = { hostname: "127.0.0.1", port: 0, idleMsMax: 60_000, tls: null, sasl: null };
-  const listener = await GrpcListener.listen({ ...options, gateway });
+  const listener = await GrpcListener.listen({ ...options, gateway, isReady: () => true });
   const session = connect(`http://${listener.address}`);
   const headers = {
     ":method": "POST",

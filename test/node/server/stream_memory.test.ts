@@ -29,7 +29,10 @@ test("rpc: a stream is charged for its message in place of the page", async () =
     writer,
     () => {},
   );
-  await response?.body?.getReader().read();
+  const reader = response?.body?.getReader();
+  // The first message has only the position.
+  await reader?.read();
+  await reader?.read();
   const copies = chargedCopies();
   cancel.abort();
   expect(copies).toBe(1);

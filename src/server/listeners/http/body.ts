@@ -30,7 +30,7 @@ const decoding = createSemaphore(4 * chunkSize);
 const stepBytesMin = 2048;
 
 /** Null for an unencoded body. Throws a 415 problem for an unknown coding or several stacked ones. */
-function codingOf(request: Request): Coding | null {
+function codingOf(request: Pick<Request, "headers">): Coding | null {
   const header = request.headers.get("content-encoding") ?? "";
   const names = header
     .toLowerCase()
@@ -64,7 +64,7 @@ export class BodyReader {
   #receivedBytes = 0;
   #isClosed = false;
 
-  constructor(owner: string, request: Request) {
+  constructor(owner: string, request: Pick<Request, "headers" | "body">) {
     this.#owner = owner;
     this.#coding = codingOf(request);
     this.#source = request.body?.getReader();

@@ -50,7 +50,8 @@ test("frame relay: the rest of a read is dropped once the session has ended", ()
 
 test("frame relay: too many calls in one read close the connection", () => {
   const { receive, state, relay } = start();
-  const burst = Buffer.alloc(headerFramesPerReadMax * headers.length, headers);
+  const complete = Buffer.from(headers).fill(4, 4, 5); // END_HEADERS
+  const burst = Buffer.alloc(headerFramesPerReadMax * headers.length, complete);
   for (const bytes of [preface, burst, burst]) receive(bytes);
   expect([state.isFlooded, relay.destroyed]).toEqual([false, false]);
   receive(Buffer.concat([burst, headers]));

@@ -18,9 +18,9 @@ const endHeadersFlag = 4;
 /** Measured with unfinished header blocks of 64 KB. */
 const memoryPerBlockByte = 2;
 /** A client cannot start more than `grpcCallsMax` calls before it reads a response or cancels one. */
-export const headerFramesPerReadMax = 4 * grpcCallsMax;
-/** No method takes a stream of messages, so a call has few frames. A read has room for 50,000. */
-export const framesPerReadMax = 20 * grpcCallsMax;
+export const headerFramesPerReadMax = 2 * grpcCallsMax;
+/** A call has few frames, including its window updates. A read has room for 50,000. */
+export const framesPerReadMax = 8 * grpcCallsMax;
 /** A piece ends after a frame with headers, or after this many frames. */
 const framesPerPieceMax = 32;
 /** Memory of a waiting read or write besides its bytes. */

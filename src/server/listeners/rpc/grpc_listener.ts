@@ -15,6 +15,7 @@ import {
   type TLSSocket,
 } from "node:tls";
 import { Code, ConnectError } from "@connectrpc/connect";
+import type { UniversalHandler, UniversalServerRequest } from "@connectrpc/connect/protocol";
 import {
   universalRequestFromNodeRequest,
   universalResponseToNodeResponse,
@@ -28,10 +29,11 @@ import { Session, unreadResponseReason } from "../../gateway/session.ts";
 import { Rpc } from "./rpc.ts";
 import type { SaslOptions } from "../../access/auth/sasl_session.ts";
 import { anonymousIdentity } from "../../access/auth/identity.ts";
-import { Problem } from "../../gateway/problems.ts";
+import { loginEnded, Problem, shuttingDown } from "../../gateway/problems.ts";
 import { authenticate } from "../../gateway/login.ts";
 import { errorOf } from "./errors.ts";
 import { FrameRelay, type RelayHost } from "./frame_relay.ts";
+import { healthCheckPath, standardHandlers } from "./standard_services.ts";
 
 export interface GrpcListenerOptions {
   readonly hostname: string;
@@ -43,6 +45,8 @@ export interface GrpcListenerOptions {
   readonly tls: ServerTls | null;
   /** Null if clients need no credentials. */
   readonly sasl: SaslOptions | null;
+  /** What /readyz reports. */
+  readonly isReady: () => boolean;
 }
 
 /** Estimated memory of a call in node:http2 and Connect, without its headers. */
@@ -67,6 +71,7 @@ export class GrpcListener {
   readonly #server: Server | TlsServer;
   readonly #gateway: Gateway;
   readonly #rpc: Rpc;
+  readonly #standard: ReadonlyMap<string, UniversalHandler>;
   readonly #sasl: SaslOptions | null;
   readonly #sessions = new Set<ServerHttp2Session>();
   /** When the client certificate of each connection that has one expires, in Unix ms. */
@@ -76,11 +81,12 @@ export class GrpcListener {
   /** Of all connections, in this turn of the event loop. */
   #piecesInTurn = 0;
 
-  private constructor({ hostname, gateway, idleMsMax, tls, sasl }: GrpcListenerOptions) {
+  private constructor({ hostname, gateway, idleMsMax, tls, sasl, isReady }: GrpcListenerOptions) {
     this.#sasl = sasl;
     this.#hostname = hostname;
     this.#gateway = gateway;
     this.#rpc = new Rpc(true);
+    this.#standard = standardHandlers(isReady);
     const settings = { maxConcurrentStreams: grpcCallsMax };
     const handler = (request: Http2ServerRequest, response: Http2ServerResponse): void => {
       void this.#handle(request, response);
@@ -226,6 +232,12 @@ export class GrpcListener {
       if (socket?.isClosed === true) return void response.stream.destroy();
       const headerChars = request.rawHeaders.reduce((sum, text) => sum + text.length, 0);
       const callBytes = callOverheadBytes + headerCopies * headerChars;
+      const standard = this.#standard.get(request.url);
+      // The client enforces its deadline. Connect's timer would outlive a call that is reset.
+      if (standard !== undefined) call.header.delete("grpc-timeout");
+      const isProbe = request.url === healthCheckPath && !call.header.has("authorization");
+      if (standard !== undefined && isProbe && this.#sasl !== null)
+        return await this.#serveProbe(standard, call, response, address, callBytes);
       const identity =
         this.#sasl === null
           ? anonymousIdentity
@@ -266,7 +278,9 @@ export class GrpcListener {
       }
       await this.#gateway.nextSlice(session.owner);
       if (response.stream.destroyed) return;
-      result = this.#rpc.call(call, { session, disableTimeout() {} });
+      result =
+        standard?.({ ...call, signal: watchCall(session, call.signal, response) }) ??
+        this.#rpc.call(call, { session, disableTimeout() {} });
       if (result === null) {
         response.writeHead(404);
         response.end();
@@ -296,6 +310,44 @@ export class GrpcListener {
       this.#gateway.log.error("grpc-bug", { path: request.url, stack: stackOf(error) });
     }
   }
+
+  /** A health check without a login is charged to its address, and is not decompressed. */
+  async #serveProbe(
+    handler: UniversalHandler,
+    call: UniversalServerRequest,
+    response: Http2ServerResponse,
+    address: string,
+    callBytes: number,
+  ): Promise<void> {
+    const memory = this.#gateway.budgets.logins.claim(unmapAddress(address), () =>
+      response.stream.destroy(),
+    );
+    response.once("close", () => memory.resize(0));
+    memory.resize(callBytes);
+    call.header.delete("grpc-encoding");
+    if (!response.stream.destroyed)
+      await universalResponseToNodeResponse(await handler(call), response);
+  }
+}
+
+/** A stream of a standard service has no end of its own. The signal fires when it must end. */
+function watchCall(
+  session: Session,
+  client: AbortSignal,
+  response: Http2ServerResponse,
+): AbortSignal {
+  const { gateway, owner, identity } = session;
+  const ended = new AbortController();
+  const stream = {
+    lastActive: null,
+    end: () => ended.abort(errorOf(shuttingDown())),
+    checkLogin: () => identity.isValid() || ended.abort(errorOf(loginEnded())),
+  };
+  // The call has been charged, and needs no more.
+  gateway.addStream(owner, stream, 0);
+  session.park();
+  response.once("close", () => gateway.removeStream(stream));
+  return AbortSignal.any([client, ended.signal]);
 }
 
 type RelayMethods = Pick<FrameRelay, "addOutput" | "onLogin">;

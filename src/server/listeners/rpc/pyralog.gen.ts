@@ -225,7 +225,8 @@ export const ConsumeRequestSchema: GenMessage<ConsumeRequest> = /*@__PURE__*/
  */
 export type ConsumeResponse = Message<"pyralog.v1.ConsumeResponse"> & {
   /**
-   * Empty in the keep-alive responses that are sent while there are no new records.
+   * Empty in the first response, which has the start position unless `until_end` is set, and in
+   * the keep-alive responses that are sent while there are no new records.
    *
    * @generated from field: repeated pyralog.v1.StoredRecord records = 1;
    */

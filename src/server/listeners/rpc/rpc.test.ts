@@ -1,8 +1,14 @@
 import { expect, test } from "bun:test";
+import type { DescMessage } from "@bufbuild/protobuf";
 import { encodeEnvelope } from "@connectrpc/connect/protocol";
 import { rpcElementsMax, rpcFieldsMax, rpcTopicsMax } from "../../../limits/limits.ts";
 import { GetMetadataRequestSchema, ProduceRequestSchema } from "./pyralog.gen.ts";
-import { decodeBody } from "./rpc.ts";
+import { decodeMessage, formatOf, messageOf } from "./rpc.ts";
+
+function decodeBody(body: Uint8Array, contentType: string, type: DescMessage): void {
+  const { isEnveloped, isJson } = formatOf(contentType);
+  decodeMessage(messageOf(new Uint8Array(body), isEnveloped), isJson, type);
+}
 
 const repeat = (count: number, ...bytes: number[]) =>
   Buffer.alloc(count * bytes.length, Buffer.from(bytes));

@@ -23,6 +23,7 @@ import {
 } from "@connectrpc/connect/protocol";
 import { parseTimeout as parseConnectTimeout } from "@connectrpc/connect/protocol-connect";
 import { parseTimeout as parseGrpcTimeout } from "@connectrpc/connect/protocol-grpc";
+import { compressionGzip } from "@connectrpc/connect-node";
 import { concatBytes, noBytes, viewOf } from "../../../base/arrays.ts";
 import {
   jsonDepthMax,
@@ -30,12 +31,14 @@ import {
   rpcElementsMax,
   rpcFieldsMax,
   rpcTopicsMax,
+  smallRequestBytesMax,
   streamBytes,
 } from "../../../limits/limits.ts";
 import { bufferedBytesMax, receiveBody } from "../../gateway/bodies.ts";
 import type { Session } from "../../gateway/session.ts";
 import { abbreviate } from "../../../text/abbreviate.ts";
 import { countJsonValues, JsonScanner } from "../../../text/json_scanner.ts";
+import { BodyReader } from "../http/body.ts";
 import { errorOf } from "./errors.ts";
 import { ConsumeRequestSchema, ProduceRequestSchema, PyralogService } from "./pyralog.gen.ts";
 import { clientKey, type RpcCall, type RpcClient, service } from "./service.ts";
@@ -47,13 +50,22 @@ const timeoutParsers = [
 const timerMsMax = 2 ** 31 - 1;
 const decoder = new TextDecoder();
 const emptyJson = Buffer.from("{}");
+/** Connect negotiates the encoding, but the message that it sees is not compressed. */
+const compression = {
+  acceptCompression: [
+    { ...compressionGzip, decompress: async (bytes: Uint8Array) => new Uint8Array(bytes) },
+  ],
+  compressMinBytes: Number.POSITIVE_INFINITY,
+};
+/** The state of zlib and its output chunk. */
+const decoderBytes = 128 * 1024;
 
 export class Rpc {
   readonly #handlers: ReadonlyMap<string, UniversalHandler>;
 
   /** Enable `grpc` only on a server that can send trailers. */
   constructor(grpc: boolean) {
-    const router = createConnectRouter({ grpc }).service(PyralogService, service);
+    const router = createConnectRouter({ grpc, ...compression }).service(PyralogService, service);
     this.#handlers = new Map(router.handlers.map((handler) => [handler.requestPath, handler]));
   }
 
@@ -114,8 +126,7 @@ export class Rpc {
     const { session } = call;
     // A stream keeps its request, and only the estimate of a stream is charged for that long.
     const bytesMax = type === ConsumeRequestSchema ? streamBytes : rpcBytesMax;
-    const contentType = header.get("content-type") ?? "";
-    const { isEnveloped, isJson } = formatOf(contentType);
+    const { isEnveloped, isJson } = formatOf(header.get("content-type") ?? "");
     const chunks = body[Symbol.asyncIterator]();
     try {
       // Only the envelope tells the size of a gRPC message.
@@ -143,7 +154,12 @@ export class Rpc {
         throw new ConnectError("the body does not match its Content-Length.", Code.InvalidArgument);
       // Connect reports the missing message as UNIMPLEMENTED, which gRPC requires.
       if (isEnveloped && bytes.length === 0) return;
-      call.request = decodeBody(bytes, contentType, type);
+      const isCompressed = isEnveloped
+        ? (viewOf(bytes).getUint8(0) & compressedFlag) !== 0
+        : header.get("content-encoding") === "gzip";
+      const message = messageOf(bytes, isEnveloped);
+      const plain = isCompressed ? await decompress(call, message, bytesMax) : message;
+      call.request = decodeMessage(plain, isJson, type);
       const empty = isJson ? emptyJson : noBytes;
       // Connect checks the envelope's flags.
       yield isEnveloped ? encodeEnvelope(viewOf(bytes).getUint8(0), empty) : empty;
@@ -207,20 +223,54 @@ function limitExceeded(limit: string): ConnectError {
 
 /** The flags and length that precede a message, except in a unary Connect call. */
 const envelopeBytes = 5;
+const compressedFlag = 1;
 
-function formatOf(contentType: string) {
+export function formatOf(contentType: string) {
   return {
     isEnveloped: /^application\/(grpc|connect)/i.test(contentType),
     isJson: /json/i.test(contentType),
   };
 }
 
-/** Throws a ConnectError if the body is malformed, or would take too much time or memory. */
-export function decodeBody(body: Uint8Array, contentType: string, type: DescMessage): Message {
-  const { isEnveloped, isJson } = formatOf(contentType);
-  const message = isEnveloped ? body.subarray(envelopeBytes) : body;
-  if (isEnveloped && (body.length < envelopeBytes || viewOf(body).getUint32(1) !== message.length))
-    throw new ConnectError("the body must be exactly one message.", Code.InvalidArgument);
+export function messageOf(
+  body: Uint8Array<ArrayBuffer>,
+  isEnveloped: boolean,
+): Uint8Array<ArrayBuffer> {
+  if (!isEnveloped) return body;
+  if (body.length >= envelopeBytes && viewOf(body).getUint32(1) === body.length - envelopeBytes)
+    return body.subarray(envelopeBytes);
+  throw new ConnectError("the body must be exactly one message.", Code.InvalidArgument);
+}
+
+/**
+ * A gzip stream ends with the size of its content (RFC 1952, 2.3.1). The call waits for that much
+ * memory, and decompression stops at that size.
+ */
+async function decompress(
+  call: RpcCall,
+  message: Uint8Array<ArrayBuffer>,
+  bytesMax: number,
+): Promise<Uint8Array> {
+  if (message.length === 0) return message;
+  const { session } = call;
+  const size = message.length < 4 ? 0 : viewOf(message).getUint32(message.length - 4, true);
+  if (size > bytesMax) throw limitExceeded(`${bytesMax} bytes after decompression`);
+  const bodyBytes = Math.max(size, message.length);
+  const headers = new Headers({ "content-encoding": "gzip" });
+  session.headBytes += decoderBytes;
+  await session.admit(call, bodyBytes, message.length);
+  const reader = new BodyReader(session.owner, { headers, body: new Blob([message]).stream() });
+  const explain = () => "the message is larger than its gzip trailer says. Send one gzip member.";
+  const plain = await reader.readAll(size, explain).finally(() => reader.close());
+  session.headBytes -= decoderBytes;
+  // A stream must not stay charged for the decoder.
+  if (bodyBytes <= smallRequestBytesMax) await session.admit(call, bodyBytes, bodyBytes);
+  await session.gateway.sliceFor(session.owner, size);
+  return new Uint8Array(plain);
+}
+
+/** Throws a ConnectError if the message is malformed, or would take too much time or memory. */
+export function decodeMessage(message: Uint8Array, isJson: boolean, type: DescMessage): Message {
   try {
     checkLimits(message, isJson, type);
     // As in the HTTP API, a misspelled field is an error.

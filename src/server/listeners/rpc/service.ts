@@ -23,6 +23,7 @@ import type { NewRecord } from "../../../wire/records.ts";
 import type { Session } from "../../gateway/session.ts";
 import { conditionsOf } from "../../gateway/conditions.ts";
 import { Poll, formatPositions } from "../../gateway/poll.ts";
+import { Page } from "../../gateway/page.ts";
 import { positionsFrom } from "../../gateway/positions.ts";
 import { Problem, problemOf } from "../../gateway/problems.ts";
 import {
@@ -129,7 +130,8 @@ async function produce(
   request: ProduceRequest,
   context: HandlerContext,
 ): Promise<ProduceResponse> {
-  const topic = session.topic(request.topic);
+  const topic =
+    session.findTopic(request.topic) ?? (await session.createTopicForWrite(request.topic));
   // With acks=none, the result of the append is not reported.
   session.authorize("Write", "Topic", topic.name);
   session.throttle.admit("producer_byte_rate");
@@ -231,11 +233,16 @@ async function* consume(
   const isJson = /json/i.test(context.requestHeader.get("content-type") ?? "");
   let next = "";
   let remaining = request.limit === 0n ? Number.POSITIVE_INFINITY : Number(request.limit);
+  let isFirst = !request.untilEnd;
   // The generator's own variables would keep the last page while it waits for the next one.
   const renderNext = async (): Promise<boolean> => {
     if (partition === undefined) poll.addNewPartitions();
     const waitMs = request.untilEnd ? 0 : eventPingMs;
-    const page = await poll.next(Math.min(remaining, httpRecordsMax), waitMs);
+    // The first response has only the position, so that a client can resume before the first record.
+    const page = isFirst
+      ? new Page(topic.name)
+      : await poll.next(Math.min(remaining, httpRecordsMax), waitMs);
+    isFirst = false;
     const previous = next;
     next = formatPositions(positions);
     if (request.untilEnd && next === previous) return false;
