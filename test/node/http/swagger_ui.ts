@@ -1,11 +1,11 @@
-// Drives /docs in a browser: enters a topic, clicks Execute and reads the response. All traffic
+// Drives /docs in a browser: clicks Execute on the unedited example, and reads the response. All traffic
 // except to the node goes to an unreachable proxy.
 
 import { needTool } from "../../harness/tools/tools.ts";
 import { until } from "../../harness/until.ts";
-import { get, send, startHttp } from "./http.ts";
+import { get, startHttp } from "./http.ts";
 
-const operation = "#operations-Records-produce";
+const operation = "#operations-Getting_started-produce";
 const statusCell = `${operation} .live-responses-table tbody .response-col_status`;
 
 export interface BrowserResult {
@@ -36,10 +36,7 @@ export async function produceFromSwaggerUi(): Promise<BrowserResult> {
   const backend = { type: "chrome", path, argv } as const;
   const view = new Bun.WebView({ width: 1100, height: 1250, backend });
   try {
-    await send(`${base()}/v1/topics`, "POST", { name: "orders", partitions: 3 });
-    await view.navigate(`${base()}/docs${operation.replace("#operations-Records-", "#/Records/")}`);
-    await press(view, `${operation} [data-param-name=topic] input`);
-    await view.type("orders");
+    await view.navigate(`${base()}/docs#/Getting%20started/produce`);
     await press(view, `${operation} .execute`);
     let status = "";
     await until("the page shows the response", async () => {

@@ -26,7 +26,7 @@ const { node, host, requests, responses, connections, log, gateway, app, handle,
   await startGateway();
 
 test("http: the OpenAPI document does not depend on which routes have been used", async () => {
-  const generate = async () => JSON.parse(await generateDocument(app.routes, "1"));
+  const generate = () => generateDocument(app.routes, "1");
   const before = await generate();
   for (const route of app.routes) route.compile();
   expect(await generate()).toEqual(before);

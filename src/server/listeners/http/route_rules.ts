@@ -185,6 +185,7 @@ export const routeRules = {
   "GET /console/assets/:file": unrestricted,
   "GET /openapi.json": unrestricted,
   "GET /docs": unrestricted,
+  "GET /docs/page.json": unrestricted,
   "GET /docs/start.js": unrestricted,
   "GET /docs/ui.js": unrestricted,
   "GET /docs/ui.css": unrestricted,

@@ -4,6 +4,7 @@ import { swagger } from "@elysiajs/swagger";
 import type { TSchema } from "@sinclair/typebox";
 import { Elysia } from "elysia";
 import { MediaType } from "../media_types.ts";
+import { bodyExamples, pathExampleOf } from "./examples.ts";
 import { Models } from "./models.ts";
 
 type Content = Readonly<Record<string, { readonly schema?: TSchema }>>;
@@ -19,6 +20,38 @@ interface RouteOptions extends Partial<Record<"params" | "query" | "headers" | "
     readonly hide?: boolean;
     readonly requestBody?: { readonly content: Content };
   };
+}
+
+/** The parts of the generated document that are changed afterward. */
+export interface OpenApiDocument {
+  readonly info: object;
+  readonly paths: Record<string, Record<string, Operation>>;
+}
+
+export interface Operation {
+  readonly operationId: string;
+  readonly tags: readonly string[];
+  readonly parameters?: readonly {
+    readonly in: string;
+    readonly name: string;
+    example?: unknown;
+  }[];
+  readonly requestBody?: { readonly content: Record<string, { example?: unknown }> };
+  readonly responses: Record<string, { readonly content?: object }>;
+}
+
+function addExamples({ paths }: OpenApiDocument): void {
+  for (const [path, operations] of Object.entries(paths))
+    for (const [method, { operationId, parameters = [], requestBody }] of Object.entries(
+      operations,
+    )) {
+      const json = requestBody?.content[MediaType.json];
+      if (json !== undefined) json.example = bodyExamples[operationId];
+      // One click must not delete a topic or stop a node.
+      if (json === undefined && method !== "get" && method !== "head") continue;
+      for (const each of parameters)
+        if (each.in === "path") each.example = pathExampleOf(path, each.name);
+    }
 }
 
 function mapValues<T, R>(
@@ -54,8 +87,11 @@ function describeRoute(
   };
 }
 
-/** Returns the document as JSON. The plugin describes its own application, so it gets a copy of the routes. */
-export async function generateDocument(routes: Elysia["routes"], version: string): Promise<string> {
+/** The plugin describes its own application, so it gets a copy of the routes. */
+export async function generateDocument(
+  routes: Elysia["routes"],
+  version: string,
+): Promise<OpenApiDocument> {
   const documentation = {
     openapi: "3.1.0",
     info: {
@@ -89,5 +125,7 @@ export async function generateDocument(routes: Elysia["routes"], version: string
   }
   app.model(Object.fromEntries(models.byName));
   const response = await app.handle(new Request("http://localhost/swagger/json"));
-  return response.text();
+  const document = (await response.json()) as OpenApiDocument; // proof: the plugin writes OpenAPI
+  addExamples(document);
+  return document;
 }

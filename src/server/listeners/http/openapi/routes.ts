@@ -5,6 +5,7 @@ import bundle from "swagger-ui-dist/swagger-ui-bundle.js" with { type: "file" };
 import style from "swagger-ui-dist/swagger-ui.css" with { type: "file" };
 import { respondShared } from "../responses.ts";
 import { Problem, problemTypes } from "../../../gateway/problems.ts";
+import { arrangeForPage } from "./page.ts";
 
 const page = `<!doctype html>
 <html lang="en">
@@ -14,6 +15,7 @@ const page = `<!doctype html>
 <title>Pyralog HTTP API</title>
 <link rel="icon" href="data:,">
 <link rel="stylesheet" href="/docs/ui.css">
+<style>.swagger-ui .info .url { display: none; }</style>
 </head>
 <body>
 <div id="page"></div>
@@ -23,7 +25,8 @@ const page = `<!doctype html>
 </html>
 `;
 const startScript = `SwaggerUIBundle({
-  url: "/openapi.json",
+  url: "/docs/page.json",
+  defaultModelsExpandDepth: 0,
   dom_id: "#page",
   deepLinking: true,
   tryItOutEnabled: true,
@@ -49,14 +52,21 @@ async function asset(source: string, type: string, isFile = false): Promise<Resp
 
 /** `routes` returns all routes of the finished application. */
 export function documentationRoutes(version: string, routes: () => Elysia["routes"]) {
-  let document: Promise<Uint8Array<ArrayBuffer>> | undefined;
+  let documents: Promise<Record<"api" | "page", Uint8Array<ArrayBuffer>>> | undefined;
+  const respondWith = async (name: "api" | "page"): Promise<Response> => {
+    documents ??= import("./document.ts").then(async ({ generateDocument }) => {
+      const document = await generateDocument(routes(), version);
+      const encode = (value: object) => Buffer.from(JSON.stringify(value));
+      return { api: encode(document), page: encode(arrangeForPage(document)) };
+    });
+    return respondShared((await documents)[name], {
+      headers: { "content-type": "application/json" },
+    });
+  };
   // The swagger plugin's page loads Swagger UI from a CDN. Ours uses a copy in the executable.
   return new Elysia({ detail: { hide: true } })
-    .get("/openapi.json", async () => {
-      const { generateDocument } = await import("./document.ts");
-      document ??= generateDocument(routes(), version).then((text) => Buffer.from(text));
-      return respondShared(await document, { headers: { "content-type": "application/json" } });
-    })
+    .get("/openapi.json", async () => respondWith("api"))
+    .get("/docs/page.json", async () => respondWith("page"))
     .get("/docs", async () => asset(page, "text/html; charset=utf-8"))
     .get("/docs/start.js", async () => asset(startScript, "text/javascript"))
     .get("/docs/ui.js", async () => asset(bundle, "text/javascript", true))

@@ -100,7 +100,12 @@ export function aclRoutes(gateway: Gateway) {
         return { items: await deleteAcls(session, [query]) };
       },
       {
-        detail: { operationId: "deleteAcls", summary: "Delete the ACLs that match a filter" },
+        detail: {
+          operationId: "deleteAcls",
+          summary: "Delete the ACLs that match a filter",
+          description:
+            "Deletes every ACL that matches the query parameters. List the ACLs with the same parameters first, to see which ones match.",
+        },
         query: filter,
         response: { 200: responseSchema(aclList, "The deleted ACLs."), ...problems(409, 504) },
       },

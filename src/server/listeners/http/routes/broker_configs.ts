@@ -77,6 +77,8 @@ export function brokerConfigRoutes(gateway: Gateway) {
         detail: {
           operationId: "listClusterConfigs",
           summary: "List the broker configs that are set for all nodes",
+          description:
+            "These are Kafka's dynamic broker configs. A node uses them unless it has its own value.",
         },
       },
     )
@@ -88,6 +90,8 @@ export function brokerConfigRoutes(gateway: Gateway) {
         detail: {
           operationId: "alterClusterConfigs",
           summary: "Alter broker configs for all nodes",
+          description:
+            "Changes dynamic broker configs without a restart. A value of null removes the cluster-wide setting.",
         },
       },
     )
@@ -101,7 +105,12 @@ export function brokerConfigRoutes(gateway: Gateway) {
       {
         ...list,
         params,
-        detail: { operationId: "listNodeConfigs", summary: "List a node's broker configs" },
+        detail: {
+          operationId: "listNodeConfigs",
+          summary: "List a node's broker configs",
+          description:
+            "Returns the value that each broker config has on this node, and the source of that value.",
+        },
       },
     )
     .patch(
@@ -111,7 +120,12 @@ export function brokerConfigRoutes(gateway: Gateway) {
       {
         ...update,
         params,
-        detail: { operationId: "alterNodeConfigs", summary: "Alter broker configs for one node" },
+        detail: {
+          operationId: "alterNodeConfigs",
+          summary: "Alter broker configs for one node",
+          description:
+            "A value that is set for a node overrides the cluster-wide value. A value of null removes it.",
+        },
       },
     );
 }

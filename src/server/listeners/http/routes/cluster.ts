@@ -168,13 +168,23 @@ export function clusterRoutes(gateway: Gateway) {
         };
       },
       {
-        detail: { operationId: "describeCluster", summary: "Describe the cluster" },
+        detail: {
+          operationId: "describeCluster",
+          summary: "Describe the cluster",
+          description:
+            "Returns the cluster's ID and its controller, which is the node that manages the metadata.",
+        },
         query: noQuery,
         response: { 200: responseSchema(clusterSchema, "The cluster."), ...problems() },
       },
     )
     .get("/v1/nodes", async ({ session }) => ({ items: await describeNodes(session) }), {
-      detail: { operationId: "listNodes", summary: "List nodes" },
+      detail: {
+        operationId: "listNodes",
+        summary: "List nodes",
+        description:
+          "Returns every registered node with its address and state, including the nodes that are down.",
+      },
       query: noQuery,
       response: {
         200: responseSchema(
@@ -186,7 +196,11 @@ export function clusterRoutes(gateway: Gateway) {
     })
     .get("/v1/nodes/:node", async ({ session, params }) => describeNode(session, params.node), {
       ...nodeRoute,
-      detail: { operationId: "describeNode", summary: "Describe a node" },
+      detail: {
+        operationId: "describeNode",
+        summary: "Describe a node",
+        description: "Returns the address and state of one node.",
+      },
     })
     .post(
       "/v1/nodes/:node/drain",
@@ -217,7 +231,11 @@ export function clusterRoutes(gateway: Gateway) {
       {
         ...nodeRoute,
         query: strictObject(machineQuery),
-        detail: { operationId: "undrainNode", summary: "Allow partitions on a drained node again" },
+        detail: {
+          operationId: "undrainNode",
+          summary: "Allow partitions on a drained node again",
+          description: "Reverses a drain, so that partitions can be placed on the node again.",
+        },
       },
     )
     .delete(

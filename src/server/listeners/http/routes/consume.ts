@@ -227,7 +227,7 @@ export function consumeRoutes(gateway: Gateway) {
           operationId: "consume",
           summary: "Consume records",
           description:
-            "The Accept header selects JSON, NDJSON, MessagePack, raw values or server-sent events.",
+            "Returns a page of records, by default from the start of the topic. To continue, pass the response's `next` as `from`. Reading removes nothing.\n\nThe Accept header selects JSON, NDJSON, MessagePack, raw values or server-sent events.",
         },
         query: consumeQuery,
         headers: Type.Object({
@@ -257,6 +257,8 @@ export function consumeRoutes(gateway: Gateway) {
         detail: {
           operationId: "listOffsets",
           summary: "Resolve a position, such as a time, to offsets",
+          description:
+            "Returns the offset in each partition at which a read with the same `from` would start. It reads no records.",
         },
         query: strictObject({
           partition: Type.Optional(partitionSchema),
@@ -289,6 +291,8 @@ export function consumeRoutes(gateway: Gateway) {
         detail: {
           operationId: "getOffsetRanges",
           summary: "Get the start and end offset of each partition",
+          description:
+            "The Pyralog-Offsets header has `partition:start-end` for each partition. The end is the offset after the last readable record.",
         },
         query: strictObject({ partition: Type.Optional(partitionSchema) }),
         response: {
@@ -301,7 +305,12 @@ export function consumeRoutes(gateway: Gateway) {
       "/v1/topics/:topic/partitions/:partition/records/:offset",
       async ({ session, request, params, query }) => getRecord(session, request, params, query),
       {
-        detail: { operationId: "getRecord", summary: "Get one record" },
+        detail: {
+          operationId: "getRecord",
+          summary: "Get one record",
+          description:
+            "Returns the record with exactly this offset, or 404. Accept application/octet-stream to get only the bytes of its value.",
+        },
         params: recordParams,
         query: recordQuery,
         response: {

@@ -84,6 +84,8 @@ export function epochRoutes(gateway: Gateway) {
       detail: {
         operationId: "getPartitionPlacement",
         summary: "List a partition's leader epochs and their copysets",
+        description:
+          "A copyset is the set of nodes that store a range of offsets. A new epoch starts when the leader or the copysets change.",
       },
       transform: parseIntegers("partition"),
       params: Type.Object({ topic: Type.String(), partition: partitionSchema }),

@@ -295,14 +295,24 @@ export function groupRoutes(gateway: Gateway) {
           : page;
       },
       {
-        detail: { operationId: "listGroups", summary: "List consumer groups" },
+        detail: {
+          operationId: "listGroups",
+          summary: "List consumer groups",
+          description:
+            "A group is a set of consumers that share the records of a topic and remember their progress. Only the groups that the caller may describe are listed.",
+        },
         transform: parseIntegers("limit"),
         query: strictObject({ ...pageQuery.properties, ...groupLagQuery }),
         response: pageResponses(groupListing, "groups"),
       },
     )
     .get("/v1/groups/:group", async ({ session, params }) => describe(session, params.group), {
-      detail: { operationId: "describeGroup", summary: "Describe a group and its members" },
+      detail: {
+        operationId: "describeGroup",
+        summary: "Describe a group and its members",
+        description:
+          "Returns the group's state, and the partitions that are assigned to each member.",
+      },
       query: noQuery,
       response: { 200: responseSchema(groupDescription, "The group."), ...problems(404) },
     })
@@ -310,6 +320,8 @@ export function groupRoutes(gateway: Gateway) {
       detail: {
         operationId: "getGroupLag",
         summary: "Get a group's consumer lag, its trend and its causes",
+        description:
+          "The lag of a partition is the number of offsets between the group's committed offset and the end of the partition.",
       },
       query: noQuery,
       response: { 200: responseSchema(lagReport, "The lag."), ...problems(404) },
@@ -319,7 +331,11 @@ export function groupRoutes(gateway: Gateway) {
       async ({ session, params: { group }, query }) =>
         paginate(await describeConfigs(session, { group }), ({ name }) => name, query),
       {
-        detail: { operationId: "listGroupConfigs", summary: "List a group's configs" },
+        detail: {
+          operationId: "listGroupConfigs",
+          summary: "List a group's configs",
+          description: "Returns each config with its value and the source of that value.",
+        },
         transform: parseIntegers("limit"),
         query: pageQuery,
         response: pageResponses(configEntry, "configs"),
@@ -357,6 +373,8 @@ export function groupRoutes(gateway: Gateway) {
         detail: {
           operationId: "alterGroupOffsets",
           summary: "Reset the committed offsets of an empty group",
+          description:
+            "Sets the offset of the next record that the group reads from each given partition. Stop the group's members first.",
         },
         query: noQuery,
         parse: jsonParser(gateway),
@@ -379,6 +397,8 @@ export function groupRoutes(gateway: Gateway) {
         detail: {
           operationId: "resetGroup",
           summary: "Reset an empty group to a position in all of its topics, or in some",
+          description:
+            "Use this to process records again or to skip them. Stop the group's members first, and use `dryRun` to see the new offsets without committing them.",
         },
         query: dryRunQuery,
         parse: jsonParser(gateway),
@@ -402,6 +422,8 @@ export function groupRoutes(gateway: Gateway) {
         detail: {
           operationId: "deleteGroupOffsets",
           summary: "Delete a group's offsets for a topic that it does not subscribe to",
+          description:
+            "The group forgets its progress in the topic, or in one partition of it. No records are deleted.",
         },
         transform: parseIntegers("partition"),
         query: strictObject({
@@ -419,7 +441,12 @@ export function groupRoutes(gateway: Gateway) {
         return status(204, undefined);
       },
       {
-        detail: { operationId: "deleteGroup", summary: "Delete an empty group" },
+        detail: {
+          operationId: "deleteGroup",
+          summary: "Delete an empty group",
+          description:
+            "Also deletes the group's committed offsets. Stop the group's members first.",
+        },
         query: noQuery,
         response: { 204: emptyResponse("The group was deleted."), ...problems(404, 409) },
       },

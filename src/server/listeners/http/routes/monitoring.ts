@@ -62,7 +62,12 @@ export function monitoringRoutes(
   let detachedCheck: Promise<void> | null = null;
   return new Elysia({ normalize: false, tags: ["Monitoring"] })
     .get("/healthz", () => ({ status: "alive" }), {
-      detail: { operationId: "checkLiveness", summary: "Liveness probe" },
+      detail: {
+        operationId: "checkLiveness",
+        summary: "Liveness probe",
+        description:
+          "Succeeds as long as the process responds, even if the cluster is unavailable. It needs no login.",
+      },
       response: { 200: responseSchema(statusSchema, "The process is running.") },
     })
     .get(
@@ -74,7 +79,12 @@ export function monitoringRoutes(
           : status(503, { status: "unready", reasons });
       },
       {
-        detail: { operationId: "checkReadiness", summary: "Readiness probe" },
+        detail: {
+          operationId: "checkReadiness",
+          summary: "Readiness probe",
+          description:
+            "A load balancer should send requests to the node only while this succeeds. It needs no login.",
+        },
         response: {
           200: responseSchema(
             statusSchema,
@@ -152,7 +162,12 @@ export function monitoringRoutes(
         return session === undefined ? new Response(text, init) : respond(session, text, init);
       },
       {
-        detail: { operationId: "getMetrics", summary: "Prometheus metrics" },
+        detail: {
+          operationId: "getMetrics",
+          summary: "Prometheus metrics",
+          description:
+            "Returns the metrics of all nodes on this machine, for Prometheus to scrape.",
+        },
         response: { 200: responseSchema(Type.String(), "Text exposition format.", ["text/plain"]) },
       },
     );

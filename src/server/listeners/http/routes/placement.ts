@@ -109,7 +109,12 @@ export function placementRoutes(gateway: Gateway) {
     "/v1/topics/:topic/partitions/:partition/records/:offset/copies",
     async ({ session, request, params }) => locateRecord(session, request, params),
     {
-      detail: { operationId: "getRecordPlacement", summary: "Show which nodes store a record" },
+      detail: {
+        operationId: "getRecordPlacement",
+        summary: "Show which nodes store a record",
+        description:
+          "Use this to find a record's replicas in a striped partition, where they depend on the offset.",
+      },
       transform: parseIntegers("partition", "offset"),
       params: recordParams,
       query: noQuery,

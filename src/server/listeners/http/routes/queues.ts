@@ -187,7 +187,12 @@ export function queueRoutes(gateway: Gateway) {
         return { expiresAt: new Date(sentAt + lockMs).toISOString() };
       },
       {
-        detail: { operationId: "renewLocks", summary: "Renew the locks on received records" },
+        detail: {
+          operationId: "renewLocks",
+          summary: "Renew the locks on received records",
+          description:
+            "Gives a worker more time to process records before they are delivered to another worker. Call it before `expiresAt`.",
+        },
         query: noQuery,
         parse,
         body: receiptsBody,

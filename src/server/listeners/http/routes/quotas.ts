@@ -39,7 +39,11 @@ const quotaList = model("QuotaList", {
 export function quotaRoutes(gateway: Gateway) {
   return routeGroup(gateway, { tags: ["Security"] })
     .get("/v1/quotas", async ({ session }) => ({ items: await listQuotas(session) }), {
-      detail: { operationId: "listQuotas", summary: "List client quotas" },
+      detail: {
+        operationId: "listQuotas",
+        summary: "List client quotas",
+        description: "Returns the quotas that are set for users, client IDs and IP addresses.",
+      },
       query: noQuery,
       response: { 200: responseSchema(quotaList, "All quotas."), ...problems() },
     })

@@ -132,7 +132,11 @@ export function rebalanceRoutes(gateway: Gateway) {
   const latest = responseSchema(rebalanceSchema, "The latest rebalance.");
   return routeGroup(gateway, { tags: ["Cluster"] })
     .get("/v1/cluster/rebalance", async ({ session }) => describeRebalance(session), {
-      detail: { operationId: "getRebalanceStatus", summary: "Show the progress of a rebalance" },
+      detail: {
+        operationId: "getRebalanceStatus",
+        summary: "Show the progress of a rebalance",
+        description: "Poll this after starting a rebalance with POST /v1/cluster/rebalance.",
+      },
       query: noQuery,
       response: { 200: latest, ...problems() },
     })

@@ -83,6 +83,7 @@ export function restoreRoutes(gateway: Gateway) {
       detail: {
         operationId: "getRestoreStatus",
         summary: "Show the progress and result of a restore",
+        description: "Poll this after starting a restore with POST /v1/cluster/restore.",
       },
       query: noQuery,
       response: { 200: statusResponse, ...problems() },

@@ -46,7 +46,12 @@ export function serdeRoutes(gateway: Gateway) {
         return respondInSlices(session, { values: await decodeFramed(session, inputs) });
       },
       {
-        detail: { operationId: "decodeValues", summary: "Decode framed bytes to JSON" },
+        detail: {
+          operationId: "decodeValues",
+          summary: "Decode framed bytes to JSON",
+          description:
+            "A framed value starts with the ID of its schema, as Confluent's serializers write it. The example is an order that was encoded with schema 1.",
+        },
         parse,
         query: noQuery,
         body: strictModel("DecodeRequest", {
@@ -71,7 +76,12 @@ export function serdeRoutes(gateway: Gateway) {
         return respondInSlices(session, { ...encoded, values: texts });
       },
       {
-        detail: { operationId: "encodeValues", summary: "Encode JSON with a subject's schema" },
+        detail: {
+          operationId: "encodeValues",
+          summary: "Encode JSON with a subject's schema",
+          description:
+            "Returns each value in base64, framed with its schema ID as Confluent's serializers do. To encode and store records in one request, produce with `valueSubject`.",
+        },
         parse,
         query: noQuery,
         body: strictModel("EncodeRequest", {

@@ -342,7 +342,12 @@ export function topicRoutes(gateway: Gateway) {
         };
       },
       {
-        detail: { operationId: "listTopics", summary: "List topics" },
+        detail: {
+          operationId: "listTopics",
+          summary: "List topics",
+          description:
+            "Returns the topics that the caller may describe, sorted by name. Internal topics are listed only on request.",
+        },
         query: strictObject({
           ...pageQuery.properties,
           limit: { ...pageQuery.properties.limit, maximum: httpTopicPageMax },
@@ -361,7 +366,12 @@ export function topicRoutes(gateway: Gateway) {
         return status(201, topic);
       },
       {
-        detail: { operationId: "createTopic", summary: "Create a topic" },
+        detail: {
+          operationId: "createTopic",
+          summary: "Create a topic",
+          description:
+            "A topic is a named log of records, split into partitions that keep their order and can be read in parallel. Only `name` is required. `config` takes Kafka's topic configs, such as retention.ms.",
+        },
         query: dryRunQuery,
         parse,
         body: newTopic,
@@ -373,7 +383,12 @@ export function topicRoutes(gateway: Gateway) {
       },
     )
     .get("/v1/topics/:topic", async ({ session, params }) => describeTopic(session, params.topic), {
-      detail: { operationId: "describeTopic", summary: "Describe a topic" },
+      detail: {
+        operationId: "describeTopic",
+        summary: "Describe a topic",
+        description:
+          "Returns the topic's number of partitions, its replication factor and its configs.",
+      },
       query: noQuery,
       response: { 200: topicResponse, ...problems(404) },
     })
@@ -384,7 +399,12 @@ export function topicRoutes(gateway: Gateway) {
         return { ...(await describeTopic(session, params.topic)), ...preview };
       },
       {
-        detail: { operationId: "alterTopicConfigs", summary: "Alter a topic's configs" },
+        detail: {
+          operationId: "alterTopicConfigs",
+          summary: "Alter a topic's configs",
+          description:
+            "Changes the given configs and leaves the others as they are. A value of null restores the default.",
+        },
         query: dryRunQuery,
         parse,
         body: alterConfigsBody,
@@ -398,7 +418,12 @@ export function topicRoutes(gateway: Gateway) {
         return status(204, undefined);
       },
       {
-        detail: { operationId: "deleteTopic", summary: "Delete a topic and its records" },
+        detail: {
+          operationId: "deleteTopic",
+          summary: "Delete a topic and its records",
+          description:
+            "This cannot be undone. If auto.create.topics.enable is set, the next write creates an empty topic with the same name.",
+        },
         query: noQuery,
         response: { 204: emptyResponse("The topic was deleted."), ...problems(404, 504) },
       },
@@ -408,7 +433,12 @@ export function topicRoutes(gateway: Gateway) {
       async ({ session, params, query }) =>
         paginate(await describeConfigs(session, params.topic), ({ name }) => name, query),
       {
-        detail: { operationId: "listTopicConfigs", summary: "List a topic's configs" },
+        detail: {
+          operationId: "listTopicConfigs",
+          summary: "List a topic's configs",
+          description:
+            "Returns each config with its value, the source of that value and its documentation.",
+        },
         query: pageQuery,
         response: pageResponses(configEntry, "configs", 404),
       },
@@ -417,7 +447,12 @@ export function topicRoutes(gateway: Gateway) {
       "/v1/topics/:topic/config/:setting",
       async ({ session, params }) => describeConfig(session, params.topic, params.setting),
       {
-        detail: { operationId: "getTopicConfig", summary: "Get one config" },
+        detail: {
+          operationId: "getTopicConfig",
+          summary: "Get one config",
+          description:
+            "Returns the value of a topic config such as retention.ms, with its source and its documentation.",
+        },
         query: noQuery,
         response: { 200: configResponse, ...problems(404) },
       },
@@ -430,7 +465,12 @@ export function topicRoutes(gateway: Gateway) {
         return { ...(await describeConfig(session, topic, setting)), ...preview };
       },
       {
-        detail: { operationId: "setTopicConfig", summary: "Set one config" },
+        detail: {
+          operationId: "setTopicConfig",
+          summary: "Set one config",
+          description:
+            "Changes one topic config, such as retention.ms. Use `dryRun` to check the value without applying it.",
+        },
         query: dryRunQuery,
         parse,
         body: strictModel("SetConfigRequest", { value: configValue }),
@@ -457,7 +497,12 @@ export function topicRoutes(gateway: Gateway) {
       "/v1/topics/:topic/partitions",
       async ({ session, params }) => describePartitions(session, params.topic),
       {
-        detail: { operationId: "listPartitions", summary: "List a topic's partitions" },
+        detail: {
+          operationId: "listPartitions",
+          summary: "List a topic's partitions",
+          description:
+            "Returns each partition's leader, its replicas, and its start and end offsets.",
+        },
         query: noQuery,
         response: { 200: partitionsResponse, ...problems(404) },
       },
@@ -495,6 +540,8 @@ export function topicRoutes(gateway: Gateway) {
         detail: {
           operationId: "deleteRecords",
           summary: "Delete a partition's records before an offset",
+          description:
+            "Moves the start of the partition to `before`. The deleted records cannot be restored, and the others keep their offsets.",
         },
         query: strictObject({ partition: partitionSchema, before: offsetSchema }),
         response: {

@@ -110,7 +110,12 @@ export function transactionRoutes(gateway: Gateway) {
       async ({ session, query }) =>
         paginate(await listTransactions(session), ({ transactionalId }) => transactionalId, query),
       {
-        detail: { operationId: "listTransactions", summary: "List transactional ids" },
+        detail: {
+          operationId: "listTransactions",
+          summary: "List transactional ids",
+          description:
+            "Returns the transactional IDs that the caller may describe, with the state of each one's latest transaction.",
+        },
         query: pageQuery,
         response: pageResponses(listing, "transactional ids"),
       },
@@ -119,6 +124,8 @@ export function transactionRoutes(gateway: Gateway) {
       detail: {
         operationId: "describeTransaction",
         summary: "Describe the latest transaction of a transactional id",
+        description:
+          "Returns the transaction's state, its producer and the partitions that it has written to.",
       },
       query: noQuery,
       response: { 200: responseSchema(description, "The transaction."), ...problems(404) },
@@ -133,6 +140,8 @@ export function transactionRoutes(gateway: Gateway) {
         detail: {
           operationId: "abortTransaction",
           summary: "Abort an ongoing transaction and fence its producer",
+          description:
+            "Use this if a producer has left a transaction open, which blocks read_committed consumers. The producer must initialize again before it can write.",
         },
         query: noQuery,
         parse: "none",
@@ -147,6 +156,8 @@ export function transactionRoutes(gateway: Gateway) {
         detail: {
           operationId: "listProducers",
           summary: "List a partition's producers and their open transactions",
+          description:
+            "Use this to find the open transaction that keeps read_committed consumers of a partition waiting.",
         },
         params: topicPartition,
         query: pageQuery,

@@ -55,7 +55,12 @@ export function upgradeRoutes(gateway: Gateway) {
   const status = responseSchema(upgradeStatus, "The feature levels of the cluster and its nodes.");
   return routeGroup(gateway, { tags: ["Cluster"] })
     .get("/v1/cluster/upgrade", async ({ session }) => describeUpgrade(session), {
-      detail: { operationId: "getUpgradeStatus", summary: "Show the progress of an upgrade" },
+      detail: {
+        operationId: "getUpgradeStatus",
+        summary: "Show the progress of an upgrade",
+        description:
+          "Returns the cluster's feature level and the levels that the nodes support, which show whether the upgrade can be finalized.",
+      },
       query: noQuery,
       response: { 200: status, ...problems() },
     })

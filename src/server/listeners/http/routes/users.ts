@@ -59,7 +59,12 @@ export function userRoutes(gateway: Gateway, sasl: SaslOptions | null) {
         return { principal, mechanism, expiresAt: isoTime(expiresAt) };
       },
       {
-        detail: { operationId: "getIdentity", summary: "Show the caller's principal" },
+        detail: {
+          operationId: "getIdentity",
+          summary: "Show the caller's principal",
+          description:
+            "Use this to check credentials. The principal is the name that ACLs refer to.",
+        },
         query: noQuery,
         response: { 200: responseSchema(identitySchema, "The caller."), ...problems() },
       },
@@ -100,13 +105,23 @@ export function userRoutes(gateway: Gateway, sasl: SaslOptions | null) {
       "/v1/users",
       async ({ session, query }) => paginate(await listUsers(session), ({ name }) => name, query),
       {
-        detail: { operationId: "listUsers", summary: "List users" },
+        detail: {
+          operationId: "listUsers",
+          summary: "List users",
+          description:
+            "Returns the users that have a password in the cluster. Users who log in with a token or a certificate are not listed.",
+        },
         query: pageQuery,
         response: pageResponses(userSchema, "users"),
       },
     )
     .get("/v1/users/:name", async ({ session, params }) => describeUser(session, params.name), {
-      detail: { operationId: "describeUser", summary: "Describe a user" },
+      detail: {
+        operationId: "describeUser",
+        summary: "Describe a user",
+        description:
+          "Returns the user's SCRAM mechanisms. The cluster does not store the password itself.",
+      },
       query: noQuery,
       response: { 200: responseSchema(userSchema, "The user."), ...problems(404) },
     })
@@ -123,7 +138,12 @@ export function userRoutes(gateway: Gateway, sasl: SaslOptions | null) {
         return describeUser(session, params.name);
       },
       {
-        detail: { operationId: "setPassword", summary: "Create a user or change its password" },
+        detail: {
+          operationId: "setPassword",
+          summary: "Create a user or change its password",
+          description:
+            "The password works for SCRAM over the Kafka protocol, and for Basic authentication over HTTP and gRPC. Give the user permissions with ACLs.",
+        },
         query: noQuery,
         parse: jsonParser(gateway),
         body: strictModel("SetPasswordRequest", {
@@ -139,7 +159,12 @@ export function userRoutes(gateway: Gateway, sasl: SaslOptions | null) {
         return status(204, undefined);
       },
       {
-        detail: { operationId: "deleteUser", summary: "Delete a user and end its sessions" },
+        detail: {
+          operationId: "deleteUser",
+          summary: "Delete a user and end its sessions",
+          description:
+            "The user can no longer log in with a password. The user's ACLs and quotas remain.",
+        },
         query: noQuery,
         parse: "none",
         response: { 204: emptyResponse("The user is deleted."), ...problems(404) },

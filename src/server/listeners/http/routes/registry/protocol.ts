@@ -58,11 +58,16 @@ const errorSchema = responseSchema(
 );
 
 /** The options that every route has. */
-export function documented<T extends TSchema>(operationId: string, summary: string, result: T) {
+export function documented<T extends TSchema>(
+  operationId: string,
+  summary: string,
+  description: string,
+  result: T,
+) {
   const e = errorSchema;
   const errors = { 400: e, 403: e, 404: e, 406: e, 409: e, 413: e, 415: e, 422: e, 500: e, 503: e };
   return {
-    detail: { operationId, summary },
+    detail: { operationId, summary, description },
     response: { 200: responseSchema(result, "Success.", [v1]), ...errors },
   };
 }

@@ -11,7 +11,12 @@ import { settingRoutes } from "./settings.ts";
 import { subjectRoutes } from "./subjects.ts";
 
 function serverRoutes(gateway: Gateway) {
-  const probe = documented("pingRegistry", "Check that the registry responds", openObject({}));
+  const probe = documented(
+    "pingRegistry",
+    "Check that the registry responds",
+    "Returns an empty object. Some clients call this to test their connection.",
+    openObject({}),
+  );
   return registryGroup(gateway)
     .get("", () => ({}), probe)
     .post("", () => ({}), {
@@ -25,6 +30,7 @@ function serverRoutes(gateway: Gateway) {
       documented(
         "listContexts",
         "List contexts; only the default exists",
+        "Confluent's registry uses contexts to separate sets of subjects. This route exists for the clients that list them.",
         Type.Array(Type.String()),
       ),
     )
@@ -39,12 +45,22 @@ function serverRoutes(gateway: Gateway) {
           },
         };
       },
-      documented("getRegistryClusterId", "Get the cluster ID", openObject({})),
+      documented(
+        "getRegistryClusterId",
+        "Get the cluster ID",
+        "Returns the ID of the Pyralog cluster, in the format of Confluent's registry.",
+        openObject({}),
+      ),
     )
     .get(
       "/v1/metadata/version",
       () => ({ version: gateway.version, commitId: "" }),
-      documented("getRegistryVersion", "Get the server version", openObject({})),
+      documented(
+        "getRegistryVersion",
+        "Get the server version",
+        "Some clients and user interfaces call this when they connect.",
+        openObject({}),
+      ),
     );
 }
 

@@ -110,7 +110,15 @@ export function lookupRoute(gateway: Gateway) {
       // An unread response keeps the body after a deletion has released it from the `state` pool.
       return respond(sessionOf(gateway, request, server), body, init);
     },
-    { ...documented("getSchema", "Get a schema by ID", schemaView), query: formatQuery },
+    {
+      ...documented(
+        "getSchema",
+        "Get a schema by ID",
+        "Deserializers call this with the ID at the start of a key or value.",
+        schemaView,
+      ),
+      query: formatQuery,
+    },
   );
 }
 
@@ -129,7 +137,12 @@ export function schemaRoutes(gateway: Gateway) {
     .get(
       "/schemas/types",
       () => [...schemaTypes],
-      documented("listSchemaTypes", "List the schema formats", Type.Array(Type.String())),
+      documented(
+        "listSchemaTypes",
+        "List the schema formats",
+        "Returns the values that `schemaType` accepts.",
+        Type.Array(Type.String()),
+      ),
     )
     .get(
       "/schemas",
@@ -146,7 +159,12 @@ export function schemaRoutes(gateway: Gateway) {
         return page(versions, query).map(viewOf);
       },
       {
-        ...documented("listSchemas", "List schemas", Type.Array(versionView)),
+        ...documented(
+          "listSchemas",
+          "List schemas",
+          "Returns the versions of all subjects that the caller may describe, with their schemas.",
+          Type.Array(versionView),
+        ),
         query: openObject({
           subjectPrefix,
           deleted,
@@ -159,14 +177,27 @@ export function schemaRoutes(gateway: Gateway) {
       "/schemas/guids/:guid",
       async ({ session, params, query }) =>
         bodyOf(await readSchema(session, params.guid.toLowerCase(), query)),
-      { ...documented("getSchemaByGuid", "Get a schema by GUID", schemaView), query: formatQuery },
+      {
+        ...documented(
+          "getSchemaByGuid",
+          "Get a schema by GUID",
+          "Deserializers call this with the GUID in a record's header.",
+          schemaView,
+        ),
+        query: formatQuery,
+      },
     )
     .get(
       "/schemas/ids/:id/schema",
       async ({ session, params, query }) =>
         (await readSchema(session, Number(params.id), query)).schema,
       {
-        ...documented("getSchemaText", "Get only the text of a schema", Type.Unknown()),
+        ...documented(
+          "getSchemaText",
+          "Get only the text of a schema",
+          "Returns the schema with this ID, without its type and references.",
+          Type.Unknown(),
+        ),
         query: formatQuery,
       },
     )
@@ -180,6 +211,7 @@ export function schemaRoutes(gateway: Gateway) {
         ...documented(
           "listSchemaSubjects",
           "List the subjects that have a schema",
+          "A schema has one ID, however many subjects it is registered under.",
           Type.Array(Type.String()),
         ),
         query: usesQuery,
@@ -192,6 +224,7 @@ export function schemaRoutes(gateway: Gateway) {
         ...documented(
           "listSchemaVersions",
           "List the versions that have a schema",
+          "Returns each subject and version under which the schema with this ID is registered.",
           Type.Array(model("SubjectVersion", { subject: Type.String(), version: Type.Integer() })),
         ),
         query: usesQuery,

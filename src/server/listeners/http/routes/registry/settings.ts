@@ -128,15 +128,30 @@ export function settingRoutes(gateway: Gateway) {
     .get(
       "/config",
       async ({ session }) => getConfig(session, null, true),
-      documented("getGlobalConfig", "Get the global compatibility level", configView),
+      documented(
+        "getGlobalConfig",
+        "Get the global compatibility level",
+        "This level applies to every subject that has none of its own.",
+        configView,
+      ),
     )
     .put("/config", async ({ session, body }) => putConfig(session, null, body), {
-      ...documented("setGlobalConfig", "Set the global compatibility level", configBody),
+      ...documented(
+        "setGlobalConfig",
+        "Set the global compatibility level",
+        "The level decides which schema changes are allowed. With BACKWARD, a new schema must be able to read data that was written with the previous one.",
+        configBody,
+      ),
       parse,
       body: configBody,
     })
     .delete("/config", async ({ session }) => setConfig(session, null, null), {
-      ...documented("resetGlobalConfig", "Reset the global compatibility level", configView),
+      ...documented(
+        "resetGlobalConfig",
+        "Reset the global compatibility level",
+        "Restores the default level. Subjects with their own level keep it.",
+        configView,
+      ),
       parse: "none",
     })
     .get(
@@ -144,7 +159,12 @@ export function settingRoutes(gateway: Gateway) {
       async ({ session, params, query }) =>
         getConfig(session, params.subject, isTrue(query.defaultToGlobal)),
       {
-        ...documented("getSubjectConfig", "Get a subject's compatibility level", configView),
+        ...documented(
+          "getSubjectConfig",
+          "Get a subject's compatibility level",
+          "Returns 404 if the subject has no level of its own, unless `defaultToGlobal` is true.",
+          configView,
+        ),
         query: fallbackQuery,
       },
     )
@@ -152,7 +172,12 @@ export function settingRoutes(gateway: Gateway) {
       "/config/:subject",
       async ({ session, params, body }) => putConfig(session, params.subject, body),
       {
-        ...documented("setSubjectConfig", "Set a subject's compatibility level", configBody),
+        ...documented(
+          "setSubjectConfig",
+          "Set a subject's compatibility level",
+          "Overrides the global level for the versions that are registered from now on.",
+          configBody,
+        ),
         parse,
         body: configBody,
       },
@@ -161,42 +186,75 @@ export function settingRoutes(gateway: Gateway) {
       "/config/:subject",
       async ({ session, params }) => setConfig(session, params.subject, null),
       {
-        ...documented("resetSubjectConfig", "Reset a subject's compatibility level", configView),
+        ...documented(
+          "resetSubjectConfig",
+          "Reset a subject's compatibility level",
+          "The subject uses the global level again.",
+          configView,
+        ),
         parse: "none",
       },
     )
     .get(
       "/mode",
       async ({ session }) => getMode(session, null, true),
-      documented("getGlobalMode", "Get the global mode", modeBody),
+      documented(
+        "getGlobalMode",
+        "Get the global mode",
+        "This mode applies to every subject that has none of its own.",
+        modeBody,
+      ),
     )
     .put(
       "/mode",
       async ({ session, body, query }) =>
         setMode(session, null, body.mode, query.force, query.reserveIds),
       {
-        ...documented("setGlobalMode", "Set the global mode", modeBody),
+        ...documented(
+          "setGlobalMode",
+          "Set the global mode",
+          "READWRITE is the normal mode. READONLY rejects new schemas, and IMPORT lets a migration choose their IDs and versions.",
+          modeBody,
+        ),
         parse,
         body: modeBody,
         query: globalModeQuery,
       },
     )
     .delete("/mode", async ({ session }) => setMode(session, null, null), {
-      ...documented("resetGlobalMode", "Reset the global mode", modeBody),
+      ...documented(
+        "resetGlobalMode",
+        "Reset the global mode",
+        "Restores the default mode, READWRITE. Subjects with their own mode keep it.",
+        modeBody,
+      ),
       parse: "none",
     })
     .get(
       "/mode/:subject",
       async ({ session, params, query }) =>
         getMode(session, params.subject, isTrue(query.defaultToGlobal)),
-      { ...documented("getSubjectMode", "Get a subject's mode", modeBody), query: fallbackQuery },
+      {
+        ...documented(
+          "getSubjectMode",
+          "Get a subject's mode",
+          "Returns 404 if the subject has no mode of its own, unless `defaultToGlobal` is true.",
+          modeBody,
+        ),
+        query: fallbackQuery,
+      },
     )
     .put(
       "/mode/:subject",
       async ({ session, params, body, query }) =>
         setMode(session, params.subject, body.mode, query.force),
       {
-        ...documented("setSubjectMode", "Set a subject's mode", modeBody),
+        ...documented(
+          "setSubjectMode",
+          "Set a subject's mode",
+          "Overrides the global mode for this subject with READWRITE, READONLY or IMPORT.",
+          modeBody,
+        ),
         parse,
         body: modeBody,
         query: forceQuery,
@@ -205,6 +263,14 @@ export function settingRoutes(gateway: Gateway) {
     .delete(
       "/mode/:subject",
       async ({ session, params }) => setMode(session, params.subject, null),
-      { ...documented("resetSubjectMode", "Reset a subject's mode", modeBody), parse: "none" },
+      {
+        ...documented(
+          "resetSubjectMode",
+          "Reset a subject's mode",
+          "The subject uses the global mode again.",
+          modeBody,
+        ),
+        parse: "none",
+      },
     );
 }

@@ -93,7 +93,12 @@ export function subjectRoutes(gateway: Gateway) {
         return page(subjects, query);
       },
       {
-        ...documented("listSubjects", "List subjects", Type.Array(Type.String())),
+        ...documented(
+          "listSubjects",
+          "List subjects",
+          "A subject is a named series of schema versions. By convention, `orders-value` describes the values of the topic `orders`.",
+          Type.Array(Type.String()),
+        ),
         query: openObject({ subjectPrefix, deleted, deletedOnly, ...paging }),
       },
     )
@@ -105,7 +110,12 @@ export function subjectRoutes(gateway: Gateway) {
         return viewOf(await formatted(session, found, query));
       },
       {
-        ...documented("lookUpSchema", "Find the version that has a schema", versionView),
+        ...documented(
+          "lookUpSchema",
+          "Find the version that has a schema",
+          "Returns the version and ID under which the subject has this schema, or 404. It registers nothing.",
+          versionView,
+        ),
         ...withSchema,
         query: openObject({ normalize, deleted, format }),
       },
@@ -121,7 +131,12 @@ export function subjectRoutes(gateway: Gateway) {
         return (await loadRegistry(gateway)).deleteSubject(subject, permanent, writer);
       },
       {
-        ...documented("deleteSubject", "Delete a subject", integers),
+        ...documented(
+          "deleteSubject",
+          "Delete a subject",
+          "Soft-deletes all versions, whose schemas can still be read by ID. To remove them for good, repeat the request with `permanent=true`.",
+          integers,
+        ),
         parse: "none",
         query: deleteQuery,
       },
@@ -141,6 +156,7 @@ export function subjectRoutes(gateway: Gateway) {
         ...documented(
           "getVersionByMetadata",
           "Get the latest version with these metadata properties",
+          "Pass each property as a pair of `key` and `value` parameters.",
           versionView,
         ),
         query: openObject({
@@ -163,7 +179,12 @@ export function subjectRoutes(gateway: Gateway) {
         ).map(({ version }) => version);
       },
       {
-        ...documented("listVersions", "List the versions of a subject", integers),
+        ...documented(
+          "listVersions",
+          "List the versions of a subject",
+          "Returns the version numbers in ascending order.",
+          integers,
+        ),
         query: openObject({ deleted, deletedOnly, ...paging }),
       },
     )
@@ -194,6 +215,7 @@ export function subjectRoutes(gateway: Gateway) {
         ...documented(
           "registerSchema",
           "Register a schema",
+          "Adds a version to the subject if the schema is compatible with the earlier ones, and returns the schema's ID. Registering the same schema again returns the same ID. `schemaType` is AVRO (default), PROTOBUF or JSON.",
           openModel("SchemaId", { id: Type.Integer(), guid: Type.Optional(guid) }),
         ),
         ...withSchema,
@@ -204,7 +226,12 @@ export function subjectRoutes(gateway: Gateway) {
       "/subjects/:subject/versions/:version",
       async ({ session, params, query }) => viewOf(await readVersion(session, params, query)),
       {
-        ...documented("getVersion", "Get a version, or the latest", versionView),
+        ...documented(
+          "getVersion",
+          "Get a version, or the latest",
+          "Returns the schema with its ID. `version` is a number or `latest`.",
+          versionView,
+        ),
         query: readQuery,
       },
     )
@@ -212,7 +239,12 @@ export function subjectRoutes(gateway: Gateway) {
       "/subjects/:subject/versions/:version/schema",
       async ({ session, params, query }) => (await readVersion(session, params, query)).schema,
       {
-        ...documented("getVersionText", "Get only the schema text of a version", Type.Unknown()),
+        ...documented(
+          "getVersionText",
+          "Get only the schema text of a version",
+          "Returns the schema itself, without its ID and the other fields of the version.",
+          Type.Unknown(),
+        ),
         query: readQuery,
       },
     )
@@ -232,6 +264,7 @@ export function subjectRoutes(gateway: Gateway) {
         ...documented(
           "listReferencingSchemas",
           "List the IDs of the schemas that reference a version",
+          "A version cannot be deleted while other schemas reference it.",
           integers,
         ),
         query: openObject(paging),
@@ -250,7 +283,12 @@ export function subjectRoutes(gateway: Gateway) {
         return registry.deleteVersion(subject, parseVersion(text), permanent, writer);
       },
       {
-        ...documented("deleteVersion", "Delete a version", Type.Integer()),
+        ...documented(
+          "deleteVersion",
+          "Delete a version",
+          "Soft-deletes the version. To remove it for good, repeat the request with `permanent=true`. A version that another schema references cannot be deleted.",
+          Type.Integer(),
+        ),
         parse: "none",
         query: deleteQuery,
       },
@@ -259,7 +297,12 @@ export function subjectRoutes(gateway: Gateway) {
       "/compatibility/subjects/:subject/versions",
       async ({ session, params, body, query }) => check(session, params, body, query),
       {
-        ...documented("checkCompatibility", "Check whether a schema can be registered", verdict),
+        ...documented(
+          "checkCompatibility",
+          "Check whether a schema can be registered",
+          "Applies the subject's compatibility level as a registration would, but registers nothing. `verbose=true` explains a failure.",
+          verdict,
+        ),
         ...withSchema,
         query: checkQuery,
       },
@@ -268,7 +311,12 @@ export function subjectRoutes(gateway: Gateway) {
       "/compatibility/subjects/:subject/versions/:version",
       async ({ session, params, body, query }) => check(session, params, body, query),
       {
-        ...documented("checkVersionCompatibility", "Check a schema against one version", verdict),
+        ...documented(
+          "checkVersionCompatibility",
+          "Check a schema against one version",
+          "Compares the schema only with the given version, and registers nothing. `verbose=true` explains a failure.",
+          verdict,
+        ),
         ...withSchema,
         query: checkQuery,
       },

@@ -1,0 +1,79 @@
+// The examples of the OpenAPI document. They tell one story, about the topic "orders", so that each
+// works unedited after those above it on /docs. test/node/http/openapi_examples.test.ts runs them.
+
+const order = {
+  type: "record",
+  name: "Order",
+  fields: [{ name: "amount", type: "double" }],
+};
+const orderWithCurrency = {
+  ...order,
+  fields: [...order.fields, { name: "currency", type: "string", default: "USD" }],
+};
+const receipts = { receipts: ["Paste a receipt from the response of receive"] };
+const week = "604800000";
+
+/** JSON bodies, by operation ID. */
+export const bodyExamples: Readonly<Record<string, object>> = {
+  createTopic: { name: "orders", partitions: 3 },
+  produce: { key: "user-1", value: { amount: 12.5 } },
+  poll: { topic: "orders", maxRecords: 10, leaseMs: 120_000 },
+  acknowledge: { lease: "Paste the lease from the response of poll" },
+  searchRecords: { expression: "value.amount > 10", limit: 10 },
+  alterTopicConfigs: { config: { "retention.ms": week } },
+  setTopicConfig: { value: week },
+  addPartitions: { count: 6 },
+  setReplicationFactor: { replicationFactor: 1 },
+  alterGroupConfigs: { config: { "share.auto.offset.reset": "earliest" } },
+  alterGroupOffsets: { offsets: [{ topic: "orders", partition: 0, offset: 0 }] },
+  resetGroup: { to: "earliest", topics: ["orders"] },
+  receiveRecords: { topic: "orders", maxRecords: 10, waitMs: 5000 },
+  acceptRecords: receipts,
+  releaseRecords: receipts,
+  rejectRecords: receipts,
+  renewLocks: receipts,
+  redriveDeadLetters: { topics: ["orders"], maxRecords: 100 },
+  createAcls: {
+    acls: [
+      { principal: "User:alice", operation: "Read", resourceType: "Topic", resourceName: "orders" },
+    ],
+  },
+  alterQuotas: { entity: { user: "alice" }, values: { producer_byte_rate: 10_000_000 } },
+  setPassword: { password: "replace-with-a-long-random-password" },
+  alterClusterConfigs: { config: { "log.retention.ms": week } },
+  alterNodeConfigs: { config: { "max.connections": "10000" } },
+  restoreCluster: { dryRun: true },
+  registerSchema: { schema: JSON.stringify(order) },
+  lookUpSchema: { schema: JSON.stringify(order) },
+  checkCompatibility: { schema: JSON.stringify(orderWithCurrency) },
+  checkVersionCompatibility: { schema: JSON.stringify(orderWithCurrency) },
+  setGlobalConfig: { compatibility: "BACKWARD" },
+  setSubjectConfig: { compatibility: "FULL" },
+  setGlobalMode: { mode: "READWRITE" },
+  setSubjectMode: { mode: "READWRITE" },
+  encodeValues: { subject: "orders-value", values: ['{"amount":12.5}'] },
+  decodeValues: { values: ["AAAAAAEAAAAAAAApQA=="] },
+};
+
+const pathExamples: Readonly<Record<string, string | number>> = {
+  topic: "orders",
+  partition: 0,
+  offset: 0,
+  setting: "retention.ms",
+  group: "billing",
+  name: "alice",
+  node: 1,
+  subject: "orders-value",
+  version: "latest",
+};
+
+/** A group is either a consumer group or a share group, and a reset needs one without members. */
+const groups: readonly (readonly [path: RegExp, group: string])[] = [
+  [/\/(config|receive|accept|release|reject|renew|redrive)$/, "workers"],
+  [/\/(offsets|reset)$/, "reports"],
+];
+
+export function pathExampleOf(path: string, parameter: string): string | number | undefined {
+  const group = parameter === "group" ? groups.find(([pattern]) => pattern.test(path)) : undefined;
+  return group?.[1] ?? pathExamples[parameter];
+}

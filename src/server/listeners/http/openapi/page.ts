@@ -1,0 +1,64 @@
+// Arranges the OpenAPI document for a person who reads /docs. /openapi.json stays as it is, because
+// client generators name their classes after its tags, and validators need each of its statuses.
+
+import type { OpenApiDocument, Operation } from "./document.ts";
+
+const firstTag = "Getting started";
+const firstOperations = ["createTopic", "produce", "consume", "poll", "acknowledge"];
+/** Swagger UI lists operations in the order of their paths. These need the result of an earlier one. */
+const pathOrder = [...firstOperations, "registerSchema"];
+
+const tags = Object.entries({
+  [firstTag]:
+    "Open each operation in turn and press Execute. You create a topic, write a record and read it. Then you read it as a member of a group, which remembers what you have acknowledged.",
+  Records: `Look up and search records. Produce and Consume are under ${firstTag}.`,
+  Topics: "Change and inspect topics and their partitions.",
+  Groups: "Manage consumer groups, and use a share group as a work queue.",
+  "Schema registry": "Store Avro, Protobuf and JSON schemas, with the API of Confluent's registry.",
+  Transactions: "Inspect and abort the transactions of Kafka producers.",
+  Users: "Manage passwords and sessions.",
+  Security: "Manage ACLs and quotas.",
+  Cluster: "Inspect, configure and maintain the nodes.",
+  Monitoring: "Probes and metrics.",
+}).map(([name, description]) => ({ name, description }));
+
+const description =
+  "Produce and consume records, and manage topics, consumer groups and nodes. Execute sends a real request to this node. To generate a client, use [/openapi.json](/openapi.json).";
+
+export function arrangeForPage(document: OpenApiDocument) {
+  const rankOf = (operations: Record<string, Operation>): number => {
+    const ids = Object.values(operations).map(({ operationId }) => operationId);
+    const index = pathOrder.findIndex((id) => ids.includes(id));
+    return index < 0 ? pathOrder.length : index;
+  };
+  const paths = Object.entries(document.paths)
+    .sort(([, a], [, b]) => rankOf(a) - rankOf(b))
+    .map(([path, operations]) => {
+      const arranged = Object.entries(operations).map(([method, each]) => [method, arrange(each)]);
+      return [path, Object.fromEntries(arranged)];
+    });
+  return {
+    ...document,
+    info: { ...document.info, description },
+    tags,
+    paths: Object.fromEntries(paths),
+  };
+}
+
+/** The errors of an operation have one schema, so they become one response. */
+function arrange(operation: Operation): Operation {
+  const all = Object.entries(operation.responses);
+  const errors = all.filter(([status]) => Number(status) >= 400);
+  const responses = Object.fromEntries(all.filter(([status]) => Number(status) < 400));
+  const statuses = errors.map(([status]) => status).join(", ");
+  const error = {
+    ...errors[0]?.[1],
+    description: `An error, with one of the statuses ${statuses}.`,
+  };
+  return {
+    ...operation,
+    tags: firstOperations.includes(operation.operationId) ? [firstTag] : operation.tags,
+    // The errors of a probe differ from each other.
+    responses: errors.length > 2 ? { ...responses, default: error } : operation.responses,
+  };
+}

@@ -1,0 +1,72 @@
+// Executes the examples of /docs against a new node, in the order of the page.
+
+import { expect, test } from "bun:test";
+import { get, send, startHttp } from "./http.ts";
+
+/** The operations whose example cannot succeed on a new node, with the error that says why. */
+const impossible: Readonly<Record<string, RegExp>> = {
+  // Needs a node with logins.
+  createAcls: /authorization is off/,
+  // Needs a dead-letter topic in the group's configs.
+  redriveDeadLetters: /dead-letter topic/,
+};
+
+test("http: every operation has a description, and the example of every body works", async () => {
+  await using cleanup = new AsyncDisposableStack();
+  const base = cleanup.adopt(await startHttp(), ({ server }) => server.dispose()).base();
+  const page = (await get(`${base}/docs/page.json`)).body;
+  const all = Object.entries<object>(page.paths).flatMap(([path, methods]) =>
+    Object.entries(methods).map(([method, operation]) => ({ ...operation, path, method })),
+  );
+  const operations: typeof all = page.tags.flatMap(({ name }: { name: string }) =>
+    all.filter(({ tags }) => tags[0] === name),
+  );
+  expect(operations).toHaveLength(all.length);
+  expect(operations.slice(0, 5).map(({ operationId }) => operationId)).toEqual([
+    ...["createTopic", "produce", "consume", "poll", "acknowledge"],
+  ]);
+  expect(Object.keys(operations[1].responses)).toEqual(["200", "202", "207", "default"]);
+  expect(all.filter(({ description }) => !description).map(({ path }) => path)).toEqual([]);
+
+  const withBody = operations.filter(({ requestBody }) => requestBody !== undefined);
+  const execute = (id: string, pasted: object = {}) => {
+    const {
+      path,
+      method,
+      parameters = [],
+      requestBody,
+    } = all.find((each) => each.operationId === id);
+    const url = path.replace(
+      /{(\w+)}/g,
+      (_: string, name: string) =>
+        parameters.find((each: { name: string }) => each.name === name).example,
+    );
+    const body = { ...requestBody.content["application/json"].example, ...pasted };
+    expect([id, url, body]).not.toContainEqual({});
+    return send(base + url, method.toUpperCase(), body);
+  };
+  // A reader pastes the lease of a poll, or the receipt of a record that is still locked.
+  let lease = "";
+  const pastedFor = async (example: object): Promise<object> => {
+    if ("lease" in example) return { lease };
+    if (!("receipts" in example)) return {};
+    await execute("produce");
+    return { receipts: [(await execute("receiveRecords")).body.records[0].receipt] };
+  };
+  const failures: Record<string, string> = {};
+  for (const { operationId: id, requestBody } of withBody) {
+    const { status, body } = await execute(
+      id,
+      await pastedFor(requestBody.content["application/json"].example),
+    );
+    if (status >= 300 || status === 207) failures[id] = JSON.stringify(body);
+    if (id === "poll") lease = body.lease;
+    if (id === "searchRecords" || id === "receiveRecords") expect(body.records).toHaveLength(1);
+    if (id === "decodeValues") expect(body.values).toEqual([{ id: 1, json: '{"amount":12.5}' }]);
+  }
+  expect(failures).toEqual(
+    Object.fromEntries(
+      Object.entries(impossible).map(([id, why]) => [id, expect.stringMatching(why)]),
+    ),
+  );
+});
