@@ -2,10 +2,13 @@
 
 import { afterAll, expect, test } from "bun:test";
 import { admin, basic, createUser, saslSettings } from "../../harness/servers/secured.ts";
+import { root } from "../../harness/tools/tools.ts";
 import { get, jsonType, linesType, send, slugOf, startHttp } from "./http.ts";
 
 const origin = "http://localhost:5173";
-const node = await startHttp({ node: { ...saslSettings, "server.cors_origins": origin } });
+const guide = await Bun.file(`${root}/docs/clients/http.md`).text();
+const origins = /^cors_origins = (.*)$/m.exec(guide)?.[1] ?? "";
+const node = await startHttp({ node: { ...saslSettings, "server.cors_origins": origins } });
 afterAll(() => node.server.dispose());
 const base = node.base();
 const asAdmin = { ...jsonType, ...basic(admin) };

@@ -175,7 +175,7 @@ function isPresent(json: Uint8Array | undefined): json is Uint8Array {
 function bytesOf(json: Uint8Array, isQuoted: boolean): Uint8Array {
   if (json[0] !== quote || isQuoted) return json;
   if (!json.includes(backslash)) return json.subarray(1, -1);
-  return encoder.encode(checkWellFormed(JSON.parse(decoder.decode(json))));
+  return encoder.encode(checkWellFormed(String(JSON.parse(decoder.decode(json)))));
 }
 
 function fromBase64(text: string | undefined): Uint8Array | null {
