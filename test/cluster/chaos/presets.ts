@@ -183,10 +183,13 @@ export const presets: Readonly<Record<string, Preset>> = {
     ...{ faultMs: [3000, 10_000], volumeSize: "1G", isInMemory: true, waitsForHealth: true },
     full: { faults: "shutdown=3,kill,short-pause=3,split,roll,pause" },
   },
-  "bun-client": {
-    description:
-      "the Bun client with its defaults, while nodes drop packets and the quorum is lost",
-    ...{ workloads: "bun-client,transactions", faults: "drop=3,outage", sizes: { clients: 0 } },
+  "own-client": {
+    description: "our client on Bun and Node, through dropped packets, a lost quorum and restarts",
+    ...{
+      workloads: "bun-client,node-client,transactions",
+      faults: "drop=3,outage,kill,roll",
+      sizes: { clients: 0 },
+    },
     ...{ faultMs: [500, 5000], calmMs: [2000, 4000], volumeSize: "1G", isInMemory: true },
     full: {
       faults: "drop=3,outage,kill,pause,network,power,blackout,roll",

@@ -58,6 +58,10 @@ export class Application {
     this.#mayExit = true;
   }
 
+  signal(name: NodeJS.Signals): void {
+    this.#child?.kill(name);
+  }
+
   /** Sends SIGTERM and returns the exit code. Call `allowExit` first. */
   async stop(): Promise<number | undefined> {
     return this.#child?.stop();

@@ -11,7 +11,6 @@ import { startAlerts } from "./alerts.ts";
 import { billingCommand, connectCommand } from "./application.ts";
 import { startArchive } from "./archive.ts";
 import { Billing } from "./billing.ts";
-import { startBunClient } from "./bun_client.ts";
 import { ChangeCapture } from "./change_capture.ts";
 import { installClientVersions, startClientVersions } from "./client_versions.ts";
 import { installConsumers, startConsumers } from "./consumers.ts";
@@ -21,6 +20,7 @@ import { startKafkaJs } from "./kafkajs.ts";
 import { startLargeTable } from "./large_table.ts";
 import { startMirror } from "./mirror.ts";
 import { startMoves } from "./moves.ts";
+import { ownClientOn } from "./own_client.ts";
 import { installPostgres } from "./postgres.ts";
 import { installProducers, startProducers } from "./producers.ts";
 import { Queue } from "./queue.ts";
@@ -37,7 +37,8 @@ const needKcat = () => needTool("kcat", "kcat");
 
 export const workloadKinds: Readonly<Record<string, WorkloadKind>> = {
   records: { start: startRecords },
-  "bun-client": { start: startBunClient, needs: ["plaintext"] },
+  "bun-client": ownClientOn("bun"),
+  "node-client": ownClientOn("node"),
   archive: { start: startArchive },
   transactions: {
     start: startTransactions,

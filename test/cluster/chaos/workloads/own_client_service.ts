@@ -1,0 +1,46 @@
+// The application of own_client.ts. It takes TOPIC PARTITION_COUNT BOOTSTRAP..., and logs
+// "ROLE PARTITION OFFSET NUMBER TIME" for each record that a role has completed. SIGUSR2 stops the
+// writes, and SIGTERM closes the clients, after which it must exit by itself.
+
+import { Client, type ConsumedRecord, UnreachableError } from "../../../../src/client/client.ts";
+
+const [topic = "", partitionCount, ...bootstrap] = process.argv.slice(2);
+const connect = () => new Client({ bootstrap });
+const [writer, member, worker] = [connect(), connect(), connect()];
+
+function log(role: string, partition: number, offset: number, number: number): void {
+  console.log(role, `${partition} ${offset} ${number} ${Date.now()}`);
+}
+
+const numberOf = ({ value }: ConsumedRecord) => Number(Buffer.from(value ?? []).toString());
+
+const producer = writer.producer();
+let sentCount = 0;
+const timer = setInterval(() => {
+  for (let partition = 0; partition < Number(partitionCount); partition += 1) {
+    const number = sentCount++;
+    producer.enqueue({ topic, partition, value: `${number}` }, (error, delivered) => {
+      if (delivered !== null) return log("producer", partition, delivered.offset, number);
+      if (error instanceof UnreachableError) return;
+      console.error(error);
+      process.exit(1);
+    });
+  }
+}, 100);
+
+process.once("SIGUSR2", () => {
+  clearInterval(timer);
+  void writer.close().then(() => console.log(`sent ${sentCount}`));
+});
+process.once("SIGTERM", () => void Promise.all([member.close(), worker.close()]));
+
+await Promise.all([
+  (async () => {
+    for await (const { partition, records } of member.groupConsumer(`${topic}-group`, [topic]))
+      for (const record of records) log("group", partition, record.offset, numberOf(record));
+  })(),
+  (async () => {
+    for await (const record of worker.shareConsumer(`${topic}-queue`, [topic]))
+      log("queue", record.partition, record.offset, numberOf(record));
+  })(),
+]);
