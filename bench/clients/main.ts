@@ -67,6 +67,7 @@ try {
         // The program ends with SIGKILL.
         const text = await output(command, { env, codes: [137], timeoutMs: 300_000 });
         const key = `${name} ${mode}`;
+        console.error(`round ${round + 1}: ${key} ${text.trim()}`);
         figures.set(key, [...(figures.get(key) ?? []), Number.parseFloat(text)]);
       }
       await client.admin.deleteTopic(topic);
