@@ -242,6 +242,7 @@ test("a queued producer snapshot read is dropped when its topic is deleted", () 
   const [next, replica] = fixture.others(old);
   old.node.broker.partitions.producers.schedule.changedAt.clear();
   next.node.broker.partitions.producers.schedule.onChange = () => {};
+  for (const { node } of [old, next]) node.broker.partitions.recentHeaders.read = () => null;
   const started = spyOn(replica, "readProducerSnapshot");
   replica.heldReads = [];
   const send = (node: ScriptedNode, baseSequence: number): void => {
@@ -428,8 +429,9 @@ test("a producer state load completes once the unreachable range is trimmed", ()
   cluster.tick(50);
   produceBatch(old, batchOf(["b"], { ...first, baseSequence: 1 }));
   for (const lost of [2, 3]) cluster.kill(lost);
-  transferLeadership(4);
   const next = cluster.node(4);
+  next.node.broker.partitions.recentHeaders.read = () => null;
+  transferLeadership(4);
   const call = next.send("Produce", 9, {
     ...produceRequest(batchOf(["c"], { ...first, baseSequence: 2 })),
     timeoutMs: 60_000,
