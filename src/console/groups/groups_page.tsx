@@ -70,7 +70,7 @@ function Diagnosed({
 }) {
   const known = diagnoseListing(row);
   const load = (signal: AbortSignal) => loadDiagnosis(row, signal);
-  const { data, error } = usePolled(["diagnosis", row.group], load, 10_000, known === null);
+  const { data, error } = usePolled(["diagnosis", row.group], load, 20_000, known === null);
   const failed =
     error && ({ tone: "bad", label: "Unknown", detail: error.message, seconds: null } as const);
   const diagnosis = known ?? failed ?? data;
@@ -106,7 +106,7 @@ export function GroupsPage() {
   const [intervalMs, setIntervalMs] = useState(3000);
   const groups = useList("GET /v1/groups", { query: { lag: true } }, intervalMs);
   const groupCount = groups.data?.length ?? 0;
-  useEffect(() => setIntervalMs(Math.max(3000, 10 * groupCount)), [groupCount]);
+  useEffect(() => setIntervalMs(Math.max(3000, 20 * groupCount)), [groupCount]);
   const rows = useMemo(
     () => (groups.data ?? []).filter(({ group }) => contains(group, q)),
     [groups.data, q],

@@ -23,9 +23,9 @@ type Stats = NonNullable<Topic["stats"]>;
 export function useTopicStats(node?: number): Query<Topic[]> {
   const names = useTopics();
   // The nodes visit every partition, so a large cluster refreshes less often.
-  const workMs = sum(names.data ?? [], ({ partitions }) => 5 + partitions);
+  const intervalMs = sum(names.data ?? [], ({ partitions }) => 10 + 2 * partitions);
   const query = { internal: true, stats: true, ...(node !== undefined && { node }) };
-  const { data, error } = useList("GET /v1/topics", { query }, Math.max(3000, workMs));
+  const { data, error } = useList("GET /v1/topics", { query }, Math.max(3000, intervalMs));
   return { data: data ?? names.data, error: error ?? names.error };
 }
 

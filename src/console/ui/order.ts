@@ -9,7 +9,7 @@ import { type SortKey, sortRows } from "./sort_rows.ts";
 /** A browser opens six connections to a node, and the page needs some for its other requests. */
 const loadConcurrency = 4;
 /** Keys that take a request per row are refreshed at this pace, which keeps an open tab cheap. */
-const refreshMsPerRow = 200;
+const refreshMsPerRow = 500;
 
 function slugOf(title: string): string {
   return title.toLowerCase().replace(/\W+/g, "-");
