@@ -12,7 +12,7 @@ import { startProvider } from "./oidc_provider.ts";
 import { startSecured } from "./secured.ts";
 
 const folder = join(cacheDir, "console");
-const findings: string[] = [];
+let findingCount = 0;
 const published = {
   overview: "light",
   "topics-one-down": "light",
@@ -24,6 +24,12 @@ const published = {
 };
 const parts = process.argv.slice(2).filter((each) => !each.startsWith("--"));
 const isWanted = (part: string) => parts.length === 0 || parts.includes(part);
+
+/** Prints at once, so that a run that fails later still shows what it has found. */
+function report(label: string, findings: readonly string[]): void {
+  findingCount += findings.length;
+  for (const finding of findings) console.error(`${label}: ${finding}`);
+}
 
 async function capture(ui: ConsolePage, name: string, text: string): Promise<void> {
   await ui.see(text);
@@ -43,10 +49,10 @@ async function capture(ui: ConsolePage, name: string, text: string): Promise<voi
     // On a phone, a table may scroll sideways.
     const clipped = (await ui.findClipped()).filter((each) => width > 390 || /^HTML/.test(each));
     const found = [...clipped, ...(isAudited ? await ui.audit() : [])];
-    findings.push(...found.map((finding) => `${label}: ${finding}`));
+    report(label, found);
     await ui.page.screenshot({ path: join(folder, `${label}.png`), caret: "initial" });
   }
-  findings.push(...ui.errors.splice(0));
+  report(name, ui.errors.splice(0));
 }
 
 type Visit = readonly [name: string, path: string, text: string, button?: string];
@@ -152,5 +158,5 @@ if (process.argv.includes("--docs")) {
   for (const [name, theme] of Object.entries(published))
     copyFileSync(join(folder, `${name}-1280-${theme}.png`), join(root, `docs/console/${name}.png`));
 }
-console.error(findings.join("\n") || `no findings; the screenshots are in ${folder}`);
-process.exit(findings.length === 0 ? 0 : 1);
+console.error(`${findingCount} findings; the screenshots are in ${folder}`);
+process.exit(findingCount === 0 ? 0 : 1);
