@@ -21,6 +21,8 @@ const height = 170;
 const windowSecondsMin = 30;
 /** The line is interrupted where samples are missing, for example while the page was hidden. */
 const gapMsMin = 12_000;
+/** The default steps from one minute to five, which leaves a narrow chart without labels. */
+const tickSeconds = [5, 10, 15, 30, 60, 120, 180, 300, 600];
 const powersOfTwo = Array.from({ length: 50 }, (_, i) => 2 ** i);
 
 function createPlot(element: HTMLElement, props: Props, onHover: (index: number | null) => void) {
@@ -45,7 +47,14 @@ function createPlot(element: HTMLElement, props: Props, onHover: (index: number 
       y: { range: (_plot, _min, max) => [0, Math.max(4, max * 1.15)] },
     },
     axes: [
-      { ...axis, size: 28, space: 80, grid: { show: false }, values: "{HH}:{mm}:{ss}" },
+      {
+        ...axis,
+        size: 28,
+        space: 64,
+        incrs: tickSeconds,
+        grid: { show: false },
+        values: "{HH}:{mm}:{ss}",
+      },
       {
         ...axis,
         size: 72,
