@@ -40,7 +40,7 @@ const kinds: Readonly<Record<string, () => Contender>> = {
   platformatic: () => ({ runtime: node, client: "platformatic", entry: "@platformatic/kafka" }),
   confluent() {
     const { home, libraryPath } = confluentPackage(node);
-    const entry = join(home, "node_modules/@confluentinc/kafka-javascript/index.js");
+    const entry = Bun.resolveSync("@confluentinc/kafka-javascript", home);
     return { runtime: node, client: "confluent", entry, env: { LD_LIBRARY_PATH: libraryPath } };
   },
 };
