@@ -93,10 +93,7 @@ test("security: dependencies have their fixes (CVE-2025-66457, CVE-2026-24910)",
   expect(Bun.semver.satisfies(engines.bun, ">=1.4.5")).toBe(true);
 });
 
-async function connectTo(
-  server: Bun.TCPSocketListener,
-  tls: false | TlsOptions,
-): Promise<string> {
+async function connectTo(server: Bun.TCPSocketListener, tls: false | TlsOptions): Promise<string> {
   await using victim = new Client({ bootstrap: [`127.0.0.1:${server.port}`], tls, retryMs: 0 });
   return (await rejectionOf(victim.admin.cluster())).message;
 }
