@@ -190,6 +190,12 @@ export class Membership {
     return this.#detector.isAlive(this.#self, this.#now);
   }
 
+  /** Whether the node would be fenced for its silence. `raftSilenceMs` is that of its Raft messages. */
+  isSilent(node: NodeId, raftSilenceMs: number): boolean {
+    if (raftSilenceMs < overdueIntervals * this.#options.heartbeatMs) return false;
+    return this.#detector.hasTimedOut(node, this.#now);
+  }
+
   #suspect(node: NodeId, ageMs: number): void {
     if (this.#detector.suspect(node, ageMs, this.#now)) this.#requests.add(node);
   }

@@ -215,7 +215,10 @@ export class ControlNode {
     assert(this.#effects === null, "steps are not reentrant");
     if (this.#hasFailed) return;
     this.#effects = effects;
+    const termBefore = this.#leaderTerm;
     this.#handleInput(input);
+    // The first job of a new controller is usually to fence the previous one.
+    if (this.#leaderTerm > termBefore) this.#maintainMembership();
     this.#processProposals();
     if (this.#discovery.hasPeerChanges)
       effects.setPeers(this.#discovery.pollPeers(this.#settings.nodeId));
@@ -605,9 +608,19 @@ export class ControlNode {
     this.#stepRaft({ kind: "tick", now, rotatesHeartbeats, isLoading });
     this.#membership.sample(this.image, this.#raft?.journalWaitMs ?? 0);
     this.#maintainMembership();
+    if (this.#raft !== null) this.#replaceSilentController(this.#raft);
     if (this.#raft?.isSendingSnapshot === false) this.#snapshots.releaseOutgoing();
     const origin = this.#discovery.greet(now, this.#raft, this.#options.isReplacement);
     if (origin !== null) this.#join(origin);
+  }
+
+  /** A controller that is only paused keeps its grace, and loses its role after the election timeout. */
+  #replaceSilentController(raft: Raft): void {
+    const { leader } = this;
+    if (leader === null || raft.leader === null || this.#leaderTerm > 0) return;
+    if (!this.#membership.isSilent(leader, raft.leaderSilenceMs)) return;
+    if (raft.configuration.voters.includes(this.#options.member))
+      this.#stepRaft({ kind: "member-failed", member: raft.leader });
   }
 
   /** From the first chunk of the controller's snapshot until the data thread has applied it. */
@@ -718,7 +731,7 @@ export class ControlNode {
     if (isRefused) this.#reachability.refused.add(node);
     const dead = this.#membership.onPeerDown(node, member, isRefused);
     if (dead !== null) {
-      this.#stepRaft({ kind: "member-exited", member: dead });
+      this.#stepRaft({ kind: "member-failed", member: dead });
       this.#maintainMembership();
     }
     this.#proposals.onDisconnect(node);

@@ -235,10 +235,14 @@ export class FailureDetector {
     const health = this.#healthOf(node, now);
     return (
       !health.isDead &&
-      this.heartbeatAgeMs(node, now) < this.#timeoutMsOf(health, now) &&
+      !this.hasTimedOut(node, now) &&
       health.dataAgeMs <= this.#hangMsOf(health, now) &&
       !this.#isInboundBlocked(health, now)
     );
+  }
+
+  hasTimedOut(node: NodeId, now: number): boolean {
+    return this.heartbeatAgeMs(node, now) >= this.#timeoutMsOf(this.#healthOf(node, now), now);
   }
 
   failureReason(node: NodeId, now: number): string {

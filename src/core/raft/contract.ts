@@ -218,8 +218,8 @@ export type RaftInput =
       readonly voters: readonly MemberId[];
       readonly learners: readonly MemberId[];
     }
-  /** A hint that a member's process has exited, to speed up an election. It may be wrong. */
-  | { readonly kind: "member-exited"; readonly member: MemberId }
+  /** A hint that a member has exited or is unreachable, to speed up an election. It may be wrong. */
+  | { readonly kind: "member-failed"; readonly member: MemberId }
   /** A hint that a member may have missed messages, and should not wait for its heartbeat. */
   | { readonly kind: "member-connected"; readonly member: MemberId }
   /** Transfers leadership. Ignored unless this member is the leader and `to` is a voter. */

@@ -7,7 +7,7 @@
 import { assert } from "../../base/assert.ts";
 import type { MemberId } from "../../base/ids.ts";
 import type { Message, TimeoutNow, VoteReply, VoteRequest } from "./contract.ts";
-import type { RaftState } from "./machine.ts";
+import type { Election, RaftState, Succession } from "./machine.ts";
 import { isVoter, membersOf, votersOf } from "./quorum.ts";
 import { beginTerm } from "./replication.ts";
 import { confirmPreVote } from "./rollback.ts";
@@ -22,14 +22,54 @@ export function electionTick(raft: RaftState): void {
 }
 
 /**
- * Skips the election timeout when the leader's process has exited. All followers notice at the same
- * time, so they campaign one heartbeat interval apart to avoid a split vote.
+ * Skips the election timeout when the leader is known to have failed. All voters notice at about the same
+ * time, so they take turns: the first campaigns at once, and each other one a heartbeat interval later.
  */
-export function onMemberExit(raft: RaftState, member: MemberId): void {
+export function onMemberFailure(raft: RaftState, member: MemberId): void {
   if (raft.leader !== member || member === raft.self) return;
   raft.becomeFollower(raft.term, null);
-  const others = votersOf(raft.log.configuration).filter((voter) => voter !== member);
-  raft.electionAt = raft.now + Math.max(0, others.indexOf(raft.self)) * raft.settings.heartbeatMs;
+  const line = votersOf(raft.log.configuration).filter((voter) => voter !== member);
+  raft.succession = { line, until: raft.now + raft.settings.electionTimeoutMs };
+  raft.electionAt = raft.now + turnMsOf(raft, raft.succession);
+  // The first in line may have noticed a moment earlier.
+  const early = raft.earlyPreVote;
+  raft.earlyPreVote = null;
+  if (early !== null) onVoteRequest(raft, early);
+  electionTick(raft);
+}
+
+/** Null unless this member has just seen its leader fail, and knows no successor. */
+function successionOf({ succession, now }: RaftState): Succession | null {
+  return succession !== null && now < succession.until ? succession : null;
+}
+
+function turnMsOf(raft: RaftState, { line }: Succession, member = raft.self): number {
+  return Math.max(0, line.indexOf(member)) * raft.settings.heartbeatMs;
+}
+
+/**
+ * Two PreVotes that cross would both succeed and split the vote, so the later voter in line gives way. A
+ * voter does not wait for the turn of a candidate that lacks entries.
+ */
+function takeTurns(raft: RaftState, candidate: MemberId, isGranted: boolean): void {
+  const succession = successionOf(raft);
+  if (succession === null || raft.role !== "follower") return;
+  const turnMs = turnMsOf(raft, succession);
+  if (!isGranted) {
+    if (raft.election === null && canCampaign(raft)) campaign(raft, true, false);
+  } else if (raft.election === null || turnMsOf(raft, succession, candidate) < turnMs) {
+    raft.election = null;
+    raft.electionAt = raft.now + 2 * raft.settings.heartbeatMs + turnMs;
+  }
+}
+
+/** A campaign that could win only with the failed leader's vote is repeated, again in turns. */
+function retryIfLost(raft: RaftState, { votes }: Election): void {
+  const succession = successionOf(raft);
+  if (succession === null) return;
+  if (raft.hasQuorum((each) => succession.line.includes(each) && votes.get(each) !== false)) return;
+  const retryAt = raft.now + raft.settings.heartbeatMs / 2 + turnMsOf(raft, succession);
+  raft.electionAt = Math.min(raft.electionAt, retryAt);
 }
 
 /** A stalled disk would delay the vote requests, and a leader needs an intact log. */
@@ -129,6 +169,8 @@ export function onVoteRequest(raft: RaftState, request: VoteRequest): void {
     raft.election = null;
   }
   reply(raft, request, granted);
+  if (pre && canVote) takeTurns(raft, request.from, granted);
+  else if (pre && raft.role === "follower" && raft.hasRecentLeader) raft.earlyPreVote = request;
 }
 
 /** Rejects a candidate from an older term, which also informs it of the current term. */
@@ -154,8 +196,11 @@ export function onVoteReply(raft: RaftState, reply: VoteReply): void {
   if (reply.campaign !== (reply.pre ? raft.term + 1 : raft.term)) return;
   if (reply.isUnverified === true) election.unverified.add(reply.from);
   election.commit = Math.max(election.commit, reply.commit ?? 0);
-  if (!election.votes.has(reply.from)) election.votes.set(reply.from, reply.granted);
+  // A voter can grant a PreVote that it has rejected; see `earlyPreVote`.
+  if (!election.votes.has(reply.from) || (reply.pre && reply.granted))
+    election.votes.set(reply.from, reply.granted);
   countVotes(raft);
+  if (!reply.granted) retryIfLost(raft, election);
 }
 
 /** Starts the election of a leadership transfer. */

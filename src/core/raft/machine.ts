@@ -16,6 +16,7 @@ import {
   type Stored,
   type Term,
   unknownTerm,
+  type VoteRequest,
 } from "./contract.ts";
 import { Journal } from "./journal.ts";
 import { entryBytes, Log, logFrom } from "./log.ts";
@@ -94,6 +95,13 @@ export interface Election {
   commit: Index;
 }
 
+/** The time after a leader's known failure, in which voters campaign in turns instead of at random. */
+export interface Succession {
+  /** The other voters of the failed leader, in the order of their turns. */
+  readonly line: readonly MemberId[];
+  readonly until: number;
+}
+
 export interface IncomingSnapshot {
   readonly snapshot: SnapshotMetadata;
   /** Chunks must come from one sender, since members may encode the same state differently. */
@@ -129,6 +137,10 @@ export class RaftState {
   lastContactAt = 0;
   leaderState: LeaderState | null = null;
   election: Election | null = null;
+  /** Set by `member-failed`, and cleared once there is a leader. */
+  succession: Succession | null = null;
+  /** A PreVote that was rejected for the leader's sake since its last message. Its failure revives it. */
+  earlyPreVote: VoteRequest | null = null;
   /** The snapshot being received. */
   incoming: IncomingSnapshot | null = null;
   /** An upper bound on the term of every entry recovered at startup. */
@@ -258,6 +270,7 @@ export class RaftState {
     this.role = "leader";
     this.isUnverified = false;
     this.unanimityDeadline = null;
+    this.succession = null;
     this.leader = this.self;
     this.election = null;
     const { heartbeatMs, electionTimeoutMs } = this.settings;

@@ -65,13 +65,67 @@ describe("raft: elections", () => {
     ] as const) {
       const member = new OneMember(three, {}, self);
       member.receive("heartbeat", b, 1, { commit: 0, round: 0 });
-      member.step({ kind: "member-exited", member: b });
+      member.step({ kind: "member-failed", member: b });
       member.tick(Math.max(0, rank * heartbeatMs - 1));
       const early = member.takeSent("vote-request").length;
       member.tick(1);
       const late = member.takeSent("vote-request").length;
       expect([early > 0, late > 0]).toEqual([rank === 0, rank === 1]);
     }
+  });
+
+  /** `self` has seen the leader b fail. The order of turns is a, c. */
+  function survivor(self: typeof a, before = (_: OneMember): void => {}): OneMember {
+    const member = new OneMember(three, {}, self);
+    member.receive("heartbeat", b, 1, { commit: 0, round: 0 });
+    before(member);
+    member.step({ kind: "member-failed", member: b });
+    return member;
+  }
+  const preVote = { pre: true, transfer: false, campaign: 2, lastIndex: 0, lastTerm: 0 };
+  const grantsOf = (member: OneMember) => member.takeSent("vote-reply").map((each) => each.granted);
+
+  test("raft: a PreVote that arrives just before the leader's failure is granted after all", () => {
+    const voter = survivor(c, (member) => member.receive("vote-request", a, 1, preVote));
+    expect(grantsOf(voter)).toEqual([false, true]);
+    const candidate = survivor(a);
+    for (const granted of [false, true])
+      candidate.receive("vote-reply", c, 1, { pre: true, campaign: 2, granted });
+    expect(candidate.raft.role).toBe("candidate");
+  });
+
+  test("raft: a PreVote that the leader has outlived stays rejected", () => {
+    const voter = survivor(c, (member) => {
+      member.receive("vote-request", a, 1, preVote);
+      member.receive("heartbeat", b, 1, { commit: 0, round: 1 });
+    });
+    expect(grantsOf(voter)).toEqual([false]);
+  });
+
+  test("raft: of two PreVotes that cross, only the first in line becomes an election", () => {
+    const roles = [a, c].map((self) => {
+      const [member, other] = [survivor(self), self === a ? c : a];
+      member.tick(heartbeatMs);
+      member.receive("vote-request", other, 1, preVote);
+      member.receive("vote-reply", other, 1, { pre: true, campaign: 2, granted: true });
+      return member.raft.role;
+    });
+    expect(roles).toEqual(["candidate", "follower"]);
+  });
+
+  test("raft: a voter does not wait for the turn of a candidate that lacks entries", () => {
+    const voter = survivor(c, (member) => member.append(b, 1, [0, 0], [command(1, 1)]));
+    voter.receive("vote-request", a, 1, preVote);
+    expect(voter.takeSent("vote-request")).toHaveLength(2);
+  });
+
+  test("raft: a split vote after the leader's failure is repeated within a heartbeat interval", () => {
+    const member = survivor(a);
+    member.receive("vote-reply", c, 1, { pre: true, campaign: 2, granted: true });
+    member.receive("vote-reply", c, 2, { pre: false, campaign: 2, granted: false });
+    member.takeSent("vote-request");
+    member.tick(heartbeatMs);
+    expect(member.takeSent("vote-request")).toMatchObject([{ campaign: 3 }, { campaign: 3 }]);
   });
 
   test("raft: each server votes for at most one candidate in a term, first come first served (5.2)", () => {

@@ -54,7 +54,7 @@ import {
   countOwnVote,
   electionTick,
   leaderOf,
-  onMemberExit,
+  onMemberFailure,
   onTimeoutNow,
   onVoteReply,
   onVoteRequest,
@@ -148,6 +148,11 @@ export class Raft {
     return this.machine.hasDiverged;
   }
 
+  /** On a follower: the time since the last append or heartbeat from its leader. */
+  get leaderSilenceMs(): number {
+    return this.machine.now - this.machine.lastContactAt;
+  }
+
   /** How long the oldest unsynced write has been waiting. */
   get journalWaitMs(): number {
     return this.machine.journal.stalledMs(this.machine.now);
@@ -227,8 +232,8 @@ function dispatch(raft: RaftState, input: RaftInput): void {
       return read(raft, input.request);
     case "change":
       return change(raft, input.request, input);
-    case "member-exited":
-      return onMemberExit(raft, input.member);
+    case "member-failed":
+      return onMemberFailure(raft, input.member);
     case "member-connected":
       if (raft.unanimityDeadline !== null) requestVote(raft, input.member);
       return sendHeartbeat(raft, input.member);
@@ -294,6 +299,8 @@ function onLeaderContact(raft: RaftState, leader: MemberId): boolean {
   if (raft.leader === null) raft.becomeFollower(raft.term, leader);
   raft.lastContactAt = raft.now;
   raft.unanimityDeadline = null;
+  raft.succession = null;
+  raft.earlyPreVote = null;
   raft.resetElection();
   return true;
 }

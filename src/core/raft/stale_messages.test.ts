@@ -53,12 +53,12 @@ test("raft: only votes of the current campaign count, and a majority of rejectio
 
 test("raft: only the current leader's exit or TimeoutNow starts an early election", () => {
   const member = follower();
-  member.step({ kind: "member-exited", member: c });
+  member.step({ kind: "member-failed", member: c });
   member.receive("timeout-now", c, 2, {});
   member.receive("timeout-now", b, 1, {});
   member.tick(heartbeatMs);
   expect([member.raft.leader, member.sent]).toEqual([b, []]);
-  member.step({ kind: "member-exited", member: b });
+  member.step({ kind: "member-failed", member: b });
   member.tick(1);
   expect(member.takeSent("vote-request")).toHaveLength(2);
 });

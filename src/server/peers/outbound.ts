@@ -36,6 +36,12 @@ import { Outbox } from "./outbox.ts";
 
 type OutboundSocket = Socket<Attempt>;
 
+/**
+ * The listener of a process that is exiting can still accept an attempt, and then resets it. Only a
+ * refused attempt shows that the process is gone, and a failover waits for that.
+ */
+const redialsMax = 3;
+
 /** One connection attempt. Socket events from an earlier attempt are ignored. */
 interface Attempt {
   /** Null until TCP and TLS are established. */
@@ -79,6 +85,8 @@ export class OutboundConnection implements FrameSink {
   /** Cleared when `lastNode` appears at another address, because it may have moved there. */
   isVerified = false;
   #upSince = 0;
+  /** The attempts that may still follow without a backoff. */
+  #redialsLeft = 0;
   #ackedBytes = 0;
   /** The last attempt failed with ECONNREFUSED. */
   isRejected = false;
@@ -299,6 +307,7 @@ export class OutboundConnection implements FrameSink {
     this.isVerified = true;
     this.isSelf = false;
     this.#upSince = performance.now();
+    this.#redialsLeft = 0;
     this.isRejected = false;
     this.#watchName();
     this.#backoffMs = peerReconnectMsMin;
@@ -378,7 +387,12 @@ export class OutboundConnection implements FrameSink {
     if (this.#state !== "waiting") return;
     // Back off after a short-lived connection, or two nodes with one ID would evict each other
     // forever.
-    if (wasUp && performance.now() - this.#upSince > peerReconnectMsMax) return this.connect();
+    if (wasUp && performance.now() - this.#upSince > peerReconnectMsMax)
+      this.#redialsLeft = redialsMax;
+    if (this.#redialsLeft > 0 && !this.isRejected) {
+      this.#redialsLeft -= 1;
+      return this.connect();
+    }
     const backoffMs = Math.min(this.#backoffMs, backoffMsMax);
     this.#setTimer(backoffMs * (0.5 + Math.random()), () => this.connect());
     this.#backoffMs = 2 * backoffMs;

@@ -51,6 +51,35 @@ test.each<[string, number, number, (node: SimNode) => void]>([
   expect(cluster.fenced).toEqual(victims);
 });
 
+test.each<[string, number, (node: SimNode) => void]>([
+  ["a kill", 15, (node) => node.crash()],
+  ["a power failure", 290, (node) => node.cutPower(1)],
+])("replaces and fences the controller after %s within %d ms", (_, msMax, inject) => {
+  for (const nodeCount of [3, 12]) {
+    const cluster = new RingCluster(nodeCount).start();
+    const victim = cluster.controllerId;
+    inject(cluster.node(victim));
+    const survivor = cluster.node((victim % 3) + 1);
+    const stateOf = () => survivor.process?.data.image.nodeOf(cluster.node(victim).id)?.state;
+    expect(cluster.runUntil("the fence", () => stateOf() === "fenced")).toBeLessThan(msMax);
+    expect(cluster.fenced).toEqual([victim]);
+  }
+});
+
+test("a paused controller keeps its role until the election timeout, and no node is fenced", () => {
+  const cluster = new RingCluster(3).start();
+  for (const pauseMs of [420, 1500]) {
+    const { controllerId } = cluster;
+    const { loop } = cluster.node(controllerId).process?.control ?? fail("it is not running");
+    loop.pause();
+    cluster.runFor(pauseMs);
+    loop.resume();
+    cluster.runFor(3000);
+    expect(cluster.controllerId === controllerId).toBe(pauseMs === 420);
+  }
+  expect(cluster.fenced).toEqual([]);
+});
+
 test("heartbeat ring: fences nodes that are cut off together with their monitors", () => {
   const cluster = new RingCluster(25).start();
   const ids = cluster.nodes.map(({ id }) => id);
@@ -102,12 +131,12 @@ test.each([3, 12])("fences a node that can send but not receive (%d nodes)", (no
   expect(cluster.fenced).toEqual([victim]);
 });
 
-test("heartbeat ring: a new controller fences exactly the failed nodes at once", () => {
+test("heartbeat ring: a new controller does not restart the timeouts of failed nodes", () => {
   const cluster = new RingCluster().start();
   const victims = [cluster.controllerId, 6, 7, 12];
   for (const id of victims) cluster.node(id).cutPower(1);
-  cluster.runUntil("an election", () => cluster.controller !== undefined);
-  expect(cluster.msUntil("fenced", ...victims)).toBeLessThan(25);
+  const electionMs = cluster.runUntil("an election", () => cluster.controller !== undefined);
+  expect(electionMs + cluster.msUntil("fenced", ...victims)).toBeLessThan(425);
   cluster.runFor(1500);
   expect(cluster.fenced.sort((a, b) => a - b)).toEqual(victims);
 });
