@@ -74,6 +74,8 @@ const drainMsMax = 5000;
 const handoverDelayMsMax = 1000;
 /** How long shutdown waits for other nodes without progress. A signal often stops them too. */
 const handoverStallMs = { signal: 1000, api: 15_000 };
+/** How long a node that has handed over its partitions names the new leaders to its producers. */
+const redirectMs = 500;
 const diskSpaceIntervalMs = 5000;
 
 /**
@@ -471,8 +473,8 @@ class Node {
 
   /**
    * Shuts down cleanly: stops accepting requests, completes those in flight, transfers leadership,
-   * and marks the data directory clean. A produce that was appended but not acknowledged would be
-   * resent and duplicated.
+   * redirects producers, and marks the data directory clean. A produce that was appended but not
+   * acknowledged would be resent and duplicated.
    */
   async stop(cause: StopCause = "signal"): Promise<void> {
     if (this.#stopping) return;
@@ -482,7 +484,7 @@ class Node {
     this.#listeners?.stopAccepting();
     this.#host.node.broker.clientProposals.isStopping = true;
     await waitFor(() => this.#isDrained(), handoverDelayMsMax);
-    await this.#handOver(handoverStallMs[cause]);
+    if (await this.#handOver(handoverStallMs[cause])) await this.#redirectProducers();
     await waitFor(() => this.#isDrained(), drainMsMax - handoverDelayMsMax);
     this.#peerRequests?.confirmResponses();
     await waitFor(() => this.#peerRequests?.isConfirming !== true, handoverStallMs[cause]);
@@ -505,9 +507,10 @@ class Node {
     this.#stop(ExitCode.ok);
   }
 
-  async #handOver(stallMs: number): Promise<void> {
+  /** Returns whether any partition has a new leader. */
+  async #handOver(stallMs: number): Promise<boolean> {
     const { broker } = this.#host.node;
-    if (this.#dispatcher === null || !broker.hasController) return;
+    if (this.#dispatcher === null || !broker.hasController) return false;
     this.#host.input({ kind: "hand-over" });
     const total = broker.handover.remainingCount;
     let remaining = total;
@@ -520,6 +523,20 @@ class Node {
     }
     if (total > 0)
       this.#log.info("leadership-transferred", { partitions: total - remaining, remaining });
+    return remaining < total;
+  }
+
+  /**
+   * Serves Kafka requests for a moment longer, so that producers get NOT_LEADER_OR_FOLLOWER with the new
+   * leader (KIP-951). After a closed connection, some wait for their next periodic metadata refresh.
+   * Consumers need no such time, because the handover has completed their fetches in the same way.
+   */
+  async #redirectProducers(): Promise<void> {
+    const kafka = this.#listeners?.kafka;
+    if (kafka?.hasProducers !== true) return;
+    this.#host.wake();
+    kafka.reopen();
+    await waitFor(() => !kafka.hasProducers, redirectMs);
   }
 
   #isDrained(): boolean {

@@ -1,8 +1,10 @@
-// Nodes that change their addresses, and a node with a duplicate ID.
+// Nodes that stop or change their addresses, and a node with a duplicate ID.
 
 import { afterEach, beforeEach, expect, test } from "bun:test";
+import { ErrorCode } from "../../src/base/error_code.ts";
 import { ExitCode } from "../../src/server/process/exit.ts";
-import { createTopic } from "../harness/kafka/apis.ts";
+import { buildBatch } from "../../src/wire/records.ts";
+import { createTopic, produce } from "../harness/kafka/apis.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
 import { Connection } from "../harness/kafka/connection.ts";
 import { until } from "../harness/until.ts";
@@ -52,6 +54,23 @@ test("cluster: a planned shutdown is not logged as a failure", async () => {
   await cluster.server(stopped).start();
   await cluster.server(stopped).kill9();
   await until("a crash is", () => cluster.hasLogged(`"node":${stopped},"reason"`));
+}, 60_000);
+
+test("cluster: a stopping node redirects a producer that sends after the handover", async () => {
+  const server = cluster.server(1);
+  const connection = await Connection.open(server.address);
+  await createTopic(connection, "t", { assignment: [[1, 2, 3]] });
+  const batch = buildBatch([{ key: null, value: null, timestamp: Date.now() }]);
+  expect(await produce(connection, "t", 0, batch)).toMatchObject({ error: 0 });
+  const stopped = server.stop();
+  let error = 0;
+  // A request that is in flight during the handover gets that error too, so one more follows it.
+  while (error === 0) ({ error } = await produce(connection, "t", 0, batch));
+  expect(await produce(connection, "t", 0, batch)).toMatchObject({
+    error: ErrorCode.NOT_LEADER_OR_FOLLOWER,
+  });
+  await stopped;
+  expect(await server.exited).toBe(ExitCode.ok);
 }, 60_000);
 
 test("cluster: a node with a duplicate ID is rejected and the original stays", async () => {

@@ -315,6 +315,12 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     this.#isFinishing = true;
   }
 
+  /** Undoes `finish`. */
+  reopen(): void {
+    this.#isFinishing = false;
+    this.resume();
+  }
+
   /** Whether a Produce is in flight or a response is unsent. */
   get hasPendingWork(): boolean {
     if (this.#isClosed) return false;

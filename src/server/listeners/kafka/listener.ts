@@ -280,6 +280,16 @@ export class KafkaListener {
     return !hasPendingWork;
   }
 
+  get hasProducers(): boolean {
+    return this.#connections.values().some(({ hasProduced, closed }) => hasProduced && !closed);
+  }
+
+  /** Starts requests again on the existing connections, until the next `finish`. */
+  reopen(): void {
+    for (const connection of this.#connections) connection.reopen();
+    this.#host.flush();
+  }
+
   closeAll(): void {
     for (const connection of this.#connections) connection.close("shutting down");
     this.#connections.clear();
