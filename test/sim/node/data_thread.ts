@@ -85,6 +85,8 @@ export class DataThread implements Effects {
   #requestCount = 0;
   #repairDigests = 0;
   #isTurnEndScheduled = false;
+  /** Reads of every kind that the node has requested. */
+  readCount = 0;
 
   constructor(machine: SimNode, settings: Settings) {
     this.machine = machine;
@@ -154,6 +156,7 @@ export class DataThread implements Effects {
    * misses known, so those delay the reads that follow, as on a volume that has used up its IOPS.
    */
   protected readLater(read: () => Input): void {
+    this.readCount += 1;
     const { clock, options } = this.machine.cluster;
     const throttleMs = Math.max(0, this.#throttledUntil - clock.now);
     const delayMs = options.latency.read() + this.machine.diskDelayMs + throttleMs;
