@@ -340,7 +340,7 @@ export const replicationFactorMax = 31;
 export const leaderRebalanceIntervalMs = 300_000;
 export const leaderRebalancePartitionsMax = 10_000;
 /**
- * How often leaderships move back to a node, and how many it recovers at once. A restarted node that
+ * How often leaderships move back to a node or off draining ones, and how many at once. A node that
  * gets hundreds at once pauses them all for seconds. The rest keep their present leaders meanwhile, so
  * a third of 10,000 partitions return in about 35 s.
  */

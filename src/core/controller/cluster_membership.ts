@@ -334,6 +334,12 @@ export class Membership {
     return partitions.length === 0 ? null : { kind: "transfer", partitions };
   }
 
+  /** Moves the next portion of leaderships off draining nodes. */
+  pollDrains(image: ClusterImage): Extract<Command, { kind: "resigns" }> | null {
+    const resigns = this.#returns.pollDrains(image, this.#now);
+    return resigns.length === 0 ? null : { kind: "resigns", resigns };
+  }
+
   /** Returns log fields that explain why the node is considered failed. */
   describeFailure(node: NodeId): { readonly reason: string; readonly heartbeatAgeMs: number } {
     return {

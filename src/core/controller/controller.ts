@@ -693,6 +693,8 @@ export class ControlNode {
       this.#out.log("info", "leaders-rebalanced", { partitions: transfer.partitions.length });
       this.#proposals.add(internalProposer, transfer, this.#now);
     }
+    const drained = this.#membership.pollDrains(this.image);
+    if (drained !== null) this.#proposals.add(internalProposer, drained, this.#now);
     const voterChange = this.#membership.pollVoterChange(this.image, raft.configuration);
     if (voterChange !== null) this.#stepRaft({ kind: "change", request: 0, ...voterChange });
     this.#avoidImpairedNodes(raft);

@@ -12,6 +12,8 @@
 //
 // Each partition is offered once per return. A later transfer, resignation or controlled shutdown is
 // therefore not undone.
+//
+// A draining node gives up its leaderships in portions of the same size, and without the first two waits.
 
 import { elementAt } from "../../base/arrays.ts";
 import type { Command, PartitionName, RebalanceStatus } from "../../contracts/host/commands.ts";
@@ -33,9 +35,11 @@ import {
   isCaughtUp,
   leaderPool,
   type Node,
+  storageNodes,
 } from "../metadata/metadata.ts";
 
 type Transfer = Extract<Command, { kind: "transfer" }>["partitions"][number];
+type Resignation = Extract<Command, { kind: "resigns" }>["resigns"][number];
 
 /** The leaderships that are moving back to one node. */
 interface Return {
@@ -56,6 +60,9 @@ export class LeadershipReturn {
   /** Null until this node first becomes the controller. */
   #nextElectionAt: number | null = null;
   #nextPollAt = -Infinity;
+  #nextDrainAt = -Infinity;
+  /** The partitions that have left a draining node, and whose next epoch may not be open yet. */
+  #drained: readonly PartitionName[] = [];
 
   /** Every node tracks returns, because any voter may become the controller before they end. */
   onNodeChange(node: NodeId, record: Node | undefined): void {
@@ -84,6 +91,23 @@ export class LeadershipReturn {
       if (pending.owed.size === 0) this.#returns.delete(node);
     }
     return transfers;
+  }
+
+  /** On the controller: returns the leaderships that draining nodes resign now. */
+  pollDrains(image: ClusterImage, now: number): readonly Resignation[] {
+    if (now < this.#nextDrainAt) return [];
+    this.#nextDrainAt = now + leadershipReturnIntervalMs;
+    const nodes = [...image.nodes()];
+    const draining = new Set(
+      nodes.flatMap(({ node, state }) => (state === "draining" ? node : [])),
+    );
+    if (draining.size === 0 || !storageNodes(nodes).some(canLead)) return [];
+    const inFlight = this.#drained.filter((name) => isRecovering(image, findSlot(image, name)));
+    const portion = leadershipsOf(image, draining)
+      .take(leadershipReturnsMax - inFlight.length)
+      .toArray();
+    this.#drained = [...inFlight, ...portion];
+    return portion;
   }
 
   #electPreferred(image: ClusterImage, now: number, isStable: (node: NodeId) => boolean): void {
@@ -144,8 +168,7 @@ export class LeadershipReturn {
 function takePortion(image: ClusterImage, node: NodeId, pending: Return, now: number): Transfer[] {
   const inFlight = pending.inFlight.filter((name) => {
     const slot = findSlot(image, name);
-    if (slot === undefined || !image.isLedBy(slot, node)) return false;
-    return image.epochStateOf(slot) !== "open" && hasOnlineQuorum(image, slot);
+    return slot !== undefined && image.isLedBy(slot, node) && isRecovering(image, slot);
   });
   const isOwed = (slot: Slot): boolean => {
     if (image.isLedBy(slot, node)) return false;
@@ -164,6 +187,18 @@ function takePortion(image: ClusterImage, node: NodeId, pending: Return, now: nu
   }
   pending.inFlight = [...inFlight, ...portion];
   return portion;
+}
+
+/** Without an online quorum a recovery takes no resources, and could hold up the others forever. */
+function isRecovering(image: ClusterImage, slot: Slot | undefined): boolean {
+  return slot !== undefined && image.epochStateOf(slot) !== "open" && hasOnlineQuorum(image, slot);
+}
+
+function* leadershipsOf(image: ClusterImage, nodes: ReadonlySet<NodeId>): Generator<Resignation> {
+  for (const topic of image.topics())
+    for (const slot of topic.partitionSlots())
+      if (nodes.has(image.leaderOf(slot)) && hasOnlineQuorum(image, slot))
+        yield { topic: topic.id, partition: image.slotPartition(slot), epoch: image.epochOf(slot) };
 }
 
 function findSlot(image: ClusterImage, { topic, partition }: PartitionName): Slot | undefined {

@@ -44,7 +44,7 @@ export {
   type MetadataChange,
 } from "./image/image.ts";
 export type { Node } from "./image/metadata_view.ts";
-export { canLead, isImpaired, leaderPool } from "./placement/node_roles.ts";
+export { canLead, isImpaired, leaderPool, storageNodes } from "./placement/node_roles.ts";
 export { assignManually } from "./placement/placement.ts";
 export {
   type BalancePlan,

@@ -1,7 +1,13 @@
-// When leaderships return, and how many at once.
+// When leaderships return or leave a draining node, and how many at once.
 
 import { expect, test } from "bun:test";
-import { type CopysetStrategy, copysetStrategies } from "../../../src/contracts/log/copyset.ts";
+import {
+  type CopysetStrategy,
+  copysetStrategies,
+  hasMember,
+  nodesetOf,
+} from "../../../src/contracts/log/copyset.ts";
+import { elementAt } from "../../../src/base/arrays.ts";
 import { nodeId, noTopicId, offset } from "../../../src/base/ids.ts";
 import {
   epochSettleMs,
@@ -12,6 +18,7 @@ import {
 import { MetadataFixture } from "../../../src/core/metadata/fixture.ts";
 import { fence, leaderCounts, slotsOf, unfence } from "../../../src/core/metadata/plan/fixture.ts";
 import { LeadershipReturn } from "../../../src/core/controller/leadership_return.ts";
+import { CountingCluster, name as topicName } from "../scaling/counting_cluster.ts";
 import { SteadyCluster } from "../scaling/steady_cluster.ts";
 import { batchOf, produceBatch } from "./data_requests.ts";
 import { OperatedCluster } from "./operations_fixture.ts";
@@ -127,3 +134,53 @@ test("leadership return: a node that has begun to shut down gets no partition", 
   const slots = [...(cluster.image.topicByName("t")?.partitionSlots() ?? [])];
   expect(slots.map((slot) => cluster.image.isLedBy(slot, node.id))).toEqual([false, false, false]);
 });
+
+test.each([...copysetStrategies])("drain: leaderships leave in portions (%s)", (strategy) => {
+  const { fixture, poll, seal } = start("bbbb", 600, strategy);
+  const [{ image }, returns, node] = [fixture, new LeadershipReturn(), nodeId(1)];
+  const led = () => slotsOf(fixture).filter((slot) => image.isLedBy(slot, node));
+  let now = 0;
+  const resign = (): number => {
+    const resigns = returns.pollDrains(image, (now += leadershipReturnIntervalMs));
+    fixture.run({ kind: "resigns", resigns });
+    return resigns.length;
+  };
+  const epochs = new Map(led().map((slot) => [slot, image.epochOf(slot)]));
+  fixture.run({ kind: "drain", node, isMachine: false });
+  expect(led()).toHaveLength(150);
+  // The drain must also finish for a partition that another command has moved meanwhile.
+  const slot = elementAt(led(), 0);
+  const leader = nodesetOf(image.placementOf(slot).table).find((each) => each !== node) ?? node;
+  const name = {
+    topic: image.slotTopic(slot)?.id ?? noTopicId,
+    partition: image.slotPartition(slot),
+  };
+  fixture.run({ kind: "transfer", partitions: [{ ...name, leader }] });
+  for (const count of [leadershipReturnsMax, leadershipReturnsMax, leadershipReturnsMax - 1]) {
+    expect([resign(), resign(), poll()]).toEqual([count, 0, 0]);
+    seal();
+  }
+  expect([led(), resign()]).toEqual([[], 0]);
+  for (const [each, epoch] of epochs) expect(image.epochOf(each) - epoch).toBe(1);
+  expect(slotsOf(fixture).filter((each) => hasMember(image.placementOf(each).table, node))).toEqual(
+    [],
+  );
+});
+
+test("drain: a node that fails during its drain loses its other leaderships at once", () => {
+  const { fixture } = start("bbbb", 600);
+  fixture.run({ kind: "drain", node: nodeId(1), isMachine: false });
+  fence(fixture, nodeId(1));
+  expect(slotsOf(fixture).filter((slot) => fixture.image.isLedBy(slot, nodeId(1)))).toEqual([]);
+});
+
+test("drain: a node that leads more than a portion becomes empty, and every partition moves its records", () => {
+  const cluster = new CountingCluster(4).start();
+  cluster.createTopic(topicName, 4 * leadershipReturnsMax + 20);
+  cluster.write(1);
+  const { id: node } = cluster.node(1);
+  cluster.commit({ kind: "drain", node, isMachine: false });
+  expect(cluster.slots.some((slot) => cluster.image.isLedBy(slot, node))).toBe(true);
+  cluster.runUntil("the drain", () => cluster.image.slotsOn(node).length === 0);
+  cluster.write(2);
+}, 60_000);

@@ -9,18 +9,26 @@
 // over the group's new assignments. The record for a node failure therefore does not grow with the
 // number of partitions.
 //
+// A draining node that leads more than a portion keeps those partitions here. The controller has it
+// resign them a portion at a time (leadership_return.ts), and `DrainMoves` plans each of those moves.
+//
 // Invariants: a partition whose replicas are all offline keeps its leader; the replication factor
 // never changes; a per-partition copyset keeps its healthy members.
 
 import { assert } from "../../../base/assert.ts";
-import { isOffline } from "../../../contracts/host/commands.ts";
+import { isOffline, type PartitionName } from "../../../contracts/host/commands.ts";
 import { nodesetOf, type Placement } from "../../../contracts/log/copyset.ts";
-import type { NodeId } from "../../../base/ids.ts";
-import { metadataEntryBytesMax, reassignmentsPerRecordMax } from "../../../limits/limits.ts";
+import type { NodeId, Slot } from "../../../base/ids.ts";
+import {
+  leadershipReturnsMax,
+  metadataEntryBytesMax,
+  reassignmentsPerRecordMax,
+} from "../../../limits/limits.ts";
 import type { MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 import type { ClusterImage } from "../image/image.ts";
 import type { AssignmentGroup } from "../image/metadata_view.ts";
 import {
+  canLead,
   fenceImpaired,
   isImpaired,
   leaderPool,
@@ -32,6 +40,7 @@ import { stripesOf } from "../placement/placement.ts";
 import { placementOf, PlacementListBuilder, tableKey } from "../placement/placement_table.ts";
 import { leastCrowded, locationLookup, type LocationOf } from "../placement/failure_domains.ts";
 import type { Stripes } from "../placement/stripes.ts";
+import { drainPortionsLevel } from "./plan_features.ts";
 
 interface Assignment {
   readonly leader: NodeId;
@@ -52,17 +61,15 @@ const encodedBytes = { move: 12, placement: 12, table: 8, node: 4 };
 /** `nodes` is the complete node list after the change. */
 export function rebalance(image: ClusterImage, nodes: readonly PlacementNode[]): Rebalance {
   const groups = image.assignmentGroups();
-  const stripes = stripesOf(image, nodes);
-  const rebalancer = new Rebalancer(fenceImpaired(nodes), groups, stripes);
-  // An impaired node still serves the partitions that have no healthy replica.
-  const fallback = nodes.some(isImpaired) ? new Rebalancer(nodes, groups, stripes) : rebalancer;
+  const assignmentsOf = assignerOf(image, nodes, groups);
+  const deferred = findDeferred(image, nodes, groups);
   const list = new PlacementListBuilder();
   const moves: MetadataRecordOf<"moves">["moves"][number][] = [];
   const { tables, placements } = list.placementList;
   let assignments = 0;
   let tableBytes = 0;
   for (const group of groups) {
-    const to = (rebalancer.hasActiveReplica(group) ? rebalancer : fallback).assignmentsOf(group);
+    const to = deferred.has(group) ? [] : assignmentsOf(group);
     if (to.length === 0) continue;
     assignments += to.length;
     // A client can give each partition a wide replica list of its own.
@@ -84,6 +91,70 @@ export function rebalance(image: ClusterImage, nodes: readonly PlacementNode[]):
   }
   if (moves.length === 0) return { moves: [], isComplete: true };
   return { moves: [{ kind: "moves", ...list.placementList, moves }], isComplete: true };
+}
+
+type Assigner = (group: AssignmentGroup) => readonly Assignment[];
+
+function assignerOf(
+  image: ClusterImage,
+  nodes: readonly PlacementNode[],
+  groups: readonly AssignmentGroup[],
+): Assigner {
+  const stripes = stripesOf(image, nodes);
+  const rebalancer = new Rebalancer(fenceImpaired(nodes), groups, stripes);
+  // An impaired node still serves the partitions that have no healthy replica.
+  const fallback = nodes.some(isImpaired) ? new Rebalancer(nodes, groups, stripes) : rebalancer;
+  return (group) =>
+    (rebalancer.hasActiveReplica(group) ? rebalancer : fallback).assignmentsOf(group);
+}
+
+/** The groups that draining nodes lead and that can wait, because all their nodes work. */
+function findDeferred(
+  image: ClusterImage,
+  nodes: readonly PlacementNode[],
+  groups: readonly AssignmentGroup[],
+): ReadonlySet<AssignmentGroup> {
+  const working = nodes.filter(
+    (each) => !isOffline(each.state) && !each.isLimbo && !isImpaired(each),
+  );
+  const states = new Map(working.map(({ node, state }) => [node, state]));
+  const deferred = groups.filter(
+    ({ leader, placement }) =>
+      states.get(leader) === "draining" &&
+      nodesetOf(placement.table).every((node) => states.has(node)),
+  );
+  const count = deferred.reduce((sum, group) => sum + group.count, 0);
+  const hasPortions = image.featureLevel >= drainPortionsLevel && count > leadershipReturnsMax;
+  return new Set(hasPortions && storageNodes(nodes).some(canLead) ? deferred : []);
+}
+
+/** Gives a partition that leaves a draining leader its next placement in the same epoch change. */
+export class DrainMoves {
+  /** The partitions whose sealed epochs must follow. */
+  readonly moved: PartitionName[] = [];
+  readonly #image: ClusterImage;
+  /** Null until it is needed, because it visits every partition. */
+  #assignmentsOf: Assigner | null = null;
+
+  constructor(image: ClusterImage) {
+    this.#image = image;
+  }
+
+  /**
+   * Returns undefined unless the partition's leader is draining and its placement or leader can change.
+   * Without a `successor`, it chooses one.
+   */
+  take(name: PartitionName, slot: Slot, successor?: NodeId): Assignment | undefined {
+    const image = this.#image;
+    const leader = image.leaderOf(slot);
+    if (image.nodeOf(leader)?.state !== "draining") return undefined;
+    this.#assignmentsOf ??= assignerOf(image, [...image.nodes()], image.assignmentGroups());
+    const group = { leader: successor ?? leader, placement: image.placementOf(slot), count: 1 };
+    const [assignment] = this.#assignmentsOf(group);
+    if (assignment === undefined || assignment.leader === leader) return undefined;
+    this.moved.push(name);
+    return assignment;
+  }
 }
 
 /** Load per node, in partitions. */

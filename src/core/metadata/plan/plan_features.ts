@@ -25,6 +25,9 @@ export const epochRulesLevel = 3;
 /** Below this level, a fence in the journal started no epoch in a partition without a new leader (ADR 68). */
 export const offlineEpochLevel = 6;
 
+/** From this level, the controller moves a draining node's leaderships in portions (ADR 152). */
+export const drainPortionsLevel = 7;
+
 /** Says what to do about metadata below `featureLevelMin`. */
 export function describeOldLevel(level: number): string {
   return `has feature level ${level}, but this version needs ${featureLevelMin}: run version 0.6.0 on every node, and then "pyralog cluster upgrade finalize"`;

@@ -44,6 +44,7 @@ import {
 import { leastCrowded, locationLookup } from "../placement/failure_domains.ts";
 import { hasOnlineQuorum, hasRecords } from "../image/replica_states.ts";
 import { rulesOf, type Topic, writeQuorumOf } from "../image/topics.ts";
+import { DrainMoves } from "./assignment.ts";
 import { success, type Plan, errorResult, tooLargePlan } from "./plan_result.ts";
 import { schemasTopic } from "../image/topic_names.ts";
 
@@ -190,15 +191,18 @@ export function planResigns(
   assert(command.resigns.length <= sealsPerCommandMax, "resigns per command are within the limit");
   const changes = new PartitionChanges();
   const stripes = stripesOf(image);
+  const drain = new DrainMoves(image);
   for (const of of command.resigns) {
     const slot = image.topicById(of.topic)?.slotOf(of.partition);
     if (slot === undefined || image.epochOf(slot) !== of.epoch) continue;
-    const leader = successorOf(image, slot);
+    const drained = drain.take(of, slot);
+    const leader = drained?.leader ?? successorOf(image, slot);
     if (leader === null) continue;
-    const placement = stripes.place(image.placementOf(slot), leader);
+    const placement = drained?.placement ?? stripes.place(image.placementOf(slot), leader);
     changes.assign(of, of.epoch, leader, placement);
   }
-  return { records: changes.records(), outcome: { kind: "resigns" } };
+  const records = [...changes.records(), ...startReassignments(drain.moved)];
+  return { records, outcome: { kind: "resigns" } };
 }
 
 interface Transfer extends PartitionName {
@@ -237,6 +241,7 @@ export function planTransfer(
 ): Plan<OutcomeOf<CommandOf<"transfer">>> {
   const changes = new PartitionChanges();
   const stripes = stripesOf(image);
+  const drain = new DrainMoves(image);
   const partitions = command.partitions.map((of): CommandResult => {
     const slot = image.topicById(of.topic)?.slotOf(of.partition);
     if (slot === undefined) return unknownPartition(of);
@@ -264,10 +269,13 @@ export function planTransfer(
       const message = `the disk of node ${to} is stalled, slow or full`;
       return errorResult(ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE, message);
     }
-    changes.assign(of, image.epochOf(slot), to, stripes.place(placement, to));
+    const drained = drain.take(of, slot, to);
+    const next = drained?.leader === to ? drained.placement : stripes.place(placement, to);
+    changes.assign(of, image.epochOf(slot), to, next);
     return success;
   });
-  return { records: changes.records(), outcome: { kind: "transfer", partitions } };
+  const records = [...changes.records(), ...startReassignments(drain.moved)];
+  return { records, outcome: { kind: "transfer", partitions } };
 }
 
 function unknownPartition({ partition }: PartitionName): CommandResult {
