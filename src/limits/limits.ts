@@ -392,6 +392,8 @@ export const highWatermarkDelayMs = 5;
 export const highWatermarkRoundMs = 250;
 /** Retry interval for peer requests and proposals during epoch recovery, repair and epoch bumps. */
 export const retryIntervalMs = 100;
+/** How long a failover that is advancing may hold back retries and background work. */
+export const failoverHoldMsMax = 1000;
 /** After this long without progress, a node leaves limbo for all but its unrepaired partitions. */
 export const limboStallMs = 2000;
 /** How long a decision that relies on a restarted node waits for an online replica, whose cache is cold. */
@@ -408,8 +410,11 @@ export const leaderResignAfterMs = 1000;
  * Produce timeout on a node without a controller, whose partitions may have new leaders.
  */
 export const isolatedProduceMsMax = 5_000;
-/** Buffered messages for epochs that this node's metadata does not contain yet. */
-export const earlyMessagesMax = 1024;
+/**
+ * Buffered messages for epochs that this node's metadata does not contain yet. A new leader of thousands
+ * of partitions can send a batch for each before a follower has applied their seals.
+ */
+export const earlyMessagesMax = 8192;
 /** Batch bytes in those messages. */
 export const earlyBytesMax = 16 * 1024 * 1024;
 /** Batches that an epoch recovery requests concurrently. */

@@ -52,6 +52,8 @@ export interface StreamEntry {
   readonly verified: { readonly offset: number; readonly hash: number };
   /** Some of the stream's data is corrupt or lost. */
   readonly isCorrupt: boolean;
+  /** It is not corrupt, and no unreadable part of the log can have held one of its frames. */
+  readonly isIntact: boolean;
   /** A full disk has kept the deletion from being logged. The other fields are meaningless. */
   readonly isDeleted: boolean;
 }
@@ -98,6 +100,7 @@ export interface Progress {
 export const readSlotsMax = 64;
 export const readSlotBytes = 1024 * 1024;
 const flagCorrupt = 2;
+const flagSuspect = 4;
 /** A read that is not for a client completes with `cold` if it has to yield. */
 const priorityFlags = { client: 0, background: 2, overdue: 4 } as const;
 
@@ -255,6 +258,7 @@ export class Store {
         hash: view.getUint32(at.verified_hash, true),
       },
       isCorrupt: (view.getUint32(at.flags, true) & flagCorrupt) !== 0,
+      isIntact: (view.getUint32(at.flags, true) & flagSuspect) === 0,
       isDeleted: view.getFloat64(at.log_start, true) === deletedLogStart,
     };
   }

@@ -68,7 +68,7 @@ pub const StreamEntry = extern struct {
     /// -1: none.
     max_timestamp: f64,
     fence: u32,
-    /// Bit 0: newly created. Bit 1: has corrupt data.
+    /// Bit 0: newly created. Bit 1: has corrupt data. Bit 2: has it, or may have lost frames.
     flags: u32,
     /// 0 if the stream may have corrupt data.
     verified_to: f64,

@@ -91,7 +91,7 @@ export fn sim_stop(node: u32, mode: u32) void {
     }
 }
 
-/// Opens a stream. `out`: stream ID, fence, epoch, high watermark, 1 if newly created.
+/// Opens a stream. `out`: stream ID, fence, epoch, high watermark, 1 if newly created, end.
 export fn sim_stream(node: u32, partition: u32, out: [*]f64) i32 {
     var entry: abi.StreamEntry = undefined;
     const status = Store.Append.open_stream(log_of(node), &@splat(7), partition, &entry);
@@ -101,6 +101,7 @@ export fn sim_stream(node: u32, partition: u32, out: [*]f64) i32 {
     out[2] = @floatFromInt(entry.epoch);
     out[3] = entry.high_watermark;
     out[4] = @floatFromInt(entry.flags & 1);
+    out[5] = entry.end;
     return 0;
 }
 

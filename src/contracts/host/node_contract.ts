@@ -181,6 +181,8 @@ export interface OpenedPartition {
   readonly verified: VerifiedOffset;
   /** Some of its frames, batches or fences, are unreadable. */
   readonly isCorrupt: boolean;
+  /** It is not corrupt, and no unreadable part of the log can have held one of its frames. */
+  readonly isIntact: boolean;
   readonly maxTimestamp: number;
 }
 

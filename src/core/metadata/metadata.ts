@@ -84,6 +84,7 @@ export {
   featureLevelMax,
   featureLevelMin,
   featureName,
+  sealRowsLevel,
 } from "./plan/plan_features.ts";
 export {
   findDiskConflict,

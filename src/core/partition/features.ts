@@ -46,6 +46,8 @@ export class Features {
   readonly all: PartitionFeature[] = [];
   /** Those with `onCommitted`, so that the others cost nothing per batch. */
   readonly watchingCommits: PartitionFeature[] = [];
+  /** Those with `onChange`, because one record can change every partition. */
+  readonly watchingChanges: PartitionFeature[] = [];
   /** By kind. Each takes only messages or inputs of its kind. */
   readonly #messages = new Map<string, ((from: NodeId, message: never) => void)[]>();
   readonly #inputs = new Map<string, (input: never) => void>();
@@ -53,6 +55,7 @@ export class Features {
   register<Feature extends PartitionFeature>(feature: Feature): Feature {
     this.all.push(feature);
     if (feature.onCommitted !== undefined) this.watchingCommits.push(feature);
+    if (feature.onChange !== undefined) this.watchingChanges.push(feature);
     for (const [kind, handler] of Object.entries(feature.messages ?? {}))
       this.#messages.set(kind, [...(this.#messages.get(kind) ?? []), handler]);
     for (const [kind, handler] of Object.entries(feature.inputs ?? {}))

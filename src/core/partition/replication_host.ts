@@ -45,6 +45,8 @@ export class ReplicationHost implements ReplicationEffects {
   /** The log position after the newest batch, and after the newest one that needs a sync. */
   readonly staged = { written: 0, durable: 0 };
   #proposals: Proposal[] = [];
+  /** Whether `#proposals` has seals that wait for the end of the turn. */
+  #hasSeals = false;
   #commandsInFlight = 0;
   #proposedAt = -1;
   #resignationLogAt = 0;
@@ -175,16 +177,23 @@ export class ReplicationHost implements ReplicationEffects {
 
   propose(proposal: Proposal): void {
     this.#proposals.push(proposal);
+    // A single node has no turns, and nothing to wait for.
+    if (proposal.kind !== "commit-seal" || this.#env.image.nodeCount === 1) return;
+    this.#hasSeals = true;
+    this.#peers.isTurnOpen = true;
   }
 
   /**
    * Sends queued proposals as one command per kind, at most once per tick while others are in flight.
+   * Clients wait for seals, so those of one turn go together at its end.
    * The replicator repeats a proposal until the metadata reflects it, so outcomes are ignored and
    * proposals that fail `isReady` are dropped.
    */
   flushProposals(isReady: (proposal: Proposal) => boolean): void {
     const { now } = this.#env;
-    if (this.#commandsInFlight > 0 && now <= this.#proposedAt) return;
+    if (this.#hasSeals && this.#peers.isTurnOpen) return;
+    if (!this.#hasSeals && this.#commandsInFlight > 0 && now <= this.#proposedAt) return;
+    this.#hasSeals = false;
     while (this.#proposals.length > 0) {
       this.#proposedAt = now;
       for (const command of this.#commandsOf(
@@ -224,8 +233,21 @@ export class ReplicationHost implements ReplicationEffects {
       const topic = image.slotTopic(each.slot)?.id;
       if (topic === undefined || !isReady(each)) continue;
       const partition = image.slotPartition(each.slot);
-      if (each.kind === "commit-seal") seals.push({ ...each, topic, partition, epoch: each.by });
-      else if (each.kind === "soft-bump")
+      if (each.kind === "commit-seal") {
+        // No spread: it is slow, and a failover brings every partition this way.
+        const { target, by: epoch, end, lossPossible, spares, sparesFrom, writeQuorum } = each;
+        seals.push({
+          topic,
+          partition,
+          target,
+          epoch,
+          end,
+          lossPossible,
+          spares,
+          sparesFrom,
+          writeQuorum,
+        });
+      } else if (each.kind === "soft-bump")
         bumps.push({
           ...each,
           topic,

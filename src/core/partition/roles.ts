@@ -216,6 +216,7 @@ export class Roles {
       fence: stored.fence,
       epoch: stored.epoch,
       highWatermark: stored.highWatermark,
+      end: stored.isIntact ? stored.end : Infinity,
     });
     const epochs = image.epochsOf(slot);
     if (this.#parts.conflicts.detectStored(slot, epochs, stored)) return this.#hold(slot);
@@ -261,7 +262,7 @@ export class Roles {
   }
 
   #reportChange(slot: Slot): void {
-    for (const feature of this.#logs.features.all) feature.onChange?.(slot);
+    for (const feature of this.#logs.features.watchingChanges) feature.onChange?.(slot);
   }
 
   /** Brings this node's role in line with the metadata. */
@@ -290,12 +291,8 @@ export class Roles {
     this.#applyEpochs(slot);
     // Until a local partition's first append in an epoch, its replication state follows from the
     // metadata. Dropping it leaves an idle partition only its `Replica`.
-    const isUnwritten = this.#logs.endOf(slot) === this.#env.image.targetStartOf(slot);
-    if (
-      isUnwritten &&
-      this.#logs.isLocal(slot) &&
-      this.#leaderships[slot]?.leader.isAppending === true
-    ) {
+    if (this.#leaderships[slot]?.leader.isAppending !== true || !this.#logs.isLocal(slot)) return;
+    if (this.#logs.endOf(slot) === this.#env.image.targetStartOf(slot)) {
       this.#leaderships[slot] = undefined;
       this.replicator.remove(slot);
     }

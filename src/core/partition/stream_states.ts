@@ -67,7 +67,7 @@ export class StreamStates {
     const { image, settings } = this.#env;
     if (image.slotTopic(slot) === undefined) return false;
     // The usual case needs no list of epochs.
-    if (this.isLocal(slot) || hasReplica(image.placementOf(slot), settings.nodeId)) return true;
+    if (hasReplica(image.placementOf(slot), settings.nodeId) || this.isLocal(slot)) return true;
     return isAssignedTo(image.epochsOf(slot), settings.nodeId);
   }
 

@@ -317,10 +317,9 @@ export class EpochRecovery {
   }
 
   private sendSeals(effects: ReplicationEffects): void {
-    const request = { kind: "seal", slot: this.slot } as const;
-    const [by, target] = [leaderEpoch(this.by), this.target.epoch];
+    const [slot, by, target] = [this.slot, leaderEpoch(this.by), this.target.epoch];
     for (const to of nodesetOf(this.target.placement.table))
-      if (!this.responses.has(to)) effects.send(to, { ...request, by, target });
+      if (!this.responses.has(to)) effects.send(to, { kind: "seal", slot, by, target });
   }
 
   receive(from: NodeId, message: Response, effects: ReplicationEffects): void {

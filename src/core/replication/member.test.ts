@@ -74,7 +74,7 @@ test("replication: removing a partition cancels its pending seal", () => {
   }
   node.replicator.remove(slot);
   node.sync();
-  expect(node.reads).toHaveLength(1);
+  expect(node.takeSent("sealed")).toMatchObject([{ slot: 1 }]);
 });
 
 test("member: removing an unknown partition creates no replica", () => {
@@ -107,8 +107,36 @@ test("member: an epoch in limbo gets no more acknowledgments", () => {
   expect(node.takeSent()).toMatchObject([{ kind: "in-limbo", epoch: 1 }]);
 });
 
+/** A member whose store has batches up to `end`, of which none is known to be committed. */
+function restored(end: number): Fixture {
+  const node = new Fixture(null);
+  node.replicator.member.restore({ slot, fence: 0, epoch: 1, highWatermark: 0, end });
+  node.apply(epochsOf());
+  return node;
+}
+
+test.each<[string, number, number, (node: Fixture) => void]>([
+  ["nothing", 0, 0, () => {}],
+  ["an earlier process's batch", 1, 1, () => {}],
+  ["a stream that may have lost frames", 1, Infinity, () => {}],
+  ["a leader's batch", 1, 0, (node) => node.receive(1, store)],
+  ["a recovery's batch", 1, 0, (node) => node.receive(1, recoveryStore)],
+  ["corruption", 1, 0, (node) => node.replicator.onCorruption(slot)],
+  ["a committed batch", 0, 0, (node) => node.receive(1, { ...store, highWatermark: offset(1) })],
+])(
+  "member: after %s, a seal takes %d reads once its fence is durable",
+  (_, count, end, prepare) => {
+    const node = restored(end);
+    prepare(node);
+    node.receive(1, seal);
+    expect([node.reads, node.takeSent("sealed")]).toEqual([[], []]);
+    node.sync();
+    expect([node.reads.length, node.takeSent("sealed").length]).toEqual([count, 1 - count]);
+  },
+);
+
 test("member: the digest of an epoch in limbo is uncertain, even if it lists batches", () => {
-  const node = new Fixture(epochsOf());
+  const node = restored(1);
   node.replicator.member.enterLimbo(slot, e1);
   node.receive(1, seal);
   node.sync();
@@ -128,7 +156,7 @@ test.each([
 });
 
 test("member: a later seal preempts every request of an earlier recovery", () => {
-  const node = new Fixture(epochsOf());
+  const node = restored(1);
   node.receive(1, seal);
   node.sync();
   node.receive(2, { ...seal, by: e3 });
@@ -160,7 +188,7 @@ test("member: recovery gets no response until the disk has space for the fence",
 });
 
 test("member: repeated seals share one digest, which is read again only if it failed", () => {
-  const node = new Fixture(epochsOf());
+  const node = restored(1);
   node.receive(1, seal);
   node.receive(1, seal);
   node.sync();
@@ -283,7 +311,6 @@ test("member: reports no high watermark for an epoch that it does not know", () 
   });
   fixture.receive(2, { kind: "seal", slot, by: e3, target: e2 });
   fixture.sync();
-  fixture.finishDigest(digestOf());
   expect(fixture.takeSent("sealed")).toMatchObject([{ highWatermark: 0 }]);
 });
 

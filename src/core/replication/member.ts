@@ -39,6 +39,8 @@ export interface StoredStream {
   readonly epoch: number;
   /** Highest high watermark stored with a batch. */
   readonly highWatermark: number;
+  /** No batch ends above this. Infinity if corruption may hide one. */
+  readonly end: number;
 }
 
 /** A seal that waits for its fence and for everything staged before it. */
@@ -112,8 +114,9 @@ export class Member {
   private readonly seals = new Map<Slot, PendingSeal>();
   /** The recovering epoch whose digest is being read. A repeated `seal` starts no second read. */
   private readonly sealDigests = new Map<Slot, number>();
-  /** Messages from epochs that this node's metadata has not opened yet. */
-  private early: EarlyMessage[] = [];
+  /** Messages from epochs that this node's metadata has not opened yet, oldest first. */
+  private readonly early = new Map<Slot, EarlyMessage[]>();
+  private earlyCount = 0;
   private earlyBytes = 0;
   private readonly pending = new Map<number, PendingRead>();
   private lastRequestId = 0;
@@ -132,13 +135,14 @@ export class Member {
   }
 
   /** Call once per stored partition, before applying its metadata. */
-  restore({ slot, fence, epoch, highWatermark }: StoredStream): void {
+  restore({ slot, fence, epoch, highWatermark, end }: StoredStream): void {
     const replica = this.replicaOf(slot);
     replica.raiseFence(Math.max(fence, epoch));
     replica.storedFence = fence;
     replica.storedEpoch = epoch;
     replica.tailEpoch = epoch;
     replica.storedHighWatermark = highWatermark;
+    replica.raiseStoredEnd(end);
     replica.raiseHighWatermark(highWatermark);
   }
 
@@ -373,6 +377,7 @@ export class Member {
     // `recoverSoleEpoch` relies on a log without holes.
     const isSole = from === this.node && epoch === fence && replica.isSole;
     if (isSole && base > soleEnd) return false;
+    replica.raiseStoredEnd(base + count);
     const logPosition = effects.append(slot, epoch, highWatermark, message);
     replica.raiseHighWatermark(highWatermark);
     if (logPosition === null) return false;
@@ -393,6 +398,7 @@ export class Member {
     if (record.end < 0 && truncatedHighWatermark > 0) return null;
     const committedTo = record.end < 0 ? highWatermark : record.end;
     assert(batch.base + batch.count <= committedTo, "repair stores only committed batches");
+    this.replicaOf(slot).raiseStoredEnd(batch.base + batch.count);
     return effects.append(slot, record.epoch, offset(committedTo), batch);
   }
 
@@ -433,6 +439,7 @@ export class Member {
     // Metadata that a spare has yet to apply could make it delete the partition with this batch.
     const isRecoveryKnown = epochs !== undefined && epochs.current >= by;
     if (!isRecoveryKnown && !hasMember(unsealed.placement.table, this.node)) return;
+    this.replicaOf(slot).raiseStoredEnd(base + message.count);
     const logPosition =
       this.stageFence(slot, by, effects) === null
         ? null
@@ -458,7 +465,10 @@ export class Member {
     this.seals.set(slot, { from, message, logPosition });
   }
 
-  /** The fence is durable, so a batch that this digest omits will never be acknowledged. */
+  /**
+   * The fence is durable, so a batch that this digest omits will never be acknowledged. An idle partition
+   * has no batch above its high watermark, which needs no read.
+   */
   private readTailDigest(
     from: NodeId,
     message: MessageOf<"seal">,
@@ -466,6 +476,12 @@ export class Member {
   ): void {
     const { slot, by, target } = message;
     if (this.rejectIfFenced(from, slot, by, effects) || this.sealDigests.get(slot) === by) return;
+    const replica = this.replicaOf(slot);
+    if (replica.storedEnd <= replica.highWatermark) {
+      const isDurable = replica.storedFence === by && replica.fencePosition <= this.durablePosition;
+      assert(isDurable, "an empty tail is reported only behind a durable fence");
+      return this.sendSealed(from, message, noDigest, true, effects);
+    }
     this.sealDigests.set(slot, by);
     const request = this.startRead({ kind: "seal", from, message });
     const end = offset(Number.MAX_SAFE_INTEGER);
@@ -606,8 +622,11 @@ export class Member {
     // Over the limit the message is dropped, and the leader resends it.
     const bytes = this.earlyBytes + batchBytesOf(message);
     const { earlyMessagesMax, earlyBytesMax } = this.limits;
-    if (this.early.length < earlyMessagesMax && bytes <= earlyBytesMax) {
-      this.early.push({ from, message: retained(message) });
+    if (this.earlyCount < earlyMessagesMax && bytes <= earlyBytesMax) {
+      const messages = this.early.get(message.slot) ?? [];
+      messages.push({ from, message: retained(message) });
+      this.early.set(message.slot, messages);
+      this.earlyCount += 1;
       this.earlyBytes = bytes;
     }
     effects.pullMetadata();
@@ -618,9 +637,10 @@ export class Member {
   }
 
   private takeEarly(slot: Slot): readonly EarlyMessage[] {
-    const messages = this.early.filter(({ message }) => message.slot === slot);
-    if (messages.length === 0) return messages;
-    this.early = this.early.filter(({ message }) => message.slot !== slot);
+    const messages = this.early.get(slot);
+    if (messages === undefined) return [];
+    this.early.delete(slot);
+    this.earlyCount -= messages.length;
     for (const { message } of messages) this.earlyBytes -= batchBytesOf(message);
     return messages;
   }
@@ -647,7 +667,7 @@ export class Member {
     assert(fence >= replica.storedFence, "the fence covers the stored one");
     assert(fence > replica.limboEpoch, "epochs in limbo are fenced");
     assert(replica.highWatermark >= epochs.logStart, "only committed batches are trimmed");
-    assert(this.early.length > 0 || this.earlyBytes === 0, "early bytes belong to early messages");
+    assert(this.earlyCount > 0 || this.earlyBytes === 0, "early bytes belong to early messages");
   }
 }
 

@@ -177,7 +177,8 @@ export class Repair {
     task.applyEpochs(epochs);
     this.classifyMove(task);
     this.verified.markChanged(slot);
-    this.schedule(task, false);
+    const hasWork = task.own.start < Infinity || task.moving.start < Infinity;
+    if (hasWork || task.state !== "idle") this.schedule(task, false);
   }
 
   /** Derives the state of a task that is not running from its backlogs. Call after they change. */

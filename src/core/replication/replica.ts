@@ -48,6 +48,8 @@ export class Replica {
   tailEpoch = 0;
   /** The high watermark that was on disk then. */
   storedHighWatermark = 0;
+  /** No stored batch ends above this. It never decreases, and is Infinity if corruption may hide one. */
+  storedEnd = 0;
   /** Only while acknowledgments are merged: the index of this replica's last `stored`. */
   rangeIndex = -1;
 
@@ -66,6 +68,10 @@ export class Replica {
 
   raiseFence(epoch: number): void {
     if (epoch > this.fence) this.fence = epoch;
+  }
+
+  raiseStoredEnd(end: number): void {
+    if (end > this.storedEnd) this.storedEnd = end;
   }
 
   raiseHighWatermark(highWatermark: number): void {

@@ -17,7 +17,7 @@
 export { type Evidence, evidenceOf, isAbsenceBelieved } from "./absence.ts";
 export type { AppendWaiter, Proposal, ReplicationEffects } from "./effects.ts";
 export type { Leader } from "./leader.ts";
-export { type PeerMessage, replicationTables } from "./messages.ts";
+export { noDigest, type PeerMessage, replicationTables } from "./messages.ts";
 export { Replicator } from "./replicator.ts";
 export { replicationLimits, replicationLimitsOf } from "./settings.ts";
 export type { Repair } from "./repair.ts";

@@ -25,6 +25,7 @@ import { type NodeId, type Slot, type LogPosition } from "../../base/ids.ts";
 import { tickLateMsMax } from "../../limits/limits.ts";
 import type { AppendWaiter, ReplicationEffects } from "./effects.ts";
 import { CatchUp } from "./catch_up.ts";
+import { FailoverPace } from "./failover_pace.ts";
 import { Leader } from "./leader.ts";
 import { Member, type StoredStream } from "./member.ts";
 import { MemberReads } from "./member_reads.ts";
@@ -55,6 +56,13 @@ export interface NodeRecord {
   readonly isIsolated?: boolean;
 }
 
+/** An epoch that this node has sealed, and the metadata in which that committed. */
+interface Seal {
+  readonly slot: Slot;
+  readonly epoch: number;
+  readonly epochs: PartitionEpochs;
+}
+
 export type ProduceResult = "accepted" | "no-quorum" | "not-leader";
 
 /**
@@ -78,11 +86,14 @@ export class Replicator {
   private readonly incarnations = new Map<NodeId, number>();
   private readonly offline = new Set<NodeId>();
   private readonly restarts: Restarts;
+  private readonly pace: FailoverPace;
   /** The partitions whose leader may have work in the next tick. */
   private busy: Slot[] = [];
   /** Leaders whose high watermark waits for the round at `releaseAt`. */
   private readonly unreleased = new Set<Slot>();
   private releaseAt = 0;
+  /** Seals whose offline members have yet to be reported. No node has changed since. */
+  private unreportedSeals: Seal[] = [];
   private readonly recoveries = new Map<Slot, EpochRecovery>();
   private readonly recoveryMemory: RecoveryMemory = {
     bytes: 0,
@@ -119,6 +130,7 @@ export class Replicator {
     this.isSyncedDataIntact = self.isSyncedDataIntact ?? false;
     this.member = new Member(self.node, self.incarnation, limits);
     this.restarts = new Restarts(limits);
+    this.pace = new FailoverPace(limits);
     this.repair = new Repair(self.node, limits, this.member, this.offline, this.restarts);
     this.catchUp = new CatchUp(self.node, self.incarnation, limits, this.member, this.repair);
     this.reads = new MemberReads(self.node, this.member, this.catchUp);
@@ -195,6 +207,7 @@ export class Replicator {
 
   /** The store has found corruption, so the partition is compared with other replicas again. */
   onCorruption(slot: Slot): void {
+    this.member.replicaOf(slot).raiseStoredEnd(Infinity);
     const epochs = this.member.epochsOf(slot);
     if (epochs === undefined) return;
     this.catchUp.markSuspect(slot, epochs.current);
@@ -206,6 +219,9 @@ export class Replicator {
     const { node, incarnation, isLimbo, state } = record;
     const before = this.incarnations.get(node);
     this.incarnations.set(node, incarnation);
+    this.reportSeals(effects);
+    if (isOffline(state) && this.offline.size === 0 && before === incarnation)
+      this.pace.onFirstFence(this.now);
     if (isOffline(state)) this.offline.add(node);
     else this.offline.delete(node);
     this.repair.setNodeState(node, state);
@@ -235,6 +251,9 @@ export class Replicator {
   }
 
   applyEpochs(slot: Slot, epochs: PartitionEpochs, effects: ReplicationEffects): void {
+    const known = this.member.epochsOf(slot);
+    if (known !== undefined && known.unsealed.length !== epochs.unsealed.length)
+      this.pace.onProgress(this.now);
     this.member.applyEpochs(slot, epochs, effects);
     this.repair.applyEpochs(slot, epochs);
     const { reassignment, placement } = epochs;
@@ -244,7 +263,6 @@ export class Replicator {
     else this.reassigning.delete(slot);
     const replica = this.member.replicaOf(slot);
     const { leader } = replica;
-    this.markBusy(replica);
     if (leader !== undefined && !leader.applyEpochs(epochs, this.now, effects)) {
       leader.close();
       replica.leader = undefined;
@@ -260,22 +278,27 @@ export class Replicator {
       this.dropRecovery(slot);
     else recovery?.applyEpochs(epochs, effects);
     if (recovery?.epoch === current.epoch && current.state === "open")
-      this.reportOfflineMembers(slot, epochs, recovery.targetEpoch, effects);
+      this.onSealed({ slot, epochs, epoch: recovery.targetEpoch }, effects);
     const isLocalLeader =
       current.leader === this.node && current.leaderIncarnation === this.incarnation;
     if (!isLocalLeader) this.dropParked(replica);
     else this.takeRole(replica, epochs, effects);
+    if (replica.leader !== undefined) this.markBusy(replica);
     this.appendParked(replica, effects);
     this.assertInvariants(slot);
   }
 
+  private onSealed(seal: Seal, effects: ReplicationEffects): void {
+    if (this.pace.canReportGaps(this.now)) this.reportOfflineMembers(seal, effects);
+    else this.unreportedSeals.push(seal);
+  }
+
+  private reportSeals(effects: ReplicationEffects): void {
+    for (const seal of this.unreportedSeals.splice(0)) this.reportOfflineMembers(seal, effects);
+  }
+
   /** The previous leader may have failed before it could report what these members missed. */
-  private reportOfflineMembers(
-    slot: Slot,
-    epochs: PartitionEpochs,
-    epoch: number,
-    effects: ReplicationEffects,
-  ): void {
+  private reportOfflineMembers({ slot, epochs, epoch }: Seal, effects: ReplicationEffects): void {
     const sealed = epochRecord(epochs, epoch);
     if (sealed === undefined) return;
     const from = Math.max(sealed.start, sealed.end - this.limits.repairTailOffsets);
@@ -355,6 +378,7 @@ export class Replicator {
   /** Prepares the slot of a removed partition for another one. */
   reset(slot: Slot): void {
     this.limboGaps.delete(slot);
+    this.unreportedSeals = this.unreportedSeals.filter((seal) => seal.slot !== slot);
     this.member.reset(slot);
   }
 
@@ -408,6 +432,7 @@ export class Replicator {
       case "sealed":
       case "recovery-stored":
         if (this.incarnations.get(from) !== message.incarnation) return;
+        if (message.kind === "sealed") this.pace.onProgress(this.now);
         return this.recoveries.get(message.slot)?.receive(from, message, effects);
       case "preempted":
         return this.recoveries.get(message.slot)?.receive(from, message, effects);
@@ -450,9 +475,12 @@ export class Replicator {
     const { now } = this;
     if (this.busy.length > 0) this.tickLeaders(lastTick, effects, heldBytesMax);
     for (const node of this.offline) this.windows.clearWaiting(node);
-    this.releaseRound(effects);
-    this.recover(now, effects);
-    this.repair.tick(now, effects);
+    if (this.pace.pollRetry(now)) this.recover(now, effects);
+    if (this.unreportedSeals.length > 0 && this.pace.canReportGaps(now)) this.reportSeals(effects);
+    if (this.pace.canRunBackground(now)) {
+      this.releaseRound(effects);
+      this.repair.tick(now, effects);
+    }
     this.catchUp.tick(now, effects);
     this.repairSource.tick(elapsedMs, effects);
     if (now - this.limboCheckedAt >= this.limits.retryIntervalMs) {

@@ -18,6 +18,7 @@ export interface ReplicationLimits {
   readonly highWatermarkDelayMs: number;
   readonly highWatermarkRoundMs: number;
   readonly retryIntervalMs: number;
+  readonly failoverHoldMsMax: number;
   readonly leaderResignAfterMs: number;
   readonly limboStallMs: number;
   readonly restartWaitMs: number;
@@ -50,6 +51,7 @@ export const replicationLimits: ReplicationLimits = {
   highWatermarkDelayMs: limits.highWatermarkDelayMs,
   highWatermarkRoundMs: limits.highWatermarkRoundMs,
   retryIntervalMs: limits.retryIntervalMs,
+  failoverHoldMsMax: limits.failoverHoldMsMax,
   leaderResignAfterMs: limits.leaderResignAfterMs,
   limboStallMs: limits.limboStallMs,
   restartWaitMs: limits.restartWaitMs,

@@ -59,3 +59,36 @@ test("row frames: without room in the send buffer, each acknowledgment is small 
   cluster.runUntilIdle();
   expect(transmit.mock.calls.map(([, parts]) => parts[0]?.length)).toEqual(led.map(() => 68));
 });
+
+/** Fails node 1 over, and returns the size of each frame that nodes 2 and 3 have sent to each other. */
+function failOver(cluster: ScriptedCluster): readonly number[] {
+  const spies = [2, 3].map((node) => spyOn(cluster.node(node), "transmit"));
+  cluster.kill(1);
+  cluster.fence(1);
+  cluster.runUntilIdle();
+  for (const each of cluster.image.topicByName("t")?.partitionSlots() ?? [])
+    expect(cluster.image.epochStateOf(each)).toBe("open");
+  const calls = spies.flatMap((spy) => spy.mock.calls).filter(([to]) => to !== 1);
+  return calls.map(([, parts]) => elementAt(parts, 0).byteLength);
+}
+
+test("row frames: the seals of a failover and their responses take one frame each way", () => {
+  const rowBytes = 56;
+  expect(failOver(setUp().cluster).map((bytes) => Math.floor(bytes / rowBytes))).toEqual(
+    Array(4).fill(partitions / 2),
+  );
+});
+
+test.each([false, true])(
+  "seals: an empty tail is not read, unless its stream is corrupt (%p)",
+  (isCorrupt) => {
+    const { cluster } = setUp();
+    cluster.kill(2);
+    cluster.node(2).store.isCorrupt = isCorrupt;
+    cluster.restart(2);
+    cluster.tick(3000);
+    const digest = spyOn(cluster.node(2).store, "digest");
+    failOver(cluster);
+    expect(digest.mock.calls.length > 0).toBe(isCorrupt);
+  },
+);

@@ -22,10 +22,14 @@ export const slot = 0 as Slot;
 export const payload = new Uint8Array(0);
 const timeoutMs = 1000;
 
-/** Send windows would multiply the states. An early message acts like one that the network delays. */
+/**
+ * Send windows would multiply the states. An early message acts like one that the network delays, and work
+ * that waits for a failover like a late tick.
+ */
 export const limits = {
   ...replicationLimits,
   earlyMessagesMax: 0,
+  failoverHoldMsMax: 0,
   sendWindowBytes: Infinity,
   repairBatchCostMin: 0,
 };

@@ -349,6 +349,19 @@ export const clusterBugs: readonly PlantedBug[] = [
     overrides: { faults: "powerCut", workloads: "", nodes: 3, durability: "os" },
   },
   {
+    name: "shared-epochs-outlive-their-change",
+    description: "the epochs that were built for one change are used after the next",
+    edits: [
+      [
+        "src/core/metadata/image/metadata_view.ts",
+        "this.#reportedSlot = null; this.#reportedEpochs = null;",
+        "this.#reportedSlot = null;",
+      ],
+    ],
+    violation: /liveness|epoch/,
+    overrides: { faults: "crash", workloads: "", nodes: 3 },
+  },
+  {
     name: "initial-membership-stored-once",
     description: "a corrupt first journal record loses the initial voters",
     edits: [

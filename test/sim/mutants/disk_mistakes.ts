@@ -20,6 +20,13 @@ export const diskMistakeBugs: readonly PlantedBug[] = [
     overrides: { ...small, diskMistakes: "restoreAfterPowerCut", replicationFactor: 2 },
   },
   {
+    name: "seal-row-claims-proof",
+    description: "a restarted node's response to a seal travels in a row, which implies a proof",
+    edits: [["src/core/partition/peers/row_frames.ts", "&& !limbo && isProven", "&& !limbo"]],
+    violation: /replica-conflict|changed from|were lost|fell/,
+    overrides: { ...small, upgrade: 0, diskMistakes: "restoreAfterPowerCut", replicationFactor: 2 },
+  },
+  {
     name: "in-sync-without-proof",
     description: "a restarted node is in the ISR before it has compared its replicas",
     edits: [["src/core/replication/replicator.ts", "return count === 0;", "return true;"]],

@@ -10,7 +10,38 @@ const skipMemberAssertions = [
   "assertInvariants(slot: Slot): void { if (slot >= 0) return;",
 ] as const;
 
+const skipFenceAssertion = [
+  "src/core/replication/member.ts",
+  "assert(isDurable,",
+  "assert(true,",
+] as const;
+
 export const replicationBugs: readonly PlantedBug[] = [
+  {
+    name: "empty-tail-after-store",
+    description: "a replica reports an empty tail although it has stored a leader's batch there",
+    edits: [["src/core/replication/member.ts", "replica.raiseStoredEnd(base + count);", ""]],
+    violation: /I2|I3|I6/,
+  },
+  {
+    name: "empty-tail-after-restart",
+    description: "a replica reports an empty tail although its previous process has stored one",
+    edits: [["src/core/replication/member.ts", "replica.raiseStoredEnd(end);", ""]],
+    violation: /I2|I3|I6/,
+    overrides: { crash: 40, powerCut: 40 },
+  },
+  {
+    name: "empty-tail-before-fence",
+    description: "a replica reports an empty tail before its fence is durable",
+    edits: [
+      [
+        "src/core/replication/member.ts",
+        "if (logPosition <= this.durablePosition) return this.readTailDigest",
+        "if (logPosition <= this.durablePosition || this.replicaOf(slot).storedEnd <= this.highWatermarkOf(slot)) return this.readTailDigest",
+      ],
+    ],
+    violation: /behind a durable fence/,
+  },
   {
     name: "truncate-at-high-watermark",
     description: "recovery truncates at the replicas' high watermark (KIP-101)",
@@ -42,13 +73,7 @@ export const replicationBugs: readonly PlantedBug[] = [
   {
     name: "resume-epoch",
     description: "a restarted leader resumes its previous epoch",
-    edits: [
-      [
-        "src/core/metadata/image/image.ts",
-        "if (this.partitionTable.leaderAt(slot) !== node) continue;",
-        "if (this.partitionTable.leaderAt(slot) !== -2) continue;",
-      ],
-    ],
+    edits: [["src/core/metadata/image/image.ts", "this.partitionTable.slotsLedBy(node)", "[]"]],
     violation: /I1|I2|I7|never falls|leave no hole/,
   },
   {
@@ -95,6 +120,7 @@ export const replicationBugs: readonly PlantedBug[] = [
         "if (logPosition <= this.durablePosition) return this.readTailDigest",
         "if (logPosition >= 0) return this.readTailDigest",
       ],
+      skipFenceAssertion,
     ],
     violation: /I8|I3|I2/,
   },
@@ -412,6 +438,7 @@ export const replicationBugs: readonly PlantedBug[] = [
         "if (logPosition <= this.durablePosition) return this.readTailDigest",
         "if (logPosition >= 0) return this.readTailDigest",
       ],
+      skipFenceAssertion,
       [
         "test/sim/component/replication/store.ts",
         'level === "os" ? this.written : this.durable;',
@@ -806,6 +833,22 @@ export const scriptedReplicationBugs: readonly ScriptedBug[] = [
     description: "a node that is reassigned twice treats unchecked epochs as complete",
     edits: [["src/core/replication/repair_task.ts", "|| this.moving.isPending(from, to)", ""]],
     test: ["src/core/replication/repair.test.ts", "reassigned before it was compared"],
+    violation: /error: expect\(received\)/,
+  },
+  {
+    name: "empty-tail-of-corrupt-stream",
+    description: "a replica that may have lost frames trusts the end that its store has found",
+    edits: [
+      ["src/core/partition/roles.ts", "stored.isIntact ? stored.end : Infinity", "stored.end"],
+    ],
+    test: ["test/sim/broker/row_frames.test.ts", "unless its stream is corrupt"],
+    violation: /error: expect\(received\)/,
+  },
+  {
+    name: "gaps-wait-for-the-unfence",
+    description: "a long failover holds back the gaps of the failed node until it may return",
+    edits: [["src/core/replication/failover_pace.ts", "now >= this.gapsAt ||", ""]],
+    test: ["src/core/replication/failover_pace.test.ts", "before it can be unfenced"],
     violation: /error: expect\(received\)/,
   },
 ];

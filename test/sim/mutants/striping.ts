@@ -140,7 +140,7 @@ export const scriptedStripingBugs: readonly ScriptedBug[] = [
     description: "a node takes a half-loaded snapshot for the end of a reassignment",
     edits: [
       [unowned, "image.isLoadingSnapshot || ", ""],
-      [unowned, "if (image.isLoadingSnapshot)", "if (false)"],
+      [unowned, "if (image.isLoadingSnapshot &&", "if (false &&"],
     ],
     test: [tests, "a snapshot during a drain"],
     violation: /Expected: \d+/,

@@ -161,6 +161,7 @@ export class LogStore extends Store {
       fence,
       verified: this.isCorrupt ? unverified : stream.verified,
       isCorrupt: this.isCorrupt,
+      isIntact: !this.isCorrupt,
       highWatermark: offset(highWatermarkOf(stream)),
     };
   }

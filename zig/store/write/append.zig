@@ -194,7 +194,8 @@ pub fn AppendType(comptime Store: type) type {
                 .verified_to = @floatFromInt(if (is_intact(store, id)) stream.verified_to else 0),
                 .verified_hash = stream.verified_hash,
                 .flags = @as(u32, @intFromBool(created)) |
-                    @as(u32, @intFromBool(stream.flag().corrupt)) << 1,
+                    @as(u32, @intFromBool(stream.flag().corrupt)) << 1 |
+                    @as(u32, @intFromBool(!is_intact(store, id))) << 2,
             };
         }
 

@@ -111,8 +111,12 @@ export function addressOf(broker: Environment, call: Call, node: Node): Address 
 
 /** A partition's leader and replicas. The leader is -1 while no node is known to serve it. */
 function describePartition(image: ClusterImage, statuses: PartitionStatuses, slot: Slot) {
+  // No spread: it is slow, and every client requests every partition after a failover.
+  const { replicaNodes, isrNodes, offlineReplicas } = statuses.replicas.of(slot);
   const partition = {
-    ...statuses.replicas.of(slot),
+    replicaNodes,
+    isrNodes,
+    offlineReplicas,
     eligibleLeaderReplicas: noNodes,
     lastKnownElr: noNodes,
     partitionIndex: image.slotPartition(slot),

@@ -286,7 +286,7 @@ export class ClusterImage extends MetadataView {
     this.#updateDefaults(node, onChange);
     onChange({ kind: "node-changed", node });
     for (const slot of this.reassignmentTable.discardReports(node))
-      onChange({ kind: "epochs-changed", slot });
+      this.reportEpochs(slot, onChange);
     this.#startEpochs(node, onChange);
     this.#readmit(node, onChange);
     return true;
@@ -294,12 +294,10 @@ export class ClusterImage extends MetadataView {
 
   /** Starts a recovering epoch in each partition that the node leads. */
   #startEpochs(node: NodeId, onChange: OnChange): void {
-    for (let at = 0; at < this.partitionTable.count; at += 1) {
-      const slot = at as Slot; // proof: below the count
-      if (this.partitionTable.leaderAt(slot) !== node) continue;
+    for (const slot of this.partitionTable.slotsLedBy(node)) {
       this.partitionTable.assign(slot, node);
       this.visitCount += 1;
-      onChange({ kind: "epochs-changed", slot });
+      this.reportEpochs(slot, onChange);
     }
   }
 
@@ -328,18 +326,17 @@ export class ClusterImage extends MetadataView {
   /** Iterates by topic and partition, because slot order differs between images. */
   #move(record: MetadataRecordOf<"moves">, onChange: OnChange): boolean {
     const numbers = this.placementTable.numbersOf(record);
-    const moves = new Map<number, Map<NodeId, RoundRobin>>();
+    const moves = new Map<number, Map<number, RoundRobin>>();
     for (const { leader, from, to } of record.moves) {
-      const number = elementAt(numbers, from);
-      const byLeader = moves.get(number) ?? new Map<NodeId, RoundRobin>();
-      moves.set(number, byLeader.set(leader, { to, count: 0 }));
+      const byPlacement = moves.get(leader) ?? new Map<number, RoundRobin>();
+      moves.set(leader, byPlacement.set(elementAt(numbers, from), { to, count: 0 }));
     }
     let isApplied = false;
     for (const topic of this.topicsById.values())
       for (const each of topic.slots) {
         const slot = each as Slot; // proof: the image stores only valid slots
-        const leader = this.partitionTable.leaderOf(slot);
-        const move = moves.get(this.partitionTable.desiredOf(slot))?.get(leader);
+        const leader = this.partitionTable.leaderAt(slot);
+        const move = moves.get(leader)?.get(this.partitionTable.desiredOf(slot));
         const assignment = move?.to[move.count % move.to.length];
         if (move === undefined || assignment === undefined) continue;
         move.count += 1;
@@ -351,7 +348,7 @@ export class ClusterImage extends MetadataView {
           assignment.leader,
         );
         if (assignment.leader !== leader) this.partitionTable.assign(slot, assignment.leader);
-        onChange({ kind: "epochs-changed", slot });
+        this.reportEpochs(slot, onChange);
       }
     return isApplied;
   }
@@ -388,7 +385,7 @@ export class ClusterImage extends MetadataView {
     const election = this.uncleanElections.get(slot);
     if (election === undefined || gap.divergedTo <= election.divergedTo) return;
     this.uncleanElections.set(slot, { ...election, divergedTo: gap.divergedTo });
-    onChange({ kind: "epochs-changed", slot });
+    this.reportEpochs(slot, onChange);
   }
 
   /** An abandoned node that has returned is a replica like any other again. */
@@ -397,7 +394,7 @@ export class ClusterImage extends MetadataView {
       if (!election.abandoned.includes(node)) continue;
       const abandoned = election.abandoned.filter((each) => each !== node);
       this.uncleanElections.set(slot, { ...election, abandoned });
-      onChange({ kind: "epochs-changed", slot });
+      this.reportEpochs(slot, onChange);
     }
   }
 
@@ -460,7 +457,7 @@ export class ClusterImage extends MetadataView {
         { since, caughtUp },
         moves.length === 0 ? null : new Map(pairs),
       );
-      onChange({ kind: "epochs-changed", slot });
+      this.reportEpochs(slot, onChange);
     }
     return topic !== undefined;
   }
@@ -486,7 +483,7 @@ export class ClusterImage extends MetadataView {
         this.visitCount += 1;
         if (!this.#reassign(slot)) continue;
         isApplied = true;
-        onChange({ kind: "epochs-changed", slot });
+        this.reportEpochs(slot, onChange);
       }
     }
     return isApplied;
@@ -506,7 +503,7 @@ export class ClusterImage extends MetadataView {
         if (slot === undefined || !update(slot, each)) continue;
         isApplied = true;
         this.reassignmentTable.endIfUnneeded(slot);
-        onChange({ kind: "epochs-changed", slot });
+        this.reportEpochs(slot, onChange);
       }
     }
     return isApplied;
@@ -723,7 +720,7 @@ export class ClusterImage extends MetadataView {
       this.gapTable.clear(slot);
       this.#updateReplicationFactor(slot);
       this.reassignmentTable.restore(slot, null);
-      onChange({ kind: "epochs-changed", slot });
+      this.reportEpochs(slot, onChange);
       if (place.logStart > logStart) onChange({ kind: "trimmed", slot, offset: place.logStart });
     }
     return true;

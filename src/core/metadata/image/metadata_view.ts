@@ -111,6 +111,9 @@ export interface AssignmentGroup {
 export abstract class MetadataView {
   readonly configs: Configs;
   readonly users = new Users();
+  /** Only during `reportEpochs`. */
+  #reportedSlot: Slot | null = null;
+  #reportedEpochs: PartitionEpochs | null = null;
   protected readonly values = {
     index: metadataIndex(0),
     clusterId: "",
@@ -452,6 +455,21 @@ export abstract class MetadataView {
 
   /** Returns an immutable view of the partition's epochs, at a cost that follows its ranges. */
   epochsOf(slot: Slot): PartitionEpochs {
+    if (slot !== this.#reportedSlot) return this.#buildEpochs(slot);
+    return (this.#reportedEpochs ??= this.#buildEpochs(slot));
+  }
+  /** The image does not change during the call, so all that react to it share one `epochsOf`. */
+  protected reportEpochs(
+    slot: Slot,
+    onChange: (change: { kind: "epochs-changed"; slot: Slot }) => void,
+  ): void {
+    assert(this.#reportedSlot === null, "no record is applied while a change is reported");
+    this.#reportedSlot = slot;
+    onChange({ kind: "epochs-changed", slot });
+    this.#reportedSlot = null;
+    this.#reportedEpochs = null;
+  }
+  #buildEpochs(slot: Slot): PartitionEpochs {
     const topic = this.slotTopic(slot);
     assert(topic !== undefined, "the partition exists");
     const place = this.partitionTable.unsealedStateOf(slot);

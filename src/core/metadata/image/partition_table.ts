@@ -158,8 +158,9 @@ export class PartitionTable {
 
   /** Returns `Topic.number`, or -1 if the slot was freed. */
   topicOf(at: Slot): number {
-    assert(at < this.#count, "the slot was allocated");
-    return i32At(this.#topic, at);
+    const topic = this.#topic[at];
+    assert(topic !== undefined && at < this.#count, "the slot was allocated");
+    return topic;
   }
 
   indexOf(at: Slot): PartitionIndex {
@@ -174,6 +175,13 @@ export class PartitionTable {
   /** Like `leaderOf`, but returns -1 for a freed slot. */
   leaderAt(at: Slot): number {
     return i32At(this.#leader, at);
+  }
+
+  /** The slots that the node leads, in ascending order. */
+  *slotsLedBy(node: NodeId): Iterable<Slot> {
+    const leaders = this.#leader.subarray(0, this.#count);
+    for (let at = leaders.indexOf(node); at >= 0; at = leaders.indexOf(node, at + 1))
+      yield slot(at);
   }
 
   epochOf(at: Slot): LeaderEpoch {
@@ -374,13 +382,13 @@ export class PartitionTable {
     return end >= f64At(this.#targetStart, at) && end >= f64At(this.#logStart, at);
   }
 
-  /** Seals the target and opens the current epoch at `end`. */
-  #open(at: Slot, end: number, lossPossible: boolean): boolean {
-    if (!this.#canEndAt(at, end)) return false;
+  /** Seals the target and opens the current epoch at `end`. Requires `#canEndAt`. */
+  #open(at: Slot, end: number, lossPossible: boolean): true {
     // At durability "os", a power loss may take records that were already uploaded.
-    this.#truncateRemoteLog(at, end);
-    if (end > f64At(this.#targetStart, at)) {
-      const [epoch, start] = [this.targetOf(at), this.targetStartOf(at)];
+    if (this.#remoteLogs.has(at)) this.#truncateRemoteLog(at, end);
+    const start = this.targetStartOf(at);
+    if (end > start) {
+      const epoch = this.targetOf(at);
       const [leader, placement] = [i32At(this.#targetLeader, at), i32At(this.#targetPlacement, at)];
       const sealed = { epoch, start, leader: nodeId(leader), placement, lossPossible };
       this.#setSealed(at, this.sealedOf(at).with(sealed, offset(end)));
@@ -480,7 +488,9 @@ export class PartitionTable {
   #dropTrimmed(at: Slot): void {
     const prefix = this.prefixOf(at);
     const logStart = Math.max(f64At(this.#logStart, at), prefix.isRemote ? prefix.end - 1 : 0);
-    this.#setSealed(at, this.sealedOf(at).from(logStart));
+    const sealed = this.sealedOf(at);
+    const retained = sealed.from(logStart);
+    if (retained !== sealed) this.#setSealed(at, retained);
   }
 
   #grow(): void {

@@ -27,6 +27,8 @@ export const offlineEpochLevel = 6;
 
 /** From this level, the controller moves a draining node's leaderships in portions (ADR 152). */
 export const drainPortionsLevel = 7;
+/** From this level, seals and their responses share frames (ADR 151). */
+export const sealRowsLevel = 7;
 
 /** Says what to do about metadata below `featureLevelMin`. */
 export function describeOldLevel(level: number): string {

@@ -71,7 +71,14 @@ export function planSeals(
   const topics = groupByTopic(
     command.seals,
     ({ partition, target, epoch, end, lossPossible, spares, sparesFrom, writeQuorum }) => ({
-      ...{ partition, target, epoch, end, lossPossible, spares, sparesFrom, writeQuorum },
+      partition,
+      target,
+      epoch,
+      end,
+      lossPossible,
+      spares,
+      sparesFrom,
+      writeQuorum,
     }),
   );
   const records: MetadataRecord[] = topics.length === 0 ? [] : [{ kind: "seals", topics }];

@@ -16,9 +16,11 @@ import {
   envelope,
   messageHeaderBytes,
 } from "./peer_messages.ts";
+import { sealRowsLevel } from "../../metadata/metadata.ts";
 import type { Environment } from "../environment.ts";
 import { PeerRequests } from "./peer_requests.ts";
 import {
+  isPlainSealed,
   readRowFrame,
   rowFrameBytesMax,
   rowFrameType,
@@ -30,7 +32,7 @@ type Deliver = (from: NodeId, message: AnyMessage) => void;
 
 export class PeerChannel {
   readonly requests: PeerRequests;
-  /** Whether a message has been queued since the last `endTurn`. Its batch may still be referred to. */
+  /** Whether a message or a proposal waits for `endTurn`. A batch may still be referred to. */
   isTurnOpen = false;
   readonly #env: Environment;
   readonly #ownedSince: (slot: Slot) => number;
@@ -83,7 +85,11 @@ export class PeerChannel {
 
   /** The trace context of a batch applies to the whole next frame. */
   #isRow(message: AnyMessage): message is RowMessage {
-    const { effects } = this.#env;
+    const { effects, image } = this.#env;
+    if (message.kind === "seal" || message.kind === "sealed")
+      return (
+        image.featureLevel >= sealRowsLevel && (message.kind === "seal" || isPlainSealed(message))
+      );
     if (message.kind !== "store") return message.kind === "stored" || message.kind === "release";
     const isTraced = effects.tracer?.isTraced(message.slot, message.base) === true;
     return message.batch.byteLength < rowFrameBytesMax && !isTraced;

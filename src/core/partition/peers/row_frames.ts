@@ -1,5 +1,6 @@
 // The frame that carries one turn's `store`, `stored` and `release` messages to a node, for all
-// partitions (ADR 120). All numbers are little-endian.
+// partitions (ADR 120). From feature level 7, it also carries each `seal`, and each `sealed` that has no
+// batch to list and no reservation (ADR 151). All numbers are little-endian.
 //
 //   0 type u8    4 row count u32    8 rows    then a CRC-32C of all that, and the batches in row order
 //
@@ -8,12 +9,16 @@
 //    0 topic ID, 16 bytes   16 partition u32   20 message type u32   24 epoch i32   28 batch bytes u32
 //   32 base or `storedTo` f64   40 high watermark or `lastBase` f64   48 offset count or incarnation f64
 //
+// The epoch of a `seal` or `sealed` is the recovering one, and it has the target in place of a base.
+//
 // A batch is protected by its own CRC. That omits its base offset and leader epoch, which the store
 // overwrites with those of the row.
 
 import { viewOf } from "../../../base/arrays.ts";
+import { assert } from "../../../base/assert.ts";
 import {
   type LeaderEpoch,
+  leaderEpoch,
   type Offset,
   type Slot,
   type TopicId,
@@ -24,9 +29,10 @@ import { isUnsigned } from "../../../contracts/peer_fields.ts";
 import { batchBytes, batchCrc, batchHeaderBytes } from "../../../wire/batch.ts";
 import { readUuid, writeUuid } from "../../../wire/text.ts";
 import type { ClusterImage } from "../../metadata/metadata.ts";
+import { noDigest } from "../../replication/replication.ts";
 import { batchCrcStart, type MessageOf, messageTables } from "./peer_messages.ts";
 
-export type RowMessage = MessageOf<"store" | "stored" | "release">;
+export type RowMessage = MessageOf<"store" | "stored" | "release" | "seal" | "sealed">;
 
 /** It follows the types of `messageTables`. */
 export const rowFrameType = 42;
@@ -36,8 +42,19 @@ const rowsMax = 128;
 export const rowFrameBytesMax = 256 * 1024;
 const magicAt = 16;
 
-const { store, stored, release } = messageTables;
-const types = { store: store.type, stored: stored.type, release: release.type };
+const { store, stored, release, seal, sealed } = messageTables;
+const types = {
+  store: store.type,
+  stored: stored.type,
+  release: release.type,
+  seal: seal.type,
+  sealed: sealed.type,
+};
+
+/** Whether a row can express the response. */
+export function isPlainSealed({ digest, limbo, isProven }: MessageOf<"sealed">): boolean {
+  return digest.length === 0 && !limbo && isProven;
+}
 
 /** Collects the messages for one node. It refers to their batches until `take`. */
 export class RowFrameWriter {
@@ -64,9 +81,10 @@ export class RowFrameWriter {
     this.#rowCount += 1;
     this.bytes += row === 0 ? headerBytes + rowBytes + checksumBytes : rowBytes;
     view.setUint32(at + 16, partition, true);
-    view.setInt32(at + 24, message.epoch, true);
     view.setUint32(at + 20, types[message.kind], true);
     view.setUint32(at + 28, message.kind === "store" ? message.batch.byteLength : 0, true);
+    if (message.kind === "seal" || message.kind === "sealed") return this.#addSeal(at, message);
+    view.setInt32(at + 24, message.epoch, true);
     if (message.kind === "release")
       return this.#fill(at, message.storedTo, message.highWatermark, message.incarnation);
     if (message.kind === "stored")
@@ -75,6 +93,13 @@ export class RowFrameWriter {
     this.#fill(at, base, highWatermark, count);
     this.#parts.push(batch);
     this.bytes += batch.byteLength;
+  }
+
+  #addSeal(at: number, message: MessageOf<"seal" | "sealed">): void {
+    this.#view.setInt32(at + 24, message.by, true);
+    if (message.kind === "seal") return this.#fill(at, message.target, 0, 0);
+    assert(isPlainSealed(message), "a row omits nothing of a response");
+    this.#fill(at, message.target, message.highWatermark, message.incarnation);
   }
 
   #fill(at: number, first: number, second: number, third: number): void {
@@ -175,6 +200,21 @@ function readRow(
         highWatermark: second,
         storedTo: base,
         incarnation: third,
+      };
+    case types.seal:
+      return base < epoch ? { kind: "seal", slot, by: epoch, target: leaderEpoch(base) } : null;
+    case types.sealed:
+      if (base >= epoch) return null;
+      return {
+        kind: "sealed",
+        slot,
+        by: epoch,
+        target: leaderEpoch(base),
+        highWatermark: second,
+        limbo: false,
+        isProven: true,
+        incarnation: third,
+        digest: noDigest,
       };
     default:
       return null;

@@ -58,8 +58,7 @@ export class UnownedBatches implements PartitionFeature {
       effects.disk.ownAll(slot);
       this.#disownedTo.delete(slot);
     }
-    if (this.#logs.isLocal(slot)) return;
-    if (image.isLoadingSnapshot) this.#deferred.add(slot);
+    if (image.isLoadingSnapshot && !this.#logs.isLocal(slot)) this.#deferred.add(slot);
     else if (!isUnsettled) this.#disown(slot);
   }
 
@@ -80,8 +79,9 @@ export class UnownedBatches implements PartitionFeature {
   #disown(slot: Slot): void {
     const { image, settings, effects } = this.#env;
     const from = this.#disownedTo.get(slot) ?? 0;
-    if (from === image.targetStartOf(slot)) return;
-    this.#disownedTo.set(slot, image.targetStartOf(slot));
+    const to = image.targetStartOf(slot);
+    if (from === to || this.#logs.isLocal(slot)) return;
+    this.#disownedTo.set(slot, to);
     for (const range of image.epochsOf(slot).ranges) {
       const rule = range.end > from ? ruleOf(range, from, settings.nodeId) : null;
       if (rule === null) continue;
@@ -94,6 +94,7 @@ export class UnownedBatches implements PartitionFeature {
 /** Null if the node is a replica of every batch of the sealed range from offset `from` on. */
 function ruleOf(range: EpochRange, from: number, node: NodeId): UnownedRule | null {
   const { table, salt, shift, spares } = range.placement;
+  if (copysetCount(table) === 1 && positionOf(table, 0, node) >= 0) return null;
   const start = Math.max(range.start, from);
   const end = spares?.nodes.includes(node) === true ? Math.min(range.end, spares.from) : range.end;
   const isForeign = Uint8Array.from({ length: copysetCount(table) }, (_, copyset) =>

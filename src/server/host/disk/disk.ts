@@ -222,6 +222,7 @@ export class Disk {
         verified,
         highWatermark: offset(entry.highWatermark),
         isCorrupt: entry.isCorrupt,
+        isIntact: entry.isIntact,
         maxTimestamp,
       },
     });

@@ -268,7 +268,14 @@ test("replica store: the highest fence, epoch and high watermark survive a resta
   expect(position).not.toBeNull();
   await until(() => durable >= (position ?? 0));
   restart();
-  const expected = { fence: 4, epoch: 2, highWatermark: 5, isCorrupt: false };
+  const expected = {
+    fence: 4,
+    epoch: 2,
+    highWatermark: 5,
+    end: 8,
+    isCorrupt: false,
+    isIntact: true,
+  };
   expect(stored).toMatchObject(expected);
 });
 
@@ -304,7 +311,7 @@ test("replica store: known corruption is a gap in the ranges, and voids the veri
   expect(await digestOf(e1, 0, 3, 53)).toMatchObject(withGap);
   directory.close(true);
   start();
-  expect(stored).toMatchObject({ verified: { offset: 0 } });
+  expect(stored).toMatchObject({ verified: { offset: 0 }, isIntact: false });
   expect(await digestOf(e1, 0, 3, 53)).toMatchObject(withGap);
 });
 

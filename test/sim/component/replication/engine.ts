@@ -367,11 +367,12 @@ export class EngineStore extends ModelStore {
     this.durable = this.#tail;
     return expected.map(({ slot, ...minimum }) => {
       if (this.#engine.sim_stream(this.#node, slot, out) !== Status.ok) fail("is out of space");
-      const [, found = 0, epoch = 0, highWatermark = 0] = out;
+      const [, found = 0, epoch = 0, highWatermark = 0, , storedEnd = 0] = out;
       const isLess =
         found !== minimum.fence || epoch < minimum.epoch || highWatermark < minimum.highWatermark;
-      if (isLess) fail(`recovered stale state for slot ${slot}`);
-      return { slot, fence: found, epoch, highWatermark };
+      const end = minimum.end === Infinity ? Infinity : storedEnd;
+      if (isLess || end < minimum.end) fail(`recovered stale state for slot ${slot}`);
+      return { slot, fence: found, epoch, highWatermark, end };
     });
   }
 }

@@ -210,18 +210,19 @@ export class ModelStore {
   recover(): readonly StoredStream[] {
     this.written = this.last;
     this.durable = this.last;
-    const streams = new Map<Slot, { fence: number; epoch: number; highWatermark: number }>();
+    const streams = new Map<Slot, Record<Exclude<keyof StoredStream, "slot">, number>>();
     const of = (slot: Slot) => {
-      const stream = streams.get(slot) ?? { fence: 0, epoch: 0, highWatermark: 0 };
+      const stream = streams.get(slot) ?? { fence: 0, epoch: 0, highWatermark: 0, end: 0 };
       streams.set(slot, stream);
       return stream;
     };
     for (const { slot, epoch } of this.fences) of(slot).fence = Math.max(of(slot).fence, epoch);
     for (const batches of this.slots.values())
-      for (const { slot, epoch, highWatermark } of batches.values()) {
+      for (const { slot, epoch, highWatermark, replica, isCorrupt } of batches.values()) {
         const stream = of(slot);
         stream.epoch = Math.max(stream.epoch, epoch);
         stream.highWatermark = Math.max(stream.highWatermark, highWatermark);
+        stream.end = Math.max(stream.end, isCorrupt ? Infinity : replica.base + replica.count);
       }
     return [...streams].map(([slot, stream]) => ({ slot, ...stream }));
   }
