@@ -507,7 +507,7 @@ class Node {
     this.#stop(ExitCode.ok);
   }
 
-  /** Returns whether any partition has a new leader. */
+  /** Returns whether this node has offered any partition to another. */
   async #handOver(stallMs: number): Promise<boolean> {
     const { broker } = this.#host.node;
     if (this.#dispatcher === null || !broker.hasController) return false;
@@ -523,7 +523,7 @@ class Node {
     }
     if (total > 0)
       this.#log.info("leadership-transferred", { partitions: total - remaining, remaining });
-    return remaining < total;
+    return total > 0;
   }
 
   /**

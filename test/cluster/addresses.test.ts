@@ -3,10 +3,11 @@
 import { afterEach, beforeEach, expect, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { ExitCode } from "../../src/server/process/exit.ts";
+import { apis } from "../../src/wire/apis.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { createTopic, produce } from "../harness/kafka/apis.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
-import { Connection } from "../harness/kafka/connection.ts";
+import { BodyWriter, Connection } from "../harness/kafka/connection.ts";
 import { until } from "../harness/until.ts";
 
 let cluster: Cluster;
@@ -62,14 +63,14 @@ test("cluster: a stopping node redirects a producer that sends after the handove
   await createTopic(connection, "t", { assignment: [[1, 2, 3]] });
   const batch = buildBatch([{ key: null, value: null, timestamp: Date.now() }]);
   expect(await produce(connection, "t", 0, batch)).toMatchObject({ error: 0 });
-  const stopped = server.stop();
+  // Unlike a signal, this request makes the node wait for a slow handover.
+  const clusterId = /"clusterId":"([^"]+)"/.exec(server.log())?.[1] ?? "";
+  const admin = await Connection.open(server.address);
+  const request = new BodyWriter().int8(clusterId.length + 1).raw(Buffer.from(clusterId));
+  await admin.requestFlexible(apis.ShutdownNode.key, 0, request.int32(1).int8(1).int8(0));
   let error = 0;
-  // A request that is in flight during the handover gets that error too, so one more follows it.
   while (error === 0) ({ error } = await produce(connection, "t", 0, batch));
-  expect(await produce(connection, "t", 0, batch)).toMatchObject({
-    error: ErrorCode.NOT_LEADER_OR_FOLLOWER,
-  });
-  await stopped;
+  expect(error).toBe(ErrorCode.NOT_LEADER_OR_FOLLOWER);
   expect(await server.exited).toBe(ExitCode.ok);
 }, 60_000);
 

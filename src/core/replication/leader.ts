@@ -142,7 +142,7 @@ export class Leader {
     this.next = offset(record.start);
     this.highWatermark = this.next;
     this.start = this.next;
-    // The seal in the metadata has told every member this high watermark.
+    // The seal in the metadata gives every member this high watermark.
     if (record.epoch > 1) this.releasedHighWatermark = this.next;
     this.committedAt = now;
     this.releasedAt = now;
