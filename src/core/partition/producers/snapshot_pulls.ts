@@ -10,6 +10,9 @@ import type { PeerRequest } from "../peers/peer_requests.ts";
 import type { ProducerStateSource } from "./producer_state_source.ts";
 import { searchSnapshot } from "./snapshot_search.ts";
 
+/** Pulls share their sources' disks with the loads of new leaders, for which clients wait. */
+const pullsMax = producerLoadsMax / 16;
+
 export class SnapshotPulls implements PartitionFeature {
   readonly #env: Environment;
   readonly #peers: PeerChannel;
@@ -17,6 +20,8 @@ export class SnapshotPulls implements PartitionFeature {
   readonly #running = new Map<Slot, PeerRequest>();
   /** The reassignment, by metadata index, for which the snapshot was last pulled. 0 is a rebuild. */
   readonly #pulled = new Map<Slot, number>();
+  /** The pulls that wait for a place, oldest first, each with its reassignment. */
+  readonly #queued = new Map<Slot, number>();
   /** The partitions of a node in limbo that have yet to start their pull. */
   readonly #rebuilding = new Set<Slot>();
 
@@ -26,10 +31,17 @@ export class SnapshotPulls implements PartitionFeature {
     this.#source = source;
   }
 
-  /** Starts the pull for the reassignment `since`. Returns true once it is done. */
+  /** Requests the pull for the reassignment `since`. Returns true once it is done. */
   pull(slot: Slot, since: number): boolean {
     if (this.#pulled.get(slot) === since) return true;
     if (this.#running.has(slot)) return false;
+    if (this.#running.size < pullsMax) this.#start(slot, since);
+    else this.#queued.set(slot, since);
+    return false;
+  }
+
+  #start(slot: Slot, since: number): void {
+    this.#queued.delete(slot);
     const search = searchSnapshot(this.#env, this.#peers, {
       slot,
       from: 0,
@@ -42,7 +54,6 @@ export class SnapshotPulls implements PartitionFeature {
       },
     });
     this.#running.set(slot, search);
-    return false;
   }
 
   onStored(slot: Slot): void {
@@ -54,10 +65,14 @@ export class SnapshotPulls implements PartitionFeature {
   }
 
   tick(): void {
+    for (const [slot, since] of this.#queued) {
+      if (this.#running.size >= pullsMax) return;
+      this.#start(slot, since);
+    }
     // The epochs of the lost snapshots are sealed by the time that limbo ends.
     if (this.#rebuilding.size === 0 || this.#isInLimbo) return;
     for (const slot of this.#rebuilding) {
-      if (this.#running.size >= producerLoadsMax / 16) return;
+      if (this.#running.size >= pullsMax) return;
       this.#rebuilding.delete(slot);
       this.pull(slot, 0);
     }
@@ -66,6 +81,7 @@ export class SnapshotPulls implements PartitionFeature {
   onRemoved(slot: Slot): void {
     this.#running.get(slot)?.end();
     this.#running.delete(slot);
+    this.#queued.delete(slot);
     this.#pulled.delete(slot);
     this.#rebuilding.delete(slot);
   }
