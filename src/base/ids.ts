@@ -52,21 +52,18 @@ export const none: None = -1;
 export const noTopicId = "AAAAAAAAAAAAAAAAAAAAAA" as TopicId; // proof: 16 zero bytes in base64url
 
 export function offset(value: number): Offset {
-  assert(Number.isSafeInteger(value), "offset is a safe integer");
-  assert(value >= 0, "offset is not negative");
-  return value as Offset; // proof: the two lines above
+  assert(Number.isSafeInteger(value) && value >= 0, "offset is a safe integer, and not negative");
+  return value as Offset; // proof: the line above
 }
 
 export function leaderEpoch(value: number): LeaderEpoch {
-  assert(Number.isInteger(value), "leader epoch is an integer");
-  assert(value >= 0 && value <= 0x7fffffff, "leader epoch fits int32");
-  return value as LeaderEpoch; // proof: the two lines above
+  assert(Number.isInteger(value) && value >= 0 && value <= 0x7fffffff, "leader epoch fits int32");
+  return value as LeaderEpoch; // proof: the line above
 }
 
 export function nodeId(value: number): NodeId {
-  assert(Number.isInteger(value), "node id is an integer");
-  assert(value >= 0 && value <= 0x7fffffff, "node id fits int32");
-  return value as NodeId; // proof: the two lines above
+  assert(Number.isInteger(value) && value >= 0 && value <= 0x7fffffff, "node id fits int32");
+  return value as NodeId; // proof: the line above
 }
 
 export function partitionIndex(value: number): PartitionIndex {
