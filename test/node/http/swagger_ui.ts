@@ -36,7 +36,14 @@ export async function produceFromSwaggerUi(): Promise<BrowserResult> {
   const backend = { type: "chrome", path, argv } as const;
   const view = new Bun.WebView({ width: 1100, height: 1250, backend });
   try {
-    await view.navigate(`${base()}/docs#/Getting%20started/produce`);
+    await view.navigate(`${base()}/docs`);
+    await press(view, `${operation} .opblock-summary-control`);
+    // Swagger UI fills in the examples after it has shown the form.
+    await until("the examples are filled in", async () => {
+      const fields = `document.querySelectorAll("${operation} :is(input, textarea)")`;
+      const values = await view.evaluate(`[...${fields}].map((each) => each.value).join()`);
+      return /orders.*user-1/s.test(String(values));
+    });
     await press(view, `${operation} .execute`);
     let status = "";
     await until("the page shows the response", async () => {
