@@ -201,9 +201,15 @@ function openFailure(config: Config, failure: OpenFailure): FatalError {
     default:
       return new FatalError(
         ExitCode.diskFailed,
-        `data directory ${path} could not be opened: ${failure.reason}. Check the disk and its kernel log.`,
+        `data directory ${path} could not be opened: ${describeDiskFailure(failure)}`,
       );
   }
+}
+
+function describeDiskFailure({ status, reason, failedRead }: OpenFailure): string {
+  if (status !== "io" || failedRead === null)
+    return `${reason}. Check the disk and its kernel log.`;
+  return `${failedRead.file} cannot be read at byte ${failedRead.position} (${reason}), and may have acknowledged writes there. Check the disk and its kernel log, and start again if the error has passed. Otherwise replace the disk if every partition has another in-sync replica, or else start this node on a copy of the disk with zeros for the bad sectors, such as ddrescue makes.`;
 }
 
 /** Returns null if the node has no peer listener. */

@@ -2,7 +2,7 @@
 // change that file instead.
 
 /** The `pyralog_abi_hash()` of a compatible library. */
-export const abiHash = 0x3e43e591;
+export const abiHash = 0xa034e87f;
 
 export const Status = {
   ok: 0,
@@ -72,7 +72,9 @@ export const layouts = {
     rejected_version: 92,
     error_number: 96,
     lock_pid: 100,
-    size: 104,
+    failed_position: 104,
+    failed_path_end: 112,
+    size: 144,
   },
   StreamEntry: {
     stream: 0,

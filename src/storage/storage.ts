@@ -85,6 +85,8 @@ export interface OpenFailure {
   /** The directory's format version if that caused the failure, otherwise 0. */
   readonly rejectedVersion: number;
   readonly reason: string;
+  /** The last read that failed, if any. `file` is relative to the directory, and `position` in bytes. */
+  readonly failedRead: { readonly file: string; readonly position: number } | null;
 }
 
 /** Metadata is small: 16 MiB segments, and a ring that holds several of its largest batches. */
@@ -93,6 +95,7 @@ const metaSegmentBytes = 16 * 1024 * 1024;
 const initialFileBytes = creditRequiredMax + 2 * 1024 * 1024;
 const metaRingBytes = 16 * 1024 * 1024;
 const prezeroMibPerSecond = 256;
+const failedPathBytes = 32;
 const flagMmap = 1;
 const flagDirect = 2;
 const flagOverlay = 4;
@@ -190,7 +193,11 @@ function openFailure(status: number, view: DataView): OpenFailure {
       : name === "corrupt_directory"
         ? "has a corrupt or missing identity file, boot record, checkpoint or segment"
         : `${name}, errno ${view.getInt32(at.error_number, true)}`;
+  const pathEnd = Buffer.from(view.buffer, at.failed_path_end, failedPathBytes).toString();
+  const file = /\/((?:(?:log|meta)\/)?[^/\0]+)\0*$/.exec(pathEnd)?.[1];
+  const position = view.getFloat64(at.failed_position, true);
   return {
+    failedRead: file === undefined ? null : { file, position },
     status: name,
     lockPid: view.getUint32(at.lock_pid, true),
     rejectedVersion: view.getUint32(at.rejected_version, true),

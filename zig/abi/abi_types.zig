@@ -56,6 +56,9 @@ pub const OpenResult = extern struct {
     /// After a failed open: the last errno, and the process that holds the lock.
     error_number: i32 = 0,
     lock_pid: u32 = 0,
+    /// After a failed open: the last read that failed; see `FailedRead` in os/io.zig.
+    failed_position: f64 = 0,
+    failed_path_end: [32]u8 = @splat(0),
 };
 
 pub const StreamEntry = extern struct {

@@ -9,7 +9,7 @@
 #include <stdint.h>
 
 /* The pyralog_abi_hash() of a compatible library. */
-#define PYRALOG_ABI_HASH 0x3e43e591u
+#define PYRALOG_ABI_HASH 0xa034e87fu
 
 typedef int32_t pyralog_status;
 
@@ -101,6 +101,8 @@ struct pyralog_open_result {
   uint32_t rejected_version;
   int32_t error_number;
   uint32_t lock_pid;
+  double failed_position;
+  uint8_t failed_path_end[32];
 };
 
 static_assert(offsetof(struct pyralog_open_result, dir) == 0, "offset");
@@ -119,7 +121,9 @@ static_assert(offsetof(struct pyralog_open_result, direct) == 88, "offset");
 static_assert(offsetof(struct pyralog_open_result, rejected_version) == 92, "offset");
 static_assert(offsetof(struct pyralog_open_result, error_number) == 96, "offset");
 static_assert(offsetof(struct pyralog_open_result, lock_pid) == 100, "offset");
-static_assert(sizeof(struct pyralog_open_result) == 104, "size");
+static_assert(offsetof(struct pyralog_open_result, failed_position) == 104, "offset");
+static_assert(offsetof(struct pyralog_open_result, failed_path_end) == 112, "offset");
+static_assert(sizeof(struct pyralog_open_result) == 144, "size");
 
 struct pyralog_stream_entry {
   uint32_t stream;

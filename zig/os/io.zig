@@ -87,7 +87,33 @@ const chunk_size_max: usize = 1 << 30;
 /// A burst of HTTP connections can take every descriptor until the server has closed them (ADR 79).
 const descriptor_wait_ms_max = 30_000;
 
+/// Where a read has failed, for an error message.
+pub const FailedRead = struct {
+    position: u64 = 0,
+    /// The end of the file's path, padded with zeros. All zeros if no read has failed.
+    path_end: [32]u8 = @splat(0),
+
+    fn of(file: File, position: u64) FailedRead {
+        var buffer: [4096]u8 = @splat(0);
+        if (builtin.os.tag.isDarwin()) {
+            _ = c.fcntl(file.fd, c.F.GETPATH, &buffer);
+        } else {
+            var link_buffer: [32]u8 = undefined;
+            const link = std.fmt.bufPrintSentinel(&link_buffer, "/proc/self/fd/{d}", .{file.fd}, 0) catch
+                unreachable; // a descriptor has at most ten digits
+            _ = c.readlink(link, &buffer, buffer.len);
+        }
+        const path = std.mem.sliceTo(&buffer, 0);
+        var result: FailedRead = .{ .position = position };
+        const size = @min(path.len, result.path_end.len);
+        @memcpy(result.path_end[0..size], path[path.len - size ..]);
+        return result;
+    }
+};
+
 pub const Real = struct {
+    /// Receives the last read that fails. Set it only while no other thread uses this value.
+    failed_read: ?*FailedRead = null,
     /// The most recent errno on any thread. For diagnostics only: another thread may overwrite it.
     errno_last: std.atomic.Value(i32) = .init(0),
     /// The directory is temporary, and has symbolic links to files that must not change. Writes to
@@ -158,7 +184,10 @@ pub const Real = struct {
             const chunk_size = @min(rest.len, chunk_size_max);
             const rc = c.pread(file.fd, rest.ptr, chunk_size, @intCast(position + done));
             if (rc < 0) {
-                try io.check(rc);
+                io.check(rc) catch |failure| {
+                    if (io.failed_read) |out| out.* = .of(file, position + done);
+                    return failure;
+                };
                 continue;
             }
             if (rc == 0) break;

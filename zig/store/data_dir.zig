@@ -109,7 +109,12 @@ pub fn DataDirType(comptime IO: type) type {
             out: *abi.OpenResult,
         ) Status {
             dir.boot_lock = .{};
+            var failed_read: io_layer.FailedRead = .{};
+            dir.io.failed_read = &failed_read;
             dir.open_steps(path_bytes, options, out) catch |failure| {
+                dir.io.failed_read = null;
+                out.failed_position = @floatFromInt(failed_read.position);
+                out.failed_path_end = failed_read.path_end;
                 out.error_number = dir.io.errno_last.load(.monotonic);
                 return switch (failure) {
                     error.OutOfMemory => .no_memory,
@@ -168,6 +173,7 @@ pub fn DataDirType(comptime IO: type) type {
             try dir.write_boot(0);
             errdefer dir.stop_threads();
 
+            dir.io.failed_read = null;
             try dir.log.start_threads();
             try dir.meta.start_threads();
             dir.describe(out);

@@ -314,6 +314,7 @@ pub const Disk = struct {
 pub const Faulty = struct {
     disk: *Disk,
     errno_last: std.atomic.Value(i32) = .init(0),
+    failed_read: ?*layer.FailedRead = null,
 
     comptime {
         layer.assert_interface(Faulty);

@@ -12,6 +12,7 @@ import { crc32c } from "../../../src/wire/crc32c.ts";
 import { createTopic, fetchPartition, produce } from "../../harness/kafka/apis.ts";
 import { encodeBatch } from "../../harness/kafka/batch.ts";
 import { Connection } from "../../harness/kafka/connection.ts";
+import { compileBadSectors } from "../../harness/disks/bad_sectors.ts";
 import { nodeCommand } from "../../harness/servers/pyralog.ts";
 
 const testMsMax = 120_000;
@@ -275,6 +276,29 @@ test(
     await ready(third);
     expect(await third.stop()).toBe(ExitCode.ok);
     expect(third.log()).toContain('"bootCount":3,"failedBoot":1');
+  },
+  testMsMax,
+);
+
+test(
+  "[system] server: a read error that hides the last writes names the file, the position and the remedy",
+  async () => {
+    const [path, pattern] = [join(folder, "unreadable"), "<a bad sector>"];
+    const child = spawn(path);
+    const connection = await Connection.open(await ready(child));
+    expect((await createTopic(connection, "t")).error).toBe(0);
+    for (const text of ["x".repeat(20_000), pattern])
+      expect(await produce(connection, "t", 0, record(text))).toMatchObject({ error: 0 });
+    connection.close();
+    child.kill("SIGKILL");
+    await child.exited;
+    const env = { LD_PRELOAD: await compileBadSectors(pattern) };
+    const [code, message] = await startupFailure(path, { env });
+    expect(code).toBe(ExitCode.diskFailed);
+    const [, file = "", position] =
+      /(log\/\d+\.seg) cannot be read at byte (\d+)/.exec(message) ?? [];
+    expect(readFileSync(join(path, file)).indexOf(pattern) - Number(position)).toBeWithin(0, 4096);
+    expect(message).toContain("replace the disk");
   },
   testMsMax,
 );

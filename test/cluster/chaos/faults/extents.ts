@@ -5,9 +5,9 @@ import { equal } from "node:assert/strict";
 import { closeSync, existsSync, fsyncSync, openSync, readdirSync, rmSync } from "node:fs";
 import { statSync, truncateSync, writeSync } from "node:fs";
 import { basename, join } from "node:path";
-import { output, scratchDir } from "../../../harness/process/child.ts";
+import { compileBadSectors } from "../../../harness/disks/bad_sectors.ts";
+import { scratchDir } from "../../../harness/process/child.ts";
 import { nodeCommand } from "../../../harness/servers/pyralog.ts";
-import { needTool, root } from "../../../harness/tools/tools.ts";
 import type { Member } from "../cluster/members.ts";
 import type { Random } from "../payload.ts";
 import { report, waitFor } from "../tasks.ts";
@@ -33,7 +33,7 @@ export async function loseExtents(round: Round): Promise<void> {
   // After a crash, a node does not start if the end of its log may be unreadable.
   const isClean = kind === "io-errors" || random.chance(50);
   const stop = () => (isClean ? victim.server.stop() : victim.kill());
-  const preload = `LD_PRELOAD=${kind === "io-errors" ? await compileBadSectors() : ""}`;
+  const preload = `LD_PRELOAD=${kind === "io-errors" ? await compileBadSectors(badSector) : ""}`;
   if (kind === "io-errors" && when !== "while stopped") {
     await stop();
     await victim.startWith(preload);
@@ -56,14 +56,6 @@ export async function loseExtents(round: Round): Promise<void> {
   await victim.server.stop();
   equal(await countStoredRecords(victim), recordCount);
   await victim.server.start();
-}
-
-async function compileBadSectors(): Promise<string> {
-  const library = join(scratchDir("bad-sectors"), "bad_sectors.so");
-  const source = join(root, "test/harness/disks/bad_sectors.c");
-  const flags = ["-O2", "-shared", "-fPIC", `-DPATTERN="${badSector}"`];
-  await output([needTool("gcc", "gcc libc6-dev"), ...flags, "-o", library, source]);
-  return library;
 }
 
 function chooseFiles({ server }: Member, random: Random): readonly string[] {
