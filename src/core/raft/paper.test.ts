@@ -75,10 +75,10 @@ describe("raft: elections", () => {
   });
 
   /** `self` has seen the leader b fail. The order of turns is a, c. */
-  function survivor(self: typeof a, before = (_: OneMember): void => {}): OneMember {
+  function survivor(self: typeof a, before?: (member: OneMember) => void): OneMember {
     const member = new OneMember(three, {}, self);
     member.receive("heartbeat", b, 1, { commit: 0, round: 0 });
-    before(member);
+    before?.(member);
     member.step({ kind: "member-failed", member: b });
     return member;
   }
