@@ -3,6 +3,7 @@
 
 import type { NodeId } from "../base/ids.ts";
 import type { PeerNetwork, Host } from "./host/host.ts";
+import { holdJit } from "./runtime/jit.ts";
 import type { Log } from "./observability/log.ts";
 import { isOffline } from "../contracts/host/commands.ts";
 import { traceparentLength } from "./observability/tracing/trace_frame.ts";
@@ -120,6 +121,8 @@ export class DataPeers implements PeerSink, PeerNetwork {
   }
 
   onInboundClosed(from: NodeId): void {
+    // The peer may have crashed, and the hold must begin before the metadata shows that.
+    holdJit();
     this.#host.input({ kind: "peer-closed", from });
     this.#host.wake();
   }

@@ -159,6 +159,10 @@ export class Replicator {
     return known.ranges.some(({ placement }) => hasReplica(placement, this.node));
   }
 
+  get isFailingOver(): boolean {
+    return !this.pace.canRunBackground(this.now);
+  }
+
   recoveringSlots(): Iterable<Slot> {
     return this.recoveries.keys();
   }

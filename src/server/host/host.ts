@@ -9,6 +9,7 @@
 
 import { noBytes, freeBuffer } from "../../base/arrays.ts";
 import { Activity, countActivity, newActivityCounters } from "../process/stall_detector.ts";
+import { holdJit } from "../runtime/jit.ts";
 import { nativeCrc32c } from "../../storage/storage.ts";
 import type { ChunkTask } from "../../contracts/host/chunk_tasks.ts";
 import type { Command, Outcome } from "../../contracts/host/commands.ts";
@@ -310,6 +311,7 @@ export class Host implements Effects {
     if (input.kind === "read-done") this.#hasRead = true;
     this.node.step(input, this);
     if (input.kind !== "metadata") return;
+    if (this.node.broker.partitions.roles.replicator?.isFailingOver === true) holdJit();
     this.remote?.onMetadata(input.batches);
     freeBuffer(input.batches);
   }

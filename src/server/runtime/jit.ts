@@ -1,5 +1,5 @@
-// JavaScriptCore compiles startup code although it runs once, which only takes CPU from the threads
-// that run it.
+// JavaScriptCore compiles the code of a startup or a failover although it is over before that pays off.
+// With few cores, the compiler's threads only take CPU from the threads that run it.
 
 import { isCpuScarce } from "./cpu_quota.ts";
 
@@ -12,4 +12,19 @@ const startupMs = 300;
 export function deferJit(): void {
   Bun.unsafe.setJITPolicy(thresholdScale);
   setTimeout(() => Bun.unsafe.setJITPolicy(laterScale), startupMs).unref();
+}
+
+const failoverScale = 30;
+const failoverMs = 1000;
+/** A flapping link must not keep the compiler off. */
+const failoverIntervalMs = 10_000;
+let nextHoldAt = 0;
+
+/** Raises this thread's JIT thresholds for the duration of a large failover (ADR 153). */
+export function holdJit(): void {
+  const now = performance.now();
+  if (now < nextHoldAt) return;
+  nextHoldAt = now + failoverIntervalMs;
+  Bun.unsafe.setJITPolicy(failoverScale);
+  setTimeout(() => Bun.unsafe.setJITPolicy(laterScale), failoverMs).unref();
 }

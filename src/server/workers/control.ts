@@ -40,7 +40,7 @@ import type {
 } from "../host/control/control_messages.ts";
 import { ControlOutbox } from "../host/control/control_outbox.ts";
 import { corruptionFields } from "../host/disk/corruption.ts";
-import { deferJit } from "../runtime/jit.ts";
+import { deferJit, holdJit } from "../runtime/jit.ts";
 import { isMemoryShort } from "../runtime/memory_watch.ts";
 import { PeriodicGc } from "../runtime/periodic_gc.ts";
 import type { Log } from "../observability/log.ts";
@@ -483,6 +483,7 @@ class ControlServer implements ControlEffects, PeerSink {
   }
 
   onDisconnect(node: NodeId, reason: DisconnectReason): void {
+    if (this.#registration === "done") holdJit();
     this.#step({ kind: "peer-down", node, isRejected: reason === "refused" });
   }
 
