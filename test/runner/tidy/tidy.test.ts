@@ -91,8 +91,6 @@ test("tidy: Markdown has one title and no dead links, and ADRs have all sections
   expect(documents.flatMap((path) => checkDocument(path, files))).toEqual([]);
 });
 
-// These pages answer one question each, and tend to grow by one true sentence at a time.
-
 test("tidy: every test and planted bug that docs/development/failure_modes.md cites exists", () => {
   const named = [...plantedBugs, ...scriptedBugs].map(({ name }) => name);
   expect(checkFailureModes(files, new Set(named))).toEqual([]);
