@@ -36,6 +36,8 @@ export class NodePoll {
         });
         return [{ node, response }];
       } catch (error) {
+        // A permission that ended during the wait is not a failure of the node.
+        this.#session.checkAccess();
         if (!(error instanceof Problem) || node === this.self) throw error;
         this.#nodes.delete(node);
         return [];
