@@ -11,7 +11,7 @@ import { assert } from "../../base/assert.ts";
  */
 export interface Status {
   readonly kind: "due" | "blocked" | "offline";
-  /** On the replicator's clock. Infinity if only a change of nodes or placements can help. */
+  /** On the replicator's clock. Infinity if only a trim or a change of nodes or placements can help. */
   readonly retryAt: number;
 }
 

@@ -147,6 +147,25 @@ test("repair: a hole stays pending while a peer that may have the batch is silen
   expect([node.appended, node.verified.offset]).toEqual([[0], 30]);
 });
 
+test.each(["during", "after"])(
+  "repair: a trim of the hole %s the pull ends the wait for an offline peer",
+  (when) => {
+    const node = comparing();
+    const trim = () => node.apply(epochsOf({ ends: [30], logStart: 10 }));
+    node.register(2, 1, "fenced");
+    // Node 1 has applied the trim first.
+    node.receive(1, listing(10, 30));
+    if (when === "during") trim();
+    send(node, 1, 10, 20);
+    node.sync();
+    if (when === "after") trim();
+    node.tick(1000);
+    expect(node.reads).toMatchObject([{ from: 10, to: 30 }]);
+    node.finishDigest(listing(10, 30).digest);
+    expect([node.appended, node.pendingCount]).toEqual([[10], 0]);
+  },
+);
+
 test.each(["offline", "removed"])(
   "repair: a new replica needs a read quorum (the third is %s)",
   (state) => {

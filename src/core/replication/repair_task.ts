@@ -125,8 +125,19 @@ export class RepairTask {
       }
     }
     this.plannedTo = Math.max(this.plannedTo, this.unsealed.start);
-    for (const backlog of [this.own, this.moving]) backlog.set(0, epochs.logStart, null);
+    this.trim(epochs.logStart);
     if (this.window !== null && !this.isCurrent(this.window)) this.dropWindow();
+  }
+
+  /** A hole defers its whole window, so the rest of that window runs again if the hole may be gone. */
+  private trim(logStart: number): void {
+    for (const backlog of [this.own, this.moving]) {
+      if (backlog.start < logStart) backlog.wake();
+      backlog.set(0, logStart, null);
+    }
+    const { window } = this;
+    if (window?.outcome && window.from < logStart)
+      window.outcome = { ...window.outcome, retryAt: 0 };
   }
 
   /** `old` is the range that [from, to) was planned under, if any, and `oldTarget` where that moved. */
