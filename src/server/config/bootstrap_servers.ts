@@ -3,7 +3,13 @@
 
 import { isIP } from "node:net";
 import { hostname } from "node:os";
-import { type Address, formatAddress, isWildcard, parseAddress } from "../../base/address.ts";
+import {
+  type Address,
+  formatAddress,
+  isLoopback,
+  isWildcard,
+  parseAddress,
+} from "../../base/address.ts";
 import { isLocal } from "../runtime/local_address.ts";
 import type { Sections } from "./config_keys.ts";
 import type { ListenerConfig } from "./listeners.ts";
@@ -97,6 +103,10 @@ function portOf(address: string): number {
   return parseAddress(address).port;
 }
 
+function isOnLoopback(address: string): boolean {
+  return isLoopback(parseAddress(address).host);
+}
+
 /** `own` are the bound and advertised addresses of this node's Kafka listeners. */
 function validatePeerList(
   entries: readonly string[],
@@ -142,4 +152,9 @@ function validateKafkaList(
   // A node that joins later need not list itself.
   else if (!entries.map(portOf).includes(port))
     warn(`cluster.bootstrap_servers has no entry with this node's Kafka port. ${rule}`);
+  // Only a warning, because a name may resolve to loopback, or a proxy may forward to it.
+  else if (isOnLoopback(bindAddress) && !entries.some(isOnLoopback))
+    warn(
+      `server.bind_addr = "${bindAddress}" accepts local connections only, so nodes on other machines cannot reach this one; set it to "0.0.0.0:${port}", or to this node's address in cluster.bootstrap_servers`,
+    );
 }

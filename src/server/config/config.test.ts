@@ -406,6 +406,14 @@ test("server: a list with the wrong kind of address is named as the mistake", ()
   );
 });
 
+test("server: a node on loopback warns if its list has only other addresses", () => {
+  expect(load({ set: [kafkaList, trusted] }).warnings).toEqual([
+    expect.stringContaining("accepts local connections only"),
+  ]);
+  const local = "cluster.bootstrap_servers=localhost:9092,localhost:9093";
+  expect(load({ set: [local] }).warnings).toEqual([]);
+});
+
 test("server: an open cluster gets one message, which offers both ways", () => {
   const { message } = problem({ set: exposed });
   expect(message).toStartWith('server.bind_addr = "0.0.0.0:9092" is open');
