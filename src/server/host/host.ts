@@ -394,6 +394,8 @@ export class Host implements Effects {
    */
   flush(): void {
     if (this.#isStepping) return;
+    // The peers end the turns. A node without any still has turns if its metadata lists other nodes.
+    if (this.peers === null && this.node.isTurnOpen) this.input({ kind: "end-of-turn" });
     while (this.#dirty.length > 0) {
       const clients = this.#dirty;
       this.#dirty = [];
