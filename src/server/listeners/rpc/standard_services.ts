@@ -2,7 +2,6 @@
 // small, so Connect reads them itself. Source: doc/health-checking.md and doc/server-reflection.md in
 // github.com/grpc/grpc.
 
-import { once } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import { createRegistry, type DescFile, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { FileDescriptorProtoSchema } from "@bufbuild/protobuf/wkt";
@@ -71,11 +70,16 @@ export function standardHandlers(isReady: () => boolean): ReadonlyMap<string, Un
     async *serverReflectionInfo(requests, { signal }) {
       const iterator = requests[Symbol.asyncIterator]();
       // Connect does not interrupt a read, and grpcurl keeps this stream open until it exits.
-      const aborted = once(signal, "abort");
+      // A race with one promise for the signal would keep every request until the stream ends.
+      let interrupt: (reason: unknown) => void = () => {};
+      signal.addEventListener("abort", () => interrupt(signal.reason));
       for (;;) {
-        const next = await Promise.race([iterator.next(), aborted]);
         signal.throwIfAborted();
-        if (Array.isArray(next) || next.done === true) return;
+        const read = Promise.withResolvers<IteratorResult<ServerReflectionRequest>>();
+        interrupt = read.reject;
+        iterator.next().then(read.resolve, read.reject);
+        const next = await read.promise;
+        if (next.done === true) return;
         const request = next.value;
         yield {
           validHost: request.host,
