@@ -4,15 +4,18 @@
 
 import { jsonDepthMax } from "../limits/limits.ts";
 
+const space = 0x20;
 const quote = 0x22;
 const comma = 0x2c;
 const minus = 0x2d;
 const period = 0x2e;
 const zero = 0x30;
 const colon = 0x3a;
+const upperE = 0x45;
 const openBracket = 0x5b;
 const backslash = 0x5c;
 const closeBracket = 0x5d;
+const lowerE = 0x65;
 const openBrace = 0x7b;
 const closeBrace = 0x7d;
 const literals = ["true", "false", "null"];
@@ -88,6 +91,13 @@ export function afterValue(bytes: Uint8Array, start: number, depthMax: number): 
 }
 
 export function afterWhitespace(bytes: Uint8Array, start: number): number {
+  // Most JSON has no whitespace, and this much is small enough to be inlined.
+  return start < bytes.length && (bytes[start] ?? 0) <= space
+    ? skipWhitespace(bytes, start)
+    : start;
+}
+
+function skipWhitespace(bytes: Uint8Array, start: number): number {
   let at = start;
   while (at < bytes.length && isJsonWhitespace(bytes[at])) at += 1;
   return at;
@@ -112,6 +122,7 @@ function afterString(bytes: Uint8Array, start: number): number {
   if (bytes[start] !== quote) return -1;
   for (let at = start + 1; at < bytes.length; at += 1) {
     const byte = bytes[at] ?? 0;
+    if (byte > quote && byte !== backslash) continue;
     if (byte === quote) return at + 1;
     if (byte < 0x20) return -1;
     if (byte !== backslash) continue;
@@ -127,7 +138,7 @@ function afterNumber(bytes: Uint8Array, start: number): number {
   let at = bytes[start] === minus ? start + 1 : start;
   at = bytes[at] === zero ? at + 1 : afterDigits(bytes, at);
   if (bytes[at] === period) at = afterDigits(bytes, at + 1);
-  if (!isOneOf(bytes[at], "eE")) return at;
+  if (bytes[at] !== lowerE && bytes[at] !== upperE) return at;
   return afterDigits(bytes, isOneOf(bytes[at + 1], "+-") ? at + 2 : at + 1);
 }
 

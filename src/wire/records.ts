@@ -12,6 +12,7 @@ import {
   batchMagicOf,
   batchCodec,
   checkBatch,
+  type Checksum,
   RecordCursor,
   replaceRecords,
   stampBatch,
@@ -86,7 +87,7 @@ export class BatchBuilder {
   #maxTimestamp = 0;
 
   /** Returns the complete batch in a new buffer. Call `reset` to reuse the builder. */
-  finish(options: BatchOptions = {}): Uint8Array<ArrayBuffer> {
+  finish(options: BatchOptions = {}, checksum?: Checksum): Uint8Array<ArrayBuffer> {
     assert(this.count > 0, "a batch has a record");
     const attributes = options.attributes ?? 0;
     assert((attributes & Attribute.codecMask) === 0, "the builder does not compress");
@@ -103,7 +104,7 @@ export class BatchBuilder {
     view.setInt16(51, options.producerEpoch ?? -1);
     view.setInt32(53, options.baseSequence ?? -1);
     view.setInt32(57, this.count);
-    stampCrc(bytes, view, 0);
+    stampCrc(bytes, view, 0, checksum);
     return bytes;
   }
 
@@ -161,13 +162,15 @@ export class BatchBuilder {
   #writeVarint(value: number): void {
     this.#reserve(10);
     const magnitude = value < 0 ? -value - 1 : value;
-    let group = (magnitude % 64) * 2 + (value < 0 ? 1 : 0);
+    // `%` is a slow library call once any value has been a double.
     let rest = Math.floor(magnitude / 64);
+    let group = (magnitude - rest * 64) * 2 + (value < 0 ? 1 : 0);
     while (rest > 0) {
       this.bytes[this.position] = group | 0x80;
       this.position += 1;
-      group = rest % 128;
-      rest = Math.floor(rest / 128);
+      const higher = Math.floor(rest / 128);
+      group = rest - higher * 128;
+      rest = higher;
     }
     this.bytes[this.position] = group;
     this.position += 1;
@@ -178,7 +181,8 @@ export class BatchBuilder {
     if (needed <= this.bytes.length) return;
     // The fields after a large value must not cause another copy of it.
     const larger = new Uint8Array(Math.max(needed + 256, this.bytes.length * 2));
-    larger.set(this.bytes.subarray(0, this.position));
+    // A view of only the used part would cost more than copying the rest.
+    larger.set(this.bytes);
     this.bytes = larger;
   }
 }

@@ -1,10 +1,14 @@
 import { heapStats } from "bun:jsc";
 import { expect, spyOn, test } from "bun:test";
+import embedded from "#native" with { type: "file" };
 import { partitionIndex } from "../../base/ids.ts";
 import { createBudgets } from "../../limits/memory_plan.ts";
+import { library } from "../../storage/storage.ts";
 import { BatchBuilder } from "../../wire/records.ts";
 import { ProduceResults, RecordBatcher } from "./record_batcher.ts";
 import { Session } from "./session.ts";
+
+library(embedded);
 
 function liveBytes(): number {
   Bun.gc(true);

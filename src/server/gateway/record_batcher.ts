@@ -3,6 +3,7 @@
 import { freeBuffer } from "../../base/arrays.ts";
 import { type Offset, type PartitionIndex } from "../../base/ids.ts";
 import { type Topic } from "../../core/metadata/metadata.ts";
+import { nativeCrc32c } from "../../storage/storage.ts";
 import { partitionOfKey } from "../../wire/murmur2.ts";
 import { BatchBuilder, type NewRecord } from "../../wire/records.ts";
 import { type AppendResult, type Session, partitionOf } from "./session.ts";
@@ -168,6 +169,7 @@ export class RecordBatcher {
             producerEpoch: 0,
             baseSequence: idempotency.sequence,
           },
+      nativeCrc32c,
     );
     const indexes = open.indexes;
     open.builder.reset();
