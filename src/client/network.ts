@@ -152,8 +152,10 @@ export class Network {
   #closed = false;
 
   constructor(options: NetworkOptions) {
-    if (options.bootstrap.length === 0)
-      throw new UsageError("specify at least one bootstrap address");
+    // A JavaScript caller may pass one string, or use another client's name for the option.
+    const given: unknown = options.bootstrap;
+    if (!Array.isArray(given) || given.length === 0)
+      throw new UsageError('bootstrap must be an array of addresses, such as ["127.0.0.1:9092"]');
     for (const address of options.bootstrap) {
       if (parseAddress(address) === null) {
         throw new UsageError(
