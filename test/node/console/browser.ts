@@ -101,7 +101,9 @@ export class ConsolePage {
     return this.page.evaluate(async () => {
       // A table adapts to a new width in the next frame.
       for (let i = 0; i < 2; i += 1) await new Promise(requestAnimationFrame);
-      const selector = "html, .table, .tabs, th, td.number, td:has(> .badge, > button, .meter)";
+      // A record's preview can start with a badge, and ends in an ellipsis by design.
+      const selector =
+        "html, .table, .tabs, th, td.number, td:not(.mono):has(> .badge), td:has(> button, .meter)";
       return [...document.querySelectorAll(selector)]
         .filter((each) => each.scrollWidth > each.clientWidth)
         .map((each) => `${each.tagName} is clipped: ${each.textContent.slice(0, 60)}`);
