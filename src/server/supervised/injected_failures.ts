@@ -18,7 +18,7 @@ import type { ClientConnection, FailureHooks, Host } from "../host/host.ts";
 import { errorResponse } from "./error_response.ts";
 
 /** The listener handles the SASL APIs itself, and `errorResponse` cannot fail the others. */
-const unsupportedApis = /^(Sasl|AlterReplicaLogDirs|DescribeBacklog)/;
+const unsupportedApis = /^(Sasl|AlterReplicaLogDirs|DescribeBacklog|DescribeTopicStats)/;
 export const injectableApis = Object.keys(apis).filter((name) => !unsupportedApis.test(name));
 
 interface Pending extends InjectedFailure {
