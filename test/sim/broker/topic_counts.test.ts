@@ -10,7 +10,12 @@ const batch = batchOf(["a", "b"]);
 const bytes = batch.byteLength;
 
 function used(node: ScriptedNode) {
-  return Object.fromEntries(node.node.broker.topicCounts.entries());
+  return Object.fromEntries(
+    Array.from(node.node.broker.topicCounts.entries(), ([name, counts]) => {
+      const { producedRecords, producedBytes, fetchedBytes } = counts;
+      return [name, { producedRecords, producedBytes, fetchedBytes }] as const;
+    }),
+  );
 }
 
 function diskBytes(node: ScriptedNode) {
