@@ -34,8 +34,10 @@ export function arrangeForPage(document: OpenApiDocument) {
   const paths = Object.entries(document.paths)
     .sort(([, a], [, b]) => rankOf(a) - rankOf(b))
     .map(([path, operations]) => {
-      const arranged = Object.entries(operations).map(([method, each]) => [method, arrange(each)]);
-      return [path, Object.fromEntries(arranged)];
+      const arranged = Object.entries(operations).map(
+        ([method, each]) => [method, arrange(each)] as const,
+      );
+      return [path, Object.fromEntries(arranged)] as const;
     });
   return {
     ...document,
