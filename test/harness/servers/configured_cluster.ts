@@ -5,7 +5,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { NodeChannel } from "../../../src/cli/dev/node_channel.ts";
 import type { SupervisedMessage } from "../../../src/contracts/operations/supervision.ts";
-import { Child, freePort, removeScratchDir, scratchDir, waitUntil } from "../process/child.ts";
+import { Child, freePortRange, removeScratchDir, scratchDir, waitUntil } from "../process/child.ts";
 import { nodeCommand } from "./pyralog.ts";
 
 interface Member {
@@ -18,7 +18,13 @@ export class ConfiguredCluster implements AsyncDisposable {
   readonly nodes: readonly number[];
   readonly #members = new Map<number, Member>();
   readonly #folder = scratchDir("configured");
-  readonly #ports = { kafka: freePort(), http: freePort(), metrics: freePort() };
+  /** Consecutive, so that none equals a peer port, which is the Kafka port plus 1,000 or 2,000. */
+  readonly #firstPort = freePortRange(3);
+  readonly #ports = {
+    kafka: this.#firstPort,
+    http: this.#firstPort + 1,
+    metrics: this.#firstPort + 2,
+  };
   /** The peer ports are outside this process's range of ports, so no other test may use these hosts. */
   readonly #subnet = `127.${1 + ((process.pid >> 8) % 254)}.${process.pid % 256}`;
 
