@@ -1,7 +1,11 @@
-// Gets requests off a node that has stopped responding, long before they time out (ADR 146). While a
+// Gets requests off a node that has stopped responding, long before they time out. While a
 // response is overdue, the client requests the leaders and coordinators from another node. If the
 // cluster has replaced the node, the client closes the connection, and each request is retried as after
 // any disconnect. A node that keeps its roles is only slow, and nothing is sent to it twice.
+//
+// A node that loses power closes no connections, so without these checks a request would wait for
+// its timeout. A shorter timeout would resend requests to nodes that are only slow. The timeout
+// still applies if the cluster has no controller, or if only this client is cut off from the node.
 
 import type { Connection } from "./connection.ts";
 

@@ -10,7 +10,7 @@ import { root } from "../harness/tools/tools.ts";
 import { Sandbox } from "../harness/process/sandbox.ts";
 
 const archive = `pyralog-v${version}-linux-${process.arch}.tar.gz`;
-/** See ADR 61. */
+/** This budget leaves room for the bytecode of all functions; see release/build/executable.ts. */
 const archiveBytesMax = 66_000_000;
 const folder = scratchDir("archive");
 let sandbox: Sandbox;

@@ -116,7 +116,7 @@ export interface RecordedGap extends Required<Gap> {
   readonly version: number;
 }
 
-/** A replica stores each of its committed batches that starts below `offset` (ADR 132). */
+/** A replica stores each of its committed batches that starts below `offset`. */
 export interface VerifiedOffset {
   /** 0 if nothing is verified. */
   readonly offset: number;

@@ -1,7 +1,11 @@
-// Keeps Metadata responses useful during a failover (ADR 22). librdkafka requests Metadata as soon
-// as it loses a leader, often before this node has noticed. A response that names the failed leader
-// costs it a second, so a response waits until each leader that it names has responded to a ping or
-// has been replaced.
+// Keeps Metadata responses useful during a failover. librdkafka requests Metadata as soon as it
+// loses a leader, often before this node has noticed. A response that names the failed leader costs
+// it a second, so a response waits until each leader that it names has responded to a ping or has
+// been replaced.
+//
+// Every leader gets a ping, even if this node's connection to it is still open, because a dying
+// process closes its client sockets first. Responding with LEADER_NOT_AVAILABLE instead of waiting
+// would make the client wait 100 ms.
 //
 // A leader that times out is not waited for again until it responds.
 

@@ -1,6 +1,10 @@
 // What `Partitions` reports to the features that are built on its logs, such as compaction and
-// transactions (ADR 72). A feature implements the members that it needs, and is registered once.
-// Features are called in the order of their registration.
+// transactions. A feature implements the members that it needs, and is registered once. If
+// `Partitions` called each feature by name, a new one would have to find every tick, message and
+// change of leadership.
+//
+// Features are called in the order of their registration. A job can therefore resume before its
+// feature hears that leadership is lost, so the scheduler checks that itself (scheduler.ts).
 
 import { assert } from "../../base/assert.ts";
 import type { NodeId, Slot } from "../../base/ids.ts";

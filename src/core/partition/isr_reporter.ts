@@ -1,4 +1,4 @@
-// Keeps the ISR in the metadata current (ADR 40). It reports the gaps that this node finds, as a leader
+// Keeps the ISR in the metadata current. It reports the gaps that this node finds, as a leader
 // or in its own replicas, and reports its own gaps closed once repair has finished.
 
 import type { PartitionName } from "../../contracts/host/commands.ts";

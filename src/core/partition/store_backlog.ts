@@ -1,5 +1,5 @@
 // Keeps the batches that arrive from leaders while the staging ring is full, so that they need not be
-// sent again (ADR 99). The leaders' send windows bound the backlog, and so does the `replication` pool. To
+// sent again. The leaders' send windows bound the backlog, and so does the `replication` pool. To
 // the replication protocol, this is only a delay in the network.
 
 import type { NodeId, TopicId } from "../../base/ids.ts";

@@ -1,6 +1,17 @@
 // Tracks which Raft state is durable. The term, vote and entries that a step changes become one
 // write at the end of the step. A message is held until the state it depends on is durable.
 //
+// If a member with a stalled disk waited for its journal in everything, it would never learn that
+// it was deposed, and would name stale leaders to clients. So once its oldest write has waited for
+// `raftJournalSlowMs`, a member bypasses the journal in three ways:
+//
+// - It applies committed entries that it has only in memory. They are durable on a majority.
+// - It sends heartbeat replies and rejections at once. They vouch for no entry and no vote.
+// - It follows each held acknowledgment with a receipt, which says how much of the log it has in
+//   memory. A receipt lets the leader keep sending, but never counts toward a commit.
+//
+// Votes and acknowledgments always wait for the sync.
+//
 // Invariants: `stable` never exceeds the durable log, held messages have the current term, and
 // every unsynced write is in `pending`.
 

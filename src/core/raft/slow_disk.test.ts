@@ -1,4 +1,4 @@
-// A follower with a slow journal keeps receiving entries, but they count only once synced (ADR 67).
+// A follower with a slow journal keeps receiving entries, but they count only once synced.
 
 import { expect, test } from "bun:test";
 import { raftJournalSlowMs } from "../../limits/limits.ts";

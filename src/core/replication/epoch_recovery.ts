@@ -16,7 +16,9 @@
 //
 // When a node's recoveries run out of memory for offsets, the oldest ones keep only a summary of
 // constant size. If that is not enough to finish, a recovery works in rounds: it replicates the part
-// of the tail that it knows, and returns to sealing to learn the next part (ADR 110).
+// of the tail that it knows, and returns to sealing to learn the next part. Each round advances by at
+// least one batch. A recovery cannot wait for memory instead, because without the digests it cannot tell
+// whether it is able to finish.
 //
 // Invariants: the end is the first offset that so many members of its copyset report absent that
 // fewer than W remain; a member in limbo never counts as absent; nothing below any member's high

@@ -1,6 +1,12 @@
-// Runs the repair tasks of one node. A task pulls the committed batches that its replica lacks, whether
-// the node was offline, lagged, lost data or is the target of a reassignment. One window of offsets at a
-// time, it compares its own digest with those of its peers and requests the difference (ADR 41).
+// Runs the repair tasks of one node. A task pulls the committed batches that its replica lacks,
+// whether the node was offline, lagged, lost data or is the target of a reassignment. One window of
+// offsets at a time, it compares its own digest with those of its peers and requests the
+// difference.
+//
+// Repair shares the disk with consumers, and a read from a slow disk can take longer than a retry
+// timeout. If each retry started another read, abandoned reads would fill the queue, every read
+// would time out, and the node would never recover. So the number of reads in flight is fixed, both
+// for this node's tasks and for the requests of its peers (repair_source.ts).
 //
 // Invariants: offsets leave a backlog only if the digests list all of them or their holes are lost,
 // and every listed batch of this node is staged; only running tasks have a window, and at most

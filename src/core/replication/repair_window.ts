@@ -120,7 +120,7 @@ export class RepairWindow {
 
   /**
    * Whether the digests, without that of `except`, list a batch for every offset. Further ones could then
-   * add nothing, so repair needs no read quorum (ADR 60).
+   * add nothing, so repair needs no read quorum.
    */
   isFullyListed(except: NodeId | null): boolean {
     return this.pieces().every(

@@ -1,5 +1,7 @@
-// Flow control from this node's leaders to each other node (ADR 99). All partitions share a node's
-// window, because they share its disk.
+// Flow control from this node's leaders to each other node. All partitions share a node's window,
+// because they share its disk, and because the sum of a window per partition would grow with their
+// number. A follower cannot pause its socket instead, as it does for a client: the same connection
+// carries the acknowledgments for the partitions that it leads, and the messages of a failover.
 //
 // The leader counts the bytes that it sends, and the count after a batch is that batch's *mark*. A
 // `window-probe` carries the current count. The member returns it in a `window-update` once it has

@@ -1,4 +1,7 @@
-// Where a replica's first gap can be, so that repair compares nothing before it (ADR 132).
+// Where a replica's first gap can be, so that repair compares nothing before it. The indexes of a
+// terabyte are too large to compare at each start or failover. The gaps in the metadata cannot
+// replace that comparison: a leader can fail before it reports a gap, and a restored disk reopens
+// closed ones (ADR 130).
 //
 // Repair advances the verified offset, and so does the leader, because a replica of a striped partition
 // cannot tell which batches it was sent. The store keeps the offset with the batches, so a restored

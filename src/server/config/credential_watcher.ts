@@ -1,5 +1,7 @@
-// Notices renewed certificates, keys, CAs and cluster secrets (ADR 127). It compares contents, because
-// Kubernetes renews a Secret by swapping a link, and network file systems send no events.
+// Notices renewed certificates, keys, CAs and cluster secrets, because the tools that renew them
+// send no signal. It compares contents, because Kubernetes renews a Secret by swapping a link, and
+// network file systems send no events. The configuration file still needs SIGHUP, because an edit
+// may be unfinished.
 
 import { readFile, stat } from "node:fs/promises";
 import type { Log } from "../observability/log.ts";

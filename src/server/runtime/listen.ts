@@ -1,6 +1,7 @@
 // Bun cannot lower BoringSSL's limit of 100 KB for a client's certificates, which take 40 times their
 // size in memory before the client has proved anything. So the Kafka and peer listeners accept a mutual
 // TLS connection as plaintext and then upgrade it, which shows them each read before BoringSSL gets it.
+// That costs one more copy of every read. The HTTP and gRPC listeners have no such hook.
 
 import type { Socket, SocketHandler, TCPSocketListener } from "bun";
 import { freeBuffer } from "../../base/arrays.ts";

@@ -1,4 +1,9 @@
-// `bun run coverage` runs tests on instrumented sources and reports line coverage (ADR 58).
+// `bun run coverage` runs tests on instrumented sources and reports line coverage.
+//
+// `bun test --coverage` sees only the test's own thread, but much of Pyralog runs in the
+// executable, in Workers or in a browser. Istanbul keeps its counters on the heap, so it would lose
+// those of every node that a test ends with SIGKILL. The probes go into a copy of the checkout, so
+// the shipped code has no hooks for coverage.
 
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";

@@ -1,4 +1,7 @@
 // Turns hits into line coverage, and checks it against the project's two rules.
+//
+// A line is covered only if every probe on it ran. Most error paths have the form
+// `if (failed) return error;`, which ordinary line coverage would count after any success.
 
 import type { Probe } from "./instrument.ts";
 

@@ -1,4 +1,4 @@
-// Incremental fetches skip idle partitions, and a client cannot tell (ADR 56).
+// Incremental fetches skip idle partitions, and a client cannot tell.
 
 import { expect, spyOn, test } from "bun:test";
 import type { FetchRequest, FetchResponse } from "../../../proto/kafka/01_fetch.ts";

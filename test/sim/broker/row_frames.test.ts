@@ -1,4 +1,4 @@
-// The frames that carry a turn's batches and acknowledgments between nodes (ADR 120).
+// The frames that carry a turn's batches and acknowledgments between nodes.
 
 import { expect, spyOn, test } from "bun:test";
 import { elementAt } from "../../../src/base/arrays.ts";

@@ -1,4 +1,4 @@
-// What a leader sends to a follower whose disk stalls (ADR 99).
+// What a leader sends to a follower whose disk stalls.
 
 import { expect, spyOn, test } from "bun:test";
 import type { ProduceResponse } from "../../../proto/kafka/00_produce.ts";

@@ -1,4 +1,4 @@
-// The majority floor of the write quorum, spares, and partitions that stay in limbo (ADR 62, 107).
+// The majority floor of the write quorum, spares, and partitions that stay in limbo (ADR 62).
 
 import { expect, test } from "bun:test";
 import { listEpochs } from "../../../src/contracts/log/epochs.ts";

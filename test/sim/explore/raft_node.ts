@@ -86,7 +86,7 @@ class ExploredNode implements RaftEffects {
     const last = stored.entries.length;
     const granted = message.kind === "vote-reply" && message.granted && !message.pre;
     const ackedIndex = message.kind === "append-reply" && message.accepted ? message.index : 0;
-    // These vouch for no entry and no vote, so they need not wait for a slow journal (ADR 67).
+    // These vouch for no entry and no vote, so they need not wait for a slow journal.
     const isReceipt =
       message.kind === "heartbeat-reply" || (message.kind === "append-reply" && ackedIndex === 0);
     const hasUnsyncedTerm = message.term > stored.term && !isReceipt;

@@ -1,6 +1,8 @@
 //! Summaries of the sealed indexes, from which walk.zig selects the segments that a lookup must
-//! search (ADR 123). They are only in memory, and the maintenance thread builds them from the stream
-//! headers of the index files.
+//! search. A node of 4 TiB has 16,384 segments, and with 10,000 partitions the stream headers of
+//! their indexes take up to 10 GB, which is too much to search or to keep in memory. The
+//! maintenance thread builds the summaries from those headers. They are only in memory, so they are
+//! part of no file format.
 //!
 //! A summary covers up to 256 adjacent segments, and lists the series of each stream. A series is a
 //! set of those segments in which the stream's offsets ascend, so that a lookup can bisect it. A

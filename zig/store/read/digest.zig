@@ -3,7 +3,7 @@
 //!
 //! With a `block_shift` of 0, a digest reads and verifies every batch. Otherwise it lists ranges of
 //! batches from the indexes, and reads only where it needs the boundaries inside a run or where
-//! the segment is not intact (ADR 41).
+//! the segment is not intact.
 //!
 //! A digest never reports an unreadable batch as absent. It is marked inconclusive instead.
 
@@ -42,7 +42,7 @@ pub fn DigestType(comptime Store: type) type {
     return struct {
         const Cursor = Store.Reader.Cursor;
 
-        /// Sets the stream's verified offset (ADR 132), which the next checkpoint stores. The offset is
+        /// Sets the stream's verified offset, which the next checkpoint stores. The offset is
         /// committed in `epoch`, so it is also a high watermark for that epoch's batches.
         pub fn set_verified(store: *Store, id: u32, verified: struct { epoch: u32, offset: i64, hash: u32 }) Status {
             store.lock.lock();

@@ -5,10 +5,16 @@
 // there are none, the client fetches without a session.
 //
 // A session's partition is *idle* if its last evaluation found nothing to report, and *active*
-// otherwise. A fetch evaluates only active partitions (ADR 56).
+// otherwise. A fetch evaluates only active partitions. If it evaluated them all, a consumer of 2,000
+// partitions would pay for each of them whenever one record arrives.
+//
+// A partition becomes active when a request lists it, when its metadata changes, and on any event
+// that wakes a long poll. The whole session becomes active when one of the conditions that are
+// passed to `select` changes, such as the ACLs.
 //
 // Invariant: evaluating an idle partition would find nothing to report. Every event that could
-// change this activates the partition first.
+// change this activates the partition first, so a new input to the evaluation needs such an event.
+// test/sim/broker/fetch_sessions.system.test.ts compares a session with one that never skips.
 
 import type { Budget, Holding } from "../../../limits/budget.ts";
 import type { Slot } from "../../../base/ids.ts";

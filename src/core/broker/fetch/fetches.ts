@@ -574,8 +574,13 @@ export class Fetches {
   }
 
   /**
-   * Returns true if the fetch is fenced. An older epoch of the same leader is fenced too, because
-   * records that reach librdkafka while it validates its position look like a truncation (ADR 117).
+   * Returns true if the fetch is fenced. An older epoch of the same leader is fenced too, although
+   * nothing was truncated, because librdkafka validates its position (KIP-320) while a fetch is in
+   * flight:
+   *
+   * 1. A consumer at offset 100 of epoch 4 learns of epoch 5, and requests the end of epoch 4.
+   * 2. Its earlier fetch returns offsets 100 to 109, of epoch 5.
+   * 3. The end, 100, is now below its position, so it infers a truncation and reads them again.
    */
   #rejectOldEpoch(part: FetchPartition): boolean {
     const epoch = this.#broker.image.epochOf(part.slot as Slot); // proof: a resolved partition

@@ -1,5 +1,5 @@
 // Collects what the status of a partition depends on besides the metadata, and decides what this node
-// tells clients about the other nodes (ADR 68 and 69).
+// tells clients about the other nodes (ADR 68).
 
 import type { NodeId, Slot } from "../../../base/ids.ts";
 import { formerLeaderAdvertiseMs } from "../../../limits/limits.ts";
@@ -124,7 +124,9 @@ export class Availability implements Observations {
 
   /**
    * The brokers of a Metadata response. A node that failed as a leader stays until its clients have
-   * moved (ADR 22). One that shut down cleanly had already transferred its leaderships.
+   * moved, because librdkafka waits a second before its next refresh if its leader is missing from
+   * the list. The node cannot stay for long, because admin clients send some requests to every listed
+   * broker. A node that shut down cleanly had already transferred its leaderships.
    */
   advertisedNodes(): readonly Node[] {
     const { image, now } = this.#env;

@@ -1,4 +1,4 @@
-// The replicas that are out of sync (ADR 40). Storing these instead of the ISR means that a healthy or
+// The replicas that are out of sync. Storing these instead of the ISR means that a healthy or
 // idle partition takes no memory and no records, even when a node restarts.
 
 import { mergeGaps, type RecordedGap } from "../../../contracts/log/epochs.ts";

@@ -1,4 +1,4 @@
-// Derives Kafka's view of a partition (replicas, ISR) from its placements and gaps (ADR 40).
+// Derives Kafka's view of a partition (replicas, ISR) from its placements and gaps.
 //
 // A partition can have many copysets: one per stripe, and different ones for older epochs. The replica
 // list is the copyset with the fewest in-sync members, so that Kafka's tools compute the right

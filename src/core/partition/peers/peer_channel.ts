@@ -1,7 +1,8 @@
 // Sends and receives partition messages. A message to this node is queued as a value and delivered
 // before the step ends. A message to another node is encoded, addressed by topic id and checksummed.
 // Those of the hot path wait for the end of the turn, and share a frame (row_frames.ts). All messages
-// to one node leave in the order in which they were sent.
+// to one node leave in the order in which they were sent, because a window probe must not overtake
+// a batch.
 
 import { noBytes, viewOf } from "../../../base/arrays.ts";
 import { type NodeId, type Slot, type TopicId, topicId } from "../../../base/ids.ts";

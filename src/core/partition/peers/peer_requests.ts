@@ -1,5 +1,5 @@
 // Requests to other nodes: their IDs, resends and timeouts, and the suppression of duplicates on the
-// node that serves them (ADR 71). Messages can be lost, delayed and repeated.
+// node that serves them. Messages can be lost, delayed and repeated.
 //
 // A response can arrive after its requester has restarted:
 //
@@ -7,7 +7,11 @@
 // 2. Node 1 sends another lookup. If that were number 7 too, node 2 would take it for a resend.
 // 3. Node 1 would accept the result of the first lookup for the second.
 //
-// So IDs count up from the boot ID, which is 52 random bits.
+// So IDs count up from the boot ID, which is 52 random bits. The boot count would not do, because it
+// starts over on a replaced disk.
+//
+// Epoch recovery and repair do not use this class. Their messages need no ID, because they name an
+// epoch or a range of offsets, so a late response is still true.
 
 import type { NodeId, Slot } from "../../../base/ids.ts";
 import { peerRequestMsMax, retryIntervalMs } from "../../../limits/limits.ts";

@@ -1,4 +1,4 @@
-// Records sampled requests as OpenTelemetry spans (ADR 47). A produce on three nodes:
+// Records sampled requests as OpenTelemetry spans. A produce on three nodes:
 //
 //   Produce           leader: from the complete request to its response
 //     fsync           leader: from staging the batch until it is durable
@@ -6,6 +6,10 @@
 //       fsync         that follower
 //
 // At durability "os", `fsync` is `write` instead. An unsampled request creates no span.
+//
+// Spans need a precise clock and random IDs, and the core has neither. So the core only reports
+// events to a `BatchTracer`, and tracing cannot change its behavior. Spans are serialized on the
+// data thread, which is why the rate of traces is capped.
 
 import {
   type Attributes,
