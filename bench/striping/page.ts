@@ -147,18 +147,20 @@ function coordinatorSection(): string {
   const header = [
     "Disk (MB/s)",
     "Storage nodes",
-    "`per_partition` node",
-    "Coordinator",
+    "Partitions led by a `per_partition` node",
+    "Partitions led by the coordinator",
     "Ratio",
     "Ratio per node of the cluster",
   ];
-  return `These are the partitions that one real node leads, each with one batch of ${format((figures["partition_bytes_per_s"] ?? Number.NaN) / 1000)} kB per second, at a p99 of at most ${figures["p99_ms_max"]} ms. Each row is one search on one cluster, up to 97% of its disks' bandwidth. The disks limit both strategies, so the ratio is about the number of storage nodes. On two cores, clusters with 24 and more gave no reliable figure.
+  return `We measured how many partitions one node can lead if each partition gets one batch of ${format((figures["partition_bytes_per_s"] ?? Number.NaN) / 1000)} kB per second, and the p99 write latency must stay within ${figures["p99_ms_max"]} ms. Each row is one run on a cluster with one dedicated coordinator. The run searches for the highest such load, and tries at most 97% of the disks' bandwidth.
 
 ${table(header, rows)}
 
+The disks limit both strategies, so the ratio between the two is about the number of storage nodes. The last column divides that ratio by the number of all nodes, including the coordinator. It is below 1, so the cluster as a whole handles no more partitions than it would with \`per_partition\`. Our two-core machine gave no reliable figure for 24 or more storage nodes.
+
 ![The ratio falls as disks get faster](../performance/striping_coordinator.svg)
 
-The dashed line is a model. It adds storage nodes until the coordinator's data thread uses a whole core, which its CPU time in the last row puts at ${format(ceiling)} partitions. The modeled ratio is above 20 only with disks slower than ${format(bandwidthAt20 / 1e6)} MB/s. The model ignores the network.`;
+The dashed line in the chart is a model, not a measurement. It assumes that you add storage nodes until the coordinator's data thread, which handles all its requests, uses a whole core. Going by the coordinator's CPU time in the table's last row, that happens at ${format(ceiling)} partitions. With faster disks, a \`per_partition\` node leads more partitions too, so the coordinator's advantage shrinks: it leads over 20 times as many only if the disks are slower than ${format(bandwidthAt20 / 1e6)} MB/s. The model ignores the network.`;
 }
 
 /** The percentage of all sets of three nodes that are a copyset of a new topic. */
@@ -214,7 +216,7 @@ function sections(): Record<string, string> {
   const exact = (scenario: string, figure: string): string => format(of(scenario, figure), 3);
   const kafka = Number.isNaN(of("skew-kafka", "kafka.1"))
     ? "There is no result for Apache Kafka."
-    : `In Apache Kafka, it wrote ${exact("skew-kafka", "kafka.1")} times the mean.`;
+    : `With Apache Kafka, the busiest disk wrote ${exact("skew-kafka", "kafka.1")} times the average.`;
   const shapes = [
     [10, 1],
     [10, 100],
@@ -222,15 +224,17 @@ function sections(): Record<string, string> {
     [50, 500],
   ] as const;
   return {
-    size: `On seven nodes with disks of ${megabytes(of("size", "disk_bytes"))} MB, one partition held ${megabytes(of("size", "partition_bytes"))} MB. After a drain and a rebalance, no node stored more than ${format(100 * of("size", "largest_share"))}% of it, and every byte read back unchanged.
+    size: `**Size.** On seven nodes with disks of ${megabytes(of("size", "disk_bytes"))} MB each, one partition held ${megabytes(of("size", "partition_bytes"))} MB. After a drain and a rebalance, no node stored more than ${format(100 * of("size", "largest_share"))}% of the partition, and every byte read back unchanged.
 
-With disks of ${megabytes(of("rate", "disk_bytes_per_s"))} MB/s, a striped partition took ${megabytes(of("rate", striped))} MB/s, and a \`per_partition\` one ${megabytes(of("rate", "per_partition"))} MB/s. The median ratio of five pairs of runs was ${exact("rate", "ratio")} (${exact("rate", "ratio_min")} to ${exact("rate", "ratio_max")}). The six nodes besides the leader allow at most 2.`,
-    growth: `Growing from five to seven nodes under load, the new nodes got ${exact("growth", "share_of_node_6")} and ${exact("growth", "share_of_node_7")} times an even share of the writes from 5 to 10 s after their processes started. That is above 1 because they did not lead any partition yet. No old record moved. Repair copied ${megabytes(of("growth", "copied_to_grow"))} MB while the nodes joined and ${megabytes(of("growth", "copied_to_rebalance"))} MB in a rebalance, when each old node stored about ${format(of("growth", "stored_bytes") / 1e6)} MB. A drain copied ${exact("growth", "copied_per_stored")} times what the node stored.`,
-    skew: `The busiest of seven disks wrote ${exact("skew", `${striped}.1`)} times the mean with \`${striped}\`, and ${exact("skew", "per_partition.1")} times with \`per_partition\`. ${kafka} With fixed replicas, the figure depends on which hot partitions share a node.
+**Speed.** On seven nodes whose disks write ${megabytes(of("rate", "disk_bytes_per_s"))} MB/s each, a striped partition accepted ${megabytes(of("rate", striped))} MB/s, and a \`per_partition\` partition accepted ${megabytes(of("rate", "per_partition"))} MB/s. Over five pairs of runs, striping was ${exact("rate", "ratio_min")} to ${exact("rate", "ratio_max")} times as fast, with a median of ${exact("rate", "ratio")}. Twice as fast is the most that this cluster allows, because six disks store three replicas of each record.`,
+    growth: `We grew a cluster from five to seven nodes under load. Between 5 and 10 s after their processes started, the two new nodes got ${exact("growth", "share_of_node_6")} and ${exact("growth", "share_of_node_7")} times an even share of the writes. They got more than an even share because they did not lead any partition yet, and so could store blocks of every partition.
+
+No old record moved. Each old node stored about ${format(of("growth", "stored_bytes") / 1e6)} MB, and the cluster copied ${megabytes(of("growth", "copied_to_grow"))} MB while the nodes joined and ${megabytes(of("growth", "copied_to_rebalance"))} MB during a rebalance. Draining a node copied ${exact("growth", "copied_per_stored")} times as many bytes as that node stored.`,
+    skew: `In coordinator-only mode, the busiest of seven disks wrote ${exact("skew", `${striped}.1`)} times as much as the average disk. With \`per_partition\`, it wrote ${exact("skew", "per_partition.1")} times the average. ${kafka} Without striping, the figure depends on which busy partitions happen to share a node.
 
 ![The load of each disk](../performance/striping_skew.svg)`,
     faults: table(
-      ["One more of seven nodes is", "Writes avoid it after", "Replicas on healthy nodes"],
+      ["The node is", "Writes avoid it after", "Replicas of each new record on healthy nodes"],
       ["dead", "slow", "full"].map((name) => [
         name,
         `${format(of("faults", `${name}.avoided_after_s`))} s`,
