@@ -145,12 +145,6 @@ class Node {
         corruptRanges: opened.corruptRanges,
       });
     }
-    if (config.storage.io === "direct" && !opened.direct) {
-      log.warn("io-buffered", {
-        dataDir: resolve(config.server.data_dir),
-        reason: "the file system does not support direct I/O; using the page cache",
-      });
-    }
     sizeBatchWorkers(config.memory);
     const disk = new Disk(directory.log);
     const chunks = new ChunkWorkers(config.server.data_dir, config.memory);

@@ -72,6 +72,14 @@ export function open(options: StartOptions, config: Config, control: ControlThre
   const libraryPath = loadLibrary(config);
   probePorts(config);
   const directory = openDirectory(config, libraryPath);
+  if (config.storage.io === "direct" && !directory.opened.direct) {
+    // Not a clean stop, because this process has not acted on what the recovery found.
+    directory.close(false);
+    throw new FatalError(
+      ExitCode.usage,
+      `storage.io is "direct", but the file system of ${config.server.data_dir} does not support direct I/O in blocks of 4 KiB. Set storage.io = "buffered", or move server.data_dir to ext4 or XFS on Linux.`,
+    );
+  }
   const settings = settingsOf(config, options.version, directory.opened);
   const hasOptionalListener =
     (config.server.http_addr ??

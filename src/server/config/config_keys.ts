@@ -490,7 +490,7 @@ export const configKeys = {
     io: choice(
       "buffered",
       ["buffered", "direct"],
-      "Write segments through the page cache or with O_DIRECT, which is less tested.",
+      "How segments are written. `direct` bypasses the page cache with O_DIRECT, and needs Linux. It saves CPU with large batches, but consumers that lag then read from disk.",
     ),
     reader_threads: integer(
       2,

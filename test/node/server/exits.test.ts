@@ -6,6 +6,7 @@ import { chmodSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync 
 import { join } from "node:path";
 import { allow } from "../access/probes.ts";
 import { Child, removeScratchDir, scratchDir, waitUntil } from "../../harness/process/child.ts";
+import { needRoot } from "../../harness/tier.ts";
 import { needTool, root } from "../../harness/tools/tools.ts";
 import { ExitCode } from "../../../src/server/process/exit.ts";
 import { crc32c } from "../../../src/wire/crc32c.ts";
@@ -92,6 +93,22 @@ test(
     expect(message).toContain(`data directory ${path} is in use by process ${first.pid}.`);
     expect(message).toContain("another server.data_dir");
     expect(await first.stop()).toBe(ExitCode.ok);
+  },
+  testMsMax,
+);
+
+test(
+  "[system] server: direct I/O on a file system without it is rejected, and buffered I/O then starts",
+  async () => {
+    needRoot("mount a ramfs");
+    const path = join(folder, "ramfs");
+    mkdirSync(path);
+    const script = `mount -t ramfs none "$0" && PYRALOG_STORAGE_IO=direct "$@"; echo "exit code $?"; exec "$@"`;
+    const child = spawn(path, { before: ["unshare", "-m", "sh", "-c", script, path] });
+    await ready(child);
+    expect(child.log()).toContain(`the file system of ${path} does not support direct I/O`);
+    expect(child.log()).toContain(`exit code ${ExitCode.usage}`);
+    expect(await child.stop()).toBe(ExitCode.ok);
   },
   testMsMax,
 );
