@@ -268,6 +268,18 @@ export const suites: readonly Suite[] = [
   ),
   long.command("long-powercut", "40 power losses", "bun run powercut", machine),
   long.command(
+    "long-powercut-direct",
+    "the same with direct I/O",
+    "bun run powercut --io direct",
+    machine,
+  ),
+  long.command(
+    "chaos-disks-direct",
+    "disk faults with direct I/O",
+    "bun run chaos disks --set storage.io=direct",
+    machine,
+  ),
+  long.command(
     "long-cpu-quota",
     "a quarter core per node",
     "bun test/cluster/load/cpu_quota.ts",

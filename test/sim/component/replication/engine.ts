@@ -17,7 +17,7 @@ import { ModelStore, digestOf, type Fence, type StoredBatch } from "./store.ts";
 const symbols = {
   sim_disk_new: { args: ["u32", "u32"], returns: "void" },
   sim_disk_free: { args: ["u32"], returns: "void" },
-  sim_start: { args: ["u32", "ptr"], returns: "i32" },
+  sim_start: { args: ["u32", "u32", "ptr"], returns: "i32" },
   sim_stop: { args: ["u32", "u32"], returns: "void" },
   sim_stream: { args: ["u32", "u32", "ptr"], returns: "i32" },
   sim_append: {
@@ -72,6 +72,7 @@ export class EngineStore extends ModelStore {
   readonly #engine: Engine;
   readonly #node: NodeId;
   readonly #durability: Durability;
+  readonly #isDirect: boolean;
   #seed: number;
   #streams = new Map<Slot, number>();
   #tail = 0;
@@ -79,8 +80,15 @@ export class EngineStore extends ModelStore {
   /** The engine deduplicates only recent batches, so an old one can be stored twice. */
   readonly #storedTwice = new WeakSet<StoredBatch>();
 
-  constructor(engine: Engine, node: NodeId, seed: number, durability: Durability) {
+  constructor(
+    engine: Engine,
+    node: NodeId,
+    seed: number,
+    durability: Durability,
+    isDirect: boolean,
+  ) {
     super();
+    this.#isDirect = isDirect;
     this.#engine = engine;
     this.#node = node;
     this.#seed = seed;
@@ -100,7 +108,7 @@ export class EngineStore extends ModelStore {
   }
 
   #start(): void {
-    const status = this.#engine.sim_start(this.#node, out);
+    const status = this.#engine.sim_start(this.#node, Number(this.#isDirect), out);
     const [tail = 0, corruptRanges] = out;
     if (status !== Status.ok || corruptRanges !== 0)
       fail(
@@ -381,15 +389,23 @@ export class EngineStore extends ModelStore {
 export class EngineDisks {
   readonly #engine: Engine;
   readonly #seed: number;
+  readonly #isDirect: boolean;
   readonly #disks: EngineStore[] = [];
 
-  constructor(engine: Engine, seed: number) {
+  constructor(engine: Engine, seed: number, isDirect: boolean) {
+    this.#isDirect = isDirect;
     this.#engine = engine;
     this.#seed = seed;
   }
 
   readonly make = (node: NodeId, durability: Durability): ModelStore => {
-    const disk = new EngineStore(this.#engine, node, (this.#seed * 64 + node) >>> 0, durability);
+    const disk = new EngineStore(
+      this.#engine,
+      node,
+      (this.#seed * 64 + node) >>> 0,
+      durability,
+      this.#isDirect,
+    );
     this.#disks.push(disk);
     return disk;
   };

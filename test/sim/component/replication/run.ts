@@ -25,7 +25,10 @@ function run(options: Options, trace: Trace): Outcome {
   return simulation.run();
 }
 
-/** Runs one seed. `overrides` can set `strategy`, `os` and any of `Rates`. Throws on a violation. */
+/**
+ * Runs one seed, and throws on a violation. `overrides` can set `strategy`, `os` and any of `Rates`.
+ * With an engine, `io` is "buffered" or "direct", and otherwise odd seeds use direct I/O.
+ */
 export function simulate(
   seed: number,
   overrides: Overrides = {},
@@ -33,9 +36,11 @@ export function simulate(
   engine: Engine | null = null,
 ): Outcome {
   if (engine === null) return run(optionsOf(seed, overrides), trace);
-  const disks = new EngineDisks(engine, seed);
+  const { io = seed % 2 === 1 ? "direct" : "buffered", ...others } = overrides;
+  if (io !== "buffered" && io !== "direct") throw new Error("io must be buffered or direct");
+  const disks = new EngineDisks(engine, seed, io === "direct");
   try {
-    return run({ ...optionsOf(seed, overrides), disk: disks.make }, trace);
+    return run({ ...optionsOf(seed, others), disk: disks.make }, trace);
   } finally {
     disks.free();
   }
