@@ -29,6 +29,7 @@ export class DataPeers implements PeerSink, PeerNetwork {
   readonly #host: Host;
   #unflushedBytes = 0;
   #isFlushScheduled = false;
+  #isExpedited = false;
   #hasConnectedToAll = false;
 
   constructor({ self, hostname, port, host, log }: DataPeersOptions) {
@@ -92,13 +93,21 @@ export class DataPeers implements PeerSink, PeerNetwork {
     return this.#peers.hasRoom(to, bytes);
   }
 
-  /** All sockets that are readable in one turn of the event loop share one write to each peer. */
+  expedite(): void {
+    this.#isExpedited = true;
+  }
+
+  /**
+   * All sockets that are readable in one turn of the event loop share one write to each peer. An
+   * expedited turn has a second write, at its first flush.
+   */
   flush(): void {
     if (this.#unflushedBytes >= deferredBytesMax) return this.#write();
     const hasOutput = this.#unflushedBytes > 0 || this.#host.node.isTurnOpen;
     if (!hasOutput || this.#isFlushScheduled) return;
     this.#isFlushScheduled = true;
     setImmediate(this.#endTurn);
+    if (this.#isExpedited) this.#write();
   }
 
   readonly #endTurn = (): void => {
@@ -108,6 +117,8 @@ export class DataPeers implements PeerSink, PeerNetwork {
 
   #write(): void {
     if (this.#host.node.isTurnOpen) this.#host.input({ kind: "end-of-turn" });
+    // A follower stays expedited until it has something to send, which is its acknowledgment.
+    if (this.#unflushedBytes > 0) this.#isExpedited = false;
     this.#unflushedBytes = 0;
     this.#peers.flush();
   }

@@ -112,6 +112,8 @@ export interface PeerNetwork {
   hasRoom(to: NodeId, bytes: number): boolean;
   /** Writes the queued messages before the event loop waits again. */
   flush(): void;
+  /** Lets the next messages leave at their `flush`, if they are the first of their turn. */
+  expedite(): void;
   /** Updates the peer list after a metadata change. */
   refresh(): void;
   isolate(nodes: ReadonlySet<NodeId>): void;
@@ -454,6 +456,8 @@ export class Host implements Effects {
     batch: Uint8Array,
   ): LogPosition | null {
     const { replicas } = this.disk;
+    // Beside an fsync, the wait for the end of the turn does not matter.
+    if (!sync) this.peers?.expedite();
     const position = replicas.append(slot, epoch, base, count, highWatermark, sync, batch);
     if (position !== null) this.tracer?.onStaged(slot, base, position, sync);
     return position;
