@@ -15,6 +15,7 @@ import { benchPartitions } from "./cases/partitions.ts";
 import { benchReplay, benchSustained, replayWorkloads } from "./cases/replay.ts";
 import { benchSameLoad } from "./cases/same_load.ts";
 import {
+  benchFirstLoad,
   benchSaturation,
   benchScale,
   saturationWorkloads,
@@ -38,7 +39,7 @@ interface Case extends Choices {
   readonly settings?: readonly string[];
 }
 
-const brokers = ["kafka", "kafka-fsync", "baseline"] as const;
+const brokers = ["kafka", "kafka-fsync", "direct", "baseline"] as const;
 
 export const cases: Readonly<Record<string, Case>> = {
   typical: {
@@ -53,6 +54,12 @@ export const cases: Readonly<Record<string, Case>> = {
     runOn: benchSaturation,
     workloads: Object.keys(saturationWorkloads),
     nodes: [1, 3],
+    vs: brokers,
+  },
+  "first-load": {
+    description: "saturation with 16 KiB batches on nodes that have just started",
+    run: benchFirstLoad,
+    nodes: [3],
     vs: brokers,
   },
   tls: {
@@ -74,7 +81,7 @@ export const cases: Readonly<Record<string, Case>> = {
     nodes: [10],
   },
   latency: {
-    description: "produce latency at a fixed rate; on one node, also that of a minimal server",
+    description: "produce latency at a fixed rate; also that of minimal servers",
     runOn: benchLatency,
     workloads: ["default", "os"],
     nodes: [1, 3],

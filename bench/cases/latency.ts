@@ -1,6 +1,6 @@
-// Measures the latency of single-record Produce requests with acks=all, at a fixed rate. On one node,
-// each round also measures a minimal durable server, which shows what the disk allows. The `os`
-// workload gives Pyralog's topic that durability.
+// Measures the latency of single-record Produce requests with acks=all, at a fixed rate. Each round
+// also measures as many minimal servers, which show what the machine allows. The `os` workload gives
+// Pyralog's topic that durability, and the minimal servers then do not sync.
 
 import { join } from "node:path";
 import {
@@ -38,16 +38,25 @@ async function measure(address: string, topic: string, rate: number, count: numb
   };
 }
 
-/** Its file is on the same file system as the nodes' data. Returns its address. */
-async function startMinimalServer(cleanup: AsyncDisposableStack): Promise<string> {
+/** Its file is on the same file system as the nodes' data. Returns its port. */
+async function startMinimalServer(
+  cleanup: AsyncDisposableStack,
+  durability: "fsync" | "os",
+  followerPorts: readonly number[] = [],
+): Promise<number> {
   const [folder, port] = [cleanup.adopt(scratchDir("minimal"), removeScratchDir), freePort()];
   const child = new Child({
-    command: [await nativeProgram("minimal_server"), `${port}`, join(folder, "data")],
+    command: [
+      await nativeProgram("minimal_server"),
+      join(folder, "data"),
+      durability,
+      ...[port, ...followerPorts].map(String),
+    ],
     logPath: join(folder, "server.log"),
   });
   cleanup.defer(async () => void (await child.stop()));
   await waitUntil("the minimal server listens", child, 30_000, () => child.log() || undefined);
-  return `127.0.0.1:${port}`;
+  return port;
 }
 
 async function compareLatency(
@@ -76,10 +85,12 @@ async function compareLatency(
   await withTopic(servers, topic, 1, async () => {
     await warmUpJit(sides, options, 15);
     await using cleanup = new AsyncDisposableStack();
-    if (options.nodes === 1 && workload === "default") {
-      const address = await startMinimalServer(cleanup);
-      sides.push({ name: "minimal", measure: () => measure(address, topic, rate, count) });
-    }
+    const durability = workload === "os" ? "os" : "fsync";
+    const followers: number[] = [];
+    while (followers.length < options.nodes - 1)
+      followers.push(await startMinimalServer(cleanup, durability));
+    const address = `127.0.0.1:${await startMinimalServer(cleanup, durability, followers)}`;
+    sides.push({ name: "minimal", measure: () => measure(address, topic, rate, count) });
     await compare(sides, options, workload);
   });
 }

@@ -5,6 +5,7 @@ import type { Options } from "../harness/options.ts";
 import { compare, type Side, warmUpJit } from "../harness/rounds.ts";
 import { deleteAllRecords, type Server, waitForIdle, withTopic } from "../harness/servers.ts";
 import { batchOf, connectProducers, type Tls } from "../load/saturate.ts";
+import { startSystem } from "../systems/systems.ts";
 
 export const recordBytes = 100;
 /** The third replica may still be writing after the last acknowledgment. */
@@ -15,23 +16,27 @@ export const recordsPer16k = 148;
 
 /** 9,000 records make about 1 MB. */
 export const saturationWorkloads: Readonly<
-  Record<string, { recordsPerBatch: number; partitions: number; count: number }>
+  Record<
+    string,
+    { recordsPerBatch: number; partitions: number; count: number; sharesRequests?: true }
+  >
 > = {
   "16k-batches": { recordsPerBatch: recordsPer16k, partitions: 100, count: 2_000_000 },
+  "16k-shared": {
+    recordsPerBatch: recordsPer16k,
+    partitions: 100,
+    count: 2_000_000,
+    sharesRequests: true,
+  },
   "large-batches": { recordsPerBatch: 9000, partitions: 12, count: 3_000_000 },
   "single-record": { recordsPerBatch: 1, partitions: 100, count: 20_000 },
 };
 
-/** `label` names the result. */
-export async function saturate(
-  servers: readonly Server[],
-  options: Options,
-  workload: string,
-  { label = workload, tls }: { readonly label?: string; readonly tls?: Tls } = {},
-): Promise<void> {
+/** Returns the topic of a workload, and the side that saturates it on a server. */
+function loadOf(options: Options, workload: string, label: string, tls?: Tls) {
   const shape = saturationWorkloads[workload];
   if (shape === undefined) throw new Error(`unknown workload ${workload}`);
-  const { recordsPerBatch, partitions } = shape;
+  const { recordsPerBatch, partitions, sharesRequests } = shape;
   const topic = `saturation-${label}`;
   const wanted = options.count ?? shape.count / (options.quick ? 20 : 1);
   const batchesEach = Math.ceil(wanted / recordsPerBatch / partitions);
@@ -46,7 +51,10 @@ export async function saturate(
       if (round >= 0) await waitForIdle(system);
     },
     async measure() {
-      using producers = await connectProducers(system.address, topic, batch, tls);
+      using producers = await connectProducers(system.address, topic, batch, {
+        tls,
+        sharesRequests,
+      });
       const [meter, dataThreads] = [startCpuMeter(system), startDataThreadMeter(system)];
       const [startMs, startCpu] = [performance.now(), process.cpuUsage()];
       await producers.run(batchesEach);
@@ -63,11 +71,41 @@ export async function saturate(
       };
     },
   });
+  return { topic, partitions, sideOf };
+}
+
+/** `label` names the result. */
+export async function saturate(
+  servers: readonly Server[],
+  options: Options,
+  workload: string,
+  { label = workload, tls }: { readonly label?: string; readonly tls?: Tls } = {},
+): Promise<void> {
+  const { topic, partitions, sideOf } = loadOf(options, workload, label, tls);
   await withTopic(servers, topic, partitions, async () => {
     const sides = servers.map(sideOf);
-    await warmUpJit(sides, options, 10 * options.nodes);
+    await warmUpJit(sides, options, 20 * options.nodes);
     await compare(sides, options, label);
   });
+}
+
+/** Each run starts a new cluster, which has not compiled the code of a write yet. */
+export async function benchFirstLoad(options: Options): Promise<void> {
+  const { topic, partitions, sideOf } = loadOf(options, "16k-batches", "first-load");
+  const sides = (["pyralog", ...options.systems] as const).map(
+    (name): Side => ({
+      name,
+      async measure(round) {
+        await using cleanup = new AsyncDisposableStack();
+        const system = cleanup.adopt(await startSystem(name, options), (each) => each.stop());
+        return await withTopic([{ name, system }], topic, partitions, async () => {
+          await waitForIdle(system);
+          return sideOf({ name, system }).measure(round);
+        });
+      },
+    }),
+  );
+  await compare(sides, options);
 }
 
 export async function benchSaturation(servers: readonly Server[], options: Options): Promise<void> {

@@ -37,12 +37,13 @@ export interface Choices {
 
 export const optionsUsage = `  --workload A,B     run only these workloads
   --nodes A,B        run only these cluster sizes; the replication factor is at most 3
-  --vs A,B           none, kafka (its defaults) or kafka-fsync (flush.messages=1)
+  --vs A,B           none, kafka (its defaults), kafka-fsync (flush.messages=1) or direct
+                     (Pyralog with direct I/O)
   --executable PATH  the Pyralog executable to measure (dist/pyralog)
   --baseline PATH    compare with another Pyralog executable
   --pairs N          rounds, in each of which every system runs once (5)
   --count N          size of a run: records, requests or partitions
-  --warm-up N        longest JIT warm-up per system and workload, in seconds
+  --warm-up N        longest warm-up per system and workload, in seconds
   --set KEY=VALUE    a Pyralog setting; may be repeated
   --gate N           checks for a quiet machine before each run (3)
   --quick            a smoke test: one small round`;

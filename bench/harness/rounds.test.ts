@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import { runRounds, type Side, warmUpJit } from "./rounds.ts";
+import { isLevel, runRounds, type Side, warmUpJit } from "./rounds.ts";
 
 test("rounds: sides alternate, and each is prepared before it is measured", async () => {
   const calls: string[] = [];
@@ -26,4 +26,14 @@ test.each([
   const measure = async () => ({ jit_share: shares[runs++] ?? 0 });
   await warmUpJit([{ name: "A", measure }], { warmUpSeconds }, 1000);
   expect(runs).toBe(expected);
+});
+
+test.each([
+  [[100, 100, 100, 100, 100], false],
+  [[200, 300, 400, 500, 500, 500], false],
+  [[200, 500, 500, 500, 510, 490], true],
+  // One slow run does not end the warm-up.
+  [[300, 350, 400, 450, 500, 200], false],
+])("rounds: the rates %j are level: %p", (rates, expected) => {
+  expect(isLevel(rates)).toBe(expected);
 });

@@ -93,7 +93,17 @@ export async function warmUp(sides: readonly Side[], runs: number): Promise<void
   for (const side of sides) for (let run = 1; run <= runs; run += 1) await warmUpRun(side, run);
 }
 
-/** Runs each side until its `jit_share` figure is low twice in a row, or until the time limit. */
+/** Whether the last runs were at most 5% faster than as many runs before them. */
+export function isLevel(rates: readonly number[]): boolean {
+  const span = 3;
+  if (rates.length < 2 * span) return false;
+  return median(rates.slice(-span)) <= 1.05 * median(rates.slice(-2 * span, -span));
+}
+
+/**
+ * Runs each side until its `jit_share` figure is low twice in a row, and its `records_per_s`, if it has
+ * that figure, has stopped rising. The time limit ends the warm-up earlier.
+ */
 export async function warmUpJit(
   sides: readonly Side[],
   options: Pick<Options, "warmUpSeconds">,
@@ -101,11 +111,14 @@ export async function warmUpJit(
 ): Promise<void> {
   for (const side of sides) {
     const endMs = performance.now() + 1000 * (options.warmUpSeconds ?? defaultSeconds);
-    for (let run = 1, warmRuns = 0; warmRuns < 2; run += 1) {
-      const { jit_share = 0 } = await warmUpRun(side, run);
+    const rates: number[] = [];
+    for (let run = 1, warmRuns = 0; ; run += 1) {
+      const { jit_share = 0, records_per_s } = await warmUpRun(side, run);
+      if (records_per_s !== undefined) rates.push(records_per_s);
       // The first run may be too short to trigger compilation.
       warmRuns = run > 1 && jit_share < warmJitShare ? warmRuns + 1 : 0;
-      if (performance.now() >= endMs) break;
+      const isWarm = warmRuns >= 2 && (rates.length === 0 || isLevel(rates));
+      if (isWarm || performance.now() >= endMs) break;
     }
   }
 }

@@ -50,23 +50,24 @@ export async function waitForIdle(system: System): Promise<void> {
 }
 
 /** Creates `topic` on every server, runs `body` and deletes the topic. */
-export async function withTopic(
+export async function withTopic<T>(
   servers: readonly Server[],
   topic: string,
   partitions: number,
-  body: () => Promise<void>,
-): Promise<void> {
+  body: () => Promise<T>,
+): Promise<T> {
   for (const { system } of servers) {
     const client = await KafkaClient.connect(system.address);
     await client
       .createTopic(topic, partitions, system.topicConfigs, system.replicationFactor)
       .finally(() => client.close());
   }
-  await body();
+  const result = await body();
   for (const { system } of servers) {
     const client = await KafkaClient.connect(system.address);
     await client.deleteTopic(topic).finally(() => client.close());
   }
+  return result;
 }
 
 /** Sends one request per leader, because Kafka delays each until its followers fetch again. */

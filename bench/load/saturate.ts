@@ -13,6 +13,8 @@ import { BodyWriter, parseAddress } from "../../test/harness/kafka/connection.ts
 const sourceHosts = ["127.0.0.2", "127.0.0.3", "127.0.0.4", "127.0.0.5"];
 /** Kafka's default max.in.flight.requests.per.connection. */
 const requestsInFlightMax = 5;
+/** Index, error code, base offset, append time and log start offset. */
+const partitionResponseBytes = 30;
 
 export interface Tls {
   readonly credentials: { readonly ca: string; readonly cert: string; readonly key: string };
@@ -26,9 +28,9 @@ export function batchOf(records: number, recordBytes: number): Buffer {
 }
 
 /** A Produce v7 request with acks=all, correlation ID 0 and no client ID. */
-function requestOf(topic: string, partition: number, batch: Uint8Array): Buffer {
+function requestOf(topic: string, partitions: readonly number[], batch: Uint8Array): Buffer {
   const request = new BodyWriter().int16(0).int16(7).int32(0).string(null);
-  request.raw(produceBody(topic, partition, batch, -1).done());
+  request.raw(produceBody(topic, partitions, batch, -1).done());
   return new BodyWriter().bytes(request.done()).done();
 }
 
@@ -52,8 +54,8 @@ function send(
   rounds: number,
   durationMs: number,
 ): Promise<void> {
-  // Size, correlation ID, topic count, topic name, partition count and partition.
-  const errorAt = 4 + 4 + 4 + 2 + topic.length + 4 + 4;
+  // After the size, correlation ID, topic count and topic name.
+  const partitionCountAt = 4 + 4 + 4 + 2 + topic.length;
   const total = rounds * requests.length;
   const { promise, resolve, reject } = Promise.withResolvers<void>();
   let [due, sent, acknowledged] = [durationMs === 0 ? total : 0, 0, 0];
@@ -67,8 +69,10 @@ function send(
   socket.on("data", (chunk: Buffer) => {
     input = input.length === 0 ? chunk : Buffer.concat([input, chunk]);
     while (input.length >= 4 && input.length >= 4 + input.readInt32BE(0)) {
-      const error = input.readInt16BE(errorAt);
-      if (error !== 0) return reject(new Error(`Produce to ${topic} returned error ${error}`));
+      for (let index = 0; index < input.readInt32BE(partitionCountAt); index += 1) {
+        const error = input.readInt16BE(partitionCountAt + 4 + index * partitionResponseBytes + 4);
+        if (error !== 0) return reject(new Error(`Produce to ${topic} returned error ${error}`));
+      }
       input = input.subarray(4 + input.readInt32BE(0));
       acknowledged += 1;
     }
@@ -92,20 +96,29 @@ export interface Producers extends Disposable {
   run(rounds: number, durationMs?: number): Promise<void>;
 }
 
+export interface ProducerOptions {
+  readonly tls?: Tls | undefined;
+  /**
+   * A request has a batch for each partition that its producer writes to on that leader, as the
+   * requests of a busy Java producer do. Otherwise it has a single batch.
+   */
+  readonly sharesRequests?: boolean | undefined;
+}
+
 export async function connectProducers(
   bootstrap: string,
   topic: string,
   batch: Uint8Array,
-  tls?: Tls,
+  { tls, sharesRequests }: ProducerOptions = {},
 ): Promise<Producers> {
   const client = await KafkaClient.connect(bootstrap);
   const { nodes, leaders } = await client.leaders(topic).finally(() => client.close());
   const senders: Sender[] = [];
   for (const [leader, led] of Map.groupBy(leaders.keys(), (index) => leaders[index] ?? -1)) {
     for (const [source, host] of sourceHosts.slice(0, led.length).entries()) {
-      const requests = led
-        .filter((_, index) => index % sourceHosts.length === source)
-        .map((partition) => requestOf(topic, partition, batch));
+      const own = led.filter((_, index) => index % sourceHosts.length === source);
+      const groups = sharesRequests ? [own] : own.map((partition) => [partition]);
+      const requests = groups.map((partitions) => requestOf(topic, partitions, batch));
       senders.push({ socket: await open(nodes.get(leader) ?? "", host, tls), requests });
     }
   }

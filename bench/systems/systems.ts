@@ -6,8 +6,8 @@ import { prepare as prepareKafka } from "./kafka.ts";
 import { type System, type LaunchConfig, type NodeConfig, startCluster } from "./system.ts";
 import { prepare as prepareNode } from "./pyralog.ts";
 
-/** `baseline` is another Pyralog executable. */
-export type SystemName = "pyralog" | "baseline" | "kafka" | "kafka-fsync" | "etcd";
+/** `direct` is Pyralog with direct I/O, and `baseline` is another Pyralog executable. */
+export type SystemName = "pyralog" | "direct" | "baseline" | "kafka" | "kafka-fsync" | "etcd";
 
 export interface SystemOptions {
   /** Replaces this checkout's build. */
@@ -51,6 +51,11 @@ function prepareMember(
   switch (name) {
     case "pyralog":
       return prepareNode({ executable, settings, port, ...node });
+    case "direct":
+      return {
+        ...prepareNode({ executable, settings: [...settings, "storage.io=direct"], port, ...node }),
+        name,
+      };
     case "baseline":
       if (baseline === undefined) throw new Error("pass the executable with --baseline PATH");
       return {
