@@ -27,6 +27,7 @@ import { sparesOf, type PlacementList } from "../placement/placement_table.ts";
 import { renumberPlacements } from "./partition_epochs.ts";
 import { canCollide, collisionKey, isInternalTopic } from "./topic_names.ts";
 import { Topic } from "./topics.ts";
+import { UnreportedGaps } from "./unreported_gaps.ts";
 import { applyRemoteChange } from "../../../contracts/log/remote_log.ts";
 import { type Node, MetadataView } from "./metadata_view.ts";
 
@@ -68,6 +69,7 @@ export class ClusterImage extends MetadataView {
    * once for each record. This work does not show in the size of the log.
    */
   visitCount = 0;
+  readonly unreportedGaps = new UnreportedGaps();
 
   /**
    * While a snapshot is loading: the number of records applied, and the existing topics and nodes
@@ -153,6 +155,7 @@ export class ClusterImage extends MetadataView {
         if (!this.nodesById.delete(record.node)) return false;
         this.#updateDefaults(record.node, onChange);
         for (const slot of this.gapTable.slots()) this.gapTable.remove(slot, record.node);
+        this.unreportedGaps.setOffline(record.node, false);
         onChange({ kind: "node-changed", node: record.node });
         return true;
       case "moves":
@@ -258,6 +261,7 @@ export class ClusterImage extends MetadataView {
           isIsolated: record.isIsolated,
           fullness: record.fullness,
         });
+        this.unreportedGaps.setOffline(record.node, isOffline(stateOf(record.state)));
         this.#updateDefaults(record.node, onChange);
         onChange({ kind: "node-changed", node: record.node });
         return true;
@@ -283,6 +287,7 @@ export class ClusterImage extends MetadataView {
       isIsolated: false,
       fullness: 0,
     });
+    this.unreportedGaps.setOffline(node, false);
     this.#updateDefaults(node, onChange);
     onChange({ kind: "node-changed", node });
     for (const slot of this.reassignmentTable.discardReports(node))
@@ -314,6 +319,7 @@ export class ClusterImage extends MetadataView {
       fullness,
       state: stateOf(record.state),
     });
+    this.unreportedGaps.setOffline(record.node, isOffline(stateOf(record.state)));
     onChange({ kind: "node-changed", node: record.node });
     if (!isOffline(stateOf(record.state))) this.#readmit(record.node, onChange);
     // No other node could take these partitions. Metadata responses now report the previous epoch,
@@ -374,6 +380,7 @@ export class ClusterImage extends MetadataView {
         ...(writeQuorum > 0 && { writeQuorum }),
       });
     if (!partitionTable.seal(slot, target, epoch, end, lossPossible, placement)) return false;
+    this.unreportedGaps.onSeal(slot, target);
     // No move refers to the new placement yet.
     const hasNewSource = hasNewPlacement && this.reassignmentTable.movesOf(slot) !== null;
     if (isUnclean || hasNewSource) this.#reassign(slot);
@@ -382,6 +389,7 @@ export class ClusterImage extends MetadataView {
 
   #addGap(slot: Slot, gap: RecordedGap, onChange: OnChange): void {
     this.gapTable.add(slot, gap);
+    this.unreportedGaps.onReport(slot, gap);
     const election = this.uncleanElections.get(slot);
     if (election === undefined || gap.divergedTo <= election.divergedTo) return;
     this.uncleanElections.set(slot, { ...election, divergedTo: gap.divergedTo });
@@ -627,6 +635,7 @@ export class ClusterImage extends MetadataView {
       const slot = each as Slot; // proof: from the table
       this.partitionTable.remove(slot);
       this.uncleanElections.delete(slot);
+      this.unreportedGaps.clear(slot);
       this.gapTable.clear(slot);
       this.reassignmentTable.restore(slot, null);
     }
@@ -736,6 +745,7 @@ export class ClusterImage extends MetadataView {
     for (const id of topics) this.#deleteTopic(id, onChange);
     for (const node of nodes) {
       this.nodesById.delete(node);
+      this.unreportedGaps.setOffline(node, false);
       this.#updateDefaults(node, onChange);
       onChange({ kind: "node-changed", node });
     }

@@ -10,6 +10,7 @@ import {
   type OutcomeOf,
   type CommandResult,
 } from "../../../contracts/host/commands.ts";
+import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { memberId, type NodeId, none, toLogPosition } from "../../../base/ids.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
@@ -23,11 +24,15 @@ import {
 } from "./plan_partitions.ts";
 import { type PlacementNode, storageNodes } from "../placement/node_roles.ts";
 import { featureLevelMax } from "./plan_features.ts";
+import { recordGaps } from "./plan_isr.ts";
 import { formatAddress } from "../../../base/address.ts";
 import { rebalance } from "./assignment.ts";
 import { success, type Plan, errorResult } from "./plan_result.ts";
 
 type CommandOf<K extends Command["kind"]> = Extract<Command, { kind: K }>;
+
+/** They fit in the part of an entry that moves leave free. */
+export const gapsPerUnfenceMax = 4096;
 
 /**
  * Returns one record that starts reassigning all data on leaving or removed nodes. `nodes` is the
@@ -304,11 +309,29 @@ export function planLiveness(
 ): Plan {
   const existing = image.nodeOf(node);
   if (existing?.incarnation !== incarnation) return { records: [], outcome: { kind } };
+  if (kind === "unfence") return { records: planUnfence(image, existing), outcome: { kind } };
   const to =
     kind === "repaired"
       ? { isLimbo: false, isUnproven: false }
       : { state: stateAfter[kind][existing.state] };
   return { records: planNodeChanges(image, [existing], () => to), outcome: { kind } };
+}
+
+/**
+ * Records the node's unreported gaps first, or it would join the ISR without the batches that it missed.
+ * If they fill the entry, the node stays fenced until the controller repeats the command.
+ */
+function planUnfence(image: ClusterImage, existing: Node): readonly MetadataRecord[] {
+  const unreported = image.unreportedGaps.of(image, existing.node).take(gapsPerUnfenceMax);
+  const gaps = Array.from(unreported, ([slot, gap]) => {
+    const topic = image.slotTopic(slot);
+    assert(topic !== undefined, "a deleted partition has no unreported gap");
+    return { topic: topic.id, partition: image.slotPartition(slot), ...gap };
+  });
+  const records = recordGaps(image, gaps);
+  if (gaps.length === gapsPerUnfenceMax) return records;
+  const state = stateAfter.unfence[existing.state];
+  return [...records, ...planNodeChanges(image, [existing], () => ({ state }))];
 }
 
 export function planNodeMarks(
