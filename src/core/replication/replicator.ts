@@ -337,6 +337,8 @@ export class Replicator {
     }
     if (current.state === "open" && current.epoch > replica.ledEpoch) {
       replica.ledEpoch = current.epoch;
+      // The leader sends no first `release`, so each member must derive this as the local one has.
+      assert(replica.highWatermark >= current.start, "the metadata commits the sealed epochs");
       const { node, limits, windows, incarnations, now } = this;
       replica.leader = new Leader(node, slot, current, limits, windows, incarnations, now);
       replica.leader.applyEpochs(epochs, this.now, effects);

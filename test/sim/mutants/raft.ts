@@ -144,6 +144,37 @@ export const raftBugs: readonly PlantedBug[] = [
     violation: /terms rise|without a fault/,
   },
   {
+    name: "suspicion-frees-vote",
+    description: "a member that gives up on its leader forgets its vote in that term",
+    edits: [
+      [
+        "src/core/raft/election.ts",
+        "raft.earlyPreVote = null;",
+        "raft.earlyPreVote = raft.vote = null;",
+      ],
+    ],
+    violation: /vote|election safety/,
+    overrides: { members: 3, suspicions: 8 },
+  },
+  {
+    name: "early-prevote-counts-as-vote",
+    description: "a PreVote that is granted late counts as a vote in the election that follows",
+    edits: [
+      [
+        "src/core/raft/election.ts",
+        "if (election === null || election.pre !== reply.pre) return;",
+        "if (election === null || (election.pre && !reply.pre)) return;",
+      ],
+      [
+        "src/core/raft/election.ts",
+        "(reply.pre ? raft.term + 1 : raft.term)",
+        "(election.pre ? raft.term + 1 : raft.term)",
+      ],
+    ],
+    violation: /vote|election safety/,
+    overrides: { members: 3, suspicions: 8 },
+  },
+  {
     name: "no-inflight-window",
     description: "a leader does not limit its in-flight appends",
     edits: [
@@ -353,8 +384,44 @@ export const raftBugs: readonly PlantedBug[] = [
   },
 ];
 
+/** Without one of these rules an election only takes longer, which violates no invariant (ADR 150). */
+const successionBugs = [
+  {
+    name: "early-prevote-stays-rejected",
+    description: "a voter does not grant the PreVote that came just before the leader's failure",
+    edit: ["if (early !== null) onVoteRequest(raft, early);", ""],
+    test: "is granted after all",
+  },
+  {
+    name: "crossed-prevotes-split-vote",
+    description: "the later voter in line keeps its PreVote when two of them cross",
+    edit: ["|| turnMsOf(raft, succession, candidate) < turnMs", ""],
+    test: "two PreVotes that cross",
+  },
+  {
+    name: "voter-waits-for-shorter-log",
+    description: "a voter waits for its turn although the candidate before it cannot win",
+    edit: ["if (raft.election === null && canCampaign(raft)) campaign(raft, true, false);", ""],
+    test: "a candidate that lacks entries",
+  },
+  {
+    name: "split-vote-waits-for-timeout",
+    description: "a split vote after the leader's failure waits for the election timeout",
+    edit: ["if (!reply.granted) retryIfLost(raft, election);", ""],
+    test: "a split vote after",
+  },
+].map(
+  ({ edit: [original = "", replacement = ""], test, ...bug }): ScriptedBug => ({
+    ...bug,
+    edits: [["src/core/raft/election.ts", original, replacement]],
+    test: ["src/core/raft/paper.test.ts", test],
+    violation: /error: expect\(received\)/,
+  }),
+);
+
 /** Too few seeds reach these. */
 export const scriptedRaftBugs: readonly ScriptedBug[] = [
+  ...successionBugs,
   {
     name: "prevote-of-older-term-ignored",
     description: "a PreVote request from an older term gets no response",

@@ -692,6 +692,18 @@ export const replicationBugs: readonly PlantedBug[] = [
     ],
     violation: /I14|I2|I20/,
   },
+  {
+    name: "seal-raises-no-high-watermark",
+    description: "a member waits for the first release of a new leader, which sends none",
+    edits: [
+      [
+        "src/core/replication/member.ts",
+        "if (epochs.sealed.count > 0) replica.raiseHighWatermark(unsealed.start);",
+        "",
+      ],
+    ],
+    violation: /the metadata commits the sealed epochs/,
+  },
 ];
 
 /** Too few seeds reach these. */

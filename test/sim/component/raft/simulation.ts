@@ -34,6 +34,8 @@ export interface Knobs {
   readonly pauses: number;
   readonly changes: number;
   readonly transfers: number;
+  /** Reports of a failure detector that the leader has failed, whether it has or not. */
+  readonly suspicions: number;
   readonly corruption: number;
   readonly snapshots: number;
   /** Per 1,000 messages. */
@@ -112,6 +114,7 @@ function knobsOf(random: Random): Knobs {
           promotionLagMax: random.below(5),
         }
       : { ...raftLimits, retainedBytes: random.below(2000), chunkBytes: 50 },
+    suspicions: some(4),
   };
 }
 
@@ -133,6 +136,7 @@ function hasHeader(entry: Entry): boolean {
 class Simulation implements Environment {
   readonly random: Random;
   readonly #faults: Random;
+  readonly #detector: Random;
   readonly #network: Network<MemberId>;
   readonly knobs: Knobs;
   readonly checker: RaftChecker;
@@ -158,6 +162,7 @@ class Simulation implements Environment {
     const words = [seed, seed ^ 0x5bd1e995, 0x1b873593, 0xcc9e2d51] as const;
     this.random = new Random(words, 0);
     this.#faults = new Random(words, 1);
+    this.#detector = new Random(words, 4);
     this.knobs = { ...knobsOf(new Random(words, 3)), ...knobs };
     const random = new SimRandom(seed);
     this.#network = new Network(this.#clock, random, () => {
@@ -331,6 +336,7 @@ class Simulation implements Environment {
 
   #injectFaults(): void {
     const { crashes, partitions, stalls, pauses, changes, transfers } = this.knobs;
+    if (this.#detector.below(1000 / tickMs) < this.knobs.suspicions) this.#suspectLeader();
     if (this.#chance(crashes)) this.#crash();
     if (this.#chance(partitions)) this.#partition();
     if (this.#chance(partitions)) this.#network.unblockAll();
@@ -342,6 +348,19 @@ class Simulation implements Environment {
     if (leader === undefined) return;
     if (this.#chance(changes)) this.#change(leader);
     if (this.#chance(transfers)) leader.step({ kind: "transfer", to: victim.id });
+  }
+
+  /** Most members give up on their leader, each after its own delay. */
+  #suspectLeader(): void {
+    for (const member of this.members.values()) {
+      const leader = member.raft?.leader ?? null;
+      if (leader === null || this.#detector.below(4) === 0) continue;
+      this.#at(this.now + this.#detector.below(2 * heartbeatMs), () => {
+        if (member.raft === null || member.pausedUntil > this.now) return;
+        this.note(`${member.id} suspects ${leader}`);
+        member.step({ kind: "member-failed", member: leader });
+      });
+    }
   }
 
   #crash(): void {
