@@ -95,7 +95,7 @@ export const localProblems = {
   recordsAwaited: {
     code: "records-offline",
     reason: "cannot be read completely: no online replica has some of the committed records",
-    remedy: `${startNodes}, or ${elect}`,
+    remedy: `${startNodes}, or ${elect}; if that is rejected, restart the partition's leader and repeat it; if it is rejected again, remove the node: pyralog cluster remove NODE --force`,
   },
   readsFailing: {
     code: "reads-failing",

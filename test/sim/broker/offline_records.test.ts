@@ -1,4 +1,4 @@
-// Committed records that only an offline node has (ADR 148). In each test, node 2 is restored from an
+// Committed records that only an offline node has (ADR 148). In most tests, node 2 is restored from an
 // earlier copy, node 3 lags, and node 1 fails before either has copied the records from it.
 
 import { expect, test } from "bun:test";
@@ -76,6 +76,75 @@ test("offline records: a rebuild waits for their node, which keeps them until th
   expect(cluster.readAll()).toEqual([5]);
 });
 
+function readFrom(cluster: OperatedCluster, from: number): number[] {
+  return baseOffsets(fetchPartition(cluster.leader(), from)?.records);
+}
+
+function elect(cluster: OperatedCluster) {
+  const partitions = [{ topic: cluster.topic.id, partition: partitionIndex(0) }];
+  return cluster.commit({ kind: "elect-unclean", partitions });
+}
+
+function removeByForce(cluster: OperatedCluster, id: number): void {
+  const outcome = cluster.commit({ kind: "unregister", node: nodeId(id), force: true });
+  expect(outcome).toMatchObject({ result: { code: ErrorCode.NONE } });
+  cluster.tick(5000, 100);
+}
+
+/** Stops the replica that is neither node 1 nor the leader, and returns its ID. */
+function stopFollower(cluster: OperatedCluster, slot: Slot): number {
+  const id = cluster.image.leaderOf(slot) === 2 ? 3 : 2;
+  cluster.kill(id);
+  cluster.fence(id);
+  cluster.tick(1000, 100);
+  return id;
+}
+
+test.each([3, 4])("offline records: a forced removal gives them up (%d nodes)", (nodeCount) => {
+  const { cluster, produce } = loseIntactNode(nodeCount);
+  removeByForce(cluster, 1);
+  expect(produce(5)).toMatchObject({ errorCode: 0, baseOffset: 5 });
+  expect([readFrom(cluster, 0), readFrom(cluster, 3)]).toEqual([[0, 1, 2], [5]]);
+  expect(cluster.leader().logs.map(({ event }) => event)).toContain("records-lost");
+});
+
+test("offline records: the forced removal of another replica does not give them up", () => {
+  const { cluster, slot } = loseIntactNode(5);
+  removeByForce(cluster, stopFollower(cluster, slot));
+  expect(cluster.image.uncleanElectionOf(slot)).toBeUndefined();
+  cluster.restart(1);
+  cluster.tickUntil(() => cluster.reasons().length === 0);
+  expect(cluster.readAll()).toEqual([5]);
+});
+
+test("offline records: once they are given up, consumers skip them while a follower is offline", () => {
+  const { cluster, slot, produce, startRebuild } = loseIntactNode(4);
+  startRebuild();
+  elect(cluster);
+  cluster.tick(5000, 100);
+  produce(5);
+  stopFollower(cluster, slot);
+  expect(readFrom(cluster, 3)).toEqual([5]);
+});
+
+test("offline records: after an election, consumers still wait for a survivor that has them", () => {
+  const { cluster, slot, produce } = loseIntactNode(4);
+  const follower = stopFollower(cluster, slot);
+  // Node 1 returns, but cannot be read, so the election abandons only the follower.
+  cluster.restart(1).heldReads = [];
+  cluster.tick(1000, 100);
+  expect(elect(cluster)).toMatchObject({ partitions: [{ code: ErrorCode.NONE }] });
+  expect(cluster.image.uncleanElectionOf(slot)?.abandoned).toEqual([nodeId(follower)]);
+  cluster.kill(1);
+  cluster.fence(1);
+  cluster.tick(5000, 100);
+  expect(fetchPartition(cluster.leader(), 3)?.records?.byteLength ?? 0).toBe(0);
+  cluster.restart(1);
+  cluster.tick(5000, 100);
+  expect(produce(4)).toMatchObject({ errorCode: 0, baseOffset: 4 });
+  expect(readFrom(cluster, 3)).toEqual([3, 4]);
+});
+
 test.each([3, 4])(
   "offline records: health names their node, and an unclean election gives them up (%d nodes)",
   (nodeCount) => {
@@ -87,14 +156,10 @@ test.each([3, 4])(
     const reason = health?.reasons.find(({ code }) => code === "records-offline");
     expect(reason?.message).toMatch(/t\/0.*waiting for node 1$/);
     expect(reason?.remedy).toContain("pyralog topic elect-unclean");
-    const partitions = [{ topic: cluster.topic.id, partition: partitionIndex(0) }];
-    expect(cluster.commit({ kind: "elect-unclean", partitions })).toMatchObject({
-      partitions: [{ code: ErrorCode.NONE }],
-    });
+    expect(elect(cluster)).toMatchObject({ partitions: [{ code: ErrorCode.NONE }] });
     cluster.tick(5000, 100);
     expect(produce(5)).toMatchObject({ errorCode: 0, baseOffset: 5 });
-    const read = (from: number) => baseOffsets(fetchPartition(cluster.leader(), from)?.records);
-    expect([read(0), read(3)]).toEqual([[0, 1, 2], [5]]);
+    expect([readFrom(cluster, 0), readFrom(cluster, 3)]).toEqual([[0, 1, 2], [5]]);
     const events = cluster.leader().logs.map(({ event }) => event);
     expect(events).toContain("producers-incomplete");
     expect(events).toContain("records-lost");
@@ -104,3 +169,48 @@ test.each([3, 4])(
     );
   },
 );
+
+test("offline records: a forced removal ends the wait of a new disk for a hole that was given up", () => {
+  const { cluster, slot, produce } = loseIntactNode(3);
+  elect(cluster);
+  cluster.tick(5000, 100);
+  produce(5);
+  cluster.restart(1, { losesDisk: true });
+  cluster.tickUntil(() => cluster.reasons().length === 0);
+  const [absent = 0, replaced = 0] = [1, 2, 3].filter((id) => id !== cluster.image.leaderOf(slot));
+  cluster.kill(absent);
+  cluster.fence(absent);
+  const node = cluster.restart(replaced, { losesDisk: true });
+  cluster.tickUntil(() => cluster.reasons(node).includes("records-offline"));
+  expect(elect(cluster)).toMatchObject({ partitions: [{ code: ErrorCode.ELECTION_NOT_NEEDED }] });
+  removeByForce(cluster, absent);
+  expect(cluster.reasons(node)).not.toContain("records-offline");
+  expect(readFrom(cluster, 3)).toEqual([5]);
+});
+
+test("offline records: a restart of the leader lets an election give up a hole in the open epoch", () => {
+  const cluster = new OperatedCluster(4, { strategy: "per_record_coordinator", coordinators: [4] });
+  cluster.createTopic("t", 1);
+  const produce = () => expect(produceBatch(cluster.leader(), batchOf(["a"]))?.errorCode).toBe(0);
+  cluster.partition(4, 3);
+  cluster.partition(1, 3);
+  cluster.partition(2, 3);
+  produce();
+  cluster.tick(1000, 100);
+  cluster.node(1).heldReads = [];
+  cluster.kill(2);
+  cluster.heal();
+  cluster.node(2).store.streams.get(`${cluster.topic.id}/0`)?.batches.splice(0);
+  cluster.restart(2);
+  cluster.tick(500, 50);
+  cluster.kill(1);
+  cluster.fence(1);
+  produce();
+  cluster.tickUntil(() => cluster.reasons(cluster.node(2)).includes("records-offline"));
+  expect(elect(cluster)).toMatchObject({ partitions: [{ code: ErrorCode.ELECTION_NOT_NEEDED }] });
+  cluster.restart(4);
+  cluster.tick(15_000, 250);
+  expect(elect(cluster)).toMatchObject({ partitions: [{ code: ErrorCode.NONE }] });
+  cluster.tick(5000, 250);
+  expect(readFrom(cluster, 0)).toEqual([1]);
+});

@@ -25,6 +25,7 @@ import {
 import { type PlacementNode, storageNodes } from "../placement/node_roles.ts";
 import { featureLevelMax } from "./plan_features.ts";
 import { recordGaps } from "./plan_isr.ts";
+import { giveUpRecords } from "./plan_unclean.ts";
 import { formatAddress } from "../../../base/address.ts";
 import { rebalance } from "./assignment.ts";
 import { success, type Plan, errorResult } from "./plan_result.ts";
@@ -406,6 +407,7 @@ export function planUnregister(image: ClusterImage, command: CommandOf<"unregist
   const { moves } = rebalance(image, otherNodes);
   // Data that only this node had is lost. The rest is replicated again from the other nodes.
   const records = [
+    ...giveUpRecords(image, node),
     ...moves,
     ...reassignFromLeavingNodes(image, otherNodes),
     { kind: "unregister", node } as const,

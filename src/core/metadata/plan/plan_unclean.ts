@@ -3,11 +3,13 @@
 
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
-import type { Command, CommandResult } from "../../../contracts/host/commands.ts";
+import type { Command, CommandResult, PartitionName } from "../../../contracts/host/commands.ts";
 import { replicaNodesOf } from "../../../contracts/log/copyset.ts";
 import { chunksOnly, type EpochRange } from "../../../contracts/log/epochs.ts";
+import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { conflictingReplicas, ReplicaStates } from "../image/replica_states.ts";
+import type { UncleanElection } from "../image/metadata_view.ts";
 import { groupByTopic } from "./plan_partitions.ts";
 import { errorResult, type Plan, success } from "./plan_result.ts";
 
@@ -104,14 +106,37 @@ export function planUncleanElections(
     const divergedTo = image.uncleanElectionOf(slot)?.divergedTo ?? 0;
     if (result.code === ErrorCode.NONE) elected.push({ ...name, epoch, abandoned, divergedTo });
   }
+  return { records: recordElections(elected), outcome: { kind: command.kind, partitions } };
+}
+
+/**
+ * Returns the elections that the forced removal of a node implies. Repair stops waiting for a removed
+ * node, so no election would be accepted later, and readers skip lost records only after one. An election
+ * that would also give up the records of another node is left to the operator.
+ */
+export function giveUpRecords(image: ClusterImage, node: NodeId): readonly MetadataRecord[] {
+  const replicas = new ReplicaStates(image);
+  const isRemoved = (each: NodeId): boolean => each === node || image.nodeOf(each) === undefined;
+  const elected = image.slotsOn(node).flatMap((slot) => {
+    const topic = image.slotTopic(slot)?.id;
+    if (topic === undefined || image.epochStateOf(slot) !== "open") return [];
+    if (isServing(image, slot, replicas) || conflictingReplicas(image, slot).length > 0) return [];
+    const { result, epoch, abandoned } = previewUncleanElection(image, slot, replicas);
+    if (result.code !== ErrorCode.NONE || !abandoned.every(isRemoved)) return [];
+    const divergedTo = image.uncleanElectionOf(slot)?.divergedTo ?? 0;
+    return [{ topic, partition: image.slotPartition(slot), epoch, abandoned, divergedTo }];
+  });
+  return recordElections(elected);
+}
+
+function recordElections(
+  elected: readonly (PartitionName & UncleanElection)[],
+): readonly MetadataRecord[] {
   const topics = groupByTopic(elected, ({ partition, epoch, abandoned, divergedTo }) => ({
     partition,
     epoch,
     abandoned,
     divergedTo,
   }));
-  return {
-    records: topics.length === 0 ? [] : [{ kind: "unclean-elections", topics }],
-    outcome: { kind: command.kind, partitions },
-  };
+  return topics.length === 0 ? [] : [{ kind: "unclean-elections", topics }];
 }

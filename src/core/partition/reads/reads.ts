@@ -3,8 +3,8 @@
 //
 // Members of the offset's copyset are tried first, those in this node's rack before the others. The
 // rest of the nodeset follows, because the batch that contains the offset may start in the previous
-// block. Offline nodes come last. A batch is "absent" only if every replica says so:
-// a timeout or an I/O error proves nothing.
+// block. Offline nodes come last. A batch is "absent" only if every replica says so, or has said so to
+// repair after an unclean election: a timeout or an I/O error proves nothing.
 
 import { elementAt, noBytes, viewOf } from "../../../base/arrays.ts";
 import { Callbacks } from "../../../base/callbacks.ts";
@@ -459,12 +459,17 @@ export class Reads implements PartitionFeature {
     // would then take the limit for a high watermark of the next epoch.
     if (epochs.divergedTo !== undefined && part.limit > this.#highWatermarkOf(part.slot))
       return done(empty("failed", part));
-    const peers = [...withoutAbandoned(first, this.#peersOf(first.placement, part.offset))];
+    const isUnclean = first.abandoned !== undefined;
+    // Repair has compared this hole with the other replicas, so an offline one cannot fill it (ADR 148).
+    const isGivenUp =
+      isUnclean && status === "absent" && this.#lookups.hasEveryBatch(part.slot, [first]);
+    const peers = withoutAbandoned(first, this.#peersOf(first.placement, part.offset)).filter(
+      (node) => !isGivenUp || isOnline(this.#env, node),
+    );
     this.#tryInTurn(peers, part, epoch, (outcome) => {
       if (outcome.status !== "absent") return done(outcome);
       if (status !== "absent") return done(empty(status, part));
       if (hasMoved(epochs, image.epochsOf(part.slot))) return done(empty("failed", part));
-      const isUnclean = first.abandoned !== undefined;
       if (isUnclean || !isSynced(this.#env, part.slot))
         return this.#skipLostRecords(part, isUnclean, done);
       this.#logMissing(part);

@@ -121,7 +121,7 @@ export class TimeLookups implements PartitionFeature {
       // Unless this node has every batch, the match may be on an offline replica only.
       const isAwaited = (node: NodeId): boolean =>
         isResponsive(this.#env, node) ||
-        (image.nodeOf(node) !== undefined && !this.#hasEveryBatch(slot, epochs));
+        (image.nodeOf(node) !== undefined && !this.hasEveryBatch(slot, epochs));
       const isAnyAwaited = (): boolean => pending.some(isAwaited);
       if (isAbsenceBelieved(evidenceFrom, (counts) => isCovered(epochs, counts), isAnyAwaited))
         finish(best);
@@ -164,7 +164,8 @@ export class TimeLookups implements PartitionFeature {
     request.send();
   }
 
-  #hasEveryBatch(slot: Slot, epochs: readonly EpochRange[]): boolean {
+  /** Whether this node stores every batch of these epochs that repair has not given up. */
+  hasEveryBatch(slot: Slot, epochs: readonly EpochRange[]): boolean {
     const isMember = ({ placement: { table } }: EpochRange): boolean =>
       copysetCount(table) === 1 && hasMember(table, this.#env.settings.nodeId);
     const replica = this.#replica;
