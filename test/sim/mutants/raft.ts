@@ -104,6 +104,7 @@ export const raftBugs: readonly PlantedBug[] = [
       ],
     ],
     violation: /state machine safety/,
+    overrides: { suspicions: 0 },
   },
   {
     name: "heartbeat-commits-anything",
@@ -274,6 +275,7 @@ export const raftBugs: readonly PlantedBug[] = [
       ["src/core/raft/reads.ts", "if (!isConfirmed(raft, leaderState, each.round)) break;", ""],
     ],
     violation: /stale read/,
+    overrides: { suspicions: 0 },
   },
   {
     name: "read-before-own-term-commit",

@@ -408,6 +408,36 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     violation: /error: expect\(received\)/,
   },
   {
+    name: "unfence-precedes-gaps",
+    description: "a node is unfenced before the gaps of its former partitions are recorded",
+    edits: [["src/core/metadata/image/image.ts", "this.unreportedGaps.onSeal(slot, target);", ""]],
+    test: ["src/core/metadata/plan/plan_unfence.test.ts", "has yet to report its gap"],
+    violation: /error: expect\(received\)/,
+  },
+  {
+    name: "removal-records-no-election",
+    description: "consumers stop at the records that a forced removal has given up",
+    edits: [["src/core/metadata/plan/plan_nodes.ts", "...giveUpRecords(image, node),", ""]],
+    test: ["test/sim/broker/offline_records.test.ts", "a forced removal gives them up .3"],
+    violation: /error: expect\(received\)/,
+  },
+  {
+    name: "removal-abandons-other-nodes",
+    description: "a forced removal gives up the records of every offline node",
+    edits: [["src/core/metadata/plan/plan_unclean.ts", "|| !abandoned.every(isRemoved)", ""]],
+    test: ["test/sim/broker/offline_records.test.ts", "removal of another replica"],
+    violation: /error: expect\(received\)/,
+  },
+  {
+    name: "lost-records-wait-for-follower",
+    description: "consumers stop at records that were given up while a follower is offline",
+    edits: [
+      ["src/core/partition/reads/reads.ts", "!isGivenUp || isOnline(this.#env, node)", "true"],
+    ],
+    test: ["test/sim/broker/offline_records.test.ts", "while a follower is offline"],
+    violation: /error: expect\(received\)/,
+  },
+  {
     name: "any-restart-delays-recovery",
     description:
       "a node in a crash loop keeps the recoveries of other nodes waiting for a dead replica",
