@@ -69,18 +69,21 @@ async function compareConsumers(
         const connection = await Connection.open(address);
         const [meter, dataThreads] = [startCpuMeter(system), startDataThreadMeter(system)];
         const startMs = performance.now();
-        let fetches = 0;
+        let [fetches, firstMs] = [0, 0];
         for (let read = 0; read < reads; read += 1) {
           const offsets = new Map(Array.from({ length: partitions }, (_, index) => [index, start]));
           fetches += await readAll(connection, topic, offsets, {
             bytes: batch.length,
             records: recordsPerBatch,
           });
+          if (read === 0) firstMs = performance.now() - startMs;
         }
         const [ms, gigabytes] = [performance.now() - startMs, (reads * bytes) / 1e9];
         connection.close();
         return {
           mb_per_s: (gigabytes * 1e6) / ms,
+          // With direct I/O, only the first read goes to the disk.
+          first_read_mb_per_s: bytes / 1000 / firstMs,
           cpu_s_per_gb: meter().seconds / gigabytes,
           ...(!name.startsWith("kafka") && { data_threads_s_per_gb: dataThreads() / gigabytes }),
           fetches: fetches / reads,

@@ -490,7 +490,7 @@ export const configKeys = {
     io: choice(
       "buffered",
       ["buffered", "direct"],
-      "How segments are written. `direct` bypasses the page cache with O_DIRECT, and needs Linux. It saves CPU with large batches, but consumers that lag then read from disk.",
+      "How segments are written. `direct` bypasses the page cache with O_DIRECT, and needs a file system that supports it, such as ext4 or XFS on Linux. It saves CPU, but consumers that lag then read from disk.",
     ),
     reader_threads: integer(
       2,
