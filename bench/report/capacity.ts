@@ -2,12 +2,22 @@
 
 import { format, table } from "./markdown.ts";
 import type { Measurements } from "./results.ts";
-import { ceilingOf, costOf, designTargets, large, medium, single } from "./targets.ts";
+import {
+  ceilingOf,
+  costOf,
+  designTargets,
+  large,
+  loads,
+  medium,
+  shared,
+  single,
+} from "./targets.ts";
 
 function ceilingTable(measured: Measurements): string {
   const shapes = [
     ["One record", single],
     ["16 KiB", medium],
+    ["16 KiB, eight per request", shared],
     ["1 MB", large],
   ] as const;
   return table(
@@ -17,6 +27,23 @@ function ceilingTable(measured: Measurements): string {
       const values = [ceilingOf(cost), 1000 / cost, measured.median(key, "cpu_s_per_gb") / cost];
       return [name, ...values.map((value) => format(value, 2))];
     }),
+  );
+}
+
+function ioModeTable(measured: Measurements): string {
+  const figures = [
+    ...loads.map(([load, key]) => [`Records/s with ${load}`, key, "records_per_s"] as const),
+    ["CPU seconds per GB written in 1 MB batches", large, "cpu_s_per_gb"],
+    ["Median latency of a single write, in µs", "latency/3", "p50_us"],
+    ["MB/s of a consumer that is 200 MB behind", "consume/1", "first_read_mb_per_s"],
+    ["MB/s that a throttled volume sustains, including sorting", "sustained/1", "mb_per_s"],
+  ] as const;
+  return table(
+    ["", "Buffered", "Direct"],
+    figures.map(([name, key, figure]) => [
+      name,
+      ...["pyralog", "direct"].map((side) => format(measured.median(key, figure, side))),
+    ]),
   );
 }
 
@@ -52,6 +79,22 @@ ${ceilingTable(measured)}
 Each consumer of a backlog adds ${format(costOf(measured, "consume/1") * 100, 2)} ms of the data thread per 100 MB. Consumers at the tail cost more, because their fetches are small. A node at a light load also spends more CPU per batch, because fewer batches share each wakeup and fsync: under the [steady load](performance.md) of 10 MB/s, three nodes together used ${format(measured.median("typical/1-group/3", "cores"), 2)} cores.
 
 The loads use \`acks=all\`, fsync, and uncompressed batches without idempotence or TLS. The [method](performance.md#method) names the machine and commits.
+
+These are the rates of warm nodes. A node compiles its code while it runs, so it is slower for the first several million records after a start. With one 16 KiB batch per request, three new nodes take ${format(measured.median("first-load/3", "records_per_s"))} records/s, and three warm nodes take ${format(measured.median(medium, "records_per_s"))}. Leave room for that during a rolling restart.
+
+## Buffered or direct I/O
+
+By default, a node writes through the page cache of the operating system. With \`storage.io = "direct"\`, it writes straight to the disk, which saves a copy of every byte. Both modes give the same durability and write the same files, so you can change the setting at any restart.
+
+${ioModeTable(measured)}
+
+The last two rows are for one node, and the others for three.
+
+**Choose direct I/O** if writes use most of the nodes' CPU, the disks are fast and local, and consumers keep up with the producers.
+
+**Keep the default** on a cloud volume with limited bandwidth, if consumers often lag, or for topics with \`os\` durability. With direct I/O, a write leaves its records in memory only while they are in the [staging ring](operations/memory.md), whose size is \`storage.cache.max_size\`, 64 MiB by default. The first consumer that is further behind reads from the disk, and so does [sorting](concepts/storage.md#size-its-throughput). Every write also waits for the disk, even without fsync.
+
+Direct I/O needs Linux, and a file system that supports it, such as ext4 or XFS. Otherwise the node does not start, and says why.
 
 ## Check your own cluster
 

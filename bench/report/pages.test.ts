@@ -40,6 +40,17 @@ test("pages: the README gets its figures, and each target a verdict", () => {
   ]);
 });
 
+test("pages: a target that only some loads reach names them", () => {
+  const results = readResults(join(root, resultsPath));
+  const median = (key: string, _: string, side?: string) => {
+    if (key.includes("large-batches")) return 1e6;
+    return key.includes("16k-shared") && side === "direct" ? 1e6 : 999_999;
+  };
+  expect(pagesOf({ ...measurementsOf(results), median })["docs/capacity.md"]).toContain(
+    "| **met** with eight 16 KiB batches per request under direct I/O and with 1 MB batches |",
+  );
+});
+
 test("pages: the source names each commit, and marks uncommitted changes", () => {
   const results = readResults(join(root, resultsPath)).map((result) => ({
     ...result,

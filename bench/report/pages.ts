@@ -4,12 +4,29 @@ import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { root } from "../../test/harness/tools/tools.ts";
 import { capacityPage } from "./capacity.ts";
-import { format } from "./markdown.ts";
+import { format, table } from "./markdown.ts";
 import { performanceChart, performancePage } from "./performance.ts";
 import { type Measurements, measurementsOf, readResults, resultsPath } from "./results.ts";
 import { rowOf } from "./rows.ts";
 
-/** Each figure is the text of the link that follows certain words. */
+const readmeRows = [
+  ["Time from start to the first acknowledged write", "startup/1", "startup_ms"],
+  ["Memory at full load", "saturation/large-batches/1", "rss_mb"],
+  ["CPU to write and read 10,000 records of 1 KB per second", "typical/1-group/1", "cores"],
+  ["Median time to acknowledge one write", "latency/1", "p50_us"],
+  ["100-byte records written in 1 MB batches", "saturation/large-batches/1", "records_per_s"],
+] as const;
+
+function readmeTable(measured: Measurements): string {
+  const rows = readmeRows.map(([label, key, figure]) => {
+    const { cells, isLoss } = rowOf(measured, label, key, figure);
+    const [ours = "", theirs = ""] = cells.slice(1).map((cell) => cell.replace(" †", ""));
+    return isLoss ? [label, ours, `**${theirs}**`] : [label, `**${ours}**`, theirs];
+  });
+  return table(["", "Pyralog", "Kafka"], rows);
+}
+
+/** Fills in the README's only table, and each figure that is the text of a link after certain words. */
 function readme(measured: Measurements): string {
   const milliseconds = (key: string, figure: string) =>
     `about ${format(measured.median(key, figure), 2)} ms`;
@@ -27,7 +44,7 @@ function readme(measured: Measurements): string {
       if (!link.test(text)) throw new Error(`README.md has no link after "${words}"`);
       return text.replace(link, figure);
     },
-    readFileSync(join(root, "README.md"), "utf8"),
+    readFileSync(join(root, "README.md"), "utf8").replace(/^\|.*(\n\|.*)+/m, readmeTable(measured)),
   );
 }
 

@@ -25,6 +25,11 @@ const comparisons = [
   ["1 MB batches: records", "saturation/large-batches/1", "records_per_s"],
   ["1 MB batches, three nodes: records", "saturation/large-batches/3", "records_per_s"],
   ["16 KiB batches, three nodes: records", "saturation/16k-batches/3", "records_per_s"],
+  [
+    "Eight 16 KiB batches per request, three nodes: records",
+    "saturation/16k-shared/3",
+    "records_per_s",
+  ],
   ["Produce latency: p50", "latency/1", "p50_us"],
   ["Produce latency: p99", "latency/1", "p99_us"],
   ["Backlog: CPU", "consume/1", "cpu_s_per_gb"],
@@ -67,56 +72,76 @@ export function performancePage(measured: Measurements): string {
   const losses = rows.filter(({ isLoss }) => isLoss).length;
   const of = (key: string, figure: string, side?: string) =>
     format(measured.median(key, figure, side));
-  const gap = (fault: string) =>
-    `${of(`failover/${fault}-leader/3`, "gap_ms")} ms (${of(`failover/${fault}-controller/3`, "gap_ms")})`;
+  const faults = [
+    ["The process crashes", "kill"],
+    ["The network drops the node's packets", "drop"],
+    ["The process is frozen", "freeze"],
+  ] as const;
+  const failovers = table(
+    ["Fault", "Pause", "Pause if the node was also the controller"],
+    faults.map(([name, fault]) => [
+      name,
+      ...["leader", "controller"].map(
+        (role) => `${of(`failover/${fault}-${role}/3`, "gap_ms")} ms`,
+      ),
+    ]),
+  );
   const diskMs = (figure: string) => format(measured.median("latency/1", figure, "minimal") / 1000);
   return `# Performance
 
-This page compares Pyralog ${measured.comparedVersions.join(" and ")} with Apache Kafka ${kafkaVersion}, both with default durability: Pyralog acknowledges after fsync, and Kafka does not. All nodes and clients share one small virtual machine, so the ratios say more than the rates. See also [capacity planning](capacity.md).
+This page compares Pyralog ${measured.comparedVersions.join(" and ")} with Apache Kafka ${kafkaVersion}. Both run with their default durability, so Pyralog acknowledges a write only after it is synced to disk (fsync), and Kafka does not wait for the disk. All nodes and clients share one small virtual machine. Your own rates will differ, and the ratios between the two systems say more. To estimate how many nodes you need, see [capacity planning](capacity.md).
 
-The ratio is Pyralog's figure divided by Kafka's. It is **bold** where Kafka wins: ${losses} of ${rows.length} rows. ≈ means that the two systems' rounds overlap. † marks a server that was still compiling code.
+![Throughput and CPU use of Pyralog and Apache Kafka](performance/kafka.svg)
 
 ## On a local disk
 
-One node, unless noted.
+The ratio is Pyralog's figure divided by Kafka's. It is **bold** where Kafka wins, which is in ${losses} of the ${rows.length} rows on this page. The sign ≈ means that the difference is within the variation between runs. The sign † marks a server that was still warming up. Each system has one node, unless the row says otherwise.
 
 ${tableOf(local)}
 
-- **Steady load.** Java clients with default settings produce 10,000 records of 1 KB per second to 100 partitions, and one group consumes them. The p99 is end to end. Transactions commit every 100 ms.
-- **Batches.** Four producers send prepared batches of 100-byte records at full speed, one per request.
-- **Produce latency.** Single records arrive at 500 per second.
-- **Backlog.** One consumer reads 200 MB of recent records from 50 partitions. A proxy adds the delay, and limits the rate.
+The rows use these workloads:
+
+- **Steady load** is closest to an ordinary application. Java clients with default settings write 10,000 records of 1 KB per second to 100 partitions, and one consumer group reads them. The p99 is the time within which 99% of the records get from the producer to the consumer. In the row with transactions, the producer commits every 100 ms.
+- **Batches** measure the highest write rate. Four producers send prepared batches of 100-byte records as fast as the servers accept them. A request carries one batch, unless the row says otherwise. Real producers put the batches of several partitions into one request when they are busy.
+- **Produce latency** is the time until a single record is acknowledged, at 500 writes per second. The p50 is the median.
+- **Backlog** is one consumer that reads 200 MB of recent records from 50 partitions. In the second of these rows, a proxy adds a delay of 50 ms, and the proxy also limits the rate.
 
 ## On throttled volumes
 
-A local device models a cloud volume: it is limited to ${format(cloudLimits.iops)} IOPS and ${cloudLimits.bytesPerSecond / 2 ** 20} MiB/s, with added latency. Scrubbing is off, because the systems share it.
+Cloud disks limit how much a server may read and write. For these rows, a local device imitates such a disk: it allows ${format(cloudLimits.iops)} operations and ${cloudLimits.bytesPerSecond / 2 ** 20} MiB per second, and adds latency. Pyralog's background check for corruption is off, because both systems share the device.
 
 ${tableOf(onVolumes)}
 
-- **Crash, rejoin and rebuild.** Three nodes each hold 3 GB of uncached records in 1,000 partitions. Both clusters share the cores. Rejoin and rebuild ran once, under up to 10 MB/s of writes. The failed node is not the controller. Kafka's pause includes \`broker.session.timeout.ms\`, which you can lower from 9 s.
-- **Replay and sustained writes.** One node stores 8 KB batches in 120 partitions. A replay starts uncached, after sorting. The write rate includes sorting and writeback, which we start every second for Kafka.
+- **Crash, rejoin and rebuild** use three nodes. Each node holds 3 GB of records in 1,000 partitions, and none of those records are cached in memory. The node that fails is not the controller. Kafka's pause includes \`broker.session.timeout.ms\`, which you can lower from 9 s. Rejoin and rebuild ran once, while producers wrote up to 10 MB/s.
+- **Replay and sustained writes** use one node, which stores batches of 8 KB in 120 partitions. A replay reads old records that are not cached. The write rate includes the disk writes that each system does later in the background. For Kafka, the benchmark starts those writes every second.
 
 ## Where Pyralog loses
 
-- **A write waits for the disk.** Here, a minimal server that only writes, syncs and responds has a p50 of ${diskMs("p50_us")} ms and a p99 of ${diskMs("p99_us")} ms. A topic can [skip the fsync](concepts/durability.md).
-- **Small batches are written twice.** [Sorting](concepts/storage.md#size-its-throughput) them for replays lowers the write rate that a volume sustains.
-- **One thread handles a node's requests.** A Kafka broker uses all its cores, which this machine cannot show. A large machine needs [several Pyralog nodes](operations/machines.md), and one partition cannot exceed [one thread](capacity.md#the-data-thread-ceiling).
-- **Reads are copied.** Kafka uses \`sendfile\` on plaintext connections, while Pyralog reads and verifies stored batches first.
-- **The three-node rows favor Pyralog.** Three JVMs and their clients compete for this machine's cores. Kafka also handles one request per connection at a time, so a few producers with small requests are its worst case.
+- **A write waits for the disk.** On this machine, even a minimal server that only writes, syncs and responds has a p50 of ${diskMs("p50_us")} ms and a p99 of ${diskMs("p99_us")} ms. A topic can [skip the fsync](concepts/durability.md).
+- **Small batches are written twice.** Pyralog first appends the batches of all partitions to one file, and later [sorts](concepts/storage.md#size-its-throughput) them by partition so that replays are fast. The second write lowers the rate that a throttled volume sustains.
+- **One thread handles a node's requests.** A Kafka broker uses all the cores of its machine, and this machine is too small to show that advantage. On a large machine, you run [several Pyralog nodes](operations/machines.md). A single partition cannot be faster than [one thread](capacity.md#the-data-thread-ceiling).
+- **Reads are copied.** Without TLS, Kafka lets the kernel send records straight from its files. Pyralog reads each batch and verifies its checksum first.
 
-These results do not cover separate machines, TLS, compaction or tiered storage.
+The rows with three nodes favor Pyralog, because three JVMs and their clients compete for this machine's cores. Kafka also handles one request per connection at a time, so a few producers with small requests are its worst case. No row covers separate machines, TLS, compaction or tiered storage.
 
-## Pyralog alone
+## Failover
 
-- In an empty cluster, a failover takes ${gap("kill")} after a crash, ${gap("drop")} with dropped packets, and ${gap("freeze")} for a frozen process, which gets \`raft.pause_grace_ms\`. The figures in parentheses are for the controller. Except after a crash, connected clients also await their own timeout.
-- Over ${httpConnections} HTTP connections, a node writes ${of("http/1", "single_writes_per_s")} small JSON records per second. With ${recordsPerRequest} per request, it writes ${of("http/1", "batched_writes_per_s")} and reads ${of("http/1", "reads_per_s")}.
-- An idle node uses ${of("startup/1", "rss_mb")} MB. With ${format(partitionCount)} partitions and a 4 GiB limit, it uses ${of("partitions/1", "rss_mb")} MB and restarts after \`kill -9\` in ${of("partitions/1", "restart_ms")} ms.
-- In a [test](getting_started/testing.md), a group consumes its first record ${of("test-start/1", "first_record_ms")} ms after \`start()\`.
+When a node fails, the partitions that it led cannot take writes until another node has taken them over. This table shows that pause in a nearly empty cluster of three nodes. With 1,000 partitions, the pause after a crash is ${of("crash/1000/3", "pause_ms")} ms.
+
+${failovers}
+
+A frozen process is given \`raft.pause_grace_ms\` to continue, so that a short pause does not move its partitions. After a crash, clients notice at once that their connection is closed. After the other two faults, a client that is connected to the failed node also waits for its own request timeout.
+
+## Other figures
+
+- **HTTP.** Over ${httpConnections} connections, a node takes ${of("http/1", "single_writes_per_s")} writes of one small JSON record per second. With ${recordsPerRequest} records per request, it writes ${of("http/1", "batched_writes_per_s")} records per second, and reads ${of("http/1", "reads_per_s")}.
+- **Memory.** An idle node uses ${of("startup/1", "rss_mb")} MB. With ${format(partitionCount)} partitions and a memory limit of 4 GiB, a node uses ${of("partitions/1", "rss_mb")} MB, and it restarts after \`kill -9\` in ${of("partitions/1", "restart_ms")} ms.
+- **Tests.** In a [test](getting_started/testing.md), a consumer group gets its first record ${of("test-start/1", "first_record_ms")} ms after the call to \`start()\`.
 
 ## Method
 
 ${measured.source} [The results](../${resultsPath}) have every round.
 
-The systems alternate, and figures are medians of at least three rounds unless noted. Producers use \`acks=all\`. Three nodes keep three replicas, with \`min.insync.replicas=2\`. Kafka runs in combined KRaft mode, with the JVM flags and 1 GB heap of its start script. CPU excludes JIT compilation and the kernel's writeback. The disk is virtual, and a benchmark cannot verify that it honors fsync.
+The systems take turns, and each figure is the median of at least three rounds unless noted. Before the rounds, each system runs the workload until it has compiled its code and its rate has stopped rising, or until a time limit. Producers use \`acks=all\`. Three nodes keep three replicas, with \`min.insync.replicas=2\`. Kafka runs in combined KRaft mode, with the JVM flags and the 1 GB heap of its start script. CPU time excludes JIT compilation and the kernel's writeback. The disk is virtual, and a benchmark cannot verify that it honors fsync.
 `;
 }

@@ -58,8 +58,9 @@ function commitsOf(results: readonly Result[]): string {
   const byCommit = Map.groupBy(results, ({ commit }) => commit.replace(/(?<=^\w{8})\w+/, ""));
   const [first, ...others] = Array.from(byCommit, ([commit, own], index) => {
     const names = own.map((result) => {
-      const isWhole = results.every((each) => each.case !== result.case || own.includes(each));
-      return `\`${isWhole ? result.case : `${result.case}/${result.workload}`}\``;
+      const rest = results.filter((each) => each.case === result.case && !own.includes(each));
+      if (rest.some(({ workload }) => workload === result.workload)) return `\`${keyOf(result)}\``;
+      return `\`${rest.length === 0 ? result.case : `${result.case}/${result.workload}`}\``;
     });
     const source = `${commit} of ${elementAt(own, 0).version}`;
     return index === 0 ? source : `${[...new Set(names)].join(", ")} at ${source}`;

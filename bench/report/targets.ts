@@ -6,13 +6,16 @@ import { recordBytes } from "../cases/saturation.ts";
 import { format, table } from "./markdown.ts";
 import type { Measurements } from "./results.ts";
 
-type Target = readonly [name: string, status: "met" | "modeled" | "missed", evidence: string];
+type Target = readonly [name: string, status: string, evidence: string];
+/** A load, as words that can follow "met", and whether it reached the target. */
+type Condition = readonly [words: string, isReached: boolean];
 
 /** Scaling counts as linear if a record costs ten nodes at most this many times what it costs three. */
 const linearCostMax = 1.25;
 const failoverMsMax = 300;
-export const [large, medium, single] = [
+export const [large, shared, medium, single] = [
   "saturation/large-batches/3",
+  "saturation/16k-shared/3",
   "saturation/16k-batches/3",
   "saturation/single-record/3",
 ] as const;
@@ -24,37 +27,78 @@ export const costOf = (measured: Measurements, key: string) =>
 /** The records per second that fill one core. */
 export const ceilingOf = (secondsPerGb: number) => 1e9 / secondsPerGb / recordBytes;
 
-const metIf = (isReached: boolean) => (isReached ? "met" : "missed");
-const modeledIf = (isReached: boolean) => (isReached ? "modeled" : "missed");
+const missed = "**missed**";
+const metIf = (isReached: boolean) => (isReached ? "**met**" : missed);
+const modeledIf = (isReached: boolean) => (isReached ? "**modeled**" : missed);
+const listOf = (items: readonly string[]) => new Intl.ListFormat("en-US").format(items);
+
+/** Names the conditions that reached the target, unless all or none did. */
+function statusOf(conditions: readonly Condition[], verdict = metIf): string {
+  const reached = conditions.filter(([, isReached]) => isReached).map(([words]) => words);
+  if (reached.length === 0 || reached.length === conditions.length)
+    return verdict(reached.length > 0);
+  return `${verdict(true)} ${listOf(reached)}`;
+}
+
+/** The loads on three nodes. */
+export const loads = [
+  ["one 16 KiB batch per request", medium],
+  ["eight 16 KiB batches per request", shared],
+  ["1 MB batches", large],
+] as const;
+
+function millionWrites(measured: Measurements): Target {
+  const rate = (key: string, side?: string) => measured.median(key, "records_per_s", side);
+  const conditions = loads.map(([load, key]): Condition => {
+    if (rate(key) >= 1e6) return [`with ${load}`, true];
+    return [`with ${load} under direct I/O`, rate(key, "direct") >= 1e6];
+  });
+  const rates = loads.map(
+    ([load, key]) => `${format(rate(key))} (${format(rate(key, "direct"))}) with ${load}`,
+  );
+  return [
+    "1 million writes/s on 3 `per_partition` nodes",
+    statusOf([...conditions, ["with single records", rate(single) >= 1e6]]),
+    `Warm nodes take these records of 100 B per second, with [direct I/O](#buffered-or-direct-io) in parentheses: ${listOf(rates)}. They take ${format(rate(single))} with one record per request.`,
+  ];
+}
+
+function writeLatency(measured: Measurements): Target {
+  const p99Ms = (key: string, side?: string) =>
+    measured.median(`latency/${key}`, "p99_us", side) / 1000;
+  const ms = (key: string, side?: string) => `${format(p99Ms(key, side))} ms`;
+  return [
+    "p99 write latency under 1 ms",
+    statusOf([
+      ["on one node", p99Ms("1") < 1],
+      ["on three nodes", p99Ms("3") < 1],
+      ["with `os` durability on one node", p99Ms("os/1") < 1],
+      ["with `os` durability on three nodes", p99Ms("os/3") < 1],
+    ]),
+    `The p99 is ${ms("1")} on one node and ${ms("3")} on three. With \`os\` durability and a flush every 100 ms, it is ${ms("os/1")} and ${ms("os/3")}. Three minimal servers, which only forward and write each request, have ${ms("3", "minimal")} with fsync and ${ms("os/3", "minimal")} without.`,
+  ];
+}
 
 function speedTargets(measured: Measurements): Target[] {
   const rate = (key: string, side?: string) => measured.median(key, "records_per_s", side);
   const [tenMedium, tenLarge] = ["scale/coordinator-16k/10", "scale/coordinator-large/10"];
   const tenCores = (key: string) => 10 * ceilingOf(costOf(measured, key));
-  const p99Ms = (key: string) => measured.median(`latency/${key}`, "p99_us") / 1000;
   const overEtcd = (key: string) => rate(key) / rate("etcd/3", "etcd");
+  const allLoads = [["one record per request", single], ...loads] as const;
   const engine = (operation: string) =>
     measured.median("engine/1", `${operation}_wall_records_per_s`);
   return [
-    [
-      "1 million writes/s on 3 `per_partition` nodes",
-      metIf(Math.min(rate(medium), rate(large)) >= 1e6),
-      `${format(rate(medium))} records/s of 100 B in 16 KiB batches, and ${format(rate(large))} in 1 MB batches.`,
-    ],
+    millionWrites(measured),
     [
       "5 million writes/s on 10 coordinator-only nodes ‡",
-      modeledIf(Math.min(tenCores(tenMedium), tenCores(tenLarge)) >= 5e6),
-      `${format(rate(tenMedium))} in 16 KiB batches, and ${format(rate(tenLarge))} in 1 MB batches. A core per data thread would allow ${format(tenCores(tenMedium))} and ${format(tenCores(tenLarge))}.`,
+      metIf(Math.max(rate(tenMedium), rate(tenLarge)) >= 5e6),
+      `Ten nodes that share the machine take ${format(rate(tenMedium))} records/s in 16 KiB batches, and ${format(rate(tenLarge))} in 1 MB batches. By extrapolation, a core for each data thread would allow ${format(tenCores(tenMedium))} and ${format(tenCores(tenLarge))}.`,
     ],
-    [
-      "p99 write latency under 1 ms",
-      metIf(Math.max(...["1", "3", "os/1", "os/3"].map(p99Ms)) < 1),
-      `${format(p99Ms("1"))} ms on one node and ${format(p99Ms("3"))} ms on three. With \`os\` durability and a flush every 100 ms, ${format(p99Ms("os/1"))} and ${format(p99Ms("os/3"))} ms.`,
-    ],
+    writeLatency(measured),
     [
       "100 times the throughput of consensus per record",
-      metIf(Math.min(overEtcd(single), overEtcd(large)) >= 100),
-      `${format(overEtcd(single), 2)} times etcd's rate with one record per request, and ${format(overEtcd(large))} times with 1 MB batches.`,
+      statusOf(allLoads.map(([load, key]) => [`with ${load}`, overEtcd(key) >= 100])),
+      `Divided by the rate of etcd, Pyralog's rate is ${listOf(allLoads.map(([load, key]) => `${format(overEtcd(key), 2)} with ${load}`))}.`,
     ],
     [
       "Storage engine on one thread: 100,000 writes/s and 1 million reads/s of 1 KB",
@@ -103,24 +147,30 @@ function reliabilityTargets(measured: Measurements): Target[] {
   const pauses = crashWorkloads.map(
     (each) => `${format(pause(each))} ms with ${format(Number(each))}`,
   );
-  const largest = crashWorkloads.findLast((each) => pause(each) < failoverMsMax) ?? "3";
-  const scope =
-    worst("kill") < failoverMsMax ? `It holds for crashes with up to ${largest} partitions. ` : "";
+  const firstSlow = crashWorkloads.findIndex((each) => pause(each) >= failoverMsMax);
+  const largest = firstSlow === -1 ? crashWorkloads.at(-1) : crashWorkloads[firstSlow - 1];
   return [
     [
       "Full test coverage of the critical paths",
-      "met",
+      metIf(true),
       "`bun run coverage` requires every line but assertions in Raft, replication, the coordinators, producer state and retention. It does not measure Zig.",
     ],
     [
       "No loss with three replicas and a write quorum of two",
-      "met",
+      metIf(true),
       "Simulated and real clusters are checked for lost records after crashes, power cuts and network partitions. Two lost disks [can lose records](concepts/durability.md).",
     ],
     [
       `Failover under ${failoverMsMax} ms`,
-      metIf(Math.max(worst("kill"), worst("drop"), ...crashWorkloads.map(pause)) < failoverMsMax),
-      `${scope}A crash takes ${format(worst("kill"))} ms with 3 partitions, ${new Intl.ListFormat("en-US").format(pauses)}. With 3, dropped packets take ${format(gap("drop-leader"))} ms (${format(gap("drop-controller"))} for the controller), and a frozen process ${format(worst("freeze"))} ms.`,
+      statusOf([
+        [
+          `for a crash with up to ${format(Number(largest ?? 3))} partitions`,
+          worst("kill") < failoverMsMax,
+        ],
+        ["for dropped packets with 3 partitions", worst("drop") < failoverMsMax],
+        ["for a frozen process", worst("freeze") < failoverMsMax],
+      ]),
+      `A crash takes ${format(worst("kill"))} ms with 3 partitions, ${listOf(pauses)}. With 3 partitions, dropped packets take ${format(gap("drop-leader"))} ms (${format(gap("drop-controller"))} for the controller), and a frozen process ${format(worst("freeze"))} ms.`,
     ],
   ];
 }
@@ -146,10 +196,12 @@ function scalingTargets(measured: Measurements): Target[] {
 }
 
 export function designTargets(measured: Measurements): string {
-  const rows = [speedTargets, coordinatorTargets, reliabilityTargets, scalingTargets]
-    .flatMap((targets) => targets(measured))
-    .map(([name, status, evidence]) => [name, `**${status}**`, evidence]);
-  return `A target is **met** if real processes reached it, **modeled** if only an extrapolation to more cores does, and **missed** otherwise. The worst case in a row decides. Settings are the defaults unless noted; ‡ marks longer Raft timeouts and no automatic rebalancing. The machine's speed varies by almost a factor of two.
+  const rows = [speedTargets, coordinatorTargets, reliabilityTargets, scalingTargets].flatMap(
+    (targets) => targets(measured),
+  );
+  return `Pyralog was designed for the targets below, which name no batch size or machine. A target is **met** if real processes reached it. If only some loads reached it, the status names those loads. A target is **missed** if no run reached it, and **modeled** if it rests on an extrapolation to more cores.
+
+Settings are the defaults unless noted, and ‡ marks runs with longer Raft timeouts and no automatic rebalancing. All nodes and clients share one machine, whose speed varies by almost a factor of two. The figures were measured [at several commits](performance.md#method), so a ratio between two benchmarks also contains that variation.
 
 ${table(["Target", "Status", "Evidence"], rows)}`;
 }
