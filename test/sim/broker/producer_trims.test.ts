@@ -2,7 +2,7 @@
 
 import { describe, expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../../src/base/error_code.ts";
-import { offset as offsetOf, slot } from "../../../src/base/ids.ts";
+import { nodeId, offset as offsetOf, slot } from "../../../src/base/ids.ts";
 import { copysetStrategies } from "../../../src/contracts/log/copyset.ts";
 import { HeaderReplay } from "../../../src/core/partition/producers/header_replay.ts";
 import { ProducerTable } from "../../../src/core/partition/producers/producers.ts";
@@ -12,6 +12,7 @@ import {
   trimSnapshotWaitMsMax,
 } from "../../../src/limits/limits.ts";
 import type { ScriptedNode, ScriptedOptions } from "../scripted.ts";
+import { settle, Table } from "./compaction_fixture.ts";
 import { batchOf, expire, produceBatch, withTopic } from "./data_requests.ts";
 import { OperatedCluster } from "./operations_fixture.ts";
 
@@ -190,6 +191,31 @@ test("producer state: a replaced disk gets the snapshots of more partitions than
   );
   // After that time, a leader could have sent them.
   expect(waitedMs).toBeLessThan(producerSnapshotDelayMs);
+});
+
+test("producer state: a partition with an empty tail keeps its deleted batches when it moves", () => {
+  const table = new Table({ "cleanup.policy": "compact,delete" }, 2);
+  const { cluster, leader } = table;
+  const write = (baseSequence: number): number =>
+    table.write("a=1", cluster.wall, { producerId: 7, producerEpoch: 0, baseSequence });
+  const move = (to: number): void => {
+    const topics = [{ name: "t", partitions: [{ partitionIndex: 0, replicas: [to] }] }];
+    leader.request("AlterPartitionReassignments", 1, {
+      topics,
+      allowReplicationFactorChange: true,
+    });
+    table.wait(3000);
+    expect(cluster.image.isOnlyOn(slot(0), nodeId(to))).toBe(true);
+  };
+  const from = leader.machine.id;
+  move(from);
+  write(0);
+  trims.DeleteRecords(leader, 1);
+  write(1);
+  settle(table);
+  expect([table.logStart, table.prefix.end]).toEqual([1, 2]);
+  move(3 - from);
+  expect(write(0)).toBe(0);
 });
 
 test("producer state: a chunk's state gets the deleted batches from the snapshot", () => {

@@ -57,9 +57,12 @@ export function searchSnapshot(env: Environment, peers: PeerChannel, search: Sea
   const advance = (): readonly NodeId[] => {
     if (newest > 0 && newest === limit) return end();
     const all = env.image.epochsOf(slot);
-    // No header can replace the snapshot that a trim has waited for, so every replica counts.
+    // No header can replace the snapshot that a trim has waited for, so every replica counts. That
+    // includes the replicas of the prefix: if the tail is empty after a move, only they have it.
     const isBelowStart = newest < Math.min(all.logStart, limit);
-    const epochs = epochsBetween(all, newest, isBelowStart ? Infinity : limit);
+    const epochs = isBelowStart
+      ? epochsBetween({ ...all, logStart: env.image.logStartOf(slot) }, 0, Infinity)
+      : epochsBetween(all, newest, limit);
     const members = membersOf(epochs);
     const hasEnough =
       (!isBelowStart &&
