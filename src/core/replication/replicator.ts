@@ -472,7 +472,9 @@ export class Replicator {
     intervalMs = Infinity,
     heldBytesMax = Infinity,
   ): void {
-    const elapsedMs = Math.min(time - this.tickedAt, intervalMs + tickLateMsMax);
+    const totalMs = time - this.tickedAt;
+    const elapsedMs = Math.min(totalMs, intervalMs + tickLateMsMax);
+    this.repair.throttle.recordLateness(totalMs - elapsedMs, totalMs);
     const lastTick = this.now;
     this.now += elapsedMs;
     this.restarts.tick(this.now);

@@ -7,6 +7,8 @@ export class Throttle {
   bytesPerMs: number;
   /** Bytes transferred since this process started. */
   totalBytes = 0;
+  /** A second limit, which this throttle's transfers share with others. */
+  parent: Throttle | null = null;
   private credit = 0;
 
   constructor(bytesPerMs: number) {
@@ -14,7 +16,7 @@ export class Throttle {
   }
 
   get hasCredit(): boolean {
-    return this.credit >= 0;
+    return this.credit >= 0 && this.parent?.hasCredit !== false;
   }
 
   /** The largest transfer that causes no noticeable pause. */
@@ -30,5 +32,6 @@ export class Throttle {
   take(bytes: number, costMin = 0): void {
     this.totalBytes += bytes;
     this.credit -= Math.max(bytes, costMin);
+    this.parent?.take(0, Math.max(bytes, costMin));
   }
 }
