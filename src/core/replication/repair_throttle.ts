@@ -48,10 +48,14 @@ export class RepairThrottle {
     const weight = Math.min(1, totalMs / punctualityWindowMs);
     this.punctuality += weight * (1 - lateMs / totalMs - this.punctuality);
     this.updateMoveRate();
+    // `tick` omits late time, which would leave an overloaded node only a fraction of the minimum.
+    if (this.moveRate === null) this.moves.tick(lateMs);
   }
 
+  /** Repairs get `punctuality` times their rate, so moves must slow down faster than that. */
   private updateMoveRate(): void {
-    const share = Math.max(moveShareMin, this.punctuality * this.punctuality);
+    const { punctuality } = this;
+    const share = Math.max(moveShareMin, punctuality * punctuality * punctuality);
     this.moves.bytesPerMs = this.moveRate ?? share * this.repairs.bytesPerMs;
   }
 

@@ -474,7 +474,7 @@ export class Replicator {
   ): void {
     const totalMs = time - this.tickedAt;
     const elapsedMs = Math.min(totalMs, intervalMs + tickLateMsMax);
-    this.repair.throttle.recordLateness(totalMs - elapsedMs, totalMs);
+    if (this.tickedAt > 0) this.repair.throttle.recordLateness(totalMs - elapsedMs, totalMs);
     const lastTick = this.now;
     this.now += elapsedMs;
     this.restarts.tick(this.now);
