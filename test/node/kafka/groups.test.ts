@@ -172,8 +172,8 @@ test("groups: a commit with oversized metadata is rejected and changes nothing",
   const group = await waitForCoordinator("long-metadata");
   const good = { partition: 0, offset: 5, metadata: "good" };
   await offsetCommit(connection, standaloneCommitter(group), name, [good]);
-  const long = { partition: 0, offset: 6, metadata: "x".repeat(4097) };
-  const codes = await offsetCommit(connection, standaloneCommitter(group), name, [long]);
+  const oversized = { partition: 0, offset: 6, metadata: "x".repeat(4097) };
+  const codes = await offsetCommit(connection, standaloneCommitter(group), name, [oversized]);
   expect(codes.get(0)).toBe(code.offsetMetadataTooLarge);
   expect((await offsetFetch(connection, group, name, [0])).commits).toEqual([good]);
 });
