@@ -501,7 +501,10 @@ class Node {
     this.#stop(ExitCode.ok);
   }
 
-  /** Returns whether this node has offered any partition to another. */
+  /**
+   * Returns whether this node has offered partitions to others, and leads none of those anymore. If it
+   * does, its peers are probably stopping too, and a batch that it appended now could not commit.
+   */
   async #handOver(stallMs: number): Promise<boolean> {
     const { broker } = this.#host.node;
     if (this.#dispatcher === null || !broker.hasController) return false;
@@ -517,7 +520,7 @@ class Node {
     }
     if (total > 0)
       this.#log.info("leadership-transferred", { partitions: total - remaining, remaining });
-    return total > 0;
+    return total > 0 && !broker.handover.isLeading;
   }
 
   /**

@@ -5,7 +5,7 @@ import { ErrorCode } from "../../src/base/error_code.ts";
 import { ExitCode } from "../../src/server/process/exit.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { buildBatch } from "../../src/wire/records.ts";
-import { createTopic, produce } from "../harness/kafka/apis.ts";
+import { createTopic, latest, listOffset, produce } from "../harness/kafka/apis.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
 import { BodyWriter, Connection } from "../harness/kafka/connection.ts";
 import { until } from "../harness/until.ts";
@@ -72,6 +72,33 @@ test("cluster: a stopping node redirects a producer that sends after the handove
   while (error === 0) ({ error } = await produce(connection, "t", 0, batch));
   expect(error).toBe(ErrorCode.NOT_LEADER_OR_FOLLOWER);
   expect(await server.exited).toBe(ExitCode.ok);
+}, 60_000);
+
+test("cluster: a stopping node appends nothing after a handover that failed", async () => {
+  const server = cluster.server(1);
+  const connection = await Connection.open(server.address);
+  await createTopic(connection, "t", { assignment: [[1, 2, 3]] });
+  const batch = buildBatch([{ key: null, value: null, timestamp: Date.now() }]);
+  expect(await produce(connection, "t", 0, batch)).toMatchObject({ error: 0 });
+  const peers = [cluster.server(2), cluster.server(3)];
+  for (const { pid } of peers) process.kill(pid, "SIGSTOP");
+  const stopped = server.stop();
+  await until("the node stops accepting", () =>
+    Connection.open(server.address).then(
+      (other) => void other.close(),
+      () => true,
+    ),
+  );
+  await Promise.allSettled([produce(connection, "t", 0, batch), stopped]);
+  for (const { pid } of peers) process.kill(pid, "SIGCONT");
+  const connections = await Promise.all(peers.map(({ address }) => Connection.open(address)));
+  let end = -1;
+  await until("a peer leads", async () => {
+    const results = await Promise.all(connections.map((to) => listOffset(to, "t", 0, latest)));
+    end = results.find(({ error }) => error === 0)?.offset ?? -1;
+    return end >= 0;
+  });
+  expect(end).toBe(1);
 }, 60_000);
 
 test("cluster: a node with a duplicate ID is rejected and the original stays", async () => {

@@ -26,6 +26,14 @@ export class Handover {
     return this.#queued.length + this.#inFlight.length;
   }
 
+  /** Whether this node still leads a partition that it tries to hand over. */
+  get isLeading(): boolean {
+    const { image, settings } = this.#env;
+    return [...this.#queued, ...this.#inFlight].some(
+      (slot) => image.slotTopic(slot) !== undefined && image.isLedBy(slot, settings.nodeId),
+    );
+  }
+
   start(): void {
     const { image, settings } = this.#env;
     this.#successors = [...image.nodes()].filter(
