@@ -151,7 +151,9 @@ function validateKafkaList(
     reject(`cluster.bootstrap_servers lists this node as ${other}, at another port. ${rule}`);
   // A node that joins later need not list itself.
   else if (!entries.map(portOf).includes(port))
-    warn(`cluster.bootstrap_servers has no entry with this node's Kafka port. ${rule}`);
+    warn(
+      `cluster.bootstrap_servers has no entry with this node's Kafka port, which is fine only if it joins a running cluster. ${rule}`,
+    );
   // Only a warning, because a name may resolve to loopback, or a proxy may forward to it.
   else if (isOnLoopback(bindAddress) && !entries.some(isOnLoopback))
     warn(
