@@ -83,12 +83,11 @@ test("cluster: a stopping node appends nothing after a handover that failed", as
   const peers = [cluster.server(2), cluster.server(3)];
   for (const { pid } of peers) process.kill(pid, "SIGSTOP");
   const stopped = server.stop();
-  await until("the node stops accepting", () =>
-    Connection.open(server.address).then(
-      (other) => void other.close(),
-      () => true,
-    ),
-  );
+  await until("the node stops accepting", async () => {
+    const other = await Connection.open(server.address).catch(() => null);
+    other?.close();
+    return other === null;
+  });
   await Promise.allSettled([produce(connection, "t", 0, batch), stopped]);
   for (const { pid } of peers) process.kill(pid, "SIGCONT");
   const connections = await Promise.all(peers.map(({ address }) => Connection.open(address)));
