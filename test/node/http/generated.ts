@@ -57,6 +57,7 @@ export async function checkDocument(
     const url = base();
     const folder = server.dataDir;
     await send(`${url}/v1/topics`, "POST", { name: "orders", partitions: 3 });
+    await send(`${url}/v1/topics`, "POST", { name: "growing" });
     await send(`${url}/v1/topics/orders/records`, "POST", {
       records: [0, 1, 2].map((partition) => ({ partition, value: 1 })),
     });
