@@ -75,6 +75,10 @@ test("share groups: Kafka's tools consume, reject, describe, reset and delete", 
   await until("the other jobs", () => jobsIn(consumer.log()).length === sent.length, waitMs);
   await cluster.server(coordinator).start();
   await consumer.stop(waitMs);
+  // The consumer learns of the new coordinator only from its next heartbeat. If it stops before that,
+  // it sends its leave request to the restarted node, and stays a member until its session expires.
+  const members = () => groups(`--describe --members --group ${group}`);
+  await until("the group is empty", async () => /no active members/.test(await members()), waitMs);
   const offsets = await groups(`--describe --group ${group}`);
   expect(offsets.match(/workers\s+jobs\s+\d\s+200\s+0/g)).toHaveLength(partitions);
 
