@@ -351,7 +351,7 @@ export class FakeCluster {
   }
 
   #inject(fault: keyof Faults): boolean {
-    if (this.#random() >= this.faults[fault]) return false;
+    if (this.faults[fault] === 0 || this.#random() >= this.faults[fault]) return false;
     this.counts[fault] += 1;
     return true;
   }

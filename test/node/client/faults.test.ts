@@ -23,8 +23,10 @@ interface Run {
 }
 
 async function runProducer(seed: number, faults: FakeCluster["faults"]): Promise<Run> {
+  // The cluster has its own stream, so the seed alone decides which batch meets the first fault.
   const random = new Random([seed, 2, 3, 4], 0);
-  const chance = (): number => random.uint32() / 2 ** 32;
+  const faultRandom = new Random([seed, 2, 3, 4], 1);
+  const chance = (): number => faultRandom.uint32() / 2 ** 32;
   const cluster = new FakeCluster(3, partitions, chance);
   cluster.faults = faults;
   const client = new Client({ bootstrap: cluster.addresses, retryMs: 30_000 });
