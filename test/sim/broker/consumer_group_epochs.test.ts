@@ -5,7 +5,7 @@ import { ErrorCode } from "../../../src/base/error_code.ts";
 import { groupEpochMax, groupJoinEpochMax } from "../../../src/limits/limits.ts";
 import { GroupWriter } from "../../../src/core/coordinator/consumer/group_writer.ts";
 import type { ScriptedNode } from "../scripted.ts";
-import { describe, heartbeat, start } from "./consumer_group_requests.ts";
+import { describe, heartbeat, heartbeatRequest, start } from "./consumer_group_requests.ts";
 import { commit, idOf } from "./group_requests.ts";
 import { begin } from "./transaction_requests.ts";
 
@@ -102,4 +102,16 @@ test("consumer epochs: offset requests of a member need its epoch, and a version
     })();
     expect(groups[0]?.errorCode).toBe(code);
   }
+});
+
+test.each([
+  ["after a static leave accepts", true, ErrorCode.NONE],
+  ["without a leave rejects", false, ErrorCode.STALE_MEMBER_EPOCH],
+])("consumer epochs: a rejoin %s a commit from before the assignment", (_, leaves, code) => {
+  const node = start();
+  const instanceId = "static";
+  const epoch = heartbeat(node, "a", { instanceId }).memberEpoch;
+  if (leaves) heartbeat(node, "a", { instanceId, memberEpoch: -2 });
+  expect(heartbeat(node, "a", { ...heartbeatRequest("a", 0), instanceId }).memberEpoch).toBe(epoch);
+  expect(commit(node, 9, 1, { memberId: "a", generationIdOrMemberEpoch: epoch - 1 })).toBe(code);
 });

@@ -37,7 +37,9 @@ export function replaceStaticMember(writer: GroupWriter, old: ConsumerMember, id
   writer.deleteMember(old);
   const member = writer.setMetadata(id, metadata);
   writer.setTarget(member, target);
-  const assigned = new Assignment(current.assigned.list(), Epoch.join);
+  // As in Kafka, only a static leave resets the epochs since which the partitions are owned (KIP-1251).
+  const hasLeft = current.epoch === Epoch.staticLeave;
+  const assigned = hasLeft ? new Assignment(current.assigned.list(), Epoch.join) : current.assigned;
   writer.setCurrent(member, { ...current, assigned, epoch: Epoch.join, previousEpoch: Epoch.join });
 }
 
