@@ -81,6 +81,7 @@ export const intendedDifferences: readonly IntendedDifference[] = [
     matches: (d) =>
       /^Join .*^CreatePartitions.*^Heartbeat \{"name":"classic"/ms.test(d.history) &&
       ((d.api === "Heartbeat" && hasErrors(d, "NONE", "REBALANCE_IN_PROGRESS")) ||
+        (d.path.endsWith("/groupState") && d.pyralog === "Assigning") ||
         (/\/(member|group)Epoch$/.test(d.path) && d.pyralog === Number(d.kafka) + 1)),
   },
   {
@@ -93,6 +94,10 @@ export const intendedDifferences: readonly IntendedDifference[] = [
     matches: (d) =>
       /^JoinGroup.*^Leave(Group)? \{"name":"[abc]"(?!.*^JoinGroup)/ms.test(d.history) &&
       ((d.api === "Heartbeat" && hasErrors(d, "NONE", "REBALANCE_IN_PROGRESS")) ||
+        // A new member gets a partition at once, for which it waits in Kafka.
+        (d.command.startsWith("Join ") &&
+          d.path.startsWith("/assignment/topicPartitions/") &&
+          d.kafka === undefined) ||
         // A partition that only Kafka lists shifts the rest of the sorted list.
         (/\/members\/\w+\/assignment\/topicPartitions\//.test(d.path) &&
           (d.pyralog === undefined || Number(d.kafka) < Number(d.pyralog)))),
@@ -223,10 +228,13 @@ export const intendedDifferences: readonly IntendedDifference[] = [
     endsSequence: true,
     example: { family: "transactions", seed: 355 },
     matches: (d) =>
-      hasErrors(d, "OUT_OF_ORDER_SEQUENCE_NUMBER", "NONE") &&
-      /("isTransactional":true.*"isTransactional":false|Produce [^\n]*"next-epoch").*"isTransactional":true\}$/s.test(
-        d.history,
-      ),
+      (hasErrors(d, "OUT_OF_ORDER_SEQUENCE_NUMBER", "NONE") &&
+        /("isTransactional":true.*"isTransactional":false|Produce [^\n]*"next-epoch").*"isTransactional":true\}$/s.test(
+          d.history,
+        )) ||
+      // Both servers reject a plain batch in an open transaction, but Kafka first checks that state.
+      (hasErrors(d, "OUT_OF_ORDER_SEQUENCE_NUMBER", "INVALID_TXN_STATE") &&
+        /Produce [^\n]*"next-epoch".*"isTransactional":false\}$/s.test(d.history)),
   },
   {
     title: "Offsets under another transactional ID",
