@@ -81,7 +81,10 @@ export const intendedDifferences: readonly IntendedDifference[] = [
     matches: (d) =>
       /^Join .*^CreatePartitions.*^Heartbeat \{"name":"classic"/ms.test(d.history) &&
       ((d.api === "Heartbeat" && hasErrors(d, "NONE", "REBALANCE_IN_PROGRESS")) ||
-        (d.path.endsWith("/groupState") && d.pyralog === "Assigning") ||
+        (d.path.endsWith("/groupState") &&
+          d.history.includes("JoinGroup") &&
+          (d.kafka === "Stable" || d.kafka === "Reconciling") &&
+          d.pyralog === "Assigning") ||
         (/\/(member|group)Epoch$/.test(d.path) && d.pyralog === Number(d.kafka) + 1)),
   },
   {
@@ -95,7 +98,8 @@ export const intendedDifferences: readonly IntendedDifference[] = [
       /^JoinGroup.*^Leave(Group)? \{"name":"[abc]"(?!.*^JoinGroup)/ms.test(d.history) &&
       ((d.api === "Heartbeat" && hasErrors(d, "NONE", "REBALANCE_IN_PROGRESS")) ||
         // A new member gets a partition at once, for which it waits in Kafka.
-        (d.command.startsWith("Join ") &&
+        (/\nLeave(Group)? (?!.*(classic|-2)).*\n((?!Join).*\n)*Join .*$/.test(d.history) &&
+          !d.history.includes('LeaveGroup {"name":"classic"') &&
           d.path.startsWith("/assignment/topicPartitions/") &&
           d.kafka === undefined) ||
         // A partition that only Kafka lists shifts the rest of the sorted list.
@@ -223,7 +227,7 @@ export const intendedDifferences: readonly IntendedDifference[] = [
   {
     title: "A rejected transactional write leaves no state",
     behavior:
-      "If a transactional batch is rejected for its epoch, or its sequence number is then used outside a transaction, the next transactional batch is accepted. Kafka returns OUT_OF_ORDER_SEQUENCE_NUMBER.",
+      "If a transactional batch is rejected for its epoch, or its sequence number is then used outside a transaction, the next transactional batch is accepted. Kafka returns OUT_OF_ORDER_SEQUENCE_NUMBER, which can also replace INVALID_TXN_STATE for a batch outside the transaction.",
     reason: "The sequence numbers in the log are consecutive.",
     endsSequence: true,
     example: { family: "transactions", seed: 355 },
@@ -234,7 +238,7 @@ export const intendedDifferences: readonly IntendedDifference[] = [
         )) ||
       // Both servers reject a plain batch in an open transaction, but Kafka first checks that state.
       (hasErrors(d, "OUT_OF_ORDER_SEQUENCE_NUMBER", "INVALID_TXN_STATE") &&
-        /Produce [^\n]*"next-epoch".*"isTransactional":false\}$/s.test(d.history)),
+        /"next-epoch"[^\n]*"isTransactional":true.*"isTransactional":false\}$/s.test(d.history)),
   },
   {
     title: "Offsets under another transactional ID",

@@ -6,7 +6,7 @@ import { ErrorCode } from "../../../src/base/error_code.ts";
 import { decodeVersioned, encodeVersioned } from "../../../src/wire/codec.ts";
 import type { ScriptedNode } from "../scripted.ts";
 import { describe, heartbeat, joinClassic, memberIds, start } from "./consumer_group_requests.ts";
-import { joinRequest, subscription } from "./group_requests.ts";
+import { commit, joinRequest, subscription } from "./group_requests.ts";
 import { begin } from "./transaction_requests.ts";
 
 type Classic = ReturnType<typeof joinClassic>;
@@ -33,6 +33,19 @@ test("migration: a classic member is asked to rejoin only once its partitions ar
   expect(begin(node, "ListGroups", 5, {})().groups).toEqual([
     { groupId: "g", groupType: "consumer", protocolType: "consumer", groupState: "Stable" },
   ]);
+});
+
+test("migration: a restarted static member cannot commit with a generation before its assignment", () => {
+  const node = start();
+  heartbeat(node, "a", { subscribedTopicNames: ["other"] });
+  const join = () => begin(node, "JoinGroup", 5, joinRequest({ groupInstanceId: "static" }))();
+  join();
+  const { memberId, generationId } = join();
+  expect(
+    [generationId, generationId - 1].map((generationIdOrMemberEpoch) =>
+      commit(node, 9, 1, { memberId, generationIdOrMemberEpoch }),
+    ),
+  ).toEqual([ErrorCode.NONE, ErrorCode.ILLEGAL_GENERATION]);
 });
 
 test("migration: heartbeats extend a classic member's session, but not its rebalance timeout", () => {
