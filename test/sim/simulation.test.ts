@@ -127,12 +127,12 @@ test("[long] cluster: 100 seeds pass with nodes that share machines", () => {
     simulateOrExplain(seed, { machines: 3 + (seed % 2) });
 });
 
-for (const [tag, seeds] of [
-  ["[system]", 5],
-  ["[long]", 2000],
-] as const)
-  test(`${tag} cluster: share groups keep their invariants in ${seeds} seeds`, () => {
-    for (let seed = firstSeed; seed < firstSeed + seeds; seed += 1)
+for (const [tag, skipped, seeds] of [
+  ["[system]", 0, 5] as const,
+  ...Array.from({ length: 8 }, (_, part) => ["[long]", part * 250, 250] as const),
+])
+  test(`${tag} cluster: share groups keep their invariants in ${seeds} seeds after ${skipped}`, () => {
+    for (let seed = firstSeed + skipped; seed < firstSeed + skipped + seeds; seed += 1)
       simulateOrExplain(seed, {
         workloads: seed % 2 === 0 ? "share" : "share,deleteRecords,admin",
       });
