@@ -30,7 +30,12 @@ function pythonPath(): string {
 async function python(folder: string, args: readonly string[]): Promise<string> {
   const child = Bun.spawn(["python3", "-m", ...args], {
     cwd: folder,
-    env: { ...process.env, PYTHONPATH: pythonPath() },
+    env: {
+      ...process.env,
+      PYTHONPATH: pythonPath(),
+      PYTHONDONTWRITEBYTECODE: "1",
+      SCHEMATHESIS_HOOKS: join(root, "test/node/http/schemathesis_hooks.py"),
+    },
     stdout: "pipe",
     stderr: "pipe",
   });
