@@ -8,6 +8,7 @@ import {
   c,
   command,
   d,
+  e,
   bootstrapped,
   heartbeatMs,
   OneMember,
@@ -126,6 +127,19 @@ describe("raft: elections", () => {
     member.takeSent("vote-request");
     member.tick(heartbeatMs);
     expect(member.takeSent("vote-request")).toMatchObject([{ campaign: 3 }, { campaign: 3 }]);
+  });
+
+  test("raft: a campaign after the leader's failure is not repeated while it can still win", () => {
+    const member = new OneMember(bootstrapped([a, b, c, d, e]));
+    member.receive("heartbeat", b, 1, { commit: 0, round: 0 });
+    member.step({ kind: "member-failed", member: b });
+    const requestsAfterRejection = (voter: typeof a) => {
+      member.receive("vote-reply", voter, 1, { pre: true, campaign: 2, granted: false });
+      member.takeSent("vote-request");
+      member.tick(heartbeatMs / 2);
+      return member.takeSent("vote-request").length;
+    };
+    expect([c, d].map(requestsAfterRejection)).toEqual([0, 4]);
   });
 
   test("raft: each server votes for at most one candidate in a term, first come first served (5.2)", () => {

@@ -70,6 +70,24 @@ test("failover: the failed node's gaps wait, but are reported long before it can
   expect([steps * stepMs, node.gaps]).toMatchObject([rejoinHoldMs / 2, [{ node: nodeId(1) }]]);
 });
 
+test("failover: a deleted partition's gaps are not reported for the next partition in its slot", () => {
+  const node = startFailover();
+  commitFirstSeal(node);
+  node.apply(epochsOf({ ends: [7], leader: 0 }), slotOf(1));
+  node.replicator.remove(slotOf(0));
+  node.replicator.reset(slotOf(0));
+  node.tick(rejoinHoldMs);
+  expect(node.gaps).toHaveLength(1);
+});
+
+test("failover: it counts as over once the responses stop", () => {
+  const node = startFailover();
+  respond(node, 0);
+  expect(node.replicator.isFailingOver).toBe(true);
+  node.tick(retryIntervalMs);
+  expect(node.replicator.isFailingOver).toBe(false);
+});
+
 test("failover: a change of any node releases the gaps, and they never wait with two nodes offline", () => {
   const returned = startFailover();
   commitFirstSeal(returned);

@@ -60,6 +60,14 @@ test("replication: repair stops requesting batches once they are trimmed", () =>
   expect(node.pendingCount).toBe(0);
 });
 
+test("repair: a partition leaves the backlog when it is trimmed, although a pull is in flight", () => {
+  const node = comparing(3);
+  node.receive(1, digestResponse(3, digestOf(0, 1, 2)));
+  expect(node.pendingCount).toBe(1);
+  node.apply(epochsOf({ ends: [3], logStart: 3 }));
+  expect(node.pendingCount).toBe(0);
+});
+
 test("repair: a gap that starts below the log start is compared from the log start", () => {
   const node = new Fixture(epochsOf({ ends: [4] }));
   node.apply(epochsOf({ ends: [4], logStart: 3 }));

@@ -153,6 +153,10 @@ class Loads {
     return this.#plans.size;
   }
 
+  get hasBacklog(): boolean {
+    return this.#loader.hasBacklog;
+  }
+
   #read(node: number, from: number): object {
     const bases: number[] = [];
     let next = from;
@@ -393,6 +397,17 @@ describe("producer loader", () => {
     Object.assign(loads, { gap: -1, isConclusive: true });
     loads.run((node) => node === 1);
     loads.expectLoaded(0);
+  });
+
+  test("a load asks for ticks only while it has headers left to apply", () => {
+    const loads = Object.assign(new Loads([[0]], 1), { pageSize: 40_000 });
+    loads.start(0, 40_000);
+    loads.respond();
+    expect(loads.hasBacklog).toBe(false);
+    loads.respond();
+    expect(loads.hasBacklog).toBe(true);
+    loads.run();
+    expect(loads.hasBacklog).toBe(false);
   });
 
   test.each([
