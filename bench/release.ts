@@ -34,6 +34,7 @@ const steps: readonly (readonly [args: string, sizes?: string])[] = [
   ["saturation --nodes 3 --workload single-record", "--count 10000 --warm-up 60"],
   ["typical --nodes 3 --workload 1-group", "--warm-up 50"],
   ["latency --workload os --vs none --set storage.cache.flush_interval_ms=100", "--warm-up 15"],
+  ["tls", "--warm-up 240"],
   ["scale --workload 16k-batches", "--warm-up 90"],
   ["scale --workload coordinator-16k", "--warm-up 30"],
   ["scale --workload coordinator-large", "--warm-up 15"],

@@ -25,6 +25,7 @@ const comparisons = [
   ["1 MB batches: records", "saturation/large-batches/1", "records_per_s"],
   ["1 MB batches, three nodes: records", "saturation/large-batches/3", "records_per_s"],
   ["16 KiB batches, three nodes: records", "saturation/16k-batches/3", "records_per_s"],
+  ["16 KiB batches with TLS, three nodes: records", "tls/16k-batches/3", "records_per_s"],
   [
     "Eight 16 KiB batches per request, three nodes: records",
     "saturation/16k-shared/3",
@@ -102,7 +103,7 @@ ${tableOf(local)}
 The rows use these workloads:
 
 - **Steady load** is closest to an ordinary application. Java clients with default settings write 10,000 records of 1 KB per second to 100 partitions, and one consumer group reads them. The p99 is the time within which 99% of the records get from the producer to the consumer. In the row with transactions, the producer commits every 100 ms.
-- **Batches** measure the highest write rate. Four producers send prepared batches of 100-byte records as fast as the servers accept them. A request carries one batch, unless the row says otherwise. Real producers put the batches of several partitions into one request when they are busy.
+- **Batches** measure the highest write rate. Four producers send prepared batches of 100-byte records as fast as the servers accept them. A request carries one batch, unless the row says otherwise. Real producers put the batches of several partitions into one request when they are busy. In the row with TLS, both the producers and the nodes use TLS with client certificates.
 - **Produce latency** is the time until a single record is acknowledged, at 500 writes per second. The p50 is the median.
 - **Backlog** is one consumer that reads 200 MB of recent records from 50 partitions. In the second of these rows, a proxy adds a delay of 50 ms, and the proxy also limits the rate.
 
@@ -122,7 +123,7 @@ ${tableOf(onVolumes)}
 - **One thread handles a node's requests.** A Kafka broker uses all the cores of its machine, and this machine is too small to show that advantage. On a large machine, you run [several Pyralog nodes](operations/machines.md). A single partition cannot be faster than [one thread](capacity.md#the-data-thread-ceiling).
 - **Reads are copied.** Without TLS, Kafka lets the kernel send records straight from its files. Pyralog reads each batch and verifies its checksum first.
 
-The rows with three nodes favor Pyralog, because three JVMs and their clients compete for this machine's cores. Kafka also handles one request per connection at a time, so a few producers with small requests are its worst case. No row covers separate machines, TLS, compaction or tiered storage.
+The rows with three nodes favor Pyralog, because three JVMs and their clients compete for this machine's cores. Kafka also handles one request per connection at a time, so a few producers with small requests are its worst case. No row covers separate machines, compaction or tiered storage.
 
 ## Failover
 
