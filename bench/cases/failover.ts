@@ -86,18 +86,24 @@ async function firstWrite(
   return millis;
 }
 
-/** Drops the loopback packets of every TCP port of the victim. */
+/**
+ * Drops the loopback packets of the victim's listeners and connections. A connection is matched by both
+ * of its ports, because the kernel can give its local port to a connection of another process too. The
+ * victim is also stopped, so that it cannot open new connections that the rules would not match.
+ */
 async function measureDrop(system: System, target: Target): Promise<number> {
   needRoot("drop packets");
   const nft = needTool("nft", "nftables");
   const sockets = (await output([needTool("ss", "iproute2"), "-Htanp"])).split("\n");
-  const ports = sockets
-    .filter((line) => line.includes(`pid=${target.victim.pid},`))
-    .map((line) => /:(\d+) /.exec(line)?.[1]);
   const table = `inet pyralog_bench_${process.pid}`;
-  const rules = ["sport", "dport"].map(
-    (side) => `add rule ${table} in iif lo tcp ${side} { ${[...new Set(ports)].join()} } drop`,
-  );
+  const rules = sockets
+    .filter((line) => line.includes(`pid=${target.victim.pid},`))
+    .flatMap((line) => {
+      const [local, remote] = Array.from(line.matchAll(/:(\d+) /g), ([, port]) => port);
+      if (remote === undefined) return [`dport ${local}`];
+      return [`sport ${local} tcp dport ${remote}`, `sport ${remote} tcp dport ${local}`];
+    })
+    .map((match) => `add rule ${table} in iif lo tcp ${match} drop`);
   const remove = () => run([nft, `delete table ${table}`], ".");
   run(
     [nft, `add table ${table}; add chain ${table} in { type filter hook input priority 0; }`],
@@ -105,7 +111,10 @@ async function measureDrop(system: System, target: Target): Promise<number> {
   );
   process.once("exit", remove);
   try {
-    return await firstWrite(system, target, () => run([nft, rules.join("; ")], "."));
+    return await firstWrite(system, target, () => {
+      run([nft, rules.join("; ")], ".");
+      target.victim.kill("SIGSTOP");
+    });
   } finally {
     process.off("exit", remove);
     remove();
