@@ -29,7 +29,7 @@ const steps: readonly (readonly [args: string, sizes?: string])[] = [
   ["distant"],
   ["saturation --nodes 3 --workload 16k-shared --vs kafka,direct", "--warm-up 120"],
   ["saturation --nodes 3 --workload 16k-batches --vs kafka,direct", "--warm-up 120"],
-  ["saturation --nodes 3 --workload large-batches --vs kafka,direct", "--warm-up 30"],
+  ["saturation --nodes 3 --workload large-batches --vs kafka,direct", "--warm-up 90"],
   ["latency --nodes 3 --workload default --vs kafka,direct", "--pairs 5 --warm-up 8"],
   ["saturation --nodes 3 --workload single-record", "--count 10000 --warm-up 60"],
   ["typical --nodes 3 --workload 1-group", "--warm-up 50"],
