@@ -19,8 +19,9 @@ const readmeRows = [
 
 function readmeTable(measured: Measurements): string {
   const rows = readmeRows.map(([label, key, figure]) => {
-    const { cells, isLoss } = rowOf(measured, label, key, figure);
+    const { cells, isLoss, isClose } = rowOf(measured, label, key, figure);
     const [ours = "", theirs = ""] = cells.slice(1).map((cell) => cell.replace(" †", ""));
+    if (isClose) return [label, ours, theirs];
     return isLoss ? [label, ours, `**${theirs}**`] : [label, `**${ours}**`, theirs];
   });
   return table(["", "Pyralog", "Kafka"], rows);

@@ -90,7 +90,7 @@ export function performancePage(measured: Measurements): string {
   const diskMs = (figure: string) => format(measured.median("latency/1", figure, "minimal") / 1000);
   return `# Performance
 
-This page compares Pyralog ${measured.comparedVersions.join(" and ")} with Apache Kafka ${kafkaVersion}. Both run with their default durability, so Pyralog acknowledges a write only after it is synced to disk (fsync), and Kafka does not wait for the disk. All nodes and clients share one small virtual machine. Your own rates will differ, and the ratios between the two systems say more. To estimate how many nodes you need, see [capacity planning](capacity.md).
+This page compares Pyralog ${measured.comparedVersions.join(" and ")} with Apache Kafka ${kafkaVersion}. Both run with their default durability, so Pyralog acknowledges a write only after it is synced to disk (fsync), and Kafka does not wait for the disk. All nodes and clients share one small virtual machine. The speed of that machine can vary by a factor of two or more from one row to the next, so rely on the ratio between the two systems rather than on the rates. To estimate how many nodes you need, see [capacity planning](capacity.md).
 
 ![Throughput and CPU use of Pyralog and Apache Kafka](performance/kafka.svg)
 
@@ -127,7 +127,7 @@ The rows with three nodes favor Pyralog, because three JVMs and their clients co
 
 ## Failover
 
-When a node fails, the partitions that it led cannot take writes until another node has taken them over. This table shows that pause in a nearly empty cluster of three nodes. With 1,000 partitions, the pause after a crash is ${of("crash/1000/3", "pause_ms")} ms.
+When a node fails, the partitions that it led cannot take writes until another node has taken them over. This table shows that pause in a nearly empty cluster of three nodes. With 1,000 partitions, a client that retries every 10 ms waits ${of("crash/1000/3", "pause_ms")} ms after a crash.
 
 ${failovers}
 

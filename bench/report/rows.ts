@@ -13,6 +13,8 @@ export interface Row {
   /** Pyralog's printed figure divided by Kafka's. */
   readonly ratio: number;
   readonly isLoss: boolean;
+  /** Whether the ranges of the two systems' samples overlap. */
+  readonly isClose: boolean;
   readonly cells: readonly string[];
 }
 
@@ -39,7 +41,8 @@ export function rowOf(measured: Measurements, label: string, key: string, figure
   const [ours, theirs] = [sideOf("pyralog"), sideOf("kafka")];
   const ratio = ours.value / theirs.value;
   const isLoss = figure.endsWith("_per_s") ? ratio < 1 : ratio > 1;
-  const text = (ours.low <= theirs.high && theirs.low <= ours.high ? "≈" : "") + format(ratio, 2);
+  const isClose = ours.low <= theirs.high && theirs.low <= ours.high;
+  const text = (isClose ? "≈" : "") + format(ratio, 2);
   const cells = [label, ours.cell, theirs.cell, isLoss ? `**${text}**` : text];
-  return { label, unit, ours: ours.samples, theirs: theirs.samples, ratio, isLoss, cells };
+  return { label, unit, ours: ours.samples, theirs: theirs.samples, ratio, isLoss, isClose, cells };
 }

@@ -145,7 +145,7 @@ function reliabilityTargets(measured: Measurements): Target[] {
   const worst = (fault: string) => Math.max(gap(`${fault}-leader`), gap(`${fault}-controller`));
   const pause = (partitions: string) => measured.median(`crash/${partitions}/3`, "pause_ms");
   const pauses = crashWorkloads.map(
-    (each) => `${format(pause(each))} ms with ${format(Number(each))}`,
+    (each) => `${format(pause(each))} ms with ${format(Number(each))} partitions`,
   );
   const firstSlow = crashWorkloads.findIndex((each) => pause(each) >= failoverMsMax);
   const largest = firstSlow === -1 ? crashWorkloads.at(-1) : crashWorkloads[firstSlow - 1];
@@ -170,7 +170,7 @@ function reliabilityTargets(measured: Measurements): Target[] {
         ["for dropped packets with 3 partitions", worst("drop") < failoverMsMax],
         ["for a frozen process", worst("freeze") < failoverMsMax],
       ]),
-      `A crash takes ${format(worst("kill"))} ms with 3 partitions, ${listOf(pauses)}. With 3 partitions, dropped packets take ${format(gap("drop-leader"))} ms (${format(gap("drop-controller"))} for the controller), and a frozen process ${format(worst("freeze"))} ms.`,
+      `After a crash, librdkafka waits ${format(worst("kill"))} ms with 3 partitions. A client that retries every 10 ms waits ${listOf(pauses)}. With 1,000 partitions of uncached records on throttled volumes, it waits ${format(measured.median("cold/crash/3", "pause_ms"))} ms. With 3 partitions, dropped packets take ${format(gap("drop-leader"))} ms (${format(gap("drop-controller"))} for the controller), and a frozen process ${format(worst("freeze"))} ms.`,
     ],
   ];
 }
@@ -201,7 +201,7 @@ export function designTargets(measured: Measurements): string {
   );
   return `Pyralog was designed for the targets below, which name no batch size or machine. A target is **met** if real processes reached it. If only some loads reached it, the status names those loads. A target is **missed** if no run reached it, and **modeled** if it rests on an extrapolation to more cores.
 
-Settings are the defaults unless noted, and ‡ marks runs with longer Raft timeouts and no automatic rebalancing. All nodes and clients share one machine, whose speed varies by almost a factor of two. The figures were measured [at several commits](performance.md#method), so a ratio between two benchmarks also contains that variation.
+Settings are the defaults unless noted, and ‡ marks runs with longer Raft timeouts and no automatic rebalancing. All nodes and clients share one machine, whose speed can vary by a factor of two or more. The benchmarks [ran one after another](performance.md#method), so a ratio between two of them also contains that variation.
 
 ${table(["Target", "Status", "Evidence"], rows)}`;
 }
