@@ -12,7 +12,7 @@ export function buildRelease(commit: string): string {
   });
 }
 
-export const previousRelease = { version: "0.6.0", commit: "e7aff121", featureLevel: 6 };
+export const previousRelease = { version: "0.7.0", commit: "4f15af09", featureLevel: 7 };
 
 /** PYRALOG_PREVIOUS_BIN saves the build. */
 export function previousExecutable(): string {

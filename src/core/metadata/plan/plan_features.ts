@@ -3,6 +3,7 @@
 //
 //   6   the formats and messages of release 0.6.0
 //   7   the formats and messages of release 0.7.0
+//   8   the formats and messages of release 0.8.0
 //
 // Invariants: the level never decreases, and every registered node supports it.
 
@@ -14,7 +15,7 @@ import { errorResult, type Plan, success } from "./plan_result.ts";
 /** The name of the level in ApiVersions and UpdateFeatures. */
 export const featureName = "pyralog.version";
 /** The highest feature level that this version can read and write. */
-export const featureLevelMax = 7;
+export const featureLevelMax = 8;
 /** The lowest level at which this version runs. */
 export const featureLevelMin = 6;
 /**
