@@ -37,6 +37,19 @@ export function junitCounts(report: string | null, result: RunResult): Counts {
   return withExit(tests > 0 ? { passed: tests - failed - otherTiers, failed } : null, result);
 }
 
+/** Returns `FILE: NAME` for each test in a JUnit report whose full name matches `pattern`. */
+export function junitNames(report: string, pattern: RegExp): readonly string[] {
+  const namesIn = ({ name, attributes, children }: Bun.XML.Node): string[] => {
+    if (name !== "testcase")
+      return children.flatMap((child) =>
+        typeof child === "object" && "name" in child ? namesIn(child) : [],
+      );
+    const fullName = `${attributes["classname"]} ${attributes["name"]}`.trim();
+    return pattern.test(fullName) ? [`${attributes["file"]}: ${fullName}`] : [];
+  };
+  return namesIn(Bun.XML.parse(report, { compact: false }));
+}
+
 /** `zig test` has no structured reporter, so this reads its summary line. */
 export function zigCounts(result: RunResult): Counts {
   const summary = /^All (\d+) tests passed|^(\d+) passed; \d+ skipped; (\d+) failed/m.exec(

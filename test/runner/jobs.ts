@@ -57,12 +57,15 @@ export function isTagged({ suite, tier, files: [file] }: Job): boolean {
   return file !== undefined && tier !== tierOfFile(suite, file);
 }
 
+/** Matches a test that says in its name what it needs of Linux, such as `[Linux: /proc]`. */
+export const linuxTag = "\\[Linux: ";
+
 /**
  * Returns the `--test-name-pattern` that selects the job's tests, or null for all tests. A tag
  * is excluded only if another job of the same file includes it, so every test runs in some tier.
  */
 export function namePatternOf(job: Job): string | null {
-  if (isTagged(job)) return `\\[${job.tier}\\]`;
+  if (isTagged(job)) return `^(?=.*\\[${job.tier}\\])`;
   const tags = [...new Set(job.files.flatMap((file) => tagsIn(job.suite, file)))];
   return tags.length === 0 ? null : `^(?!.*\\[(${tags.join("|")})\\])`;
 }

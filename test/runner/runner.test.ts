@@ -11,7 +11,7 @@ import { runJob } from "./runner.ts";
 const folder = scratchDir("runner");
 afterAll(() => removeScratchDir(folder));
 
-function runFile(source: string, tier: Tier = "plain") {
+function runFile(source: string, tier: Tier = "plain", isLinux = true) {
   const path = join(folder, "sample.test.ts");
   const header = `import { test } from "bun:test";
     import { needRoot } from "${root}/test/harness/tier.ts";
@@ -19,7 +19,11 @@ function runFile(source: string, tier: Tier = "plain") {
   writeFileSync(path, header + source);
   const suite = { kind: "files", tier: "plain", name: "a", description: "", patterns: [] } as const;
   const job = { suite, tier, target: "a", files: [relative(root, path)] };
-  return runJob(job, { bun: process.execPath, zig: "" }, { lane: 0, lanes: 1, plainPath: folder });
+  return runJob(
+    job,
+    { bun: process.execPath, zig: "" },
+    { lane: 0, lanes: 1, plainPath: folder, isLinux },
+  );
 }
 
 test("runner: counts come from the report, not from what a test prints", async () => {
@@ -42,6 +46,15 @@ test("runner: a tagged test runs only in its own tier", async () => {
   expect(await runFile(source, "plain")).toMatchObject({ passed: 1, failed: 0 });
   expect(await runFile(source, "system")).toMatchObject({ passed: 2, failed: 0 });
   expect(await runFile(source, "long")).toMatchObject({ passed: 3, failed: 0 });
+});
+
+test("runner: a test that needs Linux runs there, and is listed elsewhere", async () => {
+  const needy = `test("b [Linux: /proc]", () => {}); test("[${"system"}] c [Linux: /proc]", () => {});`;
+  const source = `test("a", () => {}); ${needy}`;
+  const leftOut = [expect.stringMatching(/sample.test.ts: b \[Linux: \/proc\]$/)];
+  expect(await runFile(source)).toMatchObject({ passed: 2, failed: 0, leftOut: [] });
+  expect(await runFile(source, "plain", false)).toMatchObject({ passed: 1, failed: 0, leftOut });
+  expect(await runFile(needy, "plain", false)).toMatchObject({ passed: 0, failed: 0, leftOut });
 });
 
 test("runner: a job without a test in its tier fails, because its file needs the tag", async () => {

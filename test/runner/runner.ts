@@ -7,8 +7,8 @@ import { heartbeat, root, run, logLine, seconds } from "../../release/build/prog
 import type { Toolchain } from "../../release/build/toolchain.ts";
 import { plainPrograms } from "../harness/tier.ts";
 import type { Checkpoint } from "./checkpoint.ts";
-import { commandCounts, type Counts, junitCounts, zigCounts } from "./counts.ts";
-import { isTagged, type Job, namePatternOf } from "./jobs.ts";
+import { commandCounts, type Counts, junitCounts, junitNames, zigCounts } from "./counts.ts";
+import { isTagged, type Job, linuxTag, namePatternOf } from "./jobs.ts";
 import { schedule } from "./scheduler.ts";
 
 const failureLinesMax = 150;
@@ -58,17 +58,20 @@ function commandOf(
   tools: Toolchain,
   reportPath: string,
   seed: number,
+  isLinux: boolean,
 ): readonly string[] {
   if (job.suite.kind === "command") {
     const [program, ...args] = job.suite.command.replace("$SEED", `${seed}`).split(" ");
     return [program === "zig" ? tools.zig : tools.bun, ...args];
   }
-  const pattern = namePatternOf(job);
+  const ofTier = namePatternOf(job);
+  const pattern = isLinux ? ofTier : `${ofTier ?? "^"}(?!.*${linuxTag})`;
   return [
     // The timeout only ends a hang. No test may depend on it.
     ...[tools.bun, "test", `--timeout=${(job.suite.background ? 10 : 3) * minuteMs}`],
     ...["--reporter=junit", `--reporter-outfile=${reportPath}`],
     ...(pattern === null ? [] : [`--test-name-pattern=${pattern}`]),
+    ...(isLinux ? [] : ["--pass-with-no-tests"]),
     ...job.files.map((file) => `./${file}`),
   ];
 }
@@ -93,22 +96,27 @@ function jitOptionsOf({ suite, tier }: Job): Record<string, string> {
 interface JobResult extends Counts {
   readonly output: string;
   readonly cpuMs: number;
+  /** The tests that did not run because they need Linux, as `FILE: NAME`. */
+  readonly leftOut?: readonly string[];
 }
 
-/** Runs one job. `lane` of `lanes` selects a port range that no concurrent job uses. */
+interface JobOptions {
+  /** `lane` of `lanes` selects a port range that no concurrent job uses. */
+  readonly lane: number;
+  readonly lanes: number;
+  readonly plainPath: string;
+  readonly seed?: number;
+  readonly isLinux?: boolean;
+}
+
 export async function runJob(
   job: Job,
   tools: Toolchain,
-  {
-    lane,
-    lanes,
-    plainPath,
-    seed = 1,
-  }: { lane: number; lanes: number; plainPath: string; seed?: number },
+  { lane, lanes, plainPath, seed = 1, isLinux = process.platform === "linux" }: JobOptions,
 ): Promise<JobResult> {
   const { suite, tier } = job;
   const reportPath = join(tmpdir(), `pyralog-junit-${crypto.randomUUID()}.xml`);
-  const command = commandOf(job, tools, reportPath, seed);
+  const command = commandOf(job, tools, reportPath, seed, isLinux);
   const result = await run([...wrapperOf(suite), ...command], {
     env: {
       OXLINT_TSGOLINT_PATH: join(root, tsgolint),
@@ -137,7 +145,9 @@ export async function runJob(
   }
   const report = existsSync(reportPath) ? readFileSync(reportPath, "utf8") : null;
   rmSync(reportPath, { force: true });
-  return { ...junitCounts(report, result), output, cpuMs: result.cpuMs };
+  const needsLinux = new RegExp(`${namePatternOf(job) ?? "^"}.*${linuxTag}`);
+  const leftOut = isLinux || report === null ? [] : junitNames(report, needsLinux);
+  return { ...junitCounts(report, result), output, cpuMs: result.cpuMs, leftOut };
 }
 
 function notRun(blocker: Job): JobResult {
@@ -161,6 +171,7 @@ export async function runJobs(
   const total = { passed: 0, failed: 0 };
   let totalCpuMs = 0;
   const failures = new Map<Job, string>();
+  const allLeftOut: string[] = [];
   const running = new Set<Job>();
   const stopHeartbeat = heartbeat(() => `running ${[...running].map(labelOf).join(", ")}`);
   await schedule(jobs, width, async (job, lane) => {
@@ -168,12 +179,19 @@ export async function runJobs(
     const blocker = [...failures.keys()].find(({ suite }) => job.suite.needs?.includes(suite.name));
     running.add(job);
     const seed = job.tier === "long" && checkpoint !== null ? checkpoint.seedOf(job.target) : 1;
-    const { passed, failed, note, output, cpuMs } =
-      blocker === undefined
-        ? await runJob(job, tools, { lane, lanes: 2 * width, plainPath, seed })
-        : notRun(blocker);
+    const {
+      passed,
+      failed,
+      note,
+      output,
+      cpuMs,
+      leftOut = [],
+    } = blocker === undefined
+      ? await runJob(job, tools, { lane, lanes: 2 * width, plainPath, seed })
+      : notRun(blocker);
     if (job.tier === "long") checkpoint?.save(job.target, failed);
     totalCpuMs += cpuMs;
+    allLeftOut.push(...leftOut);
     running.delete(job);
     total.passed += passed;
     total.failed += failed;
@@ -190,6 +208,10 @@ export async function runJobs(
     logLine([...details.slice(-failureLinesMax), failure].join("\n"));
   });
   stopHeartbeat();
+  if (allLeftOut.length > 0) {
+    const heading = `Left out, because they need Linux (${allLeftOut.length}):`;
+    logLine(["", heading, ...allLeftOut.sort().map((name) => `  ${name}`)].join("\n"));
+  }
   if (failures.size > 0) logLine(["", "Failures:", ...failures.values()].join("\n"));
   logLine(`${jobs.length} jobs used ${(totalCpuMs / 1000).toFixed(0)} s of CPU`);
   return total;
