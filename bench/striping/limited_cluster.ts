@@ -12,7 +12,7 @@ import {
   writeFileSync,
 } from "node:fs";
 import { join } from "node:path";
-import type { NodeDescription } from "../../src/server/listeners/http/api.ts";
+import type { NodeDescription } from "../../src/api/http/app.ts";
 import { Volume } from "../../test/cluster/chaos/volume.ts";
 import { Cluster, type ClusterOptions } from "../../test/harness/servers/cluster.ts";
 import { Operator } from "./operator.ts";

@@ -3,7 +3,7 @@
 
 import { elementAt } from "../../src/base/arrays.ts";
 import { Client } from "../../src/client/client.ts";
-import type { NodeDescription } from "../../src/server/listeners/http/api.ts";
+import type { NodeDescription } from "../../src/api/http/app.ts";
 import { KafkaCluster } from "../../test/harness/servers/kafka_cluster.ts";
 import { median, sum } from "../harness/stats.ts";
 import { Disk, LimitedCluster } from "./limited_cluster.ts";

@@ -3,7 +3,7 @@
 
 import { existsSync, readdirSync, readFileSync, realpathSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { bundleInChild } from "../../src/server/listeners/http/console/bundle_macro.ts";
+import { bundleInChild } from "../../src/console/bundle/bundle_macro.ts";
 import { isJsonObject, type LockEntry, readLock } from "./lock.ts";
 import { root, SetupError } from "../build/progress.ts";
 import { zigVersion } from "../build/toolchain.ts";

@@ -11,9 +11,9 @@ const entries = [
   "src/server/workers/chunk.ts",
   "src/server/workers/control.ts",
   "src/server/workers/monitor.ts",
-  "src/server/workers/record.ts",
+  "src/api/workers/record.ts",
   "src/server/workers/remote.ts",
-  "src/server/workers/schema.ts",
+  "src/api/workers/schema.ts",
 ];
 
 /**

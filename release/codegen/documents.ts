@@ -7,7 +7,7 @@ import { brokerConfigByName, documentationOf } from "../../src/core/metadata/met
 import { describeDefault, listenerLimits, kafkaPaths } from "../../src/server/config/config.ts";
 import { documentedKeys } from "../../src/server/config/config_keys.ts";
 import { replacedKafkaConfigs } from "../../src/server/config/kafka_properties.ts";
-import { problemTypes } from "../../src/server/gateway/problems.ts";
+import { problemTypes } from "../../src/api/gateway/problems.ts";
 import { apis } from "../../src/wire/apis.ts";
 import {
   compatibilityDocument,

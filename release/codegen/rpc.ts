@@ -1,4 +1,4 @@
-// `bun run rpc` lints proto/pyralog/v1/pyralog.proto, and generates src/server/listeners/rpc/*.gen.ts from
+// `bun run rpc` lints proto/pyralog/v1/pyralog.proto, and generates src/api/rpc/*.gen.ts from
 // it and from gRPC's standard services. With `--check`, it fails if a committed file is stale.
 
 import { mkdtempSync, rmSync } from "node:fs";
@@ -38,7 +38,7 @@ await runMain(async () => {
       const command = [...buf, "generate", ...input, "--template", template, "-o", scratch];
       await runStep(command, `generating the messages of ${name}.proto`);
       const generated = await Bun.file(join(scratch, path, `${name}_pb.ts`)).text();
-      const committed = `src/server/listeners/rpc/${name}.gen.ts`;
+      const committed = `src/api/rpc/${name}.gen.ts`;
       const file = Bun.file(join(root, committed));
       if ((await file.exists()) && (await file.text()) === generated) continue;
       staleCount += 1;

@@ -4,7 +4,7 @@
 import { formatAddress } from "../base/address.ts";
 import { UnreachableError } from "../client/client.ts";
 import { strategyWarning } from "../contracts/operations/ineffective_configs.ts";
-import type { NodeDescription, RecordPlacement } from "../server/listeners/http/api.ts";
+import type { NodeDescription, RecordPlacement } from "../api/http/app.ts";
 import {
   type Target,
   credentialsOf,

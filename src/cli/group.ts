@@ -17,7 +17,7 @@ import {
 import { parseStartPosition } from "./start_position.ts";
 import { retryMs, type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
-import type { RedriveResult } from "../server/listeners/http/api.ts";
+import type { RedriveResult } from "../api/http/app.ts";
 import { callApi, type ClusterTarget, findHttpAddress } from "./cluster.ts";
 import { count, parseCount } from "./format.ts";
 import { requirePartition, parseTopicPartition } from "./topic.ts";

@@ -1,7 +1,7 @@
 // `pyralog cluster rebalance` and `pyralog topic set-replicas`. The cluster does the work, so
 // interrupting either command does not stop it.
 
-import type { RebalanceDescription } from "../server/listeners/http/api.ts";
+import type { RebalanceDescription } from "../api/http/app.ts";
 import { apiPoller, callApi, type ClusterTarget, findHttpAddress, keepTrying } from "./cluster.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 import { withClient } from "./connect.ts";

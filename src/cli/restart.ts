@@ -1,6 +1,6 @@
 // `pyralog cluster restart-check` and `pyralog cluster shutdown`, the steps of a rolling restart.
 
-import type { RestartCheck } from "../server/listeners/http/api.ts";
+import type { RestartCheck } from "../api/http/app.ts";
 import { apiPoller, callApi, checkNodeId, type ClusterTarget, findHttpAddress } from "./cluster.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 import { parseDuration } from "./format.ts";

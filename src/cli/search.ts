@@ -6,7 +6,7 @@ import {
   parseHeaderCondition,
   partitioners,
 } from "../contracts/operations/search.ts";
-import type { SearchRequest, SearchResponse } from "../server/listeners/http/api.ts";
+import type { SearchRequest, SearchResponse } from "../api/http/app.ts";
 import { callApi, type ClusterTarget, findHttpAddress } from "./cluster.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { count } from "./format.ts";

@@ -1,6 +1,6 @@
 // `pyralog topic elect-unclean`: says what may be lost, and then resumes the partition.
 
-import type { UncleanElectionDescription } from "../server/listeners/http/api.ts";
+import type { UncleanElectionDescription } from "../api/http/app.ts";
 import { callApi, type ClusterTarget, findHttpAddress } from "./cluster.ts";
 import { usageError } from "./command_error.ts";
 import { confirm, type Format, printMessage, showOne } from "./terminal.ts";

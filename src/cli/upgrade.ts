@@ -1,6 +1,6 @@
 // `pyralog cluster upgrade` shows the versions of the nodes, and finalizes a rolling upgrade.
 
-import type { UpgradeStatus } from "../server/listeners/http/api.ts";
+import type { UpgradeStatus } from "../api/http/app.ts";
 import { callApi, type ClusterTarget, findHttpAddress, machineColumn } from "./cluster.ts";
 import { confirm, type Format, printMessage, show } from "./terminal.ts";
 

@@ -1,5 +1,5 @@
 // The web console: a Preact application that uses only the public HTTP API, with the credentials of
-// the logged-in user. It makes no authorization decisions of its own. server/listeners/http/console serves it.
+// the logged-in user. It makes no authorization decisions of its own. api/http/routes/console.ts serves it.
 
 import { QueryClientProvider } from "@tanstack/preact-query";
 import { render } from "preact";

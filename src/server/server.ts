@@ -48,7 +48,6 @@ import {
   type Log,
   standardError,
 } from "./observability/log.ts";
-import type { Monitoring } from "./listeners/http/routes/monitoring.ts";
 import type { Registry } from "prom-client";
 import type { Startup } from "./startup.ts";
 import { Activity, countActivity } from "./process/stall_detector.ts";
@@ -60,11 +59,9 @@ import { CredentialWatcher } from "./config/credential_watcher.ts";
 import type { Signals } from "./process/signals.ts";
 import { planReload, type ReloadPlan } from "./config/reload.ts";
 import { Listeners } from "./listeners/listeners.ts";
-import type { Gateway } from "./gateway/gateway.ts";
-import type { LeaseService } from "./gateway/groups/lease_service.ts";
 import { MachineLink, mergeMetrics } from "./machine/machine_link.ts";
 import type { StopCause } from "./machine/messages.ts";
-import { loadedRegistry, loadRegistry } from "./registry/loader.ts";
+import type { Api, LoadApi, Monitoring } from "./listeners/api_contract.ts";
 
 /** Interval between checks for idle and slow connections. */
 const sweepMs = 1000;
@@ -108,7 +105,9 @@ class Node {
   /** Null until the metadata is loaded. */
   #listeners: Listeners | null = null;
   #dispatcher: Dispatcher | null = null;
-  #gateway: Gateway | null = null;
+  readonly #importApi: LoadApi;
+  #apiLoad: Promise<Api> | null = null;
+  #api: Api | null = null;
   #peerRequests: PeerRequests | null = null;
   #dataPeers: DataPeers | null = null;
   #metrics: Promise<Registry> | null = null;
@@ -185,7 +184,7 @@ class Node {
     // The node may need renewed credentials to reach the controller.
     signals.onReload(() => node.reload(startup.read));
     // Preload while the control thread is busy. An import error surfaces at the real import.
-    if (config.server.http_addr !== null) import("./listeners/http/listener.ts").catch(() => {});
+    if (config.server.http_addr !== null) startup.loadApi().then((api) => api.preloadHttp()).catch(() => {});
     await control.register(
       {
         node: settings.nodeId,
@@ -227,16 +226,15 @@ class Node {
     const bound = { ...config.server, bind_addr: listeners.address };
     const dispatcher = new Dispatcher(host, advertisedAddress(bound));
     node.#dispatcher = dispatcher;
-    let leases: Promise<LeaseService> | undefined;
-    dispatcher.leases = async (request) =>
-      (await (leases ??= node.#loadLeases(dispatcher))).submit(request);
+    // A node without an HTTP listener can be the coordinator of a group that is polled.
+    dispatcher.leases = async (request) => (await node.loadApi()).leasePartitions(request);
     node.#peerRequests = dataPeers?.requests ?? null;
     if (dataPeers !== null) dataPeers.requests.handler = dispatcher.forwarded;
     host.validator.schemas = {
-      cached: () => loadedRegistry(node.#gateway)?.store.state,
-      current: async () => (await loadRegistry(await node.#loadGateway(dispatcher))).current(),
+      cached: () => node.#api?.loadedRegistry?.store.state,
+      current: async () => (await node.loadApi()).currentSchemas(),
     };
-    await node.#startOptionalListeners(listeners, dispatcher);
+    await node.#startOptionalListeners(listeners);
     // A reload has missed the listeners that were not bound yet.
     if (node.#config.certificates !== certificates) listeners.renewCertificates(node.#config);
     reportCertificates(host, log, node.#config);
@@ -244,7 +242,7 @@ class Node {
   }
 
   /** Starts the HTTP, gRPC and metrics listeners. They are imported lazily to keep startup fast. */
-  async #startOptionalListeners(listeners: Listeners, dispatcher: Dispatcher): Promise<void> {
+  async #startOptionalListeners(listeners: Listeners): Promise<void> {
     const { server, oidc } = this.#config;
     const monitoring: Monitoring = {
       metrics: async () => {
@@ -274,21 +272,16 @@ class Node {
     if (oidc !== null || this.#host.remote !== null || this.#host.tracer !== null)
       await startFetchThread();
     if ((server.http_addr ?? server.grpc_addr ?? server.registry_addr) !== null)
-      await listeners.startGateway(await this.#loadGateway(dispatcher), monitoring);
-    await listeners.startMetrics(monitoring, () => this.#loadGateway(dispatcher));
+      await listeners.startApi(await this.loadApi(), monitoring);
+    await listeners.startMetrics(monitoring, () => this.loadApi());
   }
 
-  /** Schema validation needs the gateway even on a node without an HTTP listener. */
-  async #loadGateway(dispatcher: Dispatcher): Promise<Gateway> {
-    const { Gateway } = await import("./gateway/gateway.ts");
-    this.#gateway ??= new Gateway(this.#host, dispatcher, this.#peerRequests, this.#log);
-    return this.#gateway;
-  }
-
-  /** A node without an HTTP listener can be the coordinator of a group that is polled. */
-  async #loadLeases(dispatcher: Dispatcher): Promise<LeaseService> {
-    const { LeaseService } = await import("./gateway/groups/lease_service.ts");
-    return new LeaseService(await this.#loadGateway(dispatcher));
+  /** Schema validation needs the API even on a node without an HTTP listener. */
+  loadApi(): Promise<Api> {
+    const dispatcher = this.#dispatcher;
+    assert(dispatcher !== null, "the node has started");
+    const node = { host: this.#host, dispatcher, peers: this.#peerRequests, log: this.#log };
+    return (this.#apiLoad ??= this.#importApi().then((api) => (this.#api = api.createApi(node))));
   }
 
   /** Loads the registry on the first scrape, to keep startup fast. */
@@ -319,7 +312,7 @@ class Node {
       traceSpans: this.#host.tracer?.spans ?? {},
       request: this.#listOffsetsAt,
       storeStats: () => this.#directory.log.stats(),
-      schemaRegistry: () => loadedRegistry(this.#gateway),
+      schemaRegistry: () => this.#api?.loadedRegistry,
       connections: () => this.#listeners?.kafka.connectionCount ?? 0,
       certificateExpiries: () =>
         new Map(
@@ -353,6 +346,7 @@ class Node {
     const { config } = startup;
     this.#config = config;
     this.#loopMonitor = new EventLoopMonitor(startup.loopStats?.data ?? null);
+    this.#importApi = startup.loadApi;
     this.#version = startup.settings.version;
     this.#log = log;
     this.#directory = startup.directory;
@@ -422,11 +416,6 @@ class Node {
     this.#log.info("ready", { address, ms: Math.round(readyMs) });
   }
 
-  async internals() {
-    assert(this.#dispatcher !== null, "the node has started");
-    return { host: this.#host, gateway: await this.#loadGateway(this.#dispatcher) };
-  }
-
   isolate(nodes: ReadonlySet<NodeId>): void {
     this.#control.isolate(nodes);
     this.#host.peers?.isolate(nodes);
@@ -483,7 +472,7 @@ class Node {
     this.#peerRequests?.confirmResponses();
     await waitFor(() => this.#peerRequests?.isConfirming !== true, handoverStallMs[cause]);
     this.#listeners?.closeAll();
-    this.#gateway?.stop();
+    this.#api?.stop();
     this.#ticker.stop();
     await this.#control.stop();
     this.#host.input({ kind: "stop" });

@@ -19,6 +19,7 @@ import { createLoopStats } from "./observability/event_loop_monitor.ts";
 import { ConfigError } from "./config/config_error.ts";
 import { isAuthenticationEnabled } from "./config/listeners.ts";
 import type { RemoteSettings } from "../contracts/host/remote_tasks.ts";
+import type { LoadApi } from "./listeners/api_contract.ts";
 
 /** Exists while `pyralog recover` replaces the contents of a data directory. */
 export const interruptedRecoveryFile = "RECOVERY_INTERRUPTED";
@@ -29,6 +30,7 @@ export interface StartOptions {
   readonly version: string;
   /** Starts this process again, with the same arguments. */
   readonly commandLine: readonly string[];
+  readonly loadApi: LoadApi;
 }
 
 /** The result of the first phase of startup. */
@@ -36,6 +38,7 @@ export interface Startup {
   readonly config: Config;
   /** Reads the configuration again. */
   readonly read: () => Config;
+  readonly loadApi: LoadApi;
   readonly directory: Directory;
   readonly settings: Settings;
   readonly control: ControlThread;
@@ -106,7 +109,16 @@ export function open(options: StartOptions, config: Config, control: ControlThre
     pauseGraceMs: config.raft.pause_grace_ms,
     rebuildDelayMs: config.replication.rebuild_delay_ms,
   });
-  return { config, read, directory, settings, control, loopStats, activity };
+  return {
+    config,
+    loadApi: options.loadApi,
+    read,
+    directory,
+    settings,
+    control,
+    loopStats,
+    activity,
+  };
 }
 
 export function loadLibrary(config: Config): string {

@@ -3,7 +3,7 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { keyedProducerIdMin } from "../../src/base/ids.ts";
-import { MediaType } from "../../src/server/listeners/http/media_types.ts";
+import { MediaType } from "../../src/api/http/media_types.ts";
 import { buildBatch } from "../../src/wire/records.ts";
 import { Client } from "../../src/client/client.ts";
 import { encodeFilter } from "../../src/wire/acls.ts";

@@ -8,7 +8,7 @@ import { Attribute } from "../../src/contracts/log/batch_summary.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { Client } from "../../src/client/client.ts";
 import { Connection } from "../../src/client/connection.ts";
-import { PyralogService } from "../../src/server/listeners/rpc/pyralog.gen.ts";
+import { PyralogService } from "../../src/api/rpc/pyralog.gen.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { batchOf, produceRequest } from "../sim/broker/data_requests.ts";
 import { cli } from "../harness/process/cli.ts";

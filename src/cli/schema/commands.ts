@@ -1,7 +1,7 @@
 // `pyralog schema ...`: list, get, create, check and delete schemas, and set compatibility levels.
 
 import { extname } from "node:path";
-import type { VersionView } from "../../server/listeners/http/api.ts";
+import type { VersionView } from "../../api/http/app.ts";
 import type { ClusterTarget } from "../cluster.ts";
 import { CommandError, CommandExit, usageError } from "../command_error.ts";
 import { parseCount, parsePair } from "../format.ts";

@@ -4,7 +4,7 @@
 
 import { unescape } from "node:querystring";
 import type { Ownership } from "../../mirror/mirror.ts";
-import type { VersionView } from "../../server/listeners/http/api.ts";
+import type { VersionView } from "../../api/http/app.ts";
 import { plural } from "../../text/plural.ts";
 import type { ClusterTarget } from "../cluster.ts";
 import { CommandError, CommandExit, usageError } from "../command_error.ts";

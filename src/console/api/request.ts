@@ -3,7 +3,7 @@
 
 import { devHeader } from "../../contracts/operations/dev_cluster.ts";
 import { httpPageMax } from "../../limits/limits.ts";
-import type { HttpApi } from "../../server/listeners/http/api.ts";
+import type { HttpApi } from "../../api/http/app.ts";
 
 type At<T, K> = K extends keyof T ? T[K] : never;
 type Walk<T, P> = P extends `${infer Head}/${infer Rest}` ? Walk<At<T, Head>, Rest> : At<T, P>;

@@ -2,7 +2,7 @@
 
 import { Copy, Download } from "lucide-preact";
 import { useMemo } from "preact/hooks";
-import type { RecordPlacement } from "../../server/listeners/http/api.ts";
+import type { RecordPlacement } from "../../api/http/app.ts";
 import { useApi, usePolled } from "../api/queries.ts";
 import { rawRequest } from "../api/request.ts";
 import { Code, highlightJson } from "../ui/code.tsx";

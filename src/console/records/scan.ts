@@ -8,7 +8,7 @@ import {
   offsetCountOf,
   parseRanges,
 } from "../../contracts/operations/search.ts";
-import type { SearchRequest, SearchResponse } from "../../server/listeners/http/api.ts";
+import type { SearchRequest, SearchResponse } from "../../api/http/app.ts";
 import { JsonScanner } from "../../text/json_scanner.ts";
 import { ApiError, rawRequest } from "../api/request.ts";
 import { sum } from "../ui/format.ts";

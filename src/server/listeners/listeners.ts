@@ -12,17 +12,13 @@ import { tlsOptions } from "../config/certificates.ts";
 import { type Config, kafkaAndPeerAddresses } from "../config/config.ts";
 import { describeOpenPorts } from "../config/exposure.ts";
 import { isExposed, type ListenerConfig, securityProtocolOf } from "../config/listeners.ts";
-import type { Gateway } from "../gateway/gateway.ts";
 import type { Host } from "../host/host.ts";
-import type { HttpListener } from "./http/listener.ts";
-import type { MetricsListener } from "./http/metrics_listener.ts";
-import type { Monitoring } from "./http/routes/monitoring.ts";
 import { type BoundEndpoint, type KafkaLimits, KafkaListener } from "./kafka/listener.ts";
 import { connectionLimit, reserveForPeers } from "../admission/fd_limit.ts";
 import { bindFailure, portSetting } from "../process/ports.ts";
 import type { Log } from "../observability/log.ts";
 import { followStateRejections } from "../observability/state_rejections.ts";
-import type { GrpcListener } from "./rpc/grpc_listener.ts";
+import type { Api, ApiListener, MetricsListener, Monitoring } from "./api_contract.ts";
 
 export class Listeners {
   readonly kafka: KafkaListener;
@@ -30,8 +26,8 @@ export class Listeners {
   readonly #host: Host;
   readonly #authenticator: Authenticator;
   readonly #bound = new Map<ListenerConfig, BoundEndpoint>();
-  readonly #http: HttpListener[] = [];
-  readonly #grpc: GrpcListener[] = [];
+  readonly #http: Awaited<ReturnType<Api["listenHttp"]>>[] = [];
+  readonly #grpc: ApiListener[] = [];
   readonly #descriptorLimit = connectionLimit();
   readonly #takeStateRejections: ReturnType<typeof followStateRejections>;
   #clusterSecrets: readonly string[];
@@ -134,36 +130,29 @@ export class Listeners {
   }
 
   /** Starts the HTTP and gRPC listeners. */
-  async startGateway(gateway: Gateway, monitoring: Monitoring): Promise<void> {
+  async startApi(api: Api, monitoring: Monitoring): Promise<void> {
     const { kafka, certificates } = this.#config;
     const optionsOf = (listener: ListenerConfig) => ({
       hostname: parseAddress(listener.address).host,
       port: parseAddress(listener.address).port,
-      gateway,
+      monitoring,
       idleMsMax: kafka.connections_max_idle_ms,
       tls: tlsOptions(certificates, listener.tls),
       sasl: this.#saslOf(listener),
     });
     await this.#bindAll("http", async (listener) => {
-      const { HttpListener } = await import("./http/listener.ts");
-      const options = optionsOf(listener);
-      const http = new HttpListener({
-        ...options,
+      const http = await api.listenHttp({
+        ...optionsOf(listener),
         allowedHosts: this.#allowedHostsOf(listener),
         corsOrigins: this.#config.server.cors_origins,
         http2: this.#hasHttp2(listener),
-        monitoring,
         isRegistry: listener.name === "registry",
       });
       this.#http.push(http);
       return http;
     });
     await this.#bindAll("grpc", async (listener) => {
-      const { GrpcListener } = await import("./rpc/grpc_listener.ts");
-      const grpc = await GrpcListener.listen({
-        ...optionsOf(listener),
-        isReady: () => monitoring.notReadyReasons().length === 0,
-      });
+      const grpc = await api.listenGrpc(optionsOf(listener));
       this.#grpc.push(grpc);
       return grpc;
     });
@@ -177,19 +166,17 @@ export class Listeners {
     );
   }
 
-  startMetrics(monitoring: Monitoring, loadGateway: () => Promise<Gateway>): Promise<void> {
+  startMetrics(monitoring: Monitoring, loadApi: () => Promise<Api>): Promise<void> {
     return this.#bindAll("metrics", async (listener) => {
-      const { startMetricsListener } = await import("./http/metrics_listener.ts");
-      const tls = tlsOptions(this.#config.certificates, listener.tls);
-      const sasl = this.#saslOf(listener);
-      this.#metrics = startMetricsListener(
+      const { host, port } = parseAddress(listener.address);
+      this.#metrics = await (await loadApi()).listenMetrics({
+        hostname: host,
+        port,
         monitoring,
-        parseAddress(listener.address),
-        tls,
-        await loadGateway(),
-        sasl,
-        this.#allowedHostsOf(listener),
-      );
+        tls: tlsOptions(this.#config.certificates, listener.tls),
+        sasl: this.#saslOf(listener),
+        allowedHosts: this.#allowedHostsOf(listener),
+      });
       return this.#metrics;
     });
   }

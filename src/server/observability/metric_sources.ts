@@ -8,7 +8,9 @@ import type { RequestDurations } from "./request_duration.ts";
 import type { ResponseErrors } from "./response_errors.ts";
 import type { SchemaRegistry } from "../../registry/registry.ts";
 
-export type NodeRegistry = SchemaRegistry & { readonly worker: { readonly terminations: number } };
+export type LoadedRegistry = SchemaRegistry & {
+  readonly worker: { readonly terminations: number };
+};
 
 export interface MetricSources {
   /** Added to every sample. */
@@ -46,7 +48,7 @@ export interface MetricSources {
       }
     | undefined;
   /** Undefined until the schema registry is first used. */
-  readonly schemaRegistry?: () => NodeRegistry | undefined;
+  readonly schemaRegistry?: () => LoadedRegistry | undefined;
   readonly connections: () => number;
   readonly loopStats: Readonly<Record<"data" | "control", Float64Array>>;
 }

@@ -14,7 +14,7 @@ import {
 } from "../../core/metadata/metadata.ts";
 import { consumerLagMetrics } from "./consumer_lag.ts";
 import {
-  type NodeRegistry,
+  type LoadedRegistry,
   type MetricSources,
   type Sample,
   type Metric,
@@ -166,7 +166,7 @@ function accessMetrics({ broker, audit, quotas, slices }: MetricSources): Metric
 }
 
 function schemaMetrics({ schemaRegistry }: MetricSources): Metric[] {
-  const read = (value: (registry: NodeRegistry) => number) => () => {
+  const read = (value: (registry: LoadedRegistry) => number) => () => {
     const registry = schemaRegistry?.();
     return registry === undefined ? 0 : value(registry);
   };

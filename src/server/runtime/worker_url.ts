@@ -5,5 +5,6 @@
 export type WorkerName = "batch" | "chunk" | "control" | "monitor" | "record" | "remote" | "schema";
 
 export function workerUrl(name: WorkerName): string {
-  return new URL(`../workers/${name}.ts`, import.meta.url).href;
+  const folder = name === "record" || name === "schema" ? "api" : "server";
+  return new URL(`../../${folder}/workers/${name}.ts`, import.meta.url).href;
 }

@@ -10,14 +10,13 @@ import type {
 } from "../../contracts/operations/supervision.ts";
 import type { Config } from "../config/config.ts";
 import { securityProtocolOf } from "../config/listeners.ts";
-import type { Gateway } from "../gateway/gateway.ts";
-import type { Host } from "../host/host.ts";
+import type { Api } from "../listeners/api_contract.ts";
 
 export interface Supervised {
   /** Simulates a network partition from exactly these nodes. */
   isolate(nodes: ReadonlySet<NodeId>): void;
   stop(): Promise<void>;
-  internals(): Promise<{ readonly host: Host; readonly gateway: Gateway }>;
+  loadApi(): Promise<Api>;
 }
 
 /** Does nothing if the process has no IPC channel. */
@@ -36,9 +35,8 @@ function send(message: SupervisedMessage): void {
 async function handle(node: Supervised, message: SupervisorMessage): Promise<void> {
   if (message.kind === "isolate") node.isolate(new Set(message.blockedPeers.map(nodeId)));
   if (message.kind !== "request") return;
-  const { execute } = await import("./requests.ts");
-  const { host, gateway } = await node.internals();
-  const problem = await execute(host, gateway, message.request).then(
+  const api = await node.loadApi();
+  const problem = await api.runSupervisorRequest(message.request).then(
     () => null,
     (error: unknown) => (error instanceof Error ? error.message : String(error)),
   );

@@ -9,9 +9,9 @@ import { Connection } from "../../../src/client/connection.ts";
 import { quotaChangeOf } from "../../../src/contracts/access/quotas.ts";
 import { createBudgets } from "../../../src/limits/memory_plan.ts";
 import { anonymous } from "../../../src/base/principals.ts";
-import type { Gateway } from "../../../src/server/gateway/gateway.ts";
+import type { Gateway } from "../../../src/api/gateway/gateway.ts";
 import { KafkaListener } from "../../../src/server/listeners/kafka/listener.ts";
-import { GrpcListener } from "../../../src/server/listeners/rpc/grpc_listener.ts";
+import { GrpcListener } from "../../../src/api/rpc/grpc_listener.ts";
 import { type AnyApi, apis } from "../../../src/wire/apis.ts";
 import { encodeRequestFrame } from "../../../src/wire/frame.ts";
 import { defaultOf } from "../../../src/wire/layout.ts";
@@ -96,7 +96,7 @@ test("certificates: a gRPC connection ends when its certificate expires", async 
     countRejection: (reason) => void rejections.push(reason),
   };
   const listener = await GrpcListener.listen({
-    isReady: () => true,
+    monitoring: { notReadyReasons: () => [] } as never,
     hostname: "127.0.0.1",
     port: 0,
     gateway: gateway as Gateway,

@@ -3,11 +3,7 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import type { Acl } from "../../../src/contracts/access/acls.ts";
-import {
-  perResource,
-  routeRules,
-  unrestricted,
-} from "../../../src/server/listeners/http/route_rules.ts";
+import { perResource, routeRules, unrestricted } from "../../../src/api/http/route_rules.ts";
 import { Session } from "../../compat/differential/session.ts";
 import {
   admin,

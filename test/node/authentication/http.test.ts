@@ -6,7 +6,7 @@ import { connect } from "node:tls";
 import { Code, createClient } from "@connectrpc/connect";
 import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect-node";
 import { SignJWT, UnsecuredJWT } from "jose";
-import { PyralogService } from "../../../src/server/listeners/rpc/pyralog.gen.ts";
+import { PyralogService } from "../../../src/api/rpc/pyralog.gen.ts";
 import { rejectionOf } from "../../harness/rejection.ts";
 import { startIssuer } from "../../harness/servers/oidc_issuer.ts";
 import { admin, basic } from "../../harness/servers/secured.ts";

@@ -1,6 +1,6 @@
 import { expect, expectTypeOf, test } from "bun:test";
 import { treaty } from "@elysiajs/eden";
-import type { HttpApi } from "../../../src/server/listeners/http/api.ts";
+import type { HttpApi } from "../../../src/api/http/app.ts";
 import { startHttp } from "./http.ts";
 
 test("http: a typed client can be derived from the application's type", async () => {

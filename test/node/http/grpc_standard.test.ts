@@ -19,9 +19,9 @@ import {
 import {
   Health,
   HealthCheckResponse_ServingStatus as Status,
-} from "../../../src/server/listeners/rpc/health.gen.ts";
-import { PyralogService } from "../../../src/server/listeners/rpc/pyralog.gen.ts";
-import { ServerReflection } from "../../../src/server/listeners/rpc/reflection.gen.ts";
+} from "../../../src/api/rpc/health.gen.ts";
+import { PyralogService } from "../../../src/api/rpc/pyralog.gen.ts";
+import { ServerReflection } from "../../../src/api/rpc/reflection.gen.ts";
 import { rejectionOf } from "../../harness/rejection.ts";
 import { admin, basic, saslSettings } from "../../harness/servers/secured.ts";
 import { jsonType, send, startHttp } from "./http.ts";

@@ -1,7 +1,7 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { Packr } from "msgpackr/index-no-eval";
-import { parseMsgpackRecords } from "../../../src/server/listeners/http/msgpack.ts";
+import { parseMsgpackRecords } from "../../../src/api/http/msgpack.ts";
 
 const packr = new Packr({ useRecords: false });
 

@@ -9,7 +9,7 @@ import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { createConnectTransport, createGrpcWebTransport } from "@connectrpc/connect-node";
 import { output, removeScratchDir, scratchDir } from "../../harness/process/child.ts";
 import { needTool, root, run } from "../../harness/tools/tools.ts";
-import { ProblemSchema, PyralogService } from "../../../src/server/listeners/rpc/pyralog.gen.ts";
+import { ProblemSchema, PyralogService } from "../../../src/api/rpc/pyralog.gen.ts";
 import { pythonPath as pythonPackagesPath } from "../registry/tools.ts";
 import { createCertificate } from "../../harness/tools/certificates.ts";
 import { rejectionOf } from "../../harness/rejection.ts";

@@ -5,11 +5,8 @@ import { toJson } from "@bufbuild/protobuf";
 import { createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
 import { Client } from "../../../src/client/client.ts";
-import type { SearchRequest } from "../../../src/server/listeners/http/api.ts";
-import {
-  PyralogService,
-  StoredRecordSchema,
-} from "../../../src/server/listeners/rpc/pyralog.gen.ts";
+import type { SearchRequest } from "../../../src/api/http/app.ts";
+import { PyralogService, StoredRecordSchema } from "../../../src/api/rpc/pyralog.gen.ts";
 import { openNetwork, TransactionalProducer } from "../../harness/kafka/transactional_producer.ts";
 import { kcat } from "../../harness/tools/kcat.ts";
 import { until } from "../../harness/until.ts";

@@ -16,7 +16,7 @@ import { ErrorCode } from "../../../src/base/error_code.ts";
 import { decodedHeadersMax, decompressedBatchBytesMax } from "../../../src/limits/limits.ts";
 import { mirrorSourceConfig } from "../../../src/contracts/operations/mirror.ts";
 import { appendBatches, Cluster } from "../../../src/mirror/cluster.ts";
-import { PyralogService } from "../../../src/server/listeners/rpc/pyralog.gen.ts";
+import { PyralogService } from "../../../src/api/rpc/pyralog.gen.ts";
 import { batchHeaderBytes, replaceRecords } from "../../../src/wire/batch.ts";
 import { convertBatches } from "../../../src/wire/mirrored_batches.ts";
 import {

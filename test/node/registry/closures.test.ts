@@ -4,9 +4,9 @@ import { afterAll, expect, spyOn, test } from "bun:test";
 import { frameWithSchemaId } from "../../../src/contracts/log/schema_frame.ts";
 import { registryLimits } from "../../../src/registry/contract.ts";
 import { SchemaRegistry } from "../../../src/registry/registry.ts";
-import type { Session } from "../../../src/server/gateway/session.ts";
-import * as loader from "../../../src/server/registry/loader.ts";
-import { decodeFramed, selectSchemas } from "../../../src/server/registry/serde.ts";
+import type { Session } from "../../../src/api/gateway/session.ts";
+import * as loader from "../../../src/api/schemas/loader.ts";
+import { decodeFramed, selectSchemas } from "../../../src/api/schemas/serde.ts";
 import { MemoryLog, requestOf, run } from "./memory.ts";
 import { source } from "./sources.ts";
 

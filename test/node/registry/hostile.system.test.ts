@@ -6,7 +6,7 @@ import { BinaryReader } from "@bufbuild/protobuf/wire";
 import { FieldDescriptorProto_Type, FileDescriptorProtoSchema } from "@bufbuild/protobuf/wkt";
 import { Client } from "../../../src/client/client.ts";
 import type { Source } from "../../../src/registry/contract.ts";
-import { SchemaWorker } from "../../../src/server/registry/schema_worker.ts";
+import { SchemaWorker } from "../../../src/api/schemas/schema_worker.ts";
 import { frameWithSchemaId } from "../../../src/contracts/log/schema_frame.ts";
 import { Server } from "../../harness/servers/server.ts";
 import { until } from "../../harness/until.ts";

@@ -5,7 +5,7 @@ import { expect, spyOn, test } from "bun:test";
 import { BinaryWriter } from "@bufbuild/protobuf/wire";
 import { registryLimits } from "../../../src/registry/contract.ts";
 import { attempt, decoderOf, tasks, threadLimits } from "../../../src/registry/formats/tasks.ts";
-import { SchemaWorker } from "../../../src/server/registry/schema_worker.ts";
+import { SchemaWorker } from "../../../src/api/schemas/schema_worker.ts";
 import { source } from "./sources.ts";
 
 const name = "n".repeat(100_000);

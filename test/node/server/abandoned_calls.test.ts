@@ -4,21 +4,21 @@ import { create, toBinary } from "@bufbuild/protobuf";
 import { encodeEnvelope } from "@connectrpc/connect/protocol";
 import { afterAll, expect, spyOn, test } from "bun:test";
 import { connect } from "node:http2";
-import { timeOf } from "../../../src/server/gateway/positions.ts";
-import { busy } from "../../../src/server/gateway/problems.ts";
-import { GrpcListener } from "../../../src/server/listeners/rpc/grpc_listener.ts";
+import { timeOf } from "../../../src/api/gateway/positions.ts";
+import { busy } from "../../../src/api/gateway/problems.ts";
+import { GrpcListener } from "../../../src/api/rpc/grpc_listener.ts";
 import {
   Acks,
   ConsumeRequestSchema,
   ProduceRequestSchema,
-} from "../../../src/server/listeners/rpc/pyralog.gen.ts";
+} from "../../../src/api/rpc/pyralog.gen.ts";
 import { buildBatch } from "../../../src/wire/records.ts";
 import { until } from "../../harness/until.ts";
 import { recordOf, startGateway } from "./in_process_gateway.ts";
 
 const { requests, gateway, handle, post } = await startGateway();
 const grpc = await GrpcListener.listen({
-  isReady: () => true,
+  monitoring: { notReadyReasons: () => [] } as never,
   hostname: "127.0.0.1",
   port: 0,
   gateway,

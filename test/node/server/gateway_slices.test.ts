@@ -4,7 +4,7 @@ import { expect, spyOn, test } from "bun:test";
 import { nodeId } from "../../../src/base/ids.ts";
 import { anonymousIdentity } from "../../../src/server/access/auth/identity.ts";
 import { type SliceHost, TimeSlices } from "../../../src/server/admission/time_slices.ts";
-import { Session } from "../../../src/server/gateway/session.ts";
+import { Session } from "../../../src/api/gateway/session.ts";
 import { until } from "../../harness/until.ts";
 import { caller, startGateway } from "./in_process_gateway.ts";
 

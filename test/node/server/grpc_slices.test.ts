@@ -4,7 +4,7 @@ import { expect, spyOn, test } from "bun:test";
 import { connect } from "node:net";
 import { parseAddress } from "../../../src/base/address.ts";
 import { expiringIdentity } from "../../../src/server/access/auth/identity.ts";
-import { GrpcListener } from "../../../src/server/listeners/rpc/grpc_listener.ts";
+import { GrpcListener } from "../../../src/api/rpc/grpc_listener.ts";
 import { until } from "../../harness/until.ts";
 import { http2Requests, rpc } from "../hostile/attacks.ts";
 import { startGateway } from "./in_process_gateway.ts";
@@ -17,7 +17,7 @@ test("rpc: a new connection logs in during a busy turn, and its frames leave the
     identity: expiringIdentity(`User:${user}`, "Basic", Infinity),
   });
   const grpc = await GrpcListener.listen({
-    isReady: () => true,
+    monitoring: { notReadyReasons: () => [] } as never,
     hostname: "127.0.0.1",
     port: 0,
     gateway,

@@ -2,8 +2,8 @@
 
 import { expect, spyOn, test } from "bun:test";
 import { recordBytesOf } from "../../../src/server/access/quotas/record_bytes.ts";
-import { LeaseMember } from "../../../src/server/gateway/groups/lease_member.ts";
-import { Session } from "../../../src/server/gateway/session.ts";
+import { LeaseMember } from "../../../src/api/gateway/groups/lease_member.ts";
+import { Session } from "../../../src/api/gateway/session.ts";
 import { Dispatcher } from "../../../src/server/requests/dispatcher.ts";
 import { partitionIndex } from "../../../src/base/ids.ts";
 import { buildBatch } from "../../../src/wire/records.ts";

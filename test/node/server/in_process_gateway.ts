@@ -3,11 +3,11 @@
 import { afterAll, expect } from "bun:test";
 import { partitionIndex } from "../../../src/base/ids.ts";
 import { anonymousIdentity } from "../../../src/server/access/auth/identity.ts";
-import { Gateway } from "../../../src/server/gateway/gateway.ts";
-import { LeaseService } from "../../../src/server/gateway/groups/lease_service.ts";
-import { RecordBatcher, sendRecords } from "../../../src/server/gateway/record_batcher.ts";
-import { Session } from "../../../src/server/gateway/session.ts";
-import { createApi } from "../../../src/server/listeners/http/api.ts";
+import { Gateway } from "../../../src/api/gateway/gateway.ts";
+import { LeaseService } from "../../../src/api/gateway/groups/lease_service.ts";
+import { RecordBatcher, sendRecords } from "../../../src/api/gateway/record_batcher.ts";
+import { Session } from "../../../src/api/gateway/session.ts";
+import { createApi } from "../../../src/api/http/app.ts";
 import { Dispatcher } from "../../../src/server/requests/dispatcher.ts";
 import { buildBatch } from "../../../src/wire/records.ts";
 import { InProcessNode } from "../../fuzz/in_process_node.ts";

@@ -5,7 +5,7 @@ import { expect, setDefaultTimeout, spyOn, test } from "bun:test";
 import { connect } from "node:http2";
 import { encodeEnvelope } from "@connectrpc/connect/protocol";
 import { partitionIndex } from "../../../src/base/ids.ts";
-import { GrpcListener } from "../../../src/server/listeners/rpc/grpc_listener.ts";
+import { GrpcListener } from "../../../src/api/rpc/grpc_listener.ts";
 import { buildBatch } from "../../../src/wire/records.ts";
 import { recordOf, startGateway } from "./in_process_gateway.ts";
 
@@ -104,7 +104,7 @@ test.each([
 
 test("memory: a gRPC stream that is idle does not keep its last page", async () => {
   const options = { hostname: "127.0.0.1", port: 0, idleMsMax: 60_000, tls: null, sasl: null };
-  const listener = await GrpcListener.listen({ ...options, gateway, isReady: () => true });
+  const listener = await GrpcListener.listen({ ...options, gateway, monitoring: { notReadyReasons: () => [] } as never });
   const session = connect(`http://${listener.address}`);
   const headers = {
     ":method": "POST",

@@ -3,8 +3,8 @@
 import { heapSize } from "bun:jsc";
 import { expect, test } from "bun:test";
 import { partitionIndex } from "../../../src/base/ids.ts";
-import { Poll } from "../../../src/server/gateway/poll.ts";
-import { Rpc } from "../../../src/server/listeners/rpc/rpc.ts";
+import { Poll } from "../../../src/api/gateway/poll.ts";
+import { Rpc } from "../../../src/api/rpc/rpc.ts";
 import { buildBatch } from "../../../src/wire/records.ts";
 import { recordOf, startGateway } from "./in_process_gateway.ts";
 

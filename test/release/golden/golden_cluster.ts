@@ -8,7 +8,7 @@ import { check } from "../../../src/client/responses.ts";
 // Its macro runs the event loop. If the first LZ4 or Snappy read loaded it, a concurrent read would
 // find the module empty.
 import "../../../src/client/wasm_codecs.ts";
-import type { NodeDescription } from "../../../src/server/listeners/http/routes/cluster.ts";
+import type { NodeDescription } from "../../../src/api/http/routes/cluster.ts";
 import { produce } from "../../harness/kafka/apis.ts";
 import { encodeBatch } from "../../harness/kafka/batch.ts";
 import { Connection } from "../../harness/kafka/connection.ts";

@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { partitionIndex } from "../../../src/base/ids.ts";
 import { copysetStrategies } from "../../../src/contracts/log/copyset.ts";
 import { featureLevelMax } from "../../../src/core/metadata/metadata.ts";
-import type { UpgradeStatus } from "../../../src/server/listeners/http/api.ts";
+import type { UpgradeStatus } from "../../../src/api/http/app.ts";
 import { TransactionalProducer } from "../../harness/kafka/transactional_producer.ts";
 import { removeScratchDir, scratchDir } from "../../harness/process/child.ts";
 import { cli } from "../../harness/process/cli.ts";

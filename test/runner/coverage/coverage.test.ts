@@ -94,12 +94,12 @@ test("coverage: a module needs 80%, and a strict one may miss only assertions", 
   const files = [
     fileOf("src/cli/a.ts", 8, "uncovered"),
     fileOf("src/cli/schema/b.ts", 0, "uncovered"),
-    fileOf("src/server/listeners/rpc/a.ts", 3, "assertion"),
+    fileOf("src/api/rpc/a.ts", 3, "assertion"),
     fileOf("src/core/raft/a.ts", 99, "assertion"),
     fileOf("src/core/coordinator/group/a.ts", 99, "uncovered"),
   ];
   expect(findViolations(files)).toEqual([
-    "src/server/listeners/rpc: 75% is below 80%",
+    "src/api/rpc: 75% is below 80%",
     "src/core/coordinator/group/a.ts: no test covers 100",
   ]);
 });

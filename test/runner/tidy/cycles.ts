@@ -3,9 +3,9 @@
 
 import { importedPaths, moduleOf } from "./modules.ts";
 
-/** Like `moduleOf`, but each folder and top-level file of src/server is its own module. */
+/** Like `moduleOf`, but each folder and top-level file of src/server and src/api is its own module. */
 export function submoduleOf(path: string): string {
-  return path.startsWith("src/server/") ? path.split("/", 3).join("/") : moduleOf(path);
+  return /^src\/(server|api)\//.test(path) ? path.split("/", 3).join("/") : moduleOf(path);
 }
 
 /** For each importer, what it imports and the file that does so. */

@@ -30,13 +30,65 @@ export const modules: Readonly<Record<string, readonly string[]>> = {
   // metadata declares the `[kafka]` settings that the server's configuration validates.
   server: [
     ...shared,
-    ...["wire", "metadata", "broker", "node", "client_membership", "disaster_recovery"],
+    ...["wire", "metadata", "broker", "node", "disaster_recovery"],
     ...["admin", "storage", "registry", "object_store"],
+  ],
+  api: [
+    ...shared,
+    ...["wire", "metadata", "broker", "node", "client_membership"],
+    ...["admin", "storage", "registry", "server"],
   ],
   cli: [...shared, "client", "mirror"],
   console: shared,
-  main: [...shared, "server", "cli"],
+  main: [...shared, "server", "api", "cli", "console"],
 };
+
+/**
+ * Maps each folder of the two large modules to the folders of `server` and `api` that it may import.
+ * A folder may list only folders above it. The files at the top of `server` and `api` assemble their
+ * module, and may import any of its folders.
+ */
+const folders: Readonly<Record<string, readonly string[]>> = Object.fromEntries(
+  Object.entries({
+    "server/admission": "",
+    "server/sockets": "",
+    "server/runtime": "admission",
+    "server/observability": "runtime",
+    "server/config": "runtime observability",
+    "server/process": "runtime config",
+    "server/access": "observability config",
+    "server/peers": "sockets runtime observability config",
+    "server/machine": "observability config process",
+    "server/validation": "process access",
+    "server/background": "process validation",
+    "server/host": "admission runtime observability config process access validation background",
+    "server/requests": "admission process access peers host",
+    "server/listeners":
+      "admission sockets runtime observability config process access validation host requests",
+    "server/supervised": "config host listeners",
+    "server/disaster_recovery": "config process background",
+    "server/workers": "runtime observability config process peers validation background host",
+    "api/gateway": "runtime observability process access validation host requests",
+    "api/schemas": "process requests gateway",
+    "api/records": "observability process validation gateway schemas",
+    "api/rpc": "config access listeners gateway records",
+    "api/http": "runtime observability config process access listeners gateway schemas records rpc",
+    "api/workers": "process validation gateway schemas records",
+  }).map(([folder, imports]) => [folder, imports.split(" ")]),
+);
+
+/** Returns why a file of `server` or `api` may not import another file of these modules. */
+function checkFolders(path: string, target: string): string | null {
+  const [from, to] = [path, target].map((each) => each.split("/").slice(1, -1).slice(0, 2));
+  if (from?.[1] === undefined || path.endsWith(".test.ts")) return null;
+  const folder = from.join("/");
+  const allowed = folders[folder];
+  if (allowed === undefined) return `unknown folder '${folder}'; add it to \`folders\``;
+  if (folder === to?.join("/") || allowed.includes(to?.[1] ?? "/")) return null;
+  // Recovery opens a data directory as a starting node does.
+  if (folder === "server/disaster_recovery" && target === "src/server/startup.ts") return null;
+  return `${folder} may not import ${to?.join("/")}`;
+}
 
 const core = [
   "controller",
@@ -59,6 +111,7 @@ const withoutEntryFile = new Set([...shared, "proto", "wire"]);
  */
 const extraEntryFiles = new Set([
   "src/client/internal.ts",
+  "src/console/bundle/files.ts",
   "src/core/broker/apis.ts",
   "src/core/controller/offline.ts",
   "src/core/coordinator/groups.ts",
@@ -67,10 +120,11 @@ const extraEntryFiles = new Set([
   "src/registry/formats/tasks.ts",
   "src/server/config/config_report.ts",
   "src/server/disaster_recovery/recover.ts",
+  "src/server/listeners/api_contract.ts",
   "src/server/start.ts",
 ]);
 /** Modules that encode and decode the internal records declared in proto/records. */
-const recordModules = new Set(["server", "coordinator", "controller"]);
+const recordModules = new Set(["server", "api", "coordinator", "controller"]);
 
 const ambient =
   /(?<![.\w$])(Date|performance|crypto|process|console|fetch|Bun|Worker|WeakRef|FinalizationRegistry|globalThis|setTimeout|setInterval|setImmediate|queueMicrotask|async|await|Promise|eval)\b(?!\s*:)|Math\.random|new Function/;
@@ -89,13 +143,11 @@ export function moduleOf(path: string): string {
 function typeOnly(module: string, target: string): boolean {
   if (module === "proto") return /^src\/(base|contracts)\//.test(target);
   if (target.startsWith("proto/")) return !shared.includes(module);
-  return (
-    target === "src/server/listeners/http/api.ts" && (module === "cli" || module === "console")
-  );
+  return target === "src/api/http/app.ts" && (module === "cli" || module === "console");
 }
 
 /** Loaded only with `import()`, so it costs nothing at startup or on an idle node. */
-const onDemand = "src/server/listeners/rpc/";
+const onDemand = "src/api/rpc/";
 
 interface Import {
   readonly spec: string;
@@ -160,6 +212,12 @@ function checkImport(
   )
     return `'${target}' is loaded on demand; use import()`;
   const other = moduleOf(target);
+  if (
+    module === "api"
+      ? other === "api" || other === "server"
+      : module === "server" && other === "server"
+  )
+    return checkFolders(path, target);
   if (other === module || (isTypeOnly && typeOnly(module, target))) return null;
   if (target.startsWith("proto/records/") && recordModules.has(module)) return null;
   if (!modules[module]?.includes(other)) {

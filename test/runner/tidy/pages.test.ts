@@ -4,7 +4,7 @@ import { expect, test } from "bun:test";
 import { posix } from "node:path";
 import type { Command } from "commander";
 import { createProgram } from "../../../src/cli/program/program.ts";
-import { compileExpression } from "../../../src/server/records/expression.ts";
+import { compileExpression } from "../../../src/api/records/expression.ts";
 import { files } from "./tree.ts";
 import { guides, isShownOutput, stepsOf } from "../../release/docs/markdown.ts";
 

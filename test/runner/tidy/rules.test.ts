@@ -44,7 +44,12 @@ describe("tidy: modules", () => {
     [node, 'import { a } from "node:fs";', "imports package 'node:fs'"],
     ["src/server/a.ts", 'import { dlopen } from "bun:ffi";', "bun:ffi belongs to storage/"],
     ["src/server/a.ts", 'import { a } from "./b";', "with its extension"],
-    ["src/server/a.ts", 'import { Rpc } from "./listeners/rpc/rpc.ts";', "is loaded on demand"],
+    ["src/api/a.ts", 'import { Rpc } from "./rpc/rpc.ts";', "is loaded on demand"],
+    ["src/server/a.ts", 'import type { A } from "../api/api.ts";', "server may not import api"],
+    ["src/api/a.ts", 'import { a } from "../console/console.tsx";', "api may not import console"],
+    ["src/api/gateway/a.ts", 'import { a } from "../http/b.ts";', "may not import api/http"],
+    ["src/api/http/a.ts", 'import { a } from "../../server/host/b.ts";', "not import server/host"],
+    ["src/server/config/a.ts", 'import { a } from "../host/b.ts";', "not import server/host"],
     ["src/server/a.ts", 'import { a } from "../../test/b.ts";', "which never ships"],
     ["src/utils/a.ts", "", "unknown module 'utils'"],
     [
@@ -68,7 +73,7 @@ describe("tidy: modules", () => {
     ["src/core/node/data.ts", 'import { entries } from "../broker/apis.ts";'],
     ["src/storage/a.ts", 'import { dlopen } from "bun:ffi";'],
     ["src/server/a.ts", 'import pino from "pino";'],
-    ["src/cli/a.ts", 'import type { Api } from "../server/listeners/http/api.ts";'],
+    ["src/cli/a.ts", 'import type { Api } from "../api/http/app.ts";'],
     ["src/main.ts", 'const { start } = await import("./server/start.ts");'],
     ["proto/kafka/a.ts", 'import type { Offset } from "../../../src/base/ids.ts";'],
   ];

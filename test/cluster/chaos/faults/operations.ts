@@ -3,7 +3,7 @@
 import { equal, match, ok } from "node:assert/strict";
 import { elementAt } from "../../../../src/base/arrays.ts";
 import { featureLevelMax } from "../../../../src/core/metadata/metadata.ts";
-import type { RebalanceDescription } from "../../../../src/server/listeners/http/api.ts";
+import type { RebalanceDescription } from "../../../../src/api/http/app.ts";
 import { nodeCommand } from "../../../harness/servers/pyralog.ts";
 import { previousExecutable, previousRelease } from "../../../harness/tools/releases.ts";
 import { report, waitFor } from "../tasks.ts";

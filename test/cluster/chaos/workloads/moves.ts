@@ -1,7 +1,7 @@
 // Keeps replicas moving during faults. Of every six rounds, two have a drain and two the rebalance that
 // fills the node again. A move starts before its first fault, and must complete after its second.
 
-import type { RebalanceDescription } from "../../../../src/server/listeners/http/api.ts";
+import type { RebalanceDescription } from "../../../../src/api/http/app.ts";
 import { Random } from "../payload.ts";
 import { waitFor } from "../tasks.ts";
 import type { Fixture, Workload } from "../workload.ts";

@@ -1,0 +1,132 @@
+// A lease on the records of one poll. Its ID contains the offset commit that acknowledges them, so
+// any node can accept it. It needs no signature, because the commit runs as the caller.
+
+import { type Static, Type } from "@sinclair/typebox";
+import { Value } from "@sinclair/typebox/value";
+import { LeaseAction } from "../../../../proto/records/lease_partitions.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import type { Topic } from "../../../core/metadata/metadata.ts";
+import { partitionsMax } from "../../../limits/limits.ts";
+import type { RequestBody, ResponseBody } from "../../../server/requests/request.ts";
+import { Problem, problemOf, problems, type Slug } from "../problems.ts";
+import { partitionOf, type Session } from "../session.ts";
+import { fetchStableOffsets } from "./requests.ts";
+
+type Request = RequestBody<"LeasePartitions">;
+
+const timeoutReason = "leaseMs has passed";
+const reassignedReason = "its partitions were reassigned";
+const natural = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
+const leaseSchema = Type.Object({
+  group: Type.String(),
+  topic: Type.String(),
+  topicId: Type.String(),
+  /** A node of version 0.6.0 accepts no lease without it. */
+  member: Type.Object({ id: Type.String(), epoch: natural }),
+  token: Type.String({ maxLength: 16 }),
+  /** Unix ms. */
+  expiresAt: natural,
+  /** The next offset of each leased partition. */
+  ends: Type.Array(
+    Type.Object({
+      partition: Type.Integer({ minimum: 0, maximum: partitionsMax }),
+      offset: natural,
+    }),
+  ),
+});
+
+export type Lease = Static<typeof leaseSchema>;
+
+export function encodeLease(lease: Lease): string {
+  return Buffer.from(JSON.stringify(lease)).toString("base64url");
+}
+
+function decodeLease(id: string): Lease | null {
+  const bytes = Buffer.from(id, "base64url");
+  try {
+    const lease: unknown = JSON.parse(bytes.toString());
+    return Value.Check(leaseSchema, lease) ? lease : null;
+  } catch {
+    return null;
+  }
+}
+
+/** Commits the lease's offsets, unless the group is already there. Throws `lease-expired`. */
+export async function acknowledge(session: Session, group: string, id: string): Promise<void> {
+  const lease = decodeLease(id);
+  if (lease?.group !== group)
+    throw new Problem(
+      "validation",
+      `this is not a lease of group "${group}". Send the "lease" value of a poll response.`,
+      { pointer: "/lease" },
+    );
+  const topic = session.topic(lease.topic);
+  if (topic.id !== lease.topicId) throw expired("its topic was deleted");
+  // The client can edit its lease, so a partition may be repeated.
+  const ends = new Map(
+    lease.ends.map(({ partition, offset }) => [partitionOf(topic, partition), offset]),
+  );
+  const partitions = Array.from(ends, ([partition, end]) => ({ partition, start: end, end }));
+  if (partitions.length === 0) return;
+  const request = { action: LeaseAction.acknowledge, token: lease.token, partitions };
+  if ((await requestLease(session, group, topic, request)).isApplied) return;
+  throw expired(Date.now() >= lease.expiresAt ? timeoutReason : reassignedReason);
+}
+
+/** The member ID of a topic's HTTP workers, in every group and on every coordinator. */
+export function sharedMemberIdOf(topic: Topic): string {
+  return `http-${topic.id}`;
+}
+
+/** Returns the ranges whose end the group has not committed. */
+export async function findUncommitted(
+  session: Session,
+  group: string,
+  topic: Topic,
+  ranges: Request["partitions"],
+): Promise<Request["partitions"]> {
+  const partitions = ranges.map(({ partition }) => partition);
+  const commits = await fetchStableOffsets(session, group, topic, partitions);
+  return ranges.filter(({ partition, end }) => (commits.get(partition)?.offset ?? -1) < end);
+}
+
+/** Sends LeasePartitions to the group's HTTP member, and throws the problem that it reports. */
+export async function requestLease(
+  session: Session,
+  groupId: string,
+  topic: Topic,
+  fields: Pick<Request, "action"> & Partial<Request>,
+): Promise<ResponseBody<"LeasePartitions">> {
+  const response = await session.request("LeasePartitions", {
+    groupId,
+    topic: topic.name,
+    topicId: topic.id,
+    token: "",
+    leaseMs: 0,
+    partitions: [],
+    ...fields,
+  });
+  const { errorCode: kafkaCode, slug, detail } = response;
+  if (kafkaCode === ErrorCode.NONE) return response;
+  if (!isSlug(slug)) throw problemOf(kafkaCode, detail);
+  throw new Problem(slug, detail, { kafkaCode, retryable: problems[slug][0] === 503 });
+}
+
+function isSlug(text: string): text is Slug {
+  return Object.hasOwn(problems, text);
+}
+
+/** Returns the newest metadata of a topic. Throws `unknown-topic` if it was deleted. */
+export function currentTopic(session: Session, { name, id }: Pick<Topic, "name" | "id">): Topic {
+  const topic = session.topic(name);
+  if (topic.id === id) return topic;
+  const detail = `topic "${name}" was deleted and created again. Repeat the poll.`;
+  throw new Problem("unknown-topic", detail, { kafkaCode: ErrorCode.UNKNOWN_TOPIC_ID });
+}
+
+function expired(reason: string): Problem {
+  return new Problem(
+    "lease-expired",
+    `the lease has ended because ${reason}. Poll again to receive the unacknowledged records.`,
+  );
+}

@@ -1,0 +1,126 @@
+// Requests to a group's coordinator.
+
+import { ErrorCode } from "../../../base/error_code.ts";
+import { type NodeId, none, offset } from "../../../base/ids.ts";
+import type { Topic } from "../../../core/metadata/metadata.ts";
+import type { RequestBody } from "../../../server/requests/request.ts";
+import { partitionsIn } from "../routing.ts";
+import { partitionOf, type Session } from "../session.ts";
+import { checkResult } from "../../../admin/admin.ts";
+
+interface Result {
+  readonly errorCode: number;
+}
+
+/** The last version of OffsetCommit with a retention time. */
+const retentionUntil = 4;
+const coordinatorTimeoutMs = 5000;
+const coordinatorBackoffMs = 20;
+const retriableErrors: ReadonlySet<number | undefined> = new Set([
+  ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+  ErrorCode.COORDINATOR_NOT_AVAILABLE,
+  ErrorCode.NOT_COORDINATOR,
+]);
+
+/**
+ * Waits until the group's coordinator has loaded, and returns its DescribeGroups result. The first
+ * FindCoordinator request in a cluster also creates `__consumer_offsets`.
+ */
+export async function awaitCoordinator(session: Session, group: string) {
+  const deadline = performance.now() + coordinatorTimeoutMs;
+  const canRetry = (result?: Result) =>
+    retriableErrors.has(result?.errorCode) && performance.now() < deadline;
+  for (;;) {
+    const { coordinators } = await session.request("FindCoordinator", {
+      key: "",
+      keyType: 0,
+      coordinatorKeys: [group],
+    });
+    if (!canRetry(coordinators[0])) {
+      checkResult(session, coordinators[0], `group ${group}`);
+      const { groups } = await session.request("DescribeGroups", {
+        groups: [group],
+        includeAuthorizedOperations: false,
+      });
+      if (!canRetry(groups[0])) return groups[0];
+    }
+    await Bun.sleep(coordinatorBackoffMs);
+  }
+}
+
+/** Returns offsets by partition, -1 if there is none. Omits those pending in a transaction (KIP-447). */
+export async function fetchStableOffsets(
+  session: Session,
+  group: string,
+  topic: Topic,
+  partitions: readonly number[],
+): Promise<Map<number, { readonly offset: number; readonly metadata: string }>> {
+  const topics = [
+    {
+      name: topic.name,
+      topicId: topic.id,
+      partitionIndexes: partitions.map((each) => partitionOf(topic, each)),
+    },
+  ];
+  const { groups } = await session.request("OffsetFetch", {
+    groupId: "",
+    topics: [],
+    groups: [{ groupId: group, memberId: null, memberEpoch: none, topics }],
+    requireStable: true,
+  });
+  const stable = partitionsIn(checkResult(session, groups[0], `group ${group}`).topics).filter(
+    ({ errorCode }) => errorCode !== ErrorCode.UNSTABLE_OFFSET_COMMIT,
+  );
+  return new Map(
+    stable.map((each) => [
+      each.partitionIndex,
+      {
+        offset: checkResult(session, each, `group ${group}`).committedOffset,
+        metadata: each.metadata ?? "",
+      },
+    ]),
+  );
+}
+
+/**
+ * Returns the first error code, or NONE. A `retentionTimeMs` of -1 stands for the broker's. If the
+ * member names a coordinator, the request goes only to that node.
+ */
+export async function commitOffsets(
+  session: Session,
+  group: string,
+  member: {
+    readonly id: string;
+    readonly epoch: number;
+    readonly coordinator?: NodeId | undefined;
+  },
+  byTopic: Iterable<
+    readonly [Topic, readonly { partition: number; offset: number; metadata?: string }[]]
+  >,
+  retentionTimeMs = -1,
+): Promise<number> {
+  const body: RequestBody<"OffsetCommit"> = {
+    groupId: group,
+    generationIdOrMemberEpoch: member.epoch,
+    memberId: member.id,
+    groupInstanceId: null,
+    retentionTimeMs,
+    topics: [...byTopic].map(([topic, commits]) => ({
+      name: topic.name,
+      topicId: topic.id,
+      partitions: commits.map((commit) => ({
+        partitionIndex: partitionOf(topic, commit.partition),
+        committedOffset: offset(commit.offset),
+        committedLeaderEpoch: none,
+        committedMetadata: commit.metadata ?? null,
+      })),
+    })),
+  };
+  const { topics } = await (member.coordinator === undefined
+    ? session.request("OffsetCommit", body, retentionTimeMs < 0 ? {} : { version: retentionUntil })
+    : session.requestAt(member.coordinator, "OffsetCommit", body));
+  return (
+    partitionsIn(topics).find(({ errorCode }) => errorCode !== ErrorCode.NONE)?.errorCode ??
+    ErrorCode.NONE
+  );
+}

@@ -1,0 +1,465 @@
+// A consumer for HTTP and RPC requests: tracks a position per partition, sends one Fetch at a time
+// and cuts the batches to a page within a budget.
+
+import { ErrorCode } from "../../base/error_code.ts";
+import { none, noTopicId, offset, type PartitionIndex, partitionIndex } from "../../base/ids.ts";
+import { decodedBytesMax, decodedHeadersMax, httpRecordsMax } from "../../limits/limits.ts";
+import { type MemoryPlan, servedBytesMaxOf } from "../../limits/memory_plan.ts";
+import { Codec } from "../../contracts/log/batch_summary.ts";
+import {
+  describeLimitToServe,
+  describeNeededLimit,
+} from "../../contracts/operations/batch_limits.ts";
+import type { Topic } from "../../core/metadata/metadata.ts";
+import type { FetchRequest } from "../../../proto/kafka/01_fetch.ts";
+import {
+  batchBaseOffset,
+  batchBytes,
+  batchCodec,
+  batchHeaderBytes,
+  batchLastOffsetDelta,
+} from "../../wire/batch.ts";
+import { FetchEstimate } from "./fetch_estimate.ts";
+import { FetchMemory, heldBytesOf } from "./fetch_memory.ts";
+import { formatPositions, Page } from "./page.ts";
+import { type DecompressError, decompressReasons } from "../../server/validation/compression.ts";
+import { runOnWorker, tryInline } from "../../server/validation/task_scheduler.ts";
+import type { Session } from "./session.ts";
+import { Problem, problemOf } from "./problems.ts";
+import { partitionsIn } from "./routing.ts";
+import {
+  type AbortedTransaction,
+  BatchFilter,
+  type Isolation,
+  IsolationLevel,
+} from "../../wire/markers.ts";
+
+export { formatPositions };
+
+/** Next offset by partition. */
+export type Positions = Map<PartitionIndex, number>;
+type Position = readonly [partition: PartitionIndex, offset: number];
+
+export interface FetchedPartition {
+  readonly partition: PartitionIndex;
+  readonly start: number;
+  /** The high watermark, or the last stable offset for `read_committed`. */
+  readonly end: number;
+  /** Stored batches. The last one may be incomplete. */
+  readonly records: Uint8Array;
+  readonly aborted: readonly AbortedTransaction[] | null;
+}
+
+/** The part of a fetch that no page has taken yet. */
+interface Unread {
+  readonly partition: PartitionIndex;
+  records: Uint8Array;
+  readonly filter: BatchFilter;
+}
+
+const sessionless = -1;
+
+function requestOf(
+  topic: Topic,
+  positions: readonly Position[],
+  waitMs: number,
+  bytesMax: number,
+  isolation: Isolation,
+): FetchRequest {
+  const partitions = positions.map(([partition, fetchOffset]) => ({
+    partition,
+    currentLeaderEpoch: none,
+    fetchOffset: offset(fetchOffset),
+    lastFetchedEpoch: none,
+    logStartOffset: none,
+    partitionMaxBytes: bytesMax,
+    replicaDirectoryId: noTopicId,
+    highWatermark: null,
+  }));
+  return {
+    clusterId: null,
+    replicaId: none,
+    replicaState: { replicaId: none, replicaEpoch: -1 },
+    maxWaitMs: waitMs,
+    minBytes: 1,
+    maxBytes: bytesMax,
+    isolationLevel: IsolationLevel[isolation],
+    sessionId: 0,
+    sessionEpoch: sessionless,
+    topics: [{ topic: "", topicId: topic.id, partitions }],
+    forgottenTopicsData: [],
+    rackId: "",
+  };
+}
+
+export class Poll {
+  readonly #topic: Topic;
+  readonly #session: Session;
+  readonly #abort = new AbortController();
+  /** `next` advances these past the records that it returns. */
+  readonly positions: Positions;
+  readonly #bytesMax: number;
+  /** Resets an out-of-range position to the nearest valid offset instead of failing. */
+  readonly #clamp: boolean;
+  readonly #isolation: Isolation;
+  /** The last fetch and page, which the caller holds until it reads the next one or stops. */
+  readonly #memory: FetchMemory;
+  #stopped = false;
+  #unread: Unread[] = [];
+  /** The size of the last fetch, all of which stays in memory while a part is unread. */
+  #fetchedBytes = 0;
+  /**
+   * The index in `positions` of the partition to read first. It rotates, so that a backlog cannot
+   * starve other partitions.
+   */
+  #firstIndex = 0;
+
+  constructor(
+    session: Session,
+    topic: Topic,
+    positions: Positions,
+    bytesMax: number,
+    clamp: boolean,
+    isolation: Isolation = "read_uncommitted",
+  ) {
+    this.#isolation = isolation;
+    this.#topic = topic;
+    this.positions = positions;
+    this.#bytesMax = bytesMax;
+    this.#clamp = clamp;
+    this.#session = session;
+    this.#memory = new FetchMemory(session.gateway.budgets.responses, session.owner);
+    session.gateway.polls.add(this.#abort);
+  }
+
+  /** Cancels the fetch in flight. Must be called when the poll is no longer needed. */
+  stop(): void {
+    this.#stopped = true;
+    this.#unread = [];
+    this.#memory.close();
+    this.#abort.abort();
+    this.#session.gateway.polls.delete(this.#abort);
+  }
+
+  /** Starts reading partitions that were added to the topic, from their beginning. */
+  addNewPartitions(): void {
+    const topic = this.#session.findTopic(this.#topic.name);
+    if (topic?.id !== this.#topic.id) return;
+    for (let i = this.positions.size; i < topic.slots.length; i += 1)
+      this.positions.set(partitionIndex(i), 0);
+  }
+
+  /** Records per page of a stream, in which each record carries the positions of all partitions. */
+  get streamRecordsMax(): number {
+    return Math.min(httpRecordsMax, Math.ceil((10 * httpRecordsMax) / this.positions.size));
+  }
+
+  get isStopped(): boolean {
+    return this.#stopped;
+  }
+
+  /**
+   * Returns up to `limit` records, and waits up to `waitMs` for the first. Throws
+   * `UndecodableRecord` only if the page is empty, so that skipping that record loses no other.
+   */
+  async next(limit: number, waitMs: number): Promise<Page> {
+    if (this.#unread.length === 0 || this.#abort.signal.aborted) {
+      this.#keep(await this.fetch(waitMs));
+      this.#rotatePast(this.#unread[0]?.partition);
+    } else {
+      // A slow client can take long to read what one fetch has returned.
+      this.#session.authorize("Read", "Topic", this.#topic.name);
+    }
+    return this.#cutPage(limit);
+  }
+
+  /**
+   * Like `next`, for a caller that reads no further page. It fetches only what `limit` records are
+   * likely to take, and starts over with a larger fetch if that leaves the page short.
+   */
+  async readOnce(limit: number, waitMs: number): Promise<Page> {
+    const session = this.#session;
+    const estimate = FetchEstimate.of(this.#topic);
+    const starts = this.#rotated();
+    const deadline = performance.now() + waitMs;
+    const bytesMax = Math.min(this.#bytesMax, session.fetchBytesMax);
+    let count = estimate.partitionCountFor(starts, limit);
+    for (let bytes = 0; ; count = starts.length) {
+      bytes = Math.min(bytesMax, Math.max(4 * bytes, estimate.bytesFor(limit)));
+      const isPartial = count < starts.length;
+      const fetched = await (isPartial
+        ? this.#tryFetch(starts.slice(0, count), bytes)
+        : this.#fetch(starts, Math.max(0, Math.ceil(deadline - performance.now())), bytes));
+      estimate.update(fetched);
+      this.#keep(fetched);
+      const first = this.#unread[0]?.partition;
+      const page = await this.#cutPage(limit);
+      const hasMore = fetched.some(
+        ({ partition, end }) => (this.positions.get(partition) ?? end) < end,
+      );
+      const isCutOff = hasMore && first !== undefined;
+      const isFull =
+        page.count >= limit || this.#unread.length > 0 || (isCutOff && bytes >= bytesMax);
+      if (isFull && (hasMore || isPartial)) this.#rotatePast(first);
+      if (isFull || !(isCutOff || isPartial)) return page;
+      for (const [partition, at] of starts) this.positions.set(partition, at);
+    }
+  }
+
+  /** The positions as a `from` value, beginning with the partition whose turn is next. */
+  get cursor(): string {
+    return formatPositions(new Map(this.#rotated()));
+  }
+
+  /** Continues the rotation of a `cursor`. Any other `from` value has no effect. */
+  resumeRotation(from: string): void {
+    const first = Number(/^(\d+):/.exec(from)?.[1]);
+    this.#firstIndex = Math.max(0, this.#indexOf(first));
+  }
+
+  #rotatePast(partition: number | undefined): void {
+    this.#firstIndex = this.#indexOf(partition) + 1;
+  }
+
+  #indexOf(partition: number | undefined): number {
+    return [...this.positions.keys()].findIndex((each) => each === partition);
+  }
+
+  #rotated(): Position[] {
+    const all = [...this.positions];
+    return [...all.slice(this.#firstIndex), ...all.slice(0, this.#firstIndex)];
+  }
+
+  async #cutPage(limit: number): Promise<Page> {
+    const roomBytes = Math.max(this.#session.readBytesMax, this.#memory.largestBytes);
+    const bytes = Math.min(Math.max(this.#bytesMax, decodedBytesMax), roomBytes);
+    const budget = { records: limit, bytes, headers: decodedHeadersMax };
+    const page = new Page(this.#topic.name);
+    try {
+      for (const each of this.#unread) await this.#fill(page, each, budget);
+      // The partition that went first goes last in the next page.
+      const rotated = [...this.#unread.slice(1), ...this.#unread.slice(0, 1)];
+      this.#unread = rotated.filter(({ records }) => records.length > 0);
+    } catch (error) {
+      if (!(error instanceof UndecodableRecord) || page.count === 0) throw error;
+    }
+    this.#memory.holdPage(page);
+    return page;
+  }
+
+  /**
+   * Charges what the caller has made of the last page in place of that page, until it reads the next
+   * one or stops. The caller must not use the page again, or it would stay in memory.
+   */
+  holdRendered(bytes: number): void {
+    this.#memory.holdOnly((this.#unread.length > 0 ? this.#fetchedBytes : 0) + bytes);
+  }
+
+  #keep(all: readonly FetchedPartition[]): void {
+    const fetched = all.filter(({ records }) => records.length > 0);
+    this.#fetchedBytes = fetched.reduce((sum, { records }) => sum + records.length, 0);
+    this.#unread = fetched.map((each) => ({ ...each, filter: new BatchFilter(each.aborted) }));
+  }
+
+  /** Copies the header of the batch at the position of a single partition; empty at the end of the log. */
+  async batchHeader(): Promise<Uint8Array> {
+    const [found] = await this.fetch(0);
+    return new Uint8Array(found?.records.subarray(0, batchHeaderBytes) ?? []);
+  }
+
+  /** Returns the stored batches at the positions, which change only if they are clamped. */
+  fetch(waitMs: number): Promise<readonly FetchedPartition[]> {
+    return this.#fetch(this.#rotated(), waitMs, this.#bytesMax);
+  }
+
+  /** Returns nothing if a leader is unavailable, because other partitions may have records. */
+  async #tryFetch(
+    positions: readonly Position[],
+    bytesMax: number,
+  ): Promise<readonly FetchedPartition[]> {
+    try {
+      return await this.#fetch(positions, 0, bytesMax, false);
+    } catch (error) {
+      if (error instanceof Problem && (error.status === 503 || error.status === 404)) return [];
+      throw error;
+    }
+  }
+
+  /** The result is in the order of `positions`. */
+  async #fetch(
+    positions: readonly Position[],
+    waitMs: number,
+    bytesMax: number,
+    canRetry = true,
+  ): Promise<readonly FetchedPartition[]> {
+    const request = requestOf(this.#topic, positions, waitMs, bytesMax, this.#isolation);
+    this.#memory.reset();
+    const { responses } = await this.#session.fetch(
+      request,
+      this.#abort.signal,
+      this.#memory,
+      canRetry,
+    );
+    const byIndex = new Map(partitionsIn(responses).map((each) => [each.partitionIndex, each]));
+    const partitions = positions.flatMap(([partition]) => byIndex.get(partition) ?? []);
+    const fetched: FetchedPartition[] = [];
+    for (const {
+      partitionIndex,
+      errorCode,
+      logStartOffset,
+      highWatermark,
+      lastStableOffset,
+      records,
+      abortedTransactions,
+    } of partitions) {
+      const at = this.positions.get(partitionIndex) ?? 0;
+      const ends = { partition: partitionIndex, start: logStartOffset, end: highWatermark };
+      if (errorCode === ErrorCode.NONE) {
+        fetched.push({
+          ...ends,
+          end: this.#isolation === "read_committed" ? lastStableOffset : highWatermark,
+          records: records ?? new Uint8Array(0),
+          aborted: abortedTransactions,
+        });
+      } else if (errorCode === ErrorCode.OFFSET_OUT_OF_RANGE && this.#clamp) {
+        this.positions.set(partitionIndex, at < ends.start ? ends.start : ends.end);
+      } else {
+        throw this.#problem(errorCode, ends, at);
+      }
+    }
+    return fetched;
+  }
+
+  #problem(code: number, ends: Omit<FetchedPartition, "records" | "aborted">, at: number): Problem {
+    const { partition, start, end } = ends;
+    const where = `partition ${partition} of "${this.#topic.name}"`;
+    if (code === ErrorCode.CORRUPT_MESSAGE) {
+      const next =
+        "The node's log lists the corrupt offsets. Retry after repair, or continue past them.";
+      const detail = `${where} cannot be read at offset ${at}. ${next}`;
+      return new Problem("records-corrupt", detail, { kafkaCode: code, partition, offset: at });
+    }
+    if (code !== ErrorCode.OFFSET_OUT_OF_RANGE) return problemOf(code, `${where} cannot be read`);
+    return new Problem(
+      "offset-out-of-range",
+      `offset ${at} is out of range for ${where}: the log starts at ${start} and ends at ${end}. Use an offset in that range, or add clamp=true.`,
+      { kafkaCode: code, partition, start, end },
+    );
+  }
+
+  /** Adds batches from the partition's position on, until a part of `budget` runs out. */
+  async #fill(
+    page: Page,
+    unread: Unread,
+    budget: { records: number; bytes: number; headers: number },
+  ): Promise<void> {
+    const { partition, records: bytes, filter } = unread;
+    const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+    for (let at = 0, end = 0; at + batchHeaderBytes <= bytes.length; at = end) {
+      end = at + batchBytes(view, at);
+      if (end > bytes.length) break;
+      unread.records = bytes.subarray(at);
+      if (Math.min(budget.records, budget.bytes, budget.headers) <= 0) return;
+      // Two large batches would take twice the memory that their fetch has reserved.
+      if (end - at > budget.bytes && page.size > budget.bytes) return;
+      const next = batchBaseOffset(view, at) + batchLastOffsetDelta(view, at) + 1;
+      if (filter.accept(view, at)) {
+        const from = this.positions.get(partition) ?? 0;
+        const batch = bytes.subarray(at, end);
+        const task = {
+          kind: "page",
+          batch,
+          from,
+          countMax: budget.records,
+          bytesMax: budget.bytes,
+        } as const;
+        const part =
+          tryInline(task) ??
+          (await runOnWorker(task, this.#session.owner).finally(() =>
+            this.#session.authorize("Read", "Topic", this.#topic.name),
+          ));
+        if (typeof part === "string" || !this.#memory.canHold(batch, part.batch)) {
+          const [found, after] =
+            typeof part === "string" ? [part, next] : [part.batch, part.next ?? next];
+          const cause = causeOf(this.#session.gateway.sizes.memory, batch, found);
+          throw new UndecodableRecord(cause, this.positions, partition, after);
+        }
+        budget.records -= part.count;
+        budget.bytes -= part.decompressedBytes;
+        budget.headers -= part.headerCount;
+        page.add(partition, part);
+        if (part.next !== null) return void this.positions.set(partition, part.next);
+      }
+      this.positions.set(partition, next);
+    }
+    unread.records = bytes.subarray(0, 0);
+  }
+}
+
+interface Cause {
+  readonly slug: "corrupt-batch" | "too-expensive";
+  /** Completes "the record is in a batch". */
+  readonly reason: string;
+  readonly remedy: string;
+}
+
+/** `found` is the page that was cut from `batch` and does not fit, or why there is none. */
+function causeOf(
+  memory: MemoryPlan | undefined,
+  batch: Uint8Array,
+  found: Uint8Array | DecompressError,
+): Cause {
+  if (found === "malformed")
+    return { slug: "corrupt-batch", reason: `that ${decompressReasons[found]}`, remedy: "" };
+  const isServed = batch.length <= servedBytesMaxOf(memory?.pools.responses ?? Infinity);
+  const remedy = isServed
+    ? " To read it, raise that limit or use a Kafka client."
+    : ` A Kafka client needs ${describeLimitToServe(memory, batch.length)}.`;
+  if (found === "too-large" && batchCodec(batch) !== Codec.none)
+    return { slug: "too-expensive", reason: `that ${decompressReasons[found]}`, remedy };
+  const bytes = heldBytesOf(batch, found === "too-large" ? batch : found);
+  const limit = describeNeededLimit(memory, ({ pools }) => bytes <= pools.responses);
+  const reason = `of ${batch.length} bytes, for which an HTTP or RPC read needs ${limit}`;
+  return { slug: "too-expensive", reason, remedy };
+}
+
+/** The record at a partition's position is stored intact, but cannot be decoded. */
+export class UndecodableRecord extends Problem {
+  /** The message without its remedy. */
+  readonly summary: string;
+  readonly partition: PartitionIndex;
+  /** The offset at which reading can continue. */
+  readonly next: number;
+
+  constructor(
+    { slug, reason, remedy }: Cause,
+    positions: Positions,
+    partition: PartitionIndex,
+    next: number,
+  ) {
+    const at = positions.get(partition) ?? 0;
+    const summary = `the record at offset ${at} of partition ${partition} is in a batch ${reason}`;
+    const from = formatPositions(new Map(positions).set(partition, next));
+    super(slug, `${summary}.${remedy} To skip it, continue at offset ${next} (from=${from}).`, {
+      partition,
+      next,
+    });
+    this.summary = summary;
+    this.partition = partition;
+    this.next = next;
+  }
+}
+
+/** Parses `partition:offset,...`. Returns null if the text is malformed or has over `countMax` of them. */
+export function parsePositions(text: string, countMax: number): ReadonlyMap<number, number> | null {
+  const parts = text.split(",", countMax + 1);
+  if (parts.length > countMax) return null;
+  if (!/^\d{1,10}:\d{1,16}(,\d{1,10}:\d{1,16})*$/.test(text)) return null;
+  const positions = new Map<number, number>();
+  for (const part of parts) {
+    const [partition = "", at = ""] = part.split(":");
+    if (!Number.isSafeInteger(Number(at))) return null;
+    positions.set(Number(partition), Number(at));
+  }
+  return positions;
+}

@@ -1,0 +1,143 @@
+// Requires a login for every path of the HTTP and metrics listeners, except the public ones.
+
+import type { SocketAddress } from "bun";
+import { Elysia } from "elysia";
+import { unmapAddress } from "../../base/address.ts";
+import type { AddressBudget } from "../../limits/address_budget.ts";
+import { gatewayRequestBytes } from "../../limits/limits.ts";
+import { ownerOf } from "../../limits/memory_plan.ts";
+import { holdUntil } from "../../server/access/auth/authenticator.ts";
+import { anonymousIdentity, type Identity } from "../../server/access/auth/identity.ts";
+import type { SaslOptions } from "../../server/access/auth/sasl_session.ts";
+import type { ClientSocket } from "../../server/runtime/socket_table.ts";
+import { bufferedBytesOf } from "../gateway/bodies.ts";
+import { authenticate, identifyNow } from "../gateway/login.ts";
+import type { Gateway } from "../gateway/gateway.ts";
+import { Session } from "../gateway/session.ts";
+import { busy, Problem } from "../gateway/problems.ts";
+
+/** Probes and static content. */
+const publicPaths = new Set([
+  "/",
+  "/healthz",
+  "/readyz",
+  "/restartz",
+  "/docs",
+  "/openapi.json",
+  "/console",
+]);
+const publicPrefixes = ["/docs/", "/problems/", "/console/"];
+
+function isPublicPath(path: string): boolean {
+  return publicPaths.has(path) || publicPrefixes.some((prefix) => path.startsWith(prefix));
+}
+
+const headerOverheadChars = 16;
+
+/** The URL and the headers, as Bun holds them and as strings. */
+function headBytesOf({ url, headers }: Request): number {
+  let chars = url.length;
+  for (const [name, value] of headers) chars += name.length + value.length + headerOverheadChars;
+  return 2 * chars;
+}
+
+const peers = new WeakMap<Request, SocketAddress>();
+
+/** Remembers the first result, because a connection has no peer once its client has reset it. */
+export function peerOf(
+  request: Request,
+  server: Elysia["server"],
+): SocketAddress | null | undefined {
+  const peer = peers.get(request) ?? server?.requestIP(request);
+  if (peer) peers.set(request, peer);
+  return peer;
+}
+
+export function clientAddressOf(request: Request, server: Elysia["server"]): string {
+  return unmapAddress(peerOf(request, server)?.address ?? "");
+}
+
+/** Charges a request without a charged session to its address while it waits. Throws `busy` if evicted. */
+export async function waitCharged<T>(
+  logins: AddressBudget,
+  request: Request,
+  server: Elysia["server"],
+  event: Promise<T>,
+): Promise<T> {
+  const address = clientAddressOf(request, server);
+  const amount = gatewayRequestBytes + headBytesOf(request) + bufferedBytesOf(request);
+  const result = await holdUntil(event, { budget: logins, address, amount });
+  if (result === null) throw busy();
+  return result;
+}
+
+/** Null marks a request for a public path on a listener that authenticates. */
+const identities = new WeakMap<Request, Identity | null>();
+
+const sessions = new WeakMap<Request, Session>();
+
+/** Creates the request's session on first use. */
+export function sessionOf(gateway: Gateway, request: Request, server: Elysia["server"]): Session {
+  const known = sessions.get(request);
+  if (known !== undefined) return known;
+  const identity = identityOf(request);
+  const caller = { principal: identity.principal, clientAddress: clientAddressOf(request, server) };
+  const session = new Session(gateway, caller, identity).continueTrace(request);
+  // After a reset, the remembered port may belong to a new connection.
+  const peer = server?.requestIP(request) ?? null;
+  session.socket = gateway.sockets.identify(server?.port ?? 0, peer, session);
+  sessions.set(request, session);
+  session.headBytes = headBytesOf(request);
+  return session;
+}
+
+/**
+ * Moves a new connection to its user before its request waits for a login. A fleet that connects at once would
+ * overflow the `logins` pool otherwise. While that pool is nearly empty, this is not worth its cost.
+ */
+export function identifyEarly(
+  { budgets, sockets }: Gateway,
+  sasl: SaslOptions,
+  socket: ClientSocket,
+  request: Request,
+  server: Elysia["server"],
+): void {
+  if (socket.owner !== null || budgets.logins.used < budgets.logins.capacity / 16) return;
+  const identity = identifyNow(sasl, request.headers, socket.address);
+  if (identity === null) return;
+  const owner = ownerOf({ principal: identity.principal, clientAddress: socket.address });
+  sockets.identify(server?.port ?? 0, peerOf(request, server) ?? null, { owner, identity });
+}
+
+export function findSession(request: Request): Session | undefined {
+  return sessions.get(request);
+}
+
+/** Throws if the request was admitted as public, in case the router read its path differently. */
+export function identityOf(request: Request): Identity {
+  const identity = identities.get(request);
+  if (identity !== null) return identity ?? anonymousIdentity;
+  throw new Problem("not-found", "no route matches this path. See /docs for the API reference.");
+}
+
+/**
+ * A plugin that authenticates every request before it is routed or its body is read. `respond` formats
+ * a rejection.
+ */
+export function authentication(
+  options: SaslOptions | null,
+  respond = (problem: Problem, path: string): Response => problem.response(path),
+  isPublic = isPublicPath,
+) {
+  const plugin = new Elysia();
+  if (options === null) return plugin;
+  return plugin.onRequest(async ({ request, server }) => {
+    const path = URL.parse(request.url)?.pathname ?? "";
+    if (isPublic(path)) return void identities.set(request, null);
+    const address = clientAddressOf(request, server);
+    const heldBytes = headBytesOf(request) + bufferedBytesOf(request);
+    const result = await authenticate(options, request.headers, address, heldBytes);
+    if (result instanceof Problem) return respond(result, path);
+    return void identities.set(request, result);
+  });
+}

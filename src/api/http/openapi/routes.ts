@@ -1,0 +1,82 @@
+// API documentation: the OpenAPI document, Swagger UI and the problem types.
+
+import { Elysia } from "elysia";
+import bundle from "swagger-ui-dist/swagger-ui-bundle.js" with { type: "file" };
+import style from "swagger-ui-dist/swagger-ui.css" with { type: "file" };
+import { respondShared } from "../responses.ts";
+import { Problem, problemTypes } from "../../gateway/problems.ts";
+import { arrangeForPage } from "./page.ts";
+
+const page = `<!doctype html>
+<html lang="en">
+<head>
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<title>Pyralog HTTP API</title>
+<link rel="icon" href="data:,">
+<link rel="stylesheet" href="/docs/ui.css">
+<style>.swagger-ui .info .url { display: none; }</style>
+</head>
+<body>
+<div id="page"></div>
+<script src="/docs/ui.js"></script>
+<script src="/docs/start.js"></script>
+</body>
+</html>
+`;
+const startScript = `SwaggerUIBundle({
+  url: "/docs/page.json",
+  defaultModelsExpandDepth: 0,
+  dom_id: "#page",
+  deepLinking: true,
+  tryItOutEnabled: true,
+  validatorUrl: null,
+});
+`;
+const securityPolicy =
+  "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data:; connect-src 'self'; frame-ancestors 'none'; base-uri 'none'";
+
+const assets = new Map<string, Promise<Uint8Array<ArrayBuffer>>>();
+
+/** `source` is the text, or the path of an embedded file. */
+async function asset(source: string, type: string, isFile = false): Promise<Response> {
+  const body = assets.get(source) ?? (isFile ? Bun.file(source) : new Blob([source])).bytes();
+  assets.set(source, body);
+  const headers = {
+    "content-type": type,
+    "cache-control": "max-age=3600",
+    "content-security-policy": securityPolicy,
+  };
+  return respondShared(await body, { headers });
+}
+
+/** `routes` returns all routes of the finished application. */
+export function documentationRoutes(version: string, routes: () => Elysia["routes"]) {
+  let documents: Promise<Record<"api" | "page", Uint8Array<ArrayBuffer>>> | undefined;
+  const respondWith = async (name: "api" | "page"): Promise<Response> => {
+    documents ??= import("./document.ts").then(async ({ generateDocument }) => {
+      const document = await generateDocument(routes(), version);
+      const encode = (value: object) => Buffer.from(JSON.stringify(value));
+      return { api: encode(document), page: encode(arrangeForPage(document)) };
+    });
+    return respondShared((await documents)[name], {
+      headers: { "content-type": "application/json" },
+    });
+  };
+  // The swagger plugin's page loads Swagger UI from a CDN. Ours uses a copy in the executable.
+  return new Elysia({ detail: { hide: true } })
+    .get("/openapi.json", async () => respondWith("api"))
+    .get("/docs/page.json", async () => respondWith("page"))
+    .get("/docs", async () => asset(page, "text/html; charset=utf-8"))
+    .get("/docs/start.js", async () => asset(startScript, "text/javascript"))
+    .get("/docs/ui.js", async () => asset(bundle, "text/javascript", true))
+    .get("/docs/ui.css", async () => asset(style, "text/css", true))
+    .get("/problems/:slug", ({ params }) => {
+      const type = problemTypes.get(params.slug);
+      if (type !== undefined) return type;
+      throw new Problem(
+        "not-found",
+        `unknown problem type. The types are ${[...problemTypes.keys()].join(", ")}.`,
+      );
+    });
+}

@@ -1,0 +1,207 @@
+// Charges HTTP responses to their owners until the clients have read them. Bun buffers an unread
+// response without telling us, but it pulls a stream only as fast as the client reads. So a large
+// response is sent as a stream.
+
+import type { Elysia } from "elysia";
+import type { Holding } from "../../limits/budget.ts";
+import { gatewayRequestBytes } from "../../limits/limits.ts";
+import type { SaslOptions } from "../../server/access/auth/sasl_session.ts";
+import type { ClientSocket } from "../../server/runtime/socket_table.ts";
+import type { Gateway } from "../gateway/gateway.ts";
+import type { Session } from "../gateway/session.ts";
+import { findSession, identifyEarly, peerOf } from "./authentication.ts";
+import { completeUrl } from "./request_url.ts";
+
+/** Larger responses are streamed in chunks of this size. */
+export const chunkBytes = 32 * 1024;
+/**
+ * Bun accepts a smaller chunk without backpressure and writes it later. Its last byte is therefore
+ * sent in the next turn, when Bun knows whether the client reads.
+ */
+const coalescedBytesMax = 256;
+const encoder = new TextEncoder();
+
+/** Returns an empty holding. `onClose` is called if the client is closed for not reading. */
+type Hold = (onClose: () => void) => Holding;
+type Source = Pick<ReadableStreamDefaultReader<Uint8Array>, "read" | "cancel">;
+
+/** The size of the body that `respond` built for a session, or Infinity if it is charged already. */
+const bodySizes = new WeakMap<Session, number>();
+const sharedBodies = new WeakMap<Response, Uint8Array<ArrayBuffer>>();
+/** For each response that is sending a body, oldest first: the function that updates its charge. */
+const sendersByBody = new WeakMap<Uint8Array, Set<() => void>>();
+
+/**
+ * Use this for a response whose size depends on the client or the data. If several responses send the
+ * same array, only the oldest is charged for it.
+ */
+export function respond(
+  session: Session,
+  body: string | Uint8Array<ArrayBuffer>,
+  init: ResponseInit,
+): Response {
+  bodySizes.set(session, body.length <= chunkBytes ? body.length : Infinity);
+  if (body.length <= chunkBytes) return new Response(body, init);
+  const bytes = typeof body === "string" ? encoder.encode(body) : body;
+  const hold: Hold = (onStall) => session.holdOutput(onStall);
+  return new Response(chargedStream(bytes, null, hold), init);
+}
+
+/** Call before `respond` for a result that can be built again. Throws `busy` if the pool is exhausted. */
+export function checkResponseRoom({ gateway, owner }: Session, bytes: number): void {
+  if (bytes > chunkBytes) gateway.checkHeadroom(gateway.budgets.responses, owner, bytes);
+}
+
+/** For a body that all requests share. It is not charged, so it must be small or never be freed. */
+export function respondShared(body: Uint8Array<ArrayBuffer>, init: ResponseInit): Response {
+  const response = new Response(body.length <= chunkBytes ? body : null, init);
+  sharedBodies.set(response, body);
+  return response;
+}
+
+/**
+ * Like `respond`, for a body that is produced while the client reads it. `source` must have no queue
+ * (a `highWaterMark` of 0), because only the chunk that is being sent is charged.
+ */
+export function respondStream(
+  session: Session,
+  source: ReadableStream<Uint8Array>,
+  init: ResponseInit,
+): Response {
+  const hold: Hold = (onStall) => session.holdOutput(onStall);
+  return new Response(chargedStream(null, source.getReader(), hold, { isLive: true }), init);
+}
+
+/** Like `respond`, for a response that has been built already. */
+export function chargeResponse(response: Response, hold: Hold): Response {
+  const { body } = response;
+  if (body === null) return response;
+  response.headers.delete("content-length");
+  return new Response(chargedStream(null, body.getReader(), hold), response);
+}
+
+function chargedStream(
+  first: Uint8Array | null,
+  source: Source | null,
+  hold: Hold,
+  { isShared = false, isLive = false } = {},
+): ReadableStream<Uint8Array> {
+  let chunk = first;
+  let sent = 0;
+  let isEnded = false;
+  let overheadBytes = 0;
+  const senders = (first && sendersByBody.get(first)) ?? new Set<() => void>();
+  if (first !== null && !isShared) sendersByBody.set(first, senders);
+  const charge = (): void => {
+    if (chunk === null) return;
+    const [oldest] = senders.add(charge);
+    holding.resize(overheadBytes + (oldest === charge && !isShared ? chunk.length : 0));
+  };
+  const release = (): void => {
+    holding.resize(0);
+    if (senders.delete(charge)) senders.values().next().value?.();
+  };
+  const end = (): void => {
+    [chunk, isEnded] = [null, true];
+    release();
+    // Canceling fails only if the source has failed.
+    source?.cancel().catch(() => {});
+  };
+  const holding = hold(end);
+  let isStarted = false;
+  if (first !== null && !isShared) {
+    // Many handlers can finish before the first pull, and Bun drops a stream that it has not started.
+    charge();
+    setImmediate(() => isStarted || release());
+  }
+  const pull = async (controller: ReadableStreamDefaultController<Uint8Array>): Promise<void> => {
+    isStarted = true;
+    while (!isEnded && (chunk === null || sent >= chunk.length)) {
+      // An idle stream must not keep the chunk that it has sent.
+      chunk = null;
+      holding.resize(0);
+      const next = await source?.read().catch((error: unknown) => {
+        end();
+        throw error;
+      });
+      if (isEnded) break;
+      if (next?.value === undefined) {
+        end();
+        return controller.close();
+      }
+      [chunk, sent] = [next.value, 0];
+    }
+    if (sent > 0 && sent < coalescedBytesMax) await new Promise((resolve) => setImmediate(resolve));
+    overheadBytes = gatewayRequestBytes + Math.min(chunk?.length ?? 0, chunkBytes);
+    charge();
+    // If the connection is being closed, the response must not look complete.
+    if (chunk === null) return;
+    // A live stream's next chunk finds out whether the client reads.
+    const isSplit = !isLive && sent === 0 && chunk.length > 1 && chunk.length < coalescedBytesMax;
+    const piece = chunk.subarray(sent, isSplit ? -1 : sent + chunkBytes);
+    sent += piece.length;
+    controller.enqueue(piece);
+  };
+  return new ReadableStream({ pull, cancel: end }, { highWaterMark: 0 });
+}
+
+type Handler = (request: Request) => Response | undefined | Promise<Response | undefined>;
+
+/** Makes every request of `app` charge its response, and release its memory at the end. */
+export function trackRequests(
+  app: {
+    readonly server: Elysia["server"];
+    wrap(wrapper: never): unknown;
+  },
+  gateway: Gateway,
+  sasl: SaslOptions | null,
+): void {
+  const { budgets, sockets } = gateway;
+  const finish = (
+    request: Request,
+    socket: ClientSocket | null,
+    response: Response | undefined,
+  ) => {
+    if (response === undefined) return response;
+    const session = findSession(request);
+    if (socket?.isClosed === true) {
+      response.body?.cancel().catch(() => {});
+      return new Response(null, { status: 503 });
+    }
+    const shared = sharedBodies.get(response);
+    const errorLength = response.ok ? null : response.headers.get("content-length");
+    const size =
+      shared?.length ??
+      (errorLength === null ? undefined : Number(errorLength)) ??
+      (session && bodySizes.get(session)) ??
+      0;
+    if (size <= chunkBytes || size === Infinity) return response;
+    const hold: Hold = (onClose) =>
+      session?.holdOutput(onClose) ??
+      budgets.logins.claim(socket?.address ?? "", () => {
+        onClose();
+        socket?.close("response memory exhausted");
+      });
+    if (shared === undefined) return chargeResponse(response, hold);
+    return new Response(chargedStream(shared, null, hold, { isShared: true }), response);
+  };
+  const wrapper = (handle: Handler) => async (request: Request) => {
+    const peer = peerOf(request, app.server);
+    const socket = sockets.identify(app.server?.port ?? 0, peer ?? null, null);
+    if (socket?.isClosed === false && sasl !== null)
+      identifyEarly(gateway, sasl, socket, request, app.server);
+    // Bun starts every request that it has read, which can be thousands on a connection that has been
+    // reset, and so has no peer. Only pending ones count toward its limits, which end the read early.
+    if (peer === null || socket?.isClosed === true) {
+      gateway.checkMemory();
+      return gateway.endOfTurn.then(() => new Response(null, { status: 503 }));
+    }
+    completeUrl(request);
+    try {
+      return finish(request, socket, await handle(request));
+    } finally {
+      findSession(request)?.release();
+    }
+  };
+  app.wrap(wrapper as never); // proof: Elysia passes its handler, and returns what this one returns
+}

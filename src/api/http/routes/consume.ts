@@ -1,0 +1,323 @@
+// Routes for reading records: a page, a stream of server-sent events, or one record by offset.
+
+import { type Static, Type } from "@sinclair/typebox";
+import {
+  batchBytesMax,
+  delimiterCharsMax,
+  httpRecordsMax,
+  httpWaitMsMax,
+} from "../../../limits/limits.ts";
+import type { Gateway } from "../../gateway/gateway.ts";
+import { Poll } from "../../gateway/poll.ts";
+import { offsetRanges, partitionsOf, positionsFrom, startOf } from "../../gateway/positions.ts";
+import { Problem } from "../../gateway/problems.ts";
+import { partitionOf, type Session } from "../../gateway/session.ts";
+import { MediaType, negotiate } from "../media_types.ts";
+import { type Page, recordsOf } from "../../gateway/page.ts";
+import type { Formats } from "../../records/record_json.ts";
+import { renderPage } from "../../records/record_workers.ts";
+import type { Layout } from "../../records/render.ts";
+import { formatQuery, recordViewSchema } from "../record_view.ts";
+import { respond } from "../responses.ts";
+import { routeGroup } from "../route_group.ts";
+import {
+  emptyResponse,
+  isolationSchema,
+  model,
+  offsetSchema,
+  parseIntegers,
+  partitionSchema,
+  problems,
+  recordParams,
+  responseSchema,
+  strictObject,
+} from "../schemas.ts";
+import { listOnlinePartitions } from "./topics.ts";
+import { streamEvents } from "./events.ts";
+
+const { json, ndjson, events, msgpack, msgpackAlias, binary } = MediaType;
+const pageMediaTypes = [json, ndjson, events, msgpack, msgpackAlias, binary];
+const recordMediaTypes = [json, binary];
+/** By default, nginx rejects a response with more than 4 KB of headers. */
+const redundantHeaderCharsMax = 3500;
+const limitDefault = 100;
+const maxBytesDefault = 1024 * 1024;
+
+const consumeQuery = strictObject({
+  partition: Type.Optional(partitionSchema),
+  from: Type.Optional(
+    Type.String({
+      description:
+        "Where to start: earliest (default), latest (default for server-sent events), offset:42, time:2026-01-02T03:04:05Z, -10 (the last 10 records of each partition), or `next` from a previous response.",
+    }),
+  ),
+  limit: Type.Optional(
+    Type.Integer({
+      minimum: 1,
+      maximum: httpRecordsMax,
+      description: "Maximum number of records. It does not end an event stream.",
+    }),
+  ),
+  maxBytes: Type.Optional(
+    Type.Integer({ minimum: 1, maximum: batchBytesMax, description: "Maximum bytes to fetch." }),
+  ),
+  wait: Type.Optional(
+    Type.String({
+      pattern: "^[0-9]{1,5}(ms|s)$",
+      description: "How long to wait for the first record, such as 500ms or 10s. At most 60s.",
+    }),
+  ),
+  clamp: Type.Optional(
+    Type.Boolean({
+      description: "Move an out-of-range offset into range instead of failing with 416.",
+    }),
+  ),
+  isolation: Type.Optional(isolationSchema),
+  delimiter: Type.Optional(
+    Type.String({
+      maxLength: delimiterCharsMax,
+      description: "Follows each value in application/octet-stream.",
+    }),
+  ),
+  ...formatQuery.properties,
+});
+
+const recordQuery = strictObject({
+  ...formatQuery.properties,
+  isolation: Type.Optional(isolationSchema),
+});
+
+const recordPageSchema = model("RecordPage", {
+  records: Type.Array(recordViewSchema),
+  next: Type.String({ description: "Pass this as `from` to continue." }),
+});
+
+const offsetsSchema = model("PartitionOffsetList", {
+  items: Type.Array(model("PartitionOffset", { partition: partitionSchema, offset: offsetSchema })),
+});
+
+/** Polls once and then stops the poll. A client disconnect cancels the wait. */
+export async function fetchPage(
+  poll: Pick<Poll, "readOnce" | "stop">,
+  { signal }: Request,
+  limit: number,
+  waitMs: number,
+): Promise<Page> {
+  const stop = (): void => poll.stop();
+  if (signal.aborted) stop();
+  else signal.addEventListener("abort", stop);
+  try {
+    return await poll.readOnce(limit, Math.min(waitMs, httpWaitMsMax));
+  } finally {
+    signal.removeEventListener("abort", stop);
+    stop();
+  }
+}
+
+function checkFormats({ keyFormat, valueFormat }: Formats, mediaType: string): void {
+  if (keyFormat !== "schema" && valueFormat !== "schema") return;
+  if (mediaType === json || mediaType === ndjson || mediaType === events) return;
+  throw new Problem(
+    "validation",
+    `the schema format does not apply to ${mediaType}, which has the stored bytes. Accept ${json} instead.`,
+  );
+}
+
+function layoutOf(mediaType: string, next: string, query: Static<typeof consumeQuery>): Layout {
+  if (mediaType === msgpack || mediaType === msgpackAlias) return { kind: "msgpack", next };
+  if (mediaType === binary) return { kind: "values", delimiter: query.delimiter ?? "\n" };
+  return mediaType === ndjson ? { kind: "lines" } : { kind: "object", fields: { next } };
+}
+
+export function recordNotFound({ topic, partition, offset }: Static<typeof recordParams>): Problem {
+  return new Problem(
+    "not-found",
+    `${topic}/${partition} has no record at offset ${offset}. GET /v1/topics/${topic}/partitions shows the start and end offsets.`,
+  );
+}
+
+/** Throws `not-found` unless a record has exactly this offset. */
+export async function fetchRecord(
+  session: Session,
+  request: Request,
+  params: Static<typeof recordParams>,
+  isolation?: Static<typeof isolationSchema>,
+): Promise<{ page: Page; value: Uint8Array | null }> {
+  const topic = session.topic(params.topic);
+  const partition = partitionOf(topic, params.partition);
+  const poll = new Poll(session, topic, new Map([[partition, params.offset]]), 1, true, isolation);
+  const page = await fetchPage(poll, request, 1, 0);
+  const record = recordsOf(page)[0]?.[1];
+  if (record?.offset !== params.offset) throw recordNotFound(params);
+  return { page, value: record.value };
+}
+
+async function getRecord(
+  session: Session,
+  request: Request,
+  params: Static<typeof recordParams>,
+  { isolation, ...formats }: Static<typeof recordQuery>,
+): Promise<Response> {
+  const topic = session.topic(params.topic);
+  const partition = partitionOf(topic, params.partition);
+  const mediaType = negotiate(request, recordMediaTypes);
+  checkFormats(formats, mediaType);
+  const { page, value } = await fetchRecord(session, request, params, isolation);
+  const body =
+    mediaType === binary
+      ? new Uint8Array(value ?? [])
+      : (await renderPage(session, page, { kind: "lines" }, formats)).subarray(0, -1);
+  // A record's JSON changes when its schema is imported or deleted.
+  const variant = mediaType === binary ? "bytes" : Bun.hash(body).toString(36);
+  const etag = `"${topic.id}-${partition}-${params.offset}-${variant}"`;
+  // Caches must revalidate, because the topic can be deleted and re-created under the same name.
+  const headers = { etag, "cache-control": "no-cache", vary: "accept" };
+  if (request.headers.get("if-none-match")?.split(/,\s*/).includes(etag) === true)
+    return new Response(null, { status: 304, headers });
+  return respond(session, body, { headers: { ...headers, "content-type": mediaType } });
+}
+
+export function consumeRoutes(gateway: Gateway) {
+  return routeGroup(gateway, { tags: ["Records"] })
+    .onTransform(parseIntegers("partition", "offset", "limit", "maxBytes"))
+    .get(
+      "/v1/topics/:topic/records",
+      async ({ session, request, params, query, headers, disableTimeout }) => {
+        const {
+          limit = limitDefault,
+          maxBytes = maxBytesDefault,
+          clamp = false,
+          wait = "0s",
+        } = query;
+        const topic = session.topic(params.topic);
+        const mediaType = negotiate(request, pageMediaTypes);
+        checkFormats(query, mediaType);
+        const isStream = mediaType === events;
+        const from = isStream
+          ? headers["last-event-id"] || (query.from ?? "latest")
+          : (query.from ?? "earliest");
+        const positions = await positionsFrom(
+          session,
+          topic,
+          query.partition,
+          from,
+          query.isolation,
+        );
+        const poll = new Poll(session, topic, positions, maxBytes, clamp, query.isolation);
+        const waitMs = Number.parseInt(wait, 10) * (wait.endsWith("ms") ? 1 : 1000);
+        if (isStream || waitMs > 0) disableTimeout();
+        if (isStream)
+          return streamEvents(session, request, poll, query, query.partition === undefined);
+        poll.resumeRotation(from);
+        const page = await fetchPage(poll, request, limit, waitMs);
+        const next = poll.cursor;
+        const layout = layoutOf(mediaType, next, query);
+        const isInBody = layout.kind === "object" || layout.kind === "msgpack";
+        const hasHeader = !isInBody || next.length <= redundantHeaderCharsMax;
+        return respond(session, await renderPage(session, page, layout, query), {
+          headers: {
+            ...(hasHeader && { "pyralog-next": next }),
+            "content-type": mediaType,
+            vary: "accept",
+          },
+        });
+      },
+      {
+        detail: {
+          operationId: "consume",
+          summary: "Consume records",
+          description:
+            "Returns a page of records, by default from the start of the topic. To continue, pass the response's `next` as `from`. Reading removes nothing.\n\nThe Accept header selects JSON, NDJSON, MessagePack, raw values or server-sent events.",
+        },
+        query: consumeQuery,
+        headers: Type.Object({
+          "last-event-id": Type.Optional(Type.String({ description: "Resume after this event." })),
+        }),
+        response: {
+          200: responseSchema(recordPageSchema, "The records.", pageMediaTypes),
+          ...problems(404, 406, 416),
+        },
+      },
+    )
+    .get(
+      "/v1/topics/:topic/offsets",
+      async ({ session, params, query }) => {
+        const { partition, from = "latest", isolation } = query;
+        const topic = session.topic(params.topic);
+        const all = query.skipOffline
+          ? await listOnlinePartitions(session, topic)
+          : topic.slots.keys();
+        const partitions = partition === undefined ? [...all] : [partitionOf(topic, partition)];
+        const offsetOf = await startOf(session, topic, partitions, from, isolation);
+        return {
+          items: partitions.map((index) => ({ partition: index, offset: offsetOf(index) })),
+        };
+      },
+      {
+        detail: {
+          operationId: "listOffsets",
+          summary: "Resolve a position, such as a time, to offsets",
+          description:
+            "Returns the offset in each partition at which a read with the same `from` would start. It reads no records.",
+        },
+        query: strictObject({
+          partition: Type.Optional(partitionSchema),
+          from: Type.Optional(Type.String({ description: "As for consuming. Default: latest." })),
+          skipOffline: Type.Optional(
+            Type.Boolean({
+              description: "Without `partition`, omit offline partitions instead of failing.",
+            }),
+          ),
+          isolation: Type.Optional(isolationSchema),
+        }),
+        response: {
+          200: responseSchema(offsetsSchema, "One offset per partition."),
+          ...problems(404),
+        },
+      },
+    )
+    .head(
+      "/v1/topics/:topic/records",
+      async ({ session, params, query }) => {
+        const topic = session.topic(params.topic);
+        const partitions = partitionsOf(topic, query.partition);
+        const offsets = await offsetRanges(session, topic, "read_uncommitted", partitions);
+        const ranges = partitions.map(
+          (index) => `${index}:${offsets[index]?.start}-${offsets[index]?.end}`,
+        );
+        return new Response(null, { headers: { "pyralog-offsets": ranges.join(",") } });
+      },
+      {
+        detail: {
+          operationId: "getOffsetRanges",
+          summary: "Get the start and end offset of each partition",
+          description:
+            "The Pyralog-Offsets header has `partition:start-end` for each partition. The end is the offset after the last readable record.",
+        },
+        query: strictObject({ partition: Type.Optional(partitionSchema) }),
+        response: {
+          200: emptyResponse("The Pyralog-Offsets header lists partition:start-end."),
+          ...problems(404),
+        },
+      },
+    )
+    .get(
+      "/v1/topics/:topic/partitions/:partition/records/:offset",
+      async ({ session, request, params, query }) => getRecord(session, request, params, query),
+      {
+        detail: {
+          operationId: "getRecord",
+          summary: "Get one record",
+          description:
+            "Returns the record with exactly this offset, or 404. Accept application/octet-stream to get only the bytes of its value.",
+        },
+        params: recordParams,
+        query: recordQuery,
+        response: {
+          200: responseSchema(recordViewSchema, "The record.", recordMediaTypes),
+          304: emptyResponse("The record matches If-None-Match."),
+          ...problems(404, 406),
+        },
+      },
+    );
+}

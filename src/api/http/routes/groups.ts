@@ -1,0 +1,454 @@
+// Routes for consumer groups: members, committed offsets and lag.
+
+import { type Static, Type } from "@sinclair/typebox";
+import { ErrorCode } from "../../../base/error_code.ts";
+import { none } from "../../../base/ids.ts";
+import { gatewayElementBytes, lagPartitionBytes } from "../../../limits/limits.ts";
+import type { Gateway } from "../../gateway/gateway.ts";
+import { Problem, problemOf } from "../../gateway/problems.ts";
+import { awaitCoordinator, commitOffsets } from "../../gateway/groups/requests.ts";
+import { startOf } from "../../gateway/positions.ts";
+import { partitionOf, type Session } from "../../gateway/session.ts";
+import { type LagTrend, lagTrends } from "../../../text/lag_summary.ts";
+import { jsonParser } from "../json.ts";
+import { routeGroup } from "../route_group.ts";
+import { respondInSlices } from "../sliced_json.ts";
+import {
+  bodyErrors,
+  emptyResponse,
+  model,
+  noQuery,
+  nullable,
+  offsetSchema,
+  oneOf,
+  pageQuery,
+  pageResponses,
+  paginate,
+  parseIntegers,
+  partitionSchema,
+  problems,
+  responseSchema,
+  strictModel,
+  strictObject,
+  topicNameSchema,
+  topicPartition,
+} from "../schemas.ts";
+import { groupLagQuery, groupLagTotal, withLagTotals } from "./listing_stats.ts";
+import { alterConfigsBody, configEntry, dryRunQuery, listEndOffsets } from "./topics.ts";
+import {
+  alterConfigs,
+  alterShareOffsets,
+  checkResult,
+  describeConfigs,
+  describeShareProgress,
+  type CommittedOffset,
+  computeLag,
+  deleteOffsets,
+  explainLag,
+  type GroupLag,
+  lagFindingCodes,
+  totalLag,
+  deleteGroup,
+  describeGroup,
+  groupOffsets,
+  type GroupDescription,
+  type GroupSummary,
+  listGroups,
+  type PartitionId,
+} from "../../../admin/admin.ts";
+
+const groupListing = model("GroupListing", {
+  group: Type.String(),
+  state: Type.String({ examples: ["Stable"] }),
+  type: Type.String({ examples: ["classic"] }),
+  protocol: Type.String({ examples: ["consumer"] }),
+  lag: groupLagTotal,
+});
+const groupDescription = model("GroupDescription", {
+  group: Type.String(),
+  state: Type.String(),
+  protocol: Type.String(),
+  assignor: Type.String(),
+  type: Type.String({ description: "`classic`, `share`, or `consumer` for a KIP-848 group." }),
+  epoch: Type.Optional(Type.Integer({ description: "The epoch of a KIP-848 group." })),
+  members: Type.Array(
+    model("GroupMember", {
+      memberId: Type.String(),
+      instanceId: nullable(Type.String()),
+      clientId: Type.String(),
+      host: Type.String(),
+      assigned: Type.Array(topicPartition),
+      target: Type.Optional(
+        Type.Array(topicPartition, {
+          description: "In a KIP-848 group, the partitions that the member is moving to.",
+        }),
+      ),
+      epoch: Type.Optional(Type.Integer()),
+      type: Type.Optional(
+        Type.String({
+          description: "In a KIP-848 group, the member's protocol: `consumer` or `classic`.",
+        }),
+      ),
+    }),
+  ),
+});
+const partitionLag = model("CommittedOffset", {
+  ...topicPartition.properties,
+  committed: nullable(
+    Type.Integer(),
+    "null if the partition is assigned but has no committed offset.",
+  ),
+  end: nullable(offsetSchema, "null while the partition is offline."),
+  lag: nullable(
+    offsetSchema,
+    "null if the partition is offline, or has records but no committed offset.",
+  ),
+});
+const groupLag = model("GroupOffsets", {
+  group: Type.String(),
+  lag: nullable(offsetSchema, "Total lag, or null if it is unknown for any partition."),
+  items: Type.Array(partitionLag),
+});
+const finding = model("LagFinding", {
+  code: oneOf(lagFindingCodes),
+  reason: Type.String(),
+  remedy: Type.String(),
+  partitions: Type.Array(topicPartition),
+});
+const seconds = nullable(
+  Type.Integer(),
+  "The age of the first unread record: 0 if there is none, and null if it is unknown.",
+);
+const queue = Type.Optional(
+  model(
+    "QueueCounts",
+    {
+      waiting: nullable(Type.Integer(), "null while a leader does not respond."),
+      inFlight: Type.Integer(),
+      retried: Type.Integer({
+        description: "Waiting or in-flight records with a failed delivery.",
+      }),
+      dead: Type.Integer({ description: "Rejected or out of deliveries, since the last reset." }),
+      deleted: Type.Integer({ description: "Deleted while unfinished, since the last reset." }),
+    },
+    { description: "The records of a share group by state." },
+  ),
+);
+const lagReport = model("GroupLag", {
+  ...groupLag.properties,
+  seconds,
+  trend: Type.Unsafe<LagTrend["trend"]>(
+    nullable(oneOf(lagTrends), "null while an end offset is unknown or there are too few samples."),
+  ),
+  growthRate: Type.Number({ description: "Records per second; negative while the lag shrinks." }),
+  catchUpSeconds: nullable(Type.Integer(), "null unless the lag is shrinking."),
+  causes: Type.Array(finding, { description: "Why the group lags. Empty for a healthy group." }),
+  warnings: Type.Array(finding, {
+    description:
+      "Unread records that retention has deleted, or will delete within a day, or an unusable dead-letter topic.",
+  }),
+  history: Type.Array(model("LagSample", { ageMs: Type.Integer(), lag: Type.Integer() }), {
+    description: "The total lag every 5 s for up to 10 minutes, oldest first.",
+  }),
+  queue,
+  items: Type.Array(model("PartitionLag", { ...partitionLag.properties, seconds, queue })),
+});
+const resetRequest = strictModel("ResetGroupRequest", {
+  to: Type.String({
+    pattern: "^(earliest|latest|-\\d{1,9}|time:.+)$",
+    description: "earliest, latest, -N (N records before the end) or time:2026-01-02T03:04:05Z.",
+    examples: ["earliest"],
+  }),
+  topics: Type.Optional(
+    Type.Array(topicNameSchema, {
+      minItems: 1,
+      maxItems: 1000,
+      description: "Default: every topic for which the group has committed offsets.",
+    }),
+  ),
+});
+const offsetsSchema = Type.Array(
+  strictModel("TopicPartitionOffset", { ...topicPartition.properties, offset: offsetSchema }),
+  { minItems: 1, maxItems: 10_000 },
+);
+
+async function describe(session: Session, group: string): Promise<GroupDescription> {
+  await awaitCoordinator(session, group);
+  const found = await describeGroup(session, group);
+  let bytes = 0;
+  for (const { assigned } of found.members)
+    for (const { topic } of assigned) bytes += gatewayElementBytes + topic.length;
+  session.retain(bytes);
+  return found;
+}
+
+/** The leader of a classic group can assign anything, and the lag of each entry takes work. */
+async function withExistingPartitions(
+  session: Session,
+  group: GroupDescription,
+): Promise<GroupDescription> {
+  const counts = new Map<string, number>();
+  for (const { assigned } of group.members)
+    for (const { topic } of assigned) {
+      if (counts.has(topic)) continue;
+      await session.gateway.nextSlice(session.owner);
+      counts.set(topic, session.findVisibleTopic(topic)?.slots.length ?? 0);
+    }
+  const exists = ({ topic, partition }: PartitionId): boolean =>
+    partition >= 0 && partition < (counts.get(topic) ?? 0);
+  const members = group.members.map((each) => ({
+    ...each,
+    assigned: each.assigned.filter(exists),
+  }));
+  return { ...group, members };
+}
+
+function toItem({ topic, partition, offset, end, lag }: GroupLag): Static<typeof partitionLag> {
+  return { topic, partition, committed: offset, end, lag };
+}
+
+async function describeLag(session: Session, group: string, offsets: readonly CommittedOffset[]) {
+  session.retain(offsets.length * lagPartitionBytes);
+  const lags = await computeLag(offsets, [], (all) => listEndOffsets(session, all));
+  const body: Static<typeof groupLag> = { group, lag: totalLag(lags), items: lags.map(toItem) };
+  return respondInSlices(session, body);
+}
+
+async function explain(session: Session, group: string): Promise<Response> {
+  // The partitions stay reserved during a pause, which bounds the reports that wait.
+  const pause = () => session.gateway.nextSlice(session.owner);
+  const { partitions, ...report } = await explainLag(
+    session,
+    await withExistingPartitions(session, await describe(session, group)),
+    (all) => listEndOffsets(session, all),
+    { admit: (count) => session.retain(count * lagPartitionBytes), pause },
+  );
+  await pause();
+  const items = partitions.map(({ topic, partition, offset, end, lag, seconds, queue }) => {
+    const item = { topic, partition, committed: offset, end, lag, seconds };
+    return queue === undefined ? item : { ...item, queue };
+  });
+  const body: Static<typeof lagReport> = { group, ...report, items };
+  return respondInSlices(session, body);
+}
+
+export async function listAllGroups(session: Session): Promise<GroupSummary[]> {
+  const { errorCode, groups } = await listGroups(session).catch((error: unknown) => {
+    if (!(error instanceof Problem) || error.slug !== "not-leader") throw error;
+    return { errorCode: ErrorCode.COORDINATOR_NOT_AVAILABLE, groups: [] };
+  });
+  if (errorCode === ErrorCode.NONE) return groups;
+  throw problemOf(
+    errorCode,
+    "some group coordinators are unavailable, so the list would be incomplete",
+  );
+}
+
+async function resetOffsets(
+  session: Session,
+  group: string,
+  offsets: Static<typeof offsetsSchema>,
+): Promise<void> {
+  if ((await describeShareProgress(session, group)) !== null)
+    return alterShareOffsets(session, group, offsets);
+  const byName = Map.groupBy(offsets, ({ topic }) => topic);
+  const errorCode = await commitOffsets(
+    session,
+    group,
+    { id: "", epoch: none },
+    Array.from(byName, ([name, each]) => [session.topic(name), each] as const),
+  );
+  if (errorCode === ErrorCode.UNKNOWN_MEMBER_ID) {
+    const detail = `group "${group}" has active members. Stop them before resetting offsets.`;
+    throw new Problem("group-not-empty", detail, { kafkaCode: errorCode });
+  }
+  checkResult(session, { errorCode }, `group ${group}`);
+}
+
+async function planReset(session: Session, group: string, request: Static<typeof resetRequest>) {
+  const names = request.topics ?? (await groupOffsets(session, group)).map(({ topic }) => topic);
+  if (names.length === 0)
+    throw new Problem(
+      "unknown-group",
+      `group "${group}" has no offsets. Name its topics in "topics".`,
+    );
+  const offsets: CommittedOffset[] = [];
+  for (const name of new Set(names)) {
+    const topic = session.topic(name);
+    session.retain(topic.slots.length * gatewayElementBytes);
+    const partitions = [...topic.slots.keys()];
+    const offsetOf = await startOf(session, topic, partitions, request.to);
+    for (const partition of partitions)
+      offsets.push({ topic: name, partition, offset: offsetOf(partition), metadata: "" });
+  }
+  return offsets;
+}
+
+export function groupRoutes(gateway: Gateway) {
+  return routeGroup(gateway, { tags: ["Groups"] })
+    .get(
+      "/v1/groups",
+      async ({ session, query }) => {
+        const page = paginate(await listAllGroups(session), ({ group }) => group, query);
+        return query.lag === true
+          ? { ...page, items: await withLagTotals(session, page.items) }
+          : page;
+      },
+      {
+        detail: {
+          operationId: "listGroups",
+          summary: "List consumer groups",
+          description:
+            "A group is a set of consumers that share the records of a topic and remember their progress. Only the groups that the caller may describe are listed.",
+        },
+        transform: parseIntegers("limit"),
+        query: strictObject({ ...pageQuery.properties, ...groupLagQuery }),
+        response: pageResponses(groupListing, "groups"),
+      },
+    )
+    .get("/v1/groups/:group", async ({ session, params }) => describe(session, params.group), {
+      detail: {
+        operationId: "describeGroup",
+        summary: "Describe a group and its members",
+        description:
+          "Returns the group's state, and the partitions that are assigned to each member.",
+      },
+      query: noQuery,
+      response: { 200: responseSchema(groupDescription, "The group."), ...problems(404) },
+    })
+    .get("/v1/groups/:group/lag", async ({ session, params }) => explain(session, params.group), {
+      detail: {
+        operationId: "getGroupLag",
+        summary: "Get a group's consumer lag, its trend and its causes",
+        description:
+          "The lag of a partition is the number of offsets between the group's committed offset and the end of the partition.",
+      },
+      query: noQuery,
+      response: { 200: responseSchema(lagReport, "The lag."), ...problems(404) },
+    })
+    .get(
+      "/v1/groups/:group/config",
+      async ({ session, params: { group }, query }) =>
+        paginate(await describeConfigs(session, { group }), ({ name }) => name, query),
+      {
+        detail: {
+          operationId: "listGroupConfigs",
+          summary: "List a group's configs",
+          description: "Returns each config with its value and the source of that value.",
+        },
+        transform: parseIntegers("limit"),
+        query: pageQuery,
+        response: pageResponses(configEntry, "configs"),
+      },
+    )
+    .patch(
+      "/v1/groups/:group/config",
+      async ({ session, params: { group }, query, body, status }) => {
+        await alterConfigs(session, { group }, body.config, query.dryRun);
+        return status(204, undefined);
+      },
+      {
+        detail: {
+          operationId: "alterGroupConfigs",
+          summary: "Alter a group's configs",
+          description: "The group need not exist.",
+        },
+        query: dryRunQuery,
+        parse: jsonParser(gateway),
+        body: alterConfigsBody,
+        response: {
+          204: emptyResponse("The configs were changed."),
+          ...problems(...bodyErrors, 504),
+        },
+      },
+    )
+    .put(
+      "/v1/groups/:group/offsets",
+      async ({ session, params, body }) => {
+        await awaitCoordinator(session, params.group);
+        await resetOffsets(session, params.group, body.offsets);
+        return describeLag(session, params.group, await groupOffsets(session, params.group));
+      },
+      {
+        detail: {
+          operationId: "alterGroupOffsets",
+          summary: "Reset the committed offsets of an empty group",
+          description:
+            "Sets the offset of the next record that the group reads from each given partition. Stop the group's members first.",
+        },
+        query: noQuery,
+        parse: jsonParser(gateway),
+        body: strictModel("AlterOffsetsRequest", { offsets: offsetsSchema }),
+        response: {
+          200: responseSchema(groupLag, "The lag after the reset."),
+          ...problems(...bodyErrors, 404, 409),
+        },
+      },
+    )
+    .post(
+      "/v1/groups/:group/reset",
+      async ({ session, params: { group }, query, body }) => {
+        await awaitCoordinator(session, group);
+        const offsets = await planReset(session, group, body);
+        if (query.dryRun !== true) await resetOffsets(session, group, offsets);
+        return describeLag(session, group, offsets);
+      },
+      {
+        detail: {
+          operationId: "resetGroup",
+          summary: "Reset an empty group to a position in all of its topics, or in some",
+          description:
+            "Use this to process records again or to skip them. Stop the group's members first, and use `dryRun` to see the new offsets without committing them.",
+        },
+        query: dryRunQuery,
+        parse: jsonParser(gateway),
+        body: resetRequest,
+        response: {
+          200: responseSchema(groupLag, "The new offsets and their lag."),
+          ...problems(...bodyErrors, 404, 409),
+        },
+      },
+    )
+    .delete(
+      "/v1/groups/:group/offsets",
+      async ({ session, params, query, status }) => {
+        const topic = session.topic(query.topic);
+        if (query.partition !== undefined) partitionOf(topic, query.partition);
+        await awaitCoordinator(session, params.group);
+        await deleteOffsets(session, params.group, query);
+        return status(204, undefined);
+      },
+      {
+        detail: {
+          operationId: "deleteGroupOffsets",
+          summary: "Delete a group's offsets for a topic that it does not subscribe to",
+          description:
+            "The group forgets its progress in the topic, or in one partition of it. No records are deleted.",
+        },
+        transform: parseIntegers("partition"),
+        query: strictObject({
+          topic: Type.String({ minLength: 1, maxLength: 249 }),
+          partition: Type.Optional(partitionSchema),
+        }),
+        response: { 204: emptyResponse("The offsets were deleted."), ...problems(404, 409) },
+      },
+    )
+    .delete(
+      "/v1/groups/:group",
+      async ({ session, params, status }) => {
+        await awaitCoordinator(session, params.group);
+        await deleteGroup(session, params.group);
+        return status(204, undefined);
+      },
+      {
+        detail: {
+          operationId: "deleteGroup",
+          summary: "Delete an empty group",
+          description:
+            "Also deletes the group's committed offsets. Stop the group's members first.",
+        },
+        query: noQuery,
+        response: { 204: emptyResponse("The group was deleted."), ...problems(404, 409) },
+      },
+    );
+}

@@ -1,0 +1,236 @@
+// Routes for using a share group as a work queue: receive records, then acknowledge their receipts.
+
+import { Type } from "@sinclair/typebox";
+import { httpReceiptsMax, httpRecordsMax, httpWaitMsMax } from "../../../limits/limits.ts";
+import { AcknowledgeType } from "../../../contracts/log/share.ts";
+import type { Gateway } from "../../gateway/gateway.ts";
+import { acknowledgeReceipts, receiptPattern } from "../../gateway/groups/receipt.ts";
+import { Receive } from "../../gateway/groups/receive.ts";
+import { redrive } from "../../records/redrive.ts";
+import type { Session } from "../../gateway/session.ts";
+import { renderPage } from "../../records/record_workers.ts";
+import { jsonParser } from "../json.ts";
+import { MediaType } from "../media_types.ts";
+import { formatQuery, recordViewSchema } from "../record_view.ts";
+import { respond } from "../responses.ts";
+import { routeGroup } from "../route_group.ts";
+import {
+  bodyErrors,
+  emptyResponse,
+  isoTime,
+  model,
+  noQuery,
+  nullable,
+  problems,
+  responseSchema,
+  strictModel,
+  timeSchema,
+  topicNameSchema,
+} from "../schemas.ts";
+
+export type { RedriveResult } from "../../records/redrive.ts";
+
+const receiveBody = strictModel("ReceiveRequest", {
+  topic: topicNameSchema,
+  maxRecords: Type.Optional(
+    Type.Integer({ minimum: 1, maximum: httpReceiptsMax, description: "Default 1." }),
+  ),
+  waitMs: Type.Optional(
+    Type.Integer({
+      minimum: 0,
+      maximum: httpWaitMsMax,
+      description: "How long to wait for the first record (default 0).",
+    }),
+  ),
+});
+const received = model("ReceiveResponse", {
+  records: Type.Array(
+    model("QueueRecord", {
+      ...recordViewSchema.properties,
+      deliveryCount: Type.Integer({ description: "1 for the first delivery." }),
+      receipt: Type.String({
+        description: "Accepts, releases or rejects the record, or renews its lock.",
+      }),
+    }),
+  ),
+  expiresAt: nullable(timeSchema, "When the locks end; null if there are no records."),
+});
+const receiptsBody = strictModel("ReceiptList", {
+  receipts: Type.Array(Type.String({ pattern: receiptPattern }), {
+    minItems: 1,
+    maxItems: httpReceiptsMax,
+  }),
+});
+const redriveBody = strictModel("RedriveRequest", {
+  topics: Type.Optional(
+    Type.Array(topicNameSchema, {
+      maxItems: 1000,
+      description:
+        "The topics that may get records back. Required unless the group has exactly one.",
+    }),
+  ),
+  maxRecords: Type.Optional(
+    Type.Integer({
+      minimum: 1,
+      maximum: httpRecordsMax,
+      description: "The most dead letters to examine (default 1000).",
+    }),
+  ),
+});
+const redriven = model("RedriveResponse", {
+  sent: Type.Integer(),
+  withoutHeaders: Type.Integer({
+    description: "Of those, copies of deleted records, whose headers are gone.",
+  }),
+  superseded: Type.Integer({
+    description:
+      "Dead letters whose record was sent back before, or has a newer value in a compacted topic.",
+  }),
+  missing: Type.Integer({
+    description: "Dead letters whose record was aborted, or is gone without a usable copy.",
+  }),
+  remaining: Type.Integer({ description: "Dead letters of any group that were not examined." }),
+});
+
+export function queueRoutes(gateway: Gateway) {
+  const parse = jsonParser(gateway);
+  const acknowledgeProblems = problems(...bodyErrors, 404, 409);
+  const settling = (operationId: string, summary: string, description: string) => ({
+    detail: { operationId, summary, description },
+    query: noQuery,
+    parse,
+    body: receiptsBody,
+    response: { 204: emptyResponse("The outcome is stored."), ...acknowledgeProblems },
+  });
+  const settle = async (
+    session: Session,
+    group: string,
+    receipts: readonly string[],
+    type: number,
+  ) => void (await acknowledgeReceipts(session, group, receipts, type));
+
+  return routeGroup(gateway, { tags: ["Groups"] })
+    .post(
+      "/v1/groups/:group/receive",
+      async ({ session, request, params, query, body, disableTimeout }) => {
+        disableTimeout();
+        const receive = new Receive(session, params.group, body.topic);
+        if (request.signal.aborted) receive.stop();
+        else request.signal.addEventListener("abort", () => receive.stop());
+        try {
+          const result = await receive.next(body.maxRecords ?? 1, body.waitMs ?? 0);
+          if (result === null) return Response.json({ records: [], expiresAt: null });
+          const { page, receipts, expiresAt } = result;
+          const layout = { kind: "receipts", receipts, expiresAt: isoTime(expiresAt) } as const;
+          const headers = { "content-type": MediaType.json };
+          return respond(session, await renderPage(session, page, layout, query), { headers });
+        } finally {
+          receive.stop();
+        }
+      },
+      {
+        detail: {
+          operationId: "receiveRecords",
+          summary: "Receive records from a share group",
+          description:
+            "Locks the records for share.record.lock.duration.ms. Any number of workers can receive from the same partition. A new group starts at share.auto.offset.reset, which is latest by default.",
+        },
+        query: formatQuery,
+        parse,
+        body: receiveBody,
+        response: {
+          200: responseSchema(received, "The records and their receipts."),
+          ...problems(...bodyErrors, 404),
+        },
+      },
+    )
+    .post(
+      "/v1/groups/:group/accept",
+      async ({ session, params, body, status }) =>
+        status(204, await settle(session, params.group, body.receipts, AcknowledgeType.accept)),
+      settling(
+        "acceptRecords",
+        "Accept received records",
+        "They are not delivered again. Any node accepts the request.",
+      ),
+    )
+    .post(
+      "/v1/groups/:group/release",
+      async ({ session, params, body, status }) =>
+        status(204, await settle(session, params.group, body.receipts, AcknowledgeType.release)),
+      settling(
+        "releaseRecords",
+        "Release received records",
+        "They are delivered again, unless they have reached share.delivery.count.limit.",
+      ),
+    )
+    .post(
+      "/v1/groups/:group/reject",
+      async ({ session, params, body, status }) =>
+        status(204, await settle(session, params.group, body.receipts, AcknowledgeType.reject)),
+      settling(
+        "rejectRecords",
+        "Reject received records",
+        "They go to the group's dead-letter topic, if it has one.",
+      ),
+    )
+    .post(
+      "/v1/groups/:group/renew",
+      async ({ session, params, body }) => {
+        const sentAt = Date.now();
+        const lockMs = await acknowledgeReceipts(
+          session,
+          params.group,
+          body.receipts,
+          AcknowledgeType.renew,
+        );
+        return { expiresAt: new Date(sentAt + lockMs).toISOString() };
+      },
+      {
+        detail: {
+          operationId: "renewLocks",
+          summary: "Renew the locks on received records",
+          description:
+            "Gives a worker more time to process records before they are delivered to another worker. Call it before `expiresAt`.",
+        },
+        query: noQuery,
+        parse,
+        body: receiptsBody,
+        response: {
+          200: responseSchema(
+            model("RenewResponse", { expiresAt: timeSchema }),
+            "When the locks end.",
+          ),
+          ...acknowledgeProblems,
+        },
+      },
+    )
+    .post(
+      "/v1/groups/:group/redrive",
+      async ({ session, request, params, body, disableTimeout }) => {
+        disableTimeout();
+        return redrive(
+          session,
+          params.group,
+          body.maxRecords ?? 1000,
+          body.topics ?? [],
+          request.signal,
+        );
+      },
+      {
+        detail: {
+          operationId: "redriveDeadLetters",
+          summary: "Send a share group's dead letters back to their topic",
+          description:
+            "Appends the records again, so every group that reads the topic gets them. The consumer group `{group}.redrive` stores the progress.",
+        },
+        query: noQuery,
+        parse,
+        body: redriveBody,
+        response: {
+          200: responseSchema(redriven, "What was sent."),
+          ...problems(...bodyErrors, 404, 504),
+        },
+      },
+    );
+}

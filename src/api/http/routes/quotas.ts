@@ -1,0 +1,78 @@
+// Routes for listing and changing client quotas.
+
+import { type TSchema, Type } from "@sinclair/typebox";
+import type { Gateway } from "../../gateway/gateway.ts";
+import { jsonParser } from "../json.ts";
+import { routeGroup } from "../route_group.ts";
+import {
+  bodyErrors,
+  emptyResponse,
+  model,
+  noQuery,
+  nullable,
+  problems,
+  responseSchema,
+  strictModel,
+} from "../schemas.ts";
+import { alterQuotas, listQuotas } from "../../../admin/admin.ts";
+
+const name = Type.Optional(nullable(Type.String(), "Use a name, or null for the default."));
+const entitySchema = strictModel("QuotaEntity", { user: name, clientId: name, ip: name });
+
+function valuesSchema<T extends TSchema>(title: string, value: T) {
+  const optional = Type.Optional(value);
+  return strictModel(title, {
+    producer_byte_rate: optional,
+    consumer_byte_rate: optional,
+    request_percentage: optional,
+    connection_creation_rate: optional,
+    controller_mutation_rate: optional,
+  });
+}
+
+const quotaList = model("QuotaList", {
+  items: Type.Array(
+    model("Quota", { entity: entitySchema, values: valuesSchema("QuotaValues", Type.Number()) }),
+  ),
+});
+
+export function quotaRoutes(gateway: Gateway) {
+  return routeGroup(gateway, { tags: ["Security"] })
+    .get("/v1/quotas", async ({ session }) => ({ items: await listQuotas(session) }), {
+      detail: {
+        operationId: "listQuotas",
+        summary: "List client quotas",
+        description: "Returns the quotas that are set for users, client IDs and IP addresses.",
+      },
+      query: noQuery,
+      response: { 200: responseSchema(quotaList, "All quotas."), ...problems() },
+    })
+    .patch(
+      "/v1/quotas",
+      async ({ session, body, status }) => {
+        await alterQuotas(session, body.entity, body.values);
+        return status(204, undefined);
+      },
+      {
+        detail: {
+          operationId: "alterQuotas",
+          summary: "Set or remove the quotas of an entity",
+          description:
+            "Rates are per second and per node. An ip has only connection_creation_rate. A user, a clientId or both have the other quotas.",
+        },
+        query: noQuery,
+        parse: jsonParser(gateway),
+        body: strictModel("AlterQuotasRequest", {
+          entity: entitySchema,
+          values: valuesSchema(
+            "QuotaChanges",
+            nullable(Type.Number(), "Use a number, or null to remove the quota."),
+          ),
+        }),
+        response: {
+          204: emptyResponse("The quotas were changed."),
+          ...problems(...bodyErrors, 504),
+        },
+      },
+    );
+}

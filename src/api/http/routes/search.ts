@@ -1,0 +1,257 @@
+// The route that searches a topic. It is a POST, because search terms do not belong in the access
+// logs of proxies, and the ranges of a large topic do not fit in a URL.
+
+import { type Static, Type } from "@sinclair/typebox";
+import { httpRecordsMax, httpWaitMsMax } from "../../../limits/limits.ts";
+import {
+  formatRanges,
+  type OffsetRange,
+  offsetCountOf,
+  parseRanges,
+  partitioners,
+  rangesPattern,
+} from "../../../contracts/operations/search.ts";
+import type { Topic } from "../../../core/metadata/metadata.ts";
+import type { Gateway } from "../../gateway/gateway.ts";
+import { offsetRanges, startOf } from "../../gateway/positions.ts";
+import { Problem } from "../../gateway/problems.ts";
+import { partitionOf, type Session } from "../../gateway/session.ts";
+import { formatPositions } from "../../gateway/page.ts";
+import { partitionsFor, Search } from "../../records/search.ts";
+import { jsonParser } from "../json.ts";
+import { MediaType } from "../media_types.ts";
+import { formatQuery, recordViewSchema } from "../record_view.ts";
+import { respond } from "../responses.ts";
+import { routeGroup } from "../route_group.ts";
+import {
+  bodyErrors,
+  isolationSchema,
+  model,
+  noQuery,
+  nullable,
+  partitionSchema,
+  problems,
+  responseSchema,
+  strictModel,
+} from "../schemas.ts";
+import { listOnlinePartitions } from "./topics.ts";
+
+function optionalText(description: string, options: object = {}) {
+  return Type.Optional(Type.String({ description, ...options }));
+}
+
+const partitionerSchema = Type.Union(
+  [
+    Type.Literal("common"),
+    Type.Literal("murmur2"),
+    Type.Literal("crc32"),
+    Type.Literal("fnv1a"),
+    Type.Literal("any"),
+  ],
+  {
+    description: `Use the producer's partitioner: ${Object.entries(partitioners)
+      .map(([name, clients]) => `${name} (${clients})`)
+      .join(", ")}. The default is common.`,
+  },
+);
+
+const searchRequest = strictModel("SearchRequest", {
+  key: optionalText("The exact key. Only the partitions that `partitioner` selects are read.", {
+    maxLength: 65_536,
+  }),
+  keyBase64: optionalText("A binary key.", {
+    maxLength: 65_536,
+    pattern: "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$",
+  }),
+  partitioner: Type.Optional(partitionerSchema),
+  text: optionalText("Text in the key, the value or a header, in any case.", {
+    minLength: 1,
+    maxLength: 256,
+  }),
+  headers: Type.Optional(
+    Type.Array(
+      strictModel("HeaderFilter", {
+        key: Type.String({ maxLength: 1024 }),
+        value: optionalText("The exact value. Default: any.", { maxLength: 4096 }),
+      }),
+      { maxItems: 16 },
+    ),
+  ),
+  expression: optionalText(
+    "A CEL expression over key, value, headers, partition, offset and time.",
+    { minLength: 1, maxLength: 4096, examples: ["value.total > 100"] },
+  ),
+  partition: Type.Optional(partitionSchema),
+  from: optionalText("Where to start, as for consuming. Default: earliest."),
+  to: optionalText("The position before which to stop. Default: latest."),
+  ranges: optionalText("`next` of the previous response. It replaces `from` and `to`."),
+  order: Type.Optional(
+    Type.Union([Type.Literal("any"), Type.Literal("oldest"), Type.Literal("newest")], {
+      description:
+        "Use any (default, fastest), oldest to take the first matches of each partition in turn, or newest to search backward.",
+    }),
+  ),
+  limit: Type.Optional(
+    Type.Integer({
+      minimum: 1,
+      maximum: httpRecordsMax,
+      description: "Maximum matches in this response (default 100).",
+    }),
+  ),
+  timeoutMs: Type.Optional(
+    Type.Integer({
+      minimum: 0,
+      maximum: httpWaitMsMax,
+      description:
+        "Respond after about this long, even if the search is incomplete (default 10000).",
+    }),
+  ),
+  skipOffline: Type.Optional(
+    Type.Boolean({ description: "Omit offline partitions instead of failing." }),
+  ),
+  isolation: Type.Optional(isolationSchema),
+  ...formatQuery.properties,
+});
+
+const searchResponse = model("SearchResponse", {
+  records: Type.Array(recordViewSchema),
+  next: nullable(
+    Type.String(),
+    "What remains, as partition:start-end. Pass it as `ranges` to continue. Null at the end.",
+  ),
+  scanned: Type.Integer({ description: "Records examined for this response." }),
+  remaining: Type.Integer({ description: "Offsets in `next`." }),
+  end: optionalText("In the first response, where the search ends. Pass it as a later `from`."),
+  lookup: Type.Optional(
+    model(
+      "KeyLookup",
+      {
+        partitioner: partitionerSchema,
+        partition: partitionSchema,
+        otherPartitions: Type.Optional(Type.Array(partitionSchema)),
+      },
+      { description: "The only partitions that were read, and the partitioner that was assumed." },
+    ),
+  ),
+  failed: Type.Optional(
+    model(
+      "SearchFailures",
+      { count: Type.Integer(), reason: Type.String() },
+      { description: "Records that could not be tested, and the last reason." },
+    ),
+  ),
+});
+
+export type SearchRequest = Static<typeof searchRequest>;
+export type SearchResponse = Static<typeof searchResponse>;
+
+function keyOf({ key, keyBase64 }: SearchRequest): Uint8Array | undefined {
+  if (keyBase64 === undefined) return key === undefined ? undefined : new TextEncoder().encode(key);
+  if (key === undefined) return Uint8Array.fromBase64(keyBase64);
+  throw new Problem("validation", "key and keyBase64 exclude each other. Send one of them.");
+}
+
+async function resolveRanges(
+  session: Session,
+  topic: Topic,
+  selected: readonly number[],
+  { from = "earliest", to = "latest", isolation, skipOffline }: SearchRequest,
+): Promise<OffsetRange[]> {
+  const all = skipOffline ? await listOnlinePartitions(session, topic) : [...topic.slots.keys()];
+  const partitions = selected.length === 0 ? all : selected.map((each) => partitionOf(topic, each));
+  const resolve = async (position: string, field: string) => {
+    // Unlike a consumer, a search applies one offset to all partitions.
+    const [, offset] = /^offset:(\d{1,15})$/.exec(position) ?? [];
+    if (offset !== undefined) return () => Number(offset);
+    if (position === "earliest") return () => 0;
+    if (position === "latest" && field === "to") return () => Number.POSITIVE_INFINITY;
+    return startOf(session, topic, partitions, position, isolation, field);
+  };
+  const [startAt, endAt] = await Promise.all([resolve(from, "from"), resolve(to, "to")]);
+  const logs = await offsetRanges(session, topic, isolation, partitions);
+  return partitions.map((partition) => {
+    const { start = 0, end = 0 } = logs[partition] ?? {};
+    return {
+      partition,
+      start: Math.max(start, startAt(partition)),
+      end: Math.min(end, endAt(partition)),
+    };
+  });
+}
+
+async function search(session: Session, name: string, body: SearchRequest, signal: AbortSignal) {
+  const { partitioner = "common", order = "any", limit = 100, timeoutMs = 10_000 } = body;
+  const { text, headers, expression, keyFormat, valueFormat, isolation } = body;
+  const topic = session.topic(name);
+  const key = keyOf(body);
+  const keyed =
+    key === undefined || partitioner === "any" || body.partition !== undefined
+      ? []
+      : partitionsFor(key, partitioner, topic.slots.length);
+  const [first, ...otherPartitions] = keyed;
+  const ranges =
+    body.ranges === undefined
+      ? await resolveRanges(
+          session,
+          topic,
+          body.partition === undefined ? keyed : [body.partition],
+          body,
+        )
+      : parseRanges(body.ranges, topic.slots.length + 1);
+  for (const { partition } of ranges) partitionOf(topic, partition);
+  if (ranges.length > topic.slots.length)
+    throw new Problem(
+      "validation",
+      `ranges has more entries than "${name}" has partitions. Send the "next" value of a response.`,
+      { pointer: "/ranges" },
+    );
+  // Not in the schema, because the pattern is slow on a text with many more entries.
+  if (body.ranges !== undefined && !new RegExp(rangesPattern).test(body.ranges))
+    throw new Problem("validation", 'ranges is malformed. Send the "next" value of a response.', {
+      pointer: "/ranges",
+    });
+  const result = new Search(session, topic, ranges, {
+    filter: { key, text, headers, expression },
+    formats: { keyFormat, valueFormat },
+    ...{ isolation, order, limit },
+  });
+  await result.run(timeoutMs, signal);
+  session.checkAccess();
+  const ends = new Map(ranges.map(({ partition, end }) => [partition, end]));
+  const summary: Omit<SearchResponse, "records"> = {
+    next: formatRanges(result.ranges) || null,
+    scanned: result.scanned,
+    remaining: offsetCountOf(result.ranges),
+    ...(body.ranges === undefined && ends.size > 0 && { end: formatPositions(ends) }),
+    ...(first !== undefined && { lookup: { partitioner, partition: first, otherPartitions } }),
+    ...(result.failed > 0 && { failed: { count: result.failed, reason: result.failure } }),
+  };
+  const records = result.parts.flatMap((part, i) => (i === 0 ? [part] : [",", part]));
+  const json = new Blob(['{"records":[', ...records, `],${JSON.stringify(summary).slice(1)}\n`]);
+  return respond(session, await json.bytes(), { headers: { "content-type": MediaType.json } });
+}
+
+export function searchRoutes(gateway: Gateway) {
+  return routeGroup(gateway, { tags: ["Records"] }).post(
+    "/v1/topics/:topic/search",
+    async ({ session, request, params, body, disableTimeout }) => {
+      disableTimeout();
+      return search(session, params.topic, body, request.signal);
+    },
+    {
+      detail: {
+        operationId: "searchRecords",
+        summary: "Search records",
+        description:
+          "Returns the records that meet all given conditions. While `next` is not null, repeat the request with it as `ranges`. Disconnect to cancel. Text and expressions also see keys and values as the schema registry decodes them. All bytes that are read count toward consumer_byte_rate.",
+      },
+      query: noQuery,
+      parse: jsonParser(gateway),
+      body: searchRequest,
+      response: {
+        200: responseSchema(searchResponse, "The matches, and the progress."),
+        ...problems(...bodyErrors, 404),
+      },
+    },
+  );
+}

@@ -1,0 +1,167 @@
+// Routes to inspect and abort the transactions of Kafka producers (KIP-664).
+
+import { type Static, Type } from "@sinclair/typebox";
+import { ErrorCode } from "../../../base/error_code.ts";
+import { internalCaller } from "../../../contracts/host/node_contract.ts";
+import type { Gateway } from "../../gateway/gateway.ts";
+import { Problem } from "../../gateway/problems.ts";
+import { partitionOf, type Session } from "../../gateway/session.ts";
+import { routeGroup } from "../route_group.ts";
+import {
+  emptyResponse,
+  isoTime,
+  model,
+  noQuery,
+  nullable,
+  offsetSchema,
+  pageQuery,
+  pageResponses,
+  paginate,
+  parseIntegers,
+  problems,
+  responseSchema,
+  timeSchema,
+  topicPartition,
+} from "../schemas.ts";
+import {
+  describeProducers,
+  describeTransaction,
+  fenceProducer,
+  listTransactions,
+} from "../../../admin/admin.ts";
+
+const listing = model("TransactionListing", {
+  transactionalId: Type.String(),
+  state: Type.String({ examples: ["Ongoing"] }),
+  producerId: Type.Integer(),
+});
+const description = model("TransactionDescription", {
+  ...listing.properties,
+  producerEpoch: Type.Integer(),
+  timeoutMs: Type.Integer(),
+  startedAt: nullable(timeSchema),
+  partitions: Type.Array(topicPartition),
+});
+const producer = model("ProducerState", {
+  producerId: Type.Integer(),
+  producerEpoch: Type.Integer(),
+  lastSequence: Type.Integer({ description: "-1 if the producer has no batch in this epoch." }),
+  lastTimestamp: nullable(timeSchema),
+  transactionStartOffset: nullable(offsetSchema, "null unless a transaction is open."),
+});
+
+async function describe(
+  session: Session,
+  transactionalId: string,
+): Promise<Static<typeof description>> {
+  // Without the topic there is no coordinator, and a read should not create one.
+  if (session.gateway.describeTopic(internalCaller, "__transaction_state") === null)
+    throw session.errorOf(
+      ErrorCode.TRANSACTIONAL_ID_NOT_FOUND,
+      `transaction ${transactionalId}`,
+      null,
+    );
+  const found = await describeTransaction(session, transactionalId);
+  return { ...found, startedAt: isoTime(found.startedAt) };
+}
+
+async function abort(session: Session, transactionalId: string): Promise<void> {
+  const { state, timeoutMs } = await describe(session, transactionalId);
+  if (state !== "Ongoing")
+    throw new Problem(
+      "transaction-not-ongoing",
+      `transaction "${transactionalId}" is ${state}. If consumers are stuck, run "pyralog txn list --hanging".`,
+    );
+  session.checkAuditBacklog();
+  const { pendingAudits } = session.gateway;
+  const auditInDoubt = () =>
+    session.audit("AbortTransaction", { transactionalId }, ErrorCode.REQUEST_TIMED_OUT);
+  pendingAudits.add(auditInDoubt);
+  try {
+    await fenceProducer(session, { transactionalId, timeoutMs });
+  } catch (error) {
+    // Even a denial may be that of a retry, after the first attempt has begun the abort.
+    if (pendingAudits.delete(auditInDoubt)) auditInDoubt();
+    throw error;
+  }
+  pendingAudits.delete(auditInDoubt);
+  session.audit("AbortTransaction", { transactionalId });
+}
+
+async function listProducers(
+  session: Session,
+  { topic, partition }: Static<typeof topicPartition>,
+): Promise<Static<typeof producer>[]> {
+  const id = { topic, partition: partitionOf(session.topic(topic), partition) };
+  return (await describeProducers(session, id)).map((each) => ({
+    producerId: each.producerId,
+    producerEpoch: each.producerEpoch,
+    lastSequence: each.lastSequence,
+    lastTimestamp: isoTime(each.lastTimestamp),
+    transactionStartOffset: each.currentTxnStartOffset < 0 ? null : each.currentTxnStartOffset,
+  }));
+}
+
+export function transactionRoutes(gateway: Gateway) {
+  return routeGroup(gateway, { tags: ["Transactions"] })
+    .onTransform(parseIntegers("partition", "limit"))
+    .get(
+      "/v1/transactions",
+      async ({ session, query }) =>
+        paginate(await listTransactions(session), ({ transactionalId }) => transactionalId, query),
+      {
+        detail: {
+          operationId: "listTransactions",
+          summary: "List transactional ids",
+          description:
+            "Returns the transactional IDs that the caller may describe, with the state of each one's latest transaction.",
+        },
+        query: pageQuery,
+        response: pageResponses(listing, "transactional ids"),
+      },
+    )
+    .get("/v1/transactions/:id", async ({ session, params }) => describe(session, params.id), {
+      detail: {
+        operationId: "describeTransaction",
+        summary: "Describe the latest transaction of a transactional id",
+        description:
+          "Returns the transaction's state, its producer and the partitions that it has written to.",
+      },
+      query: noQuery,
+      response: { 200: responseSchema(description, "The transaction."), ...problems(404) },
+    })
+    .post(
+      "/v1/transactions/:id/abort",
+      async ({ session, params, status }) => {
+        await abort(session, params.id);
+        return status(204, undefined);
+      },
+      {
+        detail: {
+          operationId: "abortTransaction",
+          summary: "Abort an ongoing transaction and fence its producer",
+          description:
+            "Use this if a producer has left a transaction open, which blocks read_committed consumers. The producer must initialize again before it can write.",
+        },
+        query: noQuery,
+        parse: "none",
+        response: { 204: emptyResponse("The transaction has ended."), ...problems(404, 409) },
+      },
+    )
+    .get(
+      "/v1/topics/:topic/partitions/:partition/producers",
+      async ({ session, params, query }) =>
+        paginate(await listProducers(session, params), ({ producerId }) => `${producerId}`, query),
+      {
+        detail: {
+          operationId: "listProducers",
+          summary: "List a partition's producers and their open transactions",
+          description:
+            "Use this to find the open transaction that keeps read_committed consumers of a partition waiting.",
+        },
+        params: topicPartition,
+        query: pageQuery,
+        response: pageResponses(producer, "producers", 404),
+      },
+    );
+}

@@ -1,0 +1,170 @@
+// The data thread's side of the record workers. Searches and renderings have separate pools, so that
+// a slow expression cannot delay a consumer.
+
+import { availableParallelism } from "node:os";
+import {
+  gatewayRequestBytes,
+  inlineRecordsMax,
+  inlineRecordsPerTurnMax,
+  inlineRenderBytesMax,
+  inlineRenderBytesPerTurnMax,
+} from "../../limits/limits.ts";
+import type { SchemaId } from "../../contracts/log/schema_frame.ts";
+import { libraryPath } from "../../storage/storage.ts";
+import { Problem } from "../gateway/problems.ts";
+import type { Session } from "../gateway/session.ts";
+import { WorkerBusyError, WorkerError, WorkerPool } from "../../server/process/worker_pool.ts";
+import { type Schemas, type SchemaSelection, selectSchemas } from "../schemas/serde.ts";
+import { formatPositions, type Page, recordsOf } from "../gateway/page.ts";
+import type { Formats } from "./record_json.ts";
+import { type Layout, type Rendered, render } from "./render.ts";
+import type { ScanResult, ScanTask } from "./scan.ts";
+import { recordStats } from "../../server/observability/record_stats.ts";
+
+export interface RecordSetup {
+  readonly libraryPath: string;
+  readonly memoryLimit: number;
+}
+
+export interface RenderTask {
+  readonly kind: "render";
+  readonly batches: Uint8Array;
+  readonly partitions: number[];
+  readonly layout: Layout;
+  readonly formats: Formats;
+  /** Null asks for the IDs of the schemas, if the page needs any. */
+  readonly schemas: Schemas | null;
+}
+
+export type RenderResult = Rendered | { readonly missing: readonly SchemaId[] };
+
+type Queued<Task> = Omit<Task, "schemas"> & { readonly schemas: SchemaSelection | null };
+type QueuedTask = Queued<ScanTask> | Queued<RenderTask>;
+
+const limits = { taskMsMax: 5000, idleMsMax: 60_000 };
+/** The range of the memory limit of one task. */
+const growthBytes = { min: 128 * 1024 * 1024, max: 512 * 1024 * 1024 };
+/** Leaves most cores to the data thread and the storage engine. */
+const workersPerOwnerMax = Math.min(4, Math.ceil(availableParallelism() / 4));
+
+const pools: Partial<Record<"scan" | "render", WorkerPool<QueuedTask, unknown>>> = {};
+
+function collectSchemas(task: QueuedTask): ScanTask | RenderTask {
+  const schemas = task.schemas?.collect() ?? null;
+  return task.kind === "scan" ? { ...task, schemas: schemas ?? [] } : { ...task, schemas };
+}
+
+/** Transfers `task.batches`. A request runs one task at a time, which bounds the queue. */
+async function run<Result>(session: Session, task: QueuedTask, remedy: string): Promise<Result> {
+  const {
+    owner,
+    gateway: { budgets, memoryLimit },
+  } = session;
+  const growthBytesMax = Math.min(
+    Math.max(budgets.workers.capacity, growthBytes.min),
+    growthBytes.max,
+  );
+  const pool = (pools[task.kind] ??= new WorkerPool("record", {
+    // A task can take seconds, which another owner should not have to wait for.
+    workersMax: workersPerOwnerMax + 1,
+    workersPerOwnerMax,
+    limits: { ...limits, growthBytesMax, memoryLimit },
+    setup: { libraryPath: libraryPath(), memoryLimit } satisfies RecordSetup,
+    prepare: collectSchemas,
+    onFailure: () => (recordStats.terminations += 1),
+  }));
+  recordStats.tasks[task.kind] += 1;
+  // A page waits here after its poll has stopped, and rendering multiplies it.
+  const bytes = gatewayRequestBytes + (task.kind === "render" ? 3 : 1) * task.batches.length;
+  budgets.responses.charge(owner, bytes);
+  try {
+    const result = await pool.run(task, owner);
+    session.checkAccess();
+    return result as Result; // proof: the worker ran that task
+  } catch (error) {
+    if (error instanceof WorkerBusyError)
+      throw new Problem("busy", `${error.message}. Retry later.`);
+    if (!(error instanceof WorkerError && error.hasStarted)) throw error;
+    throw new Problem(
+      "too-expensive",
+      `a record was abandoned, because ${error.message}. ${remedy}`,
+    );
+  } finally {
+    budgets.responses.charge(owner, -bytes);
+  }
+}
+
+export async function runScan(session: Session, task: Queued<ScanTask>): Promise<ScanResult> {
+  const remedy = `Simplify the expression, or narrow the search. It stopped in partition ${task.partition} after offset ${task.start}.`;
+  const result = await run<ScanResult | { readonly error: string }>(session, task, remedy);
+  if (!("error" in result)) return result;
+  throw new Problem(
+    "validation",
+    `the expression is invalid: ${result.error}. An example is: value.total > 100 && key.startsWith("a")`,
+    { pointer: "/expression" },
+  );
+}
+
+/** What the data thread has rendered in this turn of the event loop. */
+let rendered: { count: number; size: number } | null = null;
+
+/** A stream repeats the positions of all partitions with each record. */
+function positionsOf(layout: Layout): ReadonlyMap<number, number> | null {
+  return "positions" in layout ? layout.positions : null;
+}
+
+function admitInline(page: Page, layout: Layout): boolean {
+  const { count, headerCount } = page;
+  if (count === 0) return true;
+  const positions = positionsOf(layout);
+  const size = page.size + (positions === null ? 0 : count * formatPositions(positions).length);
+  if (count + headerCount > inlineRecordsMax || size > inlineRenderBytesMax) return false;
+  if (rendered === null) setImmediate(() => (rendered = null));
+  rendered ??= { count: 0, size: 0 };
+  rendered.count += count + headerCount;
+  rendered.size += size;
+  return rendered.count <= inlineRecordsPerTurnMax && rendered.size <= inlineRenderBytesPerTurnMax;
+}
+
+/** Call after a wait. The session of a stream does not remember what a page relies on. */
+function authorizePage(
+  session: Session,
+  { topic }: Pick<Page, "topic">,
+  subjects: Iterable<string>,
+): void {
+  session.checkAccess();
+  if (topic !== null) session.authorize("Read", "Topic", topic);
+  for (const subject of subjects) session.authorize("Describe", "Subject", subject);
+}
+
+/** Schemas are untrusted, so the `schema` format needs a worker at any size. */
+export async function renderPage(
+  session: Session,
+  page: Page,
+  layout: Layout,
+  { keyFormat, valueFormat }: Formats = {},
+): Promise<Uint8Array<ArrayBuffer>> {
+  const subjects = new Set<string>();
+  const formats = { keyFormat, valueFormat };
+  const needsSchemas = page.count > 0 && (keyFormat === "schema" || valueFormat === "schema");
+  const onWorker = (schemas: SchemaSelection | null) => {
+    const batches = new Uint8Array(Bun.concatArrayBuffers(page.batches));
+    const { partitions } = page;
+    const task = { kind: "render", batches, partitions, layout, formats, schemas } as const;
+    return run<RenderResult>(session, task, "Request fewer records, or another format.");
+  };
+  let result: RenderResult = await (!needsSchemas && admitInline(page, layout)
+    ? render(recordsOf(page), layout, formats)
+    : onWorker(null));
+  while ("missing" in result)
+    result = await onWorker(await selectSchemas(session, result.missing, subjects));
+  authorizePage(session, page, subjects);
+  if ("error" in result) throw new Problem("not-acceptable", result.error);
+  // Escapes and schemas make JSON larger than its records.
+  if (result.body.length > session.gateway.budgets.responses.capacity)
+    throw new Problem(
+      "too-expensive",
+      `in this format, the records take ${result.body.length} bytes, which is more response memory than server.memory_limit allows. Request another format, or raise that limit.`,
+    );
+  return result.body;
+}

@@ -1,0 +1,220 @@
+// One search request. It fetches batches as its caller and passes them to a worker, so ACLs and the
+// consumer quota apply, and the data thread never looks at a record. The node keeps nothing between
+// requests: the ranges that remain go back to the client (ADR 86).
+
+import { viewOf } from "../../base/arrays.ts";
+import type { Holding } from "../../limits/budget.ts";
+import { partitionIndex } from "../../base/ids.ts";
+import { decodedBytesMax } from "../../limits/limits.ts";
+import type { OffsetRange, Partitioner } from "../../contracts/operations/search.ts";
+import type { Topic } from "../../core/metadata/metadata.ts";
+import { batchBaseOffset } from "../../wire/batch.ts";
+import type { Isolation } from "../../wire/markers.ts";
+import { partitionOfKey } from "../../wire/murmur2.ts";
+import { Poll } from "../gateway/poll.ts";
+import type { Session } from "../gateway/session.ts";
+import { reserve } from "../../server/process/reservations.ts";
+import { type SchemaSelection, selectSchemas } from "../schemas/serde.ts";
+import type { Formats } from "./record_json.ts";
+import { runScan } from "./record_workers.ts";
+import type { Filter, ScanResult, ScanTask } from "./scan.ts";
+import { recordStats } from "../../server/observability/record_stats.ts";
+
+export interface SearchOptions {
+  readonly filter: Filter;
+  readonly formats: Formats;
+  readonly isolation: Isolation | undefined;
+  readonly order: "any" | "oldest" | "newest";
+  readonly limit: number;
+}
+
+/** Small enough that copying it does not delay other clients. */
+const fetchBytes = 512 * 1024;
+/** The fetched batches and their copy for the worker. */
+const stepBytes = 2 * fetchBytes;
+/** Only a fetch that has to wait for remote storage or a new leader takes this long. */
+const fetchWaitMs = 500;
+const schemasMax = 1024;
+const growthMax = 4;
+
+/** The partitions that producers with this partitioner choose for a key. */
+export function partitionsFor(key: Uint8Array, name: Exclude<Partitioner, "any">, count: number) {
+  const names = name === "common" ? (["murmur2", "crc32", "fnv1a"] as const) : [name];
+  return [...new Set(names.map((each) => partitionFor(key, each, count)))];
+}
+
+function partitionFor(
+  key: Uint8Array,
+  name: Exclude<Partitioner, "any" | "common">,
+  count: number,
+) {
+  if (name === "murmur2") return partitionOfKey(key, count);
+  if (name === "crc32") return Bun.hash.crc32(key) % count;
+  const hash = key.reduce((sum, byte) => Math.imul(sum ^ byte, 0x01000193), 0x811c9dc5 | 0);
+  return Math.abs(hash) % count;
+}
+
+/** The result of a local fetch already has its own buffer. */
+function transferable(bytes: Uint8Array): Uint8Array {
+  return bytes.length === bytes.buffer.byteLength ? bytes : new Uint8Array(bytes);
+}
+
+export class Search {
+  /** What remains to be searched. The partitions are searched in round robin. */
+  readonly ranges: OffsetRange[];
+  /** The matches as JSON, in parts that must be joined with commas. */
+  readonly parts: Uint8Array<ArrayBuffer>[] = [];
+  scanned = 0;
+  failed = 0;
+  failure = "";
+  readonly #session: Session;
+  readonly #topic: Topic;
+  readonly #options: SearchOptions;
+  /** The matches. */
+  readonly #memory: Holding;
+  #schemas: SchemaSelection | null = null;
+  #count = 0;
+  #size = 0;
+  /** Matches per step at which every partition gets one before the limit is reached. */
+  readonly #matchesPerStep: number;
+  /** Offsets per step. It grows while steps find less than `matchesPerStep`. */
+  #window: number;
+  #growth = growthMax;
+  /** Whether the last step found less than `matchesPerStep`. */
+  #isSparse = false;
+  /** Set while a backward step is repeated: the lowest offset that it may start at. */
+  #retryStart: number | null = null;
+
+  constructor(session: Session, topic: Topic, ranges: OffsetRange[], options: SearchOptions) {
+    this.#session = session;
+    this.#memory = session.gateway.budgets.background.hold(session.owner);
+    this.#topic = topic;
+    this.ranges = ranges.filter(({ start, end }) => start < end);
+    this.#options = options;
+    this.#matchesPerStep = Math.ceil(options.limit / Math.max(1, this.ranges.length));
+    this.#window = options.order === "any" ? Number.POSITIVE_INFINITY : this.#matchesPerStep;
+  }
+
+  /**
+   * Ends when the response is full, when `signal` fires, when memory is short, or after `timeoutMs` and
+   * some progress. The time that it waits for memory does not count.
+   */
+  async run(timeoutMs: number, signal: AbortSignal): Promise<void> {
+    const { gateway, owner } = this.#session;
+    const reservation = await reserve(gateway.budgets.background, owner, stepBytes, signal);
+    if (!reservation.isGranted) return;
+    recordStats.searches += 1;
+    try {
+      await this.#searchUntil(performance.now() + timeoutMs, signal);
+    } finally {
+      recordStats.searches -= 1;
+      this.#memory.resize(0);
+      reservation.release();
+    }
+  }
+
+  async #searchUntil(deadline: number, signal: AbortSignal): Promise<void> {
+    const { background } = this.#session.gateway.budgets;
+    // Reports an invalid expression even if there are no records.
+    if (this.ranges.length === 0 && this.#options.filter.expression !== undefined)
+      await this.#scan({ partition: 0, start: 0, end: 0 }, new Uint8Array(0), null);
+    for (let range = this.ranges[0]; range !== undefined; range = this.ranges[0]) {
+      if (signal.aborted) return;
+      if (this.#count >= this.#options.limit || this.#size >= decodedBytesMax) return;
+      const rest = await this.#step(range, signal);
+      if (rest === null) continue;
+      this.#retryStart = null;
+      this.ranges.shift();
+      if (rest.start < rest.end) this.ranges.push(rest);
+      const isMemoryShort = this.#size > 0 && background.roomFor(this.#session.owner) === 0;
+      if (isMemoryShort || performance.now() >= deadline) return;
+    }
+  }
+
+  /** Searches a window of the range. Returns what remains of it, or null to repeat the step. */
+  async #step(range: OffsetRange, signal: AbortSignal): Promise<OffsetRange | null> {
+    const isNewestFirst = this.#options.order === "newest";
+    let window = isNewestFirst
+      ? { ...range, start: Math.max(range.start, range.end - this.#window, this.#retryStart ?? 0) }
+      : { ...range, end: Math.min(range.end, range.start + this.#window) };
+    const { fetched, position } = await this.#fetch(window, signal);
+    // Retention has deleted the start of the window, or it starts beyond the end of the log.
+    if (position > window.start) return { ...range, start: position };
+    if (position < window.start) return { ...range, end: position };
+    if (fetched === undefined) return range;
+    if (fetched.records.length === 0) return { ...range, end: Math.min(range.end, fetched.end) };
+    recordStats.bytes += fetched.records.length;
+    // The first batch is decompressed in any case, so the next step should not need it again.
+    if (isNewestFirst && this.#isSparse && this.#retryStart === null) {
+      const batchStart = batchBaseOffset(viewOf(fetched.records), 0);
+      window = { ...window, start: Math.max(range.start, Math.min(window.start, batchStart)) };
+    }
+    const result = await this.#scan(window, transferable(fetched.records), fetched.aborted);
+    if (isNewestFirst && result.end < window.end) {
+      // A log can only be read forward, so the window must fit in one fetch and one task.
+      const needsOnlySchemas = result.missing.length > 0 && this.#retryStart === null;
+      if (!needsOnlySchemas) this.#shrink(result.end - window.start);
+      this.#retryStart = needsOnlySchemas ? window.start : result.end;
+      return fetched.end < range.end ? { ...range, end: fetched.end } : null;
+    }
+    this.#accept(result);
+    if (isNewestFirst) return { ...range, end: result.start };
+    return result.end === range.start && result.missing.length > 0
+      ? null
+      : { ...range, start: result.end };
+  }
+
+  async #fetch({ partition, start }: OffsetRange, signal: AbortSignal) {
+    const index = partitionIndex(partition);
+    const positions = new Map([[index, start]]);
+    const { isolation } = this.#options;
+    const poll = new Poll(this.#session, this.#topic, positions, fetchBytes, true, isolation);
+    const stop = (): void => poll.stop();
+    signal.addEventListener("abort", stop);
+    try {
+      const [fetched] = await poll.fetch(fetchWaitMs);
+      return { fetched, position: positions.get(index) ?? start };
+    } finally {
+      signal.removeEventListener("abort", stop);
+      stop();
+    }
+  }
+
+  async #scan(window: OffsetRange, batches: Uint8Array, aborted: ScanTask["aborted"]) {
+    const { filter, formats, limit, order } = this.#options;
+    const result = await runScan(this.#session, {
+      kind: "scan",
+      ...{ ...window, batches, aborted, filter, formats },
+      recordsBytesMax: this.#session.gateway.recordsBytesMax,
+      schemas: this.#schemas,
+      limit: limit - this.#count,
+      isNewestFirst: order === "newest",
+    });
+    recordStats.records += result.scanned;
+    if (result.missing.length > 0) {
+      const ids = [...new Set([...result.missing, ...(this.#schemas?.ids ?? [])])];
+      this.#schemas = await selectSchemas(this.#session, ids.slice(0, schemasMax));
+    }
+    return result;
+  }
+
+  /** The window then grows slowly at first, so that few steps are wasted. */
+  #shrink(coveredOffsets: number): void {
+    this.#window = Math.max(1, Math.floor(0.75 * coveredOffsets));
+    this.#growth = 1;
+  }
+
+  #accept({ body, count, scanned, failed, failure }: ScanResult): void {
+    if (count > 0) this.parts.push(body);
+    this.#count += count;
+    this.#size += body.length;
+    this.#memory.resize(this.#size);
+    this.scanned += scanned;
+    this.failed += failed;
+    this.failure = failure || this.failure;
+    this.#isSparse = count < this.#matchesPerStep;
+    if (!this.#isSparse) return;
+    this.#growth = Math.min(growthMax, 1.005 * this.#growth);
+    this.#window = Math.ceil(this.#window * this.#growth);
+  }
+}

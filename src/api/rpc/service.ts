@@ -1,0 +1,307 @@
+// The RPC methods. They use the same Session, limits and problem types as the HTTP API.
+
+import {
+  create,
+  type DescMessage,
+  isMessage,
+  type Message,
+  type MessageShape,
+  toBinary,
+} from "@bufbuild/protobuf";
+import { type Timestamp, timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
+import {
+  createContextKey,
+  type createHandlerContext,
+  type HandlerContext,
+  type ServiceImpl,
+} from "@connectrpc/connect";
+import { encodeEnvelope } from "@connectrpc/connect/protocol";
+import { assert } from "../../base/assert.ts";
+import { noTopicId } from "../../base/ids.ts";
+import { eventPingMs, httpRecordsMax, jsonRecordsMax } from "../../limits/limits.ts";
+import type { NewRecord } from "../../wire/records.ts";
+import type { Session } from "../gateway/session.ts";
+import { conditionsOf } from "../gateway/conditions.ts";
+import { Poll, formatPositions } from "../gateway/poll.ts";
+import { Page } from "../gateway/page.ts";
+import { positionsFrom } from "../gateway/positions.ts";
+import { Problem, problemOf } from "../gateway/problems.ts";
+import {
+  type ProduceResults,
+  sendRecords,
+  sliceForResults,
+  RecordBatcher,
+} from "../gateway/record_batcher.ts";
+import { renderPage } from "../records/record_workers.ts";
+import { errorOf, messageOf } from "./errors.ts";
+import {
+  Acks,
+  type ConsumeRequest,
+  ConsumeRequestSchema,
+  type ConsumeResponse,
+  ConsumeResponseSchema,
+  type GetMetadataRequest,
+  GetMetadataRequestSchema,
+  type GetMetadataResponse,
+  GetMetadataResponseSchema,
+  type ProduceRequest,
+  ProduceRequestSchema,
+  type ProduceResponse,
+  ProduceResponseSchema,
+  type PyralogService,
+  type Record,
+  StoredSchema,
+} from "./pyralog.gen.ts";
+
+/** Maximum bytes of stored batches per streamed response. */
+const responseBytesMax = 1024 * 1024;
+
+export interface RpcClient {
+  readonly session: Session;
+  /** Turns off the listener's idle timeout once a stream has started. */
+  readonly disableTimeout: () => void;
+}
+
+export interface RpcCall extends RpcClient {
+  /** Fires when the client disconnects. The signal of a `HandlerContext` also fires at its deadline. */
+  readonly signal: AbortSignal;
+  /** Null until the body has been decoded. Connect passes an empty message to the method. */
+  request: Message | null;
+  /**
+   * Connect would serialize a page on the data thread. A stream therefore queues each rendered envelope
+   * here and yields an empty message, which the listener replaces.
+   */
+  readonly rendered: Uint8Array[];
+}
+
+export const clientKey = createContextKey<RpcCall | null>(null);
+
+function clientOf(context: HandlerContext): RpcCall {
+  const client = context.values.get(clientKey);
+  assert(client !== null, "every RPC call has a client");
+  return client;
+}
+
+/**
+ * Call at the start of a method. Connect clears the timer of the client's deadline when the response
+ * ends, which never happens if the client resets the stream during a write.
+ */
+function begin(context: HandlerContext): RpcCall {
+  const controller = context as ReturnType<typeof createHandlerContext>; // proof: Connect creates it
+  const abort = (): void => controller.abort(context.signal.reason);
+  if (context.signal.aborted) abort();
+  else context.signal.addEventListener("abort", abort, { once: true });
+  return clientOf(context);
+}
+
+function requestOf<Type extends DescMessage>(
+  context: HandlerContext,
+  type: Type,
+): MessageShape<Type> {
+  const { request } = clientOf(context);
+  assert(isMessage(request, type), "a method starts after its request has been decoded");
+  return request;
+}
+
+function rethrow(error: unknown): never {
+  throw errorOf(error);
+}
+
+export const service: ServiceImpl<typeof PyralogService> = {
+  produce: (_, context) =>
+    produce(begin(context).session, requestOf(context, ProduceRequestSchema), context).catch(
+      rethrow,
+    ),
+  async *consume(_, context) {
+    try {
+      yield* consume(begin(context), requestOf(context, ConsumeRequestSchema), context);
+    } catch (error) {
+      // The deadline stops the poll, which then reports a shutdown.
+      context.signal.throwIfAborted();
+      rethrow(error);
+    }
+  },
+  getMetadata: (_, context) =>
+    metadata(begin(context).session, requestOf(context, GetMetadataRequestSchema)).catch(rethrow),
+};
+
+async function produce(
+  session: Session,
+  request: ProduceRequest,
+  context: HandlerContext,
+): Promise<ProduceResponse> {
+  const topic =
+    session.findTopic(request.topic) ?? (await session.createTopicForWrite(request.topic));
+  // With acks=none, the result of the append is not reported.
+  session.authorize("Write", "Topic", topic.name);
+  session.throttle.admit("producer_byte_rate");
+  if (request.records.length === 0)
+    throw new Problem("validation", "the request has no records. Send at least one.");
+  if (request.records.length > jsonRecordsMax)
+    throw new Problem(
+      "body-too-large",
+      `the request has more than ${jsonRecordsMax} records. Split it into several calls.`,
+    );
+  const isAcksAll = request.acks === Acks.ALL || request.acks === Acks.UNSPECIFIED;
+  const payload = (): readonly Uint8Array[] => [toBinary(ProduceRequestSchema, request)];
+  const conditions = conditionsOf(session.caller, { headers: context.requestHeader }, payload);
+  const batcher = new RecordBatcher(session, topic, isAcksAll ? -1 : 1, conditions);
+  const records = request.records.map((each) => recordOf(each, session.gateway.wallMs()));
+  const pending = sendRecords(batcher, records, request.partition ?? null);
+  // The records were copied into batches. Release them while waiting for the acknowledgment.
+  request.records.length = 0;
+  records.length = 0;
+  if (request.acks === Acks.NONE) return create(ProduceResponseSchema);
+  const results = await pending;
+  await sliceForResults(session, results);
+  return responseOf(results, conditions.idempotency !== undefined);
+}
+
+function recordOf({ key, value, headers, timestamp }: Record, wall: number): NewRecord {
+  return {
+    key: key ?? null,
+    value: value ?? null,
+    headers: headers.map((header) => ({ key: header.key, value: header.value ?? null })),
+    timestamp: timestamp === undefined ? wall : msOf(timestamp),
+  };
+}
+
+function msOf(timestamp: Timestamp): number {
+  const ms = timestampMs(timestamp);
+  if (Number.isSafeInteger(ms) && ms >= 0) return ms;
+  throw new Problem("validation", "a timestamp is before 1970. Omit it, or send a later one.");
+}
+
+/** With an Idempotency-Key, timestamps are omitted: a retry does not know the original ones. */
+function responseOf(results: ProduceResults, isKeyed: boolean): ProduceResponse {
+  const { problems } = results;
+  const first = problems.values().next().value;
+  if (first !== undefined && problems.size === results.count) throw first;
+  const stored = results.offsets.map((offset, i) => {
+    const partition = results.partitions[i] ?? 0;
+    const problem = problems.get(i);
+    if (problem !== undefined)
+      return create(StoredSchema, { partition, offset: -1n, problem: messageOf(problem) });
+    const timestamp = isKeyed ? undefined : timeOf(results.timestamps[i] ?? -1);
+    return create(StoredSchema, { partition, offset: BigInt(offset), timestamp });
+  });
+  return create(ProduceResponseSchema, { stored });
+}
+
+function timeOf(ms: number): Timestamp | undefined {
+  return ms < 0 ? undefined : timestampFromMs(ms);
+}
+
+/** Yields an empty response for each one that it adds to `rendered`. */
+async function* consume(
+  { session, signal, rendered, disableTimeout }: RpcCall,
+  request: ConsumeRequest,
+  context: HandlerContext,
+): AsyncGenerator<ConsumeResponse> {
+  const topic = session.topic(request.topic);
+  session.throttle.admit("consumer_byte_rate");
+  if (request.limit < 0n)
+    throw new Problem("validation", "limit is negative. Omit it for no limit.");
+  const { from, partition } = request;
+  const isolation = request.readCommitted ? "read_committed" : "read_uncommitted";
+  const positions = await positionsFrom(
+    session,
+    topic,
+    partition,
+    from === "" ? "earliest" : from,
+    isolation,
+  );
+  context.signal.throwIfAborted();
+  session.gateway.admitStream(session.owner);
+  const poll = new Poll(session, topic, positions, responseBytesMax, false, isolation);
+  // Empty responses act as keep-alives and detect a dead client.
+  const stream = { end: () => poll.stop(), lastActive: null };
+  session.gateway.addStream(session.owner, stream);
+  // Connect does not end the generator of a client that disconnects while a write is pending.
+  const close = (): void => {
+    session.gateway.removeStream(stream);
+    poll.stop();
+  };
+  signal.addEventListener("abort", close);
+  // A response that waits for the client stays in memory after the deadline, and so must its charge.
+  let isWriting = false;
+  const onDeadline = (): void => {
+    if (!isWriting) close();
+  };
+  context.signal.addEventListener("abort", onDeadline);
+  disableTimeout();
+  const isJson = /json/i.test(context.requestHeader.get("content-type") ?? "");
+  let next = "";
+  let remaining = request.limit === 0n ? Number.POSITIVE_INFINITY : Number(request.limit);
+  let isFirst = !request.untilEnd;
+  // The generator's own variables would keep the last page while it waits for the next one.
+  const renderNext = async (): Promise<boolean> => {
+    if (partition === undefined) poll.addNewPartitions();
+    const waitMs = request.untilEnd ? 0 : eventPingMs;
+    // The first response has only the position, so that a client can resume before the first record.
+    const page = isFirst
+      ? new Page(topic.name)
+      : await poll.next(Math.min(remaining, httpRecordsMax), waitMs);
+    isFirst = false;
+    const previous = next;
+    next = formatPositions(positions);
+    if (request.untilEnd && next === previous) return false;
+    remaining -= page.count;
+    const message = await renderPage(session, page, { kind: "rpc", next, isJson });
+    // The listener charges only its own copies.
+    poll.holdRendered(message.length);
+    // A stopped poll charges nothing.
+    context.signal.throwIfAborted();
+    rendered.push(encodeEnvelope(0, message));
+    return true;
+  };
+  try {
+    while (remaining > 0 && (await renderNext())) {
+      isWriting = true;
+      yield create(ConsumeResponseSchema);
+      isWriting = false;
+      if (context.signal.aborted) close();
+    }
+  } finally {
+    signal.removeEventListener("abort", close);
+    context.signal.removeEventListener("abort", onDeadline);
+    close();
+  }
+}
+
+async function metadata(
+  session: Session,
+  { topics }: GetMetadataRequest,
+): Promise<GetMetadataResponse> {
+  session.throttle.admit("request_percentage");
+  const response = await session.request("Metadata", {
+    topics: topics.length === 0 ? null : topics.map((name) => ({ topicId: noTopicId, name })),
+    allowAutoTopicCreation: false,
+    includeClusterAuthorizedOperations: false,
+    includeTopicAuthorizedOperations: false,
+  });
+  const failed = response.topics.find(({ errorCode }) => errorCode !== 0);
+  if (failed !== undefined)
+    throw problemOf(
+      failed.errorCode,
+      failed.errorCode === 3 ? `topic "${failed.name}" does not exist` : "",
+    );
+  return create(GetMetadataResponseSchema, {
+    clusterId: response.clusterId ?? "",
+    controller: response.controllerId,
+    nodes: response.brokers.map(({ nodeId, host, port, rack }) => ({
+      ...{ node: nodeId, host, port },
+      rack: rack ?? "",
+    })),
+    topics: response.topics.map(({ name, partitions }) => ({
+      name: name ?? "",
+      partitions: partitions.map((each) => ({
+        partition: each.partitionIndex,
+        leader: each.leaderId,
+        leaderEpoch: each.leaderEpoch,
+        replicas: [...each.replicaNodes],
+        inSync: [...each.isrNodes],
+      })),
+    })),
+  });
+}

@@ -1,0 +1,17 @@
+// Entry point of the schema worker, which parses schemas and converts records.
+
+import { attempt, limitThread, type Outcome, tasks } from "../../registry/formats/tasks.ts";
+import { serveTasks } from "../../server/process/worker_pool.ts";
+import type { SchemaTask } from "../schemas/schema_worker.ts";
+
+/** A long task can leave much garbage, which the limits of the next one would not count. */
+const collectAfterMs = 10;
+
+serveTasks<number, SchemaTask, Outcome<unknown>>((memoryLimit) => {
+  limitThread(memoryLimit);
+  return ({ name, args }, respond) => {
+    const start = performance.now();
+    respond(attempt((): unknown => Reflect.apply(tasks[name], undefined, args)));
+    if (performance.now() - start >= collectAfterMs) Bun.gc(true);
+  };
+});
