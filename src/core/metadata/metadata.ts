@@ -84,7 +84,6 @@ export {
   featureLevelMax,
   featureLevelMin,
   featureName,
-  sealRowsLevel,
 } from "./plan/plan_features.ts";
 export {
   findDiskConflict,

@@ -5,8 +5,8 @@
 //   ones are only queued, and a repetition would delay them further.
 // - Repair and the rounds of high watermarks wait, because no client needs them at once.
 // - The gaps of the failed node are reported later, because it is outside the ISR while it is fenced. The
-//   controller records those that are still missing before it unfences the node (`UnreportedGaps`). A
-//   controller of 0.6.0 does not, so the reports wait only in the first half of `rejoinHoldMs`.
+//   controller records those that are still missing before it unfences the node (`UnreportedGaps`). It
+//   does not know the seals in a snapshot, so the reports wait only in the first half of `rejoinHoldMs`.
 //
 // None waits for longer than `failoverHoldMsMax`. All times are on the replicator's clock.
 

@@ -235,7 +235,6 @@ function requestMetrics({
     Object.entries({ leader: broker.fetches.leaderBytes, follower: broker.fetches.followerBytes });
   return [
     gauge("active_connections", "Open Kafka client connections.", connections),
-    gauge("connections", "Deprecated: use pyralog_active_connections.", connections),
     counter(
       "records_written_total",
       "Records appended as leader, in all topics.",

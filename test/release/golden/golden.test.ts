@@ -1,7 +1,7 @@
 // Opens the data directories and the bucket that each release has written (see record.ts). A failure
 // means that users cannot upgrade: fix the code, and leave the files as they are.
 //
-// VERSION-finalized.tar.zst is the cluster of an older release after 0.6.0 has finalized it, so its logs
+// VERSION-finalized.tar.zst is the cluster of an older release after 0.7.0 has finalized it, so its logs
 // still have that release's records.
 
 import { afterAll, expect, test } from "bun:test";
@@ -24,7 +24,7 @@ import {
   user,
 } from "./golden_cluster.ts";
 
-const tooOld = "0.5.0.tar.zst";
+const tooOld = "0.6.0.tar.zst";
 const archives = readdirSync(import.meta.dir).filter(
   (name) => name.endsWith(".tar.zst") && name !== tooOld,
 );
@@ -125,7 +125,7 @@ test("golden: `bun run golden` has been run for this version", () => {
 });
 
 test.each([1, 3])(
-  "golden: node %d of 0.5.0 exits with its data unchanged, and names the version that upgrades it",
+  "golden: node %d of 0.6.0 exits with its data unchanged, and names the version that upgrades it",
   async (id) => {
     const [folder] = await unpack(tooOld, `./node-${id}`, "./expected.json");
     const before = hashFiles(folder);
@@ -136,7 +136,7 @@ test.each([1, 3])(
       "http_addr=127.0.0.1:0",
     ];
     const { code, err } = await cli(settings.flatMap((each) => ["--set", `server.${each}`]));
-    expect(err).toMatch(/data directory has feature level 5.* run version 0\.6\.0/);
+    expect(err).toMatch(/data directory has feature level 6.* run version 0\.7\.0/);
     expect(hashFiles(folder)).toEqual(before);
     expect(code).toBe(2);
   },

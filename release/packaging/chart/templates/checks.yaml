@@ -71,7 +71,7 @@ the disruption budget. So it stops a second pod if a ready, outdated one is abov
     {{- if or (not $isReady) (dig "metadata" "deletionTimestamp" "" $pod) }}
       {{- $unready = $podName }}
     {{- else if and $unready (ne $checksum (dig "metadata" "annotations" "checksum/configuration" "" $pod)) }}
-      {{- fail (printf "pod %s is not ready, and this upgrade would stop %s too. Wait until it is ready.\nIf it needs the new values, repeat this upgrade with --set updateStrategy=OnDelete, which stops no pod, and run:\n  kubectl -n %s delete pod %s --grace-period 30\nOnce it is ready, upgrade with --set updateStrategy=RollingUpdate. From the chart of 0.5.0, Helm 4 also needs --server-side=false." $unready $podName $.Release.Namespace $unready) }}
+      {{- fail (printf "pod %s is not ready, and this upgrade would stop %s too. Wait until it is ready.\nIf it needs the new values, repeat this upgrade with --set updateStrategy=OnDelete, which stops no pod, and run:\n  kubectl -n %s delete pod %s --grace-period 30\nOnce it is ready, upgrade with --set updateStrategy=RollingUpdate." $unready $podName $.Release.Namespace $unready) }}
     {{- end }}
   {{- end }}
 {{- end }}

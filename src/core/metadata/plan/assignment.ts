@@ -40,7 +40,6 @@ import { stripesOf } from "../placement/placement.ts";
 import { placementOf, PlacementListBuilder, tableKey } from "../placement/placement_table.ts";
 import { leastCrowded, locationLookup, type LocationOf } from "../placement/failure_domains.ts";
 import type { Stripes } from "../placement/stripes.ts";
-import { drainPortionsLevel } from "./plan_features.ts";
 
 interface Assignment {
   readonly leader: NodeId;
@@ -62,7 +61,7 @@ const encodedBytes = { move: 12, placement: 12, table: 8, node: 4 };
 export function rebalance(image: ClusterImage, nodes: readonly PlacementNode[]): Rebalance {
   const groups = image.assignmentGroups();
   const assignmentsOf = assignerOf(image, nodes, groups);
-  const deferred = findDeferred(image, nodes, groups);
+  const deferred = findDeferred(nodes, groups);
   const list = new PlacementListBuilder();
   const moves: MetadataRecordOf<"moves">["moves"][number][] = [];
   const { tables, placements } = list.placementList;
@@ -110,7 +109,6 @@ function assignerOf(
 
 /** The groups that draining nodes lead and that can wait, because all their nodes work. */
 function findDeferred(
-  image: ClusterImage,
   nodes: readonly PlacementNode[],
   groups: readonly AssignmentGroup[],
 ): ReadonlySet<AssignmentGroup> {
@@ -124,7 +122,7 @@ function findDeferred(
       nodesetOf(placement.table).every((node) => states.has(node)),
   );
   const count = deferred.reduce((sum, group) => sum + group.count, 0);
-  const hasPortions = image.featureLevel >= drainPortionsLevel && count > leadershipReturnsMax;
+  const hasPortions = count > leadershipReturnsMax;
   return new Set(hasPortions && storageNodes(nodes).some(canLead) ? deferred : []);
 }
 

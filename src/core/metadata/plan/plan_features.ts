@@ -1,7 +1,6 @@
 // The cluster's feature level selects the formats and messages that nodes may write (KIP-584, ADR 46).
 // A new executable writes nothing new until an operator raises the level, so it can be rolled back.
 //
-//   6   the formats and messages of release 0.6.0
 //   7   the formats and messages of release 0.7.0
 //   8   the formats and messages of release 0.8.0
 //
@@ -17,7 +16,7 @@ export const featureName = "pyralog.version";
 /** The highest feature level that this version can read and write. */
 export const featureLevelMax = 8;
 /** The lowest level at which this version runs. */
-export const featureLevelMin = 6;
+export const featureLevelMin = 7;
 /**
  * A cluster that was finalized from an earlier level may still have that level's records in its journal.
  * Below this one, a prefix folds no epochs (ADR 43) and a reassignment moves no single ones (ADR 97).
@@ -26,14 +25,9 @@ export const epochRulesLevel = 3;
 /** Below this level, a fence in the journal started no epoch in a partition without a new leader (ADR 68). */
 export const offlineEpochLevel = 6;
 
-/** From this level, the controller moves a draining node's leaderships in portions (ADR 152). */
-export const drainPortionsLevel = 7;
-/** From this level, seals and their responses share frames (ADR 151). */
-export const sealRowsLevel = 7;
-
 /** Says what to do about metadata below `featureLevelMin`. */
 export function describeOldLevel(level: number): string {
-  return `has feature level ${level}, but this version needs ${featureLevelMin}: run version 0.6.0 on every node, and then "pyralog cluster upgrade finalize"`;
+  return `has feature level ${level}, but this version needs ${featureLevelMin}: run version 0.7.0 on every node, and then "pyralog cluster upgrade finalize"`;
 }
 
 export function planFeatures(

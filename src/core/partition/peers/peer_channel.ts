@@ -17,7 +17,6 @@ import {
   envelope,
   messageHeaderBytes,
 } from "./peer_messages.ts";
-import { sealRowsLevel } from "../../metadata/metadata.ts";
 import type { Environment } from "../environment.ts";
 import { PeerRequests } from "./peer_requests.ts";
 import {
@@ -86,11 +85,9 @@ export class PeerChannel {
 
   /** The trace context of a batch applies to the whole next frame. */
   #isRow(message: AnyMessage): message is RowMessage {
-    const { effects, image } = this.#env;
-    if (message.kind === "seal" || message.kind === "sealed")
-      return (
-        image.featureLevel >= sealRowsLevel && (message.kind === "seal" || isPlainSealed(message))
-      );
+    const { effects } = this.#env;
+    if (message.kind === "seal") return true;
+    if (message.kind === "sealed") return isPlainSealed(message);
     if (message.kind !== "store") return message.kind === "stored" || message.kind === "release";
     const isTraced = effects.tracer?.isTraced(message.slot, message.base) === true;
     return message.batch.byteLength < rowFrameBytesMax && !isTraced;
