@@ -16,9 +16,6 @@ interface Options extends HttpListenerOptions {
   readonly loadConsole: LoadConsole;
 }
 
-/** Long polls and streams disable this timeout for their request. */
-const idleTimeoutSeconds = 60;
-
 export class HttpListener {
   readonly #options: Options;
   #server: Server;
@@ -52,7 +49,7 @@ export class HttpListener {
       hostname,
       port,
       http2,
-      idleTimeout: idleTimeoutSeconds,
+      idleTimeout: Math.ceil(this.#options.idleTimeoutMs / 1000),
       // Each route limits its own body, and NDJSON streams have no limit.
       maxRequestBodySize: Number.MAX_SAFE_INTEGER,
       // A certificate reload binds the port a second time. Without TLS, reuse stays off so that two

@@ -411,6 +411,11 @@ export const configKeys = {
         "Serve HTTP/2 as well as HTTP/1.1 on http_addr and registry_addr. By default, only on loopback, on a trusted network and on listeners in security.insecure_listeners, because HTTP/2 lets a client without a login delay other users.",
       ),
     ),
+    http_idle_timeout_ms: integer(
+      250_000,
+      { min: 0, max: 255_000 },
+      "Time after which an idle HTTP connection is closed, or up to 4 s earlier. Keep it above the idle timeout of your load balancer. 0 keeps idle connections open.",
+    ),
     cors_origins: list(
       'Origins whose web pages may call the HTTP API, such as ["https://app.example.com"]. By default, only pages that the node serves may.',
       (text) => !text.includes("*") && URL.parse(text)?.origin === text,

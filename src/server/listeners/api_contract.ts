@@ -75,6 +75,8 @@ export interface HttpListenerOptions extends MetricsListenerOptions {
   /** server.cors_origins */
   readonly corsOrigins: readonly string[];
   readonly http2: boolean;
+  /** server.http_idle_timeout_ms. Long polls and streams disable it for their request. */
+  readonly idleTimeoutMs: number;
   readonly isRegistry: boolean;
   /** A streaming produce is closed after this long without client activity. */
   readonly idleMsMax: number;

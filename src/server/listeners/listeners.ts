@@ -146,6 +146,7 @@ export class Listeners {
         allowedHosts: this.#allowedHostsOf(listener),
         corsOrigins: this.#config.server.cors_origins,
         http2: this.#hasHttp2(listener),
+        idleTimeoutMs: this.#config.server.http_idle_timeout_ms,
         isRegistry: listener.name === "registry",
       });
       this.#http.push(http);

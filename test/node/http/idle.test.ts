@@ -1,6 +1,8 @@
-// Idle timeouts of streaming requests.
+// Idle timeouts of connections and of streaming requests.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
+import { once } from "node:events";
+import { connect } from "node:net";
 import { get, type HttpServer, send, startHttp } from "./http.ts";
 
 let node: HttpServer;
@@ -63,3 +65,19 @@ test("http: an event stream has no idle timeout", async () => {
   expect(Buffer.from(next?.value ?? []).toString()).toContain("still there");
   await reader?.cancel();
 });
+
+test("http: server.http_idle_timeout_ms closes an idle connection, which the default keeps open", async () => {
+  await using cleanup = new AsyncDisposableStack();
+  const impatient = await startHttp({ node: { "server.http_idle_timeout_ms": 1000 } });
+  cleanup.defer(() => impatient.server.dispose());
+  const connectIdle = async (url: string) => {
+    const socket = connect(Number(new URL(url).port), "127.0.0.1").resume();
+    socket.write("GET /healthz HTTP/1.1\r\nhost: localhost\r\n\r\n");
+    await once(socket, "data");
+    return socket;
+  };
+  const kept = await connectIdle(base);
+  await once(await connectIdle(impatient.base()), "close");
+  expect(kept.readyState).toBe("open");
+  kept.destroy();
+}, 30_000);
