@@ -184,7 +184,11 @@ class Node {
     // The node may need renewed credentials to reach the controller.
     signals.onReload(() => node.reload(startup.read));
     // Preload while the control thread is busy. An import error surfaces at the real import.
-    if (config.server.http_addr !== null) startup.loadApi().then((api) => api.preloadHttp()).catch(() => {});
+    if (config.server.http_addr !== null)
+      startup
+        .loadApi()
+        .then((api) => api.preloadHttp())
+        .catch(() => {});
     await control.register(
       {
         node: settings.nodeId,

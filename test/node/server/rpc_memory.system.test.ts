@@ -104,7 +104,11 @@ test.each([
 
 test("memory: a gRPC stream that is idle does not keep its last page", async () => {
   const options = { hostname: "127.0.0.1", port: 0, idleMsMax: 60_000, tls: null, sasl: null };
-  const listener = await GrpcListener.listen({ ...options, gateway, monitoring: { notReadyReasons: () => [] } as never });
+  const listener = await GrpcListener.listen({
+    ...options,
+    gateway,
+    monitoring: { notReadyReasons: () => [] } as never,
+  });
   const session = connect(`http://${listener.address}`);
   const headers = {
     ":method": "POST",

@@ -87,7 +87,13 @@ test.each(["/metrics", "/restartz", loginMethodsPath])(
     const app = new Elysia()
       .onError(({ error }) => (error instanceof Problem ? error.response(path) : undefined))
       .use(monitoringRoutes(monitoring, logins, sockets))
-      .use(consoleRoutes({ mechanisms: ["OAUTHBEARER"], authenticator } as never, logins, async () => ({})));
+      .use(
+        consoleRoutes(
+          { mechanisms: ["OAUTHBEARER"], authenticator } as never,
+          logins,
+          async () => ({}),
+        ),
+      );
     const responses = Array.from({ length: 30 }, () =>
       app.handle(new Request(`http://localhost${path}`)),
     );
