@@ -178,11 +178,8 @@ test("tiered storage: pyralog recover joins a survivor's records to those in the
     const settings = ["--set", `server.data_dir=${server.dataDir}`, "--set", "server.node_id=1"];
     expect(await cli(["recover", ...settings, "--yes"])).toMatchObject({ code: 0 });
     await server.start();
-    await until(
-      "the local record is uploaded again",
-      async () => (await bucket.list("chunks/")).length === 3,
-    );
     expect(await append("c")).toBe("abc");
+    expect(await bucket.list("chunks/")).toHaveLength(3);
     expect(await bucket.list("holds/")).toHaveLength(1);
   } finally {
     await server.dispose();

@@ -11,7 +11,7 @@ import type { ApiName } from "../../src/wire/apis.ts";
 import { Cluster } from "./cluster.ts";
 import { DataThread } from "./node/data_thread.ts";
 import { tickMs } from "./node/event_loop.ts";
-import { type SimNode, wallClockStartMs } from "./node/node.ts";
+import { type Drive, type SimNode, wallClockStartMs } from "./node/node.ts";
 import { addressOf } from "./node/transport.ts";
 import { SimRandom } from "./random.ts";
 import type { RemoteSettings } from "../../src/contracts/host/remote_tasks.ts";
@@ -40,6 +40,8 @@ export interface ScriptedOptions {
   /** The highest level that the nodes support at first. */
   readonly featureLevel?: number;
   readonly clusterId?: string;
+  /** The data directory of node 1. */
+  readonly drive?: Drive;
   readonly createNode?: (...args: ConstructorParameters<typeof ScriptedNode>) => ScriptedNode;
 }
 
@@ -214,6 +216,7 @@ export class ScriptedCluster {
       coordinators = [],
       ringBytes,
       createNode,
+      drive,
       featureLevel,
       ...quorum
     } = options;
@@ -235,6 +238,7 @@ export class ScriptedCluster {
         return node;
       },
     });
+    if (drive !== undefined) this.#cluster.node(1).drive = drive;
     for (const machine of this.#cluster.nodes) {
       machine.featureLevelMax = featureLevel ?? machine.featureLevelMax;
       machine.start();

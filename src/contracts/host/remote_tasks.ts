@@ -165,11 +165,18 @@ export const metadataTasks: readonly RemoteTask["kind"][] = ["snapshot", "cleanu
 
 export type RemoteQuery = Exclude<ChunkQuery, { kind: "file" }>;
 
+/** A retired cluster whose newest snapshot may have records that this cluster's snapshots lack. */
+export interface UncoveredCluster {
+  readonly cluster: string;
+  /** One such partition, as `topic/partition`. */
+  readonly partition: string;
+}
+
 export type RemoteResult =
   | ChunkError
-  | {
-      readonly kind: "append" | "discard" | "put-marker" | "snapshot" | "cleanup" | "open-restore";
-    }
+  | { readonly kind: "append" | "discard" | "put-marker" | "snapshot" | "open-restore" }
+  /** `uncovered` explains why the objects of the retired clusters were kept. */
+  | { readonly kind: "cleanup"; readonly uncovered: UncoveredCluster | null }
   | { readonly kind: "probe"; readonly markers: readonly string[] }
   | { readonly kind: "put"; readonly bytes: number; readonly maxTimestamp: number }
   /** `bytes` is valid only during the step. */

@@ -62,7 +62,7 @@ export const emptyRemoteLog: RemoteLog = {
 export interface RestoreState {
   /** Cluster IDs, oldest first. This cluster was restored from the last one. */
   readonly ancestors: readonly string[];
-  /** The metadata index of that cluster's snapshot. */
+  /** The metadata index of that cluster's snapshot, or 0 if a recovery dropped some of its chunks. */
   readonly snapshot: number;
   /** A restore consists of `stepCount` metadata entries, of which `step` are committed. */
   readonly step: number;

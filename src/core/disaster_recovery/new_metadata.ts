@@ -26,6 +26,8 @@ export interface RecoveredLog {
   readonly intoBatch: number;
   readonly prefix: Prefix | null;
   readonly end: number;
+  /** Below this offset, the old cluster's uploads exist and have the same records as this log. */
+  readonly unchangedTo: number;
   /** If set, the whole log belongs to this epoch, whatever the old metadata says. */
   readonly epoch?: LeaderEpoch | undefined;
 }
@@ -64,6 +66,10 @@ export function newClusterImage(
   const hasRemoteData = old.restoreCount > 0 || logs.keys().some((slot) => old.isTiered(slot));
   const origin = old.restoreCount + 1;
   const restoredEndOf = restoredEnds(old, logs);
+  const keptEnds = new Map(Array.from(logs, ([slot, log]) => [slot, keptEndOf(old, slot, log)]));
+  const keepsAll = keptEnds
+    .entries()
+    .every(([slot, end]) => end >= (old.remoteLogOf(slot).chunks.at(-1)?.end ?? 0));
   let count = 0;
   const rewrite = (record: MetadataRecord): MetadataRecord | null => {
     switch (record.kind) {
@@ -89,11 +95,10 @@ export function newClusterImage(
       case "remote-log": {
         const slot = old.topicById(record.topicId)?.slotOf(record.partition);
         assert(slot !== undefined, "a remote log belongs to a partition");
-        // The local range is uploaded again as recovered.
         const log = inheritRemoteLog(record.change, origin, restoredEndOf(slot));
-        const prefix = logs.get(slot)?.prefix;
-        const localStart = prefix?.isRemote ? prefix.end : 0;
-        const chunks = chunksBelow(log.chunks, localStart, record.change.from);
+        const keptEnd = keptEnds.get(slot);
+        assert(keptEnd !== undefined, "every partition is recovered");
+        const chunks = chunksBelow(log.chunks, keptEnd, record.change.from);
         return { ...record, change: { ...record.change, ...log, chunks } };
       }
       case "bucket-claim":
@@ -115,10 +120,8 @@ export function newClusterImage(
     if (rewritten === null) return;
     if (record.kind === "cluster" && hasRemoteData) {
       const ancestors = [...old.restoreState.ancestors, old.clusterId];
-      image.apply(
-        { kind: "restore", state: { ancestors, snapshot: old.index, step: 1, stepCount: 1 } },
-        0,
-      );
+      const snapshot = keepsAll ? old.index : 0;
+      image.apply({ kind: "restore", state: { ancestors, snapshot, step: 1, stepCount: 1 } }, 0);
       count += 1;
     }
     image.apply(rewritten, 0);
@@ -137,6 +140,13 @@ export function newClusterImage(
     }
   });
   return image;
+}
+
+/** The end of the chunks that the new cluster inherits. It uploads the rest again, as recovered. */
+function keptEndOf(old: ClusterImage, slot: Slot, { prefix, unchangedTo }: RecoveredLog): number {
+  // Only the bucket knows where the chunks in a manifest end, except at the end of a remote prefix.
+  const last = old.remoteLogOf(slot).chunks.findLast(({ end }) => end <= unchangedTo);
+  return Math.max(last?.end ?? 0, prefix?.isRemote ? prefix.end : 0);
 }
 
 /**

@@ -22,11 +22,18 @@ import {
   type RecoveredLog,
 } from "../../core/disaster_recovery/disaster_recovery.ts";
 import { ExitCode, FatalError } from "../process/exit.ts";
-import type { OfflineDirectory } from "./offline_directory.ts";
+import type { ChunkFiles } from "../background/chunks/chunk_files.ts";
+import type { OfflineStore } from "./offline_store.ts";
 import type { SurvivingChunk, Survivors } from "./survivors.ts";
 
 const transactionsTopic = "__transaction_state";
 const offsetsTopic = "__consumer_offsets";
+
+/** The new data directory. */
+interface Target {
+  readonly log: Pick<OfflineStore, "append">;
+  readonly chunks: ChunkFiles;
+}
 
 export class CopyPass {
   readonly logs = new Map<Slot, RecoveredLog>();
@@ -34,20 +41,24 @@ export class CopyPass {
   readonly warnings: string[] = [];
   readonly #image: ClusterImage;
   readonly #survivors: Survivors;
-  readonly #target: OfflineDirectory | null;
+  readonly #missingUploads: ReadonlyMap<Slot, number>;
+  readonly #target: Target | null;
   readonly #onProgress: (message: string) => void;
   readonly #committed = new CommittedTransactions();
   readonly #wall = Date.now();
   #bytes = 0;
 
+  /** `missingUploads` is the result of `findMissingUploads`. */
   constructor(
     image: ClusterImage,
     survivors: Survivors,
-    target: OfflineDirectory | null,
+    missingUploads: ReadonlyMap<Slot, number>,
+    target: Target | null,
     onProgress: (message: string) => void,
   ) {
     this.#image = image;
     this.#survivors = survivors;
+    this.#missingUploads = missingUploads;
     this.#target = target;
     this.#onProgress = onProgress;
   }
@@ -90,7 +101,7 @@ export class CopyPass {
       log.add(bytes);
       for (const batch of log.take()) this.#committed.add(batch);
     }
-    this.logs.set(slot, { logStart: 0, intoBatch: 0, prefix: null, end: 0 });
+    this.logs.set(slot, { logStart: 0, intoBatch: 0, prefix: null, end: 0, unchangedTo: 0 });
   }
 
   /** Two histories cannot be merged, so a replica's own wins only if it is the sole survivor. */
@@ -227,11 +238,23 @@ export class CopyPass {
       hasReplica,
       ...log.report,
     });
+    const missingFrom = this.#missingUploads.get(slot) ?? Infinity;
+    if (prefix?.isRemote === true && missingFrom < prefix.end)
+      this.warnings.push(
+        `${topic.name}/${name.partition} needs objects that are no longer in the bucket, so offsets below ${prefix.end} may be unreadable. "pyralog restore" may lose less.`,
+      );
+    const unchangedTo = Math.min(
+      isRewound || start < tailStart ? 0 : end,
+      conflict?.from ?? Infinity,
+      log.report.lostRanges[0]?.[0] ?? Infinity,
+      missingFrom,
+    );
     this.logs.set(slot, {
       logStart,
       intoBatch,
       prefix,
       end: log.end,
+      unchangedTo,
       epoch: conflict?.epoch,
     });
   }

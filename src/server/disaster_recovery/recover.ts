@@ -4,17 +4,24 @@
 import { readFileSync, statfsSync } from "node:fs";
 import { resolve } from "node:path";
 import { elementAt } from "../../base/arrays.ts";
+import type { Slot } from "../../base/ids.ts";
+import { run } from "../../base/steps.ts";
 import type {
   DisasterRecoveryOptions,
   DisasterRecoveryReport,
   DisasterRecoveryResult,
 } from "../../contracts/operations/disaster_recovery.ts";
 import type { StoredMetadata } from "../../core/disaster_recovery/disaster_recovery.ts";
+import type { ClusterImage } from "../../core/metadata/metadata.ts";
+import { ChunkFailure } from "../background/chunks/chunk_format.ts";
+import { attempt } from "../background/tiered_storage/bucket.ts";
+import { RetryingBucket } from "../background/tiered_storage/retrying_bucket.ts";
 import { type Config, loadConfig } from "../config/config.ts";
 import { furtherNodesWithData } from "../config/machine.ts";
 import { ExitCode, FatalError } from "../process/exit.ts";
 import { CopyPass } from "./copy_pass.ts";
 import { finishInstall, isInstallInterrupted } from "./install.ts";
+import { findMissingUploads } from "./missing_uploads.ts";
 import { createCluster } from "./new_cluster.ts";
 import { isDataDirectory, OfflineDirectory } from "./offline_directory.ts";
 import { Survivors } from "./survivors.ts";
@@ -50,12 +57,20 @@ export async function recover(options: DisasterRecoveryOptions): Promise<Disaste
     }
     const metadata = await newestMetadata(directories);
     const survivors = new Survivors(directories);
-    const plan = await new CopyPass(metadata.image, survivors, null, onProgress).run();
+    const checked = await checkBucket(config, metadata.image, onProgress);
+    const missing = checked instanceof ChunkFailure ? new Map<Slot, number>() : checked;
+    const createPass = (target: OfflineDirectory | null): CopyPass =>
+      new CopyPass(metadata.image, survivors, missing, target, onProgress);
+    const plan = await createPass(null).run();
+    if (checked instanceof ChunkFailure)
+      plan.warnings.push(
+        `The bucket could not be checked: ${checked.message}. The new cluster will assume that the uploaded objects still exist, which may be wrong after a recovery from a backup.`,
+      );
     if (!(await options.confirm(reportOf(config, metadata, directories, plan))))
       return { kind: "canceled" };
     const created = await createCluster(config, metadata.image, async (target) => {
       requireSpace(dataDir, plan);
-      const { logs } = await new CopyPass(metadata.image, survivors, target, onProgress).run(plan);
+      const { logs } = await createPass(target).run(plan);
       closeAll();
       return logs;
     });
@@ -85,6 +100,18 @@ function survivorPaths({ server }: Config, from: readonly string[]): readonly st
       `recovery reads at most ${survivorsMax} data directories, not ${paths.length}. Use --dry-run to find those that lose the least.`,
     );
   return paths;
+}
+
+/** A bucket that is unreachable must not prevent a recovery, so a failure is a result. */
+async function checkBucket(
+  { storage: { remote } }: Config,
+  image: ClusterImage,
+  onProgress: (message: string) => void,
+): Promise<ReadonlyMap<Slot, number> | ChunkFailure> {
+  if (remote.url === null || image.bucketMarker === "") return new Map();
+  onProgress("listing the objects in the bucket");
+  const bucket = new RetryingBucket({ ...remote, url: remote.url }, remote.request_timeout_ms);
+  return await new Promise((resolve) => run(attempt(findMissingUploads(bucket, image)), resolve));
 }
 
 /** Compares the logs as a Raft election does. */

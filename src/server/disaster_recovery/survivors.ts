@@ -16,9 +16,17 @@ import {
   ChunkReader,
   parseChunkFileName,
 } from "../background/chunks/chunk_format.ts";
-import type { OfflineDirectory } from "./offline_directory.ts";
+import type { OfflineStore } from "./offline_store.ts";
 
 const pageBytes = 1024 * 1024;
+
+/** What recovery reads of an `OfflineDirectory`. */
+export interface SurvivingDirectory {
+  readonly path: string;
+  readonly opened: { readonly diskId: string };
+  readonly log: Pick<OfflineStore, "find" | "pages">;
+  readonly chunks: ChunkFiles;
+}
 
 export interface SurvivingBatch {
   readonly bytes: Uint8Array;
@@ -61,10 +69,10 @@ export class SurvivingChunk {
 }
 
 export class Survivors {
-  readonly #directories: readonly OfflineDirectory[];
+  readonly #directories: readonly SurvivingDirectory[];
   readonly #chunks: ReadonlyMap<string, { readonly files: ChunkFiles; readonly name: ChunkName }[]>;
 
-  constructor(directories: readonly OfflineDirectory[]) {
+  constructor(directories: readonly SurvivingDirectory[]) {
     this.#directories = directories;
     const chunks = directories.flatMap(({ chunks: files }) =>
       files

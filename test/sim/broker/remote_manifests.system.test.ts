@@ -198,10 +198,10 @@ describe("manifests", () => {
     );
   });
 
-  test("disaster recovery cuts a manifest where the surviving records begin", () => {
+  test("disaster recovery cuts a manifest where the changed records begin", () => {
     const { image } = folded(8, { "local.retention.bytes": "5000" }).cluster;
     const { node, memberId } = elementAt([...image.nodes()], 0);
-    const log = { logStart: 0, intoBatch: 0, prefix: image.prefixOf(slot), end: 8 };
+    const log = { logStart: 0, intoBatch: 0, prefix: image.prefixOf(slot), end: 8, unchangedTo: 0 };
     const clusterId = "B".repeat(22);
     const recovered = newClusterImage(image, new Map([[slot, log]]), { clusterId, node, memberId });
     expect(recovered.remoteLogOf(slot).chunks).toMatchObject([{ end: 3, origin: 1, level: 2 }]);

@@ -6,6 +6,7 @@
 //   S4  After the faults, the metadata has few entries for each partition, and manifests have the rest.
 //   S5  A commit lists few entries, however large the compacted prefix that it uploads.
 //   S6  No fault makes a cluster take its own claim for a foreign one. error_logs.ts checks that.
+//   S7  is in restorable.ts.
 
 import type { Slot } from "../../../src/base/ids.ts";
 import { ClusterImage } from "../../../src/core/metadata/metadata.ts";
@@ -125,39 +126,46 @@ function watchProgress(scenario: Scenario): void {
   };
 }
 
-/** Shares only the decoder with the code under test. A missing manifest is listed without contents. */
 function committedObjects(image: ClusterImage, objects: ReadonlyMap<string, Uint8Array>) {
-  const keys = new Set<string>();
+  return new Set(
+    committedEntries(image, objects).map(({ slot, entry }) =>
+      objectKey(objectOf(image.remoteRangeOf(slot), entry)),
+    ),
+  );
+}
+
+/**
+ * Returns each chunk and manifest with the offsets [from, end) for which it counts. Shares only the
+ * decoder with the code under test. A missing manifest is listed without contents.
+ */
+export function committedEntries(image: ClusterImage, objects: ReadonlyMap<string, Uint8Array>) {
+  const all: { slot: Slot; entry: RemoteChunk; from: number; end: number }[] = [];
   for (const topic of image.topics())
     for (const slot of topic.partitionSlots()) {
       const range = image.remoteRangeOf(slot);
       const visit = (
         entries: readonly RemoteChunk[],
         start: number,
-        end: number,
+        limit: number,
         origin: number,
       ) => {
         let from = start;
-        for (const entry of entries) {
-          if (entry.end <= from || from >= end) continue;
-          const object = objectOf(range, { ...entry, origin: entry.origin || origin });
+        for (const stored of entries) {
+          if (stored.end <= from || from >= limit) continue;
+          const entry = { ...stored, origin: stored.origin || origin };
+          const [object, end] = [objectOf(range, entry), Math.min(limit, entry.end)];
           const bytes = objects.get(objectKey(object));
-          keys.add(objectKey(object));
+          all.push({ slot, entry, from, end });
           if (entry.level > 0 && bytes !== undefined)
-            visit(
-              decodeManifest(object, bytes),
-              from,
-              Math.min(end, entry.end),
-              entry.origin || origin,
-            );
+            visit(decodeManifest(object, bytes), from, end, entry.origin);
           from = entry.end;
         }
-        if (end < Infinity && from < end)
+        if (limit < Infinity && from < limit)
           fail(`S2: a manifest of ${topic.name} lacks offset ${from}`);
       };
       visit(range.chunks, range.from, Infinity, 0);
     }
-  return keys;
+  return all;
 }
 
 function findUnfinishedWork({ cluster, createdTopics, mayHaveLostData }: Scenario): string | null {

@@ -25,9 +25,36 @@ const claims = "src/core/partition/tiered_storage/claims.ts";
 const remoteIo = "src/core/partition/tiered_storage/remote_io.ts";
 const claimTests = "test/sim/broker/bucket_claims.system.test.ts";
 const manifestTests = "test/sim/broker/remote_manifests.system.test.ts";
+const ancestorTests = "test/sim/broker/ancestors.system.test.ts";
+const retirement = "src/server/background/tiered_storage/retirement.ts";
+const newMetadata = "src/core/disaster_recovery/new_metadata.ts";
 const restoreTests = "test/sim/broker/remote_storage.test.ts";
 
 export const scriptedRemoteBugs: readonly ScriptedBug[] = [
+  {
+    name: "retirement-after-recovery-deletes-backup",
+    description: "a recovery drops the uploaded chunks, and the cleanup deletes their objects",
+    edits: [
+      [newMetadata, "end <= unchangedTo", "end < 0"],
+      [cleanup, "if (uncovered === null)", "if (true)"],
+    ],
+    test: [ancestorTests, "paused uploads, a slow bucket and a second recovery"],
+    violation: /S7/,
+  },
+  {
+    name: "retirement-trusts-offsets",
+    description: "new records at the same offsets count as a copy of a retired cluster's records",
+    edits: [[retirement, "return isListed;", "return true;"]],
+    test: [ancestorTests, "from an older backup of t$"],
+    violation: /S7/,
+  },
+  {
+    name: "retirement-trusts-changed-log",
+    description: "a recovery that dropped chunks claims to have inherited the whole snapshot",
+    edits: [[newMetadata, "keepsAll ? old.index : 0", "old.index"]],
+    test: [ancestorTests, "a survivor that has gaps"],
+    violation: /S7/,
+  },
   {
     name: "copy-claims-at-once",
     description: "a copy of a cluster claims the bucket before the running original can",

@@ -16,7 +16,7 @@ import type { Channel } from "./transport.ts";
 export const wallClockStartMs = 1_700_000_000_000;
 
 /** The contents of a data directory. */
-interface Drive {
+export interface Drive {
   readonly id: string;
   readonly log: LogStore;
   readonly chunks: ChunkStore;

@@ -327,6 +327,14 @@ export class NodeHealth {
         `tiered storage is failing: ${error}`,
         remedy,
       );
+    const { uncovered } = partitions.remote;
+    if (uncovered !== null)
+      yield reason(
+        "retirement-blocked",
+        "degraded",
+        `the objects of retired cluster ${uncovered.cluster} are kept, because it may have uploaded records of ${uncovered.partition} that this cluster lacks`,
+        `to read them, restore that cluster into a new one; to give them up, delete snapshots/${uncovered.cluster}/ from the bucket and wait for the next cleanup`,
+      );
     const [stuck] = [...this.#host.shares.deadLetters.failures].filter(
       ([, { since }]) => this.#host.now - since >= sampleMs * stallSamples,
     );

@@ -12,10 +12,11 @@
 // if several nodes do them at once.
 //
 // Invariants: a consumer gets the same records wherever they are stored (S1); the newest snapshot
-// restores a committed prefix of every tiered partition (S2); garbage is eventually deleted (S3).
+// restores a committed prefix of every tiered partition (S2); garbage is eventually deleted (S3); a
+// recovery, a restore or a retirement never reduces what the bucket can restore (S7).
 
 import { run, type Steps } from "../../../base/steps.ts";
-import type { RemoteSettings } from "../../../contracts/host/remote_tasks.ts";
+import type { RemoteSettings, UncoveredCluster } from "../../../contracts/host/remote_tasks.ts";
 import { needsSecondNode } from "../../../contracts/log/bucket_claim.ts";
 import { type Environment, isOnline } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";
@@ -50,6 +51,8 @@ export class RemoteStorage implements PartitionFeature {
   readonly io: RemoteIo;
   readonly uploader: Uploader;
   readonly restore: Restore;
+  /** The result of this node's last cleanup. It is not a failure, so the cleanup does not retry early. */
+  uncovered: UncoveredCluster | null = null;
   readonly #env: Environment;
   readonly #claims: Claims;
   readonly #tasks: readonly PeriodicTask[] = [
@@ -118,6 +121,7 @@ export class RemoteStorage implements PartitionFeature {
       else {
         task.dueAt = now + pollMsOf(settings);
         task.error = null;
+        if (task.kind === "cleanup") this.uncovered = null;
       }
     }
   }
@@ -145,6 +149,7 @@ export class RemoteStorage implements PartitionFeature {
     if (kind === "probe" || error !== null) return error;
     if (kind === "claim") return yield* this.#claims.renew(settings);
     const result = yield* this.io.run({ kind, wall: Math.floor(this.#env.wall) });
+    if (result.kind === "cleanup") this.uncovered = result.uncovered;
     return result.kind === "error" ? result.message : null;
   }
 

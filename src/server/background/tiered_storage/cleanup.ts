@@ -3,7 +3,8 @@
 //
 // The oldest retained snapshot decides. What was garbage then stays garbage, so no clock and no lock
 // is needed. A restored cluster protects the objects that it inherits with a hold:
-// `holds/<old cluster ID>/<new cluster ID>`.
+// `holds/<old cluster ID>/<new cluster ID>`. It deletes the objects of a retired ancestor only once
+// its own oldest snapshot covers that ancestor's newest one (retirement.ts).
 //
 // On three or more nodes, a snapshot expires and an ancestor is retired only if the clock and the file
 // of a second node agree. The cluster's claim carries them (ADR 116).
@@ -11,13 +12,14 @@
 import { elementAt } from "../../../base/arrays.ts";
 import { type CleanupTerms, needsSecondNode } from "../../../contracts/log/bucket_claim.ts";
 import { compareIds } from "../../../contracts/log/prefix.ts";
-import type { RemoteSettings } from "../../../contracts/host/remote_tasks.ts";
+import type { RemoteSettings, UncoveredCluster } from "../../../contracts/host/remote_tasks.ts";
 import type { Steps } from "../../../base/steps.ts";
 import type { ClusterImage } from "../../../core/metadata/metadata.ts";
 import type { ObjectPage } from "../../../object_store/object_store.ts";
 import { ChunkFailure } from "../chunks/chunk_format.ts";
 import { attempt, type Bucket, listAll } from "./bucket.ts";
 import { manifestsIn, visitObjects } from "./manifests.ts";
+import { findUncovered } from "./retirement.ts";
 import {
   holdKey,
   listSnapshots,
@@ -29,24 +31,30 @@ import {
 /** Takes keys of one partition, and returns those that can be deleted. */
 type FindGarbage = (keys: readonly string[]) => Steps<readonly string[]>;
 
-/** Returns the keys of the holds that prevented a deletion. */
+/** What has prevented a deletion. */
+interface Obstacles {
+  /** The keys of the holds. */
+  readonly holds: readonly string[];
+  readonly uncovered: UncoveredCluster | null;
+}
+
 export function* cleanUp(
   bucket: Bucket,
   image: ClusterImage,
   settings: RemoteSettings,
   wall: number,
-): Steps<readonly string[]> {
+): Steps<Obstacles> {
   const { clusterId } = image;
   const snapshots = yield* listSnapshots(bucket, clusterId);
   // A restore writes its hold before it picks a snapshot. If the hold is not listed here, the newest
   // snapshot that it can see is at least as new as all of those above.
   const holds = (yield* listAll(bucket, "holds/")).map(({ key }) => key);
-  const holdsOn = (cluster: string) => holds.filter((key) => key.startsWith(holdKey(cluster, "")));
-  if (snapshots.length === 0 || holdsOn(clusterId).length > 0) return holdsOn(clusterId);
+  const ownHolds = holdsOn(holds, clusterId);
+  if (snapshots.length === 0 || ownHolds.length > 0) return { holds: ownHolds, uncovered: null };
 
   const own = { ...settings, wall };
   const other = needsSecondNode(image) ? image.bucketClaim : null;
-  if (other?.node === image.settings.nodeId) return [];
+  if (other?.node === image.settings.nodeId) return { holds: [], uncovered: null };
   const [expiredCount, oldest] = yield* findOldestRetained(bucket, image, snapshots, own, other);
   yield* bucket.delete(snapshots.slice(0, expiredCount).map(({ key }) => key));
   const failures = new Set<ChunkFailure>();
@@ -64,20 +72,53 @@ export function* cleanUp(
   const retiredClusters = own.retiredClusters.filter((cluster) =>
     (other ?? own).retiredClusters.includes(cluster),
   );
-  const foreignHolds: string[] = [];
-  for (const ancestor of oldest.restoreState.ancestors) {
-    if (!retiredClusters.includes(ancestor)) continue;
-    const ignored = [...retiredClusters, clusterId].map((cluster) => holdKey(ancestor, cluster));
-    const foreign = holdsOn(ancestor).filter((key) => !ignored.includes(key));
-    foreignHolds.push(...foreign);
-    if (foreign.length > 0) continue;
-    yield* bucket.delete((yield* listSnapshots(bucket, ancestor)).map(({ key }) => key));
-    yield* deleteGarbage(bucket, `chunks/${ancestor}/`, windowKeys, unretained);
+  const { ancestors, affected, foreignHolds } = planRetirement(oldest, retiredClusters, holds);
+  let uncovered = yield* findUncovered(bucket, oldest, affected);
+  if (uncovered === null)
+    for (const ancestor of ancestors) {
+      yield* bucket.delete((yield* listSnapshots(bucket, ancestor)).map(({ key }) => key));
+      yield* deleteGarbage(bucket, `chunks/${ancestor}/`, windowKeys, unretained);
+    }
+  else if (expiredCount < snapshots.length - 1) {
+    // The operator has nothing to do if it only takes the older snapshots to expire.
+    const newest = yield* loadSnapshot(
+      bucket,
+      elementAt(snapshots, snapshots.length - 1),
+      image.settings,
+    );
+    uncovered = yield* findUncovered(bucket, newest, affected);
   }
   const [failure] = failures;
   if (failure !== undefined)
     throw new ChunkFailure("failed", `a partition keeps its expired objects: ${failure.message}`);
-  return foreignHolds;
+  return { holds: foreignHolds, uncovered };
+}
+
+function holdsOn(holds: readonly string[], cluster: string): string[] {
+  return holds.filter((key) => key.startsWith(holdKey(cluster, "")));
+}
+
+/**
+ * Returns the retired ancestors that no live cluster holds, oldest first, and the holds on the other
+ * ones. `affected` are the clusters whose snapshots may list the objects of those ancestors.
+ */
+function planRetirement(
+  { clusterId, restoreState }: ClusterImage,
+  retired: readonly string[],
+  holds: readonly string[],
+) {
+  const foreignHoldsOn = (ancestor: string): string[] =>
+    holdsOn(holds, ancestor).filter((key) =>
+      [...retired, clusterId].every((cluster) => key !== holdKey(ancestor, cluster)),
+    );
+  const candidates = restoreState.ancestors.filter((ancestor) => retired.includes(ancestor));
+  const ancestors = candidates.filter((ancestor) => foreignHoldsOn(ancestor).length === 0);
+  const affected = retired.filter(
+    (cluster) =>
+      cluster !== clusterId &&
+      ancestors.some((each) => each === cluster || holds.includes(holdKey(each, cluster))),
+  );
+  return { ancestors, affected, foreignHolds: candidates.flatMap(foreignHoldsOn) };
 }
 
 /** A snapshot is current until the next one is taken, so the newest one that is old is retained. */

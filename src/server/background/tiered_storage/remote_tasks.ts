@@ -93,14 +93,8 @@ export class RemoteTasks {
       case "snapshot":
         yield* uploadSnapshot(bucket, image, task.wall);
         break;
-      case "cleanup": {
-        const [hold] = yield* cleanUp(bucket, image, this.#settings, task.wall);
-        if (hold === undefined) break;
-        throw new ChunkFailure(
-          "failed",
-          `expired objects are kept because another cluster was restored from them; once it is gone, delete ${hold} from storage.remote.url`,
-        );
-      }
+      case "cleanup":
+        return yield* this.#cleanUp(task.wall);
       case "open-restore":
         this.#restore = yield* RestoreSource.open(bucket, image, task.options);
         break;
@@ -113,6 +107,16 @@ export class RemoteTasks {
       }
     }
     return { kind: task.kind };
+  }
+
+  *#cleanUp(wall: number): Steps<RemoteResult> {
+    const { holds, uncovered } = yield* cleanUp(this.#bucket, this.#image, this.#settings, wall);
+    if (holds.length > 0)
+      throw new ChunkFailure(
+        "failed",
+        `expired objects are kept because another cluster was restored from them; once it is gone, delete ${holds[0]} from storage.remote.url`,
+      );
+    return { kind: "cleanup", uncovered };
   }
 
   #newWriter(): ObjectWriter {
