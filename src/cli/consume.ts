@@ -14,7 +14,12 @@ import {
   type SharedRecord,
   Time,
 } from "../client/client.ts";
-import { assignmentsOf, parseStartPosition, type StartPosition } from "./start_position.ts";
+import {
+  assignmentsOf,
+  checkTopicOf,
+  parseStartPosition,
+  type StartPosition,
+} from "./start_position.ts";
 import { type Target, withClient } from "./connect.ts";
 import { usageError } from "./command_error.ts";
 import { bytes, count, localTime, parseCount } from "./format.ts";
@@ -263,6 +268,7 @@ async function assign(
   from: StartPosition,
   settings: ConsumerOptions,
 ): Promise<Consumer> {
+  for (const { topic } of selections) await checkTopicOf(client, topic, from);
   const consumer = client.consumer(
     selections.flatMap((selection) => assignmentsOf(selection, from)),
     settings,

@@ -77,8 +77,8 @@ describe("cli: lines", () => {
         key: "1.50",
         value,
         headers: [
-          ["trace", "1"],
-          ["raw", Buffer.from([0xff])],
+          ["trace", Uint8Array.of(0x31)],
+          ["raw", Uint8Array.of(0xff)],
         ],
         partition: 1,
         timestamp: Date.UTC(2026, 0, 2, 3, 4, 5, 678),
@@ -92,16 +92,23 @@ describe("cli: lines", () => {
   });
 
   const wrong = [
-    ["[1]", "expected a JSON object"],
-    ["{", "invalid JSON"],
-    ['{"value":"\\ud800"}', '"value" contains a lone surrogate'],
-    ['{"value":"a","timestamp":"yesterday"}', '"timestamp" must be a time'],
-    ['{"value":"a","headers":[{"key":"k","value":1}]}', '"value" of a header must be a string'],
-    ['{"valueBase64":"*"}', '"valueBase64" is not valid base64'],
+    ["[1]", "the record is invalid. Expected object"],
+    ["{", "malformed JSON"],
+    ['{"key":"alice"}', "the record needs exactly one of value and valueBase64"],
+    ['{"value":"\\ud800"}', '"value" in the record has a lone surrogate'],
+    ['{"value":"a","timestamp":"yesterday"}', '"timestamp" in the record is not a timestamp'],
+    [
+      '{"value":"a","headers":[{"key":"k","value":1}]}',
+      '"headers.0.value" in the record is invalid',
+    ],
+    ['{"valueBase64":"*"}', '"valueBase64" in the record is invalid'],
     ['{"value":"a","extra":1}', 'unknown field "extra"'],
-    ['{"value":"a","partition":-7}', '"partition" must be an integer'],
-    ['{"value":"a","headers":{}}', '"headers" must be an array'],
-    ['{"value":"a","headers":[{"value":"v"}]}', "a header has no name"],
+    ['{"value":"a","partition":-7}', '"partition" in the record is invalid'],
+    ['{"value":"a","headers":{}}', '"headers" in the record is invalid'],
+    [
+      '{"value":"a","headers":[{"value":"v"}]}',
+      '"headers.0.key" in the record needs exactly one key',
+    ],
   ] as const;
   for (const [line, message] of wrong) {
     test(`cli: an invalid line is rejected with its file and line number (${line})`, () => {

@@ -51,7 +51,7 @@ function positionOf(text: string, option: string): string {
   if ("offset" in at) return `offset:${at.offset}`;
   if ("last" in at) return `-${at.last}`;
   if ("timestamp" in at) return `time:${new Date(at.timestamp).toISOString()}`;
-  return Array.from(at.positions, (pair) => pair.join(":")).join();
+  return text;
 }
 
 function requestOf(options: SearchOptions): SearchRequest {

@@ -1,14 +1,16 @@
 // Parses the start position of `--from` and `--to`: every form of the HTTP API's `from`, plus short
 // ones.
 
-import type { Assignment, StartAt } from "../client/client.ts";
-import { usageError } from "./command_error.ts";
+import type { Assignment, Client, StartAt } from "../client/client.ts";
+import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { parseCount, parseDuration } from "./format.ts";
-import { parseTime } from "./lines.ts";
+import { parseTime } from "../record_codec/record_codec.ts";
 
 /** Offsets by partition, as in the `next` field of an HTTP response. */
 interface Positions {
   readonly positions: ReadonlyMap<number, number>;
+  /** The start of their topic's ID, which follows the `@` in a position from the HTTP API. */
+  readonly topicIdPrefix?: string;
 }
 
 export type StartPosition = StartAt | Positions;
@@ -33,12 +35,29 @@ export function parseStartPosition(text: string, option = "--from"): StartPositi
     return { timestamp: Date.now() - parseDuration(text.slice(1)) };
   const timestamp = parseTime(completeTime(text.replace(/^time:/, "")));
   if (timestamp >= 0) return { timestamp };
-  if (/^\d+:\d+(,\d+:\d+)*$/.test(text)) {
-    const pairs = text.split(",").map((pair) => pair.split(":"));
+  const [, list, topicIdPrefix] = /^(\d+:\d+(?:,\d+:\d+)*)(?:@([\w-]+))?$/.exec(text) ?? [];
+  if (list !== undefined) {
+    const pairs = list.split(",").map((pair) => pair.split(":"));
     const number = (digits = ""): number => parseCount(digits, option);
-    return { positions: new Map(pairs.map(([at, next]) => [number(at), number(next)])) };
+    const positions = new Map(pairs.map(([at, next]) => [number(at), number(next)]));
+    return { positions, ...(topicIdPrefix !== undefined && { topicIdPrefix }) };
   }
   throw usageError(`invalid ${option} value "${text}"`, forms);
+}
+
+/** @throws CommandError if the position belongs to another topic, such as a deleted one of that name. */
+export async function checkTopicOf(
+  client: Client,
+  topic: string,
+  from: StartPosition,
+): Promise<void> {
+  if (typeof from === "string" || !("topicIdPrefix" in from)) return;
+  if ((await client.admin.topic(topic)).topicId.startsWith(from.topicIdPrefix)) return;
+  throw new CommandError(
+    CommandExit.failed,
+    `the position belongs to another topic, such as an earlier "${topic}" that was deleted`,
+    `start from earliest or latest, or remove "@${from.topicIdPrefix}" to use the same offsets`,
+  );
 }
 
 /** Returns the consumer assignments for a topic or one of its partitions. */

@@ -3,7 +3,7 @@
 
 import { createReadStream, createWriteStream, statSync } from "node:fs";
 import { finished } from "node:stream/promises";
-import { assignmentsOf, parseStartPosition } from "./start_position.ts";
+import { assignmentsOf, checkTopicOf, parseStartPosition } from "./start_position.ts";
 import { deliveryTimeoutMs, type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 import { bytes, count, parseCount } from "./format.ts";
@@ -33,6 +33,7 @@ export async function exportTopic(
   await withClient(target, async (client, notice) => {
     const { partitions } = await client.admin.topic(topic);
     if (partition !== null) requirePartition(topic, partitions.length, partition);
+    await checkTopicOf(client, topic, from);
     const selection = { topic, ...(partition === null ? {} : { partition }) };
     // Importing the file would turn aborted records into ordinary ones.
     const consumer = client.consumer(assignmentsOf(selection, from), {

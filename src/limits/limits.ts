@@ -105,11 +105,11 @@ export const batchWorkersMax = 4;
 /** Uncompressed bytes that one HTTP or RPC read decodes, unless its `maxBytes` is higher. */
 export const decodedBytesMax = 2 * 1024 * 1024;
 /** Records and headers, and their bytes, that the data thread renders itself for one response. */
-export const inlineRecordsMax = 256;
-export const inlineRenderBytesMax = 128 * 1024;
+export const inlineRecordsMax = 2048;
+export const inlineRenderBytesMax = 512 * 1024;
 /** The same for all responses in one event loop turn. One append can wake thousands of polls. */
-export const inlineRecordsPerTurnMax = 64 * inlineRecordsMax;
-export const inlineRenderBytesPerTurnMax = 32 * inlineRenderBytesMax;
+export const inlineRecordsPerTurnMax = 8 * inlineRecordsMax;
+export const inlineRenderBytesPerTurnMax = 8 * inlineRenderBytesMax;
 /** A search expression treats a key or value with more JSON values as text. */
 export const storedJsonValuesMax = 1_000_000;
 /** Record headers that one such read decodes; each becomes an object. */

@@ -47,7 +47,9 @@ const rfc3339 =
 
 /** Check this before parsing a time, because JavaScript accepts other formats and February 31. */
 export function isRfc3339(text: string): boolean {
-  const [, year = 0, month = 0, day = Number.NaN] = rfc3339.exec(text)?.map(Number) ?? [];
+  const match = rfc3339.exec(text);
+  if (match === null) return false;
+  const [year, month, day] = [Number(match[1]), Number(match[2]), Number(match[3])];
   const isLeap = year % 4 === 0 && (year % 100 !== 0 || year % 400 === 0);
   const days = month === 2 ? 28 + Number(isLeap) : [4, 6, 9, 11].includes(month) ? 30 : 31;
   return day <= days;

@@ -313,9 +313,11 @@ export class RecordCursor {
   bodyStart = 0;
   payloadStart = 0;
   end = 0;
-  /** The key is `records[keyStart..keyEnd)`. */
+  /** The key is `records[keyStart..keyEnd)`, and the value likewise. */
   keyStart = 0;
   keyEnd = 0;
+  valueStart = 0;
+  valueEnd = 0;
   readonly skipsHeaders: boolean;
   readonly #header: DataView;
   readonly #varints = new Varints();
@@ -380,7 +382,9 @@ export class RecordCursor {
     this.keyEnd = varints.position;
     const valueLength = varints.int32(end);
     this.hasValue = valueLength !== -1;
+    this.valueStart = varints.position;
     if (varints.failed || !varints.skip(valueLength, end, -1)) return false;
+    this.valueEnd = varints.position;
     this.headerCount = varints.int32(end);
     if (varints.failed || this.headerCount < 0) return false;
     if (this.skipsHeaders) varints.position = end;

@@ -4,12 +4,11 @@
 const seed = 0x9747b28c;
 const multiplier = 0x5bd1e995;
 
-/** Kafka's murmur2 of `bytes`, as a signed 32-bit number. */
-export function murmur2(bytes: Uint8Array): number {
-  const { length } = bytes;
-  let hash = seed ^ length;
-  let at = 0;
-  for (; at + 4 <= length; at += 4) {
+/** Kafka's murmur2 of `bytes[start..end)`, as a signed 32-bit number. */
+export function murmur2(bytes: Uint8Array, start = 0, end = bytes.length): number {
+  let hash = seed ^ (end - start);
+  let at = start;
+  for (; at + 4 <= end; at += 4) {
     let word =
       (bytes[at] ?? 0) |
       ((bytes[at + 1] ?? 0) << 8) |
@@ -19,7 +18,7 @@ export function murmur2(bytes: Uint8Array): number {
     word = Math.imul(word ^ (word >>> 24), multiplier);
     hash = Math.imul(hash, multiplier) ^ word;
   }
-  const rest = length - at;
+  const rest = end - at;
   if (rest >= 3) hash ^= (bytes[at + 2] ?? 0) << 16;
   if (rest >= 2) hash ^= (bytes[at + 1] ?? 0) << 8;
   if (rest >= 1) hash = Math.imul(hash ^ (bytes[at] ?? 0), multiplier);

@@ -76,6 +76,31 @@ export function buildEmptyBatch(offset: number, leaderEpoch: number, count = 1):
   });
 }
 
+/** Writes the header of `batch`, which has its uncompressed records. */
+export function sealBatch(
+  batch: Uint8Array,
+  records: Readonly<Record<"count" | "baseTimestamp" | "maxTimestamp", number>>,
+  options: BatchOptions,
+  checksum?: Checksum,
+): void {
+  assert(records.count > 0, "a batch has a record");
+  const attributes = options.attributes ?? 0;
+  assert((attributes & Attribute.codecMask) === 0, "the builder does not compress");
+  const view = new DataView(batch.buffer, batch.byteOffset, batch.length);
+  stampBatch(view, 0, options.baseOffset ?? 0, options.leaderEpoch ?? -1);
+  view.setInt32(8, batch.length - batchPrefixBytes);
+  view.setInt8(16, batchMagic);
+  view.setUint16(21, attributes);
+  view.setInt32(23, records.count - 1);
+  view.setBigInt64(27, BigInt(records.baseTimestamp));
+  view.setBigInt64(35, BigInt(records.maxTimestamp));
+  view.setBigInt64(43, BigInt(options.producerId ?? -1));
+  view.setInt16(51, options.producerEpoch ?? -1);
+  view.setInt32(53, options.baseSequence ?? -1);
+  view.setInt32(57, records.count);
+  stampCrc(batch, view, 0, checksum);
+}
+
 /** Builds a batch incrementally. `add` copies the record's bytes. */
 export class BatchBuilder {
   bytes = new Uint8Array(256);
@@ -88,23 +113,9 @@ export class BatchBuilder {
 
   /** Returns the complete batch in a new buffer. Call `reset` to reuse the builder. */
   finish(options: BatchOptions = {}, checksum?: Checksum): Uint8Array<ArrayBuffer> {
-    assert(this.count > 0, "a batch has a record");
-    const attributes = options.attributes ?? 0;
-    assert((attributes & Attribute.codecMask) === 0, "the builder does not compress");
     const bytes = this.bytes.slice(0, this.position);
-    const view = new DataView(bytes.buffer);
-    stampBatch(view, 0, options.baseOffset ?? 0, options.leaderEpoch ?? -1);
-    view.setInt32(8, bytes.length - batchPrefixBytes);
-    view.setInt8(16, batchMagic);
-    view.setUint16(21, attributes);
-    view.setInt32(23, this.count - 1);
-    view.setBigInt64(27, BigInt(this.#baseTimestamp));
-    view.setBigInt64(35, BigInt(this.#maxTimestamp));
-    view.setBigInt64(43, BigInt(options.producerId ?? -1));
-    view.setInt16(51, options.producerEpoch ?? -1);
-    view.setInt32(53, options.baseSequence ?? -1);
-    view.setInt32(57, this.count);
-    stampCrc(bytes, view, 0, checksum);
+    const [baseTimestamp, maxTimestamp] = [this.#baseTimestamp, this.#maxTimestamp];
+    sealBatch(bytes, { count: this.count, baseTimestamp, maxTimestamp }, options, checksum);
     return bytes;
   }
 
@@ -230,21 +241,28 @@ export function readRecords(
 
 /** Decodes the record at the cursor, which iterates over `records` and has checked every length. */
 export function recordAt(cursor: RecordCursor, records: Uint8Array): StoredRecord {
-  const fields = new Varints();
-  fields.reset(records);
-  fields.position = cursor.payloadStart;
-  const key = readField(fields, cursor.end);
-  const value = readField(fields, cursor.end);
-  const headers: RecordHeader[] = [];
-  for (
-    let remaining = cursor.skipsHeaders ? 0 : fields.int32(cursor.end);
-    remaining > 0;
-    remaining -= 1
-  ) {
-    const name = decoder.decode(readField(fields, cursor.end) ?? undefined);
-    headers.push({ key: name, value: readField(fields, cursor.end) });
-  }
+  const { key, value, headers } = readPayload(
+    records,
+    cursor.payloadStart,
+    cursor.end,
+    cursor.skipsHeaders,
+  );
   return { offset: cursor.offset, timestamp: cursor.timestamp, key, value, headers };
+}
+
+/** Decodes the key, value and headers of a valid record, which are `bytes[start..end)`. */
+export function readPayload(bytes: Uint8Array, start: number, end: number, skipsHeaders = false) {
+  const fields = new Varints();
+  fields.reset(bytes);
+  fields.position = start;
+  const key = readField(fields, end);
+  const value = readField(fields, end);
+  const headers: RecordHeader[] = [];
+  for (let remaining = skipsHeaders ? 0 : fields.int32(end); remaining > 0; remaining -= 1) {
+    const name = decoder.decode(readField(fields, end) ?? undefined);
+    headers.push({ key: name, value: readField(fields, end) });
+  }
+  return { key, value, headers };
 }
 
 function readField(fields: Varints, end: number): Uint8Array | null {

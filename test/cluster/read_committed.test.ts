@@ -113,7 +113,9 @@ test.each([...copysetStrategies])(
       ]);
       const open = (await page("")).records[3];
       expect(open.value).toBe("open");
-      expect((await page("isolation=read_committed&from=latest")).next).toBe(`0:${open.offset}`);
+      expect((await page("isolation=read_committed&from=latest")).next).toStartWith(
+        `0:${open.offset}@`,
+      );
       expect(
         (
           await get(

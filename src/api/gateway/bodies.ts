@@ -28,38 +28,6 @@ export interface PendingBody {
   readonly fail: (problem: Problem) => void;
 }
 
-/** The part of a `Session` that a body needs. */
-export interface BodyOwner {
-  readonly owner: string;
-  readonly gateway: {
-    /** The bodies that are being read, oldest first. */
-    readonly bodies: Set<PendingBody>;
-    now(): number;
-    sliceFor(owner: string, bytes: number): Promise<void> | null;
-  };
-  settle(bodyBytes: number): void;
-}
-
-/**
- * Waits for the whole body of an admitted request, and for a time slice to parse it. Rejects with
- * `slow-body` if the body misses its deadline.
- */
-export async function receiveBody<T extends { readonly byteLength: number }>(
-  session: BodyOwner,
-  read: () => Promise<T>,
-): Promise<T> {
-  const { gateway, owner } = session;
-  const { promise, resolve, reject } = Promise.withResolvers<T>();
-  const pending = { since: gateway.now(), fail: reject };
-  gateway.bodies.add(pending);
-  read().then(resolve, reject);
-  const body = await promise.finally(() => gateway.bodies.delete(pending));
-  session.settle(body.byteLength);
-  const slice = gateway.sliceFor(owner, body.byteLength);
-  if (slice !== null) await slice;
-  return body;
-}
-
 /** Call about once a second. */
 export function expireBodies(bodies: ReadonlySet<PendingBody>, now: number): void {
   const detail = `the request body did not arrive within ${receiveTimeoutMs} ms. Send it faster, or in smaller requests.`;

@@ -1,10 +1,12 @@
 import { expect, spyOn, test } from "bun:test";
 import { deflateSync, Inflate } from "node:zlib";
 import { receiveTimeoutMs, jsonDepthMax } from "../../limits/limits.ts";
-import { type BodyOwner, expireBodies } from "./bodies.ts";
-import { parseJson } from "../http/json.ts";
-import { BodyReader, withBody } from "./body_reader.ts";
+import { expireBodies } from "./bodies.ts";
+import { BodyReader, readBody } from "./body_reader.ts";
 import { Problem } from "./problems.ts";
+import { RequestScope } from "./scope.ts";
+import { createBudgets } from "../../limits/memory_plan.ts";
+import { parseJson } from "../../record_codec/record_codec.ts";
 
 function post(body: ReadableStream | string, headers: Record<string, string> = {}): Request {
   return new Request("http://localhost/", { method: "POST", body, headers });
@@ -18,21 +20,23 @@ async function slugOf(run: Promise<unknown>): Promise<string> {
 }
 
 function sessionOf(owner: string) {
-  const gateway: BodyOwner["gateway"] = { bodies: new Set(), now: () => 0, sliceFor: () => null };
-  return { owner, gateway, async admit() {}, settle() {} };
+  const budgets = createBudgets({});
+  const gateway = { budgets, bodies: new Set(), now: () => 0, sliceFor: () => null };
+  return new RequestScope(gateway as never, { principal: owner, clientAddress: "" });
 }
 
-/** Announces 1 GB and sends `bytes`. */
+/** Announces 10 MB and sends `bytes`. */
 function stall(session: ReturnType<typeof sessionOf>, bytes: number): Promise<string> {
   const body = new ReadableStream({ start: (to) => to.enqueue(new Uint8Array(bytes)) });
-  return slugOf(withBody(session, post(body, { "content-length": "1000000000" }), 1e9, () => {}));
+  return slugOf(readBody(session, post(body, { "content-length": "10000000" }), 1e9));
 }
 
 test("http: a large body waits for its owner's time slice before it is parsed", async () => {
   const session = sessionOf("a");
   const events: string[] = [];
   session.gateway.sliceFor = () => Bun.sleep(1).then(() => void events.push("slice"));
-  await withBody(session, post("x".repeat(100_000)), 1e6, () => events.push("parse"));
+  await readBody(session, post("x".repeat(100_000)), 1e6);
+  events.push("parse");
   expect(events).toEqual(["slice", "parse"]);
 });
 
@@ -40,7 +44,8 @@ test("http: a tiny body takes a time slice when it ends", async () => {
   const session = sessionOf("a");
   const events: string[] = [];
   session.gateway.sliceFor = () => Bun.sleep(1).then(() => void events.push("slice"));
-  await withBody(session, post("{}", { "content-length": "2" }), 1e6, () => events.push("parse"));
+  await readBody(session, post("{}", { "content-length": "2" }), 1e6);
+  events.push("parse");
   expect(events).toEqual(["slice", "parse"]);
 });
 
@@ -67,10 +72,7 @@ test("http: the size limit applies with and without Content-Length", async () =>
     const sized = post(text, { "content-length": String(length) });
     const chunked = post(new Blob([text]).stream());
     for (const request of [sized, chunked])
-      expect([length, await slugOf(withBody(session, request, 100, () => {}))]).toEqual([
-        length,
-        slug,
-      ]);
+      expect([length, await slugOf(readBody(session, request, 100))]).toEqual([length, slug]);
   }
 });
 
@@ -93,7 +95,7 @@ function deflated(bytes: Uint8Array): Request {
 test("http: owners decompress in round robin", async () => {
   using write = spyOn(Inflate.prototype, "write");
   const decode = (owner: string, blockCount: number) =>
-    withBody(sessionOf(owner), emptyBlocks(blockCount), 1e6, ({ length }) => length);
+    readBody(sessionOf(owner), emptyBlocks(blockCount), 1e6).then(({ length }) => length);
   const flood = Array.from({ length: 20 }, () => decode("a", 200_000));
   expect(await decode("b", 1)).toBe(0);
   const sizes = write.mock.calls.map(([chunk]) => (chunk as Uint8Array).length);
@@ -110,13 +112,13 @@ test("http: a compressed body that is not being read does not delay others", asy
     (each) => new BodyReader(session.owner, deflated(each)),
   );
   for (const reader of readers) expect((await reader.read())?.length).toBeWithin(1, 65_537);
-  expect(await withBody(session, deflated(bytes), 1e6, ({ length }) => length)).toBe(1e6);
+  expect(await readBody(session, deflated(bytes), 1e6).then(({ length }) => length)).toBe(1e6);
   for (const reader of readers) reader.close();
 });
 
 test("http: JSON depth is checked before parsing, ignoring brackets in strings", () => {
   const nested = (depth: number) => Buffer.from("[".repeat(depth) + "]".repeat(depth));
   expect(parseJson(nested(jsonDepthMax))).toBeArray();
-  expect(() => parseJson(nested(jsonDepthMax + 1))).toThrow(Problem);
+  expect(() => parseJson(nested(jsonDepthMax + 1))).toThrow("nested deeper");
   expect(parseJson(Buffer.from(`["${"[".repeat(1000)}\\"["]`))).toBeArray();
 });

@@ -2,11 +2,11 @@
 // `Content-Encoding` (RFC 9110, 8.4). Size limits apply to the decoded bytes.
 
 import type { Transform } from "node:stream";
-import { bodyDrainRatio, smallRequestBytesMax } from "../../limits/limits.ts";
+import { bodyDrainRatio } from "../../limits/limits.ts";
 import { createSemaphore, reserve } from "../../server/process/reservations.ts";
-import { type BodyOwner, bufferedBytesOf, receiveBody } from "./bodies.ts";
-import type { Session } from "./session.ts";
+import { bufferedBytesMax, bufferedBytesOf } from "./bodies.ts";
 import { Problem } from "./problems.ts";
+import type { RequestScope } from "./scope.ts";
 
 type Bytes = Uint8Array<ArrayBuffer>;
 
@@ -30,7 +30,8 @@ const stepBytesMin = 2048;
 
 /** Null for an unencoded body. Throws a 415 problem for an unknown coding or several stacked ones. */
 function codingOf(request: Pick<Request, "headers">): Coding | null {
-  const header = request.headers.get("content-encoding") ?? "";
+  const header = request.headers.get("content-encoding");
+  if (header === null) return null;
   const names = header
     .toLowerCase()
     .split(/[\s,]+/)
@@ -186,27 +187,25 @@ export class BodyReader {
 }
 
 /**
- * Calls `use` with the whole decoded body. Throws a problem if the body exceeds `bytesMax` (413),
- * arrives too slowly (408), cannot be decoded (400, 415) or gets no memory (503).
+ * Returns the whole decoded body, which the request is charged for. Throws a problem if the body exceeds
+ * `bytesMax` (413), arrives too slowly (408), cannot be decoded (400, 415) or gets no memory (503).
  */
-export async function withBody<T>(
-  session: BodyOwner & Pick<Session, "admit">,
+export async function readBody(
+  scope: Pick<RequestScope, "owner" | "admit" | "receive">,
   request: Request,
   bytesMax: number,
-  use: (body: Bytes) => T | Promise<T>,
   explain?: Explain,
-): Promise<T> {
+): Promise<Bytes> {
   const length = Number(request.headers.get("content-length") ?? Number.NaN);
   const isSized = length <= bytesMax && codingOf(request) === null;
-  await session.admit(request, isSized ? length : bytesMax, bufferedBytesOf(request));
-  // The common case avoids the cost of creating a stream.
-  if (isSized && length <= smallRequestBytesMax)
-    return use(new Uint8Array(await receiveBody(session, () => request.arrayBuffer())));
-  const reader = new BodyReader(session.owner, request);
+  const room = scope.admit(request, isSized ? length : bytesMax, bufferedBytesOf(request));
+  if (room !== null) await room;
+  // The common case avoids the cost of a stream. It cannot be canceled, but Bun buffers this much anyway.
+  if (isSized && length <= bufferedBytesMax)
+    return new Uint8Array(await scope.receive(request.arrayBuffer()));
+  const reader = new BodyReader(scope.owner, request);
   try {
-    return await use(
-      new Uint8Array(await receiveBody(session, () => reader.readAll(bytesMax, explain))),
-    );
+    return new Uint8Array(await scope.receive(reader.readAll(bytesMax, explain)));
   } finally {
     reader.close();
   }

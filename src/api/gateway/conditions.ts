@@ -9,7 +9,21 @@
 import { keyedProducerIdMin, type Offset, offset } from "../../base/ids.ts";
 import type { Caller } from "../../contracts/host/node_contract.ts";
 import { Problem } from "./problems.ts";
-import type { Conditions, Idempotency } from "./record_batcher.ts";
+
+/** Conditions that apply to every batch of a request. */
+export interface Conditions {
+  /** Requests with the same values are stored only once. */
+  readonly idempotency?: Idempotency;
+  /** Append only if this is the log end offset. */
+  readonly expectedEnd?: Offset;
+}
+
+interface Idempotency {
+  readonly producerId: number;
+  readonly sequence: number;
+  /** Selects the partition of records that have neither a partition nor a key. */
+  readonly partitionSeed: number;
+}
 
 export const keyHeader = "idempotency-key";
 export const expectedHeader = "pyralog-expected-offset";

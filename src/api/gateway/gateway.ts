@@ -9,9 +9,8 @@ import { receiveTimeoutMs, smallRequestBytesMax, streamBytes } from "../../limit
 import { Budget, type Holding, type Reservation } from "../../limits/budget.ts";
 import { type Budgets, ownerOf, storedRecordsBytesMaxOf } from "../../limits/memory_plan.ts";
 import type { SocketTable } from "../../server/runtime/socket_table.ts";
-import type { Caller } from "../../contracts/host/node_contract.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
-import { type Authorizer, type Topic } from "../../core/metadata/metadata.ts";
+import { type Authorizer, positionTagLevel, type Topic } from "../../core/metadata/metadata.ts";
 import type { Host } from "../../server/host/host.ts";
 import type { AuditLog } from "../../server/access/audit_log.ts";
 import { isResponseWithheld } from "../../server/access/auth/identity.ts";
@@ -20,12 +19,12 @@ import type { ClientQuotas } from "../../server/access/quotas/client_quotas.ts";
 import { hasHeadroom, reserve } from "../../server/process/reservations.ts";
 import type { Dispatcher } from "../../server/requests/dispatcher.ts";
 import type { PeerRequests } from "../../server/requests/peer_requests.ts";
-import { estimateSize, isProduce } from "../../server/requests/request.ts";
+import { estimateSize } from "../../server/requests/request.ts";
 import { expireBodies, type PendingBody } from "./bodies.ts";
 import { fetchChargeMaxOf } from "./fetch_memory.ts";
 import { noMemory, shuttingDown, tooManyStreams } from "./problems.ts";
-import { ProduceMerger } from "./produce_merger.ts";
 import { Router, type Send } from "./router.ts";
+import { Writer } from "./writer.ts";
 
 /** A long-lived request or response: NDJSON, server-sent events or an RPC stream. */
 export interface Stream {
@@ -86,11 +85,11 @@ export class Gateway {
   readonly pendingAudits = new Set<() => void>();
   /** The request bodies that are being read, oldest first. */
   readonly bodies = new Set<PendingBody>();
+  readonly writer: Writer;
+  /** See `RequestScope.beginCall`. */
+  callsInFlight = 0;
   readonly #host: Host;
-  readonly #dispatcher: Dispatcher;
   readonly #router: Router;
-  #requestsInFlight = 0;
-  #roundRobin = 0;
   #isStopped = false;
   #burstSize = 0;
   #endOfTurn: Promise<void> | null = null;
@@ -127,7 +126,6 @@ export class Gateway {
     this.memoryLimit = settings.memory?.limit ?? Number.POSITIVE_INFINITY;
     this.sockets = host.sockets;
     this.#host = host;
-    this.#dispatcher = dispatcher;
     const self = settings.nodeId;
     const topology = {
       self,
@@ -152,11 +150,8 @@ export class Gateway {
       if (request.api === "LeasePartitions") return result;
       return isResponseWithheld(identity, request.api) ? { kind: "revoked" } : result;
     };
-    const merger = new ProduceMerger(send);
-    this.#router = new Router(topology, (node, request) => {
-      if (!isProduce(request)) return send(node, request);
-      return merger.send(node, request) as Promise<never>; // proof: the result of a Produce
-    });
+    this.#router = new Router(topology, send);
+    this.writer = new Writer(topology, send);
   }
 
   /** Resolves when the owner may use the data thread. Null if it may now. */
@@ -209,9 +204,19 @@ export class Gateway {
     this.#host.checkMemory();
   }
 
-  /** Sends DescribeTopic, which the local node serves synchronously. */
-  describeTopic(caller: Caller, name: string): Topic | null {
-    return this.#dispatcher.describeTopic({ api: "DescribeTopic", body: { name }, caller });
+  /** Without an access check. See `Session.findTopic`. */
+  describeTopic(name: string): Topic | undefined {
+    return this.#host.node.broker.image.topicByName(name);
+  }
+
+  /** The max.message.bytes that a topic gets when a write creates it. */
+  get defaultMessageBytesMax(): number {
+    return this.#host.node.broker.image.configs.brokerNumber("message.max.bytes");
+  }
+
+  /** Whether every node accepts a position that identifies its topic. */
+  get tagsPositions(): boolean {
+    return this.#host.node.broker.image.featureLevel >= positionTagLevel;
   }
 
   /**
@@ -257,21 +262,16 @@ export class Gateway {
 
   /**
    * Runs a request to the broker that holds `bytes`. The client's request has paid for a small one. A
-   * large one is charged, and rejects with `busy` if the pool is exhausted.
+   * large one is charged, and throws `busy` if the pool is exhausted.
    */
-  async admit<T>(owner: string, bytes: number, run: (router: Router) => Promise<T>): Promise<T> {
+  admit<T>(owner: string, bytes: number, run: (router: Router) => Promise<T>): Promise<T> {
     if (this.#isStopped) throw shuttingDown();
+    if (bytes <= smallRequestBytesMax) return run(this.#router);
     const { requests } = this.budgets;
-    const charged = bytes > smallRequestBytesMax ? bytes : 0;
-    if (charged > 0) this.checkHeadroom(requests, owner, charged);
-    this.#requestsInFlight += 1;
-    requests.charge(owner, charged);
-    try {
-      return await run(this.#router);
-    } finally {
-      this.#requestsInFlight -= 1;
-      requests.charge(owner, -charged);
-    }
+    this.checkHeadroom(requests, owner, bytes);
+    const result = run(this.#router);
+    requests.charge(owner, bytes);
+    return result.finally(() => requests.charge(owner, -bytes));
   }
 
   /** Throws `busy` unless `hasHeadroom`. */
@@ -316,13 +316,7 @@ export class Gateway {
   }
 
   get isIdle(): boolean {
-    return this.#requestsInFlight === 0 && this.#streams.size === 0;
-  }
-
-  /** Returns consecutive numbers, which spread records without a key over the partitions. */
-  nextRoundRobin(): number {
-    this.#roundRobin += 1;
-    return this.#roundRobin;
+    return this.callsInFlight === 0 && this.#streams.size === 0;
   }
 
   countRejection(reason: string, clientAddress: string): void {

@@ -3,7 +3,12 @@
 
 import { ErrorCode } from "../../base/error_code.ts";
 import { none, noTopicId, offset, type PartitionIndex, partitionIndex } from "../../base/ids.ts";
-import { decodedBytesMax, decodedHeadersMax, httpRecordsMax } from "../../limits/limits.ts";
+import {
+  decodedBytesMax,
+  decodedHeadersMax,
+  httpRecordsMax,
+  inlineBatchBytesMax,
+} from "../../limits/limits.ts";
 import { type MemoryPlan, servedBytesMaxOf } from "../../limits/memory_plan.ts";
 import { Codec } from "../../contracts/log/batch_summary.ts";
 import {
@@ -21,7 +26,6 @@ import {
 } from "../../wire/batch.ts";
 import { FetchEstimate } from "./fetch_estimate.ts";
 import { FetchMemory, heldBytesOf } from "./fetch_memory.ts";
-import { formatPositions, Page } from "./page.ts";
 import { type DecompressError, decompressReasons } from "../../server/validation/compression.ts";
 import { runOnWorker, tryInline } from "../../server/validation/task_scheduler.ts";
 import type { Session } from "./session.ts";
@@ -33,11 +37,10 @@ import {
   type Isolation,
   IsolationLevel,
 } from "../../wire/markers.ts";
+import { formatPositions, Page } from "../../record_codec/record_codec.ts";
+import { cutPage } from "../../server/validation/batch_tasks.ts";
+import { type Positions, topicTagOf } from "./positions.ts";
 
-export { formatPositions };
-
-/** Next offset by partition. */
-export type Positions = Map<PartitionIndex, number>;
 type Position = readonly [partition: PartitionIndex, offset: number];
 
 export interface FetchedPartition {
@@ -104,7 +107,10 @@ export class Poll {
   readonly #isolation: Isolation;
   /** The last fetch and page, which the caller holds until it reads the next one or stops. */
   readonly #memory: FetchMemory;
+  readonly #disown: () => void;
   #stopped = false;
+  /** Whether the page of `readOnce` has reached the end of every partition. */
+  isAtEnd = false;
   #unread: Unread[] = [];
   /** The size of the last fetch, all of which stays in memory while a part is unread. */
   #fetchedBytes = 0;
@@ -122,6 +128,8 @@ export class Poll {
     clamp: boolean,
     isolation: Isolation = "read_uncommitted",
   ) {
+    // The session then withholds every page after this permission has ended.
+    session.authorize("Read", "Topic", topic.name);
     this.#isolation = isolation;
     this.#topic = topic;
     this.positions = positions;
@@ -130,14 +138,17 @@ export class Poll {
     this.#session = session;
     this.#memory = new FetchMemory(session.gateway.budgets.responses, session.owner);
     session.gateway.polls.add(this.#abort);
+    this.#disown = session.adopt(this);
   }
 
-  /** Cancels the fetch in flight. Must be called when the poll is no longer needed. */
+  /** Cancels the fetch in flight and returns its memory. The end of the session does this too. */
   stop(): void {
     this.#stopped = true;
     this.#unread = [];
     this.#memory.close();
-    this.#abort.abort();
+    // The default reason would capture a stack trace.
+    this.#abort.abort("stopped");
+    this.#disown();
     this.#session.gateway.polls.delete(this.#abort);
   }
 
@@ -168,7 +179,7 @@ export class Poll {
       this.#rotatePast(this.#unread[0]?.partition);
     } else {
       // A slow client can take long to read what one fetch has returned.
-      this.#session.authorize("Read", "Topic", this.#topic.name);
+      this.#session.checkAccess();
     }
     return this.#cutPage(limit);
   }
@@ -201,6 +212,7 @@ export class Poll {
       const isFull =
         page.count >= limit || this.#unread.length > 0 || (isCutOff && bytes >= bytesMax);
       if (isFull && (hasMore || isPartial)) this.#rotatePast(first);
+      this.isAtEnd = !hasMore && fetched.length === starts.length;
       if (isFull || !(isCutOff || isPartial)) return page;
       for (const [partition, at] of starts) this.positions.set(partition, at);
     }
@@ -208,7 +220,12 @@ export class Poll {
 
   /** The positions as a `from` value, beginning with the partition whose turn is next. */
   get cursor(): string {
-    return formatPositions(new Map(this.#rotated()));
+    return formatPositions(new Map(this.#rotated()), this.tag);
+  }
+
+  /** What identifies the topic in the positions that the poll's client gets. */
+  get tag(): string {
+    return topicTagOf(this.#session, this.#topic);
   }
 
   /** Continues the rotation of a `cursor`. Any other `from` value has no effect. */
@@ -234,9 +251,9 @@ export class Poll {
     const roomBytes = Math.max(this.#session.readBytesMax, this.#memory.largestBytes);
     const bytes = Math.min(Math.max(this.#bytesMax, decodedBytesMax), roomBytes);
     const budget = { records: limit, bytes, headers: decodedHeadersMax };
-    const page = new Page(this.#topic.name);
+    const page = new Page();
     try {
-      for (const each of this.#unread) await this.#fill(page, each, budget);
+      for (const each of this.#unread) if (budget.records > 0) await this.#fill(page, each, budget);
       // The partition that went first goes last in the next page.
       const rotated = [...this.#unread.slice(1), ...this.#unread.slice(0, 1)];
       this.#unread = rotated.filter(({ records }) => records.length > 0);
@@ -353,6 +370,7 @@ export class Poll {
     unread: Unread,
     budget: { records: number; bytes: number; headers: number },
   ): Promise<void> {
+    const session = this.#session;
     const { partition, records: bytes, filter } = unread;
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
     for (let at = 0, end = 0; at + batchHeaderBytes <= bytes.length; at = end) {
@@ -373,16 +391,15 @@ export class Poll {
           countMax: budget.records,
           bytesMax: budget.bytes,
         } as const;
-        const part =
-          tryInline(task) ??
-          (await runOnWorker(task, this.#session.owner).finally(() =>
-            this.#session.authorize("Read", "Topic", this.#topic.name),
-          ));
+        const isInPlace = batchCodec(batch) === Codec.none && batch.length <= inlineBatchBytesMax;
+        const part = isInPlace
+          ? cutPage(task, batch.subarray(batchHeaderBytes))
+          : (tryInline(task) ?? (await session.checkAfter(runOnWorker(task, session.owner))));
         if (typeof part === "string" || !this.#memory.canHold(batch, part.batch)) {
           const [found, after] =
             typeof part === "string" ? [part, next] : [part.batch, part.next ?? next];
-          const cause = causeOf(this.#session.gateway.sizes.memory, batch, found);
-          throw new UndecodableRecord(cause, this.positions, partition, after);
+          const cause = causeOf(session.gateway.sizes.memory, batch, found);
+          throw new UndecodableRecord(cause, this, partition, after);
         }
         budget.records -= part.count;
         budget.bytes -= part.decompressedBytes;
@@ -433,13 +450,13 @@ export class UndecodableRecord extends Problem {
 
   constructor(
     { slug, reason, remedy }: Cause,
-    positions: Positions,
+    { positions, tag }: Poll,
     partition: PartitionIndex,
     next: number,
   ) {
     const at = positions.get(partition) ?? 0;
     const summary = `the record at offset ${at} of partition ${partition} is in a batch ${reason}`;
-    const from = formatPositions(new Map(positions).set(partition, next));
+    const from = formatPositions(new Map(positions).set(partition, next), tag);
     super(slug, `${summary}.${remedy} To skip it, continue at offset ${next} (from=${from}).`, {
       partition,
       next,
@@ -448,18 +465,4 @@ export class UndecodableRecord extends Problem {
     this.partition = partition;
     this.next = next;
   }
-}
-
-/** Parses `partition:offset,...`. Returns null if the text is malformed or has over `countMax` of them. */
-export function parsePositions(text: string, countMax: number): ReadonlyMap<number, number> | null {
-  const parts = text.split(",", countMax + 1);
-  if (parts.length > countMax) return null;
-  if (!/^\d{1,10}:\d{1,16}(,\d{1,10}:\d{1,16})*$/.test(text)) return null;
-  const positions = new Map<number, number>();
-  for (const part of parts) {
-    const [partition = "", at = ""] = part.split(":");
-    if (!Number.isSafeInteger(Number(at))) return null;
-    positions.set(Number(partition), Number(at));
-  }
-  return positions;
 }

@@ -1,22 +1,57 @@
 // Resolves the `from` parameter of a consume request to start offsets.
+//
+// A position that a node returns ends with the start of its topic's ID, as in `0:12,1:40@kQ3zXw`. Without
+// that, a reader of a topic that was deleted and created again would skip the first records of the new one.
 
-import { isRfc3339 } from "../../text/units.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { none, type PartitionIndex, partitionIndex } from "../../base/ids.ts";
 import { httpPartitionsMax } from "../../limits/limits.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
-import { type Session, partitionOf } from "./session.ts";
-import { type Positions, parsePositions } from "./poll.ts";
-import { Problem, problemOf } from "./problems.ts";
+import type { Session } from "./session.ts";
+import { partitionOf, Problem, problemOf } from "./problems.ts";
 import { partitionsIn } from "./routing.ts";
 import { type Isolation, IsolationLevel } from "../../wire/markers.ts";
+import { parseTime } from "../../record_codec/record_codec.ts";
 
 /** Special timestamps of ListOffsets. */
 export const latest = -1;
 export const earliest = -2;
 const listOffsetsTimeoutMs = 30_000;
-/** A lookup keeps its text in memory, and a fraction of a second could have any number of digits. */
-const timeCharsMax = 64;
+/** 36 bits, so that two topics of one name practically never agree. */
+const tagChars = 6;
+
+/** Next offset by partition. */
+export type Positions = Map<PartitionIndex, number>;
+
+/** The suffix of the topic's positions. It is empty while an older node could reject it. */
+export function topicTagOf({ gateway }: Session, topic: Topic): string {
+  return gateway.tagsPositions ? `@${topic.id.slice(0, tagChars)}` : "";
+}
+
+/** Returns the position without its suffix. Throws `topic-recreated` if that is of another topic. */
+export function checkTopicTag(topic: Topic, position: string, field: string): string {
+  const at = position.length - tagChars - 1;
+  if (position[at] !== "@") return position;
+  if (topic.id.startsWith(position.slice(at + 1))) return position.slice(0, at);
+  throw new Problem(
+    "topic-recreated",
+    `the position in "${field}" belongs to another topic, such as an earlier "${topic.name}" that was deleted. Start again from "earliest" or "latest". To use the same offsets in this topic, remove the "${position.slice(at)}" at its end.`,
+    { pointer: `/${field}`, retryable: false },
+  );
+}
+
+/** Parses `partition:offset,...`. Returns null if the text is malformed or has over `countMax` of them. */
+function parsePositions(text: string, countMax: number): ReadonlyMap<number, number> | null {
+  const parts = text.split(",", countMax + 1);
+  if (parts.length > countMax) return null;
+  if (!/^\d{1,10}:\d{1,16}(,\d{1,10}:\d{1,16})*$/.test(text)) return null;
+  const positions = new Map<number, number>();
+  for (const part of parts) {
+    const [partition = "", at = ""] = part.split(":");
+    positions.set(Number(partition), Number(at));
+  }
+  return positions;
+}
 
 /** Returns the selected partition, or all partitions if their offsets fit in an HTTP header. */
 export function partitionsOf(
@@ -88,7 +123,7 @@ export async function startOf(
   const explicit = /^offset:\d{1,16}$/.test(from)
     ? new Map(partitions.map((partition) => [partition, Number(from.slice("offset:".length))]))
     : // A few too many get the better error for an unknown partition.
-      parsePositions(from, topic.slots.length + 1000);
+      parsePositions(checkTopicTag(topic, from, field), topic.slots.length + 1000);
   const isValid = explicit !== null && [...explicit.values()].every(Number.isSafeInteger);
   if (!isValid) {
     throw new Problem(
@@ -158,7 +193,7 @@ export async function offsetsAt(
 
 /** Parses an RFC 3339 timestamp into Unix ms. `field` names the value in the error message. */
 export function timeOf(text: string, field: string): number {
-  const ms = text.length <= timeCharsMax && isRfc3339(text) ? Date.parse(text) : Number.NaN;
+  const ms = parseTime(text);
   if (ms >= 0) return ms;
   throw new Problem(
     "validation",

@@ -1,10 +1,13 @@
 // Errors of the HTTP and RPC APIs, as RFC 9457 problem details. One table defines the status and
 // title of each problem type, and another maps Kafka error codes to them.
 
-import { denialCodes } from "../../contracts/access/acls.ts";
+import { Denial, denialCodes } from "../../contracts/access/acls.ts";
 import { diskFullMessage, ErrorCode } from "../../base/error_code.ts";
 import { isNodeLimit } from "../../contracts/operations/batch_limits.ts";
 import { abbreviate } from "../../text/abbreviate.ts";
+import { type PartitionIndex, partitionIndex } from "../../base/ids.ts";
+import type { Topic } from "../../core/metadata/metadata.ts";
+import type { ResponseBody } from "../../server/requests/request.ts";
 
 export const problems = {
   "malformed-json": [400, "The JSON text is malformed"],
@@ -30,6 +33,7 @@ export const problems = {
   "lock-lost": [409, "The lock on a record has ended"],
   "transaction-not-ongoing": [409, "The transaction is not ongoing"],
   "restart-unsafe": [409, "The node is not safe to stop"],
+  "topic-recreated": [410, "The position belongs to a deleted topic"],
   "body-too-large": [413, "The body is too large"],
   "record-too-large": [413, "The record is too large"],
   "unsupported-media-type": [415, "Unsupported media type"],
@@ -311,4 +315,53 @@ export function loginEnded(): Problem {
     "unauthenticated",
     "the token has expired or the user was deleted. Reconnect with valid credentials.",
   );
+}
+
+/** A gateway API responds with a `Denial` in place of its usual response. */
+export function throwIfDenied<T>(response: T): T {
+  if (response instanceof Denial) throw problemOf(response.code, response.message);
+  return response;
+}
+
+/** Throws `unknown-partition` if the topic has no such partition. */
+export function partitionOf(topic: Topic, index: number): PartitionIndex {
+  if (topic.slots[index] !== undefined) return partitionIndex(index);
+  throw unknownPartition(topic, index);
+}
+
+export function unknownPartition({ name, slots }: Topic, index: number): Problem {
+  return new Problem(
+    "unknown-partition",
+    `topic "${name}" has no partition ${index}. Its partitions are 0 to ${slots.length - 1}; POST /v1/topics/${name}/partitions adds more.`,
+    { kafkaCode: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION },
+  );
+}
+
+export function produceProblem(
+  topic: Topic,
+  result: ResponseBody<"Produce">["topics"][number]["partitions"][number],
+): Problem {
+  const { errorCode, errorMessage, recordErrors } = result;
+  const { name, configs, replicationFactor } = topic;
+  const detail = recordErrors[0]?.message ?? errorMessage ?? "";
+  switch (errorCode) {
+    case ErrorCode.OFFSET_OUT_OF_RANGE:
+      return new Problem("offset-mismatch", `${detail}. Read the new records, then retry.`);
+    case ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER:
+      return new Problem(
+        "idempotency-reused",
+        "the Idempotency-Key was already used with a different payload. Use a new key for each request.",
+      );
+    case ErrorCode.REQUEST_TIMED_OUT:
+    case ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND:
+      return unknownOutcome(errorMessage ?? "the produce request timed out");
+    case ErrorCode.NOT_ENOUGH_REPLICAS:
+      if (topic.minInsyncReplicas(replicationFactor) <= replicationFactor) break;
+      return new Problem(
+        "invalid-config",
+        `min.insync.replicas of "${name}" is ${configs.minInsyncReplicas}, but its replication factor is ${replicationFactor}. Set it to ${replicationFactor} at most.`,
+        { kafkaCode: errorCode, retryable: false },
+      );
+  }
+  return problemOf(errorCode, detail);
 }

@@ -11,7 +11,7 @@ async function outcomeOf(failures: FailureReason[], canRetry = true): Promise<un
   });
   const caller = { principal: "User:a", clientAddress: "" };
   const request = { api: "ListTopics", body: { from: "" }, caller, atMostOnce: true } as const;
-  return router.request(request, () => Promise.resolve(canRetry)).catch(({ slug }) => slug);
+  return router.request(request, canRetry).catch(({ slug }) => slug);
 }
 
 test("router: a request that a busy node did not execute is retried, and a lost one is not", async () => {

@@ -13,7 +13,6 @@ import {
   type ResponseBody,
 } from "../../server/requests/request.ts";
 import { busy, loginEnded, Problem, problemOf, shuttingDown, unknownOutcome } from "./problems.ts";
-import type { ProduceQueue } from "./produce_queue.ts";
 import { hasFetchResult, routes, type Topology } from "./routing.ts";
 
 /** Failover takes about a second. After this long, the cluster has probably lost its quorum. */
@@ -37,6 +36,28 @@ const staleMetadataCodes: ReadonlySet<number> = new Set([
   ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
 ]);
 
+export function isRetriableCode(code: number, isFromPeer: boolean): boolean {
+  return retriableCodes.has(code) || (isFromPeer && staleMetadataCodes.has(code));
+}
+
+export function isRetriableFailure(reason: FailureReason, { atMostOnce }: ApiRequest): boolean {
+  return reason === "unreachable" || reason === "busy" || (reason === "lost" && !atMostOnce);
+}
+
+/** The delays between the attempts of a request, from its first failure on. */
+export class Backoff {
+  readonly #deadline = performance.now() + retryMsMax;
+  #delayMs = backoffMsMin / 2;
+
+  get isExhausted(): boolean {
+    return performance.now() >= this.#deadline;
+  }
+
+  nextDelayMs(): number {
+    return (this.#delayMs = Math.min(2 * this.#delayMs, backoffMsMax));
+  }
+}
+
 /** Sends a request to one node, which may be the local one. */
 export type Send = <N extends RequestName>(
   node: NodeId,
@@ -59,21 +80,12 @@ export class Router {
     this.#send = send;
   }
 
-  /** Sends one batch, in order with the other batches of `queue`. */
-  produce(queue: ProduceQueue, request: ApiRequest<"Produce">): Promise<ResponseBody<"Produce">> {
-    return queue.submit(
-      () => routes.Produce?.split(this.#topology, request.body)[0]?.[0],
-      (canRetry) => this.request(request, canRetry),
-    );
-  }
-
   async request<N extends RequestName>(
     request: ApiRequest<N>,
-    canRetry?: () => Promise<boolean>,
+    canRetry = true,
   ): Promise<ResponseBody<N>> {
     const route = routes[request.api];
-    let deadline = Number.POSITIVE_INFINITY;
-    for (let backoffMs = backoffMsMin; ; backoffMs = Math.min(2 * backoffMs, backoffMsMax)) {
+    for (let backoff: Backoff | undefined; ; ) {
       const attempts = await Promise.all(this.#scatter(request));
       const finished = attempts.filter(({ isRetriable }) => !isRetriable);
       const isSufficient = finished.some((each) => route?.isSufficient?.(unwrap(request, each)));
@@ -83,10 +95,10 @@ export class Router {
         if (await room) continue;
         throw request.signal?.aborted ? shuttingDown() : busy();
       }
-      deadline = Math.min(deadline, performance.now() + retryMsMax);
-      const [isAllowed] = await Promise.all([canRetry?.(), Bun.sleep(backoffMs)]);
+      if (!canRetry) return merge(request, attempts);
+      await Bun.sleep((backoff ??= new Backoff()).nextDelayMs());
       if (request.signal?.aborted) throw shuttingDown();
-      if (isAllowed === false || performance.now() >= deadline) return merge(request, attempts);
+      if (backoff.isExhausted) return merge(request, attempts);
     }
   }
 
@@ -119,7 +131,12 @@ export class Router {
       );
       signal?.removeEventListener("abort", cancel);
       cancel();
-      if (!first.isRetriable) return unwrap(request, first);
+      // The other leaders' partitions had no records a moment ago. A later entry replaces an earlier one.
+      if (!first.isRetriable)
+        return {
+          ...response,
+          responses: [...response.responses, ...unwrap(request, first).responses],
+        };
       await Bun.sleep(backoffMsMin);
     }
   }
@@ -132,14 +149,10 @@ export class Router {
 
   async #attempt<N extends RequestName>(node: NodeId, request: ApiRequest<N>): Promise<Attempt<N>> {
     const result = await this.#send(node, request);
-    if (result.kind !== "response") {
-      const canRepeat = result.kind === "lost" && !request.atMostOnce;
-      const isRejected = result.kind === "unreachable" || result.kind === "busy";
-      return { node, result, isRetriable: isRejected || canRepeat };
-    }
-    const isPeer = node !== this.#topology.self;
-    const isRetriable = (routes[request.api]?.entries(result.body) ?? []).some(
-      ({ errorCode: code }) => retriableCodes.has(code) || (isPeer && staleMetadataCodes.has(code)),
+    if (result.kind !== "response")
+      return { node, result, isRetriable: isRetriableFailure(result.kind, request) };
+    const isRetriable = (routes[request.api]?.entries(result.body) ?? []).some(({ errorCode }) =>
+      isRetriableCode(errorCode, node !== this.#topology.self),
     );
     return { node, result, isRetriable };
   }
@@ -165,7 +178,7 @@ function unwrap<N extends RequestName>(
   throw failureProblem(request, node, result.kind);
 }
 
-function failureProblem(request: ApiRequest, node: NodeId, reason: FailureReason): Problem {
+export function failureProblem(request: ApiRequest, node: NodeId, reason: FailureReason): Problem {
   if (reason === "canceled") return shuttingDown();
   if (reason === "revoked") return loginEnded();
   if (reason === "busy") return busy();

@@ -30,7 +30,7 @@ interface Route<N extends RequestName> {
 }
 
 /** An unknown partition goes to the local handler, which returns the proper error. */
-function leaderOf({ self, image }: Topology, slot: Slot | undefined): NodeId {
+export function leaderOf({ self, image }: Topology, slot: Slot | undefined): NodeId {
   return slot === undefined ? self : image.leaderOf(slot);
 }
 
@@ -101,13 +101,6 @@ function byGroupId<Q extends { readonly groupId: string }>() {
 }
 
 export const routes: { readonly [N in RequestName]?: Route<N> } = {
-  Produce: {
-    split(topology, body) {
-      const topic = topology.image.topicById(only(body.topics).topicId);
-      return byLeader(topology, body, topic, ({ index }) => index);
-    },
-    entries: ({ topics }) => partitionsIn(topics),
-  },
   Fetch: {
     split(topology, body) {
       const topic = topology.image.topicById(only(body.topics).topicId);

@@ -15,7 +15,6 @@ const recheckMs = 250;
 export class SessionThrottle {
   readonly #quotas: ClientQuotas;
   readonly #client: Pick<Call, "principal" | "clientId" | "clientAddress">;
-  #producePause: Promise<void> | null = null;
 
   constructor(quotas: ClientQuotas, { principal, clientAddress }: Caller) {
     this.#quotas = quotas;
@@ -44,13 +43,9 @@ export class SessionThrottle {
     return this.#quotas.fetchBytesMax(this.#client);
   }
 
-  /** Null unless a batch must wait. Waiting batches share one promise, which keeps them in order. */
+  /** Null unless a write must wait. */
   pauseProduce(): Promise<void> | null {
-    if (this.#delayMs("producer_byte_rate") > 0)
-      this.#producePause ??= this.pause("producer_byte_rate").finally(
-        () => (this.#producePause = null),
-      );
-    return this.#producePause;
+    return this.#delayMs("producer_byte_rate") > 0 ? this.pause("producer_byte_rate") : null;
   }
 
   /** Resolves once the client is within its quotas, or the signal has fired. */

@@ -14,6 +14,7 @@ import { RegistryError } from "../../registry/contract.ts";
 import { Problem } from "../gateway/problems.ts";
 import type { Log } from "../../server/observability/log.ts";
 import { dropNulls } from "./null_fields.ts";
+import { RecordError } from "../../record_codec/record_codec.ts";
 
 /** A body can contain an error every few bytes, so only the first ones are examined. */
 const errorsExaminedMax = 100;
@@ -22,6 +23,7 @@ export const pointerCharsMax = 256;
 /** Anything that the client did not cause is a bug: it is logged and becomes a 500. */
 export function toProblem(error: unknown, log: Log): Problem {
   if (error instanceof Problem) return error;
+  if (error instanceof RecordError) return new Problem(error.kind, error.message, error.extra);
   if (error instanceof ParseError) return toProblem(error.cause, log);
   if (error instanceof RegistryError) {
     if (error.status >= 500) return new Problem("busy", error.message);
@@ -46,16 +48,15 @@ export function toProblem(error: unknown, log: Log): Problem {
 }
 
 /**
- * Returns a validator for values that Elysia does not parse, such as the lines of a stream. It returns
- * the value or throws a `validation` problem that refers to it as `subject`. The `foreignFields` are
- * not in the schema, and may only be null.
+ * Returns a validator for values that Elysia does not parse, such as a MessagePack body. It returns
+ * the value or throws a `validation` problem that refers to it as `subject`.
  */
-export function validator<T extends TSchema>(schema: T, foreignFields: readonly string[] = []) {
+export function validator<T extends TSchema>(schema: T) {
   let compiled: TypeCheck<T> | undefined;
   return (value: unknown, subject: string): Static<T> => {
     compiled ??= TypeCompiler.Compile(schema);
     if (compiled.Check(value)) return value;
-    dropNulls(schema, value, foreignFields);
+    dropNulls(schema, value);
     if (compiled.Check(value)) return value;
     throw validationProblem(compiled.Errors(value), subject);
   };

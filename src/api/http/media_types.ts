@@ -2,6 +2,7 @@
 
 import Negotiator from "negotiator";
 import { Problem } from "../gateway/problems.ts";
+import { elementAt } from "../../base/arrays.ts";
 
 export const MediaType = {
   json: "application/json",
@@ -38,6 +39,8 @@ const acceptCharsMax = 1024;
  */
 export function negotiate(request: Request, offered: readonly string[]): string {
   const accept = request.headers.get("accept")?.slice(0, acceptCharsMax) || "*/*";
+  if (offered.includes(accept)) return accept;
+  if (accept === "*/*") return elementAt(offered, 0);
   const best = new Negotiator({ headers: { accept } }).mediaType(
     offered.map((type) => type + charset),
   );

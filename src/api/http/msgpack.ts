@@ -3,17 +3,13 @@
 
 import { Type } from "@sinclair/typebox";
 import { Packr } from "msgpackr/index-no-eval";
-import { jsonDepthMax, jsonHeadersMax } from "../../limits/limits.ts";
+import { jsonDepthMax, jsonHeadersMax, jsonRecordsMax } from "../../limits/limits.ts";
 import { Problem } from "../gateway/problems.ts";
 import { validator } from "./errors.ts";
-import {
-  checkRecordList,
-  type IncomingRecord,
-  parseTimestamp,
-  recordListSchema,
-  recordSchema,
-} from "./record_json.ts";
 import { nullable, strictObject } from "./schemas.ts";
+import { type RecordList, tooManyRecords } from "../../record_codec/record_codec.ts";
+import { timeOf } from "../gateway/positions.ts";
+import { recordListSchema, recordSchema } from "./record_schemas.ts";
 
 /** Strings are rejected: older libraries send binary data as `str`, and decoding would alter it. */
 const bytesSchema = nullable(
@@ -21,13 +17,12 @@ const bytesSchema = nullable(
   "Use bin or nil; encode text and numbers as bytes first.",
 );
 
-const { partition, timestamp, topic, offset } = recordSchema.properties;
 const headerSchema = strictObject({ key: Type.String(), value: Type.Optional(bytesSchema) });
 const binaryRecordSchema = strictObject({
   key: Type.Optional(bytesSchema),
   value: bytesSchema,
   headers: Type.Optional(Type.Array(headerSchema, { maxItems: jsonHeadersMax })),
-  ...{ partition, timestamp, topic, offset },
+  ...Type.Pick(recordSchema, ["partition", "timestamp", "topic", "offset"]).properties,
 });
 const validateRecord = validator(binaryRecordSchema);
 const listSchema = recordListSchema(binaryRecordSchema);
@@ -56,11 +51,14 @@ const formats: Readonly<Record<number, readonly [Kind, number]>> = {
   ...{ 0xdc: ["array", 2], 0xdd: ["array", 4], 0xde: ["map", 2], 0xdf: ["map", 4] },
 };
 
-function formatOf(byte: number): readonly [Kind, number] | undefined {
-  if (byte < 0x80 || byte >= 0xe0) return ["scalar", 0];
-  if (byte < 0xc0) return [byte < 0x90 ? "map" : byte < 0xa0 ? "array" : "str", 0];
-  return formats[byte];
-}
+const formatsByByte = Array.from(
+  { length: 256 },
+  (_, byte): readonly [Kind, number] | undefined => {
+    if (byte < 0x80 || byte >= 0xe0) return ["scalar", 0];
+    if (byte < 0xc0) return [byte < 0x90 ? "map" : byte < 0xa0 ? "array" : "str", 0];
+    return formats[byte];
+  },
+);
 
 function malformed(): Problem {
   return new Problem(
@@ -78,7 +76,7 @@ function checkTokens(body: Buffer): void {
   let at = 0;
   const skip = (depth: number, isKey: boolean): void => {
     const byte = body[at];
-    const format = byte === undefined ? undefined : formatOf(byte);
+    const format = byte === undefined ? undefined : formatsByByte[byte];
     if (byte === undefined || format === undefined || depth > jsonDepthMax) throw malformed();
     const [kind, width] = format;
     const start = at + 1 + width;
@@ -113,22 +111,24 @@ function checkHeaderKey(key: string): string {
   throw new Problem("validation", "a header key is not valid UTF-8. Encode it as UTF-8.");
 }
 
-/** Parses one record or `{ records }`. `nowMs` is the default timestamp. */
-export function parseMsgpackRecords(body: Uint8Array, nowMs: number): readonly IncomingRecord[] {
+/** Adds one record or `{ records }`. */
+export function parseMsgpackBody(body: Uint8Array, into: RecordList): void {
   const parsed = decodeOne(body);
-  checkRecordList(parsed);
+  if (Array.isArray(parsed))
+    throw new Problem("validation", 'the body is an array. Wrap it as {"records": [...]}.');
   const isList = typeof parsed === "object" && parsed !== null && "records" in parsed;
+  if (isList && Array.isArray(parsed.records) && parsed.records.length > jsonRecordsMax)
+    throw tooManyRecords();
   const records = isList
     ? validateList(parsed, "the body").records
     : [validateRecord(parsed, "the record")];
-  return records.map(({ key = null, value, headers = [], ...rest }, i) => ({
-    key,
-    value,
-    headers: headers.map((header) => ({
-      key: checkHeaderKey(header.key),
-      value: header.value ?? null,
-    })),
-    timestamp: parseTimestamp(rest.timestamp, `record ${i}`) ?? nowMs,
-    partition: rest.partition ?? null,
-  }));
+  for (const { key = null, value, headers = [], timestamp: time, partition } of records) {
+    const timestamp =
+      typeof time === "string" ? timeOf(time, `record ${into.count}`) : (time ?? -1);
+    const pairs = headers.map((each) => ({
+      key: checkHeaderKey(each.key),
+      value: each.value ?? null,
+    }));
+    into.add({ key, value, headers: pairs, timestamp }, partition);
+  }
 }

@@ -11,13 +11,9 @@ export function allowsNull(schema: TSchema): boolean {
 
 /**
  * Deletes, at any depth, the optional fields of `value` that are null although their schema has no
- * such value. It also deletes the top-level `foreignFields` that are null.
+ * such value.
  */
-export function dropNulls(
-  schema: TSchema,
-  value: unknown,
-  foreignFields: readonly string[] = [],
-): void {
+export function dropNulls(schema: TSchema, value: unknown): void {
   if (typeof value !== "object" || value === null) return;
   if (
     KindGuard.IsArray(schema) &&
@@ -35,6 +31,4 @@ export function dropNulls(
     if (child !== null) dropNulls(field, child);
     else if (KindGuard.IsOptional(field) && !allowsNull(field)) Reflect.deleteProperty(value, name);
   }
-  for (const name of foreignFields)
-    if (Reflect.get(value, name) === null) Reflect.deleteProperty(value, name);
 }

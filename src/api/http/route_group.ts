@@ -7,6 +7,7 @@ import { checkRoute, readsOwnBody } from "./route_rules.ts";
 import { findSession, sessionOf } from "./authentication.ts";
 import { checkResponseRoom, respond } from "./responses.ts";
 import { bufferedBytesOf } from "../gateway/bodies.ts";
+import type { Session } from "../gateway/session.ts";
 
 /**
  * Gives each handler the caller's `session`, and `disableTimeout` for long polls and streams. `detail`
@@ -31,24 +32,38 @@ export function routeGroup(
       if (!readsOwnBody(request.method, route) && !request.bodyUsed) {
         const bufferedBytes = bufferedBytesOf(request);
         const unreadBytes = bufferedBytes > 0 && request.body !== null ? bufferedBytes : 0;
-        await session.admit(request, unreadBytes, unreadBytes);
-        await gateway.nextSlice(session.owner);
+        const room = session.admit(request, unreadBytes, unreadBytes);
+        if (room !== null) await room;
+        const slice = session.nextSlice();
+        if (slice !== null) await slice;
       }
       // The body may arrive long after the login, and some routes write as the node itself.
       session.checkLogin();
     });
 }
 
+/** Every result of a read passes here, so no handler has to check the access again after a wait. */
+function withholdIfRevoked(session: Session, result: unknown): void {
+  if (session.reportsChange || (result instanceof Response && !result.ok)) return;
+  try {
+    session.checkAccess();
+  } catch (error) {
+    // Canceling fails only if the source has failed.
+    if (result instanceof Response) result.body?.cancel().catch(() => {});
+    throw error;
+  }
+}
+
 /** Leaves everything but a string or a plain JSON value to Elysia. */
 function serialize(request: Request, result: unknown, set: Context["set"]): Response | undefined {
   const session = findSession(request);
+  if (session === undefined) return undefined;
+  withholdIfRevoked(session, result);
   const hasStatus = result instanceof ElysiaCustomStatusResponse;
   const status = hasStatus ? Number(result.code) : 200;
   const value: unknown = hasStatus ? result.response : result;
   const isJson = Array.isArray(value) || value?.constructor === Object;
-  if (session === undefined || (!isJson && typeof result !== "string")) return undefined;
-  // A route that queries every node ignores their failures, including those of a revoked caller.
-  if (request.method === "GET" || request.method === "HEAD") session.checkAccess();
+  if (!isJson && typeof result !== "string") return undefined;
   const type = String(set.headers["content-type"] ?? "application/json");
   const body =
     typeof value === "string"

@@ -220,6 +220,8 @@ export function checkRoute(
   if (Object.values(params).includes(null))
     throw new Problem("not-found", "the path has an invalid escape. Percent-encode it as UTF-8.");
   copyValues(params);
+  session.reportsChange =
+    method !== "GET" && method !== "HEAD" && rule.quota !== "consumer_byte_rate";
   if (rule === unrestricted) return;
   for (const [operation, type] of rule.requires)
     session.authorize(

@@ -12,7 +12,7 @@ import {
 import { httpPageMax } from "../../limits/limits.ts";
 import { MediaType } from "./media_types.ts";
 
-export { isoTime, timeMsMax } from "../records/iso_time.ts";
+export { isoTime } from "../../record_codec/record_codec.ts";
 
 /** An object schema that rejects unknown fields. */
 export function strictObject<P extends TProperties>(properties: P) {

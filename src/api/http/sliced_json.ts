@@ -16,7 +16,7 @@ export async function respondInSlices(session: Session, value: object): Promise<
     text = "";
     session.retain(chunk.length);
     chunks.push(chunk);
-    await session.gateway.nextSlice(session.owner);
+    await session.nextSlice();
   }
   session.checkAccess();
   const body = Buffer.concat([...chunks, Buffer.from(text)]);

@@ -9,8 +9,7 @@ import { threadLimits } from "../../registry/formats/tasks.ts";
 import { hasMoreJsonValues } from "../../text/json_scanner.ts";
 import { compileRegex, type Regex } from "../../text/regex.ts";
 import type { StoredRecord } from "../../wire/records.ts";
-import type { Decoded } from "../schemas/serde.ts";
-import { decodeUtf8 } from "./record_json.ts";
+import { type Decoded, decodeUtf8 } from "../../record_codec/record_codec.ts";
 
 /** Each of these can double the size of a string or list. */
 const doublings = new Set(["+", "hex", "base64"]);

@@ -15,11 +15,18 @@ import { Problem } from "../gateway/problems.ts";
 import type { Session } from "../gateway/session.ts";
 import { WorkerBusyError, WorkerError, WorkerPool } from "../../server/process/worker_pool.ts";
 import { type Schemas, type SchemaSelection, selectSchemas } from "../schemas/serde.ts";
-import { formatPositions, type Page, recordsOf } from "../gateway/page.ts";
-import type { Formats } from "./record_json.ts";
-import { type Layout, type Rendered, render } from "./render.ts";
 import type { ScanResult, ScanTask } from "./scan.ts";
 import { recordStats } from "../../server/observability/record_stats.ts";
+import {
+  type Formats,
+  formatPositions,
+  type Layout,
+  type Page,
+  type PagePart,
+  type Rendered,
+  render,
+} from "../../record_codec/record_codec.ts";
+import { elementAt } from "../../base/arrays.ts";
 
 export interface RecordSetup {
   readonly libraryPath: string;
@@ -28,8 +35,10 @@ export interface RecordSetup {
 
 export interface RenderTask {
   readonly kind: "render";
+  /** The buffer of all parts. */
   readonly batches: Uint8Array;
-  readonly partitions: number[];
+  readonly parts: readonly PagePart[];
+  readonly count: number;
   readonly layout: Layout;
   readonly formats: Formats;
   /** Null asks for the IDs of the schemas, if the page needs any. */
@@ -78,9 +87,7 @@ async function run<Result>(session: Session, task: QueuedTask, remedy: string): 
   const bytes = gatewayRequestBytes + (task.kind === "render" ? 3 : 1) * task.batches.length;
   budgets.responses.charge(owner, bytes);
   try {
-    const result = await pool.run(task, owner);
-    session.checkAccess();
-    return result as Result; // proof: the worker ran that task
+    return (await session.checkAfter(pool.run(task, owner))) as Result; // proof: the worker ran that task
   } catch (error) {
     if (error instanceof WorkerBusyError)
       throw new Problem("busy", `${error.message}. Retry later.`);
@@ -117,24 +124,13 @@ function admitInline(page: Page, layout: Layout): boolean {
   const { count, headerCount } = page;
   if (count === 0) return true;
   const positions = positionsOf(layout);
-  const size = page.size + (positions === null ? 0 : count * formatPositions(positions).length);
+  const size = page.size + (positions === null ? 0 : count * formatPositions(positions, "").length);
   if (count + headerCount > inlineRecordsMax || size > inlineRenderBytesMax) return false;
   if (rendered === null) setImmediate(() => (rendered = null));
   rendered ??= { count: 0, size: 0 };
   rendered.count += count + headerCount;
   rendered.size += size;
   return rendered.count <= inlineRecordsPerTurnMax && rendered.size <= inlineRenderBytesPerTurnMax;
-}
-
-/** Call after a wait. The session of a stream does not remember what a page relies on. */
-function authorizePage(
-  session: Session,
-  { topic }: Pick<Page, "topic">,
-  subjects: Iterable<string>,
-): void {
-  session.checkAccess();
-  if (topic !== null) session.authorize("Read", "Topic", topic);
-  for (const subject of subjects) session.authorize("Describe", "Subject", subject);
 }
 
 /** Schemas are untrusted, so the `schema` format needs a worker at any size. */
@@ -148,17 +144,22 @@ export async function renderPage(
   const formats = { keyFormat, valueFormat };
   const needsSchemas = page.count > 0 && (keyFormat === "schema" || valueFormat === "schema");
   const onWorker = (schemas: SchemaSelection | null) => {
-    const batches = new Uint8Array(Bun.concatArrayBuffers(page.batches));
-    const { partitions } = page;
-    const task = { kind: "render", batches, partitions, layout, formats, schemas } as const;
+    // The page waits with a copy of its own, and each task takes another one away.
+    if (schemas === null) page.parts = page.copyParts();
+    const parts = page.copyParts();
+    const batches = new Uint8Array(elementAt(parts, 0).batch.buffer);
+    const { count } = page;
+    const task = { kind: "render", batches, parts, count, layout, formats, schemas } as const;
     return run<RenderResult>(session, task, "Request fewer records, or another format.");
   };
   let result: RenderResult = await (!needsSchemas && admitInline(page, layout)
-    ? render(recordsOf(page), layout, formats)
+    ? render(page, layout, formats)
     : onWorker(null));
   while ("missing" in result)
     result = await onWorker(await selectSchemas(session, result.missing, subjects));
-  authorizePage(session, page, subjects);
+  session.checkAccess();
+  // The session of a stream does not remember the schemas that a page relies on.
+  for (const subject of subjects) session.authorize("Describe", "Subject", subject);
   if ("error" in result) throw new Problem("not-acceptable", result.error);
   // Escapes and schemas make JSON larger than its records.
   if (result.body.length > session.gateway.budgets.responses.capacity)

@@ -16,12 +16,13 @@ import type { Isolation } from "../../wire/markers.ts";
 import { buildBatch, type StoredRecord } from "../../wire/records.ts";
 import { Search } from "./search.ts";
 import { idempotencyOf } from "../gateway/conditions.ts";
-import { chargedRecordsOf } from "../gateway/page.ts";
 import { Poll } from "../gateway/poll.ts";
 import { startOf } from "../gateway/positions.ts";
-import { Problem, shuttingDown } from "../gateway/problems.ts";
-import { partitionOf, type Session } from "../gateway/session.ts";
+import { partitionOf, Problem, shuttingDown } from "../gateway/problems.ts";
+import type { Session } from "../gateway/session.ts";
 import { awaitCoordinator, commitOffsets, fetchStableOffsets } from "../gateway/groups/requests.ts";
+import { gatewayElementBytes } from "../../limits/limits.ts";
+import { type Page, type PageRecord, recordsOf } from "../../record_codec/record_codec.ts";
 
 export interface RedriveResult {
   /** Records that were appended to their topic. */
@@ -289,4 +290,18 @@ async function readOriginal(
   } finally {
     poll.stop();
   }
+}
+
+/**
+ * Returns a `recordsOf` for a request that keeps the records of one page at a time while it waits. The
+ * request is charged for its largest page, and fails like `Session.retain`.
+ */
+export function chargedRecordsOf(session: Pick<Session, "retain">): (page: Page) => PageRecord[] {
+  let retainedBytes = 0;
+  return (page) => {
+    const bytes = gatewayElementBytes * (page.count + page.headerCount) + page.size;
+    if (bytes > retainedBytes) session.retain(bytes - retainedBytes);
+    retainedBytes = Math.max(retainedBytes, bytes);
+    return recordsOf({ parts: page.copyParts() });
+  };
 }

@@ -20,10 +20,10 @@ import { type AbortedTransaction, BatchFilter } from "../../wire/markers.ts";
 import { packHeaders } from "../../wire/packed_headers.ts";
 import { recordAt, type StoredRecord } from "../../wire/records.ts";
 import { Varints } from "../../wire/varints.ts";
-import type { Decoded, Schemas } from "../schemas/serde.ts";
+import type { Schemas } from "../schemas/serde.ts";
 import { decompressReasons, decompressRecords } from "../../server/validation/compression.ts";
 import { compileExpression, type Predicate } from "./expression.ts";
-import { type Formats, renderRecord } from "./record_json.ts";
+import { type Decoded, type Formats, renderRecord } from "../../record_codec/record_codec.ts";
 import { SchemaDecoder } from "./schema_decoder.ts";
 import { hasBytesAt, TextFinder } from "./text_finder.ts";
 

@@ -10,7 +10,8 @@ import {
 } from "../../contracts/log/schema_frame.ts";
 import { attempt, threadLimits, decoderOf, type Outcome } from "../../registry/formats/tasks.ts";
 import type { StoredRecord } from "../../wire/records.ts";
-import type { Decoded, Schemas } from "../schemas/serde.ts";
+import type { Schemas } from "../schemas/serde.ts";
+import type { Decoded } from "../../record_codec/record_codec.ts";
 
 export class SchemaDecoder {
   /** All IDs of the records that have an unknown one. */

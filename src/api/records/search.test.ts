@@ -9,6 +9,8 @@ test("search: searches wait for memory, and leave room for the search of another
     const session = {
       owner,
       gateway: { budgets, polls: new Set() },
+      authorize() {},
+      adopt: () => () => {},
       fetch: () => fetched.promise,
     };
     const options = { filter: {}, formats: {}, isolation: undefined, order: "any", limit: 1 };

@@ -15,7 +15,7 @@ import { Poll } from "../gateway/poll.ts";
 import type { Session } from "../gateway/session.ts";
 import { reserve } from "../../server/process/reservations.ts";
 import { type SchemaSelection, selectSchemas } from "../schemas/serde.ts";
-import type { Formats } from "./record_json.ts";
+import type { Formats } from "../../record_codec/record_codec.ts";
 import { runScan } from "./record_workers.ts";
 import type { Filter, ScanResult, ScanTask } from "./scan.ts";
 import { recordStats } from "../../server/observability/record_stats.ts";

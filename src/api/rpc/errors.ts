@@ -11,6 +11,7 @@ const codeByStatus: ReadonlyMap<number, Code> = new Map([
   [404, Code.NotFound],
   [408, Code.DeadlineExceeded],
   [409, Code.FailedPrecondition],
+  [410, Code.FailedPrecondition],
   [413, Code.ResourceExhausted],
   [416, Code.OutOfRange],
   [429, Code.ResourceExhausted],

@@ -25,7 +25,7 @@ import { receiveTimeoutMs, gatewayRequestBytes, grpcCallsMax } from "../../limit
 import { abbreviate, stackOf } from "../../text/abbreviate.ts";
 import type { ServerTls } from "../../server/config/certificates.ts";
 import type { Gateway } from "../gateway/gateway.ts";
-import { Session, unreadResponseReason } from "../gateway/session.ts";
+import { Session } from "../gateway/session.ts";
 import { Rpc } from "./rpc.ts";
 import type { SaslOptions } from "../../server/access/auth/sasl_session.ts";
 import { anonymousIdentity } from "../../server/access/auth/identity.ts";
@@ -35,6 +35,7 @@ import { errorOf } from "./errors.ts";
 import { FrameRelay, type RelayHost } from "./frame_relay.ts";
 import { healthCheckPath, standardHandlers } from "./standard_services.ts";
 import type { GrpcListenerOptions } from "../../server/listeners/api_contract.ts";
+import { unreadResponseReason } from "../gateway/scope.ts";
 
 interface Options extends GrpcListenerOptions {
   readonly gateway: Gateway;

@@ -34,7 +34,7 @@ import {
   smallRequestBytesMax,
   streamBytes,
 } from "../../limits/limits.ts";
-import { bufferedBytesMax, receiveBody } from "../gateway/bodies.ts";
+import { bufferedBytesMax } from "../gateway/bodies.ts";
 import type { Session } from "../gateway/session.ts";
 import { abbreviate } from "../../text/abbreviate.ts";
 import { countJsonValues, JsonScanner } from "../../text/json_scanner.ts";
@@ -130,14 +130,14 @@ export class Rpc {
     const chunks = body[Symbol.asyncIterator]();
     try {
       // Only the envelope tells the size of a gRPC message.
-      const first = isEnveloped ? await receiveBody(session, () => nextChunk(chunks)) : noBytes;
+      const first = isEnveloped ? await session.receive(nextChunk(chunks)) : noBytes;
       const hasSize = first.length >= envelopeBytes;
       const size = hasSize
         ? envelopeBytes + viewOf(first).getUint32(1)
         : Number(announcedBytes ?? NaN);
       const admittedBytes = size <= bytesMax ? size : bytesMax;
       await session.admit(call, admittedBytes, Math.min(admittedBytes, bufferedBytesMax));
-      const bytes = await receiveBody(session, async () => {
+      const readRest = async () => {
         const sink = new Bun.ArrayBufferSink();
         sink.write(first);
         let length = first.length;
@@ -149,7 +149,8 @@ export class Rpc {
         }
         if (length > bytesMax) throw limitExceeded(`${bytesMax} bytes`);
         return new Uint8Array(sink.end());
-      });
+      };
+      const bytes = await session.receive(readRest());
       if (announcedBytes !== null && Number(announcedBytes) !== bytes.length)
         throw new ConnectError("the body does not match its Content-Length.", Code.InvalidArgument);
       // Connect reports the missing message as UNIMPLEMENTED, which gRPC requires.
@@ -265,7 +266,7 @@ async function decompress(
   session.headBytes -= decoderBytes;
   // A stream must not stay charged for the decoder.
   if (bodyBytes <= smallRequestBytesMax) await session.admit(call, bodyBytes, bodyBytes);
-  await session.gateway.sliceFor(session.owner, size);
+  await session.nextSlice(size);
   return new Uint8Array(plain);
 }
 

@@ -19,19 +19,11 @@ import { encodeEnvelope } from "@connectrpc/connect/protocol";
 import { assert } from "../../base/assert.ts";
 import { noTopicId } from "../../base/ids.ts";
 import { eventPingMs, httpRecordsMax, jsonRecordsMax } from "../../limits/limits.ts";
-import type { NewRecord } from "../../wire/records.ts";
 import type { Session } from "../gateway/session.ts";
 import { conditionsOf } from "../gateway/conditions.ts";
-import { Poll, formatPositions } from "../gateway/poll.ts";
-import { Page } from "../gateway/page.ts";
+import { Poll } from "../gateway/poll.ts";
 import { positionsFrom } from "../gateway/positions.ts";
 import { Problem, problemOf } from "../gateway/problems.ts";
-import {
-  type ProduceResults,
-  sendRecords,
-  sliceForResults,
-  RecordBatcher,
-} from "../gateway/record_batcher.ts";
 import { renderPage } from "../records/record_workers.ts";
 import { errorOf, messageOf } from "./errors.ts";
 import {
@@ -52,6 +44,8 @@ import {
   type Record,
   StoredSchema,
 } from "./pyralog.gen.ts";
+import { formatPositions, Page, RecordList } from "../../record_codec/record_codec.ts";
+import { type WriteResults, writeRecords } from "../gateway/writes.ts";
 
 /** Maximum bytes of stored batches per streamed response. */
 const responseBytesMax = 1024 * 1024;
@@ -130,10 +124,9 @@ async function produce(
   request: ProduceRequest,
   context: HandlerContext,
 ): Promise<ProduceResponse> {
-  const topic =
-    session.findTopic(request.topic) ?? (await session.createTopicForWrite(request.topic));
   // With acks=none, the result of the append is not reported.
-  session.authorize("Write", "Topic", topic.name);
+  session.authorize("Write", "Topic", request.topic);
+  session.reportsChange = true;
   session.throttle.admit("producer_byte_rate");
   if (request.records.length === 0)
     throw new Problem("validation", "the request has no records. Send at least one.");
@@ -145,25 +138,35 @@ async function produce(
   const isAcksAll = request.acks === Acks.ALL || request.acks === Acks.UNSPECIFIED;
   const payload = (): readonly Uint8Array[] => [toBinary(ProduceRequestSchema, request)];
   const conditions = conditionsOf(session.caller, { headers: context.requestHeader }, payload);
-  const batcher = new RecordBatcher(session, topic, isAcksAll ? -1 : 1, conditions);
-  const records = request.records.map((each) => recordOf(each, session.gateway.wallMs()));
-  const pending = sendRecords(batcher, records, request.partition ?? null);
-  // The records were copied into batches. Release them while waiting for the acknowledgment.
+  const records = listOf(request.records);
+  // The list has a copy. Release the message while waiting for the acknowledgment.
   request.records.length = 0;
-  records.length = 0;
+  const topic =
+    session.findTopic(request.topic) ?? (await session.createTopicForWrite(request.topic));
+  const { partition } = request;
+  const pending = writeRecords(session, topic, records, {
+    acks: isAcksAll ? -1 : 1,
+    partition,
+    ...conditions,
+  });
   if (request.acks === Acks.NONE) return create(ProduceResponseSchema);
-  const results = await pending;
-  await sliceForResults(session, results);
-  return responseOf(results, conditions.idempotency !== undefined);
+  return responseOf(await pending, conditions.idempotency !== undefined);
 }
 
-function recordOf({ key, value, headers, timestamp }: Record, wall: number): NewRecord {
-  return {
-    key: key ?? null,
-    value: value ?? null,
-    headers: headers.map((header) => ({ key: header.key, value: header.value ?? null })),
-    timestamp: timestamp === undefined ? wall : msOf(timestamp),
-  };
+function listOf(records: readonly Record[]): RecordList {
+  const list = new RecordList(
+    records.reduce(
+      (sum, { key, value }) => sum + (key?.length ?? 0) + (value?.length ?? 0) + 8,
+      16,
+    ),
+  );
+  for (const { key = null, value = null, headers, timestamp } of records)
+    list.add({
+      ...{ key, value },
+      headers: headers.map((header) => ({ key: header.key, value: header.value ?? null })),
+      timestamp: timestamp === undefined ? -1 : msOf(timestamp),
+    });
+  return list;
 }
 
 function msOf(timestamp: Timestamp): number {
@@ -173,10 +176,10 @@ function msOf(timestamp: Timestamp): number {
 }
 
 /** With an Idempotency-Key, timestamps are omitted: a retry does not know the original ones. */
-function responseOf(results: ProduceResults, isKeyed: boolean): ProduceResponse {
+function responseOf(results: WriteResults, isKeyed: boolean): ProduceResponse {
   const { problems } = results;
   const first = problems.values().next().value;
-  if (first !== undefined && problems.size === results.count) throw first;
+  if (first !== undefined && problems.size === results.offsets.length) throw first;
   const stored = results.offsets.map((offset, i) => {
     const partition = results.partitions[i] ?? 0;
     const problem = problems.get(i);
@@ -212,16 +215,10 @@ async function* consume(
     isolation,
   );
   context.signal.throwIfAborted();
-  session.gateway.admitStream(session.owner);
   const poll = new Poll(session, topic, positions, responseBytesMax, false, isolation);
   // Empty responses act as keep-alives and detect a dead client.
-  const stream = { end: () => poll.stop(), lastActive: null };
-  session.gateway.addStream(session.owner, stream);
+  const close = session.openStream({ end: () => poll.stop(), lastActive: null });
   // Connect does not end the generator of a client that disconnects while a write is pending.
-  const close = (): void => {
-    session.gateway.removeStream(stream);
-    poll.stop();
-  };
   signal.addEventListener("abort", close);
   // A response that waits for the client stays in memory after the deadline, and so must its charge.
   let isWriting = false;
@@ -240,11 +237,11 @@ async function* consume(
     const waitMs = request.untilEnd ? 0 : eventPingMs;
     // The first response has only the position, so that a client can resume before the first record.
     const page = isFirst
-      ? new Page(topic.name)
+      ? new Page()
       : await poll.next(Math.min(remaining, httpRecordsMax), waitMs);
     isFirst = false;
     const previous = next;
-    next = formatPositions(positions);
+    next = formatPositions(positions, poll.tag);
     if (request.untilEnd && next === previous) return false;
     remaining -= page.count;
     const message = await renderPage(session, page, { kind: "rpc", next, isJson });

@@ -57,7 +57,7 @@ export class NodeRegistry extends SchemaRegistry {
         session.retain(estimateSize(result));
         return result;
       },
-      async () => void (await session.gateway.nextSlice(session.owner)),
+      async () => void (await session.nextSlice()),
     );
   }
 }

@@ -18,12 +18,7 @@ import { Problem } from "../gateway/problems.ts";
 import type { Session } from "../gateway/session.ts";
 import { findReadable } from "./access.ts";
 import { registryOf } from "./loader.ts";
-
-/** Null if the bytes are not framed. An unknown GUID has no `id`. */
-export type Decoded =
-  | { readonly id?: number; readonly json: string }
-  | { readonly id?: number; readonly error: string }
-  | null;
+import type { Decoded } from "../../record_codec/record_codec.ts";
 
 /** What a worker needs to decode the frames with each ID. */
 export type Schemas = readonly (readonly [

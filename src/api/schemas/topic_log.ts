@@ -7,7 +7,7 @@ import { schemasTopic, type Topic } from "../../core/metadata/metadata.ts";
 import { RegistryCode, RegistryError } from "../../registry/contract.ts";
 import type { LogRecord, LogSnapshot, SchemaLog } from "../../registry/registry.ts";
 import { buildBatch } from "../../wire/records.ts";
-import { recordsOf } from "../gateway/page.ts";
+import { recordsOf } from "../../record_codec/record_codec.ts";
 import { Poll } from "../gateway/poll.ts";
 import { latest, offsetsAt } from "../gateway/positions.ts";
 import { Problem, problemOf } from "../gateway/problems.ts";

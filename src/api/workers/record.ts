@@ -2,14 +2,12 @@
 
 import { limitThread } from "../../registry/formats/tasks.ts";
 import { library } from "../../storage/storage.ts";
-import { batchesOf } from "../../wire/batch.ts";
 import { serveTasks, transferList } from "../../server/process/worker_pool.ts";
-import { recordsOf } from "../gateway/page.ts";
 import type { RecordSetup, RenderResult, RenderTask } from "../records/record_workers.ts";
-import { render } from "../records/render.ts";
 import type { ScanTask } from "../records/scan.ts";
 import { SchemaDecoder } from "../records/schema_decoder.ts";
 import { collectDecompressedRecords } from "../../server/validation/compression.ts";
+import { recordsOf, render } from "../../record_codec/record_codec.ts";
 
 /** Records that become objects leave several times their size as garbage. */
 const collectAfterBytes = 8 * 1024 * 1024;
@@ -17,14 +15,14 @@ const collectAfterBytes = 8 * 1024 * 1024;
 const collectAfterMs = 200;
 
 async function renderTask(task: RenderTask): Promise<RenderResult> {
-  const { partitions, layout, formats } = task;
-  const page = recordsOf({ batches: [...batchesOf(task.batches)], partitions });
+  const { layout, formats } = task;
+  const page = { ...task, size: task.batches.length };
   const schemas = new SchemaDecoder(task.schemas ?? []);
   const parts = (["key", "value"] as const).filter((part) => formats[`${part}Format`] === "schema");
   if (task.schemas === null && parts.length > 0)
-    for (const [, record] of page) schemas.require(record, parts);
+    for (const [, record] of recordsOf(page)) schemas.require(record, parts);
   if (schemas.missing.size > 0) return { missing: [...schemas.missing] };
-  return render(page, layout, formats, schemas);
+  return render(page, layout, formats, parts.length > 0 ? schemas : undefined);
 }
 
 async function run(task: RenderTask | ScanTask) {

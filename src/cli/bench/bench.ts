@@ -7,7 +7,7 @@ import { bytes, count, milliseconds, parseCount, parseDuration, parseSize } from
 import { Latencies } from "./histogram.ts";
 import { createPayloads } from "./payloads.ts";
 import { type BenchResult, report } from "./result.ts";
-import { parseTime } from "../lines.ts";
+import { parseTime } from "../../record_codec/record_codec.ts";
 import { parseAcks, parseCompression } from "../produce.ts";
 import { progress } from "../progress.ts";
 import { type Format, printMessage } from "../terminal.ts";

@@ -108,7 +108,7 @@ export class Scan {
   }
 
   #countArrivals(end: string): void {
-    this.#progress.arrivedCount = sum(end.split(","), (pair) => {
+    this.#progress.arrivedCount = sum(end.replace(/@.*/, "").split(","), (pair) => {
       const [partition = "", offset = ""] = pair.split(":");
       const first = this.#firstEnds.get(partition) ?? Number(offset);
       this.#firstEnds.set(partition, first);

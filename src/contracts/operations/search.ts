@@ -18,7 +18,7 @@ export interface OffsetRange {
   readonly end: number;
 }
 
-export const rangesPattern = "^(\\d{1,9}:\\d{1,15}-\\d{1,15}(,|$))+$";
+export const rangesPattern = "^(\\d{1,9}:\\d{1,15}-\\d{1,15}(,|(@[\\w-]{6})?$))+$";
 
 /** Formats ranges as `partition:start-end,...`. */
 export function formatRanges(ranges: readonly OffsetRange[]): string {
@@ -28,7 +28,10 @@ export function formatRanges(ranges: readonly OffsetRange[]): string {
 /** Returns the first `countMax` ranges. */
 export function parseRanges(text: string, countMax = Infinity): OffsetRange[] {
   return Array.from(
-    text.matchAll(/\b(\d+):(\d+)-(\d+)/g).take(countMax),
+    text
+      .replace(/@.*/, "")
+      .matchAll(/\b(\d+):(\d+)-(\d+)/g)
+      .take(countMax),
     ([, partition, start, end]) => ({
       partition: Number(partition),
       start: Number(start),

@@ -83,6 +83,7 @@ export {
   describeOldLevel,
   featureLevelMax,
   featureLevelMin,
+  positionTagLevel,
   featureName,
 } from "./plan/plan_features.ts";
 export {

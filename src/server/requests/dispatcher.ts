@@ -76,14 +76,6 @@ export class Dispatcher implements ClientConnection, RequestHandler {
     });
   }
 
-  /** Synchronous, because every HTTP produce request begins with it. */
-  describeTopic(request: ApiRequest<"DescribeTopic">): ResponseBody<"DescribeTopic"> {
-    let result: RequestResult | undefined;
-    this.#call(this.#connection, request, (received) => (result = received));
-    assert(result?.kind === "response", "DescribeTopic responds within its step");
-    return result.body as ResponseBody<"DescribeTopic">; // proof: the response of that API
-  }
-
   #enqueue(request: ApiRequest<"Produce">, complete: Complete): void {
     const bytes = 2 * recordBytesOf(request.body.topics) + frameOverheadBytes;
     this.producesInFlight += 1;

@@ -143,6 +143,20 @@ function lookUp(
 }
 
 function readPage(task: PageTask, records: Uint8Array): TaskResult<PageTask> {
+  const cut = cutPage(task, records);
+  if (cut === "malformed") return cut;
+  const { records: section, ...page } = cut;
+  return { ...page, batch: uncompressedBatch(cut.batch, section, cut.count) };
+}
+
+/**
+ * Like the task, without a copy. `batch` in the result has only a valid header, and `records` is usually
+ * a view of the uncompressed `records` of the task's batch.
+ */
+export function cutPage(
+  task: PageTask,
+  records: Uint8Array,
+): (Exclude<TaskResult<PageTask>, string> & { readonly records: Uint8Array }) | "malformed" {
   const cursor = new RecordCursor(task.batch, records);
   let [start, end, count, headerCount, next] = [0, 0, 0, 0, task.from];
   while (count < task.countMax && end - start < task.bytesMax && cursor.next()) {
@@ -152,8 +166,10 @@ function readPage(task: PageTask, records: Uint8Array): TaskResult<PageTask> {
     else if (count > 0 && cursor.end - end > decodedBytesMax) break;
     else if (headerCount + cursor.headerCount > decodedHeadersMax) {
       if (count > 0) break;
+      const batch = packHeaders(task.batch, records, cursor, nativeCrc32c);
       return {
-        batch: packHeaders(task.batch, records, cursor, nativeCrc32c),
+        batch,
+        records: batch.subarray(batchHeaderBytes),
         count: 1,
         headerCount: jsonHeadersMax,
         next: cursor.end < records.length ? cursor.offset + 1 : null,
@@ -168,7 +184,8 @@ function readPage(task: PageTask, records: Uint8Array): TaskResult<PageTask> {
   }
   if (cursor.isMalformed) return "malformed";
   return {
-    batch: uncompressedBatch(task.batch, records.subarray(start, end), count),
+    batch: task.batch,
+    records: records.subarray(start, end),
     count,
     headerCount,
     next: end < records.length ? next : null,

@@ -99,7 +99,7 @@ test("[system] http: an out-of-range offset is 416 with the valid range, unless 
   const beyond = await get(`${url}?from=offset:9`);
   expect([beyond.status, slugOf(beyond)]).toEqual([416, "offset-out-of-range"]);
   expect([beyond.body.start, beyond.body.end]).toEqual([0, 2]);
-  expect((await get(`${url}?from=offset:9&clamp=true`)).body.next).toBe("0:2");
+  expect((await get(`${url}?from=offset:9&clamp=true`)).body.next).toStartWith("0:2@");
   expect((await get(`${url}?from=9:0`)).body.detail).toContain("has no partition 9");
   const head = await fetch(url, { method: "HEAD" });
   expect(head.headers.get("pyralog-offsets")).toBe("0:0-2");
@@ -250,4 +250,50 @@ test("http: a backlog in one partition does not starve the others in a stream", 
   }
   const before = seen.slice(0, seen.indexOf('"other"')).match(/"value":"a"/g);
   expect(before?.length).toBeLessThanOrEqual(httpRecordsMax);
+});
+
+test("http: a position of a deleted topic is rejected, and one without a tag is not", async () => {
+  const url = await topic("cart");
+  const write = (count: number) => send(url, "POST", { records: Array(count).fill({ value: 1 }) });
+  await write(3);
+  const { next } = (await get(url)).body;
+  const search = (body: object) => send(`${base}/v1/topics/cart/search`, "POST", body);
+  const found = (await search({ limit: 1 })).body;
+  expect([next, found.end, found.next]).toEqual([
+    expect.stringMatching(/^0:3@[\w-]{6}$/),
+    next,
+    `0:1-3${next.slice(3)}`,
+  ]);
+  expect((await search({ ranges: found.next })).body.records).toHaveLength(2);
+  await send(`${base}/v1/topics/cart`, "DELETE");
+  await write(6);
+  const stale = [
+    await get(`${url}?from=${next}`),
+    await get(`${url}?from=${next}&clamp=true`),
+    await get(`${base}/v1/topics/cart/offsets?from=${next}`),
+    await search({ from: next }),
+    await search({ ranges: found.next }),
+  ];
+  expect(stale.map(({ status }) => status)).toEqual(Array(5).fill(410));
+  expect(stale[0]?.body.detail).toContain('Start again from "earliest"');
+  expect((await get(`${url}?from=0:3`)).body.records).toHaveLength(3);
+});
+
+test("http: a page says whether it has reached the end of every partition", async () => {
+  const url = await topic("ends", 2);
+  const records = [0, 0, 1].map((partition) => ({ partition, value: 1 }));
+  await send(url, "POST", { records });
+  const ends: boolean[] = [];
+  for (let from = "earliest"; ends.length < 4; ) {
+    const { body } = await get(`${url}?limit=1&wait=10ms&from=${from}`);
+    ends.push(body.atEnd);
+    from = body.next;
+  }
+  // The last full page may not know that nothing follows it.
+  expect(ends).toEqual([false, false, expect.any(Boolean), true]);
+  expect((await get(url)).body.atEnd).toBe(true);
+  const lines = await fetch(`${url}?limit=2`, { headers: { accept: "application/x-ndjson" } });
+  expect(lines.headers.get("pyralog-at-end")).toBe("false");
+  // A page is still valid input.
+  expect((await send(url, "POST", (await get(url)).body)).status).toBe(200);
 });

@@ -56,6 +56,21 @@ test.each(Object.entries(writers))(
   },
 );
 
+test.each([
+  ["application/json", "/v1/topics/typo/records", '{"valeu":1}'],
+  ["application/x-ndjson", "/v1/topics/typo/records", '{"valeu":1}\n'],
+  ["application/msgpack", "/v1/topics/typo/records", "x"],
+  ["text/plain", "/v1/topics/typo/records?timestamp=today", "x"],
+  ["application/vnd.pyralog.batch", "/v1/topics/typo/records?partition=0", "x"],
+  ["application/vnd.kafka.json.v2+json", "/topics/typo", '{"records":[]}'],
+  ["application/json", "/pyralog.v1.PyralogService/Produce", '{"topic":"typo"}'],
+])("http: a malformed write creates no topic (%s, %s)", async (type, path, body) => {
+  const headers = { ...asAdmin, "content-type": type };
+  const response = await fetch(base + path, { method: "POST", headers, body });
+  expect([207, 400, 422]).toContain(response.status);
+  expect((await read("typo")).status).toBe(404);
+});
+
 test("http: a listed origin passes its preflight without a login, and can read every response", async () => {
   const url = `${base}/v1/topics/web/records`;
   const preflight = {

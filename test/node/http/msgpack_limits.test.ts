@@ -1,12 +1,19 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { Packr } from "msgpackr/index-no-eval";
-import { parseMsgpackRecords } from "../../../src/api/http/msgpack.ts";
+import { parseMsgpackBody } from "../../../src/api/http/msgpack.ts";
+import { RecordList } from "../../../src/record_codec/record_codec.ts";
 
 const packr = new Packr({ useRecords: false });
 
+function countRecords(body: Uint8Array): number {
+  const records = new RecordList(0);
+  parseMsgpackBody(body, records);
+  return records.count;
+}
+
 test("msgpack: extensions and keys that are not strings are rejected before decoding", () => {
-  const parse = (hex: string) => () => parseMsgpackRecords(Buffer.from(hex, "hex"), 0);
+  const parse = (hex: string) => () => countRecords(Buffer.from(hex, "hex"));
   expect(parse("d4724091a576616c7565c0")).toThrow("extension types");
   expect(parse("81cd03e700")).toThrow("not a string");
   for (const hex of ["", "ddffffffff", "c6ffff", "c0c0", `${"91".repeat(100)}c0`])
@@ -24,16 +31,16 @@ test("msgpack: well-formed values reach validation", () => {
   );
   fc.assert(
     fc.property(fc.array(scalar, { maxLength: 20, size: "max" }), (value) => {
-      expect(() => parseMsgpackRecords(packr.pack({ value }), 0)).toThrow("Use bin or nil");
+      expect(() => countRecords(packr.pack({ value }))).toThrow("Use bin or nil");
     }),
   );
 });
 
 test("msgpack: a body with more values than valid records can have is rejected before decoding", () => {
-  const parse = (body: object) => () => parseMsgpackRecords(packr.pack(body), 0);
+  const parse = (body: object) => () => countRecords(packr.pack(body));
   for (const empty of [[], [[]], Buffer.alloc(0)])
     expect(parse({ value: null, headers: Array(20_000).fill(empty) })).toThrow("not records");
   const densest = `82a576616c7565c0a768656164657273dc03e8${"81a36b6579a0".repeat(1000)}`;
   const body = Buffer.from(`81a77265636f726473dc0014${densest.repeat(20)}`, "hex");
-  expect(parseMsgpackRecords(body, 0)).toHaveLength(20);
+  expect(countRecords(body)).toBe(20);
 });

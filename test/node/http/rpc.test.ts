@@ -109,7 +109,10 @@ for (const [topic, transport] of Object.entries(transports)) {
   test(`http: the HTTP port serves ${topic}`, async () => {
     const client = createClient(PyralogService, transport(node.base()));
     const stream = client.consume({ topic })[Symbol.asyncIterator]();
-    expect((await stream.next()).value).toMatchObject({ records: [], next: "0:0,1:0" });
+    expect((await stream.next()).value).toMatchObject({
+      records: [],
+      next: expect.stringMatching(/^0:0,1:0@/),
+    });
     const first = stream.next();
     const { stored } = await client.produce({
       topic,

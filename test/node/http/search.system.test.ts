@@ -379,7 +379,7 @@ test("rpc: a large page is rendered on a worker, with the same records in Protob
     const responses = await Array.fromAsync(client.consume(request));
     expect(await renderings()).toBe(before + 1);
     for (const { records, next } of responses)
-      expect(next).toBe(`1:${Number(records.at(-1)?.offset) + 1}`);
+      expect(next).toStartWith(`1:${Number(records.at(-1)?.offset) + 1}@`);
     return responses.flatMap(({ records }) =>
       records.map((each) => toJson(StoredRecordSchema, each)),
     );

@@ -4,45 +4,56 @@ import { heapStats } from "bun:jsc";
 import { expect, mock, spyOn, test } from "bun:test";
 import { describeGroup } from "../../../src/admin/admin.ts";
 import { nodeId, partitionIndex } from "../../../src/base/ids.ts";
-import { anonymousIdentity } from "../../../src/server/access/auth/identity.ts";
 import { Receive } from "../../../src/api/gateway/groups/receive.ts";
-import { chargedRecordsOf, Page } from "../../../src/api/gateway/page.ts";
+import { Page, RecordList } from "../../../src/record_codec/record_codec.ts";
 import { Poll } from "../../../src/api/gateway/poll.ts";
 import { shuttingDown } from "../../../src/api/gateway/problems.ts";
-import { ProduceQueue } from "../../../src/api/gateway/produce_queue.ts";
-import { RecordBatcher, sendRecords } from "../../../src/api/gateway/record_batcher.ts";
 import { Session } from "../../../src/api/gateway/session.ts";
-import { Coalescer } from "../../../src/api/http/ingest/coalescer.ts";
 import { recordStats } from "../../../src/server/observability/record_stats.ts";
 import { renderPage } from "../../../src/api/records/record_workers.ts";
 import { buildBatch } from "../../../src/wire/records.ts";
 import { rejectionOf } from "../../harness/rejection.ts";
 import { caller, produce, recordOf, startGateway } from "./in_process_gateway.ts";
+import { writeRecords } from "../../../src/api/gateway/writes.ts";
+import { chargedRecordsOf } from "../../../src/api/records/redrive.ts";
+import { Dispatcher } from "../../../src/server/requests/dispatcher.ts";
+import type { ProduceRequest } from "../../../proto/kafka/00_produce.ts";
+import { partitionsIn } from "../../../src/api/gateway/routing.ts";
+import { until } from "../../harness/until.ts";
 
 const { node, host, requests, responses, connections, gateway, server, handle, writer } =
   await startGateway();
 
-test("gateway: a batcher keeps no buffer for the partitions that it has written", async () => {
-  const session = new Session(gateway, caller);
-  session.release();
+test("gateway: a write holds its records and their batch, and frees both without the collector", async () => {
+  const done = Promise.withResolvers<never>();
   // The simulated disk would keep the batches in this heap.
-  session.produce = () => Promise.resolve({ baseOffset: 0, logAppendTimeMs: -1 } as never);
-  const batcher = new RecordBatcher(session, session.topic("wide"), -1);
+  using submit = spyOn(Dispatcher.prototype, "submit").mockReturnValue(done.promise);
   const bufferBytes = () => (Bun.gc(true), heapStats().extraMemorySize);
   const before = bufferBytes();
-  for (let partition = 0; partition < 100; partition += 1)
-    await sendRecords(batcher, [recordOf(500_000)], partition);
-  expect(bufferBytes() - before).toBeLessThan(10_000_000);
-  expect(batcher.bytesInFlight).toBe(0);
+  const lists = Array.from({ length: 100 }, () => new RecordList(270_016).add(recordOf(270_000)));
+  const results = lists.map((list, partition) =>
+    writeRecords(writer, writer.topic("wide"), list, { acks: -1, partition }),
+  );
+  const batches = () =>
+    submit.mock.calls.flatMap(([{ body }]) => partitionsIn((body as ProduceRequest).topics));
+  await until("all batches are sent", () => batches().length === 100);
+  expect((bufferBytes() - before) / (100 * 270_000)).toBeLessThan(2.3);
+  done.resolve({ kind: "canceled" } as never);
+  await Promise.all(results);
+  const buffers = [...lists.map(({ bytes }) => bytes), ...batches().map(({ records }) => records)];
+  expect(new Set(buffers.map((each) => each?.length))).toEqual(new Set([0]));
 });
 
-test("gateway: a session keeps a partition's queue only while it has batches in flight", async () => {
-  const session = new Session(gateway, caller);
-  using submit = spyOn(ProduceQueue.prototype, "submit");
-  await Promise.all([produce(session), produce(session)]);
-  await produce(session);
-  const [first, second, third] = submit.mock.contexts;
-  expect([first === second, first === third]).toEqual([true, false]);
+test("gateway: the end of a request stops its polls, unless it has become a stream", () => {
+  const pollOf = (session: Session) =>
+    new Poll(session, session.topic("wide"), new Map(), 1, false);
+  const [plain, streaming] = [new Session(gateway, caller), new Session(gateway, caller)];
+  const polls = [pollOf(plain), pollOf(streaming)];
+  const close = streaming.openStream({ end() {}, lastActive: null });
+  for (const session of [plain, streaming]) session.release();
+  expect(polls.map(({ isStopped }) => isStopped)).toEqual([true, false]);
+  close();
+  expect([polls[1]?.isStopped, gateway.polls.size, gateway.isIdle]).toEqual([true, 0, true]);
 });
 
 test("gateway: a request whose connection has been reset does not run", async () => {
@@ -94,11 +105,11 @@ test("gateway: a body waits for its owner's room, and only an overflow of waitin
   await other.admit(client, 1e6);
   expect(Bun.peek.status(waiting)).toBe("pending");
   const overflow = sessionOf("User:a").admit(client, 1e6, gateway.readAhead.limit);
-  expect(await rejectionOf(overflow)).toMatchObject({ slug: "busy" });
+  expect(await rejectionOf(Promise.resolve(overflow))).toMatchObject({ slug: "busy" });
   first.release();
   await waiting;
   second.retain(requests.roomFor(second.owner));
-  const abandoned = rejectionOf(sessionOf("User:a").admit(client, requests.limit));
+  const abandoned = rejectionOf(Promise.resolve(sessionOf("User:a").admit(client, requests.limit)));
   client.abort();
   await abandoned;
   for (const each of [second, other]) each.release();
@@ -153,34 +164,20 @@ test("gateway: the positions in a stream's page count toward its size", async ()
     const positions = new Map(Array.from({ length: partitionCount }, (_, i) => [i, 0]));
     await new Promise(setImmediate);
     const tasks = recordStats.tasks.render;
-    await renderPage(writer, page, { kind: "events", positions });
+    await renderPage(writer, page, { kind: "events", positions, tag: "" });
     expect(recordStats.tasks.render - tasks).toBe(partitionCount === 1 ? 0 : 1);
   }
 });
 
-test("gateway: neither fetched records nor a shared batch outlast a permission", async () => {
+test("gateway: fetched records do not outlast a permission", async () => {
   const topic = writer.topic("wide");
   const poll = new Poll(writer, topic, new Map([[partitionIndex(0), 0]]), 1e6, false);
   await poll.next(1, 0);
   using isAllowed = spyOn(gateway.authorizer, "isAllowed");
   isAllowed.mockReturnValue(false);
+  gateway.authorizer.version += 1;
   expect(await rejectionOf(poll.next(1, 0))).toMatchObject({ slug: "forbidden" });
   poll.stop();
-  const ended = new Session(gateway, caller, { ...anonymousIdentity, isValid: () => false });
-  const record = { ...recordOf(1), partition: null };
-  expect(() => new Coalescer().add(ended, topic, record)).toThrow("expired");
-});
-
-test("gateway: a traceparent cannot make two users share a batch", async () => {
-  const [coalescer, topic] = [new Coalescer(), writer.topic("wide")];
-  const add = (principal: string, traceparent: string) => {
-    const session = new Session(gateway, { ...caller, principal });
-    session.caller = { ...session.caller, traceparent };
-    return coalescer.add(session, topic, { ...recordOf(1), partition: null });
-  };
-  const [first, second] = [add("User:a", "b c"), add("User:a b", "c")];
-  await Promise.all([first.done, second.done]);
-  expect(first.results === second.results).toBe(false);
 });
 
 test.each(["/v1/cluster/traffic", "/v1/topics/narrow/storage"])(
@@ -190,6 +187,7 @@ test.each(["/v1/cluster/traffic", "/v1/topics/narrow/storage"])(
     using requestAt = spyOn(Session.prototype, "requestAt");
     requestAt.mockImplementation(() => {
       isAllowed.mockReturnValue(false);
+      gateway.authorizer.version += 1;
       return Promise.reject(shuttingDown());
     });
     expect((await handle(path)).status).toBe(403);

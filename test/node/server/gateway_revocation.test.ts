@@ -11,7 +11,6 @@ import { redrive } from "../../../src/api/records/redrive.ts";
 import { Session } from "../../../src/api/gateway/session.ts";
 import { SessionThrottle } from "../../../src/api/gateway/session_throttle.ts";
 import { createApi } from "../../../src/api/http/app.ts";
-import { Coalescer } from "../../../src/api/http/ingest/coalescer.ts";
 import { respondInSlices } from "../../../src/api/http/sliced_json.ts";
 import { WorkerPool } from "../../../src/server/process/worker_pool.ts";
 import { Dispatcher } from "../../../src/server/requests/dispatcher.ts";
@@ -19,6 +18,10 @@ import { buildBatch } from "../../../src/wire/records.ts";
 import { rejectionOf } from "../../harness/rejection.ts";
 import { until } from "../../harness/until.ts";
 import { caller, recordOf, startGateway } from "./in_process_gateway.ts";
+import { writeRecords } from "../../../src/api/gateway/writes.ts";
+import { RecordList } from "../../../src/record_codec/record_codec.ts";
+import { routeGroup } from "../../../src/api/http/route_group.ts";
+import { Problem } from "../../../src/api/gateway/problems.ts";
 
 const { node, gateway, handle, post, writer } = await startGateway();
 
@@ -138,17 +141,17 @@ test.each([0, 1])(
     const pause = Promise.withResolvers<void>();
     using pauseProduce = spyOn(SessionThrottle.prototype, "pauseProduce");
     pauseProduce.mockReturnValue(pause.promise);
-    const coalescer = new Coalescer();
     let nowMs = 0;
     const outcomes = [0, 1].map(async (i) => {
       const expiresAt = i === ended ? 1 : 2;
       const identity = { ...writer.identity, expiresAt, isValid: () => nowMs < expiresAt };
       const session = new Session(gateway, caller, identity);
-      const record = { ...recordOf(1), partition: null };
-      const { results, index, done } = coalescer.add(session, session.topic("wide"), record);
-      await done;
+      const records = new RecordList(0).add(recordOf(1));
+      const { problems } = await writeRecords(session, session.topic("wide"), records, {
+        acks: -1,
+      });
       session.release();
-      return results.problems.get(index)?.slug ?? "stored";
+      return problems.get(0)?.slug ?? "stored";
     });
     await until("the quota pauses the batch", () => pauseProduce.mock.calls.length > 0);
     nowMs = 1;
@@ -278,6 +281,17 @@ test("gateway: a result is withheld if an ACL is removed while the route waits",
   const error = await rejectionOf(session.request("ListTopics", { from: "" }));
   session.release();
   expect(error).toMatchObject({ slug: "forbidden" });
+});
+
+test("http: a read is withheld after any wait, even if its handler checks nothing", async () => {
+  const app = routeGroup(gateway, {})
+    .onError(({ error }) => (error instanceof Problem ? error.response("") : undefined))
+    .get("/v1/topics/:topic/offsets", async ({ params }) => {
+      await Promise.resolve();
+      revoke(params.topic);
+      return new Response("secret");
+    });
+  expect((await app.handle(new Request("http://localhost/v1/topics/t/offsets"))).status).toBe(403);
 });
 
 test("http: a response that is built in slices is withheld if an ACL is removed", async () => {

@@ -7,6 +7,7 @@ import { type SliceHost, TimeSlices } from "../../../src/server/admission/time_s
 import { Session } from "../../../src/api/gateway/session.ts";
 import { until } from "../../harness/until.ts";
 import { caller, startGateway } from "./in_process_gateway.ts";
+import { Dispatcher } from "../../../src/server/requests/dispatcher.ts";
 
 const { host, gateway, handle, writer } = await startGateway();
 
@@ -100,7 +101,7 @@ test.each([
   ],
 ])("gateway: produce results are rendered in a time slice (%s, %s)", async (path, type, body) => {
   const [appended, slice] = [Promise.withResolvers<never>(), Promise.withResolvers<void>()];
-  using append = spyOn(Session.prototype, "produce").mockReturnValue(appended.promise);
+  using append = spyOn(Dispatcher.prototype, "submit").mockReturnValue(appended.promise);
   const accept = type.endsWith("ndjson") ? type : "*/*";
   const response = handle(path, {
     method: "POST",
@@ -111,7 +112,8 @@ test.each([
   await until("the batch is sent", () => append.mock.calls.length > 0);
   for (let turn = 0; turn < 20; turn += 1) await new Promise(setImmediate);
   using _sliceFor = spyOn(gateway, "sliceFor").mockReturnValue(slice.promise);
-  appended.resolve({ baseOffset: 0, logAppendTimeMs: -1 } as never);
+  const partitions = [{ errorCode: 0, baseOffset: 0, logAppendTimeMs: -1 }];
+  appended.resolve({ kind: "response", body: { topics: [{ partitions }] } } as never);
   for (let turn = 0; turn < 20; turn += 1) await new Promise(setImmediate);
   const status = Bun.peek.status(text);
   slice.resolve();

@@ -66,7 +66,7 @@ test("http: a page is full even if its records are larger than earlier ones", as
   await handle("/v1/topics/growing/records");
   for (const partition of [0, 1]) await fill("growing", partition, 30, 1, 5000);
   const { records, next } = await pageOf(handle("/v1/topics/growing/records"));
-  expect([records.length, next]).toEqual([80, "0:50,1:30"]);
+  expect([records.length, next]).toEqual([80, expect.stringMatching(/^0:50,1:30@/)]);
 });
 
 test("http: idle workers of a group share one waiting fetch", async () => {

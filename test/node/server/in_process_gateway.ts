@@ -5,12 +5,13 @@ import { partitionIndex } from "../../../src/base/ids.ts";
 import { anonymousIdentity } from "../../../src/server/access/auth/identity.ts";
 import { Gateway } from "../../../src/api/gateway/gateway.ts";
 import { LeaseService } from "../../../src/api/gateway/groups/lease_service.ts";
-import { RecordBatcher, sendRecords } from "../../../src/api/gateway/record_batcher.ts";
 import { Session } from "../../../src/api/gateway/session.ts";
 import { createApi } from "../../../src/api/http/app.ts";
 import { Dispatcher } from "../../../src/server/requests/dispatcher.ts";
 import { buildBatch } from "../../../src/wire/records.ts";
 import { InProcessNode } from "../../fuzz/in_process_node.ts";
+import { writeRecords } from "../../../src/api/gateway/writes.ts";
+import { RecordList } from "../../../src/record_codec/record_codec.ts";
 
 export const caller = { principal: anonymousIdentity.principal, clientAddress: "127.0.0.1" };
 export const recordOf = (bytes: number) => ({
@@ -62,11 +63,9 @@ export async function startGateway() {
 
   const writer = new Session(gateway, caller);
   writer.release();
-  await sendRecords(
-    new RecordBatcher(writer, writer.topic("wide"), -1),
-    Array.from({ length: 10_000 }, () => recordOf(1)),
-    0,
-  );
+  const records = new RecordList(0);
+  for (let i = 0; i < 10_000; i += 1) records.add(recordOf(1));
+  await writeRecords(writer, writer.topic("wide"), records, { acks: -1, partition: 0 });
   return {
     node,
     host,

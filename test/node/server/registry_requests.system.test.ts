@@ -5,7 +5,7 @@ import { ErrorCode } from "../../../src/base/error_code.ts";
 import { gatewayElementBytes } from "../../../src/limits/limits.ts";
 import { frameWithSchemaId } from "../../../src/contracts/log/schema_frame.ts";
 import { RegistryState } from "../../../src/registry/state.ts";
-import { Page } from "../../../src/api/gateway/page.ts";
+import { Page } from "../../../src/record_codec/record_codec.ts";
 import { Session } from "../../../src/api/gateway/session.ts";
 import { WorkerPool } from "../../../src/server/process/worker_pool.ts";
 import { renderPage } from "../../../src/api/records/record_workers.ts";

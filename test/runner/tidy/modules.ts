@@ -11,6 +11,7 @@ export const modules: Readonly<Record<string, readonly string[]>> = {
   contracts: ["base", "limits"],
   proto: [],
   wire: [...shared, "proto"],
+  record_codec: [...shared, "wire"],
   raft: shared,
   metadata: shared,
   replication: shared,
@@ -36,9 +37,9 @@ export const modules: Readonly<Record<string, readonly string[]>> = {
   api: [
     ...shared,
     ...["wire", "metadata", "broker", "node", "client_membership"],
-    ...["admin", "storage", "registry", "server"],
+    ...["admin", "record_codec", "storage", "registry", "server"],
   ],
-  cli: [...shared, "client", "mirror"],
+  cli: [...shared, "record_codec", "client", "mirror"],
   console: shared,
   main: [...shared, "server", "api", "cli", "console"],
 };

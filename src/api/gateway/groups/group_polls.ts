@@ -10,9 +10,9 @@ import { elementAt } from "../../../base/arrays.ts";
 import { partitionIndex } from "../../../base/ids.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
 import type { Isolation } from "../../../wire/markers.ts";
-import { Page } from "../page.ts";
-import { Poll, type Positions, UndecodableRecord } from "../poll.ts";
-import { earliest, latest, offsetsAt } from "../positions.ts";
+import { Page } from "../../../record_codec/record_codec.ts";
+import { Poll, UndecodableRecord } from "../poll.ts";
+import { earliest, latest, offsetsAt, type Positions } from "../positions.ts";
 import { Problem, shuttingDown } from "../problems.ts";
 import type { Session } from "../session.ts";
 import { currentTopic, encodeLease, type Lease, requestLease } from "./lease.ts";
@@ -116,7 +116,7 @@ async function pollUntil(poll: GroupPoll, deadline: number): Promise<Delivery | 
   const { session, signal } = poll;
   for (;;) {
     // An attempt visits every partition, and many polls can resume from one timer.
-    await session.gateway.nextSlice(session.owner);
+    await session.nextSlice();
     if (signal.aborted) return null;
     const waitMs = Math.ceil(Math.max(0, Math.min(recheckMs, deadline - performance.now())));
     const outcome = await attempt({ ...poll, topic: currentTopic(session, poll.topic), waitMs });

@@ -8,8 +8,8 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
 import { partitionsMax } from "../../../limits/limits.ts";
 import type { RequestBody, ResponseBody } from "../../../server/requests/request.ts";
-import { Problem, problemOf, problems, type Slug } from "../problems.ts";
-import { partitionOf, type Session } from "../session.ts";
+import { partitionOf, Problem, problemOf, problems, type Slug } from "../problems.ts";
+import type { Session } from "../session.ts";
 import { fetchStableOffsets } from "./requests.ts";
 
 type Request = RequestBody<"LeasePartitions">;

@@ -24,8 +24,9 @@ function sessionOf(responses: Budget, partitions: object[], nextSlice: () => Pro
       budgets: { responses },
       polls: new Set(),
       leaderOf: () => 1,
-      nextSlice,
     },
+    nextSlice,
+    checkAfter: (work: unknown) => work,
     throttle: { pause() {}, charge() {}, fetchBytesMax: Infinity },
     readBytesMax: Infinity,
     newestVersion: () => 2,
@@ -123,10 +124,10 @@ test("receive: a group counts as started only after an authorized probe has succ
       budgets: { responses },
       polls: new Set(),
       leaderOf: (slot: number) => slot,
-      nextSlice() {},
     },
     throttle: { pause() {}, charge() {}, fetchBytesMax: Infinity },
     newestVersion: () => 2,
+    nextSlice: () => null,
     authorize(_: string, type: string) {
       if (type === "Group" && !mayReadGroup) throw new Error("denied");
     },

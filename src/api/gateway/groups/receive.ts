@@ -31,7 +31,7 @@ import { recordBytesOf } from "../../../server/access/quotas/record_bytes.ts";
 import { AcquiredRecords, shareFetchBytes } from "../../../server/requests/acquired_records.ts";
 import { runOnWorker, tryInline } from "../../../server/validation/task_scheduler.ts";
 import { FetchMemory } from "../fetch_memory.ts";
-import { Page, type Receipts } from "../page.ts";
+import { Page, type Receipts } from "../../../record_codec/record_codec.ts";
 import { busy, Problem, problemOf, shuttingDown } from "../problems.ts";
 import { retryMsMax } from "../router.ts";
 import { partitionsIn } from "../routing.ts";
@@ -121,7 +121,7 @@ export class Receive {
     for (;;) {
       await session.throttle.pause("consumer_byte_rate", this.#abort.signal);
       // A round visits every partition, and one record or timer can wake many requests.
-      await session.gateway.nextSlice(session.owner);
+      await session.nextSlice();
       const topic = session.topic(this.#topicName);
       const leaders = this.#leadersOf(topic);
       [this.#isServed, this.#failure] = [false, null];
@@ -282,7 +282,7 @@ export class Receive {
       `group ${this.#group}`,
     );
     session.throttle.charge("consumer_byte_rate", recordBytesOf(responses));
-    const page = new Page(this.#topicName);
+    const page = new Page();
     const receipts: Receipts = new Map();
     for (const fetched of partitionsIn(responses)) await this.#fill(page, receipts, topic, fetched);
     this.#memory.holdPage(page);
@@ -364,7 +364,7 @@ export class Receive {
     from: number,
     to: number,
   ) {
-    const { gateway, owner } = this.#session;
+    const session = this.#session;
     const found = new Set<number>();
     for (const batch of batches) {
       const first = Math.max(from, batchBaseOffset(viewOf(batch), 0));
@@ -376,11 +376,9 @@ export class Receive {
         return { found, end: first, failedEnd: first };
       const task = { kind: "page", batch, from: first, countMax, bytesMax } as const;
       // Each of hundreds of ranges parses its batch from the start.
-      const slice = first > batchBaseOffset(viewOf(batch), 0) ? gateway.nextSlice(owner) : null;
+      const slice = first > batchBaseOffset(viewOf(batch), 0) ? session.nextSlice() : null;
       if (slice !== null) await slice;
-      const part =
-        tryInline(task) ??
-        (await runOnWorker(task, owner).finally(() => this.#session.checkAccess()));
+      const part = tryInline(task) ?? (await session.checkAfter(runOnWorker(task, session.owner)));
       if (typeof part === "string") return { found, end: first, failedEnd: end };
       if (!this.#memory.canHold(batch, part.batch))
         return { found, end: first, failedEnd: Math.min(end, part.next ?? end) };

@@ -5,7 +5,8 @@ import { type NodeId, none, offset } from "../../../base/ids.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
 import type { RequestBody } from "../../../server/requests/request.ts";
 import { partitionsIn } from "../routing.ts";
-import { partitionOf, type Session } from "../session.ts";
+import type { Session } from "../session.ts";
+import { partitionOf } from "../problems.ts";
 import { checkResult } from "../../../admin/admin.ts";
 
 interface Result {

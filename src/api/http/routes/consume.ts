@@ -10,14 +10,14 @@ import {
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Poll } from "../../gateway/poll.ts";
 import { offsetRanges, partitionsOf, positionsFrom, startOf } from "../../gateway/positions.ts";
-import { Problem } from "../../gateway/problems.ts";
-import { partitionOf, type Session } from "../../gateway/session.ts";
+import { partitionOf, Problem } from "../../gateway/problems.ts";
+import type { Session } from "../../gateway/session.ts";
 import { MediaType, negotiate } from "../media_types.ts";
-import { type Page, recordsOf } from "../../gateway/page.ts";
-import type { Formats } from "../../records/record_json.ts";
+import { type Page, recordsOf } from "../../../record_codec/record_codec.ts";
+import type { Formats } from "../../../record_codec/record_codec.ts";
 import { renderPage } from "../../records/record_workers.ts";
-import type { Layout } from "../../records/render.ts";
-import { formatQuery, recordViewSchema } from "../record_view.ts";
+import type { Layout } from "../../../record_codec/record_codec.ts";
+import { formatQuery, recordViewSchema } from "../record_schemas.ts";
 import { respond } from "../responses.ts";
 import { routeGroup } from "../route_group.ts";
 import {
@@ -90,6 +90,10 @@ const recordQuery = strictObject({
 const recordPageSchema = model("RecordPage", {
   records: Type.Array(recordViewSchema),
   next: Type.String({ description: "Pass this as `from` to continue." }),
+  atEnd: Type.Boolean({
+    description:
+      "True if the page has reached the end of every partition. Otherwise read on, even if the page is empty.",
+  }),
 });
 
 const offsetsSchema = model("PartitionOffsetList", {
@@ -123,10 +127,14 @@ function checkFormats({ keyFormat, valueFormat }: Formats, mediaType: string): v
   );
 }
 
-function layoutOf(mediaType: string, next: string, query: Static<typeof consumeQuery>): Layout {
-  if (mediaType === msgpack || mediaType === msgpackAlias) return { kind: "msgpack", next };
-  if (mediaType === binary) return { kind: "values", delimiter: query.delimiter ?? "\n" };
-  return mediaType === ndjson ? { kind: "lines" } : { kind: "object", fields: { next } };
+function layoutOf(
+  mediaType: string,
+  fields: Omit<Static<typeof recordPageSchema>, "records">,
+  { delimiter = "\n" }: Static<typeof consumeQuery>,
+): Layout {
+  if (mediaType === msgpack || mediaType === msgpackAlias) return { kind: "msgpack", fields };
+  if (mediaType === binary) return { kind: "values", delimiter };
+  return mediaType === ndjson ? { kind: "lines" } : { kind: "object", fields };
 }
 
 export function recordNotFound({ topic, partition, offset }: Static<typeof recordParams>): Problem {
@@ -182,7 +190,7 @@ export function consumeRoutes(gateway: Gateway) {
     .onTransform(parseIntegers("partition", "offset", "limit", "maxBytes"))
     .get(
       "/v1/topics/:topic/records",
-      async ({ session, request, params, query, headers, disableTimeout }) => {
+      async ({ session, request, params, query, disableTimeout }) => {
         const {
           limit = limitDefault,
           maxBytes = maxBytesDefault,
@@ -194,7 +202,7 @@ export function consumeRoutes(gateway: Gateway) {
         checkFormats(query, mediaType);
         const isStream = mediaType === events;
         const from = isStream
-          ? headers["last-event-id"] || (query.from ?? "latest")
+          ? request.headers.get("last-event-id") || (query.from ?? "latest")
           : (query.from ?? "earliest");
         const positions = await positionsFrom(
           session,
@@ -211,12 +219,13 @@ export function consumeRoutes(gateway: Gateway) {
         poll.resumeRotation(from);
         const page = await fetchPage(poll, request, limit, waitMs);
         const next = poll.cursor;
-        const layout = layoutOf(mediaType, next, query);
+        const layout = layoutOf(mediaType, { next, atEnd: poll.isAtEnd }, query);
         const isInBody = layout.kind === "object" || layout.kind === "msgpack";
         const hasHeader = !isInBody || next.length <= redundantHeaderCharsMax;
         return respond(session, await renderPage(session, page, layout, query), {
           headers: {
             ...(hasHeader && { "pyralog-next": next }),
+            "pyralog-at-end": String(poll.isAtEnd),
             "content-type": mediaType,
             vary: "accept",
           },
@@ -227,7 +236,7 @@ export function consumeRoutes(gateway: Gateway) {
           operationId: "consume",
           summary: "Consume records",
           description:
-            "Returns a page of records, by default from the start of the topic. To continue, pass the response's `next` as `from`. Reading removes nothing.\n\nThe Accept header selects JSON, NDJSON, MessagePack, raw values or server-sent events.",
+            "Returns a page of records, by default from the start of the topic. To continue, pass the response's `next` as `from`, until `atEnd` is true. Reading removes nothing.\n\nThe Accept header selects JSON, NDJSON, MessagePack, raw values or server-sent events.",
         },
         query: consumeQuery,
         headers: Type.Object({
@@ -235,7 +244,7 @@ export function consumeRoutes(gateway: Gateway) {
         }),
         response: {
           200: responseSchema(recordPageSchema, "The records.", pageMediaTypes),
-          ...problems(404, 406, 416),
+          ...problems(404, 406, 410, 416),
         },
       },
     )

@@ -6,8 +6,7 @@ import { copysetAt, copysetCount } from "../../../contracts/log/copyset.ts";
 import { type EpochRecord, reassignmentNodes } from "../../../contracts/log/epochs.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
-import { problemOf } from "../../gateway/problems.ts";
-import { partitionOf } from "../../gateway/session.ts";
+import { partitionOf, problemOf } from "../../gateway/problems.ts";
 import { routeGroup } from "../route_group.ts";
 import {
   model,

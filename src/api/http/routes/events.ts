@@ -2,13 +2,13 @@
 // partition, so a client that reconnects with Last-Event-ID sees no gaps and no duplicates.
 
 import { eventPingMs } from "../../../limits/limits.ts";
-import { type Poll, formatPositions } from "../../gateway/poll.ts";
+import { type Poll } from "../../gateway/poll.ts";
 import type { Session } from "../../gateway/session.ts";
 import { toProblem } from "../errors.ts";
 import { MediaType } from "../media_types.ts";
 import { respondStream } from "../responses.ts";
-import type { Formats } from "../../records/record_json.ts";
 import { renderPage } from "../../records/record_workers.ts";
+import { type Formats, formatPositions } from "../../../record_codec/record_codec.ts";
 
 const encoder = new TextEncoder();
 
@@ -22,22 +22,11 @@ export function streamEvents(
 ): Response {
   const { gateway } = session;
   // No idle timeout: pings detect a disconnected client.
-  const stream = { end: () => poll.stop(), lastActive: null };
-  const close = (): void => {
-    gateway.removeStream(stream);
-    poll.stop();
-  };
-  try {
-    gateway.admitStream(session.owner);
-  } catch (error) {
-    close();
-    throw error;
-  }
-  gateway.addStream(session.owner, stream);
+  const close = session.openStream({ end: () => poll.stop(), lastActive: null });
   // Bun does not cancel a body that it has not started to send.
   if (signal.aborted) close();
   else signal.addEventListener("abort", close);
-  const first = `event: position\nid: ${formatPositions(poll.positions)}\ndata: {}\n\n`;
+  const first = `event: position\nid: ${formatPositions(poll.positions, poll.tag)}\ndata: {}\n\n`;
   const source: Bun.UnderlyingSource<Uint8Array> = {
     // Lets a client resume even if it disconnects before the first record.
     start: (controller) => controller.enqueue(encoder.encode(first)),
@@ -45,7 +34,11 @@ export function streamEvents(
       let events: Uint8Array;
       try {
         if (isWholeTopic) poll.addNewPartitions();
-        const layout = { kind: "events", positions: new Map(poll.positions) } as const;
+        const layout = {
+          kind: "events",
+          positions: new Map(poll.positions),
+          tag: poll.tag,
+        } as const;
         const page = await poll.next(poll.streamRecordsMax, eventPingMs);
         events = await renderPage(session, page, layout, formats);
         // `respondStream` charges the events.

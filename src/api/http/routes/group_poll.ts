@@ -8,7 +8,7 @@ import { GroupPolls, type PollOptions } from "../../gateway/groups/group_polls.t
 import { jsonParser } from "../json.ts";
 import { MediaType } from "../media_types.ts";
 import { renderPage } from "../../records/record_workers.ts";
-import { formatQuery, recordViewSchema } from "../record_view.ts";
+import { formatQuery, recordViewSchema } from "../record_schemas.ts";
 import { respond } from "../responses.ts";
 import { routeGroup } from "../route_group.ts";
 import {

@@ -5,10 +5,10 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { none } from "../../../base/ids.ts";
 import { gatewayElementBytes, lagPartitionBytes } from "../../../limits/limits.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
-import { Problem, problemOf } from "../../gateway/problems.ts";
+import { partitionOf, Problem, problemOf } from "../../gateway/problems.ts";
 import { awaitCoordinator, commitOffsets } from "../../gateway/groups/requests.ts";
 import { startOf } from "../../gateway/positions.ts";
-import { partitionOf, type Session } from "../../gateway/session.ts";
+import type { Session } from "../../gateway/session.ts";
 import { type LagTrend, lagTrends } from "../../../text/lag_summary.ts";
 import { jsonParser } from "../json.ts";
 import { routeGroup } from "../route_group.ts";
@@ -191,7 +191,7 @@ async function withExistingPartitions(
   for (const { assigned } of group.members)
     for (const { topic } of assigned) {
       if (counts.has(topic)) continue;
-      await session.gateway.nextSlice(session.owner);
+      await session.nextSlice();
       counts.set(topic, session.findVisibleTopic(topic)?.slots.length ?? 0);
     }
   const exists = ({ topic, partition }: PartitionId): boolean =>
@@ -216,7 +216,7 @@ async function describeLag(session: Session, group: string, offsets: readonly Co
 
 async function explain(session: Session, group: string): Promise<Response> {
   // The partitions stay reserved during a pause, which bounds the reports that wait.
-  const pause = () => session.gateway.nextSlice(session.owner);
+  const pause = () => session.nextSlice();
   const { partitions, ...report } = await explainLag(
     session,
     await withExistingPartitions(session, await describe(session, group)),

@@ -12,7 +12,8 @@ import {
 } from "../../../wire/batch.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Poll } from "../../gateway/poll.ts";
-import { partitionOf, type Session } from "../../gateway/session.ts";
+import type { Session } from "../../gateway/session.ts";
+import { partitionOf } from "../../gateway/problems.ts";
 import { routeGroup } from "../route_group.ts";
 import {
   model,

@@ -3,12 +3,11 @@
 // the body itself, because JSON values are stored byte for byte and NDJSON is streamed.
 
 import { type Static, Type } from "@sinclair/typebox";
-import { viewOf } from "../../../base/arrays.ts";
+import { elementAt, freeBuffer, viewOf } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { keyedProducerIdMin, reservedProducerIdMessage } from "../../../base/ids.ts";
 import { jsonBytesMax } from "../../../limits/limits.ts";
 import { describeBatchLimit, isNodeLimit } from "../../../contracts/operations/batch_limits.ts";
-import type { Topic } from "../../../core/metadata/metadata.ts";
 import {
   conditionsOf,
   expectedHeader,
@@ -17,33 +16,18 @@ import {
 } from "../../gateway/conditions.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { timeOf } from "../../gateway/positions.ts";
-import { Problem, problemOf } from "../../gateway/problems.ts";
-import {
-  type ProduceResults,
-  sendRecords,
-  sliceForResults,
-  RecordBatcher,
-} from "../../gateway/record_batcher.ts";
-import { partitionOf, type Session } from "../../gateway/session.ts";
+import { partitionOf, Problem, problemOf } from "../../gateway/problems.ts";
+import type { Session } from "../../gateway/session.ts";
 import { schemaHeaders } from "../../../contracts/log/schema_frame.ts";
 import { encodeFramed } from "../../schemas/serde.ts";
 import { batchHeaderBytes, batchProducerId } from "../../../wire/batch.ts";
-import { bufferedBytesOf } from "../../gateway/bodies.ts";
-import { withBody } from "../../gateway/body_reader.ts";
-import { Coalescer } from "../ingest/coalescer.ts";
-import { produceNdjson } from "../ingest/ndjson.ts";
+import { readBody } from "../../gateway/body_reader.ts";
+import { produceNdjson } from "../ndjson.ts";
 import { MediaType, requireContentType } from "../media_types.ts";
-import {
-  type IncomingRecord,
-  parseJsonRecords,
-  recordListSchema,
-  recordSchema,
-} from "../record_json.ts";
 import { respond } from "../responses.ts";
 import { routeGroup } from "../route_group.ts";
 import {
   bodyErrors,
-  isoTime,
   model,
   nullable,
   offsetSchema,
@@ -56,6 +40,11 @@ import {
   strictObject,
   timeSchema,
 } from "../schemas.ts";
+import { JsonWriter, parseJsonBody, RecordList } from "../../../record_codec/record_codec.ts";
+import { BatchSummary, summaryStride } from "../../../contracts/log/batch_summary.ts";
+import { summarizeBatch } from "../../../storage/storage.ts";
+import { type WriteResults, writeRecords } from "../../gateway/writes.ts";
+import { recordListSchema, recordSchema } from "../record_schemas.ts";
 
 const { json, ndjson, binary, text, msgpack, msgpackAlias, batch } = MediaType;
 const mediaTypes = [json, ndjson, binary, text, msgpack, msgpackAlias, batch];
@@ -130,7 +119,7 @@ const jsonBody: object = {
 interface Produce {
   readonly session: Session;
   readonly request: Request;
-  readonly topic: Topic;
+  readonly name: string;
   readonly query: Static<typeof produceQuery>;
   readonly mediaType: string;
   readonly acks: number;
@@ -139,73 +128,46 @@ interface Produce {
 /** Covers the batch header, and a key and record headers, which come from the request's head. */
 const rawOverheadBytes = 64 * 1024;
 
+/** About the size of one record's result in JSON. */
+const resultBytes = 72;
+
 /** Reads a body that becomes one batch. */
-function withRawBody<T>(
-  { session, request, topic }: Produce,
-  use: (body: Uint8Array<ArrayBuffer>) => Promise<T>,
-): Promise<T> {
-  const explain = (receivedBytes: number): string => {
+function readRawBody({ session, request, name }: Produce): Promise<Uint8Array> {
+  const { sizes, defaultMessageBytesMax } = session.gateway;
+  const bytesMax = session.findTopic(name)?.maxMessageBytes ?? defaultMessageBytesMax;
+  return readBody(session, request, bytesMax, (receivedBytes) => {
     const bytes = Math.max(receivedBytes, Number(request.headers.get("content-length")) || 0);
-    const limit = describeBatchLimit(
-      session.gateway.sizes,
-      topic.maxMessageBytes,
-      bytes + rawOverheadBytes,
-    );
+    const limit = describeBatchLimit(sizes, bytesMax, bytes + rawOverheadBytes);
     const remedy = isNodeLimit(limit)
       ? ""
       : " Send a smaller one, or raise that config of the topic.";
     return `the body is larger than ${limit}.${remedy}`;
-  };
-  return withBody(session, request, topic.maxMessageBytes, use, explain);
-}
-
-/** For a write to a topic that does not exist. Bun reads the body meanwhile, so this charges it. */
-export async function createTopic(
-  session: Session,
-  request: Request,
-  name: string,
-): Promise<Topic> {
-  const bufferedBytes = bufferedBytesOf(request);
-  await session.admit(request, bufferedBytes, bufferedBytes);
-  return session.createTopicForWrite(name);
+  });
 }
 
 export function produceRoutes(gateway: Gateway) {
-  const coalescer = new Coalescer();
   return routeGroup(gateway, { tags: ["Records"] }).post(
     "/v1/topics/:topic/records",
-    async ({ session, request, params, query, disableTimeout }) => {
+    async ({ session, request, params: { topic: name }, query, disableTimeout }) => {
       const mediaType = requireContentType(request, mediaTypes);
-      const topic =
-        session.findTopic(params.topic) ?? (await createTopic(session, request, params.topic));
       const acks = kafkaAcks[query.acks ?? "all"];
-      const produce = { session, request, topic, query, mediaType, acks };
-      const hasSubject = (query.keySubject ?? query.valueSubject) !== undefined;
-      if (hasSubject && mediaType !== json)
+      const produce = { session, request, name, query, mediaType, acks };
+      const isRaw = mediaType === binary || mediaType === text;
+      if ((query.keySubject ?? query.valueSubject) !== undefined && mediaType !== json)
         throw new Problem(
           "validation",
           `keySubject and valueSubject do not apply to ${mediaType}. Send ${json}.`,
         );
-      if (mediaType === binary || mediaType === text)
-        return withRawBody(produce, (bytes) => produceValue(produce, bytes));
-      if (query.key !== undefined || query.timestamp !== undefined)
+      if (!isRaw && (query.key !== undefined || query.timestamp !== undefined))
         throw new Problem(
           "validation",
           "the key and timestamp parameters apply only to a raw value. Set them in the record instead.",
         );
-      if (mediaType !== ndjson && mediaType !== batch)
-        return withBody(session, request, jsonBytesMax, (bytes) =>
-          hasSubject ? produceEncoded(produce, bytes) : produceDocument(produce, bytes, coalescer),
-        );
+      if (mediaType !== ndjson && mediaType !== batch) return await produceRecords(produce, isRaw);
       rejectConditions(request, `${mediaType} bodies`);
-      if (mediaType === batch) return withRawBody(produce, (bytes) => produceBatch(produce, bytes));
+      if (mediaType === batch) return await produceBatch(produce);
       disableTimeout();
-      return produceNdjson(
-        session,
-        request,
-        new RecordBatcher(session, topic, acks),
-        query.partition ?? null,
-      );
+      return await produceNdjson(session, request, name, { acks, partition: query.partition });
     },
     {
       detail: {
@@ -235,60 +197,61 @@ export function produceRoutes(gateway: Gateway) {
   );
 }
 
-/** A JSON or MessagePack body. */
-async function produceDocument(
-  produce: Produce,
-  body: Uint8Array,
-  coalescer: Coalescer,
-): Promise<Response> {
-  const { session, topic, mediaType } = produce;
-  const parse =
-    mediaType === json ? parseJsonRecords : (await import("../msgpack.ts")).parseMsgpackRecords;
-  const nowMs = session.gateway.wallMs();
-  const records = parse(body, nowMs);
-  const [record] = records;
-  // An out-of-range timestamp would fail the other requests in a shared batch.
-  if (records.length > 1 || record?.timestamp !== nowMs || !canCoalesce(produce))
-    return produceRecords(produce, records, [body]);
-  const { results, index, done } = coalescer.add(session, topic, record, produce.acks);
-  await done;
-  const problem = results.problems.get(index);
-  if (problem !== undefined) throw problem;
-  return offsetsResponse(session, [metadataAt(results, index)]);
+/** A body with one or more records. The topic is created only once they have been found valid. */
+async function produceRecords(produce: Produce, isRaw: boolean): Promise<Response> {
+  const { session, request, name, query, mediaType, acks } = produce;
+  const body = await (isRaw ? readRawBody(produce) : readBody(session, request, jsonBytesMax));
+  let records = new RecordList(body.length + 16);
+  /** With the body and the query, this distinguishes a retry from another request with the same key. */
+  let variant: readonly (string | Uint8Array)[] = [];
+  if (isRaw) variant = addRawValue(produce, body, records);
+  else if (mediaType !== json) (await import("../msgpack.ts")).parseMsgpackBody(body, records);
+  else if ((query.keySubject ?? query.valueSubject) === undefined) parseJsonBody(body, records);
+  else {
+    records = await encodeWithSchemas(produce, body, records);
+    variant = [query.keySubject ?? "", query.valueSubject ?? ""];
+  }
+  const conditions = conditionsOf(session.caller, request, () => [
+    ...[mediaType, query.key, query.partition, query.timestamp].map((each) => String(each ?? "")),
+    body,
+    ...variant,
+  ]);
+  freeBuffer(body);
+  const topic = session.findTopic(name) ?? (await session.createTopicForWrite(name));
+  const { partition } = query;
+  const pending = writeRecords(session, topic, records, { acks, partition, ...conditions });
+  if (query.acks === "none") return respondAccepted(session);
+  // For a deduplicated retry the original timestamp is unknown, and both responses must be equal.
+  return respondWithOffsets(session, await pending, conditions.idempotency === undefined);
 }
 
-/** A JSON body whose keys or values are encoded with a registered schema. */
-async function produceEncoded(produce: Produce, body: Uint8Array): Promise<Response> {
-  const { session, query } = produce;
+/** Replaces the keys or values, which are JSON, with their encoding in a registered schema. */
+async function encodeWithSchemas(
+  { session, query }: Produce,
+  body: Uint8Array,
+  parsed: RecordList,
+): Promise<RecordList> {
   const parts = (["key", "value"] as const).filter((part) => query[`${part}Subject`] !== undefined);
-  let records = parseJsonRecords(body, session.gateway.wallMs(), parts);
+  parseJsonBody(body, parsed, Object.fromEntries(parts.map((part) => [part, "json"])));
+  let records = parsed.partitions.map((_, i) => parsed.recordAt(i));
   for (const part of parts) {
     const texts = records.map(({ [part]: bytes }) => bytes && Buffer.from(bytes).toString());
-    const { values } = await encodeFramed(
-      session,
-      { subject: query[`${part}Subject`] ?? "" },
-      texts,
-    );
+    const subject = query[`${part}Subject`] ?? "";
+    const { values } = await encodeFramed(session, { subject }, texts);
     records = records.map((record, i) => ({
       ...record,
       [part]: values[i],
       // The header of a consumed record would override the new prefix.
-      headers: (record.headers ?? []).filter(({ key }) => key !== schemaHeaders[part]),
+      headers: record.headers.filter(({ key }) => key !== schemaHeaders[part]),
     }));
   }
-  return produceRecords(produce, records, [body, query.keySubject ?? "", query.valueSubject ?? ""]);
+  const encoded = new RecordList(parsed.position);
+  for (const [i, record] of records.entries()) encoded.add(record, parsed.partitions[i]);
+  return encoded;
 }
 
-/** Conditions apply to a whole batch, and one missing key or schema ID rejects a whole batch. */
-function canCoalesce({ topic, query, request: { headers } }: Produce): boolean {
-  if (topic.configs.validatesKeySchema || topic.configs.validatesValueSchema) return false;
-  if (topic.compacts || query.acks === "none" || query.partition !== undefined) return false;
-  return !headers.has(keyHeader) && !headers.has(expectedHeader);
-}
-
-/** The whole body is the value of one record. */
-function produceValue(produce: Produce, value: Uint8Array): Promise<Response> {
-  const { session, request, query } = produce;
+/** The whole body is the value of one record. Returns the names and values of its headers. */
+function addRawValue({ request, query }: Produce, value: Uint8Array, into: RecordList) {
   const headers = [...request.headers]
     .filter(([name]) => name.startsWith(recordHeaderPrefix))
     .map(([name, content]) => ({
@@ -296,70 +259,66 @@ function produceValue(produce: Produce, value: Uint8Array): Promise<Response> {
       value: Buffer.from(content),
     }));
   const key = query.key === undefined ? null : Buffer.from(query.key);
-  const timestamp =
-    query.timestamp === undefined ? session.gateway.wallMs() : timeOf(query.timestamp, "the query");
-  const payload = [value, ...headers.flatMap((header) => [header.key, header.value])];
-  return produceRecords(produce, [{ key, value, headers, timestamp, partition: null }], payload);
+  const timestamp = query.timestamp === undefined ? -1 : timeOf(query.timestamp, "the query");
+  into.add({ key, value, headers, timestamp });
+  return headers.flatMap((header) => [header.key, header.value]);
 }
 
 /** The broker validates the batch exactly like one from a Kafka client. */
-async function produceBatch(
-  { session, topic, query, acks }: Produce,
-  body: Uint8Array,
-): Promise<Response> {
+async function produceBatch(produce: Produce): Promise<Response> {
+  const { session, name, query, acks } = produce;
+  const body = await readRawBody(produce);
   if (query.partition === undefined)
     throw new Problem("validation", "a record batch needs a partition. Add ?partition=N.", {
       pointer: "/partition",
     });
-  const partition = partitionOf(topic, query.partition);
   if (body.byteLength >= batchHeaderBytes && batchProducerId(viewOf(body), 0) >= keyedProducerIdMin)
     throw problemOf(ErrorCode.INVALID_RECORD, reservedProducerIdMessage);
+  const topic = session.findTopic(name) ?? (await createTopicForBatch(session, name, body));
+  const partition = partitionOf(topic, query.partition);
   const append = session.produce(topic, partition, body, acks);
   if (query.acks === "none") {
     append.catch(() => {}); // the client opted out of the result
-    return offsetsResponse(session, [], 202);
+    return respondAccepted(session);
   }
   const { baseOffset, logAppendTimeMs } = await append;
-  return offsetsResponse(session, [
-    { partition, offset: baseOffset, timestamp: isoTime(logAppendTimeMs) },
-  ]);
+  const [partitions, offsets, timestamps] = [[partition], [baseOffset], [logAppendTimeMs]];
+  return respondWithOffsets(
+    session,
+    { partitions, offsets, timestamps, problems: new Map() },
+    true,
+  );
 }
 
-/** `payload` and the query distinguish a retry from another request with the same Idempotency-Key. */
-async function produceRecords(
-  { session, request, topic, query, mediaType, acks }: Produce,
-  records: readonly IncomingRecord[],
-  payload: readonly (string | Uint8Array)[],
-): Promise<Response> {
-  const parameters = [mediaType, query.key, query.partition, query.timestamp].map((value) =>
-    String(value ?? ""),
-  );
-  const conditions = conditionsOf(session.caller, request, () => [...parameters, ...payload]);
-  const pending = sendRecords(
-    new RecordBatcher(session, topic, acks, conditions),
-    records,
-    query.partition,
-  );
-  if (query.acks === "none") return offsetsResponse(session, [], 202);
-  const results = await pending;
-  const [firstProblem] = results.problems.values();
-  if (firstProblem !== undefined && results.problems.size === records.length) throw firstProblem;
-  await sliceForResults(session, results);
-  // For a deduplicated retry the original timestamp is unknown, and both responses must be equal.
-  const override = request.headers.has(keyHeader) ? { timestamp: null } : {};
-  const offsets = records.map((_, i) => {
-    const problem = results.problems.get(i);
-    return problem === undefined
-      ? { ...metadataAt(results, i), ...override }
-      : { problem: problem.body() };
+function createTopicForBatch(session: Session, name: string, batch: Uint8Array) {
+  const summary = new Float64Array(summaryStride);
+  summarizeBatch(batch, summary, 0);
+  if (summary[BatchSummary.errors] === 0) return session.createTopicForWrite(name);
+  throw problemOf(ErrorCode.CORRUPT_MESSAGE, "the body is not one valid record batch");
+}
+
+function respondAccepted(session: Session): Response {
+  return respond(session, '{"offsets":[]}', { status: 202, headers: jsonHeaders });
+}
+
+function respondWithOffsets(
+  session: Session,
+  { partitions, offsets, timestamps, problems: failed }: WriteResults,
+  hasTimestamps: boolean,
+): Response {
+  const first = failed.get(0);
+  if (first !== undefined && failed.size === offsets.length) throw first;
+  const out = new JsonWriter(32 + resultBytes * offsets.length);
+  for (let i = 0; i < offsets.length; i += 1) {
+    out.writeAscii(i === 0 ? '{"offsets":[' : "},");
+    const problem = failed.size > 0 ? failed.get(i) : undefined;
+    const timestamp = hasTimestamps ? elementAt(timestamps, i) : -1;
+    if (problem !== undefined) out.writeText(`{"problem":${JSON.stringify(problem.body())}`);
+    else out.writeOpenMetadata(elementAt(partitions, i), elementAt(offsets, i), timestamp);
+  }
+  out.writeAscii("}]}");
+  return respond(session, out.view(), {
+    status: failed.size > 0 ? 207 : 200,
+    headers: jsonHeaders,
   });
-  return offsetsResponse(session, offsets, firstProblem === undefined ? 200 : 207);
-}
-
-function metadataAt({ partitions, offsets, timestamps }: ProduceResults, i: number) {
-  return { partition: partitions[i], offset: offsets[i], timestamp: isoTime(timestamps[i] ?? -1) };
-}
-
-function offsetsResponse(session: Session, offsets: readonly object[], status = 200): Response {
-  return respond(session, JSON.stringify({ offsets }), { status, headers: jsonHeaders });
 }

@@ -11,7 +11,7 @@ import type { Session } from "../../gateway/session.ts";
 import { renderPage } from "../../records/record_workers.ts";
 import { jsonParser } from "../json.ts";
 import { MediaType } from "../media_types.ts";
-import { formatQuery, recordViewSchema } from "../record_view.ts";
+import { formatQuery, recordViewSchema } from "../record_schemas.ts";
 import { respond } from "../responses.ts";
 import { routeGroup } from "../route_group.ts";
 import {

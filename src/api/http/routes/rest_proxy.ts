@@ -4,29 +4,30 @@
 // Confluent's and Redpanda's proxies differ, and we accept requests meant for either. Produce responses
 // follow Confluent (one entry per record). Fetch follows Redpanda, because Confluent has no such route.
 
-import { Type } from "@sinclair/typebox";
-import { JsonScanner } from "../../../text/json_scanner.ts";
-import { httpRecordsMax, jsonBytesMax, jsonRecordsMax } from "../../../limits/limits.ts";
+import { httpRecordsMax, jsonBytesMax } from "../../../limits/limits.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Poll } from "../../gateway/poll.ts";
 import { offsetRanges } from "../../gateway/positions.ts";
 import { abbreviate } from "../../../text/abbreviate.ts";
-import { errorResponse, type Problem } from "../../gateway/problems.ts";
-import { sendRecords, sliceForResults, RecordBatcher } from "../../gateway/record_batcher.ts";
-import { partitionOf, type Session } from "../../gateway/session.ts";
+import { partitionOf, errorResponse, type Problem } from "../../gateway/problems.ts";
+import type { Session } from "../../gateway/session.ts";
 import { listTopics } from "../../gateway/topic_list.ts";
 import { renderPage } from "../../records/record_workers.ts";
-import { withBody } from "../../gateway/body_reader.ts";
-import { toProblem, validator } from "../errors.ts";
-import { parseEnvelope } from "../json.ts";
+import { readBody } from "../../gateway/body_reader.ts";
+import { toProblem } from "../errors.ts";
 import { negotiate, requireContentType } from "../media_types.ts";
 import { respond } from "../responses.ts";
 import { routeGroup } from "../route_group.ts";
-import { nullable, partitionSchema, strictObject } from "../schemas.ts";
 import { describeCluster } from "./cluster.ts";
-import { createTopic } from "./produce.ts";
 import { fetchPage } from "./consume.ts";
 import { describeConfigs, fetchMetadata } from "./topics.ts";
+import {
+  parseJsonBody,
+  RecordError,
+  RecordList,
+  unset,
+} from "../../../record_codec/record_codec.ts";
+import { writeRecords } from "../../gateway/writes.ts";
 
 const v2 = "application/vnd.kafka.v2+json";
 const binary = "application/vnd.kafka.binary.v2+json";
@@ -41,17 +42,6 @@ const codes = {
   retriable: 50003,
   unavailable: 50302,
 } as const;
-
-const recordSchema = strictObject({
-  key: Type.Optional(Type.Unknown()),
-  value: Type.Optional(Type.Unknown()),
-  partition: Type.Optional(nullable(partitionSchema)),
-});
-const validateBody = validator(
-  strictObject({ records: Type.Array(recordSchema, { minItems: 1, maxItems: jsonRecordsMax }) }),
-);
-const bodyScanner = new JsonScanner(["records"]);
-const recordScanner = new JsonScanner(["key", "value"]);
 
 class ProxyError extends Error {
   readonly errorCode: number;
@@ -70,7 +60,6 @@ function toProxyError({ slug, status, message, headers }: Problem): ProxyError {
     return new ProxyError(codes.partitionNotFound, "Partition not found.");
   if (slug === "offset-out-of-range")
     return new ProxyError(codes.badRequest, "offset_out_of_range");
-  if (slug === "malformed-json") return new ProxyError(422, message);
   if (status < 500) return new ProxyError(status, message, headers);
   return new ProxyError(status === 503 ? codes.unavailable : codes.kafkaError, message);
 }
@@ -94,50 +83,39 @@ async function describePartitions(session: Session, topic: string) {
   }));
 }
 
-/** Returns the bytes to store for a key or value: its JSON source text `raw`, or the decoded base64. */
-function decodeField(mediaType: string, value: unknown, raw?: Uint8Array): Uint8Array | null {
-  if (raw === undefined || value === null) return null;
-  if (mediaType === json) return raw;
-  const isBase64 = typeof value === "string" && /^[A-Za-z0-9+/]*={0,2}$/.test(value);
-  if (isBase64 && value.length % 4 === 0) return Buffer.from(value, "base64");
-  throw new ProxyError(422, `Keys and values must be base64 in ${binary}. Use ${json} for JSON.`);
-}
-
-/** The parsed JSON is many times as large as the body, and must not outlive this call. */
-function parseRecords(body: Uint8Array, mediaType: string, timestamp: number, partition?: number) {
-  const [list = body] = bodyScanner.reset(body).readFields() ?? [];
-  const elements = bodyScanner.reset(list).readElements(jsonRecordsMax);
-  const fields = elements.map((element) => recordScanner.reset(element).readFields() ?? []);
-  const parsed = validateBody(parseEnvelope(body, fields.flat()), "the body").records;
-  return fields.map(([key, value], i) => {
-    return {
-      key: decodeField(mediaType, parsed[i]?.key, key),
-      value: decodeField(mediaType, parsed[i]?.value, value),
-      partition: partition ?? parsed[i]?.partition ?? null,
-      timestamp,
-    };
-  });
+function parseRecords(body: Uint8Array, mediaType: string): RecordList {
+  const records = new RecordList(body.length);
+  const encoding = mediaType === json ? "json" : "base64";
+  try {
+    parseJsonBody(body, records, { key: encoding, value: encoding, isRestProxy: true });
+  } catch (error) {
+    if (!(error instanceof RecordError)) throw error;
+    const isPayload =
+      mediaType === binary && ["/key", "/value"].includes(String(error.extra["pointer"]));
+    const remedy = `Keys and values must be base64 in ${binary}. Use ${json} for JSON.`;
+    throw new ProxyError(422, isPayload ? remedy : error.message);
+  }
+  return records;
 }
 
 async function produce(session: Session, request: Request, name: string, partition?: number) {
   const mediaType = requireContentType(request, [binary, json]);
-  const topic = session.findTopic(name) ?? (await createTopic(session, request, name));
-  return withBody(session, request, jsonBytesMax, async (body) => {
-    const records = parseRecords(body, mediaType, session.gateway.wallMs(), partition);
-    const results = await sendRecords(new RecordBatcher(session, topic, -1), records);
-    await sliceForResults(session, results);
-    const offsets = results.offsets.map((offset, i) => {
-      const problem = results.problems.get(i);
-      const code = problem?.extra["retryable"] === true ? codes.retriable : codes.kafkaError;
-      return {
-        partition: results.partitions[i],
-        offset,
-        error_code: problem === undefined ? null : code,
-        error: problem?.message ?? null,
-      };
-    });
-    return { offsets, key_schema_id: null, value_schema_id: null };
+  const records = parseRecords(await readBody(session, request, jsonBytesMax), mediaType);
+  // The partition in the path overrides that of a record.
+  if (partition !== undefined) records.partitions.fill(unset);
+  const topic = session.findTopic(name) ?? (await session.createTopicForWrite(name));
+  const results = await writeRecords(session, topic, records, { acks: -1, partition });
+  const offsets = results.offsets.map((offset, i) => {
+    const problem = results.problems.get(i);
+    const code = problem?.extra["retryable"] === true ? codes.retriable : codes.kafkaError;
+    return {
+      partition: results.partitions[i],
+      offset,
+      error_code: problem === undefined ? null : code,
+      error: problem?.message ?? null,
+    };
   });
+  return { offsets, key_schema_id: null, value_schema_id: null };
 }
 
 /** The error messages are Redpanda's. */

@@ -13,14 +13,14 @@ import {
 } from "../../../contracts/operations/search.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
-import { offsetRanges, startOf } from "../../gateway/positions.ts";
-import { Problem } from "../../gateway/problems.ts";
-import { partitionOf, type Session } from "../../gateway/session.ts";
-import { formatPositions } from "../../gateway/page.ts";
+import { checkTopicTag, offsetRanges, startOf, topicTagOf } from "../../gateway/positions.ts";
+import { partitionOf, Problem } from "../../gateway/problems.ts";
+import type { Session } from "../../gateway/session.ts";
+import { formatPositions } from "../../../record_codec/record_codec.ts";
 import { partitionsFor, Search } from "../../records/search.ts";
 import { jsonParser } from "../json.ts";
 import { MediaType } from "../media_types.ts";
-import { formatQuery, recordViewSchema } from "../record_view.ts";
+import { formatQuery, recordViewSchema } from "../record_schemas.ts";
 import { respond } from "../responses.ts";
 import { routeGroup } from "../route_group.ts";
 import {
@@ -197,7 +197,7 @@ async function search(session: Session, name: string, body: SearchRequest, signa
           body.partition === undefined ? keyed : [body.partition],
           body,
         )
-      : parseRanges(body.ranges, topic.slots.length + 1);
+      : parseRanges(checkTopicTag(topic, body.ranges, "ranges"), topic.slots.length + 1);
   for (const { partition } of ranges) partitionOf(topic, partition);
   if (ranges.length > topic.slots.length)
     throw new Problem(
@@ -216,13 +216,13 @@ async function search(session: Session, name: string, body: SearchRequest, signa
     ...{ isolation, order, limit },
   });
   await result.run(timeoutMs, signal);
-  session.checkAccess();
+  const tag = topicTagOf(session, topic);
   const ends = new Map(ranges.map(({ partition, end }) => [partition, end]));
   const summary: Omit<SearchResponse, "records"> = {
-    next: formatRanges(result.ranges) || null,
+    next: result.ranges.length === 0 ? null : formatRanges(result.ranges) + tag,
     scanned: result.scanned,
     remaining: offsetCountOf(result.ranges),
-    ...(body.ranges === undefined && ends.size > 0 && { end: formatPositions(ends) }),
+    ...(body.ranges === undefined && ends.size > 0 && { end: formatPositions(ends, tag) }),
     ...(first !== undefined && { lookup: { partitioner, partition: first, otherPartitions } }),
     ...(result.failed > 0 && { failed: { count: result.failed, reason: result.failure } }),
   };

@@ -12,8 +12,8 @@ import {
 import type { Topic } from "../../../core/metadata/metadata.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { latest, offsetRanges, offsetsAt } from "../../gateway/positions.ts";
-import { Problem } from "../../gateway/problems.ts";
-import { partitionOf, type Session } from "../../gateway/session.ts";
+import { partitionOf, Problem } from "../../gateway/problems.ts";
+import type { Session } from "../../gateway/session.ts";
 import { listTopics } from "../../gateway/topic_list.ts";
 import { jsonParser } from "../json.ts";
 import { routeGroup } from "../route_group.ts";

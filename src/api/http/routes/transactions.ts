@@ -2,10 +2,9 @@
 
 import { type Static, Type } from "@sinclair/typebox";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { internalCaller } from "../../../contracts/host/node_contract.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
-import { Problem } from "../../gateway/problems.ts";
-import { partitionOf, type Session } from "../../gateway/session.ts";
+import { partitionOf, Problem } from "../../gateway/problems.ts";
+import type { Session } from "../../gateway/session.ts";
 import { routeGroup } from "../route_group.ts";
 import {
   emptyResponse,
@@ -55,7 +54,7 @@ async function describe(
   transactionalId: string,
 ): Promise<Static<typeof description>> {
   // Without the topic there is no coordinator, and a read should not create one.
-  if (session.gateway.describeTopic(internalCaller, "__transaction_state") === null)
+  if (session.gateway.describeTopic("__transaction_state") === undefined)
     throw session.errorOf(
       ErrorCode.TRANSACTIONAL_ID_NOT_FOUND,
       `transaction ${transactionalId}`,

@@ -3,8 +3,7 @@
 import { type Static, Type } from "@sinclair/typebox";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
-import { Problem, problemOf } from "../../gateway/problems.ts";
-import { partitionOf } from "../../gateway/session.ts";
+import { partitionOf, Problem, problemOf } from "../../gateway/problems.ts";
 import { routeGroup } from "../route_group.ts";
 import {
   model,

@@ -182,7 +182,6 @@ export const apiRules: Rules = {
   PreviewRetention: { each: { Topic: "AlterConfigs", Cluster: "AlterConfigs" } },
   DescribeStorage: { requires: ({ topic }) => [["Describe", "Topic", topic]] },
 
-  DescribeTopic: { requires: ({ name }) => [["Describe", "Topic", name]] },
   ListTopics: describeTopics,
   DescribeEpoch: describeTopics,
   ListEpochs: describeTopics,

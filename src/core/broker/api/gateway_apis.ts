@@ -59,8 +59,6 @@ interface NodeStatus {
 }
 
 export interface GatewayApis {
-  /** Responds within the step. Null: unknown topic. */
-  DescribeTopic: { request: { name: string }; response: Topic | null };
   /** The visible topics of one slice, by name from `from` on. `next` starts the following slice. */
   ListTopics: {
     request: { from: string };
@@ -141,9 +139,6 @@ const handlers: {
     call: Call<GatewayApis[N]["request"], GatewayApis[N]["response"]>,
   ) => void;
 } = {
-  DescribeTopic(broker, call) {
-    broker.reply(call, broker.image.topicByName(call.request.name) ?? null);
-  },
   ListTopics(broker, call) {
     const { image, access } = broker;
     const names = image.topicNamesFrom(call.request.from, listedTopicsMax + 1);

@@ -24,6 +24,8 @@ export const featureLevelMin = 7;
 export const epochRulesLevel = 3;
 /** Below this level, a fence in the journal started no epoch in a partition without a new leader (ADR 68). */
 export const offlineEpochLevel = 6;
+/** From this level, the positions that the HTTP and RPC APIs return identify their topic. */
+export const positionTagLevel = 8;
 
 /** Says what to do about metadata below `featureLevelMin`. */
 export function describeOldLevel(level: number): string {

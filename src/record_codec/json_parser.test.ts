@@ -1,35 +1,23 @@
 import { expect, test } from "bun:test";
-import { jsonDepthMax, jsonRecordsMax } from "../../limits/limits.ts";
-import { Problem } from "../gateway/problems.ts";
-import { parseJsonRecords } from "./record_json.ts";
-import { RecordReader } from "./record_reader.ts";
+import { jsonDepthMax, jsonRecordsMax } from "../limits/limits.ts";
+import { parseJsonBody, RecordError } from "./json_parser.ts";
+import { RecordList } from "./record_list.ts";
 
 /** The stored values, or the problem. Latin-1 lets a text have invalid UTF-8. */
 function outcomeOf(text: string): string {
   try {
-    const records = parseJsonRecords(Buffer.from(text, "latin1"), 1);
-    return records.map(({ value }) => value && Buffer.from(value).toString()).join();
+    const list = new RecordList(0);
+    parseJsonBody(Buffer.from(text, "latin1"), list);
+    const values = list.partitions.map((_, i) => list.recordAt(i).value);
+    return values.map((value) => value && Buffer.from(value).toString()).join();
   } catch (error) {
-    if (error instanceof Problem) return error.slug;
+    if (error instanceof RecordError) return error.kind;
     throw error;
   }
 }
 
 const listOf = (...records: string[]) => `{"records":[${records.join()}]}`;
 const nested = (depth: number) => "[".repeat(depth) + "]".repeat(depth);
-
-test("http: the usual forms of a body need no second pass", () => {
-  const record = ' { "key" : "k", "value" : { "a" : [1] } , "partition": 2 } ';
-  const readerOf = (text: string) =>
-    new RecordReader(["key", "value", "partition"], Buffer.from(text));
-  const expected = {
-    key: Buffer.from('"k"'),
-    value: Buffer.from('{ "a" : [1] }'),
-    fields: { partition: 2 },
-  };
-  expect(readerOf(record).readOne()).toEqual(expected);
-  expect(readerOf(listOf(record, record)).readList()).toEqual([expected, expected]);
-});
 
 test.each([
   ['{"value":1,"value":2}', "2"],
@@ -42,13 +30,20 @@ test.each([
   ['{"value":1}x', "malformed-json"],
   ['{"value":1,"__proto__":{}}', "validation"],
   ['{"records":[{"value":1}],"records":[{"value":2}]}', "2"],
+  ['{"records":[{"key":1}],"records":[{"value":2}]}', "2"],
+  ['{"records":[{"value":1}],"next":"0:1@abcdef","atEnd":true,"key":null}', "1"],
+  ['{"value":"\\ud83d\\ude00\\u00fc\\u20ac\\/"}', "😀ü€/"],
+  ['{"valueBase64":"YW\\/v"}', "ao\ufffd"],
+  ['{"valueBase64":"YQ"}', "a"],
+  ['{"valueBase64":"Y=Q"}', "validation"],
+  ['{"key":"alice"}', "validation"],
   [listOf(), "validation"],
   [listOf('{"key":1}', '{"value":}'), "malformed-json"],
-])("http: the body %s has the outcome %j", (text, expected) => {
+])("codec: the body %s has the outcome %j", (text, expected) => {
   expect(outcomeOf(text)).toBe(expected);
 });
 
-test("http: the limits on depth and on records count the whole body", () => {
+test("codec: the limits on depth and on records count the whole body", () => {
   const single = (depth: number) => `{"value":${nested(depth)}}`;
   expect(outcomeOf(single(jsonDepthMax - 1))).toBe(nested(jsonDepthMax - 1));
   expect(outcomeOf(single(jsonDepthMax))).toBe("validation");

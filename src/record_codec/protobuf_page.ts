@@ -1,8 +1,8 @@
 // Renders stored records as a ConsumeResponse (proto/pyralog/v1/pyralog.proto).
 
 import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
-import type { PageRecord } from "../gateway/page.ts";
-import { jsonHeadersOf } from "./record_json.ts";
+import type { PageRecord } from "./page.ts";
+import { jsonHeadersOf } from "./json_writer.ts";
 
 const { Varint, LengthDelimited } = WireType;
 /** A google.protobuf.Timestamp ends with the year 9999. */

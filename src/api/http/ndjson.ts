@@ -1,28 +1,26 @@
-// Streaming produce: one record per NDJSON line, acknowledged in order while the upload continues. Lines
-// that arrive together form a group, with one batch per partition. Reading pauses while too much is in
-// flight, which includes acknowledgments that the client has not read yet.
+// Streaming produce: one record per NDJSON line, acknowledged in order while the upload continues. One group
+// of lines is written at a time, which keeps them in order, and the lines that arrive meanwhile form the
+// next one. Reading pauses while too much waits, which includes acknowledgments that the client has not read.
 
-import { isJsonWhitespace } from "../../../text/json_scanner.ts";
+import { afterWhitespace } from "../../text/json_scanner.ts";
 import {
   jsonBytesMax,
   streamBytesInFlightMax,
   streamLinesInFlightMax,
-} from "../../../limits/limits.ts";
-import type { Gateway, Stream } from "../../gateway/gateway.ts";
-import { loginEnded, noMemory, Problem, shuttingDown } from "../../gateway/problems.ts";
-import {
-  ProduceResults,
-  type RecordBatcher,
-  sliceForResults,
-} from "../../gateway/record_batcher.ts";
-import type { Holding } from "../../../limits/budget.ts";
-import { memoryOfBody } from "../../gateway/bodies.ts";
-import type { Session } from "../../gateway/session.ts";
-import { BodyReader } from "../../gateway/body_reader.ts";
-import { toProblem } from "../errors.ts";
-import { MediaType, negotiate } from "../media_types.ts";
-import { parseJsonRecord } from "../record_json.ts";
-import { respond, respondStream } from "../responses.ts";
+} from "../../limits/limits.ts";
+import type { Gateway, Stream } from "../gateway/gateway.ts";
+import { loginEnded, noMemory, Problem, shuttingDown } from "../gateway/problems.ts";
+import type { Holding, Reservation } from "../../limits/budget.ts";
+import { memoryOfBody } from "../gateway/bodies.ts";
+import type { Session } from "../gateway/session.ts";
+import { BodyReader } from "../gateway/body_reader.ts";
+import { toProblem } from "./errors.ts";
+import { MediaType, negotiate } from "./media_types.ts";
+import { respond, respondStream } from "./responses.ts";
+import { parseJsonRecord, RecordList } from "../../record_codec/record_codec.ts";
+import type { Topic } from "../../core/metadata/metadata.ts";
+import { type WriteOptions, writeRecords } from "../gateway/writes.ts";
+import { elementAt } from "../../base/arrays.ts";
 
 const newline = 0x0a;
 const encoder = new TextEncoder();
@@ -37,11 +35,17 @@ const linesPerProblem = 32;
 const readerBytes = 256 * 1024;
 
 class LineGroup {
-  /** The 1-based number of each non-blank line. */
+  readonly records = new RecordList(256);
+  /** The 1-based number of the line of each record. */
   readonly lines: number[] = [];
-  readonly results = new ProduceResults();
-  readonly appends: Promise<void>[] = [];
-  /** What it counts toward `streamLinesInFlightMax`. */
+  /** By line number. */
+  readonly problems = new Map<number, Problem>();
+  /** The memory of the chunks that end in this group. */
+  readonly reservations: Reservation[] = [];
+  /** By record. Set, like the problems of the records, when the group has been written. */
+  offsets: readonly number[] = [];
+  /** Its lines, and what they count toward `streamLinesInFlightMax`. */
+  count = 0;
   weight = 0;
 }
 
@@ -93,17 +97,17 @@ class LineSplitter {
 class ProduceStream implements Stream {
   readonly #session: Session;
   readonly #gateway: Gateway;
-  readonly #batcher: RecordBatcher;
+  readonly #name: string;
+  /** Undefined until the first valid line has created it. */
+  #topic: Topic | undefined;
   readonly #body: BodyReader;
-  readonly #defaultPartition: number | null;
+  readonly #options: WriteOptions;
   readonly #splitter = new LineSplitter();
   #group = new LineGroup();
-  /** Groups that were sent to the broker but not yet acknowledged to the client, oldest first. */
-  readonly #inFlight: LineGroup[] = [];
+  /** Groups that have been written but not yet acknowledged to the client, oldest first. */
+  readonly #written: LineGroup[] = [];
   #lineNumber = 0;
   #linesInFlight = 0;
-  /** Resolves when the appends of all groups that were sent have ended. */
-  #appended: Promise<void> = Promise.resolve();
   readonly #counts = { lines: 0, failed: 0 };
   /** Why reading stopped. Null while it continues. */
   #outcome: Problem | "complete" | null = null;
@@ -112,34 +116,32 @@ class ProduceStream implements Stream {
   #wakeReader: () => void = () => {};
   /** When the client last sent or read data, in monotonic ms. */
   #lastActive: number;
-  #isAppending = false;
+  /** Whether a group is being written. */
+  #isWriting = false;
 
   /** What the stream holds besides its batches: the reader, unsent input and unread results. */
   readonly #memory: Holding;
   readonly #ended = new AbortController();
+  readonly #closeStream: () => void;
 
-  constructor(
-    session: Session,
-    request: Request,
-    batcher: RecordBatcher,
-    defaultPartition: number | null,
-  ) {
+  constructor(session: Session, request: Request, name: string, options: WriteOptions) {
     const { gateway } = session;
     this.#session = session;
     this.#gateway = gateway;
     this.#memory = gateway.readAhead.hold(session.owner);
-    this.#batcher = batcher;
-    this.#defaultPartition = defaultPartition;
+    this.#name = name;
+    this.#topic = session.findTopic(name);
+    this.#options = { ...options, isPerRecord: true };
     this.#body = new BodyReader(session.owner, request);
     this.#lastActive = gateway.now();
-    gateway.addStream(session.owner, this);
+    this.#closeStream = session.openStream(this);
     this.#readBody().then(
       () => this.end("complete"),
       (error: unknown) => this.end(toProblem(error, gateway.log)),
     );
   }
 
-  /** Stops reading. Lines already sent to the broker are still acknowledged. */
+  /** Stops reading. The lines that have been read are still written and acknowledged. */
   end(outcome: Problem | "complete" = shuttingDown()): void {
     this.#outcome ??= outcome;
     this.#ended.abort();
@@ -172,11 +174,18 @@ class ProduceStream implements Stream {
 
   #close(): void {
     this.#memory.resize(0);
-    this.#gateway.removeStream(this);
+    this.#closeStream();
   }
 
   /** Responds with one line per record, then a line with the totals. */
-  respondPerLine(): Response {
+  async respondPerLine(): Promise<Response> {
+    // A topic that cannot be created gets an error status.
+    while (this.#topic === undefined && this.#written.length === 0 && !this.#isFinished)
+      await new Promise<void>((resolve) => (this.#wakeWriter = resolve));
+    if (this.#topic === undefined && this.#outcome instanceof Problem) {
+      this.#close();
+      throw this.#outcome;
+    }
     const source: Bun.UnderlyingSource<Uint8Array> = {
       start: (controller) => {
         this.#response = controller;
@@ -205,10 +214,9 @@ class ProduceStream implements Stream {
       group !== null;
       group = await this.#nextCompleted()
     ) {
-      for (const [i, problem] of group.results.problems
-        .entries()
-        .take(summaryProblemsMax - problems.length))
-        problems.push({ line: group.lines[i], problem: problem.body() });
+      const failed = [...group.problems].sort(([a], [b]) => a - b);
+      for (const [line, problem] of failed.slice(0, summaryProblemsMax - problems.length))
+        problems.push({ line, problem: problem.body() });
     }
     if (this.#outcome instanceof Problem) throw this.#outcome;
     return respond(this.#session, JSON.stringify({ ...this.#totals(), problems }), {
@@ -224,7 +232,7 @@ class ProduceStream implements Stream {
 
   /** A client that waits for an acknowledgment is not idle. */
   get lastActive(): number {
-    return this.#isAppending ? this.#gateway.now() : this.#lastActive;
+    return this.#isWriting ? this.#gateway.now() : this.#lastActive;
   }
 
   async #readBody(): Promise<void> {
@@ -242,102 +250,130 @@ class ProduceStream implements Stream {
       try {
         await this.#addChunk(chunk);
       } finally {
-        void this.#appended.then(() => reservation.release());
+        this.#group.reservations.push(reservation);
+        this.#flush();
       }
       await this.#waitForWindow();
     }
   }
 
   async #addChunk(chunk: Uint8Array): Promise<void> {
-    const { gateway, owner } = this.#session;
-    await gateway.nextSlice(owner);
+    const session = this.#session;
+    await session.nextSlice();
     for (const line of this.#splitter.split(chunk)) {
       if (this.#outcome !== null) return;
       this.#addLine(line);
       if (this.#lineNumber % linesPerTurnMax !== 0) continue;
       this.#flush();
       await this.#waitForWindow();
-      await gateway.endOfTurn;
-      await gateway.nextSlice(owner);
+      await session.gateway.endOfTurn;
+      await session.nextSlice();
     }
-    this.#flush();
   }
 
   #addLine(line: Uint8Array | null): void {
     this.#lineNumber += 1;
-    if (line?.every(isJsonWhitespace)) return;
-    const { lines, results, appends } = this.#group;
-    lines.push(this.#lineNumber);
+    if (line !== null && afterWhitespace(line, 0) === line.length) return;
+    const group = this.#group;
+    let weight = 1;
     try {
       if (line === null) {
         const detail = `the line exceeds ${jsonBytesMax} bytes. Send the record as application/octet-stream.`;
         throw new Problem("body-too-large", detail, { bytesMax: jsonBytesMax });
       }
-      const record = parseJsonRecord(line, this.#gateway.wallMs());
-      const partition = this.#batcher.partitionFor({
-        key: record.key,
-        partition: record.partition ?? this.#defaultPartition,
-      });
-      this.#batcher.add(record, partition, results, appends);
+      parseJsonRecord(line, group.records);
+      group.lines.push(this.#lineNumber);
     } catch (error) {
-      results.addFailure(toProblem(error, this.#gateway.log));
+      group.problems.set(this.#lineNumber, toProblem(error, this.#gateway.log));
+      weight += linesPerProblem;
+    }
+    group.count += 1;
+    group.weight += weight;
+    this.#linesInFlight += weight;
+  }
+
+  /** Writes the current group, unless an earlier one is being written. */
+  #flush(): void {
+    const group = this.#group;
+    if (this.#isWriting || group.count + group.reservations.length === 0) return;
+    this.#group = new LineGroup();
+    this.#isWriting = true;
+    this.#wakeReader();
+    void this.#write(group).then(() => {
+      for (const reservation of group.reservations) reservation.release();
+      if (group.count > 0) this.#written.push(group);
+      this.#isWriting = false;
+      this.#lastActive = this.#gateway.now();
+      this.#flush();
+      this.#wakeWriter();
+    });
+  }
+
+  /** Never rejects. */
+  async #write(group: LineGroup): Promise<void> {
+    const { records, lines, problems } = group;
+    if (records.count === 0) return;
+    try {
+      this.#topic ??= await this.#session.createTopicForWrite(this.#name);
+      const results = await writeRecords(this.#session, this.#topic, records, this.#options);
+      group.offsets = results.offsets;
+      for (const [i, problem] of results.problems) problems.set(elementAt(lines, i), problem);
+    } catch (error) {
+      const problem = toProblem(error, this.#gateway.log);
+      for (const line of lines) problems.set(line, problem);
+      // The body may be complete already.
+      this.#outcome = problem;
+      this.end(problem);
     }
   }
 
-  /** Sends the current group. */
-  #flush(): void {
-    const group = this.#group;
-    if (group.lines.length === 0) return;
-    this.#group = new LineGroup();
-    this.#batcher.flush(group.results, group.appends);
-    this.#inFlight.push(group);
-    this.#appended = Promise.allSettled([this.#appended, ...group.appends]).then(() => {});
-    group.weight = group.lines.length + linesPerProblem * group.results.problems.size;
-    this.#linesInFlight += group.weight;
-    this.#wakeWriter();
-  }
-
-  /** Waits until more may be in flight. */
+  /** Waits until more may be read. */
   async #waitForWindow(): Promise<void> {
     while (
       this.#outcome === null &&
       (this.#linesInFlight > streamLinesInFlightMax ||
-        this.#batcher.bytesInFlight > streamBytesInFlightMax)
+        this.#group.records.position > streamBytesInFlightMax / 2)
     )
       await new Promise<void>((resolve) => (this.#wakeReader = resolve));
   }
 
+  get #isFinished(): boolean {
+    return this.#outcome !== null && !this.#isWriting;
+  }
+
   /** Waits for the results of the oldest group. Returns null after the last one. */
   async #nextCompleted(): Promise<LineGroup | null> {
-    while (this.#inFlight.length === 0 && this.#outcome === null)
+    while (this.#written.length === 0 && !this.#isFinished)
       await new Promise<void>((resolve) => (this.#wakeWriter = resolve));
-    const group = this.#inFlight.shift();
+    const group = this.#written.shift();
     if (group === undefined) {
       this.#close();
       return null;
     }
-    this.#isAppending = true;
-    await Promise.all(group.appends).finally(() => (this.#isAppending = false));
-    // A summary renders nothing for a group.
-    if (this.#response !== undefined) await sliceForResults(this.#session, group.results);
     this.#lastActive = this.#gateway.now();
     this.#linesInFlight -= group.weight;
-    this.#counts.lines += group.lines.length;
-    this.#counts.failed += group.results.problems.size;
+    this.#counts.lines += group.count;
+    this.#counts.failed += group.problems.size;
     this.#wakeReader();
     return group;
   }
 }
 
-function renderAcks({ lines, results: { offsets, partitions, problems } }: LineGroup): string {
+function renderAcks({ records: { partitions }, lines, offsets, problems }: LineGroup): string {
+  const failed = [...problems].sort(([a], [b]) => b - a);
   let text = "";
-  for (let i = 0; i < lines.length; i += 1) {
-    const problem = problems.get(i);
-    text +=
-      problem === undefined
-        ? `{"line":${lines[i]},"partition":${partitions[i]},"offset":${offsets[i]}}\n`
-        : `${JSON.stringify({ line: lines[i], problem: problem.body() })}\n`;
+  const addProblemsUpTo = (last: number): void => {
+    for (let next = failed.at(-1); next !== undefined && next[0] <= last; next = failed.at(-1)) {
+      text += `${JSON.stringify({ line: next[0], problem: next[1].body() })}\n`;
+      failed.pop();
+    }
+  };
+  for (const [i, line] of lines.entries()) {
+    addProblemsUpTo(line);
+    if (!problems.has(line))
+      text += `{"line":${line},"partition":${partitions[i]},"offset":${offsets[i]}}\n`;
   }
+  addProblemsUpTo(Infinity);
   return text;
 }
 
@@ -345,11 +381,10 @@ function renderAcks({ lines, results: { offsets, partitions, problems } }: LineG
 export async function produceNdjson(
   session: Session,
   request: Request,
-  batcher: RecordBatcher,
-  defaultPartition: number | null,
+  name: string,
+  options: WriteOptions,
 ): Promise<Response> {
   const mediaType = negotiate(request, [MediaType.json, MediaType.ndjson]);
-  session.gateway.admitStream(session.owner);
-  const stream = new ProduceStream(session, request, batcher, defaultPartition);
+  const stream = new ProduceStream(session, request, name, options);
   return mediaType === MediaType.json ? stream.respondWithSummary() : stream.respondPerLine();
 }

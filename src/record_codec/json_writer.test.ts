@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import { renderRecord } from "./record_json.ts";
+import { renderRecord } from "./json_writer.ts";
 
 function valueOf(text: string): unknown {
   const record = { offset: 0, timestamp: 0, key: null, value: Buffer.from(text), headers: [] };

@@ -1,15 +1,15 @@
 // Renders stored records as MessagePack, with the fields of their JSON form and raw bytes.
 
 import { Packr } from "msgpackr/index-no-eval";
-import type { StoredRecord } from "../../wire/records.ts";
+import type { StoredRecord } from "../wire/records.ts";
 import { isoTime } from "./iso_time.ts";
 
 const packr = new Packr({ useRecords: false });
 
-/** Encodes `{ records, next }`, where `next` is the position to continue from. */
+/** Encodes `{ records, ...fields }`. */
 export function encodeMsgpackPage(
   page: readonly (readonly [partition: number, record: StoredRecord])[],
-  next: string,
+  fields: object,
 ): Uint8Array<ArrayBuffer> {
   const records = page.map(([partition, { key, value, headers, ...rest }]) => ({
     partition,
@@ -20,5 +20,5 @@ export function encodeMsgpackPage(
     value,
     ...(headers.length === 0 ? {} : { headers }),
   }));
-  return new Uint8Array(packr.pack({ records, next }));
+  return new Uint8Array(packr.pack({ records, ...fields }));
 }

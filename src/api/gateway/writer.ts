@@ -1,0 +1,311 @@
+// The one way from a write to the broker. It gathers the writes of a turn of the event loop, builds one
+// batch per partition from their records, and sends one Produce per topic and leader.
+//
+// Sharing must not couple requests. Each `Part` therefore has its own result, and is retried by itself:
+// 1. Two requests share a batch, and a record of the first has no key although the topic is compacted.
+// 2. The leader rejects the batch, and has stored none of it.
+// 3. Each request is sent again alone. The first fails with its own error, and the second is stored.
+//
+// The parts of one write to one partition travel in the same Produce, which keeps them in order. Nothing
+// orders two writes, so a caller that needs order awaits the first before it starts the second.
+
+import { elementAt, freeBuffer } from "../../base/arrays.ts";
+import { ErrorCode } from "../../base/error_code.ts";
+import { type NodeId, type None, none, type Offset, type PartitionIndex } from "../../base/ids.ts";
+import type { Topic } from "../../core/metadata/metadata.ts";
+import { smallRequestBytesMax } from "../../limits/limits.ts";
+import { ByteWriter, type Selection, writeBatch } from "../../record_codec/record_codec.ts";
+import type { ApiRequest, RequestResult, ResponseBody } from "../../server/requests/request.ts";
+import { nativeCrc32c } from "../../storage/storage.ts";
+import type { BatchOptions } from "../../wire/records.ts";
+import { loginEnded, type Problem, produceProblem } from "./problems.ts";
+import {
+  Backoff,
+  failureProblem,
+  isRetriableCode,
+  isRetriableFailure,
+  type Send,
+} from "./router.ts";
+import { leaderOf, type Topology } from "./routing.ts";
+import type { Identity } from "../../server/access/auth/identity.ts";
+
+type AppendResult = ResponseBody<"Produce">["topics"][number]["partitions"][number];
+
+export interface Appended {
+  /** The offset of the first record. */
+  readonly baseOffset: number;
+  /** Unix ms, or -1 if the records keep their own timestamps. */
+  readonly logAppendTimeMs: number;
+}
+
+/** What one request writes to one topic. */
+export interface Write {
+  readonly scope: {
+    readonly caller: ApiRequest["caller"];
+    readonly identity: Identity;
+    readonly owner: string;
+  };
+  readonly topic: Topic;
+  /** -1 or 1. */
+  readonly acks: number;
+  /** Append only if this is the log end offset. */
+  readonly expectedEnd: Offset | None;
+  /** Whether the broker recognizes a batch that it has stored, so that a lost one may be sent again. */
+  readonly isIdempotent: boolean;
+  /** The header fields of its batches. */
+  readonly producer: BatchOptions;
+  /** Whether it needs a Produce of its own. */
+  isAlone: boolean;
+  /** Called once for each part. */
+  complete(part: Part, outcome: Appended | Problem): void;
+}
+
+/** The records of a write that go into one batch. */
+export interface Part {
+  readonly partition: PartitionIndex;
+  /** Records, or a finished batch. */
+  readonly content: Selection | Uint8Array;
+  /** The size of a batch with only this part. */
+  readonly bytes: number;
+  /** Whether the batch may have the records of other writes too. */
+  readonly isShareable: boolean;
+}
+
+/** Parts that wait to be sent. */
+interface Attempt {
+  readonly write: Write;
+  readonly parts: readonly Part[];
+  /** Null until the first retry. */
+  readonly backoff: Backoff | null;
+}
+
+interface Batch {
+  readonly partition: PartitionIndex;
+  readonly members: { readonly attempt: Attempt; readonly part: Part }[];
+  /** An upper bound, because the deltas of a record can grow in a shared batch. */
+  bytes: number;
+}
+
+/** Caps a batch even if the topic allows more, and the work of one flush, to about half a millisecond. */
+export const batchBytesTarget = 512 * 1024;
+/** By how much a record's timestamp delta, offset delta and size can grow. */
+const deltaGrowthBytes = 11;
+const produceTimeoutMs = 30_000;
+
+/** One record can cause these for its whole batch, of which the leader then stores nothing. */
+const recordErrorCodes: ReadonlySet<number> = new Set([
+  ErrorCode.INVALID_RECORD,
+  ErrorCode.CORRUPT_MESSAGE,
+  ErrorCode.INVALID_TIMESTAMP,
+  ErrorCode.MESSAGE_TOO_LARGE,
+  ErrorCode.RECORD_LIST_TOO_LARGE,
+]);
+
+/** The batches of one Produce request. */
+class Produce {
+  readonly writes: Write[] = [];
+  readonly batches: Batch[] = [];
+  /** By partition, the batch that further parts may join. */
+  readonly #open = new Map<PartitionIndex, Batch>();
+
+  add(attempt: Attempt, part: Part): void {
+    const { write } = attempt;
+    const { partition, content, isShareable } = part;
+    if (this.writes.at(-1) !== write) this.writes.push(write);
+    const open = isShareable ? this.#open.get(partition) : undefined;
+    const bytes = part.bytes + deltaGrowthBytes * countOf(content);
+    const bytesMax = Math.min(batchBytesTarget, write.topic.maxMessageBytes);
+    if (open !== undefined && open.bytes + bytes <= bytesMax) {
+      open.members.push({ attempt, part });
+      open.bytes += bytes;
+      return;
+    }
+    const batch = { partition, members: [{ attempt, part }], bytes };
+    this.batches.push(batch);
+    if (isShareable) this.#open.set(partition, batch);
+  }
+
+  /** All batches that are built here share one buffer, which the caller frees. */
+  build(): { request: ApiRequest<"Produce">; buffer: Uint8Array } {
+    const { writes, batches } = this;
+    const { scope, topic, acks, expectedEnd, isIdempotent } = elementAt(writes, 0);
+    const isBuilt = ({ members }: Batch) => countOf(elementAt(members, 0).part.content) > 0;
+    // It must never grow, which would free the batches that are finished.
+    const out = new ByteWriter(
+      batches.reduce((sum, each) => sum + (isBuilt(each) ? each.bytes : 0), 16),
+    );
+    const partitions = batches.map(({ partition: index, members }) => {
+      const { attempt, part } = elementAt(members, 0);
+      if (part.content instanceof Uint8Array) return { index, records: part.content };
+      const start = out.position;
+      const selections = members.map((each) => each.part.content as Selection); // proof: a finished batch is never shared
+      writeBatch(out, selections, attempt.write.producer, nativeCrc32c);
+      return { index, records: out.bytes.subarray(start, out.position) };
+    });
+    const topics = [{ name: "", topicId: topic.id, partitions }];
+    // A request to a peer can wait, and must not leave with the records of a login that has ended.
+    const isValid = (): boolean => writes.every((each) => each.scope.identity.isValid());
+    const request = {
+      api: "Produce",
+      body: { transactionalId: null, acks, timeoutMs: produceTimeoutMs, topics },
+      caller: { ...scope.caller, identity: { ...scope.identity, isValid } },
+      expectedEnd,
+      atMostOnce: !isIdempotent || expectedEnd !== none,
+    } as const;
+    return { request, buffer: out.bytes };
+  }
+}
+
+function countOf(content: Part["content"]): number {
+  return content instanceof Uint8Array ? 0 : content.indexes.length;
+}
+
+export class Writer {
+  /** Selects the partition of records without a key. It changes with each flush. */
+  stickyCounter = 0;
+  readonly #topology: Topology;
+  readonly #send: Send;
+  #pending: Attempt[] = [];
+  #pendingBytes = 0;
+  #isScheduled = false;
+
+  /** `send` must not reject. */
+  constructor(topology: Topology, send: Send) {
+    this.#topology = topology;
+    this.#send = send;
+  }
+
+  /** The parts of one partition must be in order. They must not change until they are complete. */
+  add(write: Write, parts: readonly Part[], backoff: Backoff | null = null): void {
+    this.#pending.push({ write, parts, backoff });
+    for (const { bytes } of parts) this.#pendingBytes += bytes;
+    if (this.#pendingBytes >= batchBytesTarget) return this.#flush();
+    if (!this.#isScheduled) setImmediate(this.#endTurn);
+    this.#isScheduled = true;
+  }
+
+  readonly #endTurn = (): void => {
+    this.#isScheduled = false;
+    if (this.#pending.length > 0) this.#flush();
+  };
+
+  #flush(): void {
+    const pending = this.#pending;
+    [this.#pending, this.#pendingBytes] = [[], 0];
+    this.stickyCounter += 1;
+    const groups = new Map<string | Attempt, Map<NodeId, Produce>>();
+    for (const attempt of pending) {
+      const { write, parts } = attempt;
+      if (!write.scope.identity.isValid()) {
+        const problem = loginEnded();
+        for (const part of parts) write.complete(part, problem);
+        continue;
+      }
+      const key = write.isAlone ? attempt : this.#groupOf(attempt);
+      const byLeader = groups.getOrInsertComputed(key, () => new Map());
+      const topic = this.#topology.image.topicById(write.topic.id);
+      for (const part of parts) {
+        const node = leaderOf(this.#topology, topic?.slotOf(part.partition));
+        byLeader.getOrInsertComputed(node, () => new Produce()).add(attempt, part);
+      }
+    }
+    for (const byLeader of groups.values())
+      for (const [node, produce] of byLeader) {
+        const { request, buffer } = produce.build();
+        void this.#send(node, request).then((result) => {
+          freeBuffer(buffer);
+          this.#complete(node, produce, request, result);
+        });
+      }
+  }
+
+  /** Equal for the writes that the core authorizes, charges and traces alike. */
+  #groupOf({ write, parts }: Attempt): string {
+    const { scope, topic, acks, isIdempotent } = write;
+    const { principal, clientAddress, traceparent } = scope.caller;
+    // Two addresses in the same host ranges get the same decision from every ACL.
+    const hosts =
+      this.#topology.image.authorizer.acls.rangesOf(clientAddress)?.join() ?? clientAddress;
+    // Without a login, the core charges an address. That matters for producer IDs and for large writes,
+    // which also must not make a small write wait for their owner's turn.
+    const isSmall = parts.reduce((sum, { bytes }) => sum + bytes, 0) <= smallRequestBytesMax;
+    const owner = isSmall && !isIdempotent ? "" : scope.owner;
+    // A response waits for all of its batches, and a topic without a quorum must not delay others. Both
+    // the principal and the header can contain spaces.
+    return `${topic.id} ${acks} ${isIdempotent} ${hosts} ${principal.length} ${principal} ${owner} ${traceparent}`;
+  }
+
+  #complete(
+    node: NodeId,
+    { batches, writes }: Produce,
+    request: ApiRequest<"Produce">,
+    result: RequestResult<"Produce">,
+  ): void {
+    const retries = new Map<Attempt, { parts: Part[]; isDelayed: boolean }>();
+    /** By write, the partitions in which a later batch is complete. A retry would overtake it. */
+    const closed = new Map<Write, Set<PartitionIndex>>();
+    const entries = result.kind === "response" ? elementAt(result.body.topics, 0).partitions : [];
+    for (let i = batches.length - 1; i >= 0; i -= 1) {
+      const { members } = elementAt(batches, i);
+      const entry = result.kind === "response" ? elementAt(entries, i) : result.kind;
+      const isStored = typeof entry !== "string" && entry.errorCode === ErrorCode.NONE;
+      const next = isStored
+        ? "fail"
+        : this.#nextStep(node, request, entry, members.length, writes.length);
+      let [baseOffset, problem]: [number, Problem | null] = [
+        isStored ? entry.baseOffset : -1,
+        null,
+      ];
+      for (const { attempt, part } of members) {
+        const { write, backoff } = attempt;
+        const isDue = next === "alone" || (next === "retry" && backoff?.isExhausted !== true);
+        if (isDue && closed.get(write)?.has(part.partition) !== true) {
+          write.isAlone ||= next === "alone";
+          const retry = retries.getOrInsertComputed(attempt, () => ({
+            parts: [],
+            isDelayed: false,
+          }));
+          retry.parts.unshift(part);
+          retry.isDelayed ||= next === "retry";
+          continue;
+        }
+        if (!part.isShareable)
+          closed.getOrInsertComputed(write, () => new Set()).add(part.partition);
+        if (isStored) {
+          write.complete(part, { baseOffset, logAppendTimeMs: entry.logAppendTimeMs });
+          baseOffset += countOf(part.content);
+        } else {
+          problem ??=
+            typeof entry === "string"
+              ? failureProblem(request, node, entry)
+              : produceProblem(write.topic, entry);
+          write.complete(part, problem);
+        }
+      }
+    }
+    for (const [{ write, backoff }, { parts, isDelayed }] of retries) {
+      const later = backoff ?? new Backoff();
+      if (isDelayed) setTimeout(() => this.add(write, parts, later), later.nextDelayMs());
+      else this.add(write, parts, backoff);
+    }
+  }
+
+  /** What to do with the parts of a batch that has not been stored. */
+  #nextStep(
+    node: NodeId,
+    request: ApiRequest,
+    entry: AppendResult | Exclude<RequestResult["kind"], "response">,
+    memberCount: number,
+    writeCount: number,
+  ): "retry" | "alone" | "fail" {
+    if (typeof entry === "string") {
+      if (isRetriableFailure(entry, request)) return "retry";
+      return entry === "revoked" && writeCount > 1 ? "alone" : "fail";
+    }
+    const { errorCode } = entry;
+    if (isRetriableCode(errorCode, node !== this.#topology.self)) return "retry";
+    // The ACLs of the first write's address may have changed since the flush.
+    if (errorCode === ErrorCode.TOPIC_AUTHORIZATION_FAILED && writeCount > 1) return "alone";
+    return recordErrorCodes.has(errorCode) && memberCount > 1 ? "alone" : "fail";
+  }
+}

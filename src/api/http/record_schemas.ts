@@ -1,0 +1,84 @@
+// The schemas of records in the OpenAPI document. src/record_codec parses and renders their JSON.
+
+import { type TSchema, Type } from "@sinclair/typebox";
+import { jsonHeadersMax, jsonRecordsMax } from "../../limits/limits.ts";
+import { timeMsMax } from "../../record_codec/record_codec.ts";
+import {
+  model,
+  nullable,
+  offsetSchema,
+  partitionSchema,
+  strictModel,
+  strictObject,
+  timeSchema,
+} from "./schemas.ts";
+
+const anyJson = "A string is stored as UTF-8, any other JSON value exactly as written.";
+const ignored = "Ignored. Accepted so that consumed records can be produced unchanged.";
+const base64 = Type.String({ pattern: "^[A-Za-z0-9+/]*={0,2}$" });
+
+const headerSchema = model("Header", {
+  key: Type.String(),
+  value: Type.Optional(nullable(Type.String())),
+  valueBase64: Type.Optional(base64),
+});
+
+const incomingHeaderSchema = strictModel("ProducerHeader", {
+  ...headerSchema.properties,
+  key: Type.Optional(Type.String()),
+  name: Type.Optional(Type.String({ description: "Alias for key." })),
+});
+
+export const recordSchema = strictModel("ProducerRecord", {
+  key: Type.Optional(Type.Unknown({ description: `${anyJson} null or absent means no key.` })),
+  keyBase64: Type.Optional(base64),
+  value: Type.Optional(Type.Unknown({ description: `${anyJson} null is a tombstone.` })),
+  valueBase64: Type.Optional(base64),
+  headers: Type.Optional(Type.Array(incomingHeaderSchema, { maxItems: jsonHeadersMax })),
+  partition: Type.Optional(partitionSchema),
+  timestamp: Type.Optional(
+    Type.Union([timeSchema, Type.Integer({ minimum: -1, maximum: timeMsMax }), Type.Null()], {
+      title: "RecordTimestamp",
+      description: "Use RFC 3339 or epoch milliseconds; null, -1 or absent means the current time.",
+    }),
+  ),
+  topic: Type.Optional(Type.String({ description: ignored })),
+  offset: Type.Optional(
+    Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER, description: ignored }),
+  ),
+});
+
+export function recordListSchema<T extends TSchema>(record: T) {
+  return strictObject({
+    records: Type.Array(record, { minItems: 1, maxItems: jsonRecordsMax }),
+    next: Type.Optional(Type.String({ description: ignored })),
+    atEnd: Type.Optional(Type.Boolean({ description: ignored })),
+  });
+}
+
+const formatSchema = Type.Union(
+  [Type.Literal("auto"), Type.Literal("text"), Type.Literal("base64"), Type.Literal("schema")],
+  {
+    description:
+      "Use auto (default) to embed a JSON value, or a key that is a JSON object or array. Use text for a string, base64 for raw bytes, or schema to decode with the schema registry where possible.",
+  },
+);
+export const formatQuery = strictObject({
+  keyFormat: Type.Optional(formatSchema),
+  valueFormat: Type.Optional(formatSchema),
+});
+
+export const recordViewSchema = model("ConsumerRecord", {
+  partition: partitionSchema,
+  offset: offsetSchema,
+  timestamp: nullable(timeSchema),
+  key: Type.Optional(Type.Unknown()),
+  keyBase64: Type.Optional(Type.String()),
+  value: Type.Optional(Type.Unknown()),
+  valueBase64: Type.Optional(Type.String()),
+  keySchemaId: Type.Optional(Type.Integer()),
+  keySchemaError: Type.Optional(Type.String()),
+  valueSchemaId: Type.Optional(Type.Integer()),
+  valueSchemaError: Type.Optional(Type.String({ description: "Why the value was not decoded." })),
+  headers: Type.Optional(Type.Array(headerSchema)),
+});

@@ -1,0 +1,458 @@
+// Parses records from JSON: `{ key, value, headers, partition, timestamp }`. A string is stored as UTF-8
+// without its quotes. Any other JSON value is stored exactly as the client wrote it, so numbers keep all
+// their digits. Binary data goes in `keyBase64` and `valueBase64`. What json_writer.ts writes is valid
+// input.
+//
+// The parser first locates the fields of an object and checks its syntax, and then interprets them. The
+// last of duplicate fields therefore wins, as in JSON.parse. An optional field may be null.
+
+import { isUtf8 } from "node:buffer";
+import { jsonDepthMax, jsonHeadersMax, jsonRecordsMax } from "../limits/limits.ts";
+import { abbreviate } from "../text/abbreviate.ts";
+import { afterValue, afterWhitespace, JsonScanner, spells } from "../text/json_scanner.ts";
+import { nearest } from "../text/suggestion.ts";
+import { varintBytes } from "./byte_writer.ts";
+import { parseTime, timeMsMax } from "./iso_time.ts";
+import { decodeBase64InPlace, unescapeInto } from "./json_strings.ts";
+import { type RecordList, unset } from "./record_list.ts";
+
+/** The input is invalid. The message ends with what to do next. */
+export class RecordError extends Error {
+  readonly kind: "malformed-json" | "validation" | "body-too-large";
+  /** `pointer` is the path of the invalid field within its record (RFC 6901). */
+  readonly extra: Readonly<Record<string, unknown>>;
+
+  constructor(kind: RecordError["kind"], message: string, extra = {}) {
+    super(message);
+    this.kind = kind;
+    this.extra = extra;
+  }
+}
+
+/**
+ * How a key or value is stored: a string without its quotes (`text`), every value as written (`json`),
+ * or a string decoded from base64 with padding (`base64`).
+ */
+export type FieldEncoding = "text" | "json" | "base64";
+
+export interface JsonOptions {
+  /** Default: `text`. */
+  readonly key?: FieldEncoding;
+  readonly value?: FieldEncoding;
+  /** The REST Proxy's records have only a key, a value and a partition, all of which are optional. */
+  readonly isRestProxy?: boolean;
+  /** An export has whatever Kafka clients have stored: any number of headers, and any timestamp. */
+  readonly isExport?: boolean;
+}
+
+/** The most frequent come first. */
+const names = [
+  ...["value", "key", "headers", "valueBase64", "keyBase64", "partition", "timestamp"],
+  ...["topic", "offset", "records", "next", "atEnd", "name"],
+];
+const [value, key, headers, valueBase64, keyBase64, partition, timestamp] = [0, 1, 2, 3, 4, 5, 6];
+const [topic, offset, records, next, atEnd, name] = [7, 8, 9, 10, 11, 12];
+const unknown = names.length;
+
+const maskOf = (...fields: number[]): number => fields.reduce((all, each) => all | (1 << each), 0);
+const recordFields = (1 << records) - 1;
+const listFields = maskOf(records, next, atEnd);
+const headerFields = maskOf(key, name, value, valueBase64);
+const proxyFields = maskOf(key, value, partition);
+
+const [quote, comma, colon, zero, lowerN] = [0x22, 0x2c, 0x3a, 0x30, 0x6e];
+const [openBracket, closeBracket, openBrace, closeBrace] = [0x5b, 0x5d, 0x7b, 0x7d];
+const partitionMax = 2 ** 31 - 1;
+/** JSON.parse explains a syntax error best, but its values can take many times the size of the text. */
+const explainedBytesMax = 64 * 1024;
+const pointerCharsMax = 256;
+const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
+
+/** Where the values of one object's fields are. The entry `unknown` has the first unknown name. */
+class Fields {
+  readonly starts = new Int32Array(unknown + 1);
+  readonly ends = new Int32Array(unknown + 1);
+  /** A bit for each field that the object has, and for each of those that is not null. */
+  present = 0;
+  set = 0;
+
+  has(field: number): boolean {
+    return (this.set & (1 << field)) !== 0;
+  }
+
+  start(field: number): number {
+    return this.starts[field] ?? 0;
+  }
+
+  end(field: number): number {
+    return this.ends[field] ?? 0;
+  }
+}
+
+// Parsing is synchronous, so all parsers share these.
+const [ofRecord, ofHeader] = [new Fields(), new Fields()];
+
+/** Adds the records of a body: one record, or `{ "records": [...] }`. Throws a `RecordError`. */
+export function parseJsonBody(json: Uint8Array, into: RecordList, options: JsonOptions = {}): void {
+  new Parser(json, into, options).parse(true);
+}
+
+/** Adds one record, such as a line of NDJSON. Throws a `RecordError`, and then adds nothing. */
+export function parseJsonRecord(
+  json: Uint8Array,
+  into: RecordList,
+  options: JsonOptions = {},
+): void {
+  new Parser(json, into, options).parse(false);
+}
+
+/** Throws a `RecordError` if a JSON text is nested too deeply to be parsed. */
+function checkJsonDepth(json: Uint8Array): void {
+  if (new JsonScanner().reset(json).measureDepth() <= jsonDepthMax) return;
+  const detail = `the JSON is nested deeper than ${jsonDepthMax} levels. To store it without parsing, send it as application/octet-stream.`;
+  throw new RecordError("validation", detail, { depthMax: jsonDepthMax });
+}
+
+/** Like JSON.parse, for bytes. Throws a `RecordError` for invalid UTF-8, invalid JSON or deep nesting. */
+export function parseJson(json: Uint8Array): unknown {
+  checkJsonDepth(json);
+  if (!isUtf8(json)) throw malformed("invalid UTF-8");
+  try {
+    return JSON.parse(decoder.decode(json));
+  } catch (error) {
+    throw malformed(String(error).replace(/^.*?JSON Parse error: /, ""));
+  }
+}
+
+function malformed(reason: string): RecordError {
+  return new RecordError("malformed-json", `malformed JSON: ${reason}. Send valid JSON in UTF-8.`);
+}
+
+export function tooManyRecords(): RecordError {
+  const detail = `the body has more than ${jsonRecordsMax} records. Split it, or send application/x-ndjson.`;
+  return new RecordError("body-too-large", detail);
+}
+
+class Parser {
+  readonly #json: Uint8Array;
+  readonly #out: RecordList;
+  readonly #options: JsonOptions;
+  readonly #firstIndex: number;
+  /** The object that is being read, for error messages. A record's or header's index is -1 outside one. */
+  #isEnvelope = false;
+  #recordIndex = -1;
+  #headerIndex = -1;
+  /** The start of the last value that was scanned. */
+  #scannedAt = 0;
+
+  constructor(json: Uint8Array, out: RecordList, options: JsonOptions) {
+    this.#json = json;
+    this.#out = out;
+    this.#options = options;
+    this.#firstIndex = out.count;
+  }
+
+  parse(mayBeList: boolean): void {
+    try {
+      if (!isUtf8(this.#json)) this.#failSyntax();
+      if (!mayBeList || !this.#tryPlainList()) this.#parseAny(mayBeList);
+    } catch (error) {
+      this.#out.truncate(this.#firstIndex);
+      throw error;
+    }
+  }
+
+  /** Reads `{"records":[...]}` in one pass. For anything else, the checks of the whole body come first. */
+  #tryPlainList(): boolean {
+    let at = 0;
+    for (const token of ["{", '"records"', ":"]) {
+      at = afterWhitespace(this.#json, at);
+      if (!spells(this.#json, at, token)) return false;
+      at += token.length;
+    }
+    try {
+      at = this.#readList(afterWhitespace(this.#json, at));
+      if (at >= 0 && this.#isEnd(this.#after(at, closeBrace))) return true;
+    } catch (error) {
+      if (!(error instanceof RecordError)) throw error;
+    }
+    this.#out.truncate(this.#firstIndex);
+    this.#recordIndex = this.#headerIndex = -1;
+    return false;
+  }
+
+  #parseAny(mayBeList: boolean): void {
+    const start = afterWhitespace(this.#json, 0);
+    if (!this.#isEnd(this.#scanObject(ofRecord, start, 1))) this.#failSyntax();
+    const { isRestProxy = false } = this.#options;
+    if (mayBeList && this.#json[start] === openBracket)
+      throw new RecordError("validation", 'the body is an array. Wrap it as {"records": [...]}.');
+    if (!mayBeList || !(ofRecord.has(records) || isRestProxy)) return this.#addRecord(start);
+    this.#isEnvelope = true;
+    if (isRestProxy) this.#checkObject(ofRecord, start, maskOf(records), 0);
+    else this.#checkObject(ofRecord, start, listFields, recordFields);
+    if (!ofRecord.has(records)) this.#fail(records, "is required. See /docs");
+    this.#checkString(ofRecord, next);
+    if (ofRecord.has(atEnd) && !["true", "false"].includes(this.#textOf(ofRecord, atEnd)))
+      this.#fail(atEnd, "is invalid. Expected boolean");
+    if (this.#readList(ofRecord.start(records)) < 0)
+      this.#fail(records, "is invalid. Expected an array of at least one record");
+  }
+
+  // The methods that scan return the position after what they have read, or -1 if it is malformed.
+
+  #readList(start: number): number {
+    let at = this.#after(start, openBracket);
+    for (let index = 0; at >= 0; index += 1) {
+      const recordStart = afterWhitespace(this.#json, at);
+      const end = this.#scanObject(ofRecord, recordStart, 3);
+      if (end < 0) break;
+      if (index === jsonRecordsMax) throw tooManyRecords();
+      this.#recordIndex = index;
+      this.#addRecord(recordStart);
+      at = this.#after(end, comma);
+      if (at < 0) return this.#after(end, closeBracket);
+    }
+    return -1;
+  }
+
+  /** Locates the fields of an object whose own level is `depth`. It skips any other value. */
+  #scanObject(fields: Fields, start: number, depth: number): number {
+    const json = this.#json;
+    fields.present = fields.set = 0;
+    this.#scannedAt = start;
+    if (json[start] !== openBrace) return afterValue(json, start, jsonDepthMax - depth + 1);
+    let at = afterWhitespace(json, start + 1);
+    if (json[at] === closeBrace) return at + 1;
+    while (json[at] === quote) {
+      const nameEnd = afterValue(json, at, 0);
+      const valueStart = this.#after(nameEnd, colon);
+      if (valueStart < 0) break;
+      this.#scannedAt = afterWhitespace(json, valueStart);
+      const end = afterValue(json, this.#scannedAt, jsonDepthMax - depth);
+      if (end < 0) break;
+      const field = this.#fieldNamed(at, nameEnd);
+      const bit = 1 << field;
+      if (field !== unknown || (fields.present & bit) === 0) {
+        fields.starts[field] = field === unknown ? at : this.#scannedAt;
+        fields.ends[field] = field === unknown ? nameEnd : end;
+      }
+      fields.present |= bit;
+      fields.set = json[this.#scannedAt] === lowerN ? fields.set & ~bit : fields.set | bit;
+      at = afterWhitespace(json, end);
+      if (json[at] !== comma) return json[at] === closeBrace ? at + 1 : -1;
+      at = afterWhitespace(json, at + 1);
+    }
+    return -1;
+  }
+
+  #fieldNamed(start: number, end: number): number {
+    for (let field = 0; field < unknown; field += 1) {
+      const each = names[field] ?? "";
+      if (each.length === end - start - 2 && spells(this.#json, start + 1, each)) return field;
+    }
+    const field = names.indexOf(this.#stringAt(start, end));
+    return field < 0 ? unknown : field;
+  }
+
+  #after(start: number, byte: number): number {
+    if (start < 0) return -1;
+    const at = afterWhitespace(this.#json, start);
+    return this.#json[at] === byte ? at + 1 : -1;
+  }
+
+  #isEnd(at: number): boolean {
+    return at >= 0 && afterWhitespace(this.#json, at) === this.#json.length;
+  }
+
+  // The rest interprets fields whose syntax has been checked.
+
+  #addRecord(start: number): void {
+    const fields = ofRecord;
+    const { isRestProxy = false } = this.#options;
+    // A generated client has one type for both forms, and may send the fields of the other as null.
+    if (isRestProxy) this.#checkObject(fields, start, proxyFields, 0);
+    else this.#checkObject(fields, start, recordFields, listFields);
+    const hasValue = (fields.present & (1 << value)) !== 0 || isRestProxy;
+    if (fields.has(valueBase64) ? fields.has(value) : !hasValue) {
+      const detail = `${this.#subject} needs exactly one of value and valueBase64. Send "value": null for a tombstone.`;
+      throw new RecordError("validation", detail, { pointer: "/value" });
+    }
+    if (fields.has(key) && fields.has(keyBase64)) {
+      const detail = `${this.#subject} has both key and keyBase64. Remove one of them.`;
+      throw new RecordError("validation", detail, { pointer: "/key" });
+    }
+    this.#writePart(fields, key, keyBase64, this.#options.key);
+    this.#writePart(fields, value, valueBase64, this.#options.value);
+    if (fields.has(headers)) this.#writeHeaders(fields.start(headers));
+    else this.#out.writeByte(0);
+    this.#checkString(fields, topic);
+    this.#integerOf(offset, 0, Number.MAX_SAFE_INTEGER);
+    this.#out.endRecord(this.#integerOf(partition, 0, partitionMax), this.#timestampOf());
+  }
+
+  #writePart(
+    fields: Fields,
+    field: number,
+    base64: number,
+    encoding: FieldEncoding = "text",
+  ): void {
+    const [start, end] = [fields.start(field), fields.end(field)];
+    if (!fields.has(field)) {
+      if (fields.has(base64)) this.#writeString(fields, base64, "lenient");
+      else this.#out.writeVarint(-1);
+    } else if (encoding === "base64") this.#writeString(fields, field, "padded");
+    else if (encoding === "text" && this.#json[start] === quote) this.#writeString(fields, field);
+    else {
+      this.#out.writeVarint(end - start);
+      this.#out.writeBytes(this.#json, start, end);
+    }
+  }
+
+  /** Writes the size and the bytes. The size is not known yet, but it is at most that of the source. */
+  #writeString(fields: Fields, field: number, base64?: "lenient" | "padded"): void {
+    this.#checkString(fields, field);
+    const out = this.#out;
+    const [start, end] = [fields.start(field) + 1, fields.end(field) - 1];
+    const sizeAt = out.position;
+    out.writeVarint(end - start);
+    const contentAt = out.position;
+    if (!unescapeInto(out, this.#json, start, end))
+      this.#fail(
+        field,
+        "has a lone surrogate, which UTF-8 cannot encode. Send the bytes as base64",
+      );
+    const isPadded = (out.position - contentAt) % 4 === 0 || base64 !== "padded";
+    if (base64 !== undefined && !(isPadded && decodeBase64InPlace(out, contentAt)))
+      this.#fail(field, "is invalid. Expected base64");
+    const size = out.position - contentAt;
+    if (size === end - start) return;
+    if (sizeAt + varintBytes(size) < contentAt)
+      out.bytes.copyWithin(sizeAt + varintBytes(size), contentAt, out.position);
+    out.position = sizeAt;
+    out.writeVarint(size);
+    out.position += size;
+  }
+
+  #writeHeaders(start: number): void {
+    const [json, fields] = [this.#json, ofHeader];
+    const headersMax = this.#options.isExport === true ? Infinity : jsonHeadersMax;
+    if (json[start] !== openBracket) this.#fail(headers, "is invalid. Expected array");
+    const out = this.#out;
+    const countAt = out.position;
+    out.writeByte(0);
+    let count = 0;
+    for (let at = this.#after(start + 1, closeBracket) < 0 ? start + 1 : -1; at >= 0; count += 1) {
+      if (count === headersMax) this.#fail(headers, `is invalid. Send at most ${headersMax}`);
+      this.#headerIndex = count;
+      const headerStart = afterWhitespace(json, at);
+      at = this.#after(this.#scanObject(fields, headerStart, 1), comma);
+      this.#checkObject(fields, headerStart, headerFields, 0);
+      if (fields.has(key) === fields.has(name))
+        this.#fail(key, 'needs exactly one key. Send either "key" or "name"');
+      this.#writeString(fields, fields.has(key) ? key : name);
+      this.#checkString(fields, value);
+      if (fields.has(value) && fields.has(valueBase64)) {
+        // The text wins, but the other field must be valid too.
+        const { position } = out;
+        this.#writeString(fields, valueBase64, "lenient");
+        out.position = position;
+      }
+      this.#writePart(fields, value, valueBase64);
+      this.#headerIndex = -1;
+    }
+    const [end, extraBytes] = [out.position, varintBytes(count) - 1];
+    if (extraBytes > 0)
+      out.reserve(extraBytes).copyWithin(countAt + 1 + extraBytes, countAt + 1, end);
+    out.position = countAt;
+    out.writeVarint(count);
+    out.position = end + extraBytes;
+  }
+
+  #timestampOf(): number {
+    if (!ofRecord.has(timestamp) || this.#json[ofRecord.start(timestamp)] !== quote)
+      return this.#integerOf(
+        timestamp,
+        -1,
+        this.#options.isExport === true ? Number.MAX_SAFE_INTEGER : timeMsMax,
+      );
+    const ms = parseTime(this.#stringAt(ofRecord.start(timestamp), ofRecord.end(timestamp)));
+    if (ms >= 0) return ms;
+    const remedy = "Use the format 2026-01-02T03:04:05.678Z";
+    return this.#fail(timestamp, `is not a timestamp in or after 1970. ${remedy}`);
+  }
+
+  #integerOf(field: number, min: number, max: number): number {
+    if (!ofRecord.has(field)) return unset;
+    let number = 0;
+    for (let at = ofRecord.start(field); at < ofRecord.end(field); at += 1) {
+      const digit = (this.#json[at] ?? 0) - zero;
+      number = digit >= 0 && digit <= 9 ? number * 10 + digit : Number.NaN;
+    }
+    // Such as -1, 1.0 or 1e3. Any other kind of value is NaN.
+    if (Number.isNaN(number)) number = Number(this.#textOf(ofRecord, field)) + 0;
+    if (Number.isInteger(number) && number >= min && number <= max) return number;
+    const remedy =
+      field === timestamp
+        ? "Use RFC 3339 or epoch milliseconds; null, -1 or absent means the current time"
+        : `Expected an integer from ${min} to ${max}`;
+    return this.#fail(field, `is invalid. ${remedy}`);
+  }
+
+  #checkString(fields: Fields, field: number): void {
+    if (fields.has(field) && this.#json[fields.start(field)] !== quote)
+      this.#fail(field, "is invalid. Expected string");
+  }
+
+  /** The object may have the `allowed` fields, and the `foreign` ones if they are null. */
+  #checkObject(fields: Fields, start: number, allowed: number, foreign: number): void {
+    if (this.#json[start] !== openBrace) this.#fail(null, "is invalid. Expected object");
+    const extra = (fields.present & ~(allowed | foreign)) | (fields.set & foreign);
+    if (extra === 0) return;
+    const found =
+      names[31 - Math.clz32(extra)] ?? this.#stringAt(fields.start(unknown), fields.end(unknown));
+    const known = names.filter((_, field) => (allowed & (1 << field)) !== 0);
+    const suggestion = nearest(abbreviate(found, pointerCharsMax), known);
+    const hint = suggestion
+      ? `Did you mean "${suggestion}"?`
+      : `Allowed fields: ${known.join(", ")}.`;
+    const { text, pointer } = this.#describe(found);
+    throw new RecordError("validation", `unknown field ${text}. ${hint}`, { pointer });
+  }
+
+  #textOf(fields: Fields, field: number): string {
+    return decoder.decode(this.#json.subarray(fields.start(field), fields.end(field)));
+  }
+
+  #stringAt(start: number, end: number): string {
+    const text = decoder.decode(this.#json.subarray(start + 1, end - 1));
+    return text.includes("\\") ? String(JSON.parse(`"${text}"`)) : text;
+  }
+
+  get #subject(): string {
+    if (this.#recordIndex >= 0) return `record ${this.#recordIndex}`;
+    return this.#isEnvelope ? "the body" : "the record";
+  }
+
+  #describe(field: string | null): { text: string; pointer: string } {
+    const path = this.#headerIndex < 0 ? [] : ["headers", String(this.#headerIndex)];
+    if (field !== null) path.push(abbreviate(field, pointerCharsMax));
+    const text = path.length === 0 ? this.#subject : `"${path.join(".")}" in ${this.#subject}`;
+    const escaped = path.map((each) => `/${each.replaceAll("~", "~0").replaceAll("/", "~1")}`);
+    return { text, pointer: abbreviate(escaped.join(""), pointerCharsMax) };
+  }
+
+  #fail(field: number | null, reason: string): never {
+    const { text, pointer } = this.#describe(field === null ? null : (names[field] ?? ""));
+    throw new RecordError("validation", `${text} ${reason}.`, { pointer });
+  }
+
+  #failSyntax(): never {
+    if (this.#json.length <= explainedBytesMax) parseJson(this.#json);
+    checkJsonDepth(this.#json);
+    if (!isUtf8(this.#json)) throw malformed("invalid UTF-8");
+    throw malformed(
+      `the value that starts at byte ${this.#scannedAt}, or what follows it, is invalid`,
+    );
+  }
+}

@@ -1,0 +1,314 @@
+// Renders a stored record as JSON. A value that is itself JSON is embedded as stored, and so is a
+// key that is a JSON object or array. Other text becomes a string, and binary data goes in
+// `keyBase64` or `valueBase64`. Producing the result again stores the same bytes, except for line
+// breaks in embedded JSON and whitespace around it. The `text` format preserves those too. If a
+// record consists largely of control characters, the fields that contain any are binary data.
+
+import { isUtf8 } from "node:buffer";
+import type { RecordPart } from "../contracts/log/schema_frame.ts";
+import { afterWhitespace, JsonTrait, traitsOfJson } from "../text/json_scanner.ts";
+import type { RecordCursor } from "../wire/batch.ts";
+import { encodeHeaders, packedHeaderKey } from "../wire/packed_headers.ts";
+import { type RecordHeader, recordAt, type StoredRecord } from "../wire/records.ts";
+import { ByteWriter } from "./byte_writer.ts";
+import { isoTime } from "./iso_time.ts";
+
+type Format = "auto" | "text" | "base64" | "schema";
+
+/** A key or value that was decoded with its schema, or why that failed. Null if it has no schema ID. */
+export type Decoded = ({ readonly id?: number } & ({ json: string } | { error: string })) | null;
+
+export interface Formats {
+  readonly keyFormat?: Format | undefined;
+  readonly valueFormat?: Format | undefined;
+}
+
+/** A record with more control characters is binary if they are also over an eighth of it. */
+const controlsMax = 256;
+
+const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+
+const encoder = new TextEncoder();
+
+const [lineFeed, carriageReturn, space, quote, backslash] = [0x0a, 0x0d, 0x20, 0x22, 0x5c];
+/** By byte: what JSON.stringify writes in its place, if anything. */
+const escapes = Array.from({ length: backslash + 1 }, (_, code) =>
+  JSON.stringify(String.fromCharCode(code)).slice(1, -1),
+);
+const noHeaders: readonly RecordHeader[] = [];
+/** What precedes each form of a field. */
+const labels = {
+  key: { plain: ',"key":', base64: ',"keyBase64":"' },
+  value: { plain: ',"value":', base64: ',"valueBase64":"' },
+};
+
+/** A key or value, which is `bytes[start..end)`. */
+class Field {
+  bytes: Uint8Array | null = null;
+  start = 0;
+  end = 0;
+
+  set(bytes: Uint8Array | null, start = 0, end = bytes?.length ?? 0): this {
+    this.bytes = bytes;
+    this.start = start;
+    this.end = end;
+    return this;
+  }
+
+  get controlCount(): number {
+    let count = 0;
+    for (let at = this.start; at < this.end; at += 1)
+      if (isControl(this.bytes?.[at] ?? space)) count += 1;
+    return count;
+  }
+}
+
+/** Writes JSON as UTF-8, so that stored JSON and text are copied and never decoded. */
+export class JsonWriter extends ByteWriter {
+  /** The record that `writeOpenRecord` writes. */
+  readonly #key = new Field();
+  readonly #value = new Field();
+  #headers = noHeaders;
+  #offset = 0;
+  #timestamp = 0;
+  /** Null until a field has a control character, which few records do. */
+  #isBinary: boolean | null = false;
+  /** Where the last time was written, because the records of a batch mostly have one timestamp. */
+  readonly #time = { ms: Number.NaN, start: 0, end: 0 };
+
+  /** `text` must be ASCII. */
+  writeAscii(text: string): void {
+    const bytes = this.reserve(text.length);
+    const { position } = this;
+    for (let i = 0; i < text.length; i += 1) bytes[position + i] = text.charCodeAt(i);
+    this.position += text.length;
+  }
+
+  writeText(text: string): void {
+    this.writeBytes(encoder.encode(text));
+  }
+
+  writeInteger(value: number): void {
+    if (value < 0 || value > 0x7fff_ffff) return this.writeAscii(String(value));
+    let size = 1;
+    for (let limit = 10; value >= limit; limit *= 10) size += 1;
+    const bytes = this.reserve(size);
+    for (let at = this.position + size - 1, rest = value | 0; at >= this.position; at -= 1) {
+      const higher = (rest / 10) | 0;
+      bytes[at] = 0x30 + rest - 10 * higher;
+      rest = higher;
+    }
+    this.position += size;
+  }
+
+  /** Starts an object with the place and the time of a record. A negative `timestamp` becomes null. */
+  writeOpenMetadata(partition: number, offset: number, timestamp: number): void {
+    this.writeAscii('{"partition":');
+    this.writeInteger(partition);
+    this.writeAscii(',"offset":');
+    this.writeInteger(offset);
+    const time = this.#time;
+    if (timestamp === time.ms) {
+      // Growing frees the old array.
+      return this.writeBytes(this.reserve(time.end - time.start), time.start, time.end);
+    }
+    time.ms = timestamp;
+    time.start = this.position;
+    this.writeAscii(`,"timestamp":${JSON.stringify(isoTime(timestamp))}`);
+    time.end = this.position;
+  }
+
+  /** Selects the record at a cursor over `records`. */
+  selectAt(cursor: RecordCursor, records: Uint8Array): this {
+    this.#key.set(cursor.hasKey ? records : null, cursor.keyStart, cursor.keyEnd);
+    this.#value.set(cursor.hasValue ? records : null, cursor.valueStart, cursor.valueEnd);
+    this.#headers = cursor.headerCount === 0 ? noHeaders : recordAt(cursor, records).headers;
+    this.#offset = cursor.offset;
+    this.#timestamp = cursor.timestamp;
+    return this;
+  }
+
+  select({ key, value, headers, offset, timestamp }: StoredRecord): this {
+    this.#key.set(key);
+    this.#value.set(value);
+    this.#headers = headers;
+    this.#offset = offset;
+    this.#timestamp = timestamp;
+    return this;
+  }
+
+  /** Writes the selected record as one line of the schema `ConsumerRecord`, without the closing brace. */
+  writeOpenRecord(
+    partition: number,
+    formats: Formats,
+    decodedKey: Decoded = null,
+    decodedValue: Decoded = null,
+  ): void {
+    this.writeOpenMetadata(partition, this.#offset, this.#timestamp);
+    this.#headers = jsonHeadersOf(this.#headers);
+    this.#isBinary = null;
+    this.#writePart("key", this.#key, formats.keyFormat, decodedKey);
+    this.#writePart("value", this.#value, formats.valueFormat, decodedValue);
+    if (this.#headers.length > 0) this.writeHeaders(this.#headers, "key");
+  }
+
+  #hasManyControls(): boolean {
+    const headers = this.#headers.map(({ value }) => new Field().set(value));
+    let [size, count] = [0, 0];
+    for (const field of [this.#key, this.#value, ...headers]) {
+      size += field.end - field.start;
+      count += field.controlCount;
+    }
+    return count > Math.max(controlsMax, size / 8);
+  }
+
+  #writePart(part: RecordPart, field: Field, format: Format | undefined, decoded: Decoded): void {
+    if (decoded !== null) return this.#writeDecoded(part, field, decoded);
+    if (format === "base64") return this.#writeBase64(part, field);
+    if (format === "text" || !this.#tryEmbed(part, field)) this.#writeField(part, field);
+  }
+
+  #writeDecoded(part: RecordPart, field: Field, decoded: NonNullable<Decoded>): void {
+    if ("json" in decoded) this.writeText(labels[part].plain + decoded.json);
+    else this.#writeBase64(part, field);
+    if (decoded.id !== undefined) this.writeAscii(`,"${part}SchemaId":${decoded.id}`);
+    if ("error" in decoded)
+      this.writeText(`,"${part}SchemaError":${JSON.stringify(decoded.error)}`);
+  }
+
+  /** Writes `,"headers":[...]`, in which `label` names the field that has a header's key. */
+  writeHeaders(headers: readonly RecordHeader[], label: string): void {
+    const field = new Field();
+    for (const [i, { key, value }] of headers.entries()) {
+      this.writeText(`${i === 0 ? ',"headers":[' : ","}{"${label}":${JSON.stringify(key)}`);
+      this.#writeField("value", field.set(value));
+      this.writeAscii(i === headers.length - 1 ? "}]" : "}");
+    }
+  }
+
+  /** Writes a comma and a field with the bytes as a string, or as base64 if they are not UTF-8. */
+  writeField(part: RecordPart, bytes: Uint8Array | null): void {
+    this.#writeField(part, new Field().set(bytes));
+  }
+
+  #writeField(part: RecordPart, field: Field): void {
+    const { bytes, start, end } = field;
+    if (bytes === null) return this.#writeBase64(part, field);
+    let [bits, escapeCount, controlCount] = [0, 0, 0];
+    for (let at = start; at < end; at += 1) {
+      const byte = bytes[at] ?? 0;
+      bits |= byte;
+      if (byte >= space && byte !== quote && byte !== backslash) continue;
+      escapeCount += 1;
+      if (isControl(byte)) controlCount += 1;
+    }
+    const isText = bits < 0x80 || isUtf8(bytes.subarray(start, end));
+    if (!isText || (controlCount > 0 && (this.#isBinary ??= this.#hasManyControls())))
+      return this.#writeBase64(part, field);
+    this.writeAscii(labels[part].plain);
+    this.writeByte(quote);
+    this.reserve(end - start + escapeCount + 4 * controlCount);
+    let from = start;
+    for (let at = start; escapeCount > 0; at += 1) {
+      const byte = bytes[at] ?? 0;
+      if (byte >= space && byte !== quote && byte !== backslash) continue;
+      this.writeBytes(bytes, from, at);
+      this.writeAscii(escapes[byte] ?? "");
+      from = at + 1;
+      escapeCount -= 1;
+    }
+    this.writeBytes(bytes, from, end);
+    this.writeByte(quote);
+  }
+
+  #writeBase64(part: RecordPart, { bytes, start, end }: Field): void {
+    if (bytes === null) return this.writeAscii(`${labels[part].plain}null`);
+    this.writeAscii(labels[part].base64);
+    this.writeText(bytes.subarray(start, end).toBase64());
+    this.writeByte(quote);
+  }
+
+  /**
+   * Writes the field if it is JSON that can be embedded unambiguously. A JSON string cannot, because it
+   * would lose its quotes, and neither can `null`, which would look like a tombstone. A key is compared
+   * with an ID, so its type must not depend on whether it looks like a number.
+   */
+  #tryEmbed(part: RecordPart, { bytes, start, end }: Field): boolean {
+    if (bytes === null || start === end) return false;
+    const first = bytes[Math.min(afterWhitespace(bytes, start), end - 1)] ?? 0;
+    const isContainer = first === 0x7b || first === 0x5b;
+    const isBoolean = first === 0x74 || first === 0x66;
+    const isNumber = first === 0x2d || (first >= 0x30 && first <= 0x39);
+    if (!isContainer && (part === "key" || !(isBoolean || isNumber))) return false;
+    const before = this.position;
+    this.writeAscii(labels[part].plain);
+    // The copy is checked, because a zero byte can follow it.
+    const from = this.position;
+    this.writeBytes(bytes, start, end);
+    const [json, to] = [this.reserve(1), this.position];
+    json[to] = 0;
+    const traits = traitsOfJson(json, from, to);
+    const isValid =
+      traits >= 0 &&
+      ((traits & JsonTrait.nonAscii) === 0 || isUtf8(json.subarray(from, to))) &&
+      (!isNumber || isExact(decoder.decode(json.subarray(from, to))));
+    if (!isValid) this.position = before;
+    // Line breaks in valid JSON are only whitespace, because strings escape theirs.
+    else if ((traits & JsonTrait.whitespace) !== 0)
+      for (let at = from; at < to; at += 1)
+        if (json[at] === lineFeed || json[at] === carriageReturn) json[at] = space;
+    return isValid;
+  }
+}
+
+/** Returns one line of the schema `ConsumerRecord`. */
+export function renderRecord(
+  partition: number,
+  record: StoredRecord,
+  formats: Formats,
+  decodedKey: Decoded = null,
+  decodedValue: Decoded = null,
+): string {
+  const writer = new JsonWriter(256 + (record.value?.length ?? 0)).select(record);
+  writer.writeOpenRecord(partition, formats, decodedKey, decodedValue);
+  writer.writeAscii("}");
+  return decoder.decode(writer.view());
+}
+
+/** JSON escapes these with six characters, in one allocation that no limit of a worker can stop. */
+function isControl(code: number): boolean {
+  return code < 0x20 && code !== 0x09 && code !== 0x0a && code !== 0x0d;
+}
+
+/**
+ * Header keys have no binary form. If they have too many control characters, the record's headers are
+ * packed into one, like those of a record that has too many.
+ */
+export function jsonHeadersOf(headers: readonly RecordHeader[]): readonly RecordHeader[] {
+  let count = 0;
+  for (const { key } of headers)
+    for (let at = 0; at < key.length; at += 1) if (isControl(key.charCodeAt(at))) count += 1;
+  if (count <= controlsMax) return headers;
+  return [{ key: packedHeaderKey, value: Buffer.concat(encodeHeaders(headers)) }];
+}
+
+export function decodeUtf8(bytes: Uint8Array): string | null {
+  try {
+    return decoder.decode(bytes);
+  } catch {
+    return null;
+  }
+}
+
+/** Most JSON parsers read a number into a double, which preserves this many decimal digits. */
+const doubleDigits = 15;
+
+/** Whether parsing the number lost no precision. True for `1.10`, false for `9007199254740993`. */
+function isExact(text: string): boolean {
+  const value = Number(text);
+  if (JSON.stringify(value) === text) return true;
+  const [mantissa = ""] = text.trim().split(/e/i);
+  const digits = mantissa.replace(/[-.]/g, "").replace(/^0+/, "").length;
+  const isInRange = Number.isFinite(value) && (value !== 0 || digits === 0);
+  return digits <= doubleDigits && isInRange;
+}
