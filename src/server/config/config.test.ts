@@ -46,6 +46,7 @@ test("server: without any configuration a node has its defaults", () => {
     grpc_addr: null,
     registry_addr: null,
     http2: null,
+    http_idle_timeout_ms: 250_000,
     cors_origins: [],
     coordinator_only: false,
     peer_addr: null,

@@ -68,8 +68,8 @@ test("http: an event stream has no idle timeout", async () => {
 
 test("http: server.http_idle_timeout_ms closes an idle connection, which the default keeps open", async () => {
   await using cleanup = new AsyncDisposableStack();
-  const impatient = await startHttp({ node: { "server.http_idle_timeout_ms": 1000 } });
-  cleanup.defer(() => impatient.server.dispose());
+  const other = await startHttp({ node: { "server.http_idle_timeout_ms": 1000 } });
+  cleanup.defer(() => other.server.dispose());
   const connectIdle = async (url: string) => {
     const socket = connect(Number(new URL(url).port), "127.0.0.1").resume();
     socket.write("GET /healthz HTTP/1.1\r\nhost: localhost\r\n\r\n");
@@ -77,7 +77,7 @@ test("http: server.http_idle_timeout_ms closes an idle connection, which the def
     return socket;
   };
   const kept = await connectIdle(base);
-  await once(await connectIdle(impatient.base()), "close");
+  await once(await connectIdle(other.base()), "close");
   expect(kept.readyState).toBe("open");
   kept.destroy();
 }, 30_000);
