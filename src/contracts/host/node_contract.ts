@@ -460,8 +460,8 @@ export interface Effects {
   /** The durations of all Produce requests since startup. */
   produceLatency(): LatencyHistogram;
   recentActivity(): RecentActivity;
-  /** Closes the connection without a response. */
-  close(connection: number, reason: string): void;
+  /** Closes the connection without a response. If `call` is a piece of a request, the others run first. */
+  close(connection: number, reason: string, call?: Call): void;
   /** Writes to the audit log, which limits its own rate. */
   recordAudit(event: AuditEvent, caller: Caller, fields: Readonly<Record<string, string>>): void;
   /** The size of the caller's owner's changes that the audit log has yet to write, or Infinity if it has no room. */

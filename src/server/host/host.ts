@@ -83,6 +83,8 @@ export interface ClientConnection {
   respond(call: Call, response: unknown): void;
   flush(): void;
   close(reason: string): void;
+  /** Closes the connection once the request that `call` belongs to has ended. */
+  closeAfter?(call: Call, reason: string): void;
   /** Called after `waitForDisk` when the disk has made progress. */
   resume(): void;
   /** Whose allowance in `responses` limits its reads. */
@@ -595,8 +597,10 @@ export class Host implements Effects {
     this.audit.record(event, caller, fields);
   }
 
-  close(connection: number, reason: string): void {
-    this.#connections.get(connection)?.close(reason);
+  close(connection: number, reason: string, call?: Call): void {
+    const target = this.#connections.get(connection);
+    if (call !== undefined && target?.closeAfter !== undefined) target.closeAfter(call, reason);
+    else target?.close(reason);
   }
 
   log(

@@ -159,6 +159,15 @@ test("split produce: with acks=0 all batches are stored, and an error closes the
   expect([...node.rejections.keys()]).toEqual(["produce with acks=0 failed"]);
 });
 
+test("split produce: with acks=0 an error in the first piece discards no other batch", () => {
+  const node = start();
+  connect(node, small).send(encode(node, { missing: [90_000], ...wide }, { acks: 0 }));
+  expect([...node.rejections.keys()]).toEqual(["produce with acks=0 failed"]);
+  const client = connect(node, small);
+  client.send(encode(node, wide));
+  expect(client.responses().map(offsetsOf)).toEqual([each(1)]);
+});
+
 test("split produce: neither a shutdown nor a quota interrupts a request that has started", () => {
   const node = start();
   const { connection, send, responses } = connect(node, small);

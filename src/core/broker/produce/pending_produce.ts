@@ -225,7 +225,7 @@ export class PendingProduce implements Expiring {
     }
     // acks=0 has no response, so closing the connection is the only way to report an error.
     if (this.#hasError())
-      this.#broker.effects.close(this.#call.connection, "produce with acks=0 failed");
+      this.#broker.effects.close(this.#call.connection, "produce with acks=0 failed", this.#call);
     else this.#broker.effects.reply(this.#call, null);
     this.#call.reservation?.release();
   }

@@ -675,6 +675,13 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     this.#host.flush();
   }
 
+  closeAfter(call: Call, reason: string): void {
+    const split = this.#inFlight[call.order - this.#nextResponse]?.split;
+    if (!split) return this.close(reason);
+    split.closeReason = reason;
+    this.respond(call, null);
+  }
+
   /** Encodes a response. A null response (acks=0) sends nothing but still completes the request. */
   respond(call: Call, result: unknown): void {
     if (this.#isClosed || this.#host.failures?.replacesResponse(this, call, result)) return;
@@ -683,6 +690,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     const response = split
       ? split.addResponse(call.order, result as ProduceResponse | null) // proof: a piece is a Produce
       : result;
+    if (split?.isComplete && split.closeReason !== null) return this.close(split.closeReason);
     const api = apiOf(call.apiKey);
     assert(api !== undefined, "the API has a schema");
     // During a SASL exchange, the client is replacing its login.

@@ -12,6 +12,8 @@ export class SplitProduce {
   readonly splitter: ProduceSplitter;
   /** Of all pieces so far. The limit applies to the whole request, because its results add up. */
   elementCount = 0;
+  /** With acks=0, why a piece has failed. The connection closes once all pieces have run. */
+  closeReason: string | null = null;
   /** By the `order` of each piece's call, ascending. Null until the broker responds, and with acks=0. */
   readonly #responses = new Map<number, ProduceResponse | null>();
   #pendingCount = 0;
@@ -20,6 +22,10 @@ export class SplitProduce {
   constructor(header: RequestHeader, batchBytesMax: number) {
     this.header = header;
     this.splitter = new ProduceSplitter(header.apiVersion, batchBytesMax);
+  }
+
+  get isComplete(): boolean {
+    return this.#pendingCount === 0 && this.#hasLastPiece;
   }
 
   addPiece(order: number, isLast: boolean): void {
@@ -32,7 +38,7 @@ export class SplitProduce {
   addResponse(order: number, response: ProduceResponse | null): ProduceResponse | null {
     this.#responses.set(order, response);
     this.#pendingCount -= 1;
-    if (this.#pendingCount > 0 || !this.#hasLastPiece || response === null) return null;
+    if (!this.isComplete || response === null) return null;
     const pieces = [...this.#responses.values()].filter((piece) => piece !== null);
     const endpoints = pieces.flatMap(({ nodeEndpoints }) => nodeEndpoints);
     return {
