@@ -244,6 +244,13 @@ export const intendedDifferences: readonly IntendedDifference[] = [
         /"next-epoch"[^\n]*"isTransactional":true.*"isTransactional":false\}$/s.test(d.history)),
   },
   {
+    title: "A commit after the transaction's timeout",
+    behavior:
+      "With transaction version 2, a commit of a transaction that has already been aborted fails with PRODUCER_FENCED. Kafka 4.4 returns INVALID_TXN_STATE, and has since made the same change (KAFKA-20785).",
+    reason: "INVALID_TXN_STATE ends a Kafka Streams application, which recovers from being fenced.",
+    matches: (d) => d.api === "EndTxn" && hasErrors(d, "INVALID_TXN_STATE", "PRODUCER_FENCED"),
+  },
+  {
     title: "Offsets under another transactional ID",
     behavior:
       "A TxnOffsetCommit whose transactional ID does not own its producer ID fails with INVALID_PRODUCER_ID_MAPPING. Kafka accepts it if that producer has already committed offsets in its open transaction.",

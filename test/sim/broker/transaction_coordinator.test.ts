@@ -86,9 +86,7 @@ describe.each([1, 2] as const)("transactions, protocol %d", (protocol) => {
     cluster.tick(1500, 100);
     expect([logOf(cluster), groupOffset(cluster)]).toEqual(["data abort", -1]);
     cluster.restart(1);
-    expect(producer.end("commit")).toBe(
-      protocol === 1 ? ErrorCode.PRODUCER_FENCED : ErrorCode.INVALID_TXN_STATE,
-    );
+    expect(producer.end("commit")).toBe(ErrorCode.PRODUCER_FENCED);
     expect([producer.init(), producer.produce(), producer.end("commit")]).toEqual([0, 0, 0]);
   });
 

@@ -2,7 +2,8 @@
 // decision is durable, and the markers follow. v5 returns the epoch for the next transaction.
 //
 // Errors: coordinator errors, INVALID_PRODUCER_ID_MAPPING, PRODUCER_FENCED, CONCURRENT_TRANSACTIONS,
-// INVALID_TXN_STATE (there is no transaction, or it had the opposite outcome).
+// INVALID_TXN_STATE (there is no transaction, or it had the opposite outcome). A commit that arrives
+// after its transaction has timed out gets PRODUCER_FENCED in every version.
 
 import type { EndTxnRequest, EndTxnResponse } from "../../../../proto/kafka/26_end_txn.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";

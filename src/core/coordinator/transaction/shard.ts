@@ -284,7 +284,9 @@ export class TransactionShard {
     if (last !== undefined && isPreviousEpoch(last, request)) {
       if (isPrepared(last)) return ErrorCode.CONCURRENT_TRANSACTIONS;
       if (last.state === "Empty" || last.state === "Ongoing") return ErrorCode.PRODUCER_FENCED;
-      if (!hasOutcome(last, isCommit)) return ErrorCode.INVALID_TXN_STATE;
+      // A commit has lost the race with the timeout. Clients recover only from being fenced (KAFKA-20785).
+      if (!hasOutcome(last, isCommit))
+        return isCommit ? ErrorCode.PRODUCER_FENCED : ErrorCode.INVALID_TXN_STATE;
       return last.producerEpoch < epochMax
         ? last
         : this.#replaceProducerId(operation, id, last, unusedId);
