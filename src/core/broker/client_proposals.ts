@@ -80,7 +80,10 @@ const rejectionLogIntervalMs = 10_000;
 /** The stream IDs that clients may use up. The rest are for internal topics, and for pending changes. */
 export const clientStreamsMax = streamsMax - 32_768;
 
-/** By API key, the first version whose clients retry THROTTLING_QUOTA_EXCEEDED. Source: KIP-599. */
+/**
+ * By API key, the first version whose clients retry THROTTLING_QUOTA_EXCEEDED. Source: KIP-599. A request
+ * of any other API, such as a Metadata request that creates a topic, is rejected in every version.
+ */
 const strictQuotaSince: ReadonlyMap<number, number> = new Map([
   [apis.CreateTopics.key, 6],
   [apis.DeleteTopics.key, 5],
@@ -146,7 +149,7 @@ export class ClientProposals {
   /** A client with an older version is not rejected for its quota. Its connection is muted instead. */
   #validate(call: Call, command: BulkCommand): CommandResult | null {
     const { image, effects } = this.#env;
-    const isStrict = call.version >= (strictQuotaSince.get(call.apiKey) ?? Infinity);
+    const isStrict = call.version >= (strictQuotaSince.get(call.apiKey) ?? 0);
     const isMutation = mutationsOf(image, command).some((count) => count > 0);
     if (isStrict && isMutation && effects.isOverMutationQuota(call)) return overMutationQuota;
     return this.#hasStreamsFor(command) ? validateResourceSizes(command) : outOfStreams;

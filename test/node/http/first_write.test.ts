@@ -1,6 +1,9 @@
 // A write to a topic that does not exist, and calls from a web page on another origin.
 
 import { afterAll, expect, test } from "bun:test";
+import { Client } from "../../../src/client/client.ts";
+import { cli } from "../../harness/process/cli.ts";
+import { rejectionOf } from "../../harness/rejection.ts";
 import { admin, basic, createUser, saslSettings } from "../../harness/servers/secured.ts";
 import { root } from "../../harness/tools/tools.ts";
 import { get, jsonType, linesType, send, slugOf, startHttp } from "./http.ts";
@@ -106,4 +109,30 @@ test("http: a listed origin passes its preflight without a login, and can read e
     ]);
   }
   expect(slugOf(await get(url, { ...headers, host: "evil.example" }))).toBe("cross-origin");
+});
+
+test("http: topics that writes create count toward the mutation quota", async () => {
+  const user = await createUser(node.server, "hasty");
+  const acl = { principal: "User:hasty", operation: "All", resourceType: "Topic" };
+  await send(`${base}/v1/acls`, "POST", { acls: [{ ...acl, resourceName: "*" }] }, asAdmin);
+  const { address } = node.server;
+  const quota = ["quota", "set", "user=hasty", "--mutations", "0.001", "-b", address];
+  const env = { PYRALOG_PASSWORD: admin.password };
+  expect(await cli([...quota, "--username", admin.username], { env })).toMatchObject({ code: 0 });
+  const statuses: number[] = [];
+  for (const [name, write] of Object.entries(writers))
+    statuses.push((await write(`hasty-${name}`, basic(user))).status);
+  expect(statuses).toEqual([200, 429, 429, 429]);
+  expect((await writers["json"]?.("hasty-json", basic(user)))?.status).toBe(200);
+
+  await using client = new Client({
+    bootstrap: [address],
+    sasl: { mechanism: "SCRAM-SHA-256", ...user },
+    retryMs: 300,
+  });
+  await rejectionOf(
+    client.producer({ deliveryTimeoutMs: 500 }).send({ topic: "hasty-kafka", value: "1" }),
+  );
+  for (const name of ["ndjson", "proxy", "rpc", "kafka"])
+    expect((await read(`hasty-${name}`)).status).toBe(404);
 });

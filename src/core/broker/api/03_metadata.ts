@@ -4,7 +4,7 @@
 // epoch opens. A repeated topic is returned once, as in Kafka. The listed leaders are pinged before
 // the response is sent. A node that may be cut off disconnects a client that keeps waiting for leaders.
 //
-// Errors per topic: UNKNOWN_TOPIC_OR_PARTITION, LEADER_NOT_AVAILABLE (creation timed out),
+// Errors per topic: UNKNOWN_TOPIC_OR_PARTITION, LEADER_NOT_AVAILABLE (creation timed out or throttled),
 // INVALID_TOPIC_EXCEPTION, INVALID_REQUEST (topic id before v12), UNKNOWN_TOPIC_ID, and those of
 // CreateTopics.
 
@@ -65,7 +65,11 @@ function handle(broker: Broker, call: MetadataCall): void {
       if (outcome.kind !== "rejected")
         for (const created of outcome.topics.slice(0, warnedResourcesMax))
           warnAboutNewTopic(broker, created, new Map());
-      confirmLeaders(broker, call, new Map([...denied, ...failedCreations(missing, outcome)]));
+      confirmLeaders(
+        broker,
+        call,
+        new Map([...denied, ...failedCreations(call, missing, outcome)]),
+      );
     },
   );
 }
@@ -109,12 +113,17 @@ function newTopic(name: string): TopicToCreate {
 
 /** Error codes by name, for the topics that were not created. */
 function failedCreations(
+  call: MetadataCall,
   missing: readonly string[],
   outcome: Extract<Outcome, { kind: "create-topics" | "rejected" }>,
 ): ReadonlyMap<string, number> {
   const codes = new Map<string, number>();
   if (outcome.kind === "rejected") {
-    for (const name of missing) codes.set(name, ErrorCode.LEADER_NOT_AVAILABLE);
+    // Kafka clients do not expect a quota error in Metadata, but they retry a missing leader.
+    const isThrottled =
+      outcome.result.code === ErrorCode.THROTTLING_QUOTA_EXCEEDED && !call.isKafkaConnection;
+    const code = isThrottled ? outcome.result.code : ErrorCode.LEADER_NOT_AVAILABLE;
+    for (const name of missing) codes.set(name, code);
     return codes;
   }
   for (const { name, code } of outcome.topics) {
