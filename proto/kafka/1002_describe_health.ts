@@ -86,6 +86,8 @@ export const DescribeHealth = api("DescribeHealth", {
       evictions: int64,
       holders: array({ owner: string, held: int64 }),
     }).tag(3),
+    /** Completes "the node is ..." if the node is open to its network, and is otherwise empty. */
+    openPorts: string.tag(4),
   },
 });
 export type DescribeHealthRequest = RequestOf<typeof DescribeHealth>;

@@ -17,6 +17,7 @@ x-node: &node
   restart: unless-stopped
 
 x-settings: &settings
+  PYRALOG_CLUSTER_NAME: pyralog-cluster
   PYRALOG_CLUSTER_BOOTSTRAP_SERVERS: 127.0.0.1:7070,127.0.0.1:7080,127.0.0.1:7090
   # No TLS and no logins, which is why the ports are published only on loopback.
   PYRALOG_SECURITY_INSECURE_LISTENERS: kafka,http,internal

@@ -156,6 +156,8 @@ spec:
               value: $(POD_NAME).pyralog.$(POD_NAMESPACE).svc
             - name: PYRALOG_CLUSTER_BOOTSTRAP_SERVERS
               value: pyralog-0.pyralog.$(POD_NAMESPACE).svc:7070,pyralog-1.pyralog.$(POD_NAMESPACE).svc:7070,pyralog-2.pyralog.$(POD_NAMESPACE).svc:7070
+            - name: PYRALOG_CLUSTER_NAME
+              value: $(POD_NAMESPACE)/pyralog
             # Kubernetes 1.35 and later copy this label from the machine. Otherwise it is empty.
             - name: PYRALOG_KAFKA_BROKER_RACK
               valueFrom:

@@ -7,6 +7,7 @@ import { parseAddress } from "../base/address.ts";
 import { elementAt, noBytes } from "../base/arrays.ts";
 import { assert } from "../base/assert.ts";
 import type { ChunkTask } from "../contracts/host/chunk_tasks.ts";
+import { openToNetwork } from "../contracts/operations/health.ts";
 import { internalCaller } from "../contracts/host/node_contract.ts";
 import { nodeId, type NodeId, none, type Slot, toRegisteredPosition } from "../base/ids.ts";
 import {
@@ -417,6 +418,12 @@ class Node {
           (this.#listeners?.describe() ?? "") +
           `  ready in ${readyMs.toFixed(0)} ms · press Ctrl-C to stop\n`,
       );
+    const { openPorts } = this.#host.node.broker.settings;
+    if (openPorts)
+      this.#log.warn(openToNetwork.code, {
+        reason: `this node is ${openPorts}`,
+        remedy: openToNetwork.remedy,
+      });
     this.#log.info("ready", { address, ms: Math.round(readyMs) });
   }
 

@@ -10,6 +10,7 @@ import { nodeId } from "../base/ids.ts";
 import type { Settings } from "../contracts/host/settings.ts";
 import { Directory, type Opened, type OpenFailure, resolveLibrary } from "../storage/storage.ts";
 import { type Config, isFirstOnMachine, loadConfig } from "./config/config.ts";
+import { describeOpenPorts } from "./config/exposure.ts";
 import { positionVariable } from "./config/machine.ts";
 import type { PeerConfig } from "./host/control/control_messages.ts";
 import type { ControlThread } from "./host/control/control_thread.ts";
@@ -240,6 +241,7 @@ function peersOf(config: Config): PeerConfig | null {
     ...parseAddress(server.peer_addr),
     advertisedHost: server.advertised_peer_host,
     credentials,
+    clusterName: config.cluster.name,
     servers: bootstrapPeers,
   };
 }
@@ -252,6 +254,7 @@ export function settingsOf(config: Config, version: string, opened: Opened): Set
     version,
     bootId: a * 2 ** 20 + (b >>> 12),
     memory: config.memory,
+    openPorts: describeOpenPorts(config, config.clientListeners) ?? "",
     segmentBytes: config.storage.segment_max_size,
     scrubBytesPerSecond: config.storage.scrub_rate,
     scrubIntervalMs: config.storage.scrub_interval_ms,

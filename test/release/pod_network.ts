@@ -14,7 +14,7 @@ import { needHelm } from "./helm.ts";
 import { environmentOfImage } from "./image.ts";
 
 interface Probe {
-  readonly httpGet: { readonly path: string };
+  readonly httpGet: { readonly path: string; readonly scheme?: string };
 }
 
 interface Container {
@@ -156,7 +156,7 @@ export class PodNetwork {
   }
 
   #probe(host: number, { httpGet }: Probe): Promise<boolean> {
-    const url = `https://${formatAddress({ host: this.#ipOf(host), port: 8080 })}${httpGet.path}`;
+    const url = `${httpGet.scheme ?? "HTTP"}://${formatAddress({ host: this.#ipOf(host), port: 8080 })}${httpGet.path}`;
     const response = fetch(url, { keepalive: false, tls: { rejectUnauthorized: false } });
     return response.then(
       ({ ok }) => ok,

@@ -4,14 +4,17 @@
 //
 //   updates   three rolling updates with reused addresses and stale DNS
 //   ipv6      one such update, on a network without IPv4
+//   open      pods without TLS and logins, which check the host name of each HTTP request
 //   staging   one pod that requires client certificates, and then grows to three
 
-import { ok } from "node:assert/strict";
+import { deepEqual, ok } from "node:assert/strict";
 import { Client } from "../../src/client/client.ts";
 import { exitOnSignals, scratchDir } from "../harness/process/child.ts";
 import { rejectionOf } from "../harness/rejection.ts";
 import { createAuthority, issueCertificate } from "../harness/servers/pki.ts";
 import { needRoot } from "../harness/tier.ts";
+import { until } from "../harness/until.ts";
+import { needPrometheus, Prometheus } from "../harness/tools/monitoring.ts";
 import { needTool } from "../harness/tools/tools.ts";
 import { needHelm } from "./helm.ts";
 import { verifyWrites, writeDuring } from "./numbered_writes.ts";
@@ -22,6 +25,7 @@ const staleMs = { client: 5000, pods: [2000, 12_000] };
 const valuesByScenario: Readonly<Record<string, string>> = {
   updates: "replicas=3",
   ipv6: "ipv6=true",
+  open: "tls.enabled=false,authentication=null,insecureListeners={kafka,http,peer},allowedHosts={logs.example}",
   staging: "replicas=1,authentication={mTLS},tls.clientCaSecret=ca,superUsers={User:CN=app}",
 };
 
@@ -33,6 +37,7 @@ if (folder === undefined) {
   needRoot("create namespaces");
   needTool("ip", "iproute2");
   needHelm();
+  if (scenario === "open") needPrometheus("prometheus");
   const enclose = ["setpriv", "--pdeathsig", "KILL", "unshare", "--net", "--mount"];
   const { exited } = Bun.spawn([...enclose, ...process.argv, scratchDir("pods")], {
     env: { ...process.env, NO_PROXY: "*", no_proxy: "*" },
@@ -45,12 +50,14 @@ const network = await PodNetwork.create(folder, scenario === "ipv6");
 const authority = await createAuthority();
 const [secret, password] = [crypto.randomUUID(), crypto.randomUUID()];
 const login =
-  scenario === "staging"
-    ? { tls: { ca: authority.cert, ...(await issueCertificate(authority, "CN=app", ["app"])) } }
-    : ({
-        tls: { ca: authority.cert },
-        sasl: { mechanism: "SCRAM-SHA-256", username: "admin", password },
-      } as const);
+  scenario === "open"
+    ? {}
+    : scenario === "staging"
+      ? { tls: { ca: authority.cert, ...(await issueCertificate(authority, "CN=app", ["app"])) } }
+      : ({
+          tls: { ca: authority.cert },
+          sasl: { mechanism: "SCRAM-SHA-256", username: "admin", password },
+        } as const);
 const addressOf = (pod: number): string => `pyralog-${pod}.${domain}:9092`;
 /** The address that the last deleted pod has released. */
 let freeHost = 5;
@@ -99,6 +106,24 @@ async function grow(): Promise<void> {
   await client.admin.createTopic({ name: "wide", partitions: 1, replicas: 3 });
 }
 
+/** The Services have no addresses here, so their names are only in the `Host` header. */
+async function checkHostNames(): Promise<void> {
+  const statusOf = async (host: string): Promise<[string, number]> => [
+    host,
+    (await fetch("http://10.0.0.2:8080/v1/topics", { headers: { host: `${host}:8080` } })).status,
+  ];
+  for (const name of ["pyralog", "pyralog-clients", "pyralog-0.pyralog"])
+    for (const suffix of ["", ".logs", ".logs.svc", ".logs.svc.cluster.local"])
+      deepEqual(await statusOf(name + suffix), [name + suffix, 200]);
+  deepEqual(await statusOf("logs.example"), ["logs.example", 200]);
+  deepEqual(await statusOf("rebound.example"), ["rebound.example", 403]);
+  // A ServiceMonitor makes Prometheus use the pod's IP address.
+  const targets = ["10.0.0.2:8080", `pyralog-1.${domain}.cluster.local:8080`];
+  await using prometheus = await Prometheus.start(targets);
+  await until("both are scraped", async () => (await prometheus.query("up == 1")).length === 2);
+  await network.stop(2);
+}
+
 try {
   await writeSecret();
   for (const pod of scenario === "staging" ? [0] : [0, 1, 2])
@@ -110,6 +135,7 @@ try {
   });
   const sent = await writeDuring(client, async () => {
     if (scenario === "staging") return grow();
+    if (scenario === "open") return checkHostNames();
     if (scenario === "ipv6") return rollingUpdate();
     for (let round = 0; round < 3; round += 1) await rollingUpdate();
   });

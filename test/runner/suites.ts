@@ -141,7 +141,7 @@ export const suites: readonly Suite[] = [
     "bun test/release/kubernetes/main.ts",
     machine,
   ),
-  ...["updates", "ipv6", "staging"].map((scenario) =>
+  ...["updates", "ipv6", "open", "staging"].map((scenario) =>
     long.command(
       `pods-${scenario}`,
       `the chart's pods in namespaces (${scenario})`,

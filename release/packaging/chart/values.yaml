@@ -59,6 +59,10 @@ superUsers: ["User:admin"]
 
 # Listeners that may run without TLS or authentication: kafka, http, peer and external.
 insecureListeners: []
+# Without TLS and authentication, the HTTP port accepts only IP addresses and the names of the chart's
+# Services and pods. List any other name here, such as the host of an Ingress, or "*.svc.DOMAIN" if
+# the cluster's DNS domain is not cluster.local.
+allowedHosts: []
 
 # Listens on IPv6 as well as IPv4. Required if the pods have IPv6 addresses only.
 ipv6: false

@@ -32,8 +32,8 @@ export class HttpListener {
   }
 
   #listen(port: number, tls: ServerTls | null): Server {
-    const { gateway, monitoring, hostname, http2, allowedHosts, corsOrigins } = this.#options;
-    const origins = new OriginCheck(allowedHosts, corsOrigins);
+    const { gateway, monitoring, hostname, http2, hostRule, corsOrigins } = this.#options;
+    const origins = new OriginCheck(hostRule, corsOrigins);
     const admit = (request: Request): Response | undefined => {
       // A browser would hide the 503 of a request whose preflight has failed.
       const preflight = origins.check(request);

@@ -20,9 +20,9 @@ import type {
 /** With `sasl`, /metrics needs the same login and ACL as on the HTTP port. */
 export function startMetricsListener(
   gateway: Gateway,
-  { hostname, monitoring, sasl, allowedHosts, ...initial }: MetricsListenerOptions,
+  { hostname, monitoring, sasl, hostRule, ...initial }: MetricsListenerOptions,
 ): MetricsListener {
-  const origins = new OriginCheck(allowedHosts);
+  const origins = new OriginCheck(hostRule);
   const start = (port: number, tls: ServerTls | null) => {
     const routes = monitoringRoutes(monitoring, gateway.budgets.logins, gateway.sockets);
     // Elysia enables reusePort by default, which would let two nodes silently share the port. Only

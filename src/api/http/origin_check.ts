@@ -3,6 +3,7 @@
 // that points its own DNS name at this machine (DNS rebinding) looks same-origin, but gives itself away
 // in `Host`. Source: WHATWG Fetch, 3.3 (CORS protocol).
 
+import type { HostRule } from "../../server/config/host_names.ts";
 import { Problem } from "../gateway/problems.ts";
 import { placeholderOrigin } from "./request_url.ts";
 
@@ -12,19 +13,21 @@ const unset = " ";
 const preflightSeconds = 7200;
 /** A preflight needs no login, and its response is not charged. */
 const headerNamesCharsMax = 2048;
+/** Load balancers and kubelets send these under names that the operator does not choose. */
+const probeUrl = /^(https?:\/\/[^/?]+)?\/(healthz|readyz|restartz)(\?|$)/;
 
 export class OriginCheck {
-  readonly #allowedHosts: readonly string[] | null;
+  readonly #hostRule: HostRule | null;
   readonly #corsOrigins: readonly string[];
   /** `http://HOST/` of the last accepted request, so that the same host is not parsed again. */
   #urlPrefix = unset;
   /** `://HOST` of the same request. */
   #originSuffix = unset;
 
-  /** `allowedHosts`: names accepted besides `localhost` and IP addresses. Null accepts any name. */
-  constructor(allowedHosts: readonly string[] | null, corsOrigins: readonly string[] = []) {
+  /** Without `hostRule`, any host name is accepted. */
+  constructor(hostRule: HostRule | null, corsOrigins: readonly string[] = []) {
     this.#corsOrigins = corsOrigins;
-    this.#allowedHosts = allowedHosts;
+    this.#hostRule = hostRule;
   }
 
   /**
@@ -60,22 +63,28 @@ export class OriginCheck {
     const match = url.startsWith(placeholderOrigin) ? null : /^https?:\/\/([^/]+)\//.exec(url);
     // A request without any Host is not from a browser.
     const host = match?.[1] ?? headers.get("host") ?? "";
-    if (host !== "" && !this.#isAllowed(host)) {
+    const name = host.replace(/:\d+$/, "").toLowerCase();
+    if (host !== "" && !this.#isAllowed(name)) {
+      if (this.#hostRule?.isLoopback === false && probeUrl.test(url)) return;
       throw new Problem(
         "cross-origin",
-        `host ${host} is not allowed on a loopback listener. Use localhost or an IP address, or set this name in server.advertised_addr.`,
+        `host ${name} is not allowed, because a web page could use that name to reach this node. Use localhost or an IP address, or add the name to server.allowed_hosts.`,
       );
     }
     this.#urlPrefix = match?.[0] ?? unset;
     this.#originSuffix = `://${host}`;
   }
 
-  #isAllowed(host: string): boolean {
-    if (this.#allowedHosts === null) return true;
-    const name = host.replace(/:\d+$/, "");
+  #isAllowed(name: string): boolean {
+    if (this.#hostRule === null) return true;
+    const { names, isLoopback } = this.#hostRule;
     // An IP address involves no DNS lookup, so it cannot be rebound.
     if (/^(\[[0-9a-f:.]+\]|\d+\.\d+\.\d+\.\d+)$/.test(name)) return true;
-    return name === "localhost" || name.endsWith(".localhost") || this.#allowedHosts.includes(name);
+    // Nor can a site register a name without a dot, such as that of a container.
+    if (!isLoopback && !name.includes(".")) return true;
+    return ["localhost", "*.localhost", ...names].some((each) =>
+      each.startsWith("*") ? name.endsWith(each.slice(1)) : name === each,
+    );
   }
 }
 

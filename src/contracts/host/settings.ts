@@ -17,6 +17,8 @@ export interface Settings {
   readonly bootId: number;
   /** Whether any client listener authenticates. */
   readonly isAuthenticationEnabled?: boolean;
+  /** The result of `describeOpenPorts`, or "" if the node is not open to its network. */
+  readonly openPorts?: string;
   readonly authorization?: {
     /** "auto" enforces ACLs if authentication is enabled. */
     readonly mode: "auto" | "on" | "off";

@@ -26,6 +26,13 @@ export interface HealthReason {
   readonly remedy: string;
 }
 
+/** The warning about `security.trusted_network`. The operator has chosen that, so it is not a reason. */
+export const openToNetwork = {
+  code: "open-to-network",
+  remedy:
+    'unless you trust everyone who can reach these ports, follow "Secure a running cluster" in the documentation',
+};
+
 export function statusOf(reasons: readonly HealthReason[]): HealthStatus {
   if (reasons.some(({ severity }) => severity === "unavailable")) return "unavailable";
   return reasons.length > 0 ? "degraded" : "healthy";

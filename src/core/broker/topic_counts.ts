@@ -46,21 +46,25 @@ export class TopicCounts {
     this.#counts.delete(topic);
   }
 
+  /** What the topic's counters have gained since the last call of `takeIncreases`. */
+  increaseOf(topic: Topic): Counts {
+    const counts = this.#counts.get(topic);
+    if (counts === undefined) return noCounts;
+    return {
+      producedRecords: counts.producedRecords - counts.taken.producedRecords,
+      producedBytes: counts.producedBytes - counts.taken.producedBytes,
+      fetchedBytes: counts.fetchedBytes - counts.taken.fetchedBytes,
+    };
+  }
+
   /** Returns what the counters have gained since the last call, for the topics that had traffic. */
   takeIncreases(): (readonly [Topic, Counts])[] {
     const increases: (readonly [Topic, Counts])[] = [];
     for (const [topic, counts] of this.#counts) {
       const { producedRecords, producedBytes, fetchedBytes, taken } = counts;
       if (producedBytes === taken.producedBytes && fetchedBytes === taken.fetchedBytes) continue;
+      increases.push([topic, this.increaseOf(topic)]);
       counts.taken = { producedRecords, producedBytes, fetchedBytes };
-      increases.push([
-        topic,
-        {
-          producedRecords: producedRecords - taken.producedRecords,
-          producedBytes: producedBytes - taken.producedBytes,
-          fetchedBytes: fetchedBytes - taken.fetchedBytes,
-        },
-      ]);
     }
     return increases;
   }

@@ -48,6 +48,7 @@ test("server: without any configuration a node has its defaults", () => {
     http2: null,
     http_idle_timeout_ms: 250_000,
     cors_origins: [],
+    allowed_hosts: [],
     coordinator_only: false,
     peer_addr: null,
     advertised_peer_host: null,
@@ -426,7 +427,7 @@ test("server: a trusted network accepts open ports, and the banner names them", 
   const { config } = load({ set: [...exposed, trusted, "observability.metrics_port=9090"] });
   expect(config.peerCredentials).toEqual({ secrets: [], tls: null, trustsAnyPeer: true });
   expect(describeOpenPorts(config, config.clientListeners)).toEndWith(
-    "no TLS and no authentication on kafka, metrics; no TLS and no secret on peer.",
+    "no TLS and no authentication on kafka, metrics; no TLS and no secret on peer",
   );
   expect(load({}).config.peerCredentials.trustsAnyPeer).toBe(false);
 });

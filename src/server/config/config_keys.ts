@@ -421,6 +421,11 @@ export const configKeys = {
       (text) => !text.includes("*") && URL.parse(text)?.origin === text,
       'a list of exact origins such as ["http://localhost:5173"], in lowercase and without a wildcard, a path or a default port',
     ),
+    allowed_hosts: list(
+      'Further host names under which clients may reach the HTTP, registry and metrics ports, such as that of a proxy. It applies to loopback listeners, and to those without TLS and logins. "*.example.com" allows every name in a domain, and "*" turns the check off.',
+      (text) => /^(\*|(\*\.)?[\w.-]+)$/.test(text),
+      'a list of host names such as ["logs.example.com"], without a scheme or a port',
+    ),
     peer_addr: optionalAddress(
       "Address for metadata traffic between nodes. In a cluster, it defaults to bind_addr with the port plus 1000. If you set it, set it on all nodes, and list peer addresses in cluster.bootstrap_servers.",
     ),
@@ -452,9 +457,9 @@ export const configKeys = {
     ),
   },
   cluster: {
-    name: optionalText("Descriptive name of the cluster.", {
-      noEffectReason: "it is not displayed anywhere",
-    }),
+    name: optionalText(
+      "Keeps a new node from joining the wrong cluster: a node with an empty data directory connects only to nodes that have the same name, or none. Give each cluster its own name. Members do not compare their names, so you can change it with a rolling restart.",
+    ),
     bootstrap_servers: list(
       "Kafka addresses of the initial nodes, including this one; use the same list on all of them. If server.peer_addr is set, list their peer addresses instead. A node that joins later can list any members. Empty for a single node.",
       isAddress,

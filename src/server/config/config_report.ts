@@ -14,6 +14,8 @@ import {
   redactUrl,
 } from "./config.ts";
 import { documentedKeys, keyByPath, listenerKeys, valueAt } from "./config_keys.ts";
+import { describeOpenPorts } from "./exposure.ts";
+import { openToNetwork } from "../../contracts/operations/health.ts";
 import { replacedKafkaConfigs } from "./kafka_properties.ts";
 
 export { convertProperties } from "./kafka_properties.ts";
@@ -163,6 +165,8 @@ export function origins(
   const readFile = (path: string): string => readFileSync(path, "utf8");
   const input = { file, set, env: process.env, readFile, warn };
   const { config, origins: found } = explainConfig(input);
+  const open = describeOpenPorts(config, config.clientListeners);
+  if (open !== null) warn(`the node is ${open}; ${openToNetwork.remedy}`);
   const text = file === null ? "" : readFile(file);
   const origin = (path: string): string => locationOf(found.get(path), file, text);
   const own = [...keyByPath].map(([path, { isSecret }]) => {

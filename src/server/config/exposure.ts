@@ -109,7 +109,10 @@ export function rejectOpenPorts(
   reject([...facts, ...ways].join("\n"));
 }
 
-/** Says what a node on a trusted network leaves unprotected. Null if there is nothing, or it is not on one. */
+/**
+ * Completes "this node is ..." with what a trusted network leaves unprotected. Null if there is nothing,
+ * or the node is not on one.
+ */
 export function describeOpenPorts(
   sections: Sections,
   listeners: readonly ListenerConfig[],
@@ -119,5 +122,5 @@ export function describeOpenPorts(
     ([missing, ports]) => `${missing} on ${ports.map(({ name }) => name).join(", ")}`,
   );
   if (groups.length === 0) return null;
-  return `This node is open to its network (security.trusted_network): ${groups.join("; ")}.`;
+  return `open to its network (security.trusted_network): ${groups.join("; ")}`;
 }

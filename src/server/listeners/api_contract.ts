@@ -4,6 +4,7 @@
 import type { SupervisorRequest } from "../../contracts/operations/supervision.ts";
 import type { SaslOptions } from "../access/auth/sasl_session.ts";
 import type { ServerTls } from "../config/certificates.ts";
+import type { HostRule } from "../config/host_names.ts";
 import type { Host } from "../host/host.ts";
 import type { Log } from "../observability/log.ts";
 import type { LoadedRegistry } from "../observability/metric_sources.ts";
@@ -67,8 +68,8 @@ interface ListenerOptions {
 }
 
 export interface MetricsListenerOptions extends ListenerOptions {
-  /** Host names accepted besides `localhost` and IP addresses. Null accepts any name. */
-  readonly allowedHosts: readonly string[] | null;
+  /** Null accepts any name in the `Host` header. */
+  readonly hostRule: HostRule | null;
 }
 
 export interface HttpListenerOptions extends MetricsListenerOptions {

@@ -1,7 +1,7 @@
 // The node's client listeners: starts them with their TLS and authentication, renews their
 // certificates, and drains them at shutdown. Optional parts are imported lazily to keep startup fast.
 
-import { isLoopback, parseAddress } from "../../base/address.ts";
+import { parseAddress } from "../../base/address.ts";
 import { bytesPerConnection } from "../admission/connection_table.ts";
 import { trackedKeysMaxOf } from "../../limits/memory_plan.ts";
 import { anonymous } from "../../base/principals.ts";
@@ -11,6 +11,7 @@ import { type SaslOptions, SaslSession } from "../access/auth/sasl_session.ts";
 import { tlsOptions } from "../config/certificates.ts";
 import { type Config, kafkaAndPeerAddresses } from "../config/config.ts";
 import { describeOpenPorts } from "../config/exposure.ts";
+import { hostRuleOf } from "../config/host_names.ts";
 import { isExposed, type ListenerConfig, securityProtocolOf } from "../config/listeners.ts";
 import type { Host } from "../host/host.ts";
 import { type BoundEndpoint, type KafkaLimits, KafkaListener } from "./kafka/listener.ts";
@@ -143,7 +144,7 @@ export class Listeners {
     await this.#bindAll("http", async (listener) => {
       const http = await api.listenHttp({
         ...optionsOf(listener),
-        allowedHosts: this.#allowedHostsOf(listener),
+        hostRule: hostRuleOf(this.#config, listener),
         corsOrigins: this.#config.server.cors_origins,
         http2: this.#hasHttp2(listener),
         idleTimeoutMs: this.#config.server.http_idle_timeout_ms,
@@ -159,14 +160,6 @@ export class Listeners {
     });
   }
 
-  /** See `OriginCheck`. */
-  #allowedHostsOf({ address }: ListenerConfig): readonly string[] | null {
-    if (!isLoopback(parseAddress(address).host)) return null;
-    return this.#config.clientListeners.flatMap(({ advertised }) =>
-      advertised === null ? [] : parseAddress(advertised).host.toLowerCase(),
-    );
-  }
-
   startMetrics(monitoring: Monitoring, loadApi: () => Promise<Api>): Promise<void> {
     return this.#bindAll("metrics", async (listener) => {
       const { host, port } = parseAddress(listener.address);
@@ -176,7 +169,7 @@ export class Listeners {
         monitoring,
         tls: tlsOptions(this.#config.certificates, listener.tls),
         sasl: this.#saslOf(listener),
-        allowedHosts: this.#allowedHostsOf(listener),
+        hostRule: hostRuleOf(this.#config, listener),
       });
       return this.#metrics;
     });
@@ -192,7 +185,9 @@ export class Listeners {
   describe(): string {
     const open = describeOpenPorts(this.#config, this.#config.clientListeners);
     const lines = [...this.#bound].map(([listener, { address }]) => describe(listener, address));
-    return [...lines, ...(open === null ? [] : [open])].map((line) => `  ${line}\n`).join("");
+    return [...lines, ...(open === null ? [] : [`This node is ${open}.`])]
+      .map((line) => `  ${line}\n`)
+      .join("");
   }
 
   renewSecrets({ peerCredentials }: Config): void {

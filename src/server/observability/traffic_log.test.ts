@@ -46,3 +46,21 @@ test("traffic log: a node copies two nodes, starting with one on another machine
   await createLog(0).copyPeers(async (node) => void requested.push(node));
   expect(requested).toEqual([4, 2]);
 });
+
+test("traffic log: after a failover, a new leader has a rate before its next sample", () => {
+  const nodes = [{ state: "active" }, { state: "active" }];
+  const topic = { id: "1" };
+  const increase = { producedRecords: 300, producedBytes: 3000, fetchedBytes: 0 };
+  const broker = {
+    now: 0,
+    settings: { nodeId: 1 },
+    image: { settings: {}, nodes: () => nodes, topicById: () => topic },
+    topicCounts: { total: {}, takeIncreases: () => [], increaseOf: () => increase },
+  };
+  const log = new TrafficLog(broker as never);
+  log.sample(5000, noLatency);
+  broker.now = 3000;
+  expect(log.ratesOf("1" as TopicId).recordsPerSecond).toBe(0);
+  nodes[1] = { state: "fenced" };
+  expect(log.ratesOf("1" as TopicId).recordsPerSecond).toBe(100);
+});

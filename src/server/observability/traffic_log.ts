@@ -69,15 +69,10 @@ export class TrafficLog implements RecentTraffic {
   /** Adds a sample of this node. */
   sample(timeMs: number, { count, buckets }: LatencyHistogram): void {
     const { topicCounts, settings, now } = this.#broker;
-    const seconds = Math.max(1000, now - (this.#sampledAt ?? now - sampleIntervalMs)) / 1000;
-    this.#sampledAt = now;
     this.#latest = new Map();
     for (const [{ id }, increase] of topicCounts.takeIncreases())
-      this.#latest.set(id, {
-        recordsPerSecond: increase.producedRecords / seconds,
-        bytesInPerSecond: increase.producedBytes / seconds,
-        bytesOutPerSecond: increase.fetchedBytes / seconds,
-      });
+      this.#latest.set(id, this.#ratesSinceSample(increase));
+    this.#sampledAt = now;
     // An entry is in the future if the wall clock was set back. A peer's clock may be a little ahead.
     this.#entries = this.#entries.filter(({ node, sample }) => {
       const ageMs = timeMs - sample.timeMs;
@@ -85,6 +80,16 @@ export class TrafficLog implements RecentTraffic {
     });
     const sample = { timeMs, ...topicCounts.total, produceCount: count, produceLatency: buckets };
     this.#add(settings.nodeId, sample, [...this.#latest]);
+  }
+
+  #ratesSinceSample(increase: ReturnType<Broker["topicCounts"]["increaseOf"]>): TopicRates {
+    const { now } = this.#broker;
+    const seconds = Math.max(1000, now - (this.#sampledAt ?? now - sampleIntervalMs)) / 1000;
+    return {
+      recordsPerSecond: increase.producedRecords / seconds,
+      bytesInPerSecond: increase.producedBytes / seconds,
+      bytesOutPerSecond: increase.fetchedBytes / seconds,
+    };
   }
 
   /** Copies the samples that the next nodes in the ring have taken since the last copy. */
@@ -144,8 +149,18 @@ export class TrafficLog implements RecentTraffic {
       }));
   }
 
+  /**
+   * The rates of the last sample. A node that has since gone offline takes its share of them along, so
+   * the traffic that this node has taken over counts before the next sample.
+   */
   ratesOf(topicId: TopicId): TopicRates {
-    return this.#latest.get(topicId) ?? idle;
+    const { image, topicCounts } = this.#broker;
+    const latest = this.#latest.get(topicId) ?? idle;
+    const hasOfflineNode = [...image.nodes()].some(({ state }) => isOffline(state));
+    const topic = hasOfflineNode ? image.topicById(topicId) : undefined;
+    if (topic === undefined) return latest;
+    const current = this.#ratesSinceSample(topicCounts.increaseOf(topic));
+    return current.recordsPerSecond > latest.recordsPerSecond ? current : latest;
   }
 
   historyOf(topicId: TopicId) {

@@ -6,7 +6,7 @@ import { isLoopback } from "../../base/address.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Log } from "../observability/log.ts";
 import type { AssemblyPool } from "../sockets/frame_decoder.ts";
-import type { Channel, HandshakeKeys, Identity } from "./handshake.ts";
+import type { Channel, ClusterName, HandshakeKeys, Identity } from "./handshake.ts";
 import type { PeerCredentials } from "../config/security.ts";
 
 export interface PeerAddress {
@@ -16,7 +16,8 @@ export interface PeerAddress {
   readonly port: number;
 }
 
-export type PeerSelf = Identity & PeerCredentials;
+/** Only the control channel has a `name`, because that is where a node forms or joins a cluster. */
+export type PeerSelf = Identity & PeerCredentials & { readonly name?: ClusterName | undefined };
 
 /** Why a peer is unreachable: its connection was reset, refused or closed cleanly. */
 export type DisconnectReason = "reset" | "refused" | "closed";
@@ -69,9 +70,13 @@ export function isTrusted({ secrets, trustsAnyPeer }: PeerSelf, address: string)
 }
 
 /** With TLS, call this after the TLS handshake. Source of the binding: RFC 9266. */
-export function handshakeKeys({ secrets, tls }: PeerSelf, socket: Socket<unknown>): HandshakeKeys {
+export function handshakeKeys(
+  { secrets, tls, name }: PeerSelf,
+  socket: Socket<unknown>,
+): HandshakeKeys {
   const none = Buffer.alloc(0);
   return {
+    name,
     secrets: secrets.length === 0 ? [""] : secrets,
     binding:
       tls === null ? none : socket.exportKeyingMaterial(32, "EXPORTER-Channel-Binding", none),

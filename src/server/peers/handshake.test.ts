@@ -97,3 +97,27 @@ test("server: a handshake that is relayed between two TLS sessions is rejected",
   expect(outcome(session(1), session(1))).toBe("authenticated");
   expect(outcome(session(1), session(2))).toBe("rejected");
 });
+
+const member = (text: string) => ({ text, isJoining: false });
+const joining = (text: string) => ({ text, isJoining: true });
+
+test.each([
+  ["two new nodes with different names", joining("a"), joining("b"), "rejected"],
+  ["a new node and a member with another name", joining("a"), member("b"), "rejected"],
+  ["a new node and a member with its name", joining("a"), member("a"), "authenticated"],
+  ["two members with different names", member("a"), member("b"), "authenticated"],
+  ["a new node and a node without a name", joining("a"), undefined, "authenticated"],
+])("server: the handshake compares cluster.name (%s)", (_, first, second, kind) => {
+  for (const [name, serverName] of [
+    [first, second],
+    [second, first],
+  ]) {
+    const client = new ClientHandshake(one, { ...keys("s"), name }, "control");
+    const server = new ServerHandshake(two, { ...keys("s"), name: serverName }, "control");
+    const result = server.receive(
+      messageOf(client.receive(messageOf(server.receive(client.hello)))),
+    );
+    const expected = kind === "rejected" ? { kind, reason: "cluster-name" } : { kind };
+    expect(client.receive(messageOf(result))).toMatchObject(expected);
+  }
+});

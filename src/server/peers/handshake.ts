@@ -12,8 +12,11 @@
 //
 // With TLS, the HMACs also cover a value that is unique to the TLS session. The holder of another
 // certificate from the same CA therefore cannot relay the handshake and read the traffic.
+//
+// A hash of `cluster.name` takes the place of eight bytes of the hello's nonce (ADR 186). A node that does
+// not compare names sees only a nonce, and its own hello looks like that of a node without a name.
 
-import { createHmac, timingSafeEqual } from "node:crypto";
+import { createHash, createHmac, timingSafeEqual } from "node:crypto";
 import { viewOf } from "../../base/arrays.ts";
 import { type NodeId, nodeId } from "../../base/ids.ts";
 import { clusterSecretsMax } from "../../limits/limits.ts";
@@ -38,7 +41,14 @@ export interface Identity {
   readonly featureLevel: number;
 }
 
+export interface ClusterName {
+  readonly text: string;
+  /** The node's data directory belongs to no cluster yet. Two members do not compare their names. */
+  readonly isJoining: boolean;
+}
+
 export interface HandshakeKeys {
+  readonly name?: ClusterName | undefined;
   readonly secrets: readonly string[];
   /** Identifies the TLS session. Empty without TLS. */
   readonly binding: Uint8Array;
@@ -52,6 +62,7 @@ export const rejectionReasons = [
   "node-id-in-use",
   "cluster",
   "feature-level",
+  "cluster-name",
 ] as const;
 export type RejectionReason = (typeof rejectionReasons)[number];
 
@@ -65,6 +76,8 @@ export const remedies: Readonly<Record<RejectionReason, string>> = {
     "two nodes have the same server.node_id; give each a unique ID. A replacement for a dead node is accepted within 20 s",
   cluster: "the other node belongs to another cluster; check cluster.bootstrap_servers",
   "feature-level": "the cluster uses features that the older version does not support; upgrade it",
+  "cluster-name":
+    "the two nodes have different values of cluster.name; remove the other cluster's addresses from cluster.bootstrap_servers, or correct the name",
 };
 
 const Kind = { hello: 1, challenge: 2, proof: 3, welcome: 4, rejected: 5 } as const;
@@ -136,6 +149,20 @@ function nonce(): Bytes {
   return bytes;
 }
 
+/** Where a hello has the tag of its sender's name, which is followed by the name's hash. */
+const nameAt = 7 + identityBytes + threadMark.length;
+const NameTag = { member: 0x4e_41_4d_00, joining: 0x4e_41_4d_01 } as const; // "NAM"
+
+function hashOf({ text }: ClusterName): number {
+  return createHash("sha256").update(text).digest().readUInt32BE(0);
+}
+
+function isNameRejected(own: ClusterName | undefined, hello: DataView): boolean {
+  const tag = hello.getUint32(nameAt);
+  if (own === undefined || hello.getUint32(nameAt + 4) === hashOf(own)) return false;
+  return tag === NameTag.joining || (tag === NameTag.member && own.isJoining);
+}
+
 /** Returns the reason why the two nodes must not connect, or null. */
 export function incompatibility(self: Identity, other: Identity): RejectionReason | null {
   if (self.disk === other.disk) return "self";
@@ -188,6 +215,9 @@ export class ClientHandshake {
     view.setUint8(6, channels.indexOf(channel));
     putIdentity(view, 7, self);
     this.#hello.set(nonce(), 7 + identityBytes);
+    if (keys.name === undefined) return;
+    view.setUint32(nameAt, keys.name.isJoining ? NameTag.joining : NameTag.member);
+    view.setUint32(nameAt + 4, hashOf(keys.name));
   }
 
   /** Whether the challenge came from another process. */
@@ -280,6 +310,7 @@ export class ServerHandshake {
     if (secret === undefined) return reject("secret");
     const peer = identityAt(viewOf(hello), 7);
     if (peer === null) return { kind: "malformed" };
+    if (isNameRejected(this.#keys.name, viewOf(hello))) return reject("cluster-name");
     const reason = incompatibility(this.#self, peer);
     if (reason !== null) return reject(reason);
     const bytes = new Uint8Array(welcomeBytes);

@@ -135,9 +135,16 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
     return this.#listener.port;
   }
 
+  /** From now on, the node accepts a member that has another `cluster.name`. */
+  becomeMember(): void {
+    const { name } = this.self;
+    this.self = { ...this.self, name: name && { ...name, isJoining: false } };
+  }
+
   /** Sets the cluster ID and feature level for future handshakes. */
   join(cluster: string, featureLevel: number): void {
     this.self = { ...this.self, cluster, featureLevel };
+    this.becomeMember();
     for (const channel of this.#channels) channel.join(cluster, featureLevel);
     // Until now, this node's handshakes accepted a member of any cluster.
     for (const [node, { peer }] of [...this.#inbound, ...this.#up])

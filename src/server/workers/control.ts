@@ -145,10 +145,18 @@ class ControlServer implements ControlEffects, PeerSink {
     );
   }
 
-  #listen({ host, port, credentials }: PeerConfig): PeerTransport {
+  #listen({ host, port, credentials, clusterName }: PeerConfig): PeerTransport {
     const { settings, diskId } = this.#start;
     const levels = { featureLevelMax, featureLevel: 0 };
-    const self = { node: settings.nodeId, disk: diskId, cluster: null, ...credentials, ...levels };
+    const name = clusterName ? { text: clusterName, isJoining: true } : undefined;
+    const self = {
+      node: settings.nodeId,
+      disk: diskId,
+      cluster: null,
+      name,
+      ...credentials,
+      ...levels,
+    };
     const logAt =
       (level: Level): Log[Level] =>
       (event, fields) =>
@@ -173,6 +181,8 @@ class ControlServer implements ControlEffects, PeerSink {
       return post({ kind: "failed", message: "the metadata store cannot be opened" });
     this.#stream = entry.stream;
     this.#end = entry.end;
+    // The cluster ID is known only after the replay, but the journal's first record has it.
+    if (entry.end > 1) this.#peers?.becomeMember();
     this.#store.attach(() => this.#poll());
     this.#replayFrom(entry, Math.max(entry.logStart, 1));
     this.#poll();

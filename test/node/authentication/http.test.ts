@@ -96,7 +96,7 @@ test.each(["HTTP/1.0", "HTTP/1.1\r\nHost: a", "HTTP/1.1\r\nHost: a/b"])(
     // A loopback listener rejects these names.
     const isAllowed = !rest.includes("Host");
     const whoami = await get("/v1/whoami", login);
-    expect(whoami).toContain(isAllowed ? "User:admin" : "is not allowed on a loopback listener");
+    expect(whoami).toContain(isAllowed ? "User:admin" : "server.allowed_hosts");
     for (const path of ["/missing/one/v1/whoami", "/x"])
       expect(await get(path, login)).toContain(`"instance":"${path}"`);
   },

@@ -76,7 +76,7 @@ test("cli: config schema is JSON on standard output", async () => {
 });
 
 test("cli: config check warns about settings without effect", async () => {
-  const checked = await run(["config", "check", "--set", "cluster.name=x"]);
+  const checked = await run(["config", "check", "--set", "storage.cache.max_records=1"]);
   expect(checked.code).toBe(0);
-  expect(checked.err).toContain("warning: cluster.name (--set) has no effect");
+  expect(checked.err).toContain("warning: storage.cache.max_records (--set) has no effect");
 });

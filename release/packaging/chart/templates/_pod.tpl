@@ -83,6 +83,19 @@ containers:
         value: $(POD_NAME).{{ $name }}.$(POD_NAMESPACE).svc
       - name: PYRALOG_CLUSTER_BOOTSTRAP_SERVERS
         value: {{ range until (min 3 .Values.replicas | int) }}{{ if . }},{{ end }}{{ $name }}-{{ . }}.{{ $name }}.$(POD_NAMESPACE).svc:7070{{ end }}
+      - name: PYRALOG_CLUSTER_NAME
+        value: $(POD_NAMESPACE)/{{ $name }}
+      {{- if not (or .Values.tls.enabled .Values.authentication) }}
+      {{- $hosts := .Values.allowedHosts | default list }}
+      {{- range $host := list $name (printf "%s-clients" $name) (printf "$(POD_NAME).%s" $name) }}
+      {{- range list "" ".$(POD_NAMESPACE)" ".$(POD_NAMESPACE).svc" ".$(POD_NAMESPACE).svc.cluster.local" }}
+      {{- $hosts = append $hosts (print $host .) }}
+      {{- end }}
+      {{- end }}
+      # Without TLS and logins, the HTTP port accepts only the names that it knows.
+      - name: PYRALOG_SERVER_ALLOWED_HOSTS
+        value: {{ join "," $hosts | quote }}
+      {{- end }}
       {{- if eq (int .Values.replicas) 1 }}
       - name: PYRALOG_REPLICATION_REPLICATION_FACTOR
         value: "1"

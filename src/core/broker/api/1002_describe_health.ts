@@ -33,6 +33,7 @@ function respond(broker: Broker, call: HealthCall, scope: "cluster" | "local"): 
     diskFreeBytes: partitions.disk.freeBytes,
     ...health.repairProgress(),
     cluster: call.request.includeCluster ? clusterHealth.describe() : null,
+    openPorts: settings.openPorts ?? "",
     problems: clusterHealth.problems(scope),
     pools: [
       ...Object.entries(broker.budgets).map(([name, budget]) => ({

@@ -15,6 +15,8 @@ export interface PeerConfig {
   /** server.advertised_peer_host. */
   readonly advertisedHost: string | null;
   readonly credentials: PeerCredentials;
+  /** cluster.name. */
+  readonly clusterName: string | null;
   /** cluster.bootstrap_servers. If empty, this node bootstraps a cluster of one. */
   readonly servers: readonly { readonly host: string; readonly port: number }[];
 }
