@@ -3,7 +3,9 @@
 import type { DescribeHealthResponse } from "../../proto/kafka/1002_describe_health.ts";
 import { isOffline } from "../contracts/host/commands.ts";
 import { largestBatchesOf, type NodePools } from "../contracts/operations/batch_limits.ts";
-import { type HealthReason, statusOf } from "../contracts/operations/health.ts";
+import { type HealthReason, openToNetwork, statusOf } from "../contracts/operations/health.ts";
+import { nodeList } from "../text/plural.ts";
+import { explainOutage } from "./outage.ts";
 
 type ClusterView = NonNullable<DescribeHealthResponse["cluster"]>;
 export type ClusterHealth = ReturnType<typeof combineHealth>;
@@ -22,13 +24,20 @@ export async function collectHealth(
   return combineHealth(cluster, [first, ...responses]);
 }
 
-/** `cluster` is the view of one node. An online node without a response is unreachable. */
+/**
+ * `cluster` is the view of one node. A node that the controller considers online, but that has no
+ * response, is unreachable. Without a controller, such a node counts as offline.
+ */
 export function combineHealth(cluster: ClusterView, responses: readonly DescribeHealthResponse[]) {
   const reasons: HealthReason[] = [];
+  const controller = known(cluster.controllerId);
   const nodes = cluster.nodes.map(({ node, state }) => {
     const response = responses.find(({ nodeId }) => nodeId === node);
     if (response !== undefined) reasons.push(...response.reasons);
-    else if (!isOffline(state)) {
+    else if (!isOffline(state) && controller === null) {
+      const [message, remedy] = [`node ${node} is offline`, `start node ${node}`];
+      reasons.push({ code: "node-offline", severity: "degraded", node, message, remedy });
+    } else if (!isOffline(state)) {
       const remedy = "check that it is running, and its advertised and replication addresses";
       reasons.push({
         code: "node-unreachable",
@@ -59,20 +68,31 @@ export function combineHealth(cluster: ClusterView, responses: readonly Describe
     cluster.partitions.unavailable,
     problems.reduce((sum, { count }) => sum + count, 0),
   );
-  const rank = ({ severity }: HealthReason): number => Number(severity === "degraded");
+  const explained = explainOutage(reasons, controller !== null);
   return {
     status: statusOf(reasons),
-    controller: known(cluster.controllerId),
-    /** The most severe first. */
-    reasons: reasons
-      .sort((a, b) => rank(a) - rank(b))
-      .map((reason) => ({ ...reason, node: known(reason.node) })),
-    /** They do not affect the status, because a rolling change of a setting causes them too. */
-    warnings: compareLargestBatches(nodes),
+    controller,
+    outage: explained.outage,
+    /** The offline nodes first, and then the most severe. */
+    reasons: explained.reasons.map((reason) => ({ ...reason, node: known(reason.node) })),
+    /** They do not affect the status, because the operator may have chosen what causes them. */
+    warnings: [...findOpenNodes(responses), ...compareLargestBatches(nodes)],
     partitions: { ...cluster.partitions, unavailable },
     problems,
     nodes,
   };
+}
+
+function findOpenNodes(responses: readonly DescribeHealthResponse[]) {
+  const open = responses.filter(({ openPorts }) => openPorts !== "");
+  return Array.from(
+    Map.groupBy(open, ({ openPorts }) => openPorts),
+    ([openPorts, group]) => ({
+      code: openToNetwork.code,
+      message: `${group.length > 1 ? "each of " : ""}${nodeList(group.map(({ nodeId }) => nodeId))} is ${openPorts}`,
+      remedy: openToNetwork.remedy,
+    }),
+  );
 }
 
 /** The default limit follows the memory that the kernel reports, which varies among equal machines. */

@@ -1,6 +1,7 @@
 // `pyralog cluster` lists, drains and removes nodes, and `pyralog explain` shows where a record is
 // stored. No Kafka API covers these, so they use the HTTP API.
 
+import { describeNodeState } from "../contracts/host/commands.ts";
 import { formatAddress } from "../base/address.ts";
 import { UnreachableError } from "../client/client.ts";
 import { strategyWarning } from "../contracts/operations/ineffective_configs.ts";
@@ -244,10 +245,11 @@ export async function callApi<T>(
 
 /** An "empty" node is safe to stop and remove. */
 function formatState(node: NodeDescription): string {
-  const { state, recovering, replicaCount, coordinatorOnly } = node;
+  const { recovering, replicaCount, coordinatorOnly } = node;
+  const state = describeNodeState(node.state);
   if (recovering) return colorize("yellow", `${state}, rebuilding`);
   if (state === "active") return colorize("green", coordinatorOnly ? "active, coordinator" : state);
-  const isEmpty = replicaCount === 0 && state !== "fenced";
+  const isEmpty = replicaCount === 0 && node.state !== "fenced";
   return isEmpty ? colorize("green", `${state}, empty`) : colorize("yellow", state);
 }
 

@@ -3,7 +3,8 @@
 
 import { lookup } from "node:dns/promises";
 import { accessSync, constants, readFileSync, statfsSync } from "node:fs";
-import { plural } from "../text/plural.ts";
+import { describeNodeState } from "../contracts/host/commands.ts";
+import { nodeList, plural } from "../text/plural.ts";
 import {
   Client,
   ConnectionRejectedError,
@@ -39,7 +40,7 @@ export async function health(target: Target, format: Format): Promise<void> {
     const { clusterId, nodes } = await client.admin.cluster([]);
     const responseMs = performance.now() - startMs;
     const { names, ...report } = await client.admin.health(probeTimeoutMs);
-    const { status, controller, partitions, reasons } = report;
+    const { status, controller, partitions } = report;
     const listOf = (kind: keyof typeof names): string => formatList(names[kind], partitions[kind]);
     const unavailable = report.problems.flatMap((problem) => problem.partitions);
     const addresses = new Map(nodes.map(({ id, address }) => [id, address]));
@@ -51,7 +52,11 @@ export async function health(target: Target, format: Format): Promise<void> {
         ["cluster", clusterId ?? ""],
         ["controller", controller === null ? "none" : `node ${controller}`],
         ...report.nodes.map(
-          (each) => [`node ${each.node}`, formatNode(each, addresses.get(each.node))] as const,
+          (each) =>
+            [
+              `node ${each.node}`,
+              formatNode(each, report.outage, addresses.get(each.node)),
+            ] as const,
         ),
         ["partitions", `${partitions.total} (${partitions.reassigning} moving)`],
         ["unavailable", formatList(unavailable, partitions.unavailable)],
@@ -63,13 +68,20 @@ export async function health(target: Target, format: Format): Promise<void> {
     );
     for (const { message, remedy } of report.warnings)
       printMessage(`warning: ${message}; ${remedy}`);
-    if (reasons[0] === undefined) return;
-    throw new CommandError(
-      CommandExit.failed,
-      reasons.map(({ message }) => message).join("; "),
-      reasons[0].remedy,
-    );
+    const [first, ...others] = causesOf(report);
+    if (first === undefined) return;
+    const lines = [
+      first.remedy,
+      ...(report.outage?.consequences.map((each) => `  as a result: ${each}`) ?? []),
+      ...others.flatMap(({ message, remedy }) => [`also: ${message}`, `  next: ${remedy}`]),
+    ];
+    throw new CommandError(CommandExit.failed, first.message, lines.join("\n"));
   });
+}
+
+/** The outage, and then the reasons that it does not explain. */
+function causesOf({ outage, reasons }: Pick<HealthReport, "outage" | "reasons">) {
+  return [...(outage === null ? [] : [outage]), ...reasons.filter((each) => !each.isPartOfOutage)];
 }
 
 /** `pyralog health --memory`. */
@@ -93,10 +105,16 @@ export async function memory(target: Target, format: Format): Promise<void> {
   });
 }
 
-function formatNode(node: HealthReport["nodes"][number], address: string | undefined): string {
-  const { state, diskFreeBytes, repairRemainingOffsets, repairRemainingChunkBytes } = node;
+function formatNode(
+  node: HealthReport["nodes"][number],
+  outage: HealthReport["outage"],
+  address: string | undefined,
+): string {
+  const isOffline = outage?.nodes.includes(node.node) === true;
+  const state = describeNodeState(isOffline && node.state === "active" ? "fenced" : node.state);
+  const { diskFreeBytes, repairRemainingOffsets, repairRemainingChunkBytes } = node;
   const parts = [address === undefined ? state : `${state} at ${address}`];
-  if (!node.reachable) parts.push("unreachable");
+  if (!node.reachable && !isOffline) parts.push("unreachable");
   if (diskFreeBytes !== null) parts.push(`${bytes(diskFreeBytes)} free`);
   for (const { name, used, capacity } of node.pools)
     if (2 * used > capacity)
@@ -121,6 +139,10 @@ interface Finding {
 
 function ok(check: string, result: string): Finding {
   return { check, status: "ok", result, next: "" };
+}
+
+function bad(check: string, result: string, next: string): Finding {
+  return { check, status: "bad", result, next };
 }
 
 const openFilesMin = 16_384;
@@ -238,27 +260,26 @@ async function cluster(target: Target, endpoints: Endpoints): Promise<readonly F
         return null;
       throw error;
     });
-    const { reasons = [], warnings = [] } = report ?? {};
+    const { outage = null, reasons = [], warnings = [] } = report ?? {};
     const next =
       "start the node, or set its server.advertised_addr to an address that clients can reach";
     // A node stays in the metadata for a while after it goes offline.
-    const running = metadata.nodes.filter(
-      ({ id }) => !reasons.some(({ code, node }) => code === "node-offline" && node === id),
-    );
+    const running = metadata.nodes.filter(({ id }) => outage?.nodes.includes(id) !== true);
     const advertised = await Promise.all(
       running.map(({ id, address }) =>
         checkReachable(endpoints, address, `node ${id} as advertised`, next),
       ),
     );
     const check = "partitions";
-    const findings = reasons.map(
-      ({ node, message, remedy }): Finding => ({
-        check: node === null ? check : `node ${node}`,
-        status: "bad",
-        result: message,
-        next: remedy,
-      }),
-    );
+    const findings: Finding[] = [];
+    if (outage !== null)
+      findings.push(
+        bad(nodeList(outage.nodes), outage.message, outage.remedy),
+        ...outage.consequences.map((each) => bad("  as a result", each, "")),
+      );
+    for (const { node, message, remedy, isPartOfOutage } of reasons)
+      if (!isPartOfOutage)
+        findings.push(bad(node === null ? check : `node ${node}`, message, remedy));
     if (report === null) {
       const result = "not checked, because this user may not describe the cluster";
       findings.push({ check, status: "warn", result, next: "ask an operator: pyralog health" });
@@ -293,8 +314,8 @@ export async function doctor(
     { header: "RESULT", value: ({ result }) => result },
     { header: "NEXT", value: (row) => row.next },
   ]);
-  const bad = findings.filter(({ status }) => status === "bad").length;
-  if (bad === 0) return;
+  const badCount = findings.filter(({ status }) => status === "bad").length;
+  if (badCount === 0) return;
   const code = isReachable ? CommandExit.failed : CommandExit.unreachable;
-  throw new CommandError(code, `${bad} of ${findings.length} checks failed`);
+  throw new CommandError(code, `${badCount} of ${findings.length} checks failed`);
 }

@@ -1,11 +1,15 @@
 // `pyralog user ...`: manage the users that log in with a password.
 
 import { fchmodSync, fstatSync } from "node:fs";
+import type { Client } from "../client/client.ts";
+import { openToNetwork } from "../contracts/operations/health.ts";
 import { passwordCharsMin } from "../limits/limits.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { type Target, withClient } from "./connect.ts";
 import { generateSecret } from "./credentials.ts";
 import { confirm, type Format, printMessage, show, writeOutput } from "./terminal.ts";
+
+const healthTimeoutMs = 1000;
 
 export async function list(target: Target, format: Format): Promise<void> {
   const users = await withClient(target, (client) => client.admin.users.list());
@@ -36,7 +40,8 @@ export async function setPassword(
       `a password needs at least ${passwordCharsMin} characters`,
       "omit --password-stdin to generate one",
     );
-  await withClient(target, async ({ admin: { users } }) => {
+  await withClient(target, async ({ admin }) => {
+    const { users } = admin;
     const exists = (await users.list()).some((user) => user.name === name);
     if (exists && command === "create")
       throw new CommandError(
@@ -51,6 +56,7 @@ export async function setPassword(
         `pyralog user create ${name}`,
       );
     await users.setPassword(name, password);
+    if (command === "create") await warnIfOpen(admin);
   });
   printMessage(`${command === "create" ? "created" : "changed the password of"} user "${name}"`);
   if (passwordStdin) return;
@@ -60,6 +66,15 @@ export async function setPassword(
     fchmodSync(process.stdout.fd, 0o600);
   if (format === "json" || format === "yaml") await show(format, { name, password }, [], []);
   else await writeOutput(`${password}\n`);
+}
+
+/** A user suggests a protection that an open cluster does not have. */
+async function warnIfOpen(admin: Client["admin"]): Promise<void> {
+  // The password must be printed even if the health report is forbidden, or the server is Kafka.
+  const [report] = await Promise.allSettled([admin.health(healthTimeoutMs)]);
+  if (report.status === "rejected") return;
+  for (const { code, message, remedy } of report.value.warnings)
+    if (code === openToNetwork.code) printMessage(`warning: ${message}; ${remedy}`);
 }
 
 export async function remove(

@@ -9,3 +9,9 @@ export function plural(count: number, noun: string): string {
 export function pluralWithExample(count: number, noun: string, example: string): string {
   return `${plural(count, noun)} (${count === 1 ? "" : "such as "}${example})`;
 }
+
+/** "node 2", or "nodes 1, 2, and 3". */
+export function nodeList(nodes: readonly number[]): string {
+  const ids = new Intl.ListFormat("en-US").format(nodes.toSorted((a, b) => a - b).map(String));
+  return `${nodes.length === 1 ? "node" : "nodes"} ${ids}`;
+}

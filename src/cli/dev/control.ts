@@ -59,7 +59,10 @@ export async function status(directory: string, format: Format): Promise<void> {
       value: ({ state, isolatedFrom }) =>
         isolatedFrom.length > 0 && state === "running"
           ? colorize("yellow", `isolated from ${isolatedFrom.join(", ")}`)
-          : colorize(state === "running" ? "green" : "yellow", state),
+          : colorize(
+              state === "running" ? "green" : "yellow",
+              state === "killed" ? "offline" : state,
+            ),
     },
     { header: "KAFKA", value: ({ kafka }) => kafka },
     { header: "HTTP", value: ({ http }) => http },

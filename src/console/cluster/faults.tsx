@@ -28,13 +28,14 @@ function FaultControls() {
   const panel = ({ node, state, isolatedFrom }: NodeView) => {
     const others = nodes.map((each) => each.node).filter((each) => each !== node);
     const isIsolated = others.length > 0 && isolatedFrom.length === others.length;
+    const label = state === "killed" ? "offline" : state;
     const isAlive = state === "running" || state === "paused";
     const leaderCount = members?.find((each) => each.node === node)?.leaderCount ?? 0;
     return (
       <div key={node} class="fault" role="group" aria-label={`Node ${node}`}>
         <div class="row">
           <b>Node {node}</b>
-          <State value={isIsolated && state === "running" ? "isolated" : state} />
+          <State value={isIsolated && state === "running" ? "isolated" : label} />
           <small>leads {plural(leaderCount, "partition")}</small>
         </div>
         <div class="row">

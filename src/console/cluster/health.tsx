@@ -44,12 +44,17 @@ export function HealthBadge() {
   );
 }
 
-/** Shows the most severe reason, unless the cluster is healthy. */
+/** The outage, and then the reasons that it does not explain. */
+function causesOf({ outage, reasons }: Health) {
+  return [...(outage === null ? [] : [outage]), ...reasons.filter((each) => !each.isPartOfOutage)];
+}
+
+/** Shows the first cause, unless the cluster is healthy. */
 export function HealthBanner() {
   const { data, error } = useHealth();
-  const first = data?.reasons[0];
+  const [first, ...others] = data === undefined ? [] : causesOf(data);
   if (error !== null || data === undefined || first === undefined) return null;
-  const { length } = data.reasons;
+  const length = 1 + others.length;
   return (
     <div class={`notice banner ${tones[data.status]}`} role="status">
       <TriangleAlert />
@@ -65,15 +70,26 @@ export function HealthBanner() {
 export function Reasons(props: {
   readonly tone: Tone;
   readonly title: string;
-  readonly reasons: readonly { readonly message: string; readonly remedy: string }[];
+  readonly reasons: readonly {
+    readonly message: string;
+    readonly remedy: string;
+    readonly consequences?: readonly string[];
+  }[];
 }) {
   if (props.reasons.length === 0) return null;
   return (
     <Notice tone={props.tone} title={props.title}>
       <ul>
-        {props.reasons.map(({ message, remedy }) => (
+        {props.reasons.map(({ message, remedy, consequences = [] }) => (
           <li>
             {message} <small>Next: {remedy}</small>
+            {consequences.length > 0 && (
+              <ul class="consequences" aria-label="Consequences">
+                {consequences.map((each) => (
+                  <li>{each}</li>
+                ))}
+              </ul>
+            )}
           </li>
         ))}
       </ul>
@@ -81,7 +97,8 @@ export function Reasons(props: {
   );
 }
 
-export function HealthReport({ status, reasons, warnings }: Health) {
+export function HealthReport(health: Health) {
+  const { status, reasons, warnings } = health;
   const title = `The cluster is ${status}`;
   return (
     <>
@@ -90,7 +107,7 @@ export function HealthReport({ status, reasons, warnings }: Health) {
           Every partition has a leader, and all replicas are in sync.
         </Notice>
       )}
-      <Reasons tone={tones[status]} title={title} reasons={reasons} />
+      <Reasons tone={tones[status]} title={title} reasons={causesOf(health)} />
       <Reasons tone="warn" title="Warnings" reasons={warnings} />
     </>
   );

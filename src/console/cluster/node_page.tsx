@@ -28,7 +28,7 @@ function ConfigurationTab({ node, health }: { node: number; health: NodeHealth }
   if (health?.reachable !== false) return <Configs node={node} />;
   return (
     <Card>
-      <Empty title={`Node ${node} does not respond`}>
+      <Empty title={`Node ${node} is offline`}>
         Only the node itself can report its configs. To change a config for all nodes, open{" "}
         <a href={href("nodes")}>another node</a>.
       </Empty>
@@ -164,7 +164,7 @@ function NodeDetails({ node, tab }: { readonly node: Node; readonly tab: string 
     <>
       <Reasons
         tone={isDown ? "bad" : "warn"}
-        title={isDown ? `Node ${node.node} does not respond` : `Node ${node.node} needs attention`}
+        title={isDown ? `Node ${node.node} is offline` : `Node ${node.node} needs attention`}
         reasons={cluster?.reasons.filter((reason) => reason.node === node.node) ?? []}
       />
       <Stats

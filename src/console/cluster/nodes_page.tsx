@@ -1,6 +1,7 @@
 // The nodes, with disk use and the progress of drains and repairs.
 
 import { useRef } from "preact/hooks";
+import { describeNodeState } from "../../contracts/host/commands.ts";
 import { useApi } from "../api/queries.ts";
 import { type ItemOf, request } from "../api/request.ts";
 import { bytes, plural, unknown } from "../ui/format.ts";
@@ -17,7 +18,7 @@ export type NodeHealth = Health["nodes"][number] | undefined;
 
 /** Only a controller can fence a node, so without one a dead node stays active in the metadata. */
 export function stateOf({ state }: Node, health: NodeHealth): string {
-  return state === "active" && health?.reachable === false ? "unreachable" : state;
+  return state === "active" && health?.reachable === false ? "offline" : describeNodeState(state);
 }
 
 function diskUseOf(health: NodeHealth): number | null {

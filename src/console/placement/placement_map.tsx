@@ -3,6 +3,7 @@
 
 import { Cloud, Crown } from "lucide-preact";
 import { useState } from "preact/hooks";
+import { describeNodeState } from "../../contracts/host/commands.ts";
 import type { ItemOf, Output } from "../api/request.ts";
 import type { Partition } from "../topics/partitions_tab.tsx";
 import { strategyLabel } from "../topics/strategies.ts";
@@ -168,7 +169,7 @@ export function PlacementMap(props: Props) {
               {member.state === "active" ? (
                 isRepairing(props, member) && <State value="repairing" />
               ) : (
-                <State value={member.state} />
+                <State value={describeNodeState(member.state)} />
               )}
             </span>
           ))}

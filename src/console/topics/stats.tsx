@@ -1,19 +1,10 @@
 // The state, size and traffic of topics. A figure that lacks a node's share is marked as a minimum.
 
+import { nodeList } from "../../text/plural.ts";
 import { type Query, useList, useTopics } from "../api/queries.ts";
 import type { ItemOf } from "../api/request.ts";
 import type { Column } from "../ui/columns.tsx";
-import {
-  byteRate,
-  bytes,
-  count,
-  largeCount,
-  nodeList,
-  plural,
-  rate,
-  sum,
-  unknown,
-} from "../ui/format.ts";
+import { byteRate, bytes, count, largeCount, plural, rate, sum, unknown } from "../ui/format.ts";
 import { Badge, Figure } from "../ui/layout.tsx";
 
 export type Topic = ItemOf<"GET /v1/topics">;

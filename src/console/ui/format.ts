@@ -46,12 +46,6 @@ export function byteRate(value: Maybe): string {
   return typeof value === "number" ? `${bytes(Math.round(value))}/s` : unknown;
 }
 
-/** `node 2` or `nodes 2 and 3` */
-export function nodeList(nodes: readonly number[]): string {
-  const ids = new Intl.ListFormat("en-US").format(nodes.toSorted((a, b) => a - b).map(String));
-  return `${nodes.length === 1 ? "node" : "nodes"} ${ids}`;
-}
-
 export function duration(ms: Maybe): string {
   if (typeof ms !== "number") return unknown;
   const [unit, size] = timeUnits.find((each) => ms >= each[1]) ?? ["ms", 1];

@@ -108,7 +108,7 @@ export function Figure(props: {
 
 const stateTones: readonly (readonly [RegExp, Tone])[] = [
   [/^(active|running|open|stable|completecommit|completed|allow)$/i, "good"],
-  [/^(fenced|unreachable|lost|killed|failed|dead|deny)$/i, "bad"],
+  [/^(offline.*|failed|dead|deny)$/i, "bad"],
   [/^(empty|sealed|stopped|retired|canceled|completeabort)$/i, "neutral"],
 ];
 

@@ -54,6 +54,16 @@ export function isOffline(state: NodeState): boolean {
   return state !== "active" && state !== "draining";
 }
 
+/** The state for people, who get one word for a node that is down. */
+export function describeNodeState(state: string): string {
+  const labels: Readonly<Record<string, string>> = {
+    fenced: "offline",
+    retired: "offline, draining",
+    lost: "offline, lost",
+  };
+  return labels[state] ?? state;
+}
+
 /** Whether the node's replicas, including sealed epochs, must move to other nodes. */
 export function isLeaving(state: NodeState): boolean {
   return state !== "active" && state !== "fenced";

@@ -229,7 +229,7 @@ test("[system] cli: a three-node dev cluster stays available when one node is is
 
   const rest = ["-b", nodes[1]?.kafka ?? ""];
   const message =
-    /^pyralog: node 1 is offline; 3 of 3 partitions \(such as t\/0\) are under-replicated(, waiting for node 1)?\n {2}next: restart node 1/;
+    /^pyralog: node 1 is offline\n {2}next: start node 1.*\n {2}as a result: 3 of 3 partitions \(such as t\/0\) are under-replicated/;
   // The previously isolated node has to rejoin first.
   await until("health names node 1", async () =>
     message.test((await run(["health", ...rest])).err),

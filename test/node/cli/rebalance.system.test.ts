@@ -26,7 +26,7 @@ test("cli: only the first cancel of a running rebalance shows its status", async
   const run = (...args: string[]) => cli(["cluster", ...args, "--http", base]);
   // A rebalance keeps waiting while a node is fenced.
   await cluster.server(3).kill9();
-  await until("node 3 is fenced", async () => (await run()).out.includes("fenced"));
+  await until("node 3 is offline", async () => (await run()).out.includes("offline"));
   expect((await run("rebalance", "--no-wait")).out).toContain("running");
   expect(await run("rebalance", "cancel")).toMatchObject({
     out: expect.stringContaining("canceled"),

@@ -10,7 +10,8 @@ export function launch(): Promise<Browser> {
     "--disable-gpu",
     "--disable-quic",
     "--proxy-server=127.0.0.1:1",
-    "--proxy-bypass-list=127.0.0.1",
+    "--proxy-bypass-list=127.0.0.1;*.example",
+    "--host-resolver-rules=MAP *.example 127.0.0.1",
   ];
   return chromium.launch({ executablePath: needTool("chromium", "chromium"), args });
 }

@@ -419,7 +419,7 @@ test("[long] console: the demo recovers from a killed, a partitioned and a pause
     .last()
     .getByRole("img", { name: /Led by node [23]/ })
     .waitFor();
-  await ui.see("fenced");
+  await ui.see("offline", ui.page.locator(".lanes"));
   await waitFor("there is a new leader", (row) => row.partition === partition && row.leader > 1);
   const end = rows[partition]?.endOffset ?? 0;
   await waitFor(

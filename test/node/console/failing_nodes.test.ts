@@ -153,11 +153,11 @@ test("console: with one node down, every page says so and marks what it lacks", 
   await ui.see("Unavailable partition", row("app-48"));
   await ui.see("≥ 2", row("app-48"));
   await ui.go("/nodes/3");
-  await ui.see("Node 3 does not respond");
+  await ui.see("Node 3 is offline");
   await ui.see("3 out of sync", row("large"));
   await ui.go("/schemas");
   await ui.see("Cluster unavailable");
-  await ui.page.getByRole("link", { name: /Show all \d+ reasons/ }).click();
+  await ui.page.getByRole("link", { name: "Show what to do" }).click();
   await ui.see("node 3 is offline");
   expect(await readPeaks()).toEqual(peaks);
 });
@@ -170,9 +170,14 @@ test("console: with two nodes down, topics are unavailable and the past traffic 
   await seeFirst("Topics", "large");
   await ui.go("/groups");
   await ui.see("coordinators are unavailable");
-  await ui.see("The cluster is unavailable.");
+  await ui.see("The cluster is unavailable. Nodes 2 and 3 are offline.");
+  await ui.go("");
+  await ui.see("no active controller", ui.page.getByRole("list", { name: "Consequences" }));
+  expect(await ui.page.getByText("Next:").allTextContents()).toEqual([
+    expect.stringContaining("start nodes 2 and 3"),
+  ]);
   await ui.go("/nodes/2/configuration");
-  await ui.see("unreachable", stat("State"));
+  await ui.see("offline", stat("State"));
   await ui.see("Only the node itself can report its configs");
   expect(await readPeaks()).toEqual(peaks);
 });

@@ -136,17 +136,17 @@ async function visit(ui: ConsolePage, visits: readonly Visit[]): Promise<void> {
         ["topics-one-down", "/topics?sort.topics=-status", "They leave out"],
         ["groups-one-down", "/groups", "payments"],
         ["partitions", "/topics/orders/partitions", "out of sync"],
-        ["placement", "/topics/clicks/placement", "fenced"],
+        ["placement", "/topics/clicks/placement", "offline"],
         ["node-one-down", "/nodes/1", "__consumer_offsets"],
       ]);
       await ui.go("");
       await ui.click("Kill");
       await visit(ui, [
-        ["overview-two-down", "", "1 of 3"],
+        ["overview-two-down", "", "nodes 1 and 2 are offline"],
         ["topics-two-down", "/topics", "nodes 1 and 2"],
         ["topic-two-down", "/topics/orders/traffic", "Throughput"],
         ["groups-two-down", "/groups", "coordinators are unavailable"],
-        ["nodes-two-down", "/nodes", "unreachable"],
+        ["nodes-two-down", "/nodes", "offline"],
         ["node-two-down", "/nodes/2/configuration", "Only the node itself"],
       ]);
     }

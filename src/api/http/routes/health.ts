@@ -33,6 +33,15 @@ const healthSchema = model("ClusterHealth", {
     nodeSchema,
     "The Raft leader. If null, `partitions` describes what this node reaches.",
   ),
+  outage: nullable(
+    model("Outage", {
+      nodes: Type.Array(nodeSchema),
+      message: Type.String({ examples: ["nodes 2 and 3 are offline"] }),
+      remedy: Type.String(),
+      consequences: Type.Array(Type.String()),
+    }),
+    "Summarizes the offline nodes and the reasons that follow from them. Null if all nodes are online.",
+  ),
   reasons: Type.Array(
     model("HealthReason", {
       code: Type.String({ examples: ["under-replicated"] }),
@@ -40,8 +49,9 @@ const healthSchema = model("ClusterHealth", {
       node: nullable(nodeSchema),
       message: Type.String(),
       remedy: Type.String(),
+      isPartOfOutage: Type.Boolean({ description: "Whether `outage` already covers it." }),
     }),
-    { description: "Everything that is wrong, the most severe first." },
+    { description: "Everything that is wrong: the offline nodes, and then the most severe first." },
   ),
   warnings: Type.Array(
     model("HealthWarning", {

@@ -76,6 +76,8 @@ class Census {
   readonly conflicts = new Map<NodeId, Tally>();
   /** `underMinIsr` by cause. */
   readonly minIsr = { tooHigh: new Tally(), outOfSync: new Tally() };
+  /** Whether one of `minIsr.outOfSync` is also unavailable. */
+  isOutOfSyncFailing = false;
   /** The first topic in `minIsr.tooHigh`, and the replicas that it needs. */
   tooHighExample: { readonly name: string; readonly replicas: number } | null = null;
   readonly problems = new Map<PartitionProblem, Tally>();
@@ -130,6 +132,7 @@ class Census {
       this.underMinIsr.add(image, slot);
       const isTooHigh = statuses.replicas.isMinIsrTooHigh(slot);
       this.minIsr[isTooHigh ? "tooHigh" : "outOfSync"].add(image, slot);
+      this.isOutOfSyncFailing ||= !isTooHigh && problem !== null;
       if (isTooHigh)
         this.tooHighExample ??= {
           name: topic.name,
@@ -353,7 +356,8 @@ export class ClusterHealth {
         code: "under-min-isr",
         severity: "degraded",
         node: none,
-        message: `${partitions(outOfSync)} ${outOfSync.count === 1 ? "has" : "have"} fewer in-sync replicas than a write quorum`,
+        // New records can go to other nodes than the older ones, or to a replica that is catching up.
+        message: `${partitions(outOfSync)} ${outOfSync.count === 1 ? "has" : "have"} records with fewer in-sync replicas than min.insync.replicas${this.census().isOutOfSyncFailing ? "" : ", although reads and writes still work"}`,
         remedy: "start any offline nodes and wait for them to catch up; do not stop another node",
       };
     const behind = [...this.census().nodesWithGaps].sort((a, b) => a - b);
@@ -471,7 +475,7 @@ function* offlineNodes(image: ClusterImage): Iterable<HealthReason> {
       severity: "degraded",
       node,
       message: `node ${node} is offline${isMachine ? `, like all of machine ${machine}` : ""}`,
-      remedy: `restart ${isMachine ? `machine ${machine}` : `node ${node}`}, or drain and remove it; pyralog cluster lists all nodes`,
+      remedy: `start ${isMachine ? `machine ${machine}` : `node ${node}`}, or drain and remove it; pyralog cluster lists all nodes`,
     };
   }
 }
