@@ -1,7 +1,16 @@
 // Profiles are named connection settings. They are stored in profiles.toml under
-// $XDG_CONFIG_HOME/pyralog or ~/.config/pyralog, along with the name of the current one.
+// $XDG_CONFIG_HOME/pyralog or ~/.config/pyralog, along with the name of the current one. A user
+// without that file gets the profiles of the node that is installed on this machine.
 
-import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
+import {
+  accessSync,
+  constants,
+  existsSync,
+  mkdirSync,
+  readFileSync,
+  renameSync,
+  writeFileSync,
+} from "node:fs";
 import { homedir } from "node:os";
 import { dirname, join, resolve } from "node:path";
 import { nearest } from "../text/suggestion.ts";
@@ -50,13 +59,28 @@ function profilesPath(): string {
   return join(base, "pyralog", "profiles.toml");
 }
 
+/** Where the systemd unit expects a node's configuration. */
+export const systemConfigDir = "/etc/pyralog";
+
+/** The node's file is readable only by those who may also read its credentials. */
+function findProfilesFile(): string | null {
+  if (existsSync(profilesPath())) return profilesPath();
+  const path = `${systemConfigDir}/profiles.toml`;
+  try {
+    accessSync(path, constants.R_OK);
+    return path;
+  } catch {
+    return null;
+  }
+}
+
 function invalidFile(path: string, message: string): CommandError {
   return usageError(`${path}: ${message}`, `fix or remove the file`);
 }
 
 export function readProfiles(): Profiles {
-  const path = profilesPath();
-  if (!existsSync(path)) return { current: null, all: [] };
+  const path = findProfilesFile();
+  if (path === null) return { current: null, all: [] };
   let table: unknown;
   try {
     table = Bun.TOML.parse(readFileSync(path, "utf8"));
@@ -85,8 +109,7 @@ export function readProfiles(): Profiles {
 }
 
 /** For names, addresses and paths, a JSON string is also a valid TOML basic string. */
-function writeProfiles({ current, all }: Profiles): void {
-  const path = profilesPath();
+export function formatProfiles({ current, all }: Profiles): string {
   const parts = all.map(({ name, bootstrap, tls, ...saved }) => {
     const addresses = bootstrap.map((each) => JSON.stringify(each)).join(", ");
     const secure = tls ? "tls = true\n" : "";
@@ -96,9 +119,14 @@ function writeProfiles({ current, all }: Profiles): void {
     return `[profile.${JSON.stringify(name)}]\nbootstrap = [${addresses}]\n${secure}${lines.join("")}`;
   });
   const header = current === null ? "" : `current = ${JSON.stringify(current)}\n\n`;
+  return header + parts.join("\n");
+}
+
+function writeProfiles(profiles: Profiles): void {
+  const path = profilesPath();
   mkdirSync(dirname(path), { recursive: true });
   const temporary = `${path}.${process.pid}`;
-  writeFileSync(temporary, header + parts.join("\n"));
+  writeFileSync(temporary, formatProfiles(profiles));
   renameSync(temporary, path);
 }
 

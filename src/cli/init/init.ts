@@ -7,10 +7,11 @@ import { basename, join, resolve } from "node:path";
 import { isLoopback, isWildcard } from "../../base/address.ts";
 import { CommandError, CommandExit, usageError } from "../command_error.ts";
 import { generateSecret } from "../credentials.ts";
-import { create as createProfile, readProfiles } from "../profiles.ts";
+import { create as createProfile, readProfiles, systemConfigDir } from "../profiles.ts";
+import { isObject } from "../lines.ts";
 import { printMessage } from "../terminal.ts";
 import { certificateDays, createAuthority, issueCertificate } from "./certificates.ts";
-import { addressOf, nodeConfig, type PlannedNode, planNodes } from "./node_config.ts";
+import { addressOf, nodeConfig, nodeProfile, type PlannedNode, planNodes } from "./node_config.ts";
 
 export interface InitOptions {
   readonly tls?: boolean;
@@ -41,9 +42,12 @@ export async function init(path: string, options: InitOptions): Promise<void> {
       "choose another folder, or use --renew to reissue its certificates",
     );
 
+  const clusterName = renew ? readClusterName(nodes) : generateClusterName(directory);
   for (const node of nodes) {
+    if (existsSync(join(node.directory, "node.toml"))) continue;
     mkdirSync(node.directory, { recursive: true, mode: 0o700 });
-    keepOrWrite(node.directory, "node.toml", nodeConfig(node, nodes, isSecure));
+    write(node.directory, "node.toml", nodeConfig(node, nodes, clusterName, isSecure));
+    if (node.isInstalled) write(node.directory, "profiles.toml", nodeProfile(node, nodes));
   }
   if (isSecure) await writeCredentials(directory, nodes, names);
   if (renew)
@@ -60,14 +64,31 @@ export async function init(path: string, options: InitOptions): Promise<void> {
     }),
   });
   printMessage("start the nodes:");
-  for (const { id, host, directory: folder } of nodes) {
+  for (const { id, host, directory: folder, isInstalled } of nodes) {
     if (isLoopback(host))
       printMessage(`  pyralog --config ${join(path, `node-${id}`, "node.toml")}`);
+    else if (isInstalled)
+      printMessage(
+        `  copy the files in ${join(path, `node-${id}`)} to ${systemConfigDir} on ${host}, and start the systemd unit there`,
+      );
     else
       printMessage(
         `  copy ${folder} to the same path on ${host}, and run: pyralog --config ${folder}/node.toml`,
       );
   }
+}
+
+/** Two clusters often come from folders of the same name, so the folder's name is not enough. */
+function generateClusterName(directory: string): string {
+  return `${basename(directory)}-${crypto.getRandomValues(new Uint8Array(3)).toHex()}`;
+}
+
+/** A node that is added later needs the name of the first one. */
+function readClusterName([first]: readonly PlannedNode[]): string | null {
+  const file = join(first?.directory ?? "", "node.toml");
+  const table: unknown = existsSync(file) ? Bun.TOML.parse(readFileSync(file, "utf8")) : null;
+  const name = isObject(table) && isObject(table["cluster"]) ? table["cluster"]["name"] : null;
+  return typeof name === "string" ? name : null;
 }
 
 function hostsOf({ nodes, hosts, renew }: InitOptions): readonly string[] {

@@ -134,7 +134,7 @@ export function addInit(program: Command): void {
   examples(
     command,
     "pyralog init --tls --nodes 3",
-    "pyralog init /opt/pyralog --tls --hosts a.example.com,b.example.com,c.example.com",
+    "pyralog init prod --tls --hosts a.example.com,b.example.com,c.example.com",
   );
 }
 

@@ -120,17 +120,26 @@ test("init: configs for other hosts are valid, and a second run overwrites nothi
   expect((await init()).err).toContain("add --tls");
   expect(await init("--tls")).toMatchObject({ code: 0 });
   expect((await init("--tls")).err).toContain("is not empty");
+  const names = new Set<string | null>();
   for (const [i, host] of ["a.example.com", "10.0.0.2", "fd00::3"].entries()) {
-    const file = pki.path(`pyralog-cluster/node-${i + 1}/node.toml`);
-    const { server, security } = loadConfig({
-      file,
+    const copied = pki.path(`pyralog-cluster/node-${i + 1}`);
+    const { server, security, cluster } = loadConfig({
+      file: "/etc/pyralog/node.toml",
       set: [],
       env: {},
-      readFile: (path) => readFileSync(path, "utf8"),
+      readFile: (path) => readFileSync(path.replace("/etc/pyralog", copied), "utf8"),
       warn: (line) => expect.unreachable(line),
     });
     expect([server.advertised_peer_host, security.insecure_listeners]).toEqual([host, []]);
+    expect(server.data_dir).toBe("/var/lib/pyralog");
+    names.add(cluster.name);
   }
+  const hosts = "a.example.com,10.0.0.2,fd00::3,d.example.com";
+  expect(await init("--renew", "--hosts", hosts)).toMatchObject({ code: 0 });
+  expect([...names]).toEqual([expect.stringMatching(/^pyralog-cluster-\w{6}$/)]);
+  expect(readFileSync(pki.path("pyralog-cluster/node-4/node.toml"), "utf8")).toContain(
+    `name = "${[...names].join()}"`,
+  );
 });
 
 test("init: a single secured node starts, and its profile logs in", async () => {

@@ -14,9 +14,15 @@ const pageMsMax = 600_000;
 const longPages = [
   ...["java", "go", "rpc", "python", "schema_registry"].map((name) => `docs/clients/${name}.md`),
   ...["consumer_groups", "copyset_strategies"].map((name) => `docs/concepts/${name}.md`),
-  ...["backup", "console", "disaster_recovery", "metrics", "rebalancing", "standby"].map(
-    (name) => `docs/operations/${name}.md`,
-  ),
+  ...[
+    "backup",
+    "console",
+    "disaster_recovery",
+    "metrics",
+    "rebalancing",
+    "restore_topic",
+    "standby",
+  ].map((name) => `docs/operations/${name}.md`),
 ];
 const folder = scratchDir("docs-archive");
 const name = `pyralog-v${version}-linux-${process.arch}`;
