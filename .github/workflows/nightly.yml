@@ -1,4 +1,4 @@
-# Runs the long tier. It is divided, because a job may take only six hours.
+# Audits the dependencies and runs the long tier. That tier is divided, because a job may take only six hours.
 name: Nightly
 
 on:
@@ -10,6 +10,18 @@ permissions:
   contents: read
 
 jobs:
+  audit:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: oven-sh/setup-bun@v2
+        with:
+          bun-version-file: package.json
+      - run: bun audit
+
   long:
     runs-on: ubuntu-24.04
     timeout-minutes: 360

@@ -34,6 +34,12 @@ test("workflows: actionlint and shellcheck accept them, and reject mistakes", as
   expect(await lint(copy)).toMatch(/property "os" is not defined.*SC2086/s);
 }, 600_000);
 
+test("workflows: the Dependabot configuration matches its schema", async () => {
+  const check = ["python3", "-m", "check_jsonschema", "--builtin-schema", "vendor.dependabot"];
+  const options = { cwd: root, env: { ...process.env, PYTHONPATH: needLinters() } };
+  expect(await output([...check, ".github/dependabot.yml"], options)).toContain("ok");
+}, 600_000);
+
 test("workflows: every release target has a smoke test", () => {
   const include = targets.map(({ name }) => ({ target: name }));
   expect(Bun.YAML.parse(read("ci.yml"))).toMatchObject({
