@@ -71,7 +71,8 @@ const sandbox = { needs: ["build", "archive"], lock: "sandbox" } as const;
 /** `pyralog dev` takes the first free ports, including those of another test's killed node. */
 const devPorts = { ...executable, lock: "dev-ports" } as const;
 const pureModules = "src/{admin,base,contracts,core,limits,text,wire}";
-const otherModules = "src/{api,cli,client,console,mirror,object_store,record_codec,registry,server,storage}";
+const otherModules =
+  "src/{api,cli,client,console,mirror,object_store,record_codec,registry,server,storage}";
 /** `zig build test` prints stack traces, but first compiles its build runner. */
 const zigTests = "zig test zig/tests.zig -lc -fllvm -fstrip -mcpu baseline";
 const prepare = "bun test/runner/prepare.ts";

@@ -40,6 +40,10 @@ import { writeFinishedBatch } from "./writes.ts";
 const creationFailures: ReadonlyMap<number, string> = new Map([
   [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ""],
   [ErrorCode.TOPIC_AUTHORIZATION_FAILED, ", and creating it needs the Create ACL"],
+  [
+    ErrorCode.THROTTLING_QUOTA_EXCEEDED,
+    ", and this user is creating topics too fast (controller_mutation_rate)",
+  ],
 ]);
 
 export class Session extends RequestScope implements Endpoint, Cluster {
