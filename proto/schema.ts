@@ -98,6 +98,9 @@ export class Field<T> {
  */
 export const versionMax = 32767;
 
+/** Pyralog's own fields in Kafka's messages have this tag or a higher one. Kafka skips unknown tags. */
+export const extensionTag = 10_000;
+
 function leaf<T>(kind: Kind, unsafe: Unsafe = "reject"): Field<T> {
   return new Field({
     kind,

@@ -7,6 +7,7 @@ import {
   api,
   array,
   bool,
+  extensionTag,
   int8,
   int16,
   int32,
@@ -43,6 +44,8 @@ export const ShareFetch = api("ShareFetch", {
     /** These partitions are added to the session. */
     topics: acknowledgedTopics,
     forgottenTopicsData: array({ topicId: uuid, partitions: array(partitionIndex) }),
+    /** A Pyralog extension: the response may set `wasAbandoned`. */
+    includeAbandoned: bool.tag(extensionTag),
   },
   response: {
     throttleTimeMs: int32,
@@ -61,7 +64,13 @@ export const ShareFetch = api("ShareFetch", {
         /** Whole batches. They may contain records that were not acquired. */
         records,
         /** The offsets that the member now holds, ascending and inclusive. */
-        acquiredRecords: array({ firstOffset: int64, lastOffset: int64, deliveryCount: int16 }),
+        acquiredRecords: array({
+          firstOffset: int64,
+          lastOffset: int64,
+          deliveryCount: int16,
+          /** A Pyralog extension: the previous holder lost its connection or let the lock expire. */
+          wasAbandoned: bool.tag(extensionTag),
+        }),
       }),
     }),
     nodeEndpoints,

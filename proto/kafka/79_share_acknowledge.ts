@@ -7,6 +7,7 @@ import {
   api,
   array,
   bool,
+  extensionTag,
   int8,
   int16,
   int32,
@@ -35,6 +36,8 @@ export const acknowledgedTopics = array({
       firstOffset: offsetSaturated,
       lastOffset: offsetSaturated,
       acknowledgeTypes: array(int8),
+      /** A Pyralog extension: why the records were released or rejected, for their dead letters. */
+      failure: string.tag(extensionTag),
     }),
   }),
 });

@@ -610,6 +610,8 @@ export const shareLocksMax = 10_000;
 export const shareBackoffsMax = 20_000;
 /** Dead letters in one batch. */
 export const deadLettersPerBatchMax = 500;
+/** A worker's error in a dead letter. A longer one is abbreviated. */
+export const deadLetterMessageCharsMax = 1000;
 
 /** Whether the UTF-8 encoding of `text` fits in a protocol string. */
 export function fitsInString(text: string): boolean {

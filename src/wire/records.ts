@@ -200,17 +200,15 @@ export class BatchBuilder {
 
 /**
  * Decodes the batch at `start`, which must end at or before `end`. Rejects a compressed, truncated
- * or malformed batch. Does not verify the CRC. With `skipsHeaders`, the records have no headers, which
- * take many times their size as objects.
+ * or malformed batch. Does not verify the CRC.
  */
 export function readBatch(
   bytes: Uint8Array,
   start = 0,
   end = bytes.length,
-  options: { readonly skipsHeaders?: boolean } = {},
 ): readonly StoredRecord[] | DecodeRejection {
   const records = recordsOf(bytes.subarray(start, end));
-  return isRejected(records) ? records : readRecords(bytes.subarray(start), records, options);
+  return isRejected(records) ? records : readRecords(bytes.subarray(start), records);
 }
 
 /** The records section of the uncompressed batch at the start of `bytes`. */
@@ -228,13 +226,14 @@ function recordsOf(bytes: Uint8Array): Uint8Array | DecodeRejection {
 export function readRecords(
   header: Uint8Array,
   records: Uint8Array,
-  options: { readonly skipsHeaders?: boolean } = {},
+  /** Selects records by their offset. The others cost no object. */
+  isWanted?: (offset: number) => boolean,
 ): readonly StoredRecord[] | DecodeRejection {
-  const cursor = new RecordCursor(header, records, options);
+  const cursor = new RecordCursor(header, records);
   const decoded: StoredRecord[] = [];
   while (cursor.next()) {
     if (!cursor.hasSafeIntegers) return rejection("unsafe-int64");
-    decoded.push(recordAt(cursor, records));
+    if (isWanted?.(cursor.offset) !== false) decoded.push(recordAt(cursor, records));
   }
   return cursor.isMalformed ? rejection("truncated") : decoded;
 }

@@ -8,6 +8,7 @@ import { ErrorCode } from "../../base/error_code.ts";
 import { none, offset as offsetOf, type PartitionIndex, partitionIndex } from "../../base/ids.ts";
 import {
   DeadLetterHeader,
+  isDeadLetterHeader,
   redriveGroupSuffix,
   redriveRetentionMs,
 } from "../../contracts/log/share.ts";
@@ -27,7 +28,7 @@ import { type Page, type PageRecord, recordsOf } from "../../record_codec/record
 export interface RedriveResult {
   /** Records that were appended to their topic. */
   sent: number;
-  /** Of those, the copies of deleted records. A dead letter does not keep their headers. */
+  /** Of those, the copies of deleted records whose headers did not fit into their dead letters. */
   withoutHeaders: number;
   /** Dead letters whose record was sent back before, or has a newer value in a compacted topic. */
   superseded: number;
@@ -148,7 +149,7 @@ function sourceOf({ headers }: StoredRecord) {
   };
 }
 
-/** Prefers the original, because a dead letter lacks its headers. */
+/** Prefers the original, because a dead letter may lack some of it. */
 async function sendBack(
   session: Session,
   letter: StoredRecord,
@@ -169,11 +170,13 @@ async function sendBack(
       `the dead letter at offset ${letter.offset} is from "${topic.name}", which is not a topic of this redrive. Add it with "topics" or --topic, or skip the letter with "pyralog group reset ${source.group}.redrive".`,
     );
   // In a compacted topic, a record that is gone has a newer value, which the copy would overwrite.
+  const hasHeader = (name: string): boolean => letter.headers.some(({ key }) => key === name);
   const canUseCopy =
     !topic.compacts &&
     (letter.key !== null || letter.value !== null) &&
-    !letter.headers.some(({ key }) => key === DeadLetterHeader.uncommitted);
-  const copy = canUseCopy ? { key: letter.key, value: letter.value } : null;
+    !hasHeader(DeadLetterHeader.uncommitted);
+  const headers = letter.headers.filter((header) => !isDeadLetterHeader(header));
+  const copy = canUseCopy ? { key: letter.key, value: letter.value, headers } : null;
   const original = await readCommitted(session, topic, source, decode);
   const record = original === "gone" ? copy : original;
   if (record === null) return "missing";
@@ -193,7 +196,7 @@ async function sendBack(
         )
       : await appendOnce(session, topic, partition, batch);
   if (!isNew) return "superseded";
-  return record === copy ? "withoutHeaders" : "sent";
+  return record === copy && hasHeader(DeadLetterHeader.headersDropped) ? "withoutHeaders" : "sent";
 }
 
 /** Returns false if the partition already had the batch. */

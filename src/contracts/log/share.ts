@@ -118,7 +118,14 @@ export const DeadLetterHeader = {
   origin: "__dlq.errors.origin",
   /** Not in Kafka. The copy is from a transaction that may have been aborted. */
   uncommitted: "__dlq.errors.uncommitted",
+  /** Not in Kafka. The copy lacks the record's headers, because they were too large. */
+  headersDropped: "__dlq.errors.headers.dropped",
 } as const;
+
+/** A dead letter leaves out a record's own headers of this kind, so each names only one source. */
+export function isDeadLetterHeader({ key }: { readonly key: string }): boolean {
+  return key.startsWith("__dlq.errors.");
+}
 
 /** The consumer group with this suffix stores how far a share group's dead letters were sent back. */
 export const redriveGroupSuffix = ".redrive";

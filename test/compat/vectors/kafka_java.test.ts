@@ -7,7 +7,7 @@ import { join } from "node:path";
 import fc from "fast-check";
 import { kafkaLibs } from "../../harness/tools/kafka_jars.ts";
 import { cached, needJava, needTool, run, shortRunJavaFlags } from "../../harness/tools/tools.ts";
-import type { FieldSpec } from "../../../proto/schema.ts";
+import { extensionTag, type FieldSpec } from "../../../proto/schema.ts";
 import { encodeMessage } from "../../../src/wire/codec.ts";
 import {
   type AnyMessage,
@@ -16,7 +16,7 @@ import {
   isFlexible,
   isPresent,
   isNullable,
-  membersOf,
+  membersOf as allMembersOf,
 } from "../../../src/wire/layout.ts";
 import { Writer } from "../../../src/wire/writer.ts";
 import { allMessages, allVersions, valuesOf } from "../../fuzz/codec/arbitrary.ts";
@@ -28,6 +28,12 @@ const isKafkaMessage = ({ name }: AnyMessage): boolean =>
   !/^(Everything|DescribeCopysets|DescribeStorage|DescribeHealth|ShutdownNode|DescribeTraffic|DescribeTopicStats|DescribeProgress|DescribeBacklog|PreviewRetention|DescribeShareProgress)/.test(
     name,
   );
+
+const isExtension = ({ tag }: FieldSpec): boolean => tag !== null && tag >= extensionTag;
+
+/** Kafka keeps the bytes of Pyralog's own tagged fields, but does not know their names. */
+const membersOf = (field: FieldSpec) =>
+  allMembersOf(field).filter(([, member]) => !isExtension(member));
 
 /** For `__consumer_offsets` keys, our version is the record type; Kafka's class has version 0. */
 const isKey = (message: AnyMessage): boolean => message.name.endsWith("Key");

@@ -436,18 +436,70 @@ test("dead letters: a node limits the warnings of failing partitions", () => {
   expect(node.node.broker.shares.deadLetters.writtenCount).toBe(groupCount);
 });
 
-test("dead letters: the headers of a copied record are not decoded", () => {
+test("dead letters: copy a record's headers, unless they name a source or do not fit", () => {
   const cluster = startQueue(copies);
-  const headers = Array.from({ length: 100 }, () => ({ key: "unused", value: null }));
-  enqueue(cluster, buildBatch([{ key: null, value: Buffer.from("v"), headers, timestamp: 1 }]));
+  const recordWith = (...pairs: [string, string][]) => {
+    const headers = pairs.map(([key, value]) => ({ key, value: Buffer.from(value) }));
+    return { key: null, value: Buffer.from("v"), headers, timestamp: 1 };
+  };
+  const records = [
+    recordWith(["trace", "1"], ["__dlq.errors.offset", "99"], ["__dlq.errors.uncommitted", "x"]),
+    recordWith(["large", "x".repeat(2000)]),
+  ];
+  enqueue(cluster, buildBatch(records));
+  const worker = new Worker(cluster, "a");
+  createTopic(worker.node, "dlq.t", 1, [enabled, { name: "max.message.bytes", value: "1500" }]);
+  worker.take();
+  worker.settle(0, 1, "reject");
+  cluster.tick(1500, 250);
+  const letters = lettersOf(cluster);
+  expect(letters).toMatchObject([
+    { value: "v", trace: "1", offset: "0" },
+    { value: "v", "headers.dropped": "true" },
+  ]);
+  expect(JSON.stringify(letters)).not.toMatch(/uncommitted|large/);
+});
+
+test("dead letters: have the worker's error from the last delivery, up to a bound", () => {
+  const cluster = startQueue(copies);
+  enqueue(cluster, 4);
   const worker = new Worker(cluster, "a");
   createTopic(worker.node, "dlq.t", 1, [enabled]);
+  const release = (...failures: string[]) => {
+    worker.take();
+    const acknowledgeTypes = [AcknowledgeType.release];
+    const batches = failures.map((failure, at) => {
+      return { firstOffset: at, lastOffset: at, acknowledgeTypes, failure };
+    });
+    worker.await(worker.start("ShareAcknowledge", { topics: worker.topics(batches) }));
+  };
+  release("old", "old", "old", "old");
+  release("first", "second", "x".repeat(30_000), "");
+  cluster.tick(1500, 250);
+  expect(lettersOf(cluster)).toMatchObject([
+    { message: "first" },
+    { message: "second" },
+    { message: expect.stringMatching(/^x{400,500} \[...\] x{400,500}$/) },
+    { message: "The record reached share.delivery.count.limit." },
+  ]);
+});
+
+test("share state: a fetch can ask which records their last holder abandoned", () => {
+  const cluster = startQueue(earliest);
+  enqueue(cluster, 2);
+  const worker = new Worker(cluster, "a");
+  const flagsOf = (includeAbandoned: boolean) =>
+    worker
+      .fetch({ includeAbandoned })
+      .responses[0]?.partitions[0]?.acquiredRecords.map(({ wasAbandoned }) => wasAbandoned);
+  const putBack = () =>
+    worker.await(worker.start("ShareAcknowledge", { topics: worker.acknowledging(0, 1, -1) }));
   worker.take();
-  using decode = spyOn(TextDecoder.prototype, "decode");
-  worker.settle(0, 0, "reject");
-  cluster.tick(100, 10);
-  expect(decode.mock.results.filter(({ value }) => value === "unused")).toHaveLength(0);
-  expect(lettersOf(cluster).map(({ value }) => value?.length)).toEqual([1]);
+  worker.settle(0, 0, "release");
+  cluster.tick(31_000, 250);
+  expect(flagsOf(false)).toEqual([false, false]);
+  putBack();
+  expect(flagsOf(true)).toEqual([false, true]);
 });
 
 test("dead letters: have only headers for a record that is deleted or too large", () => {

@@ -77,6 +77,13 @@ export const shareBugs: readonly PlantedBug[] = [
 
 export const scriptedShareBugs: readonly ScriptedBug[] = [
   {
+    name: "share-dead-letter-of-other-error",
+    description: "adjacent records that failed share the error of one",
+    edits: [[stateMachine, "a.failure === b.failure", "true"]],
+    test: [stateTests, "the worker's error"],
+    violation: /"message": "first"/,
+  },
+  {
     name: "share-late-save-accepted",
     description: "the coordinator accepts a save that is older than the stored state",
     edits: [

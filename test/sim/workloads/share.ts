@@ -5,7 +5,8 @@
 //   Q2  A leader's state gives a record to a second worker only after the first has let go of it.
 //   Q3  The start offset reaches the log end, and passes only records that a worker accepted, that have
 //       a dead letter, or that were deleted.
-//   Q4  A dead letter has the value of a record that was rejected or ran out of deliveries.
+//   Q4  A dead letter has the value of a record that was rejected or ran out of deliveries. If it has
+//       a worker's error, that is the error of this record.
 //   Q5  No record has both a confirmed accept and a dead letter.
 
 import { ErrorCode } from "../../../src/base/error_code.ts";
@@ -177,6 +178,7 @@ function* work(queue: Queue, partition: PartitionModel, memberId: string): Task 
       firstOffset: number;
       lastOffset: number;
       acknowledgeTypes: number[];
+      failure: string;
     }[],
   ) => [
     {
@@ -248,6 +250,7 @@ function* work(queue: Queue, partition: PartitionModel, memberId: string): Task 
           firstOffset: offset,
           lastOffset: offset,
           acknowledgeTypes: [type],
+          failure: `error at ${offset}`,
         })),
       ),
     });
@@ -309,8 +312,9 @@ function* readDeadLetters(queue: Queue): Task {
 }
 
 function checkDeadLetter(queue: Queue, { headers, value }: StoredRecord): void {
-  const header = (name: string) =>
-    Number(decoder.decode(headers.find(({ key }) => key === name)?.value ?? undefined));
+  const text = (name: string) =>
+    decoder.decode(headers.find(({ key }) => key === name)?.value ?? undefined);
+  const header = (name: string) => Number(text(name));
   const partition =
     queue.scenario.topic.partitions[header(DeadLetterHeader.partition)] ??
     fail("Q4: unknown partition");
@@ -332,6 +336,11 @@ function checkDeadLetter(queue: Queue, { headers, value }: StoredRecord): void {
       ? offset < partition.requestedLogStart
       : decoder.decode(value) === (job.value ?? decoder.decode(value));
   partition.check(isCopy, () => `Q4: the dead letter of offset ${offset} has another value`);
+  const message = text(DeadLetterHeader.message);
+  partition.check(
+    !message.startsWith("error at") || message === `error at ${offset}`,
+    () => `Q4: the dead letter of offset ${offset} has another record's error`,
+  );
 }
 
 function recordsOf(bytes: Uint8Array | null): StoredRecord[] {

@@ -33,6 +33,7 @@ export async function acknowledgeOffsets(
     firstOffset: offset(at),
     lastOffset: offset(at),
     acknowledgeTypes: [type],
+    failure: "",
   }));
   const response = await session.request("ShareAcknowledge", {
     groupId: group,

@@ -225,6 +225,7 @@ export class Receive {
       batchSize: maxRecords,
       shareAcquireMode: AcquireMode.recordLimit,
       isRenewAck: false,
+      includeAbandoned: false,
       topics: [
         {
           topicId: topic.id,

@@ -80,7 +80,8 @@ const redriveBody = strictModel("RedriveRequest", {
 const redriven = model("RedriveResponse", {
   sent: Type.Integer(),
   withoutHeaders: Type.Integer({
-    description: "Of those, copies of deleted records, whose headers are gone.",
+    description:
+      "Of those, copies of deleted records whose headers did not fit into their dead letters.",
   }),
   superseded: Type.Integer({
     description:

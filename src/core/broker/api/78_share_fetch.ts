@@ -124,6 +124,7 @@ function responseOf(
     listed.add(key);
     const { code = ErrorCode.NONE, message = null } = acknowledged.get(key) ?? {};
     const errorCode = part?.code ?? ErrorCode.NONE;
+    const ranges = part?.acquisition?.ranges ?? [];
     const partitions = byTopic.get(at.topicId) ?? [];
     byTopic.set(at.topicId, partitions);
     partitions.push({
@@ -134,7 +135,9 @@ function responseOf(
       acknowledgeErrorMessage: message,
       currentLeader: leaderOf(broker, at, errorCode, code),
       records: part?.acquisition?.records ?? noBytes,
-      acquiredRecords: part?.acquisition?.ranges ?? [],
+      acquiredRecords: call.request.includeAbandoned
+        ? ranges
+        : ranges.map((range) => ({ ...range, wasAbandoned: false })),
     });
   };
   for (const part of fetched)

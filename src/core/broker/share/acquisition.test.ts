@@ -69,7 +69,9 @@ test("acquisition: a run of aborted batches is finished in one change", () => {
     rules,
     0,
   );
-  expect(ranges).toEqual([{ firstOffset: 50, lastOffset: 50, deliveryCount: 1 }]);
+  expect(ranges).toEqual([
+    { firstOffset: 50, lastOffset: 50, deliveryCount: 1, wasAbandoned: false },
+  ]);
   expect(skips.mock.calls).toEqual([
     [0, 50],
     [51, 100],

@@ -12,10 +12,10 @@ import { ErrorCode, errorNameOf } from "../../../base/error_code.ts";
 import type { CommandResult } from "../../../contracts/host/commands.ts";
 import { auditAutoCreation } from "../access/auto_creation.ts";
 import { type NodeId, none, offset, type Slot } from "../../../base/ids.ts";
-import { deadLettersPerBatchMax } from "../../../limits/limits.ts";
+import { deadLettersPerBatchMax, jsonHeadersMax } from "../../../limits/limits.ts";
 import { run, type Steps, waitFor } from "../../../base/steps.ts";
 import { internalCaller } from "../../../contracts/host/node_contract.ts";
-import { DeadLetterHeader } from "../../../contracts/log/share.ts";
+import { DeadLetterHeader, isDeadLetterHeader } from "../../../contracts/log/share.ts";
 import {
   batchAttributes,
   batchBaseOffset,
@@ -49,7 +49,9 @@ const writeCost = 2000;
 /** A batch of dead letters stops growing at this size. */
 const batchBytesTarget = 1024 * 1024;
 /** An upper bound on the framing of a batch with one record, and on the headers besides names and IDs. */
-const overheadBytes = 400;
+const overheadBytes = 440;
+/** More than the framing of a copied header, so that it also covers the memory of its objects. */
+const copiedHeaderBytes = 64;
 const encoder = new TextEncoder();
 
 export class DeadLetters {
@@ -200,8 +202,8 @@ export class DeadLetters {
   }
 
   /**
-   * Returns the dead letters for a prefix of `pending`. A letter has only its headers if the record is
-   * gone from the log or does not fit into `bytesMax`.
+   * Returns the dead letters for a prefix of `pending`. A letter has no copy if the record is gone from
+   * the log. If the copy does not fit into `bytesMax`, it loses its headers, and then everything.
    */
   *#compose(
     loaded: LoadedPartition,
@@ -216,7 +218,7 @@ export class DeadLetters {
     const headerBytes = overheadBytes + topic.length + origin.length + 3 * group.length;
     let page: Page = { records: [], end: loaded.rules.copiesRecords ? 0 : Infinity };
     let bytes = 0;
-    for (const { offset: at, count, isRejected: wasRejected } of pending) {
+    for (const { offset: at, count, isRejected: wasRejected, failure } of pending) {
       if (bytes >= batchBytesTarget) break;
       if (at >= page.end) {
         const read = yield* this.#readPage(loaded, at);
@@ -224,28 +226,36 @@ export class DeadLetters {
         page = read;
       }
       const found = page.records.find((record) => record.offset === at);
-      const size = headerBytes + (found?.key?.byteLength ?? 0) + (found?.value?.byteLength ?? 0);
-      bytes += size;
+      const payloadBytes = (found?.key?.byteLength ?? 0) + (found?.value?.byteLength ?? 0);
+      const isCopied = headerBytes + payloadBytes <= bytesMax;
+      const copied = isCopied ? found : undefined;
+      let size = headerBytes + (isCopied ? payloadBytes : 0);
+      const message = size + 3 * failure.length <= bytesMax ? failure : "";
+      size += 3 * message.length;
+      const own = copyHeaders(copied?.headers ?? [], bytesMax - size);
+      bytes += size + (own?.bytes ?? 0);
       if (letters.length > 0 && bytes > Math.min(bytesMax, batchBytesTarget)) break;
-      const copied = size <= bytesMax ? found : undefined;
       const headers = Object.entries({
         [DeadLetterHeader.topic]: topic,
         [DeadLetterHeader.partition]: image.slotPartition(slot),
         [DeadLetterHeader.offset]: at,
         [DeadLetterHeader.group]: group,
         [DeadLetterHeader.deliveryCount]: count,
-        [DeadLetterHeader.message]: wasRejected
-          ? "The consumer rejected the record."
-          : "The record reached share.delivery.count.limit.",
+        [DeadLetterHeader.message]:
+          message ||
+          (wasRejected
+            ? "The consumer rejected the record."
+            : "The record reached share.delivery.count.limit."),
         [DeadLetterHeader.origin]: origin,
         ...(copied &&
           page.isTransactional &&
           !loaded.rules.isReadCommitted && { [DeadLetterHeader.uncommitted]: true }),
+        ...(copied && own === null && { [DeadLetterHeader.headersDropped]: true }),
       }).map(([key, value]) => ({ key, value: encoder.encode(String(value)) }));
       const timestamp = Math.floor(this.#host.wall);
       // A view would keep its whole page alive.
       const [key, value] = [copyOf(copied?.key), copyOf(copied?.value)];
-      letters.push({ key, value, headers, timestamp });
+      letters.push({ key, value, headers: [...headers, ...(own?.headers ?? [])], timestamp });
     }
     return letters;
   }
@@ -273,7 +283,7 @@ export class DeadLetters {
     const page = yield* waitFor<Uint8Array | null>((done) =>
       this.#host.effects.readPage(this.pages.add(done), batch, bounds, owner),
     );
-    const decoded = page === null ? [] : readBatch(page, 0, page.length, { skipsHeaders: true });
+    const decoded = page === null ? [] : readBatch(page);
     if (isRejected(decoded) || page === null) return { records: [], end: at + 1 };
     return { records: decoded, end: (decoded.at(-1)?.offset ?? end - 1) + 1, isTransactional };
   }
@@ -345,6 +355,18 @@ export function validateDeadLetterTopic(image: ShareHost["image"], name: string)
   if (topic.isMirrored || topic.compacts || topic.internal)
     return `topic ${name} must not be compacted, mirrored or internal`;
   return null;
+}
+
+/** Returns null if the headers do not fit, or are so many that the page may have packed them. */
+function copyHeaders(all: StoredRecord["headers"], bytesMax: number) {
+  if (all.length >= jsonHeadersMax) return null;
+  const own = all.filter((header) => !isDeadLetterHeader(header));
+  const bytes = own.reduce(
+    (sum, { key, value }) => sum + copiedHeaderBytes + 3 * key.length + (value?.byteLength ?? 0),
+    0,
+  );
+  if (bytes > bytesMax) return null;
+  return { bytes, headers: own.map(({ key, value }) => ({ key, value: copyOf(value) })) };
 }
 
 function copyOf(bytes: Uint8Array | null | undefined): Uint8Array | null {

@@ -100,7 +100,7 @@ export class LoadedPartitions {
     this.#changed = new Set();
     for (const partition of changed) {
       const { state, group, owner, usedAt } = partition;
-      const bytes = bytesOf(group, state?.rangeCount ?? 0);
+      const bytes = bytesOf(group, state?.rangeCount ?? 0) + 2 * (state?.failureChars ?? 0);
       if (state !== null)
         this.#timers.set(partition, Math.min(state.nextDeadline, usedAt + idleMs));
       this.#memory.get(partition)?.resize(bytes);

@@ -83,7 +83,9 @@ for (const deliveryLimit of [3, 5, 10])
         state.releaseAll(new Set("a"), rules, 0);
       else for (const [first = 0, last = 0] of ranges) settle("a", first, last, accept);
     }
-    expect(state.archiving(10)).toEqual([{ offset: 123, count: deliveryLimit, isRejected: false }]);
+    expect(state.archiving(10)).toEqual([
+      { offset: 123, count: deliveryLimit, isRejected: false, failure: "" },
+    ]);
   });
 
 test("share partition: the backoff doubles up to its maximum", () => {

@@ -16,7 +16,12 @@
 import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { shareBackoffsMax, shareLocksMax } from "../../../limits/limits.ts";
+import {
+  deadLetterMessageCharsMax,
+  shareBackoffsMax,
+  shareLocksMax,
+} from "../../../limits/limits.ts";
+import { abbreviate } from "../../../text/abbreviate.ts";
 import {
   AcknowledgeType,
   type DeliveryState,
@@ -46,6 +51,10 @@ interface Status {
   readonly holder: string;
   /** When the lock or the backoff ends, in monotonic ms. Infinite if there is neither. */
   readonly until: number;
+  /** The last delivery ended without an outcome, so the record may have crashed its holder. Not stored. */
+  readonly wasAbandoned: boolean;
+  /** What the holder reported, while the records wait for their dead letters. Not stored. */
+  readonly failure: string;
 }
 
 /** Offsets [from, to). */
@@ -60,12 +69,15 @@ export interface Acknowledgment {
   readonly firstOffset: number;
   readonly lastOffset: number;
   readonly acknowledgeTypes: readonly number[];
+  /** Why the records were released or rejected. */
+  readonly failure?: string;
 }
 
 export interface AcquiredRange {
   readonly firstOffset: number;
   lastOffset: number;
   readonly deliveryCount: number;
+  readonly wasAbandoned: boolean;
 }
 
 /** The records that one response acquires, over all of its partitions. */
@@ -99,7 +111,9 @@ export class SharePartition {
   inFlightCount = 0;
   /** Records that are rejected or exhausted. */
   archivingCount = 0;
-  /** While the caller sets this, all records in backoff count as locks. */
+  /** An upper bound on the length of their failures, in characters. */
+  failureChars = 0;
+  /** While the caller sets this, all records in backoff count as locks, and no failure is kept. */
   isMemoryShort = false;
   #deadCount: number;
   #deletedCount: number;
@@ -183,13 +197,16 @@ export class SharePartition {
       const length = Math.min(available, this.#allowance(range, to - base, delivery, rules));
       if (length <= 0) return false;
       const count = range.status.count + 1;
-      this.#set(first, first + length, locked(delivery.holder, count, rules, now));
+      const { wasAbandoned } = range.status;
+      const status = { ...locked(delivery.holder, count, rules, now), wasAbandoned };
+      this.#set(first, first + length, status);
       delivery.room -= length;
       delivery.count += length;
       const last = acquired.at(-1);
-      if (last?.lastOffset === first - 1 && last.deliveryCount === count) last.lastOffset += length;
-      else
-        acquired.push({ firstOffset: first, lastOffset: first + length - 1, deliveryCount: count });
+      const isLikeLast = last?.deliveryCount === count && last.wasAbandoned === wasAbandoned;
+      const lastOffset = first + length - 1;
+      if (isLikeLast && last.lastOffset === first - 1) last.lastOffset = lastOffset;
+      else acquired.push({ firstOffset: first, lastOffset, deliveryCount: count, wasAbandoned });
       if (length < available) return false;
     }
     return delivery.room > 0;
@@ -267,12 +284,14 @@ export class SharePartition {
         if (!this.#isHeld(holder, Math.max(from, firstOffset), Math.min(to, lastOffset + 1)))
           return ErrorCode.INVALID_RECORD_STATE;
     }
-    for (const { firstOffset, lastOffset, acknowledgeTypes: types } of acknowledgments)
+    for (const { firstOffset, lastOffset, acknowledgeTypes: types, failure } of acknowledgments) {
+      const kept = this.isMemoryShort ? "" : abbreviate(failure ?? "", deadLetterMessageCharsMax);
       for (let first = 0, next = 1; first < types.length; first = next, next += 1) {
         while (types[next] === types[first]) next += 1;
         const to = next === types.length ? lastOffset + 1 : firstOffset + next;
-        this.#apply(firstOffset + first, to, elementAt(types, first), rules, now);
+        this.#apply(firstOffset + first, to, elementAt(types, first), rules, now, kept);
       }
+    }
     return ErrorCode.NONE;
   }
 
@@ -282,17 +301,28 @@ export class SharePartition {
     return from >= this.startOffset && ranges.every(({ status }) => status.holder === holder);
   }
 
-  #apply(from: number, to: number, type: number, rules: DeliveryRules, now: number): void {
+  #apply(
+    from: number,
+    to: number,
+    type: number,
+    rules: DeliveryRules,
+    now: number,
+    failure: string,
+  ): void {
     for (const range of this.#overlapping(from, to)) {
-      const { state, holder, count } = range.status;
+      const { state, holder, count, wasAbandoned } = range.status;
       if (state === RecordState.finished) continue;
       const part = { ...range, from: Math.max(from, range.from), to: Math.min(to, range.to) };
       if (type === AcknowledgeType.renew)
         this.#set(part.from, part.to, locked(holder, count, rules, now));
       else if (type === putBackType)
-        this.#set(part.from, part.to, unowned(RecordState.available, count - 1));
-      else if (type === AcknowledgeType.release) this.#release(part, rules, now);
-      else if (type === AcknowledgeType.reject) this.#giveUp(part, RecordState.rejected, rules);
+        this.#set(part.from, part.to, {
+          ...unowned(RecordState.available, count - 1),
+          wasAbandoned,
+        });
+      else if (type === AcknowledgeType.release) this.#release(part, rules, now, failure);
+      else if (type === AcknowledgeType.reject)
+        this.#giveUp(part, RecordState.rejected, rules, failure);
       else this.#change(part.from, part.to, finished);
     }
   }
@@ -300,16 +330,15 @@ export class SharePartition {
   /** Releases everything that the members hold. */
   releaseAll(holders: ReadonlySet<string>, rules: DeliveryRules, now: number): void {
     for (const range of this.#ranges.filter(({ status }) => holders.has(status.holder)))
-      this.#release(range, rules, now);
+      this.#release(range, rules, now, null);
   }
 
   /** Ends the locks and backoffs that are due. Returns the number of records whose lock expired. */
   expire(rules: DeliveryRules, now: number): number {
     const before = this.inFlightCount;
     for (const range of this.#ranges.filter(({ status }) => status.until <= now)) {
-      const { state, count } = range.status;
-      if (state === RecordState.acquired) this.#release(range, rules, now);
-      else this.#set(range.from, range.to, unowned(state, count));
+      if (range.status.state === RecordState.acquired) this.#release(range, rules, now, null);
+      else this.#set(range.from, range.to, { ...range.status, until: Infinity });
     }
     this.nextDeadline = this.#ranges.reduce(
       (min, { status }) => Math.min(min, status.until),
@@ -319,12 +348,14 @@ export class SharePartition {
   }
 
   /** The first records that wait for a dead letter, in offset order. */
-  archiving(countMax: number): { offset: number; count: number; isRejected: boolean }[] {
+  archiving(
+    countMax: number,
+  ): { offset: number; count: number; isRejected: boolean; failure: string }[] {
     const records = [];
     for (const { from, to, status } of this.#ranges.filter((each) => isArchiving(each.status))) {
       const isRejected = status.state === RecordState.rejected;
       for (let offset = from; offset < to && records.length < countMax; offset += 1)
-        records.push({ offset, count: status.count, isRejected });
+        records.push({ offset, count: status.count, isRejected, failure: status.failure });
     }
     return records;
   }
@@ -336,14 +367,21 @@ export class SharePartition {
     this.#finishDead(offset, offset + 1);
   }
 
-  #release(range: Range, rules: DeliveryRules, now: number): void {
+  /** `failure` is null if the holder has reported no outcome. */
+  #release(range: Range, rules: DeliveryRules, now: number, failure: string | null): void {
     const { count } = range.status;
-    if (count >= rules.deliveryLimit) this.#giveUp(range, RecordState.exhausted, rules);
-    else this.#change(range.from, range.to, retry(count, rules, now));
+    if (count >= rules.deliveryLimit)
+      this.#giveUp(range, RecordState.exhausted, rules, failure ?? "");
+    else
+      this.#change(range.from, range.to, {
+        ...retry(count, rules, now),
+        wasAbandoned: failure === null,
+      });
   }
 
-  #giveUp({ from, to, status }: Range, state: number, rules: DeliveryRules): void {
-    if (rules.deadLetterTopic !== "") return this.#change(from, to, unowned(state, status.count));
+  #giveUp({ from, to, status }: Range, state: number, rules: DeliveryRules, failure: string): void {
+    if (rules.deadLetterTopic !== "")
+      return this.#change(from, to, { ...unowned(state, status.count), failure });
     this.#finishDead(from, to);
   }
 
@@ -386,6 +424,7 @@ export class SharePartition {
 
   #count(status: Status, records: number): void {
     if (status.count > 0) this.#unfinishedCount += records;
+    this.failureChars += records * status.failure.length;
     if (status.state === RecordState.acquired) this.inFlightCount += records;
     else if (isArchiving(status)) this.archivingCount += records;
     else if (status.until !== Infinity) this.#backoffCount += records;
@@ -410,17 +449,17 @@ export class SharePartition {
 }
 
 function unowned(state: number, count: number): Status {
-  return { state, count, holder: "", until: Infinity };
+  return { state, count, holder: "", until: Infinity, wasAbandoned: false, failure: "" };
 }
 
 function locked(holder: string, count: number, { lockMs }: DeliveryRules, now: number): Status {
-  return { state: RecordState.acquired, count, holder, until: now + lockMs };
+  return { ...unowned(RecordState.acquired, count), holder, until: now + lockMs };
 }
 
 function retry(count: number, rules: DeliveryRules, now: number): Status {
   const delayMs = Math.min(rules.backoffMs * 2 ** (count - 1), rules.backoffMsMax);
   const until = delayMs > 0 ? now + delayMs : Infinity;
-  return { state: RecordState.available, count, holder: "", until };
+  return { ...unowned(RecordState.available, count), until };
 }
 
 function isReady({ state, until }: Status): boolean {
@@ -436,5 +475,12 @@ function extend(ranges: Range[], from: number, to: number, status: Status): void
 }
 
 function isSame(a: Status, b: Status): boolean {
-  return a.state === b.state && a.count === b.count && a.holder === b.holder && a.until === b.until;
+  return (
+    a.state === b.state &&
+    a.count === b.count &&
+    a.holder === b.holder &&
+    a.until === b.until &&
+    a.wasAbandoned === b.wasAbandoned &&
+    a.failure === b.failure
+  );
 }
