@@ -17,7 +17,7 @@ const program = new Command("bun run bench:clients")
   .option("--bytes <size>", "size of a value", Number, 100)
   .option("--batch <count>", "records that a producer sends before it waits", Number, 1000)
   .option("--rounds <count>", "runs of each client, of which the median counts", Number, 3)
-  .option("--baseline <file>", "also run this client.js of another release, on Bun")
+  .option("--baseline <file>", "also run this client.js of another release, on Node")
   .parse();
 const { rounds, baseline, ...load } = program.opts<{ rounds: number; baseline?: string }>();
 
@@ -51,7 +51,7 @@ const contenders = new Map(
   ]),
 );
 if (baseline !== undefined)
-  contenders.set("baseline", { runtime: process.execPath, client: "pyralog", entry: baseline });
+  contenders.set("baseline", { runtime: node, client: "pyralog", entry: baseline });
 
 const server = await Server.start({ kafka: { "group.initial.rebalance.delay.ms": 0 } });
 const client = new Client({ bootstrap: [server.address] });

@@ -25,9 +25,12 @@ async function kafkaJs(kafka, producerOptions, consumerOptions, subscription) {
 const clients = {
   async pyralog() {
     const pyralog = new library.Client({ bootstrap: [address] });
-    if (mode === "consume")
+    // A baseline from before 0.8.0 has only the loop over batches.
+    if (mode === "consume" && pyralog.topic === undefined)
       for await (const each of pyralog.groupConsumer(groupId, [topic]))
         for (const { value } of each.records) consumed(value);
+    if (mode === "consume")
+      await pyralog.topic(topic, { format: "bytes" }).consume(groupId, async ({ value }) => consumed(value));
     const producer = pyralog.producer();
     const check = (error) => error === null || fail(error);
     return (messages) => {

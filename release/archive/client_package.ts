@@ -1,5 +1,5 @@
 // `bun run client-package [FOLDER]` writes pyralog-client-VERSION.tgz, by default to dist. It is the
-// client library for Node and Bun: one bundled module, its type declarations and the examples.
+// client library for Node and Bun: one bundle each for `import` and `require`, the type declarations and the examples.
 
 import { version, license, engines } from "../../package.json" with { type: "json" };
 import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -10,22 +10,23 @@ import { bundleForNode, nodeLibs } from "./node_bundle.ts";
 
 const name = "pyralog-client";
 const source = "src/client/client.ts";
+const types = `./types/${source.replace(".ts", ".d.ts")}`;
 
 const readme = `# ${name}
 
-A Kafka client for Node 20 or newer and Bun: idempotent producer, consumers with or without a group, administration.
+A Kafka client for Node 20 or newer and Bun, with typed topics, work queues and administration.
 
     npm install ./${name}-VERSION.tgz
 
     import { Client } from "${name}";
 
     const client = new Client({ bootstrap: ["127.0.0.1:9092"] });
-    const producer = client.producer();
-    await producer.send({ topic: "orders", key: "c-42", value: '{"id":1}' });
-    for await (const { records } of client.consumer([{ topic: "orders" }], { untilEnd: true })) {
-      for (const { offset, value } of records) console.log(offset, value && new TextDecoder().decode(value));
-    }
-    await client.close();
+    process.once("SIGTERM", () => client.close());
+
+    const emails = client.queue("emails");
+    await emails.declare({ attempts: 3 });
+    await emails.send({ to: "ada@example.com" });
+    await emails.work((job) => sendEmail(job.value, job.signal), { concurrency: 10 });
 
 See \`examples/\` for sample programs. The type declarations document every method.
 `;
@@ -76,7 +77,10 @@ await runMain(async () => {
   mkdirSync(folder, { recursive: true });
   try {
     await bundleForNode(join(root, source), join(folder, "client.js"));
+    await bundleForNode(join(root, source), join(folder, "client.cjs"), "cjs");
     await emitDeclarations(folder);
+    // TypeScript lets an ES module import the types of a CommonJS module, but not the reverse.
+    writeFileSync(join(folder, "types/package.json"), '{ "type": "commonjs" }\n');
     copyExamples(folder);
     cpSync(join(root, "LICENSE"), join(folder, "LICENSE"));
     writeFileSync(join(folder, "README.md"), readme.replace("VERSION", version));
@@ -90,10 +94,10 @@ await runMain(async () => {
           license,
           type: "module",
           engines: { node: ">=20", bun: `>=${engines.bun}` },
-          exports: {
-            ".": { types: `./types/${source.replace(".ts", ".d.ts")}`, default: "./client.js" },
-          },
-          files: ["client.js", "types", "examples", "README.md", "LICENSE"],
+          main: "./client.cjs",
+          types,
+          exports: { ".": { types, require: "./client.cjs", default: "./client.js" } },
+          files: ["client.js", "client.cjs", "types", "examples", "README.md", "LICENSE"],
         },
         null,
         2,

@@ -29,8 +29,12 @@ function __withResolvers() {
   return { promise, resolve, reject };
 }`;
 
-export async function bundleForNode(entry: string, destination: string): Promise<void> {
-  const options = { target: "node", define, banner, throw: false } as const;
+export async function bundleForNode(
+  entry: string,
+  destination: string,
+  format: "esm" | "cjs" = "esm",
+): Promise<void> {
+  const options = { target: "node", format, define, banner, throw: false } as const;
   const { outputs, logs } = await Bun.build({ entrypoints: [entry], ...options });
   if (outputs[0] === undefined)
     throw new SetupError(

@@ -48,7 +48,11 @@ export interface LagReport extends LagTrend {
   })[];
 }
 
-/** Null if the lag of any partition is unknown, or there are no partitions. */
+/**
+ * Null if the lag of any partition is unknown, or there are no partitions.
+ * @example
+ * const behind = totalLag(await client.admin.groups.lag("billing"));
+ */
 export function totalLag(partitions: readonly { readonly lag: number | null }[]): number | null {
   const isKnown = partitions.length > 0 && partitions.every(({ lag }) => lag !== null);
   return isKnown ? partitions.reduce((sum, { lag }) => sum + (lag ?? 0), 0) : null;

@@ -11,7 +11,7 @@ import {
   type GroupConsumerOptions,
   KafkaError,
   type PartitionId,
-  type SharedRecord,
+  type Received,
   Time,
 } from "../client/client.ts";
 import {
@@ -144,7 +144,7 @@ export async function consume(
   const decode = options.decode === true ? await createDecoder(target) : null;
   if (options.share === true)
     return consumeShared(target, selections, options, max ?? Infinity, async (job) =>
-      print(job.topic, job.partition, (await decode?.([job])) ?? [job]),
+      print(job.topic, job.partition, (await decode?.([job.raw])) ?? [job.raw]),
     );
   if (isSearch(options))
     return search(target, selections, options, max ?? Infinity, async (topic, index, records) =>
@@ -200,7 +200,7 @@ async function consumeShared(
   selections: readonly Selection[],
   options: ConsumeOptions,
   max: number,
-  format: (job: SharedRecord) => Promise<string | Uint8Array>,
+  format: (job: Received<unknown>) => Promise<string | Uint8Array>,
 ): Promise<void> {
   const { group, follow = false } = options;
   if (group === undefined) throw usageError("--share needs a group", "add --group NAME");
@@ -221,23 +221,37 @@ async function consumeShared(
     await explainShareStart(client, group, topics);
     notice.pause();
     const line = new StatusLine();
-    const consumer = client.shareConsumer(group, topics, {
-      maxRecords: Math.min(max, 500),
+    const stopping = new AbortController();
+    const stop = (): void => stopping.abort();
+    const failures: unknown[] = [];
+    let left = max;
+    const print = async (job: Received<unknown>): Promise<void> => {
+      const closedPipe = Promise.withResolvers<never>();
+      // The worker must release the job and leave its group before the process exits.
+      const beforeExit = (): Promise<void> => {
+        stop();
+        closedPipe.reject(new Error("the reader closed the pipe"));
+        return done;
+      };
+      const printed = format(job).then((text) => line.printAbove(text, beforeExit));
+      // Unlike a service's handler, this one would fail for the next job too.
+      printed.catch((error: unknown) => {
+        failures.push(error);
+        stop();
+      });
+      await Promise.race([printed, closedPipe.promise]);
+      left -= 1;
+      if (left === 0) stop();
+    };
+    process.once("SIGINT", stop).once("SIGTERM", stop);
+    const done = client.workInGroup(group, topics, print, {
+      signal: stopping.signal,
       untilEmpty: !follow,
+      onError: ({ kind, message }) => kind === "lost" && printMessage(message),
       ...(follow && { onRetry: reportRetry(line) }),
     });
-    const stop = (): void => consumer.stop();
-    process.once("SIGINT", stop).once("SIGTERM", stop);
-    let left = max;
-    try {
-      for await (const job of consumer) {
-        await line.printAbove(await format(job), () => consumer.close());
-        left -= 1;
-        if (left === 0) stop();
-      }
-    } finally {
-      process.off("SIGINT", stop).off("SIGTERM", stop);
-    }
+    await done.finally(() => process.off("SIGINT", stop).off("SIGTERM", stop));
+    if (failures.length > 0) throw failures[0];
   });
 }
 
@@ -296,7 +310,7 @@ function joinGroup(
       "name only topics; the group assigns the partitions",
     );
   printMessage(`group ${group}: waiting for partitions`);
-  return client.groupConsumer(
+  return client.groupBatches(
     group,
     selections.map(({ topic }) => topic),
     { ...settings, from },

@@ -46,6 +46,11 @@ export interface Reassignment extends PartitionId {
 
 const propagationMsMax = 10_000;
 
+/**
+ * Administers topics, configs, partitions, groups and access.
+ * @example
+ * await client.admin.createTopic({ name: "orders", partitions: 6 });
+ */
 export class Admin {
   /** Fails with SECURITY_DISABLED if the cluster does not enforce ACLs. */
   readonly acls = {

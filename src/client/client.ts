@@ -1,11 +1,6 @@
-// A Kafka client for Node and Bun. One `Client` per cluster holds the connections and the metadata
-// cache, which its producers, consumers and admin client share.
-//
-//   const client = new Client({ bootstrap: ["127.0.0.1:9092"] });
-//   const producer = client.producer();
-//   await producer.send({ topic: "orders", key: "c-42", value: '{"id":1}' });
-//   for await (const { records } of client.consumer([{ topic: "orders" }])) ...
-//   await client.close();
+// A Kafka client for Node and Bun. A service uses the topics and queues of `topic.ts`, whose handlers run
+// in `group_worker.ts` and `queue_worker.ts`. Below those are the producer, the consumer and the admin
+// client, which share the connections and the metadata cache of one `Network`.
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
@@ -14,10 +9,13 @@ import type { TlsOptions } from "./connection.ts";
 import { type Assignment, Consumer, type ConsumerOptions } from "./consumer.ts";
 import type { KafkaError } from "./errors.ts";
 import { GroupConsumer, type GroupConsumerOptions } from "./group_consumer.ts";
+import { type Handler, HandlerRunner } from "./attempt.ts";
 import { Network, networkOptionsOf } from "./network.ts";
 import { Producer, type ProducerOptions } from "./producer.ts";
+import { QueueWorker, type WorkOptions } from "./queue_worker.ts";
 import type { SaslOptions } from "./sasl.ts";
-import { ShareConsumer, type ShareConsumerOptions } from "./share_consumer.ts";
+import { Queue, type QueueOptions, Topic, type TopicHost, type Worker } from "./topic.ts";
+import { type Schema, ValueCodec, type ValueOptions } from "./values.ts";
 
 export type { HealthReport } from "./health.ts";
 export type { CompactionStatus, TopicStorage } from "../admin/admin.ts";
@@ -75,9 +73,14 @@ export {
   Time,
   type TimeQuery,
 } from "./offsets.ts";
+/** @internal */
 export type { GroupConsumer, GroupConsumerOptions } from "./group_consumer.ts";
-export type { ShareConsumer, ShareConsumerOptions, SharedRecord } from "./share_consumer.ts";
-export type { Acknowledgment } from "./share_session.ts";
+export type { QueueSettings, TopicSettings } from "./declare.ts";
+export type { ConsumeOptions } from "./group_worker.ts";
+export { type Handler, PermanentError, type Received, RecordError } from "./attempt.ts";
+export type { WorkOptions } from "./queue_worker.ts";
+export type { Queue, QueueOptions, SendOptions, Topic } from "./topic.ts";
+export type { Schema } from "./values.ts";
 export type { Acl, AclFilter } from "../contracts/access/acls.ts";
 export type { QuotaEntity } from "../contracts/access/quotas.ts";
 export { murmur2, partitionOfKey } from "../wire/murmur2.ts";
@@ -89,7 +92,14 @@ export type {
 export type { TlsOptions } from "./connection.ts";
 export type { SaslOptions } from "./sasl.ts";
 export type { Isolation } from "../wire/markers.ts";
-export type { Bytes, ConsumedRecord, Delivered, OnDelivery, OutgoingRecord } from "./records.ts";
+export type {
+  Bytes,
+  ConsumedRecord,
+  Delivered,
+  OnDelivery,
+  OutgoingHeaders,
+  OutgoingRecord,
+} from "./records.ts";
 
 export interface ClientOptions {
   /** Bootstrap servers as `host:port`, with an IPv6 host in brackets. */
@@ -111,13 +121,32 @@ export interface ClientOptions {
   readonly sasl?: SaslOptions | undefined;
 }
 
+/** An awaited send should not linger. Concurrent sends still share batches. */
+const topicProducer: ProducerOptions = { lingerMs: 0 };
+/**
+ * A fetch of one job transfers the job's whole batch, so batches are small. A topic that a send had
+ * created would have no retry settings.
+ */
+const queueProducer = { ...topicProducer, batchBytes: 32 * 1024, allowAutoTopicCreation: false };
+
+/**
+ * The connection to one cluster. A process needs only one.
+ * @example
+ * const client = new Client({ bootstrap: ["127.0.0.1:9092"] });
+ * process.once("SIGTERM", () => client.close());
+ * await client.queue("emails").work((job) => sendEmail(job.value, job.signal));
+ */
 export class Client implements AsyncDisposable {
   /** Administers topics, configs, partitions, nodes and groups. */
   readonly admin: Admin;
   readonly #network: Network;
   readonly #producers = new Set<Producer>();
   readonly #consumers = new Set<Consumer>();
-  readonly #groupConsumers = new Set<GroupConsumer | ShareConsumer>();
+  readonly #groupConsumers = new Set<GroupConsumer>();
+  readonly #workers = new Set<Worker>();
+  /** By the options of the producer that they share. */
+  readonly #hosts = new Map<ProducerOptions, TopicHost>();
+  #closed: Promise<void> | null = null;
 
   /** Connects lazily. @throws UsageError if a bootstrap address is invalid. */
   constructor(options: ClientOptions) {
@@ -125,7 +154,40 @@ export class Client implements AsyncDisposable {
     this.admin = new Admin(this.#network);
   }
 
-  /** Creates a producer with its own producer ID, buffer and ordering. */
+  /**
+   * Returns a topic whose values are JSON, unless `format` says otherwise. This sends no request.
+   * @example
+   * const orders = client.topic("orders", { schema: z.object({ id: z.number() }) });
+   * const lines = client.topic("logs", { format: "text" });
+   */
+  topic<Input, T>(name: string, options: { readonly schema: Schema<Input, T> }): Topic<T, Input>;
+  topic(name: string, options: { readonly format: "text" }): Topic<string | null>;
+  topic(name: string, options: { readonly format: "bytes" }): Topic<Uint8Array | null>;
+  topic<T = unknown>(name: string, options?: { readonly format?: "json" }): Topic<T>;
+  topic(name: string, options: ValueOptions = {}): Topic<unknown> {
+    return new Topic(this.#hostOf(topicProducer), "topic", name, options);
+  }
+
+  /**
+   * Returns a work queue whose jobs are JSON, unless `format` says otherwise. This sends no request.
+   * @example
+   * const emails = client.queue<{ to: string }>("emails");
+   */
+  queue<Input, T>(
+    name: string,
+    options: QueueOptions & { readonly schema: Schema<Input, T> },
+  ): Queue<T, Input>;
+  queue(name: string, options: QueueOptions & { readonly format: "text" }): Queue<string | null>;
+  queue(
+    name: string,
+    options: QueueOptions & { readonly format: "bytes" },
+  ): Queue<Uint8Array | null>;
+  queue<T = unknown>(name: string, options?: QueueOptions & { readonly format?: "json" }): Queue<T>;
+  queue(name: string, options: QueueOptions & ValueOptions = {}): Queue<unknown> {
+    return new Queue(this.#hostOf(queueProducer), name, options);
+  }
+
+  /** Creates a producer of strings and bytes, with its own producer ID, buffer and ordering. */
   producer(options: ProducerOptions = {}): Producer {
     return keepUntilClosed(this.#producers, new Producer(this.#network, options));
   }
@@ -141,8 +203,8 @@ export class Client implements AsyncDisposable {
     return keepUntilClosed(this.#consumers, new Consumer(this.#network, assignments, options));
   }
 
-  /** Joins a consumer group (KIP-848). Iterate over the result to read this member's partitions. */
-  groupConsumer(
+  /** For the CLI: joins a consumer group, and yields whole batches. @internal */
+  groupBatches(
     group: string,
     topics: readonly string[],
     options: GroupConsumerOptions = {},
@@ -153,27 +215,73 @@ export class Client implements AsyncDisposable {
     );
   }
 
-  /** Creates a member of a share group (KIP-932). Iterate over it to join and to handle its records. */
-  shareConsumer(
+  /** For the CLI: like `Queue.work`, but with several topics. @internal */
+  workInGroup(
     group: string,
     topics: readonly string[],
-    options: ShareConsumerOptions = {},
-  ): ShareConsumer {
-    return keepUntilClosed(
-      this.#groupConsumers,
-      new ShareConsumer(this.#network, group, topics, options),
+    handler: Handler<Uint8Array | null>,
+    options: WorkOptions = {},
+  ): Promise<void> {
+    const runner = new HandlerRunner(
+      group,
+      new ValueCodec("", { format: "bytes" }),
+      handler,
+      options,
+    );
+    return this.#run(
+      () => new QueueWorker(this.#network, { group, topics }, runner, options),
+      options.signal,
     );
   }
 
-  /** Flushes the producers, then closes the consumers and the connections. */
-  async close(): Promise<void> {
+  /**
+   * Stops the workers, which let their running handlers finish. It then sends the buffered records and
+   * closes the connections. A handler must not await it, because it waits for that handler.
+   * @example
+   * process.once("SIGTERM", () => client.close());
+   */
+  close(): Promise<void> {
+    this.#closed ??= this.#close();
+    return this.#closed;
+  }
+
+  async #close(): Promise<void> {
     for (const consumer of this.#consumers) consumer.close();
+    for (const worker of this.#workers) worker.close();
+    // Their handlers may still send. A worker's error goes to the caller of `work` or `consume`.
+    await Promise.allSettled(Array.from(this.#workers, ({ done }) => done));
     try {
       await Promise.all([...this.#producers].map((producer) => producer.close()));
     } finally {
       // A failed final commit is thrown by the consumer's iteration.
       await Promise.allSettled([...this.#groupConsumers].map((consumer) => consumer.close()));
       await this.#network.close();
+    }
+  }
+
+  #hostOf(options: ProducerOptions): TopicHost {
+    const host = this.#hosts.get(options) ?? {
+      network: this.#network,
+      admin: this.admin,
+      producer: this.producer(options),
+      run: (start, signal) => this.#run(start, signal),
+    };
+    this.#hosts.set(options, host);
+    return host;
+  }
+
+  /** A worker that comes after the stop, as when SIGTERM arrives during startup, does not start. */
+  async #run(start: () => Worker, signal: AbortSignal | undefined): Promise<void> {
+    if (signal?.aborted || this.#closed !== null) return;
+    const worker = start();
+    const stop = (): void => worker.close();
+    this.#workers.add(worker);
+    signal?.addEventListener("abort", stop);
+    try {
+      await worker.done;
+    } finally {
+      this.#workers.delete(worker);
+      signal?.removeEventListener("abort", stop);
     }
   }
 

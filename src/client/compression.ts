@@ -32,7 +32,11 @@ export function compressBatch(batch: Uint8Array, compression: Compression): Uint
     : batch;
 }
 
-/** A fetched batch is malformed, or decompresses to more than 128 MiB. */
+/**
+ * A fetched batch is malformed, or decompresses to more than 128 MiB.
+ * @example
+ * if (error instanceof CorruptBatchError) console.error(`cannot read on: ${error.message}`);
+ */
 export class CorruptBatchError extends Error {
   override readonly name = "CorruptBatchError";
 }

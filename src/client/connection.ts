@@ -18,6 +18,8 @@ import {
 } from "../wire/frame.ts";
 import { DecodeRejection } from "../wire/rejection.ts";
 import { Writer } from "../wire/writer.ts";
+import { fieldOf } from "./arguments.ts";
+import { activeNow, lastThawAt } from "./clock.ts";
 import {
   ConnectionRejectedError,
   KafkaError,
@@ -25,6 +27,7 @@ import {
   NotKafkaError,
   TlsMismatchError,
   UnreachableError,
+  UsageError,
 } from "./errors.ts";
 import { check } from "./responses.ts";
 import type { SaslOptions } from "./sasl.ts";
@@ -91,7 +94,8 @@ export class Connection implements Endpoint {
   /** When the last bytes arrived. Monotonic ms. */
   receivedAt = -Infinity;
   /** When the last request was queued, or else when the connection attempt began. */
-  #sentAt = performance.now();
+  #sentAt = activeNow();
+  readonly #createdAt = activeNow();
   /** Fails the connection attempt. Null unless one is in progress. */
   #abortConnect: ((error: Error) => void) | null = null;
   readonly #options: ConnectionOptions;
@@ -109,7 +113,7 @@ export class Connection implements Endpoint {
   #throttledUntil = -Infinity;
   #closeReason: Error | null = null;
   #sweep: NodeJS.Timeout | null = null;
-  /** Monotonic ms. */
+  /** In real time, because a session also expires while the process is frozen. */
   #reauthenticateAt = Number.POSITIVE_INFINITY;
   #reauthentication: Promise<void> = Promise.resolve();
   /** Requests that are waiting for the re-authentication. Later ones must not overtake them. */
@@ -150,7 +154,12 @@ export class Connection implements Endpoint {
 
   get isOverdue(): boolean {
     const since = Math.max(this.waitingSince, this.receivedAt, this.#throttledUntil);
-    return performance.now() - since >= overdueMs + (this.#pending[0]?.waitMs ?? 0);
+    return activeNow() - since >= overdueMs + (this.#pending[0]?.waitMs ?? 0);
+  }
+
+  /** Nothing has arrived since the process was last frozen, so the network may have dropped it. */
+  get isSilentSinceThaw(): boolean {
+    return Math.max(this.#createdAt, this.receivedAt) < lastThawAt();
   }
 
   get isClosed(): boolean {
@@ -317,7 +326,7 @@ export class Connection implements Endpoint {
           this.#fail(error);
         } else {
           const throttleTimeMs = Number(response["throttleTimeMs"]);
-          if (throttleTimeMs > 0) this.#throttledUntil = performance.now() + throttleTimeMs;
+          if (throttleTimeMs > 0) this.#throttledUntil = activeNow() + throttleTimeMs;
           resolve(response);
         }
       },
@@ -336,7 +345,7 @@ export class Connection implements Endpoint {
     const writer = new Writer(256);
     const { clientId } = this.#options;
     encodeRequestFrame(api, version, this.#correlationId, clientId, writer, value);
-    this.#sentAt = performance.now();
+    this.#sentAt = activeNow();
     this.#unwrittenCount += 1;
     this.#socket?.write(writer.written(), (error) => {
       if (error) return this.#fail(this.#disconnectError());
@@ -371,7 +380,7 @@ export class Connection implements Endpoint {
       // The close event would wait for unwritten requests.
       socket.on("end", () => this.#fail(this.#disconnectError()));
     } catch (error) {
-      throw error instanceof UnreachableError
+      throw error instanceof UnreachableError || error instanceof UsageError
         ? error
         : connectFailure(address, error, tls !== false);
     } finally {
@@ -410,7 +419,7 @@ export class Connection implements Endpoint {
   }
 
   #receive(chunk: Uint8Array): void {
-    this.receivedAt = performance.now();
+    this.receivedAt = activeNow();
     this.#input.push(chunk);
     for (;;) {
       const frame = this.#input.next();
@@ -452,8 +461,11 @@ export class Connection implements Endpoint {
   #expire(): void {
     if (this.isOverdue) this.onOverdue();
     const first = this.#pending[0];
-    if (first === undefined || performance.now() < first.deadline) return;
-    if (performance.now() < this.#throttledUntil + this.#options.requestTimeoutMs) return;
+    if (first === undefined) return;
+    // Produce normally gets more time than that, so that the leader's own timeout comes first.
+    const limit = this.isSilentSinceThaw ? first.sentAt + first.waitMs + this.timeoutMs : Infinity;
+    if (activeNow() < Math.min(first.deadline, limit)) return;
+    if (activeNow() < this.#throttledUntil + this.#options.requestTimeoutMs) return;
     this.onTimeout();
     this.#fail(new UnreachableError(this.address, `${first.api.name} request timed out`));
   }
@@ -537,19 +549,28 @@ function openSocket(
   // The TLS extension takes only names (RFC 6066, 3).
   const servername = serverName ?? (isIP(host) === 0 ? host : undefined);
   const given = options as TlsConnectOptions; // proof: node:tls takes any Uint8Array as PEM
-  return connectTls({ servername, ...given, host, port });
+  try {
+    return connectTls({ servername, ...given, host, port });
+  } catch (cause) {
+    throw new UsageError(`the tls option is invalid: ${textOf(cause, "message")}`, { cause });
+  }
+}
+
+/** Under Jest, an error from Node's own modules is not an instance of the global `Error`. */
+function textOf(error: unknown, name: "message" | "code"): string {
+  const value = fieldOf(error, name);
+  return typeof value === "string" ? value : "";
 }
 
 /** A plaintext listener closes the connection on a ClientHello, or responds with non-TLS bytes. */
 const noTls = /^ECONNRESET$|WRONG_VERSION_NUMBER/;
-/** The certificate does not chain to a trusted CA. */
-const notTrusted = /SELF_SIGNED|ISSUER|VERIFY_LEAF|UNTRUSTED/;
+/** The certificate does not chain to a trusted CA, has expired, or is for another name. */
+const notTrusted = /SELF_SIGNED|ISSUER|VERIFY_LEAF|UNTRUSTED|CERT_/;
 
 function connectFailure(address: string, thrown: unknown, usesTls: boolean): UnreachableError {
   // A name with several addresses has an error for each.
   const error: unknown = thrown instanceof AggregateError ? thrown.errors[0] : thrown;
-  const message = error instanceof Error ? error.message : String(error);
-  const code = error instanceof Error && "code" in error ? String(error.code) : "";
+  const [message, code] = [textOf(error, "message") || String(error), textOf(error, "code")];
   if (code === "ECONNREFUSED") return new UnreachableError(address, "connection refused");
   if (code === "ENOTFOUND") return new UnreachableError(address, "unknown host");
   if (usesTls && (noTls.test(code) || noTls.test(message)))

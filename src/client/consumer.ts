@@ -31,6 +31,20 @@ import {
 import { crc32c } from "../wire/crc32c.ts";
 import { readRecords } from "../wire/records.ts";
 import { DecodeRejection } from "../wire/rejection.ts";
+import {
+  callback,
+  checkArgument,
+  checkOptions,
+  fieldOf,
+  flag,
+  integerFrom,
+  numberFrom,
+  oneOf,
+  orNull,
+  type Rule,
+  text,
+} from "./arguments.ts";
+import { activeNow } from "./clock.ts";
 import { CorruptBatchError, decompressSection, hasZstd, missingZstd } from "./compression.ts";
 import { isRetriable, isTransient, KafkaError, UsageError } from "./errors.ts";
 import { Copysets } from "./copysets.ts";
@@ -154,18 +168,58 @@ interface FetchGroup {
   readonly states: PartitionState[];
 }
 
+export const startAt: Rule = [
+  '"earliest", "latest", { offset }, { timestamp } or { last }',
+  (value) =>
+    value === "earliest" ||
+    value === "latest" ||
+    ["offset", "timestamp", "last"].some((name) => Number.isFinite(fieldOf(value, name))),
+];
+
+export const consumerRules = {
+  untilEnd: flag,
+  onOutOfRange: oneOf("earliest", "latest", "throw"),
+  isolation: oneOf("read_committed", "read_uncommitted"),
+  maxWaitMs: numberFrom(0),
+  fetchBytes: numberFrom(0),
+  partitionBytes: numberFrom(0),
+  rack: orNull(text),
+  retryMs: numberFrom(0),
+  onRetry: callback,
+};
+
+function checkAssignments(assignments: readonly Assignment[]): void {
+  const given: unknown = assignments;
+  if (!Array.isArray(given) || given.length === 0)
+    throw new UsageError('assign at least one topic or partition, as in [{ topic: "orders" }]');
+  for (const each of assignments) {
+    checkOptions("consumer", each, { partition: integerFrom(0), from: startAt }, "allow-others");
+    checkArgument("consumer", "topic", each.topic, text);
+  }
+}
+
 const lanesMax = 8;
 /** How often a consumer of whole topics looks for added partitions. */
 const discoveryIntervalMs = 5000;
 /** `startAvailable` skips a partition that has been failing for this long. */
 const unavailableMs = 500;
+/** A long poll of the other partitions delays a paused one that resumes. */
+const pausedWaitMs = 100;
 
 type FetchResponse = ResponseOf<typeof apis.Fetch>;
 type PartitionResponse = FetchResponse["responses"][number]["partitions"][number];
 
+/**
+ * Reads the given partitions in batches, without a group. It commits nothing.
+ * @example
+ * for await (const { records } of client.consumer([{ topic: "logs" }], { untilEnd: true }))
+ *   console.log(records.length);
+ */
 export class Consumer implements AsyncIterable<ConsumedBatch> {
   /** Called when `close` has finished. @internal */
   onClosed: (() => void) | undefined;
+  /** A paused partition is not fetched. Call `resume` when one is no longer paused. @internal */
+  isPaused: ((key: string) => boolean) | undefined;
   readonly #network: Network;
   readonly #options: Required<Omit<ConsumerOptions, keyof RetryOptions>>;
   readonly #retries: RetryPolicy;
@@ -189,6 +243,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
   #processedTo = 0;
   /** Fetching is paused because the buffer is full. */
   #stalled = false;
+  #hasPaused = false;
   #assigned: Promise<void> | null = null;
   #isIterating = false;
   #servedCount = 0;
@@ -208,7 +263,8 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
     options: ConsumerOptions,
     retries = new RetryPolicy(network, options, options.untilEnd),
   ) {
-    if (assignments.length === 0) throw new UsageError("assign at least one topic or partition");
+    checkAssignments(assignments);
+    checkOptions("consumer", options, consumerRules, "allow-others");
     this.#network = network;
     this.#assignments = assignments;
     this.#retries = retries;
@@ -243,7 +299,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
     const isPending = (state: PartitionState): boolean =>
       state.from !== null &&
       !hasEnded(state) &&
-      (state.failingSince === 0 || performance.now() - state.failingSince < failingMsMax);
+      (state.failingSince === 0 || activeNow() - state.failingSince < failingMsMax);
     this.#advance();
     while (!this.#closed && [...this.#partitions.values()].some(isPending)) {
       if (this.#failure !== null) throw this.#failure;
@@ -270,6 +326,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
   /**
    * The offsets at which to resume, for each of `positions`. A batch counts as processed when
    * the loop requests the next one. Transaction markers and aborted records need no processing.
+   * @internal
    */
   get processed(): readonly PartitionOffset[] {
     const buffered = new Map<string, number>();
@@ -288,11 +345,16 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
     return [...this.#partitions.values()].filter(({ position }) => position >= 0);
   }
 
-  /** Counts the current batch as processed up to and including the record at `offset`. */
+  /** Counts the current batch as processed up to and including the record at `offset`. @internal */
   markProcessed(offset: number): void {
     if (!this.#records.some((record) => record.offset === offset))
       throw new UsageError(`offset ${offset} is not in the current batch`);
     this.#processedTo = offset + 1;
+  }
+
+  /** @internal */
+  resume(): void {
+    this.#advance();
   }
 
   /** Ends the iteration. */
@@ -453,14 +515,19 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
   #advance(): void {
     if (this.#closed || this.#failure !== null) return;
     this.#stalled = this.#bufferedBytes >= this.#options.fetchBytes;
-    const now = performance.now();
+    this.#hasPaused = false;
+    const now = activeNow();
     let next = Number.POSITIVE_INFINITY;
     const groups = new Map<string, FetchGroup>();
     try {
       this.#addNewPartitions();
-      for (const state of this.#partitions.values()) {
+      for (const [key, state] of this.#partitions) {
         if (state.isFetching || hasEnded(state)) continue;
         if (state.from === null && (this.#stalled || !this.#isIterating)) continue;
+        if (state.from === null && this.isPaused?.(key)) {
+          this.#hasPaused = true;
+          continue;
+        }
         if (state.notBefore <= now) this.#route(state, groups);
         if (state.notBefore > now) next = Math.min(next, state.notBefore);
       }
@@ -550,7 +617,8 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
     // The connection may have been opened after `close`.
     if (this.#closed) return this.close();
     const version = connection.versionOf(apis.Fetch, 12);
-    const { maxWaitMs, fetchBytes, partitionBytes } = this.#options;
+    const { fetchBytes, partitionBytes } = this.#options;
+    const maxWaitMs = Math.min(this.#options.maxWaitMs, this.#hasPaused ? pausedWaitMs : Infinity);
     const response = await connection.request(
       apis.Fetch,
       version,
@@ -678,7 +746,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
   /** Backs the partitions off, or gives them up if the error is not to be retried. */
   #retry(states: readonly PartitionState[], error: unknown): void {
     if (this.#closed) return;
-    const now = performance.now();
+    const now = activeNow();
     for (const state of states) {
       state.failingSince ||= now;
       if (this.#retries.admit(error, now - state.failingSince)) {
@@ -782,11 +850,16 @@ export function checkBatch(location: string, batch: Uint8Array): void {
 }
 
 /** Returns the records of a checked batch. @throws CorruptBatchError */
-export function decodeBatch(location: string, batch: Uint8Array): readonly ConsumedRecord[] {
+export function decodeBatch(
+  location: string,
+  batch: Uint8Array,
+  isWanted?: (offset: number) => boolean,
+): readonly ConsumedRecord[] {
   const codec = batchAttributes(viewOf(batch), 0) & Attribute.codecMask;
   const records = readRecords(
     batch,
     decompressAt(location, batch.subarray(batchHeaderBytes), codec),
+    isWanted,
   );
   if (records instanceof DecodeRejection)
     throw new CorruptBatchError(`${location}: a record is malformed`);

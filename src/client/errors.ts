@@ -55,7 +55,11 @@ const nameByCode: ReadonlyMap<number, string> = new Map(
   Object.entries(ErrorCode).map(([name, code]): readonly [number, string] => [code, name]),
 );
 
-/** Kafka's name for an error code; "ERROR_999" for one that this library does not know. */
+/**
+ * Kafka's name for an error code; "ERROR_999" for one that this library does not know.
+ * @example
+ * codeName(36); // "TOPIC_ALREADY_EXISTS"
+ */
 export function codeName(code: number): string {
   return nameByCode.get(code) ?? `ERROR_${code}`;
 }
@@ -82,7 +86,11 @@ export function mayBeAppended(code: number): boolean {
   return !notAppendedCodes.has(code);
 }
 
-/** The cluster rejected a request. If `retriable`, the same request may succeed later. */
+/**
+ * The cluster rejected a request. If `retriable`, the same request may succeed later.
+ * @example
+ * if (error instanceof KafkaError && error.codeName === "TOPIC_ALREADY_EXISTS") return;
+ */
 export class KafkaError extends Error {
   override readonly name = "KafkaError";
   /** The Kafka error code. */
@@ -109,7 +117,11 @@ export class KafkaError extends Error {
   }
 }
 
-/** A connection failed or timed out. A request that was in flight may have been executed. */
+/**
+ * A connection failed or timed out. A request that was in flight may have been executed.
+ * @example
+ * if (error instanceof UnreachableError) response.writeHead(503).end();
+ */
 export class UnreachableError extends Error {
   override readonly name = "UnreachableError";
   /** `host:port`, or the partition for a delivery timeout. */
@@ -139,7 +151,11 @@ const tlsProblems = {
   "not-trusted": "the node's certificate is not trusted",
 } as const;
 
-/** The node is listening, but its TLS settings do not match the client's. */
+/**
+ * The node is listening, but its TLS settings do not match the client's.
+ * @example
+ * if (error instanceof TlsMismatchError && error.problem === "not-trusted") console.error("set tls.ca");
+ */
 export class TlsMismatchError extends UnreachableError {
   readonly problem: keyof typeof tlsProblems;
 
@@ -149,21 +165,33 @@ export class TlsMismatchError extends UnreachableError {
   }
 }
 
-/** The port belongs to another protocol. */
+/**
+ * The port belongs to another protocol.
+ * @example
+ * if (error instanceof NotKafkaError) console.error(`${error.address} is not the Kafka port`);
+ */
 export class NotKafkaError extends UnreachableError {
   constructor(address: string, isHttp: boolean) {
     super(address, `does not speak the Kafka protocol${isHttp ? "; it is an HTTP port" : ""}`);
   }
 }
 
-/** The node disconnected after ApiVersions, which is all that a SASL listener allows without a login. */
+/**
+ * The node disconnected after ApiVersions, which is all that a SASL listener allows without a login.
+ * @example
+ * if (error instanceof LoginRequiredError) console.error("pass the option sasl");
+ */
 export class LoginRequiredError extends UnreachableError {
   constructor(address: string) {
     super(address, "the node closed the connection; it may require authentication");
   }
 }
 
-/** The node disconnected before it served a request. The protocol cannot say why. */
+/**
+ * The node disconnected before it served a request. The protocol cannot say why.
+ * @example
+ * if (error instanceof ConnectionRejectedError) console.error("share one Client per process");
+ */
 export class ConnectionRejectedError extends UnreachableError {
   constructor(address: string) {
     super(
@@ -173,7 +201,18 @@ export class ConnectionRejectedError extends UnreachableError {
   }
 }
 
-/** An invalid call, such as naming a nonexistent partition or using a closed client. */
+/** True if the client's settings do not fit the listener. */
+export function isSetupError(error: unknown): boolean {
+  return [TlsMismatchError, NotKafkaError, LoginRequiredError].some(
+    (kind) => error instanceof kind,
+  );
+}
+
+/**
+ * An invalid call, such as naming a nonexistent partition or using a closed client.
+ * @example
+ * if (error instanceof UsageError) response.writeHead(400).end(error.message);
+ */
 export class UsageError extends Error {
   override readonly name = "UsageError";
 }

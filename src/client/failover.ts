@@ -7,6 +7,7 @@
 // its timeout. A shorter timeout would resend requests to nodes that are only slow. The timeout
 // still applies if the cluster has no controller, or if only this client is cut off from the node.
 
+import { activeNow } from "./clock.ts";
 import type { Connection } from "./connection.ts";
 
 /** Why a connection goes to its node. "node" is for requests to any node, or to one chosen by ID. */
@@ -42,13 +43,13 @@ export class Failover {
   }
 
   recordLoss(role: Role, address: string): void {
-    if (role === "node") this.#nodeLeftAt = performance.now();
-    else this.#lostAt.set(`${role} ${address}`, performance.now());
+    if (role === "node") this.#nodeLeftAt = activeNow();
+    else this.#lostAt.set(`${role} ${address}`, activeNow());
   }
 
   /** Call it repeatedly while `overdue` is overdue. */
   check(overdue: Connection): void {
-    const now = performance.now();
+    const now = activeNow();
     const intervalMs = Math.max(intervalMsMin, (now - overdue.waitingSince) / 4);
     if (now - this.#checkedAt < Math.min(intervalMs, intervalMsMax)) return;
     const suspects = new Set(this.#overdue().map(({ connection }) => connection.address));

@@ -1,6 +1,10 @@
-// A consumer that shares topics with the other members of a group (KIP-848). It runs one `Consumer`
-// per assignment, and switches between two batches: it commits, releases the revoked partitions and
-// starts the new ones at their committed offsets. Delivery is at least once.
+// A member of a consumer group (KIP-848). It runs one `Consumer` per assignment, and switches between two
+// batches: it commits, releases the revoked partitions and starts the new ones at their committed offsets.
+// Delivery is at least once.
+//
+// The CLI iterates over it directly. A `GroupWorker` moves each batch into a `Backlog` instead, which
+// then decides how far each partition is committed. A revoked partition stays in use while its handler
+// runs, and another switch releases it, so a slow handler does not hold up the other partitions.
 
 import { ErrorCode } from "../base/error_code.ts";
 import type { TopicId } from "../base/ids.ts";
@@ -15,6 +19,7 @@ import {
   type ConsumedBatch,
   Consumer,
   type ConsumerOptions,
+  type FetchedBatch,
   type Position,
   type StartAt,
 } from "./consumer.ts";
@@ -48,6 +53,21 @@ export interface GroupConsumerOptions extends ConsumerOptions {
   readonly rebalanceTimeoutMs?: number;
   /** Receives all of the member's partitions, before the first batch of each new assignment. */
   readonly onAssignment?: (partitions: readonly PartitionId[]) => void;
+}
+
+/** Records that were fetched and are not finished. Partitions are named by `keyOf`. */
+export interface Backlog {
+  readonly isEmpty: boolean;
+  /** The offset of the partition's first unfinished record, if it has one. */
+  unfinishedOffset(key: string): number | undefined;
+  isRunning(key: string): boolean;
+  isFull(key: string): boolean;
+  /** No further handler starts in these partitions. Replaces the previous set. */
+  setRevoked(keys: ReadonlySet<string>): void;
+  /** Forgets the records of all other partitions, and aborts their handlers. */
+  retain(keys: ReadonlySet<string>): void;
+  /** Starts no further handler, and resolves when the running ones have finished. */
+  stop(): Promise<void>;
 }
 
 type NamedPartition = GroupPartition & PartitionId;
@@ -89,8 +109,11 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
   readonly #retries: RetryPolicy;
   readonly #membership: Membership;
   readonly #commitTimer: NodeJS.Timeout | undefined;
+  readonly #backlog: Backlog | undefined;
   /** The assignment that `#consumer` reads. It trails the membership's until the next batch. */
-  #inUse: readonly GroupPartition[] = [];
+  #inUse: readonly NamedPartition[] = [];
+  /** The offsets that were committed from `#consumer`. An idle member sends no commits. */
+  readonly #committed = new Map<string, number>();
   /** The topics of `#inUse`, by name. A topic that is created again has a new id. */
   #topicIds: ReadonlyMap<string, TopicId> = new Map();
   /** Null while the member has no partitions. */
@@ -99,11 +122,15 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
   #starting: Consumer | null = null;
   /** The iteration must stop reading from `#consumer`. */
   #isInterrupted = false;
+  /** Tells a switch that its target is out of date. */
+  #interruptCount = 0;
   #wake = (): void => undefined;
   /** The latest commit. Commits run one at a time, so that a retry cannot undo a later one. */
   #committing: Promise<unknown> = Promise.resolve();
   #failure: { readonly error: unknown } | null = null;
   #isStopped = false;
+  /** The last handler has finished. */
+  #isLeaving = false;
   #closed: Promise<void> | null = null;
 
   constructor(
@@ -111,11 +138,13 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
     group: string,
     topics: readonly string[],
     options: GroupConsumerOptions,
+    backlog?: Backlog,
   ) {
     if (topics.length === 0) throw new UsageError("subscribe to at least one topic");
     const { autoCommitMs = 5000, rebalanceTimeoutMs = 300_000 } = options;
     this.#network = network;
     this.#group = group;
+    this.#backlog = backlog;
     this.#options = { onOutOfRange: "earliest", ...options };
     this.#retries = new RetryPolicy(network, options, options.untilEnd);
     void this.#retries.reportMissing(topics);
@@ -124,7 +153,10 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
       {
         ...heartbeatTransport(network, this.#retries),
         partitionsInUse: () => this.#inUse,
-        onAssignment: () => this.#interrupt(),
+        onAssignment: () => {
+          backlog?.setRevoked(new Set(this.#revoked().map(keyOf)));
+          this.#interrupt();
+        },
         onLost: () => this.#dropPartitions(),
         onFailure: (error) => {
           this.#dropPartitions();
@@ -135,7 +167,7 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
     if (autoCommitMs === null) return;
     this.#commitTimer = setTimeout(() => {
       this.#autoCommit().then(
-        () => this.#isStopped || this.#commitTimer?.refresh(),
+        () => this.#isLeaving || this.#commitTimer?.refresh(),
         (error: unknown) => this.#fail(error),
       );
     }, autoCommitMs);
@@ -151,14 +183,37 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
    * next one, so it is delivered again after `break` or an exception. Leaving the loop calls `close`.
    * @throws KafkaError on a non-retriable error, UnreachableError when `retryMs` expires.
    */
-  async *[Symbol.asyncIterator](): AsyncGenerator<ConsumedBatch, void, undefined> {
+  [Symbol.asyncIterator](): AsyncGenerator<ConsumedBatch, void, undefined> {
+    return this.#iterate((consumer) => consumer);
+  }
+
+  /** Like the iteration of the member, but leaves decompression to the caller (`recordsOf`). */
+  fetchedBatches(): AsyncGenerator<FetchedBatch, void, undefined> {
+    return this.#iterate((consumer) => consumer.fetchedBatches());
+  }
+
+  /** The backlog calls this when a partition is no longer full, and when it has become empty. */
+  resume(): void {
+    this.#consumer?.resume();
+    this.#wake();
+  }
+
+  /** The backlog calls this when the handler of a revoked partition has finished. */
+  release(): void {
+    this.#interrupt();
+  }
+
+  async *#iterate<B>(
+    batchesOf: (consumer: Consumer) => AsyncIterable<B>,
+  ): AsyncGenerator<B, void, undefined> {
+    const changed = () => new Promise<void>((resolve) => (this.#wake = resolve));
     try {
       while (!this.#isStopped) {
         if (this.#isInterrupted) await this.#retries.run(() => this.#rebalance());
-        else if (this.#consumer === null)
-          await new Promise<void>((resolve) => (this.#wake = resolve));
+        else if (this.#consumer === null) await changed();
         else {
-          yield* this.#read(this.#consumer);
+          yield* this.#read(batchesOf(this.#consumer));
+          while (!this.#isInterrupted && this.#backlog?.isEmpty === false) await changed();
           if (!this.#isInterrupted) return;
         }
       }
@@ -168,9 +223,9 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
     }
   }
 
-  async *#read(consumer: Consumer): AsyncGenerator<ConsumedBatch, void, undefined> {
+  async *#read<B>(batches: AsyncIterable<B>): AsyncGenerator<B, void, undefined> {
     try {
-      for await (const batch of consumer) {
+      for await (const batch of batches) {
         if (this.#isInterrupted) break;
         yield batch;
       }
@@ -198,7 +253,7 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
   /** Ends the iteration after the current batch, which then counts as processed. */
   stop(): void {
     this.#isStopped = true;
-    clearTimeout(this.#commitTimer);
+    void this.#backlog?.stop();
     this.#interrupt();
   }
 
@@ -210,6 +265,10 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
   }
 
   async #commitAndLeave(): Promise<void> {
+    // Heartbeats and commits continue meanwhile, so this needs no timeout.
+    await this.#backlog?.stop();
+    this.#isLeaving = true;
+    clearTimeout(this.#commitTimer);
     const { promise: timeout, resolve } = Promise.withResolvers<"timeout">();
     const timer = setTimeout(() => resolve("timeout"), closeTimeoutMs);
     try {
@@ -233,14 +292,16 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
         `group ${this.#group}`,
         "this member lost its partitions, and their uncommitted records will be delivered again",
       );
+    const offsets = consumer.processed
+      .map((each) => ({
+        ...each,
+        offset: this.#backlog?.unfinishedOffset(keyOf(each)) ?? each.offset,
+      }))
+      .filter((each) => this.#committed.get(keyOf(each)) !== each.offset);
+    if (offsets.length === 0) return;
     try {
-      await commitOffsets(
-        this.#network,
-        this.#group,
-        consumer.processed,
-        { id, epoch },
-        this.#topicIds,
-      );
+      await commitOffsets(this.#network, this.#group, offsets, { id, epoch }, this.#topicIds);
+      for (const each of offsets) this.#committed.set(keyOf(each), each.offset);
     } catch (error) {
       // Before KIP-1251, Kafka rejects a commit that a heartbeat has overtaken.
       const isStale = error instanceof KafkaError && error.code === ErrorCode.STALE_MEMBER_EPOCH;
@@ -262,18 +323,30 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
   /** Switches to the current assignment. Leaves `#isInterrupted` set if that changes meanwhile. */
   async #rebalance(): Promise<void> {
     if (this.#isStopped) return;
-    const { assigned } = this.#membership;
+    const interruptCount = this.#interruptCount;
+    const running = this.#revoked().filter((each) => this.#backlog?.isRunning(keyOf(each)));
+    const target = [...this.#membership.assigned, ...running];
     await this.#autoCommit();
-    const partitions = await this.#resolveNames(assigned);
+    const partitions = await this.#resolveNames(target);
     const consumer = partitions.length === 0 ? null : await this.#startConsumer(partitions);
     await this.#committing;
-    if (this.#isStopped || assigned !== this.#membership.assigned) return consumer?.close();
+    if (this.#isStopped || interruptCount !== this.#interruptCount) return consumer?.close();
+    const kept = partitions.filter(({ topic, topicId }) => this.#topicIds.get(topic) === topicId);
+    this.#backlog?.retain(new Set(kept.map(keyOf)));
+    this.#backlog?.setRevoked(new Set(running.map(keyOf)));
     this.#consumer = consumer;
-    this.#inUse = assigned;
+    this.#committed.clear();
+    this.#inUse = partitions;
     this.#topicIds = new Map(partitions.map(({ topic, topicId }) => [topic, topicId]));
     this.#isInterrupted = false;
     this.#membership.acknowledge();
     this.#options.onAssignment?.(partitions.map(({ topic, partition }) => ({ topic, partition })));
+  }
+
+  #revoked(): NamedPartition[] {
+    const idOf = ({ topicId, partition }: GroupPartition) => `${topicId}/${partition}`;
+    const assigned = new Set(this.#membership.assigned.map(idOf));
+    return this.#inUse.filter((each) => !assigned.has(idOf(each)));
   }
 
   async #resolveNames(assigned: readonly GroupPartition[]): Promise<NamedPartition[]> {
@@ -305,6 +378,7 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
       from: offsets.get(keyOf(each)) ?? this.#options.from ?? "earliest",
     }));
     const consumer = new Consumer(this.#network, assignments, this.#options, this.#retries);
+    consumer.isPaused = this.#backlog?.isFull.bind(this.#backlog);
     this.#starting = consumer;
     // `#read` gets the same error, and handles a deleted topic.
     await Promise.allSettled([consumer.startAvailable()]);
@@ -312,6 +386,7 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
   }
 
   #interrupt(): void {
+    this.#interruptCount += 1;
     this.#isInterrupted = true;
     this.#consumer?.close();
     this.#starting?.close();
@@ -322,6 +397,8 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
     this.#interrupt();
     this.#consumer = null;
     this.#inUse = [];
+    this.#topicIds = new Map();
+    this.#backlog?.retain(new Set());
   }
 
   #fail(error: unknown): void {

@@ -14,7 +14,11 @@ import {
 } from "../admin/admin.ts";
 import * as admin from "../admin/admin.ts";
 
-/** Some coordinators are unavailable, so the list of groups is incomplete. */
+/**
+ * Some coordinators are unavailable, so the list of groups is incomplete.
+ * @example
+ * if (error instanceof IncompleteListError) return error.found;
+ */
 export class IncompleteListError extends KafkaError {
   /** The groups that the available coordinators returned. */
   readonly found: readonly GroupSummary[];
@@ -29,6 +33,11 @@ export class IncompleteListError extends KafkaError {
 /** The leader of each partition of this topic coordinates the groups stored in it. */
 const offsetsTopic = "__consumer_offsets";
 
+/**
+ * Lists, describes, resets and deletes groups.
+ * @example
+ * const lags = await client.admin.groups.lag("billing");
+ */
 export class Groups {
   readonly #network: Network;
 

@@ -7,8 +7,11 @@ import { ErrorCode } from "../base/error_code.ts";
 import { noTopicId } from "../base/ids.ts";
 import type { RequestOf, ResponseOf } from "../../proto/schema.ts";
 import { apis } from "../wire/apis.ts";
+import { checkOptions, numberFrom, text } from "./arguments.ts";
+import { activeNow } from "./clock.ts";
 import { Connection, type ConnectionOptions, parseAddress } from "./connection.ts";
 import {
+  isSetupError,
   isStale,
   isTransient,
   isUnknownTopic,
@@ -25,10 +28,18 @@ export interface NetworkOptions extends ConnectionOptions {
   readonly retryMs: number;
 }
 
+const clientRules = {
+  clientId: text,
+  connectTimeoutMs: numberFrom(0),
+  requestTimeoutMs: numberFrom(0),
+  retryMs: numberFrom(0),
+};
+
 /** Applies the defaults of `ClientOptions`. */
 export function networkOptionsOf(
   options: Pick<NetworkOptions, "bootstrap"> & Partial<NetworkOptions>,
 ): NetworkOptions {
+  checkOptions("new Client", options, clientRules, "allow-others");
   if (options.sasl?.mechanism === "PLAIN" && !options.tls)
     throw new UsageError("PLAIN would send the password unencrypted; use TLS or SCRAM");
   return {
@@ -223,7 +234,7 @@ export class Network {
     } catch (error) {
       if (!isUnknownTopic(error) || !isNeeded()) throw error;
     }
-    const deadline = performance.now() + topicCreationMs;
+    const deadline = activeNow() + topicCreationMs;
     return this.withRetries(() =>
       this.#lookUp(name, isNeeded()).catch((error: unknown) => {
         if (!isUnknownTopic(error)) throw error;
@@ -231,7 +242,7 @@ export class Network {
           ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
           `topic ${name}`,
           "does not exist, and the broker did not create it; create the topic, or set auto.create.topics.enable",
-          performance.now() < deadline,
+          activeNow() < deadline,
         );
       }),
     );
@@ -263,18 +274,25 @@ export class Network {
   }
 
   /**
+   * Whether a request may succeed later. Once the client has reached the cluster, its settings are
+   * right, and what looks like a wrong one is a restart or a certificate that will be replaced.
+   */
+  canRetry(error: unknown): boolean {
+    return isTransient(error) && (this.hasReachedCluster || !isSetupError(error));
+  }
+
+  /**
    * Retries `attempt` with exponential backoff until it succeeds, throws a non-retriable error, or
    * `retryMs` expires.
    */
   async withRetries<T>(attempt: () => Promise<T>, retryMs = this.options.retryMs): Promise<T> {
-    const deadline = performance.now() + retryMs;
+    const deadline = activeNow() + retryMs;
     for (let attempts = 0; ; attempts += 1) {
       try {
         return await attempt();
       } catch (error) {
         const pauseMs = backoffMs(attempts);
-        if (!isTransient(error) || this.#closed || performance.now() + pauseMs > deadline)
-          throw error;
+        if (!this.canRetry(error) || this.#closed || activeNow() + pauseMs > deadline) throw error;
         await sleep(pauseMs);
       }
     }
@@ -297,7 +315,7 @@ export class Network {
         return connection;
       } catch (error) {
         if (!(error instanceof UnreachableError)) throw error;
-        last = error;
+        if (!isSetupError(last) || this.hasReachedCluster) last = error;
       }
     }
     throw last;
@@ -535,11 +553,19 @@ export class Network {
     if (this.#isInOutage && performance.now() - timedOutAt < unresponsiveMs)
       throw new UnreachableError(address, "did not respond to the last connection attempt");
     const connection = new Connection(address, this.options);
-    connection.onTimeout = () => (this.#slowAddress = address);
+    connection.onTimeout = () => this.#onTimeout(connection);
     connection.onOverdue = () => this.#failover.check(connection);
     const opened = this.#connect(connection);
     this.#connections.set(key, { connection, role: roleOf(purpose), opened });
     return opened;
+  }
+
+  /** If the network dropped one connection while the process was frozen, it dropped the others too. */
+  #onTimeout(timedOut: Connection): void {
+    this.#slowAddress = timedOut.address;
+    if (!timedOut.isSilentSinceThaw) return;
+    for (const { connection } of this.#connections.values())
+      if (connection !== timedOut && connection.isSilentSinceThaw) connection.close();
   }
 
   /** A frozen node accepts connections, and would hold each request for its whole timeout. */

@@ -12,7 +12,15 @@ import { apis } from "../wire/apis.ts";
 import { batchCodec } from "../wire/batch.ts";
 import { partitionOfKey } from "../wire/murmur2.ts";
 import type { NewRecord } from "../wire/records.ts";
-import { compressBatch, type Compression, hasZstd, missingZstd } from "./compression.ts";
+import { checkOptions, flag, numberFrom, oneOf } from "./arguments.ts";
+import { activeNow } from "./clock.ts";
+import {
+  compressBatch,
+  type Compression,
+  compressions,
+  hasZstd,
+  missingZstd,
+} from "./compression.ts";
 import type { Connection } from "./connection.ts";
 import {
   codeName,
@@ -42,6 +50,7 @@ import {
   type OnDelivery,
   type OutgoingRecord,
 } from "./records.ts";
+import { withTraceHeaders } from "./tracing.ts";
 
 export interface ProducerOptions {
   /** Kafka's acks=all, 1 or 0. Only "all" is idempotent. Default "all". */
@@ -68,6 +77,17 @@ export interface ProducerOptions {
   readonly allowAutoTopicCreation?: boolean;
 }
 
+const producerRules = {
+  acks: oneOf("all", "leader", "none"),
+  compression: oneOf(...compressions),
+  compressesOversized: flag,
+  lingerMs: numberFrom(0),
+  batchBytes: numberFrom(0),
+  bufferBytes: numberFrom(0),
+  deliveryTimeoutMs: numberFrom(0),
+  allowAutoTopicCreation: flag,
+};
+
 /** Requests in flight per leader. */
 const requestsPerLeaderMax = 5;
 const requestBytesMax = 8 * 1024 * 1024;
@@ -89,7 +109,7 @@ type Backoff = (batch: Batch) => number;
 
 /** Gives all batches of a failed request the same jitter, so that they share a request again. */
 function sharedBackoff(): Backoff {
-  const now = performance.now();
+  const now = activeNow();
   const random = Math.random();
   return ({ attempts }) => now + backoffMs(attempts - 1, random);
 }
@@ -125,6 +145,12 @@ interface Leader {
   notBefore: number;
 }
 
+/**
+ * Sends strings and bytes to any topic, in batches and without duplicates.
+ * @example
+ * const producer = client.producer({ compression: "gzip" });
+ * const { partition, offset } = await producer.send({ topic: "logs", value: "started" });
+ */
 export class Producer {
   /** Called when `close` has finished. @internal */
   onClosed: (() => void) | undefined;
@@ -147,6 +173,7 @@ export class Producer {
   #closed = false;
 
   constructor(network: Network, options: ProducerOptions) {
+    checkOptions("producer", options, producerRules, "allow-others");
     this.#network = network;
     this.#options = {
       acks: options.acks ?? "all",
@@ -187,9 +214,9 @@ export class Producer {
     if (this.#closed) throw new UsageError("the producer is closed");
     if (!hasZstd && this.#options.compression === "zstd")
       throw missingZstd("the producer compresses with zstd");
-    const encoded = newRecord(record);
+    const encoded = withTraceHeaders(newRecord(record));
     this.#unacknowledged += 1;
-    const now = performance.now();
+    const now = activeNow();
     const topic = this.#topic(record.topic, now);
     const partition = record.partition ?? null;
     if ((partition ?? 0) < topic.leaders.length)
@@ -275,7 +302,7 @@ export class Producer {
   #load(name: string, topic: Topic): void {
     if (topic.loading) return;
     topic.loading = true;
-    topic.metadataRequestedAt = performance.now();
+    topic.metadataRequestedAt = activeNow();
     this.#network
       .topicOrCreate(name, () => this.#options.allowAutoTopicCreation && hasRecords(topic))
       .then((metadata) => this.#applyMetadata(name, topic, metadata))
@@ -295,7 +322,7 @@ export class Producer {
     const currentAt = topic.metadata === null ? -Infinity : topic.metadataRequestedAt;
     topic.metadata = metadata;
     topic.leaders = [...metadata.partitions];
-    const now = performance.now();
+    const now = activeNow();
     const rejected: PendingRecord[] = [];
     for (const waiting of topic.waiting.splice(0)) {
       const { record, bytes, partition, onDelivery, since } = waiting;
@@ -354,7 +381,7 @@ export class Producer {
     if (at >= this.#wakeAt) return;
     if (this.#timer !== null) clearTimeout(this.#timer);
     this.#wakeAt = at;
-    this.#timer = setTimeout(() => this.#pump(), Math.max(0, at - performance.now()));
+    this.#timer = setTimeout(() => this.#pump(), Math.max(0, at - activeNow()));
   }
 
   /** Sends ready batches, expires old ones and schedules the next run. */
@@ -363,7 +390,7 @@ export class Producer {
     if (this.#timer !== null) clearTimeout(this.#timer);
     this.#timer = null;
     this.#wakeAt = Number.POSITIVE_INFINITY;
-    const now = performance.now();
+    const now = activeNow();
     let next = Number.POSITIVE_INFINITY;
     const byLeader = new Map<number, PartitionQueue[]>();
     for (const [name, topic] of this.#topics) {
@@ -443,7 +470,7 @@ export class Producer {
       })
       .catch(() => {
         // The node's partitions may have new leaders.
-        leader.notBefore = performance.now() + backoffMs(leader.failures);
+        leader.notBefore = activeNow() + backoffMs(leader.failures);
         leader.failures += 1;
         for (const [name, topic] of this.#topics) {
           if (!topic.leaders.some((each) => each.leader === id)) continue;

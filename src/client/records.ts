@@ -7,14 +7,18 @@ import { UsageError } from "./errors.ts";
 /** Text is sent as UTF-8; null is Kafka's null: no key, or a tombstone. */
 export type Bytes = string | Uint8Array | null;
 
-/** A record to produce. */
+/** An object such as `{ source: "web" }`, [name, value] pairs, or the headers of a consumed record. */
+export type OutgoingHeaders =
+  | Readonly<Record<string, Bytes>>
+  | Iterable<readonly [name: string, value: Bytes] | RecordHeader>;
+
+/** A record to produce. To send a consumed record again, pass `{ ...record, topic }`. */
 export interface OutgoingRecord {
   readonly topic: string;
   /** Records with the same key go to the same partition, in order. */
   readonly key?: Bytes;
   readonly value: Bytes;
-  /** Pairs, such as `Object.entries({ trace: "1" })`. */
-  readonly headers?: Iterable<readonly [name: string, value: Bytes]>;
+  readonly headers?: OutgoingHeaders;
   /** Default: chosen by the key's hash, or by the sticky partitioner if there is no key. */
   readonly partition?: number;
   /** Unix time in milliseconds; by default the time of the call. */
@@ -64,7 +68,10 @@ function bytesOf(field: string, value: unknown): Uint8Array | null {
   throw invalid(field, "a string, a Uint8Array or null", value);
 }
 
-function headerOf(pair: unknown): RecordHeader {
+function headerOf(given: unknown): RecordHeader {
+  const isConsumed =
+    typeof given === "object" && given !== null && "key" in given && "value" in given;
+  const pair = isConsumed ? [given.key, given.value] : given;
   if (!Array.isArray(pair)) throw invalid("header", "a [name, value] pair", pair);
   const key: unknown = pair[0];
   if (typeof key !== "string") throw invalid("header name", "a string", key);
@@ -87,10 +94,11 @@ export function newRecord(record: OutgoingRecord): NewRecord {
   if (!Number.isSafeInteger(timestamp) || timestamp < -1)
     throw invalid("timestamp", "a Unix time in whole milliseconds", timestamp);
   if (headers === undefined) return { key, value, timestamp };
-  if (typeof headers?.[Symbol.iterator] !== "function")
-    throw invalid("headers", "pairs such as Object.entries(headers)", headers);
+  if (typeof headers !== "object" || headers === null)
+    throw invalid("headers", "an object or [name, value] pairs", headers);
   const pairs: RecordHeader[] = [];
-  for (const pair of headers) pairs.push(headerOf(pair));
+  for (const pair of Symbol.iterator in headers ? headers : Object.entries(headers))
+    pairs.push(headerOf(pair));
   return { key, value, timestamp, headers: pairs };
 }
 

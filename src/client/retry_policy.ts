@@ -2,12 +2,13 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { ErrorCode } from "../base/error_code.ts";
-import { isTransient, KafkaError, logCallbackError } from "./errors.ts";
+import { activeNow } from "./clock.ts";
+import { KafkaError, logCallbackError } from "./errors.ts";
 import { backoffMs, type Network } from "./network.ts";
 
 export interface RetryOptions {
   /**
-   * How long to retry before the iteration throws. By default, a consumer without an end retries
+   * How long to retry before the consumer fails. By default, a consumer without an end retries
    * forever once the client has reached the cluster. Otherwise the client's `retryMs` applies.
    */
   readonly retryMs?: number;
@@ -46,20 +47,21 @@ export class RetryPolicy {
   admit(error: unknown, failingMs: number): boolean {
     const isEndless = !this.#hasEnd && this.#network.hasReachedCluster;
     const { retryMs = isEndless ? Infinity : this.#network.options.retryMs } = this.#options;
-    if (!(error instanceof Error) || !isTransient(error) || failingMs > retryMs) return false;
+    if (!(error instanceof Error) || !this.#network.canRetry(error) || failingMs > retryMs)
+      return false;
     if (!(error instanceof KafkaError) || failingMs >= routineErrorMs) this.#report(error);
     return true;
   }
 
   /** Repeats `attempt` while its errors are admitted. It must return once its consumer has stopped. */
   async run<T>(attempt: () => Promise<T>): Promise<T> {
-    const since = performance.now();
+    const since = activeNow();
     for (let attempts = 0; ; attempts += 1) {
       try {
         return await attempt();
       } catch (error) {
         const pauseMs = backoffMs(attempts);
-        if (!this.admit(error, performance.now() + pauseMs - since)) throw error;
+        if (!this.admit(error, activeNow() + pauseMs - since)) throw error;
         await sleep(pauseMs);
       }
     }
@@ -75,8 +77,8 @@ export class RetryPolicy {
   }
 
   #report(error: Error): void {
-    if (performance.now() - this.#reportedAt < reportIntervalMs) return;
-    this.#reportedAt = performance.now();
+    if (activeNow() - this.#reportedAt < reportIntervalMs) return;
+    this.#reportedAt = activeNow();
     try {
       if (this.#options.onRetry !== undefined) this.#options.onRetry(error);
       else if (!this.#hasEnd) console.warn(`pyralog-client: retrying: ${error.message}`);

@@ -1,8 +1,10 @@
-// A share consumer's session with one partition leader (KIP-932). It fetches again only after every
-// record of the last fetch has an outcome, and sends those outcomes with that fetch.
+// A queue worker's session with one partition leader (KIP-932): the jobs whose locks it holds, and the
+// requests that fetch jobs, renew their locks and send their outcomes. The caller sends one request at a
+// time. If a request throws, the session is over, and the caller must call `loseAll`.
+//
+// Invariant: a job stays in `held` until the leader has confirmed its outcome, or `onLost` has been called.
 
 import type { ShareFetchResponse } from "../../proto/kafka/78_share_fetch.ts";
-import type { ShareAcknowledgeResponse } from "../../proto/kafka/79_share_acknowledge.ts";
 import { viewOf } from "../base/arrays.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { type Offset, offset as offsetOf, partitionIndex, type TopicId } from "../base/ids.ts";
@@ -18,226 +20,393 @@ import { batchAttributes, batchesOf } from "../wire/batch.ts";
 import type { Connection } from "./connection.ts";
 import { checkBatch, decodeBatch } from "./consumer.ts";
 import { KafkaError } from "./errors.ts";
+import type { Attempt } from "./attempt.ts";
 import { keyOf, type PartitionId } from "./offsets.ts";
 import type { ConsumedRecord } from "./records.ts";
 import { check } from "./responses.ts";
+import type { SharedPartition } from "./share_membership.ts";
 
-export interface AssignedPartition extends PartitionId {
-  readonly topicId: TopicId;
+interface SessionPartition extends SharedPartition {
+  /** By offset. */
+  readonly held: Map<number, Job>;
+  /** The leader fetches from it. */
+  isInSession: boolean;
 }
 
-/** An acquired offset. `type` is null until it has an outcome. */
-export interface Acquired {
-  readonly source: AssignedPartition;
+/** An acquired offset. Times are real, because a lock also expires while the process is frozen. */
+export interface Job {
+  readonly session: ShareSession;
+  readonly source: SessionPartition;
   readonly offset: number;
   readonly deliveryCount: number;
+  /** Its previous delivery ended without an outcome. Only Pyralog reports that. */
+  readonly wasAbandoned: boolean;
   /** Undefined if the offset has no record. */
   readonly record: ConsumedRecord | undefined;
+  readonly receivedAt: number;
+  /** When the request that last locked it was sent. */
+  lockedAt: number;
+  /** Set once its handler has started. */
+  attempt: Attempt | null;
+  /** The outcome, once it has one. */
   type: number | null;
+  failure: string;
+  /** It was in a request that failed because of some lock that had ended. */
+  isDoubtful: boolean;
+  isLost: boolean;
 }
 
-/** The leader's response to the outcomes of some records. */
-export interface Acknowledgment extends PartitionId {
-  readonly offsets: readonly number[];
-  /** Unless it is null, the records may be delivered again. */
-  readonly error: KafkaError | null;
+export interface SessionHost {
+  readonly member: { readonly groupId: string; readonly memberId: string };
+  onLost(job: Job, error: unknown): void;
+  onConfirmed?: ((job: PartitionId & { readonly offset: number }) => void) | undefined;
 }
 
-type PartitionOf<R extends ShareFetchResponse | ShareAcknowledgeResponse> =
-  R["responses"][number]["partitions"][number];
-type Result = { readonly errorCode: number; readonly errorMessage: string | null };
+interface Result {
+  readonly errorCode: number;
+  readonly errorMessage: string | null;
+}
+
+interface Response<P> extends Result {
+  readonly responses: readonly { readonly topicId: TopicId; readonly partitions: readonly P[] }[];
+}
+
+type FetchedPartition = ShareFetchResponse["responses"][number]["partitions"][number];
+type JobsByPartition = ReadonlyMap<SessionPartition, readonly Job[]>;
 
 const version = 2;
 const fetchBytes = 16 * 1024 * 1024;
-const sessionEnded: Result = {
-  errorCode: ErrorCode.SHARE_SESSION_NOT_FOUND,
-  errorMessage: "the share session ended before the leader responded",
+const omitted: Result = {
+  errorCode: ErrorCode.UNKNOWN_SERVER_ERROR,
+  errorMessage: "the response lacks the partition",
 };
 
 export class ShareSession {
-  /** In the order of the response, so ascending within a partition. */
-  acquired: readonly Acquired[] = [];
-  readonly #connection: Connection;
-  readonly #member: { readonly groupId: string; readonly memberId: string };
-  readonly #onAcknowledgment: (result: Acknowledgment) => void;
+  /** The number of jobs in `held`, over all partitions. */
+  heldCount = 0;
+  /** From the last response. Until then, the least that a cluster can be configured to use. */
+  lockMs = 1000;
+  readonly connection: Connection;
+  readonly #host: SessionHost;
+  readonly #partitions = new Map<string, SessionPartition>();
+  /** The jobs whose outcome has not been sent. */
+  #finished: Job[] = [];
+  /** No lock needs a renewal before this time. */
+  #renewAt = Infinity;
   #epoch: number = ShareSessionEpoch.open;
-  #partitions: readonly AssignedPartition[] = [];
 
-  constructor(
-    connection: Connection,
-    member: { readonly groupId: string; readonly memberId: string },
-    onAcknowledgment: (result: Acknowledgment) => void,
-  ) {
-    this.#connection = connection;
-    this.#member = member;
-    this.#onAcknowledgment = onAcknowledgment;
+  constructor(connection: Connection, host: SessionHost) {
+    this.connection = connection;
+    this.#host = host;
   }
 
-  /** Replaces `acquired`. Returns the error of a partition, or null. The session is lost if it throws. */
-  async fetch(
-    partitions: readonly AssignedPartition[],
-    maxRecords: number,
-    maxWaitMs: number,
-  ): Promise<KafkaError | null> {
-    const isKept = (each: AssignedPartition) => partitions.some((other) => isSame(each, other));
-    const forgotten = this.#partitions.filter((each) => !isKept(each));
-    const known = [...partitions, ...forgotten];
-    this.#partitions = partitions;
-    const request = {
-      ...this.#next(),
-      maxWaitMs,
-      minBytes: 1,
-      maxBytes: fetchBytes,
-      maxRecords,
-      batchSize: maxRecords,
-      shareAcquireMode: AcquireMode.recordLimit,
-      isRenewAck: false,
-      topics: topicsOf(known, this.acquired),
-      forgottenTopicsData: topicsOf(forgotten, []).map(({ topicId, partitions: all }) => ({
-        topicId,
-        partitions: all.map((each) => each.partitionIndex),
-      })),
-    };
-    const response = await this.#settle(
-      this.#connection.request(
-        apis.ShareFetch,
-        version,
-        request,
-        maxWaitMs + this.#connection.timeoutMs,
-      ),
-      (each) => ({
-        errorCode: each.acknowledgeErrorCode,
-        errorMessage: each.acknowledgeErrorMessage,
-      }),
-    );
-    let error: KafkaError | null = null;
-    const acquired: Acquired[] = [];
-    for (const { topicId, partitions: results } of response.responses)
-      for (const result of results) {
-        const source = known.find(
-          (each) => each.topicId === topicId && each.partition === result.partitionIndex,
-        );
-        if (source === undefined) continue;
-        if (result.errorCode === ErrorCode.NONE) acquired.push(...acquiredIn(source, result));
-        else error = new KafkaError(result.errorCode, keyOf(source), result.errorMessage);
-      }
-    this.acquired = acquired;
-    return error;
-  }
-
-  /** @throws KafkaError INVALID_RECORD_STATE if the lock has already ended. */
-  async renew(held: Acquired): Promise<void> {
-    const topics = topicsOf([held.source], [{ ...held, type: AcknowledgeType.renew }]);
-    const request = { ...this.#next(), isRenewAck: true, topics };
-    const response = await this.#connection.request(apis.ShareAcknowledge, version, request);
-    const { errorCode, errorMessage } = response.responses[0]?.partitions[0] ?? response;
-    check(errorCode, keyOf(held.source), errorMessage);
+  get hasOutcomes(): boolean {
+    return this.#finished.length > 0;
   }
 
   /** Apache Kafka counts every delivery. */
   get canPutBack(): boolean {
-    return this.#connection.newestVersion("DescribeShareProgress") >= 0;
+    return this.connection.newestVersion("DescribeShareProgress") >= 0;
   }
 
-  /** Sends the outcomes without a fetch. The session is lost if it throws. */
-  async flush(): Promise<void> {
-    if (this.acquired.length > 0) await this.#acknowledge(this.#next().shareSessionEpoch);
+  /** Records the outcome for the next request. `failure` is for the job's dead letter. */
+  finish(job: Job, type: number, failure = ""): void {
+    if (job.isLost) return;
+    job.type = type;
+    job.failure = failure;
+    this.#finished.push(job);
   }
 
-  /** Sends the outcomes so far. The leader releases the other records. */
-  close(): Promise<void> {
-    return this.#acknowledge(ShareSessionEpoch.close);
+  /** Gives back a job that has not started. */
+  putBack(job: Job): void {
+    this.finish(job, this.canPutBack ? putBackType : AcknowledgeType.release);
   }
 
-  async #acknowledge(shareSessionEpoch: number): Promise<void> {
-    const request = {
-      ...this.#member,
-      shareSessionEpoch,
-      isRenewAck: false,
-      topics: topicsOf(this.#partitions, this.acquired),
-    };
-    await this.#settle(
-      this.#connection.request(apis.ShareAcknowledge, version, request),
-      (each) => each,
+  /** Gives up the locks that have expired, and returns whether any other is a third of the way there. */
+  checkLocks(now: number): boolean {
+    if (now < this.#renewAt) return false;
+    this.#renewAt = Infinity;
+    for (const job of this.#unfinished()) {
+      if (now - job.lockedAt < this.lockMs) this.#noteLock(job.lockedAt);
+      else this.#lose(job, "its lock expired before the worker could renew it");
+    }
+    return now >= this.#renewAt;
+  }
+
+  loseAll(error: unknown): void {
+    this.#finished = [];
+    for (const { held } of this.#partitions.values())
+      for (const job of held.values()) this.#lose(job, error);
+  }
+
+  /** Sends the outcomes, and returns the new jobs and the error of a partition, or null. */
+  async fetch(partitions: readonly SharedPartition[], maxRecords: number, maxWaitMs: number) {
+    const wanted = new Set(partitions.map((each) => this.#partitionOf(each)));
+    const sent = this.#takeOutcomes();
+    // A partition in the request joins the session, and one that is forgotten then leaves it.
+    const listed = new Map(
+      [...wanted].filter((each) => !each.isInSession).map((each) => [each, []]),
     );
+    const forgotten = [...this.#partitions.values()].filter(
+      (each) => !wanted.has(each) && (each.isInSession || sent.has(each)),
+    );
+    for (const each of this.#partitions.values()) each.isInSession = wanted.has(each);
+    const request = {
+      ...this.#next(),
+      ...{ maxWaitMs, minBytes: 1, maxBytes: fetchBytes, maxRecords, batchSize: maxRecords },
+      shareAcquireMode: AcquireMode.recordLimit,
+      isRenewAck: false,
+      includeAbandoned: this.canPutBack,
+      topics: topicsOf(new Map<SessionPartition, readonly Job[]>([...listed, ...sent])),
+      forgottenTopicsData: [...Map.groupBy(forgotten, ({ topicId }) => topicId)].map(
+        ([topicId, all]) => ({
+          topicId,
+          partitions: all.map((each) => partitionIndex(each.partition)),
+        }),
+      ),
+    };
+    const sentAt = performance.now();
+    const timeoutMs = maxWaitMs + this.connection.timeoutMs;
+    const response = await this.connection.request(apis.ShareFetch, version, request, timeoutMs);
+    const results = this.#resultsOf(response);
+    this.lockMs = response.acquisitionLockTimeoutMs || this.lockMs;
+    this.#settle(sent, (source) => {
+      const result = results.get(source);
+      return (
+        result && {
+          errorCode: result.acknowledgeErrorCode,
+          errorMessage: result.acknowledgeErrorMessage,
+        }
+      );
+    });
+    const jobs: Job[] = [];
+    let error: KafkaError | null = null;
+    for (const [source, result] of results)
+      if (result.errorCode === ErrorCode.NONE) this.#acquire(source, result, sentAt, jobs);
+      else error = new KafkaError(result.errorCode, keyOf(source), result.errorMessage);
+    return { jobs, error };
+  }
+
+  async acknowledge(): Promise<void> {
+    const sent = this.#takeOutcomes();
+    const results = await this.#acknowledge(topicsOf(sent), false);
+    this.#settle(sent, (source) => results.get(source));
+  }
+
+  /** Renews the lock of every job without an outcome. Source: KIP-1222. */
+  async renew(): Promise<void> {
+    const [sent] = selectJobs(this.#unfinished());
+    const sentAt = performance.now();
+    const results = await this.#acknowledge(topicsOf(sent, AcknowledgeType.renew), true);
+    for (const [source, jobs] of sent)
+      if (this.#isStored(source, jobs, results.get(source)))
+        for (const job of jobs) [job.lockedAt, job.isDoubtful] = [sentAt, false];
+  }
+
+  /** Ends a session that holds no job. */
+  async close(): Promise<void> {
+    if (this.#epoch === ShareSessionEpoch.open) return;
+    this.#epoch = ShareSessionEpoch.close;
+    await this.#acknowledge([], false);
+  }
+
+  async #acknowledge(topics: ReturnType<typeof topicsOf>, isRenewAck: boolean) {
+    const request = { ...this.#next(), isRenewAck, topics };
+    const response = await this.connection.request(apis.ShareAcknowledge, version, request);
+    this.lockMs = response.acquisitionLockTimeoutMs || this.lockMs;
+    return this.#resultsOf(response);
   }
 
   #next() {
     const shareSessionEpoch = this.#epoch;
     this.#epoch = shareSessionEpoch === 0x7fffffff ? 1 : shareSessionEpoch + 1;
-    return { ...this.#member, shareSessionEpoch };
+    return { ...this.#host.member, shareSessionEpoch };
   }
 
-  /** Awaits a request that carries the outcomes in `acquired`, and reports what became of them. */
-  async #settle<R extends ShareFetchResponse | ShareAcknowledgeResponse>(
-    pending: Promise<R>,
-    resultOf: (partition: PartitionOf<R>) => Result,
-  ): Promise<R> {
-    const sent = this.acquired.filter(
-      ({ type, record }) => type !== null && type !== putBackType && record !== undefined,
+  #partitionOf(partition: SharedPartition): SessionPartition {
+    const key = `${partition.topicId}/${partition.partition}`;
+    const known = this.#partitions.get(key) ?? {
+      ...partition,
+      held: new Map(),
+      isInSession: false,
+    };
+    this.#partitions.set(key, known);
+    return known;
+  }
+
+  #resultsOf<P extends { readonly partitionIndex: number }>(response: Response<P>) {
+    check(response.errorCode, `group ${this.#host.member.groupId}`, response.errorMessage);
+    const results = new Map<SessionPartition, P>();
+    for (const { topicId, partitions } of response.responses)
+      for (const result of partitions) {
+        const source = this.#partitions.get(`${topicId}/${result.partitionIndex}`);
+        if (source !== undefined) results.set(source, result);
+      }
+    return results;
+  }
+
+  #unfinished(): Job[] {
+    return [...this.#partitions.values()].flatMap(({ held }) =>
+      [...held.values()].filter(({ type }) => type === null),
     );
-    this.acquired = [];
-    const response = await pending.catch(() => null);
-    for (const [source, all] of Map.groupBy(sent, (each) => each.source)) {
-      const { topic, topicId, partition } = source;
-      const results: readonly PartitionOf<R>[] =
-        response?.responses.find((each) => each.topicId === topicId)?.partitions ?? [];
-      const found = results.find((each) => each.partitionIndex === partition);
-      const { errorCode, errorMessage } = found === undefined ? sessionEnded : resultOf(found);
-      const error =
-        errorCode === ErrorCode.NONE
-          ? null
-          : new KafkaError(errorCode, keyOf(source), errorMessage);
-      this.#onAcknowledgment({ topic, partition, offsets: all.map(({ offset }) => offset), error });
+  }
+
+  #takeOutcomes(): JobsByPartition {
+    const [sent, rest] = selectJobs(this.#finished.filter(({ isLost }) => !isLost));
+    this.#finished = rest;
+    return sent;
+  }
+
+  #settle(sent: JobsByPartition, resultOf: (source: SessionPartition) => Result | undefined): void {
+    for (const [source, jobs] of sent) {
+      const isStored = this.#isStored(source, jobs, resultOf(source));
+      for (const job of jobs) {
+        if (job.isLost) continue;
+        if (!isStored) this.#finished.push(job);
+        else this.#forget(job);
+        if (isStored && job.type === AcknowledgeType.accept)
+          this.#host.onConfirmed?.({ ...source, offset: job.offset });
+      }
     }
-    const { errorCode, errorMessage } = await pending;
-    check(errorCode, `group ${this.#member.groupId}`, errorMessage);
-    return pending;
+  }
+
+  /**
+   * The leader rejects all of a partition's jobs if one lock has ended. Jobs that were locked together
+   * share their fate, so such a request is repeated for each of those sets. Otherwise the jobs are lost.
+   */
+  #isStored(source: SessionPartition, jobs: readonly Job[], result = omitted): boolean {
+    if (result.errorCode === ErrorCode.NONE) return true;
+    const isMixed = jobs.some(({ lockedAt }) => lockedAt !== jobs[0]?.lockedAt);
+    const error = new KafkaError(result.errorCode, keyOf(source), result.errorMessage);
+    for (const job of jobs)
+      if (isMixed && result.errorCode === ErrorCode.INVALID_RECORD_STATE) job.isDoubtful = true;
+      else this.#lose(job, error);
+    return false;
+  }
+
+  #acquire(
+    source: SessionPartition,
+    result: FetchedPartition,
+    lockedAt: number,
+    jobs: Job[],
+  ): void {
+    if (result.acquiredRecords.length === 0) return;
+    const records = recordsIn(source, result);
+    const receivedAt = performance.now();
+    this.#noteLock(lockedAt);
+    for (const { firstOffset, lastOffset, deliveryCount, wasAbandoned } of result.acquiredRecords)
+      for (let offset = firstOffset; offset <= lastOffset; offset += 1) {
+        const known = source.held.get(offset);
+        // The leader had dropped the lock without the worker's knowledge. The job need not run again.
+        if (known !== undefined) {
+          known.lockedAt = lockedAt;
+          continue;
+        }
+        const record = records.get(offset);
+        const job: Job = {
+          session: this,
+          source,
+          offset,
+          deliveryCount,
+          wasAbandoned,
+          record,
+          receivedAt,
+          lockedAt,
+          attempt: null,
+          type: null,
+          failure: "",
+          isDoubtful: false,
+          isLost: false,
+        };
+        source.held.set(offset, job);
+        this.heldCount += 1;
+        if (record === undefined) this.finish(job, AcknowledgeType.gap);
+        else jobs.push(job);
+      }
+  }
+
+  #noteLock(lockedAt: number): void {
+    this.#renewAt = Math.min(this.#renewAt, lockedAt + this.lockMs / 3);
+  }
+
+  #forget({ source, offset }: Job): void {
+    source.held.delete(offset);
+    this.heldCount -= 1;
+  }
+
+  #lose(job: Job, error: unknown): void {
+    if (job.isLost) return;
+    job.isLost = true;
+    this.#forget(job);
+    this.#host.onLost(job, error);
   }
 }
 
-function isSame(a: AssignedPartition, b: AssignedPartition): boolean {
-  return a.topicId === b.topicId && a.partition === b.partition;
+/** Returns the jobs for one request, ascending within each partition, and those that must wait. */
+function selectJobs(jobs: readonly Job[]): [JobsByPartition, Job[]] {
+  const selected = Map.groupBy(jobs, ({ source }) => source);
+  const rest: Job[] = [];
+  for (const [source, all] of selected) {
+    all.sort((a, b) => a.offset - b.offset);
+    const doubtful = all.find(({ isDoubtful }) => isDoubtful);
+    if (doubtful === undefined) continue;
+    selected.set(
+      source,
+      all.filter(({ lockedAt }) => lockedAt === doubtful.lockedAt),
+    );
+    for (const job of all) if (job.lockedAt !== doubtful.lockedAt) rest.push(job);
+  }
+  return [selected, rest];
 }
 
-function topicsOf(partitions: readonly AssignedPartition[], acquired: readonly Acquired[]) {
-  const byPartition = Map.groupBy(acquired, ({ source }) => `${source.topicId}${source.partition}`);
-  return [...Map.groupBy(partitions, ({ topicId }) => topicId)].map(([topicId, all]) => ({
+/** With `type`, every job gets that instead of its outcome. */
+function topicsOf(jobs: JobsByPartition, type?: number) {
+  return [...Map.groupBy(jobs, ([{ topicId }]) => topicId)].map(([topicId, all]) => ({
     topicId,
-    partitions: all.map(({ partition }) => ({
+    partitions: all.map(([{ partition }, each]) => ({
       partitionIndex: partitionIndex(partition),
-      acknowledgementBatches: rangesOf(byPartition.get(`${topicId}${partition}`) ?? []),
+      acknowledgementBatches: rangesOf(each, type),
     })),
   }));
 }
 
-function rangesOf(acquired: readonly Acquired[]) {
-  const ranges: { firstOffset: Offset; lastOffset: Offset; acknowledgeTypes: number[] }[] = [];
-  for (const { offset, type } of acquired) {
+function rangesOf(jobs: readonly Job[], common: number | undefined) {
+  type Range = {
+    firstOffset: Offset;
+    lastOffset: Offset;
+    acknowledgeTypes: number[];
+    failure: string;
+  };
+  const ranges: Range[] = [];
+  for (const job of jobs) {
+    const type = common ?? job.type;
     if (type === null) continue;
     const last = ranges.at(-1);
-    const at = offsetOf(offset);
-    if (last?.lastOffset === offset - 1 && last.acknowledgeTypes[0] === type) last.lastOffset = at;
-    else ranges.push({ firstOffset: at, lastOffset: at, acknowledgeTypes: [type] });
+    const at = offsetOf(job.offset);
+    const isLikeLast = last?.acknowledgeTypes[0] === type && last.failure === job.failure;
+    if (isLikeLast && last.lastOffset === at - 1) last.lastOffset = at;
+    else
+      ranges.push({
+        firstOffset: at,
+        lastOffset: at,
+        acknowledgeTypes: [type],
+        failure: job.failure,
+      });
   }
   return ranges;
 }
 
-function acquiredIn(
-  source: AssignedPartition,
-  { records, acquiredRecords }: PartitionOf<ShareFetchResponse>,
-): Acquired[] {
+/** A response has whole batches, of which the worker may have acquired only a few records. */
+function recordsIn(source: PartitionId, { records, acquiredRecords }: FetchedPartition) {
+  const first = acquiredRecords[0]?.firstOffset ?? 0;
+  const last = acquiredRecords.at(-1)?.lastOffset ?? -1;
+  const isWanted = (offset: number): boolean => first <= offset && offset <= last;
   const byOffset = new Map<number, ConsumedRecord>();
   for (const batch of batchesOf(records)) {
     checkBatch(keyOf(source), batch);
     if ((batchAttributes(viewOf(batch), 0) & Attribute.control) !== 0) continue;
-    for (const record of decodeBatch(keyOf(source), batch)) byOffset.set(record.offset, record);
+    for (const record of decodeBatch(keyOf(source), batch, isWanted))
+      byOffset.set(record.offset, record);
   }
-  return acquiredRecords.flatMap(({ firstOffset, lastOffset, deliveryCount }) =>
-    Array.from({ length: lastOffset + 1 - firstOffset }, (_, i) => {
-      const record = byOffset.get(firstOffset + i);
-      const type = record === undefined ? AcknowledgeType.gap : null;
-      return { source, offset: firstOffset + i, deliveryCount, record, type };
-    }),
-  );
+  return byOffset;
 }

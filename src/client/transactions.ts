@@ -25,6 +25,11 @@ export interface OpenTransaction extends PartitionId {
 
 const stateTopic = "__transaction_state";
 
+/**
+ * Inspects the transactions of Kafka producers.
+ * @example
+ * const transactions = await client.admin.transactions.list();
+ */
 export class Transactions {
   readonly #network: Network;
 

@@ -4,7 +4,11 @@
 const seed = 0x9747b28c;
 const multiplier = 0x5bd1e995;
 
-/** Kafka's murmur2 of `bytes[start..end)`, as a signed 32-bit number. */
+/**
+ * Kafka's murmur2 of `bytes[start..end)`, as a signed 32-bit number.
+ * @example
+ * const hash = murmur2(new TextEncoder().encode("customer-42"));
+ */
 export function murmur2(bytes: Uint8Array, start = 0, end = bytes.length): number {
   let hash = seed ^ (end - start);
   let at = start;
@@ -26,7 +30,11 @@ export function murmur2(bytes: Uint8Array, start = 0, end = bytes.length): numbe
   return hash ^ (hash >>> 15);
 }
 
-/** Maps a key to one of `count` partitions. */
+/**
+ * Maps a key to one of `count` partitions.
+ * @example
+ * const partition = partitionOfKey(new TextEncoder().encode("customer-42"), 6);
+ */
 export function partitionOfKey(key: Uint8Array, count: number): number {
   return (murmur2(key) & 0x7fffffff) % count;
 }

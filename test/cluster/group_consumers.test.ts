@@ -83,7 +83,7 @@ async function fill(name: string, records: number): Promise<void> {
 }
 
 function startMember(name: string, seen: number[], options: GroupConsumerOptions = {}) {
-  const consumer = client.groupConsumer(name, [name], options);
+  const consumer = client.groupBatches(name, [name], options);
   const done = Array.fromAsync(consumer, (batch) => seen.push(...valuesOf(batch)));
   return {
     owns: (count: number) =>
@@ -117,7 +117,7 @@ async function ack(node: number, group: string, lease: string): Promise<string> 
 
 test("group consumer: a failed batch is delivered again, except for its committed records", async () => {
   await create("failed", 1, 5);
-  const consumer = client.groupConsumer("failed", ["failed"]);
+  const consumer = client.groupBatches("failed", ["failed"]);
   const failing = Array.fromAsync(consumer, async ({ records }) => {
     const record = records.find(({ offset }) => offset === 1);
     if (record === undefined) return;
@@ -126,14 +126,14 @@ test("group consumer: a failed batch is delivered again, except for its committe
   });
   expect(await failing.catch(String)).toContain("cannot process");
   expect(await membersOf("failed")).toEqual([]);
-  const manual = client.groupConsumer("failed", ["failed"], { untilEnd: true, autoCommitMs: null });
+  const manual = client.groupBatches("failed", ["failed"], { untilEnd: true, autoCommitMs: null });
   expect((await Array.fromAsync(manual, valuesOf)).flat()).toEqual([2, 3, 4]);
   expect(await committed("failed")).toEqual([2]);
 });
 
 test("group consumer: a member that blocks a rebalance is fenced, cannot commit, and rejoins", async () => {
   await create("stuck", 2, 2);
-  const stuck = client.groupConsumer("stuck", ["stuck"], {
+  const stuck = client.groupBatches("stuck", ["stuck"], {
     rebalanceTimeoutMs: 100,
     autoCommitMs: null,
   });
@@ -187,7 +187,7 @@ test("consume -g: a closed pipe makes the member leave without committing unprin
 
 test("group consumer: a topic that is created again is read from its start", async () => {
   await create("again", 1, 3);
-  const consumer = client.groupConsumer("again", ["again"]);
+  const consumer = client.groupBatches("again", ["again"]);
   const batches = consumer[Symbol.asyncIterator]();
   const { value: batch } = await batches.next();
   await client.admin.deleteTopic("again");
@@ -205,7 +205,7 @@ test("group consumer: a topic that is created again is read from its start", asy
 
 test("group consumer: deleting one topic does not stop the others", async () => {
   for (const name of ["kept", "dropped"]) await create(name, 1, 1);
-  const consumer = client.groupConsumer("kept", ["kept", "dropped"], { maxWaitMs: 10 });
+  const consumer = client.groupBatches("kept", ["kept", "dropped"], { maxWaitMs: 10 });
   const seen: number[] = [];
   const done = Array.fromAsync(consumer, (batch) => seen.push(...valuesOf(batch)));
   await until("both topics are read", () => seen.length === 2);
@@ -224,7 +224,7 @@ test("groups: a member continues at the log start if its committed offset was de
   for (const group of ["trimmed", "trimmed-bun"])
     await client.admin.groups.commit(group, [{ ...partition, offset: 1 }]);
   await client.admin.deleteRecords("trimmed", 0, 3);
-  const consumer = client.groupConsumer("trimmed-bun", ["trimmed"], { untilEnd: true });
+  const consumer = client.groupBatches("trimmed-bun", ["trimmed"], { untilEnd: true });
   expect((await Array.fromAsync(consumer, valuesOf)).flat()).toEqual([3, 4]);
   expect((await poll(1, "trimmed")).values).toEqual([3, 4]);
 });
@@ -304,7 +304,7 @@ test("groups: read_committed members commit past markers and aborted records", a
   }
   await network.close();
   const isolation = "read_committed";
-  const consumer = client.groupConsumer("txn-bun", ["txn"], { isolation, untilEnd: true });
+  const consumer = client.groupBatches("txn-bun", ["txn"], { isolation, untilEnd: true });
   const { lease, values } = await poll(3, "txn", { isolation });
   expect([values, ...(await Array.fromAsync(consumer, valuesOf))]).toEqual([[1], [1]]);
   await ack(3, "txn", lease);

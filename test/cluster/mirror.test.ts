@@ -284,7 +284,7 @@ test("mirror: a promotion gives every group the source's offsets, or fails", asy
   await until("reset is copied", async () => (await committed("reset")) === 3);
   await stopMirrors();
   await commit(source, "reset", "replayed", 1);
-  const trial = destination.groupConsumer("trial", ["replayed"]);
+  const trial = destination.groupBatches("trial", ["replayed"]);
   await trial[Symbol.asyncIterator]().next();
   expect(await promote("replayed")).toMatchObject({
     code: 1,

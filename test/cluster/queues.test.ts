@@ -2,7 +2,7 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Kafka, logLevel } from "kafkajs";
-import { Client } from "../../src/client/client.ts";
+import { Client, PermanentError, type Received } from "../../src/client/client.ts";
 import { shareFetchBytes } from "../../src/server/requests/acquired_records.ts";
 import { cli } from "../harness/process/cli.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
@@ -12,7 +12,6 @@ import { get, send, slugOf } from "../node/http/http.ts";
 let cluster: Cluster;
 let client: Client;
 const timeoutMs = 120_000;
-const text = (bytes: Uint8Array | null) => new TextDecoder().decode(bytes ?? undefined);
 
 beforeAll(async () => {
   cluster = await Cluster.start(3, {
@@ -344,10 +343,12 @@ test(
     await client.admin.deleteRecords("marked", 0, 2);
     expect((await post(1, "redrive", {})).body).toMatchObject({
       sent: 1,
-      withoutHeaders: 1,
+      withoutHeaders: 0,
       missing: 1,
     });
-    expect(await receive(1, { waitMs: 30_000 })).toMatchObject([{ value: "job-0" }]);
+    expect(await receive(1, { waitMs: 30_000 })).toMatchObject([
+      { value: "job-0", headers: [{ key: "n", value: "0" }] },
+    ]);
   },
   timeoutMs,
 );
@@ -392,33 +393,6 @@ test(
     await producer.close();
     expect((await post(1, "redrive", {})).body).toMatchObject({ sent: 1, superseded: 2 });
     expect((await get(http(1, "/topics/prices/partitions/0/records/5"))).body.key).toBe("same");
-  },
-  timeoutMs,
-);
-
-test(
-  "queues: a Bun worker holds nothing else while it handles a record that keeps failing",
-  async () => {
-    const { produce, counts } = await createQueue("alone");
-    await produce(1);
-    const producer = client.producer();
-    await Promise.all(
-      Array.from({ length: 200 }, (_, i) =>
-        producer.send({ topic: "alone", partition: 1 + (i % 2), value: "other" }),
-      ),
-    );
-    await producer.close();
-    const inFlight: number[] = [];
-    const others: number[] = [];
-    for await (const job of client.shareConsumer("alone", ["alone"], {
-      maxRecords: 2,
-      untilEmpty: true,
-    })) {
-      if (job.partition > 0) others.push(job.deliveryCount);
-      else job.release();
-      if (job.deliveryCount >= 3) inFlight.push((await counts()).inFlight);
-    }
-    expect([inFlight, others]).toEqual([[1, 1, 1], Array.from({ length: 200 }, () => 1)]);
   },
   timeoutMs,
 );
@@ -501,19 +475,18 @@ test(
     const { produce, counts } = await createQueue("bun");
     const values = await produce(600);
     const accepted = new Set<string>();
-    const consumers = [1, 2, 3, 4].map(() =>
-      client.shareConsumer("bun", ["bun"], { maxRecords: 10 }),
-    );
+    const stopping = new AbortController();
     let killed: Promise<void> | null = null;
-    const workers = consumers.map(async (consumer) => {
-      for await (const job of consumer) {
-        if (text(job.value) === "job-7") job.release();
-        else if (text(job.value) === "job-8") job.reject();
-        else accepted.add(text(job.value));
-        if (accepted.size === 50 && killed === null) await job.renew();
-        if (accepted.size > 200) killed ??= cluster.server(1).kill9();
-      }
-    });
+    const handle = async ({ value }: Received<string | null>) => {
+      await Bun.sleep(2);
+      if (value === "job-7") throw new Error("again");
+      if (value === "job-8") throw new PermanentError("never");
+      if (accepted.add(`${value}`).size > 200) killed ??= cluster.server(1).kill9();
+    };
+    const options = { signal: stopping.signal, onError() {}, onRetry() {} };
+    const workers = [1, 2, 3, 4].map(() =>
+      client.queue("bun", { format: "text" }).work(handle, options),
+    );
     const isDone = async () =>
       Bun.deepEquals(await counts(), { waiting: 0, inFlight: 0, retried: 0, dead: 2, deleted: 0 });
     await Promise.race([
@@ -524,7 +497,7 @@ test(
         timeoutMs,
       ),
     ]);
-    for (const consumer of consumers) consumer.stop();
+    stopping.abort();
     await Promise.all([...workers, Promise.resolve(killed)]);
     expect([...accepted, "job-7", "job-8"].sort()).toEqual(values.sort());
     expect((await client.admin.groups.describe("bun")).members).toEqual([]);

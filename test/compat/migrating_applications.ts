@@ -112,15 +112,16 @@ export class Applications {
   /** Runs a member of the share group until every job has been accepted at least once. */
   async runWorker({ client }: Site): Promise<void> {
     const expected = this.#inputs.get("jobs") ?? [];
-    const worker = client.shareConsumer("workers", ["jobs"]);
-    const timer = setTimeout(() => void worker.close(), deadlineMs);
-    for await (const job of worker) {
-      this.#finishedJobs.add(numberOf(job));
-      job.accept();
-      if (this.#finishedJobs.size === expected.length) break;
-    }
-    clearTimeout(timer);
-    await worker.close();
+    const stopping = new AbortController();
+    const signal = AbortSignal.any([stopping.signal, AbortSignal.timeout(deadlineMs)]);
+    await client.workInGroup(
+      "workers",
+      ["jobs"],
+      ({ raw }) => {
+        if (this.#finishedJobs.add(numberOf(raw)).size === expected.length) stopping.abort();
+      },
+      { signal },
+    );
     expect(sorted(this.#finishedJobs)).toEqual(expected);
   }
 }

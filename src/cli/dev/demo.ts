@@ -163,7 +163,7 @@ class Demo {
     topics: readonly string[],
     idleMs = 0,
   ): Promise<void> {
-    const consumer = client.groupConsumer(group, topics, {
+    const consumer = client.groupBatches(group, topics, {
       autoCommitMs: 1000,
       // The user stops nodes on purpose.
       onRetry: () => {},

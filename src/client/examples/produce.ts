@@ -20,7 +20,7 @@ const { partition, offset } = await producer.send({
   topic: "orders",
   key: "customer-42",
   value: JSON.stringify(order),
-  headers: Object.entries({ source: "example" }),
+  headers: { source: "example" },
 });
 console.log(`order 1 is at offset ${offset} of partition ${partition}`);
 

@@ -45,8 +45,8 @@ test("Kafka's tools administer transactions and KIP-848 groups", async () => {
   await producer.write("t", Buffer.from("committed"), 3);
   await producer.end("commit");
   await producer.write("t", Buffer.from("open"), 1);
-  await Array.fromAsync(client.groupConsumer("idle", ["t"], { untilEnd: true }));
-  await client.groupConsumer("live", ["t"])[Symbol.asyncIterator]().next();
+  await Array.fromAsync(client.groupBatches("idle", ["t"], { untilEnd: true }));
+  await client.groupBatches("live", ["t"])[Symbol.asyncIterator]().next();
 
   const printed = await output([...runner, address, ...steps.map(([command]) => command)]);
   expect(printed.split(/^---\n?/m, steps.length)).toEqual(

@@ -82,7 +82,7 @@ test("cli: a group is reset in all of its topics, and its offsets for one topic 
   removeScratchDir(folder);
 
   await using client = new Client({ bootstrap: [node.server.address] });
-  client.groupConsumer("g", ["new"]);
+  client.groupBatches("g", ["new"]);
   await until("the old topics are reported", async () => {
     const { causes } = await lag();
     return (

@@ -110,7 +110,7 @@ test("test cluster: a reset removes everything but users and ACLs", async () => 
     await using bob = as("bob", "b  c");
     await bob.producer().send({ topic: "orders", value: "v" });
     expect(await countRecords(bob).catch(String)).toMatch(/authoriz/i);
-    const member = root.groupConsumer("billing", ["orders"], { from: "earliest" });
+    const member = root.groupBatches("billing", ["orders"], { from: "earliest" });
     await member[Symbol.asyncIterator]().next();
     const producer = kafka.producer({ transactionalId: "open", createPartitioner: () => () => 0 });
     await producer.connect();

@@ -48,13 +48,12 @@ test("client: it does not keep the producers and consumers that have closed", as
   const closed = [
     owner.producer(),
     owner.consumer([{ topic: "t" }]),
-    owner.groupConsumer("g", ["t"]),
-    owner.shareConsumer("q", ["t"]),
+    owner.groupBatches("g", ["t"]),
   ];
   for (const each of closed) await each.close();
   const spies = [...closed, owner.producer()].map((each) => spyOn(each, "close"));
   await owner.close();
-  expect(spies.map(({ mock }) => mock.calls.length)).toEqual([0, 0, 0, 0, 1]);
+  expect(spies.map(({ mock }) => mock.calls.length)).toEqual([0, 0, 0, 1]);
 });
 
 test("client: a record round-trips with its key, headers and timestamp", async () => {
@@ -401,7 +400,7 @@ test("client: an invalid record or a callback that throws affects no other recor
     value: [{}, new ArrayBuffer(1), undefined],
     partition: [-1, "0"],
     timestamp: [1.5, -2, new Date()],
-    headers: [{ a: "b" }, ["ab"], [[1, "v"]], [["a", 1]]],
+    headers: ["a", { a: 1 }, ["ab"], [[1, "v"]], [["a", 1]]],
   };
   for (const [field, values] of Object.entries(invalid))
     for (const value of values) {
@@ -497,19 +496,30 @@ test("client: a running producer and consumer use added partitions", async () =>
 test("client: every kind of consumer outlasts an outage, but not a wrong address", async () => {
   const node = await Server.start();
   const retrying = new Set<string>();
-  const readOne = (of: Client) =>
-    [
-      of.consumer([{ topic: "t" }], { onRetry: () => retrying.add("assigned") }),
-      of.groupConsumer("group", ["t"], { onRetry: () => retrying.add("group") }),
-      of.shareConsumer("queue", ["t"], { onRetry: () => retrying.add("queue") }),
-    ].map((consumer) => consumer[Symbol.asyncIterator]().next());
+  const handleOne = (work: (stop: () => void, signal: AbortSignal) => Promise<void>) => {
+    const stopping = new AbortController();
+    return work(() => stopping.abort(), stopping.signal);
+  };
+  const reporting = (kind: string) => ({ onRetry: () => retrying.add(kind) });
+  const format = "text";
+  const readOne = (of: Client): Promise<unknown>[] => [
+    of
+      .consumer([{ topic: "t" }], reporting("assigned"))
+      [Symbol.asyncIterator]()
+      .next(),
+    handleOne((stop, signal) =>
+      of.topic("t", { format }).consume("g", stop, { signal, ...reporting("group") }),
+    ),
+    handleOne((stop, signal) =>
+      of.queue("t", { format }).work(stop, { signal, ...reporting("queue") }),
+    ),
+  ];
   try {
     await using wrong = new Client({ bootstrap: ["127.0.0.1:1"], retryMs: 0 });
     for (const error of await Promise.all(readOne(wrong).map(rejectionOf)))
       expect(error).toBeInstanceOf(UnreachableError);
     await using writer = new Client({ bootstrap: [node.address] });
-    await writer.admin.createTopic({ name: "t", partitions: 1 });
-    await writer.admin.configure({ group: "queue" }, { "share.auto.offset.reset": "earliest" });
+    await writer.queue("t").declare();
     await using reader = new Client({ bootstrap: [node.address], retryMs: 0 });
     await reader.admin.cluster();
     await node.kill9();
@@ -517,23 +527,21 @@ test("client: every kind of consumer outlasts an outage, but not a wrong address
     await until("every consumer reports the outage", () => retrying.size === 3);
     await node.start();
     await writer.producer().send({ topic: "t", value: "v" });
-    expect((await reads).map(({ done }) => done)).toEqual([false, false, false]);
+    expect(await reads).toMatchObject([{ done: false }, undefined, undefined]);
   } finally {
     await node.dispose();
   }
 }, 120_000);
 
-test.each(["groupConsumer", "shareConsumer"] as const)(
-  "client: %s reports a missing topic",
-  async (kind) => {
-    const { promise: reported, resolve: onRetry } = Promise.withResolvers<Error>();
-    const consumer = client[kind](kind, ["misspelled"], { onRetry });
-    const next = consumer[Symbol.asyncIterator]().next();
-    expect((await reported).message).toBe("topic misspelled: UNKNOWN_TOPIC_OR_PARTITION");
-    consumer.stop();
-    await next;
-  },
-);
+test.each(["consume", "work"])("client: %s reports a missing topic", async (kind) => {
+  await using own = new Client({ bootstrap: [server.address] });
+  using _ = spyOn(console, "warn").mockImplementation(() => {});
+  const { promise: reported, resolve: onRetry } = Promise.withResolvers<Error>();
+  void (kind === "work"
+    ? own.queue("misspelled").work(() => {}, { onRetry })
+    : own.topic("misspelled").consume("g", () => {}, { onRetry }));
+  expect((await reported).message).toBe("topic misspelled: UNKNOWN_TOPIC_OR_PARTITION");
+});
 
 test("[long] client: a group member that closes during an outage gives up its commit", async () => {
   const node = await Server.start();
@@ -541,7 +549,7 @@ test("[long] client: a group member that closes during an outage gives up its co
     await using own = new Client({ bootstrap: [node.address], retryMs: 3_600_000 });
     await own.admin.createTopic({ name: "t", partitions: 1 });
     await own.producer().send({ topic: "t", value: "v" });
-    const consumer = own.groupConsumer("g", ["t"], { onRetry() {} });
+    const consumer = own.groupBatches("g", ["t"], { onRetry() {} });
     await consumer[Symbol.asyncIterator]().next();
     await node.kill9();
     expect((await rejectionOf(consumer.close())).message).toContain("the final commit timed out");

@@ -2,7 +2,7 @@
 // oldest supported Node, a recent Node and Bun, and type-checks its declarations.
 
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
-import { copyFileSync, readdirSync, writeFileSync } from "node:fs";
+import { copyFileSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { version } from "../../../package.json" with { type: "json" };
 import type { ClientOptions } from "../../../src/client/client.ts";
@@ -94,18 +94,22 @@ describe.each([
   );
 
   test(
-    "a failed connection names its cause",
+    "a failed connection names its cause, and a wrong setup is not retried",
     async () => {
       const [{ address }, { plaintext }] = [secured.server, secured];
-      const failureOf = (at: string, tls: NonNullable<ClientOptions["tls"]>) =>
-        roundTrip(runtime, {}, { bootstrap: [at], tls, retryMs: 0 });
+      const failureOf = (at: string, tls: NonNullable<ClientOptions["tls"]>, retryMs = 3_600_000) =>
+        roundTrip(runtime, {}, { bootstrap: [at], tls, retryMs });
       expect(await failureOf(address, false)).toStartWith("only-tls");
       expect(await failureOf(address, true)).toStartWith("not-trusted");
       expect(await failureOf(plaintext, true)).toStartWith("no-tls");
       expect(await failureOf(address, { ca: secured.pki.ca, serverName: "other" })).toContain(
         "does not match",
       );
-      expect(await failureOf("localhost:1", false)).toEndWith("connection refused\n");
+      expect(await failureOf(address, { ca: secured.pki.ca })).toContain(
+        "may require authentication",
+      );
+      expect(await failureOf(address, { cert: "a", key: "b" })).toStartWith("UsageError: the tls");
+      expect(await failureOf("localhost:1", false, 0)).toEndWith("connection refused\n");
     },
     timeoutMs,
   );
@@ -121,6 +125,35 @@ test("[long] client: the package on Node round-trips records through Apache Kafk
   }
 }, 300_000);
 
+test(
+  "client: the package loads with require on the oldest Node",
+  async () => {
+    const program = `const client = new (require("pyralog-client").Client)({ bootstrap: [process.argv[1]] });
+    client.topic("required").send(1).then(({ offset }) => console.log(offset)).finally(() => client.close());`;
+    const server = await Server.start();
+    try {
+      const command = [oldestNode, "--input-type=commonjs", "-e", program, server.address];
+      expect(await output(command, { cwd: folder })).toBe("0\n");
+    } finally {
+      await server.dispose();
+    }
+  },
+  timeoutMs,
+);
+
+test("client: every exported class and function has an example in its docstring", async () => {
+  const files = new Bun.Glob("types/src/**/*.d.ts").scanSync({ cwd: installed, absolute: true });
+  const declarations = Array.from(files, (path) => readFileSync(path, "utf8")).join("");
+  const values = Object.entries(await import("../../../src/client/client.ts"));
+  const names = values.filter(([, value]) => typeof value === "function").map(([name]) => name);
+  const returned = ["Admin", "Consumer", "Groups", "Producer", "Queue", "Topic", "Transactions"];
+  const hasExample = (name: string) =>
+    new RegExp(`@example\\n( \\* .*\\n)+ \\*/\\nexport declare (class|function) ${name}\\b`).test(
+      declarations,
+    );
+  expect([...names, ...returned].filter((name) => !hasExample(name))).toEqual([]);
+});
+
 test("client: the package has no dependencies, and contains every example", () => {
   const packages = readdirSync(join(folder, "node_modules"));
   expect(packages.filter((name) => !name.startsWith("."))).toEqual(["pyralog-client"]);
@@ -130,19 +163,20 @@ test("client: the package has no dependencies, and contains every example", () =
 });
 
 test(
-  "client: the package's declarations need no other types, and catch misuse",
+  "client: the package's declarations serve both kinds of module, and catch misuse",
   async () => {
     const program = `import { Client } from "pyralog-client";
       await using client = new Client({ bootstrap: ["a"], tls: { ca: "pem" } });
       const { offset } = await client.producer().send({ topic: "t", value: "v" });
-      for await (const { records } of client.groupConsumer("g", ["t"])) records[offset]?.value?.length;
+      await client.queue<number[]>("q").work(({ value, signal }) => signal.aborted || value[offset]?.toFixed());
       new Client({ bootstrap: 9092 });`;
     writeFileSync(join(folder, "main.ts"), program);
+    writeFileSync(join(folder, "common.cts"), 'export { Client } from "pyralog-client";');
     const compilerOptions = {
-      ...{ strict: true, noEmit: true, skipLibCheck: false, types: [], lib: ["ES2022"] },
-      ...{ target: "ES2022", module: "nodenext", moduleResolution: "nodenext" },
+      ...{ strict: true, noEmit: true, skipLibCheck: false, types: [], lib: ["ES2022", "DOM"] },
+      ...{ target: "ES2022", module: "node16", moduleResolution: "node16" },
     };
-    const project = JSON.stringify({ compilerOptions, files: ["main.ts"] });
+    const project = JSON.stringify({ compilerOptions, files: ["main.ts", "common.cts"] });
     writeFileSync(join(folder, "tsconfig.json"), project);
     const compiler = join(root, "node_modules/typescript/bin/tsc");
     expect(await output([process.execPath, compiler], { cwd: folder, codes: [0, 1, 2] })).toMatch(

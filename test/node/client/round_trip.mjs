@@ -6,7 +6,6 @@ import { Client } from "pyralog-client";
 
 const { connection, topic, compression, configs } = JSON.parse(process.argv[2]);
 const sent = Array.from({ length: 1000 }, (_, i) => `${i} `.repeat(100));
-const text = (bytes) => new TextDecoder().decode(bytes);
 
 const client = new Client(connection);
 try {
@@ -15,16 +14,16 @@ try {
   await Promise.all(sent.map((value) => producer.send({ topic, value })));
 
   const read = [];
-  for await (const { records } of client.groupConsumer(topic, [topic], { untilEnd: true }))
-    read.push(...records.map(({ value }) => text(value)));
+  const texts = client.topic(topic, { format: "text" });
+  await texts.consume(`${topic}-group`, ({ value }) => read.push(value), { untilEnd: true });
   deepEqual(read, sent);
-  const [{ offset }] = await client.admin.groups.lag(topic);
+  const [{ offset }] = await client.admin.groups.lag(`${topic}-group`);
 
-  const group = `${topic}-queue`;
-  await client.admin.configure({ group }, { "share.auto.offset.reset": "earliest" });
-  const queue = client.shareConsumer(group, [topic], { maxRecords: sent.length });
-  const jobs = new Set();
-  for await (const { value } of queue) if (jobs.add(text(value)).size === sent.length) queue.stop();
+  // Apache Kafka does not have all the configs that `declare` sets.
+  await client.admin.configure({ group: topic }, { "share.auto.offset.reset": "earliest" });
+  const [jobs, stopping] = [new Set(), new AbortController()];
+  const handle = ({ value }) => jobs.add(value).size === sent.length && stopping.abort();
+  await client.queue(topic, { format: "text" }).work(handle, { signal: stopping.signal });
   console.log(`${offset} committed, ${jobs.size} accepted`);
 } catch (error) {
   console.log(`${error.problem ?? error.name}: ${error.message}`);

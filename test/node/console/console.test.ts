@@ -137,7 +137,7 @@ test("console: a group shows its members, and is reset to the previewed offsets"
   {
     const sasl = { mechanism: "SCRAM-SHA-256", ...admin } as const;
     await using client = new Client({ bootstrap: [node.server.address], clientId: markup, sasl });
-    client.groupConsumer(group, ["orders"]);
+    client.groupBatches(group, ["orders"]);
     await ui.go("/topics/orders/consumers");
     await ui.page.getByRole("link", { name: group }).click();
     await ui.see(markup, ui.page.getByRole("table", { name: "Members" }));

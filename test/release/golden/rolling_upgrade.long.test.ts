@@ -105,11 +105,16 @@ async function expectAllRecords(cluster: GoldenCluster, load: Load): Promise<voi
 /** Returns the offsets that the share group has not accepted yet, and accepts them. */
 async function drainQueue(cluster: GoldenCluster, load: Load): Promise<number[]> {
   const offsets: number[] = [];
-  for await (const record of cluster.client.shareConsumer("queue", ["per_partition"])) {
-    record.accept();
-    offsets.push(record.offset);
-    if (record.offset === load.records - 1) break;
-  }
+  const stopping = new AbortController();
+  await cluster.client.workInGroup(
+    "queue",
+    ["per_partition"],
+    ({ offset }) => {
+      offsets.push(offset);
+      if (offset === load.records - 1) stopping.abort();
+    },
+    { signal: stopping.signal },
+  );
   return offsets;
 }
 

@@ -35,9 +35,7 @@ export function ownClientOn(runtime: "bun" | "node"): WorkloadKind {
 
 async function startOwnClient(fixture: Fixture, topic: string, runtime: string): Promise<Workload> {
   const { access, members, logFolder } = fixture;
-  await access.admin.createTopic({ name: topic, partitions });
-  const group = `${topic}-queue`;
-  await access.admin.configure({ group }, { "share.auto.offset.reset": "earliest" });
+  await access.client("admin").queue(topic).declare({ partitions });
   await access.waitForMetadata();
   const program = join(logFolder, `${topic}.mjs`);
   await bundleForNode(join(import.meta.dir, "own_client_service.ts"), program);

@@ -2,7 +2,7 @@
 // "ROLE PARTITION OFFSET NUMBER TIME" for each record that a role has completed. SIGUSR2 stops the
 // writes, and SIGTERM closes the clients, after which it must exit by itself.
 
-import { Client, type ConsumedRecord, UnreachableError } from "../../../../src/client/client.ts";
+import { Client, type Received, UnreachableError } from "../../../../src/client/client.ts";
 
 const [topic = "", partitionCount, ...bootstrap] = process.argv.slice(2);
 const connect = () => new Client({ bootstrap });
@@ -11,8 +11,6 @@ const [writer, member, worker] = [connect(), connect(), connect()];
 function log(role: string, partition: number, offset: number, number: number): void {
   console.log(role, `${partition} ${offset} ${number} ${Date.now()}`);
 }
-
-const numberOf = ({ value }: ConsumedRecord) => Number(Buffer.from(value ?? []).toString());
 
 const producer = writer.producer();
 let sentCount = 0;
@@ -34,13 +32,12 @@ process.once("SIGUSR2", () => {
 });
 process.once("SIGTERM", () => void Promise.all([member.close(), worker.close()]));
 
+const logAs =
+  (role: string) =>
+  ({ partition, offset, value }: Received<number>) =>
+    log(role, partition, offset, value);
+
 await Promise.all([
-  (async () => {
-    for await (const { partition, records } of member.groupConsumer(`${topic}-group`, [topic]))
-      for (const record of records) log("group", partition, record.offset, numberOf(record));
-  })(),
-  (async () => {
-    for await (const record of worker.shareConsumer(`${topic}-queue`, [topic]))
-      log("queue", record.partition, record.offset, numberOf(record));
-  })(),
+  member.topic<number>(topic).consume(`${topic}-group`, logAs("group")),
+  worker.queue<number>(topic).work(logAs("queue")),
 ]);

@@ -2,25 +2,26 @@
 // sent, and "accepted PARTITION/OFFSET TIME" once an accept is confirmed. The job "crash" kills it.
 
 import { writeSync } from "node:fs";
-import { Client } from "../../../../src/client/client.ts";
+import { Client, type PartitionId } from "../../../../src/client/client.ts";
 
 const [group = "", ...bootstrap] = process.argv.slice(2);
 const client = new Client({ bootstrap, retryMs: 120_000 });
-const startedAt = Date.now();
-/** By partition: when its last job was handled, and a time before its last fetch. */
-const [handledAt, fetchedAfter] = [new Map<number, number>(), new Map<number, number>()];
-const consumer = client.shareConsumer(group, [group], {
-  maxRecords: 50,
-  onRetry() {},
-  onAcknowledgment({ partition, offsets, error }) {
-    fetchedAfter.set(partition, handledAt.get(partition) ?? startedAt);
-    const now = Date.now();
-    if (error === null)
-      writeSync(1, offsets.map((offset) => `accepted ${partition}/${offset} ${now}\n`).join(""));
+const log = (event: string, job: PartitionId & { offset: number }, time: number) =>
+  writeSync(1, `${event} ${job.partition}/${job.offset} ${time}\n`);
+const fetchedAfter = new Map<string, number>();
+
+await client.workInGroup(
+  group,
+  [group],
+  (job) => {
+    if (Buffer.from(job.value ?? []).toString() === "crash") process.kill(process.pid, "SIGKILL");
+    log("received", job, fetchedAfter.get(`${job.partition}/${job.offset}`) ?? Infinity);
   },
-});
-for await (const { partition, offset, value } of consumer) {
-  if (Buffer.from(value ?? []).toString() === "crash") process.kill(process.pid, "SIGKILL");
-  writeSync(1, `received ${partition}/${offset} ${fetchedAfter.get(partition) ?? startedAt}\n`);
-  handledAt.set(partition, Date.now());
-}
+  {
+    onRetry() {},
+    onError() {},
+    onFetched: ({ partition, offset }, sentAt) =>
+      fetchedAfter.set(`${partition}/${offset}`, Date.now() - (performance.now() - sentAt) - 1),
+    onConfirmed: (job) => log("accepted", job, Date.now()),
+  },
+);

@@ -1,0 +1,223 @@
+// What queue workers and group workers have in common: the record that a handler gets, one attempt of the
+// handler with its decoding, span and timeout, and the errors that a worker reports.
+
+import { inspect } from "node:util";
+import { deadLetterMessageCharsMax } from "../limits/limits.ts";
+import { abbreviate } from "../text/abbreviate.ts";
+import {
+  callback,
+  fieldOf,
+  integerFrom,
+  millisecondsFrom,
+  numberFrom,
+  type Rule,
+} from "./arguments.ts";
+import { logCallbackError } from "./errors.ts";
+import { keyOf, type PartitionId } from "./offsets.ts";
+import type { ConsumedRecord } from "./records.ts";
+import type { RetryOptions } from "./retry_policy.ts";
+import { inSpan } from "./tracing.ts";
+import { DecodeError, type ValueCodec } from "./values.ts";
+
+/** A record or job, as a handler gets it. */
+export interface Received<T> extends PartitionId {
+  readonly value: T;
+  /** The key as UTF-8 text. `raw` has its bytes. */
+  readonly key: string | null;
+  /** The headers as UTF-8 text. If a name occurs twice, the last value counts. */
+  readonly headers: Readonly<Record<string, string>>;
+  readonly offset: number;
+  /** Unix time in milliseconds. */
+  readonly timestamp: number;
+  /** 1 for the first attempt. */
+  readonly attempt: number;
+  /** Fires at `timeoutMs`, or if the record may have gone to another worker. A stop does not fire it. */
+  readonly signal: AbortSignal;
+  /** The record as it was read. */
+  readonly raw: ConsumedRecord;
+}
+
+/** The record is finished when the handler returns or resolves, and has failed if it throws or rejects. */
+export type Handler<T> = (record: Received<T>) => unknown;
+
+export interface WorkerOptions extends RetryOptions {
+  /** How many handlers run at once. In a consumer group, each is in another partition. Default 1. */
+  readonly concurrency?: number | undefined;
+  /** Stops the worker. Its running handlers finish, and it gives the other records back. */
+  readonly signal?: AbortSignal | undefined;
+  /** An attempt that takes longer fails, and its `signal` fires. Default: no limit. */
+  readonly timeoutMs?: number | undefined;
+  /** Receives each failed attempt and each lost record. By default, they go to standard error. */
+  readonly onError?: ((error: RecordError) => unknown) | undefined;
+}
+
+export const workerRules = {
+  concurrency: integerFrom(1),
+  signal: [
+    "an AbortSignal",
+    (value) => typeof fieldOf(value, "addEventListener") === "function",
+  ] satisfies Rule,
+  timeoutMs: millisecondsFrom(1),
+  onError: callback,
+  retryMs: numberFrom(0),
+  onRetry: callback,
+};
+
+/** Handlers that never wait for I/O yield this often, so that heartbeats and signals get their turn. */
+export const sliceMs = 10;
+
+/**
+ * A handler throws this if a retry cannot help. The record then skips its remaining attempts.
+ * @example
+ * if (response.status === 404) throw new PermanentError("the customer does not exist");
+ */
+export class PermanentError extends Error {
+  override readonly name = "PermanentError";
+}
+
+/**
+ * An attempt has failed, or the worker has lost the record. `cause` is the original error.
+ * @example
+ * await emails.work(send, { onError: (error) => log.warn({ kind: error.kind, err: error.cause }) });
+ */
+export class RecordError extends Error {
+  override readonly name = "RecordError";
+  /** "lost" means that the worker lost the lock or the partition, so the record may be delivered again. */
+  readonly kind: "failed" | "timed-out" | "undecodable" | "lost";
+  readonly topic: string;
+  readonly partition: number;
+  readonly offset: number;
+  readonly attempt: number;
+
+  constructor(
+    kind: RecordError["kind"],
+    record: Pick<Received<unknown>, "topic" | "partition" | "offset" | "attempt">,
+    cause: unknown,
+  ) {
+    const what = kind === "lost" ? "may be repeated" : "failed";
+    const where = `${keyOf(record)} at offset ${record.offset}`;
+    super(`${where}: attempt ${record.attempt} ${what}: ${describeCause(cause)}`, { cause });
+    this.kind = kind;
+    this.topic = record.topic;
+    this.partition = record.partition;
+    this.offset = record.offset;
+    this.attempt = record.attempt;
+  }
+}
+
+export function canRetry({ kind, cause }: RecordError): boolean {
+  return kind !== "undecodable" && !(cause instanceof PermanentError);
+}
+
+/** The text for a dead letter. A handler can throw anything. */
+export function describeCause(cause: unknown): string {
+  const [name, message] = [fieldOf(cause, "name"), fieldOf(cause, "message")];
+  const isError = typeof name === "string" && typeof message === "string";
+  const text = isError ? `${name}: ${message}` : typeof cause === "string" ? cause : inspect(cause);
+  return abbreviate(text, deadLetterMessageCharsMax).toWellFormed();
+}
+
+const decoder = new TextDecoder();
+const noHeaders = Object.freeze({});
+
+/** One run of a handler. Few handlers use their signal, and it costs more than all the rest. */
+export class Attempt implements Received<unknown> {
+  value: unknown = null;
+  readonly key: string | null;
+  readonly headers: Readonly<Record<string, string>>;
+  readonly topic: string;
+  readonly partition: number;
+  readonly offset: number;
+  readonly timestamp: number;
+  readonly attempt: number;
+  readonly raw: ConsumedRecord;
+  #controller: AbortController | undefined;
+
+  constructor({ topic, partition }: PartitionId, raw: ConsumedRecord, attempt: number) {
+    this.key = raw.key === null ? null : decoder.decode(raw.key);
+    this.headers =
+      raw.headers.length === 0
+        ? noHeaders
+        : Object.fromEntries(
+            raw.headers.map(({ key, value }) => [key, decoder.decode(value ?? undefined)]),
+          );
+    this.topic = topic;
+    this.partition = partition;
+    this.offset = raw.offset;
+    this.timestamp = raw.timestamp;
+    this.attempt = attempt;
+    this.raw = raw;
+  }
+
+  get signal(): AbortSignal {
+    return (this.#controller ??= new AbortController()).signal;
+  }
+
+  abort(reason: unknown): void {
+    (this.#controller ??= new AbortController()).abort(reason);
+  }
+}
+
+export class HandlerRunner {
+  readonly #group: string;
+  readonly #codec: ValueCodec;
+  readonly #handler: Handler<unknown>;
+  readonly #options: WorkerOptions;
+
+  constructor(group: string, codec: ValueCodec, handler: Handler<never>, options: WorkerOptions) {
+    this.#group = group;
+    this.#codec = codec;
+    this.#handler = handler as Handler<unknown>; // proof: the codec returns the handler's type
+    this.#options = options;
+  }
+
+  /** Returns null if the handler has succeeded. Never rejects, and leaves the report to the caller. */
+  run(attempt: Attempt): Promise<RecordError | null> {
+    const { timeoutMs } = this.#options;
+    if (timeoutMs === undefined) return this.#run(attempt);
+    // The timeout is for a handler that hangs, so the worker does not wait for it to notice the signal.
+    return new Promise((resolve) => {
+      const timer = setTimeout(() => {
+        const message = `the handler exceeded timeoutMs (${timeoutMs} ms)`;
+        const cause = new DOMException(message, "TimeoutError");
+        resolve(new RecordError("timed-out", attempt, cause));
+        attempt.abort(cause);
+      }, timeoutMs);
+      void this.#run(attempt).then((error) => {
+        clearTimeout(timer);
+        resolve(error);
+      });
+    });
+  }
+
+  async #run(attempt: Attempt): Promise<RecordError | null> {
+    try {
+      const value = this.#codec.decode(attempt.raw.value);
+      attempt.value = value instanceof Promise ? await value : value;
+      await inSpan(this.#group, attempt, this.#handler);
+      return null;
+    } catch (cause) {
+      const kind = cause instanceof DecodeError ? "undecodable" : "failed";
+      return new RecordError(kind, attempt, cause);
+    }
+  }
+
+  report(error: RecordError): void {
+    const { onError = printError } = this.#options;
+    new Promise((resolve) => resolve(onError(error))).catch((thrown: unknown) =>
+      logCallbackError("onError", thrown),
+    );
+  }
+
+  /** The worker has lost a record whose handler it had started. */
+  reportLoss(attempt: Attempt, cause: unknown): void {
+    const error = new RecordError("lost", attempt, cause);
+    attempt.abort(error);
+    this.report(error);
+  }
+}
+
+function printError({ kind, message, cause }: RecordError): void {
+  const frames = kind === "failed" ? /\n\s+at .*/s.exec(String(fieldOf(cause, "stack"))) : null;
+  console.error(`pyralog-client: ${message}${frames?.[0] ?? ""}`);
+}

@@ -1,0 +1,28 @@
+// The clock of the client's timeouts. It nearly stops while the process is frozen, as a serverless
+// function is between two calls, because a node cannot be blamed for time in which the client did not run.
+//
+// It has no timer of its own. Whenever the client waits for a node, a connection's sweep or a retry reads
+// the clock more often than every `gapMsMax`.
+
+/** A longer time between two readings counts as this long. */
+const gapMsMax = 1500;
+
+let readAt = performance.now();
+let skippedMs = 0;
+let thawAt = -Infinity;
+
+/** Monotonic milliseconds, without the time in which the process was frozen. */
+export function activeNow(): number {
+  const now = performance.now();
+  if (now - readAt > gapMsMax) {
+    skippedMs += now - readAt - gapMsMax;
+    thawAt = now - skippedMs;
+  }
+  readAt = now;
+  return now - skippedMs;
+}
+
+/** When the last freeze ended, on the clock of `activeNow`. */
+export function lastThawAt(): number {
+  return thawAt;
+}

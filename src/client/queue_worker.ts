@@ -1,0 +1,387 @@
+// Runs a handler on the jobs of a share group (KIP-932, ADR 176). `#pump` makes every decision, after each
+// event and on a timer: it starts jobs, and gives each idle leader's session its next request.
+//
+//   waiting -> running     a slot is free
+//   waiting -> put back    it has waited for `waitMsMax`, or the worker stops
+//   running -> accepted | released | rejected
+//   any     -> lost        its lock, its session or its leader has ended
+//
+// The worker holds `concurrency` jobs, and as many more as it expects to start within `prefetchMs`. The
+// leaders with a backlog share that room in turn. The others each get a long poll for all of it, so the
+// worker can get more jobs than it has room for, and then puts some back.
+
+import { ErrorCode } from "../base/error_code.ts";
+import { AcknowledgeType } from "../contracts/log/share.ts";
+import { activeNow } from "./clock.ts";
+import { KafkaError, UnreachableError } from "./errors.ts";
+import {
+  Attempt,
+  canRetry,
+  describeCause,
+  type HandlerRunner,
+  type RecordError,
+  sliceMs,
+  type WorkerOptions,
+} from "./attempt.ts";
+import { backoffMs, type Network, type Purpose } from "./network.ts";
+import type { PartitionId } from "./offsets.ts";
+import { RetryPolicy } from "./retry_policy.ts";
+import { type SharedPartition, ShareMembership } from "./share_membership.ts";
+import { type Job, type SessionHost, ShareSession } from "./share_session.ts";
+
+export interface WorkOptions extends WorkerOptions {
+  /** Return once no job is available. Jobs that are waiting for a retry stay in the queue. */
+  readonly untilEmpty?: boolean | undefined;
+  /** For the chaos tests: a job has arrived from a fetch sent at `performance.now()`. @internal */
+  readonly onFetched?: (job: PartitionId & { readonly offset: number }, sentAt: number) => void;
+  /** For the chaos tests: the leader has confirmed an accept. @internal */
+  readonly onConfirmed?: (job: PartitionId & { readonly offset: number }) => void;
+}
+
+/** Node -1 stands for the partitions without a leader, and its fetch only refreshes the metadata. */
+interface Leader {
+  readonly id: number;
+  readonly purpose: Purpose;
+  partitions: readonly SharedPartition[];
+  session: ShareSession | null;
+  isBusy: boolean;
+  requestedAt: number;
+  /** Its last fetch returned as many jobs as it allowed. */
+  hasBacklog: boolean;
+  /** The room that is set aside for its fetch in flight. */
+  reserved: number;
+  /** Its last fetch returned nothing, and no job of it can come back. */
+  isDrained: boolean;
+  /** When its consecutive failures began, on the clock of `activeNow`, and their number. */
+  failingSince: number;
+  failureCount: number;
+  fetchNotBefore: number;
+}
+
+const prefetchMs = 100;
+/** A quarter of the default share.partition.max.record.locks. */
+const prefetchMax = 500;
+const waitMsMax = 1000;
+/** A long poll delays the outcomes of its leader's jobs, so it is short while there are any. */
+const [pollMsHolding, pollMsIdle] = [100, 500];
+/** Outcomes that no fetch carries are sent at most this often, so that they share requests. */
+const outcomeIntervalMs = 20;
+const tickMs = 100;
+/** An abandoned job with this many deliveries may be the one that crashes the process. */
+const suspectDeliveries = 3;
+const isolationMsMax = 5000;
+/** How long a stop waits for the cluster after the last handler. */
+const closeTimeoutMs = 20_000;
+
+export class QueueWorker {
+  /** Resolves when the worker has stopped and left its group. */
+  readonly done: Promise<void>;
+  readonly #network: Network;
+  readonly #topics: readonly string[];
+  readonly #runner: HandlerRunner;
+  readonly #options: WorkOptions;
+  readonly #concurrency: number;
+  readonly #retries: RetryPolicy;
+  readonly #membership: ShareMembership;
+  readonly #host: SessionHost;
+  /** In the order of their turns. */
+  readonly #leaders = new Map<number, Leader>();
+  #waiting: Job[] = [];
+  #runningCount = 0;
+  /** The moving average of a handler's duration. Infinite while it is unknown. */
+  #handlerMs = Infinity;
+  /** A suspect job that is running. The worker takes no other job until it ends, or until `until`. */
+  #isolated: { readonly job: Job; readonly until: number } | null = null;
+  #timer: NodeJS.Timeout | undefined;
+  /** When the next `#pump` was scheduled. Infinite if none is. */
+  #scheduledAt = Infinity;
+  #failure: { readonly error: unknown } | null = null;
+  #isStopped = false;
+  /** Resolve after a stop, when no handler runs, and when no session is left either. */
+  readonly #idle = Promise.withResolvers<void>();
+  readonly #released = Promise.withResolvers<void>();
+
+  constructor(
+    network: Network,
+    subscription: { readonly group: string; readonly topics: readonly string[] },
+    runner: HandlerRunner,
+    options: WorkOptions,
+  ) {
+    this.#network = network;
+    this.#topics = subscription.topics;
+    this.#runner = runner;
+    this.#options = options;
+    this.#concurrency = options.concurrency ?? 1;
+    this.#retries = new RetryPolicy(network, options, options.untilEmpty);
+    this.#membership = new ShareMembership(
+      network,
+      subscription.group,
+      this.#topics,
+      this.#retries,
+    );
+    this.#host = {
+      member: this.#membership.member,
+      onLost: ({ attempt }, error) => attempt !== null && runner.reportLoss(attempt, error),
+      onConfirmed: options.onConfirmed,
+    };
+    this.done = this.#run();
+  }
+
+  /** Stops, sends the outcomes and leaves the group. `done` has the result. */
+  close(): void {
+    this.#isStopped = true;
+    this.#schedule();
+  }
+
+  async #run(): Promise<void> {
+    const left = this.#membership.run(() => this.#route()).catch((error) => this.#fail(error));
+    await this.#idle.promise;
+    const { promise: timeout, resolve } = Promise.withResolvers<void>();
+    const timer = setTimeout(resolve, closeTimeoutMs);
+    await Promise.race([this.#released.promise, timeout]);
+    for (const leader of this.#leaders.values())
+      this.#endSession(leader, new UnreachableError(`node ${leader.id}`, "the stop timed out"));
+    this.#leaders.clear();
+    this.#membership.leave();
+    await Promise.race([left, timeout]);
+    clearTimeout(timer);
+    clearTimeout(this.#timer);
+    if (this.#failure !== null) throw this.#failure.error;
+  }
+
+  #fail(error: unknown): void {
+    this.#failure ??= { error };
+    this.close();
+  }
+
+  /** Gives each leader its partitions. */
+  #route(): void {
+    if (this.#isStopped) return;
+    const byLeader = this.#membership.partitionsByLeader;
+    for (const id of byLeader.keys())
+      if (!this.#leaders.has(id))
+        this.#leaders.set(id, {
+          ...{ id, purpose: `fetch ${this.#host.member.memberId} ${id}`, partitions: [] },
+          ...{ session: null, isBusy: false, requestedAt: 0, hasBacklog: false, reserved: 0 },
+          ...{ isDrained: false, failingSince: Infinity, failureCount: 0, fetchNotBefore: 0 },
+        });
+    for (const leader of this.#leaders.values()) {
+      const partitions = byLeader.get(leader.id) ?? [];
+      if (JSON.stringify(partitions) === JSON.stringify(leader.partitions)) continue;
+      Object.assign(leader, { partitions, isDrained: false, fetchNotBefore: 0 });
+    }
+    this.#schedule();
+  }
+
+  /** Waiting for the next turn lets the outcomes of this one share a request. */
+  #schedule(): void {
+    if (this.#scheduledAt !== Infinity) return;
+    this.#scheduledAt = performance.now();
+    setImmediate(() => this.#pump());
+  }
+
+  #pump(): void {
+    this.#scheduledAt = Infinity;
+    const now = performance.now();
+    for (const leader of this.#leaders.values()) {
+      const { session } = leader;
+      if (session?.connection.isClosed && !leader.isBusy)
+        this.#endSession(
+          leader,
+          new UnreachableError(session.connection.address, "the connection was closed"),
+        );
+      else if (session?.checkLocks(now)) this.#request(leader, () => session.renew());
+    }
+    this.#putBack(now);
+    this.#fetch(now);
+    for (const leader of this.#leaders.values()) this.#acknowledgeOrClose(leader, now);
+    this.#startJobs(now);
+    const leaders = [...this.#leaders.values()];
+    const isEmpty = leaders.length > 0 && leaders.every(({ isDrained }) => isDrained);
+    if (this.#options.untilEmpty && isEmpty && !this.#isStopped) this.close();
+    clearTimeout(this.#timer);
+    if (this.#isStopped && this.#runningCount === 0) {
+      this.#idle.resolve();
+      if (leaders.length === 0) return this.#released.resolve();
+    }
+    const hasOutcomes = leaders.some(({ session, isBusy }) => session?.hasOutcomes && !isBusy);
+    this.#timer = setTimeout(() => this.#schedule(), hasOutcomes ? outcomeIntervalMs : tickMs);
+  }
+
+  /** Gives back the waiting jobs that cannot start soon. Apache Kafka would count that as a delivery. */
+  #putBack(now: number): void {
+    if (this.#isolated !== null && now >= this.#isolated.until) this.#isolated = null;
+    const suspect = this.#isolated?.job ?? this.#waiting.find(isSuspect);
+    const isFull = this.#runningCount >= this.#concurrency;
+    this.#waiting = this.#waiting.filter((job) => {
+      if (job.isLost) return false;
+      const isLate = isFull && now - job.receivedAt >= waitMsMax && job.session.canPutBack;
+      // The handlers have become slower than their average says.
+      if (isLate) this.#handlerMs = Infinity;
+      if (!isLate && !this.#isStopped && (suspect ?? job) === job) return true;
+      job.session.putBack(job);
+      return false;
+    });
+  }
+
+  #fetch(now: number): void {
+    if (this.#isStopped || this.#isolated !== null || this.#waiting.some(isSuspect)) return;
+    const leaders = [...this.#leaders.values()];
+    const prefetch = Math.floor(
+      Math.min(prefetchMax, (this.#concurrency * prefetchMs) / this.#handlerMs),
+    );
+    const reserved = leaders.reduce((sum, each) => sum + each.reserved, 0);
+    const room =
+      this.#concurrency + prefetch - this.#runningCount - this.#waiting.length - reserved;
+    if (room < Math.max(1, prefetch / 2)) return;
+    const ready = leaders.filter(
+      (each) =>
+        !each.isBusy &&
+        each.partitions.length > 0 &&
+        now >= each.fetchNotBefore &&
+        !(each.isDrained && this.#options.untilEmpty),
+    );
+    const portion = Math.ceil(room / leaders.filter(({ hasBacklog }) => hasBacklog).length);
+    let left = room;
+    for (const leader of ready) {
+      const count = leader.hasBacklog ? Math.min(portion, left) : room;
+      if (count === 0) continue;
+      if (leader.hasBacklog) left -= leader.reserved = count;
+      this.#leaders.delete(leader.id);
+      this.#leaders.set(leader.id, leader);
+      this.#request(leader, () => this.#fetchFrom(leader, count));
+    }
+  }
+
+  async #fetchFrom(leader: Leader, count: number): Promise<void> {
+    if (leader.id < 0) throw new KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, this.#topics.join());
+    leader.session ??= new ShareSession(
+      await this.#network.node(leader.id, leader.purpose),
+      this.#host,
+    );
+    if (this.#isStopped) return;
+    const { session, partitions } = leader;
+    const idleMs = this.#options.untilEmpty ? 0 : pollMsIdle;
+    const pollMs = Math.min(session.heldCount > 0 ? pollMsHolding : idleMs, session.lockMs / 6);
+    const { jobs, error } = await session.fetch(
+      partitions,
+      count,
+      leader.hasBacklog ? 0 : Math.floor(pollMs),
+    );
+    for (const job of jobs) {
+      this.#waiting.push(job);
+      this.#options.onFetched?.({ ...job.source, offset: job.offset }, job.lockedAt);
+    }
+    leader.hasBacklog = jobs.length >= count;
+    leader.isDrained =
+      error === null && session.heldCount === 0 && partitions === leader.partitions;
+    if (error === null) [leader.failingSince, leader.failureCount] = [Infinity, 0];
+    else this.#backOff(leader, error);
+    // One failing partition must not slow down those that have jobs.
+    if (jobs.length > 0) leader.fetchNotBefore = 0;
+  }
+
+  #acknowledgeOrClose(leader: Leader, now: number): void {
+    const { session } = leader;
+    const isUnused = this.#isStopped || leader.partitions.length === 0;
+    if (session === null) {
+      // A stop also ends an attempt to connect.
+      if (isUnused && (this.#isStopped || !leader.isBusy)) this.#remove(leader);
+    } else if (session.hasOutcomes) {
+      if (isUnused || now - leader.requestedAt >= outcomeIntervalMs)
+        this.#request(leader, () => session.acknowledge());
+    } else if (isUnused && session.heldCount === 0)
+      this.#request(leader, () => session.close().finally(() => this.#endSession(leader, null)));
+  }
+
+  #remove(leader: Leader): void {
+    this.#network.disconnect(leader.purpose);
+    this.#leaders.delete(leader.id);
+  }
+
+  /** Does nothing if the leader has a request in flight. */
+  #request(leader: Leader, send: () => Promise<void>): void {
+    if (leader.isBusy) return;
+    leader.isBusy = true;
+    leader.requestedAt = performance.now();
+    send()
+      .catch((error: unknown) => {
+        this.#endSession(leader, error);
+        if (!this.#isStopped) this.#backOff(leader, error);
+      })
+      .finally(() => {
+        leader.isBusy = false;
+        leader.reserved = 0;
+        // A connection may have opened after the stop.
+        if (this.#leaders.get(leader.id) !== leader) this.#network.disconnect(leader.purpose);
+        this.#schedule();
+      });
+  }
+
+  /** The leader releases the session's jobs when its connection closes. */
+  #endSession(leader: Leader, error: unknown): void {
+    leader.session?.loseAll(error);
+    Object.assign(leader, { session: null, hasBacklog: false, isDrained: false });
+    this.#network.disconnect(leader.purpose);
+  }
+
+  #backOff(leader: Leader, error: unknown): void {
+    leader.failingSince = Math.min(leader.failingSince, activeNow());
+    if (!this.#retries.admit(error, activeNow() - leader.failingSince)) return this.#fail(error);
+    leader.fetchNotBefore = performance.now() + backoffMs(leader.failureCount++);
+    // After a failed lookup, the fetch fails again and repeats it.
+    void Promise.allSettled(this.#topics.map((name) => this.#network.refresh(name))).then(() =>
+      this.#route(),
+    );
+  }
+
+  #startJobs(now: number): void {
+    while (this.#runningCount < this.#concurrency && !this.#isStopped) {
+      const [job] = this.#waiting;
+      if (job === undefined || (isSuspect(job) && !this.#isolate(job, now))) return;
+      this.#waiting.shift();
+      if (job.isLost || job.record === undefined) continue;
+      const startedAt = performance.now();
+      job.attempt = new Attempt(job.source, job.record, job.deliveryCount);
+      this.#runningCount += 1;
+      void this.#runner.run(job.attempt).then((error) => this.#onOutcome(job, error, startedAt));
+      if (performance.now() - now >= sliceMs) return this.#schedule();
+    }
+  }
+
+  /**
+   * A crash costs every job that the worker holds a delivery, and would make dead letters of the jobs that
+   * keep arriving with the one at fault. So a suspect starts only once all waiting jobs are back with
+   * their leaders. Running jobs continue: they become suspects before they run out of deliveries.
+   */
+  #isolate(job: Job, now: number): boolean {
+    const isQuiet = [...this.#leaders.values()].every(
+      ({ isBusy, session }) => !isBusy && !session?.hasOutcomes,
+    );
+    if (this.#isolated !== null || this.#waiting.length > 1) return false;
+    if (!isQuiet && now - job.receivedAt < waitMsMax) return false;
+    this.#isolated = { job, until: now + isolationMsMax };
+    return true;
+  }
+
+  #onOutcome(job: Job, error: RecordError | null, startedAt: number): void {
+    const now = performance.now();
+    const ms = now - startedAt;
+    this.#handlerMs = this.#handlerMs === Infinity ? ms : 0.9 * this.#handlerMs + 0.1 * ms;
+    this.#runningCount -= 1;
+    if (this.#isolated?.job === job) this.#isolated = null;
+    if (error === null) job.session.finish(job, AcknowledgeType.accept);
+    else if (!job.isLost) {
+      const type = canRetry(error) ? AcknowledgeType.release : AcknowledgeType.reject;
+      job.session.finish(job, type, describeCause(error.cause));
+      this.#runner.report(error);
+    }
+    this.#schedule();
+    // After a handler that has blocked the event loop, the locks must be checked first.
+    if (ms < sliceMs && now - this.#scheduledAt < sliceMs) this.#startJobs(now);
+  }
+}
+
+function isSuspect({ wasAbandoned, deliveryCount }: Job): boolean {
+  return wasAbandoned && deliveryCount >= suspectDeliveries;
+}

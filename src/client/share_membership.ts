@@ -1,0 +1,116 @@
+// A member of a share group (KIP-932). It sends heartbeats, and says which partitions to fetch from.
+
+import { ErrorCode } from "../base/error_code.ts";
+import type { TopicId } from "../base/ids.ts";
+import { apis } from "../wire/apis.ts";
+import { UsageError } from "./errors.ts";
+import type { Network } from "./network.ts";
+import type { PartitionId } from "./offsets.ts";
+import { check } from "./responses.ts";
+import { heartbeatRetryMs, type RetryPolicy } from "./retry_policy.ts";
+
+export interface SharedPartition extends PartitionId {
+  readonly topicId: TopicId;
+}
+
+/**
+ * A member fetches from every partition of a topic with at most this many, which leaders allow. Otherwise
+ * it would be idle while a backlog is in the partitions of other members.
+ */
+const wholeTopicPartitionsMax = 64;
+const fencingErrors: ReadonlySet<number> = new Set([
+  ErrorCode.UNKNOWN_MEMBER_ID,
+  ErrorCode.FENCED_MEMBER_EPOCH,
+  ErrorCode.GROUP_ID_NOT_FOUND,
+]);
+
+export class ShareMembership {
+  readonly member: { readonly groupId: string; readonly memberId: string };
+  readonly #network: Network;
+  readonly #topics: readonly string[];
+  readonly #retries: RetryPolicy;
+  #epoch = 0;
+  #assignment: readonly { readonly topicId: TopicId; readonly partitions: readonly number[] }[] =
+    [];
+  #isLeaving = false;
+  #wake = (): void => undefined;
+
+  constructor(network: Network, group: string, topics: readonly string[], retries: RetryPolicy) {
+    this.member = { groupId: group, memberId: crypto.randomUUID() };
+    this.#network = network;
+    this.#topics = topics;
+    this.#retries = retries;
+  }
+
+  /** By the last known leader, which is -1 for the partitions that have none. */
+  get partitionsByLeader(): ReadonlyMap<number, readonly SharedPartition[]> {
+    const topics = this.#topics.map((name) => this.#network.cachedTopic(name));
+    const all = this.#assignment.flatMap(({ topicId, partitions: assigned }) => {
+      const topic = topics.find((each) => each?.topicId === topicId);
+      const known = topic?.partitions ?? [];
+      const others = known.length <= wholeTopicPartitionsMax ? known.keys() : [];
+      return [...new Set([...assigned, ...others])].map((partition) => {
+        return {
+          topic: topic?.name ?? "",
+          topicId,
+          partition,
+          leader: known[partition]?.leader ?? -1,
+        };
+      });
+    });
+    return Map.groupBy(all, ({ leader }) => leader);
+  }
+
+  /** Resolves once the member has left. Calls `onChange` whenever the partitions may have changed. */
+  async run(onChange: () => void): Promise<void> {
+    void this.#retries.reportMissing(this.#topics);
+    while (!this.#isLeaving) {
+      const response = await this.#retries.run(async () =>
+        this.#isLeaving ? null : this.#heartbeat(this.#epoch),
+      );
+      if (response === null) break;
+      this.#epoch = response.errorCode === ErrorCode.NONE ? response.memberEpoch : 0;
+      if (this.#epoch === 0 || this.#isLeaving) continue;
+      this.#assignment = response.assignment?.topicPartitions ?? this.#assignment;
+      // A partition whose lookup has failed has no leader, which the worker reports.
+      void Promise.allSettled(this.#topics.map((name) => this.#network.topic(name))).then(onChange);
+      const { promise, resolve } = Promise.withResolvers<void>();
+      const timer = setTimeout(resolve, response.heartbeatIntervalMs);
+      this.#wake = resolve;
+      await promise;
+      clearTimeout(timer);
+    }
+    // If this fails, the member's session times out.
+    if (this.#epoch > 0) await Promise.allSettled([this.#heartbeat(-1)]);
+  }
+
+  leave(): void {
+    this.#isLeaving = true;
+    this.#wake();
+  }
+
+  #heartbeat(memberEpoch: number) {
+    const { groupId } = this.member;
+    const request = {
+      ...this.member,
+      memberEpoch,
+      rackId: null,
+      subscribedTopicNames: this.#topics,
+    };
+    return this.#network.atCoordinator(
+      groupId,
+      async (connection) => {
+        if (connection.newestVersion("ShareFetch") < 2)
+          throw new UsageError(
+            `${connection.address} does not support share groups; use Pyralog or Kafka 4.2`,
+          );
+        const response = await connection.request(apis.ShareGroupHeartbeat, 1, request);
+        if (memberEpoch === 0 || !fencingErrors.has(response.errorCode))
+          check(response.errorCode, `group ${groupId}`, response.errorMessage);
+        return response;
+      },
+      "group",
+      heartbeatRetryMs(memberEpoch),
+    );
+  }
+}

@@ -1,0 +1,227 @@
+// Topics and queues with typed values: what a service sends to, and runs its handlers on (ADR 175).
+
+import type { Admin } from "./admin.ts";
+import {
+  callback,
+  checkArgument,
+  checkOptions,
+  fieldOf,
+  flag,
+  groupName,
+  integerFrom,
+  millisecondsFrom,
+  object,
+  type Rule,
+  topicName,
+} from "./arguments.ts";
+import { consumerRules, startAt } from "./consumer.ts";
+import {
+  declareQueue,
+  declareTopic,
+  type QueueSettings,
+  queueRules,
+  type TopicSettings,
+  topicRules,
+  warnIfUndeclared,
+} from "./declare.ts";
+import { isUnknownTopic, KafkaError, UsageError } from "./errors.ts";
+import { type ConsumeOptions, GroupWorker } from "./group_worker.ts";
+import { type Handler, HandlerRunner, type Received, workerRules } from "./attempt.ts";
+import type { Network } from "./network.ts";
+import type { Producer } from "./producer.ts";
+import { QueueWorker, type WorkOptions } from "./queue_worker.ts";
+import type { Delivered, OutgoingRecord } from "./records.ts";
+import { ValueCodec, type ValueOptions } from "./values.ts";
+
+export type SendOptions = Omit<OutgoingRecord, "topic" | "value">;
+
+export interface QueueOptions {
+  /** The share group of the workers. Each group gets every job. Default: the queue's name. */
+  readonly group?: string | undefined;
+}
+
+export interface Worker {
+  readonly done: Promise<void>;
+  close(): void;
+}
+
+/** What a topic or queue needs from its client. */
+export interface TopicHost {
+  readonly network: Network;
+  readonly admin: Admin;
+  readonly producer: Producer;
+  /** Starts the worker, and stops it at the signal or when the client closes. */
+  run(start: () => Worker, signal: AbortSignal | undefined): Promise<void>;
+}
+
+/** The producer checks their values. */
+const anything: Rule = ["", () => true];
+const sendRules = { key: anything, headers: anything, partition: anything, timestamp: anything };
+const { untilEnd, onOutOfRange, isolation, rack } = consumerRules;
+const consumeRules = {
+  ...workerRules,
+  attempts: [
+    "an integer of at least 1, or Infinity",
+    (value) => value === Infinity || integerFrom(1)[1](value),
+  ] satisfies Rule,
+  backoffMs: millisecondsFrom(0),
+  maxBackoffMs: millisecondsFrom(0),
+  deadLetterTopic: topicName,
+  ...{ from: startAt, untilEnd, onOutOfRange, isolation, rack },
+};
+
+abstract class Destination<Input> {
+  readonly name: string;
+  /** @internal */
+  protected readonly host: TopicHost;
+  /** @internal */
+  protected readonly codec: ValueCodec;
+
+  /** @internal */
+  constructor(host: TopicHost, call: string, name: string, options: ValueOptions) {
+    checkArgument(call, "the name", name, topicName);
+    this.name = name;
+    this.host = host;
+    this.codec = new ValueCodec(call, options);
+  }
+
+  /**
+   * Resolves when the cluster has stored the value. Concurrent calls share batches. Records with the
+   * same key keep the order of their calls, unless the schema is asynchronous.
+   * @throws UsageError if the value is invalid.
+   * @throws KafkaError if the cluster rejects the record.
+   * @throws UnreachableError after two minutes without success. The record may have been stored.
+   * @example
+   * await orders.send({ id: 1, cents: 250 }, { key: "customer-42", headers: { source: "web" } });
+   */
+  async send(value: Input, options: SendOptions = {}): Promise<Delivered> {
+    checkOptions("send", options, sendRules);
+    const encoded = this.codec.encode(value);
+    return this.#send({
+      ...options,
+      topic: this.name,
+      value: encoded instanceof Promise ? await encoded : encoded,
+    });
+  }
+
+  /**
+   * Sends a record that a handler has received, with the same key, value and headers and a new timestamp.
+   * @example
+   * await orders.consume("archiver", (order) => archive.forward(order));
+   */
+  async forward(record: Pick<Received<unknown>, "raw">): Promise<Delivered> {
+    checkArgument("forward", "the field raw of the record", fieldOf(record, "raw"), object);
+    const { key, value, headers } = record.raw;
+    return this.#send({ topic: this.name, key, value, headers });
+  }
+
+  async #send(record: OutgoingRecord): Promise<Delivered> {
+    try {
+      return await this.host.producer.send(record);
+    } catch (error) {
+      if (!(error instanceof KafkaError && isUnknownTopic(error))) throw error;
+      throw new KafkaError(
+        error.code,
+        error.subject,
+        "does not exist; call declare() first",
+        false,
+      );
+    }
+  }
+}
+
+/**
+ * A topic whose records are handled in order, by any number of consumer groups. Handlers get a `T`, and
+ * `send` takes an `Input`. The two differ only if the schema transforms its values.
+ * @example
+ * const orders = client.topic("orders", { schema: Order });
+ * await orders.send({ id: 1, cents: 250 }, { key: "customer-42" });
+ * await orders.consume("billing", (order) => charge(order.value, order.signal));
+ */
+export class Topic<T, Input = T> extends Destination<Input> {
+  /**
+   * Creates the topic, or applies the settings to the existing one. It is safe to repeat.
+   * @example
+   * await orders.declare({ partitions: 6, configs: { "retention.ms": "30d" } });
+   */
+  declare(settings: TopicSettings = {}): Promise<void> {
+    checkOptions("declare", settings, topicRules);
+    return declareTopic(this.host.admin, this.name, settings);
+  }
+
+  /**
+   * Joins the consumer group (KIP-848), and calls the handler for each record of this member's
+   * partitions, in order within each. Resolves after `signal` or `client.close()` has stopped it.
+   * @throws RecordError if a record's last attempt fails and it cannot go to a dead-letter topic.
+   * @throws KafkaError on an error that a retry cannot fix, such as a missing permission.
+   * @example
+   * await orders.consume("billing", (order) => charge(order.value, order.signal), {
+   *   concurrency: 6,
+   *   deadLetterTopic: "dlq.billing",
+   * });
+   */
+  consume(group: string, handler: Handler<T>, options: ConsumeOptions = {}): Promise<void> {
+    checkArgument("consume", "the group", group, groupName);
+    checkArgument("consume", "the handler", handler, callback);
+    checkOptions("consume", options, consumeRules);
+    if (options.deadLetterTopic === this.name)
+      throw new UsageError(`consume: ${this.name} cannot be its own dead-letter topic`);
+    const { network, producer } = this.host;
+    const runner = new HandlerRunner(group, this.codec, handler, options);
+    const subscription = { group, topic: this.name };
+    return this.host.run(
+      () => new GroupWorker(network, subscription, runner, options, producer),
+      options.signal,
+    );
+  }
+}
+
+/**
+ * A work queue: a topic, and a share group (KIP-932) that by default has the same name. Any worker can take any job.
+ * @example
+ * const emails = client.queue("emails", { schema: Email });
+ * await emails.declare({ attempts: 3 });
+ * await emails.send({ to: "ada@example.com" });
+ * await emails.work((job) => sendEmail(job.value, job.signal), { concurrency: 10 });
+ */
+export class Queue<T, Input = T> extends Destination<Input> {
+  readonly group: string;
+
+  /** @internal */
+  constructor(host: TopicHost, name: string, options: ValueOptions & QueueOptions) {
+    checkOptions("queue", options, { group: groupName }, "allow-others");
+    const { group = name, ...rest } = options;
+    super(host, "queue", name, rest);
+    this.group = group;
+  }
+
+  /**
+   * Creates the queue and its dead-letter topic, or applies the settings to the existing queue. A retry
+   * setting that is left out gets its default. It is safe to repeat. A new queue starts at its oldest job.
+   * @throws UsageError if the cluster does not allow a setting.
+   * @example
+   * await emails.declare({ attempts: 8, backoffMs: 5000 });
+   */
+  declare(settings: QueueSettings = {}): Promise<void> {
+    checkOptions("declare", settings, queueRules);
+    return declareQueue(this.host.network, this.host.admin, this, settings);
+  }
+
+  /**
+   * Calls the handler for each job that this worker takes. A job is finished when the handler resolves,
+   * and is retried when it throws. Resolves after `signal` or `client.close()` has stopped the worker.
+   * @throws KafkaError on an error that a retry cannot fix, such as a missing permission.
+   * @example
+   * await emails.work((job) => sendEmail(job.value, job.signal), { concurrency: 10, timeoutMs: 60_000 });
+   */
+  work(handler: Handler<T>, options: WorkOptions = {}): Promise<void> {
+    checkArgument("work", "the handler", handler, callback);
+    checkOptions("work", options, { ...workerRules, untilEmpty: flag });
+    const { network, admin } = this.host;
+    const runner = new HandlerRunner(this.group, this.codec, handler, options);
+    return this.host.run(() => {
+      void warnIfUndeclared(admin, this.group);
+      return new QueueWorker(network, { group: this.group, topics: [this.name] }, runner, options);
+    }, options.signal);
+  }
+}

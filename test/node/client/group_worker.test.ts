@@ -1,0 +1,377 @@
+// `Topic.consume` against a real node, and what it shares with queues: values, arguments and traces.
+
+import { expect, spyOn, test } from "bun:test";
+import { AsyncLocalStorage } from "node:async_hooks";
+import { once } from "node:events";
+import { type Context, context, propagation, ROOT_CONTEXT, trace } from "@opentelemetry/api";
+import { W3CTraceContextPropagator } from "@opentelemetry/core";
+import {
+  InMemorySpanExporter,
+  SimpleSpanProcessor,
+  TracerProvider,
+} from "@opentelemetry/sdk-trace";
+import { Client, type Received, RecordError, UsageError } from "../../../src/client/client.ts";
+import { Consumer } from "../../../src/client/consumer.ts";
+import { rejectionOf } from "../../harness/rejection.ts";
+import { until } from "../../harness/until.ts";
+import { numbers, range, sorted, start, useNode } from "./handlers_fixture.ts";
+
+const node = useNode();
+const timeoutMs = 20_000;
+
+/** Each test uses one name for its topic and its group. */
+async function fill(name: string, count: number, partitions = 1) {
+  const topic = node.client.topic(name, { schema: numbers });
+  await topic.declare({ partitions });
+  await Promise.all(range(count).map((i) => topic.send(i, { partition: i % partitions })));
+  return topic;
+}
+
+const committed = async (group: string): Promise<number[]> =>
+  (await node.client.admin.groups.offsets(group)).map(({ offset }) => offset);
+
+test(
+  "consume: a stop inside a batch commits exactly the handled records, and leaves",
+  async () => {
+    const topic = await fill("stopped", 2000);
+    const stopping = new AbortController();
+    let handled = 0;
+    await topic.consume(
+      "stopped",
+      async ({ offset }) => {
+        if (offset === 49) stopping.abort();
+        await Bun.sleep(1);
+        handled += 1;
+      },
+      { signal: stopping.signal },
+    );
+    expect([handled, await committed("stopped")]).toEqual([50, [50]]);
+    expect((await node.client.admin.groups.describe("stopped")).members).toEqual([]);
+  },
+  timeoutMs,
+);
+
+test(
+  "consume: handlers that never wait for I/O do not starve a stop",
+  async () => {
+    const topic = await fill("busy", 2000);
+    const stopping = new AbortController();
+    let handled = 0;
+    await topic.consume(
+      "busy",
+      () => {
+        if (handled++ === 0) setTimeout(() => stopping.abort(), 0);
+        Bun.sleepSync(2);
+      },
+      { signal: stopping.signal },
+    );
+    expect(handled).toBeLessThan(50);
+    expect(await committed("busy")).toEqual([handled]);
+  },
+  timeoutMs,
+);
+
+test(
+  "consume: a blocked partition is committed up to its record, and delays no other",
+  async () => {
+    const topic = await fill("blocked", 300, 3);
+    const blocked = Promise.withResolvers<void>();
+    const seen: number[][] = [[], [], []];
+    const worker = start((signal) =>
+      topic.consume(
+        "blocked",
+        async ({ partition, offset }) => {
+          await (partition === 1 && offset === 7 ? blocked.promise : Bun.sleep(offset % 2));
+          seen[partition]?.push(offset);
+        },
+        { signal, concurrency: 2 },
+      ),
+    );
+    await until("the commit", async () => (await committed("blocked")).join() === "100,7,100");
+    blocked.resolve();
+    await until("the rest is handled", () => seen.flat().length === 300);
+    await worker.stop();
+    expect(seen).toEqual(range(3).map(() => range(100)));
+  },
+  timeoutMs,
+);
+
+test(
+  "consume: a blocked partition's backlog is not fetched without bound",
+  async () => {
+    const topic = node.client.topic("bounded", { format: "bytes" });
+    await topic.declare({ partitions: 2 });
+    const value = new Uint8Array(900_000);
+    await Promise.all(range(30).map((i) => topic.send(value, { partition: i % 2 })));
+    using read = spyOn(Consumer.prototype, "fetchedBatches");
+    const blocked = Promise.withResolvers<void>();
+    let handled = 0;
+    const worker = start((signal) =>
+      topic.consume(
+        "bounded",
+        async ({ partition }) => {
+          if (partition === 0) await blocked.promise;
+          handled += 1;
+        },
+        { signal, concurrency: 2 },
+      ),
+    );
+    await until("the other partition is handled", () => handled === 15);
+    const consumer = read.mock.contexts.at(-1) as Consumer;
+    expect(consumer.positions.find(({ partition }) => partition === 0)?.offset).toBeLessThan(5);
+    blocked.resolve();
+    await until("both partitions are handled", () => handled === 30);
+    await worker.stop();
+  },
+  timeoutMs,
+);
+
+test(
+  "consume: a revoked partition moves after its running handler, and the others continue",
+  async () => {
+    const topic = await fill("moved", 200, 2);
+    const blocked = Promise.withResolvers<void>();
+    const [seen, second]: [number[], Received<number>[]] = [[], []];
+    let running = 0;
+    const first = start((signal) =>
+      topic.consume(
+        "moved",
+        async ({ offset, value }) => {
+          if (offset === 10 && ++running) await blocked.promise;
+          seen.push(value);
+        },
+        { signal, concurrency: 2 },
+      ),
+    );
+    await until("both partitions are blocked", () => running === 2);
+    const joined = start((signal) =>
+      topic.consume("moved", (record) => (second.push(record), seen.push(record.value)), {
+        signal,
+      }),
+    );
+    const { groups } = node.client.admin;
+    await until(
+      "the member has joined",
+      async () => (await groups.describe("moved")).members.length === 2,
+    );
+    // Five heartbeats, after which a member that did not wait would have released the partition.
+    await Bun.sleep(1000);
+    expect(second).toEqual([]);
+    blocked.resolve();
+    await until("everything is handled", () => seen.length >= 200);
+    await Promise.all([first.stop(), joined.stop()]);
+    expect(sorted(seen)).toEqual(range(200));
+    expect(second.map(({ offset }) => offset)).toEqual(range(100).slice(11));
+  },
+  timeoutMs,
+);
+
+test(
+  "consume: a member that loses its partition aborts the handler, and does not overtake it",
+  async () => {
+    const topic = await fill("lost", 2);
+    await node.client.admin.configure({ group: "lost" }, { "consumer.session.timeout.ms": 1000 });
+    const events: string[] = [];
+    const worker = start((signal) =>
+      topic.consume(
+        "lost",
+        async (record) => {
+          if (events.push(`start ${record.offset}`) > 1) return;
+          // The session times out while the event loop is blocked.
+          Bun.sleepSync(1500);
+          await once(record.signal, "abort");
+          await Bun.sleep(500);
+          events.push("end");
+        },
+        { signal, concurrency: 2, onError: ({ kind }) => events.push(kind) },
+      ),
+    );
+    await until("both records are handled", () => events.includes("start 1"));
+    await worker.stop();
+    expect(events).toEqual(["start 0", "lost", "end", "start 0", "start 1"]);
+  },
+  timeoutMs,
+);
+
+test(
+  "consume: a record is retried in place, and then stops the consumer or becomes a dead letter",
+  async () => {
+    const topic = await fill("failing", 2);
+    const headers = { tenant: "a", "__dlq.errors.topic": "other" };
+    await topic.send(2, { key: "k", headers });
+    await node.client.producer().send({ topic: "failing", value: "{" });
+    await topic.send(4);
+    const runs: string[] = [];
+    const handle = ({ value, attempt }: Received<number>) => {
+      runs.push(`${value}#${attempt}`);
+      if (value === 2 || (value === 1 && attempt === 1)) throw new Error(`attempt ${attempt}`);
+    };
+    const options = { attempts: 2, backoffMs: 1, untilEnd: true, onError() {} };
+    const error = await rejectionOf(topic.consume("failing", handle, options));
+    expect(error).toBeInstanceOf(RecordError);
+    expect(error.message).toBe("failing/0 at offset 2: attempt 2 failed: Error: attempt 2");
+    expect([runs.splice(0).join(), await committed("failing")]).toEqual([
+      "0#1,1#1,1#2,2#1,2#2",
+      [2],
+    ]);
+
+    await node.client.topic("tiny").declare({ configs: { "max.message.bytes": 1 } });
+    const unwritten = topic.consume("failing", handle, { ...options, deadLetterTopic: "tiny" });
+    expect((await rejectionOf(unwritten)).message).toContain("its dead letter cannot be written");
+    expect([runs.splice(0).length, await committed("failing")]).toEqual([2, [2]]);
+
+    await topic.consume("failing", handle, { ...options, deadLetterTopic: "letters" });
+    expect([runs.join(), await committed("failing")]).toEqual(["2#1,2#2,4#1", [5]]);
+    const source = { "__dlq.errors.topic": "failing", "__dlq.errors.offset": "2" };
+    expect(await node.read("letters")).toMatchObject([
+      {
+        key: "k",
+        value: "2",
+        headers: { ...source, tenant: "a", "__dlq.errors.message": "Error: attempt 2" },
+      },
+      { value: "{", headers: { "__dlq.errors.delivery.count": "1" } },
+    ]);
+  },
+  timeoutMs,
+);
+
+test(
+  "consume: a stop ends the wait for a retry, and does not commit that record",
+  async () => {
+    const topic = await fill("waiting", 1);
+    const stopping = new AbortController();
+    const onError = () => void setTimeout(() => stopping.abort(), 10);
+    const options = {
+      signal: stopping.signal,
+      backoffMs: 3_600_000,
+      maxBackoffMs: 3_600_000,
+      onError,
+    };
+    await topic.consume("waiting", () => Promise.reject(new Error("down")), options);
+    expect(await committed("waiting")).toEqual([0]);
+  },
+  timeoutMs,
+);
+
+test(
+  "values: a record that was read is sent again byte for byte",
+  async () => {
+    const { client } = node;
+    const record = {
+      key: Uint8Array.of(255),
+      value: new TextEncoder().encode('{ "id": 12345678901234567890 }'),
+      headers: [
+        { key: "a", value: Uint8Array.of(254) },
+        { key: "a", value: null },
+      ],
+    };
+    const producer = client.producer();
+    await producer.send({ ...record, topic: "original" });
+    await client.topic("original").consume(
+      "original",
+      async (each) => {
+        await client.topic("copy").forward(each);
+        await producer.send({ ...each.raw, topic: "copy" });
+      },
+      { untilEnd: true },
+    );
+    expect((await node.read("copy")).map(({ raw }) => raw)).toMatchObject([record, record]);
+  },
+  timeoutMs,
+);
+
+test(
+  "values: a schema may be asynchronous and transform, and null is a record without a value",
+  async () => {
+    const validate = async (value: unknown) => ({ value: `${JSON.stringify(value)}!` });
+    const topic = node.client.topic("async", { schema: { "~standard": { version: 1, validate } } });
+    for (const value of [1, null]) await topic.send(value);
+    const seen: unknown[] = [];
+    await topic.consume("async", ({ value, raw }) => seen.push([value, raw.value?.length]), {
+      untilEnd: true,
+    });
+    expect(seen).toEqual([
+      ["1!", 1],
+      ["null!", undefined],
+    ]);
+  },
+  timeoutMs,
+);
+
+test("arguments: a wrong one throws a UsageError at the call", async () => {
+  await using client = new Client({ bootstrap: ["127.0.0.1:1"] });
+  const [topic, queue, handle] = [
+    client.topic("t", { schema: numbers }),
+    client.queue("q"),
+    () => {},
+  ];
+  const wrong = (value: unknown) => value as never;
+  const calls = [
+    () => new Client(wrong(undefined)),
+    () => client.topic(wrong(["t"])),
+    () => client.queue("q", wrong({ schema: {} })),
+    () => client.consumer(wrong("t")),
+    () => client.consumer(wrong(["t"])),
+    () => client.producer(wrong({ compression: "lz4" })),
+    () => topic.consume(wrong(handle), wrong({})),
+    () => topic.consume("g", wrong({}), wrong(handle)),
+    () => topic.consume("g", handle, { deadLetterTopic: "t" }),
+    () => topic.consume("g", handle, { timeoutMs: 2 ** 31 }),
+    () => queue.work(handle, { concurrency: 0 }),
+    () => queue.work(handle, wrong({ attempts: 3 })),
+    () => queue.work(handle, wrong({ signal: new AbortController() })),
+    () => queue.declare({ attempts: 1 }),
+  ];
+  for (const call of calls) expect(() => void call()).toThrow(UsageError);
+  const sends = [
+    topic.send(wrong("1")),
+    topic.send(Number.NaN),
+    topic.send(1, wrong({ delay: 5 })),
+    topic.forward(wrong({})),
+    ...[undefined, 1n, Uint8Array.of(1)].map((value) => queue.send(value)),
+  ];
+  for (const error of await Promise.all(sends.map(rejectionOf)))
+    expect(error).toBeInstanceOf(UsageError);
+});
+
+test(
+  "tracing: the span of each attempt continues the sender's trace",
+  async () => {
+    const storage = new AsyncLocalStorage<Context>();
+    const exporter = new InMemorySpanExporter();
+    const manager = {
+      active: () => storage.getStore() ?? ROOT_CONTEXT,
+      with: (active: Context, run: (span: unknown) => unknown, _: unknown, span: unknown) =>
+        storage.run(active, run, span),
+      disable() {},
+    };
+    context.setGlobalContextManager(manager as never);
+    propagation.setGlobalPropagator(new W3CTraceContextPropagator());
+    trace.setGlobalTracerProvider(
+      new TracerProvider({ spanProcessors: [new SimpleSpanProcessor({ exporter })] }),
+    );
+    try {
+      const [orders, emails] = [node.client.topic("traced"), node.client.queue("traced-jobs")];
+      await emails.declare({ backoffMs: 0 });
+      const tracer = trace.getTracer("test");
+      await tracer.startActiveSpan("request", (span) => orders.send(1).finally(() => span.end()));
+      await orders.consume("traced-group", () => emails.send(2), { untilEnd: true });
+      const handle = ({ attempt }: Received<unknown>) =>
+        attempt > 1 || Promise.reject(new Error("busy"));
+      await emails.work(handle, { untilEmpty: true, onError() {} });
+      const spans = exporter.getFinishedSpans();
+      const nameOf = (id?: string) => spans.find((each) => each.spanContext().spanId === id)?.name;
+      expect(
+        spans.map((each) => [each.name, nameOf(each.parentSpanContext?.spanId), each.status.code]),
+      ).toEqual([
+        ["request", undefined, 0],
+        ["process traced", "request", 0],
+        ["process traced-jobs", "process traced", 2],
+        ["process traced-jobs", "process traced", 0],
+      ]);
+    } finally {
+      for (const api of [context, propagation, trace]) api.disable();
+    }
+  },
+  timeoutMs,
+);
