@@ -196,6 +196,13 @@ export const presets: Readonly<Record<string, Preset>> = {
       ...{ minutes: 10, sizes: { outageMs: 60_000 } },
     },
   },
+  handlers: {
+    description:
+      "slow and failing handlers on Node, while their processes and the nodes come and go",
+    ...{ workloads: "handlers", faults: "leader=2", calmMs: [5000, 7000], isInMemory: true },
+    volumeSize: "1G",
+    full: { faults: "leader=3,kill,stop,roll", calmMs: [8000, 15_000], minutes: 10 },
+  },
   queue: {
     description: "a share group whose workers, coordinator and leaders are killed",
     ...{ workloads: "workers", faults: "leader=2", isPerStrategy: true, recoveryMsMax: 240_000 },

@@ -14,6 +14,7 @@ import { Billing } from "./billing.ts";
 import { ChangeCapture } from "./change_capture.ts";
 import { installClientVersions, startClientVersions } from "./client_versions.ts";
 import { installConsumers, startConsumers } from "./consumers.ts";
+import { handlers } from "./slow_handlers.ts";
 import { Hostile } from "./hostile.ts";
 import { HttpService } from "./http_service.ts";
 import { startKafkaJs } from "./kafkajs.ts";
@@ -66,6 +67,7 @@ export const workloadKinds: Readonly<Record<string, WorkloadKind>> = {
     needs: ["plaintext"],
     settings: () => ({ "kafka.offsets_topic_num_partitions": 1 }),
   },
+  handlers,
   producers: { start: startProducers, needs: ["plaintext"], install: installProducers },
   consumers: { start: startConsumers, needs: ["plaintext"], install: installConsumers },
   "client-versions": {
