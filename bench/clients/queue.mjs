@@ -1,0 +1,52 @@
+// `node queue.mjs OPTIONS` fills a queue or works it off, with Pyralog's client or with BullMQ. OPTIONS is
+// JSON. A worker prints its seconds and its CPU seconds, from its start until every outcome is stored.
+
+import { setTimeout as sleep } from "node:timers/promises";
+
+const { system, entry, mode, address, name, jobs, handlerMs, concurrency } = JSON.parse(process.argv[2]);
+const library = await import(entry);
+const value = { text: "x".repeat(89) };
+
+let handled = 0;
+const { promise: allHandled, resolve } = Promise.withResolvers();
+async function handle({ text }) {
+  if (text !== value.text) process.exit(1);
+  if (handlerMs > 0) await sleep(handlerMs);
+  if (++handled === jobs) resolve();
+}
+
+const systems = {
+  async pyralog() {
+    const client = new library.Client({ bootstrap: [address] });
+    const queue = client.queue(name);
+    if (mode === "fill") await queue.declare();
+    return {
+      add: (count) => Promise.all(Array.from({ length: count }, () => queue.send(value))),
+      work: () => void queue.work((job) => handle(job.value), { concurrency }),
+      close: () => client.close(),
+    };
+  },
+  bullmq() {
+    const [host, port] = address.split(":");
+    const connection = { host, port: Number(port) };
+    // Pyralog keeps no list of completed jobs either.
+    const job = { name, data: value, opts: { attempts: 5, removeOnComplete: true } };
+    const end =
+      mode === "fill"
+        ? new library.Queue(name, { connection })
+        : new library.Worker(name, ({ data }) => handle(data), { connection, concurrency, autorun: false });
+    return {
+      add: (count) => end.addBulk(Array.from({ length: count }, () => job)),
+      work: () => void end.run(),
+      close: () => end.close(),
+    };
+  },
+};
+
+const [startedAt, usage] = [performance.now(), process.cpuUsage()];
+const queue = await systems[system]();
+if (mode === "fill") for (let left = jobs; left > 0; left -= 1000) await queue.add(Math.min(left, 1000));
+else await Promise.all([queue.work(), allHandled]);
+await queue.close();
+const { user, system: kernel } = process.cpuUsage(usage);
+console.log((performance.now() - startedAt) / 1e3, (user + kernel) / 1e6);
