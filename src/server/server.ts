@@ -63,6 +63,7 @@ import { Listeners } from "./listeners/listeners.ts";
 import { MachineLink, mergeMetrics } from "./machine/machine_link.ts";
 import type { StopCause } from "./machine/messages.ts";
 import type { Api, LoadApi, Monitoring } from "./listeners/api_contract.ts";
+import { TopicChanges } from "./requests/topic_changes.ts";
 
 /** Interval between checks for idle and slow connections. */
 const sweepMs = 1000;
@@ -234,7 +235,11 @@ class Node {
     // A node without an HTTP listener can be the coordinator of a group that is polled.
     dispatcher.leases = async (request) => (await node.loadApi()).leasePartitions(request);
     node.#peerRequests = dataPeers?.requests ?? null;
-    if (dataPeers !== null) dataPeers.requests.handler = dispatcher.forwarded;
+    if (dataPeers !== null) {
+      dataPeers.requests.handler = dispatcher.forwarded;
+      const changes = new TopicChanges(host.node.broker.image, dataPeers.requests);
+      host.awaitPeers = (outcome) => changes.awaitPeers(outcome);
+    }
     host.validator.schemas = {
       cached: () => node.#api?.loadedRegistry?.store.state,
       current: async () => (await node.loadApi()).currentSchemas(),

@@ -1,4 +1,4 @@
-// HTTP produce through a node that is not the leader, while the leader fails.
+// HTTP requests through a node that is not the leader, or that has not made a topic change.
 
 import { afterEach, beforeEach, expect, test } from "bun:test";
 import { mkdirSync, readdirSync } from "node:fs";
@@ -62,4 +62,25 @@ test("cluster: a leader on another node that cannot extend its log gives 507", a
   let status = 200;
   for (let i = 0; i < 70 && status !== 507; i += 1) ({ status } = await send(url, "POST", record));
   expect(status).toBe(507);
+});
+
+test("cluster: every node sees a topic change as soon as it is acknowledged", async () => {
+  const topicsAt = (node: number) =>
+    `${/HTTP\s+(http:\S+)/.exec(cluster.server((node % 3) + 1).log())?.[1]}/v1/topics`;
+  await createTopic(3);
+  const client = async (id: number): Promise<void> => {
+    for (let i = 0; i < 10; i += 1) {
+      const name = `session-${id}-${i}`;
+      const [own, other] = [`${topicsAt(i)}/${name}`, `${topicsAt(i + 1)}/${name}`];
+      const probe = async (partition: number) =>
+        (await fetch(`${other}/offsets?from=offset:0&partition=${partition}`)).status;
+      await send(topicsAt(i), "POST", { name, partitions: 1 });
+      const created = await probe(0);
+      await send(`${own}/partitions`, "POST", { count: 2 });
+      const added = await probe(1);
+      await send(own, "DELETE");
+      expect([created, added, await probe(0)]).toEqual([200, 200, 404]);
+    }
+  };
+  await Promise.all([0, 1, 2, 3, 4, 5, 6, 7].map(client));
 });

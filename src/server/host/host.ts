@@ -171,6 +171,8 @@ export class Host implements Effects {
   checkMemory: () => void = () => {};
   isNearMemoryLimit: () => boolean = () => false;
   shutDown: () => void = () => {};
+  /** See `TopicChanges`. */
+  awaitPeers: (outcome: Outcome) => Promise<void> | null = () => null;
   /** Runs a callback on the next event loop iteration, or after `delayMs`. Tests replace it. */
   defer: (run: () => void, delayMs: number) => void = (run, delayMs) =>
     void (delayMs === 0 ? setImmediate(run) : setTimeout(run, delayMs));
@@ -549,7 +551,14 @@ export class Host implements Effects {
   }
 
   completeProposal(request: number, outcome: Outcome): void {
-    this.input({ kind: "proposed", request, outcome });
+    const complete = (): void => this.input({ kind: "proposed", request, outcome });
+    const applied = this.awaitPeers(outcome);
+    if (applied === null) return complete();
+    void applied.then(() => {
+      this.wake();
+      complete();
+      this.flush();
+    });
   }
 
   reply(call: Call, response: unknown, waited = false, audited = response): void {

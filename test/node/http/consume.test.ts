@@ -280,7 +280,7 @@ test("http: a position of a deleted topic is rejected, and one without a tag is 
 });
 
 test("http: a page says whether it has reached the end of every partition", async () => {
-  const url = await topic("ends", 2);
+  const url = await topic("two-ends", 2);
   const records = [0, 0, 1].map((partition) => ({ partition, value: 1 }));
   await send(url, "POST", { records });
   const ends: boolean[] = [];
