@@ -3,6 +3,7 @@
 
 test {
     _ = @import("codec/batch_fuzz.zig");
+    _ = @import("codec/json_fuzz.zig");
     _ = @import("codec/lz4_fuzz.zig");
     _ = @import("codec/snappy_fuzz.zig");
 }

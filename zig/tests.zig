@@ -29,6 +29,8 @@ test {
     _ = @import("store/tests/golden_test.zig");
     _ = @import("os/io.zig");
     _ = @import("os/io_test.zig");
+    _ = @import("codec/json.zig");
+    _ = @import("codec/json_fuzz.zig");
     _ = @import("codec/lz4.zig");
     _ = @import("codec/lz4_fuzz.zig");
     _ = @import("codec/matches.zig");

@@ -2,9 +2,11 @@ import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import type { Bytes } from "../client/client.ts";
 import { CommandError } from "./command_error.ts";
-import { formatLine, splitLines, parseLine } from "./lines.ts";
+import { formatLine, loadParser, splitLines, parseLine } from "./lines.ts";
 import { table } from "./table.ts";
 import { escapeControls } from "./terminal.ts";
+
+loadParser();
 
 const bytes = fc.option(fc.uint8Array({ maxLength: 20 }), { nil: null });
 const asBytes = (value: Bytes): Uint8Array | null =>

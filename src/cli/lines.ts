@@ -7,12 +7,15 @@ import type { Bytes, ConsumedRecord } from "../client/client.ts";
 import {
   decodeUtf8,
   JsonWriter,
+  library,
   parseJsonRecord,
   RecordError,
   RecordList,
+  resolveLibrary,
   unset,
 } from "../record_codec/record_codec.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
+import { tmpdir } from "node:os";
 
 /** Some programs write this before JSON. */
 const byteOrderMark = [0xef, 0xbb, 0xbf];
@@ -43,6 +46,17 @@ export interface LineRecord {
 
 export function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
   return typeof value === "object" && value !== null && !Array.isArray(value);
+}
+
+/** Call before `parseLine`, which needs the native library. */
+export function loadParser(): void {
+  const resolved = resolveLibrary(tmpdir());
+  if (resolved.kind === "found") return void library(resolved.path);
+  throw new CommandError(
+    CommandExit.failed,
+    `the JSON parser cannot be loaded: ${resolved.tried.join("; ")}`,
+    "set TMPDIR to a writable directory that allows executable files",
+  );
 }
 
 /** @throws CommandError that names the line. */

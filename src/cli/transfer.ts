@@ -7,7 +7,7 @@ import { assignmentsOf, checkTopicOf, parseStartPosition } from "./start_positio
 import { deliveryTimeoutMs, type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 import { bytes, count, parseCount } from "./format.ts";
-import { formatLine, splitLines, parseLine } from "./lines.ts";
+import { formatLine, loadParser, splitLines, parseLine } from "./lines.ts";
 import { parseCompression } from "./produce.ts";
 import { progress } from "./progress.ts";
 import { requirePartition } from "./topic.ts";
@@ -125,6 +125,7 @@ export async function importTopic(
   file: string | undefined,
   options: ImportOptions,
 ): Promise<void> {
+  loadParser();
   const compression = parseCompression(options.compression);
   const source = openSource(file);
   await withClient(

@@ -2,6 +2,10 @@ import { expect, test } from "bun:test";
 import { jsonDepthMax, jsonRecordsMax } from "../limits/limits.ts";
 import { parseJsonBody, RecordError } from "./json_parser.ts";
 import { RecordList } from "./record_list.ts";
+import embedded from "#native" with { type: "file" };
+import { library } from "../storage/storage.ts";
+
+library(embedded);
 
 /** The stored values, or the problem. Latin-1 lets a text have invalid UTF-8. */
 function outcomeOf(text: string): string {

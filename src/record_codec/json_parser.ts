@@ -9,12 +9,12 @@
 import { isUtf8 } from "node:buffer";
 import { jsonDepthMax, jsonHeadersMax, jsonRecordsMax } from "../limits/limits.ts";
 import { abbreviate } from "../text/abbreviate.ts";
-import { afterValue, afterWhitespace, JsonScanner, spells } from "../text/json_scanner.ts";
+import { afterWhitespace, JsonScanner, spells } from "../text/json_scanner.ts";
 import { nearest } from "../text/suggestion.ts";
 import { varintBytes } from "./byte_writer.ts";
 import { parseTime, timeMsMax } from "./iso_time.ts";
-import { decodeBase64InPlace, unescapeInto } from "./json_strings.ts";
 import { type RecordList, unset } from "./record_list.ts";
+import { convertJson, JsonConversion, skipJson } from "../storage/storage.ts";
 
 /** The input is invalid. The message ends with what to do next. */
 export class RecordError extends Error {
@@ -53,6 +53,7 @@ const names = [
 const [value, key, headers, valueBase64, keyBase64, partition, timestamp] = [0, 1, 2, 3, 4, 5, 6];
 const [topic, offset, records, next, atEnd, name] = [7, 8, 9, 10, 11, 12];
 const unknown = names.length;
+const fieldsByName = new Map(names.map((each, field) => [each, field]));
 
 const maskOf = (...fields: number[]): number => fields.reduce((all, each) => all | (1 << each), 0);
 const recordFields = (1 << records) - 1;
@@ -66,6 +67,11 @@ const partitionMax = 2 ** 31 - 1;
 /** JSON.parse explains a syntax error best, but its values can take many times the size of the text. */
 const explainedBytesMax = 64 * 1024;
 const pointerCharsMax = 256;
+/** Unlike a TextDecoder, it needs no view. */
+const utf8Slice: (start: number, end: number) => string = Reflect.get(
+  Buffer.prototype,
+  "utf8Slice",
+);
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 
 /** Where the values of one object's fields are. The entry `unknown` has the first unknown name. */
@@ -131,6 +137,15 @@ function malformed(reason: string): RecordError {
 export function tooManyRecords(): RecordError {
   const detail = `the body has more than ${jsonRecordsMax} records. Split it, or send application/x-ndjson.`;
   return new RecordError("body-too-large", detail);
+}
+
+/** The field whose name and closing quote are at `start`. */
+function fieldAt(json: Uint8Array, start: number): number {
+  for (let field = 0; field < unknown; field += 1) {
+    const each = names[field] ?? "";
+    if (json[start + each.length] === quote && spells(json, start, each)) return field;
+  }
+  return unknown;
 }
 
 class Parser {
@@ -221,17 +236,20 @@ class Parser {
     const json = this.#json;
     fields.present = fields.set = 0;
     this.#scannedAt = start;
-    if (json[start] !== openBrace) return afterValue(json, start, jsonDepthMax - depth + 1);
+    if (json[start] !== openBrace) return skipJson(json, start, jsonDepthMax - depth + 1);
     let at = afterWhitespace(json, start + 1);
     if (json[at] === closeBrace) return at + 1;
     while (json[at] === quote) {
-      const nameEnd = afterValue(json, at, 0);
+      let field = fieldAt(json, at + 1);
+      const nameEnd =
+        field === unknown ? skipJson(json, at, 0) : at + (names[field]?.length ?? 0) + 2;
       const valueStart = this.#after(nameEnd, colon);
       if (valueStart < 0) break;
       this.#scannedAt = afterWhitespace(json, valueStart);
-      const end = afterValue(json, this.#scannedAt, jsonDepthMax - depth);
+      const end = skipJson(json, this.#scannedAt, jsonDepthMax - depth);
       if (end < 0) break;
-      const field = this.#fieldNamed(at, nameEnd);
+      // The name may have escapes.
+      if (field === unknown) field = fieldsByName.get(this.#stringAt(at, nameEnd)) ?? unknown;
       const bit = 1 << field;
       if (field !== unknown || (fields.present & bit) === 0) {
         fields.starts[field] = field === unknown ? at : this.#scannedAt;
@@ -244,15 +262,6 @@ class Parser {
       at = afterWhitespace(json, at + 1);
     }
     return -1;
-  }
-
-  #fieldNamed(start: number, end: number): number {
-    for (let field = 0; field < unknown; field += 1) {
-      const each = names[field] ?? "";
-      if (each.length === end - start - 2 && spells(this.#json, start + 1, each)) return field;
-    }
-    const field = names.indexOf(this.#stringAt(start, end));
-    return field < 0 ? unknown : field;
   }
 
   #after(start: number, byte: number): number {
@@ -299,9 +308,9 @@ class Parser {
   ): void {
     const [start, end] = [fields.start(field), fields.end(field)];
     if (!fields.has(field)) {
-      if (fields.has(base64)) this.#writeString(fields, base64, "lenient");
+      if (fields.has(base64)) this.#writeString(fields, base64, JsonConversion.base64);
       else this.#out.writeVarint(-1);
-    } else if (encoding === "base64") this.#writeString(fields, field, "padded");
+    } else if (encoding === "base64") this.#writeString(fields, field, JsonConversion.paddedBase64);
     else if (encoding === "text" && this.#json[start] === quote) this.#writeString(fields, field);
     else {
       this.#out.writeVarint(end - start);
@@ -310,22 +319,29 @@ class Parser {
   }
 
   /** Writes the size and the bytes. The size is not known yet, but it is at most that of the source. */
-  #writeString(fields: Fields, field: number, base64?: "lenient" | "padded"): void {
+  #writeString(fields: Fields, field: number, conversion: number = JsonConversion.text): void {
     this.#checkString(fields, field);
     const out = this.#out;
     const [start, end] = [fields.start(field) + 1, fields.end(field) - 1];
     const sizeAt = out.position;
     out.writeVarint(end - start);
     const contentAt = out.position;
-    if (!unescapeInto(out, this.#json, start, end))
+    const size = convertJson(
+      conversion,
+      this.#json,
+      start,
+      end,
+      out.reserve(end - start),
+      contentAt,
+    );
+    if (size < 0 && conversion !== JsonConversion.text)
+      this.#fail(field, "is invalid. Expected base64");
+    if (size < 0)
       this.#fail(
         field,
         "has a lone surrogate, which UTF-8 cannot encode. Send the bytes as base64",
       );
-    const isPadded = (out.position - contentAt) % 4 === 0 || base64 !== "padded";
-    if (base64 !== undefined && !(isPadded && decodeBase64InPlace(out, contentAt)))
-      this.#fail(field, "is invalid. Expected base64");
-    const size = out.position - contentAt;
+    out.position += size;
     if (size === end - start) return;
     if (sizeAt + varintBytes(size) < contentAt)
       out.bytes.copyWithin(sizeAt + varintBytes(size), contentAt, out.position);
@@ -355,7 +371,7 @@ class Parser {
       if (fields.has(value) && fields.has(valueBase64)) {
         // The text wins, but the other field must be valid too.
         const { position } = out;
-        this.#writeString(fields, valueBase64, "lenient");
+        this.#writeString(fields, valueBase64, JsonConversion.base64);
         out.position = position;
       }
       this.#writePart(fields, value, valueBase64);
@@ -425,7 +441,7 @@ class Parser {
   }
 
   #stringAt(start: number, end: number): string {
-    const text = decoder.decode(this.#json.subarray(start + 1, end - 1));
+    const text: string = Reflect.apply(utf8Slice, this.#json, [start + 1, end - 1]);
     return text.includes("\\") ? String(JSON.parse(`"${text}"`)) : text;
   }
 

@@ -1,5 +1,9 @@
 import { expect, test } from "bun:test";
 import { renderRecord } from "./json_writer.ts";
+import embedded from "#native" with { type: "file" };
+import { library } from "../storage/storage.ts";
+
+library(embedded);
 
 function valueOf(text: string): unknown {
   const record = { offset: 0, timestamp: 0, key: null, value: Buffer.from(text), headers: [] };

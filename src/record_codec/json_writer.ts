@@ -6,12 +6,13 @@
 
 import { isUtf8 } from "node:buffer";
 import type { RecordPart } from "../contracts/log/schema_frame.ts";
-import { afterWhitespace, JsonTrait, traitsOfJson } from "../text/json_scanner.ts";
+import { afterWhitespace } from "../text/json_scanner.ts";
 import type { RecordCursor } from "../wire/batch.ts";
 import { encodeHeaders, packedHeaderKey } from "../wire/packed_headers.ts";
 import { type RecordHeader, recordAt, type StoredRecord } from "../wire/records.ts";
 import { ByteWriter } from "./byte_writer.ts";
 import { isoTime } from "./iso_time.ts";
+import { convertJson, JsonConversion } from "../storage/storage.ts";
 
 type Format = "auto" | "text" | "base64" | "schema";
 
@@ -30,7 +31,7 @@ const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
 const encoder = new TextEncoder();
 
-const [lineFeed, carriageReturn, space, quote, backslash] = [0x0a, 0x0d, 0x20, 0x22, 0x5c];
+const [space, quote, backslash] = [0x20, 0x22, 0x5c];
 /** By byte: what JSON.stringify writes in its place, if anything. */
 const escapes = Array.from({ length: backslash + 1 }, (_, code) =>
   JSON.stringify(String.fromCharCode(code)).slice(1, -1),
@@ -114,7 +115,8 @@ export class JsonWriter extends ByteWriter {
     }
     time.ms = timestamp;
     time.start = this.position;
-    this.writeAscii(`,"timestamp":${JSON.stringify(isoTime(timestamp))}`);
+    const text = isoTime(timestamp);
+    this.writeAscii(text === null ? ',"timestamp":null' : `,"timestamp":"${text}"`);
     time.end = this.position;
   }
 
@@ -194,7 +196,9 @@ export class JsonWriter extends ByteWriter {
   #writeField(part: RecordPart, field: Field): void {
     const { bytes, start, end } = field;
     if (bytes === null) return this.#writeBase64(part, field);
-    let [bits, escapeCount, controlCount] = [0, 0, 0];
+    let bits = 0;
+    let escapeCount = 0;
+    let controlCount = 0;
     for (let at = start; at < end; at += 1) {
       const byte = bytes[at] ?? 0;
       bits |= byte;
@@ -240,24 +244,21 @@ export class JsonWriter extends ByteWriter {
     const isBoolean = first === 0x74 || first === 0x66;
     const isNumber = first === 0x2d || (first >= 0x30 && first <= 0x39);
     if (!isContainer && (part === "key" || !(isBoolean || isNumber))) return false;
-    const before = this.position;
-    this.writeAscii(labels[part].plain);
-    // The copy is checked, because a zero byte can follow it.
-    const from = this.position;
-    this.writeBytes(bytes, start, end);
-    const [json, to] = [this.reserve(1), this.position];
-    json[to] = 0;
-    const traits = traitsOfJson(json, from, to);
-    const isValid =
-      traits >= 0 &&
-      ((traits & JsonTrait.nonAscii) === 0 || isUtf8(json.subarray(from, to))) &&
-      (!isNumber || isExact(decoder.decode(json.subarray(from, to))));
-    if (!isValid) this.position = before;
-    // Line breaks in valid JSON are only whitespace, because strings escape theirs.
-    else if ((traits & JsonTrait.whitespace) !== 0)
-      for (let at = from; at < to; at += 1)
-        if (json[at] === lineFeed || json[at] === carriageReturn) json[at] = space;
-    return isValid;
+    const label = labels[part].plain;
+    const at = this.position + label.length;
+    const size = convertJson(
+      JsonConversion.embed,
+      bytes,
+      start,
+      end,
+      this.reserve(label.length + end - start),
+      at,
+    );
+    if (size < 0 || (isNumber && !isExact(decoder.decode(bytes.subarray(start, end)))))
+      return false;
+    this.writeAscii(label);
+    this.position += size;
+    return true;
   }
 }
 

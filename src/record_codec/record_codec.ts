@@ -1,6 +1,7 @@
 // The record codec of the HTTP API, the RPC service and the CLI. It turns the body of a request into a
 // `RecordList` and then into batches, and a `Page` of stored batches into the body of a response. Its
-// JSON code handles single records without building an object or a string for them (ADR 158).
+// JSON code handles single records without building an object or a string for them (ADR 158). It needs
+// the native library, except for `JsonWriter.writeField`.
 
 export { ByteWriter, varintBytes } from "./byte_writer.ts";
 export { isoTime, parseTime, timeMsMax } from "./iso_time.ts";
@@ -22,3 +23,4 @@ export {
 } from "./page.ts";
 export { RecordList, type Selection, unset, writeBatch } from "./record_list.ts";
 export { type Layout, type Rendered, render } from "./render.ts";
+export { library, resolveLibrary } from "../storage/storage.ts";

@@ -2,7 +2,7 @@
 // change that file instead.
 
 /** The `pyralog_abi_hash()` of a compatible library. */
-export const abiHash = 0xa034e87f;
+export const abiHash = 0x234041bc;
 
 export const Status = {
   ok: 0,
@@ -401,6 +401,17 @@ export const symbols = {
   pyralog_crc32c: {
     args: ["u32", "buffer", "buffer_length", "u32", "u32"],
     returns: "u32",
+  },
+  // pyralog_json_skip(bytes, bytes_length, start, depth_max)
+  pyralog_json_skip: {
+    args: ["buffer", "buffer_length", "u32", "u32"],
+    returns: "i32",
+  },
+  // pyralog_json_convert(mode, depth_max, source, source_length, start, end, target, target_length,
+  //   at)
+  pyralog_json_convert: {
+    args: ["u32", "u32", "buffer", "buffer_length", "u32", "u32", "buffer", "buffer_length", "u32"],
+    returns: "i32",
   },
   // pyralog_decompress(codec, source, source_length, target, target_length, out)
   pyralog_decompress: {

@@ -1,10 +1,11 @@
-// The stateless functions of the native library: batch checks, CRC-32C, LZ4 and Snappy. Any thread
-// may call them once it has loaded the library.
+// The stateless functions of the native library: batch checks, CRC-32C, JSON, LZ4 and Snappy. Any
+// thread may call them once it has loaded the library.
 
 import { assert } from "../base/assert.ts";
 import { summaryStride } from "../contracts/log/batch_summary.ts";
 import { layouts, Status } from "./abi.gen.ts";
 import { library } from "./library.ts";
+import { jsonDepthMax } from "../limits/limits.ts";
 
 const byteCount = new Uint32Array(new ArrayBuffer(layouts.ByteCount.size));
 
@@ -33,6 +34,44 @@ export function summarizeRecords(
 /** CRC-32C of `bytes[start..end)`, as an unsigned number. */
 export function nativeCrc32c(bytes: Uint8Array, start: number, end: number): number {
   return library().pyralog_crc32c(0, bytes, bytes, start, end) >>> 0;
+}
+
+/** The position after the JSON value that follows `start`, or -1 if it is malformed or too deep. */
+export function skipJson(bytes: Uint8Array, start: number, depthMax: number): number {
+  return library().pyralog_json_skip(bytes, bytes, start, depthMax);
+}
+
+/**
+ * - `embed` copies one JSON value in UTF-8, with spaces for its line breaks.
+ * - `text` decodes the content of a JSON string, which must have no lone surrogate.
+ * - `base64` then decodes that as base64, and `paddedBase64` also requires the padding.
+ */
+export const JsonConversion = { embed: 0, text: 1, base64: 2, paddedBase64: 3 } as const;
+
+/**
+ * Converts `source[start..end)` into `target`, which must have as many bytes from `at` on. Returns the
+ * size of the result, or -1 for invalid input.
+ */
+export function convertJson(
+  conversion: number,
+  source: Uint8Array,
+  start: number,
+  end: number,
+  target: Uint8Array,
+  at: number,
+): number {
+  assert(at + end - start <= target.length, "the target has room");
+  return library().pyralog_json_convert(
+    conversion,
+    jsonDepthMax,
+    source,
+    source,
+    start,
+    end,
+    target,
+    target,
+    at,
+  );
 }
 
 /** Decompresses LZ4 or Snappy and returns the filled prefix of `target`. */

@@ -8,9 +8,12 @@ import { idOfBytes } from "./topic_id_bytes.ts";
 import { readSlotsMax, readSlotBytes, u32, safeInteger, statusName, Store } from "./store.ts";
 
 export {
+  convertJson,
+  JsonConversion,
   nativeCompress,
   nativeCrc32c,
   nativeDecompress,
+  skipJson,
   summarizeBatch,
   summarizeRecords,
 } from "./codec.ts";

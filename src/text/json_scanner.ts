@@ -57,25 +57,10 @@ export function isJson(bytes: Uint8Array): boolean {
   return end >= 0 && afterWhitespace(bytes, end) === bytes.length;
 }
 
-/** Bits of `traitsOfJson`. */
-export const JsonTrait = { nonAscii: 0x80, whitespace: 0x100 } as const;
-/** The traits of what has been scanned, and the lower bits of its strings' bytes. */
-const seen = { bits: 0 };
-
-/**
- * Like `isJson`, for `bytes[start..end)`, which a zero byte must follow. Returns the bits of `JsonTrait`
- * among others, or -1 if it is not JSON.
- */
-export function traitsOfJson(bytes: Uint8Array, start: number, end: number): number {
-  seen.bits = 0;
-  const after = afterValue(bytes, start, jsonDepthMax);
-  return after === end || (after >= 0 && skipWhitespace(bytes, after) === end) ? seen.bits : -1;
-}
-
 // Each `after` function returns the position after the token at `start`, or -1 if it is malformed.
 
 /** Skips leading whitespace, and a value that is nested at most `depthMax` (<= `jsonDepthMax`) deep. */
-export function afterValue(bytes: Uint8Array, start: number, depthMax: number): number {
+function afterValue(bytes: Uint8Array, start: number, depthMax: number): number {
   let depth = 0;
   for (let at = start; at >= 0; ) {
     at = afterWhitespace(bytes, at);
@@ -113,7 +98,6 @@ export function afterWhitespace(bytes: Uint8Array, start: number): number {
 }
 
 function skipWhitespace(bytes: Uint8Array, start: number): number {
-  seen.bits |= JsonTrait.whitespace;
   let at = start;
   while (at < bytes.length && isJsonWhitespace(bytes[at])) at += 1;
   return at;
@@ -136,18 +120,14 @@ function afterScalar(bytes: Uint8Array, start: number): number {
 
 function afterString(bytes: Uint8Array, start: number): number {
   if (bytes[start] !== quote) return -1;
-  for (let at = start + 1, bits = 0; at < bytes.length; at += 1) {
+  for (let at = start + 1; at < bytes.length; at += 1) {
     const byte = bytes[at] ?? 0;
-    bits |= byte;
     if (byte > quote && byte !== backslash) continue;
-    if (byte === quote) {
-      seen.bits |= bits;
-      return at + 1;
-    }
+    if (byte === quote) return at + 1;
     if (byte < 0x20) return -1;
     if (byte !== backslash) continue;
     at += 1;
-    if (bytes[at] === quote || isOneOf(bytes[at], "\\/bfnrt")) continue;
+    if (isOneOf(bytes[at], '"\\/bfnrt')) continue;
     if (!isOneOf(bytes[at], "u")) return -1;
     for (let i = 1; i <= 4; i += 1) if (!isOneOf(bytes[at + i], hexDigits)) return -1;
   }

@@ -13,6 +13,7 @@ const types = @import("abi_types.zig");
 const record_batch = @import("../codec/batch.zig");
 const data_dir = @import("../store/data_dir.zig");
 const io_layer = @import("../os/io.zig");
+const json = @import("../codec/json.zig");
 const limits = @import("../store/limits.zig");
 const lz4 = @import("../codec/lz4.zig");
 const memory = @import("../os/memory.zig");
@@ -610,6 +611,37 @@ fn crc32c(seed: u32, bytes: [*]const u8, bytes_length: usize, start: u32, end: u
     return @import("../codec/crc32c.zig").crc32c(seed, bytes[@min(start, limit)..limit]);
 }
 
+/// See `json.skip`. Returns -1 in place of null.
+fn json_skip(bytes: [*]const u8, bytes_length: usize, start: u32, depth_max: u32) callconv(.c) i32 {
+    const end = json.skip(bytes[0..bytes_length], start, depth_max) orelse return -1;
+    return std.math.cast(i32, end) orelse -1;
+}
+
+/// Converts `source[start..end)` into `target`, which has as many bytes from `at` on. Returns the size
+/// of the result, or -1 for invalid input. `mode` is a `JsonConversion` of src/storage/codec.ts.
+fn json_convert(
+    mode: u32,
+    depth_max: u32,
+    source: [*]const u8,
+    source_length: usize,
+    start: u32,
+    end: u32,
+    target: [*]u8,
+    target_length: usize,
+    at: u32,
+) callconv(.c) i32 {
+    if (start > end or end > source_length or @as(usize, at) + (end - start) > target_length) return -1;
+    const text = source[start..end];
+    const room = target[at..][0..text.len];
+    var size = text.len;
+    if (mode == 0) {
+        if (!json.embed(text, room, depth_max)) return -1;
+    } else size = json.unescape(text, room) orelse return -1;
+    if (mode == 3 and size % 4 != 0) return -1;
+    if (mode >= 2) size = json.decode_base64(room[0..size]) orelse return -1;
+    return std.math.cast(i32, size) orelse -1;
+}
+
 /// `codec` is Kafka's id: 2 for Snappy, 3 for LZ4. Returns `invalid` for malformed input.
 fn decompress(
     codec: u32,
@@ -789,6 +821,12 @@ pub const functions = .{
         &records_check,
     },
     .{ "crc32c", .{ "seed", "bytes", "bytes_length", "start", "end" }, &crc32c },
+    .{ "json_skip", .{ "bytes", "bytes_length", "start", "depth_max" }, &json_skip },
+    .{
+        "json_convert",
+        .{ "mode", "depth_max", "source", "source_length", "start", "end", "target", "target_length", "at" },
+        &json_convert,
+    },
     .{
         "decompress",
         .{ "codec", "source", "source_length", "target", "target_length", "out" },

@@ -9,7 +9,7 @@
 #include <stdint.h>
 
 /* The pyralog_abi_hash() of a compatible library. */
-#define PYRALOG_ABI_HASH 0xa034e87fu
+#define PYRALOG_ABI_HASH 0x234041bcu
 
 typedef int32_t pyralog_status;
 
@@ -581,6 +581,21 @@ uint32_t pyralog_crc32c(
     size_t bytes_length,
     uint32_t start,
     uint32_t end);
+int32_t pyralog_json_skip(
+    const uint8_t *bytes,
+    size_t bytes_length,
+    uint32_t start,
+    uint32_t depth_max);
+int32_t pyralog_json_convert(
+    uint32_t mode,
+    uint32_t depth_max,
+    const uint8_t *source,
+    size_t source_length,
+    uint32_t start,
+    uint32_t end,
+    uint8_t *target,
+    size_t target_length,
+    uint32_t at);
 pyralog_status pyralog_decompress(
     uint32_t codec,
     const uint8_t *source,
