@@ -369,6 +369,14 @@ export const replicationBytesMax = 32 * 1024 * 1024;
  * they are synced, that allows 3 GB/s.
  */
 export const sendWindowBytes = 16 * 1024 * 1024;
+/**
+ * A node admits the writes that it commits in this time, plus what a commit takes without load. A
+ * small write and a failover wait about this long on a saturated cluster.
+ */
+export const writeQueueMs = 150;
+export const writeTargetMsMax = 1500;
+/** What a node admits besides that. */
+export const writeWindowBytesMin = 256 * 1024;
 /** The leader stops resending to a follower that lags for this long. Repair catches it up later. */
 export const laggingMs = 500;
 /** How often a replica that may have lost batches of the open epoch asks its leader to end that epoch. */
@@ -404,7 +412,7 @@ export const restartSkewMs = 2000;
 export const leaderContactTimeoutMs = 500;
 /** A follower drops its state for a partition that no consumer has fetched for this long. */
 export const followerFetchIdleMs = 60_000;
-/** A leader with batches in flight resigns after committing nothing for this long. */
+/** A leader with batches in flight resigns if it cannot reach a write quorum for this long. */
 export const leaderResignAfterMs = 1000;
 /**
  * Produce timeout on a node without a controller, whose partitions may have new leaders.

@@ -317,6 +317,7 @@ class Node {
       audit: this.#host.audit,
       quotas: this.#host.quotas,
       slices: this.#host.slices,
+      writes: this.#host.writes,
       partitionBytes: (slot) => this.#host.disk.bytesOf(slot),
       remoteStats: () => this.#host.remote?.stats,
       traceSpans: this.#host.tracer?.spans ?? {},
@@ -381,7 +382,7 @@ class Node {
       input: (input) => host.input(input),
       isStepping: () => host.isStepping,
       onWritableChange: (isWritable) => void this.#logDiskState(isWritable),
-      onProgress: () => host.onDiskProgress(),
+      onProgress: () => host.flush(),
       onFailure: (number) =>
         this.#fatal(new FatalError(ExitCode.diskFailed, diskFailure(config, number))),
       onCorruption: (completion, slot) => this.#reportCorruption(completion, slot),
@@ -556,9 +557,7 @@ class Node {
     this.#host.activity[Activity.silentPeerCount] = peerProbes.silentPeerCount;
     this.#host.activity[Activity.metadataIndex] = image.index;
     this.#host.activity[Activity.diskWaitMs] = partitions.diskWatch.waitMs;
-    // A stalled disk reports no progress that would resume the paused connections.
-    if (partitions.canWaitForDisk) this.#host.flush();
-    else this.#host.onDiskProgress();
+    this.#host.flush();
     if (now >= this.#diskSpaceAt) void this.#measureDiskSpace(now);
     const { history } = this.#host;
     if (history.isDue && !this.#stopping) {

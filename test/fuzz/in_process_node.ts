@@ -183,7 +183,7 @@ export class InProcessNode {
     for (let steps = -1; steps !== this.host.counters.steps || this.#soon.length > 0; ) {
       steps = this.host.counters.steps;
       this.#node.runUntilIdle();
-      this.host.onDiskProgress();
+      this.host.flush();
       for (const run of this.#soon.splice(0)) run();
     }
   }

@@ -9,6 +9,7 @@ import type { Call } from "../../src/contracts/host/node_contract.ts";
 import type { ClusterImage } from "../../src/core/metadata/metadata.ts";
 import type { Reservation } from "../../src/limits/budget.ts";
 import { ownerOf } from "../../src/limits/memory_plan.ts";
+import type { WriteTurn } from "../../src/server/admission/write_queue.ts";
 import { type AnyApi, type ApiName, apis } from "../../src/wire/apis.ts";
 import { decodeMessage, encodeMessage } from "../../src/wire/codec.ts";
 import { type AnyMessage, defaultOf } from "../../src/wire/layout.ts";
@@ -173,7 +174,7 @@ interface Exchange {
 
 /**
  * Both ends of a connection. Like the Kafka listener, the server's end reserves memory before it reads
- * a request, and is charged for a response until the client has it.
+ * a request, waits for the write window, and is charged for a response until the client has it.
  */
 export class Connection implements ClientConnection {
   readonly owner: string;
@@ -186,8 +187,9 @@ export class Connection implements ClientConnection {
   readonly #toClient: Pipe;
   /** Requests whose responses the server has not sent yet, in order. */
   readonly #pending: Exchange[] = [];
-  /** Requests that have reached the server. The first one waits for memory. */
+  /** Requests that have reached the server. The first one waits for memory, or for `#turn`. */
   readonly #unread: { readonly exchange: Exchange; readonly bytes: Uint8Array }[] = [];
+  #turn: WriteTurn | null = null;
 
   constructor(server: DataThread, principal = anonymous) {
     this.#principal = principal;
@@ -220,14 +222,22 @@ export class Connection implements ClientConnection {
 
   #read(): void {
     const server = this.#server;
+    const resume = (): void => server.loop.schedule(0, () => this.#read());
     for (let next = this.#unread[0]; next !== undefined; next = this.#unread[0]) {
       const { exchange, bytes } = next;
       exchange.reservation ??= server.node.broker.budgets.requests.reserve(
         this.owner,
         1 + bytes.byteLength,
-        () => server.loop.schedule(0, () => this.#read()),
+        resume,
       );
       if (!exchange.reservation.isGranted) return;
+      if (exchange.api === apis.Produce && this.#turn === null) {
+        this.#turn = server.writes.enter(this.owner, this.#id, bytes.byteLength, resume);
+        if (this.#turn !== null) return server.writes.grant();
+      }
+      if (this.#turn?.isGranted === false) return;
+      this.#turn?.end();
+      this.#turn = null;
       this.#unread.shift();
       server.machine.countReceived("client", bytes);
       Object.assign(exchange.call, { reservation: exchange.reservation });

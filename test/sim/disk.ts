@@ -18,6 +18,8 @@ export interface DiskLatency {
 
 interface DiskOwner {
   latency(): DiskLatency;
+  /** What a sync takes besides its latency. Absent if the rate is unlimited. */
+  transferMs?(bytes: number): number;
   /** Must skip `run` if the process crashes first. */
   schedule(delayMs: number, run: () => void): void;
   onProgress(stage: "written" | "synced"): void;
@@ -39,10 +41,11 @@ export class Disk {
     this.#isBusy = true;
     const { write, sync } = this.#owner.latency();
     this.#owner.schedule(write, () => {
+      const from = this.#contents.written;
       this.#contents.write();
       const upTo = this.#contents.written;
       this.#owner.onProgress("written");
-      this.#owner.schedule(sync, () => {
+      this.#owner.schedule(sync + (this.#owner.transferMs?.(upTo - from) ?? 0), () => {
         this.#contents.sync(upTo);
         this.#isBusy = false;
         if (this.#contents.staged > upTo) this.flush();

@@ -46,6 +46,7 @@ export function shrinkPools(scenario: Scenario, thread: DataThread): void {
   if (tinyPools === null) return;
   enlargeFullState(scenario, thread);
   thread.onShortRead = () => scenario.count("shortReads");
+  Object.assign(thread.node.broker.partitions.writeWindow, { bytesMin: 500, capacity: 1 });
   for (const name of tinyPoolNames) {
     const pool = thread.node.broker.budgets[name];
     pool.capacity = tinyPools[name];
@@ -117,6 +118,8 @@ export function fullStateErrorsOf({ parameters }: Scenario): number[] {
 
 function findHeldMemory({ node, machine }: DataThread): string | null {
   while (node.broker.fetches.sessions.evictUnused(Infinity));
+  const { usedBytes } = node.broker.partitions.writeWindow;
+  if (usedBytes !== 0) return `P2: the write window of node ${machine.id} holds ${usedBytes} bytes`;
   for (const [name, pool] of Object.entries(node.broker.budgets)) {
     if (pool.used > 0 || pool.waitingCount > 0)
       return `P2: the ${name} pool of node ${machine.id} holds ${JSON.stringify(pool.holders())}, and ${pool.waitingCount} reservations wait`;

@@ -15,6 +15,7 @@ export type Simulate = (
 /** Loaded on demand, because a planted bug must be installed before the code it changes. */
 export const simulators = {
   cluster: async (): Promise<Simulate> => (await import("./simulation.ts")).simulate,
+  saturation: async (): Promise<Simulate> => (await import("./saturation.ts")).simulate,
   raft: async (): Promise<Simulate> => (await import("./component/raft/simulation.ts")).simulate,
   replication: async (): Promise<Simulate> =>
     (await import("./component/replication/run.ts")).simulate,

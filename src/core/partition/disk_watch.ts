@@ -2,6 +2,7 @@
 // appends and one read at a time, so its cost does not depend on the load.
 
 import { diskBytesPerMsMin, diskStallMs, tickLateMsMax } from "../../limits/limits.ts";
+import { FixedDelay } from "../replication/replication.ts";
 
 export interface DiskActivity {
   /** The log positions that the staged batches need the disk to reach. */
@@ -18,6 +19,10 @@ export class DiskWatch {
   /** How long the watched appends have been pending, and the oldest read has made no progress. */
   writeMs = 0;
   readMs = 0;
+  /** What a sync takes besides the time for its bytes. */
+  readonly sync = new FixedDelay();
+  /** When the group commit in progress began, or null if no batch is known to wait for one. */
+  #syncingSince: number | null = null;
   #fullMs = 0;
   /** The time that a busy disk needs for the watched appends. */
   #transferMs = 0;
@@ -38,11 +43,18 @@ export class DiskWatch {
     return Math.max(this.writeMs - this.#transferMs, readMs, this.#fullMs);
   }
 
+  /** A sync has made `bytes` durable. If `isBusy`, batches wait for the next one, which starts at once. */
+  onSynced(now: number, bytes: number, isBusy: boolean): void {
+    this.sync.observe(now - (this.#syncingSince ?? now), bytes);
+    this.#syncingSince = isBusy ? now : null;
+  }
+
   /** Time beyond `intervalMs` since the last tick is a pause of this thread, and does not count. */
   tick(now: number, intervalMs: number, activity: DiskActivity): void {
     const { staged, progress, oldestRead, readProgress, isWritable } = activity;
     const elapsedMs = Math.min(now - this.#tickedAt, intervalMs + tickLateMsMax);
     this.#tickedAt = now;
+    if (progress.durable < staged.durable) this.#syncingSince ??= now;
     this.#fullMs = isWritable ? 0 : this.#fullMs + elapsedMs;
     const isUnchanged = oldestRead === this.#read && readProgress === this.#readProgress;
     this.readMs = oldestRead !== 0 && isUnchanged ? this.readMs + elapsedMs : 0;

@@ -35,7 +35,7 @@ import {
 import { diskStallMs, producerSnapshotDelayMs, repairBytesPerMs } from "../../limits/limits.ts";
 import type { PartitionInput } from "../../contracts/host/node_contract.ts";
 import { crcOf, stampAppendTime } from "../../wire/batch.ts";
-import { validateStaticBrokerConfig } from "../metadata/metadata.ts";
+import { validateStaticBrokerConfig, windowReceiptLevel } from "../metadata/metadata.ts";
 import type { Proposal, Replicator } from "../replication/replication.ts";
 import { BatchBuffers } from "./batch_buffers.ts";
 import { type CommitWaiter, CommitWaiters } from "./commit_waiters.ts";
@@ -58,6 +58,7 @@ import {
   type AnyMessage,
   isReplicationMessage,
   kindsWithoutReplica,
+  type MessageOf,
 } from "./peers/peer_messages.ts";
 import { ProducerLoader } from "./producers/producer_loader.ts";
 import { ProducerStates } from "./producers/producer_state.ts";
@@ -86,6 +87,7 @@ import { RemoteStorage } from "./tiered_storage/remote_storage.ts";
 import { Uploader } from "./tiered_storage/uploader.ts";
 import { Conflicts } from "./conflicts.ts";
 import { type OnReady, Roles } from "./roles.ts";
+import { WriteWindow } from "./write_window.ts";
 
 export { ClientLookups, lookupWeightMax } from "./reads/client_lookups.ts";
 export type { CommitWaiter } from "./commit_waiters.ts";
@@ -114,6 +116,7 @@ export interface PartitionListener {
 export class Partitions {
   readonly disk = new DiskCredit();
   readonly diskWatch = new DiskWatch();
+  readonly writeWindow = new WriteWindow(this);
   readonly features = new Features();
   readonly peers: PeerChannel;
   readonly buffers: BatchBuffers;
@@ -401,6 +404,7 @@ export class Partitions {
       case "appended":
         this.disk.credit = input.credit;
         this.disk.written = input.written;
+        this.#watchSync(input.durable);
         this.#progress = input;
         this.#source.onDiskProgress(input.durable);
         this.roles.replicator?.onDiskProgress(input.written, input.durable, this.#host);
@@ -444,7 +448,20 @@ export class Partitions {
     }
   }
 
+  #watchSync(durable: number): void {
+    const [before, awaited] = [this.#progress.durable, this.#host.staged.durable];
+    // The disk also syncs in the background, and those syncs have no known start.
+    if (durable > before && awaited > before)
+      this.diskWatch.onSynced(this.#env.now, durable - before, awaited > durable);
+  }
+
+  #sendReceipt(to: NodeId, probe: MessageOf<"window-probe">): void {
+    if (this.roles.replicator === null || this.#env.image.featureLevel < windowReceiptLevel) return;
+    this.peers.send(to, { ...probe, kind: "window-receipt", syncMs: this.diskWatch.sync.ms });
+  }
+
   readonly #receiveOrDefer = (from: NodeId, message: AnyMessage): void => {
+    if (message.kind === "window-probe") this.#sendReceipt(from, message);
     if (!this.#backlog.defer(from, message)) this.#receive(from, message);
   };
 
@@ -474,6 +491,7 @@ export class Partitions {
         return this.followerFetch.onLeaderMessage(message.slot, 0);
       case "window-probe":
       case "window-update":
+      case "window-receipt":
         return this.roles.replicator?.receive(from, message, this.#host);
       case "read":
         this.roles.started.receive(from, message, this.#host);
@@ -507,6 +525,7 @@ export class Partitions {
       intervalMs,
       Math.max(capacity / 2, capacity - used),
     );
+    this.writeWindow.tick(now, this.roles.replicator);
     this.isr.tick();
     this.unclean.tick(this.roles.replicator);
     this.#configureThrottles();
@@ -577,6 +596,7 @@ export class Partitions {
     this.#reservedSlots = slotCount;
     this.#offsets.reserve(slotCount);
     this.streams.reserve(slotCount);
+    this.writeWindow.reserveSlots(slotCount);
     this.roles.reserve(slotCount);
     for (const feature of this.features.all) feature.onSlotsAdded?.(slotCount);
   }

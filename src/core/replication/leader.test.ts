@@ -368,3 +368,21 @@ test("leader: it does not resign while its batch waits for those of another part
   node.tick(600);
   expect(hasResigned()).toBe(true);
 });
+
+test("leader: it does not resign while a member returns its probes, however slow that disk is", () => {
+  const { node, produce, acknowledge } = leading();
+  produce();
+  acknowledge(0, [0]);
+  const hasResigned = () => node.proposals.some((each) => each.kind === "resign");
+  for (let i = 0; i < 10; i += 1) {
+    node.tick(600);
+    node.receive(1, { kind: "window-receipt", slot, mark: 10, incarnation: 1, syncMs: 0 });
+  }
+  expect(hasResigned()).toBe(false);
+  expect([...node.replicator.blockedSlots()], "health reports the stall").toEqual([slot]);
+  // This one is for an earlier process of the leader.
+  node.tick(600);
+  node.receive(1, { kind: "window-receipt", slot, mark: 10, incarnation: 0, syncMs: 0 });
+  node.tick(600);
+  expect(hasResigned()).toBe(true);
+});

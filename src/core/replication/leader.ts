@@ -79,6 +79,12 @@ interface Missed {
   readonly mark: number;
 }
 
+export interface LagObserver {
+  /** The node has yet to store about this many committed bytes of one partition, sent `ageMs` ago. */
+  onBehind(node: NodeId, bytes: number, ageMs: number): void;
+  onMissed(node: NodeId): void;
+}
+
 const noNodes: readonly NodeId[] = [];
 
 export class Leader {
@@ -388,8 +394,17 @@ export class Leader {
     const { copyset } = entry;
     for (let position = 0; position < table.width; position += 1) {
       if ((entry.acks & (1 << position)) !== 0) continue;
+      const to = memberAt(table, copyset, position);
       const mark = elementAt(entry.marks, position);
-      this.windows.probe(memberAt(table, copyset, position), this.slot, mark, now, effects);
+      // An unsent batch waits for those of other partitions, whose leaders may have dropped them.
+      const isWaiting = mark === unsent && entry.end > this.highWatermark;
+      this.windows.probe(
+        to,
+        this.slot,
+        isWaiting ? this.windows.lastMarkOf(to) : mark,
+        now,
+        effects,
+      );
     }
   }
 
@@ -446,7 +461,7 @@ export class Leader {
     return !this.isReleaseUrgent && this.window.length === 0 && this.isAppending;
   }
 
-  /** Whether commits have stalled for so long that another replica should try to lead. */
+  /** Whether commits have stalled, and the write quorum is not working through a queue either. */
   isBelowQuorum(now: number): boolean {
     if (this.next === this.highWatermark || !this.isAppending || this.isSoleReplica) return false;
     // Allow for sending the batch, the resend timeout, and sending it again.
@@ -457,11 +472,11 @@ export class Leader {
     const transfersMs = 2 * this.transferMs(bytes) + queueMs;
     if (now - this.committedAt < this.limits.leaderResignAfterMs + transfersMs) return false;
     // The batch may only be waiting for those of other partitions, as it would on any leader.
-    const reachable = copysetAt(placement, base).filter(
+    const advancing = copysetAt(placement, base).filter(
       (node, at) =>
         (acks & (1 << at)) !== 0 || this.windows.isAdvancing(node, elementAt(marks, at), now),
     );
-    return reachable.length < placement.writeQuorum;
+    return advancing.length < placement.writeQuorum;
   }
 
   /**
@@ -474,9 +489,30 @@ export class Leader {
       this.quorumOfflineAt = now;
       return;
     }
+    if (this.canReachQuorum(now)) return;
     const stalledMs = now - Math.max(this.committedAt, this.quorumOfflineAt);
     if (surplus > 0 || stalledMs >= tightQuorumResignAfterMs)
       effects.propose({ kind: "resign", slot: this.slot, epoch: this.currentEpoch });
+  }
+
+  /** A member with a slow disk is reachable. Only the controller acts on disks, by comparing them. */
+  private canReachQuorum(now: number): boolean {
+    const { placement, base, acks, marks } = elementAt(this.window, this.committedCount);
+    const reachable = copysetAt(placement, base).filter(
+      (node, at) =>
+        (acks & (1 << at)) !== 0 || this.windows.isQueued(node, elementAt(marks, at), now),
+    );
+    return reachable.length >= placement.writeQuorum;
+  }
+
+  /** Reports the members that have missed a batch, and those that lack a committed one of that age. */
+  reportLags(now: number, ageMsMin: number, observer: LagObserver): void {
+    if (this.missed.size > 0) for (const node of this.missed.keys()) observer.onMissed(node);
+    if (this.committedCount === 0) return;
+    const oldest = elementAt(this.window, 0);
+    const ageMs = now - oldest.firstSentAt;
+    if (ageMs < ageMsMin) return;
+    for (const node of unacknowledgedBy(oldest)) observer.onBehind(node, this.heldSize, ageMs);
   }
 
   /** Whether the tick at `now` found that new batches could only wait for an offline replica. */

@@ -98,6 +98,8 @@ export const replicationTables = {
   "window-probe": { type: 36, fields: { mark: numberAt(32), incarnation } },
   /** Returns the probe. Every batch that arrived before it has been acknowledged or dropped. */
   "window-update": { type: 37, fields: { mark: numberAt(32), incarnation } },
+  /** Returns the probe at once, and confirms nothing. `syncMs` is what the member's disk takes to sync. */
+  "window-receipt": { type: 52, fields: { mark: numberAt(32), incarnation, syncMs: countAt(48) } },
 
   /** New leader to member: fence the `target` epoch and report its tail. */
   seal: { type: 6, fields: { by, target } },

@@ -16,7 +16,8 @@
 
 export { type Evidence, evidenceOf, isAbsenceBelieved } from "./absence.ts";
 export type { AppendWaiter, Proposal, ReplicationEffects } from "./effects.ts";
-export type { Leader } from "./leader.ts";
+export { FixedDelay } from "./fixed_delay.ts";
+export type { LagObserver, Leader } from "./leader.ts";
 export { noDigest, type PeerMessage, replicationTables } from "./messages.ts";
 export { Replicator } from "./replicator.ts";
 export { replicationLimits, replicationLimitsOf } from "./settings.ts";

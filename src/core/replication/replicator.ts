@@ -22,11 +22,11 @@ import {
   unsealedEpoch,
 } from "../../contracts/log/epochs.ts";
 import { type NodeId, type Slot, type LogPosition } from "../../base/ids.ts";
-import { tickLateMsMax } from "../../limits/limits.ts";
+import { diskStallMs, tickLateMsMax } from "../../limits/limits.ts";
 import type { AppendWaiter, ReplicationEffects } from "./effects.ts";
 import { CatchUp } from "./catch_up.ts";
 import { FailoverPace } from "./failover_pace.ts";
-import { Leader } from "./leader.ts";
+import { type LagObserver, Leader } from "./leader.ts";
 import { Member, type StoredStream } from "./member.ts";
 import { MemberReads } from "./member_reads.ts";
 import type { MessageOf, PeerMessage } from "./messages.ts";
@@ -34,7 +34,7 @@ import { EpochRecovery, type RecoveryMemory } from "./epoch_recovery.ts";
 import { Repair } from "./repair.ts";
 import { RepairSource } from "./repair_source.ts";
 import type { Replica } from "./replica.ts";
-import { SendWindows } from "./send_windows.ts";
+import { type Delays, SendWindows } from "./send_windows.ts";
 import type { ReplicationLimits } from "./settings.ts";
 import { Restarts } from "./restarts.ts";
 
@@ -174,6 +174,36 @@ export class Replicator {
       if (leader !== undefined && (!leader.isAppending || leader.isBelowQuorum(this.now)))
         yield slot;
     }
+  }
+
+  reportLags(ageMsMin: number, observer: LagObserver): void {
+    for (const slot of this.busy) this.leaderOf(slot)?.reportLags(this.now, ageMsMin, observer);
+  }
+
+  /** The longest fixed delays of the healthy nodes that this node sends batches to. */
+  longestDelays(): Delays {
+    return this.windows.longestDelays((node) => this.restarts.isResponsive(node));
+  }
+
+  /** Whether the disks of all healthy peers have just stopped together, which soon passes as a rule. */
+  areAllPeersStalling(): boolean {
+    const peers = this.windows.peers().filter((node) => this.restarts.isResponsive(node));
+    const stalledMs = Math.min(...peers.map((node) => this.windows.stalledMs(node, this.now)));
+    return stalledMs >= this.limits.laggingMs / 2 && stalledMs < diskStallMs;
+  }
+
+  /** Returns a test of whether a partition has a write quorum of healthy nodes. It holds for one step. */
+  quorumCheck(): (slot: Slot) => boolean {
+    const isHealthy = (node: NodeId): boolean =>
+      this.restarts.isResponsive(node) &&
+      this.windows.stalledMs(node, this.now) < this.limits.laggingMs;
+    if (this.incarnations.keys().every(isHealthy)) return () => true;
+    return (slot) => {
+      const placement = this.member.epochsOf(slot)?.ranges.at(-1)?.placement;
+      if (placement === undefined) return true;
+      const { table, writeQuorum } = placement;
+      return minCopysetOverlap(table, nodesetOf(table).filter(isHealthy)) >= writeQuorum;
+    };
   }
 
   /**
@@ -423,6 +453,8 @@ export class Replicator {
         return this.windows.onUpdate(from, message, this.now, (slot) =>
           this.leaderOf(slot)?.sendWaiting(from, this.now, effects),
         );
+      case "window-receipt":
+        return this.windows.onReceipt(from, message, this.now);
       case "release":
         this.catchUp.onRelease(message);
         return this.member.receive(from, message, effects);

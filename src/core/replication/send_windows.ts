@@ -12,11 +12,15 @@
 // 2. The member's disk stalls. No update arrives, and the leader sends neither batch again.
 // 3. The member acknowledges the first batch and returns 200. The second was lost, and is resent.
 //
+// The member also returns each probe at once, in a `window-receipt`. In step 2, the receipts tell the
+// leader that the link works, so it does not resign: its successor would wait for the same disk.
+//
 // Safety does not depend on any of this. A reordered message can cause a duplicate, and a lost probe
 // is repeated.
 
 import type { NodeId, Slot } from "../../base/ids.ts";
 import type { ReplicationEffects } from "./effects.ts";
+import { FixedDelay } from "./fixed_delay.ts";
 import type { MessageOf, StoreMessage } from "./messages.ts";
 import type { ReplicationLimits } from "./settings.ts";
 
@@ -35,6 +39,15 @@ interface Window {
   probedAt: number;
   /** When `confirmed` last rose. */
   confirmedAt: number;
+  /** Since when a probe has been unconfirmed without any progress, or Infinity. */
+  waitingSince: number;
+  /** When the last receipt or update arrived. */
+  heardAt: number;
+  /** The probe that measures the round trip, with the bytes that may be ahead of it. */
+  timed: { readonly mark: number; readonly at: number; readonly bytes: number } | null;
+  readonly roundTrip: FixedDelay;
+  /** From the last receipt. */
+  syncMs: number;
   /** The send buffer had no room for a batch, so the window is full until the next `window-update`. */
   isBlocked: boolean;
   /**
@@ -42,6 +55,12 @@ interface Window {
    * turns. Empty unless the window is full.
    */
   readonly waiting: Map<string, Set<Slot>>;
+}
+
+/** What a commit takes without load, in its two parts. */
+export interface Delays {
+  readonly roundTripMs: number;
+  readonly syncMs: number;
 }
 
 export class SendWindows {
@@ -106,6 +125,45 @@ export class SendWindows {
     return now - this.windowOf(to).confirmedAt < this.limits.leaderResignAfterMs;
   }
 
+  /** Whether a batch with this mark only waits for the member's disk, as it would under any leader. */
+  isQueued(to: NodeId, mark: number, now: number): boolean {
+    if (to === this.node) return true;
+    if (mark !== unsent && !this.isPending(to, mark)) return false;
+    return now - this.windowOf(to).heardAt < this.limits.leaderResignAfterMs;
+  }
+
+  /** The other nodes that have been sent a batch. */
+  peers(): NodeId[] {
+    return [...this.windows].flatMap(([node, { sent }]) => (sent > 0 ? node : []));
+  }
+
+  /** For how long the member has stored nothing, although it has batches to store. */
+  stalledMs(to: NodeId, now: number): number {
+    return Math.max(0, now - (this.windows.get(to)?.waitingSince ?? Infinity));
+  }
+
+  /** The longest fixed delays of the members that `isCounted` selects. */
+  longestDelays(isCounted: (node: NodeId) => boolean): Delays {
+    const delays = { roundTripMs: 0, syncMs: 0 };
+    for (const [node, { roundTrip, syncMs }] of this.windows) {
+      if (!isCounted(node)) continue;
+      delays.roundTripMs = Math.max(delays.roundTripMs, roundTrip.ms);
+      delays.syncMs = Math.max(delays.syncMs, syncMs);
+    }
+    return delays;
+  }
+
+  onReceipt(from: NodeId, message: MessageOf<"window-receipt">, now: number): void {
+    const window = this.windowOf(from);
+    if (message.incarnation !== this.incarnation) return;
+    window.heardAt = now;
+    window.syncMs = message.syncMs;
+    const { timed } = window;
+    if (timed === null || message.mark < timed.mark) return;
+    window.timed = null;
+    window.roundTrip.observe(now - timed.at, timed.bytes);
+  }
+
   /** Requests an update if the mark is pending, unless a probe has just been sent. */
   probe(to: NodeId, slot: Slot, mark: number, now: number, effects: ReplicationEffects): void {
     if (!this.isPending(to, mark)) return;
@@ -126,7 +184,11 @@ export class SendWindows {
   ): void {
     const window = this.windowOf(from);
     if (message.incarnation !== this.incarnation || message.mark > window.probed) return;
-    if (message.mark > window.confirmed) window.confirmedAt = now;
+    window.heardAt = now;
+    if (message.mark > window.confirmed) {
+      window.confirmedAt = now;
+      window.waitingSince = message.mark < window.probed ? now : Infinity;
+    }
     window.confirmed = Math.max(window.confirmed, message.mark);
     window.isBlocked = false;
     for (const [owner, slots] of window.waiting) {
@@ -155,6 +217,10 @@ export class SendWindows {
     now: number,
     effects: ReplicationEffects,
   ): void {
+    if (window.sent > window.probed) {
+      window.timed ??= { mark: window.sent, at: now, bytes: window.sent - window.confirmed };
+      window.waitingSince = Math.min(window.waitingSince, now);
+    }
     window.probed = window.sent;
     window.probedAt = now;
     const { incarnation } = this;
@@ -174,6 +240,11 @@ export class SendWindows {
         confirmed: 0,
         probedAt: -Infinity,
         confirmedAt: -Infinity,
+        waitingSince: Infinity,
+        heardAt: -Infinity,
+        timed: null,
+        roundTrip: new FixedDelay(),
+        syncMs: 0,
         isBlocked: false,
         waiting: new Map(),
       };

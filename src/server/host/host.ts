@@ -22,12 +22,7 @@ import {
   type LogPosition,
   type TopicId,
 } from "../../base/ids.ts";
-import {
-  frameOverheadBytes,
-  smallRequestBytesMax,
-  readBytesMin,
-  creditRequiredMax,
-} from "../../limits/limits.ts";
+import { frameOverheadBytes, readBytesMin, creditRequiredMax } from "../../limits/limits.ts";
 import type {
   Call,
   DiskEffects,
@@ -48,6 +43,7 @@ import { type Budgets, nodeOwner } from "../../limits/memory_plan.ts";
 import { ConnectionTable } from "../admission/connection_table.ts";
 import { SocketTable } from "../runtime/socket_table.ts";
 import { TimeSlices } from "../admission/time_slices.ts";
+import { WriteQueue } from "../admission/write_queue.ts";
 import { AuditLog } from "../access/audit_log.ts";
 import { type CloseDetails, ClosedConnections } from "../observability/closed_connections.ts";
 import { ResponseErrors } from "../observability/response_errors.ts";
@@ -85,7 +81,7 @@ export interface ClientConnection {
   close(reason: string): void;
   /** Closes the connection once the request that `call` belongs to has ended. */
   closeAfter?(call: Call, reason: string): void;
-  /** Called after `waitForDisk` when the disk has made progress. */
+  /** Retries the request that had to wait, if there is one. */
   resume(): void;
   /** Whose allowance in `responses` limits its reads. */
   readonly owner?: string;
@@ -157,6 +153,7 @@ export class Host implements Effects {
   readonly closedConnections: ClosedConnections;
   readonly sockets = new SocketTable(this);
   slices = new TimeSlices(this);
+  readonly writes: WriteQueue;
   readonly validator: ProduceValidator;
   readonly audit: AuditLog;
   readonly quotas: ClientQuotas;
@@ -199,8 +196,6 @@ export class Host implements Effects {
   #canRead = true;
   #stalledMs = 0;
   #dirty: ClientConnection[] = [];
-  /** A blocked connection calls `waitForDisk` again after each response that it writes. */
-  #waiting = new Set<Pick<ClientConnection, "resume">>();
 
   constructor(
     settings: Settings,
@@ -216,6 +211,8 @@ export class Host implements Effects {
       this.#grantOnRoom(this.budgets[name]);
     this.connectionTable = new ConnectionTable(this.budgets, () => this.now());
     this.closedConnections = new ClosedConnections(log);
+    const { writeWindow } = this.node.broker.partitions;
+    this.writes = new WriteQueue(writeWindow, (bytes) => this.canStage(bytes));
     this.validator = new ProduceValidator({
       broker: this.node.broker,
       submit: (call) => {
@@ -224,7 +221,7 @@ export class Host implements Effects {
         // The client may have disconnected during the validation.
         if (!this.#connections.has(connection)) this.input({ kind: "closed", connection });
       },
-      whenWritable: (owner, bytes, submit) => this.#whenWritable(owner, bytes, submit),
+      whenWritable: (...request) => this.#whenWritable(...request),
     });
     const { memory } = this.node.broker.image.settings;
     this.audit = new AuditLog(log, undefined, this.budgets.requests.isPrivileged, memory);
@@ -380,17 +377,18 @@ export class Host implements Effects {
     this.validator.validate(call as ProduceCall); // proof: the API key
   }
 
-  #whenWritable(owner: string, bytes: number, submit: () => void, needsSlice = true): void {
-    if (!this.canAppend(2 * bytes + frameOverheadBytes)) {
-      // Small requests would take the credit while a large one waits for its slice.
-      const isSmall = bytes <= smallRequestBytesMax;
-      return this.waitForDisk({ resume: () => this.#whenWritable(owner, bytes, submit, isSmall) });
-    }
-    if (needsSlice && !this.slices.tryStart(owner, false, "append"))
-      return void this.slices.wait(owner, () => this.#whenWritable(owner, bytes, submit), "append");
-    this.wake();
-    submit();
-    this.flush();
+  #whenWritable(owner: string, connection: number, bytes: number, submit: () => void): void {
+    const start = (): void => {
+      if (!this.slices.tryStart(owner, false, "append"))
+        return void this.slices.wait(owner, start, "append");
+      turn?.end();
+      this.wake();
+      submit();
+      this.flush();
+    };
+    const turn = this.writes.enter(owner, `validated ${connection}`, bytes, start);
+    if (turn === null) start();
+    else this.flush();
   }
 
   /**
@@ -402,11 +400,12 @@ export class Host implements Effects {
     if (this.#isStepping) return;
     // The peers end the turns. A node without any still has turns if its metadata lists other nodes.
     if (this.peers === null && this.node.isTurnOpen) this.input({ kind: "end-of-turn" });
-    while (this.#dirty.length > 0) {
+    do {
       const clients = this.#dirty;
-      this.#dirty = [];
+      if (clients.length > 0) this.#dirty = [];
       for (const client of clients) client.flush();
-    }
+      this.writes.grant();
+    } while (this.#dirty.length > 0);
     this.peers?.flush();
   }
 
@@ -415,29 +414,15 @@ export class Host implements Effects {
   }
 
   /**
-   * Returns false while a produce of this size must wait. A full or impaired disk returns true, so
-   * that other replicas store the batch or it is rejected. The required credit is capped at what an
-   * idle disk can grant.
+   * Whether the staging ring has space for a Produce request of this size. A full or impaired disk
+   * returns true, so that other replicas store the batch or it is rejected. The required credit is
+   * capped at what an idle disk can grant.
    */
-  canAppend(bytes: number): boolean {
+  canStage(bytes: number): boolean {
     const { partitions } = this.node.broker;
-    return (
-      partitions.disk.credit >= Math.min(bytes, creditRequiredMax) || !partitions.canWaitForDisk
-    );
-  }
-
-  waitForDisk(client: Pick<ClientConnection, "resume">): void {
-    this.#waiting.add(client);
-  }
-
-  /** Resumes the connections that were waiting for disk credit. */
-  onDiskProgress(): void {
-    if (this.#waiting.size > 0) {
-      const clients = this.#waiting;
-      this.#waiting = new Set();
-      for (const client of clients) client.resume();
-    }
-    this.flush();
+    // For the smallest batches, frame headers double the space needed in the log.
+    const required = Math.min(2 * bytes + frameOverheadBytes, creditRequiredMax);
+    return partitions.disk.credit >= required || !partitions.canWaitForDisk;
   }
 
   /** Counts and logs a connection that a listener rejected or closed. `reason` is a metric label. */

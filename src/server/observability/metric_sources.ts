@@ -24,6 +24,7 @@ export interface MetricSources {
     readonly suppressedCount: number;
   };
   readonly slices: { readonly waits: number };
+  readonly writes: { readonly waits: number };
   readonly quotas: { readonly violations: ReadonlyMap<string, number> };
   readonly counters: {
     readonly requests: number;

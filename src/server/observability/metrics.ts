@@ -141,7 +141,7 @@ function memoryMetrics({ broker }: MetricSources): Metric[] {
   ];
 }
 
-function accessMetrics({ broker, audit, quotas, slices }: MetricSources): Metric[] {
+function accessMetrics({ broker, audit, quotas, slices, writes }: MetricSources): Metric[] {
   return [
     gauge("acls", "ACLs in the cluster.", () => broker.image.authorizer.acls.size),
     counter(
@@ -162,6 +162,19 @@ function accessMetrics({ broker, audit, quotas, slices }: MetricSources): Metric
       "quota",
     ),
     counter("time_slice_waits_total", "Requests that waited for a time slice.", () => slices.waits),
+    counter(
+      "write_window_waits_total",
+      "Produce requests that waited because the node had admitted all that it can commit soon.",
+      () => writes.waits,
+    ),
+    gauge("write_window_bytes", "How many bytes of uncommitted writes the node admits.", () =>
+      Math.round(broker.partitions.writeWindow.limitBytes),
+    ),
+    gauge(
+      "write_window_seconds",
+      "The time in which the node expects to commit a full write window.",
+      () => broker.partitions.writeWindow.targetMs / 1000,
+    ),
   ];
 }
 

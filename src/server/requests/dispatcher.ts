@@ -4,13 +4,14 @@ import { noSummaries } from "../../contracts/log/batch_summary.ts";
 import type { Address } from "../../base/address.ts";
 import { assert } from "../../base/assert.ts";
 import { none } from "../../base/ids.ts";
-import { frameOverheadBytes, gatewayRequestBytes } from "../../limits/limits.ts";
+import { gatewayRequestBytes } from "../../limits/limits.ts";
 import { ownerOf } from "../../limits/memory_plan.ts";
 import type { Call } from "../../contracts/host/node_contract.ts";
 import { gatewayApiKeys } from "../../core/node/node.ts";
 import type { ClientConnection, Host } from "../host/host.ts";
 import { recordBytesOf } from "../access/quotas/record_bytes.ts";
 import { hasHeadroom } from "../process/reservations.ts";
+import { ProduceOrder } from "./produce_order.ts";
 import {
   admitResult,
   type ApiRequest,
@@ -41,13 +42,13 @@ export class Dispatcher implements ClientConnection, RequestHandler {
   /** By `Call.order`. */
   readonly #pending = new Map<number, Complete>();
   #nextOrder = 0;
-  /** Produce requests waiting for disk credit, in arrival order. */
-  readonly #queue: { readonly bytes: number; readonly run: () => void }[] = [];
+  readonly #order: ProduceOrder;
 
   /** `advertised` is the Kafka address that Metadata responses give for this node. */
   constructor(host: Host, advertised: Address) {
     this.#host = host;
     this.#advertised = advertised;
+    this.#order = new ProduceOrder(host.writes);
     this.#connection = host.addConnection(this);
   }
 
@@ -76,24 +77,20 @@ export class Dispatcher implements ClientConnection, RequestHandler {
     });
   }
 
+  /** An owner's requests for one partition start in order. Those for other partitions may pass them. */
   #enqueue(request: ApiRequest<"Produce">, complete: Complete): void {
-    const bytes = 2 * recordBytesOf(request.body.topics) + frameOverheadBytes;
     this.producesInFlight += 1;
     const finish: Complete = (result) => {
       this.producesInFlight -= 1;
       complete(result);
     };
-    const run = (): void => this.#call(this.#connection, request, finish);
-    if (this.#queue.push({ bytes, run }) === 1) this.resume();
+    this.#order.add(ownerOf(request.caller), request.body.topics, () =>
+      this.#call(this.#connection, request, finish),
+    );
+    this.#host.flush();
   }
 
-  resume(): void {
-    for (let next = this.#queue[0]; next !== undefined; next = this.#queue[0]) {
-      if (!this.#host.canAppend(next.bytes)) return this.#host.waitForDisk(this);
-      this.#queue.shift();
-      next.run();
-    }
-  }
+  resume(): void {}
 
   /** The broker cancels work per connection, so the request gets a connection of its own. */
   #callCancelable(request: ApiRequest, complete: Complete): void {

@@ -93,7 +93,7 @@ export class PeerRequests implements PeerSink {
     this.#transport = listener.addChannel("request", this);
   }
 
-  /** Sends a Kafka request to a peer. An owner's Produce requests reach its handler in call order. */
+  /** Sends a Kafka request to a peer. An owner's Produce requests for a partition start in call order. */
   send<N extends RequestName>(node: NodeId, request: ApiRequest<N>): Promise<RequestResult<N>> {
     const { acquired } = request;
     return acquired === undefined

@@ -56,8 +56,8 @@ export interface ValidatorHost {
   };
   /** Hands a validated request to the broker. */
   submit(call: Call): void;
-  /** Runs `submit` in the owner's time slice once the store can take `bytes`. */
-  whenWritable(owner: string, bytes: number, submit: () => void): void;
+  /** Runs `submit` in the owner's time slice once the node admits `bytes`. */
+  whenWritable(owner: string, connection: number, bytes: number, submit: () => void): void;
 }
 
 /** One batch of a request for an existing partition. */
@@ -376,7 +376,7 @@ export class ProduceValidator {
       if (this.#hasUnknownSchemaId(entry)) await recheck(entry);
     }
 
-    this.#host.whenWritable(owner, bytes, () => {
+    this.#host.whenWritable(owner, call.connection, bytes, () => {
       // The requests that wait here are already read, so only this keeps them from all growing at once.
       const growth = bytes - copies.amount;
       if (growth > 0) conversions?.grow(growth - conversions.amount);

@@ -237,12 +237,13 @@ test("server: a connection that waits for the disk is resumed once, however ofte
   const writer = new Writer();
   const request = { transactionalId: null, acks: 1, timeoutMs: 0, topics: [] };
   encodeRequestFrame(apis.Produce, 9, 0, "", writer, request);
-  node.host.canAppend = () => false;
+  node.host.canStage = () => false;
   node.receive(connection, writer.written());
   // Each response to an earlier request does the same.
   for (let i = 0; i < 10; i += 1) node.drain(connection);
   using resume = spyOn(connection, "resume");
-  node.host.onDiskProgress();
+  node.host.canStage = () => true;
+  node.host.writes.grant();
   expect(resume).toHaveBeenCalledTimes(1);
 });
 

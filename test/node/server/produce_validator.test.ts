@@ -52,7 +52,7 @@ const host: ValidatorHost = {
     submitted.push(call);
     call.conversions?.release();
   },
-  whenWritable: (_owner, _bytes, submit) => submit(),
+  whenWritable: (_owner, _connection, _bytes, submit) => submit(),
 };
 const validator = new ProduceValidator(host);
 
@@ -282,7 +282,7 @@ test("validator: small requests that grow in conversion wait for room", async ()
 
 test("validator: requests that pass a waiting one leave no memory behind", async () => {
   const { promise: held, resolve } = Promise.withResolvers<() => void>();
-  using wait = spyOn(host, "whenWritable").mockImplementationOnce((_o, _b, submit) =>
+  using wait = spyOn(host, "whenWritable").mockImplementationOnce((_o, _c, _b, submit) =>
     resolve(submit),
   );
   send([0], large);

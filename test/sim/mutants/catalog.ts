@@ -15,6 +15,7 @@ import { producerBugs } from "./producers.ts";
 import { raftBugs } from "./raft.ts";
 import { replicationBugs } from "./replication.ts";
 import { retentionBugs } from "./retention.ts";
+import { saturationBugs } from "./saturation.ts";
 import recordedSeeds from "./seeds.json" with { type: "json" };
 import { shareBugs } from "./share.ts";
 import { stripingBugs } from "./striping.ts";
@@ -62,6 +63,7 @@ export const plantedBugs: readonly CatalogEntry[] = [
   ...entries("cluster", 1000, producerBugs),
   ...entries("cluster", 1000, poolBugs),
   ...entries("cluster", 1000, diskMistakeBugs),
+  ...entries("saturation", 5, saturationBugs),
   ...entries("raft", 10_000, raftBugs),
   ...entries("replication", 10_000, replicationBugs),
 ];

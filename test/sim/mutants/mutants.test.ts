@@ -21,7 +21,9 @@ function tierTagOf(bug: CatalogEntry): string {
   const { simulator, seed } = bug;
   if (bug === plantedBugs.find((each) => each.simulator === simulator && each.seed === 1))
     return "";
-  return simulator !== "cluster" && seed === 1 ? "[system] " : "[long] ";
+  return simulator !== "cluster" && simulator !== "saturation" && seed === 1
+    ? "[system] "
+    : "[long] ";
 }
 
 for (const bug of plantedBugs)

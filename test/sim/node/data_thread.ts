@@ -31,6 +31,7 @@ import type { SpanQuery } from "../../../src/contracts/log/spans.ts";
 import type { Settings } from "../../../src/contracts/host/settings.ts";
 import type { ClusterImage } from "../../../src/core/metadata/metadata.ts";
 import { DataNode } from "../../../src/core/node/node.ts";
+import { WriteQueue } from "../../../src/server/admission/write_queue.ts";
 import { ChunkTasks } from "../../../src/server/background/chunks/chunk_tasks.ts";
 import { type ApiName, apis } from "../../../src/wire/apis.ts";
 import { checkBatch } from "../../../src/wire/batch.ts";
@@ -70,6 +71,7 @@ export class DataThread implements Effects {
   readonly store: LogStore;
   readonly loop: EventLoop;
   readonly transport: Transport;
+  readonly writes: WriteQueue;
   /** Indexed by connection id minus one. */
   readonly connections: ClientConnection[] = [];
   /** Set once the node is registered and accepts clients. */
@@ -95,10 +97,13 @@ export class DataThread implements Effects {
     this.chunkTasks = new ChunkTasks(machine.drive.chunks);
     this.node = new DataNode(settings);
     this.node.broker.partitions.buffers.onUnused = (batch) => batch.fill(0xdb);
+    // Unlike the host, it admits batches without credit, which the core has to tolerate.
+    this.writes = new WriteQueue(this.node.broker.partitions.writeWindow, () => true);
     this.loop = new EventLoop(machine.cluster.clock);
     this.transport = new Transport(machine, "data", this);
     this.#disk = new Disk(this.store, {
       latency: () => machine.diskLatency(),
+      transferMs: (bytes) => bytes / machine.diskBytesPerMs,
       schedule: (delayMs, done) => machine.scheduleIo("write", this.loop, delayMs, done),
       onProgress: () => this.step(this.store.progress),
     });
@@ -132,6 +137,7 @@ export class DataThread implements Effects {
   step(input: Input): void {
     this.node.step(input, this);
     this.store.poisonReadBuffers();
+    this.writes.grant();
     if (this.store.staged > this.store.written) this.flush();
     if (input.kind === "end-of-turn") this.#isTurnEndScheduled = false;
     if (this.node.isTurnOpen && !this.#isTurnEndScheduled) {

@@ -57,6 +57,8 @@ export class SimNode {
   /** The broker configs in which the next process differs from the other nodes. */
   readonly file = new Map<string, string>();
   diskDelayMs = 0;
+  /** The rate at which the disk writes partition data. */
+  diskBytesPerMs = Infinity;
   reportDelayMs = 0;
   chunkWorkerDelayMs = 0;
   failsSnapshots = false;

@@ -176,6 +176,7 @@ function planPartition(
   if (isGracePeriodOver(broker, slot))
     return reject(result, ErrorCode.NOT_ENOUGH_REPLICAS, quorumOfflineMessage);
   pending.memory.charge(copyBytes);
+  broker.partitions.writeWindow.add(slot, copyBytes);
   pending.hasWaited = true;
   // The batch outlives this step, so copy it and its summary. Later batches queue behind it.
   const batch = new Uint8Array(records); // a copy; `slice` of a Buffer would not be one
@@ -184,6 +185,7 @@ function planPartition(
   result.errorCode = ErrorCode.REQUEST_TIMED_OUT;
   const resume = (code: number): void => {
     pending.memory.charge(-copyBytes);
+    broker.partitions.writeWindow.remove(slot, copyBytes, false);
     if (!pending.isComplete) {
       result.errorCode = ErrorCode.NONE;
       if (code === ErrorCode.NONE)
@@ -261,7 +263,7 @@ function appendBatch(
   const epoch = f64At(summaries, at + BatchSummary.producerEpoch);
   const sequence = f64At(summaries, at + BatchSummary.baseSequence);
   const inTransaction = isTransactional(summaries, at);
-  const waiter = new PendingBatch(broker, pending, result, summaries, at);
+  const waiter = new PendingBatch(broker, pending, slot, result, summaries, at);
   if (producerId >= 0) {
     const { producers } = broker.partitions;
     const table = producers.tableOf(slot);

@@ -244,6 +244,7 @@ function* hintsOf(topics: readonly TopicResult[]): Iterable<PartitionResult["cur
 export class PendingBatch implements CommitWaiter, SealWaiter {
   readonly #broker: Broker;
   readonly #pending: PendingProduce;
+  readonly #slot: Slot;
   readonly #result: PartitionResult;
   readonly #producerId: number;
   readonly #producerEpoch: number;
@@ -254,12 +255,14 @@ export class PendingBatch implements CommitWaiter, SealWaiter {
   constructor(
     broker: Broker,
     pending: PendingProduce,
+    slot: Slot,
     result: PartitionResult,
     summaries: Float64Array,
     at: number,
   ) {
     this.#broker = broker;
     this.#pending = pending;
+    this.#slot = slot;
     this.#result = result;
     this.#producerId = f64At(summaries, at + BatchSummary.producerId);
     this.#producerEpoch = f64At(summaries, at + BatchSummary.producerEpoch);
@@ -278,6 +281,7 @@ export class PendingBatch implements CommitWaiter, SealWaiter {
   markPending(bytes: number): void {
     this.#bytes = bytes;
     this.#pending.memory.charge(bytes);
+    this.#broker.partitions.writeWindow.add(this.#slot, bytes);
     this.#result.errorCode = ErrorCode.REQUEST_TIMED_OUT;
     this.#pending.addBatch();
   }
@@ -297,6 +301,7 @@ export class PendingBatch implements CommitWaiter, SealWaiter {
   }
 
   committed(): void {
+    this.#broker.partitions.writeWindow.remove(this.#slot, this.#bytes, true);
     this.#pending.memory.charge(-this.#bytes);
     if (this.#hasResult) return;
     this.#result.errorCode = ErrorCode.NONE;
@@ -313,7 +318,8 @@ export class PendingBatch implements CommitWaiter, SealWaiter {
 
   #reject(slot: Slot, code: number): void {
     this.#pending.memory.charge(-this.#bytes);
-    const { producers } = this.#broker.partitions;
+    const { producers, writeWindow } = this.#broker.partitions;
+    writeWindow.remove(this.#slot, this.#bytes, false);
     producers.onRejected(slot, this.#producerId, this.#producerEpoch, this.#baseSequence);
     if (this.#hasResult) return;
     clearOffsets(this.#result);

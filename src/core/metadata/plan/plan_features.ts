@@ -26,6 +26,8 @@ export const epochRulesLevel = 3;
 export const offlineEpochLevel = 6;
 /** From this level, the positions that the HTTP and RPC APIs return identify their topic. */
 export const positionTagLevel = 8;
+/** From this level, a member sends a `window-receipt` for each probe. */
+export const windowReceiptLevel = 8;
 
 /** Says what to do about metadata below `featureLevelMin`. */
 export function describeOldLevel(level: number): string {

@@ -184,6 +184,7 @@ const examples: readonly AnyMessage[] = [
     ...{ kind: "digest-response", slot, epoch, from: base, to: end, digest },
     ...{ limbo: true, isProven: false, hasReadError: true },
   },
+  { kind: "window-receipt", slot, mark: 97, incarnation, syncMs: 30 },
 ];
 
 test("peer messages: the bytes are those of the previous release", () => {

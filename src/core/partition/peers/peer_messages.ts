@@ -213,6 +213,7 @@ export const kindsWithoutReplica: ReadonlySet<string> = new Set<keyof Tables>([
     "release",
     "window-probe",
     "window-update",
+    "window-receipt",
     "ping",
     "pong",
     "transaction",

@@ -10,7 +10,8 @@
 // rest. A client that keeps it up is throttled to one request per millisecond.
 //
 // Reading pauses while the next request has to wait, the connection is at its in-flight limit, the
-// client is not reading responses, the disk is behind, or memory is short (connection_memory.ts).
+// client is not reading responses, a Produce waits for its turn (write_queue.ts), or memory is short
+// (connection_memory.ts).
 
 import type { Socket } from "bun";
 import { type Address, unmapAddress } from "../../../base/address.ts";
@@ -23,6 +24,7 @@ import {
   responseBytesMaxOf,
 } from "../../../limits/memory_plan.ts";
 import { bytesPerConnection, type TableConnection } from "../../admission/connection_table.ts";
+import type { WriteTurn } from "../../admission/write_queue.ts";
 import { dropFirst } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import {
@@ -30,7 +32,6 @@ import {
   connectionOutputBytesMax,
   connectionRequestsMax,
   pipelinedRequestsPerSecondMax,
-  frameOverheadBytes,
   responseBytesMax,
   receiveTimeoutMs,
   requestElementBytes,
@@ -150,8 +151,9 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
   readonly #outOfOrder = new Map<number, Uint8Array>();
   #outOfOrderBytes = 0;
   #bytesInFlight = 0;
-  /** When the next request began to wait for the disk, or 0 if it has not waited. */
-  #diskWaitStart = 0;
+  /** Null unless the next request has had to wait for the write window, from `#turnWaitStart` on. */
+  #turn: WriteTurn | null = null;
+  #turnWaitStart = 0;
   /** Oldest first. */
   readonly #inFlight: {
     readonly apiKey: number;
@@ -302,7 +304,8 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
 
   pauseAt(now: number): Pause | null {
     if (!this.#isPaused) return null;
-    const cause = this.#diskWaitStart > 0 ? "disk" : this.#memory.pauseCause(this.hasProduced);
+    const cause =
+      this.#turn?.isGranted === false ? "disk" : this.#memory.pauseCause(this.hasProduced);
     return cause && { owner: this.owner, cause, pausedMs: Math.round(now - this.#pausedAt) };
   }
 
@@ -399,6 +402,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     this.#isClosed = true;
     this.throttle.cancel();
     this.#cancelSliceWait?.();
+    this.#endTurn();
     this.#decoder.release();
     this.#host.connectionTable.remove(this);
     this.#memory.release();
@@ -426,7 +430,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     // Neither a shutdown nor a quota interrupts a request, whose client would only send all of it again.
     const isNew = this.#split === null;
     if (this.#isClosed || (isNew && (this.#isFinishing || this.throttle.isMuted))) return false;
-    if (this.#cancelSliceWait !== null) return false;
+    if (this.#cancelSliceWait !== null || this.#turn?.isGranted === false) return false;
     const isProduce = !isNew || isProduceFrame(bytes, start);
     const inFlight = this.#inFlight.length;
     if (inFlight > 0 && (this.#isExclusive || !isProduce)) return false;
@@ -450,13 +454,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
       if (this.throttle.isOverdue) this.close("producer_byte_rate exceeded");
       if (!isAdmitted) return false;
     }
-    // For the smallest batches, frame headers double the space needed in the log.
-    const logBytes = 2 * (end - start) + frameOverheadBytes;
-    if (isProduce && !this.#host.canAppend(logBytes)) {
-      if (this.#diskWaitStart === 0) this.#diskWaitStart = performance.now();
-      this.#host.waitForDisk(this);
-      return false;
-    }
+    if (isProduce && !this.#hasTurn(end - start)) return false;
     // Produce is mostly bytes, but another large request has many elements.
     const isExpensive = !isProduce && end - start > expensiveRequestBytesMin;
     if (this.#host.slices.tryStart(this.owner, isExpensive)) return true;
@@ -466,6 +464,21 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
       this.#host.flush();
     });
     return false;
+  }
+
+  #hasTurn(bytes: number): boolean {
+    if (this.#turn !== null) return this.#turn.isGranted;
+    this.#turn = this.#host.writes.enter(this.owner, this.id, bytes, this.#onTurn);
+    if (this.#turn === null) return true;
+    this.#turnWaitStart = performance.now();
+    return false;
+  }
+
+  readonly #onTurn = (): void => this.resume();
+
+  #endTurn(): void {
+    this.#turn?.end();
+    this.#turn = null;
   }
 
   onInvalidLength(length: number): void {
@@ -558,9 +571,10 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     this.#split = new SplitProduce(header, this.#batchBytesMax);
   }
 
+  /** Ends the wait of the request that starts now, and returns when it was received. */
   #takeReceivedMs(): number {
-    const receivedMs = this.#diskWaitStart === 0 ? performance.now() : this.#diskWaitStart;
-    this.#diskWaitStart = 0;
+    const receivedMs = this.#turn === null ? performance.now() : this.#turnWaitStart;
+    this.#endTurn();
     return receivedMs;
   }
 

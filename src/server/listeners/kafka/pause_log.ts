@@ -6,7 +6,7 @@ const remedies = {
   "request memory":
     'earlier requests wait for slow replicas or disks; check "pyralog health --memory", add capacity, or raise server.memory_limit',
   "response memory": "this owner's clients do not read their responses; check its consumers",
-  disk: "the disk writes less than the producers send; add capacity, or set quotas",
+  disk: "the replicas' disks write less than the producers send; add capacity, or set quotas",
 } as const;
 
 export type PauseCause = keyof typeof remedies;
