@@ -1,5 +1,5 @@
-//! Builds the native library, its tests and the generated ABI files. `releases` is the only list of
-//! release targets for Zig.
+//! Builds the native library, its tests and the generated ABI files. `releases` must match
+//! release/archive/targets.ts.
 
 const std = @import("std");
 const builtin = @import("builtin");
@@ -7,7 +7,7 @@ const builtin = @import("builtin");
 comptime {
     if (!std.mem.eql(u8, builtin.zig_version_string, "0.17.0")) {
         @compileError("Pyralog needs Zig 0.17.0, this is " ++ builtin.zig_version_string ++
-            "; get it: python3 -m pip install --target .zig ziglang==0.17.0");
+            "; `bun run build` downloads it to .zig/ziglang/zig");
     }
 }
 
@@ -26,17 +26,31 @@ const releases = [_]Release{
     .{ .name = "linux-arm64-musl", .triple = "aarch64-linux-musl", .cpu = "baseline" },
     .{ .name = "darwin-x64", .triple = "x86_64-macos.13.0", .cpu = "x86_64_v2" },
     .{ .name = "darwin-arm64", .triple = "aarch64-macos.13.0", .cpu = "baseline" },
+    .{ .name = "windows-x64", .triple = "x86_64-windows-gnu", .cpu = "x86_64_v2" },
 };
+
+fn query_of(release: Release) std.Target.Query {
+    return std.Target.Query.parse(.{
+        .arch_os_abi = release.triple,
+        .cpu_features = release.cpu,
+    }) catch @panic("a release target does not parse");
+}
+
+/// A native target would link against the machine's own C library, or the SDK of its Xcode.
+fn host_query(b: *std.Build) std.Target.Query {
+    const host = b.graph.host.result;
+    for (releases) |release| {
+        const target = b.resolveTargetQuery(query_of(release)).result;
+        const is_same_system = target.os.tag == host.os.tag and target.abi.isMusl() == host.abi.isMusl();
+        if (is_same_system and target.cpu.arch == host.cpu.arch) return query_of(release);
+    }
+    return .{};
+}
 
 pub fn build(b: *std.Build) void {
     // x86_64_v2 is Bun's own minimum. Faster instructions are selected at run time, so the library
     // is portable between machines.
-    const target = b.standardTargetOptions(.{ .default_target = .{
-        .cpu_model = if (builtin.cpu.arch == .x86_64)
-            .{ .explicit = &std.Target.x86.cpu.x86_64_v2 }
-        else
-            .baseline,
-    } });
+    const target = b.standardTargetOptions(.{ .default_target = host_query(b) });
     const optimize_choice = b.option(
         std.lang.Optimize,
         "optimize",
@@ -62,11 +76,7 @@ pub fn build(b: *std.Build) void {
 
     const release_step = b.step("release-libs", "the library for every release target");
     for (releases) |release| {
-        const query = std.Target.Query.parse(.{
-            .arch_os_abi = release.triple,
-            .cpu_features = release.cpu,
-        }) catch @panic("a release target does not parse");
-        const release_lib = add_library(b, b.resolveTargetQuery(query), .safe);
+        const release_lib = add_library(b, b.resolveTargetQuery(query_of(release)), .safe);
         const install = install_library(b, release_lib, release.name);
         b.step(b.fmt("lib-{s}", .{release.name}), "the library for this target alone")
             .dependOn(install);
@@ -104,7 +114,7 @@ fn add_module(
         .root_source_file = b.path(root),
         .target = target,
         .optimize = optimize,
-        .link_libc = true,
+        .link_libc = target.result.os.tag != .windows,
     });
 }
 

@@ -6,17 +6,22 @@
 import { existsSync, mkdirSync, readFileSync, renameSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { Glob } from "bun";
+import { hostTarget } from "../archive/targets.ts";
 import { runStep, root, logLine, seconds } from "./progress.ts";
 
 /** `#native` in package.json imports this name on every platform. macOS ignores the extension. */
 const libraryName = "libpyralog.so";
 
+/** The release target of this machine. A native target would link against the SDK of a Mac's Xcode. */
+export function targetFlags(): readonly string[] {
+  const cpu = process.arch === "x64" ? "x86_64_v2" : "baseline";
+  return ["-target", hostTarget()?.triple ?? "native", "-mcpu", cpu];
+}
+
 /** The flags of build.zig's `lib` step, without the cache and output paths. */
 export function libraryFlags(source = "zig/lib.zig"): readonly string[] {
-  const [arch, cpu] = process.arch === "x64" ? ["x86_64", "x86_64_v2"] : ["aarch64", "baseline"];
-  const target = ["-target", `${arch}-native`, "-mcpu", cpu];
   const module = [`-Mroot=${source}`, "-lc", "--name", "pyralog", "-dynamic"];
-  return ["build-lib", "-fllvm", "-fstrip", "-Osafe", ...target, ...module];
+  return ["build-lib", "-fllvm", "-fstrip", "-Osafe", ...targetFlags(), ...module];
 }
 
 function sourcesHash(zig: string, flags: readonly string[]): string {
@@ -58,6 +63,6 @@ export async function buildLibrary(
     rmSync(temporary, { force: true });
   }
   await Bun.write(stamp, stampOf());
-  logLine(`library: ready in ${seconds(startMs)}`);
+  logLine(`library: built in ${seconds(startMs)}`);
   return output;
 }

@@ -50,11 +50,7 @@ pub const panic = std.debug.FullPanic(panic_now);
 
 /// Names the engine as the cause, ahead of Bun's own crash report.
 fn panic_now(message: []const u8, _: ?usize) noreturn {
-    const prefix = "pyralog storage engine: ";
-    _ = std.c.write(2, prefix, prefix.len);
-    _ = std.c.write(2, message.ptr, message.len);
-    _ = std.c.write(2, "\n", 1);
-    std.c.abort();
+    stdx.abort(&.{ "pyralog storage engine: ", message, "\n" });
 }
 
 const DataDir = data_dir.DataDirType(io_layer.Real);
@@ -144,7 +140,7 @@ fn dir_open(
         const dirs = memory.reserve(DataDir, 1) catch return release_entry(entry, .no_memory);
         entry.dir = &dirs[0];
     }
-    entry.dir.io = .{ .is_overlay = options.flags & 4 != 0 };
+    entry.dir.io = .{ .is_overlay = options.flags & 4 != 0, .full_fsync = options.flags & 8 == 0 };
     entry.dir.threads = true;
     entry.dir.wall_ms = null;
     const status = entry.dir.open(path[0..path_length], options, out);

@@ -16,6 +16,7 @@ pub const OpenOptions = extern struct {
     read_slot_bytes: u32,
     /// Bit 0 enables mmap reads. Bit 1 enables direct I/O for the partition log.
     /// Bit 2: the directory is an overlay (os/io.zig), and is only read.
+    /// Bit 3: on macOS, a sync does not flush the drive's cache.
     flags: u32,
     flush_interval_ms: u32,
     prezero_mib_per_s: u32,

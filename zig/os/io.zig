@@ -103,7 +103,10 @@ pub const FailedRead = struct {
                 unreachable; // a descriptor has at most ten digits
             _ = c.readlink(link, &buffer, buffer.len);
         }
-        const path = std.mem.sliceTo(&buffer, 0);
+        return .at(std.mem.sliceTo(&buffer, 0), position);
+    }
+
+    pub fn at(path: []const u8, position: u64) FailedRead {
         var result: FailedRead = .{ .position = position };
         const size = @min(path.len, result.path_end.len);
         @memcpy(result.path_end[0..size], path[path.len - size ..]);
@@ -111,7 +114,9 @@ pub const FailedRead = struct {
     }
 };
 
-pub const Real = struct {
+pub const Real = if (builtin.os.tag == .windows) @import("io_windows.zig").Real else Posix;
+
+const Posix = struct {
     /// Receives the last read that fails. Set it only while no other thread uses this value.
     failed_read: ?*FailedRead = null,
     /// The most recent errno on any thread. For diagnostics only: another thread may overwrite it.
@@ -119,6 +124,8 @@ pub const Real = struct {
     /// The directory is temporary, and has symbolic links to files that must not change. Writes to
     /// such a file are discarded, except that `create_or_open` replaces its link with an empty file.
     is_overlay: bool = false,
+    /// On macOS, whether a sync also flushes the drive's cache. Linux always flushes it.
+    full_fsync: bool = true,
 
     pub fn open(io: *Real, path: [:0]const u8, mode: Mode) Error!File {
         var flags: c.O = .{ .ACCMODE = .RDWR, .CLOEXEC = true };
@@ -310,7 +317,7 @@ pub const Real = struct {
         while (true) {
             // On macOS, only F_FULLFSYNC flushes the drive's cache. Network file systems do not
             // support it, so fall back to fsync.
-            if (builtin.os.tag.isDarwin()) {
+            if (builtin.os.tag.isDarwin() and io.full_fsync) {
                 const rc = c.fcntl(file.fd, c.F.FULLFSYNC, @as(c_int, 0));
                 if (rc == 0) return;
                 switch (c.errno(rc)) {
@@ -664,7 +671,7 @@ else
 const darwin_statfs = if (builtin.cpu.arch == .x86_64) libc.@"statfs$INODE64" else libc.statfs;
 
 comptime {
-    assert(@sizeOf(c_ulong) == 8);
+    assert(@sizeOf(c_ulong) == 8 or builtin.os.tag == .windows);
     assert(@sizeOf(Statvfs) >= 112); // both C libraries write 112 bytes
     assert(@sizeOf(DarwinStatfs) == 2168);
 }

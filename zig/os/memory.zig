@@ -4,6 +4,10 @@
 const std = @import("std");
 const builtin = @import("builtin");
 const assert = std.debug.assert;
+const win32 = @import("win32.zig");
+
+/// For the few tables that grow while a store is open.
+pub const allocator = if (builtin.link_libc) std.heap.c_allocator else std.heap.smp_allocator;
 
 /// Maps zeroed pages without touching them. `std.heap.page_allocator` is avoided because its
 /// descending address hint wraps around under Valgrind, which maps at low addresses.
@@ -11,6 +15,11 @@ pub fn reserve(comptime T: type, count: usize) error{OutOfMemory}![]T {
     assert(count > 0);
     comptime assert(@alignOf(T) <= std.heap.page_size_min);
     const bytes = std.math.mul(usize, count, @sizeOf(T)) catch return error.OutOfMemory;
+    if (builtin.os.tag == .windows) {
+        const kind = win32.memory_reserve | win32.memory_commit;
+        const pages = win32.VirtualAlloc(0, bytes, kind, win32.page_read_write) orelse return error.OutOfMemory;
+        return @as([*]T, @ptrCast(pages))[0..count];
+    }
     const flags: std.posix.MAP = .{ .TYPE = .PRIVATE, .ANONYMOUS = true };
     const raw = std.posix.mmap(null, bytes, .{ .READ = true, .WRITE = true }, flags, -1, 0) catch
         return error.OutOfMemory;
@@ -35,14 +44,19 @@ pub fn shrink(bytes: []u8, kept_bytes: usize) void {
     const page_size = std.heap.pageSize();
     const start = std.mem.alignForward(usize, @intFromPtr(bytes.ptr) + kept_bytes, page_size);
     const end = std.mem.alignBackward(usize, @intFromPtr(bytes.ptr) + bytes.len, page_size);
-    const advice = if (builtin.os.tag == .linux) std.c.MADV.DONTNEED else std.c.MADV.FREE;
+    if (start >= end) return;
     // Best effort: on failure the pages stay resident.
-    if (start < end) _ = std.c.madvise(@ptrFromInt(start), end - start, advice);
+    switch (builtin.os.tag) {
+        .windows => _ = win32.VirtualAlloc(start, end - start, win32.memory_reset, win32.page_read_write),
+        .linux => _ = std.c.madvise(@ptrFromInt(start), end - start, std.c.MADV.DONTNEED),
+        else => _ = std.c.madvise(@ptrFromInt(start), end - start, std.c.MADV.FREE),
+    }
 }
 
 pub fn release(comptime T: type, items: []T) void {
     if (items.len == 0) return;
     const bytes: []u8 = std.mem.sliceAsBytes(items);
+    if (builtin.os.tag == .windows) return assert(win32.VirtualFree(bytes.ptr, 0, win32.memory_release) != 0);
     std.posix.munmap(@alignCast(bytes));
 }
 

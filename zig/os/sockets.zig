@@ -86,7 +86,7 @@ const bytes_max = 1 << 29;
 const testing = std.testing;
 
 test "sockets: a vectored send round-trips, and an empty or closed socket returns 0" {
-    if (builtin.os.tag != .linux) return;
+    if (builtin.os.tag != .linux) return error.SkipZigTest;
     var pair: [2]c.fd_t = undefined;
     try testing.expectEqual(0, c.socketpair(c.AF.UNIX, c.SOCK.STREAM, 0, &pair));
     var target: [16]u8 = undefined;
@@ -102,7 +102,7 @@ test "sockets: a vectored send round-trips, and an empty or closed socket return
 }
 
 test "sockets: TCP_USER_TIMEOUT is applied to the socket" {
-    if (builtin.os.tag != .linux) return;
+    if (builtin.os.tag != .linux) return error.SkipZigTest;
     const socket = c.socket(c.AF.INET, c.SOCK.STREAM, 0);
     defer _ = c.close(socket);
     set_user_timeout(socket, 5000);

@@ -4,9 +4,13 @@ const std = @import("std");
 const builtin = @import("builtin");
 const assert = std.debug.assert;
 const c = std.c;
+const win32 = @import("win32.zig");
+const is_windows = builtin.os.tag == .windows;
 
 /// A non-recursive mutex. It needs no `init` and must not be moved after first use.
-pub const Mutex = struct {
+pub const Mutex = if (is_windows) WindowsMutex else PosixMutex;
+
+const PosixMutex = struct {
     raw: c.pthread_mutex_t = .{},
 
     pub fn lock(mutex: *Mutex) void {
@@ -20,7 +24,9 @@ pub const Mutex = struct {
 
 /// A condition variable. Call `init` first; it selects the clock for `timedwait`. Wakeups may be
 /// spurious, so always wait in a loop.
-pub const Condition = struct {
+pub const Condition = if (is_windows) WindowsCondition else PosixCondition;
+
+const PosixCondition = struct {
     raw: c.pthread_cond_t = .{},
 
     pub fn init(condition: *Condition) void {
@@ -72,6 +78,48 @@ pub const Condition = struct {
     }
 };
 
+const WindowsMutex = struct {
+    raw: usize = 0,
+
+    pub fn lock(mutex: *Mutex) void {
+        win32.AcquireSRWLockExclusive(&mutex.raw);
+    }
+
+    pub fn unlock(mutex: *Mutex) void {
+        win32.ReleaseSRWLockExclusive(&mutex.raw);
+    }
+};
+
+const WindowsCondition = struct {
+    raw: usize = 0,
+
+    pub fn init(condition: *Condition) void {
+        condition.* = .{};
+    }
+
+    pub fn deinit(condition: *Condition) void {
+        condition.* = undefined;
+    }
+
+    pub fn wait(condition: *Condition, mutex: *Mutex) void {
+        assert(win32.SleepConditionVariableSRW(&condition.raw, &mutex.raw, win32.infinite, 0) != 0);
+    }
+
+    pub fn timedwait(condition: *Condition, mutex: *Mutex, timeout_ns: u64) void {
+        const timeout_ms = @min(timeout_ns / std.time.ns_per_ms + 1, win32.infinite - 1);
+        // It fails only by timing out.
+        _ = win32.SleepConditionVariableSRW(&condition.raw, &mutex.raw, timeout_ms, 0);
+    }
+
+    pub fn signal(condition: *Condition) void {
+        win32.WakeConditionVariable(&condition.raw);
+    }
+
+    pub fn broadcast(condition: *Condition) void {
+        win32.WakeAllConditionVariable(&condition.raw);
+    }
+};
+
 fn timespec_of(ns: u64) c.timespec {
     return .{
         .sec = @intCast(ns / std.time.ns_per_s),
@@ -86,6 +134,7 @@ const thread_name_bytes_max = 15;
 /// names the thread for profilers and metrics.
 pub fn thread_begin(comptime name: [:0]const u8) void {
     comptime assert(name.len <= thread_name_bytes_max);
+    if (is_windows) return;
     var all: c.sigset_t = undefined;
     var old: c.sigset_t = undefined;
     _ = c.sigfillset(&all);
@@ -103,7 +152,18 @@ pub fn thread_begin(comptime name: [:0]const u8) void {
 
 /// Returns the PID, which lets an operator find the holder of a lock file.
 pub fn process_id() u32 {
-    return @intCast(c.getpid());
+    return if (is_windows) win32.GetCurrentProcessId() else @intCast(c.getpid());
+}
+
+/// Writes the parts to standard error and ends the process. It takes no lock and allocates nothing.
+pub fn abort(parts: []const []const u8) noreturn {
+    for (parts) |part| {
+        if (is_windows) {
+            var done: u32 = 0;
+            _ = win32.WriteFile(win32.GetStdHandle(win32.std_error_handle), part.ptr, @intCast(part.len), &done, null);
+        } else _ = c.write(2, part.ptr, part.len);
+    }
+    if (is_windows) @trap() else c.abort();
 }
 
 const libc = struct {

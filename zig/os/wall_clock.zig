@@ -2,10 +2,17 @@
 
 const std = @import("std");
 const assert = std.debug.assert;
+const builtin = @import("builtin");
 const c = std.c;
+const win32 = @import("win32.zig");
 
 /// Unix time in milliseconds.
 pub fn now_ms() i64 {
+    if (builtin.os.tag == .windows) {
+        var file_time: u64 = 0;
+        win32.GetSystemTimeAsFileTime(&file_time);
+        return win32.unix_ms(file_time);
+    }
     var time: c.timespec = undefined;
     const rc = c.clock_gettime(.REALTIME, &time);
     assert(rc == 0);

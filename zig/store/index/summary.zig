@@ -19,7 +19,7 @@ const segments = @import("../segments.zig");
 const Bounds = @import("sealed.zig").Bounds;
 const link_none = @import("../streams.zig").link_none;
 
-const allocator = std.heap.c_allocator;
+const allocator = @import("../../os/memory.zig").allocator;
 
 pub const segments_max = 256;
 /// Series of one stream in one summary. Further batches make one of them unordered.

@@ -102,7 +102,7 @@ test "writer: a light load syncs once per batch, and once more for the mark afte
 
 test "writer: the ring frees its overhang once a large batch has left it, and no sooner" {
     // Elsewhere, freed pages can keep their content.
-    if (@import("builtin").os.tag != .linux) return;
+    if (@import("builtin").os.tag != .linux) return error.SkipZigTest;
     var node: Node = undefined;
     try node.init(1 << 20);
     defer node.deinit();
