@@ -6,7 +6,7 @@ import { run } from "./cli/cli.ts";
 import type { LoadApi } from "./server/listeners/api_contract.ts";
 
 // When run from source, Bun needs the script path. A compiled executable does not.
-const command = Bun.main.startsWith("/$bunfs/") ? [process.execPath] : [process.execPath, Bun.main];
+const command = Bun.isStandaloneExecutable ? [process.execPath] : [process.execPath, Bun.main];
 
 const loadConsole = async () => (await import("./console/bundle/files.ts")).loadFiles();
 const loadApi: LoadApi = async () => {

@@ -5,7 +5,7 @@
 import { Client, KafkaError } from "../client/client.ts";
 import { nearest } from "../text/suggestion.ts";
 import type { NodeView } from "../contracts/operations/dev_cluster.ts";
-import { findDevCluster, devDirectory, savedLogin } from "./dev/socket.ts";
+import { findDevCluster, devDirectory, savedLogin } from "./dev/control_client.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 import { WaitNotice } from "./wait_notice.ts";
 import { type Profile, profileNamed, readProfiles } from "./profiles.ts";

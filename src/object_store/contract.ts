@@ -32,6 +32,8 @@ export interface StoreOptions {
   readonly url: string;
   readonly endpoint: string | null;
   readonly region: string | null;
+  /** `storage.full_fsync`, for a directory. Default: true. */
+  readonly fullFsync?: boolean;
 }
 
 /** Its message never contains credentials. */

@@ -11,7 +11,7 @@ const keys = ["a/1/1", "a/1/10", "a/1/2", "a/1-/0", "a/10/0/0", "a/10/1", "a/2",
 afterAll(() => rmSync(root, { recursive: true }));
 
 test.each([1, 2, 3, 8])("directory: pages of %d list each object once", async (pageObjects) => {
-  const store = openDirectory(root, pageObjects);
+  const store = openDirectory(root, { pageObjects });
   for (const isDeleting of [false, true]) {
     if (!isDeleting) for (const key of keys) await store.put(key, Uint8Array.of(1), signal);
     const listed: string[] = [];

@@ -3,6 +3,7 @@
 
 import { type FileHandle, mkdir, open, readdir, rename, rm, rmdir, stat } from "node:fs/promises";
 import { dirname, join, resolve } from "node:path";
+import { canSyncDirectory, flushDrive } from "../platform/platform.ts";
 import { type ObjectEntry, type ObjectStore, StoreError } from "./contract.ts";
 
 const temporarySuffix = ".tmp";
@@ -11,7 +12,10 @@ const temporaryMsMax = 600_000;
 /** Each page reads the names in its folders again, so it is larger than S3's. */
 const pageObjectsMax = 5000;
 
-export function openDirectory(path: string, pageObjects = pageObjectsMax): ObjectStore {
+export function openDirectory(
+  path: string,
+  { pageObjects = pageObjectsMax, fullFsync = true } = {},
+): ObjectStore {
   const root = resolve(path);
 
   /** Yields the files below `prefix` whose path from there is above `after`, name by name. */
@@ -44,13 +48,19 @@ export function openDirectory(path: string, pageObjects = pageObjectsMax): Objec
         await withFile(temporary, "wx", async (file) => {
           await file.writeFile(bytes);
           await file.sync();
+          if (fullFsync) flushDrive(file.fd);
         });
         await rename(temporary, target);
       } finally {
         await rm(temporary, { force: true });
       }
+      if (!canSyncDirectory) return;
       for (let child = target; child !== root; child = dirname(child))
-        await withFile(dirname(child), "r", (directory) => directory.sync());
+        await withFile(dirname(child), "r", async (directory) => {
+          await directory.sync();
+          // One flush covers all folders, because they are on one drive.
+          if (fullFsync && dirname(child) === root) flushDrive(directory.fd);
+        });
     },
     async get(key, start, end) {
       const bytes = await unlessMissing(Bun.file(join(root, key)).slice(start, end).bytes());

@@ -25,7 +25,8 @@ export async function openStore(options: StoreOptions): Promise<ObjectStore> {
   if (protocol === "az:")
     return below(path, await (await import("./azure.ts")).openAzure(bucket, options));
   if (protocol === "gs:") return below(path, (await import("./gcs.ts")).openGcs(bucket, options));
-  return (await import("./directory.ts")).openDirectory(fileURLToPath(options.url));
+  const { openDirectory } = await import("./directory.ts");
+  return openDirectory(fileURLToPath(options.url), { fullFsync: options.fullFsync ?? true });
 }
 
 /** Names the setting, says what went wrong and what to check. */

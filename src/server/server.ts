@@ -148,7 +148,11 @@ class Node {
     }
     sizeBatchWorkers(config.memory);
     const disk = new Disk(directory.log);
-    const chunks = new ChunkWorkers(config.server.data_dir, config.memory);
+    const chunks = new ChunkWorkers(
+      config.server.data_dir,
+      config.memory,
+      config.storage.full_fsync,
+    );
     const runChunkTask = (request: number, task: ChunkTask): void =>
       chunks.run(task, (result) => {
         if (!host.isStepping) host.wake();
@@ -160,7 +164,7 @@ class Node {
     if (settings.remote !== undefined) {
       const { RemoteWorker } = await import("./background/tiered_storage/remote_worker.ts");
       host.remote = new RemoteWorker(
-        config.storage.remote,
+        { ...config.storage.remote, fullFsync: config.storage.full_fsync },
         settings,
         () => control.copyMetadata(),
         (request, result) => {

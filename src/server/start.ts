@@ -26,7 +26,7 @@ export async function start(options: StartOptions): Promise<number> {
       const { supervise } = await import("./machine/supervisor.ts");
       return await supervise(config, options.commandLine, signals);
     }
-    const startup = open(options, config, control);
+    const startup = await open(options, config, control);
     const { serve } = await import("./server.ts");
     return await serve(startup, started, signals);
   } catch (error) {

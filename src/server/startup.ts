@@ -70,11 +70,15 @@ export function readConfig(options: StartOptions) {
   }
 }
 
-export function open(options: StartOptions, config: Config, control: ControlThread): Startup {
+export async function open(
+  options: StartOptions,
+  config: Config,
+  control: ControlThread,
+): Promise<Startup> {
   const isFirst = isFirstOnMachine(config);
   const read = (): Config => load(options, isFirst);
   const libraryPath = loadLibrary(config);
-  probePorts(config);
+  await probePorts(config);
   const directory = openDirectory(config, libraryPath);
   if (config.storage.io === "direct" && !directory.opened.direct) {
     // Not a clean stop, because this process has not acted on what the recovery found.
@@ -149,6 +153,7 @@ export function openDirectory(config: Config, libraryPath: string, overlay?: str
     activeIndexBytes: config.memory.activeIndex,
     indexInterval: storage.index_interval,
     enableMmap: storage.enable_mmap,
+    fullFsync: storage.full_fsync,
     direct: storage.io === "direct" && overlay === undefined,
     flushIntervalMs: storage.cache.flush_interval_ms,
     retentionCheckMs: Number(config.kafka.log_retention_check_interval_ms),

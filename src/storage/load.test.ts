@@ -41,7 +41,7 @@ test("storage: the embedded library is loaded from where Bun extracts it", () =>
   expect(hashOf(path)).toBe(abiHash);
 });
 
-test("storage: without a usable temporary directory the library is loaded from memory", () => {
+test("storage: without a usable temporary directory the library is loaded from memory [Linux: memfd]", () => {
   const path = resolvedPath(loader((each) => each === embedded));
   expect(path).toStartWith("/proc/self/fd/");
   expect(readFileSync(path).equals(readFileSync(embedded))).toBe(true);
@@ -56,7 +56,7 @@ test("storage: if memfd also fails, the library is loaded from the data director
   expect(readdirSync(join(folder, ".native"))).toHaveLength(1);
 });
 
-test("storage: if every location fails, each is reported with its error", () => {
+test("storage: if every location fails, each is reported with its error [Linux: memfd]", () => {
   const resolved = resolveLibrary(
     "/proc/none",
     loader(() => true),

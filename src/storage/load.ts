@@ -6,7 +6,15 @@
 // noexec. The fallbacks are anonymous memory (memfd) and then the data directory.
 
 import { dlopen } from "bun:ffi";
-import { mkdirSync, readFileSync, renameSync, rmSync, writeFileSync, writeSync } from "node:fs";
+import {
+  existsSync,
+  mkdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+  writeSync,
+} from "node:fs";
 import { extname, join, resolve } from "node:path";
 import embedded from "#native" with { type: "file" };
 import { symbols } from "./abi.gen.ts";
@@ -68,6 +76,8 @@ function copyToDirectory(path: string, dataDir: string): string {
   const directory = resolve(dataDir, ".native");
   mkdirSync(directory, { recursive: true, mode: 0o700 });
   const target = join(directory, `${hash}${extname(path)}`);
+  // Windows cannot replace a library that another process has loaded.
+  if (existsSync(target) && readFileSync(target).equals(bytes)) return target;
   const temporary = `${target}.${process.pid}`;
   try {
     writeFileSync(temporary, bytes, { mode: 0o700 });

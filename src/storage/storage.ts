@@ -57,6 +57,8 @@ export interface DirectoryOptions {
   readonly readSlots?: number;
   /** The directory has symbolic links to files that must not change. Nothing may be appended. */
   readonly isOverlay?: boolean;
+  /** `storage.full_fsync`. Default: true. */
+  readonly fullFsync?: boolean;
 }
 
 export type BootKind = "first" | "clean" | "process-crash" | "power-cut" | "failed-sync";
@@ -102,6 +104,7 @@ const failedPathBytes = 32;
 const flagMmap = 1;
 const flagDirect = 2;
 const flagOverlay = 4;
+const flagNoFullFsync = 8;
 /** One data directory: lock, identity, boot record and the stores `log` and `meta`. */
 export class Directory {
   readonly log: Store;
@@ -171,7 +174,10 @@ function optionsStruct(options: DirectoryOptions): Uint8Array {
   view.setUint32(at.readers, u32(options.readerThreads ?? 2), true);
   view.setUint32(at.read_slots, u32(options.readSlots ?? readSlotsMax), true);
   view.setUint32(at.read_slot_bytes, readSlotBytes, true);
-  const flags = (options.enableMmap ? flagMmap : 0) | (options.direct ? flagDirect : 0);
+  const flags =
+    (options.enableMmap ? flagMmap : 0) |
+    (options.direct ? flagDirect : 0) |
+    (options.fullFsync === false ? flagNoFullFsync : 0);
   view.setUint32(at.flags, flags | (options.isOverlay === true ? flagOverlay : 0), true);
   view.setUint32(at.flush_interval_ms, u32(options.flushIntervalMs), true);
   view.setUint32(at.prezero_mib_per_s, prezeroMibPerSecond, true);

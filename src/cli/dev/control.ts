@@ -1,11 +1,12 @@
 // Both ends of subcommands such as `pyralog dev kill 2`, which send requests to the running
-// `pyralog dev` over a Unix socket in the cluster's directory.
+// `pyralog dev` over HTTP. A file in the cluster's directory has the URL.
 
+import { rmSync, writeFileSync } from "node:fs";
 import type { ControlResponse, NodeView } from "../../contracts/operations/dev_cluster.ts";
 import { type Client, KafkaError, UnreachableError } from "../../client/client.ts";
 import { withClient } from "../connect.ts";
 import { act, type Action, actions, type DevNodes } from "./nodes.ts";
-import { savedLogin, sendControl, socketPath } from "./socket.ts";
+import { type ControlAddress, controlPath, savedLogin, sendControl } from "./control_client.ts";
 import { CommandError, CommandExit, usageError } from "../command_error.ts";
 import { milliseconds } from "../format.ts";
 import { type Format, colorize, show, printMessage } from "../terminal.ts";
@@ -19,14 +20,27 @@ export function serveControl(
   nodes: DevNodes,
   stop: () => void,
 ): { stop(): Promise<void> } {
-  return Bun.serve({
-    unix: socketPath(directory),
+  const prefix = `/${crypto.randomUUID()}`;
+  const server = Bun.serve({
+    hostname: "127.0.0.1",
+    port: 0,
+    // Stopping a node can take longer than the default.
+    idleTimeout: 0,
     fetch: (request) => {
-      const { pathname } = new URL(request.url);
-      if (pathname === "/stop") stop();
-      return handleControl(nodes, pathname);
+      const pathname = URL.parse(request.url)?.pathname ?? "";
+      if (!pathname.startsWith(prefix)) return new Response(null, { status: 404 });
+      if (pathname === `${prefix}/stop`) stop();
+      return handleControl(nodes, pathname.slice(prefix.length));
     },
   });
+  const address: ControlAddress = { pid: process.pid, url: server.url.origin + prefix };
+  writeFileSync(controlPath(directory), JSON.stringify(address), { mode: 0o600 });
+  return {
+    async stop() {
+      await server.stop();
+      rmSync(controlPath(directory), { force: true });
+    },
+  };
 }
 
 /** Executes a path such as `/kill/2` or `/partition/1/2,3`. The body is a `ControlResponse`. */

@@ -12,8 +12,9 @@ import {
 } from "./cluster_options.ts";
 import { serveControl } from "./control.ts";
 import { clean, DevNodes } from "./nodes.ts";
+import { assignPorts } from "./ports.ts";
 import { serveProxy } from "./proxy.ts";
-import { sendControl, devDirectory, directoryError, loginPath, socketPath } from "./socket.ts";
+import { sendControl, devDirectory, directoryError, loginPath } from "./control_client.ts";
 import { followWarnings } from "./warnings.ts";
 import { CommandError, CommandExit, usageError } from "../command_error.ts";
 import type { CredentialOptions } from "../credentials.ts";
@@ -51,15 +52,12 @@ export async function dev(
   const isNew = fresh || !existsSync(join(dir, "dev.json"));
   const defaultCount = demo && isNew ? demoNodeCount : null;
   const count = options.count ?? defaultCount;
-  const nodes = openNodes(dir, fresh ?? false, command, { ...options, count });
+  const nodes = await openNodes(dir, fresh ?? false, command, { ...options, count });
   await writeCertificates(dir, options);
-  for (const message of nodes.notices) printMessage(`pyralog: ${message}`);
   const { promise: stopped, resolve: stop, reject: fail } = Promise.withResolvers<void>();
   for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const) process.on(signal, () => stop());
-  // A killed process leaves its socket file behind.
-  if (existsSync(socketPath(dir))) rmSync(socketPath(dir));
   const control = serveControl(dir, nodes, stop);
-  const proxy = serveProxy(nodes);
+  const proxy = await serveProxy(nodes);
   let demoDone: Promise<void> | null = null;
   const shutdown = new AbortController();
   let isReady = false;
@@ -92,7 +90,6 @@ export async function dev(
     await proxy.stop(true);
     await nodes.stopAll();
     await control.stop();
-    rmSync(socketPath(dir), { force: true });
   }
   // If the cluster was down, the demo's clients are still retrying.
   if (demo) process.exit(0);
@@ -106,15 +103,17 @@ function printWarnings(nodes: DevNodes): Timer {
   }, logIntervalMs);
 }
 
-function openNodes(
+async function openNodes(
   dir: string,
   fresh: boolean,
   command: readonly string[],
   options: ClusterOptions,
-): DevNodes {
+): Promise<DevNodes> {
   try {
     if (fresh) clean(dir);
-    return new DevNodes(dir, command, options);
+    const { ports, notices } = await assignPorts(dir, options);
+    for (const message of notices) printMessage(`pyralog: ${message}`);
+    return new DevNodes(dir, command, options, { ports, env: process.env });
   } catch (error) {
     throw directoryError(dir, error);
   }

@@ -1,5 +1,4 @@
-// Manages the node processes of `pyralog dev` and `pyralog test-cluster`. Their ports are saved in
-// dev.json, because nodes must find their peers at the same ports after a restart.
+// Manages the node processes of `pyralog dev` and `pyralog test-cluster`.
 
 import {
   closeSync,
@@ -9,9 +8,8 @@ import {
   readdirSync,
   readFileSync,
   rmSync,
-  writeFileSync,
 } from "node:fs";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import type { DevNodeState, NodeView } from "../../contracts/operations/dev_cluster.ts";
 import type {
   Login,
@@ -21,15 +19,12 @@ import type {
   SupervisorMessage,
   SupervisorRequest,
 } from "../../contracts/operations/supervision.ts";
+import { hasFullFsync, setPaused } from "../../platform/platform.ts";
 import { CommandError, CommandExit } from "../command_error.ts";
 import { certificatePaths, type ClusterOptions, securitySettings } from "./cluster_options.ts";
 import { NodeChannel } from "./node_channel.ts";
+import { containerPortOffsets, host, type NodePorts, savePorts } from "./ports.ts";
 
-const host = "127.0.0.1";
-/** Consecutive ports to try. */
-const portTries = 100;
-/** The Kafka and registry ports for containers are this far above a node's Kafka port. */
-export const containerPortOffsets = { kafka: 10, registry: 20 };
 const replicationFactorMax = 3;
 const segmentBytes = 64 * 1024 * 1024;
 const bucketFolder = "dev-bucket";
@@ -37,53 +32,7 @@ const bucketFolder = "dev-bucket";
 const remoteIntervalMs = 10_000;
 const stopMsMax = 15_000;
 
-/** An entry of dev.json. */
-export interface NodePorts {
-  readonly node: number;
-  readonly kafka: number;
-  readonly http: number;
-  /** 0 in a single-node cluster. */
-  readonly peer: number;
-}
-
-/** Returns null if the port is in use. */
-export function tryListen(port: number): { stop(force: boolean): void } | null {
-  try {
-    return Bun.listen({ hostname: host, port, socket: { data: () => {} } });
-  } catch (error) {
-    if (error instanceof Error && "code" in error && error.code === "EADDRINUSE") return null;
-    throw error;
-  }
-}
-
-export function isFree(port: number): boolean {
-  const listener = tryListen(port);
-  listener?.stop(true);
-  return listener !== null;
-}
-
-/** Returns the first port at or above `preferred` that is free and not yet assigned. */
-function findFreePort(preferred: number, taken: Set<number>): number {
-  for (let port = preferred; port < preferred + portTries; port += 1) {
-    if (taken.has(port) || !isFree(port)) continue;
-    taken.add(port);
-    return port;
-  }
-  const message = `ports ${preferred} to ${preferred + portTries - 1} are all in use`;
-  throw new CommandError(CommandExit.failed, message, "stop the processes that use them");
-}
-
-/**
- * A single node uses the standard ports, and a larger cluster 19092, 19192 and so on. All are below
- * 32768, from where Linux may give a port to any outgoing connection while the node is stopped.
- */
-function defaultPorts(node: number, count: number): NodePorts {
-  const first = count === 1 ? 0 : 10_000 + (node - 1) * portTries;
-  return { node, kafka: first + 9092, http: first + 8080, peer: count === 1 ? 0 : first + 7070 };
-}
-
-/** Replaces the defaults of `pyralog dev`. */
-export interface Overrides {
+export interface Environment {
   readonly ports: readonly NodePorts[];
   /** The nodes' whole environment. */
   readonly env: Readonly<Record<string, string | undefined>>;
@@ -92,13 +41,11 @@ export interface Overrides {
 export class DevNodes {
   readonly directory: string;
   readonly ports: readonly NodePorts[];
-  /** A message for each preferred port that was in use. */
-  readonly notices: string[] = [];
   readonly options: ClusterOptions;
   /** As the last node to become ready has reported it. */
   security: NodeSecurity = { protocol: "", mechanisms: [], hasHttps: false, bootstrapUser: null };
   readonly #command: readonly string[];
-  readonly #overrides: Overrides | undefined;
+  readonly #env: Environment["env"];
   readonly #children = new Map<number, Bun.Subprocess>();
   /** The channel of each node's latest process. */
   readonly #channels = new Map<number, NodeChannel>();
@@ -108,98 +55,19 @@ export class DevNodes {
   /** Called when a node exits unexpectedly. */
   onUnexpectedExit: (node: number, message: string) => void = () => {};
 
-  /** A null `count` keeps the existing size, or 1 for a new cluster. A larger one adds nodes. */
   constructor(
     directory: string,
     command: readonly string[],
     options: ClusterOptions,
-    overrides?: Overrides,
+    { ports, env }: Environment,
   ) {
-    const { count } = options;
     this.options = options;
-    this.#overrides = overrides;
     this.directory = directory;
+    this.ports = ports;
     this.#command = command;
+    this.#env = env;
     mkdirSync(join(directory, bucketFolder), { recursive: true });
-    const saved = this.#loadPorts();
-    if (count !== null && count < saved.length) {
-      throw new CommandError(
-        CommandExit.usage,
-        `${directory} holds a cluster of ${saved.length} nodes, which cannot shrink to ${count}`,
-        "omit --nodes, use another --dir, or delete the data with --fresh",
-      );
-    }
-    this.ports = overrides?.ports ?? this.#assignPorts(saved, count ?? Math.max(saved.length, 1));
-    this.#requireFixedPorts();
-    writeFileSync(this.#file, `${JSON.stringify(this.ports, null, 2)}\n`);
-  }
-
-  #requireFixedPorts(): void {
-    const { port, containerHost } = this.options;
-    const require = (option: string, needed: number): void => {
-      if (isFree(needed)) return;
-      const message = `port ${needed}, which ${option} needs, is in use`;
-      throw new CommandError(CommandExit.failed, message, "choose another --port");
-    };
-    for (const { kafka } of this.ports) {
-      if (port !== null) require("--port", kafka);
-      if (containerHost === null) continue;
-      for (const offset of Object.values(containerPortOffsets))
-        require("--container-host", kafka + offset);
-    }
-  }
-
-  get #env(): Overrides["env"] {
-    return this.#overrides?.env ?? process.env;
-  }
-
-  get #file(): string {
-    return join(this.directory, "dev.json");
-  }
-
-  #loadPorts(): readonly NodePorts[] {
-    if (!existsSync(this.#file)) return [];
-    try {
-      return JSON.parse(readFileSync(this.#file, "utf8")) as readonly NodePorts[]; // proof: the constructor writes this file
-    } catch (error) {
-      if (!(error instanceof SyntaxError)) throw error;
-      const next = "start over: pyralog dev --fresh";
-      throw new CommandError(CommandExit.failed, `${this.#file} is corrupt`, next);
-    }
-  }
-
-  /** Client ports may change between runs. Peer ports may not. */
-  #assignPorts(saved: readonly NodePorts[], count: number): readonly NodePorts[] {
-    const { port } = this.options;
-    const taken = new Set(port === null ? [] : Array.from({ length: count }, (_, i) => port + i));
-    return Array.from({ length: count }, (_, i) => {
-      const defaults = defaultPorts(i + 1, count);
-      const { node, kafka, http } = saved[i] ?? defaults;
-      const savedPeerPort = saved[i]?.peer ?? 0;
-      if (savedPeerPort !== 0 && !isFree(savedPeerPort)) {
-        const message = `peer port ${savedPeerPort} of node ${node} is in use`;
-        throw new CommandError(
-          CommandExit.failed,
-          message,
-          "stop the process that uses it, or use --fresh",
-        );
-      }
-      return {
-        node,
-        kafka: port === null ? this.#assignPort(kafka, taken) : port + i,
-        http: this.#assignPort(http, taken),
-        peer:
-          savedPeerPort !== 0 || defaults.peer === 0
-            ? savedPeerPort
-            : this.#assignPort(defaults.peer, taken),
-      };
-    });
-  }
-
-  #assignPort(preferred: number, taken: Set<number>): number {
-    const found = findFreePort(preferred, taken);
-    if (found !== preferred) this.notices.push(`port ${preferred} is in use; using ${found}`);
-    return found;
+    savePorts(directory, ports);
   }
 
   view(): readonly NodeView[] {
@@ -304,7 +172,11 @@ export class DevNodes {
   }
 
   #send(node: number, message: SupervisorMessage): void {
-    this.#children.get(node)?.send(message);
+    try {
+      this.#children.get(node)?.send(message);
+    } catch {
+      // The process is exiting, and `#onExit` reports that.
+    }
   }
 
   #sendBlockedPeers(node: number): void {
@@ -363,6 +235,8 @@ export class DevNodes {
       "server.http_addr": `${host}:${http}`,
       "server.data_dir": join(this.directory, `node-${node}`),
       "storage.segment_max_size": segmentBytes,
+      // The nodes share one drive, which takes up to 30 ms for each flush of its cache.
+      ...(hasFullFsync && { "storage.full_fsync": "false" }),
       ...securitySettings(this.directory, this.options),
     };
     if (this.options.containerHost !== null) {
@@ -423,22 +297,27 @@ export class DevNodes {
   async stop(node: number): Promise<void> {
     const child = this.#children.get(node);
     if (child === undefined) return;
+    this.resume(node);
     this.#states.set(node, "stopped");
-    // A paused process cannot handle SIGTERM.
-    child.kill("SIGCONT");
-    child.kill("SIGTERM");
+    // A node reads its channel only once it is ready. On Windows, a signal ends it at once.
+    if (this.#channels.get(node)?.isReady) this.#send(node, { kind: "stop" });
+    else child.kill("SIGTERM");
     const killTimer = setTimeout(() => child.kill("SIGKILL"), stopMsMax);
     await child.exited;
     clearTimeout(killTimer);
   }
 
   pause(node: number): void {
-    this.#children.get(node)?.kill("SIGSTOP");
+    const child = this.#children.get(node);
+    if (child === undefined || this.#states.get(node) !== "running") return;
+    setPaused(child, true);
     this.#states.set(node, "paused");
   }
 
   resume(node: number): void {
-    this.#children.get(node)?.kill("SIGCONT");
+    const child = this.#children.get(node);
+    if (child === undefined || this.#states.get(node) !== "paused") return;
+    setPaused(child, false);
     this.#states.set(node, "running");
   }
 
@@ -464,9 +343,9 @@ export async function act(nodes: DevNodes, action: Action, node: number): Promis
 /** Deletes only the files that `pyralog dev` created in the directory. */
 export function clean(directory: string): void {
   if (!existsSync(directory)) return;
-  for (const name of readdirSync(directory)) {
+  for (const name of readdirSync(resolve(directory))) {
     if (
-      /^(dev\.(json|sock)|dev-(bucket|login\.json|password|(ca|node)\.(pem|key))|node-\d+(\.log)?)$/.test(
+      /^(dev\.json|dev-(bucket|(control|login)\.json|password|(ca|node)\.(pem|key))|node-\d+(\.log)?)$/.test(
         name,
       )
     )

@@ -4,6 +4,7 @@
 import { devHeader, type NodeView } from "../../contracts/operations/dev_cluster.ts";
 import { handleControl } from "./control.ts";
 import type { DevNodes } from "./nodes.ts";
+import { isFree } from "./ports.ts";
 
 const preferredPort = 8090;
 const controlPath = /^\/dev\/(status|heal|(kill|start|pause|resume)\/\d|partition\/\d\/\d(,\d)*)$/;
@@ -14,7 +15,7 @@ interface Upstream {
 }
 
 /** Listens on loopback, on any free port if the preferred one is in use. */
-export function serveProxy(nodes: DevNodes): Bun.Server<undefined> {
+export async function serveProxy(nodes: DevNodes): Promise<Bun.Server<undefined>> {
   const upstream: Upstream = { node: 1 };
   const listen = (port: number) =>
     Bun.serve({
@@ -28,7 +29,7 @@ export function serveProxy(nodes: DevNodes): Bun.Server<undefined> {
       },
     });
   try {
-    return listen(preferredPort);
+    return listen((await isFree(preferredPort)) ? preferredPort : 0);
   } catch (error) {
     if (error instanceof Error && "code" in error && error.code === "EADDRINUSE") return listen(0);
     throw error;

@@ -11,13 +11,23 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { CommandError, CommandExit } from "../command_error.ts";
 import { type ClusterFlags, parseClusterFlags, writeCertificates } from "./cluster_options.ts";
-import { containerPortOffsets, DevNodes, isFree, type NodePorts, tryListen } from "./nodes.ts";
+import { DevNodes } from "./nodes.ts";
+import {
+  containerPortOffsets,
+  isFree,
+  type NodePorts,
+  requireFixedPorts,
+  tryListen,
+} from "./ports.ts";
 import { TestCommands } from "./test_commands.ts";
 
 /** Below the ports that Linux and macOS give to outgoing connections. */
 const firstPort = 12_000;
 const portBlocks = 300;
 const portsPerBlock = 64;
+
+/** On Windows, a virus scanner may have a file open for a moment. */
+const removeRetries = 5;
 
 const testSettings = [
   "storage.segment_max_size=33554432",
@@ -40,7 +50,10 @@ const testSettings = [
  * Takes a block of ports. Listening on its first port keeps other test clusters out of the block,
  * also before the nodes have started and while one is down.
  */
-function reservePorts(count: number, fixedPort: number | null): readonly NodePorts[] {
+async function reservePorts(
+  count: number,
+  fixedPort: number | null,
+): Promise<readonly NodePorts[]> {
   const start = Math.floor(Math.random() * portBlocks);
   for (let i = 0; i < portBlocks; i += 1) {
     const base = firstPort + ((start + i) % portBlocks) * portsPerBlock;
@@ -56,7 +69,7 @@ function reservePorts(count: number, fixedPort: number | null): readonly NodePor
       ...[0, ...Object.values(containerPortOffsets)].map((offset) => kafka + offset),
       ...[http, http + 1, http + 2],
     ]);
-    if (ports.every(isFree))
+    if (!(await Promise.all(ports.map(isFree))).includes(false))
       return nodes.map((each, at) =>
         fixedPort === null ? each : { ...each, kafka: fixedPort + at },
       );
@@ -108,9 +121,12 @@ export async function testCluster(command: readonly string[], flags: ClusterFlag
   input.on("close", () => void exit(0));
   try {
     const options = await parseClusterFlags(flags);
-    const ports = reservePorts(options.count ?? 1, options.port);
+    const ports = await reservePorts(options.count ?? 1, options.port);
+    await requireFixedPorts(ports, options);
     const directory = mkdtempSync(join(tmpdir(), "pyralog-test-"));
-    cleanUps.push(() => rmSync(directory, { recursive: true, force: true }));
+    cleanUps.push(() =>
+      rmSync(directory, { recursive: true, force: true, maxRetries: removeRetries }),
+    );
     const settings = [...testSettings, ...options.settings];
     // The variables of a developer's shell may name a real cluster or bucket.
     const env = Object.fromEntries(

@@ -1,7 +1,7 @@
 // The commands that configure, start and recover nodes.
 
 import type { Command } from "commander";
-import { devDirectory } from "../dev/socket.ts";
+import { devDirectory } from "../dev/control_client.ts";
 import { type CliDependencies, examples, format, repeatable, yes } from "./options.ts";
 
 export function addServe(program: Command, dependencies: CliDependencies): void {

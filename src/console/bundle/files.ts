@@ -4,7 +4,7 @@ import type { Bundle } from "./bundle.ts";
 
 /** A node that runs from source bundles on first use, off the data thread. */
 export async function loadFiles(): Promise<Bundle["files"]> {
-  if (Bun.main.startsWith("/$bunfs/")) return (await import("./embedded.ts")).files;
+  if (Bun.isStandaloneExecutable) return (await import("./embedded.ts")).files;
   const { bundle } = await import("./bundle.ts");
   return (await bundle()).files;
 }

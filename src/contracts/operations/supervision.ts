@@ -56,6 +56,8 @@ export type SupervisorRequest =
 
 export type SupervisorMessage =
   | { readonly kind: "isolate"; readonly blockedPeers: readonly number[] }
+  /** Stands for SIGTERM, which Windows lacks. */
+  | { readonly kind: "stop" }
   | { readonly kind: "request"; readonly id: number; readonly request: SupervisorRequest };
 
 /** What a node requires of its clients, whether an option or a setting caused it. */

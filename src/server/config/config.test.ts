@@ -373,7 +373,7 @@ test("server: derived ports are distinct for three machines of 16 nodes on one h
 
 test.each([
   ["by its name", `${hostname()}.example.invalid`],
-  ["by its IP address", "127.0.0.9"],
+  ["by its IP address [Linux: 127.0.0.9]", "127.0.0.9"],
   ["through the resolver", "localhost"],
 ])("server: a node on a wildcard advertises its entry in the list, found %s", (_, host) => {
   const set = [...exposed, trusted, `cluster.bootstrap_servers=192.0.2.1:9092,${host}:9092`];

@@ -46,6 +46,7 @@ import { type MemoryPlan } from "../../limits/memory_plan.ts";
 import { counterpartOf, replacedKafkaConfigs, settingFor } from "./kafka_properties.ts";
 import { withoutUnit } from "../../text/units.ts";
 import { readSecurity, type SecurityConfig } from "./security.ts";
+import { hasFullFsync, whyUnavailable } from "../../platform/platform.ts";
 import { nearest } from "../../text/suggestion.ts";
 import { configWarning, sizeWarning } from "../../contracts/operations/ineffective_configs.ts";
 
@@ -640,6 +641,8 @@ export function explainConfig(input: ConfigInput): {
     );
   const nodes = (count === 1 ? null : problems.attempt(settingsOfNodes)) ?? [machine];
   const security = validate(builder, written, machine, nodes, input);
+  const noMmap = written.storage.enable_mmap ? whyUnavailable("storage.enable_mmap") : null;
+  if (noMmap !== null) problems.add(noMmap);
   const memory = problems.attempt(() => memoryPlanOf(machine.values, count));
   problems.throwIfAny();
   assert(security !== null && memory !== null, "a step that has no result reports a problem");
@@ -652,6 +655,9 @@ export function explainConfig(input: ConfigInput): {
   };
   for (const warning of [
     memoryWarningOf(values, count, memory),
+    values.storage.full_fsync || hasFullFsync
+      ? null
+      : "storage.full_fsync has no effect, because only macOS can sync without flushing the drive",
     builder.origins.has("kafka.message_max_bytes")
       ? sizeWarning("kafka.message_max_bytes", number("message_max_bytes"), "a node", memory)
       : null,

@@ -502,6 +502,10 @@ export const configKeys = {
       ["buffered", "direct"],
       "How segments are written. `direct` bypasses the page cache with O_DIRECT, and needs a file system that supports it, such as ext4 or XFS on Linux. It saves CPU, but consumers that lag then read from disk.",
     ),
+    full_fsync: boolean(
+      true,
+      "On macOS, each sync also flushes the drive's cache. Without that, writes are faster, but a power failure can lose or corrupt acknowledged records. Other systems always flush the cache.",
+    ),
     reader_threads: integer(
       2,
       { min: 1, max: 16 },

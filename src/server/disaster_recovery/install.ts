@@ -8,6 +8,7 @@
 
 import fs from "node:fs";
 import { join } from "node:path";
+import { syncDirectory } from "../../platform/platform.ts";
 import { interruptedRecoveryFile } from "../startup.ts";
 
 export const stagingName = "recovering";
@@ -37,16 +38,16 @@ export function finishInstall(dataDir: string): Installed {
   const [clusterId = "", startedAt] = fs.readFileSync(marker, "utf8").split(" ");
   const previous = join(dataDir, `before-recovery-${startedAt}`);
   const [staging, staged] = [join(dataDir, stagingName), join(dataDir, "recovered")];
-  syncDirectory(dataDir);
+  syncDirectory(dataDir, true);
   if (fs.existsSync(staging)) {
     moveEntries(dataDir, previous);
     fs.renameSync(staging, staged);
-    syncDirectory(dataDir);
+    syncDirectory(dataDir, true);
   }
   moveEntries(staged, dataDir);
   fs.rmSync(staged, { recursive: true, force: true });
   fs.rmSync(marker);
-  syncDirectory(dataDir);
+  syncDirectory(dataDir, true);
   return { clusterId, previous: fs.existsSync(previous) ? previous : null };
 }
 
@@ -55,12 +56,6 @@ function moveEntries(from: string, to: string): void {
   if (names.length === 0) return;
   fs.mkdirSync(to, { recursive: true, mode: 0o750 });
   for (const name of names) fs.renameSync(join(from, name), join(to, name));
-  syncDirectory(to);
-  syncDirectory(from);
-}
-
-function syncDirectory(path: string): void {
-  const directory = fs.openSync(path, "r");
-  fs.fsyncSync(directory);
-  fs.closeSync(directory);
+  syncDirectory(to, true);
+  syncDirectory(from, true);
 }

@@ -16,6 +16,7 @@ import type { ClusterImage } from "../../core/metadata/metadata.ts";
 import { ChunkFailure } from "../background/chunks/chunk_format.ts";
 import { attempt } from "../background/tiered_storage/bucket.ts";
 import { RetryingBucket } from "../background/tiered_storage/retrying_bucket.ts";
+import { whyUnavailable } from "../../platform/platform.ts";
 import { type Config, loadConfig } from "../config/config.ts";
 import { furtherNodesWithData } from "../config/machine.ts";
 import { ExitCode, FatalError } from "../process/exit.ts";
@@ -30,6 +31,8 @@ import { Survivors } from "./survivors.ts";
 const survivorsMax = 15;
 
 export async function recover(options: DisasterRecoveryOptions): Promise<DisasterRecoveryResult> {
+  const unavailable = whyUnavailable("pyralog recover");
+  if (unavailable !== null) return { kind: "failed", message: unavailable };
   const onProgress = (message: string): void => options.onProgress(message);
   const readFile = (path: string): string => readFileSync(path, "utf8");
   const config = loadConfig({

@@ -1,9 +1,10 @@
 // The node's client listeners: starts them with their TLS and authentication, renews their
 // certificates, and drains them at shutdown. Optional parts are imported lazily to keep startup fast.
 
-import { parseAddress } from "../../base/address.ts";
+import { formatAddress, isLoopback, parseAddress } from "../../base/address.ts";
 import { bytesPerConnection } from "../admission/connection_table.ts";
 import { trackedKeysMaxOf } from "../../limits/memory_plan.ts";
+import { loopbackAddressesOf, whyUnavailable } from "../../platform/platform.ts";
 import { anonymous } from "../../base/principals.ts";
 import { Authenticator, type LoginAttempt } from "../access/auth/authenticator.ts";
 import type { Login } from "../access/auth/identity.ts";
@@ -26,13 +27,14 @@ export class Listeners {
   readonly #config: Config;
   readonly #host: Host;
   readonly #authenticator: Authenticator;
-  readonly #bound = new Map<ListenerConfig, BoundEndpoint>();
+  /** The configured address comes first, and then its other loopback addresses. */
+  readonly #bound = new Map<ListenerConfig, [BoundEndpoint, ...BoundEndpoint[]]>();
   readonly #http: Awaited<ReturnType<Api["listenHttp"]>>[] = [];
   readonly #grpc: ApiListener[] = [];
+  readonly #metrics: MetricsListener[] = [];
   readonly #descriptorLimit = connectionLimit();
   readonly #takeStateRejections: ReturnType<typeof followStateRejections>;
   #clusterSecrets: readonly string[];
-  #metrics: MetricsListener | null = null;
 
   constructor(config: Config, host: Host, diskId: string, log: Log) {
     this.#config = config;
@@ -87,9 +89,9 @@ export class Listeners {
       if (listener.protocol !== protocol) continue;
       try {
         const bound = await bind(listener);
-        this.#bound.set(listener, bound);
-        if (protocol === "kafka") continue;
         const { port } = parseAddress(bound.address);
+        this.#bound.set(listener, [bound, ...(await this.#bindLocalhost(listener, port, bind))]);
+        if (protocol === "kafka") continue;
         this.#host.sockets.watch(port, {
           otherHosts: kafkaAndPeerAddresses(this.#config).flatMap((other) =>
             other.port === port ? other.host : [],
@@ -105,6 +107,27 @@ export class Listeners {
         throw bindFailure(listener.address, error, portSetting(listener));
       }
     }
+  }
+
+  /** A client may resolve `localhost` to either loopback address, so a listener on it takes both. */
+  async #bindLocalhost(
+    listener: ListenerConfig,
+    port: number,
+    bind: (listener: ListenerConfig) => Promise<BoundEndpoint>,
+  ): Promise<readonly BoundEndpoint[]> {
+    const configured = parseAddress(listener.address).host;
+    const bound: BoundEndpoint[] = [];
+    for (const host of isLoopback(configured) ? loopbackAddressesOf(configured) : []) {
+      if (host === configured) continue;
+      const address = formatAddress({ host, port });
+      try {
+        bound.push(await bind({ ...listener, address }));
+      } catch (error) {
+        // The machine has no IPv6, or the name `localhost` has already taken this address.
+        this.#host.log("debug", "loopback-not-bound", { address, because: String(error) });
+      }
+    }
+    return bound;
   }
 
   startKafka(): Promise<void> {
@@ -163,7 +186,7 @@ export class Listeners {
   startMetrics(monitoring: Monitoring, loadApi: () => Promise<Api>): Promise<void> {
     return this.#bindAll("metrics", async (listener) => {
       const { host, port } = parseAddress(listener.address);
-      this.#metrics = await (await loadApi()).listenMetrics({
+      const metrics = await (await loadApi()).listenMetrics({
         hostname: host,
         port,
         monitoring,
@@ -171,20 +194,21 @@ export class Listeners {
         sasl: this.#saslOf(listener),
         hostRule: hostRuleOf(this.#config, listener),
       });
-      return this.#metrics;
+      this.#metrics.push(metrics);
+      return metrics;
     });
   }
 
   /** The bound address of the default Kafka listener. */
   get address(): string {
     const [first] = this.#bound.values();
-    return first?.address ?? "";
+    return first?.[0].address ?? "";
   }
 
   /** One line per listener, and one if the node is open, for the startup banner. */
   describe(): string {
     const open = describeOpenPorts(this.#config, this.#config.clientListeners);
-    const lines = [...this.#bound].map(([listener, { address }]) => describe(listener, address));
+    const lines = [...this.#bound].map(([listener, [{ address }]]) => describe(listener, address));
     return [...lines, ...(open === null ? [] : [`This node is ${open}.`])]
       .map((line) => `  ${line}\n`)
       .join("");
@@ -195,9 +219,11 @@ export class Listeners {
   }
 
   renewCertificates({ certificates }: Config): void {
+    const unavailable = whyUnavailable("renewing certificates");
+    if (unavailable !== null) throw new Error(unavailable);
     for (const [listener, bound] of this.#bound) {
       const tls = tlsOptions(certificates, listener.tls);
-      if (tls !== null) bound.renew(tls);
+      if (tls !== null) for (const each of bound) each.renew(tls);
     }
     this.#host.sockets.findListeners();
   }
@@ -238,7 +264,7 @@ export class Listeners {
 
   closeAll(): void {
     for (const each of this.#apiListeners) each.closeAll();
-    this.#metrics?.stop();
+    for (const each of this.#metrics) each.stop();
   }
 }
 

@@ -111,7 +111,7 @@ test("server: all nodes connect to each other, and frames arrive intact and in o
 });
 
 test.each(["plaintext", "TLS"])(
-  "server: a peer's kernel responds while the peer does not run (%s)",
+  "server: a peer's kernel responds while the peer does not run (%s) [Linux: TCP_INFO]",
   async (kind) => {
     const authority = await createAuthority();
     const certificate = await issueCertificate(authority, "CN=node", ["127.0.0.1"]);
@@ -170,13 +170,17 @@ test("server: a peer that moved is reported as refused only when all its address
 
 /** A listener whose accept queue is full, so that further connects hang. */
 const fullBacklogScript = `
-import socket, sys
-host = socket.socket()
-host.bind(("127.0.0.1", 0))
-host.listen(0)
-first = socket.create_connection(host.getsockname())
-print(host.getsockname()[1], flush=True)
-sys.stdin.read()
+const [fs, net] = [require("fs"), require("net")];
+const server = net.createServer().listen({ host: "127.0.0.1", port: 0, backlog: 1 }, () => {
+  const { port } = server.address();
+  // Linux queues one connection more than the backlog.
+  for (let i = 0; i < 2; i += 1) net.connect(port, "127.0.0.1");
+  process.nextTick(() => {
+    fs.writeSync(1, String(port));
+    fs.readFileSync(0);
+    process.exit();
+  });
+});
 `;
 
 /** Counts the sockets in SYN_SENT to this port. */
@@ -185,8 +189,8 @@ function pendingConnects(port: number): number {
   return readFileSync("/proc/net/tcp", "utf8").split(sent).length - 1;
 }
 
-test("server: an inbound connection from a peer replaces a hanging connect to it", async () => {
-  const host = Bun.spawn(["python3", "-c", fullBacklogScript], { stdin: "pipe", stdout: "pipe" });
+test("server: an inbound connection from a peer replaces a hanging connect to it [Linux: /proc]", async () => {
+  const host = Bun.spawn(["node", "-e", fullBacklogScript], { stdin: "pipe", stdout: "pipe" });
   const { setTimeout: start } = globalThis;
   // Disable the connect timeout, so that only the peer can trigger a second attempt.
   const timer = spyOn(globalThis, "setTimeout").mockImplementation(
@@ -210,8 +214,8 @@ test("server: an inbound connection from a peer replaces a hanging connect to it
   }
 });
 
-test("server: attempts to reach an unresponsive peer hold two sockets, and succeed once it responds", async () => {
-  const host = Bun.spawn(["python3", "-c", fullBacklogScript], { stdin: "pipe", stdout: "pipe" });
+test("server: attempts to reach an unresponsive peer hold two sockets, and succeed once it responds [Linux: /proc]", async () => {
+  const host = Bun.spawn(["node", "-e", fullBacklogScript], { stdin: "pipe", stdout: "pipe" });
   const { setTimeout: start } = globalThis;
   const timeouts: (() => void)[] = [];
   const timer = spyOn(globalThis, "setTimeout").mockImplementation(
@@ -407,17 +411,20 @@ function namedNodes(
 test.each([
   ["this node", "127.0.0.1", "this node's own"],
   ["a third node", "127.0.0.3", "peer-id-mismatch"],
-])("server: a peer is connected after its name has led to %s", async (_, stale: string, line) => {
-  const records = { b: [stale] };
-  const { local, at } = namedNodes(records);
-  local.peers.setPeers([at("b", two)]);
-  await until("the wrong node is reached", () => local.lines.join().includes(line));
-  records.b = ["127.0.0.2"];
-  await until("node 2 is connected", () => local.events.includes("up 2"));
-  expect(local.peers.ownAddresses).toEqual([]);
-});
+])(
+  "server: a peer is connected after its name has led to %s [Linux: 127.0.0.2]",
+  async (_, stale: string, line) => {
+    const records = { b: [stale] };
+    const { local, at } = namedNodes(records);
+    local.peers.setPeers([at("b", two)]);
+    await until("the wrong node is reached", () => local.lines.join().includes(line));
+    records.b = ["127.0.0.2"];
+    await until("node 2 is connected", () => local.events.includes("up 2"));
+    expect(local.peers.ownAddresses).toEqual([]);
+  },
+);
 
-test("server: a stale name does not evict the connection to the node that has its address", async () => {
+test("server: a stale name does not evict the connection to the node that has its address [Linux: 127.0.0.2]", async () => {
   const { local, at } = namedNodes({ b: ["127.0.0.3"], c: ["127.0.0.3"] });
   local.peers.setPeers([at("c", three)]);
   await until("up", () => local.events.length > 0);
@@ -428,7 +435,7 @@ test("server: a stale name does not evict the connection to the node that has it
 });
 
 test.each(["127.0.0.1", "127.0.0.3"])(
-  "server: a bootstrap waits while two names lead to %s",
+  "server: a bootstrap waits while two names lead to %s [Linux: 127.0.0.2]",
   async (stale: string) => {
     const records = { a: ["127.0.0.1"], b: [stale], c: ["127.0.0.3"] };
     const {
@@ -444,7 +451,7 @@ test.each(["127.0.0.1", "127.0.0.3"])(
   },
 );
 
-test("server: a name for this machine and another does not bootstrap a cluster", async () => {
+test("server: a name for this machine and another does not bootstrap a cluster [Linux: 127.0.0.2]", async () => {
   const {
     local: { peers },
     at,
@@ -459,7 +466,7 @@ test("server: a name for this machine and another does not bootstrap a cluster",
   expect(peers.nodesAt([at("all")]).kind).toBe("ambiguous");
 });
 
-test("server: the connect timeout starts after the lookup, and any address of the name will do", async () => {
+test("server: the connect timeout starts after the lookup, and any address of the name will do [Linux: 127.0.0.2]", async () => {
   const { promise, resolve } = Promise.withResolvers<string[]>();
   const { local, at } = namedNodes({ b: promise });
   using timer = spyOn(globalThis, "setTimeout");
@@ -470,7 +477,7 @@ test("server: the connect timeout starts after the lookup, and any address of th
   expect(local.events).toEqual(["up 2"]);
 });
 
-test("server: a TLS peer's certificate must have the name, not the address that it resolves to", async () => {
+test("server: a TLS peer's certificate must have the name, not the address that it resolves to [Linux: 127.0.0.2]", async () => {
   const authority = await createAuthority();
   const certificate = await issueCertificate(authority, "CN=node", ["b", "127.0.0.3"]);
   const { local, at } = namedNodes(
@@ -505,7 +512,7 @@ test("server: unauthenticated connections are limited in number and closed on in
   expect(local.frames).toEqual([]);
 });
 
-test("server: a flood from one address does not evict the handshake of another", async () => {
+test("server: a flood from one address does not evict the handshake of another [Linux: 127.0.0.2]", async () => {
   const { port } = new TestNode({ node: one }).peers;
   const closed: string[] = [];
   const sockets: Socket[] = [];
@@ -520,7 +527,7 @@ test("server: a flood from one address does not evict the handshake of another",
   for (const socket of sockets) socket.destroy();
 });
 
-test("server: a flood from many addresses does not evict a handshake from a node's address", async () => {
+test("server: a flood from many addresses does not evict a handshake from a node's address [Linux: 127.0.0.2]", async () => {
   const [local, peer] = [new TestNode({ node: one }), new TestNode({ node: two })];
   local.peers.setPeers([peer.address]);
   await until("up", () => local.events.length === 1);

@@ -1,6 +1,7 @@
 // Checks that the node's ports are free, and explains bind errors.
 
-import { parseAddress } from "../../base/address.ts";
+import { formatAddress, parseAddress } from "../../base/address.ts";
+import { findListener } from "../../platform/platform.ts";
 import { type Config, replicationAddress } from "../config/config.ts";
 import type { ListenerConfig } from "../config/listeners.ts";
 import { ExitCode, FatalError } from "./exit.ts";
@@ -14,7 +15,7 @@ export function portSetting({ protocol, setting }: ListenerConfig): string {
 /**
  * Runs before the data directory is created, so a node started by mistake leaves nothing behind.
  */
-export function probePorts(config: Config): void {
+export async function probePorts(config: Config): Promise<void> {
   const listeners = config.clientListeners.map((each): [string, string] => [
     each.address,
     portSetting(each),
@@ -26,6 +27,7 @@ export function probePorts(config: Config): void {
       [peer_addr, "server.peer_addr=127.0.0.1:PORT"],
       [replication, "server.replication_addr=127.0.0.1:PORT"],
     );
+  await Promise.all(listeners.map(([address, setting]) => requireUnserved(address, setting)));
   const sockets: { stop(closeAll: boolean): void }[] = [];
   try {
     // Hold all ports at once, to detect two listeners configured with the same one.
@@ -33,6 +35,19 @@ export function probePorts(config: Config): void {
   } finally {
     for (const each of sockets) each.stop(true);
   }
+}
+
+async function requireUnserved(address: string, setting: string): Promise<void> {
+  const { host, port } = parseAddress(address);
+  const served = await findListener(host, port);
+  if (served !== null) throw portInUse(formatAddress({ host: served, port }), setting);
+}
+
+function portInUse(address: string, setting: string): FatalError {
+  return new FatalError(
+    ExitCode.bind,
+    `cannot listen on ${address}: another process uses the port. Stop it, or choose another: --set ${setting}`,
+  );
 }
 
 function probe(address: string, setting: string): { stop(closeAll: boolean): void } {
@@ -50,10 +65,7 @@ export function bindFailure(address: string, error: unknown, setting: string): F
   const remedy = `choose another: --set ${setting}`;
   switch (code) {
     case "EADDRINUSE":
-      return new FatalError(
-        ExitCode.bind,
-        `cannot listen on ${address}: another process uses the port. Stop it, or ${remedy}`,
-      );
+      return portInUse(address, setting);
     case "EADDRNOTAVAIL":
       return new FatalError(
         ExitCode.bind,

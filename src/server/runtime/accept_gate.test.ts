@@ -24,7 +24,7 @@ function run(body: string): string {
   return stdout.toString() + stderr.toString();
 }
 
-test("server: without free descriptors, HTTP listeners pause until a scan has ended", () => {
+test("server: without free descriptors, HTTP listeners pause until a scan has ended [Linux: /proc]", () => {
   const output = run(`
     await withoutDescriptors(() => table.tick(0));
     const response = fetch(watched.url).then(() => console.log("accepted"));

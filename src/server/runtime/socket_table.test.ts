@@ -49,7 +49,7 @@ function run(body: string): string {
   return stdout.toString() + stderr.toString();
 }
 
-test("server: a connection inherits nothing from an earlier one with its port and descriptor", () => {
+test("server: a connection inherits nothing from an earlier one with its port and descriptor [Linux: /proc]", () => {
   const output = run(`
     let client = await open("127.0.0.1");
     scan();
@@ -62,7 +62,7 @@ test("server: a connection inherits nothing from an earlier one with its port an
   expect(output).toBe("1 2\nnull\n");
 });
 
-test("server: connections from one port to several local addresses do not share a slot", () => {
+test("server: connections from one port to several local addresses do not share a slot [Linux: /proc]", () => {
   const output = run(`
     await open("127.0.0.1");
     await open("127.0.0.2");
@@ -71,7 +71,7 @@ test("server: connections from one port to several local addresses do not share 
   expect(output).toBe("");
 });
 
-test("server: a Kafka connection is not taken for one of an HTTP listener with the same port", () => {
+test("server: a Kafka connection is not taken for one of an HTTP listener with the same port [Linux: /proc]", () => {
   const output = run(`
     table.watch(port, { otherHosts: ["127.0.0.2"], requiresLogin: true, connectionBytes: 0 });
     await open("127.0.0.2");
@@ -83,7 +83,7 @@ test("server: a Kafka connection is not taken for one of an HTTP listener with t
   expect(output).toBe("0\n1 2\n");
 });
 
-test("server: without logins, a mutual TLS connection gets an owner only once it is trusted", () => {
+test("server: without logins, a mutual TLS connection gets an owner only once it is trusted [Linux: /proc]", () => {
   const output = run(`
     table.watch(port, { requiresLogin: false, requiresCertificate: true, connectionBytes: 0 });
     await open("127.0.0.1");

@@ -34,6 +34,7 @@ function send(message: SupervisedMessage): void {
 
 async function handle(node: Supervised, message: SupervisorMessage): Promise<void> {
   if (message.kind === "isolate") node.isolate(new Set(message.blockedPeers.map(nodeId)));
+  if (message.kind === "stop") return node.stop();
   if (message.kind !== "request") return;
   const api = await node.loadApi();
   const problem = await api.runSupervisorRequest(message.request).then(

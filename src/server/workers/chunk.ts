@@ -25,8 +25,8 @@ const collectWhenIdle = setTimeout(() => Bun.gc(true), 1000);
 const sliceMs = 20;
 
 collectDecompressedRecords();
-serveTasks<ChunkSetup, ChunkWork, ChunkResult>(({ directory, recordsBytesMax }) => {
-  const files = new ChunkDirectory(directory);
+serveTasks<ChunkSetup, ChunkWork, ChunkResult>(({ directory, recordsBytesMax, fullFsync }) => {
+  const files = new ChunkDirectory(directory, fullFsync);
   const tasks = new ChunkTasks(files, recordsBytesMax);
   /** By pass, its tasks in order. The first one is running or paused. */
   const queues = new Map<number, (() => void)[]>();

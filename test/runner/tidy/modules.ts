@@ -20,6 +20,7 @@ export const modules: Readonly<Record<string, readonly string[]>> = {
   controller: [...shared, "wire", "raft", "metadata"],
   node: [...shared, "broker", "controller"],
   disaster_recovery: [...shared, "wire", "metadata", "partition", "coordinator", "controller"],
+  platform: [],
   storage: shared,
   record_codec: [...shared, "wire", "storage"],
   client_membership: shared,
@@ -27,19 +28,19 @@ export const modules: Readonly<Record<string, readonly string[]>> = {
   client: [...shared, "wire", "admin", "client_membership"],
   mirror: [...shared, "wire", "admin", "client"],
   registry: shared,
-  object_store: shared,
+  object_store: [...shared, "platform"],
   // metadata declares the `[kafka]` settings that the server's configuration validates.
   server: [
     ...shared,
     ...["wire", "metadata", "broker", "node", "disaster_recovery"],
-    ...["admin", "storage", "registry", "object_store"],
+    ...["admin", "storage", "registry", "object_store", "platform"],
   ],
   api: [
     ...shared,
     ...["wire", "metadata", "broker", "node", "client_membership"],
     ...["admin", "record_codec", "storage", "registry", "server"],
   ],
-  cli: [...shared, "record_codec", "client", "mirror"],
+  cli: [...shared, "record_codec", "client", "mirror", "platform"],
   console: shared,
   main: [...shared, "server", "api", "cli", "console"],
 };
@@ -190,7 +191,11 @@ function checkImport(
 ): string | null {
   const isTest = path.endsWith(".test.ts");
   if (!spec.startsWith(".")) {
-    if (spec === "bun:ffi" && module !== "storage" && path !== "src/server/runtime/tcp_sockets.ts")
+    if (
+      spec === "bun:ffi" &&
+      !["storage", "platform"].includes(module) &&
+      path !== "src/server/runtime/tcp_sockets.ts"
+    )
       return "bun:ffi belongs to storage/";
     // The regex engine is itself pure.
     if (spec === "re2js" && path === "src/text/regex.ts") return null;

@@ -15,6 +15,7 @@ import {
   writeSync,
 } from "node:fs";
 import { dirname, join } from "node:path";
+import { flushDrive, syncDirectory } from "../../../platform/platform.ts";
 
 /** A failed call throws an error with a `code`, as in node:fs: "ENOENT" if the file is missing. */
 export interface ChunkFiles {
@@ -45,16 +46,18 @@ export class ChunkDirectory implements ChunkFiles {
   /** The free space that the log needs to keep accepting writes, or 0 while it rejects them. */
   reservedBytes = 0;
   readonly #path: string;
+  readonly #fullFsync: boolean;
   #isCreated = false;
 
-  /** The directory is created on first use. */
-  constructor(path: string) {
+  /** The directory is created on first use. `fullFsync` is `storage.full_fsync`. */
+  constructor(path: string, fullFsync = true) {
     this.#path = path;
+    this.#fullFsync = fullFsync;
   }
 
   list(): string[] {
     this.#create();
-    withFile(this.#path, "r", fsyncSync);
+    this.#syncDirectory(this.#path);
     return whenDescriptorIsFree(() => readdirSync(this.#path));
   }
 
@@ -96,9 +99,12 @@ export class ChunkDirectory implements ChunkFiles {
   }
 
   commit(temporary: string, name: string): void {
-    withFile(join(this.#path, temporary), "r+", fsyncSync);
+    withFile(join(this.#path, temporary), "r+", (file) => {
+      fsyncSync(file);
+      if (this.#fullFsync) flushDrive(file);
+    });
     renameSync(join(this.#path, temporary), join(this.#path, name));
-    withFile(this.#path, "r", fsyncSync);
+    this.#syncDirectory(this.#path);
   }
 
   remove(name: string): void {
@@ -108,8 +114,12 @@ export class ChunkDirectory implements ChunkFiles {
   #create(): void {
     if (this.#isCreated) return;
     mkdirSync(this.#path, { recursive: true, mode: 0o700 });
-    withFile(dirname(this.#path), "r", fsyncSync);
+    this.#syncDirectory(dirname(this.#path));
     this.#isCreated = true;
+  }
+
+  #syncDirectory(path: string): void {
+    whenDescriptorIsFree(() => syncDirectory(path, this.#fullFsync));
   }
 }
 

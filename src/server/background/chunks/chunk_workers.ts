@@ -28,6 +28,7 @@ export function resultBytesOf(result: ChunkResult): number {
 export interface ChunkSetup {
   readonly directory: string;
   readonly recordsBytesMax: number;
+  readonly fullFsync: boolean;
 }
 
 export class ChunkWorkers {
@@ -40,10 +41,10 @@ export class ChunkWorkers {
   #consumedBytes = 0;
   #isClosed = false;
 
-  constructor(dataDirectory: string, memory?: MemoryPlan) {
+  constructor(dataDirectory: string, memory?: MemoryPlan, fullFsync = true) {
     this.#directory = resolve(dataDirectory, "chunks");
     const recordsBytesMax = storedRecordsBytesMaxOf(memory);
-    const setup: ChunkSetup = { directory: this.#directory, recordsBytesMax };
+    const setup: ChunkSetup = { directory: this.#directory, recordsBytesMax, fullFsync };
     const options = { isPipelined: true, setup };
     this.#reader = new WorkerPool("chunk", options);
     this.#searcher = new WorkerPool("chunk", { setup });

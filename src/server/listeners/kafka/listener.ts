@@ -61,8 +61,7 @@ export class KafkaListener {
   /** The owners that have held too much since the last retry, and their connections, by last read. */
   readonly #fullOwners = new Set<string>();
   readonly #heldBack = new Set<KafkaConnection>();
-  /** By endpoint: one socket per address family. */
-  readonly #listeners: ListenSocket[][] = [];
+  readonly #listeners: ListenSocket[] = [];
 
   constructor(host: Host, limits: KafkaLimits) {
     this.#host = host;
@@ -72,25 +71,15 @@ export class KafkaListener {
 
   /** `tls` is null for plaintext. Throws the system's error if the address cannot be bound. */
   bind(endpoint: KafkaEndpoint, tls: ServerTls | null): BoundEndpoint {
-    const first = this.#listen(endpoint, tls);
-    const { port } = first;
-    const sockets = [first];
-    this.#listeners.push(sockets);
-    try {
-      // A client may resolve `localhost` to ::1, so listen on both loopback addresses.
-      if (endpoint.host === "127.0.0.1")
-        sockets.push(this.#listen({ ...endpoint, host: "::1", port }, tls));
-    } catch (error) {
-      this.#host.log("debug", "loopback-ipv6", {
-        because: error instanceof Error ? error.message : String(error),
-      });
-    }
+    let current = this.#listen(endpoint, tls);
+    const { port } = current;
+    const index = this.#listeners.push(current) - 1;
     // Bun cannot update a listener's certificates, so a new one briefly shares the port with the old.
     const renew = (renewed: ServerTls): void => {
-      for (const [i, old] of sockets.entries()) {
-        sockets[i] = this.#listen({ ...endpoint, host: old.hostname, port }, renewed);
-        old.stop(false);
-      }
+      const old = current;
+      current = this.#listen({ ...endpoint, port }, renewed);
+      this.#listeners[index] = current;
+      old.stop(false);
     };
     return { address: formatAddress({ host: endpoint.host, port }), renew };
   }
@@ -267,7 +256,7 @@ export class KafkaListener {
 
   /** Stops accepting connections. Existing ones stay open until `closeAll`. */
   stopAccepting(): void {
-    for (const listener of this.#listeners.flat()) listener.stop(false);
+    for (const listener of this.#listeners) listener.stop(false);
   }
 
   /** Stops starting requests. Returns true once every accepted Produce has its response. */

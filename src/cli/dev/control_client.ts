@@ -1,29 +1,30 @@
-// The client for the control socket of `pyralog dev`. Other commands also use it to discover a dev
+// The client for the control port of `pyralog dev`. Other commands also use it to discover a dev
 // cluster when no address is given.
 
 import { existsSync, readFileSync } from "node:fs";
-import { join, relative, resolve } from "node:path";
+import { resolve } from "node:path";
 import type { ControlResponse, NodeView } from "../../contracts/operations/dev_cluster.ts";
-import { CommandError, CommandExit, usageError } from "../command_error.ts";
+import { CommandError, CommandExit } from "../command_error.ts";
 import type { CredentialOptions } from "../credentials.ts";
 
 /** The default data directory of `pyralog dev`. */
 export const devDirectory = "./pyralog-dev";
-/** The operating system limits the length of a Unix socket path. */
-const socketBytesMax = 100;
 /** A hung `pyralog dev` must not block other commands. */
 const discoveryTimeoutMs = 1000;
 
-export function socketPath(directory: string): string {
-  const path = join(resolve(directory), "dev.sock");
-  const relativePath = relative(process.cwd(), path);
-  const shorter = relativePath.length < path.length ? relativePath : path;
-  if (Buffer.byteLength(shorter) <= socketBytesMax) return shorter;
-  throw usageError(`the path ${shorter} is too long for a socket`, "use a shorter --dir");
+/** The contents of the control file. Only the cluster's owner can read it, and so learn the URL. */
+export interface ControlAddress {
+  readonly pid: number;
+  /** On loopback, with a random path. */
+  readonly url: string;
+}
+
+export function controlPath(directory: string): string {
+  return resolve(directory, "dev-control.json");
 }
 
 export function loginPath(directory: string): string {
-  return join(directory, "dev-login.json");
+  return resolve(directory, "dev-login.json");
 }
 
 /** How commands log in to the dev cluster in the directory. */
@@ -40,14 +41,26 @@ export async function sendControl(
 ): Promise<ControlResponse | null> {
   let response: Response;
   try {
-    const unix = socketPath(directory);
-    response = await fetch(`http://dev/${path}`, { unix, method: "POST", signal });
+    const { pid, url } = JSON.parse(readFileSync(controlPath(directory), "utf8")) as ControlAddress; // proof: serveControl writes it
+    // A killed process leaves its file behind, and another program may have its port by now.
+    if (!isOwnProcess(pid)) return null;
+    response = await fetch(`${url}/${path}`, { method: "POST", proxy: false, signal });
   } catch (error) {
     const code = codeOf(error);
-    if (code === "ENOENT" || code === "ECONNREFUSED" || code === "FailedToOpenSocket") return null;
+    const isGone = code === "ENOENT" || code === "ECONNREFUSED" || code === "ConnectionRefused";
+    if (isGone || error instanceof SyntaxError) return null;
     throw directoryError(directory, error);
   }
+  if (!response.ok) return null;
   return (await response.json()) as ControlResponse; // proof: it comes from serveControl
+}
+
+function isOwnProcess(pid: number): boolean {
+  try {
+    return process.kill(pid, 0);
+  } catch {
+    return false;
+  }
 }
 
 function codeOf(error: unknown): unknown {
@@ -63,7 +76,7 @@ export function directoryError(directory: string, error: unknown): unknown {
   if (code === "ENOTDIR" || code === "EEXIST")
     return new CommandError(CommandExit.failed, `${directory} is not a directory`, next);
   if (code !== "EACCES" && code !== "EPERM" && code !== "EROFS") return error;
-  const message = existsSync(socketPath(directory))
+  const message = existsSync(controlPath(directory))
     ? `the cluster in ${directory} belongs to another user`
     : `permission denied: ${directory}`;
   return new CommandError(CommandExit.failed, message, `${next} · or fix its permissions`);
@@ -71,7 +84,7 @@ export function directoryError(directory: string, error: unknown): unknown {
 
 /** Returns the nodes of the dev cluster in the working directory, or null if there is none. */
 export async function findDevCluster(): Promise<readonly NodeView[] | null> {
-  if (!existsSync(socketPath(devDirectory))) return null;
+  if (!existsSync(controlPath(devDirectory))) return null;
   try {
     const reply = await sendControl(
       devDirectory,
