@@ -1,11 +1,13 @@
-// Installs the pinned toolchain and builds the native library, given only Python and either Bun or
-// Node. This file runs before packages are installed, so it must not import any.
+// Installs the pinned toolchain and builds the native library, given only Bun or Node.
+// This file runs before packages are installed, so it must not import any.
 //
 // Tools are downloaded only if missing: packages with `bun install` from the lock file, and Zig
-// with pip, verified against the hashes in release/zig.txt.
+// as a Python wheel, verified against the hashes in release/zig.txt. pip downloads that wheel if it is
+// installed, because it knows the user's mirror.
 
 import { existsSync, mkdirSync, readFileSync, renameSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
+import { hostTarget } from "../archive/targets.ts";
 import { buildLibrary } from "./library.ts";
 import { runStep, root, run, SetupError, logLine, seconds } from "./progress.ts";
 
@@ -64,7 +66,7 @@ async function installPackages(): Promise<void> {
     await runStep([process.execPath, script], "completing the Bun package");
   }
   await Bun.write(stamp, expected);
-  logLine(`packages: ready in ${seconds(startMs)}`);
+  logLine(`packages: installed in ${seconds(startMs)}`);
 }
 
 async function versionOf(zig: string): Promise<string | null> {
@@ -73,53 +75,54 @@ async function versionOf(zig: string): Promise<string | null> {
   return result.exitCode === 0 ? result.text.trim() : null;
 }
 
-/** Downloads to a temporary folder and renames it, so a partial download is never used. */
-async function fetchZig(): Promise<string> {
-  const manual = "python3 -m pip install --target .zig --require-hashes -r release/zig.txt";
+/** Returns the command that runs pip, or null. */
+async function findPip(): Promise<readonly string[] | null> {
   const python = Bun.which("python3") ?? Bun.which("python");
-  if (python === null) {
-    throw new SetupError(
-      `Python is required to download Zig ${zigVersion}, but was not found.\n` +
-        "  Debian: apt-get install python3 python3-pip     then run this again,\n" +
-        `  or use your own Zig ${zigVersion}: PYRALOG_ZIG=<path to zig>`,
-    );
-  }
-  if ((await run([python, "-m", "pip", "--version"])).exitCode !== 0) {
-    throw new SetupError(
-      `pip is required to download Zig ${zigVersion}, but was not found.\n` +
-        "  Debian: apt-get install python3-pip     elsewhere: python3 -m ensurepip\n" +
-        `  or use your own Zig ${zigVersion}: PYRALOG_ZIG=<path to zig>`,
-    );
-  }
+  if (python === null) return null;
+  // Without Xcode's tools, this file of macOS is a stub that opens a dialog to install them.
+  const isStub = process.platform === "darwin" && python === "/usr/bin/python3";
+  if (isStub && (await run(["/usr/bin/xcode-select", "--print-path"])).exitCode !== 0) return null;
+  const pip = [python, "-m", "pip"];
+  return (await run([...pip, "--version"])).exitCode === 0 ? pip : null;
+}
+
+/** Downloads to a temporary folder and renames it, so a partial download is never used. */
+async function fetchZig(packages: Promise<void>): Promise<string> {
   const startMs = performance.now();
   logLine(`zig ${zigVersion}: fetching (about 90 MB, once)`);
   const target = join(root, ".zig");
   const temporary = `${target}.${process.pid}`;
   rmSync(temporary, { recursive: true, force: true });
-  const pip = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-deps"];
-  const requirements = [
-    "--require-hashes",
-    "--target",
-    temporary,
-    "-r",
-    join(root, "release", "zig.txt"),
-  ];
+  const requirements = join(root, "release", "zig.txt");
+  const pip = await findPip();
+  if (pip === null) await packages;
+  const options = ["--quiet", "--disable-pip-version-check", "--no-deps", "--require-hashes"];
+  const command =
+    pip === null
+      ? [process.execPath, join(root, "release", "build", "wheel.ts"), requirements, temporary]
+      : [...pip, "install", ...options, "--target", temporary, "-r", requirements];
   try {
-    await runStep([python, ...pip, ...requirements], `fetching Zig ${zigVersion}`);
+    await runStep(command, `fetching Zig ${zigVersion}`);
     rmSync(target, { recursive: true, force: true });
     renameSync(temporary, target);
   } catch (error) {
     if (!(error instanceof SetupError)) throw error;
-    throw new SetupError(`${error.message}\n  To install it manually: ${manual}`);
+    throw new SetupError(
+      `${error.message}\n  To use a mirror of PyPI: PIP_INDEX_URL=<its URL>\n` +
+        `  To use your own Zig ${zigVersion}: PYRALOG_ZIG=<path to zig>`,
+    );
   } finally {
     rmSync(temporary, { recursive: true, force: true });
   }
-  logLine(`zig ${zigVersion}: ready in ${seconds(startMs)}`);
+  logLine(`zig ${zigVersion}: installed in ${seconds(startMs)}`);
   return join(target, "ziglang", "zig");
 }
 
-/** Tries `PYRALOG_ZIG`, then the PATH, then `.zig/`, and downloads Zig as a last resort. */
-export async function findZig(): Promise<string> {
+/**
+ * Tries `PYRALOG_ZIG`, then the PATH, then `.zig/`, and downloads Zig as a last resort.
+ * `packages` resolves when node_modules is installed.
+ */
+export async function findZig(packages = Promise.resolve()): Promise<string> {
   const override = process.env["PYRALOG_ZIG"];
   if (override !== undefined && override !== "") {
     const version = await versionOf(override);
@@ -131,7 +134,7 @@ export async function findZig(): Promise<string> {
   if (onPath !== null && (await versionOf(onPath)) === zigVersion) return onPath;
   const local = join(root, ".zig", "ziglang", "zig");
   if ((await versionOf(local)) === zigVersion) return local;
-  return await fetchZig();
+  return await fetchZig(packages);
 }
 
 export interface Toolchain {
@@ -142,8 +145,14 @@ export interface Toolchain {
 /** Installs the packages and the Zig compiler, without building the library. */
 export async function findTools(): Promise<Toolchain> {
   checkBun();
+  if (hostTarget() === null) {
+    throw new SetupError(
+      "Pyralog builds on Linux and macOS, for x86-64 and arm64. On Windows, build it in WSL 2.",
+    );
+  }
   mkdirSync(join(root, ".cache"), { recursive: true });
-  const [zig] = await Promise.all([findZig(), installPackages()]);
+  const packages = installPackages();
+  const [zig] = await Promise.all([findZig(packages), packages]);
   return { bun: process.execPath, zig };
 }
 
