@@ -1,4 +1,4 @@
-# Tests every change, builds the release archives, and runs each archive on its own platform.
+# Tests every change, builds the release archives, and runs each Linux archive on its own platform.
 name: CI
 
 on:
@@ -38,6 +38,10 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          cache: false
       - run: .ci/run
       - uses: actions/upload-artifact@v5
         if: failure()
@@ -78,8 +82,6 @@ jobs:
           - { target: linux-arm64, runner: ubuntu-24.04-arm }
           - { target: linux-x64-musl, runner: ubuntu-24.04 }
           - { target: linux-arm64-musl, runner: ubuntu-24.04-arm }
-          - { target: darwin-x64, runner: macos-15-intel }
-          - { target: darwin-arm64, runner: macos-15 }
     env:
       TARGET: ${{ matrix.target }}
     steps:

@@ -51,6 +51,10 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          cache: false
       - uses: oven-sh/setup-bun@v2
         with:
           bun-version-file: package.json

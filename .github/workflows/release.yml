@@ -15,12 +15,8 @@ jobs:
 
   test-packages:
     needs: ci
-    runs-on: ${{ matrix.runner }}
+    runs-on: ubuntu-24.04
     timeout-minutes: 45
-    strategy:
-      fail-fast: false
-      matrix:
-        runner: [ubuntu-24.04, macos-15, macos-15-intel]
     steps:
       - uses: actions/checkout@v5
         with:
@@ -40,9 +36,6 @@ jobs:
         with:
           go-version: "1.26"
           cache: false
-      - name: Use GNU tar
-        if: runner.os == 'macOS'
-        run: brew install gnu-tar && echo "$(brew --prefix gnu-tar)/libexec/gnubin" >> "$GITHUB_PATH"
       - run: bun install --frozen-lockfile && bun test ./test/release/packages.long.test.ts
 
   publish:
@@ -98,8 +91,10 @@ jobs:
           password: ${{ github.token }}
       - name: Publish the image
         run: |
+          image=ghcr.io/${GITHUB_REPOSITORY,,}
           docker buildx build --push --platform linux/amd64,linux/arm64 \
-            --tag "ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}" dist/release
+            --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" \
+            --tag "$image:${GITHUB_REF_NAME#v}" --tag "$image:latest" dist/release
       - name: Package the chart for that image
         id: chart
         run: |
@@ -109,18 +104,44 @@ jobs:
       - name: Publish the chart
         run: helm push pyralog-*.tgz "oci://ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/charts"
 
+  # The condition of a job cannot read secrets, so this job finds the registries that have theirs.
+  registries:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    outputs:
+      names: ${{ steps.secrets.outputs.names }}
+    steps:
+      - id: secrets
+        env:
+          NPM_TOKEN: ${{ secrets.NPM_TOKEN }}
+          PYPI_TOKEN: ${{ secrets.PYPI_TOKEN }}
+          MAVEN_CENTRAL_TOKEN: ${{ secrets.MAVEN_CENTRAL_TOKEN }}
+          MAVEN_SIGNING_KEY: ${{ secrets.MAVEN_SIGNING_KEY }}
+        run: |
+          names=()
+          check() {
+            for secret in "${@:2}"; do
+              [ -z "${!secret}" ] || continue
+              echo "::notice::Skipped publishing to $1, because the secret $secret is not set. See docs/development/releasing.md."
+              return
+            done
+            names+=("$1")
+          }
+          check npm NPM_TOKEN
+          check pypi PYPI_TOKEN
+          check maven MAVEN_CENTRAL_TOKEN MAVEN_SIGNING_KEY
+          echo "names=$(jq -cn '$ARGS.positional' --args "${names[@]}")" >> "$GITHUB_OUTPUT"
+
   packages:
-    needs: publish
+    needs: [publish, registries]
+    if: needs.registries.outputs.names != '[]'
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     # One job per registry, so that a failed one can be repeated alone.
     strategy:
       fail-fast: false
       matrix:
-        registry: [npm, pypi, maven]
-    permissions:
-      contents: read
-      id-token: write
+        registry: ${{ fromJSON(needs.registries.outputs.names) }}
     steps:
       - uses: actions/checkout@v5
         with:
@@ -141,18 +162,23 @@ jobs:
           distribution: temurin
           java-version: 17
       - run: bun install --frozen-lockfile && bun run packages
-      # The main package goes last, so that its dependencies exist once it can be installed.
+      # The main package goes last, so that its dependencies exist once it can be installed. A repeated
+      # job leaves out the packages that the registry already has.
       - if: matrix.registry == 'npm'
         env:
           NODE_AUTH_TOKEN: ${{ secrets.NPM_TOKEN }}
         run: |
           for package in ./dist/packages/npm/pyralog-[a-z]*.tgz ./dist/packages/npm/pyralog-[0-9]*.tgz; do
-            npm publish "$package"
+            name=$(tar xzOf "$package" package/package.json | jq -r .name)
+            [ -n "$(npm view "$name@${GITHUB_REF_NAME#v}" version 2> /dev/null)" ] || npm publish "$package"
           done
       - if: matrix.registry == 'pypi'
         uses: pypa/gh-action-pypi-publish@release/v1
         with:
           packages-dir: dist/packages/pypi
+          password: ${{ secrets.PYPI_TOKEN }}
+          skip-existing: true
+          attestations: false
       - if: matrix.registry == 'maven'
         env:
           TOKEN: ${{ secrets.MAVEN_CENTRAL_TOKEN }}

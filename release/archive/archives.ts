@@ -10,8 +10,9 @@ import { billOfMaterials, type Component, componentsOf, notice } from "./sbom.ts
 import { compile } from "../build/executable.ts";
 import { addSupportFiles, render } from "./packaging.ts";
 import { runStep, root, logLine, seconds } from "../build/progress.ts";
+import { repositoryUrl } from "./repository.ts";
 import { runtimeFor } from "./runtimes.ts";
-import { type Target, targets } from "./targets.ts";
+import { programName, type Target, targets } from "./targets.ts";
 import { runMain } from "../build/toolchain.ts";
 
 const output = join(root, "dist", "release");
@@ -42,7 +43,7 @@ async function buildArchive(
   mkdirSync(folder, { recursive: true });
   try {
     const runtime = await runtimeFor(target);
-    await compile(process.execPath, join(folder, "pyralog"), {
+    await compile(process.execPath, join(folder, programName(target.name)), {
       target: target.name,
       runtime,
       metafile,
@@ -62,14 +63,16 @@ async function buildArchive(
 /** Writes SHA256SUMS and the files that install or package the archives. */
 function writeInstallFiles(builtTargets: readonly Target[]): void {
   const hashes = new Map(
-    builtTargets.map(({ name }) => [
-      `sha256:${name}`,
-      sha256(join(output, `pyralog-v${version}-${name}.tar.gz`)),
+    targets.map((target) => [
+      `sha256:${target.name}`,
+      builtTargets.includes(target)
+        ? sha256(join(output, `pyralog-v${version}-${target.name}.tar.gz`))
+        : "",
     ]),
   );
   const files = ["Dockerfile", "compose.yaml", "compose-cluster.yaml", "install.sh"];
-  // The Homebrew formula needs both the Linux and macOS archives.
-  if (builtTargets.length === targets.length) files.push("pyralog.rb");
+  // The Homebrew formula needs both the Linux and macOS archives, and their address.
+  if (builtTargets.length === targets.length && repositoryUrl !== null) files.push("pyralog.rb");
   for (const file of files) {
     const mode = file.endsWith(".sh") ? 0o755 : 0o644;
     writeFileSync(join(output, file), render(file, hashes), { mode });

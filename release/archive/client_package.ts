@@ -7,6 +7,7 @@ import { join, resolve } from "node:path";
 import { runStep, root, logLine } from "../build/progress.ts";
 import { runMain } from "../build/toolchain.ts";
 import { bundleForNode, nodeLibs } from "./node_bundle.ts";
+import { npmLinks, repositoryUrl } from "./repository.ts";
 
 const name = "pyralog-client";
 const source = "src/client/client.ts";
@@ -16,7 +17,7 @@ const readme = `# ${name}
 
 A Kafka client for Node 20 or newer and Bun, with typed topics, work queues and administration.
 
-    npm install ./${name}-VERSION.tgz
+    npm install ${repositoryUrl === null ? `./${name}-${version}.tgz` : name}
 
     import { Client } from "${name}";
 
@@ -83,7 +84,7 @@ await runMain(async () => {
     writeFileSync(join(folder, "types/package.json"), '{ "type": "commonjs" }\n');
     copyExamples(folder);
     cpSync(join(root, "LICENSE"), join(folder, "LICENSE"));
-    writeFileSync(join(folder, "README.md"), readme.replace("VERSION", version));
+    writeFileSync(join(folder, "README.md"), readme);
     writeFileSync(
       join(folder, "package.json"),
       `${JSON.stringify(
@@ -92,6 +93,7 @@ await runMain(async () => {
           version,
           description: "A Kafka client for Node and Bun",
           license,
+          ...npmLinks,
           type: "module",
           engines: { node: ">=20", bun: `>=${engines.bun}` },
           main: "./client.cjs",

@@ -7,15 +7,14 @@ import { version } from "../../package.json" with { type: "json" };
 import { schema, template } from "../../src/server/config/config_report.ts";
 import { manual } from "../codegen/manual.ts";
 import { runStep, root } from "../build/progress.ts";
+import { repositoryUrl } from "./repository.ts";
 
 export type Values = ReadonlyMap<string, string>;
 
-/** The download site for the archives. */
-export const site = "https://pyralog.dev";
 const defaults: Values = new Map([
   ["version", version],
-  ["homepage", site],
-  ["url", `${site}/releases/v${version}`],
+  ["homepage", repositoryUrl ?? ""],
+  ["url", repositoryUrl === null ? "" : `${repositoryUrl}/releases/download/v${version}`],
 ]);
 
 export function render(file: string, values: Values = new Map()): string {

@@ -2,7 +2,9 @@
 
 import { mkdirSync, renameSync, rmSync } from "node:fs";
 import { dirname, join } from "node:path";
+import { hostTarget, programName } from "../archive/targets.ts";
 import { runStep } from "./progress.ts";
+import { removeIntelSignature } from "./signature.ts";
 
 /** Each Worker needs its own entry point. */
 const entries = [
@@ -50,7 +52,7 @@ export async function compile(
 ): Promise<void> {
   // Bun embeds the file name, so the temporary file already has the final name.
   const scratch = join(dirname(output), `.build-${process.pid}`);
-  const temporary = join(scratch, "pyralog");
+  const temporary = join(scratch, programName(cross?.target ?? ""));
   const targetFlags =
     cross === null
       ? []
@@ -64,6 +66,7 @@ export async function compile(
   try {
     const command = [bun, "build", ...flags, ...targetFlags, ...entries, "--outfile", temporary];
     await runStep(command, `building the executable${cross ? ` for ${cross.target}` : ""}`);
+    if ((cross?.target ?? hostTarget()?.name) === "darwin-x64") removeIntelSignature(temporary);
     renameSync(temporary, output);
   } finally {
     rmSync(scratch, { recursive: true, force: true });

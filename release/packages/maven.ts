@@ -8,7 +8,7 @@ import { Glob } from "bun";
 import { license, version } from "../../package.json" with { type: "json" };
 import { mavenLibs } from "../../test/harness/tools/kafka_jars.ts";
 import { needTool } from "../../test/harness/tools/tools.ts";
-import { site } from "../archive/packaging.ts";
+import { repositoryUrl } from "../archive/repository.ts";
 import { runStep } from "../build/progress.ts";
 import { type Files, type Platform, source, summary, writeZip } from "./platform.ts";
 
@@ -18,8 +18,14 @@ const springVersion = "6.1.14";
 const spring = ["spring-test", "spring-context"].map(
   (name) => ["org.springframework", name, springVersion] as const,
 );
-const repository = process.env["GITHUB_REPOSITORY"];
-const sourceUrl = repository === undefined ? site : `https://github.com/${repository}`;
+/** Only Maven Central requires these. */
+const links =
+  repositoryUrl === null
+    ? ""
+    : `
+  <url>${repositoryUrl}</url>
+  <scm><url>${repositoryUrl}</url><connection>scm:git:${repositoryUrl}</connection></scm>
+  <developers><developer><name>The Pyralog authors</name><url>${repositoryUrl}</url></developer></developers>`;
 const sourceFolder = join(import.meta.dir, "maven");
 
 /** The contents of an artifact's jars, by the suffix of their names. */
@@ -34,8 +40,8 @@ function profileOf({ name }: Platform): string {
   const arch = cpu === "arm64" ? "aarch64" : os === "darwin" ? "x86_64" : "amd64";
   const alpine = libc === undefined ? "missing" : "exists";
   const conditions =
-    os === "darwin"
-      ? `<os><family>mac</family><arch>${arch}</arch></os>`
+    os !== "linux"
+      ? `<os><family>${os === "darwin" ? "mac" : "windows"}</family><arch>${arch}</arch></os>`
       : `<os><name>linux</name><arch>${arch}</arch></os><file><${alpine}>/etc/alpine-release</${alpine}></file>`;
   return `
     <profile>
@@ -58,10 +64,7 @@ async function writeArtifact(output: string, name: string, rest: string, jars: J
   <modelVersion>4.0.0</modelVersion>
   ${coordinates("io.pyralog", name, version)}
   <name>${name}</name>
-  <description>${summary}</description>
-  <url>${site}</url>
-  <scm><url>${sourceUrl}</url><connection>scm:git:${sourceUrl}</connection></scm>
-  <developers><developer><name>The Pyralog authors</name><url>${site}</url></developer></developers>
+  <description>${summary}</description>${links}
   <licenses><license><name>${license}</name></license></licenses>${rest}
 </project>
 `,
@@ -93,7 +96,7 @@ export async function buildMaven(
   scratch: string,
 ): Promise<void> {
   const readme = {
-    README: `This artifact has only an executable. Its source is at ${sourceUrl}\n`,
+    README: `This artifact has only an executable. Its source is in ${repositoryUrl ?? "Pyralog's repository"}\n`,
   };
   for (const { name, executable, license: text, notice } of platforms)
     await writeArtifact(output, `pyralog-${name}`, "", {

@@ -4,8 +4,30 @@
 import { mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { license, version } from "../../package.json" with { type: "json" };
+import { npmLinks, repositoryUrl } from "../archive/repository.ts";
 import { pack } from "../archive/tar.ts";
+import { programName } from "../archive/targets.ts";
 import { fileDate, type Files, isExecutable, type Platform, source, summary } from "./platform.ts";
+
+const guide = `docs/getting_started/testing.md`;
+const readme = `# pyralog
+
+${summary}. It needs no Docker and no Java.
+
+Run a development cluster with a web console until Ctrl-C:
+
+    npx pyralog dev
+
+Or start a temporary cluster in a test. It has free ports, and deletes itself when the test process ends:
+
+    const { start } = require("pyralog");
+
+    const cluster = await start({ topics: ["orders"] });
+    console.log(cluster.bootstrapServers); // for any Kafka client
+    await cluster.stop();
+
+The type declarations document every option. See also ${repositoryUrl === null ? guide : `${repositoryUrl}/blob/v${version}/${guide}`}.
+`;
 
 export async function buildNpm(
   platforms: readonly Platform[],
@@ -15,7 +37,7 @@ export async function buildNpm(
   mkdirSync(output);
   const write = async (name: string, fields: object, files: Files): Promise<void> => {
     const folder = join(scratch, "package");
-    const manifest = { name, version, description: summary, license, ...fields };
+    const manifest = { name, version, description: summary, license, ...npmLinks, ...fields };
     mkdirSync(folder);
     writeFileSync(join(folder, "package.json"), `${JSON.stringify(manifest, null, 2)}\n`);
     for (const [path, contents] of Object.entries(files))
@@ -25,8 +47,17 @@ export async function buildNpm(
   };
   for (const { name, executable, license: LICENSE, notice: NOTICE } of platforms) {
     const [os, cpu, libc = "glibc"] = name.split("-");
-    const fields = { os: [os], cpu: [cpu], ...(os === "linux" && { libc: [libc] }) };
-    await write(`pyralog-${name}`, fields, { pyralog: executable, LICENSE, NOTICE });
+    const fields = {
+      os: [os === "windows" ? "win32" : os],
+      cpu: [cpu],
+      ...(os === "linux" && { libc: [libc] }),
+    };
+    await write(`pyralog-${name}`, fields, {
+      [programName(name)]: executable,
+      LICENSE,
+      NOTICE,
+      "README.md": `# pyralog-${name}\n\nThe Pyralog executable for ${name}. Install the package \`pyralog\`, which selects this one.\n`,
+    });
   }
   const dependencies = platforms.map(({ name }) => [`pyralog-${name}`, version] as const);
   const fields = {
@@ -40,6 +71,7 @@ export async function buildNpm(
     "index.js": source("npm/index.js"),
     "index.d.ts": source("npm/index.d.ts"),
     "cli.js": source("npm/cli.js"),
+    "README.md": readme,
     LICENSE: source("../../LICENSE"),
   });
 }

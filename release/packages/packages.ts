@@ -1,10 +1,11 @@
 // `bun run packages` turns the archives in dist/release into packages for npm, PyPI and Maven, in
-// dist/packages. Each contains the executable, so installing one downloads nothing else.
+// dist/packages. Each contains the executable, so installing one downloads nothing else. The
+// client library joins the npm packages.
 
 import { existsSync, mkdirSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { version } from "../../package.json" with { type: "json" };
-import { targets } from "../archive/targets.ts";
+import { programName, targets } from "../archive/targets.ts";
 import { logLine, root, runStep, SetupError } from "../build/progress.ts";
 import { runMain } from "../build/toolchain.ts";
 import { buildMaven } from "./maven.ts";
@@ -21,7 +22,12 @@ async function unpack(name: string): Promise<Platform | null> {
   if (!existsSync(archive)) return null;
   await runStep(["tar", "-xzf", archive, "-C", scratch], `unpacking ${folder}`);
   const read = (file: string) => readFileSync(join(scratch, folder, file));
-  return { name, executable: read("pyralog"), license: read("LICENSE"), notice: read("NOTICE") };
+  return {
+    name,
+    executable: read(programName(name)),
+    license: read("LICENSE"),
+    notice: read("NOTICE"),
+  };
 }
 
 await runMain(async () => {
@@ -35,6 +41,8 @@ await runMain(async () => {
   if (platforms.length === 0)
     throw new SetupError("dist/release has no archive; run `bun run release` first");
   await buildNpm(platforms, join(output, "npm"), scratch);
+  const client = [process.execPath, "release/archive/client_package.ts", join(output, "npm")];
+  await runStep(client, "building pyralog-client");
   for (const platform of platforms) await buildWheel(platform, join(output, "pypi"));
   await buildMaven(platforms, join(output, "maven"), scratch);
   rmSync(scratch, { recursive: true });

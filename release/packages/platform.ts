@@ -25,7 +25,7 @@ export function source(path: string): Uint8Array {
 }
 
 export function isExecutable(path: string): boolean {
-  return /(^|\/)(pyralog|cli\.js)$/.test(path);
+  return /(^|\/)(pyralog(\.exe)?|cli\.js)$/.test(path);
 }
 
 /** Writes a wheel or a jar. */

@@ -3,6 +3,7 @@
 
 import { join } from "node:path";
 import { license, version } from "../../package.json" with { type: "json" };
+import { programName } from "../archive/targets.ts";
 import { type Files, type Platform, source, summary, writeZip } from "./platform.ts";
 
 const tags: Readonly<Record<string, string>> = {
@@ -12,6 +13,7 @@ const tags: Readonly<Record<string, string>> = {
   "linux-arm64-musl": "musllinux_1_2_aarch64",
   "darwin-x64": "macosx_13_0_x86_64",
   "darwin-arm64": "macosx_13_0_arm64",
+  "windows-x64": "win_amd64",
 };
 
 const metadata = `Metadata-Version: 2.1
@@ -37,7 +39,7 @@ export async function buildWheel(platform: Platform, output: string): Promise<vo
     "pyralog/__init__.py": source("pypi/__init__.py"),
     "pyralog/pytest_plugin.py": source("pypi/pytest_plugin.py"),
     "pyralog/py.typed": "",
-    "pyralog/pyralog": platform.executable,
+    [`pyralog/${programName(platform.name)}`]: platform.executable,
     [`${distInfo}/LICENSE`]: platform.license,
     [`${distInfo}/NOTICE`]: platform.notice,
     [`${distInfo}/METADATA`]: metadata,

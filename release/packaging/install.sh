@@ -1,11 +1,15 @@
 #!/bin/sh
 # Installs Pyralog {{version}} under ~/.local, or under PYRALOG_PREFIX. The archive is verified against
-# the release's SHA256SUMS. PYRALOG_URL overrides the download location.
+# a checksum in this script. PYRALOG_URL overrides the download location.
 set -eu
 
 version={{version}}
 url=${PYRALOG_URL:-{{url}}}
 prefix=${PYRALOG_PREFIX:-$HOME/.local}
+case $prefix in
+  /*) ;;
+  *) prefix=$PWD/$prefix ;;
+esac
 
 fail() {
   echo "install.sh: $1" >&2
@@ -25,7 +29,8 @@ fetch() {
 case $(uname -s) in
   Linux) system=linux ;;
   Darwin) system=darwin ;;
-  *) fail "Pyralog is not available for $(uname -s); it runs on Linux and macOS" ;;
+  MINGW* | MSYS* | CYGWIN*) fail "on Windows, unpack pyralog-v$version-windows-x64.tar.gz, or use WSL 2" ;;
+  *) fail "Pyralog is not available for $(uname -s); it runs on Linux, macOS and Windows" ;;
 esac
 case $(uname -m) in
   x86_64 | amd64) machine=x64 ;;
@@ -38,17 +43,26 @@ if [ "$system" = linux ] && ldd --version 2>&1 | grep -qi musl; then
 fi
 
 name=pyralog-v$version-$system-$machine$libc
+case $system-$machine$libc in
+  linux-x64) expected='{{sha256:linux-x64}}' ;;
+  linux-arm64) expected='{{sha256:linux-arm64}}' ;;
+  linux-x64-musl) expected='{{sha256:linux-x64-musl}}' ;;
+  linux-arm64-musl) expected='{{sha256:linux-arm64-musl}}' ;;
+  darwin-x64) expected='{{sha256:darwin-x64}}' ;;
+  darwin-arm64) expected='{{sha256:darwin-arm64}}' ;;
+esac
+[ -n "$expected" ] || fail "this release was built without $name.tar.gz"
+[ -n "$url" ] || fail "this release is not published; set PYRALOG_URL to the URL of its folder"
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 fetch "$url/$name.tar.gz" "$scratch/$name.tar.gz"
-fetch "$url/SHA256SUMS" "$scratch/SHA256SUMS"
 cd "$scratch"
-grep " $name.tar.gz\$" SHA256SUMS > expected || fail "SHA256SUMS has no entry for $name.tar.gz"
+echo "$expected  $name.tar.gz" > expected
 if command -v sha256sum > /dev/null; then
   sha256sum -c expected > /dev/null 2>&1
 else
   shasum -a 256 -c expected > /dev/null 2>&1
-fi || fail "$name.tar.gz does not match SHA256SUMS; nothing was installed"
+fi || fail "$name.tar.gz does not match its checksum; nothing was installed"
 tar xzf "$name.tar.gz"
 
 mkdir -p "$prefix/bin" "$prefix/share/man/man1"

@@ -19,7 +19,7 @@ let sandbox: Sandbox;
 
 beforeAll(async () => {
   mkdirSync(release);
-  for (const file of ["install.sh", "SHA256SUMS", `${name}.tar.gz`]) {
+  for (const file of ["install.sh", `${name}.tar.gz`]) {
     cpSync(join(root, "dist/release", file), join(release, file));
   }
   sandbox = await Sandbox.open(folder);
@@ -58,10 +58,10 @@ test("release: install.sh rejects an unsupported system and detects musl", async
   const foreign = await install("foreign", { uname: "echo FreeBSD" });
   expect(foreign).toEqual({
     code: 1,
-    text: "install.sh: Pyralog is not available for FreeBSD; it runs on Linux and macOS\n",
+    text: "install.sh: Pyralog is not available for FreeBSD; it runs on Linux, macOS and Windows\n",
   });
   const alpine = await install("alpine", { ldd: "echo 'musl libc (x86_64)' >&2; exit 1" });
-  expect(alpine.text).toContain(`cannot fetch file://${release}/${name}-musl.tar.gz`);
+  expect(alpine.text).toContain(`${name}-musl.tar.gz`);
   expect(alpine.code).toBe(1);
 });
 
@@ -72,7 +72,7 @@ test("release: install.sh rejects an archive with a wrong checksum", async () =>
   bytes.writeUInt8(255 - bytes.readUInt8(middle), middle);
   writeFileSync(archive, bytes);
   const { code, text } = await install("changed");
-  expect(text).toContain(`${name}.tar.gz does not match SHA256SUMS; nothing was installed`);
+  expect(text).toContain(`${name}.tar.gz does not match its checksum; nothing was installed`);
   expect(code).toBe(1);
   expect(existsSync(join(folder, "changed"))).toBe(false);
 });

@@ -19,7 +19,9 @@ test("workflows: actionlint and shellcheck accept them, and reject mistakes", as
   const shellcheck = join(needLinters(), "bin/shellcheck");
   const lint = (...paths: string[]) =>
     output([actionlint, "-shellcheck", shellcheck, ...paths], { cwd: root, codes: [0, 1] });
-  const paths = ["ci", "nightly", "release"].map((name) => `.github/workflows/${name}.yml`);
+  const paths = ["ci", "laptops", "nightly", "release"].map(
+    (name) => `.github/workflows/${name}.yml`,
+  );
   expect(await lint(...paths)).toBe("");
   const scripts = ["cluster", "images"].map((name) => `test/release/kubernetes/${name}.sh`);
   expect(await output([shellcheck, "release/smoke.sh", ".ci/run", ...scripts], { cwd: root })).toBe(
@@ -41,10 +43,28 @@ test("workflows: the Dependabot configuration matches its schema", async () => {
 }, 600_000);
 
 test("workflows: every release target has a smoke test", () => {
-  const include = targets.map(({ name }) => ({ target: name }));
-  expect(Bun.YAML.parse(read("ci.yml"))).toMatchObject({
-    jobs: { smoke: { strategy: { matrix: { include } } } },
-  });
+  for (const { name } of targets) {
+    const workflow = read(name.startsWith("linux") ? "ci.yml" : "laptops.yml");
+    expect(workflow).toMatch(new RegExp(`target: ${name},|smoke \\(${name}\\)`));
+  }
+});
+
+test("workflows: a release waits for no job on macOS or Windows", () => {
+  for (const name of ["ci.yml", "release.yml"])
+    expect(read(name)).not.toMatch(/macos|windows|laptops/i);
+});
+
+test("workflows: the README's three commands run on macOS", () => {
+  const commands = readFileSync(join(root, "README.md"), "utf8").match(/^npx .*/gm) ?? [];
+  expect(commands).toHaveLength(3);
+  for (const command of commands) expect(read("laptops.yml")).toContain(command);
+});
+
+test("workflows: the tests get the Go that their modules need", () => {
+  const module = readFileSync(join(root, "test/compat/clients/go_readers/go.mod"), "utf8");
+  const needed = /^go (\d+\.\d+)/m.exec(module)?.[1];
+  for (const name of ["ci.yml", "nightly.yml"])
+    expect(read(name)).toContain(`go-version: "${needed}"`);
 });
 
 test("workflows: a release gets its section of the changelog, and needs the right tag", async () => {

@@ -7,15 +7,17 @@ import java.io.InputStream;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
-import java.nio.file.attribute.PosixFilePermissions;
 
 /** Unpacks the executable of this platform from its jar, once per user and release. */
 final class Executable {
+  private static final boolean IS_WINDOWS = System.getProperty("os.name").startsWith("Windows");
+
   private Executable() {}
 
   private static String platform() {
     String name = System.getProperty("os.name");
     String arch = System.getProperty("os.arch").equals("aarch64") ? "arm64" : "x64";
+    if (IS_WINDOWS) return "windows-" + arch;
     if (name.startsWith("Mac")) return "darwin-" + arch;
     if (!name.equals("Linux")) throw new IllegalStateException("pyralog does not run on " + name);
     return "linux-" + arch + (Files.exists(Path.of("/etc/alpine-release")) ? "-musl" : "");
@@ -35,14 +37,18 @@ final class Executable {
     }
     String home = System.getProperty("user.home");
     String cache = System.getenv().getOrDefault("XDG_CACHE_HOME", home + "/.cache");
-    Path path = Path.of(cache, "pyralog", hash, "pyralog");
+    Path path = Path.of(cache, "pyralog", hash, IS_WINDOWS ? "pyralog.exe" : "pyralog");
     if (Files.isExecutable(path)) return path;
     // Several JVMs may do this at once, and the rename is atomic.
     Path partial = Files.createTempFile(Files.createDirectories(path.getParent()), "partial", "");
     try (InputStream stream = open("pyralog")) {
       Files.copy(stream, partial, StandardCopyOption.REPLACE_EXISTING);
-      Files.setPosixFilePermissions(partial, PosixFilePermissions.fromString("rwxr-xr-x"));
+      partial.toFile().setExecutable(true, false);
       return Files.move(partial, path, StandardCopyOption.ATOMIC_MOVE);
+    } catch (IOException error) {
+      // Windows cannot replace the copy that another JVM has unpacked and started.
+      if (Files.isExecutable(path)) return path;
+      throw error;
     } finally {
       Files.deleteIfExists(partial);
     }

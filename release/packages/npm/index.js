@@ -4,20 +4,22 @@ const { spawn } = require("node:child_process");
 const { readFileSync } = require("node:fs");
 const { createInterface } = require("node:readline");
 
+const isWindows = process.platform === "win32";
+
 function executable() {
   const isMusl =
     process.platform === "linux" && !process.report?.getReport().header.glibcVersionRuntime;
-  const name = `pyralog-${process.platform}-${process.arch}`;
+  const name = `pyralog-${isWindows ? "windows" : process.platform}-${process.arch}`;
   // The package manager installs only one of the two, unless it ignores the C library.
   for (const each of isMusl ? [`${name}-musl`, name] : [name, `${name}-musl`]) {
     try {
-      return require.resolve(`${each}/pyralog`);
+      return require.resolve(`${each}/${isWindows ? "pyralog.exe" : "pyralog"}`);
     } catch (error) {
       if (error.code !== "MODULE_NOT_FOUND") throw error;
     }
   }
   throw new Error(
-    `the package ${name} is not installed. Pyralog runs on Linux and macOS; ` +
+    `the package ${name} is not installed. Pyralog runs on Linux, macOS and Windows on x64; ` +
       "install it without --omit=optional",
   );
 }
@@ -92,6 +94,7 @@ async function start(options = {}) {
   const child = spawn(executable(), ["test-cluster", ...args], {
     stdio: ["pipe", "pipe", "inherit"],
     detached: true,
+    windowsHide: true,
     env: environment(),
   });
   const exited = new Promise((resolve) => child.once("close", resolve));

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 import subprocess
 import sys
 import threading
@@ -11,6 +12,8 @@ from pathlib import Path
 
 __all__ = ["Cluster", "PyralogError", "executable", "start"]
 
+_IS_WINDOWS = sys.platform == "win32"
+
 
 class PyralogError(RuntimeError):
     """The cluster rejected a command, or has stopped."""
@@ -18,7 +21,7 @@ class PyralogError(RuntimeError):
 
 def executable() -> str:
     """Returns the path of the executable."""
-    return str(Path(__file__).with_name("pyralog"))
+    return str(Path(__file__).with_name("pyralog.exe" if _IS_WINDOWS else "pyralog"))
 
 
 def _environment() -> dict[str, str]:
@@ -27,6 +30,10 @@ def _environment() -> dict[str, str]:
 
 
 def _main() -> None:
+    if _IS_WINDOWS:
+        # Windows cannot replace a process. The console sends Ctrl-C to the child too.
+        signal.signal(signal.SIGINT, lambda *_: None)
+        sys.exit(subprocess.call([executable(), *sys.argv[1:]], env=_environment()))
     os.execve(executable(), ["pyralog", *sys.argv[1:]], _environment())
 
 
@@ -92,9 +99,11 @@ class Cluster:
             bufsize=0,
             env=_environment(),
             start_new_session=True,
+            creationflags=subprocess.CREATE_NO_WINDOW if _IS_WINDOWS else 0,
         )
         # The cluster ends when the pipe closes, so a forked child must not keep it open.
-        os.register_at_fork(after_in_child=self._process.stdin.close)
+        if not _IS_WINDOWS:
+            os.register_at_fork(after_in_child=self._process.stdin.close)
         try:
             self.bootstrap_servers, http, registry, directory, *optional = self._receive()
         except BaseException:

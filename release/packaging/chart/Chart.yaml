@@ -4,5 +4,5 @@ description: A durable, partitioned and replicated log that any Kafka client can
 type: application
 version: {{version}}
 appVersion: {{version}}
-home: {{homepage}}
+home: "{{homepage}}"
 kubeVersion: ">=1.28.0-0"
