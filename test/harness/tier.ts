@@ -1,4 +1,4 @@
-// Test tiers. `plain` (`bun run test`) needs only Node and Python. `system` (`test:system`) may use
+// Test tiers. `plain` (`bun run test`) needs only Node. `system` (`test:system`) may use
 // root and system packages, and has the tests that are too slow for a first run. `long` (`test:long`)
 // is too slow for CI.
 
@@ -10,7 +10,7 @@ export const firstSeed = Number(process.env["TEST_SEED"] ?? 1);
 
 /** The only programs on the PATH of a plain test: what a machine that cloned this repository has. */
 export const plainPrograms: readonly string[] = [
-  ...["node", "npm", "npx", "python3", "git", "sh", "bash", "tar", "gzip", "setpriv"],
+  ...["node", "npm", "npx", "git", "sh", "bash", "tar", "gzip", "setpriv"],
   ...["cat", "env", "head", "nice", "sleep", "sync", "true", "uname"],
 ];
 

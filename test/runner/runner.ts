@@ -23,10 +23,9 @@ function linkPlainPrograms(folder: string): void {
   for (const program of plainPrograms) {
     let path = Bun.which(program);
     if (path === null) continue;
-    if (program === "python3") {
-      // Version managers install a shim that needs the full PATH.
-      path = Bun.spawnSync([path, "-c", "import sys; print(sys.executable)"]).stdout.toString();
-    }
+    // Version managers install a shim that needs the full PATH.
+    if (program === "node")
+      path = Bun.spawnSync([path, "-p", "process.execPath"]).stdout.toString();
     symlinkSync(path.trim(), join(folder, program));
   }
 }
@@ -141,7 +140,9 @@ export async function runJob(
   const output = `$ ${command.join(" ")}\n${result.text}`;
   if (suite.kind === "command") {
     const count = suite.command.startsWith("zig test") ? zigCounts : commandCounts;
-    return { ...count(result), output, cpuMs: result.cpuMs };
+    const skipped = isLinux ? [] : [...result.text.matchAll(/^\d+\/\d+ (.*)\.\.\.SKIP$/gm)];
+    const leftOut = skipped.map(([, name]) => `${job.target}: ${name}`);
+    return { ...count(result), output, cpuMs: result.cpuMs, leftOut };
   }
   const report = existsSync(reportPath) ? readFileSync(reportPath, "utf8") : null;
   rmSync(reportPath, { force: true });

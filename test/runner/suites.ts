@@ -1,6 +1,7 @@
 // The table of test suites. Suites start in table order, so the slowest come first, and so do those
 // whose files run one at a time under a lock.
 
+import { targetFlags } from "../../release/build/library.ts";
 import { presets } from "../cluster/chaos/presets.ts";
 import type { Tier } from "../harness/tier.ts";
 
@@ -72,9 +73,9 @@ const sandbox = { needs: ["build", "archive"], lock: "sandbox" } as const;
 const devPorts = { ...executable, lock: "dev-ports" } as const;
 const pureModules = "src/{admin,base,contracts,core,limits,text,wire}";
 const otherModules =
-  "src/{api,cli,client,console,mirror,object_store,record_codec,registry,server,storage}";
+  "src/{api,cli,client,console,mirror,object_store,platform,record_codec,registry,server,storage}";
 /** `zig build test` prints stack traces, but first compiles its build runner. */
-const zigTests = "zig test zig/tests.zig -lc -fllvm -fstrip -mcpu baseline";
+const zigTests = `zig test zig/tests.zig -lc -fllvm -fstrip ${targetFlags().join(" ")}`;
 const prepare = "bun test/runner/prepare.ts";
 const chaosPresets = Object.entries(presets).flatMap(([name, { description, isPerStrategy }]) => {
   const row = (suffix: string, flags: string) =>
@@ -111,6 +112,12 @@ export const suites: readonly Suite[] = [
     "knip",
     "unused files, exports and packages",
     "bun node_modules/knip/bin/knip-bun.js",
+    background,
+  ),
+  system.command(
+    "zig-windows",
+    "the library compiles for Windows",
+    "zig build-lib zig/lib.zig -dynamic -fno-emit-bin -target x86_64-windows-gnu",
     background,
   ),
   plain.command("zig-format", "zig fmt", "zig fmt --check zig build.zig"),
@@ -156,6 +163,8 @@ export const suites: readonly Suite[] = [
     `bun test/release/smoke.ts linux-${process.arch}`,
     sandbox,
   ),
+  long.files("macos", "a model of a Mac", "test/release/macos", machine),
+  long.files("windows", "the archive and packages under Wine", "test/release/windows", machine),
   system.files("chaos", "power loss, kill -9 and full disks", "test/cluster/chaos", machine),
   system.files("console", "the web console in Chromium", "test/node/console", devPorts),
   plain.files("cli", "command line", "test/node/cli", devPorts),

@@ -33,7 +33,7 @@ async function partitionOf(client: Client, topic: string) {
 
 const sum = (numbers: readonly number[]): number => numbers.reduce((a, b) => a + b, 0);
 
-test("acceptance: three nodes keep every record, in order, when the leader is killed", async () => {
+test("acceptance: three nodes keep every record, in order, when the leader is killed [Linux: 127.0.0.2]", async () => {
   await using cluster = await ConfiguredCluster.start(3, config);
   await using client = new Client({ bootstrap: cluster.bootstrap() });
   const values = numbered(2000);

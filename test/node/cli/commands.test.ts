@@ -434,7 +434,7 @@ test("cli: a closed output pipe is not an error", async () => {
   expect(await child.exited).toBe(0);
 });
 
-test("cli: an output write error ends the command and reports the cause", async () => {
+test("cli: an output write error ends the command and reports the cause [Linux: /dev/full]", async () => {
   await runOk(["topic", "create", "unwritten", "-p", "1"]);
   const lines = Array.from({ length: 5000 }, (_, i) => `line ${i} ${"x".repeat(50)}`);
   await runOk(["produce", "unwritten", "-q"], { input: lines.join("\n") });

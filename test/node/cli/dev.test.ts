@@ -47,7 +47,11 @@ async function onlyNode(): Promise<Row> {
 }
 
 function isAlive(pid: number): boolean {
-  return existsSync(`/proc/${pid}`);
+  try {
+    return process.kill(pid, 0);
+  } catch {
+    return false;
+  }
 }
 
 test("[system] cli: a dev node keeps its records across kill, start and pause", async () => {

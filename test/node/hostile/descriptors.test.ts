@@ -63,7 +63,7 @@ async function duringBurst<T>(
   }
 }
 
-test("isolation: a burst of HTTP connections fails no worker, segment or topic", async () => {
+test("isolation: a burst of HTTP connections fails no worker, segment or topic [Linux: /proc]", async () => {
   const server = await Server.create({
     node: {
       "server.http_addr": "127.0.0.1:0",
@@ -101,7 +101,7 @@ test("isolation: a burst of HTTP connections fails no worker, segment or topic",
   }
 }, 60_000);
 
-test("isolation: the client and the log explain a connection over its owner's allowance", async () => {
+test("isolation: the client and the log explain a connection over its owner's allowance [Linux: /proc]", async () => {
   const server = await Server.create({ node: saslSettings });
   const limit = `ulimit -n ${descriptorsMax}; exec "$@"`;
   server.executable = ["sh", "-c", limit, "sh", ...nodeCommand()];

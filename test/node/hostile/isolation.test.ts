@@ -54,7 +54,7 @@ async function heldByAttackers(): Promise<Record<string, number>> {
 
 for (const [name, attack] of Object.entries(attacks)) {
   const tier = plain.includes(name) ? "" : long.test(name) ? "[long] " : "[system] ";
-  test(`${tier}isolation: ${name} do not harm another user`, async () => {
+  test(`${tier}isolation: ${name} do not harm another user [Linux: 127.0.0.2]`, async () => {
     const poolOf = async () => (await poolsOf(target)).find((each) => each.name === attack.pool);
     const evictions = (await poolOf())?.evictions ?? 0;
     const stop = launch(target, attack);
@@ -100,7 +100,7 @@ test("[system] isolation: one batch wakes hundreds of streams within the limit",
   expect(peakRssBytes(server.pid)).toBeLessThan(512e6);
 }, 120_000);
 
-test("isolation: a connection that is evicted while it is being written does not keep the node busy", async () => {
+test("isolation: a connection that is evicted while it is being written does not keep the node busy [Linux: /proc]", async () => {
   const fresh = await Server.start({ node: settingsFor("512MB") });
   const attack = attacks["unread console assets"];
   const ports = targetOf(fresh);

@@ -60,7 +60,7 @@ async function offsetOf(topic: string, batch: Buffer): Promise<number> {
 }
 
 test(
-  "producers: a retry after kill -9 gets its original offset without a full log scan",
+  "producers: a retry after kill -9 gets its original offset without a full log scan [Linux: /proc]",
   async () => {
     expect(await createTopic(connection, "orders", {})).toMatchObject({ error: code.none });
     const producer = await initProducerId(connection);

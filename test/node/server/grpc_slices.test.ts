@@ -11,7 +11,7 @@ import { startGateway } from "./in_process_gateway.ts";
 
 const { gateway, host } = await startGateway();
 
-test("rpc: a new connection logs in during a busy turn, and its frames leave the logins pool", async () => {
+test("rpc: a new connection logs in during a busy turn, and its frames leave the logins pool [Linux: /proc]", async () => {
   const checkPassword = async ({ user }: { user: string }) => ({
     kind: "accepted",
     identity: expiringIdentity(`User:${user}`, "Basic", Infinity),
