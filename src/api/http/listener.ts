@@ -18,6 +18,7 @@ interface Options extends HttpListenerOptions {
 
 export class HttpListener {
   readonly #options: Options;
+  #app: Parameters<typeof listen>[0];
   #server: Server;
   /** The current server, plus replaced ones that are still finishing requests. */
   readonly #servers = new Set<Server>();
@@ -28,11 +29,14 @@ export class HttpListener {
   constructor(options: Options) {
     this.#options = options;
     this.idleMsMax = options.idleMsMax;
+    this.#app = this.#createApp();
     this.#server = this.#listen(options.port, options.tls);
   }
 
-  #listen(port: number, tls: ServerTls | null): Server {
-    const { gateway, monitoring, hostname, http2, hostRule, corsOrigins } = this.#options;
+  #createApp(): Parameters<typeof listen>[0] {
+    const { gateway, monitoring, hostRule, corsOrigins, sibling } = this.#options;
+    // A second app would delay the start by 30 ms.
+    if (sibling instanceof HttpListener) return sibling.#app;
     const origins = new OriginCheck(hostRule, corsOrigins);
     const admit = (request: Request): Response | undefined => {
       // A browser would hide the 503 of a request whose preflight has failed.
@@ -45,7 +49,12 @@ export class HttpListener {
       ? createRegistryApi(gateway, admit, sasl)
       : createApi(gateway, monitoring, admit, sasl, this.#options.loadConsole);
     if (corsOrigins.length > 0) addCors(app, origins);
-    const server = listen(app, {
+    return app;
+  }
+
+  #listen(port: number, tls: ServerTls | null): Server {
+    const { hostname, http2 } = this.#options;
+    const server = listen(this.#app, {
       hostname,
       port,
       http2,
@@ -64,6 +73,7 @@ export class HttpListener {
   /** Uses these certificates for new connections. Existing requests continue. */
   renew(tls: ServerTls): void {
     const old = this.#server;
+    this.#app = this.#createApp();
     this.#server = this.#listen(old.port ?? 0, tls);
     void old.stop(false).then(() => this.#servers.delete(old));
   }

@@ -79,6 +79,8 @@ export interface HttpListenerOptions extends MetricsListenerOptions {
   /** server.http_idle_timeout_ms. Long polls and streams disable it for their request. */
   readonly idleTimeoutMs: number;
   readonly isRegistry: boolean;
+  /** The listener with the same options on the other loopback address, if it was started first. */
+  readonly sibling?: BoundEndpoint | undefined;
   /** A streaming produce is closed after this long without client activity. */
   readonly idleMsMax: number;
 }

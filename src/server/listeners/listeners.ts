@@ -22,6 +22,9 @@ import type { Log } from "../observability/log.ts";
 import { followStateRejections } from "../observability/state_rejections.ts";
 import type { Api, ApiListener, MetricsListener, Monitoring } from "./api_contract.ts";
 
+/** `sibling` is given when `listener` is the second loopback address of a listener. */
+type Bind = (listener: ListenerConfig, sibling?: BoundEndpoint) => Promise<BoundEndpoint>;
+
 export class Listeners {
   readonly kafka: KafkaListener;
   readonly #config: Config;
@@ -81,16 +84,13 @@ export class Listeners {
     );
   }
 
-  async #bindAll(
-    protocol: ListenerConfig["protocol"],
-    bind: (listener: ListenerConfig) => Promise<BoundEndpoint>,
-  ): Promise<void> {
+  async #bindAll(protocol: ListenerConfig["protocol"], bind: Bind): Promise<void> {
     for (const listener of this.#config.clientListeners) {
       if (listener.protocol !== protocol) continue;
       try {
         const bound = await bind(listener);
         const { port } = parseAddress(bound.address);
-        this.#bound.set(listener, [bound, ...(await this.#bindLocalhost(listener, port, bind))]);
+        this.#bound.set(listener, [bound, ...(await this.#bindLocalhost(listener, bound, bind))]);
         if (protocol === "kafka") continue;
         this.#host.sockets.watch(port, {
           otherHosts: kafkaAndPeerAddresses(this.#config).flatMap((other) =>
@@ -112,16 +112,16 @@ export class Listeners {
   /** A client may resolve `localhost` to either loopback address, so a listener on it takes both. */
   async #bindLocalhost(
     listener: ListenerConfig,
-    port: number,
-    bind: (listener: ListenerConfig) => Promise<BoundEndpoint>,
+    first: BoundEndpoint,
+    bind: Bind,
   ): Promise<readonly BoundEndpoint[]> {
     const configured = parseAddress(listener.address).host;
     const bound: BoundEndpoint[] = [];
     for (const host of isLoopback(configured) ? loopbackAddressesOf(configured) : []) {
       if (host === configured) continue;
-      const address = formatAddress({ host, port });
+      const address = formatAddress({ ...parseAddress(first.address), host });
       try {
-        bound.push(await bind({ ...listener, address }));
+        bound.push(await bind({ ...listener, address }, first));
       } catch (error) {
         // The machine has no IPv6, or the name `localhost` has already taken this address.
         this.#host.log("debug", "loopback-not-bound", { address, because: String(error) });
@@ -164,7 +164,7 @@ export class Listeners {
       tls: tlsOptions(certificates, listener.tls),
       sasl: this.#saslOf(listener),
     });
-    await this.#bindAll("http", async (listener) => {
+    await this.#bindAll("http", async (listener, sibling) => {
       const http = await api.listenHttp({
         ...optionsOf(listener),
         hostRule: hostRuleOf(this.#config, listener),
@@ -172,6 +172,7 @@ export class Listeners {
         http2: this.#hasHttp2(listener),
         idleTimeoutMs: this.#config.server.http_idle_timeout_ms,
         isRegistry: listener.name === "registry",
+        sibling,
       });
       this.#http.push(http);
       return http;

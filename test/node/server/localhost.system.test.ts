@@ -3,9 +3,11 @@
 import { expect, test } from "bun:test";
 import { once } from "node:events";
 import { connect } from "node:net";
+import { formatAddress } from "../../../src/base/address.ts";
 import { freePort, freePorts } from "../../harness/process/child.ts";
 import { rejectionOf } from "../../harness/rejection.ts";
 import { Server } from "../../harness/servers/server.ts";
+import { until } from "../../harness/until.ts";
 
 test.each(["127.0.0.1", "localhost"])(
   "server: every client listener on %s has both loopback addresses",
@@ -32,6 +34,22 @@ test.each(["127.0.0.1", "localhost"])(
     }
   },
 );
+
+test("server: a request has the client's address on either loopback address", async () => {
+  const port = freePort();
+  const node = { "server.http_addr": `127.0.0.1:${port}` };
+  const server = await Server.start({ node });
+  try {
+    for (const [name, address] of Object.entries({ four: "127.0.0.1", six: "::1" })) {
+      const url = `http://${formatAddress({ host: address, port })}/v1/topics`;
+      const headers = { "content-type": "application/json" };
+      await fetch(url, { method: "POST", headers, body: JSON.stringify({ name }) });
+      await until("it is audited", () => server.log().includes(`"clientAddress":"${address}"`));
+    }
+  } finally {
+    await server.dispose();
+  }
+});
 
 test("server: a node does not start if another program has its port on ::1", async () => {
   const port = freePort();
