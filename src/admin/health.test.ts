@@ -43,7 +43,7 @@ test("health: offline nodes come first, and explain only the reasons that they c
   const report = combine(-1);
   expect(report.outage).toMatchObject({
     message: "nodes 3, 4, and 5 are offline",
-    consequences: ["no-controller", "partitions-unavailable"],
+    consequences: [expect.stringContaining("no active controller"), "partitions-unavailable"],
   });
   expect(report.reasons.slice(0, 3).map(({ node }) => node)).toEqual([3, 4, 5]);
   expect(report.reasons.filter((each) => !each.isPartOfOutage)).toMatchObject([

@@ -28,6 +28,9 @@ const consequenceRemedies: ReadonlySet<string> = new Set(
   ].map(({ remedy }) => remedy),
 );
 
+const noController =
+  "there is no active controller: topics cannot be changed and partitions cannot fail over";
+
 const isCause = ({ code }: HealthReason): boolean => code === "node-offline";
 
 /** Returns the outage, or null if no node is offline, and the reasons with the offline nodes first. */
@@ -50,10 +53,13 @@ export function explainOutage(reasons: readonly HealthReason[], hasController: b
     message: `${nodeList(nodes)} ${are} offline`,
     remedy: `start ${nodeList(nodes)}; ${ifLost}`,
     // Every node that responds reports the missing controller.
-    consequences: others
-      .filter(isConsequence)
-      .filter((each) => each.code !== "no-controller" || each === others.find(isNoController))
-      .map(({ message }) => message),
+    consequences: [
+      ...new Set(
+        others
+          .filter(isConsequence)
+          .map(({ code, message }) => (code === "no-controller" ? noController : message)),
+      ),
+    ],
   };
   return {
     outage: causes.length === 0 ? null : outage,
@@ -62,8 +68,4 @@ export function explainOutage(reasons: readonly HealthReason[], hasController: b
       isPartOfOutage: isCause(reason) || isConsequence(reason),
     })),
   };
-}
-
-function isNoController({ code }: HealthReason): boolean {
-  return code === "no-controller";
 }

@@ -360,7 +360,10 @@ export class ClusterHealth {
         message: `${partitions(outOfSync)} ${outOfSync.count === 1 ? "has" : "have"} records with fewer in-sync replicas than min.insync.replicas${this.census().isOutOfSyncFailing ? "" : ", although reads and writes still work"}`,
         remedy: "start any offline nodes and wait for them to catch up; do not stop another node",
       };
-    const behind = [...this.census().nodesWithGaps].sort((a, b) => a - b);
+    // Only a controller records gaps, so without one the list would leave out nodes.
+    const behind = this.#env.hasController
+      ? [...this.census().nodesWithGaps].sort((a, b) => a - b)
+      : [];
     const where = behind.length === 0 ? "" : `, waiting for node ${behind.join(" and ")}`;
     if (counts.underReplicated > 0)
       yield {
