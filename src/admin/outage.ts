@@ -47,7 +47,7 @@ export function explainOutage(reasons: readonly HealthReason[], hasController: b
   const [they, are] = nodes.length === 1 ? ["it", "is"] : ["they", "are"];
   const ifLost = hasController
     ? `if ${they} cannot return, drain and remove ${nodes.length === 1 ? "it" : "them"}`
-    : `if ${they} ${are} running, check the network between the nodes with pyralog doctor`;
+    : `if ${they} ${are} running, check that all nodes can connect to each other's peer ports`;
   const outage = {
     nodes,
     message: `${nodeList(nodes)} ${are} offline`,

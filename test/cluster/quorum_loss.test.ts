@@ -61,11 +61,14 @@ test("cluster: a node without a quorum is unready, reports why, and recovers wit
   const bad = await cli(health);
   expect(bad.code).toBe(1);
   expect(bad.err).toContain("no active controller");
-  expect(bad.err).toContain("start a majority of the nodes");
-  expect(bad.err).toContain("connect to this node's peer ports");
+  expect(bad.err).toMatch(
+    /^pyralog: nodes \d and \d are offline\n {2}next: start nodes.*peer ports/,
+  );
   expect(bad.out).toMatch(/^unavailable +t\/0/m);
   expect((await cluster.metrics(survivor)).get('pyralog_partitions{state="unavailable"}')).toBe(3);
-  expect((await cli(["doctor", ...health.slice(1)])).out).toMatch(/^partitions +bad +\d+ of 3 /m);
+  expect((await cli(["doctor", ...health.slice(1)])).out).toMatch(
+    /^ +as a result +bad +\d+ of 3 /m,
+  );
   // The first node's partitions may have failed over before the second node was killed.
   const leaderless = (await cluster.metrics(survivor)).get(
     'pyralog_partitions{state="leaderless"}',
