@@ -145,4 +145,4 @@ jobs:
           node dev.mjs
           node test_cluster.mjs
           python test_cluster.py
-          java -cp './*' TestCluster.java
+          java -cp '*;' TestCluster.java
