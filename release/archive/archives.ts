@@ -49,7 +49,7 @@ async function buildArchive(
       metafile,
     });
     const components = componentsOf(JSON.parse(readFileSync(metafile, "utf8")), zig);
-    await addSupportFiles(folder, notice(components), date);
+    await addSupportFiles(target.name, folder, notice(components), date);
     const archive = join(output, `${name}.tar.gz`);
     await pack(folder, archive, date);
     const megabytes = (Bun.file(archive).size / 1e6).toFixed(1);

@@ -74,7 +74,12 @@ export function copyChart(folder: string): void {
 }
 
 /** Fills the folder of an archive with everything but the executable. */
-export async function addSupportFiles(folder: string, notice: string, date: Date): Promise<void> {
+export async function addSupportFiles(
+  target: string,
+  folder: string,
+  notice: string,
+  date: Date,
+): Promise<void> {
   const write = (path: string, text: string): void => {
     mkdirSync(dirname(join(folder, path)), { recursive: true });
     writeFileSync(join(folder, path), text);
@@ -94,7 +99,14 @@ export async function addSupportFiles(folder: string, notice: string, date: Date
   write("share/systemd/pyralog.service", render("pyralog.service"));
   write("share/man/man1/pyralog.1", manual(version, date));
   for (const [shell, name] of Object.entries(completions)) {
-    const command = [process.execPath, "src/main.ts", "completion", shell];
+    // The command line imports the library, which a fresh clone has only for the release's targets.
+    const command = [
+      process.execPath,
+      `--conditions=pyralog-${target}`,
+      "src/main.ts",
+      "completion",
+      shell,
+    ];
     write(`share/completions/${name}`, (await runStep(command, `completion of ${shell}`)).text);
   }
 }
