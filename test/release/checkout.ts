@@ -20,8 +20,7 @@ export function copyCheckout(name: string): string {
   const folder = join(cacheDir, "checkouts", name);
   mkdirSync(folder, { recursive: true });
   for (const entry of readdirSync(folder))
-    if (![".zig-cache", ".cache", "zig-out"].includes(entry))
-      rmSync(join(folder, entry), { recursive: true });
+    if (![".zig-cache", ".cache"].includes(entry)) rmSync(join(folder, entry), { recursive: true });
   copySources(folder);
   for (const tools of ["node_modules", ".zig"].filter((each) => existsSync(join(root, each))))
     run(["cp", "--archive", "--link", tools, folder], root);

@@ -19,7 +19,8 @@ await until("the demo writes", async () =>
 
 // These commands find the cluster by its directory.
 pyralog(["topic", "create", "lines", "--partitions", "1"]);
-pyralog(["produce", "lines"], "tea\nmilk\n");
+pyralog(["produce", "lines"], "tea\n");
+pyralog(["import", "lines"], '{"value":"milk"}\r\n');
 const statusOf = (node) => JSON.parse(pyralog(["dev", "status", "-o", "json"]))[node - 1];
 const isResponding = (node) =>
   fetch(`${statusOf(node).http}/healthz`, { signal: AbortSignal.timeout(2000) }).then(
@@ -36,7 +37,7 @@ for (const [fault, undo] of [
   pyralog(["dev", undo, "2"]);
   await until(`node 2 responds after ${undo}`, () => isResponding(2));
 }
-assert.equal(pyralog(["consume", "lines", "--raw"]), "tea\nmilk\n");
+assert.equal(pyralog(["consume", "lines", "--raw"]).replaceAll('"', ""), "tea\nmilk\n");
 pyralog(["dev", "stop"]);
 assert.deepEqual(await dev.exited, [0, null]);
 console.log("the demo ran");
