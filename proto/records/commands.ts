@@ -207,6 +207,10 @@ export const commandTables = {
     type: 46,
     table: singleVersion("UpdateFeatures", { level: int16, validateOnly: bool }),
   },
+  "set-link-key": {
+    type: 41,
+    table: singleVersion("SetLinkKey", { secret: string, replaces: bool }),
+  },
   "describe-quorum": { type: 19, table: singleVersion("DescribeQuorum", noFields) },
   "declare-lost": { type: 20, table: singleVersion("DeclareLost", incarnationFields) },
   "caught-up": {
@@ -339,6 +343,7 @@ export const outcomeTables = {
   transfer: { type: 18, table: singleVersion("Transferred", { partitions: results }) },
   "elect-unclean": { type: 36, table: singleVersion("ElectedUnclean", { partitions: results }) },
   "update-features": { type: 46, table: singleVersion("FeaturesUpdated", { result }) },
+  "set-link-key": { type: 41, table: singleVersion("LinkKeySet", { result }) },
   "describe-quorum": {
     type: 19,
     table: singleVersion("QuorumDescribed", {

@@ -422,6 +422,9 @@ const SizesRecord = record("SizesRecord", {
   ranges: array({ start: int64, end: int64, bytes: int64 }),
 });
 
+/** Replaces the key that signs links, which ends every link (ADR 170). Needs feature level 8. */
+const LinkKeyRecord = record("LinkKeyRecord", { generation: int32, secret: string });
+
 /** Identifies the cluster's bucket by the key of an object in it. */
 const BucketRecord = record("BucketRecord", { marker: string });
 
@@ -531,6 +534,7 @@ export const metadataTables = {
   acls: { type: 60, table: AclsRecord },
   quotas: { type: 61, table: QuotasRecord },
   user: { type: 40, table: UserRecord },
+  "link-key": { type: 41, table: LinkKeyRecord },
   "remote-log": { type: 70, table: RemoteLogRecord },
   restore: { type: 71, table: RestoreRecord },
   bucket: { type: 72, table: BucketRecord },

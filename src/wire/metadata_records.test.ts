@@ -239,6 +239,7 @@ const samples: readonly MetadataRecord[] = [
       restoredEnds: [2],
     },
   },
+  { kind: "link-key", generation: 2, secret: "c2VjcmV0" },
   { kind: "bucket", marker: "markers/a" },
   {
     kind: "bucket-claim",

@@ -249,6 +249,8 @@ export type PlannedCommand =
   | { readonly kind: "allocate-producer-ids"; readonly count: number }
   /** Raises the feature level, if every registered node supports it. */
   | { readonly kind: "update-features"; readonly level: number; readonly validateOnly: boolean }
+  /** Sets `ClusterImage.linkKey`. Without `replaces`, an existing key stays. */
+  | { readonly kind: "set-link-key"; readonly secret: string; readonly replaces: boolean }
   /**
    * Epoch recovery found the end of epoch `target`, and `epoch` opens at that offset. A seal is skipped
    * unless `epoch` is current and recovering, `target` is unsealed, and `end` is at or after both
@@ -430,6 +432,7 @@ export type Outcome =
   | { readonly kind: "delete-acls"; readonly matches: readonly (readonly Acl[])[] }
   | { readonly kind: "alter-quotas"; readonly changes: readonly CommandResult[] }
   | { readonly kind: "update-features"; readonly result: CommandResult }
+  | { readonly kind: "set-link-key"; readonly result: CommandResult }
   | { readonly kind: "commit-seals" }
   | { readonly kind: "soft-bumps" }
   | { readonly kind: "resigns" }

@@ -145,6 +145,7 @@ const commands: ByKind<Command> = {
   "declare-lost": incarnation,
   repaired: incarnation,
   "update-features": { level: 2, validateOnly: true },
+  "set-link-key": { secret: "c2VjcmV0", replaces: true },
   "caught-up": { ...incarnation, partitions: [{ ...partition, since: 2 ** 40 }] },
   "choose-bucket": { marker: "markers/a" },
   "claim-bucket": {
@@ -285,6 +286,7 @@ const outcomes: ByKind<Outcome> = {
   "declare-lost": {},
   repaired: {},
   "update-features": { result },
+  "set-link-key": { result },
   "caught-up": {},
   "commit-prefix": {},
   "choose-bucket": {},

@@ -199,6 +199,8 @@ export const apiRules: Rules = {
   AlterRebalance: alterCluster,
   SetReplicationFactor: alterCluster,
   ElectUnclean: alterCluster,
+  CreateLinkKey: { requires: ({ topic }) => [["Read", "Topic", topic]] },
+  ReplaceLinkKey: onCluster("Alter"),
 };
 
 /** Whether the API writes records or makes an admin change. */

@@ -27,6 +27,7 @@ import {
   previewUncleanElection,
   type Topic,
   type UncleanPreview,
+  validateLinksLevel,
 } from "../../metadata/metadata.ts";
 import type { Broker } from "../broker.ts";
 import {
@@ -127,6 +128,10 @@ export interface GatewayApis {
     request: { topic: TopicId; replicationFactor: number };
     response: CommandResult;
   };
+  /** Stores `secret` as the key that signs links, unless the cluster has one. */
+  CreateLinkKey: { request: { topic: string; secret: string }; response: CommandResult };
+  /** Replaces that key. The route audits this, because the request must stay out of the log. */
+  ReplaceLinkKey: { request: { secret: string }; response: CommandResult };
   AlterNode: {
     request: Extract<Command, { kind: "drain" | "undrain" | "unregister" }>;
     response: CommandResult;
@@ -269,10 +274,24 @@ const handlers: {
       ({ result }) => broker.reply(call, result),
     );
   },
+  CreateLinkKey: (broker, call) => setLinkKey(broker, call, false),
+  ReplaceLinkKey: (broker, call) => setLinkKey(broker, call, true),
   AlterNode(broker, call) {
     broker.clientProposals.propose(call, call.request, ({ result }) => broker.reply(call, result));
   },
 };
+
+function setLinkKey(
+  broker: Broker,
+  call: Call<{ secret: string }, CommandResult>,
+  replaces: boolean,
+): void {
+  // A controller of the previous release could not decode the command.
+  const error = validateLinksLevel(broker.image);
+  if (error !== null) return broker.reply(call, error);
+  const command = { kind: "set-link-key", secret: call.request.secret, replaces } as const;
+  broker.clientProposals.propose(call, command, ({ result }) => broker.reply(call, result));
+}
 
 function nodeStatuses(image: ClusterImage): ReadonlyMap<NodeId, NodeStatus> {
   const nodes = new Map<NodeId, NodeStatus>();

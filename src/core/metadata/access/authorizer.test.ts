@@ -189,3 +189,13 @@ test("authorizer: a search for any allowed name does not visit the ACLs of other
   }
   expect(visits).toBe(0);
 });
+
+test("authorizer: a link's holder may only read, and only where its maker may", () => {
+  const authorizer = withAcls({ ...allow, operation: "All", host: "10.0.0.0/8" });
+  const isAllowed = (operation: "Read" | "Write", name = "orders", clientAddress = "10.1.2.3") =>
+    authorizer.isAllowed({ principal: "Link:alice", clientAddress }, operation, "Topic", name);
+  expect(isAllowed("Read")).toBe(true);
+  expect(isAllowed("Write")).toBe(false);
+  expect(isAllowed("Read", "payments")).toBe(false);
+  expect(isAllowed("Read", "orders", "192.0.2.1")).toBe(false);
+});

@@ -2,6 +2,7 @@
 // (KIP-801): a super user may do anything, a matching Deny beats any Allow, and the default is to
 // deny. Decisions are not cached, so a change applies to the next request.
 
+import { makerOf } from "../../../base/principals.ts";
 import type { Acl, AclOperation, GuardedType } from "../../../contracts/access/acls.ts";
 import { type Caller, internalCaller } from "../../../contracts/host/node_contract.ts";
 import type { Settings } from "../../../contracts/host/settings.ts";
@@ -82,6 +83,11 @@ export class Authorizer {
     name: string,
   ): boolean {
     if (!this.isEnabled || this.#superUsers.has(caller.principal)) return true;
+    const maker = makerOf(caller.principal);
+    if (maker !== null) {
+      const isRead = type === "Topic" && (operation === "Read" || operation === "Describe");
+      return isRead && this.isAllowed({ ...caller, principal: maker }, operation, type, name);
+    }
     const patterns = this.acls.patternsOf(type, name);
     const isReserved = needsOwnAcl(operation, type, name);
     if (patterns.length === 0) return this.#allowsUnprotected && !isReserved;

@@ -140,6 +140,9 @@ export class ClusterImage extends MetadataView {
       case "feature-level":
         this.values.featureLevel = record.level;
         return true;
+      case "link-key":
+        this.values.linkKey = { generation: record.generation, secret: record.secret };
+        return true;
       case "register":
         return this.#register(record, onChange);
       case "node-state":

@@ -108,6 +108,15 @@ export interface AssignmentGroup {
   readonly count: number;
 }
 
+/** The random key that signs links (ADR 170). */
+export interface LinkKey {
+  /** Counts the keys that the cluster has had. It is 0 until the first link is made. */
+  readonly generation: number;
+  readonly secret: string;
+}
+
+const noLinkKey: LinkKey = { generation: 0, secret: "" };
+
 export abstract class MetadataView {
   readonly configs: Configs;
   readonly users = new Users();
@@ -122,6 +131,7 @@ export abstract class MetadataView {
     partitionCount: 0,
     topicNamesWeight: 0,
     nextProducerId: 0,
+    linkKey: noLinkKey,
     bucketMarker: "",
     bucketClaim: noClaim,
     restoreState: neverRestored,
@@ -175,6 +185,9 @@ export abstract class MetadataView {
   }
   get nextProducerId(): number {
     return this.values.nextProducerId;
+  }
+  get linkKey(): LinkKey {
+    return this.values.linkKey;
   }
   /** The key of an object that only the cluster's bucket has. Empty until the first upload. */
   get bucketMarker(): string {

@@ -31,6 +31,7 @@ export function* snapshotSteps(
   emit({ kind: "snapshot", index: image.index });
   count({ kind: "cluster", clusterId: image.clusterId });
   count({ kind: "feature-level", level: image.featureLevel });
+  if (image.linkKey.generation > 0) count({ kind: "link-key", ...image.linkKey });
   if (image.bucketMarker !== "") count({ kind: "bucket", marker: image.bucketMarker });
   if (image.bucketClaim.generation > 0) count({ kind: "bucket-claim", claim: image.bucketClaim });
   if (image.restoreCount > 0) count({ kind: "restore", state: image.restoreState });

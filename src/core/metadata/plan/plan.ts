@@ -28,6 +28,7 @@ import {
   planSeals,
   planTransfer,
 } from "./plan_partitions.ts";
+import { planLinkKey } from "./plan_link_key.ts";
 import { planPrefix } from "./plan_prefix.ts";
 import { planQuotas } from "./plan_quotas.ts";
 import { planCancelRebalance, planRebalance } from "./plan_rebalance.ts";
@@ -83,6 +84,8 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
       return planQuotas(image, command.changes, command.validateOnly);
     case "update-features":
       return planFeatures(image, command);
+    case "set-link-key":
+      return planLinkKey(image, command);
     case "commit-seals":
       return planSeals(command);
     case "soft-bumps":

@@ -29,6 +29,9 @@ export const positionTagLevel = 8;
 /** From this level, a member sends a `window-receipt` for each probe. */
 export const windowReceiptLevel = 8;
 
+/** From this level, the metadata can have a key that signs links (ADR 170). */
+export const linksLevel = 8;
+
 /** Says what to do about metadata below `featureLevelMin`. */
 export function describeOldLevel(level: number): string {
   return `has feature level ${level}, but this version needs ${featureLevelMin}: run version 0.7.0 on every node, and then "pyralog cluster upgrade finalize"`;

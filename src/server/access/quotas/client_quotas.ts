@@ -2,6 +2,7 @@
 // outside the core because the request quota needs a real clock.
 
 import type { ProduceRequest } from "../../../../proto/kafka/00_produce.ts";
+import { makerOf } from "../../../base/principals.ts";
 import { trackedKeysMaxOf } from "../../../limits/memory_plan.ts";
 import { type Call, internalCaller } from "../../../contracts/host/node_contract.ts";
 import type { RecentThrottle } from "../../../contracts/operations/recent_activity.ts";
@@ -21,6 +22,9 @@ const addressDelayMsMax = 1000;
 const nodeDelayMsMax = 30_000;
 /** A throttled consumer is remembered for this long after its delay has ended. */
 const throttleMemoryMs = 15_000;
+
+/** The client ID by which a quota selects the holders of links. */
+const linkClientId = "link";
 
 interface Throttled {
   readonly throttle: RecentThrottle & { readonly quota: QuotaKey };
@@ -137,11 +141,11 @@ export class ClientQuotas {
 
   #quotaOf({ principal, clientId }: Client, key: QuotaKey): Quota | null {
     if (!this.isActive || principal === internalCaller.principal) return null;
-    return this.#image.quotas.ofClient(
-      key,
-      principal.slice(principal.indexOf(":") + 1),
-      clientId ?? "",
-    );
+    const user = principal.slice(principal.indexOf(":") + 1);
+    if (makerOf(principal) === null) return this.#image.quotas.ofClient(key, user, clientId ?? "");
+    // The holders of a user's links are measured apart from the user's own clients.
+    const quota = this.#image.quotas.ofClient(key, user, linkClientId);
+    return quota && { ...quota, group: `link ${quota.group}` };
   }
 
   /** Returns the resulting delay. */
