@@ -93,3 +93,11 @@ export function dropFirst(array: unknown[], count: number): void {
 }
 
 const shortArrayMax = 32;
+
+/** Whether the `size` bytes at `start` equal `expected`. */
+export function hasBytesAt(bytes: Uint8Array, start: number, size: number, expected: Uint8Array) {
+  if (size !== expected.length) return false;
+  // Keys often share a prefix.
+  for (let i = size - 1; i >= 0; i -= 1) if (bytes[start + i] !== expected[i]) return false;
+  return true;
+}

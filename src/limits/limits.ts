@@ -495,6 +495,17 @@ export const httpPageMax = 1000;
 export const httpTopicPageMax = 20_000;
 /** Keep-alive interval of an idle event stream. */
 export const eventPingMs = 15_000;
+/** One fetch of the newest records of a topic, for all of its subscribers. */
+export const sharedFetchBytes = 1024 * 1024;
+/** How long such a page stays, and how many do. That lets a long poll return for the next one. */
+export const sharedPageMs = 2000;
+export const sharedPagesMax = 256;
+/** Of the key that a read or a link selects. It must fit in a URL. */
+export const keyCharsMax = 1024;
+/** The maximum is that of a presigned URL of S3. */
+export const linkLifetimeMs = { default: 3_600_000, max: 7 * 86_400_000 } as const;
+/** After this many bytes of old records, a link's stream ends, and its client must reconnect. */
+export const linkScanBytesMax = 64 * 1024 * 1024;
 /** Size of an RPC message (gRPC's default). */
 export const rpcBytesMax = 4 * 1024 * 1024;
 /** Records plus headers per RPC message. Each one allocates an object. */

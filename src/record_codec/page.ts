@@ -40,6 +40,21 @@ export class Page {
     this.size += batchHeaderBytes + records.length;
   }
 
+  /** Adds the records of another page, without copying them. */
+  append(other: Page): void {
+    for (const part of other.parts) this.parts.push(part);
+    this.count += other.count;
+    this.headerCount += other.headerCount;
+    this.size += other.size;
+  }
+
+  /** Returns views of the records for which `isWanted` is true. */
+  filter(isWanted: (partition: number, offset: number) => boolean): Page {
+    const page = new Page();
+    divide(this, (cursor, { partition }) => (isWanted(partition, cursor.offset) ? page : null));
+    return page;
+  }
+
   /** Copies the parts into one new buffer of `size` bytes. A view keeps its whole fetch in memory. */
   copyParts(): PagePart[] {
     const bytes = new Uint8Array(this.size);
@@ -69,6 +84,36 @@ export function forEachRecord(
       visit(cursor, part);
     }
   }
+}
+
+/** Adds a view of each record to the page that `targetOf` returns for it, if any. */
+function divide(
+  { parts }: Page,
+  targetOf: (cursor: RecordCursor, part: PagePart) => Page | null,
+): void {
+  let start = 0;
+  forEachRecord(parts, (cursor, part) => {
+    const { index, end, headerCount } = cursor;
+    const records = part.records.subarray(index === 0 ? 0 : start, end);
+    targetOf(cursor, part)?.add(part.partition, { ...part, records, count: 1, headerCount });
+    start = end;
+  });
+}
+
+/** A string that is equal for equal keys, and only for those. */
+export function keyTextOf(key: Uint8Array): string {
+  return Buffer.from(key.buffer, key.byteOffset, key.length).toString("latin1");
+}
+
+/** Returns views of the records that have a key, by `keyTextOf`. */
+export function pagesByKey(page: Page): ReadonlyMap<string, Page> {
+  const pages = new Map<string, Page>();
+  divide(page, ({ hasKey, keyStart, keyEnd }, { records }) => {
+    if (!hasKey) return null;
+    const key = keyTextOf(records.subarray(keyStart, keyEnd));
+    return pages.getOrInsertComputed(key, () => new Page());
+  });
+  return pages;
 }
 
 /** Builds an object for each record. */

@@ -15,7 +15,9 @@ export {
 export { type Decoded, decodeUtf8, type Formats, JsonWriter, renderRecord } from "./json_writer.ts";
 export {
   formatPositions,
+  keyTextOf,
   Page,
+  pagesByKey,
   type PagePart,
   type PageRecord,
   type Receipts,

@@ -15,7 +15,7 @@
 // Accessors require a complete header at `at`. An int64 that is not a safe integer reads as NaN;
 // validation keeps such batches out of the log.
 
-import { concatBytes, viewOf } from "../base/arrays.ts";
+import { concatBytes, hasBytesAt, viewOf } from "../base/arrays.ts";
 import { assert } from "../base/assert.ts";
 import {
   Attribute,
@@ -349,6 +349,12 @@ export class RecordCursor {
 
   get hasSafeIntegers(): boolean {
     return Number.isSafeInteger(this.timestamp) && Number.isSafeInteger(this.offset);
+  }
+
+  /** Whether the record has exactly this key. Every filter by key uses this. */
+  isKey(key: Uint8Array): boolean {
+    const { keyStart, keyEnd } = this;
+    return this.hasKey && hasBytesAt(this.#varints.bytes, keyStart, keyEnd - keyStart, key);
   }
 
   /** Advances to the next record. Returns false at the end and at a malformed record. */

@@ -6,7 +6,7 @@ import type { Budget, Holding } from "../../limits/budget.ts";
 import { receiveTimeoutMs } from "../../limits/limits.ts";
 
 /** A page is fetched, decoded, rendered and encoded. */
-const pageRatio = 5;
+export const pageRatio = 5;
 /** What a decoded and rendered record takes besides its key and value. */
 const recordOverheadBytes = 256;
 const roomCheckMs = 50;

@@ -34,7 +34,7 @@ export interface Stream {
   readonly lastActive: number | null;
   /** Ends the stream because the client exceeded the idle timeout. */
   expire?(): void;
-  /** For a stream that can be idle without limit: ends it if its login has ended. */
+  /** For a stream that can be idle without limit: ends it if its login or its access has ended. */
   checkLogin?(): void;
 }
 
@@ -88,6 +88,8 @@ export class Gateway {
   readonly writer: Writer;
   /** See `RequestScope.beginCall`. */
   callsInFlight = 0;
+  /** Set by `endStreams`. No read may begin to wait afterward. */
+  isDraining = false;
   readonly #host: Host;
   readonly #router: Router;
   #isStopped = false;
@@ -140,7 +142,7 @@ export class Gateway {
       const isDataPath = request.api === "Produce" || request.api === "Fetch";
       const isLarge = !isDataPath && estimateSize(request.body) > largeWorkBytes;
       // A burst is harmless here, because each request is submitted before the next one is checked.
-      const slice = isLarge ? this.#takeLargeSlice(owner) : this.#takeSlice(owner, false);
+      const slice = isLarge ? this.laterSlice(owner) : this.#takeSlice(owner, false);
       if (slice !== null) await slice;
       if (this.#isStopped) return { kind: "canceled" };
       if (identity?.isValid() === false) return { kind: "revoked" };
@@ -161,11 +163,11 @@ export class Gateway {
 
   /** Like `nextSlice`, before work on a body or a result of this size. */
   sliceFor(owner: string, bytes: number): Promise<void> | null {
-    return bytes > largeWorkBytes ? this.#takeLargeSlice(owner) : this.nextSlice(owner);
+    return bytes > largeWorkBytes ? this.laterSlice(owner) : this.nextSlice(owner);
   }
 
   /** It always waits, so that the work runs in a callback of its own. */
-  #takeLargeSlice(owner: string): Promise<void> {
+  laterSlice(owner: string): Promise<void> {
     return new Promise((resolve) => void this.#host.slices.wait(owner, resolve, "large"));
   }
 
@@ -207,6 +209,15 @@ export class Gateway {
   /** Without an access check. See `Session.findTopic`. */
   describeTopic(name: string): Topic | undefined {
     return this.#host.node.broker.image.topicByName(name);
+  }
+
+  /** Whether the log of one of the partitions starts after its position. */
+  isTrimmed(topic: Topic, positions: ReadonlyMap<number, number>): boolean {
+    const { image } = this.#host.node.broker;
+    return positions.entries().some(([partition, offset]) => {
+      const slot = topic.slotOf(partition);
+      return slot === undefined || offset < image.logStartOf(slot);
+    });
   }
 
   /** The max.message.bytes that a topic gets when a write creates it. */
@@ -343,6 +354,7 @@ export class Gateway {
 
   /** Ends all long polls and streams. Other requests run to completion. */
   endStreams(): void {
+    this.isDraining = true;
     for (const poll of this.polls) poll.abort();
     for (const stream of this.#streams.keys()) stream.end();
   }

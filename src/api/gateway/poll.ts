@@ -2,7 +2,7 @@
 // and cuts the batches to a page within a budget.
 
 import { ErrorCode } from "../../base/error_code.ts";
-import { none, noTopicId, offset, type PartitionIndex, partitionIndex } from "../../base/ids.ts";
+import { none, noTopicId, offset, type PartitionIndex } from "../../base/ids.ts";
 import {
   decodedBytesMax,
   decodedHeadersMax,
@@ -95,6 +95,11 @@ function requestOf(
   };
 }
 
+/** Records per page of a stream, in which each record carries the positions of all partitions. */
+export function streamRecordsMaxOf(partitionCount: number): number {
+  return Math.min(httpRecordsMax, Math.ceil((10 * httpRecordsMax) / partitionCount));
+}
+
 export class Poll {
   readonly #topic: Topic;
   readonly #session: Session;
@@ -105,12 +110,18 @@ export class Poll {
   /** Resets an out-of-range position to the nearest valid offset instead of failing. */
   readonly #clamp: boolean;
   readonly #isolation: Isolation;
+  /** Pages have only the records with this key, and the positions pass all others. */
+  readonly #key: Uint8Array | undefined;
   /** The last fetch and page, which the caller holds until it reads the next one or stops. */
   readonly #memory: FetchMemory;
   readonly #disown: () => void;
   #stopped = false;
-  /** Whether the page of `readOnce` has reached the end of every partition. */
+  /** Whether the last page has reached the end that every partition had when it was fetched. */
   isAtEnd = false;
+  /** The bytes of all batches that pages were cut from, after decompression. */
+  scannedBytes = 0;
+  /** The end of each partition in the last fetch of a page. */
+  #ends: readonly Position[] = [];
   #unread: Unread[] = [];
   /** The size of the last fetch, all of which stays in memory while a part is unread. */
   #fetchedBytes = 0;
@@ -127,10 +138,12 @@ export class Poll {
     bytesMax: number,
     clamp: boolean,
     isolation: Isolation = "read_uncommitted",
+    key?: Uint8Array,
   ) {
     // The session then withholds every page after this permission has ended.
     session.authorize("Read", "Topic", topic.name);
     this.#isolation = isolation;
+    this.#key = key;
     this.#topic = topic;
     this.positions = positions;
     this.#bytesMax = bytesMax;
@@ -150,19 +163,6 @@ export class Poll {
     this.#abort.abort("stopped");
     this.#disown();
     this.#session.gateway.polls.delete(this.#abort);
-  }
-
-  /** Starts reading partitions that were added to the topic, from their beginning. */
-  addNewPartitions(): void {
-    const topic = this.#session.findTopic(this.#topic.name);
-    if (topic?.id !== this.#topic.id) return;
-    for (let i = this.positions.size; i < topic.slots.length; i += 1)
-      this.positions.set(partitionIndex(i), 0);
-  }
-
-  /** Records per page of a stream, in which each record carries the positions of all partitions. */
-  get streamRecordsMax(): number {
-    return Math.min(httpRecordsMax, Math.ceil((10 * httpRecordsMax) / this.positions.size));
   }
 
   get isStopped(): boolean {
@@ -194,9 +194,11 @@ export class Poll {
     const starts = this.#rotated();
     const deadline = performance.now() + waitMs;
     const bytesMax = Math.min(this.#bytesMax, session.fetchBytesMax);
-    let count = estimate.partitionCountFor(starts, limit);
+    // Any number of records can come between two of one key.
+    const expected = this.#key === undefined ? limit : Infinity;
+    let count = estimate.partitionCountFor(starts, expected);
     for (let bytes = 0; ; count = starts.length) {
-      bytes = Math.min(bytesMax, Math.max(4 * bytes, estimate.bytesFor(limit)));
+      bytes = Math.min(bytesMax, Math.max(4 * bytes, estimate.bytesFor(expected)));
       const isPartial = count < starts.length;
       const fetched = await (isPartial
         ? this.#tryFetch(starts.slice(0, count), bytes)
@@ -205,17 +207,18 @@ export class Poll {
       this.#keep(fetched);
       const first = this.#unread[0]?.partition;
       const page = await this.#cutPage(limit);
-      const hasMore = fetched.some(
-        ({ partition, end }) => (this.positions.get(partition) ?? end) < end,
-      );
+      const hasMore = this.#hasMore;
       const isCutOff = hasMore && first !== undefined;
       const isFull =
         page.count >= limit || this.#unread.length > 0 || (isCutOff && bytes >= bytesMax);
       if (isFull && (hasMore || isPartial)) this.#rotatePast(first);
-      this.isAtEnd = !hasMore && fetched.length === starts.length;
       if (isFull || !(isCutOff || isPartial)) return page;
       for (const [partition, at] of starts) this.positions.set(partition, at);
     }
+  }
+
+  get #hasMore(): boolean {
+    return this.#ends.some(([partition, end]) => (this.positions.get(partition) ?? end) < end);
   }
 
   /** The positions as a `from` value, beginning with the partition whose turn is next. */
@@ -261,6 +264,7 @@ export class Poll {
       if (!(error instanceof UndecodableRecord) || page.count === 0) throw error;
     }
     this.#memory.holdPage(page);
+    this.isAtEnd = this.#ends.length === this.positions.size && !this.#hasMore;
     return page;
   }
 
@@ -273,6 +277,7 @@ export class Poll {
   }
 
   #keep(all: readonly FetchedPartition[]): void {
+    this.#ends = all.map(({ partition, end }) => [partition, end]);
     const fetched = all.filter(({ records }) => records.length > 0);
     this.#fetchedBytes = fetched.reduce((sum, { records }) => sum + records.length, 0);
     this.#unread = fetched.map((each) => ({ ...each, filter: new BatchFilter(each.aborted) }));
@@ -381,13 +386,15 @@ export class Poll {
       // Two large batches would take twice the memory that their fetch has reserved.
       if (end - at > budget.bytes && page.size > budget.bytes) return;
       const next = batchBaseOffset(view, at) + batchLastOffsetDelta(view, at) + 1;
-      if (filter.accept(view, at)) {
+      if (!filter.accept(view, at)) this.scannedBytes += end - at;
+      else {
         const from = this.positions.get(partition) ?? 0;
         const batch = bytes.subarray(at, end);
         const task = {
           kind: "page",
           batch,
           from,
+          key: this.#key,
           countMax: budget.records,
           bytesMax: budget.bytes,
         } as const;
@@ -399,12 +406,15 @@ export class Poll {
           const [found, after] =
             typeof part === "string" ? [part, next] : [part.batch, part.next ?? next];
           const cause = causeOf(session.gateway.sizes.memory, batch, found);
-          throw new UndecodableRecord(cause, this, partition, after);
+          // The holder of a link must not learn the size of other keys' records.
+          const shown = this.#key === undefined ? cause : { ...cause, ...undisclosedCause };
+          throw new UndecodableRecord(shown, this, partition, after);
         }
         budget.records -= part.count;
         budget.bytes -= part.decompressedBytes;
         budget.headers -= part.headerCount;
-        page.add(partition, part);
+        this.scannedBytes += part.decompressedBytes;
+        if (part.count > 0) page.add(partition, part);
         if (part.next !== null) return void this.positions.set(partition, part.next);
       }
       this.positions.set(partition, next);
@@ -419,6 +429,11 @@ interface Cause {
   readonly reason: string;
   readonly remedy: string;
 }
+
+const undisclosedCause = {
+  reason: "that this node cannot decode",
+  remedy: " A read without a key says why.",
+};
 
 /** `found` is the page that was cut from `batch` and does not fit, or why there is none. */
 function causeOf(

@@ -28,10 +28,23 @@ export function topicTagOf({ gateway }: Session, topic: Topic): string {
   return gateway.tagsPositions ? `@${topic.id.slice(0, tagChars)}` : "";
 }
 
+/** For a reader that has had a position in the topic. */
+export function topicDeleted(name: string): Problem {
+  return new Problem(
+    "topic-recreated",
+    `topic "${name}" was deleted, and its positions are no longer valid. To read a new topic of that name, start again from "earliest" or "latest".`,
+    { retryable: false },
+  );
+}
+
+export function hasTopicTag(position: string): boolean {
+  return position.at(-tagChars - 1) === "@";
+}
+
 /** Returns the position without its suffix. Throws `topic-recreated` if that is of another topic. */
 export function checkTopicTag(topic: Topic, position: string, field: string): string {
   const at = position.length - tagChars - 1;
-  if (position[at] !== "@") return position;
+  if (!hasTopicTag(position)) return position;
   if (topic.id.startsWith(position.slice(at + 1))) return position.slice(0, at);
   throw new Problem(
     "topic-recreated",

@@ -313,7 +313,7 @@ export function exceedsMemory(bytesMax: number): Problem {
 export function loginEnded(): Problem {
   return new Problem(
     "unauthenticated",
-    "the token has expired or the user was deleted. Reconnect with valid credentials.",
+    "the token or link has ended, or the user was deleted. Reconnect with valid credentials.",
   );
 }
 

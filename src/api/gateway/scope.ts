@@ -71,17 +71,21 @@ export class RequestScope {
   #isStreaming = false;
   #readers: Set<Reader> | null = null;
 
-  /** `identity` is the caller's login. The node's own sessions have none. */
+  /**
+   * `identity` is the caller's login. The node's own sessions have none. `owner` replaces the caller as
+   * the one that this node charges.
+   */
   constructor(
     gateway: Gateway,
     { principal, clientAddress }: Caller,
     identity = anonymousIdentity,
+    owner?: string,
   ) {
     this.identity = identity;
     this.gateway = gateway;
     this.caller = { principal, clientAddress: unmapAddress(clientAddress), identity };
     this.throttle = new SessionThrottle(gateway.quotas, this.caller);
-    this.owner = ownerOf(this.caller);
+    this.owner = owner ?? ownerOf(this.caller);
     this.#charge = gateway.budgets.requests.hold(this.owner);
     this.#retained = gateway.budgets.requests.hold(this.owner);
   }

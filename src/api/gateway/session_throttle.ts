@@ -49,7 +49,7 @@ export class SessionThrottle {
   }
 
   /** Resolves once the client is within its quotas, or the signal has fired. */
-  async pause(key: ByteQuota, signal?: AbortSignal): Promise<void> {
+  async pause(key: ByteQuota, signal?: Pick<AbortSignal, "aborted">): Promise<void> {
     for (let ms = this.#delayMs(key); ms > 0 && !signal?.aborted; ms = this.#delayMs(key))
       await Bun.sleep(Math.min(ms, recheckMs));
   }

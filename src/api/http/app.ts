@@ -20,6 +20,10 @@ import { epochRoutes } from "./routes/epochs.ts";
 import { uncleanElectionRoutes } from "./routes/unclean_election.ts";
 import { groupRoutes } from "./routes/groups.ts";
 import { healthRoutes } from "./routes/health.ts";
+import { retryResponse } from "./routes/events.ts";
+import { linkReadRoutes, linkRoutes } from "./routes/links.ts";
+import { addLinkHeaders, linkPath } from "./link_path.ts";
+import type { Links } from "../../server/access/auth/links.ts";
 import { mirrorRoutes } from "./routes/mirrors.ts";
 import { monitoringRoutes } from "./routes/monitoring.ts";
 import { placementRoutes } from "./routes/placement.ts";
@@ -61,21 +65,29 @@ export type HttpApi = ReturnType<typeof createApi>;
 export function createApi(
   gateway: Gateway,
   monitoring: Monitoring,
+  links: Links,
   admit: (request: Request) => Response | void,
   sasl: SaslOptions | null = null,
   loadConsole: LoadConsole = async () => ({}),
 ) {
-  const respond = (error: unknown, path: string): Response =>
-    path.startsWith(registryPrefix)
-      ? registryErrorResponse(error, gateway.log)
-      : toProblem(error, gateway.log).response(path);
+  const respond = (error: unknown, path: string, request: Request): Response => {
+    if (path.startsWith(registryPrefix)) return registryErrorResponse(error, gateway.log);
+    const problem = toProblem(error, gateway.log);
+    const response = retryResponse(request, path, problem) ?? problem.response(path);
+    return path === linkPath ? addLinkHeaders(response) : response;
+  };
   // With `normalize`, Elysia would silently drop a misspelled field instead of rejecting it.
   const app = new Elysia({ normalize: false })
     .onRequest(({ request }) => admit(request))
     .use(authentication(sasl, respond))
     // Registered before the error hook, because the REST Proxy API has its own error format.
     .use(restProxyRoutes(gateway))
-    .onError(({ error, path }) => respond(error, path))
+    .onError(({ error, path, request, set }) => {
+      const response = respond(error, path, request);
+      // Elysia would replace a status of 200 with that of the error.
+      set.status = response.status;
+      return response;
+    })
     .use(produceRoutes(gateway))
     .use(consumeRoutes(gateway))
     .use(searchRoutes(gateway))
@@ -91,7 +103,9 @@ export function createApi(
       new Elysia()
         .use(groupRoutes(gateway))
         .use(groupPollRoutes(gateway))
-        .use(queueRoutes(gateway)),
+        .use(queueRoutes(gateway))
+        .use(linkRoutes(gateway, links))
+        .use(linkReadRoutes(gateway, links, sasl !== null)),
     )
     .use(transactionRoutes(gateway))
     .use(aclRoutes(gateway))

@@ -15,8 +15,9 @@ import { authenticate, identifyNow } from "../gateway/login.ts";
 import type { Gateway } from "../gateway/gateway.ts";
 import { Session } from "../gateway/session.ts";
 import { busy, Problem } from "../gateway/problems.ts";
+import { linkPath } from "./link_path.ts";
 
-/** Probes and static content. */
+/** Probes, static content, and the route that checks a link instead. */
 const publicPaths = new Set([
   "/",
   "/healthz",
@@ -25,6 +26,7 @@ const publicPaths = new Set([
   "/docs",
   "/openapi.json",
   "/console",
+  linkPath,
 ]);
 const publicPrefixes = ["/docs/", "/problems/", "/console/"];
 
@@ -109,6 +111,11 @@ export function identifyEarly(
   sockets.identify(server?.port ?? 0, peerOf(request, server) ?? null, { owner, identity });
 }
 
+/** For a route that authenticates its caller itself. Call it before `sessionOf`. */
+export function setIdentity(request: Request, identity: Identity): void {
+  identities.set(request, identity);
+}
+
 export function findSession(request: Request): Session | undefined {
   return sessions.get(request);
 }
@@ -126,7 +133,7 @@ export function identityOf(request: Request): Identity {
  */
 export function authentication(
   options: SaslOptions | null,
-  respond = (problem: Problem, path: string): Response => problem.response(path),
+  respond = (problem: Problem, path: string, _request: Request): Response => problem.response(path),
   isPublic = isPublicPath,
 ) {
   const plugin = new Elysia();
@@ -137,7 +144,7 @@ export function authentication(
     const address = clientAddressOf(request, server);
     const heldBytes = headBytesOf(request) + bufferedBytesOf(request);
     const result = await authenticate(options, request.headers, address, heldBytes);
-    if (result instanceof Problem) return respond(result, path);
+    if (result instanceof Problem) return respond(result, path, request);
     return void identities.set(request, result);
   });
 }

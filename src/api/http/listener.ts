@@ -6,6 +6,7 @@ import type { ServerTls } from "../../server/config/certificates.ts";
 import type { Gateway } from "../gateway/gateway.ts";
 import { shuttingDown } from "../gateway/problems.ts";
 import { createApi, createRegistryApi } from "./app.ts";
+import { isLinkRequest, linkPreflight } from "./link_path.ts";
 import { listen, type Server } from "./listen.ts";
 import { addCors, OriginCheck } from "./origin_check.ts";
 import type { LoadConsole } from "./routes/console.ts";
@@ -40,14 +41,14 @@ export class HttpListener {
     const origins = new OriginCheck(hostRule, corsOrigins);
     const admit = (request: Request): Response | undefined => {
       // A browser would hide the 503 of a request whose preflight has failed.
-      const preflight = origins.check(request);
+      const preflight = isLinkRequest(request) ? linkPreflight(request) : origins.check(request);
       if (preflight === undefined && this.#isDraining) throw shuttingDown();
       return preflight;
     };
     const { isRegistry, sasl } = this.#options;
     const app = isRegistry
       ? createRegistryApi(gateway, admit, sasl)
-      : createApi(gateway, monitoring, admit, sasl, this.#options.loadConsole);
+      : createApi(gateway, monitoring, this.#options.links, admit, sasl, this.#options.loadConsole);
     if (corsOrigins.length > 0) addCors(app, origins);
     return app;
   }

@@ -201,9 +201,13 @@ class ProduceStream implements Stream {
         this.#close();
       },
     };
-    return respondStream(this.#session, new ReadableStream(source, { highWaterMark: 0 }), {
-      headers: { "content-type": MediaType.ndjson },
-    });
+    return respondStream(
+      this.#session,
+      new ReadableStream(source, { highWaterMark: 0 }).getReader(),
+      {
+        headers: { "content-type": MediaType.ndjson },
+      },
+    );
   }
 
   /** Responds once, after the whole body has been processed. */

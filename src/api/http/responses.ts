@@ -23,7 +23,12 @@ const encoder = new TextEncoder();
 
 /** Returns an empty holding. `onClose` is called if the client is closed for not reading. */
 type Hold = (onClose: () => void) => Holding;
-type Source = Pick<ReadableStreamDefaultReader<Uint8Array>, "read" | "cancel">;
+
+/** Like the reader of a stream. A result without a `value` ends the body. */
+export interface Source {
+  read(): Promise<{ readonly value?: Uint8Array | undefined }>;
+  cancel(): Promise<void>;
+}
 
 /** The size of the body that `respond` built for a session, or Infinity if it is charged already. */
 const bodySizes = new WeakMap<Session, number>();
@@ -60,16 +65,12 @@ export function respondShared(body: Uint8Array<ArrayBuffer>, init: ResponseInit)
 }
 
 /**
- * Like `respond`, for a body that is produced while the client reads it. `source` must have no queue
- * (a `highWaterMark` of 0), because only the chunk that is being sent is charged.
+ * Like `respond`, for a body that is produced while the client reads it. `source` must have no queue,
+ * because only the chunk that is being sent is charged.
  */
-export function respondStream(
-  session: Session,
-  source: ReadableStream<Uint8Array>,
-  init: ResponseInit,
-): Response {
+export function respondStream(session: Session, source: Source, init: ResponseInit): Response {
   const hold: Hold = (onStall) => session.holdOutput(onStall);
-  return new Response(chargedStream(null, source.getReader(), hold, { isLive: true }), init);
+  return new Response(chargedStream(null, source, hold, { isLive: true }), init);
 }
 
 /** Like `respond`, for a response that has been built already. */
@@ -90,7 +91,8 @@ function chargedStream(
   let sent = 0;
   let isEnded = false;
   let overheadBytes = 0;
-  const senders = (first && sendersByBody.get(first)) ?? new Set<() => void>();
+  const ownSenders = new Set<() => void>();
+  let senders = (first && sendersByBody.get(first)) ?? ownSenders;
   if (first !== null && !isShared) sendersByBody.set(first, senders);
   const charge = (): void => {
     if (chunk === null) return;
@@ -119,7 +121,7 @@ function chargedStream(
     while (!isEnded && (chunk === null || sent >= chunk.length)) {
       // An idle stream must not keep the chunk that it has sent.
       chunk = null;
-      holding.resize(0);
+      release();
       const next = await source?.read().catch((error: unknown) => {
         end();
         throw error;
@@ -130,6 +132,9 @@ function chargedStream(
         return controller.close();
       }
       [chunk, sent] = [next.value, 0];
+      // The subscribers of a topic send the same array.
+      senders =
+        chunk.length > chunkBytes ? sendersByBody.getOrInsert(chunk, new Set()) : ownSenders;
     }
     if (sent > 0 && sent < coalescedBytesMax) await new Promise((resolve) => setImmediate(resolve));
     overheadBytes = gatewayRequestBytes + Math.min(chunk?.length ?? 0, chunkBytes);

@@ -59,6 +59,10 @@ export const routeRules = {
   "POST /v1/topics/:topic/records": produce,
   "GET /v1/topics/:topic/records": consume,
   "POST /v1/topics/:topic/search": consume,
+  "POST /v1/topics/:topic/links": on("Topic", "Read"),
+  "DELETE /v1/links": on("Cluster", "Alter"),
+  // The handler checks the topic that the link names.
+  "GET /links/records": { requires: [], quota: "consumer_byte_rate" },
   "DELETE /v1/topics/:topic/records": on("Topic", "Delete"),
   "GET /v1/topics/:topic/partitions/:partition/records/:offset": consume,
   "GET /v1/topics/:topic/partitions/:partition/records/:offset/copies": consume,

@@ -3,7 +3,7 @@
 // A record passes two stages. The first compares its bytes in place and allocates nothing. Only a
 // record that may match becomes an object, for its schemas, the expression and the rendering.
 
-import { viewOf } from "../../base/arrays.ts";
+import { hasBytesAt, viewOf } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import { decodedBytesMax, decodedHeadersMax } from "../../limits/limits.ts";
 import { type RecordPart, type SchemaId, schemaHeaders } from "../../contracts/log/schema_frame.ts";
@@ -25,7 +25,7 @@ import { decompressReasons, decompressRecords } from "../../server/validation/co
 import { compileExpression, type Predicate } from "./expression.ts";
 import { type Decoded, type Formats, renderRecord } from "../../record_codec/record_codec.ts";
 import { SchemaDecoder } from "./schema_decoder.ts";
-import { hasBytesAt, TextFinder } from "./text_finder.ts";
+import { TextFinder } from "./text_finder.ts";
 
 /** A record matches if it meets every condition that is present. */
 export interface Filter {
@@ -209,11 +209,7 @@ class Scan {
   #mayMatch(cursor: RecordCursor, records: Uint8Array): boolean {
     const { key } = this.#task.filter;
     const { keyStart, keyEnd, end } = cursor;
-    if (
-      key !== undefined &&
-      !(cursor.hasKey && hasBytesAt(records, keyStart, keyEnd - keyStart, key))
-    )
-      return false;
+    if (key !== undefined && !cursor.isKey(key)) return false;
     if (this.#text === null && this.#headers.length === 0) return true;
     const fields = this.#fields;
     fields.position = keyEnd;

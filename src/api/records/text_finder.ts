@@ -1,6 +1,8 @@
 // Finds text in UTF-8 bytes, ignoring case, without converting them to a string. A comparison usually
 // skips as many bytes as the text has. Source: Horspool, "Practical fast searching in strings".
 
+import { hasBytesAt } from "../../base/arrays.ts";
+
 const encoder = new TextEncoder();
 const caselessRun = /[ -@[-`{-~]{3,}/g;
 const jsonEscape = /\\(?:u[0-9a-fA-F]{4}|["\\/bfnrt])/g;
@@ -96,12 +98,4 @@ export class TextFinder {
 
 function bufferOf(bytes: Uint8Array): Buffer {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
-}
-
-/** Whether the `size` bytes at `start` equal `expected`. */
-export function hasBytesAt(bytes: Uint8Array, start: number, size: number, expected: Uint8Array) {
-  if (size !== expected.length) return false;
-  // Keys often share a prefix.
-  for (let i = size - 1; i >= 0; i -= 1) if (bytes[start + i] !== expected[i]) return false;
-  return true;
 }

@@ -18,13 +18,12 @@ import {
 import { encodeEnvelope } from "@connectrpc/connect/protocol";
 import { assert } from "../../base/assert.ts";
 import { noTopicId } from "../../base/ids.ts";
-import { eventPingMs, httpRecordsMax, jsonRecordsMax } from "../../limits/limits.ts";
+import { eventPingMs, jsonRecordsMax } from "../../limits/limits.ts";
 import type { Session } from "../gateway/session.ts";
 import { conditionsOf } from "../gateway/conditions.ts";
-import { Poll } from "../gateway/poll.ts";
 import { positionsFrom } from "../gateway/positions.ts";
 import { Problem, problemOf } from "../gateway/problems.ts";
-import { renderPage } from "../records/record_workers.ts";
+import { Subscription } from "../records/subscription.ts";
 import { errorOf, messageOf } from "./errors.ts";
 import {
   Acks,
@@ -44,7 +43,7 @@ import {
   type Record,
   StoredSchema,
 } from "./pyralog.gen.ts";
-import { formatPositions, Page, RecordList } from "../../record_codec/record_codec.ts";
+import { RecordList } from "../../record_codec/record_codec.ts";
 import { type WriteResults, writeRecords } from "../gateway/writes.ts";
 
 /** Maximum bytes of stored batches per streamed response. */
@@ -215,9 +214,17 @@ async function* consume(
     isolation,
   );
   context.signal.throwIfAborted();
-  const poll = new Poll(session, topic, positions, responseBytesMax, false, isolation);
+  const isJson = /json/i.test(context.requestHeader.get("content-type") ?? "");
+  const subscription = new Subscription(session, topic, positions, {
+    ...{ partition, key: request.key, isolation, bytesMax: responseBytesMax, clamp: false },
+    format: { id: `rpc ${isJson}`, layoutOf: ({ next }) => ({ kind: "rpc", next, isJson }) },
+  });
   // Empty responses act as keep-alives and detect a dead client.
-  const close = session.openStream({ end: () => poll.stop(), lastActive: null });
+  const close = session.openStream({
+    end: () => subscription.stop(),
+    checkLogin: () => subscription.recheck(),
+    lastActive: null,
+  });
   // Connect does not end the generator of a client that disconnects while a write is pending.
   signal.addEventListener("abort", close);
   // A response that waits for the client stays in memory after the deadline, and so must its charge.
@@ -227,29 +234,25 @@ async function* consume(
   };
   context.signal.addEventListener("abort", onDeadline);
   disableTimeout();
-  const isJson = /json/i.test(context.requestHeader.get("content-type") ?? "");
   let next = "";
   let remaining = request.limit === 0n ? Number.POSITIVE_INFINITY : Number(request.limit);
   let isFirst = !request.untilEnd;
   // The generator's own variables would keep the last page while it waits for the next one.
   const renderNext = async (): Promise<boolean> => {
-    if (partition === undefined) poll.addNewPartitions();
     const waitMs = request.untilEnd ? 0 : eventPingMs;
     // The first response has only the position, so that a client can resume before the first record.
-    const page = isFirst
-      ? new Page()
-      : await poll.next(Math.min(remaining, httpRecordsMax), waitMs);
+    const page = await (isFirst
+      ? subscription.renderPosition()
+      : subscription.nextPage(waitMs, remaining));
     isFirst = false;
-    const previous = next;
-    next = formatPositions(positions, poll.tag);
-    if (request.untilEnd && next === previous) return false;
+    if (request.untilEnd && page.next === next) return false;
+    next = page.next;
     remaining -= page.count;
-    const message = await renderPage(session, page, { kind: "rpc", next, isJson });
     // The listener charges only its own copies.
-    poll.holdRendered(message.length);
-    // A stopped poll charges nothing.
+    subscription.holdRendered(page.body.length);
+    // A stopped subscription charges nothing.
     context.signal.throwIfAborted();
-    rendered.push(encodeEnvelope(0, message));
+    rendered.push(encodeEnvelope(0, page.body));
     return true;
   };
   try {

@@ -2,6 +2,7 @@
 // contract, and `main.ts` connects the two, so the server never imports the API.
 
 import type { SupervisorRequest } from "../../contracts/operations/supervision.ts";
+import type { Links } from "../access/auth/links.ts";
 import type { SaslOptions } from "../access/auth/sasl_session.ts";
 import type { ServerTls } from "../config/certificates.ts";
 import type { HostRule } from "../config/host_names.ts";
@@ -81,6 +82,7 @@ export interface HttpListenerOptions extends MetricsListenerOptions {
   readonly isRegistry: boolean;
   /** The listener with the same options on the other loopback address, if it was started first. */
   readonly sibling?: BoundEndpoint | undefined;
+  readonly links: Links;
   /** A streaming produce is closed after this long without client activity. */
   readonly idleMsMax: number;
 }

@@ -8,6 +8,7 @@ import { loopbackAddressesOf, whyUnavailable } from "../../platform/platform.ts"
 import { anonymous } from "../../base/principals.ts";
 import { Authenticator, type LoginAttempt } from "../access/auth/authenticator.ts";
 import type { Login } from "../access/auth/identity.ts";
+import { Links } from "../access/auth/links.ts";
 import { type SaslOptions, SaslSession } from "../access/auth/sasl_session.ts";
 import { tlsOptions } from "../config/certificates.ts";
 import { type Config, kafkaAndPeerAddresses } from "../config/config.ts";
@@ -171,6 +172,7 @@ export class Listeners {
         corsOrigins: this.#config.server.cors_origins,
         http2: this.#hasHttp2(listener),
         idleTimeoutMs: this.#config.server.http_idle_timeout_ms,
+        links: new Links(this.#host.node.broker.image, () => this.#clusterSecrets),
         isRegistry: listener.name === "registry",
         sibling,
       });

@@ -49,6 +49,8 @@ export interface LookupTask {
 interface PageTask extends PageBounds {
   readonly kind: "page";
   readonly batch: Uint8Array;
+  /** Skips the records that have another key. */
+  readonly key?: Uint8Array | undefined;
 }
 
 export type BatchTask = ValidateTask | LookupTask | PageTask;
@@ -159,12 +161,19 @@ export function cutPage(
 ): (Exclude<TaskResult<PageTask>, string> & { readonly records: Uint8Array }) | "malformed" {
   const cursor = new RecordCursor(task.batch, records);
   let [start, end, count, headerCount, next] = [0, 0, 0, 0, task.from];
-  while (count < task.countMax && end - start < task.bytesMax && cursor.next()) {
+  /** The page's records before the last record that was skipped, and their size. */
+  const runs: Uint8Array[] = [];
+  let runBytes = 0;
+  while (count < task.countMax && runBytes + end - start < task.bytesMax && cursor.next()) {
     if (!cursor.hasSafeIntegers) return "malformed";
-    if (cursor.offset < task.from) start = cursor.end;
-    // The caller may reject a page of a large record, and must not lose others with it.
-    else if (count > 0 && cursor.end - end > decodedBytesMax) break;
-    else if (headerCount + cursor.headerCount > decodedHeadersMax) {
+    if (cursor.offset < task.from || (task.key !== undefined && !cursor.isKey(task.key))) {
+      if (end > start) runs.push(records.subarray(start, end));
+      runBytes += end - start;
+      start = cursor.end;
+    } else if (count > 0 && cursor.end - end > decodedBytesMax) {
+      // The caller may reject a page of a large record, and must not lose others with it.
+      break;
+    } else if (headerCount + cursor.headerCount > decodedHeadersMax) {
       if (count > 0) break;
       const batch = packHeaders(task.batch, records, cursor, nativeCrc32c);
       return {
@@ -183,9 +192,10 @@ export function cutPage(
     end = cursor.end;
   }
   if (cursor.isMalformed) return "malformed";
+  const last = records.subarray(start, end);
   return {
     batch: task.batch,
-    records: records.subarray(start, end),
+    records: runs.length === 0 ? last : Buffer.concat([...runs, last]),
     count,
     headerCount,
     next: end < records.length ? next : null,

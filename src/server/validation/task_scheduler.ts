@@ -94,8 +94,12 @@ function createPool({ workersMax, shareBytes }: WorkerPlan): WorkerPool<BatchWor
     // A task can take over a second, which another owner should not have to wait for.
     workersPerOwnerMax: Math.max(1, workersMax - 1),
     setup: shareBytes,
-    // Posting a view would clone the whole buffer that it belongs to.
-    prepare: (task) => ({ ...task, batch: new Uint8Array(task.batch) }),
+    // The worker takes the buffers of these fields away, and the caller still needs its own.
+    prepare: (task) => ({
+      ...task,
+      batch: new Uint8Array(task.batch),
+      ...(task.kind === "page" && task.key && { key: new Uint8Array(task.key) }),
+    }),
     onFailure({ message }) {
       process.stderr.write(`pyralog: bug in a batch worker: ${message}\n`);
       process.exit(ExitCode.bug);

@@ -1,4 +1,4 @@
-// Runs nginx with the configuration of docs/clients/http.md.
+// Runs nginx with the configuration of one of the guides.
 
 import { ok } from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
@@ -9,14 +9,21 @@ import { until } from "../until.ts";
 
 export const needNginx = (): string => needTool("nginx", "nginx-light");
 
+const guides = { api: "docs/clients/http.md", links: "docs/clients/browsers.md" };
+
 /** `upstreams` are the HOST:PORT of three nodes. */
-export async function startNginx(upstreams: readonly string[], logFolder?: string) {
+export async function startNginx(
+  upstreams: readonly string[],
+  logFolder?: string,
+  guide: keyof typeof guides = "api",
+) {
   const folder = scratchDir("nginx");
   const address = `127.0.0.1:${freePort()}`;
-  const page = readFileSync(join(root, "docs/clients/http.md"), "utf8");
+  const page = readFileSync(join(root, guides[guide]), "utf8");
   const site = /```nginx\n([^`]+)```/
     .exec(page)?.[1]
     ?.replace(/node(\d):8080/g, (_, id) => `${upstreams[Number(id) - 1]}`)
+    .replaceAll("/var/log/nginx", folder)
     .replace("listen 80;", `listen ${address};`);
   ok(site !== undefined, "the guide has no nginx configuration");
   const paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(
@@ -25,7 +32,7 @@ export async function startNginx(upstreams: readonly string[], logFolder?: strin
   writeFileSync(
     join(folder, "nginx.conf"),
     `daemon off; master_process off; pid nginx.pid; error_log stderr; events {}
-    http { access_log off; ${paths.join(" ")} ${site} }`,
+    http { access_log ${guide === "api" ? "off" : "access.log"}; ${paths.join(" ")} ${site} }`,
   );
   const child = new Child({
     command: [needNginx(), "-e", "stderr", "-p", folder, "-c", "nginx.conf"],
@@ -34,7 +41,13 @@ export async function startNginx(upstreams: readonly string[], logFolder?: strin
   const url = `http://${address}`;
   await until("nginx forwards requests", async () => {
     ok(child.running, child.log());
-    return (await fetch(`${url}/healthz`).catch(() => null))?.ok === true;
+    const [path, status] = guide === "api" ? ["/healthz", 200] : ["/links/records", 401];
+    return (await fetch(url + path).catch(() => null))?.status === status;
   });
-  return { url, [Symbol.asyncDispose]: async () => void (await child.stop()) };
+  /** All that nginx has logged. */
+  const logs = (): string =>
+    Array.from(new Bun.Glob("*.log").scanSync({ cwd: folder, absolute: true }), (path) =>
+      readFileSync(path, "utf8"),
+    ).join("");
+  return { url, logs, [Symbol.asyncDispose]: async () => void (await child.stop()) };
 }

@@ -51,6 +51,7 @@ const samples: Partial<Record<keyof typeof routeRules, Sample | Sample[]>> = {
   "POST /v1/topics/:topic/partitions": { body: { count: 2 } },
   "POST /v1/topics/:topic/records": [{ body: records }, { body: records, query: "acks=none" }],
   "POST /v1/topics/:topic/search": { body: { text: "1" } },
+  "POST /v1/topics/:topic/links": { body: {} },
   "DELETE /v1/topics/:topic/records": { query: "partition=0&before=1" },
   // test/cluster/access.test.ts covers the Consume RPC.
   "POST /pyralog.v1.PyralogService/:method": [
@@ -62,6 +63,8 @@ const samples: Partial<Record<keyof typeof routeRules, Sample | Sample[]>> = {
     { params: { method: "GetMetadata" }, body: { topics: ["$"] }, needs: describeTopic },
     { params: { method: "GetMetadata" }, body: {}, ...listing("Topic") },
   ],
+  // A login is no link. test/node/http/links.test.ts covers this route.
+  "GET /links/records": { status: 401 },
   "GET /v1/mirrors": { needs: [] },
   "GET /v1/groups": [listing("Group"), { ...listing("Group"), query: "lag=true" }],
   "GET /v1/topics/:topic/groups": listing("Group"),

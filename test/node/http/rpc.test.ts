@@ -65,7 +65,7 @@ test("[long] http: grpcio produces, streams records and receives error statuses"
   expect(await runGrpcClient(grpcAddress(node))).toEqual({
     partitions: [1, 1],
     offsets: [0, 1, 2, 3],
-    position: "0:0",
+    position: expect.stringMatching(/^0:0@/),
     read: [
       [0, "v0", true],
       [1, "v1", true],
@@ -73,7 +73,7 @@ test("[long] http: grpcio produces, streams records and receives error statuses"
       [3, "", false],
     ],
     header: "ff",
-    late: [true, "0:5"],
+    late: [true, expect.stringMatching(/^0:5@/)],
     "in order": true,
     once: true,
     "unknown topic": ["NOT_FOUND", expect.stringContaining('topic "nowhere" does not exist.')],

@@ -190,7 +190,7 @@ test("http: /metrics checks the login and the ACL after its wait", async () => {
       Promise.resolve()
         .then(revoke)
         .then(() => "");
-    const api = createApi(gateway, { metrics } as never, () => {});
+    const api = createApi(gateway, { metrics } as never, {} as never, () => {});
     return (await api.handle(new Request("http://localhost/metrics"))).status;
   };
   using isValid = spyOn(writer.identity, "isValid");

@@ -72,7 +72,7 @@ test("http: an event stream ends if its client leaves before the response starts
   const client = new AbortController();
   const init = { headers: { accept: "text/event-stream" }, signal: client.signal };
   await handle("/v1/topics/narrow/records", init);
-  expect(gateway.polls.size).toBe(1);
+  expect(connections.used).toBeGreaterThan(0);
   client.abort();
   expect([gateway.polls.size, connections.used]).toEqual([0, 0]);
 });
@@ -83,9 +83,11 @@ test.each([
 ])("http: a %s whose ACL is removed while a worker runs returns no records", async (_, send) => {
   const taskCount = () => recordStats.tasks.render + recordStats.tasks.scan;
   const before = taskCount();
-  using _acl = spyOn(Session.prototype, "isAllowed").mockImplementation(
-    () => taskCount() === before,
-  );
+  using _acl = spyOn(Session.prototype, "isAllowed").mockImplementation(() => {
+    // A session checks its permissions again only if the ACLs have changed.
+    queueMicrotask(() => (gateway.authorizer.version += 1));
+    return taskCount() === before;
+  });
   expect((await send()).status).toBe(403);
 });
 

@@ -7,6 +7,7 @@ import { Gateway } from "../../../src/api/gateway/gateway.ts";
 import { LeaseService } from "../../../src/api/gateway/groups/lease_service.ts";
 import { Session } from "../../../src/api/gateway/session.ts";
 import { createApi } from "../../../src/api/http/app.ts";
+import { Links } from "../../../src/server/access/auth/links.ts";
 import { Dispatcher } from "../../../src/server/requests/dispatcher.ts";
 import { buildBatch } from "../../../src/wire/records.ts";
 import { InProcessNode } from "../../fuzz/in_process_node.ts";
@@ -35,7 +36,8 @@ export async function startGateway() {
   const gateway = new Gateway(host, dispatcher, null, log);
   const leases = new LeaseService(gateway);
   dispatcher.leases = (request) => leases.submit(request);
-  const app = createApi(gateway, {} as never, () => {}).listen({
+  const links = new Links(host.node.broker.image, () => []);
+  const app = createApi(gateway, {} as never, links, () => {}).listen({
     hostname: "127.0.0.1",
     port: 0,
   });

@@ -162,6 +162,8 @@ test.each(archives)(
     expect(await cluster.produceAs(expected.producerId, 0, "trimmed")).toBe(0);
     await cluster.produceOverHttp();
     expect(await cluster.read("http")).toHaveLength(1);
+    if (expected.link !== undefined)
+      expect(await cluster.http("GET", expected.link)).toMatchObject({ records: [{ offset: 0 }] });
 
     const producer = cluster.client.producer();
     for (const topic of Object.keys(expected.state.topics)) {

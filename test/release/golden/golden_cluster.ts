@@ -29,6 +29,8 @@ export interface Expected {
   readonly producerId: number;
   /** Missing in the file of 0.2.0, which has level 1. */
   readonly featureLevel?: number;
+  /** The path of a signed link to the topic `http`. From feature level 8. */
+  readonly link?: string;
 }
 
 export interface Job {

@@ -43,6 +43,7 @@ async function writeCluster(folder: string): Promise<Expected> {
   await workload.mirrorTopic(cluster);
   await workload.registerSchemas(cluster);
   await workload.addUser(cluster, user.username);
+  const link = Object(await cluster.http("POST", "/v1/topics/http/links", {})).path;
   console.log("filling segments and the metadata log");
   const producerId = await workload.rollSegments(cluster);
   await until("every node has a metadata snapshot", async () => {
@@ -70,7 +71,7 @@ async function writeCluster(folder: string): Promise<Expected> {
   assert(isAhead, "the nodes have loaded future_clock.ts");
   // Two directories are shut down cleanly, and one needs recovery.
   await Promise.all([1, 2].map((id) => cluster.nodes.server(id).stop()));
-  return { state, producerId, featureLevel: featureLevelMax };
+  return { state, producerId, featureLevel: featureLevelMax, link };
 }
 
 const output = join(import.meta.dir, `${version}.tar.zst`);

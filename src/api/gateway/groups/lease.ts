@@ -21,7 +21,7 @@ const leaseSchema = Type.Object({
   group: Type.String(),
   topic: Type.String(),
   topicId: Type.String(),
-  /** A node of version 0.6.0 accepts no lease without it. */
+  /** A node of version 0.7.0 accepts no lease without it. */
   member: Type.Object({ id: Type.String(), epoch: natural }),
   token: Type.String({ maxLength: 16 }),
   /** Unix ms. */

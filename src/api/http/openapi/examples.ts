@@ -20,6 +20,7 @@ export const bodyExamples: Readonly<Record<string, object>> = {
   poll: { topic: "orders", maxRecords: 10, leaseMs: 120_000 },
   acknowledge: { lease: "Paste the lease from the response of poll" },
   searchRecords: { expression: "value.amount > 10", limit: 10 },
+  createLink: { key: "user-1", lifetimeMs: 900_000 },
   alterTopicConfigs: { config: { "retention.ms": week } },
   setTopicConfig: { value: week },
   addPartitions: { count: 6 },

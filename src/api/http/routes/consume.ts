@@ -1,22 +1,41 @@
 // Routes for reading records: a page, a stream of server-sent events, or one record by offset.
 
 import { type Static, Type } from "@sinclair/typebox";
+import { ErrorCode } from "../../../base/error_code.ts";
+import { internalCaller } from "../../../contracts/host/node_contract.ts";
+import { type Topic, validateTopicName } from "../../../core/metadata/metadata.ts";
 import {
   batchBytesMax,
   delimiterCharsMax,
   httpRecordsMax,
   httpWaitMsMax,
+  keyCharsMax,
+  linkScanBytesMax,
 } from "../../../limits/limits.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Poll } from "../../gateway/poll.ts";
-import { offsetRanges, partitionsOf, positionsFrom, startOf } from "../../gateway/positions.ts";
-import { partitionOf, Problem } from "../../gateway/problems.ts";
-import type { Session } from "../../gateway/session.ts";
+import {
+  hasTopicTag,
+  offsetRanges,
+  partitionsOf,
+  positionsFrom,
+  startOf,
+  timeOf,
+  topicDeleted,
+} from "../../gateway/positions.ts";
+import { partitionOf, Problem, problemOf } from "../../gateway/problems.ts";
+import { Session } from "../../gateway/session.ts";
 import { MediaType, negotiate } from "../media_types.ts";
-import { type Page, recordsOf } from "../../../record_codec/record_codec.ts";
-import type { Formats } from "../../../record_codec/record_codec.ts";
+import {
+  type Formats,
+  isoTime,
+  type Layout,
+  type Page,
+  recordsOf,
+} from "../../../record_codec/record_codec.ts";
 import { renderPage } from "../../records/record_workers.ts";
-import type { Layout } from "../../../record_codec/record_codec.ts";
+import type { PageRange } from "../../records/page_range.ts";
+import { type Format, Subscription } from "../../records/subscription.ts";
 import { formatQuery, recordViewSchema } from "../record_schemas.ts";
 import { respond } from "../responses.ts";
 import { routeGroup } from "../route_group.ts";
@@ -43,8 +62,15 @@ const redundantHeaderCharsMax = 3500;
 const limitDefault = 100;
 const maxBytesDefault = 1024 * 1024;
 
-const consumeQuery = strictObject({
+export const consumeQuery = strictObject({
   partition: Type.Optional(partitionSchema),
+  key: Type.Optional(
+    Type.String({
+      maxLength: keyCharsMax,
+      description:
+        "Only the records with exactly this key, in any partition. There is no index, so old records are scanned, and a page can be empty before the end.",
+    }),
+  ),
   from: Type.Optional(
     Type.String({
       description:
@@ -82,6 +108,10 @@ const consumeQuery = strictObject({
   ...formatQuery.properties,
 });
 
+type ConsumeQuery = Omit<Static<typeof consumeQuery>, "key"> & {
+  readonly key?: string | undefined;
+};
+
 const recordQuery = strictObject({
   ...formatQuery.properties,
   isolation: Type.Optional(isolationSchema),
@@ -100,22 +130,41 @@ const offsetsSchema = model("PartitionOffsetList", {
   items: Type.Array(model("PartitionOffset", { partition: partitionSchema, offset: offsetSchema })),
 });
 
-/** Polls once and then stops the poll. A client disconnect cancels the wait. */
-export async function fetchPage(
-  poll: Pick<Poll, "readOnce" | "stop">,
+export const lastEventIdHeader = Type.Object({
+  "last-event-id": Type.Optional(Type.String({ description: "Resume after this event." })),
+});
+
+export const consumeResponses = {
+  200: responseSchema(recordPageSchema, "The records.", pageMediaTypes),
+  ...problems(404, 406, 410, 416),
+};
+
+/** Reads once and then stops the reader. A client disconnect cancels the wait. */
+async function readWhileConnected<T>(
+  reader: { stop(): void },
   { signal }: Request,
-  limit: number,
-  waitMs: number,
-): Promise<Page> {
-  const stop = (): void => poll.stop();
+  read: () => Promise<T>,
+): Promise<T> {
+  const stop = (): void => reader.stop();
   if (signal.aborted) stop();
   else signal.addEventListener("abort", stop);
   try {
-    return await poll.readOnce(limit, Math.min(waitMs, httpWaitMsMax));
+    return await read();
   } finally {
     signal.removeEventListener("abort", stop);
     stop();
   }
+}
+
+export function fetchPage(
+  poll: Pick<Poll, "readOnce" | "stop">,
+  request: Request,
+  limit: number,
+  waitMs: number,
+): Promise<Page> {
+  return readWhileConnected(poll, request, () =>
+    poll.readOnce(limit, Math.min(waitMs, httpWaitMsMax)),
+  );
 }
 
 function checkFormats({ keyFormat, valueFormat }: Formats, mediaType: string): void {
@@ -127,14 +176,93 @@ function checkFormats({ keyFormat, valueFormat }: Formats, mediaType: string): v
   );
 }
 
-function layoutOf(
-  mediaType: string,
-  fields: Omit<Static<typeof recordPageSchema>, "records">,
-  { delimiter = "\n" }: Static<typeof consumeQuery>,
-): Layout {
-  if (mediaType === msgpack || mediaType === msgpackAlias) return { kind: "msgpack", fields };
-  if (mediaType === binary) return { kind: "values", delimiter };
-  return mediaType === ndjson ? { kind: "lines" } : { kind: "object", fields };
+function formatOf(mediaType: string, query: ConsumeQuery): Format {
+  const { keyFormat, valueFormat, delimiter } = query;
+  const layoutOf = ({ start, next, isAtEnd, tag }: PageRange): Layout => {
+    if (mediaType === events) return { kind: "events", positions: start, tag };
+    if (mediaType === binary) return { kind: "values", delimiter: delimiter ?? "\n" };
+    if (mediaType === ndjson) return { kind: "lines" };
+    return { kind: mediaType === json ? "object" : "msgpack", fields: { next, atEnd: isAtEnd } };
+  };
+  return { id: delimiter === undefined ? mediaType : null, keyFormat, valueFormat, layoutOf };
+}
+
+/** A request for a page or a stream, with a login or with a link. */
+interface Read {
+  readonly session: Session;
+  readonly request: Request;
+  readonly disableTimeout: () => void;
+  readonly isLink?: boolean;
+}
+
+/** Returns undefined if the topic does not exist, and throws unless this node can be sure of that. */
+async function confirmMissing(session: Session, name: string): Promise<Topic | undefined> {
+  const node = new Session(session.gateway, internalCaller, undefined, session.owner);
+  node.release();
+  const { isCurrent } = await node.request("SyncMetadata", {});
+  const topic = session.findTopic(name);
+  if (isCurrent || topic !== undefined) return topic;
+  throw problemOf(ErrorCode.LEADER_NOT_AVAILABLE, "this node cannot reach the controller");
+}
+
+export async function readRecords(read: Read, name: string, query: ConsumeQuery) {
+  const { session, request, disableTimeout } = read;
+  const { partition, isolation, limit = limitDefault, wait = "0s" } = query;
+  const mediaType = negotiate(request, pageMediaTypes);
+  checkFormats(query, mediaType);
+  const isStream = mediaType === events;
+  const from = isStream
+    ? request.headers.get("last-event-id") || (query.from ?? "latest")
+    : (query.from ?? "earliest");
+  const options = {
+    ...{ partition, isolation, clamp: query.clamp ?? false },
+    key: query.key === undefined ? undefined : Buffer.from(query.key),
+    bytesMax: query.maxBytes ?? maxBytesDefault,
+    format: formatOf(mediaType, query),
+  };
+  const subscribe = async (start: string): Promise<Subscription> => {
+    const topic = session.topic(name);
+    const positions = await positionsFrom(session, topic, partition, start, isolation);
+    return new Subscription(session, topic, positions, options);
+  };
+  // A node with old metadata must neither report a deletion, nor replay a topic from its start.
+  const isMissing =
+    (isStream || hasTopicTag(from)) &&
+    session.findTopic(name) === undefined &&
+    (await confirmMissing(session, name)) === undefined;
+  if (isMissing && hasTopicTag(from)) throw topicDeleted(name);
+  const waitMs = Number.parseInt(wait, 10) * (wait.endsWith("ms") ? 1 : 1000);
+  if (isStream || waitMs > 0) disableTimeout();
+  if (isStream) {
+    const firstStart = isMissing ? startInNewTopic(name, from) : null;
+    const start =
+      firstStart === null
+        ? await subscribe(from)
+        : { topic: name, from: firstStart, subscribe: () => subscribe(firstStart) };
+    return streamEvents(session, request, start, read.isLink ? linkScanBytesMax : Infinity);
+  }
+  const subscription = await subscribe(from);
+  const { body, next, isAtEnd } = await readWhileConnected(subscription, request, () =>
+    subscription.onlyPage(Math.min(waitMs, httpWaitMsMax), limit, from),
+  );
+  const isInBody = mediaType !== ndjson && mediaType !== binary;
+  const hasHeader = !isInBody || next.length <= redundantHeaderCharsMax;
+  return respond(session, body, {
+    headers: {
+      ...(hasHeader && { "pyralog-next": next }),
+      "pyralog-at-end": String(isAtEnd),
+      "content-type": mediaType,
+      vary: "accept",
+    },
+  });
+}
+
+/** Where a stream starts once its topic has been created. Null if it cannot wait for that. */
+function startInNewTopic(name: string, from: string): string | null {
+  if (validateTopicName(name) !== null) return null;
+  if (from.startsWith("time:"))
+    return `time:${isoTime(timeOf(from.slice("time:".length), "from"))}`;
+  return /^(earliest|latest|-\d{1,9})$/.test(from) ? "earliest" : null;
 }
 
 export function recordNotFound({ topic, partition, offset }: Static<typeof recordParams>): Problem {
@@ -190,47 +318,8 @@ export function consumeRoutes(gateway: Gateway) {
     .onTransform(parseIntegers("partition", "offset", "limit", "maxBytes"))
     .get(
       "/v1/topics/:topic/records",
-      async ({ session, request, params, query, disableTimeout }) => {
-        const {
-          limit = limitDefault,
-          maxBytes = maxBytesDefault,
-          clamp = false,
-          wait = "0s",
-        } = query;
-        const topic = session.topic(params.topic);
-        const mediaType = negotiate(request, pageMediaTypes);
-        checkFormats(query, mediaType);
-        const isStream = mediaType === events;
-        const from = isStream
-          ? request.headers.get("last-event-id") || (query.from ?? "latest")
-          : (query.from ?? "earliest");
-        const positions = await positionsFrom(
-          session,
-          topic,
-          query.partition,
-          from,
-          query.isolation,
-        );
-        const poll = new Poll(session, topic, positions, maxBytes, clamp, query.isolation);
-        const waitMs = Number.parseInt(wait, 10) * (wait.endsWith("ms") ? 1 : 1000);
-        if (isStream || waitMs > 0) disableTimeout();
-        if (isStream)
-          return streamEvents(session, request, poll, query, query.partition === undefined);
-        poll.resumeRotation(from);
-        const page = await fetchPage(poll, request, limit, waitMs);
-        const next = poll.cursor;
-        const layout = layoutOf(mediaType, { next, atEnd: poll.isAtEnd }, query);
-        const isInBody = layout.kind === "object" || layout.kind === "msgpack";
-        const hasHeader = !isInBody || next.length <= redundantHeaderCharsMax;
-        return respond(session, await renderPage(session, page, layout, query), {
-          headers: {
-            ...(hasHeader && { "pyralog-next": next }),
-            "pyralog-at-end": String(poll.isAtEnd),
-            "content-type": mediaType,
-            vary: "accept",
-          },
-        });
-      },
+      async ({ session, request, params, query, disableTimeout }) =>
+        readRecords({ session, request, disableTimeout }, params.topic, query),
       {
         detail: {
           operationId: "consume",
@@ -239,13 +328,8 @@ export function consumeRoutes(gateway: Gateway) {
             "Returns a page of records, by default from the start of the topic. To continue, pass the response's `next` as `from`, until `atEnd` is true. Reading removes nothing.\n\nThe Accept header selects JSON, NDJSON, MessagePack, raw values or server-sent events.",
         },
         query: consumeQuery,
-        headers: Type.Object({
-          "last-event-id": Type.Optional(Type.String({ description: "Resume after this event." })),
-        }),
-        response: {
-          200: responseSchema(recordPageSchema, "The records.", pageMediaTypes),
-          ...problems(404, 406, 410, 416),
-        },
+        headers: lastEventIdHeader,
+        response: consumeResponses,
       },
     )
     .get(

@@ -1,0 +1,184 @@
+// Routes to make signed links, to end them all, and to read through one (ADR 170).
+
+import { Type } from "@sinclair/typebox";
+import { Elysia } from "elysia";
+import { ErrorCode } from "../../../base/error_code.ts";
+import type { CommandResult } from "../../../contracts/host/commands.ts";
+import { keyCharsMax, linkLifetimeMs } from "../../../limits/limits.ts";
+import type { Link, Links } from "../../../server/access/auth/links.ts";
+import type { Gateway } from "../../gateway/gateway.ts";
+import { loginEnded, Problem, problemOf } from "../../gateway/problems.ts";
+import type { Session } from "../../gateway/session.ts";
+import { setIdentity, waitCharged } from "../authentication.ts";
+import { jsonParser } from "../json.ts";
+import { addLinkHeaders, linkPath } from "../link_path.ts";
+import { routeGroup } from "../route_group.ts";
+import {
+  bodyErrors,
+  emptyResponse,
+  isoTime,
+  model,
+  noQuery,
+  nullable,
+  parseIntegers,
+  problems,
+  responseSchema,
+  strictModel,
+  strictObject,
+  timeSchema,
+} from "../schemas.ts";
+import { consumeQuery, consumeResponses, lastEventIdHeader, readRecords } from "./consume.ts";
+
+const linkRequest = strictModel("CreateLinkRequest", {
+  key: Type.Optional(
+    Type.String({
+      maxLength: keyCharsMax,
+      description: "Allow only the records with exactly this key. Default: all records.",
+    }),
+  ),
+  lifetimeMs: Type.Optional(
+    Type.Integer({
+      minimum: 1000,
+      maximum: linkLifetimeMs.max,
+      description: "Default: one hour. A link never outlasts the token with which it is made.",
+    }),
+  ),
+});
+
+/** Without `maxBytes`, which would let the holder measure the records of other keys. */
+const { maxBytes: _, ...readParameters } = consumeQuery.properties;
+const linkQuery = strictObject({
+  token: Type.String({ description: "Part of the `path` that createLink returns." }),
+  ...readParameters,
+});
+
+function newSecret(): string {
+  return crypto.getRandomValues(new Uint8Array(32)).toBase64();
+}
+
+function checkResult({ code, message }: CommandResult): void {
+  if (code === ErrorCode.UNSUPPORTED_VERSION) throw new Problem("rejected", `${message}.`);
+  if (code !== ErrorCode.NONE) throw problemOf(code, message ?? "");
+}
+
+/** Throws unless the token is a valid link. That is not a failed login, so it delays no other client. */
+async function verify(links: Links, token: unknown, requiresLogin: boolean): Promise<Link> {
+  const result = await links.verify(typeof token === "string" ? token : "", requiresLogin);
+  if (result.kind === "link") return result;
+  if (result.kind === "unavailable")
+    throw new Problem("busy", `${result.reason}. Retry after a short delay.`, { retryable: true });
+  throw new Problem("unauthenticated", `${result.reason}. Get a new link from your application.`);
+}
+
+/** Returns the key that the request may read, or undefined for all. */
+function keyOf({ scope }: Link, request: Request, query: { key?: string; from?: string }) {
+  if (scope.key === undefined) return query.key;
+  if (query.key !== undefined && query.key !== scope.key)
+    throw new Problem("forbidden", "this link is for another key. Omit the key parameter.");
+  if ([query.from, request.headers.get("last-event-id")].some((from) => from?.startsWith("time:")))
+    throw new Problem(
+      "forbidden",
+      "a link for one key cannot start at a time. Start at earliest, latest or a saved position.",
+    );
+  return scope.key;
+}
+
+export function linkRoutes(gateway: Gateway, links: Links) {
+  const createLink = async (session: Session, topic: string, body: typeof linkRequest.static) => {
+    if (!links.hasKey)
+      checkResult(await session.request("CreateLinkKey", { topic, secret: newSecret() }));
+    const { key, lifetimeMs = linkLifetimeMs.default } = body;
+    const link = await links.sign(session.identity, { topic, key }, lifetimeMs);
+    if (link === null) throw loginEnded();
+    return { path: `${linkPath}?token=${link.token}`, expiresAt: isoTime(link.expiresAt) };
+  };
+  return routeGroup(gateway, { tags: ["Records"] })
+    .post(
+      "/v1/topics/:topic/links",
+      async ({ session, params, body, status }) =>
+        status(201, await createLink(session, params.topic, body)),
+      {
+        detail: {
+          operationId: "createLink",
+          summary: "Make a signed link to a topic, or to one key of it",
+          description:
+            "Anyone who has the link can read and follow those records without a login, from a page of any origin, until the link ends. The topic need not exist yet.",
+        },
+        query: noQuery,
+        parse: jsonParser(gateway),
+        body: linkRequest,
+        response: {
+          201: responseSchema(
+            model("Link", {
+              path: Type.String({ description: "Append this to the URL of a node or a proxy." }),
+              expiresAt: nullable(timeSchema),
+            }),
+            "The link.",
+          ),
+          ...problems(...bodyErrors),
+        },
+      },
+    )
+    .delete(
+      "/v1/links",
+      async ({ session, status }) => {
+        session.checkAuditBacklog();
+        session.reportsChange = true;
+        // Until the controller responds, the outcome is unknown.
+        let code: number = ErrorCode.REQUEST_TIMED_OUT;
+        try {
+          const result = await session.request("ReplaceLinkKey", { secret: newSecret() });
+          code = result.code;
+          checkResult(result);
+        } finally {
+          session.audit("EndLinks", {}, code);
+        }
+        return status(204, undefined);
+      },
+      {
+        detail: {
+          operationId: "endLinks",
+          summary: "End all signed links",
+          description: "Replaces the key that signs links. Their open streams end too.",
+        },
+        query: noQuery,
+        parse: "none",
+        response: { 204: emptyResponse("All links have ended."), ...problems() },
+      },
+    );
+}
+
+/** The one route that takes a link in place of a login. */
+export function linkReadRoutes(gateway: Gateway, links: Links, requiresLogin: boolean) {
+  return new Elysia()
+    .derive(async ({ request, server, query }) => {
+      const check = verify(links, query["token"], requiresLogin);
+      const link = await waitCharged(gateway.budgets.logins, request, server, check);
+      setIdentity(request, link);
+      return { link };
+    })
+    .use(routeGroup(gateway, {}).as("scoped"))
+    .onTransform(parseIntegers("partition", "limit"))
+    .get(
+      linkPath,
+      async ({ session, request, query, link, disableTimeout }) => {
+        const { topic } = link.scope;
+        session.authorize("Read", "Topic", topic);
+        const key = keyOf(link, request, query);
+        const read = { session, request, disableTimeout, isLink: true };
+        return addLinkHeaders(await readRecords(read, topic, { ...query, key }));
+      },
+      {
+        detail: {
+          operationId: "consumeLink",
+          summary: "Consume records through a signed link",
+          description: "Works like consume, for the link's topic and key. It needs no login.",
+          tags: ["Records"],
+          security: [{}],
+        },
+        query: linkQuery,
+        headers: lastEventIdHeader,
+        response: consumeResponses,
+      },
+    );
+}
