@@ -23,6 +23,7 @@ import {
   scaleWorkloads,
 } from "./cases/saturation.ts";
 import { benchStartup } from "./cases/startup.ts";
+import { benchSubscribers, subscriberWorkloads } from "./cases/subscribers.ts";
 import { benchTestStart } from "./cases/test_start.ts";
 import { benchTls } from "./cases/tls.ts";
 import { benchTypical, typicalWorkloads } from "./cases/typical.ts";
@@ -164,6 +165,11 @@ export const cases: Readonly<Record<string, Case>> = {
   engine: {
     description: "appends and reads per second of the storage engine alone, from one thread",
     run: benchEngine,
+  },
+  subscribers: {
+    description: "CPU per delivered event and memory per subscriber, beside a bare Bun server",
+    run: benchSubscribers,
+    workloads: Object.keys(subscriberWorkloads),
   },
   http: {
     description: "JSON records per second that the HTTP API writes and reads",
