@@ -7,8 +7,14 @@ const copy: (this: Uint8Array, to: Uint8Array, at: number, start: number, end: n
   Reflect.get(Buffer.prototype, "copy");
 /** Up to this size, a loop is faster than a call of native code. */
 const loopBytesMax = 24;
-/** A 64-bit varint. */
-const varintBytesMax = 10;
+/** A smaller array is in the collected heap, which is cheapest until its `buffer` is used. */
+const heapBytesMax = 1000;
+
+function allocate(size: number): Uint8Array<ArrayBuffer> {
+  return size <= heapBytesMax
+    ? new Uint8Array(size)
+    : new Uint8Array(Buffer.allocUnsafeSlow(size).buffer);
+}
 
 /** The size of a safe integer as a zigzag varint. */
 export function varintBytes(value: number): number {
@@ -24,7 +30,7 @@ export class ByteWriter {
   position = 0;
 
   constructor(capacity: number) {
-    this.bytes = new Uint8Array(capacity);
+    this.bytes = allocate(capacity);
   }
 
   /** Makes room for `size` more bytes, and returns the array. */
@@ -34,11 +40,11 @@ export class ByteWriter {
   }
 
   #grow(needed: number): void {
-    const old = this.bytes;
     // The fields after a large value must not cause another copy of it.
-    this.bytes = new Uint8Array(Math.max(needed + 256, 2 * old.length));
-    this.bytes.set(old);
-    freeBuffer(old);
+    const larger = allocate(Math.max(needed + 256, 2 * this.bytes.length));
+    larger.set(this.bytes);
+    this.free();
+    this.bytes = larger;
   }
 
   writeByte(byte: number): void {
@@ -56,23 +62,31 @@ export class ByteWriter {
 
   /** Writes a safe integer as a zigzag varint, without 32-bit operators. */
   writeVarint(value: number): void {
-    const bytes = this.reserve(varintBytesMax);
+    // Twice the magnitude may not be a safe integer, so the lowest group is split off first.
     const magnitude = value < 0 ? -value - 1 : value;
-    let rest = Math.floor(magnitude / 64);
-    let group = (magnitude - rest * 64) * 2 + (value < 0 ? 1 : 0);
-    let at = this.position;
-    for (; rest > 0; at += 1) {
-      bytes[at] = group | 0x80;
-      const higher = Math.floor(rest / 128);
-      group = rest - higher * 128;
-      rest = higher;
-    }
-    bytes[at] = group;
-    this.position = at + 1;
+    const rest = Math.floor(magnitude / 64);
+    this.writeByte((magnitude - rest * 64) * 2 + (value < 0 ? 1 : 0) + (rest > 0 ? 0x80 : 0));
+    if (rest > 0) this.writeUnsigned(rest);
   }
 
-  /** What has been written, as a view. */
+  /** Writes a safe integer that is not negative as a plain varint. */
+  writeUnsigned(value: number): void {
+    let rest = value;
+    for (let higher = Math.floor(rest / 128); higher > 0; higher = Math.floor(rest / 128)) {
+      this.writeByte(rest - higher * 128 + 0x80);
+      rest = higher;
+    }
+    this.writeByte(rest);
+  }
+
+  /** Frees a large buffer now. The collector would let many pile up, and each new one costs page faults. */
+  free(): void {
+    if (this.bytes.length > heapBytesMax) freeBuffer(this.bytes);
+  }
+
+  /** What has been written, as a view or a small copy. */
   view(): Uint8Array<ArrayBuffer> {
+    if (this.bytes.length <= heapBytesMax) return this.bytes.slice(0, this.position);
     return this.bytes.subarray(0, this.position);
   }
 }

@@ -28,6 +28,7 @@ interface Idempotency {
 export const keyHeader = "idempotency-key";
 export const expectedHeader = "pyralog-expected-offset";
 const keyCharsMax = 255;
+const noConditions: Conditions = {};
 
 /** `payload` returns every part of the request that distinguishes it from another. */
 export function conditionsOf(
@@ -37,6 +38,7 @@ export function conditionsOf(
 ) {
   const key = request.headers.get(keyHeader);
   const expected = request.headers.get(expectedHeader);
+  if (key === null && expected === null) return noConditions;
   const conditions: Conditions = {
     ...(key !== null && { idempotency: idempotencyOf(principal, key, payload()) }),
     ...(expected !== null && { expectedEnd: parseExpectedOffset(expected) }),

@@ -1,6 +1,6 @@
 // What a request hands to the `Writer`: a list of records, or a finished batch.
 
-import { elementAt, freeBuffer, viewOf } from "../../base/arrays.ts";
+import { elementAt, viewOf } from "../../base/arrays.ts";
 import { type None, none, type Offset, type PartitionIndex } from "../../base/ids.ts";
 import { Codec } from "../../contracts/log/batch_summary.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
@@ -59,14 +59,17 @@ export function writeRecords(
   const parts = divide(scope, topic, records, options, problems);
   const { promise, resolve } = Promise.withResolvers<WriteResults>();
   const finish = (): void => {
-    freeBuffer(records.bytes);
+    records.free();
     const results = { partitions, offsets, timestamps, problems };
     // Each failed record repeats its problem in the response.
     if (count <= unslicedResultsMax) resolve(results);
     else scope.inSlice(problems.size * problemBytes, () => resolve(results));
   };
   const write: Write = {
-    ...{ scope, topic, acks, expectedEnd },
+    scope,
+    topic,
+    acks,
+    expectedEnd,
     isIdempotent: idempotency !== undefined,
     producer:
       idempotency === undefined
@@ -79,12 +82,13 @@ export function writeRecords(
     isAlone: expectedEnd !== none,
     complete({ content }, outcome) {
       const { indexes } = content as OpenPart["content"]; // proof: one of `parts`
-      for (const [i, index] of indexes.entries()) {
-        if (outcome instanceof Problem) problems.set(index, outcome);
-        else {
-          offsets[index] = outcome.baseOffset + i;
-          if (outcome.logAppendTimeMs >= 0) timestamps[index] = outcome.logAppendTimeMs;
-        }
+      if (outcome instanceof Problem)
+        return indexes.forEach((index) => problems.set(index, outcome));
+      let offset = outcome.baseOffset;
+      for (const index of indexes) {
+        offsets[index] = offset;
+        offset += 1;
+        if (outcome.logAppendTimeMs >= 0) timestamps[index] = outcome.logAppendTimeMs;
       }
     },
   };

@@ -39,20 +39,30 @@ const headerOverheadChars = 16;
 /** The URL and the headers, as Bun holds them and as strings. */
 function headBytesOf({ url, headers }: Request): number {
   let chars = url.length;
-  for (const [name, value] of headers) chars += name.length + value.length + headerOverheadChars;
+  const all = headers.toJSON();
+  for (const name in all) chars += name.length + String(all[name]).length + headerOverheadChars;
   return 2 * chars;
 }
 
-const peers = new WeakMap<Request, SocketAddress>();
+/** What the listener knows of a request. */
+class Exchange {
+  /** The first result, because a connection has no peer once its client has reset it. */
+  peer: SocketAddress | null | undefined;
+  socket: ClientSocket | null = null;
+  /** Null marks a request for a public path on a listener that authenticates. */
+  identity: Identity | null = anonymousIdentity;
+  session: Session | undefined;
+}
 
-/** Remembers the first result, because a connection has no peer once its client has reset it. */
-export function peerOf(
-  request: Request,
-  server: Elysia["server"],
-): SocketAddress | null | undefined {
-  const peer = peers.get(request) ?? server?.requestIP(request);
-  if (peer) peers.set(request, peer);
-  return peer;
+const exchangeKey = Symbol("exchange");
+
+/** It is a property of the request, because a WeakMap is slow for keys that all die young. */
+export function exchangeOf(request: Request & { [exchangeKey]?: Exchange }): Exchange {
+  return (request[exchangeKey] ??= new Exchange());
+}
+
+export function peerOf(request: Request, server: Elysia["server"]): Exchange["peer"] {
+  return (exchangeOf(request).peer ??= server?.requestIP(request));
 }
 
 export function clientAddressOf(request: Request, server: Elysia["server"]): string {
@@ -73,22 +83,16 @@ export async function waitCharged<T>(
   return result;
 }
 
-/** Null marks a request for a public path on a listener that authenticates. */
-const identities = new WeakMap<Request, Identity | null>();
-
-const sessions = new WeakMap<Request, Session>();
-
 /** Creates the request's session on first use. */
 export function sessionOf(gateway: Gateway, request: Request, server: Elysia["server"]): Session {
-  const known = sessions.get(request);
-  if (known !== undefined) return known;
+  const exchange = exchangeOf(request);
+  if (exchange.session !== undefined) return exchange.session;
   const identity = identityOf(request);
   const caller = { principal: identity.principal, clientAddress: clientAddressOf(request, server) };
   const session = new Session(gateway, caller, identity).continueTrace(request);
-  // After a reset, the remembered port may belong to a new connection.
-  const peer = server?.requestIP(request) ?? null;
-  session.socket = gateway.sockets.identify(server?.port ?? 0, peer, session);
-  sessions.set(request, session);
+  session.socket = exchange.socket;
+  if (session.socket !== null) gateway.sockets.logIn(session.socket, session);
+  exchange.session = session;
   session.headBytes = headBytesOf(request);
   return session;
 }
@@ -102,28 +106,27 @@ export function identifyEarly(
   sasl: SaslOptions,
   socket: ClientSocket,
   request: Request,
-  server: Elysia["server"],
 ): void {
   if (socket.owner !== null || budgets.logins.used < budgets.logins.capacity / 16) return;
   const identity = identifyNow(sasl, request.headers, socket.address);
   if (identity === null) return;
   const owner = ownerOf({ principal: identity.principal, clientAddress: socket.address });
-  sockets.identify(server?.port ?? 0, peerOf(request, server) ?? null, { owner, identity });
+  sockets.logIn(socket, { owner, identity });
 }
 
 /** For a route that authenticates its caller itself. Call it before `sessionOf`. */
 export function setIdentity(request: Request, identity: Identity): void {
-  identities.set(request, identity);
+  exchangeOf(request).identity = identity;
 }
 
 export function findSession(request: Request): Session | undefined {
-  return sessions.get(request);
+  return exchangeOf(request).session;
 }
 
 /** Throws if the request was admitted as public, in case the router read its path differently. */
 export function identityOf(request: Request): Identity {
-  const identity = identities.get(request);
-  if (identity !== null) return identity ?? anonymousIdentity;
+  const { identity } = exchangeOf(request);
+  if (identity !== null) return identity;
   throw new Problem("not-found", "no route matches this path. See /docs for the API reference.");
 }
 
@@ -140,11 +143,11 @@ export function authentication(
   if (options === null) return plugin;
   return plugin.onRequest(async ({ request, server }) => {
     const path = URL.parse(request.url)?.pathname ?? "";
-    if (isPublic(path)) return void identities.set(request, null);
+    if (isPublic(path)) return void (exchangeOf(request).identity = null);
     const address = clientAddressOf(request, server);
     const heldBytes = headBytesOf(request) + bufferedBytesOf(request);
     const result = await authenticate(options, request.headers, address, heldBytes);
     if (result instanceof Problem) return respond(result, path, request);
-    return void identities.set(request, result);
+    return setIdentity(request, result);
   });
 }

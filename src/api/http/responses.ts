@@ -9,7 +9,7 @@ import type { SaslOptions } from "../../server/access/auth/sasl_session.ts";
 import type { ClientSocket } from "../../server/runtime/socket_table.ts";
 import type { Gateway } from "../gateway/gateway.ts";
 import type { Session } from "../gateway/session.ts";
-import { findSession, identifyEarly, peerOf } from "./authentication.ts";
+import { exchangeOf, findSession, identifyEarly, peerOf } from "./authentication.ts";
 import { completeUrl } from "./request_url.ts";
 
 /** Larger responses are streamed in chunks of this size. */
@@ -30,8 +30,6 @@ export interface Source {
   cancel(): Promise<void>;
 }
 
-/** The size of the body that `respond` built for a session, or Infinity if it is charged already. */
-const bodySizes = new WeakMap<Session, number>();
 const sharedBodies = new WeakMap<Response, Uint8Array<ArrayBuffer>>();
 /** For each response that is sending a body, oldest first: the function that updates its charge. */
 const sendersByBody = new WeakMap<Uint8Array, Set<() => void>>();
@@ -45,7 +43,6 @@ export function respond(
   body: string | Uint8Array<ArrayBuffer>,
   init: ResponseInit,
 ): Response {
-  bodySizes.set(session, body.length <= chunkBytes ? body.length : Infinity);
   if (body.length <= chunkBytes) return new Response(body, init);
   const bytes = typeof body === "string" ? encoder.encode(body) : body;
   const hold: Hold = (onStall) => session.holdOutput(onStall);
@@ -175,12 +172,8 @@ export function trackRequests(
     }
     const shared = sharedBodies.get(response);
     const errorLength = response.ok ? null : response.headers.get("content-length");
-    const size =
-      shared?.length ??
-      (errorLength === null ? undefined : Number(errorLength)) ??
-      (session && bodySizes.get(session)) ??
-      0;
-    if (size <= chunkBytes || size === Infinity) return response;
+    const size = shared?.length ?? (errorLength === null ? undefined : Number(errorLength)) ?? 0;
+    if (size <= chunkBytes) return response;
     const hold: Hold = (onClose) =>
       session?.holdOutput(onClose) ??
       budgets.logins.claim(socket?.address ?? "", () => {
@@ -190,11 +183,13 @@ export function trackRequests(
     if (shared === undefined) return chargeResponse(response, hold);
     return new Response(chargedStream(shared, null, hold, { isShared: true }), response);
   };
+  let port = 0;
   const wrapper = (handle: Handler) => async (request: Request) => {
     const peer = peerOf(request, app.server);
-    const socket = sockets.identify(app.server?.port ?? 0, peer ?? null, null);
-    if (socket?.isClosed === false && sasl !== null)
-      identifyEarly(gateway, sasl, socket, request, app.server);
+    // Reading the port of a server is a system call.
+    port ||= app.server?.port ?? 0;
+    const socket = (exchangeOf(request).socket = sockets.identify(port, peer ?? null, null));
+    if (socket?.isClosed === false && sasl !== null) identifyEarly(gateway, sasl, socket, request);
     // Bun starts every request that it has read, which can be thousands on a connection that has been
     // reset, and so has no peer. Only pending ones count toward its limits, which end the read early.
     if (peer === null || socket?.isClosed === true) {

@@ -58,8 +58,10 @@ function requestChecks(schemas: RouteHooks): Hook[] {
 
 /** A substring keeps its whole URL alive, and a cache that stores it counts only its own length. */
 export function copyValues(values: Record<string, unknown>): void {
-  for (const [name, value] of Object.entries(values))
+  for (const name in values) {
+    const value = values[name];
     if (typeof value === "string") values[name] = Buffer.from(value).toString();
+  }
 }
 
 function requestCheck(part: Part, schema: TSchema): (value: unknown) => void {

@@ -10,6 +10,7 @@ import {
   fromJsonString,
   type Message,
   ScalarType,
+  toBinary,
 } from "@bufbuild/protobuf";
 import { BinaryReader, WireType } from "@bufbuild/protobuf/wire";
 import { Code, ConnectError, createConnectRouter, createContextValues } from "@connectrpc/connect";
@@ -42,6 +43,8 @@ import { BodyReader } from "../gateway/body_reader.ts";
 import { errorOf } from "./errors.ts";
 import { ConsumeRequestSchema, ProduceRequestSchema, PyralogService } from "./pyralog.gen.ts";
 import { clientKey, type RpcCall, type RpcClient, service } from "./service.ts";
+import { Problem } from "../gateway/problems.ts";
+import { type DecodedProduce, decodeProduce } from "./produce_messages.ts";
 
 const timeoutParsers = [
   ["connect-timeout-ms", parseConnectTimeout],
@@ -83,7 +86,13 @@ export class Rpc {
     const announcedBytes = request.header.get("content-length");
     request.header.delete("content-length");
     const rendered: Uint8Array[] = [];
-    const call: RpcCall = { ...client, signal: request.signal, request: null, rendered };
+    const call: RpcCall = {
+      ...client,
+      signal: request.signal,
+      request: null,
+      produce: null,
+      rendered,
+    };
     return handler({
       ...request,
       contextValues: createContextValues().set(clientKey, call),
@@ -93,7 +102,7 @@ export class Rpc {
       if (handler.method.methodKind !== "unary")
         return { ...response, body: withRendered(response.body, rendered) };
       // Connect's generators keep the request and the response as objects, even after they have ended.
-      const chunks = await Array.fromAsync(response.body);
+      const chunks = await Array.fromAsync(withRendered(response.body, rendered));
       return {
         ...response,
         body: createAsyncIterable(chunks.length > 1 ? [concatBytes(chunks)] : chunks),
@@ -160,7 +169,8 @@ export class Rpc {
         : header.get("content-encoding") === "gzip";
       const message = messageOf(bytes, isEnveloped);
       const plain = isCompressed ? await decompress(call, message, bytesMax) : message;
-      call.request = decodeMessage(plain, isJson, type);
+      if (type === ProduceRequestSchema) call.produce = decodeProduceMessage(plain, isJson);
+      else call.request = decodeMessage(plain, isJson, type);
       const empty = isJson ? emptyJson : noBytes;
       // Connect checks the envelope's flags.
       yield isEnveloped ? encodeEnvelope(viewOf(bytes).getUint8(0), empty) : empty;
@@ -272,14 +282,32 @@ async function decompress(
 
 /** Throws a ConnectError if the message is malformed, or would take too much time or memory. */
 export function decodeMessage(message: Uint8Array, isJson: boolean, type: DescMessage): Message {
+  return decodeChecked(message, isJson, type, () =>
+    isJson
+      ? // As in the HTTP API, a misspelled field is an error.
+        fromJsonString(type, decoder.decode(message), { ignoreUnknownFields: false })
+      : // Retaining unknown fields would allocate an object for each.
+        fromBinary(type, message, { readUnknownFields: false }),
+  );
+}
+
+function decodeProduceMessage(message: Uint8Array, isJson: boolean): DecodedProduce {
+  const type: DescMessage = ProduceRequestSchema;
+  if (isJson) return decodeProduce(toBinary(type, decodeMessage(message, true, type)));
+  return decodeChecked(message, false, type, () => decodeProduce(message));
+}
+
+function decodeChecked<T>(
+  message: Uint8Array,
+  isJson: boolean,
+  type: DescMessage,
+  decode: () => T,
+): T {
   try {
     checkLimits(message, isJson, type);
-    // As in the HTTP API, a misspelled field is an error.
-    if (isJson)
-      return fromJsonString(type, decoder.decode(message), { ignoreUnknownFields: false });
-    // Retaining unknown fields would allocate an object for each.
-    return fromBinary(type, message, { readUnknownFields: false });
+    return decode();
   } catch (error) {
+    if (error instanceof Problem) throw error;
     // The text can repeat a field name of any length, and gRPC percent-encodes it.
     const { rawMessage, code } = ConnectError.from(error, Code.InvalidArgument);
     throw new ConnectError(abbreviate(rawMessage).toWellFormed(), code);
@@ -328,8 +356,10 @@ function countFields(message: Uint8Array, type: DescMessage, fieldsMax: number) 
           `field ${number} is a group, which proto3 does not have.`,
           Code.InvalidArgument,
         );
-      if (field?.message === undefined) reader.skip(wireType, number);
-      else visit(field.message, reader.uint32() + reader.pos);
+      if (field?.message !== undefined) visit(field.message, reader.uint32() + reader.pos);
+      // `skip` would make a view of it.
+      else if (wireType === WireType.LengthDelimited) reader.pos = reader.uint32() + reader.pos;
+      else reader.skip(wireType, number);
     }
   };
   visit(type, reader.len);

@@ -2,13 +2,13 @@
 
 import {
   create,
+  fromBinary,
   type DescMessage,
   isMessage,
   type Message,
   type MessageShape,
   toBinary,
 } from "@bufbuild/protobuf";
-import { type Timestamp, timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
 import {
   createContextKey,
   type createHandlerContext,
@@ -24,7 +24,7 @@ import { conditionsOf } from "../gateway/conditions.ts";
 import { positionsFrom } from "../gateway/positions.ts";
 import { Problem, problemOf } from "../gateway/problems.ts";
 import { Subscription } from "../records/subscription.ts";
-import { errorOf, messageOf } from "./errors.ts";
+import { errorOf } from "./errors.ts";
 import {
   Acks,
   type ConsumeRequest,
@@ -35,16 +35,13 @@ import {
   GetMetadataRequestSchema,
   type GetMetadataResponse,
   GetMetadataResponseSchema,
-  type ProduceRequest,
   ProduceRequestSchema,
   type ProduceResponse,
   ProduceResponseSchema,
   type PyralogService,
-  type Record,
-  StoredSchema,
 } from "./pyralog.gen.ts";
-import { RecordList } from "../../record_codec/record_codec.ts";
-import { type WriteResults, writeRecords } from "../gateway/writes.ts";
+import { writeRecords } from "../gateway/writes.ts";
+import { type DecodedProduce, encodeResults } from "./produce_messages.ts";
 
 /** Maximum bytes of stored batches per streamed response. */
 const responseBytesMax = 1024 * 1024;
@@ -60,9 +57,11 @@ export interface RpcCall extends RpcClient {
   readonly signal: AbortSignal;
   /** Null until the body has been decoded. Connect passes an empty message to the method. */
   request: Message | null;
+  /** In place of `request`, for Produce. */
+  produce: DecodedProduce | null;
   /**
-   * Connect would serialize a page on the data thread. A stream therefore queues each rendered envelope
-   * here and yields an empty message, which the listener replaces.
+   * Connect would serialize a page on the data thread. A method therefore queues each rendered envelope
+   * here and returns an empty message, which the listener replaces.
    */
   readonly rendered: Uint8Array[];
 }
@@ -101,10 +100,7 @@ function rethrow(error: unknown): never {
 }
 
 export const service: ServiceImpl<typeof PyralogService> = {
-  produce: (_, context) =>
-    produce(begin(context).session, requestOf(context, ProduceRequestSchema), context).catch(
-      rethrow,
-    ),
+  produce: (_, context) => produce(begin(context), context).catch(rethrow),
   async *consume(_, context) {
     try {
       yield* consume(begin(context), requestOf(context, ConsumeRequestSchema), context);
@@ -118,28 +114,31 @@ export const service: ServiceImpl<typeof PyralogService> = {
     metadata(begin(context).session, requestOf(context, GetMetadataRequestSchema)).catch(rethrow),
 };
 
-async function produce(
-  session: Session,
-  request: ProduceRequest,
-  context: HandlerContext,
-): Promise<ProduceResponse> {
+async function produce(call: RpcCall, context: HandlerContext): Promise<ProduceResponse> {
+  const { session } = call;
+  assert(call.produce !== null, "a method starts after its request has been decoded");
+  const { request, records, message } = call.produce;
+  call.produce = null;
   // With acks=none, the result of the append is not reported.
   session.authorize("Write", "Topic", request.topic);
   session.reportsChange = true;
   session.throttle.admit("producer_byte_rate");
-  if (request.records.length === 0)
+  if (records.count === 0)
     throw new Problem("validation", "the request has no records. Send at least one.");
-  if (request.records.length > jsonRecordsMax)
+  if (records.count > jsonRecordsMax)
     throw new Problem(
       "body-too-large",
       `the request has more than ${jsonRecordsMax} records. Split it into several calls.`,
     );
   const isAcksAll = request.acks === Acks.ALL || request.acks === Acks.UNSPECIFIED;
-  const payload = (): readonly Uint8Array[] => [toBinary(ProduceRequestSchema, request)];
+  // A retry may order the fields of its message differently.
+  const payload = () => [
+    toBinary(
+      ProduceRequestSchema,
+      fromBinary(ProduceRequestSchema, message, { readUnknownFields: false }),
+    ),
+  ];
   const conditions = conditionsOf(session.caller, { headers: context.requestHeader }, payload);
-  const records = listOf(request.records);
-  // The list has a copy. Release the message while waiting for the acknowledgment.
-  request.records.length = 0;
   const topic =
     session.findTopic(request.topic) ?? (await session.createTopicForWrite(request.topic));
   const { partition } = request;
@@ -149,49 +148,16 @@ async function produce(
     ...conditions,
   });
   if (request.acks === Acks.NONE) return create(ProduceResponseSchema);
-  return responseOf(await pending, conditions.idempotency !== undefined);
-}
-
-function listOf(records: readonly Record[]): RecordList {
-  const list = new RecordList(
-    records.reduce(
-      (sum, { key, value }) => sum + (key?.length ?? 0) + (value?.length ?? 0) + 8,
-      16,
-    ),
-  );
-  for (const { key = null, value = null, headers, timestamp } of records)
-    list.add({
-      ...{ key, value },
-      headers: headers.map((header) => ({ key: header.key, value: header.value ?? null })),
-      timestamp: timestamp === undefined ? -1 : msOf(timestamp),
-    });
-  return list;
-}
-
-function msOf(timestamp: Timestamp): number {
-  const ms = timestampMs(timestamp);
-  if (Number.isSafeInteger(ms) && ms >= 0) return ms;
-  throw new Problem("validation", "a timestamp is before 1970. Omit it, or send a later one.");
-}
-
-/** With an Idempotency-Key, timestamps are omitted: a retry does not know the original ones. */
-function responseOf(results: WriteResults, isKeyed: boolean): ProduceResponse {
-  const { problems } = results;
-  const first = problems.values().next().value;
-  if (first !== undefined && problems.size === results.offsets.length) throw first;
-  const stored = results.offsets.map((offset, i) => {
-    const partition = results.partitions[i] ?? 0;
-    const problem = problems.get(i);
-    if (problem !== undefined)
-      return create(StoredSchema, { partition, offset: -1n, problem: messageOf(problem) });
-    const timestamp = isKeyed ? undefined : timeOf(results.timestamps[i] ?? -1);
-    return create(StoredSchema, { partition, offset: BigInt(offset), timestamp });
-  });
-  return create(ProduceResponseSchema, { stored });
-}
-
-function timeOf(ms: number): Timestamp | undefined {
-  return ms < 0 ? undefined : timestampFromMs(ms);
+  const results = await pending;
+  const first = results.problems.get(0);
+  if (first !== undefined && results.problems.size === results.offsets.length) throw first;
+  // With an Idempotency-Key, timestamps are omitted: a retry does not know the original ones.
+  const response = encodeResults(results, conditions.idempotency === undefined);
+  const type = context.requestHeader.get("content-type") ?? "";
+  if (context.protocolName === "connect" || /json/i.test(type))
+    return fromBinary(ProduceResponseSchema, response);
+  call.rendered.push(encodeEnvelope(0, response));
+  return create(ProduceResponseSchema);
 }
 
 /** Yields an empty response for each one that it adds to `rendered`. */

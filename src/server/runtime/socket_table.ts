@@ -126,10 +126,17 @@ export class SocketTable {
     this.#host.connectionTable.restartLoginDeadline(entry);
     // Bun reports no TLS handshake, so only a request shows that the client's certificate is trusted.
     if (!port.requiresLogin && entry.owner === null) this.#setOwner(entry, address);
-    if (login === null) return entry;
-    entry.identity = login.identity;
-    this.#setOwner(entry, login.owner);
+    if (login !== null) this.logIn(entry, login);
     return entry;
+  }
+
+  /** Records the login of a request for which `identify` has returned this socket. */
+  logIn(socket: ClientSocket, { identity, owner }: Login): void {
+    const entry = socket as Entry; // proof: `identify` returns only entries
+    // After a reset, the entry may have left the table, and its key may belong to a new connection.
+    if (this.#byKey.get(entry.key) !== entry) return;
+    entry.identity = identity;
+    this.#setOwner(entry, owner);
   }
 
   #setOwner(entry: Entry, owner: string): void {
