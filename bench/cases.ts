@@ -29,6 +29,7 @@ import { benchTls } from "./cases/tls.ts";
 import { benchTypical, typicalWorkloads } from "./cases/typical.ts";
 import type { Choices, Options } from "./harness/options.ts";
 import { type Server, withServers } from "./harness/servers.ts";
+import { loads as httpLoads } from "./http/loads.ts";
 
 interface Case extends Choices {
   readonly description: string;
@@ -172,8 +173,10 @@ export const cases: Readonly<Record<string, Case>> = {
     workloads: Object.keys(subscriberWorkloads),
   },
   http: {
-    description: "JSON records per second that the HTTP API writes and reads",
+    description: "records per second, and CPU per record, of the HTTP and gRPC APIs",
     run: benchHttp,
+    workloads: Object.keys(httpLoads),
+    vs: ["baseline"],
   },
 };
 

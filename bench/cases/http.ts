@@ -1,81 +1,109 @@
-// Measures JSON records per second through the HTTP API of one node, over HTTP/1.1.
+// Measures the records per second and the CPU per record of one node's HTTP and gRPC APIs, beside a server
+// that stores nothing.
 
-import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { freePort, output } from "../../test/harness/process/child.ts";
-import { needTool } from "../../test/harness/tools/tools.ts";
+import { freePort, waitUntil } from "../../test/harness/process/child.ts";
+import { treeCpuSeconds } from "../../test/harness/process/proc.ts";
 import { startCpuMeter } from "../harness/cpu.ts";
 import type { Options } from "../harness/options.ts";
 import { compare, type Side, warmUpJit } from "../harness/rounds.ts";
-import { withServers, withTopic } from "../harness/servers.ts";
+import { eventOf, type Load, loads, login, runLoad, storedCount, topic } from "../http/loads.ts";
 import type { System } from "../systems/system.ts";
+import { startSystem, type SystemName } from "../systems/systems.ts";
 
-export const httpConnections = 32;
-export const recordsPerRequest = 100;
-const topic = "http";
+const writtenPartitions = 6;
 
-/** A keyed order of about 300 bytes. Its many short fields cost more to parse than one long string. */
-function eventOf(n: number) {
-  const items = [1, 2, 3].map((i) => ({
-    sku: `sku-${100_000 + i * n}`,
-    quantity: i,
-    price: 19.99,
-  }));
-  const id = Bun.MD5.hash(String(n), "hex");
-  const value = {
-    id,
-    type: "order.created",
-    at: "2027-01-03T10:00:00Z",
-    total: 12.5,
-    paid: true,
-    items,
-  };
-  return { key: `user-${n}`, value };
+interface Target extends AsyncDisposable {
+  readonly name: string;
+  readonly ports: { readonly http: number; readonly grpc: number };
+  readonly system: Parameters<typeof startCpuMeter>[0];
 }
 
-/** Returns requests per second. Throws unless every request succeeds. */
-async function requestRate(count: number, args: readonly string[]): Promise<number> {
-  const h2load = needTool("h2load", "nghttp2-client");
-  const text = await output([h2load, "--h1", `-c${httpConnections}`, `-n${count}`, ...args]);
-  if (!text.includes(` ${count} succeeded`)) throw new Error(`some requests failed:\n${text}`);
-  return Number(/, ([0-9.]+) req\/s/.exec(text)?.[1]);
+async function startNode(name: SystemName, options: Options, hasLogin: boolean): Promise<Target> {
+  const ports = { http: freePort(), grpc: freePort() };
+  const settings = [
+    `server.http_addr=127.0.0.1:${ports.http}`,
+    `server.grpc_addr=127.0.0.1:${ports.grpc}`,
+    ...(hasLogin
+      ? [
+          'security.authentication=["SCRAM-SHA-256"]',
+          `security.bootstrap_password=${login.password}`,
+        ]
+      : []),
+    ...options.settings,
+  ];
+  const system: System = await startSystem(name, { ...options, settings });
+  await waitUntil("the HTTP port", undefined, 30_000, () => respond(ports.http, "/readyz"));
+  return { name, ports, system, [Symbol.asyncDispose]: () => system.stop() };
 }
 
-function httpSide(address: string, system: System, count: number): Side {
-  const url = `http://${address}/v1/topics/${topic}/records`;
-  const write = (requests: number, body: object) => {
-    const path = join(system.folder, "body.json");
-    writeFileSync(path, JSON.stringify(body));
-    return requestRate(requests, ["-H", "content-type: application/json", "-d", path, url]);
-  };
-  const records = Array.from({ length: recordsPerRequest }, (_, n) => eventOf(n));
-  const lastPage = `${url}?from=-${recordsPerRequest}&limit=${recordsPerRequest}`;
+async function startFloor(): Promise<Target> {
+  const ports = { http: freePort(), grpc: freePort() };
+  const script = join(import.meta.dir, "../http/floor.ts");
+  const child = Bun.spawn([process.execPath, script, String(ports.http), String(ports.grpc)]);
+  await waitUntil("the floor", undefined, 30_000, () => respond(ports.http, `/v1/topics/${topic}/records`));
+  const system = { members: [child], cpuSeconds: () => treeCpuSeconds(child.pid) };
+  return { name: "floor", ports, system, [Symbol.asyncDispose]: async () => child.kill() };
+}
+
+function respond(port: number, path: string): Promise<true | undefined> {
+  return fetch(`http://127.0.0.1:${port}${path}`).then(
+    ({ ok }) => ok || undefined,
+    () => undefined,
+  );
+}
+
+/** A new topic for each round keeps the disk from filling. */
+async function replaceTopic(port: number, { kind }: Load): Promise<void> {
+  const send = (method: string, path: string, body?: object) =>
+    fetch(`http://127.0.0.1:${port}/v1/topics${path}`, {
+      method,
+      headers: {
+        authorization: `Basic ${btoa(`${login.user}:${login.password}`)}`,
+        "content-type": "application/json",
+      },
+      body: body === undefined ? null : JSON.stringify(body),
+    });
+  await send("DELETE", `/${topic}`);
+  await send("POST", "", { name: topic, partitions: kind === "read" ? 1 : writtenPartitions });
+  for (let at = 0; kind === "read" && at < storedCount; at += 100) {
+    const records = Array.from({ length: 100 }, (_, i) => eventOf(at + i));
+    if (!(await send("POST", `/${topic}/records`, { records })).ok)
+      throw new Error("a write failed");
+  }
+}
+
+function sideOf({ name, ports, system }: Target, load: Load, options: Options): Side {
   return {
-    name: "pyralog",
+    name,
+    prepare: async () => (name === "floor" ? undefined : replaceTopic(ports.http, load)),
     async measure() {
       const meter = startCpuMeter(system);
-      const figures = {
-        single_writes_per_s: await write(10 * count, eventOf(0)),
-        batched_writes_per_s: recordsPerRequest * (await write(count, { records })),
-        reads_per_s: recordsPerRequest * (await requestRate(count, [lastPage])),
-        jit_share: meter().jitShare,
+      const port = load.kind === "grpc" ? ports.grpc : ports.http;
+      const { records, seconds } = await runLoad(load, port, options.quick ? 0.2 : 1);
+      const cpu = meter();
+      return {
+        records_per_s: records / seconds,
+        cpu_us_per_record: (1e6 * cpu.seconds) / records,
+        jit_share: cpu.jitShare,
       };
-      const read = (await (await fetch(lastPage)).text()).split("order.created").length - 1;
-      if (read !== recordsPerRequest) throw new Error(`${lastPage} returned ${read} records`);
-      return figures;
     },
   };
 }
 
-export function benchHttp(options: Options): Promise<void> {
-  const address = `127.0.0.1:${freePort()}`;
-  const settings = [`server.http_addr=${address}`, ...options.settings];
-  const count = options.count ?? (options.quick ? 100 : 1000);
-  return withServers({ ...options, settings }, (server) =>
-    withTopic([server], topic, 1, async () => {
-      const sides = [httpSide(address, server.system, count)];
-      await warmUpJit(sides, options, 20);
-      await compare(sides, options);
-    }),
-  );
+export async function benchHttp(options: Options): Promise<void> {
+  const selected = Object.entries(loads).filter(([name]) => options.workloads.includes(name));
+  for (const [hasLogin, group] of Map.groupBy(selected, ([, load]) => load.hasLogin === true)) {
+    await using started = new AsyncDisposableStack();
+    const nodes: Target[] = [];
+    for (const name of ["pyralog" as const, ...options.systems])
+      nodes.push(started.use(await startNode(name, options, hasLogin)));
+    const floor = started.use(await startFloor());
+    for (const [workload, load] of group) {
+      const targets = load.hasFloor === true ? [...nodes, floor] : nodes;
+      const sides = targets.map((target) => sideOf(target, load, options));
+      await warmUpJit(sides, options, 10);
+      await compare(sides, options, workload);
+    }
+  }
 }

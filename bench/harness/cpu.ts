@@ -32,7 +32,12 @@ export function startDataThreadMeter({ members }: System): () => number {
   return () => total() - start;
 }
 
-function processesOf({ members }: System): number[] {
+interface Processes {
+  readonly members: readonly { readonly pid: number }[];
+  cpuSeconds(): number;
+}
+
+function processesOf({ members }: Processes): number[] {
   return members.flatMap(({ pid }) => treeOf(pid));
 }
 
@@ -40,7 +45,7 @@ function processesOf({ members }: System): number[] {
  * Returns a function that reports the CPU used since this call. `seconds` excludes JIT compilation,
  * which ends on a long-running server. `jitShare` is compilation's fraction of the total.
  */
-export function startCpuMeter(system: System): () => { seconds: number; jitShare: number } {
+export function startCpuMeter(system: Processes): () => { seconds: number; jitShare: number } {
   const threads = () => new Map(processesOf(system).flatMap((pid) => [...threadCpuSeconds(pid)]));
   const [before, start] = [threads(), system.cpuSeconds()];
   return () => {

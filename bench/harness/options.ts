@@ -100,7 +100,9 @@ export function parseOptions(
       });
     // A case without workloads may share its servers with a case that has some.
     const isExempt = positionals.length > 1 && cases[caseName]?.workloads === undefined;
-    const systems = select("vs", [...vs, "none" as const]) ?? (baseline ? [] : vs.slice(0, 1));
+    const systems =
+      select("vs", [...vs, "none" as const]) ??
+      (baseline || vs[0] === "baseline" ? [] : vs.slice(0, 1));
     if (baseline !== undefined) {
       if (!vs.includes("baseline")) throw new UsageError(`${caseName} does not support --baseline`);
       systems.push("baseline");

@@ -14,6 +14,8 @@ import { completeUrl } from "./request_url.ts";
 
 /** Larger responses are streamed in chunks of this size. */
 export const chunkBytes = 32 * 1024;
+/** Cheaper to send, but Bun keeps a copy of a piece that its client does not read. */
+const largePieceBytes = 512 * 1024;
 /**
  * Bun accepts a smaller chunk without backpressure and writes it later. Its last byte is therefore
  * sent in the next turn, when Bun knows whether the client reads.
@@ -46,7 +48,9 @@ export function respond(
   if (body.length <= chunkBytes) return new Response(body, init);
   const bytes = typeof body === "string" ? encoder.encode(body) : body;
   const hold: Hold = (onStall) => session.holdOutput(onStall);
-  return new Response(chargedStream(bytes, null, hold), init);
+  const { used, capacity } = session.gateway.budgets.responses;
+  const pieceBytes = used < capacity / 8 ? largePieceBytes : chunkBytes;
+  return new Response(chargedStream(bytes, null, hold, { pieceBytes }), init);
 }
 
 /** Call before `respond` for a result that can be built again. Throws `busy` if the pool is exhausted. */
@@ -82,7 +86,7 @@ function chargedStream(
   first: Uint8Array | null,
   source: Source | null,
   hold: Hold,
-  { isShared = false, isLive = false } = {},
+  { isShared = false, isLive = false, pieceBytes = chunkBytes } = {},
 ): ReadableStream<Uint8Array> {
   let chunk = first;
   let sent = 0;
@@ -134,13 +138,13 @@ function chargedStream(
         chunk.length > chunkBytes ? sendersByBody.getOrInsert(chunk, new Set()) : ownSenders;
     }
     if (sent > 0 && sent < coalescedBytesMax) await new Promise((resolve) => setImmediate(resolve));
-    overheadBytes = gatewayRequestBytes + Math.min(chunk?.length ?? 0, chunkBytes);
+    overheadBytes = gatewayRequestBytes + Math.min(chunk?.length ?? 0, pieceBytes);
     charge();
     // If the connection is being closed, the response must not look complete.
     if (chunk === null) return;
     // A live stream's next chunk finds out whether the client reads.
     const isSplit = !isLive && sent === 0 && chunk.length > 1 && chunk.length < coalescedBytesMax;
-    const piece = chunk.subarray(sent, isSplit ? -1 : sent + chunkBytes);
+    const piece = chunk.subarray(sent, isSplit ? -1 : sent + pieceBytes);
     sent += piece.length;
     controller.enqueue(piece);
   };

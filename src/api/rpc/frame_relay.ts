@@ -197,6 +197,11 @@ export class FrameRelay extends Duplex {
 
   override _write(chunk: Buffer, _encoding: string, done: () => void): void {
     const bytes = chunkOverheadBytes + chunk.length;
+    // Each response has three frames, and each write would be a system call.
+    if (this.#socket.writableCorked === 0) {
+      this.#socket.cork();
+      setImmediate(() => this.#socket.uncork());
+    }
     if (this.#socket.write(chunk, () => this.addOutput(-bytes))) done();
     else this.#socket.once("drain", done);
   }
@@ -211,6 +216,7 @@ export class FrameRelay extends Duplex {
     this.#waiting?.resize(0);
     this.#output?.resize(0);
     this.#block?.resize(0);
+    this.#socket.uncork();
     this.#socket.destroy();
     done(error);
   }
