@@ -5,14 +5,15 @@ import { isRfc3339 } from "../text/units.ts";
 /** The largest time that a Date can represent. */
 export const timeMsMax = 8.64e15;
 
-/** The records of a batch mostly have one timestamp, which is slow to format. */
-let last: { readonly ms: number; readonly text: string | null } = { ms: -1, text: null };
+/** Consecutive records mostly have times within one second, whose date is slow to format. */
+let last = { second: -1, text: "" };
 
 /** Formats epoch milliseconds as RFC 3339. Null if the timestamp is unset or out of range. */
 export function isoTime(ms: number): string | null {
-  if (ms !== last.ms)
-    last = { ms, text: ms >= 0 && ms <= timeMsMax ? new Date(ms).toISOString() : null };
-  return last.text;
+  if (!(ms >= 0 && ms <= timeMsMax)) return null;
+  const second = Math.floor(ms / 1000);
+  if (second !== last.second) last = { second, text: new Date(ms).toISOString().slice(0, -4) };
+  return `${last.text}${String(Math.floor(ms) % 1000).padStart(3, "0")}Z`;
 }
 
 /** A fraction of a second could have any number of digits. */
