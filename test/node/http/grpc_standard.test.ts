@@ -120,7 +120,8 @@ test("[system] grpc: one channel has 1,000 streams, each sends its position firs
     client.consume({ topic, partition, from: "latest" }, login)[Symbol.asyncIterator](),
   );
   const positions = await Promise.all(streams.map(async (each) => (await each.next()).value?.next));
-  expect(positions).toEqual(streams.map((_, partition) => `${partition}:0`));
+  const offsets = positions.map((each) => each?.split("@")[0]);
+  expect(offsets).toEqual(streams.map((_, partition) => `${partition}:0`));
   await Promise.all(
     streams.map(async (stream, partition) => {
       await client.produce({ topic, partition, records: [{}] }, login);

@@ -61,5 +61,5 @@ test("http: routes that parse their URL work without a Host header", async () =>
   const produce = [...json, "-d", "{}", `${base}/pyralog.v1.PyralogService/Produce`];
   const metadata = [`${base}/registry/subjects/s/metadata?key=a&value=b`];
   for (const request of [produce, metadata])
-    expect((await curl([...flags, ...request]))[0]).toMatch(/could not be created|'s' not found/);
+    expect((await curl([...flags, ...request]))[0]).toMatch(/no records|'s' not found/);
 });
