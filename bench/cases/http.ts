@@ -41,7 +41,9 @@ async function startFloor(): Promise<Target> {
   const ports = { http: freePort(), grpc: freePort() };
   const script = join(import.meta.dir, "../http/floor.ts");
   const child = Bun.spawn([process.execPath, script, String(ports.http), String(ports.grpc)]);
-  await waitUntil("the floor", undefined, 30_000, () => respond(ports.http, `/v1/topics/${topic}/records`));
+  await waitUntil("the floor", undefined, 30_000, () =>
+    respond(ports.http, `/v1/topics/${topic}/records`),
+  );
   const system = { members: [child], cpuSeconds: () => treeCpuSeconds(child.pid) };
   return { name: "floor", ports, system, [Symbol.asyncDispose]: async () => child.kill() };
 }

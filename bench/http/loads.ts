@@ -4,7 +4,7 @@ import { connect as connectHttp2 } from "node:http2";
 import { connect } from "node:net";
 import { create, toBinary } from "@bufbuild/protobuf";
 import { encodeEnvelope } from "@connectrpc/connect/protocol";
-import { pack } from "msgpackr/index-no-eval";
+import { Packr } from "msgpackr/index-no-eval";
 import { ProduceRequestSchema } from "../../src/api/rpc/pyralog.gen.ts";
 import { elementAt } from "../../src/base/arrays.ts";
 
@@ -86,7 +86,7 @@ export const loads: Readonly<Record<string, Load>> = {
   }),
   msgpack: write("Write 100 in MessagePack", 100, {
     type: "application/msgpack",
-    encode: (events) => pack({ records: events.map(asBytes) }),
+    encode: (events) => new Packr({ useRecords: false }).pack({ records: events.map(asBytes) }),
   }),
   "grpc-1": write("Write 1 over gRPC", 1, { kind: "grpc", encode: grpc }),
   "grpc-100": write("Write 100 over gRPC", 100, { kind: "grpc", encode: grpc }),
@@ -130,10 +130,14 @@ function httpClient(load: Load, port: number, index: number): Client {
   /** Infinite for a chunked body, and null between responses. */
   let bytesLeft: number | null = null;
   let tail = "";
+  let partialHead: Buffer | null = null;
   socket.on("error", (error) => pending.reject(error));
-  socket.on("data", (bytes: Buffer) => {
+  socket.on("data", (chunk: Buffer) => {
+    const bytes = partialHead === null ? chunk : Buffer.concat([partialHead, chunk]);
     if (bytesLeft === null) {
       const head = bytes.toString("latin1", 0, bytes.indexOf("\r\n\r\n") + 4);
+      partialHead = head.endsWith("\r\n\r\n") ? null : bytes;
+      if (partialHead !== null) return;
       if (!head.startsWith("HTTP/1.1 200")) return pending.reject(new Error(bytes.toString()));
       bytesLeft = head.length + Number(/content-length: (\d+)/i.exec(head)?.[1] ?? Infinity);
     }

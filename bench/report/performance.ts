@@ -2,8 +2,8 @@
 
 import { cloudLimits } from "../../test/harness/disks/throttled_device.ts";
 import { kafkaVersion } from "../../test/harness/tools/kafka_jars.ts";
-import { httpConnections, recordsPerRequest } from "../cases/http.ts";
 import { partitionCount } from "../cases/partitions.ts";
+import { connectionCount, loads } from "../http/loads.ts";
 import { drawChart } from "./chart.ts";
 import { format, table } from "./markdown.ts";
 import { type Measurements, resultsPath } from "./results.ts";
@@ -87,6 +87,13 @@ export function performancePage(measured: Measurements): string {
       ),
     ]),
   );
+  const httpLoads = table(
+    ["Load", "Records per second", "CPU per record", "CPU of a server that stores nothing"],
+    Object.entries(loads).map(([name, { label, hasFloor }]) => {
+      const cpu = (side?: string) => `${of(`http/${name}/1`, "cpu_us_per_record", side)} µs`;
+      return [label, of(`http/${name}/1`, "records_per_s"), cpu(), hasFloor ? cpu("floor") : ""];
+    }),
+  );
   const diskMs = (figure: string) => format(measured.median("latency/1", figure, "minimal") / 1000);
   return `# Performance
 
@@ -133,9 +140,16 @@ ${failovers}
 
 A frozen process is given \`raft.pause_grace_ms\` to continue, so that a short pause does not move its partitions. After a crash, clients notice at once that their connection is closed. After the other two faults, a client that is connected to the failed node also waits for its own request timeout.
 
+## HTTP and gRPC
+
+In this table, ${connectionCount} connections send requests to one node as fast as it responds. A record is a JSON object of about 250 bytes with a key, and every write is synced to disk. The last column shows what the libraries alone cost. It is measured on a server whose Elysia route or Connect handler receives the same requests and returns a prepared response.
+
+${httpLoads}
+
+Most of the cost of a small request is the request itself, so send records in lists when you have several.
+
 ## Other figures
 
-- **HTTP.** Over ${httpConnections} connections, a node takes ${of("http/1", "single_writes_per_s")} writes of one small JSON record per second. With ${recordsPerRequest} records per request, it writes ${of("http/1", "batched_writes_per_s")} records per second, and reads ${of("http/1", "reads_per_s")}.
 - **Memory.** An idle node uses ${of("startup/1", "rss_mb")} MB. With ${format(partitionCount)} partitions and a memory limit of 4 GiB, a node uses ${of("partitions/1", "rss_mb")} MB, and it restarts after \`kill -9\` in ${of("partitions/1", "restart_ms")} ms.
 - **Tests.** In a [test](getting_started/testing.md), a consumer group gets its first record ${of("test-start/1", "first_record_ms")} ms after the call to \`start()\`.
 
