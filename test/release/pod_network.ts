@@ -119,8 +119,8 @@ export class PodNetwork {
   }
 
   /** Starts the pod with the volume that it had before. `values` is for Helm's `--set`. */
-  async start(pod: number, host: number, values: string): Promise<void> {
-    const helm = `HOME=$PWD ${needHelm()} template pyralog chart -n logs --set '${values}'`;
+  async start(pod: number, host: number, values: string, flags = ""): Promise<void> {
+    const helm = `HOME=$PWD ${needHelm()} template pyralog chart -n logs --set '${values}' ${flags}`;
     const resources = Bun.YAML.parse(await this.#shell(helm)) as Resource[];
     const [container] = resources.flatMap(({ spec }) => spec?.template?.spec.containers ?? []);
     const [config] = resources.flatMap(({ data }) => data?.["node.toml"] ?? []);

@@ -25,7 +25,7 @@ const staleMs = { client: 5000, pods: [2000, 12_000] };
 const valuesByScenario: Readonly<Record<string, string>> = {
   updates: "replicas=3",
   ipv6: "ipv6=true",
-  open: "tls.enabled=false,authentication=null,insecureListeners={kafka,http,peer},allowedHosts={logs.example}",
+  open: "tls.enabled=false,insecureListeners={kafka,http,peer},allowedHosts={logs.example}",
   staging: "replicas=1,authentication={mTLS},tls.clientCaSecret=ca,superUsers={User:CN=app}",
 };
 
@@ -127,7 +127,12 @@ async function checkHostNames(): Promise<void> {
 try {
   await writeSecret();
   for (const pod of scenario === "staging" ? [0] : [0, 1, 2])
-    await network.start(pod, 2 + pod, values);
+    await network.start(
+      pod,
+      2 + pod,
+      values,
+      scenario === "open" ? "--set-json authentication=[]" : "",
+    );
   await network.whenReady();
   await using client = new Client({
     bootstrap: Array.from(network.pods.keys(), addressOf),
