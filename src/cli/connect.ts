@@ -8,7 +8,13 @@ import type { NodeView } from "../contracts/operations/dev_cluster.ts";
 import { findDevCluster, devDirectory, savedLogin } from "./dev/control_client.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 import { WaitNotice } from "./wait_notice.ts";
-import { type Profile, profileNamed, readProfiles } from "./profiles.ts";
+import {
+  type Profile,
+  profileNamed,
+  readNodeProfile,
+  readProfiles,
+  systemConfigDir,
+} from "./profiles.ts";
 import { printMessage } from "./terminal.ts";
 import { type CredentialOptions, type Credentials, resolveCredentials } from "./credentials.ts";
 
@@ -48,17 +54,17 @@ function selectProfile({ bootstrap, profile }: Target): Profile | null {
   return name === null ? null : profileNamed(name, profiles);
 }
 
-/** Set once the command has chosen the dev cluster. */
-let devLogin: CredentialOptions = {};
+/** Set once the command has chosen the dev cluster or this machine's node. */
+let implicitLogin: CredentialOptions = {};
 
 export function credentialsOf(target: Target): Credentials {
-  return resolveCredentials(target, selectProfile(target) ?? devLogin);
+  return resolveCredentials(target, selectProfile(target) ?? implicitLogin);
 }
 
 /** Cached, so that the dev cluster is looked up and announced only once. */
 let devCluster: Promise<readonly NodeView[] | null> | null = null;
 
-/** With `announce`, prints a notice when a dev cluster is selected implicitly. */
+/** With `announce`, prints a notice when a cluster is selected implicitly. */
 export async function resolveEndpoints(target: Target, announce = true): Promise<Endpoints> {
   const profile = selectProfile(target);
   const configured = target.bootstrap ?? (profile === null ? process.env["PYRALOG_BOOTSTRAP"] : "");
@@ -69,13 +75,24 @@ export async function resolveEndpoints(target: Target, announce = true): Promise
   const isFirst = devCluster === null;
   devCluster ??= findDevCluster();
   const nodes = await devCluster;
-  if (nodes === null) return { bootstrap: [defaultAddress], ...credentials, http: null };
+  if (nodes === null) {
+    const own = readNodeProfile();
+    if (own === null) return { bootstrap: [defaultAddress], ...credentials, http: null };
+    if (isFirst && announce)
+      printMessage(`using the cluster in ${systemConfigDir}: ${own.bootstrap.join(",")}`);
+    implicitLogin = own;
+    return {
+      bootstrap: own.bootstrap,
+      ...credentialsOf(target),
+      http: own.http?.split(",") ?? null,
+    };
+  }
   const running = nodes.filter(({ state }) => state === "running");
   const candidates = running.length > 0 ? running : nodes;
   const bootstrap = candidates.map(({ kafka }) => kafka);
   if (isFirst && announce)
     printMessage(`using the cluster in ${devDirectory}: ${bootstrap.join(",")}`);
-  devLogin = savedLogin(devDirectory);
+  implicitLogin = savedLogin(devDirectory);
   return { bootstrap, ...credentialsOf(target), http: candidates.map(({ http }) => http) };
 }
 

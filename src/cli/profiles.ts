@@ -1,6 +1,5 @@
 // Profiles are named connection settings. They are stored in profiles.toml under
-// $XDG_CONFIG_HOME/pyralog or ~/.config/pyralog, along with the name of the current one. A user
-// without that file gets the profiles of the node that is installed on this machine.
+// $XDG_CONFIG_HOME/pyralog or ~/.config/pyralog, along with the name of the current one.
 
 import {
   accessSync,
@@ -62,25 +61,23 @@ function profilesPath(): string {
 /** Where the systemd unit expects a node's configuration. */
 export const systemConfigDir = "/etc/pyralog";
 
-/** The node's file is readable only by those who may also read its credentials. */
-function findProfilesFile(): string | null {
-  if (existsSync(profilesPath())) return profilesPath();
+/** The profile that `init` wrote for this machine's node. Null if this user may not read it. */
+export function readNodeProfile(): Profile | null {
   const path = `${systemConfigDir}/profiles.toml`;
   try {
     accessSync(path, constants.R_OK);
-    return path;
   } catch {
     return null;
   }
+  return readProfiles(path).all[0] ?? null;
 }
 
 function invalidFile(path: string, message: string): CommandError {
   return usageError(`${path}: ${message}`, `fix or remove the file`);
 }
 
-export function readProfiles(): Profiles {
-  const path = findProfilesFile();
-  if (path === null) return { current: null, all: [] };
+export function readProfiles(path = profilesPath()): Profiles {
+  if (!existsSync(path)) return { current: null, all: [] };
   let table: unknown;
   try {
     table = Bun.TOML.parse(readFileSync(path, "utf8"));

@@ -176,7 +176,9 @@ test("tiered storage: pyralog recover joins a survivor's records to those in the
     expect([await append("a"), await append("b")]).toEqual(["a", "ab"]);
     await server.kill9();
     const settings = ["--set", `server.data_dir=${server.dataDir}`, "--set", "server.node_id=1"];
-    expect(await cli(["recover", ...settings, "--yes"])).toMatchObject({ code: 0 });
+    const remote = Object.entries(node).flatMap((entry) => ["--set", entry.join("=")]);
+    const recovered = await cli(["recover", ...settings, ...remote, "--yes"]);
+    expect(recovered).toMatchObject({ code: 0, err: expect.not.stringContaining("bucket") });
     await server.start();
     expect(await append("c")).toBe("abc");
     expect(await bucket.list("chunks/")).toHaveLength(3);

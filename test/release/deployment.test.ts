@@ -140,6 +140,9 @@ test(
     await machines.awaitHealth();
     await machines.run(operator, health + write);
     await followChecklist(machines);
+    const besideDev = `pyralog dev > dev.log 2>&1 &
+      until grep -q "ready in" dev.log; do sleep 0.1; done; pyralog topic list`;
+    expect(await machines.run(1, besideDev)).not.toContain("orders");
   },
   testMsMax,
 );

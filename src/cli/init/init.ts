@@ -63,7 +63,12 @@ export async function init(path: string, options: InitOptions): Promise<void> {
       passwordFile: join(directory, "admin.password"),
     }),
   });
-  printMessage("start the nodes:");
+  // The files describe a new cluster, so they would hide the data of nodes that have already run.
+  if (nodes.some(({ isInstalled }) => isInstalled))
+    printMessage(
+      'if these hosts already run a cluster, keep their node.toml and follow "Secure a running cluster" in the documentation; on Kubernetes, put node-1 into a Secret',
+    );
+  printMessage("to start a new cluster:");
   for (const { id, host, directory: folder, isInstalled } of nodes) {
     if (isLoopback(host))
       printMessage(`  pyralog --config ${join(path, `node-${id}`, "node.toml")}`);

@@ -41,18 +41,18 @@ export class CopyPass {
   readonly warnings: string[] = [];
   readonly #image: ClusterImage;
   readonly #survivors: Survivors;
-  readonly #missingUploads: ReadonlyMap<Slot, number>;
+  readonly #missingUploads: ReadonlyMap<Slot, number> | null;
   readonly #target: Target | null;
   readonly #onProgress: (message: string) => void;
   readonly #committed = new CommittedTransactions();
   readonly #wall = Date.now();
   #bytes = 0;
 
-  /** `missingUploads` is the result of `findMissingUploads`. */
+  /** `missingUploads` is the result of `findMissingUploads`, or null if the bucket was not checked. */
   constructor(
     image: ClusterImage,
     survivors: Survivors,
-    missingUploads: ReadonlyMap<Slot, number>,
+    missingUploads: ReadonlyMap<Slot, number> | null,
     target: Target | null,
     onProgress: (message: string) => void,
   ) {
@@ -238,13 +238,13 @@ export class CopyPass {
       hasReplica,
       ...log.report,
     });
-    const missingFrom = this.#missingUploads.get(slot) ?? Infinity;
+    const missingFrom = this.#missingUploads?.get(slot) ?? Infinity;
     if (prefix?.isRemote === true && missingFrom < prefix.end)
       this.warnings.push(
         `${topic.name}/${name.partition} needs objects that are no longer in the bucket, so offsets below ${prefix.end} may be unreadable. "pyralog restore" may lose less.`,
       );
     const unchangedTo = Math.min(
-      isRewound || start < tailStart ? 0 : end,
+      this.#missingUploads === null || isRewound || start < tailStart ? 0 : end,
       conflict?.from ?? Infinity,
       log.report.lostRanges[0]?.[0] ?? Infinity,
       missingFrom,

@@ -61,13 +61,13 @@ export async function recover(options: DisasterRecoveryOptions): Promise<Disaste
     const metadata = await newestMetadata(directories);
     const survivors = new Survivors(directories);
     const checked = await checkBucket(config, metadata.image, onProgress);
-    const missing = checked instanceof ChunkFailure ? new Map<Slot, number>() : checked;
+    const missing = checked instanceof ChunkFailure ? null : checked;
     const createPass = (target: OfflineDirectory | null): CopyPass =>
       new CopyPass(metadata.image, survivors, missing, target, onProgress);
     const plan = await createPass(null).run();
     if (checked instanceof ChunkFailure)
       plan.warnings.push(
-        `The bucket could not be checked: ${checked.message}. The new cluster will assume that the uploaded objects still exist, which may be wrong after a recovery from a backup.`,
+        `The bucket could not be checked: ${checked.message}. The new cluster will upload all surviving records again. If the bucket still exists, correct [storage.remote] and run the command again instead.`,
       );
     if (!(await options.confirm(reportOf(config, metadata, directories, plan))))
       return { kind: "canceled" };
@@ -110,8 +110,8 @@ async function checkBucket(
   { storage: { remote } }: Config,
   image: ClusterImage,
   onProgress: (message: string) => void,
-): Promise<ReadonlyMap<Slot, number> | ChunkFailure> {
-  if (remote.url === null || image.bucketMarker === "") return new Map();
+): Promise<ReadonlyMap<Slot, number> | ChunkFailure | null> {
+  if (remote.url === null || image.bucketMarker === "") return null;
   onProgress("listing the objects in the bucket");
   const bucket = new RetryingBucket({ ...remote, url: remote.url }, remote.request_timeout_ms);
   return await new Promise((resolve) => run(attempt(findMissingUploads(bucket, image)), resolve));
@@ -162,7 +162,7 @@ function reportOf(
     plan.logs.keys().some((slot) => image.remoteLogOf(slot).chunks.length > 0)
   )
     warnings.push(
-      "The cluster has records in a bucket, but storage.remote.url is not set. Set it to recover the uploaded records that the survivors lack.",
+      "The cluster has records in a bucket, but storage.remote.url is not set. Set it to recover the uploaded records that the survivors lack, and to avoid uploading the others again.",
     );
   for (const topic of image.topics())
     if (!topic.internal && topic.minInsyncReplicas(1) > 1)

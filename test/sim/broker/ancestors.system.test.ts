@@ -100,7 +100,7 @@ class Lineage {
     const image = readImage(survivor, hasBucket ? settings : withoutBucket);
     // The old cluster must not run while the bucket responds.
     const reader = this.current.successor().cluster;
-    let missing = new Map<Slot, number>();
+    let missing: Map<Slot, number> | null = null;
     if (hasBucket)
       run(
         findMissingUploads(
@@ -235,13 +235,16 @@ describe("ancestors: a retirement keeps the records that the new cluster lacks",
   });
 });
 
-test("ancestors: a recovery uploads again what the bucket has lost since the backup", async () => {
-  const lineage = uploaded();
-  const backup = lineage.backUp();
-  await lineage.deleteTopic("t").wait().recover(backup);
-  const restorable = [...lineage.wait(4000).restorable.records.values()];
-  expect(restorable.filter(({ topic }) => topic === "t")).toHaveLength(6);
-});
+test.each([true, false])(
+  "ancestors: a recovery uploads again what the bucket has lost since the backup (checked: %p)",
+  async (hasBucket) => {
+    const lineage = uploaded();
+    const backup = lineage.backUp();
+    await lineage.deleteTopic("t").wait().recover(backup, { hasBucket });
+    const restorable = [...lineage.wait(4000).restorable.records.values()];
+    expect(restorable.filter(({ topic }) => topic === "t")).toHaveLength(6);
+  },
+);
 
 test.each([1, 2, 3, 4])("ancestors: random recoveries and restores (seed %d)", async (seed) => {
   const random = new SimRandom(seed);

@@ -32,7 +32,7 @@ export function readImage({ metadata }: Drive, settings: Settings): ClusterImage
 export async function recoverDrive(
   survivor: Drive,
   image: ClusterImage,
-  missingUploads: ReadonlyMap<Slot, number>,
+  missingUploads: ReadonlyMap<Slot, number> | null,
   clusterId: string,
 ): Promise<Drive> {
   const [log, chunks, metadata] = [new LogStore(), new ChunkStore(), new MetadataStore()];
