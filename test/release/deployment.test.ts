@@ -2,13 +2,13 @@
 // is written after the first page must still be there after the last.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { parse, stringify, type TomlTable } from "smol-toml";
 import { version } from "../../package.json" with { type: "json" };
 import { elementAt } from "../../src/base/arrays.ts";
 import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
-import { Sandbox } from "../harness/process/sandbox.ts";
+import { killNamespace, Sandbox } from "../harness/process/sandbox.ts";
 import { raftTimeoutsEnv } from "../harness/servers/cluster.ts";
 import { root, run } from "../harness/tools/tools.ts";
 import { until } from "../harness/until.ts";
@@ -60,7 +60,7 @@ class Machines implements AsyncDisposable {
     writeFileSync(join(shared, "systemctl"), systemctl, { mode: 0o755 });
     const machines = new Machines(await Sandbox.open(shared));
     const created = await machines.#sandbox.run(`bash ${join(import.meta.dir, "machines.sh")}`);
-    if (created.code !== 0) await machines.#sandbox.killAll();
+    if (created.code !== 0) await machines[Symbol.asyncDispose]();
     expect(created).toEqual({ code: 0, text: "" });
     for (const machine of [operator, ...nodes])
       for (const file of ["pyralog", "share"])
@@ -113,8 +113,10 @@ class Machines implements AsyncDisposable {
     writeFileSync(file, stringify(sections));
   }
 
-  [Symbol.asyncDispose](): Promise<void> {
-    return this.#sandbox.killAll();
+  async [Symbol.asyncDispose](): Promise<void> {
+    for (const file of [operator, ...nodes].map((machine) => this.path(machine, "pid")))
+      if (existsSync(file)) await killNamespace(Number(readFileSync(file, "utf8")));
+    await this.#sandbox.killAll();
   }
 }
 

@@ -111,26 +111,31 @@ export class Sandbox {
 
   /** Like `close`, but also kills the daemons that commands left behind, and waits for them. */
   async killAll(): Promise<void> {
-    // The init process goes last, because the kernel reuses the ID of an empty namespace.
-    const namespace = readlinkSync(`/proc/${this.#init.pid}/ns/net`);
-    const killIfInside = (pid: number): boolean => {
-      try {
-        return readlinkSync(`/proc/${pid}/ns/net`) === namespace && process.kill(pid, "SIGKILL");
-      } catch {
-        return false; // The process has exited.
-      }
-    };
-    await until("the sandbox is empty", () => {
-      const pids = readdirSync("/proc")
-        .map(Number)
-        .filter((pid) => pid > 0 && pid !== this.#init.pid);
-      return pids.filter(killIfInside).length === 0;
-    });
-    this.#init.kill("SIGKILL");
+    await killNamespace(this.#init.pid);
   }
 
   close(): void {
     for (const each of this.#processes) each.kill("SIGKILL");
     this.#init.kill("SIGKILL");
   }
+}
+
+/** Kills every process in the network namespace of `initPid`, and waits for all but that one. */
+export async function killNamespace(initPid: number): Promise<void> {
+  // The init process goes last, because the kernel reuses the ID of an empty namespace.
+  const namespace = readlinkSync(`/proc/${initPid}/ns/net`);
+  const killIfInside = (pid: number): boolean => {
+    try {
+      return readlinkSync(`/proc/${pid}/ns/net`) === namespace && process.kill(pid, "SIGKILL");
+    } catch {
+      return false; // The process has exited.
+    }
+  };
+  await until("the sandbox is empty", () => {
+    const pids = readdirSync("/proc")
+      .map(Number)
+      .filter((pid) => pid > 0 && pid !== initPid);
+    return pids.filter(killIfInside).length === 0;
+  });
+  process.kill(initPid, "SIGKILL");
 }
