@@ -12,8 +12,8 @@
 //!   4. It truncates segments that readers have open. That is allowed unless the file is mapped, so
 //!      there are no mappings, and the server rejects `storage.enable_mmap`.
 //!
-//! A virus scanner or indexer may open any file without sharing it, so `open`, `rename` and `unlink`
-//! wait for a while. Windows documents no way to sync a directory.
+//! A virus scanner or indexer may map any file, or open it without sharing it, so `open`, `truncate`,
+//! `rename` and `unlink` wait for a while. Windows documents no way to sync a directory.
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -26,6 +26,8 @@ const chunk_size_max = 1 << 30;
 /// A virus scanner reads a whole segment in less than this.
 const sharing_wait_ms_max = 10_000;
 const sharing_poll_ms = 10;
+/// Windows releases the lock of a killed process after a delay.
+const lock_wait_ms_max = 1000;
 /// Other processes cannot read a locked range, so the lock is far beyond the PID in the file.
 const lock_position = 1 << 40;
 /// In UTF-16 code units.
@@ -186,14 +188,17 @@ pub const Real = struct {
     }
 
     pub fn truncate(io: *Real, file: File, size_new: u64) Error!void {
-        try io.check(win32.SetFileInformationByHandle(file.fd, .end_of_file, &size_new, @sizeOf(u64)));
+        var waited_ms: u32 = 0;
+        while (win32.SetFileInformationByHandle(file.fd, .end_of_file, &size_new, @sizeOf(u64)) == 0) {
+            try io.wait_for_file(win32.GetLastError(), &waited_ms);
+        }
     }
 
     pub fn rename(io: *Real, from: [:0]const u8, to: [:0]const u8) Error!void {
         const source = try WidePath.of(from);
         const target = try WidePath.of(to);
         var waited_ms: u32 = 0;
-        while (win32.MoveFileExW(&source.units, &target.units, win32.move_replace_existing) == 0) {
+        while (win32.MoveFileExW(&source.units, &target.units, win32.move_replace_durably) == 0) {
             const code = win32.GetLastError();
             if (code == .access_denied and replace_open_file(&source, &target)) return;
             try io.wait_for_file(code, &waited_ms);
@@ -241,7 +246,12 @@ pub const Real = struct {
 
     pub fn lock(io: *Real, file: File) Error!void {
         var at: win32.Overlapped = .{ .position = lock_position };
-        try io.check(win32.LockFileEx(file.fd, win32.lock_exclusive_now, 0, 1, 0, &at));
+        var waited_ms: u32 = 0;
+        while (win32.LockFileEx(file.fd, win32.lock_exclusive_now, 0, 1, 0, &at) == 0) : (waited_ms += sharing_poll_ms) {
+            const code = win32.GetLastError();
+            if (code != .lock_violation or waited_ms >= lock_wait_ms_max) return io.error_of(code);
+            win32.Sleep(sharing_poll_ms);
+        }
     }
 
     pub fn list(
@@ -312,7 +322,7 @@ pub const Real = struct {
 
     /// Returns after a pause if another program may have the file open, so that the caller retries.
     fn wait_for_file(io: *Real, code: win32.ErrorCode, waited_ms: *u32) Error!void {
-        const is_in_use = code == .sharing_violation or code == .access_denied;
+        const is_in_use = code == .sharing_violation or code == .access_denied or code == .user_mapped_file;
         if (!is_in_use or waited_ms.* >= sharing_wait_ms_max) return io.error_of(code);
         waited_ms.* += sharing_poll_ms;
         win32.Sleep(sharing_poll_ms);

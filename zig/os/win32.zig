@@ -20,7 +20,8 @@ pub const share_all: u32 = 7;
 pub const attribute_normal: u32 = 0x80;
 pub const Disposition = enum(u32) { create_new = 1, open_existing = 3, open_always = 4 };
 pub const InformationClass = enum(c_int) { end_of_file = 6, disposition_ex = 21, rename_ex = 22 };
-pub const move_replace_existing: u32 = 1;
+/// MOVEFILE_REPLACE_EXISTING and MOVEFILE_WRITE_THROUGH.
+pub const move_replace_durably: u32 = 1 | 8;
 /// For `rename_ex`, the low bit replaces the target. For `disposition_ex`, it deletes the file.
 pub const with_posix_semantics: u32 = 1 | 2;
 /// LOCKFILE_FAIL_IMMEDIATELY and LOCKFILE_EXCLUSIVE_LOCK.
@@ -48,6 +49,7 @@ pub const ErrorCode = enum(u32) {
     disk_full = 112,
     already_exists = 183,
     directory = 267,
+    user_mapped_file = 1224,
     disk_quota_exceeded = 1295,
     _,
 };
