@@ -5,6 +5,7 @@ import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { runStep, root, run, SetupError, logLine } from "./build/progress.ts";
+import { gnuTar } from "./archive/tar.ts";
 import { targets } from "./archive/targets.ts";
 import { runMain, findTools } from "./build/toolchain.ts";
 
@@ -39,6 +40,8 @@ await runMain(async () => {
     const known = targets.map(({ name }) => name).join(" ");
     throw new SetupError(`usage: bun run release [--again] [TARGET...]; targets: ${known}`);
   }
+  // The archives need it only after minutes of compiling.
+  gnuTar();
   const { zig } = await findTools();
   const selected = names.length === 0 ? targets.map(({ name }) => name) : names;
   const command = [process.execPath, "release/archive/archives.ts", zig, ...selected];

@@ -41,6 +41,8 @@ async function findWheel(name: string, version: string): Promise<URL> {
   const cpu = process.arch === "x64" ? "x86_64" : "(aarch64|arm64)";
   const file = new RegExp(`/${name}-${RegExp.escape(version)}-[^/]*${system}[^/]*_${cpu}\\.whl$`);
   const wheel = links.find(({ pathname }) => file.test(pathname));
+  const { origin, username, password } = page;
+  if (wheel?.origin === origin) return Object.assign(wheel, { username, password });
   if (wheel !== undefined) return wheel;
   throw new SetupError(`${page.host} has no wheel of ${name} ${version} for this machine`);
 }
