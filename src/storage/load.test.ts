@@ -50,10 +50,10 @@ test("storage: without a usable temporary directory the library is loaded from m
 
 test("storage: if memfd also fails, the library is loaded from the data directory", () => {
   const path = resolvedPath(loader((each) => !each.startsWith(folder)));
-  expect(path).toStartWith(join(folder, ".native"));
+  expect(path).toStartWith(join(folder, "pyralog-native"));
   expect(hashOf(path)).toBe(abiHash);
   expect(resolvedPath(loader((each) => !each.startsWith(folder)))).toBe(path);
-  expect(readdirSync(join(folder, ".native"))).toHaveLength(1);
+  expect(readdirSync(join(folder, "pyralog-native"))).toHaveLength(1);
 });
 
 test("storage: if every location fails, each is reported with its error [Linux: memfd]", () => {
@@ -65,7 +65,7 @@ test("storage: if every location fails, each is reported with its error [Linux: 
   expect(resolved.tried).toHaveLength(3);
   expect(resolved.tried[0]).toBe("the temporary directory: failed to map segment");
   expect(resolved.tried[1]).toBe("anonymous memory: failed to map segment");
-  expect(resolved.tried[2]).toStartWith("/proc/none/.native: ENOENT");
+  expect(resolved.tried[2]).toStartWith("/proc/none/pyralog-native: ENOENT");
 });
 
 test("storage: PYRALOG_NATIVE_LIB is used without any fallback", () => {

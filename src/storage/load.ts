@@ -73,7 +73,8 @@ function copyToMemory(path: string): string {
 function copyToDirectory(path: string, dataDir: string): string {
   const bytes = readFileSync(path);
   const hash = new Bun.CryptoHasher("sha256").update(bytes).digest("hex").slice(0, 16);
-  const directory = resolve(dataDir, ".native");
+  // Under Wine, Bun cannot delete a tree that has a folder with a dot in its name.
+  const directory = resolve(dataDir, "pyralog-native");
   mkdirSync(directory, { recursive: true, mode: 0o700 });
   const target = join(directory, `${hash}${extname(path)}`);
   // Windows cannot replace a library that another process has loaded.
@@ -112,7 +113,7 @@ export function resolveLibrary(dataDir: string, loader: Loader = defaultLoader):
   return (
     attempt("the temporary directory", () => loader.embedded) ??
     (inMemory ? attempt("anonymous memory", () => copyToMemory(loader.embedded)) : null) ??
-    attempt(`${dataDir}/.native`, () => copyToDirectory(loader.embedded, dataDir)) ?? {
+    attempt(`${dataDir}/pyralog-native`, () => copyToDirectory(loader.embedded, dataDir)) ?? {
       kind: "failed",
       tried,
     }

@@ -12,6 +12,8 @@ import { copyCheckout } from "../checkout.ts";
 import { programs, wine } from "./wine.ts";
 
 const folder = scratchDir("windows");
+/** Java cannot list the IPv6 interfaces of Wine. */
+const ipv4Only = "-Djava.net.preferIPv4Stack=true";
 const testMsMax = 900_000;
 
 async function build(): Promise<string> {
@@ -71,7 +73,11 @@ test.each([
   ["the demo, its console and its faults work", [programs.node, "dev.mjs"], "the demo ran"],
   ["npm starts a test cluster", [programs.node, "test_cluster.mjs"], "started a cluster"],
   ["Python starts one, and Ctrl-C works", [programs.python, "test_cluster.py"], "Ctrl-C stopped"],
-  ["Java starts one", [programs.java, "-cp", "*;", "TestCluster.java"], "started a cluster"],
+  [
+    "Java starts one",
+    [programs.java, ipv4Only, "-cp", "*;", "TestCluster.java"],
+    "started a cluster",
+  ],
 ])(
   "windows: %s",
   async (_, command, result) => {

@@ -36,6 +36,7 @@ root=$1 runtimes=$2 folder=$3
 shift 3
 ip link set lo up
 mount -t proc proc "$root/proc"
+mount -t sysfs sysfs "$root/sys"
 mount --rbind /dev "$root/dev"
 mount -t tmpfs tmpfs "$root/tmp"
 mount --bind "$runtimes" "$root/opt"
