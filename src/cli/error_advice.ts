@@ -114,7 +114,9 @@ export function toCommandError(error: unknown): CommandError | null {
     return new CommandError(
       CommandExit.unreachable,
       error.message,
-      "log in with --username and --password-file, or use --profile",
+      error.missing === "login"
+        ? "log in with --username and --password-file, or use --profile"
+        : "pass a certificate with --tls-cert and --tls-key, or use --profile",
     );
   if (error instanceof ConnectionRejectedError)
     return new CommandError(

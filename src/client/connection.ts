@@ -391,6 +391,11 @@ export class Connection implements Endpoint {
 
   #disconnectError(): UnreachableError {
     if (this.#mayNeedLogin) return new LoginRequiredError(this.address);
+    // With TLS 1.3, a client learns only after its handshake that the node has rejected its certificate.
+    const { tls, sasl } = this.#options;
+    const isAfterHandshake = this.#abortConnect === null && this.receivedAt === -Infinity;
+    if (tls !== false && sasl === undefined && isAfterHandshake)
+      return new LoginRequiredError(this.address, "certificate");
     if (this.#isNew) return new ConnectionRejectedError(this.address);
     return new UnreachableError(this.address, "the node closed the connection");
   }

@@ -176,14 +176,24 @@ export class NotKafkaError extends UnreachableError {
   }
 }
 
+const loginProblems = {
+  login: "it may require authentication",
+  certificate:
+    "it may require a client certificate that it trusts, or this client may have too many connections",
+} as const;
+
 /**
- * The node disconnected after ApiVersions, which is all that a SASL listener allows without a login.
+ * The node disconnected after ApiVersions, which is all that a SASL listener allows without a login, or
+ * after the TLS handshake, as an mTLS listener does.
  * @example
  * if (error instanceof LoginRequiredError) console.error("pass the option sasl");
  */
 export class LoginRequiredError extends UnreachableError {
-  constructor(address: string) {
-    super(address, "the node closed the connection; it may require authentication");
+  readonly missing: keyof typeof loginProblems;
+
+  constructor(address: string, missing: keyof typeof loginProblems = "login") {
+    super(address, `the node closed the connection; ${loginProblems[missing]}`);
+    this.missing = missing;
   }
 }
 

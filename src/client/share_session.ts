@@ -181,9 +181,13 @@ export class ShareSession {
     });
     const jobs: Job[] = [];
     let error: KafkaError | null = null;
-    for (const [source, result] of results)
+    for (const [source, result] of results) {
       if (result.errorCode === ErrorCode.NONE) this.#acquire(source, result, sentAt, jobs);
       else error = new KafkaError(result.errorCode, keyOf(source), result.errorMessage);
+      // The next renewal would find that out too, but another worker may already have these jobs.
+      if (result.errorCode === ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        for (const job of source.held.values()) this.#lose(job, error);
+    }
     return { jobs, error };
   }
 

@@ -108,6 +108,9 @@ describe.each([
       expect(await failureOf(address, { ca: secured.pki.ca })).toContain(
         "may require authentication",
       );
+      expect(await failureOf(secured.mutual, { ca: secured.pki.ca })).toContain(
+        "client certificate",
+      );
       expect(await failureOf(address, { cert: "a", key: "b" })).toStartWith("UsageError: the tls");
       expect(await failureOf("localhost:1", false, 0)).toEndWith("connection refused\n");
     },
