@@ -163,6 +163,7 @@ export class HandlerRunner {
   readonly #codec: ValueCodec;
   readonly #handler: Handler<unknown>;
   readonly #options: WorkerOptions;
+  readonly #overdue = new WeakMap<RecordError, Promise<void>>();
 
   constructor(group: string, codec: ValueCodec, handler: Handler<never>, options: WorkerOptions) {
     this.#group = group;
@@ -175,19 +176,25 @@ export class HandlerRunner {
   run(attempt: Attempt): Promise<RecordError | null> {
     const { timeoutMs } = this.#options;
     if (timeoutMs === undefined) return this.#run(attempt);
-    // The timeout is for a handler that hangs, so the worker does not wait for it to notice the signal.
     return new Promise((resolve) => {
       const timer = setTimeout(() => {
         const message = `the handler exceeded timeoutMs (${timeoutMs} ms)`;
         const cause = new DOMException(message, "TimeoutError");
-        resolve(new RecordError("timed-out", attempt, cause));
+        const error = new RecordError("timed-out", attempt, cause);
+        this.#overdue.set(error, ended);
+        resolve(error);
         attempt.abort(cause);
       }, timeoutMs);
-      void this.#run(attempt).then((error) => {
+      const ended = this.#run(attempt).then((error) => {
         clearTimeout(timer);
         resolve(error);
       });
     });
+  }
+
+  /** Resolves when the attempt's handler has ended, which after a timeout is later than `run` resolves. */
+  async endOf(error: RecordError): Promise<void> {
+    await this.#overdue.get(error);
   }
 
   async #run(attempt: Attempt): Promise<RecordError | null> {

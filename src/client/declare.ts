@@ -23,6 +23,7 @@ export interface TopicSettings {
   readonly configs?: Readonly<Record<string, string | number | boolean>> | undefined;
 }
 
+/** An existing queue keeps each setting that is left out. The defaults are for a new queue. */
 export interface QueueSettings extends TopicSettings {
   /** How often a job may run. Clusters allow 2 to 10 unless they are configured otherwise. Default 5. */
   readonly attempts?: number | undefined;
@@ -45,6 +46,10 @@ export const queueRules = {
   maxBackoffMs: millisecondsFrom(0),
   deadLetterTopic: orNull(topicName),
 };
+
+const deadLetterConfig = "errors.deadletterqueue.topic.name";
+const backoffConfig = "pyralog.share.retry.backoff.ms";
+const resetConfig = "share.auto.offset.reset";
 
 function hasCode(error: unknown, code: number): error is KafkaError {
   return error instanceof KafkaError && error.code === code;
@@ -86,11 +91,15 @@ export async function declareQueue(
   { name, group }: { readonly name: string; readonly group: string },
   settings: QueueSettings,
 ): Promise<void> {
-  const { attempts = 5, backoffMs = 1000, maxBackoffMs = 900_000, replicas } = settings;
-  const { deadLetterTopic = `dlq.${group}` } = settings;
+  const { attempts, backoffMs, maxBackoffMs, replicas } = settings;
+  // A sender that declares the queue without settings must not undo those of its workers.
+  const stored = (await admin.groups.configs(group)).filter(({ source }) => source === "group");
+  const ifUnset = <T>(config: string, value: T): T | undefined =>
+    stored.some((each) => each.name === config) ? undefined : value;
+  const { deadLetterTopic = ifUnset(deadLetterConfig, `dlq.${group}`) } = settings;
   if (deadLetterTopic === name)
     throw new UsageError(`queue ${name} cannot be its own dead-letter topic`);
-  if (deadLetterTopic !== null) {
+  if (typeof deadLetterTopic === "string") {
     const configs = { "errors.deadletterqueue.group.enable": true };
     const isNew = await create(admin, deadLetterTopic, { replicas, configs });
     const problem = await network.atController((node) =>
@@ -102,14 +111,17 @@ export async function declareQueue(
       throw new UsageError(`queue ${name}: deadLetterTopic cannot be used: ${problem}`);
     }
   }
-  const changes = {
-    "share.auto.offset.reset": "earliest",
+  const wanted = Object.entries({
+    [resetConfig]: ifUnset(resetConfig, "earliest"),
     "share.delivery.count.limit": attempts,
-    "errors.deadletterqueue.topic.name": deadLetterTopic,
+    [deadLetterConfig]: deadLetterTopic === null ? "" : deadLetterTopic,
     "errors.deadletterqueue.copy.record.enable": true,
-    "pyralog.share.retry.backoff.ms": backoffMs,
+    [backoffConfig]: backoffMs ?? ifUnset(backoffConfig, 1000),
     "pyralog.share.retry.backoff.max.ms": maxBackoffMs,
-  };
+  });
+  const changes = Object.fromEntries(
+    wanted.flatMap(([config, value]) => (value === undefined ? [] : [[config, value] as const])),
+  );
   await admin.configure({ group }, changes).catch((cause: unknown) => {
     if (!hasCode(cause, ErrorCode.INVALID_CONFIG)) throw cause;
     throw new UsageError(`queue ${name}: the cluster rejected the settings: ${cause.message}`, {

@@ -15,7 +15,7 @@ import {
   canRetry,
   describeCause,
   type HandlerRunner,
-  type RecordError,
+  RecordError,
   sliceMs,
   type WorkerOptions,
 } from "./attempt.ts";
@@ -227,6 +227,11 @@ export class GroupWorker implements Backlog {
         partition.attempt = new Attempt(partition, record, partition.failureCount + 1);
         const error = await this.#runner.run(partition.attempt);
         partition.attempt = null;
+        if (error !== null) {
+          if (!partition.isDropped) this.#runner.report(error);
+          // A handler that ignores its timeout must not be overtaken.
+          await this.#runner.endOf(error);
+        }
         if (partition.isDropped) return;
         if (error !== null && !(await this.#handleFailure(partition, record, error))) continue;
         partition.failureCount = 0;
@@ -264,7 +269,6 @@ export class GroupWorker implements Backlog {
       maxBackoffMs = 30_000,
       deadLetterTopic,
     } = this.#options;
-    this.#runner.report(error);
     partition.failureCount += 1;
     if (canRetry(error) && partition.failureCount < attempts) {
       const doublings = Math.min(partition.failureCount - 1, 31);
@@ -278,10 +282,10 @@ export class GroupWorker implements Backlog {
         await this.#producer.send(letter);
         return true;
       } catch (cause) {
-        if (!isTransient(cause)) {
-          error.message += `; its dead letter cannot be written: ${describeCause(cause)}`;
-          throw error;
-        }
+        const unwritten = new RecordError(error.kind, error, error.cause);
+        unwritten.message += `; its dead letter cannot be written: ${describeCause(cause)}`;
+        if (!isTransient(cause)) throw unwritten;
+        this.#runner.report(unwritten);
       }
       await this.#pause(partition, commitIntervalMs);
       if (!this.#canRun(partition)) return false;

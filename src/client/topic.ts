@@ -196,8 +196,8 @@ export class Queue<T, Input = T> extends Destination<Input> {
   }
 
   /**
-   * Creates the queue and its dead-letter topic, or applies the settings to the existing queue. A retry
-   * setting that is left out gets its default. It is safe to repeat. A new queue starts at its oldest job.
+   * Creates the queue and its dead-letter topic, or applies the settings to the existing queue. A setting
+   * that is left out stays as it is. It is safe to repeat. A new queue starts at its oldest job.
    * @throws UsageError if the cluster does not allow a setting.
    * @example
    * await emails.declare({ attempts: 8, backoffMs: 5000 });

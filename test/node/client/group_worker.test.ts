@@ -236,6 +236,27 @@ test(
 );
 
 test(
+  "consume: a handler that exceeds its timeout is aborted, and is not overtaken",
+  async () => {
+    const topic = await fill("overdue", 2);
+    const events: string[] = [];
+    const handle = async ({ value, attempt, signal }: Received<number>) => {
+      if (value === 0 && attempt === 1) await once(signal, "abort").then(() => Bun.sleep(200));
+      events.push(`${value}#${attempt}`);
+    };
+    const onError = ({ kind }: RecordError) => events.push(kind);
+    await topic.consume("overdue", handle, {
+      timeoutMs: 100,
+      backoffMs: 0,
+      untilEnd: true,
+      onError,
+    });
+    expect(events).toEqual(["timed-out", "0#1", "0#2", "1#1"]);
+  },
+  timeoutMs,
+);
+
+test(
   "consume: a stop ends the wait for a retry, and does not commit that record",
   async () => {
     const topic = await fill("waiting", 1);

@@ -273,6 +273,7 @@ test(
     const queue = client.queue("declared");
     await Promise.all(range(3).map(() => queue.declare({ attempts: 3, partitions: 2 })));
     await queue.declare({ attempts: 7, deadLetterTopic: null, configs: { "retention.ms": "1d" } });
+    await queue.declare();
     const configs = [
       ...(await client.admin.groups.configs("declared")),
       ...(await client.admin.topicConfigs("declared")),
@@ -280,6 +281,7 @@ test(
     expect(Object.fromEntries(configs.map(({ name, value }) => [name, value]))).toMatchObject({
       "share.delivery.count.limit": "7",
       "errors.deadletterqueue.topic.name": "",
+      "pyralog.share.retry.backoff.ms": "1000",
       "retention.ms": "86400000",
     });
     expect((await client.admin.topic("declared")).partitions).toHaveLength(2);
