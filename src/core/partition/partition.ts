@@ -312,6 +312,10 @@ export class Partitions {
     return this.disk.isWritable && !isImpaired && !this.diskWatch.isStalled;
   }
 
+  get hasReceipts(): boolean {
+    return this.#env.image.featureLevel >= windowReceiptLevel;
+  }
+
   /** Null until this boot is registered. */
   get replication(): Pick<
     Replicator,
@@ -456,7 +460,7 @@ export class Partitions {
   }
 
   #sendReceipt(to: NodeId, probe: MessageOf<"window-probe">): void {
-    if (this.roles.replicator === null || this.#env.image.featureLevel < windowReceiptLevel) return;
+    if (this.roles.replicator === null || !this.hasReceipts) return;
     this.peers.send(to, { ...probe, kind: "window-receipt", syncMs: this.diskWatch.sync.ms });
   }
 

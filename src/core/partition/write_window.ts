@@ -14,12 +14,7 @@
 
 import { ensureCapacity, f64At, u8At } from "../../base/arrays.ts";
 import type { Slot } from "../../base/ids.ts";
-import {
-  laggingMs,
-  writeQueueMs,
-  writeTargetMsMax,
-  writeWindowBytesMin,
-} from "../../limits/limits.ts";
+import { writeQueueMs, writeTargetMsMax, writeWindowBytesMin } from "../../limits/limits.ts";
 import type { Replicator } from "../replication/replication.ts";
 import type { DiskWatch } from "./disk_watch.ts";
 import { ReplicaLags } from "./replica_lags.ts";
@@ -27,9 +22,20 @@ import { ReplicaLags } from "./replica_lags.ts";
 /** Low, because a window grows faster than an excess drains. */
 const initialBytesPerMs = 16 * 1024;
 
+/**
+ * How long a partition with a healthy quorum may go without a commit. That covers a failover. If its
+ * batches stopped counting sooner, all of its producers' retries would reach the disks together.
+ */
+const stalledAfterMs = 2000;
+
+/** Assumed while it cannot be measured. Too short a target would cost throughput. */
+const unknownRoundTripMs = 200;
+
 export interface WriteWindowHost {
   readonly diskWatch: DiskWatch;
   readonly canWaitForDisk: boolean;
+  /** False below the feature level at which peers report their delays. */
+  readonly hasReceipts: boolean;
 }
 
 export class WriteWindow {
@@ -71,7 +77,7 @@ export class WriteWindow {
   }
 
   /**
-   * Whether a request of `bytes` may start, after others of `promisedBytes`. Two requests always fit,
+   * Whether a request of `bytes` may start, after others of `promisedBytes`. Two of a size always fit,
    * so that the disks have work while the second of two very large ones is being sent.
    */
   hasRoom(bytes: number, promisedBytes: number): boolean {
@@ -117,26 +123,29 @@ export class WriteWindow {
     const elapsedMs = now - this.now;
     if (elapsedMs === 0) return;
     this.now = now;
-    const { diskWatch, canWaitForDisk } = this.#host;
-    const { roundTripMs, syncMs: peerSyncMs } = replicator.longestDelays();
+    const { diskWatch, canWaitForDisk, hasReceipts } = this.#host;
+    const { roundTripMs: measuredMs, syncMs: peerSyncMs } = replicator.longestDelays();
+    const isUnknown = !hasReceipts && replicator.windows.peers().length > 0;
+    const roundTripMs = isUnknown ? unknownRoundTripMs : measuredMs;
     const syncMs = Math.max(peerSyncMs, diskWatch.sync.ms);
     // A batch waits for the sync in progress and then for its own. Beyond that, a group commit has to
     // be many times as long as its sync, or the disk would spend its time on syncs.
     const commitMs = roundTripMs + 2 * syncMs;
     const groupsMs = Math.min(16 * syncMs, 3 * writeQueueMs);
     this.targetMs = Math.min(writeQueueMs + roundTripMs + commitMs + groupsMs, writeTargetMsMax);
-    this.#measureRate(elapsedMs);
+    this.#measureRate(elapsedMs, diskWatch.writeMs > 0 || replicator.isAwaitingPeer());
     const isLoaded = this.#rate * writeQueueMs >= this.bytesMin;
-    this.#lags.tick(now, isLoaded ? replicator : null, commitMs);
+    this.#lags.tick(now, isLoaded && !isUnknown ? replicator : null, commitMs);
     if (diskWatch.writeMs === 0 || !canWaitForDisk) this.#findStalled(replicator);
   }
 
-  #measureRate(elapsedMs: number): void {
+  #measureRate(elapsedMs: number, isDiskBusy: boolean): void {
     const sample = this.#committedSinceTick / elapsedMs;
     this.#committedSinceTick = 0;
     const weight = Math.min(1, elapsedMs / (2 * this.targetMs));
     // Only a queue that is longer than the target shows that the node cannot commit more.
-    if (this.usedBytes > this.#rate * this.targetMs + this.bytesMin)
+    // While the disks are idle, the batches wait for something else, such as a failover.
+    if (isDiskBusy && this.usedBytes > this.#rate * this.targetMs + this.bytesMin)
       this.capacity += weight * (sample - this.capacity);
     this.#rate += weight * (sample - this.#rate);
     this.capacity = Math.max(this.capacity, this.#rate);
@@ -145,7 +154,7 @@ export class WriteWindow {
   #findStalled(replicator: Replicator): void {
     if (this.#pendingBytes < this.limitBytes / 2 || replicator.areAllPeersStalling()) return;
     const canCommit = replicator.quorumCheck();
-    const stalledAt = this.now - Math.max(laggingMs, 2 * this.targetMs);
+    const stalledAt = this.now - stalledAfterMs - this.targetMs;
     const listed = this.#listed;
     this.#listed = [];
     for (const slot of listed) {

@@ -185,6 +185,15 @@ export class Replicator {
     return this.windows.longestDelays((node) => this.restarts.isResponsive(node));
   }
 
+  /** Whether a healthy peer has yet to confirm a probe. */
+  isAwaitingPeer(): boolean {
+    return this.windows
+      .peers()
+      .some(
+        (node) => this.restarts.isResponsive(node) && this.windows.stalledMs(node, this.now) > 0,
+      );
+  }
+
   /** Whether the disks of all healthy peers have just stopped together, which soon passes as a rule. */
   areAllPeersStalling(): boolean {
     const peers = this.windows.peers().filter((node) => this.restarts.isResponsive(node));

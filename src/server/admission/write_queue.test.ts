@@ -7,6 +7,9 @@ function fullQueue() {
   const window = {
     now: 0,
     roomBytes: 0,
+    get usedBytes(): number {
+      return -this.roomBytes;
+    },
     hasRoom: (_bytes: number, promisedBytes: number) => promisedBytes < window.roomBytes,
   };
   const ring = { hasSpace: true };
@@ -58,6 +61,8 @@ test("write queue: light writers pass a full window, but not a full ring, and no
   ring.hasSpace = true;
   expect(commit(0).split(".")).toHaveLength(257);
   expect(commit(0)).toBe("");
+  // Their commits return the allowance, although the window stays full.
+  expect(commit(256 * 1024).split(".")).toHaveLength(257);
 });
 
 test("write queue: a dropped request gives up its place, and an unused turn counts for one tick", () => {

@@ -12,6 +12,7 @@ import { writeWindowBytesMin } from "../../limits/limits.ts";
 export interface WriteRoom {
   /** Monotonic ms at the last tick. */
   readonly now: number;
+  readonly usedBytes: number;
   hasRoom(bytes: number, promisedBytes: number): boolean;
 }
 
@@ -84,8 +85,8 @@ export class WriteQueue {
    */
   #promisedBytes = 0;
   #promisedAt = 0;
-  /** What light writers have added since the window last had room. */
-  #excessBytes = 0;
+  /** The least that the window has held since it last had room. Light writers have added the rest. */
+  #fullBytes = Infinity;
   #grantedAt = -Infinity;
   #prunedAt = 0;
   #isGranting = false;
@@ -114,6 +115,7 @@ export class WriteQueue {
     if (this.canSkip(bytes)) return null;
     const { now } = this.#window;
     if (this.size === 0 && this.#hasRoom(bytes) && this.#promisedBytes === 0) {
+      this.#fullBytes = Infinity;
       this.#charge(owner, writer, bytes);
       return null;
     }
@@ -154,21 +156,21 @@ export class WriteQueue {
     const first = this.#lines[0]?.waiters[0];
     if (first === undefined) return undefined;
     if (this.#hasRoom(first.bytes)) {
-      this.#excessBytes = 0;
+      this.#fullBytes = Infinity;
       return this.#lines[0];
     }
+    const usedBytes = this.#window.usedBytes + this.#promisedBytes;
+    this.#fullBytes = Math.min(this.#fullBytes, usedBytes);
     // An owner's light writer also passes other owners' heavy ones. Few owners wait at once.
     for (const line of this.#lines.values().take(8)) {
       const waiter = line.waiters[0];
-      if (waiter === undefined || !this.#isLight(waiter)) continue;
-      this.#excessBytes += waiter.bytes;
-      return line;
+      if (waiter !== undefined && this.#isLight(waiter, usedBytes - this.#fullBytes)) return line;
     }
     return undefined;
   }
 
-  #isLight({ writer, bytes }: Waiter): boolean {
-    if (this.#excessBytes + bytes > lightBytesMax || !this.#canStage(bytes)) return false;
+  #isLight({ writer, bytes }: Waiter, excessBytes: number): boolean {
+    if (excessBytes + bytes > lightBytesMax || !this.#canStage(bytes)) return false;
     return this.#writers.bytesOf(writer, this.#window.now) + bytes <= lightBytesMax;
   }
 

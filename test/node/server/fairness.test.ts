@@ -10,6 +10,7 @@ import {
 } from "../../../src/limits/limits.ts";
 import { Codec } from "../../../src/contracts/log/batch_summary.ts";
 import { PauseLog } from "../../../src/server/listeners/kafka/pause_log.ts";
+import { Dispatcher } from "../../../src/server/requests/dispatcher.ts";
 import { apis } from "../../../src/wire/apis.ts";
 import { batchHeaderBytes, replaceRecords } from "../../../src/wire/batch.ts";
 import { encodeRequestFrame } from "../../../src/wire/frame.ts";
@@ -271,4 +272,35 @@ test("server: a deferred Produce takes a time slice", async () => {
   wait.mock.calls[0]?.[1]();
   node.runUntilIdle();
   expect(responseIds(peer)).toEqual([7]);
+});
+
+test("server: Kafka and gateway writes wait for the same write window, and a light one passes", () => {
+  const node = new InProcessNode({});
+  node.createTopic("t", 3);
+  const { partitions, image } = node.host.node.broker;
+  const requestOf = (index: number, bytes: number) => {
+    const records = buildBatch([{ key: null, value: new Uint8Array(bytes), timestamp: 1 }]);
+    const topic = { name: "t", topicId: noTopicId };
+    const topics = [{ ...topic, partitions: [{ index: partitionIndex(index), records }] }];
+    return { transactionalId: null, acks: -1, timeoutMs: 1000, topics };
+  };
+  const dispatcher = new Dispatcher(node.host, { host: "", port: 0 });
+  const caller = { principal: "User:ANONYMOUS", clientAddress: "127.0.0.1" };
+  // A partition opens with its first batch.
+  for (const index of [0, 1, 2])
+    void dispatcher.submit({ api: "Produce", version: 9, body: requestOf(index, 10), caller });
+  node.runUntilIdle();
+  const writer = new Writer();
+  for (let i = 0; i < 6; i += 1)
+    encodeRequestFrame(apis.Produce, 9, i, "", writer, requestOf(0, 1e6));
+  node.receive(node.connect(new MemorySocket()), writer.written());
+  void dispatcher.submit({ api: "Produce", version: 9, body: requestOf(1, 1e6), caller });
+  void dispatcher.submit({ api: "Produce", version: 9, body: requestOf(2, 10), caller });
+  const ends = () =>
+    [...(image.topicByName("t")?.partitionSlots() ?? [])].map((slot): number =>
+      partitions.endOf(slot),
+    );
+  expect(ends()).toEqual([4, 1, 2]);
+  node.runUntilIdle();
+  expect(ends()).toEqual([7, 2, 2]);
 });

@@ -26,7 +26,11 @@ export const saturationBugs: readonly PlantedBug[] = [
     name: "receipt-before-upgrade",
     description: "a follower sends a receipt to a leader that may run the previous release",
     edits: [
-      ["src/core/partition/partition.ts", "featureLevel < windowReceiptLevel", "featureLevel < 0"],
+      [
+        "src/core/partition/partition.ts",
+        "featureLevel >= windowReceiptLevel",
+        "featureLevel >= 0",
+      ],
     ],
     overrides: under("twoVersions"),
     violation: /W6/,

@@ -176,7 +176,9 @@ function planPartition(
   if (isGracePeriodOver(broker, slot))
     return reject(result, ErrorCode.NOT_ENOUGH_REPLICAS, quorumOfflineMessage);
   pending.memory.charge(copyBytes);
-  broker.partitions.writeWindow.add(slot, copyBytes);
+  // A coordinator that is unavailable must not use up the window of other writes.
+  const windowBytes = transactionalId === null ? copyBytes : 0;
+  broker.partitions.writeWindow.add(slot, windowBytes);
   pending.hasWaited = true;
   // The batch outlives this step, so copy it and its summary. Later batches queue behind it.
   const batch = new Uint8Array(records); // a copy; `slice` of a Buffer would not be one
@@ -185,7 +187,7 @@ function planPartition(
   result.errorCode = ErrorCode.REQUEST_TIMED_OUT;
   const resume = (code: number): void => {
     pending.memory.charge(-copyBytes);
-    broker.partitions.writeWindow.remove(slot, copyBytes, false);
+    broker.partitions.writeWindow.remove(slot, windowBytes, false);
     if (!pending.isComplete) {
       result.errorCode = ErrorCode.NONE;
       if (code === ErrorCode.NONE)
