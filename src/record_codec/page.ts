@@ -1,5 +1,6 @@
 // The records of one HTTP or RPC response, as views of the batches that they were fetched in.
 
+import { freeBuffer } from "../base/arrays.ts";
 import { assert } from "../base/assert.ts";
 import { batchHeaderBytes, RecordCursor } from "../wire/batch.ts";
 import { recordAt, type StoredRecord } from "../wire/records.ts";
@@ -27,6 +28,14 @@ export class Page {
   count = 0;
   headerCount = 0;
   size = 0;
+  /** Fetched batches that no other page has views of. */
+  fetched: readonly Uint8Array[] = [];
+
+  /** Frees `fetched`, after which the page must not be used. A new buffer would cost page faults. */
+  free(): void {
+    // A view of a larger buffer is part of another node's response.
+    for (const each of this.fetched) if (each.length === each.buffer.byteLength) freeBuffer(each);
+  }
 
   /** By default, the part is a whole uncompressed batch. */
   add(

@@ -212,6 +212,7 @@ export class Poll {
       const isFull =
         page.count >= limit || this.#unread.length > 0 || (isCutOff && bytes >= bytesMax);
       if (isFull && (hasMore || isPartial)) this.#rotatePast(first);
+      page.fetched = fetched.map(({ records }) => records);
       if (isFull || !(isCutOff || isPartial)) return page;
       for (const [partition, at] of starts) this.positions.set(partition, at);
     }

@@ -138,7 +138,9 @@ export class Subscription {
   async onlyPage(waitMs: number, limit: number, from: string): Promise<Delivery> {
     this.#from = from;
     const range = await this.#nextRange(limit, waitMs).finally(() => this.stop());
-    return this.#deliver(range);
+    const delivery = await this.#deliver(range);
+    range.page.free();
+    return delivery;
   }
 
   /** Charges what the caller keeps of the last page, until it reads the next one or stops. */
