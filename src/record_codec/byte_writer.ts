@@ -2,9 +2,9 @@
 
 import { freeBuffer } from "../base/arrays.ts";
 
+type Copy = (this: Uint8Array, to: Uint8Array, at: number, start: number, end: number) => number;
 /** Unlike `set`, it needs no view of the source. It works on any Uint8Array. */
-const copy: (this: Uint8Array, to: Uint8Array, at: number, start: number, end: number) => number =
-  Reflect.get(Buffer.prototype, "copy");
+const { copy } = Buffer.prototype as { copy: Copy }; // proof: Node's types declare the prototype as any
 /** Up to this size, a loop is faster than a call of native code. */
 const loopBytesMax = 24;
 /** A smaller array is in the collected heap, which is cheapest until its `buffer` is used. */

@@ -68,10 +68,7 @@ const partitionMax = 2 ** 31 - 1;
 const explainedBytesMax = 64 * 1024;
 const pointerCharsMax = 256;
 /** Unlike a TextDecoder, it needs no view. */
-const utf8Slice: (start: number, end: number) => string = Reflect.get(
-  Buffer.prototype,
-  "utf8Slice",
-);
+const { utf8Slice } = Buffer.prototype as { utf8Slice: (start: number, end: number) => string }; // proof: Bun has this method of Node
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 
 /** Where the values of one object's fields are. The entry `unknown` has the first unknown name. */

@@ -37,8 +37,18 @@ export function topicDeleted(name: string): Problem {
   );
 }
 
-export function hasTopicTag(position: string): boolean {
+function hasTopicTag(position: string): boolean {
   return position.at(-tagChars - 1) === "@";
+}
+
+/**
+ * Call before a read from `position`. If that is not of the topic that this node knows, the node first
+ * makes sure that its own metadata is not the older one, because `topic-recreated` is final.
+ */
+export async function confirmTopicTag(session: Session, name: string, position: string) {
+  if (!hasTopicTag(position) || session.findTopic(name)?.id.startsWith(position.slice(-tagChars)))
+    return;
+  if ((await session.findCurrentTopic(name)) === undefined) throw topicDeleted(name);
 }
 
 /** Returns the position without its suffix. Throws `topic-recreated` if that is of another topic. */

@@ -14,6 +14,7 @@ import {
   type Offset,
   type PartitionIndex,
 } from "../../base/ids.ts";
+import { internalCaller } from "../../contracts/host/node_contract.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import { changesState } from "../../core/node/node.ts";
 import { auditBacklogBytesMax } from "../../limits/limits.ts";
@@ -84,6 +85,14 @@ export class Session extends RequestScope implements Endpoint, Cluster {
     if (!this.isAllowed("Describe", "Topic", name)) this.authorize("Describe", "Topic", name);
     this.checkLogin();
     return this.gateway.describeTopic(name);
+  }
+
+  /** Like `findTopic`, after this node has caught up with the controller. Throws if it cannot. */
+  async findCurrentTopic(name: string): Promise<Topic | undefined> {
+    const node = new Session(this.gateway, internalCaller, undefined, this.owner);
+    node.release();
+    if ((await node.request("SyncMetadata", {})).isCurrent) return this.findTopic(name);
+    throw problemOf(ErrorCode.LEADER_NOT_AVAILABLE, "this node cannot reach the controller");
   }
 
   /** Returns undefined also for a topic that the caller may not describe. */

@@ -1,5 +1,5 @@
 // The one way from a write to the broker. It gathers the writes of a turn of the event loop, builds one
-// batch per partition from their records, and sends one Produce per topic and leader.
+// batch per partition from their records, and sends one Produce per topic, leader and set of replicas.
 //
 // Sharing must not couple requests. Each `Part` therefore has its own result, and is retried by itself:
 // 1. Two requests share a batch, and a record of the first has no key although the topic is compacted.
@@ -11,7 +11,14 @@
 
 import { elementAt, freeBuffer } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
-import { type NodeId, type None, none, type Offset, type PartitionIndex } from "../../base/ids.ts";
+import {
+  type NodeId,
+  type None,
+  none,
+  type Offset,
+  type PartitionIndex,
+  type Slot,
+} from "../../base/ids.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import { smallRequestBytesMax } from "../../limits/limits.ts";
 import { ByteWriter, type Selection, writeBatch } from "../../record_codec/record_codec.ts";
@@ -91,6 +98,8 @@ export const batchBytesTarget = 512 * 1024;
 /** By how much a record's timestamp delta, offset delta and size can grow. */
 const deltaGrowthBytes = 11;
 const produceTimeoutMs = 30_000;
+/** By copyset table. */
+const replicaSets = new WeakMap<object, string>();
 
 /** One record can cause these for its whole batch, of which the leader then stores nothing. */
 const recordErrorCodes: ReadonlySet<number> = new Set([
@@ -103,10 +112,15 @@ const recordErrorCodes: ReadonlySet<number> = new Set([
 
 /** The batches of one Produce request. */
 class Produce {
+  readonly node: NodeId;
   readonly writes: Write[] = [];
   readonly batches: Batch[] = [];
   /** By partition, the batch that further parts may join. */
   readonly #open = new Map<PartitionIndex, Batch>();
+
+  constructor(node: NodeId) {
+    this.node = node;
+  }
 
   add(attempt: Attempt, part: Part): void {
     const { write } = attempt;
@@ -161,8 +175,8 @@ function countOf(content: Part["content"]): number {
 }
 
 export class Writer {
-  /** Selects the partition of records without a key. It changes with each flush. */
-  stickyCounter = 0;
+  /** Selects the partition of a topic's records without a key. It changes with each flush of the topic. */
+  readonly stickyCounters = new WeakMap<Topic, number>();
   readonly #topology: Topology;
   readonly #send: Send;
   #pending: Attempt[] = [];
@@ -192,8 +206,9 @@ export class Writer {
   #flush(): void {
     const pending = this.#pending;
     [this.#pending, this.#pendingBytes] = [[], 0];
-    this.stickyCounter += 1;
-    const groups = new Map<string | Attempt, Map<NodeId, Produce>>();
+    for (const topic of new Set(pending.map(({ write }) => write.topic)))
+      this.stickyCounters.set(topic, (this.stickyCounters.get(topic) ?? 0) + 1);
+    const groups = new Map<string | Attempt, Map<string, Produce>>();
     for (const attempt of pending) {
       const { write, parts } = attempt;
       if (!write.scope.identity.isValid()) {
@@ -202,21 +217,34 @@ export class Writer {
         continue;
       }
       const key = write.isAlone ? attempt : this.#groupOf(attempt);
-      const byLeader = groups.getOrInsertComputed(key, () => new Map());
+      const byRoute = groups.getOrInsertComputed(key, () => new Map());
       const topic = this.#topology.image.topicById(write.topic.id);
       for (const part of parts) {
-        const node = leaderOf(this.#topology, topic?.slotOf(part.partition));
-        byLeader.getOrInsertComputed(node, () => new Produce()).add(attempt, part);
+        const slot = topic?.slotOf(part.partition);
+        const node = leaderOf(this.#topology, slot);
+        const route = `${node} ${this.#replicasOf(slot)}`;
+        byRoute.getOrInsertComputed(route, () => new Produce(node)).add(attempt, part);
       }
     }
-    for (const byLeader of groups.values())
-      for (const [node, produce] of byLeader) {
+    for (const byRoute of groups.values())
+      for (const produce of byRoute.values()) {
         const { request, buffer } = produce.build();
-        void this.#send(node, request).then((result) => {
+        void this.#send(produce.node, request).then((result) => {
           freeBuffer(buffer);
-          this.#complete(node, produce, request, result);
+          this.#complete(produce, request, result);
         });
       }
+  }
+
+  /**
+   * A response waits for all of its batches, so they must wait for the same nodes. A partition that is
+   * changing its leader waits by itself.
+   */
+  #replicasOf(slot: Slot | undefined): string {
+    const { image } = this.#topology;
+    if (slot === undefined || image.epochStateOf(slot) !== "open") return `slot ${slot}`;
+    const { table } = image.placementOf(slot);
+    return replicaSets.getOrInsertComputed(table, () => [...new Set(table.members)].sort().join());
   }
 
   /** Equal for the writes that the core authorizes, charges and traces alike. */
@@ -230,14 +258,12 @@ export class Writer {
     // which also must not make a small write wait for their owner's turn.
     const isSmall = parts.reduce((sum, { bytes }) => sum + bytes, 0) <= smallRequestBytesMax;
     const owner = isSmall && !isIdempotent ? "" : scope.owner;
-    // A response waits for all of its batches, and a topic without a quorum must not delay others. Both
-    // the principal and the header can contain spaces.
+    // Both the principal and the header can contain spaces.
     return `${topic.id} ${acks} ${isIdempotent} ${hosts} ${principal.length} ${principal} ${owner} ${traceparent}`;
   }
 
   #complete(
-    node: NodeId,
-    { batches, writes }: Produce,
+    { node, batches, writes }: Produce,
     request: ApiRequest<"Produce">,
     result: RequestResult<"Produce">,
   ): void {

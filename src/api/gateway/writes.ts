@@ -110,7 +110,8 @@ function divide(
   const isConditional = idempotency !== undefined || expectedEnd !== undefined;
   const bytesMax = Math.min(isConditional ? Infinity : batchBytesTarget, topic.maxMessageBytes);
   const partitionCount = topic.slots.length;
-  const sticky = (idempotency?.partitionSeed ?? gateway.writer.stickyCounter) % partitionCount;
+  const seed = idempotency?.partitionSeed ?? gateway.writer.stickyCounters.get(topic) ?? 0;
+  const sticky = seed % partitionCount;
   const nowMs = gateway.wallMs();
   const parts: OpenPart[] = [];
   const lastParts = new Map<number, OpenPart>();

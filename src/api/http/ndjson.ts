@@ -318,6 +318,8 @@ class ProduceStream implements Stream {
     const { records, lines, problems } = group;
     if (records.count === 0) return;
     try {
+      // Like a Kafka producer, an upload continues in a topic that has been created again.
+      this.#topic = this.#session.findTopic(this.#name) ?? this.#topic;
       this.#topic ??= await this.#session.createTopicForWrite(this.#name);
       const results = await writeRecords(this.#session, this.#topic, records, this.#options);
       group.offsets = results.offsets;

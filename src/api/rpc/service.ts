@@ -21,7 +21,7 @@ import { noTopicId } from "../../base/ids.ts";
 import { eventPingMs, jsonRecordsMax } from "../../limits/limits.ts";
 import type { Session } from "../gateway/session.ts";
 import { conditionsOf } from "../gateway/conditions.ts";
-import { positionsFrom } from "../gateway/positions.ts";
+import { confirmTopicTag, positionsFrom } from "../gateway/positions.ts";
 import { Problem, problemOf } from "../gateway/problems.ts";
 import { Subscription } from "../records/subscription.ts";
 import { errorOf } from "./errors.ts";
@@ -166,6 +166,7 @@ async function* consume(
   request: ConsumeRequest,
   context: HandlerContext,
 ): AsyncGenerator<ConsumeResponse> {
+  await confirmTopicTag(session, request.topic, request.from);
   const topic = session.topic(request.topic);
   session.throttle.admit("consumer_byte_rate");
   if (request.limit < 0n)

@@ -48,10 +48,13 @@ async function write(name: string, client: Client = {}): Promise<(number | strin
 type Outcome = number[] | "lost" | "unreachable" | "revoked";
 
 /**
- * Makes node N + 1 the leader of partition N of "wide". `respond` gives the error code of each batch. The
+ * Makes node N + 1 the leader of partition N of "wide", unless `changes` to the image say otherwise. `respond` gives the error code of each batch. The
  * result lists the requests, each with the keys of its batches.
  */
-function script(respond: (to: number, keys: string[][]) => Outcome | Promise<Outcome> = () => []) {
+function script(
+  respond: (to: number, keys: string[][]) => Outcome | Promise<Outcome> = () => [],
+  changes = {},
+) {
   const { image } = host.node.broker;
   const { slots } = image.topicByName("wide") ?? { slots: [] as number[] };
   const topology = {
@@ -60,6 +63,9 @@ function script(respond: (to: number, keys: string[][]) => Outcome | Promise<Out
       authorizer: image.authorizer,
       topicById: image.topicById.bind(image),
       leaderOf: (slot: number) => nodeId(Math.max(0, slots.indexOf(slot)) + 1),
+      epochStateOf: () => "open",
+      placementOf: () => ({ table: { members: [1, 2, 3] } }),
+      ...changes,
     },
   };
   const sent: string[][][] = [];
@@ -109,6 +115,45 @@ test.each<Client>([
   const sent = script();
   await Promise.all([write("a"), write("b", other), write("c")]);
   expect(sent).toEqual([[["a0", "c0"]], [["b0"]]]);
+});
+
+const slotOf = (partition: number) => host.node.broker.image.topicByName("wide")?.slots[partition];
+
+test.each([
+  [
+    {
+      placementOf: (slot: number) => ({
+        table: { members: slot === slotOf(1) ? [3, 1, 2] : [1, 2, 3] },
+      }),
+    },
+    1,
+  ],
+  [
+    {
+      placementOf: (slot: number) => ({
+        table: { members: slot === slotOf(1) ? [1, 4, 5] : [1, 2, 3] },
+      }),
+    },
+    2,
+  ],
+  [{ epochStateOf: (slot: number) => (slot === slotOf(1) ? "recovering" : "open") }, 2],
+])(
+  "writer: partitions of one leader share a Produce only if they wait for the same nodes (%#)",
+  async (changes, count) => {
+    const sent = script(undefined, { leaderOf: () => 1, ...changes });
+    await Promise.all([write("a"), write("b", { partition: 1 })]);
+    expect(sent).toHaveLength(count);
+  },
+);
+
+test("writer: records without a key reach all partitions, although writes alternate between topics", async () => {
+  for (const name of ["left", "right"]) node.createTopic(name, 2);
+  const used = new Set<string>();
+  for (const name of ["left", "right", "left", "right"]) {
+    const response = await post(`/v1/topics/${name}/records`, { value: 1 });
+    used.add(`${name} ${(await response.json()).offsets[0].partition}`);
+  }
+  expect(used.size).toBe(4);
 });
 
 test("writer: addresses share a Produce only if the same host ACLs apply to them", async () => {
@@ -240,4 +285,28 @@ test("writer: an upload has one write in flight, so that a retry keeps its lines
   first.resolve([notLeader]);
   expect(await (await response).json()).toMatchObject({ lines: 3, failed: 0 });
   expect(sent).toEqual([[["a"]], [["a"]], [["b", "c"]]]);
+});
+
+test("writer: an upload continues in a topic that was deleted and created again", async () => {
+  node.createTopic("again", 1);
+  const { readable, writable } = new TransformStream<Uint8Array, Uint8Array>();
+  const headers = { "content-type": "application/x-ndjson" };
+  const response = handle("/v1/topics/again/records", { method: "POST", headers, body: readable });
+  const [lines, line] = [writable.getWriter(), Buffer.from('{"value":1}\n')];
+  const read = async () => (await handle("/v1/topics/again/records")).json();
+  await lines.write(line);
+  await until("the first line is stored", async () => (await read()).records.length === 1);
+  const { next } = await read();
+  await handle("/v1/topics/again", { method: "DELETE" });
+  node.createTopic("again", 1);
+  await lines.write(line);
+  await lines.close();
+  expect(await (await response).json()).toMatchObject({ lines: 2, failed: 0 });
+
+  // A node that may be behind cannot tell which of the two topics is the old one.
+  const readFromNext = async () => (await handle(`/v1/topics/again/records?from=${next}`)).status;
+  expect(await readFromNext()).toBe(410);
+  using request = spyOn(Session.prototype, "request");
+  request.mockResolvedValue({ isCurrent: false } as never);
+  expect(await readFromNext()).toBe(503);
 });

@@ -49,7 +49,7 @@ test(`http: accepts, stores and renders random records as ${previousRelease.vers
   const compare = async (input: string, run: (server: Server) => Promise<string>) => {
     const [before, now] = await Promise.all([run(previous.server), run(current.server)]);
     if (before !== now) {
-      const at = Math.max(0, [...before].findIndex((each, i) => each !== now[i]) - 100);
+      const at = Math.max(0, before.split("").findIndex((each, i) => each !== now[i]) - 100);
       differences.push({ input, before: before.slice(at, at + 300), now: now.slice(at, at + 300) });
     }
     return before === now ? now : null;

@@ -1,9 +1,7 @@
 // Routes for reading records: a page, a stream of server-sent events, or one record by offset.
 
 import { type Static, Type } from "@sinclair/typebox";
-import { ErrorCode } from "../../../base/error_code.ts";
-import { internalCaller } from "../../../contracts/host/node_contract.ts";
-import { type Topic, validateTopicName } from "../../../core/metadata/metadata.ts";
+import { validateTopicName } from "../../../core/metadata/metadata.ts";
 import {
   batchBytesMax,
   delimiterCharsMax,
@@ -15,16 +13,15 @@ import {
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Poll } from "../../gateway/poll.ts";
 import {
-  hasTopicTag,
+  confirmTopicTag,
   offsetRanges,
   partitionsOf,
   positionsFrom,
   startOf,
   timeOf,
-  topicDeleted,
 } from "../../gateway/positions.ts";
-import { partitionOf, Problem, problemOf } from "../../gateway/problems.ts";
-import { Session } from "../../gateway/session.ts";
+import { partitionOf, Problem } from "../../gateway/problems.ts";
+import type { Session } from "../../gateway/session.ts";
 import { MediaType, negotiate } from "../media_types.ts";
 import {
   type Formats,
@@ -195,16 +192,6 @@ interface Read {
   readonly isLink?: boolean;
 }
 
-/** Returns undefined if the topic does not exist, and throws unless this node can be sure of that. */
-async function confirmMissing(session: Session, name: string): Promise<Topic | undefined> {
-  const node = new Session(session.gateway, internalCaller, undefined, session.owner);
-  node.release();
-  const { isCurrent } = await node.request("SyncMetadata", {});
-  const topic = session.findTopic(name);
-  if (isCurrent || topic !== undefined) return topic;
-  throw problemOf(ErrorCode.LEADER_NOT_AVAILABLE, "this node cannot reach the controller");
-}
-
 export async function readRecords(read: Read, name: string, query: ConsumeQuery) {
   const { session, request, disableTimeout } = read;
   const { partition, isolation, limit = limitDefault, wait = "0s" } = query;
@@ -225,12 +212,12 @@ export async function readRecords(read: Read, name: string, query: ConsumeQuery)
     const positions = await positionsFrom(session, topic, partition, start, isolation);
     return new Subscription(session, topic, positions, options);
   };
-  // A node with old metadata must neither report a deletion, nor replay a topic from its start.
+  await confirmTopicTag(session, name, from);
+  // A node with old metadata must not replay a topic from its start.
   const isMissing =
-    (isStream || hasTopicTag(from)) &&
+    isStream &&
     session.findTopic(name) === undefined &&
-    (await confirmMissing(session, name)) === undefined;
-  if (isMissing && hasTopicTag(from)) throw topicDeleted(name);
+    (await session.findCurrentTopic(name)) === undefined;
   const waitMs = Number.parseInt(wait, 10) * (wait.endsWith("ms") ? 1 : 1000);
   if (isStream || waitMs > 0) disableTimeout();
   if (isStream) {
