@@ -43,16 +43,14 @@ export function bytesOf(text: string): number | null {
 
 /** Also accepts years after 9999, which the HTTP API can return. */
 const rfc3339 =
-  /^((?:\+\d{2})?\d{4})-(\d{2})-(\d{2})T\d{2}:\d{2}:\d{2}(\.\d+)?(Z|[+-]\d{2}:\d{2})$/i;
+  /^(?:\+\d{2})?\d{4}-(?!02-3|(?:0[469]|11)-31)\d{2}-(?:[0-2]\d|3[01])T\d{2}:\d{2}:\d{2}(?:\.\d+)?(?:Z|[+-]\d{2}:\d{2})$/i;
 
 /** Check this before parsing a time, because JavaScript accepts other formats and February 31. */
 export function isRfc3339(text: string): boolean {
-  const match = rfc3339.exec(text);
-  if (match === null) return false;
-  const [year, month, day] = [Number(match[1]), Number(match[2]), Number(match[3])];
-  const isLeap = year % 4 === 0 && (year % 100 !== 0 || year % 400 === 0);
-  const days = month === 2 ? 28 + Number(isLeap) : [4, 6, 9, 11].includes(month) ? 30 : 31;
-  return day <= days;
+  if (!rfc3339.test(text)) return false;
+  if (!text.includes("-02-29")) return true;
+  const year = Number.parseInt(text, 10);
+  return year % 4 === 0 && (year % 100 !== 0 || year % 400 === 0);
 }
 
 /** By the last word of a config's name. */

@@ -244,7 +244,7 @@ const cases: readonly FailureCase[] = [
     name: "importing invalid JSON",
     args: () => ["import", "orders", file("lines.ndjson"), ...bootstrap()],
     code: 1,
-    messages: [/lines\.ndjson:2: invalid JSON/],
+    messages: [/lines\.ndjson:2: malformed JSON/],
   },
   {
     name: "importing an unknown field",
