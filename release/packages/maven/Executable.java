@@ -10,7 +10,7 @@ import java.nio.file.StandardCopyOption;
 
 /** Unpacks the executable of this platform from its jar, once per user and release. */
 final class Executable {
-  private static final boolean IS_WINDOWS = System.getProperty("os.name").startsWith("Windows");
+  static final boolean IS_WINDOWS = System.getProperty("os.name").startsWith("Windows");
 
   private Executable() {}
 

@@ -108,7 +108,7 @@ public final class Pyralog implements AutoCloseable {
       List<String> command = new ArrayList<>(List.of(Executable.path().toString(), "test-cluster"));
       command.addAll(args);
       // In its own session, the cluster outlives a SIGKILL of our process group and can clean up.
-      if (Files.isExecutable(SETSID)) command.add(0, SETSID.toString());
+      if (!Executable.IS_WINDOWS && Files.isExecutable(SETSID)) command.add(0, SETSID.toString());
       ProcessBuilder builder = new ProcessBuilder(command);
       // The executable contains Bun, which would obey these.
       builder.environment().keySet().removeIf(name -> name.startsWith("BUN_"));
@@ -254,7 +254,13 @@ public final class Pyralog implements AutoCloseable {
   /** Ends the nodes and deletes their data. That also happens when this JVM ends. */
   @Override
   public void close() {
-    process.destroy();
+    try {
+      // On Windows, destroy would end the process before it has deleted the data.
+      if (Executable.IS_WINDOWS) process.getOutputStream().close();
+      else process.destroy();
+    } catch (IOException error) {
+      // The pipe is broken, so the process has already exited.
+    }
     process.onExit().join();
   }
 

@@ -198,7 +198,9 @@ class Cluster:
     def stop(self) -> None:
         """Ends the nodes and deletes their data. That also happens when this process ends."""
         self._process.stdin.close()
-        self._process.terminate()
+        # On Windows, this would end the process before it has deleted the data.
+        if not _IS_WINDOWS:
+            self._process.terminate()
         self._process.wait()
         self._process.stdout.close()
 
