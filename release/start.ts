@@ -21,7 +21,10 @@ function parentOf(pid: number): number | null {
 function isLauncher(pid: number): boolean {
   try {
     const [program = "", ...rest] = readFileSync(`/proc/${pid}/cmdline`, "utf8").split("\0");
-    return /(^|\/)(bun|bunx|npx)(\.exe)?$|^npm /.test(program) || / start\b/.test(rest.join(" "));
+    return (
+      /(^|\/)(bun|bunx|npx)(\.exe)?$|^npm /.test(program) ||
+      / (release\/)?start\b/.test(rest.join(" "))
+    );
   } catch {
     return false;
   }

@@ -16,7 +16,7 @@ import { cached, needTool, root, run } from "../harness/tools/tools.ts";
 import { copySources } from "./checkout.ts";
 
 const folder = scratchDir("first-start");
-afterAll(() => removeScratchDir(folder));
+afterAll(() => removeScratchDir(folder), 120_000);
 
 /** Serves wheels by file name, as a simple index (PEP 503) that needs a login. */
 function serveIndex(wheels: Readonly<Record<string, Blob>>) {
