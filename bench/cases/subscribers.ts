@@ -22,26 +22,19 @@ export const subscriberWorkloads: Readonly<Record<string, Workload>> = {
   "10000-keys": { subscribers: 10_000, recordsPerSecond: 200, hasKeys: true },
 };
 
-const roundSeconds = 4;
+const roundSeconds = 3;
 const topic = "live";
 const helper = [process.execPath, join(import.meta.dir, "../load/subscribers_helper.ts")];
 
-/** Connects the subscribers, which stay connected through all rounds. */
+/** The subscribers stay connected through all rounds, in a process with a file limit of its own. */
 async function subscribe(port: number, workload: Workload, cleanup: DisposableStack) {
   const counts = { opened: 0, delivered: 0 };
-  const data = (socket: Bun.Socket<{ isOpen: boolean }>, chunk: Buffer): void => {
-    if (!socket.data.isOpen) counts.opened += 1;
-    socket.data.isOpen = true;
-    counts.delivered += chunk.toString("latin1").split("event: record").length - 1;
-  };
-  for (let i = 0; i < workload.subscribers; i += 1) {
-    const address = { hostname: "127.0.0.1", port };
-    const socket = await Bun.connect({ ...address, data: { isOpen: false }, socket: { data } });
-    cleanup.defer(() => socket.terminate());
-    const path = `/v1/topics/${topic}/records${workload.hasKeys ? `?key=${i}` : ""}`;
-    socket.write(`GET ${path} HTTP/1.1\r\nhost: localhost\r\naccept: text/event-stream\r\n\r\n`);
-    if (i % 200 === 199) await until("the streams are open", () => counts.opened > i);
-  }
+  const command = workload.hasKeys ? "subscribe-keys" : "subscribe";
+  const child = Bun.spawn([...helper, command, `${port}`, `${workload.subscribers}`], {
+    ipc: (message: typeof counts) => Object.assign(counts, message),
+  });
+  cleanup.defer(() => child.kill());
+  await until("the streams are open", () => counts.opened === workload.subscribers);
   return counts;
 }
 

@@ -1,11 +1,13 @@
 // The other processes of `bun run bench subscribers`.
 //
-//   serve PORT          a server that sends each posted record of "live" to its subscribers, and stores nothing
-//   write URL SECONDS   writes about 50 records per second, and prints their latency as JSON
+//   serve PORT                   sends each posted record of "live" to its subscribers, and stores nothing
+//   subscribe[-keys] PORT COUNT  opens event streams, and reports their counts to the parent process
+//   write URL SECONDS            writes about 50 records per second, and prints their latency as JSON
 
+import { until } from "../../test/harness/until.ts";
 import { median } from "../harness/stats.ts";
 
-const [command, target = "", seconds] = process.argv.slice(2);
+const [command, target = "", amount] = process.argv.slice(2);
 
 function serve(port: number): void {
   /** By the key that they follow, or null for all records. */
@@ -38,6 +40,24 @@ function serve(port: number): void {
   console.log("listening");
 }
 
+async function subscribe(port: number, count: number, hasKeys: boolean): Promise<void> {
+  const counts = { opened: 0, delivered: 0 };
+  setInterval(() => process.send?.(counts), 50);
+  process.on("disconnect", () => process.exit());
+  const data = (socket: Bun.Socket<{ isOpen: boolean }>, chunk: Buffer): void => {
+    if (!socket.data.isOpen) counts.opened += 1;
+    socket.data.isOpen = true;
+    counts.delivered += chunk.toString("latin1").split("event: record").length - 1;
+  };
+  for (let i = 0; i < count; i += 1) {
+    const address = { hostname: "127.0.0.1", port };
+    const socket = await Bun.connect({ ...address, data: { isOpen: false }, socket: { data } });
+    const path = `/v1/topics/live/records${hasKeys ? `?key=${i}` : ""}`;
+    socket.write(`GET ${path} HTTP/1.1\r\nhost: localhost\r\naccept: text/event-stream\r\n\r\n`);
+    if (i % 200 === 199) await until("the streams are open", () => counts.opened > i);
+  }
+}
+
 /** Writes start on a schedule, so that a stall counts for every write that it delays. */
 async function write(url: string, durationMs: number): Promise<void> {
   const request = { method: "POST", headers: { "content-type": "application/json" } };
@@ -58,4 +78,5 @@ async function write(url: string, durationMs: number): Promise<void> {
 }
 
 if (command === "serve") serve(Number(target));
-else await write(target, 1000 * Number(seconds));
+else if (command === "write") await write(target, 1000 * Number(amount));
+else await subscribe(Number(target), Number(amount), command === "subscribe-keys");

@@ -3,7 +3,6 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { startIssuer } from "../../harness/servers/oidc_issuer.ts";
 import { admin, basic, createUser, saslSettings } from "../../harness/servers/secured.ts";
-import { until } from "../../harness/until.ts";
 import { allow } from "../access/probes.ts";
 import { openEvents } from "./event_stream.ts";
 import { get, type HttpServer, jsonType, send, slugOf, startHttp } from "./http.ts";
@@ -191,11 +190,11 @@ test("links: a link ends with its lifetime, and with the token of its maker", as
 
 test("links: holders have a quota and memory of their own", async () => {
   const maker = await createMaker("quota");
-  await write("quota", ...Array.from({ length: 500 }, () => ({ value: "x".repeat(1000) })));
+  await write("quota", { value: "x".repeat(500_000) });
   const quota = { entity: { user: "quota" }, values: { consumer_byte_rate: 1000 } };
   await asAdmin("PATCH", "/v1/quotas", quota);
   const link = await makeLink(maker, "quota");
-  await until("the link is over its quota", async () => (await get(link)).status === 429);
+  expect([(await get(`${link}&from=0:2`)).status, (await get(link)).status]).toEqual([200, 429]);
   using events = await openEvents(link);
   expect([events.status, await events.next()]).toEqual([200, { retry: expect.any(String) }]);
   expect((await get(`${node.base()}/v1/topics/quota/records?limit=1`, maker)).status).toBe(200);
