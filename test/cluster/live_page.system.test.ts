@@ -97,7 +97,8 @@ test("live page: every record of its key arrives once, through restarts, kills a
       await Bun.sleep(50);
     }
   })();
-  const shown = () => page.locator("li").allTextContents();
+  const shown = async (): Promise<string[]> =>
+    (await page.locator("li").allTextContents()).map((each) => JSON.parse(each));
   const waitForProgress = async (): Promise<void> => {
     const count = written.length + 3;
     await until("the page shows new records", async () => (await shown()).length > count);

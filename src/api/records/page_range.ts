@@ -44,6 +44,7 @@ export class PageRange {
   #joined: PageRange | null = null;
   #byKey: ReadonlyMap<string, PageRange> | null = null;
   #next: string | undefined;
+  #openEnded: PageRange | null = null;
 
   /** `next` is `end` as a `from` value, if it must list the partitions in another order. */
   constructor(
@@ -85,6 +86,19 @@ export class PageRange {
     for (const each of [this, ...later]) page.append(each.page);
     const { end, isAtEnd, tag } = last;
     return (this.#joined = new PageRange(page, { start: this.start, end, isAtEnd, tag }));
+  }
+
+  /** The same range, without the claim that nothing follows it. */
+  get openEnded(): PageRange {
+    if (!this.isAtEnd) return this;
+    const { page, start, end, tag, isFetched } = this;
+    return (this.#openEnded ??= new PageRange(page, {
+      start,
+      end,
+      tag,
+      isFetched,
+      isAtEnd: false,
+    }));
   }
 
   /** Returns the part of this range that a subscriber at `start` has yet to get. */

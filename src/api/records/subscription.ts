@@ -7,7 +7,7 @@
 
 import type { Topic } from "../../core/metadata/metadata.ts";
 import type { Holding } from "../../limits/budget.ts";
-import { readBytesMin } from "../../limits/limits.ts";
+import { readBytesMin, sharedPageMs } from "../../limits/limits.ts";
 import { type Formats, keyTextOf, type Layout, Page } from "../../record_codec/record_codec.ts";
 import type { Isolation } from "../../wire/markers.ts";
 import { pageRatio } from "../gateway/fetch_memory.ts";
@@ -68,8 +68,8 @@ export class Subscription {
    */
   #source: SharedReader | null = null;
   #poll: Poll | null = null;
-  /** Whether a read of its own has found the client at the end, so its position is valid. */
-  #hasReachedEnd = false;
+  /** When its last own read has found the client at the end, in monotonic ms. */
+  #reachedEndAt = -Infinity;
   #waiter: Waiter | null = null;
   #rendered: Holding | null = null;
   /** The `from` value whose rotation a single page continues, or null for a stream. */
@@ -156,11 +156,16 @@ export class Subscription {
     if (waitMs === 0) return this.#readAlone(countMax, 0);
     const remainingMs = (): number => Math.max(0, Math.ceil(deadline - performance.now()));
     if (gateway.quotas.isActive) await throttle.pause("consumer_byte_rate", this);
-    for (let hasReadAlone = false; ; ) {
+    for (let [hasReadAlone, hasWaited] = [false, false]; ; ) {
       if (this.aborted || gateway.isDraining) throw shuttingDown();
+      // A page may say that it is at the end only of what was fetched after its request began.
+      const needsFreshEnd = this.#from !== null && !hasWaited;
       const found = SharedReader.find(gateway, this.#readerId);
-      const shared = found && !this.#hasAllOf(found) ? this.#takeFrom(found, countMax) : null;
-      if (shared !== null && shared.page.count > 0) return shared;
+      const canTake = found !== undefined && !this.#hasAllOf(found);
+      const shared =
+        canTake && (!needsFreshEnd || found.hasWaiters) ? this.#takeFrom(found, countMax) : null;
+      if (shared !== null && shared.page.count > 0)
+        return needsFreshEnd ? shared.openEnded : shared;
       if (shared !== null) continue;
 
       const reader = this.#readerToWaitAt(found);
@@ -171,6 +176,7 @@ export class Subscription {
         continue;
       }
       const hasTimedOut = await this.#waitAt(reader, remainingMs());
+      hasWaited = true;
       this.#checkTopic();
       if (reader.failure instanceof Problem && sharedFailures.has(reader.failure.slug))
         throw reader.failure;
@@ -273,7 +279,7 @@ export class Subscription {
     const { isAtEnd, tag } = poll;
     this.scannedBytes += poll.scannedBytes - scannedBytes;
     this.#source = null;
-    this.#hasReachedEnd = isAtEnd;
+    this.#reachedEndAt = isAtEnd ? this.#session.gateway.now() : -Infinity;
     this.#position = new Map(poll.positions);
     const next = from === null ? undefined : poll.cursor;
     return new PageRange(page, { start, end: this.#position, isAtEnd, tag }, next);
@@ -285,6 +291,11 @@ export class Subscription {
     const poll = new Poll(this.#session, this.#topic, positions, bytesMax, clamp, isolation, key);
     if (this.#from !== null) poll.resumeRotation(this.#from);
     return poll;
+  }
+
+  /** A client that has stalled since then must not start a shared reader at its old position. */
+  get #hasReachedEnd(): boolean {
+    return this.#session.gateway.now() - this.#reachedEndAt <= sharedPageMs;
   }
 
   #stopPoll(): void {
@@ -302,7 +313,7 @@ export class Subscription {
     const position = this.#position;
     this.#position = new Map(topic.slots.keys().map((each) => [each, position.get(each) ?? 0]));
     this.#readerId = this.#readerIdOf();
-    this.#hasReachedEnd = false;
+    this.#reachedEndAt = -Infinity;
     this.#stopPoll();
   }
 

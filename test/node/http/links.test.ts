@@ -16,10 +16,11 @@ const asAdmin = (method: string, path: string, body?: unknown) =>
   send(node.base() + path, method, body, { ...jsonType, ...basic(admin) });
 const write = (topic: string, ...records: object[]) =>
   asAdmin("POST", `/v1/topics/${topic}/records`, { records });
-const requestLink = (login: Login, topic: string, body = {}) =>
+const allKeys = { allKeys: true };
+const requestLink = (login: Login, topic: string, body: object = allKeys) =>
   send(`${node.base()}/v1/topics/${topic}/links`, "POST", body, { ...jsonType, ...login });
 
-async function makeLink(login: Login, topic: string, body = {}): Promise<string> {
+async function makeLink(login: Login, topic: string, body?: object): Promise<string> {
   const response = await requestLink(login, topic, body);
   expect(response).toMatchObject({ status: 201 });
   return node.base() + response.body.path;
@@ -67,7 +68,9 @@ test("links: a link reads and follows its topic or its key, from any origin", as
     ]);
   expect((await get(link)).headers.get("cache-control")).toBe("no-store");
   expect((await requestLink(maker, "another")).status).toBe(403);
-  expect((await requestLink(maker, "reads", { lifetimeMs: 8 * 86_400_000 })).status).toBe(422);
+  const tooLong = { ...allKeys, lifetimeMs: 8 * 86_400_000 };
+  for (const body of [tooLong, {}, { key: null }, { ...allKeys, key: "mine" }])
+    expect((await requestLink(maker, "reads", body)).status).toBe(422);
 });
 
 test("links: a link for one key reveals only the offsets of other keys", async () => {
@@ -101,7 +104,7 @@ test("links: a changed or foreign link is rejected, and is not a failed login", 
     [header, encode({ ...claims, ...change }), signature].join(".");
 
   const other = await startHttp();
-  const foreign = await send(`${other.base()}/v1/topics/forged/links`, "POST", {});
+  const foreign = await send(`${other.base()}/v1/topics/forged/links`, "POST", allKeys);
   expect((await get(other.base() + link.pathname + link.search)).status).toBe(401);
   await other.server.dispose();
 
@@ -180,7 +183,7 @@ test("links: a link ends with its lifetime, and with the token of its maker", as
   expect(Date.parse(body.expiresAt)).toBe(exp * 1000);
   const links = [
     node.base() + body.path,
-    await makeLink(basic(admin), "reads", { lifetimeMs: 2000 }),
+    await makeLink(basic(admin), "reads", { ...allKeys, lifetimeMs: 2000 }),
   ];
   for (const [i, events] of (await Promise.all(links.map((link) => openEvents(link)))).entries()) {
     expect(await events.nextOf("error")).toMatchObject({ data: { status: 401 } });

@@ -201,6 +201,21 @@ test("subscribers: shared pages hide no invalid position and no deletion of reco
   expect((await get(`${urlOf("range")}?from=0:1&wait=30s`)).status).toBe(416);
 });
 
+test("subscribers: a long poll is not at the end before a record that was acknowledged", async () => {
+  await create("fresh");
+  const url = `${urlOf("fresh")}?from=0:0&wait=30s`;
+  {
+    using events = await openEvents(urlOf("fresh"));
+    await write("fresh", { value: 0 });
+    await events.values(1);
+  }
+  for (let count = 2; count < 6; count += 1) {
+    await write("fresh", { value: count });
+    const { records, atEnd } = (await get(url)).body;
+    expect(atEnd && records.length < count).toBe(false);
+  }
+});
+
 test("subscribers: a stream waits for its topic, follows new partitions, and ends with it", async () => {
   const url = urlOf("later");
   using events = await openEvents(url);

@@ -43,7 +43,7 @@ async function writeCluster(folder: string): Promise<Expected> {
   await workload.mirrorTopic(cluster);
   await workload.registerSchemas(cluster);
   await workload.addUser(cluster, user.username);
-  const link = Object(await cluster.http("POST", "/v1/topics/http/links", {})).path;
+  const link = Object(await cluster.http("POST", "/v1/topics/http/links", { allKeys: true })).path;
   console.log("filling segments and the metadata log");
   const producerId = await workload.rollSegments(cluster);
   await until("every node has a metadata snapshot", async () => {

@@ -54,7 +54,10 @@ function endOf(problem: Problem): string {
 export function retryResponse(request: Request, path: string, problem: Problem): Response | null {
   if (!isTemporary(problem) || request.method !== "GET" || !path.endsWith("/records")) return null;
   const wantsEvents = request.headers.get("accept")?.startsWith(MediaType.events) === true;
-  return wantsEvents ? new Response(endOf(problem), { headers }) : null;
+  if (!wantsEvents) return null;
+  // By the specification, a block without an id would make the client forget its position.
+  const id = request.headers.get("last-event-id");
+  return new Response((id ? `id: ${id}\n` : "") + endOf(problem), { headers });
 }
 
 /** The stream asks its client to reconnect once the client's own reads have passed `scanBytesMax`. */

@@ -33,8 +33,11 @@ const linkRequest = strictModel("CreateLinkRequest", {
   key: Type.Optional(
     Type.String({
       maxLength: keyCharsMax,
-      description: "Allow only the records with exactly this key. Default: all records.",
+      description: "Allow only the records with exactly this key.",
     }),
+  ),
+  allKeys: Type.Optional(
+    Type.Boolean({ description: "Set this instead of `key` to allow all records of the topic." }),
   ),
   lifetimeMs: Type.Optional(
     Type.Integer({
@@ -85,9 +88,16 @@ function keyOf({ scope }: Link, request: Request, query: { key?: string; from?: 
 
 export function linkRoutes(gateway: Gateway, links: Links) {
   const createLink = async (session: Session, topic: string, body: typeof linkRequest.static) => {
+    const { key, allKeys = false, lifetimeMs = linkLifetimeMs.default } = body;
+    // A key that is missing by mistake must not open the whole topic.
+    if (allKeys === (key !== undefined))
+      throw new Problem(
+        "validation",
+        'a link needs exactly one of "key" and "allKeys". Send a key, or "allKeys": true for the whole topic.',
+        { pointer: "/key" },
+      );
     if (!links.hasKey)
       checkResult(await session.request("CreateLinkKey", { topic, secret: newSecret() }));
-    const { key, lifetimeMs = linkLifetimeMs.default } = body;
     const link = await links.sign(session.identity, { topic, key }, lifetimeMs);
     if (link === null) throw loginEnded();
     return { path: `${linkPath}?token=${link.token}`, expiresAt: isoTime(link.expiresAt) };
