@@ -70,6 +70,11 @@ export class WriteWindow {
     return this.capacity * this.targetMs + this.bytesMin;
   }
 
+  /** Of all uncommitted batches, whether or not they count against the window. */
+  get pendingBytes(): number {
+    return this.#pendingBytes;
+  }
+
   get usedBytes(): number {
     const { heldBytes } = this.#lags;
     const pendingBytes = this.#pendingBytes - this.#stalledBytes;

@@ -7,7 +7,7 @@ function fullQueue() {
   const window = {
     now: 0,
     roomBytes: 0,
-    get usedBytes(): number {
+    get pendingBytes(): number {
       return -this.roomBytes;
     },
     hasRoom: (_bytes: number, promisedBytes: number) => promisedBytes < window.roomBytes,
@@ -63,6 +63,14 @@ test("write queue: light writers pass a full window, but not a full ring, and no
   expect(commit(0)).toBe("");
   // Their commits return the allowance, although the window stays full.
   expect(commit(256 * 1024).split(".")).toHaveLength(257);
+});
+
+test("write queue: bytes that other writers add to a full window leave the light ones' allowance", () => {
+  const { write, commit } = fullQueue();
+  write("owner", "H", megabyte);
+  expect(commit(0)).toBe("");
+  write("owner", "l", 100);
+  expect(commit(-megabyte)).toBe("l");
 });
 
 test("write queue: a dropped request gives up its place, and an unused turn counts for one tick", () => {

@@ -12,7 +12,7 @@ import { writeWindowBytesMin } from "../../limits/limits.ts";
 export interface WriteRoom {
   /** Monotonic ms at the last tick. */
   readonly now: number;
-  readonly usedBytes: number;
+  readonly pendingBytes: number;
   hasRoom(bytes: number, promisedBytes: number): boolean;
 }
 
@@ -85,7 +85,9 @@ export class WriteQueue {
    */
   #promisedBytes = 0;
   #promisedAt = 0;
-  /** The least that the window has held since it last had room. Light writers have added the rest. */
+  /** What light writers have added since the window last had room, and may not have committed. */
+  #excessBytes = 0;
+  /** The fewest pending bytes since then. Only what exceeds them can be the light writers'. */
   #fullBytes = Infinity;
   #grantedAt = -Infinity;
   #prunedAt = 0;
@@ -115,6 +117,7 @@ export class WriteQueue {
     if (this.canSkip(bytes)) return null;
     const { now } = this.#window;
     if (this.size === 0 && this.#hasRoom(bytes) && this.#promisedBytes === 0) {
+      this.#excessBytes = 0;
       this.#fullBytes = Infinity;
       this.#charge(owner, writer, bytes);
       return null;
@@ -156,21 +159,25 @@ export class WriteQueue {
     const first = this.#lines[0]?.waiters[0];
     if (first === undefined) return undefined;
     if (this.#hasRoom(first.bytes)) {
+      this.#excessBytes = 0;
       this.#fullBytes = Infinity;
       return this.#lines[0];
     }
-    const usedBytes = this.#window.usedBytes + this.#promisedBytes;
-    this.#fullBytes = Math.min(this.#fullBytes, usedBytes);
+    const pendingBytes = this.#window.pendingBytes + this.#promisedBytes;
+    this.#fullBytes = Math.min(this.#fullBytes, pendingBytes);
+    this.#excessBytes = Math.min(this.#excessBytes, pendingBytes - this.#fullBytes);
     // An owner's light writer also passes other owners' heavy ones. Few owners wait at once.
     for (const line of this.#lines.values().take(8)) {
       const waiter = line.waiters[0];
-      if (waiter !== undefined && this.#isLight(waiter, usedBytes - this.#fullBytes)) return line;
+      if (waiter === undefined || !this.#isLight(waiter)) continue;
+      this.#excessBytes += waiter.bytes;
+      return line;
     }
     return undefined;
   }
 
-  #isLight({ writer, bytes }: Waiter, excessBytes: number): boolean {
-    if (excessBytes + bytes > lightBytesMax || !this.#canStage(bytes)) return false;
+  #isLight({ writer, bytes }: Waiter): boolean {
+    if (this.#excessBytes + bytes > lightBytesMax || !this.#canStage(bytes)) return false;
     return this.#writers.bytesOf(writer, this.#window.now) + bytes <= lightBytesMax;
   }
 

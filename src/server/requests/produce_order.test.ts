@@ -4,7 +4,7 @@ import { WriteQueue } from "../admission/write_queue.ts";
 import { ProduceOrder } from "./produce_order.ts";
 
 function fullNode() {
-  const window = { now: 0, usedBytes: 0, isOpen: false, hasRoom: () => window.isOpen };
+  const window = { now: 0, pendingBytes: 0, isOpen: false, hasRoom: () => window.isOpen };
   const queue = new WriteQueue(window, () => true);
   const order = new ProduceOrder(queue);
   const started: string[] = [];
