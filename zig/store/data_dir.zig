@@ -207,6 +207,7 @@ pub fn DataDirType(comptime IO: type) type {
 
         /// Records a clean shutdown if `clean` is set and every staged frame is durable.
         pub fn close(dir: *DataDir, clean: bool) Status {
+            if (clean) dir.log.roll_before_stop();
             const log_durable = dir.log.stop();
             const meta_durable = dir.meta.stop();
             const failed = dir.log.has_failed() or dir.meta.has_failed();

@@ -155,6 +155,8 @@ pub fn StoreType(comptime IO: type) type {
         lock: stdx.Mutex,
         open: bool,
         stopping: std.atomic.Value(bool),
+        /// Set by `roll_before_stop`.
+        seals_at_stop: bool,
         /// The errno that failed the store, -1 if there was no errno, or 0 while healthy.
         failure: std.atomic.Value(i32),
 
@@ -288,6 +290,7 @@ pub fn StoreType(comptime IO: type) type {
             store.wake_lock = .{};
             store.open = false;
             store.stopping = .init(false);
+            store.seals_at_stop = false;
             store.failure = .init(0);
             store.open_file_id = 0;
             store.next_file_id = null;
@@ -456,8 +459,23 @@ pub fn StoreType(comptime IO: type) type {
             store.detach();
             if (store.has_failed()) return false;
             if (store.durable.load(.seq_cst) != store.staged.load(.seq_cst)) return false;
+            if (store.seals_at_stop) Maintenance.seal_all(store);
             store.write_final_checkpoint();
             return !store.has_failed();
+        }
+
+        /// Call before `stop`. The next start reads all of the open segment, but only the index of a
+        /// sealed one. A small segment stays open, so that frequent restarts do not add files.
+        pub fn roll_before_stop(store: *Store) void {
+            if (store.options.is_overlay or store.has_failed()) return;
+            store.seals_at_stop = true;
+            store.lock.lock();
+            defer store.lock.unlock();
+
+            const bytes_min = @max(store.options.segment_bytes / 32, 256 << 10);
+            if (!store.open or store.segments.segments[store.open_file_id].used < bytes_min) return;
+            // Best effort: a full disk has no next segment.
+            Append.roll_now(store) catch {};
         }
 
         /// Best effort: without this checkpoint, the next boot just replays more.

@@ -166,6 +166,14 @@ pub fn MaintenanceType(comptime Store: type) type {
             return Store.Recycle.step(store);
         }
 
+        /// Call once the threads have stopped. Best effort: the next start scans what stays unsealed.
+        pub fn seal_all(store: *Store) void {
+            while (store.segments.oldest_closed()) |file_id| {
+                Store.Allocation.release_tail(store, &store.segments.segments[file_id]) catch return;
+                if (!(seal(store) catch return)) return;
+            }
+        }
+
         /// Writes the index file of the oldest closed segment, once the segment is fully durable.
         fn seal(store: *Store) io_layer.Error!bool {
             store.lock.lock();

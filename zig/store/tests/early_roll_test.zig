@@ -242,3 +242,28 @@ test "early roll: a segment with a deleted batch keeps only the ids of streams t
     _ = try node.replay(kept);
     try testing.expectEqual(1, (try node.describe(reused)).end);
 }
+
+/// Stops the node cleanly, and returns the bytes that its next start reads.
+fn restart_cleanly(node: *Node) !u64 {
+    try testing.expectEqual(.ok, node.dir.close(true));
+    const before = node.disk.read_bytes;
+    try testing.expectEqual(.ok, node.open());
+    return node.disk.read_bytes - before;
+}
+
+test "early roll: a start after a clean stop does not read the segment that was open" {
+    const node = try Node.start(.{ .log_segment_bytes = 16 << 20 });
+    defer node.destroy();
+
+    try node.open_streams(2);
+    for (0..400) |_| for ([_]u32{ 1, 2 }) |id| try node.append_all(id, 1, 8000, 1);
+    try testing.expect(try restart_cleanly(node) < 1 << 20);
+    try testing.expect(try node.file_bytes() < (8 + 2 * 16) << 20);
+    // A segment with few batches stays open.
+    try alternate(node, 10);
+    for (0..3) |_| _ = try restart_cleanly(node);
+    try testing.expectEqual(2, node.log().segments.live_count);
+    try node.restart();
+    for ([_]u32{ 1, 2 }) |id| _ = try node.replay(id);
+    try testing.expectEqual(0, node.log().corruption.count);
+}
