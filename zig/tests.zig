@@ -14,6 +14,7 @@ test {
     _ = @import("store/background/unowned.zig");
     _ = @import("store/background/pacer.zig");
     _ = @import("store/read/continuations.zig");
+    _ = @import("store/read/shared_scans.zig");
     _ = @import("store/read/lookahead.zig");
     _ = @import("store/tests/summary_test.zig");
     _ = @import("store/tests/usage_test.zig");
@@ -50,6 +51,7 @@ test {
     _ = @import("store/tests/early_roll_test.zig");
     _ = @import("store/tests/full_disk_test.zig");
     _ = @import("store/tests/read_cost_test.zig");
+    _ = @import("store/tests/shared_scan_test.zig");
     _ = @import("store/tests/spans_test.zig");
     _ = @import("store/tests/space_test.zig");
     _ = @import("store/tests/state_test.zig");

@@ -96,6 +96,9 @@ pub const Options = struct {
 const scheduled_max = 16;
 const Rates = std.EnumArray(Fault, u32);
 
+pub const Read = struct { inode: *const anyopaque, position: u64, bytes: usize, waits: bool };
+pub const ReadHook = struct { context: *anyopaque, call: *const fn (*anyopaque, Read) void };
+
 pub const IoHook = struct {
     context: *anyopaque,
     call: *const fn (context: *anyopaque) void,
@@ -121,6 +124,8 @@ pub const Disk = struct {
     prefetches: struct { calls: u64 = 0, bytes: u64 = 0 } = .{},
     /// Called before each read, write and sync, so that tests can interleave other threads' work.
     before_io: ?IoHook = null,
+    /// Called for each read and prefetch, with the disk locked, so that tests can model a page cache.
+    on_read: ?ReadHook = null,
     clock_ns: u64 = std.time.ns_per_s,
     /// The modification time that every file reports.
     modified_ms: i64 = std.math.maxInt(i64),
@@ -362,6 +367,7 @@ pub const Faulty = struct {
         if (inode.has_bad_block(position, buffer.len)) return error.Io;
         const count = inode.read(.current, buffer, position);
         disk.read_bytes += count;
+        if (disk.on_read) |hook| hook.call(hook.context, .{ .inode = inode, .position = position, .bytes = count, .waits = true });
         if (fault) |kind| switch (kind) {
             .stale => {
                 const count_stale = inode.read(.durable, buffer[0..count], position);
@@ -376,12 +382,14 @@ pub const Faulty = struct {
         return count;
     }
 
-    pub fn prefetch(io: *Faulty, _: File, _: u64, bytes: u32) void {
+    pub fn prefetch(io: *Faulty, file: File, position: u64, bytes: u32) void {
         const disk = io.lock_disk();
         defer disk.mutex.unlock();
 
         disk.prefetches.calls += 1;
         disk.prefetches.bytes += bytes;
+        const hook = disk.on_read orelse return;
+        hook.call(hook.context, .{ .inode = disk.inode_of(file) catch return, .position = position, .bytes = bytes, .waits = false });
     }
 
     pub fn pwrite(io: *Faulty, file: File, bytes: []const u8, position: u64) Error!void {

@@ -20,11 +20,12 @@ pub const Continuations = struct {
     count: u32 = 0,
 
     /// Takes a consumer's completed read, which ended at the offset `next`.
-    pub fn record(continuations: *Continuations, query: ReadRequest, result: struct { next: i64, bytes: u32, spent_ns: u64 }) void {
+    pub fn record(continuations: *Continuations, query: ReadRequest, result: struct { next: i64, bytes: u32, spent_ns: u64, has_scanned: bool = false }) void {
         for (continuations.reads[0..continuations.count], 0..) |read, index| {
             if (read.stream == query.stream) break continuations.remove(index);
         }
-        if (result.next >= query.limit or result.bytes < read_bytes_min) return;
+        if (result.next >= query.limit or result.bytes == 0) return;
+        if (result.bytes < read_bytes_min and !result.has_scanned) return;
         if (result.spent_ns / result.bytes < slow_ns_per_byte) return;
         if (continuations.count == reads_max) continuations.remove(0);
         var read = query;
@@ -54,6 +55,7 @@ pub const Continuations = struct {
         defer cursor.deinit();
 
         cursor.is_uncached = true;
+        cursor.scans = .uncounted;
         while (cursor.query.bytes_max > 0 and !cursor.is_turn_over()) {
             cursor.query.bytes_max -|= (cursor.next() orelse break).header.length;
             if (!cursor.is_at_chunk_end()) continue;

@@ -18,6 +18,7 @@ const lookahead = @import("lookahead.zig");
 const memory = @import("../../os/memory.zig");
 const search = @import("../index/search.zig");
 const segments = @import("../segments.zig");
+const shared_scans = @import("shared_scans.zig");
 const stdx = @import("../../os/stdx.zig");
 const streams = @import("../streams.zig");
 const tail = @import("tail.zig");
@@ -81,6 +82,15 @@ pub fn CursorType(comptime Store: type) type {
         /// A read has waited for the disk, so the following ones probably would too.
         is_uncached: bool = false,
         slow_reads: u32 = 0,
+        /// Whether the last read was one of those.
+        was_slow: bool = false,
+        /// Whether its small reads take part in shared scans, and count toward them.
+        scans: enum { none, counted, uncounted } = .none,
+        has_scanned: bool = false,
+        /// So many other requests were waiting that a scan may soon pay off.
+        is_one_of_many: bool = false,
+        /// The last small read.
+        last_place: ?shared_scans.Place = null,
         /// Searches of sealed indexes. Those for the first batch do not count, because the next
         /// request might have to repeat them.
         search_count: u32 = 0,
@@ -490,6 +500,37 @@ pub fn CursorType(comptime Store: type) type {
             cursor.start_chunk(cursor.scratch[0..chunk.length]);
         }
 
+        /// Returns whether a shared scan serves the small read at `place`, and advances that scan if
+        /// necessary. Instead of starting on another span, it ends a request that has a batch.
+        fn join_scan(cursor: *Cursor, file: io_layer.File, place: shared_scans.Place) bool {
+            if (cursor.scans == .none) return false;
+            const store = cursor.store;
+            const scans = &store.reader.shared_scans;
+            const now_ns = store.io.now_ns();
+            const before = cursor.last_place orelse place;
+            cursor.last_place = place;
+            if (!scans.is_same_span(before, place) and cursor.next_offset > cursor.query.offset) {
+                if (scans.is_started(before, now_ns) or (cursor.is_one_of_many and cursor.slow_reads > 1)) {
+                    cursor.finish(.empty);
+                    return false;
+                }
+            }
+            if (scans.plan(place, .{ .is_counted = cursor.scans == .counted, .now_ns = now_ns }) == .separate) return false;
+            // Records that are cached anyway need no scan.
+            if (!cursor.is_uncached) return true;
+            const written = store.written.load(.acquire) -| cursor.chunk.?.first_position;
+            while (scans.claim_block(place, now_ns)) |offset| {
+                const bytes: u32 = @intCast(@min(shared_scans.block_bytes, written -| offset, cursor.scratch.len));
+                if (offset + 2 * shared_scans.block_bytes <= written) store.io.prefetch(file, offset, 2 * shared_scans.block_bytes);
+                cursor.has_scanned = true;
+                cursor.buffered = .{};
+                cursor.scratch_used = @max(cursor.scratch_used, bytes);
+                // The read of the batch itself reports an error that matters.
+                _ = store.io.pread(file, cursor.scratch[0..bytes], offset) catch break;
+            }
+            return true;
+        }
+
         /// The chunk's segment must be pinned.
         fn read_file(cursor: *Cursor) io_layer.Error!void {
             const store = cursor.store;
@@ -509,13 +550,20 @@ pub fn CursorType(comptime Store: type) type {
                 return cursor.start_mapped_chunk(mapping);
             }
             const length = cursor.lookahead.read_bytes() orelse chunk.length;
+            const place: shared_scans.Place = .{ .generation = chunk.generation, .offset = chunk.offset };
+            const is_shared = length < shared_scans.bytes_per_read and cursor.join_scan(entry.file.?, place);
+            if (cursor.outcome != .running) return;
             const in_place = length == chunk.length and length <= cursor.output.len;
             const target = (if (in_place) cursor.output else cursor.scratch)[0..length];
             if (!in_place) cursor.scratch_used = @max(cursor.scratch_used, length);
-            if (cursor.is_uncached) cursor.lookahead.prefetch(store.io, entry.file.?);
+            if (cursor.is_uncached and !is_shared) cursor.lookahead.prefetch(store.io, entry.file.?);
             const start_ns = store.io.now_ns();
+            const is_suspect = is_shared and cursor.was_slow and store.reader.shared_scans.expects_cached(place, start_ns);
             const done = try store.io.pread(entry.file.?, target, chunk.offset);
-            if (store.io.now_ns() - start_ns > lookahead.cached_read_ns_max(length)) {
+            const is_slow = store.io.now_ns() - start_ns > lookahead.cached_read_ns_max(length);
+            if (is_slow and is_suspect) store.reader.shared_scans.record_miss(place, start_ns);
+            cursor.was_slow = is_slow;
+            if (is_slow) {
                 cursor.is_uncached = true;
                 cursor.slow_reads += 1;
             }

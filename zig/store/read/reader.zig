@@ -9,6 +9,7 @@ const digest = @import("digest.zig");
 const frame = @import("../format/frame.zig");
 const limits = @import("../limits.zig");
 const memory = @import("../../os/memory.zig");
+const shared_scans = @import("shared_scans.zig");
 const stdx = @import("../../os/stdx.zig");
 const Bisection = @import("max_timestamp.zig").Bisection;
 const Continuations = @import("continuations.zig").Continuations;
@@ -49,6 +50,7 @@ pub fn ReaderType(comptime Store: type) type {
         scratch: []u8,
         scratch_bytes: u32,
         continuations: Continuations,
+        shared_scans: shared_scans.SharedScans,
 
         const Request = struct {
             state: enum { free, queued, running, done },
@@ -62,6 +64,7 @@ pub fn ReaderType(comptime Store: type) type {
             resume_offset: ?i64 = null,
             /// The pacer decides at submission. Later, the first jobs of each tick would starve the others.
             is_paused: bool,
+            is_one_of_many: bool = false,
             needs_big: bool,
             holds_big: bool,
             /// Location of the result in `memory`.
@@ -96,6 +99,7 @@ pub fn ReaderType(comptime Store: type) type {
             reader.big_shrink_ns = limits.never_ns;
             reader.free_first = 0;
             reader.continuations = .{};
+            reader.shared_scans = .{};
             for (reader.requests, 1..) |*request, next| {
                 request.state = .free;
                 request.next = if (next == reader.requests.len) none else @intCast(next);
@@ -220,6 +224,7 @@ pub fn ReaderType(comptime Store: type) type {
             };
             const request = &reader.requests[slot];
             request.state = .running;
+            request.is_one_of_many = reader.queue_count >= shared_scans.waiting_requests_min;
             const is_for_client = request.query.priority == .client;
             if (!is_for_client) reader.has_background_read = true;
             reader.scan_count += @intFromBool(request.kind == .headers);
@@ -262,7 +267,7 @@ pub fn ReaderType(comptime Store: type) type {
             request.bytes = if (result.status == .ok) result.bytes else 0;
             request.state = .done;
             if (request.kind == .read and is_for_client) {
-                reader.continuations.record(request.query, .{ .next = result.next, .bytes = request.bytes, .spent_ns = end_ns - start_ns });
+                reader.continuations.record(request.query, .{ .next = result.next, .bytes = request.bytes, .spent_ns = end_ns - start_ns, .has_scanned = result.has_scanned });
             }
             store.complete(.{
                 .kind = @backingInt(@as(abi.CompletionKind, switch (request.kind) {
@@ -302,6 +307,7 @@ pub fn ReaderType(comptime Store: type) type {
             segment: u32 = 0,
             /// The request has waited for the disk.
             is_uncached: bool = false,
+            has_scanned: bool = false,
         };
 
         fn serve(
@@ -318,8 +324,12 @@ pub fn ReaderType(comptime Store: type) type {
             var cursor: Cursor = .init(store, request.query, scratch);
             defer cursor.deinit();
             defer result.is_uncached = cursor.is_uncached;
+            defer result.has_scanned = cursor.has_scanned;
 
             cursor.is_paused = request.is_paused;
+            cursor.is_one_of_many = request.is_one_of_many;
+            const is_fetch = request.kind == .read or request.kind == .replica_read;
+            if (is_fetch and request.query.priority == .client) cursor.scans = .counted;
             switch (request.kind) {
                 .producer_snapshot, .spans => unreachable,
                 .read, .replica_read => return serve_batches(&cursor, request, target, result),

@@ -1,0 +1,110 @@
+//! What replays of unsorted segments read from a volume behind a page cache of limited size.
+
+const std = @import("std");
+const testing = std.testing;
+const abi = @import("../../abi/abi_types.zig");
+const batches = @import("../../testing/batches.zig");
+const faulty = @import("../../testing/io.zig");
+const Node = @import("node.zig").Node;
+const Store = @import("node.zig").Store;
+
+const stream_count = 60;
+const batch_count = 100;
+const body_bytes = 4000;
+const span_bytes = 2 << 20;
+
+/// Drops the page that was read first. A read of adjacent missing pages is one operation.
+const PageCache = struct {
+    const Page = struct { inode: *const anyopaque, index: u64 };
+
+    node: *Node,
+    capacity_bytes: u64,
+    /// How many pages had been loaded before each one.
+    loaded_at: std.AutoHashMapUnmanaged(Page, u64) = .empty,
+    pages: u64 = 0,
+    operations: u64 = 0,
+
+    fn on_read(context: *anyopaque, read: faulty.Read) void {
+        const cache: *PageCache = @ptrCast(@alignCast(context));
+        const pages_before = cache.pages;
+        var index = read.position / 4096;
+        while (index * 4096 < read.position + read.bytes) : (index += 1) {
+            const entry = cache.loaded_at.getOrPut(testing.allocator, .{ .inode = read.inode, .index = index }) catch @panic("no memory");
+            if (entry.found_existing and (cache.pages - entry.value_ptr.*) * 4096 <= cache.capacity_bytes) continue;
+            entry.value_ptr.* = cache.pages;
+            cache.pages += 1;
+        }
+        if (cache.pages == pages_before) return;
+        cache.operations += 1;
+        if (read.waits) cache.node.disk.clock_ns += std.time.ns_per_ms;
+    }
+};
+
+const Cost = struct { operations: u64, bytes: u64 };
+
+/// Fetches from the first `count` streams together, as a consumer does, and checks their offsets.
+fn replay(node: *Node, options: struct { count: u32, cache_bytes: u64, has_scans: bool = true }) !Cost {
+    var cache: PageCache = .{ .node = node, .capacity_bytes = options.cache_bytes };
+    defer cache.loaded_at.deinit(testing.allocator);
+
+    node.disk.on_read = .{ .context = &cache, .call = PageCache.on_read };
+    defer node.disk.on_read = null;
+
+    node.log().reader.shared_scans = .{ .span_bytes = span_bytes };
+    var offsets: [stream_count]i64 = @splat(0);
+    while (std.mem.min(i64, offsets[0..options.count]) < batch_count) {
+        for (offsets[0..options.count], 1..) |offset, id| {
+            if (offset < batch_count) try testing.expectEqual(.ok, Store.Reader.submit(node.log(), .read, 1, .{
+                .stream = @intCast(id),
+                .offset = offset,
+                .limit = batch_count,
+                .bytes_max = 128 << 10,
+                .min_one_batch = true,
+            }, .timestamp, 0));
+        }
+        while (node.log().reader.queue_count > 0) {
+            if (!options.has_scans) node.log().reader.shared_scans = .{};
+            _ = Store.Reader.step(node.log(), 0);
+        }
+        var completions: [stream_count]abi.Completion = undefined;
+        for (completions[0..(try node.poll(&completions)).completions]) |done| {
+            const offset = &offsets[done.stream - 1];
+            try testing.expect(done.status == 0 and done.batches > 0);
+            try testing.expectEqual(@as(f64, @floatFromInt(offset.*)), done.first_offset);
+            offset.* += done.batches;
+            try testing.expectEqual(@as(f64, @floatFromInt(offset.*)), done.next_offset);
+            try testing.expectEqual(.ok, Store.Reader.take_slot(node.log(), done.slot, &.{}));
+        }
+    }
+    return .{ .operations = cache.operations, .bytes = cache.pages * 4096 };
+}
+
+test "shared scans: a replay of all streams reads sequentially, and no replay costs much more" {
+    const node = try Node.start(.{ .log_segment_bytes = 8 << 20, .read_slots = 64, .read_slot_bytes = 128 << 10 });
+    defer node.destroy();
+
+    try node.open_streams(stream_count);
+    for (0..batch_count) |base| for (1..stream_count + 1) |id| {
+        var buffer: [2 * body_bytes]u8 = undefined;
+        const batch = batches.batch(&buffer, .{ .body = body_bytes });
+        while (Node.append_batch(node.log(), @intCast(id), @intCast(base), batch) == .full) node.settle();
+    };
+    node.settle();
+    const stored_bytes = stream_count * batch_count * body_bytes;
+
+    for ([_]u64{ 1 << 30, 3 * span_bytes }) |cache_bytes| {
+        const all = try replay(node, .{ .count = stream_count, .cache_bytes = cache_bytes });
+        try testing.expect(all.operations < 23 * stored_bytes / 1_000_000);
+        try testing.expect(all.bytes < 2 * stored_bytes);
+    }
+
+    const one = try replay(node, .{ .count = 1, .cache_bytes = 1 << 30 });
+    try testing.expectEqual(try replay(node, .{ .count = 1, .cache_bytes = 1 << 30, .has_scans = false }), one);
+
+    // This cache loses a span before its second reader arrives.
+    const scanned = try replay(node, .{ .count = stream_count, .cache_bytes = span_bytes / 4 });
+    const separate = try replay(node, .{ .count = stream_count, .cache_bytes = span_bytes / 4, .has_scans = false });
+    try testing.expect(separate.operations > 200 * stored_bytes / 1_000_000);
+    try testing.expect(scanned.operations < separate.operations * 3 / 2);
+    try testing.expect(scanned.bytes < separate.bytes + 8 * stored_bytes);
+}
