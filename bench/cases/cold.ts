@@ -15,11 +15,12 @@ import { countReads, Volume } from "../../test/cluster/chaos/volume.ts";
 import { cloudLimits } from "../../test/harness/disks/throttled_device.ts";
 import * as api from "../../test/harness/kafka/apis.ts";
 import { Connection } from "../../test/harness/kafka/connection.ts";
+import { threadReadBytes } from "../../test/harness/process/proc.ts";
 import { until } from "../../test/harness/until.ts";
 import type { Options } from "../harness/options.ts";
 import { compare, type Figures } from "../harness/rounds.ts";
 import { controllerOf, type Server, withServers, withTopic } from "../harness/servers.ts";
-import { percentile } from "../harness/stats.ts";
+import { percentile, sum } from "../harness/stats.ts";
 import { EveryPartitionProducer } from "../load/every_partition.ts";
 import type { Member, System } from "../systems/system.ts";
 import { waitForWrites } from "./replay.ts";
@@ -123,10 +124,20 @@ class ColdCluster {
   async #catchUp(victim: Member, env: Record<string, string> = {}) {
     const [startMs, { writtenBytes }] = [performance.now(), this.producer];
     const reads = countReads(() => this.#volumes);
+    const sortedBefore = this.#sortingReadBytes();
     const inSync = victim
       .restart(env)
       .then(() => this.#waitUntilInSync())
-      .then(() => ({ in_sync_s: (performance.now() - startMs) / 1000, ...reads() }));
+      .then(() => {
+        const all = reads();
+        const sortingMegabytes = (this.#sortingReadBytes() - sortedBefore) / 1e6;
+        return {
+          in_sync_s: (performance.now() - startMs) / 1000,
+          ...all,
+          sorting_read_mb: sortingMegabytes,
+          catch_up_read_mb: all.read_mb - sortingMegabytes,
+        };
+      });
     const latencies = await this.#underLoad(inSync);
     return {
       ...(await inSync),
@@ -134,6 +145,12 @@ class ColdCluster {
         (this.producer.writtenBytes - writtenBytes) / 1000 / (performance.now() - startMs),
       produce_p99_ms: percentile(latencies, 0.99),
     };
+  }
+
+  /** What the running nodes' maintenance threads have read from their volumes. Scrubbing is off. */
+  #sortingReadBytes(): number {
+    const running = this.#system.members.filter((member) => member.isRunning());
+    return sum(running.map(({ pid }) => threadReadBytes(pid, "pyralog-maint")));
   }
 
   /** Waits until a node leads its share. It is not the controller, whose election is random. */

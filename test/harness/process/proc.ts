@@ -80,6 +80,17 @@ export function descriptorCount(pid: number): number {
 }
 
 /** Busy, idle and stolen seconds of the whole machine since it started, all CPUs added up. */
+/** The bytes that the process's threads with this name have read from storage devices. */
+export function threadReadBytes(pid: number, name: string): number {
+  let bytes = 0;
+  for (const thread of readdirSync(`/proc/${pid}/task`)) {
+    const read = (file: string) => readProc(`/proc/${pid}/task/${thread}/${file}`) ?? "";
+    if (read("comm").trim() === name)
+      bytes += Number(/^read_bytes: (\d+)/m.exec(read("io"))?.[1] ?? 0);
+  }
+  return bytes;
+}
+
 export interface MachineTimes {
   readonly busySeconds: number;
   readonly stealSeconds: number;
