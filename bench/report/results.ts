@@ -60,7 +60,9 @@ function commitsOf(results: readonly Result[]): string {
     const names = own.map((result) => {
       const rest = results.filter((each) => each.case === result.case && !own.includes(each));
       if (rest.some(({ workload }) => workload === result.workload)) return `\`${keyOf(result)}\``;
-      return `\`${rest.length === 0 ? result.case : `${result.case}/${result.workload}`}\``;
+      // The other commits name the exceptions.
+      const isMost = own.filter((each) => each.case === result.case).length > rest.length;
+      return `\`${isMost ? result.case : `${result.case}/${result.workload}`}\``;
     });
     const source = `${commit} of ${elementAt(own, 0).version}`;
     return index === 0 ? source : `${[...new Set(names)].join(", ")} at ${source}`;
