@@ -115,8 +115,13 @@ export const conditions: Readonly<Record<string, Condition>> = {
   },
   /** The measurement begins with the load. */
   burst: { parameters: { settleMs: 0, mebibytes: 100 }, durationMs: 2000, efficiency: 0.95 },
-  /** The first node admits everything, as the previous release does. */
-  twoVersions: { parameters: { oldNodes: 1, writers: 4 }, faultMs: 1000, mayShrinkIsr: true },
+  /** The first node admits everything, as 0.7.0 does. Its large groups need a long measurement. */
+  twoVersions: {
+    parameters: { oldNodes: 1, writers: 4 },
+    faultMs: 1000,
+    durationMs: 8000,
+    mayShrinkIsr: true,
+  },
 };
 
 function drawParameters(random: SimRandom, overrides: Overrides) {
