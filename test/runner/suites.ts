@@ -121,7 +121,7 @@ export const suites: readonly Suite[] = [
     background,
   ),
   plain.command("zig-format", "zig fmt", "zig fmt --check zig build.zig"),
-  plain.files("tidy", "imports, purity and wording", "test/runner/tidy"),
+  plain.files("tidy", "imports, purity and wording", "test/runner/tidy", library),
   plain.command("rpc", "generated RPC code is current", "bun run rpc --check"),
 
   plain.files("broker", "scripted scenarios on simulated nodes", "test/sim/broker", inProcess),
