@@ -115,14 +115,20 @@ test("memory: a gRPC stream that is idle does not keep its last page", async () 
     ":path": `${servicePath}/Consume`,
     "content-type": "application/grpc+json",
   };
-  using _close = { [Symbol.dispose]: () => (session.destroy(), listener.stopAccepting()) };
+  using cleanup = new DisposableStack();
+  cleanup.defer(() => {
+    session.destroy();
+    listener.stopAccepting();
+    // The other tests use the same gateway.
+    gateway.isDraining = false;
+  });
   await expectRetainedBelow(recordBytes, async () => {
     const { promise, resolve } = Promise.withResolvers<void>();
     // Flow control can split the message anywhere.
     let tail = "";
     const onData = (chunk: Buffer): void => {
-      tail = (tail + chunk.subarray(-5).toString()).slice(-5);
-      if (tail === '0:2"}') resolve();
+      tail = (tail + chunk.subarray(-12).toString()).slice(-12);
+      if (/0:2@.{6}"}/.test(tail)) resolve();
     };
     session
       .request(headers)
