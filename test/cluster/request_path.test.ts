@@ -64,11 +64,12 @@ test("cluster: the leader sees the principal and address of a forwarded client",
     expect(JSON.parse(line)).toMatchObject({ principal: "User:ANONYMOUS", clientAddress: "::1" });
 });
 
-test("cluster: a long poll costs each leader two fetches, however long it waits", async () => {
+test("cluster: a long poll costs each leader a few fetches, and none while it waits", async () => {
   expect(await http("/v1/topics/t/records?from=latest&wait=3s")).toMatchObject({ records: [] });
   const counts = ids.map((id) => completed(id, apis.Fetch.key).length);
   expect(counts.filter((count) => count > 0).length).toBeGreaterThan(1);
-  expect(Math.max(...counts)).toBeLessThanOrEqual(2);
+  // The poll reads before and after its wait. The shared reader reads once, and then parks a fetch.
+  expect(Math.max(...counts)).toBeLessThanOrEqual(4);
 });
 
 test("cluster: a parked long poll returns a record from any leader", async () => {
@@ -76,7 +77,8 @@ test("cluster: a parked long poll returns a record from any leader", async () =>
   for (const partition of ids.keys()) {
     const { next } = (await http("/v1/topics/t/records")) as { readonly next: string };
     const before = fetchCount();
-    const poll = http(`/v1/topics/t/records?from=${next}&wait=60s`);
+    // The shared reader of the other isolation level may still be parked, and would send no fetch.
+    const poll = http(`/v1/topics/t/records?from=${next}&wait=60s&isolation=read_committed`);
     await until("the poll has found no records", () => fetchCount() > before);
     await http("/v1/topics/t/records", { partition, value: "new" });
     expect(await poll).toMatchObject({ records: [{ partition, value: "new" }] });
