@@ -8,8 +8,8 @@ import { startCpuMeter } from "../harness/cpu.ts";
 import type { Options } from "../harness/options.ts";
 import { compare, type Side, warmUpJit } from "../harness/rounds.ts";
 import { eventOf, type Load, loads, login, runLoad, storedCount, topic } from "../http/loads.ts";
-import type { System } from "../systems/system.ts";
-import { startSystem, type SystemName } from "../systems/systems.ts";
+import { startServer } from "../systems/system.ts";
+import { prepareSystem, type SystemName } from "../systems/systems.ts";
 
 const writtenPartitions = 6;
 
@@ -27,13 +27,18 @@ async function startNode(name: SystemName, options: Options, hasLogin: boolean):
     ...(hasLogin
       ? [
           'security.authentication=["SCRAM-SHA-256"]',
+          `security.super_users=User:${login.user}`,
           `security.bootstrap_password=${login.password}`,
         ]
       : []),
     ...options.settings,
   ];
-  const system: System = await startSystem(name, { ...options, settings });
-  await waitUntil("the HTTP port", undefined, 30_000, () => respond(ports.http, "/readyz"));
+  // The usual probe uses the Kafka port, without a login.
+  const ready = () => respond(ports.http, "/readyz");
+  const system = await startServer(
+    { ...prepareSystem(name, { ...options, settings }), ready },
+    30_000,
+  );
   return { name, ports, system, [Symbol.asyncDispose]: () => system.stop() };
 }
 
