@@ -44,13 +44,18 @@ export function respond(
   session: Session,
   body: string | Uint8Array<ArrayBuffer>,
   init: ResponseInit,
+  pieceBytes = chunkBytes,
 ): Response {
   if (body.length <= chunkBytes) return new Response(body, init);
   const bytes = typeof body === "string" ? encoder.encode(body) : body;
   const hold: Hold = (onStall) => session.holdOutput(onStall);
-  const { used, capacity } = session.gateway.budgets.responses;
-  const pieceBytes = used < capacity / 8 ? largePieceBytes : chunkBytes;
   return new Response(chargedStream(bytes, null, hold, { pieceBytes }), init);
+}
+
+/** Like `respond`, for records or their offsets. While memory is plentiful, it spends some on speed. */
+export function respondFast(session: Session, body: Uint8Array<ArrayBuffer>, init: ResponseInit) {
+  const { used, capacity } = session.gateway.budgets.responses;
+  return respond(session, body, init, used < capacity / 8 ? largePieceBytes : chunkBytes);
 }
 
 /** Call before `respond` for a result that can be built again. Throws `busy` if the pool is exhausted. */

@@ -34,7 +34,7 @@ import { renderPage } from "../../records/record_workers.ts";
 import type { PageRange } from "../../records/page_range.ts";
 import { type Format, Subscription } from "../../records/subscription.ts";
 import { formatQuery, recordViewSchema } from "../record_schemas.ts";
-import { respond } from "../responses.ts";
+import { respond, respondFast } from "../responses.ts";
 import { routeGroup } from "../route_group.ts";
 import {
   emptyResponse,
@@ -234,7 +234,7 @@ export async function readRecords(read: Read, name: string, query: ConsumeQuery)
   );
   const isInBody = mediaType !== ndjson && mediaType !== binary;
   const hasHeader = !isInBody || next.length <= redundantHeaderCharsMax;
-  return respond(session, body, {
+  return respondFast(session, body, {
     headers: {
       ...(hasHeader && { "pyralog-next": next }),
       "pyralog-at-end": String(isAtEnd),

@@ -24,7 +24,7 @@ import { batchHeaderBytes, batchProducerId } from "../../../wire/batch.ts";
 import { readBody } from "../../gateway/body_reader.ts";
 import { produceNdjson } from "../ndjson.ts";
 import { MediaType, requireContentType } from "../media_types.ts";
-import { respond } from "../responses.ts";
+import { respond, respondFast } from "../responses.ts";
 import { routeGroup } from "../route_group.ts";
 import {
   bodyErrors,
@@ -317,7 +317,7 @@ function respondWithOffsets(
     else out.writeOpenMetadata(elementAt(partitions, i), elementAt(offsets, i), timestamp);
   }
   out.writeAscii("}]}");
-  return respond(session, out.view(), {
+  return respondFast(session, out.view(), {
     status: failed.size > 0 ? 207 : 200,
     headers: jsonHeaders,
   });
