@@ -40,7 +40,7 @@ export function linesOf(probes: readonly Probe[], hits: Uint8Array): readonly Li
 }
 
 /** The folders that only group modules. */
-const groups = /^src\/(core\/|server\/((access|background|listeners)\/)?)?/;
+const groups = /^src\/(core\/|api\/|server\/((access|background|listeners)\/)?)?/;
 
 /** Each folder of a group is a module, as are the files directly in the group. */
 function moduleOf({ path }: FileCoverage): string {
