@@ -120,15 +120,25 @@ function positionsOf(layout: Layout): ReadonlyMap<number, number> | null {
   return "positions" in layout ? layout.positions : null;
 }
 
+/** These are rendered from an object per record, which takes several times as long as from its bytes. */
+const objectLayouts: ReadonlySet<Layout["kind"]> = new Set([
+  "values",
+  "msgpack",
+  "rpc",
+  "rest-proxy",
+]);
+const objectCostRatio = 8;
+
 function admitInline(page: Page, layout: Layout): boolean {
   const { count, headerCount } = page;
   if (count === 0) return true;
   const positions = positionsOf(layout);
   const size = page.size + (positions === null ? 0 : count * formatPositions(positions, "").length);
-  if (count + headerCount > inlineRecordsMax || size > inlineRenderBytesMax) return false;
+  const cost = (count + headerCount) * (objectLayouts.has(layout.kind) ? objectCostRatio : 1);
+  if (cost > inlineRecordsMax || size > inlineRenderBytesMax) return false;
   if (rendered === null) setImmediate(() => (rendered = null));
   rendered ??= { count: 0, size: 0 };
-  rendered.count += count + headerCount;
+  rendered.count += cost;
   rendered.size += size;
   return rendered.count <= inlineRecordsPerTurnMax && rendered.size <= inlineRenderBytesPerTurnMax;
 }

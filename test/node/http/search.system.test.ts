@@ -355,7 +355,7 @@ test("http: only a large page is rendered on a worker, with the same result", as
   const before = await renderings();
   const small = await read(50);
   expect(await renderings()).toBe(before);
-  expect((await read(2000)).slice(0, 50)).toEqual(small);
+  expect((await read(3000)).slice(0, 50)).toEqual(small);
   expect(await renderings()).toBe(before + 1);
 });
 
