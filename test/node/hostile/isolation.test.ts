@@ -254,7 +254,10 @@ test("[system] isolation: a record that no response can hold gets an error, and 
   await server.start();
   const target = targetOf(server);
   const read = (rest: string) => call(target.http, "tenant", `GET ${path}?${rest}`).catch(String);
-  expect(await read("from=0:0")).toMatchObject({ records: [{ value: 1 }], atEnd: true });
+  expect(await read("from=0:0")).toMatchObject({
+    records: [{ value: 1 }],
+    next: expect.stringMatching(/^0:1@/),
+  });
   expect(await read("from=0:1")).toMatch(/: 422 .*offset 1 .*server.memory_limit.*from=0:2/);
   expect(await read("from=0:2&limit=1")).toMatchObject({ records: [{ value: 2 }] });
   expect(await read("from=0:3&valueFormat=text")).toMatch(/: 422 .*another format/);
