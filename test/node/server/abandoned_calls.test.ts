@@ -38,9 +38,12 @@ afterAll(() => {
 async function chargedAfter(send: () => Promise<unknown>, leave = async () => {}): Promise<number> {
   const stalled = Promise.withResolvers<never>();
   using admit = spyOn(gateway, "admit").mockReturnValue(stalled.promise);
+  using add = spyOn(gateway.writer, "add").mockImplementation((write, parts) => {
+    stalled.promise.catch(() => parts.forEach((part) => write.complete(part, busy())));
+  });
   const before = requests.used;
   await send();
-  await until("it waits", () => admit.mock.calls.length > 0);
+  await until("it waits", () => admit.mock.calls.length + add.mock.calls.length > 0);
   await leave();
   const charged = requests.used - before;
   stalled.reject(busy());
