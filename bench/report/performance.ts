@@ -144,7 +144,7 @@ A frozen process is given \`raft.pause_grace_ms\` to continue, so that a short p
 
 ## HTTP and gRPC
 
-In this table, ${connectionCount} connections send requests to one node as fast as it responds. A record is a JSON object of about 250 bytes with a key, and every write is synced to disk. The last column shows what the libraries alone cost. It is measured on a server whose Elysia route or Connect handler receives the same requests and returns a prepared response.
+In this table, up to ${connectionCount} clients send requests to one node as fast as it responds. A record is a JSON object of about 250 bytes with a key, and every write is synced to disk. The last column shows what the libraries alone cost. It is measured on a server whose Elysia route or Connect handler receives the same requests and returns a prepared response.
 
 ${httpLoads}
 

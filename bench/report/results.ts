@@ -78,7 +78,8 @@ export function measurementsOf(results: readonly Result[]): Measurements {
     if (found === undefined) throw new Error(`${key} has no ${figure} of ${side}`);
     return found;
   };
-  const { cpus, cpu, memory_gb, fs } = elementAt(results, 0);
+  const { cpus, memory_gb, fs } = elementAt(results, 0);
+  const cpu = [...new Set(results.map((result) => result.cpu))].join(" or ");
   const rounds = sum(results.map((result) => result.rounds));
   const disturbed = rounds - sum(results.map((result) => result.quiet_rounds));
   return {
