@@ -10,6 +10,7 @@ import { type Assignment, Consumer, type ConsumerOptions } from "./consumer.ts";
 import type { KafkaError } from "./errors.ts";
 import { GroupConsumer, type GroupConsumerOptions } from "./group_consumer.ts";
 import { type Handler, HandlerRunner } from "./attempt.ts";
+import { LinkRequests } from "./links.ts";
 import { Network, networkOptionsOf } from "./network.ts";
 import { Producer, type ProducerOptions } from "./producer.ts";
 import { QueueWorker, type WorkOptions } from "./queue_worker.ts";
@@ -78,6 +79,7 @@ export type { GroupConsumer, GroupConsumerOptions } from "./group_consumer.ts";
 export type { QueueSettings, TopicSettings } from "./declare.ts";
 export type { ConsumeOptions } from "./group_worker.ts";
 export { type Handler, PermanentError, type Received, RecordError } from "./attempt.ts";
+export type { Link, LinkOptions } from "./links.ts";
 export type { WorkOptions } from "./queue_worker.ts";
 export type { Queue, QueueOptions, SendOptions, Topic } from "./topic.ts";
 export type { Schema } from "./values.ts";
@@ -104,6 +106,8 @@ export type {
 export interface ClientOptions {
   /** Bootstrap servers as `host:port`, with an IPv6 host in brackets. */
   readonly bootstrap: readonly string[];
+  /** The URLs of the nodes' HTTP API, or of their load balancer. Only `topic.link` needs them. */
+  readonly httpUrls?: readonly string[] | undefined;
   /** Kafka's client.id, shown in broker logs. Default "pyralog-client". */
   readonly clientId?: string;
   /** Time to connect and, if there are other nodes to try, for the first response. Default 5 s. */
@@ -140,6 +144,7 @@ export class Client implements AsyncDisposable {
   /** Administers topics, configs, partitions, nodes and groups. */
   readonly admin: Admin;
   readonly #network: Network;
+  readonly #links: LinkRequests;
   readonly #producers = new Set<Producer>();
   readonly #consumers = new Set<Consumer>();
   readonly #groupConsumers = new Set<GroupConsumer>();
@@ -152,6 +157,7 @@ export class Client implements AsyncDisposable {
   constructor(options: ClientOptions) {
     this.#network = new Network(networkOptionsOf(options));
     this.admin = new Admin(this.#network);
+    this.#links = new LinkRequests(this.#network, options.httpUrls ?? []);
   }
 
   /**
@@ -263,6 +269,7 @@ export class Client implements AsyncDisposable {
     const host = this.#hosts.get(options) ?? {
       network: this.#network,
       admin: this.admin,
+      links: this.#links,
       producer: this.producer(options),
       run: (start, signal) => this.#run(start, signal),
     };

@@ -12,6 +12,7 @@ import {
   millisecondsFrom,
   object,
   type Rule,
+  text,
   topicName,
 } from "./arguments.ts";
 import { consumerRules, startAt } from "./consumer.ts";
@@ -27,6 +28,7 @@ import {
 import { isUnknownTopic, KafkaError, UsageError } from "./errors.ts";
 import { type ConsumeOptions, GroupWorker } from "./group_worker.ts";
 import { type Handler, HandlerRunner, type Received, workerRules } from "./attempt.ts";
+import type { Link, LinkOptions, LinkRequests } from "./links.ts";
 import type { Network } from "./network.ts";
 import type { Producer } from "./producer.ts";
 import { QueueWorker, type WorkOptions } from "./queue_worker.ts";
@@ -49,6 +51,7 @@ export interface Worker {
 export interface TopicHost {
   readonly network: Network;
   readonly admin: Admin;
+  readonly links: LinkRequests;
   readonly producer: Producer;
   /** Starts the worker, and stops it at the signal or when the client closes. */
   run(start: () => Worker, signal: AbortSignal | undefined): Promise<void>;
@@ -173,6 +176,21 @@ export class Topic<T, Input = T> extends Destination<Input> {
       () => new GroupWorker(network, subscription, runner, options, producer),
       options.signal,
     );
+  }
+
+  /**
+   * Makes a signed link, with which a browser can read and follow one key, or all keys, without a login.
+   * The client needs the option `httpUrls`, and its user the permission Read on the topic.
+   * @throws UsageError if the options are invalid, or the cluster cannot make links.
+   * @throws KafkaError if the login fails or the permission is missing.
+   * @throws UnreachableError if no URL has responded within `retryMs`.
+   * @example
+   * const { path } = await updates.link({ key: "customer-42" });
+   * response.send(`https://live.example.com${path}`);
+   */
+  link(options: LinkOptions): Promise<Link> {
+    checkOptions("link", options, { key: text, allKeys: flag, lifetimeMs: millisecondsFrom(1000) });
+    return this.host.links.create(this.name, options);
   }
 }
 

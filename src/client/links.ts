@@ -1,0 +1,121 @@
+// Makes signed links (ADR 170). Only the HTTP API has that request, so this is the client's one use of
+// HTTP, with the same login and TLS settings as its Kafka connections (ADR 200).
+
+import type { IncomingMessage } from "node:http";
+import type { RequestOptions } from "node:https";
+import { text } from "node:stream/consumers";
+import { ErrorCode } from "../base/error_code.ts";
+import { checkArgument, fieldOf, type Rule } from "./arguments.ts";
+import { KafkaError, UnreachableError, UsageError } from "./errors.ts";
+import type { Network } from "./network.ts";
+
+export type LinkOptions = ({ readonly key: string } | { readonly allKeys: true }) & {
+  /** From one second to seven days. Default one hour. */
+  readonly lifetimeMs?: number | undefined;
+};
+
+export interface Link {
+  /** Append this to the URL at which browsers reach a node or its proxy. It is a secret. */
+  readonly path: string;
+  readonly expiresAt: Date;
+}
+
+const urlsRule: Rule = [
+  'a list of URLs such as "http://127.0.0.1:8080"',
+  (value) =>
+    Array.isArray(value) &&
+    value.every((each) => typeof each === "string" && /^https?:/.test(each) && URL.canParse(each)),
+];
+
+export class LinkRequests {
+  readonly #network: Network;
+  readonly #urls: readonly string[];
+  /** Requests go to this URL until it fails. */
+  #index = 0;
+
+  /** @throws UsageError */
+  constructor(network: Network, urls: readonly string[]) {
+    checkArgument("new Client", "httpUrls", urls, urlsRule);
+    this.#network = network;
+    this.#urls = urls.map((url) => url.replace(/\/$/, ""));
+  }
+
+  create(topic: string, options: LinkOptions): Promise<Link> {
+    return this.#network.withRetries(async () => {
+      const index = this.#index;
+      const base = this.#urls[index];
+      if (base === undefined)
+        throw new UsageError("link: pass the URLs of the HTTP API to new Client, as httpUrls");
+      const response = this.#post(base, `/v1/topics/${topic}/links`, JSON.stringify(options));
+      try {
+        return linkOf(base, topic, await response);
+      } catch (error) {
+        if (error instanceof UnreachableError) this.#index = (index + 1) % this.#urls.length;
+        throw error;
+      }
+    });
+  }
+
+  /** It uses Node's own modules, because `fetch` cannot be given a CA or a client certificate. */
+  async #post(base: string, path: string, body: string): Promise<HttpResponse> {
+    const { tls, sasl, connectTimeoutMs, requestTimeoutMs } = this.#network.options;
+    const isSecure = base.startsWith("https:");
+    if (tls !== false && !isSecure)
+      throw new UsageError(`link: the client uses TLS, so ${base} in httpUrls must use https`);
+    const { request } = isSecure ? await import("node:https") : await import("node:http");
+    const { serverName, ...tlsOptions } = typeof tls === "boolean" ? {} : tls;
+    const authorization =
+      sasl?.mechanism === "OAUTHBEARER"
+        ? `Bearer ${await sasl.token()}`
+        : sasl && `Basic ${Buffer.from(`${sasl.username}:${sasl.password}`).toString("base64")}`;
+    const timeoutMs = this.#urls.length > 1 ? connectTimeoutMs : requestTimeoutMs;
+    const options: RequestOptions = {
+      ...(tlsOptions as RequestOptions), // proof: node:tls takes any Uint8Array as PEM
+      ...(serverName !== undefined && { servername: serverName }),
+      method: "POST",
+      headers: { "content-type": "application/json", ...(authorization && { authorization }) },
+      signal: AbortSignal.timeout(Math.min(Math.ceil(timeoutMs), 0x7fffffff)),
+    };
+    try {
+      const response = await new Promise<IncomingMessage>((resolve, reject) =>
+        request(base + path, options, resolve)
+          .on("error", reject)
+          .end(body),
+      );
+      return { status: response.statusCode ?? 0, body: await text(response) };
+    } catch (error) {
+      // The error for a host with several addresses has only a code.
+      const reason = String(fieldOf(error, "message") || fieldOf(error, "code"));
+      const isLate = options.signal?.aborted;
+      throw new UnreachableError(base, isLate ? `no response within ${timeoutMs} ms` : reason);
+    }
+  }
+}
+
+interface HttpResponse {
+  readonly status: number;
+  readonly body: string;
+}
+
+function linkOf(base: string, topic: string, { status, body }: HttpResponse): Link {
+  const json = parseOrNull(body);
+  const path = fieldOf(json, "path");
+  if (status === 201 && typeof path === "string")
+    return { path, expiresAt: new Date(String(fieldOf(json, "expiresAt"))) };
+  const detail = fieldOf(json, "detail");
+  const reason = typeof detail === "string" ? detail : `HTTP status ${status}`;
+  if (status === 429 || status >= 500) throw new UnreachableError(base, reason);
+  if (status === 401) throw new KafkaError(ErrorCode.SASL_AUTHENTICATION_FAILED, base, reason);
+  if (status === 403)
+    throw new KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, `topic ${topic}`, reason);
+  throw new UsageError(`link: ${base} rejected the request: ${reason}`);
+}
+
+/** A proxy's error page is not JSON. */
+function parseOrNull(body: string): unknown {
+  try {
+    return JSON.parse(body);
+  } catch {
+    return null;
+  }
+}
