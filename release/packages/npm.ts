@@ -29,6 +29,31 @@ Or start a temporary cluster in a test. It has free ports, and deletes itself wh
 The type declarations document every option. See also ${repositoryUrl === null ? guide : `${repositoryUrl}/blob/v${version}/${guide}`}.
 `;
 
+const apiFields = {
+  main: "index.js",
+  types: "index.d.ts",
+  bin: { pyralog: "cli.js" },
+  engines: { node: ">=18" },
+};
+
+function apiFiles(): Files {
+  return {
+    "index.js": source("npm/index.js"),
+    "index.d.ts": source("npm/index.d.ts"),
+    "cli.js": source("npm/cli.js"),
+    "README.md": readme,
+    LICENSE: source("../../LICENSE"),
+  };
+}
+
+function writePackage(folder: string, name: string, fields: object, files: Files): void {
+  const manifest = { name, version, description: summary, license, ...npmLinks, ...fields };
+  mkdirSync(folder, { recursive: true });
+  writeFileSync(join(folder, "package.json"), `${JSON.stringify(manifest, null, 2)}\n`);
+  for (const [path, contents] of Object.entries(files))
+    writeFileSync(join(folder, path), contents, { mode: isExecutable(path) ? 0o755 : 0o644 });
+}
+
 export async function buildNpm(
   platforms: readonly Platform[],
   output: string,
@@ -37,11 +62,7 @@ export async function buildNpm(
   mkdirSync(output);
   const write = async (name: string, fields: object, files: Files): Promise<void> => {
     const folder = join(scratch, "package");
-    const manifest = { name, version, description: summary, license, ...npmLinks, ...fields };
-    mkdirSync(folder);
-    writeFileSync(join(folder, "package.json"), `${JSON.stringify(manifest, null, 2)}\n`);
-    for (const [path, contents] of Object.entries(files))
-      writeFileSync(join(folder, path), contents, { mode: isExecutable(path) ? 0o755 : 0o644 });
+    writePackage(folder, name, fields, files);
     await pack(folder, join(output, `${name}-${version}.tgz`), fileDate);
     rmSync(folder, { recursive: true });
   };
@@ -60,18 +81,15 @@ export async function buildNpm(
     });
   }
   const dependencies = platforms.map(({ name }) => [`pyralog-${name}`, version] as const);
-  const fields = {
-    main: "index.js",
-    types: "index.d.ts",
-    bin: { pyralog: "cli.js" },
-    engines: { node: ">=18" },
-    optionalDependencies: Object.fromEntries(dependencies),
-  };
-  await write("pyralog", fields, {
-    "index.js": source("npm/index.js"),
-    "index.d.ts": source("npm/index.d.ts"),
-    "cli.js": source("npm/cli.js"),
-    "README.md": readme,
-    LICENSE: source("../../LICENSE"),
-  });
+  const optionalDependencies = Object.fromEntries(dependencies);
+  await write("pyralog", { ...apiFields, optionalDependencies }, apiFiles());
+}
+
+/** Writes the package `pyralog` into `folder`, with the platform's package bundled, for one machine. */
+export function writeBundledNpm(folder: string, platform: string, executable: Uint8Array): void {
+  const name = `pyralog-${platform}`;
+  const bundled = { dependencies: { [name]: version }, bundleDependencies: [name] };
+  writePackage(folder, "pyralog", { ...apiFields, ...bundled }, apiFiles());
+  const files = { [programName(platform)]: executable };
+  writePackage(join(folder, "node_modules", name), name, {}, files);
 }

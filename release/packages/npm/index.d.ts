@@ -7,6 +7,17 @@ export interface Topic {
   readonly configs?: Configs;
 }
 
+export interface ClientOptions {
+  bootstrap: string[];
+  httpUrls: string[];
+  tls: boolean | { ca: string };
+  sasl?: {
+    mechanism: "SCRAM-SHA-256" | "SCRAM-SHA-512" | "PLAIN";
+    username: string;
+    password: string;
+  };
+}
+
 export interface KafkaJsConfig {
   brokers: string[];
   ssl: boolean | { ca: string };
@@ -58,6 +69,8 @@ export interface Cluster extends AsyncDisposable {
   readonly containerRegistryUrl: string | null;
   /** The addresses, TLS and login in librdkafka's names. `user` defaults to the first one. */
   clientProperties(user?: string): Promise<Record<string, string>>;
+  /** The same for `new Client()` of pyralog-client. */
+  clientOptions(user?: string): Promise<ClientOptions>;
   /** The same for `new Kafka()` of kafkajs. */
   kafkaJsConfig(user?: string): Promise<KafkaJsConfig>;
   createTopic(name: string, partitions?: number, configs?: Configs): Promise<void>;

@@ -85,6 +85,12 @@ function toKafkaJs(properties) {
   };
 }
 
+function toClientOptions(properties, httpUrls) {
+  const { brokers, ssl, sasl } = toKafkaJs(properties);
+  const login = sasl && { sasl: { ...sasl, mechanism: properties["sasl.mechanism"] } };
+  return { bootstrap: brokers, httpUrls: httpUrls.split(","), tls: ssl, ...login };
+}
+
 async function start(options = {}) {
   rejectUnknown("option", options, Object.keys(flagsByOption));
   const args = entriesOf("the options", options).flatMap(([name, value]) =>
@@ -150,6 +156,7 @@ async function start(options = {}) {
       containerBootstrapServers,
       containerRegistryUrl: containerUrls?.split(",")[0] ?? null,
       clientProperties,
+      clientOptions: async (user) => toClientOptions(await clientProperties(user), httpUrls),
       kafkaJsConfig: (user) => clientProperties(user).then(toKafkaJs),
       createTopic: async (name, partitions = 1, configs = {}) =>
         send("create-topic", name, partitions, ...pairsOf("configs", configs)),
