@@ -31,7 +31,7 @@ test.each([
 
 test("pages: the README gets its figures, and each target a verdict", () => {
   const pages = pagesOf(measurements([2e6], [4e6]));
-  expect(pages["README.md"]).toContain("[0.5 times the CPU]");
+  expect(pages["README.md"]).toContain("[2,000,000 JSON records per second]");
   expect<unknown>(pages["docs/capacity.md"]?.match(/(?<=\| \*\*)\w+/g)).toEqual([
     ...["met", "missed", "missed", "missed", "met"],
     ...["missed", "met", "missed"],

@@ -7,7 +7,7 @@ import { capacityPage } from "./capacity.ts";
 import { format, table } from "./markdown.ts";
 import { performanceChart, performancePage } from "./performance.ts";
 import { type Measurements, measurementsOf, readResults, resultsPath } from "./results.ts";
-import { rowOf, sustainedRowOf } from "./rows.ts";
+import { rowOf } from "./rows.ts";
 
 const readmeRows = [
   ["Time from start to the first acknowledged write", "startup/1", "startup_ms"],
@@ -31,13 +31,11 @@ function readmeTable(measured: Measurements): string {
 function readme(measured: Measurements): string {
   const milliseconds = (key: string, figure: string) =>
     `about ${format(measured.median(key, figure), 2)} ms`;
-  const { ratio } = rowOf(measured, "", "typical/1-group/3", "cores");
-  const sustained = sustainedRowOf(measured);
+  const httpRate = format(measured.median("http/write-1000/1", "records_per_s"));
   const figures = {
     "consume the first record in": milliseconds("test-start/1", "first_record_ms"),
     "partitions take writes again": `about ${format(measured.median("cold/crash/3", "pause_ms") / 1000, 2)} s`,
-    "two cores take": `${format(ratio, 2)} times the CPU`,
-    "a throttled volume sustains": `${format(sustained.ratio, 2)} times Kafka's write rate`,
+    "One node stores": `${httpRate} JSON records per second`,
   };
   return Object.entries(figures).reduce(
     (text, [words, figure]) => {

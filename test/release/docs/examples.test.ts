@@ -12,6 +12,7 @@ import { runPage } from "./page_run.ts";
 const pageMsMax = 600_000;
 /** These pages download or compile a program on a fresh machine, or start several nodes. */
 const longPages = [
+  "docs/getting_started/tutorial.md",
   ...["java", "go", "rpc", "python", "schema_registry"].map((name) => `docs/clients/${name}.md`),
   ...["consumer_groups", "copyset_strategies"].map((name) => `docs/concepts/${name}.md`),
   ...[

@@ -42,6 +42,17 @@ test("docs: the index links every page", () => {
   expect(pages.filter((path) => !linked.has(path))).toEqual([]);
 });
 
+test("docs: the tutorial shows each source file of its project, as it is", () => {
+  const page = files.read("docs/getting_started/tutorial.md");
+  const blocks = page.matchAll(/^```\w+ title="(.+?)"\n(.*?)^```/gms);
+  const shown = Array.from(blocks, ([, name, text]) => [`docs/tutorial/${name}`, text]);
+  const sources = files.list.filter((path) => /^docs\/tutorial\/.*\.(ts|html)$/.test(path));
+  expect(sources).not.toBeEmpty();
+  expect(Object.fromEntries(shown)).toEqual(
+    Object.fromEntries(sources.map((path) => [path, files.read(path)])),
+  );
+});
+
 /** Whether the subcommands and options exist. Arguments are not checked. */
 function isKnownCommand(program: Command, text: string): boolean {
   let command = program;

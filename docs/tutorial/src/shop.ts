@@ -1,0 +1,28 @@
+import type { Client } from "pyralog-client";
+import { z } from "zod";
+
+export const Order = z.object({
+  id: z.string().min(1).max(100),
+  customer: z.string().min(1).max(100),
+  email: z.email(),
+  cents: z.int().positive(),
+});
+export type Order = z.infer<typeof Order>;
+
+export interface Update {
+  orderId: string;
+  status: "paid" | "declined" | "receipt sent";
+}
+
+export async function openShop(client: Client) {
+  const orders = client.topic("orders", { schema: Order });
+  const receipts = client.queue("receipts", { schema: Order });
+  const updates = client.topic<Update>("updates");
+
+  await orders.declare({ partitions: 12 });
+  await receipts.declare({ attempts: 10, backoffMs: 1000 });
+  await updates.declare();
+  await client.topic("dlq.billing").declare();
+  return { orders, receipts, updates };
+}
+export type Shop = Awaited<ReturnType<typeof openShop>>;
