@@ -2,7 +2,7 @@
 // PACKAGES names packages that are already built.
 
 import { afterAll, expect, test } from "bun:test";
-import { mkdirSync, readdirSync, readFileSync, rmSync } from "node:fs";
+import { mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
 import { version } from "../../package.json" with { type: "json" };
 import { output, removeScratchDir, scratchDir } from "../harness/process/child.ts";
@@ -76,7 +76,23 @@ async function killRunner(cwd: string, command: string[]): Promise<void> {
 }
 
 test("packages: npm, with Vitest, Jest, Node and Bun", async () => {
-  const cwd = await project("node.sh", "orders.test.js");
+  const cwd = join(scratch, "node");
+  await Bun.write(join(cwd, "package.json"), "{}");
+  symlinkSync(root, join(scratch, "pyralog"));
+  await output(["sh", "-ec", files.get("vendor.sh") ?? "false"], { cwd });
+  await project("node.sh", "orders.test.js");
+  // The rest of this test uses the packages of a release.
+  const released = ["pyralog", `pyralog-${process.platform}-${process.arch}`].map((name) =>
+    join(env.PACKAGES, "npm", `${name}-${version}.tgz`),
+  );
+  await output(["npm", "uninstall", "pyralog"], { cwd });
+  await output(["npm", "install", "--save-dev", ...released], { cwd });
+  const kafkaJs = `require("pyralog").start({ tls: true, users: { shop: "s" } }).then(async (cluster) => {
+    const admin = new (require("kafkajs").Kafka)(await cluster.kafkaJsConfig()).admin();
+    console.log(await admin.createTopics({ topics: [{ topic: "t" }] }).finally(admin.disconnect));
+  })`;
+  const withKafkaJs = { ...env, NODE_PATH: join(root, "node_modules") };
+  expect(await output(["node", "-e", kafkaJs], { cwd, env: withKafkaJs })).toBe("true\n");
   expect(
     await output(["npx", "--no", "--", "pyralog", "--version"], { cwd, env: withBunOptions }),
   ).toContain("pyralog");
