@@ -40,5 +40,8 @@ export async function bundleForNode(
     throw new SetupError(
       `bundling ${entry} failed: ${logs.map(({ message }) => message).join("; ")}`,
     );
-  await Bun.write(destination, outputs[0]);
+  const text = await outputs[0].text();
+  // Jest rejects a dynamic import in a CommonJS module.
+  const required = text.replace(/\bawait import\(("node:\w+")\)/g, "require($1)");
+  await Bun.write(destination, format === "cjs" ? required : text);
 }

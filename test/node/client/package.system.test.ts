@@ -157,6 +157,10 @@ test("client: every exported class and function has an example in its docstring"
   expect([...names, ...returned].filter((name) => !hasExample(name))).toEqual([]);
 });
 
+test("client: the CommonJS bundle has no dynamic import, which Jest would reject", () => {
+  expect(readFileSync(join(installed, "client.cjs"), "utf8")).not.toContain("import(");
+});
+
 test("client: the package has no dependencies, and contains every example", () => {
   const packages = readdirSync(join(folder, "node_modules"));
   expect(packages.filter((name) => !name.startsWith("."))).toEqual(["pyralog-client"]);
