@@ -187,6 +187,7 @@ export const commandTables = {
   },
   drain: { type: 14, table: singleVersion("Drain", drainFields) },
   undrain: { type: 15, table: singleVersion("Undrain", drainFields) },
+  "resume-drains": { type: 110, table: singleVersion("ResumeDrains", noFields) },
   unregister: { type: 16, table: singleVersion("Unregister", { node, force: bool }) },
   reassign: {
     type: 17,
@@ -338,6 +339,7 @@ export const outcomeTables = {
   "resize-blocks": { type: 98, table: singleVersion("BlocksResized", noFields) },
   drain: { type: 14, table: singleVersion("Drained", { result }) },
   undrain: { type: 15, table: singleVersion("Undrained", { result }) },
+  "resume-drains": { type: 110, table: singleVersion("DrainsResumed", noFields) },
   unregister: { type: 16, table: singleVersion("Unregistered", { result }) },
   reassign: { type: 17, table: singleVersion("Reassigned", { partitions: results }) },
   transfer: { type: 18, table: singleVersion("Transferred", { partitions: results }) },

@@ -346,6 +346,8 @@ export const leaderRebalancePartitionsMax = 10_000;
  */
 export const leadershipReturnIntervalMs = 500;
 export const leadershipReturnsMax = 50;
+/** How often the controller checks that the replicas of drained and lost nodes are moving. */
+export const drainCheckIntervalMs = 5000;
 /** The age that a partition's epoch needs before a return or a rebalance changes its leader. */
 export const epochSettleMs = 5000;
 /** Placements that an image accumulates before it drops the unused ones. */

@@ -69,6 +69,11 @@ export function isLeaving(state: NodeState): boolean {
   return state !== "active" && state !== "fenced";
 }
 
+/** Whether an operator has drained the node, which therefore gets no new replicas. */
+export function isDrained(state: NodeState): boolean {
+  return state === "draining" || state === "retired";
+}
+
 export interface PartitionName {
   readonly topic: TopicId;
   readonly partition: PartitionIndex;
@@ -348,6 +353,8 @@ export type PlannedCommand =
   /** With `isMachine`, these two apply to all nodes on the node's machine. */
   | { readonly kind: "drain"; readonly node: NodeId; readonly isMachine: boolean }
   | { readonly kind: "undrain"; readonly node: NodeId; readonly isMachine: boolean }
+  /** Starts the moves that leaving nodes still need. Only the controller proposes it, so it needs no level. */
+  | { readonly kind: "resume-drains" }
   /** With `force`, succeeds even if the node still has replicas that were not reassigned. */
   | { readonly kind: "unregister"; readonly node: NodeId; readonly force: boolean }
   /** A node has caught up on the reassignments that began at the metadata index `since`. */
@@ -457,6 +464,7 @@ export type Outcome =
   | { readonly kind: "resize-blocks" }
   | { readonly kind: "drain"; readonly result: CommandResult }
   | { readonly kind: "undrain"; readonly result: CommandResult }
+  | { readonly kind: "resume-drains" }
   | { readonly kind: "unregister"; readonly result: CommandResult }
   | {
       readonly kind: "describe-quorum";

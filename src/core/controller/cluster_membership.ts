@@ -1,10 +1,11 @@
 // Cluster membership. On every node, schedules heartbeats and feeds the failure detector. On the
 // controller, also decides which nodes to fence, which leaderships to move and which members vote.
 
-import { type Command, isOffline } from "../../contracts/host/commands.ts";
+import { type Command, isLeaving, isOffline } from "../../contracts/host/commands.ts";
 import type { MemberId, NodeId } from "../../base/ids.ts";
 import {
   diskSlowMs,
+  drainCheckIntervalMs,
   missedHeartbeatsMax,
   proposalRetryMs,
   voterReplaceAfterMs,
@@ -84,6 +85,7 @@ export class Membership {
   #previousIndex = 0;
   #checkedIndex = 0;
   #nextVoterCheckAt = 0;
+  #nextDrainCheckAt = 0;
 
   constructor(self: NodeId, options: MembershipOptions) {
     this.ring = new HeartbeatRing(self);
@@ -338,6 +340,13 @@ export class Membership {
   pollDrains(image: ClusterImage): Extract<Command, { kind: "resigns" }> | null {
     const resigns = this.#returns.pollDrains(image, this.#now);
     return resigns.length === 0 ? null : { kind: "resigns", resigns };
+  }
+
+  /** Returns whether the controller should now check that the leaving nodes' replicas are moving. */
+  pollDrainCheck(image: ClusterImage): boolean {
+    if (this.#now < this.#nextDrainCheckAt) return false;
+    this.#nextDrainCheckAt = this.#now + drainCheckIntervalMs;
+    return [...image.nodes()].some(({ state }) => isLeaving(state));
   }
 
   /** Returns log fields that explain why the node is considered failed. */

@@ -249,6 +249,7 @@ const commands: ByKind<Command> = {
   },
   "mark-node": { node, incarnation: 7, isDiskImpaired: true, isIsolated: true },
   "mark-fullness": { node, incarnation: 7, fullness: 2 },
+  "resume-drains": {},
   "resize-blocks": { partitions: [{ ...partition, shift: 9 }] },
   "describe-quorum": {},
 };
@@ -260,6 +261,7 @@ const outcomes: ByKind<Outcome> = {
   "alter-isr": {},
   "mark-node": {},
   "mark-fullness": {},
+  "resume-drains": {},
   "resize-blocks": {},
   rebalance: { result },
   "cancel-rebalance": { result },

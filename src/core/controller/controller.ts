@@ -695,6 +695,8 @@ export class ControlNode {
     }
     const drained = this.#membership.pollDrains(this.image);
     if (drained !== null) this.#proposals.add(internalProposer, drained, this.#now);
+    if (this.#membership.pollDrainCheck(this.image))
+      this.#proposals.add(internalProposer, { kind: "resume-drains" }, this.#now);
     const voterChange = this.#membership.pollVoterChange(this.image, raft.configuration);
     if (voterChange !== null) this.#stepRaft({ kind: "change", request: 0, ...voterChange });
     this.#avoidImpairedNodes(raft);

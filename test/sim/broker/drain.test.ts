@@ -1,11 +1,12 @@
-// A user with permissions on topics alone cannot keep a drain from finishing.
+// Neither a user nor an operator's tool can keep a drain from finishing.
 
 import { expect, test } from "bun:test";
 import type { CreateTopicsResponse } from "../../../proto/kafka/19_create_topics.ts";
 import type { CreatePartitionsResponse } from "../../../proto/kafka/37_create_partitions.ts";
 import type { IncrementalAlterConfigsResponse } from "../../../proto/kafka/44_incremental_alter_configs.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
-import { nodeId, type Slot } from "../../../src/base/ids.ts";
+import { nodeId, partitionIndex, type Slot } from "../../../src/base/ids.ts";
+import { drainCheckIntervalMs } from "../../../src/limits/limits.ts";
 import type { Acl } from "../../../src/contracts/access/acls.ts";
 import type { ApiName } from "../../../src/wire/apis.ts";
 import { batchOf, produceBatch } from "./data_requests.ts";
@@ -115,4 +116,58 @@ test.each([
   const cluster = drainSlowly();
   expect(alter(cluster, name, value)).toBe(ErrorCode.NONE);
   cluster.tickUntil(() => cluster.image.reassignmentCount === 0);
+});
+
+/** Null cancels the reassignment. */
+function reassign(cluster: OperatedCluster, nodes: readonly number[] | null) {
+  const partitions = [{ topic: cluster.topic.id, partition: partitionIndex(0), nodes }];
+  const outcome = cluster.commit({ kind: "reassign", partitions });
+  return outcome?.kind === "reassign" ? outcome.partitions[0]?.code : undefined;
+}
+
+test("drain: a reassignment cannot add the node, nor can a cancellation bring it back", () => {
+  const cluster = drainSlowly();
+  expect([reassign(cluster, [1, 2, 3]), reassign(cluster, null)]).toEqual([invalid, invalid]);
+  cluster.commit({ kind: "undrain", node: nodeId(3), isMachine: false });
+  expect(reassign(cluster, null)).toBe(ErrorCode.NONE);
+});
+
+test("drain: the nodeset of a striped partition cannot get the node, but can be reset", () => {
+  const cluster = start(5);
+  create(cluster, 3);
+  alter(cluster, "pyralog.copyset.strategy", "per_record_coordinator");
+  drain(cluster, 5);
+  expect([reassign(cluster, [1, 2, 3, 5]), reassign(cluster, [1, 2, 3, 4, 5])]).toEqual([
+    invalid,
+    0,
+  ]);
+});
+
+test.each(["the controller", "a second drain"])(
+  "drain: %s moves a replica that could not move when the drain began",
+  (cause) => {
+    const cluster = start(3);
+    create(cluster, [1, 2, 3]);
+    cluster.fill(2);
+    drain(cluster, 3);
+    expect(reassign(cluster, [1, 3])).toBe(ErrorCode.NONE);
+    if (cause === "a second drain") drain(cluster, 3);
+    else for (let ms = 0; ms <= drainCheckIntervalMs; ms += 10) cluster.tickControl();
+    cluster.tick(2000, 50);
+    expect(cluster.image.slotsOn(nodeId(3))).toEqual([]);
+    expect(cluster.readAll()).toEqual([2]);
+  },
+);
+
+test("drain: the controller writes no metadata while a drain waits or copies", () => {
+  const blocked = start(3);
+  create(blocked, 3);
+  drain(blocked, 3);
+  for (const cluster of [blocked, drainSlowly()]) {
+    cluster.tick(100);
+    const { index } = cluster.image;
+    for (let ms = 0; ms <= drainCheckIntervalMs; ms += 10) cluster.tickControl();
+    expect(cluster.image.slotsOn(nodeId(3))).toHaveLength(1);
+    expect(cluster.image.index).toBe(index);
+  }
 });

@@ -3,7 +3,7 @@
 
 import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
-import type { CommandResult } from "../../../contracts/host/commands.ts";
+import { type CommandResult, isDrained } from "../../../contracts/host/commands.ts";
 import type { Placement } from "../../../contracts/log/copyset.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, nodeId } from "../../../base/ids.ts";
@@ -262,6 +262,22 @@ export function validateReplicaList(
     );
   }
   return null;
+}
+
+/** Returns an error if the list has a drained node, as Kafka does for a cordoned one (KIP-1066). */
+export function validateNotDrained(
+  image: ClusterImage,
+  nodes: readonly number[],
+): CommandResult | null {
+  const drained = findDrained(image, nodes);
+  if (drained === undefined) return null;
+  return invalidAssignment(
+    `The assignment lists node ${drained}, which is being drained; choose another node, or run "pyralog cluster undrain ${drained}"`,
+  );
+}
+
+export function findDrained(image: ClusterImage, nodes: readonly number[]): number | undefined {
+  return nodes.find((node) => isDrained(image.nodeOf(nodeId(node))?.state ?? "lost"));
 }
 
 export function invalidAssignment(message: string): CommandResult {

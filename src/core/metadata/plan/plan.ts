@@ -18,6 +18,7 @@ import {
   planLiveness,
   planRegister,
   planUnregister,
+  resumeDrains,
 } from "./plan_nodes.ts";
 import {
   planBlockSizes,
@@ -60,6 +61,8 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
     case "drain":
     case "undrain":
       return planDrain(image, command);
+    case "resume-drains":
+      return { records: resumeDrains(image), outcome: { kind: command.kind } };
     case "unregister":
       return planUnregister(image, command);
     case "create-topics":

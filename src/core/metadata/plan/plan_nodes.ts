@@ -10,6 +10,7 @@ import {
   type OutcomeOf,
   type CommandResult,
 } from "../../../contracts/host/commands.ts";
+import { hasMember } from "../../../contracts/log/copyset.ts";
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { memberId, type NodeId, none, toLogPosition } from "../../../base/ids.ts";
@@ -47,6 +48,24 @@ function reassignFromLeavingNodes(
   for (const { node, state } of nodes) if (!isLeaving(state)) remaining.add(node);
   const leaving = image.nodesInCopysets().filter((node) => !remaining.has(node));
   return leaving.length === 0 ? [] : [{ kind: "start-reassignment", nodes: leaving, topics: [] }];
+}
+
+/**
+ * Returns the records that move whatever leaving nodes still have, if it can move and is not moving yet.
+ * It compares the placements with the nodes' states, so the cause of a difference does not matter.
+ */
+export function resumeDrains(image: ClusterImage): readonly MetadataRecord[] {
+  const nodes = [...image.nodes()];
+  const leaving = nodes.filter(({ state }) => isLeaving(state));
+  let [isPlaced, isStranded] = [false, false];
+  for (const { node } of leaving)
+    for (const slot of image.slotsOn(node)) {
+      if (hasMember(image.placementOf(slot).table, node)) isPlaced = true;
+      else isStranded ||= image.reassignmentOf(slot) === null;
+    }
+  const moves = isPlaced ? rebalance(image, nodes).moves : [];
+  if (moves.length === 0 && !isStranded) return [];
+  return [...moves, ...reassignFromLeavingNodes(image, nodes)];
 }
 
 function nodesExcept(image: ClusterImage, node: NodeId): readonly Node[] {
@@ -376,7 +395,9 @@ export function planDrain(
   }
   const changeOf = ({ state }: Node): NodeChange => ({ state: stateAfter[kind][state] });
   const records = planNodeChanges(image, targets, changeOf);
-  const isPartial = records.length > 0 && !records.some((each) => each.kind === "node-state");
+  if (records.length === 0)
+    return { records: resumeDrains(image), outcome: { kind, result: success } };
+  const isPartial = !records.some((each) => each.kind === "node-state");
   const message = "only some partitions have moved: repeat the command";
   return { records, outcome: { kind, result: isPartial ? { ...success, message } : success } };
 }

@@ -9,7 +9,7 @@ import type {
   PartitionName,
   CommandResult,
 } from "../../../contracts/host/commands.ts";
-import { memberAt, nodesetOf, type Placement } from "../../../contracts/log/copyset.ts";
+import { hasMember, memberAt, nodesetOf, type Placement } from "../../../contracts/log/copyset.ts";
 import type { PlacementMove } from "../../../contracts/log/epochs.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import {
@@ -28,7 +28,9 @@ import { ConfigResource, type Configs, type TopicConfigs } from "../configs/conf
 import type { ClusterImage } from "../image/image.ts";
 import { canLead, leaderPool, type PlacementNode, storageNodes } from "../placement/node_roles.ts";
 import {
+  findDrained,
   invalidAssignment,
+  validateNotDrained,
   validateReplicaList,
   Placer,
   placementOn,
@@ -322,10 +324,8 @@ export function planReassign(
         return errorResult(ErrorCode.NO_REASSIGNMENT_IN_PROGRESS, message);
       }
       const former = stripes.place(canceledPlacement(image, topic, slot), image.leaderOf(slot));
-      if (stopsWrites(image, slot, former))
-        return invalidAssignment(
-          `Canceling would stop writes, because they need ${former.writeQuorum} of the former replicas to be online; start the offline nodes or assign others`,
-        );
+      const error = validateCancellation(image, slot, former);
+      if (error !== null) return error;
       changes.place(of, former);
       placed.push(of);
       return success;
@@ -344,6 +344,8 @@ export function planReassign(
       if (result === success) placed.push(of);
       return result;
     }
+    const drained = validateNotDrained(image, addedNodes(image, slot, of.nodes));
+    if (drained !== null) return drained;
     const placement = placementOn(of.nodes, writeQuorumOf(topic.configs, of.nodes.length));
     if (stopsWrites(image, slot, placement))
       return invalidAssignment(
@@ -360,6 +362,28 @@ export function planReassign(
   if (changes.size.isTooLarge) return tooLargePlan;
   const records = [...changes.records(), ...startReassignments(placed)];
   return { records, outcome: { kind: "reassign", partitions } };
+}
+
+/** A partition may keep a drained node, because a drain waits if no other node can take its place. */
+function addedNodes(image: ClusterImage, slot: Slot, nodes: readonly number[]): readonly number[] {
+  const { table } = image.placementOf(slot);
+  return nodes.filter((node) => !hasMember(table, nodeId(node)));
+}
+
+function validateCancellation(
+  image: ClusterImage,
+  slot: Slot,
+  former: Placement,
+): CommandResult | null {
+  const drained = findDrained(image, addedNodes(image, slot, nodesetOf(former.table)));
+  if (drained !== undefined)
+    return invalidAssignment(
+      `Canceling would return a replica to node ${drained}, which is being drained; first run "pyralog cluster undrain ${drained}"`,
+    );
+  if (!stopsWrites(image, slot, former)) return null;
+  return invalidAssignment(
+    `Canceling would stop writes, because they need ${former.writeQuorum} of the former replicas to be online; start the offline nodes or assign others`,
+  );
 }
 
 /** New batches go to the new replicas at once, unlike in Kafka. */
@@ -406,6 +430,8 @@ function pinNodeset(
     return invalidAssignment(
       `Partition ${name.partition} is striped, so its replica list is the set of nodes to stripe it over. List more than ${table.width} nodes, or first set pyralog.copyset.strategy=per_partition`,
     );
+  const drained = isAll ? null : validateNotDrained(image, addedNodes(image, slot, nodes));
+  if (drained !== null) return drained;
   const pinned = isAll ? placement : { ...placement, table: { ...table, pinned: nodes } };
   const current = image.leaderOf(slot);
   const canStay = table.strategy === "per_record_coordinator" || nodes.includes(current);

@@ -2,12 +2,13 @@
 // 4.4's ReplicationControlManager, so a request with several errors gets the same code as in Kafka.
 
 import { elementAt } from "../../../base/arrays.ts";
-import type {
-  Command,
-  CreatedTopic,
-  OutcomeOf,
-  TopicToCreate,
-  CommandResult,
+import {
+  type Command,
+  type CreatedTopic,
+  isDrained,
+  type OutcomeOf,
+  type TopicToCreate,
+  type CommandResult,
 } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { nodeId, topicId, type TopicId } from "../../../base/ids.ts";
@@ -24,9 +25,9 @@ import { ConfigSpace } from "./plan_configs.ts";
 import { leaderCandidates } from "./plan_partitions.ts";
 import { excessCharsOf, internalTopicLayout } from "../configs/configs.ts";
 import type { ClusterImage } from "../image/image.ts";
-import type { Node } from "../image/metadata_view.ts";
 import { storageNodes } from "../placement/node_roles.ts";
 import {
+  validateNotDrained,
   validateReplicaList,
   invalidAssignment,
   type Assignments,
@@ -285,23 +286,15 @@ function validateAssignments(image: ClusterImage, topic: TopicToCreate): Command
   return null;
 }
 
-function isDrained({ state }: Pick<Node, "state">): boolean {
-  return state === "draining" || state === "retired";
-}
-
 /** As in Kafka, the list may have fenced nodes, but not only those, and no cordoned one (KIP-1066). */
 function validateNewReplicas(
   image: ClusterImage,
   ids: readonly number[],
   expected: number,
 ): CommandResult | null {
-  const error = validateReplicaList(image, ids, expected);
+  const error = validateReplicaList(image, ids, expected) ?? validateNotDrained(image, ids);
   if (error !== null) return error;
-  const nodes = ids.flatMap((id) => image.nodeOf(nodeId(id)) ?? []);
-  const drained = nodes.find(isDrained);
-  if (drained !== undefined)
-    return invalidAssignment(`The assignment lists node ${drained.node}, which is being drained`);
-  if (nodes.some(({ state }) => state === "active")) return null;
+  if (ids.some((id) => image.nodeOf(nodeId(id))?.state === "active")) return null;
   return invalidAssignment("The assignment lists only nodes that are offline");
 }
 
@@ -311,7 +304,7 @@ function validateNewReplicas(
  */
 function validateRemainingNodes(image: ClusterImage, factor: number): CommandResult | null {
   const { configs } = image;
-  const { length } = storageNodes(image.nodes()).filter((node) => !isDrained(node));
+  const { length } = storageNodes(image.nodes()).filter(({ state }) => !isDrained(state));
   const factorMax = Math.max(
     length,
     configs.brokerNumber("default.replication.factor"),
