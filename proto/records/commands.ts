@@ -181,6 +181,10 @@ export const commandTables = {
     type: 97,
     table: singleVersion("MarkFullness", { ...incarnationFields, fullness: int8 }),
   },
+  "mark-stopping": {
+    type: 111,
+    table: singleVersion("MarkStopping", { ...incarnationFields, hasFinishedWrites: bool }),
+  },
   "resize-blocks": {
     type: 98,
     table: singleVersion("ResizeBlocks", { partitions: array({ ...partition, shift: int8 }) }),
@@ -336,6 +340,7 @@ export const outcomeTables = {
   repaired: { type: 13, table: singleVersion("RepairNoted", noFields) },
   "mark-node": { type: 66, table: singleVersion("NodeMarked", noFields) },
   "mark-fullness": { type: 97, table: singleVersion("FullnessMarked", noFields) },
+  "mark-stopping": { type: 111, table: singleVersion("StoppingMarked", noFields) },
   "resize-blocks": { type: 98, table: singleVersion("BlocksResized", noFields) },
   drain: { type: 14, table: singleVersion("Drained", { result }) },
   undrain: { type: 15, table: singleVersion("Undrained", { result }) },

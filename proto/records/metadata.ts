@@ -182,7 +182,14 @@ const FeatureLevelRecord = record("FeatureLevelRecord", { level: int16 });
 const RegisterRecord = record("RegisterRecord", registration);
 
 /** The tags must also be free in `registration`. */
-const nodeMarks = { isDiskImpaired: bool.tag(9), fullness: int8.tag(11), isIsolated: bool.tag(12) };
+const nodeMarks = {
+  isDiskImpaired: bool.tag(9),
+  fullness: int8.tag(11),
+  isIsolated: bool.tag(12),
+  /** These two need feature level 8. */
+  isStopping: bool.tag(15),
+  hasFinishedWrites: bool.tag(16),
+};
 
 /** Changes the state of a node, unless it has registered again since `incarnation`. */
 const NodeStateRecord = record("NodeStateRecord", {

@@ -57,6 +57,7 @@ import { bindFailure } from "./process/ports.ts";
 import { EventLoopMonitor } from "./observability/event_loop_monitor.ts";
 import type { ListOffsetsAt } from "./observability/group_sampler.ts";
 import { CredentialWatcher } from "./config/credential_watcher.ts";
+import { shutDown, type StoppingServer } from "./process/shutdown.ts";
 import type { Signals } from "./process/signals.ts";
 import { planReload, type ReloadPlan } from "./config/reload.ts";
 import { Listeners } from "./listeners/listeners.ts";
@@ -67,14 +68,8 @@ import { TopicChanges } from "./requests/topic_changes.ts";
 
 /** Interval between checks for idle and slow connections. */
 const sweepMs = 1000;
-/** How long shutdown waits for in-flight requests to complete. */
-const drainMsMax = 5000;
-/** The handover fails produces that are still in flight, so they get this head start. */
-const handoverDelayMsMax = 1000;
 /** How long shutdown waits for other nodes without progress. A signal often stops them too. */
 const handoverStallMs = { signal: 1000, api: 15_000 };
-/** How long a node that has handed over its partitions names the new leaders to its producers. */
-const redirectMs = 500;
 const diskSpaceIntervalMs = 5000;
 
 /**
@@ -475,25 +470,17 @@ class Node {
     });
   }
 
-  /**
-   * Shuts down cleanly: stops accepting requests, completes those in flight, transfers leadership,
-   * redirects producers, and marks the data directory clean. A produce that was appended but not
-   * acknowledged would be resent and duplicated.
-   */
+  /** Shuts down cleanly: stops serving clients and peers, and marks the data directory clean. */
   async stop(cause: StopCause = "signal"): Promise<void> {
     if (this.#stopping) return;
     this.#stopping = true;
     this.#control.announceStop();
     if (this.#peerRequests !== null) this.#peerRequests.handler = null;
     this.#listeners?.stopAccepting();
-    this.#host.node.broker.clientProposals.isStopping = true;
-    await waitFor(() => this.#isDrained(), handoverDelayMsMax);
-    if (await this.#handOver(handoverStallMs[cause])) await this.#redirectProducers();
-    await waitFor(() => this.#isDrained(), drainMsMax - handoverDelayMsMax);
-    this.#peerRequests?.confirmResponses();
-    await waitFor(() => this.#peerRequests?.isConfirming !== true, handoverStallMs[cause]);
-    this.#listeners?.closeAll();
-    this.#api?.stop();
+    for (const _ of shutDown(this.#stoppingServer(), handoverStallMs[cause])) {
+      this.#host.wake();
+      await Bun.sleep(1);
+    }
     this.#ticker.stop();
     await this.#control.stop();
     this.#host.input({ kind: "stop" });
@@ -511,43 +498,27 @@ class Node {
     this.#stop(ExitCode.ok);
   }
 
-  /**
-   * Returns whether this node has offered partitions to others, and leads none of those anymore. If it
-   * does, its peers are probably stopping too, and a batch that it appended now could not commit.
-   */
-  async #handOver(stallMs: number): Promise<boolean> {
-    const { broker } = this.#host.node;
-    if (this.#dispatcher === null || !broker.hasController) return false;
-    this.#host.input({ kind: "hand-over" });
-    const total = broker.handover.remainingCount;
-    let remaining = total;
-    let progressAt = performance.now();
-    while (remaining > 0 && broker.hasController && performance.now() - progressAt < stallMs) {
-      this.#host.wake();
-      await Bun.sleep(5);
-      if (broker.handover.remainingCount < remaining) progressAt = performance.now();
-      remaining = broker.handover.remainingCount;
-    }
-    if (total > 0)
-      this.#log.info("leadership-transferred", { partitions: total - remaining, remaining });
-    return total > 0 && !broker.handover.isLeading;
-  }
-
-  /**
-   * Serves Kafka requests for a moment longer, so that producers get NOT_LEADER_OR_FOLLOWER with the new
-   * leader (KIP-951). After a closed connection, some wait for their next periodic metadata refresh.
-   * Consumers need no such time, because the handover has completed their fetches in the same way.
-   */
-  async #redirectProducers(): Promise<void> {
-    const kafka = this.#listeners?.kafka;
-    if (kafka?.hasProducers !== true) return;
-    this.#host.wake();
-    kafka.reopen();
-    await waitFor(() => !kafka.hasProducers, redirectMs);
-  }
-
-  #isDrained(): boolean {
-    return (this.#listeners?.finish() ?? true) && (this.#dispatcher?.producesInFlight ?? 0) === 0;
+  #stoppingServer(): StoppingServer {
+    const host = this.#host;
+    return {
+      broker: host.node.broker,
+      now: () => performance.now(),
+      // A node that has not registered yet has nothing to hand over.
+      input: (input) => {
+        if (this.#dispatcher !== null) host.input(input);
+      },
+      finishRequests: () =>
+        (this.#listeners?.finish() ?? true) && (this.#dispatcher?.producesInFlight ?? 0) === 0,
+      hasProducers: () => this.#listeners?.kafka?.hasProducers === true,
+      reopen: () => this.#listeners?.kafka?.reopen(),
+      confirmResponses: () => this.#peerRequests?.confirmResponses(),
+      isConfirming: () => this.#peerRequests?.isConfirming === true,
+      closeClients: () => {
+        this.#listeners?.closeAll();
+        this.#api?.stop();
+      },
+      log: (event, fields) => this.#log.info(event, fields),
+    };
   }
 
   #tick(now: number, intervalMs: number): void {
@@ -637,11 +608,6 @@ class Node {
     process.stderr.write(`pyralog: ${error.message}\n`);
     process.exit(error.code);
   }
-}
-
-async function waitFor(isDone: () => boolean, timeoutMs: number): Promise<void> {
-  const deadline = performance.now() + timeoutMs;
-  while (!isDone() && performance.now() < deadline) await Bun.sleep(1);
 }
 
 /** Returns null, without loading the SDK, if no collector is configured. */

@@ -141,6 +141,8 @@ const samples: readonly MetadataRecord[] = [
     isDiskImpaired: true,
     fullness: 2,
     isIsolated: false,
+    isStopping: false,
+    hasFinishedWrites: false,
   },
   {
     kind: "unclean-elections",
@@ -291,6 +293,8 @@ const samples: readonly MetadataRecord[] = [
     isDiskImpaired: true,
     fullness: 1,
     isIsolated: true,
+    isStopping: false,
+    hasFinishedWrites: false,
     ...registration,
     rack: "r",
     incarnation: 12,

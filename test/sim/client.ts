@@ -180,6 +180,7 @@ export class Connection implements ClientConnection {
   readonly owner: string;
   /** Otherwise only Produce keeps its memory, as if all other requests were too small to be charged. */
   holdsEveryRequest = false;
+  hasProduced = false;
   readonly #principal: string;
   readonly #server: DataThread;
   readonly #id: number;
@@ -224,6 +225,7 @@ export class Connection implements ClientConnection {
     const server = this.#server;
     const resume = (): void => server.loop.schedule(0, () => this.#read());
     for (let next = this.#unread[0]; next !== undefined; next = this.#unread[0]) {
+      if (server.isFinishing) return;
       const { exchange, bytes } = next;
       exchange.reservation ??= server.node.broker.budgets.requests.reserve(
         this.owner,
@@ -239,6 +241,7 @@ export class Connection implements ClientConnection {
       this.#turn?.end();
       this.#turn = null;
       this.#unread.shift();
+      this.hasProduced ||= exchange.api === apis.Produce;
       server.machine.countReceived("client", bytes);
       Object.assign(exchange.call, { reservation: exchange.reservation });
       if (exchange.api !== apis.Produce && !this.holdsEveryRequest) exchange.reservation.release();
@@ -274,6 +277,16 @@ export class Connection implements ClientConnection {
 
   get isWaiting(): boolean {
     return this.#pending.length > 0;
+  }
+
+  get isWriting(): boolean {
+    return this.#pending.some(
+      ({ api, call, response }) => api === apis.Produce && "reservation" in call && !response,
+    );
+  }
+
+  reopen(): void {
+    this.#read();
   }
 
   onServerExit(): void {

@@ -1,5 +1,6 @@
 // The faults of the cluster simulator.
 
+import { stopCleanly } from "./node/clean_stop.ts";
 import type { SimNode } from "./node/node.ts";
 import { addressOf, type Channel } from "./node/transport.ts";
 import { effectiveWriteQuorum } from "./parameters.ts";
@@ -176,6 +177,10 @@ export const faults = {
     return () => node.start();
   },
 
+  stop: (node, scenario) => stop([node], scenario),
+
+  clusterStop: (_, scenario) => stop(scenario.cluster.nodes, scenario),
+
   addNode(_, { cluster, parameters }) {
     if (cluster.nodes.length >= Math.min(50, parameters.nodes + parameters.addedNodesMax))
       return null;
@@ -183,6 +188,25 @@ export const faults = {
     return noRepair;
   },
 } satisfies Record<string, Fault>;
+
+/** SIGTERM reaches each node at its own time. A node that has not exited by the repair is killed. */
+function stop(nodes: readonly SimNode[], { cluster, random }: Scenario): () => void {
+  const skewMsMax = random.pick([1, 20, 200]);
+  const running = nodes.flatMap((node) => (node.isReady ? [[node, node.process] as const] : []));
+  let isOver = false;
+  for (const [node, process] of running)
+    cluster.clock.schedule(random.below(skewMsMax), () => {
+      if (!isOver && node.process === process) stopCleanly(node);
+    });
+  return () => {
+    isOver = true;
+    for (const [node, process] of running) {
+      if (process?.data.isStopping !== true) continue;
+      if (node.process === process) node.crash();
+      node.start();
+    }
+  };
+}
 
 function cutPower(nodes: readonly SimNode[], scenario: Scenario): (() => void) | null {
   const { durability, allowDataLoss } = scenario.parameters;
@@ -217,7 +241,15 @@ export function inject(name: string, node: SimNode, scenario: Scenario): ReturnT
 }
 
 /** The faults that can affect all nodes of a machine at once. */
-const machineFaults = ["crash", "powerCut", "suspend", "slowDisk", "stalledDisk", "diskFull"];
+const machineFaults = [
+  "crash",
+  "stop",
+  "powerCut",
+  "suspend",
+  "slowDisk",
+  "stalledDisk",
+  "diskFull",
+];
 
 function injectAtMachine(name: string, { id }: SimNode, scenario: Scenario): ReturnType<Fault> {
   const { nodes, options } = scenario.cluster;

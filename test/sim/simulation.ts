@@ -20,6 +20,7 @@ import { checkLimbo } from "./checkers/limbo.ts";
 import { checkLogs } from "./checkers/logs.ts";
 import { checkMetadata } from "./checkers/metadata.ts";
 import { checkProducerLoads } from "./checkers/producer_loads.ts";
+import { checkStopping } from "./checkers/stopping.ts";
 import { checkStriping, fillDisks } from "./checkers/striping.ts";
 import type { Observer } from "./cluster.ts";
 import { faults, injectFaults } from "./faults.ts";
@@ -83,6 +84,7 @@ const checkers: readonly ((scenario: Scenario) => Checker)[] = [
   checkLimbo,
   checkIsr,
   checkLeaderEpochs,
+  checkStopping,
   checkStriping,
   checkRebalance,
   checkLogs,

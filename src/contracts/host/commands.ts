@@ -345,6 +345,13 @@ export type PlannedCommand =
       readonly incarnation: number;
       readonly fullness: number;
     }
+  /** Sets `isStopping` and this field. Needs feature level 8. Skipped if the node has registered again. */
+  | {
+      readonly kind: "mark-stopping";
+      readonly node: NodeId;
+      readonly incarnation: number;
+      readonly hasFinishedWrites: boolean;
+    }
   /** From their next epoch on, these striped partitions have blocks of 2^shift offsets. */
   | {
       readonly kind: "resize-blocks";
@@ -461,6 +468,7 @@ export type Outcome =
   | { readonly kind: "repaired" }
   | { readonly kind: "mark-node" }
   | { readonly kind: "mark-fullness" }
+  | { readonly kind: "mark-stopping" }
   | { readonly kind: "resize-blocks" }
   | { readonly kind: "drain"; readonly result: CommandResult }
   | { readonly kind: "undrain"; readonly result: CommandResult }

@@ -258,6 +258,8 @@ export type Input =
   | { readonly kind: "closed"; readonly connection: number }
   | { readonly kind: "controller-state"; readonly state: ControllerState }
   | { readonly kind: "quorum-state"; readonly quorum: QuorumState }
+  /** The node has begun a clean shutdown. It repeats this once no write of a client is left. */
+  | { readonly kind: "stopping"; readonly hasFinishedWrites: boolean }
   /** The node is about to stop, and transfers its partitions to other leaders. */
   | { readonly kind: "hand-over" }
   /** The node exits next. It fails the pending admin requests, so that the audit log has them. */

@@ -186,6 +186,9 @@ export class Broker implements Environment, PartitionListener {
       case "quorum-state":
         this.peerProbes.onQuorumChange(input.quorum);
         return this.clusterHealth.onQuorumChange(input.quorum);
+      case "stopping":
+        this.clientProposals.isStopping = true;
+        return this.handover.mark(input.hasFinishedWrites);
       case "hand-over":
         this.partitions.producers.writeSnapshots();
         return this.handover.start();

@@ -48,7 +48,7 @@ type LivenessCommand = Extract<Command, { kind: "fence" | "unfence" | "declare-l
 export class Membership {
   readonly ring: HeartbeatRing;
   readonly disks = new DiskMonitor();
-  /** The nodes whose latest process has announced a planned shutdown. */
+  /** The nodes whose latest process has announced a planned shutdown. Unlike `isStopping`, it needs no commit. */
   readonly stopping = new Set<NodeId>();
   readonly #isolation = new IsolationMonitor();
   /** What this node's heartbeats report. Set by `sample`. */

@@ -250,6 +250,7 @@ const commands: ByKind<Command> = {
   "mark-node": { node, incarnation: 7, isDiskImpaired: true, isIsolated: true },
   "mark-fullness": { node, incarnation: 7, fullness: 2 },
   "resume-drains": {},
+  "mark-stopping": { node, incarnation: 7, hasFinishedWrites: true },
   "resize-blocks": { partitions: [{ ...partition, shift: 9 }] },
   "describe-quorum": {},
 };
@@ -262,6 +263,7 @@ const outcomes: ByKind<Outcome> = {
   "mark-node": {},
   "mark-fullness": {},
   "resume-drains": {},
+  "mark-stopping": {},
   "resize-blocks": {},
   rebalance: { result },
   "cancel-rebalance": { result },

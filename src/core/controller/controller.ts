@@ -307,9 +307,11 @@ export class ControlNode {
   #transferLeadership(): void {
     if (this.#leaderTerm === 0) return;
     const { voters = [] } = this.#raft?.configuration ?? {};
-    const next = voters.find(
-      (voter) => voter !== this.#options.member && this.#discovery.nodeByMember.has(voter),
-    );
+    const next = voters.find((voter) => {
+      const node = this.#discovery.nodeByMember.get(voter);
+      if (voter === this.#options.member || node === undefined) return false;
+      return !this.#membership.stopping.has(node);
+    });
     if (next !== undefined) this.#stepRaft({ kind: "transfer", to: next });
   }
 

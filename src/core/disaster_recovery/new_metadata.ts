@@ -62,6 +62,8 @@ export function newClusterImage(
     isCoordinatorOnly: false,
     fullness: 0,
     isIsolated: false,
+    isStopping: false,
+    hasFinishedWrites: false,
   };
   const hasRemoteData = old.restoreCount > 0 || logs.keys().some((slot) => old.isTiered(slot));
   const origin = old.restoreCount + 1;

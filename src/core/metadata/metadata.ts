@@ -84,6 +84,7 @@ export {
   featureLevelMax,
   featureLevelMin,
   positionTagLevel,
+  stoppingLevel,
   windowReceiptLevel,
   featureName,
 } from "./plan/plan_features.ts";

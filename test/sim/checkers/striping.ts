@@ -22,6 +22,7 @@ import {
   listEpochs,
 } from "../../../src/contracts/log/epochs.ts";
 import { copysetsOf } from "../../../src/core/metadata/placement/failure_domains.ts";
+import { isStopping } from "../../../src/core/metadata/placement/node_roles.ts";
 import type { Cluster } from "../cluster.ts";
 import type { Scenario, Task } from "../scenario.ts";
 import type { Checker } from "../simulation.ts";
@@ -53,6 +54,8 @@ export function checkStriping(scenario: Scenario): Checker {
     // A partition whose replicas are all offline waits for them.
     if (hasDomains || healthy.length < table.width) return;
     if (nodes.every((node) => isOffline(node?.state ?? "lost"))) return;
+    // So does one whose leader cannot be replaced, because the other nodes are stopping (L1).
+    if (!healthy.some(({ node }) => image.isLedBy(slot, node)) && healthy.every(isStopping)) return;
     const faulty = nodes.find((node) => node === undefined || !healthy.includes(node));
     if (faulty !== undefined) fail(`N2: new records still go to node ${faulty.node}`);
   }

@@ -4,6 +4,7 @@
 import { bugNamed } from "./catalog.ts";
 import { diskBugs } from "./disks.ts";
 import { availabilityBugs } from "./availability.ts";
+import { leavingBugs } from "./leaving.ts";
 import type { ScriptedBug } from "./plant.ts";
 import { quorumBugs } from "./quorum.ts";
 import { scriptedMirrorBugs } from "./mirror.ts";
@@ -33,6 +34,7 @@ export const scriptedBugs: readonly ScriptedBug[] = [
   ...scriptedStripingBugs,
   ...diskBugs,
   ...pauseBugs,
+  ...leavingBugs,
   ...scriptedClusterBugs,
   ...scriptedCompactionBugs,
   ...scriptedReplicationBugs,

@@ -82,7 +82,11 @@ export class ControlThread implements ControlEffects {
       for (const observer of observers) observer.onOutcome?.(this.#data, outcome, index);
       done(outcome);
     });
-    this.loop.schedule(0, () => this.#step({ kind: "propose", request, command }));
+    this.post({ kind: "propose", request, command });
+  }
+
+  post(input: ControlInput): void {
+    this.loop.schedule(0, () => this.#step(input));
   }
 
   #step(input: ControlInput): void {

@@ -56,6 +56,10 @@ export interface ClientConnection {
   /** Absent if the reads of this connection never shrink. */
   readonly owner?: string;
   readonly isWaiting?: boolean;
+  /** These three are for a clean stop. A Produce request has started, and has no response yet. */
+  readonly isWriting?: boolean;
+  readonly hasProduced?: boolean;
+  reopen?(): void;
   /** `response` may contain views that are valid only during this call. */
   respond(call: Call, response: unknown): void;
   onServerExit(): void;
@@ -76,6 +80,9 @@ export class DataThread implements Effects {
   readonly connections: ClientConnection[] = [];
   /** Set once the node is registered and accepts clients. */
   isReady = false;
+  /** Set by a clean stop. While the node is finishing, its connections start no requests. */
+  isStopping = false;
+  isFinishing = false;
   /** A test may replace it before the node starts, to limit the memory for a batch. */
   chunkTasks: ChunkTasks;
   /** Called when a read may return less, because the `responses` pool is short. */

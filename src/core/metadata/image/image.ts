@@ -29,7 +29,7 @@ import { canCollide, collisionKey, isInternalTopic } from "./topic_names.ts";
 import { Topic } from "./topics.ts";
 import { UnreportedGaps } from "./unreported_gaps.ts";
 import { applyRemoteChange } from "../../../contracts/log/remote_log.ts";
-import { type Node, MetadataView } from "./metadata_view.ts";
+import { marksOf, MetadataView, type Node, type NodeMarks, noMarks } from "./metadata_view.ts";
 
 /** Notifies modules that keep their own state alongside the image of what a record changed. */
 export type MetadataChange =
@@ -260,9 +260,7 @@ export class ClusterImage extends MetadataView {
           ...fieldsOf(record),
           incarnation: metadataIndex(record.incarnation),
           state: stateOf(record.state),
-          isDiskImpaired: record.isDiskImpaired,
-          isIsolated: record.isIsolated,
-          fullness: record.fullness,
+          ...marksOf(record),
         });
         this.unreportedGaps.setOffline(record.node, isOffline(stateOf(record.state)));
         this.#updateDefaults(record.node, onChange);
@@ -286,9 +284,7 @@ export class ClusterImage extends MetadataView {
       ...fieldsOf(record),
       incarnation: this.values.index,
       state,
-      isDiskImpaired: false,
-      isIsolated: false,
-      fullness: 0,
+      ...noMarks,
     });
     this.unreportedGaps.setOffline(node, false);
     this.#updateDefaults(node, onChange);
@@ -312,14 +308,12 @@ export class ClusterImage extends MetadataView {
   #changeNode(record: MetadataRecordOf<"node-state">, onChange: OnChange): boolean {
     const known = this.nodesById.get(record.node);
     if (known?.incarnation !== record.incarnation) return false;
-    const { isLimbo, isUnproven, isDiskImpaired, isIsolated, fullness } = record;
+    const { isLimbo, isUnproven } = record;
     this.nodesById.set(record.node, {
       ...known,
       isLimbo,
       isUnproven,
-      isDiskImpaired,
-      isIsolated,
-      fullness,
+      ...marksOf(record),
       state: stateOf(record.state),
     });
     this.unreportedGaps.setOffline(record.node, isOffline(stateOf(record.state)));
@@ -762,10 +756,7 @@ function stateOf(number: number): NodeState {
   return state;
 }
 
-type Registration = Omit<
-  Node,
-  "incarnation" | "state" | "isDiskImpaired" | "isIsolated" | "fullness"
->;
+type Registration = Omit<Node, "incarnation" | "state" | keyof NodeMarks>;
 
 function fieldsOf(
   record: Omit<Registration, "machine"> & { readonly machine: NodeId | None },

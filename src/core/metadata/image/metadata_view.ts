@@ -89,6 +89,26 @@ export interface Node {
   readonly fullness: number;
   /** The node sends heartbeats, but cannot reach most nodes on the replication port (ADR 66). */
   readonly isIsolated: boolean;
+  /** The process has begun a clean shutdown, and gets no leadership until it registers again (ADR 191). */
+  readonly isStopping: boolean;
+  /** The stopping process no longer needs other nodes to acknowledge its batches. */
+  readonly hasFinishedWrites: boolean;
+}
+
+/** What a registration resets. */
+export const noMarks = {
+  isDiskImpaired: false,
+  isIsolated: false,
+  fullness: 0,
+  isStopping: false,
+  hasFinishedWrites: false,
+};
+
+export type NodeMarks = Pick<Node, keyof typeof noMarks>;
+
+export function marksOf(node: NodeMarks): NodeMarks {
+  const { isDiskImpaired, isIsolated, fullness, isStopping, hasFinishedWrites } = node;
+  return { isDiskImpaired, isIsolated, fullness, isStopping, hasFinishedWrites };
 }
 
 /** What remains of a partition's unclean elections (ADR 63). */

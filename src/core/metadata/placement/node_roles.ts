@@ -18,6 +18,7 @@ export type PlacementNode = Pick<
   | "isLimbo"
   | "isDiskImpaired"
   | "isIsolated"
+  | "isStopping"
   | "isCoordinatorOnly"
   | "fullness"
 >;
@@ -47,7 +48,12 @@ export function isImpaired(node: PlacementNode | undefined): boolean {
 
 /** Whether the node may be given leaderships that another node could keep. */
 export function canLead(node: PlacementNode | undefined): boolean {
-  return node?.state === "active" && !node.isLimbo && !isImpaired(node);
+  return node?.state === "active" && !node.isLimbo && !isImpaired(node) && !node.isStopping;
+}
+
+/** Even a partition without a working leader gains nothing from a node that has stopped serving clients. */
+export function isStopping(node: PlacementNode | undefined): boolean {
+  return node?.isStopping === true;
 }
 
 /** Placement treats an impaired node like a fenced one (ADR 66). */

@@ -61,7 +61,9 @@ function roundRobinOf(image: ClusterImage, rules: PlacementRules): RoundRobin {
     const nodes = fenceImpaired(cache.nodes);
     const pool = leaderPool(nodes, rules.strategy);
     const active = pool.filter(({ state }) => state === "active");
-    const leaders = (active.length > 0 ? active : pool).map(({ node }) => node);
+    const staying = active.filter(({ isStopping }) => !isStopping);
+    const best = [staying, active].find(({ length }) => length > 0) ?? pool;
+    const leaders = best.map(({ node }) => node);
     known = { leaders, placer: new Placer(image, rules, nodes, cache) };
     cache.roundRobins.set(key, known);
   }

@@ -12,8 +12,8 @@
 // A draining node that leads more than a portion keeps those partitions here. The controller has it
 // resign them a portion at a time (leadership_return.ts), and `DrainMoves` plans each of those moves.
 //
-// Invariants: a partition whose replicas are all offline keeps its leader; the replication factor
-// never changes; a per-partition copyset keeps its healthy members.
+// Invariants: a partition whose replicas are all offline or stopping keeps its leader; the replication
+// factor never changes; a per-partition copyset keeps its healthy members.
 
 import { assert } from "../../../base/assert.ts";
 import { isOffline, type PartitionName } from "../../../contracts/host/commands.ts";
@@ -31,6 +31,7 @@ import {
   canLead,
   fenceImpaired,
   isImpaired,
+  isStopping,
   leaderPool,
   liveMembersMin,
   type PlacementNode,
@@ -230,8 +231,9 @@ class Rebalancer {
   }
 
   #leadersAmong(nodes: readonly NodeId[]): readonly NodeId[] {
-    const inSync = nodes.filter((node) => this.#inSync.has(node));
-    return inSync.length > 0 ? inSync : nodes;
+    const staying = nodes.filter((node) => !isStopping(this.#active.get(node)));
+    const inSync = staying.filter((node) => this.#inSync.has(node));
+    return inSync.length > 0 ? inSync : staying;
   }
 
   #copysetAssignments(

@@ -57,6 +57,7 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
       return planLiveness(image, command);
     case "mark-node":
     case "mark-fullness":
+    case "mark-stopping":
       return planNodeMarks(image, command);
     case "drain":
     case "undrain":

@@ -31,6 +31,8 @@ export const windowReceiptLevel = 8;
 
 /** From this level, the metadata can have a key that signs links (ADR 170). */
 export const linksLevel = 8;
+/** From this level, a node records in the metadata that it is stopping (ADR 191). */
+export const stoppingLevel = 8;
 
 /** Says what to do about metadata below `featureLevelMin`. */
 export function describeOldLevel(level: number): string {

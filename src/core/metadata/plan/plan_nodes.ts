@@ -16,7 +16,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { memberId, type NodeId, none, toLogPosition } from "../../../base/ids.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import type { ClusterImage } from "../image/image.ts";
-import type { Node } from "../image/metadata_view.ts";
+import { marksOf, type Node, type NodeMarks, noMarks } from "../image/metadata_view.ts";
 import {
   updateWriteQuorums,
   expandInternalTopics,
@@ -130,10 +130,8 @@ export function planRegister(
       machine,
       state: stateAfter.unfence[existing],
       isLimbo,
-      isDiskImpaired: false,
-      isIsolated: false,
       isCoordinatorOnly,
-      fullness: 0,
+      ...noMarks,
     };
     const nodes = [...otherNodes, registered];
     records.push(...rebalance(image, nodes).moves, ...reassignFromLeavingNodes(image, nodes));
@@ -268,9 +266,7 @@ const stateAfter: Readonly<
   },
 };
 
-type NodeChange = Partial<
-  Pick<Node, "state" | "isLimbo" | "isUnproven" | "isDiskImpaired" | "isIsolated" | "fullness">
->;
+type NodeChange = Partial<Pick<Node, "state" | "isLimbo" | "isUnproven"> & NodeMarks>;
 
 /** Moves partitions first. The nodes' states change only once nothing is left to move. */
 function planNodeChanges(
@@ -287,7 +283,9 @@ function planNodeChanges(
         before.isUnproven !== after.isUnproven ||
         before.fullness !== after.fullness ||
         before.isDiskImpaired !== after.isDiskImpaired ||
-        before.isIsolated !== after.isIsolated,
+        before.isIsolated !== after.isIsolated ||
+        before.isStopping !== after.isStopping ||
+        before.hasFinishedWrites !== after.hasFinishedWrites,
     );
   if (changes.length === 0) return [];
   const changed = changes.map(({ after }) => after);
@@ -297,22 +295,11 @@ function planNodeChanges(
   const nodes = [...others, ...changed];
   const { moves, isComplete } = rebalance(image, nodes);
   if (!isComplete) return moves;
-  const records = changed.map(
-    ({
-      node,
-      incarnation,
-      state,
-      isLimbo,
-      isUnproven,
-      isDiskImpaired,
-      isIsolated,
-      fullness,
-    }): MetadataRecord => ({
-      kind: "node-state",
-      ...{ node, incarnation, state: nodeStates.indexOf(state), isLimbo, isUnproven },
-      ...{ isDiskImpaired, isIsolated, fullness },
-    }),
-  );
+  const records = changed.map((after): MetadataRecord => {
+    const { node, incarnation, isLimbo, isUnproven } = after;
+    const state = nodeStates.indexOf(after.state);
+    return { kind: "node-state", node, incarnation, state, isLimbo, isUnproven, ...marksOf(after) };
+  });
   // The node may have been fenced when the last of the required nodes registered.
   const expansions = changes.some(
     ({ before, after }) => after.state === "active" && before.state !== "active",
@@ -356,16 +343,26 @@ function planUnfence(image: ClusterImage, existing: Node): readonly MetadataReco
 
 export function planNodeMarks(
   image: ClusterImage,
-  command: CommandOf<"mark-node" | "mark-fullness">,
+  command: CommandOf<"mark-node" | "mark-fullness" | "mark-stopping">,
 ): Plan {
   const { kind, node, incarnation } = command;
   const existing = image.nodeOf(node);
   if (existing?.incarnation !== incarnation) return { records: [], outcome: { kind } };
-  const change =
-    kind === "mark-node"
-      ? { isDiskImpaired: command.isDiskImpaired, isIsolated: command.isIsolated }
-      : { fullness: command.fullness };
-  return { records: planNodeChanges(image, [existing], () => change), outcome: { kind } };
+  const changeOf = ({ hasFinishedWrites }: Node): NodeChange => {
+    switch (command.kind) {
+      case "mark-node":
+        return { isDiskImpaired: command.isDiskImpaired, isIsolated: command.isIsolated };
+      case "mark-fullness":
+        return { fullness: command.fullness };
+      case "mark-stopping":
+        // A proposal that has timed out can arrive after the next one.
+        return {
+          isStopping: true,
+          hasFinishedWrites: hasFinishedWrites || command.hasFinishedWrites,
+        };
+    }
+  };
+  return { records: planNodeChanges(image, [existing], changeOf), outcome: { kind } };
 }
 
 function unknownNode(node: NodeId): CommandResult {

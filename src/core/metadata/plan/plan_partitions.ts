@@ -5,6 +5,7 @@ import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import type {
   Command,
+  NodeState,
   OutcomeOf,
   PartitionName,
   CommandResult,
@@ -26,7 +27,13 @@ import { internalTopicLayout } from "../configs/configs.ts";
 import type { MetadataRecord, MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 import { ConfigResource, type Configs, type TopicConfigs } from "../configs/configs.ts";
 import type { ClusterImage } from "../image/image.ts";
-import { canLead, leaderPool, type PlacementNode, storageNodes } from "../placement/node_roles.ts";
+import {
+  canLead,
+  isStopping,
+  leaderPool,
+  type PlacementNode,
+  storageNodes,
+} from "../placement/node_roles.ts";
 import {
   findDrained,
   invalidAssignment,
@@ -169,10 +176,15 @@ function eligibleLeaders(image: ClusterImage, { table }: Placement): readonly No
   return Array.from(nodes, ({ node }) => node).sort((a, b) => a - b);
 }
 
-/** The nodes that can lead, in the same order. If there is none, the active ones. */
+/** The nodes that can lead, in the same order. If there is none, the active ones that are not stopping. */
 export function leaderCandidates(image: ClusterImage, nodes: readonly NodeId[]): readonly NodeId[] {
   const able = nodes.filter((node) => canLead(image.nodeOf(node)));
-  return able.length > 0 ? able : nodes.filter((node) => image.nodeOf(node)?.state === "active");
+  return able.length > 0 ? able : nodes.filter((node) => isStayingAs(image, node, "active"));
+}
+
+function isStayingAs(image: ClusterImage, node: NodeId, state: NodeState): boolean {
+  const record = image.nodeOf(node);
+  return record?.state === state && !isStopping(record);
 }
 
 /** Returns the next eligible leader in ring order, so that repeated resignations try every node. */
@@ -186,7 +198,7 @@ function successorOf(image: ClusterImage, slot: Slot): NodeId | null {
   // A draining node is running and has the records, so it is the last resort.
   const next =
     leaderCandidates(image, otherNodes)[0] ??
-    otherNodes.find((node) => image.nodeOf(node)?.state === "draining");
+    otherNodes.find((node) => isStayingAs(image, node, "draining"));
   if (next !== undefined) return next;
   // A preempted epoch recovery needs a new epoch even if the leader stays the same.
   const isStuck = image.epochStateOf(slot) === "recovering";
@@ -270,6 +282,8 @@ export function planTransfer(
       const message = `node ${to} is ${image.nodeOf(to)?.state ?? "not registered"}`;
       return errorResult(ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE, message);
     }
+    if (isStopping(image.nodeOf(to)))
+      return errorResult(ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE, `node ${to} is shutting down`);
     if (image.nodeOf(to)?.isIsolated === true) {
       const message = `node ${to} cannot reach most nodes on the replication port`;
       return errorResult(ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE, message);
@@ -592,7 +606,9 @@ function changeStrategy(
   const nodes = [...image.nodes()];
   const storageCount = storageNodes(nodes).length;
   const pool = leaderPool(nodes, configs.copysetStrategy);
-  const successors = pool.some(canLead) ? pool.filter(canLead) : pool;
+  const successors = pool.some(canLead)
+    ? pool.filter(canLead)
+    : pool.filter((node) => !isStopping(node));
   for (const [i, each] of topic.slots.entries()) {
     if (changes.size.isTooLarge) return;
     const slot = each as Slot; // proof: the image stores only valid slots

@@ -6,7 +6,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { hasRecords } from "../image/replica_states.ts";
-import { isImpaired } from "../placement/node_roles.ts";
+import { isImpaired, isStopping } from "../placement/node_roles.ts";
 import { placementOn, stripesOf } from "../placement/placement.ts";
 import { withoutPin } from "../placement/placement_table.ts";
 import { leaderCandidates, PartitionChanges, startReassignments } from "./plan_partitions.ts";
@@ -69,7 +69,7 @@ function isCurrent(
   if (isStriped ? copiesData && to.length < table.width : to.length !== table.width) return false;
   const added = isStriped && copiesData ? to : to.filter((node) => !from.includes(node));
   const nodes = [leader, ...added].map((node) => image.nodeOf(node));
-  return nodes.every((node) => node?.state === "active" && !isImpaired(node));
+  return nodes.every((node) => node?.state === "active" && !isImpaired(node) && !isStopping(node));
 }
 
 /** Sets a per-partition placement. The leader is a node that has the records, if there is one. */

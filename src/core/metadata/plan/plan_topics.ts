@@ -368,8 +368,10 @@ function assignPartitions(
 ): Assignments {
   return assignments === null
     ? assignRoundRobin(image, rules, count, random)
-    : assignManually(assignments, rules.writeQuorum, (nodes) =>
-        elementAt(leaderCandidates(image, nodes), 0),
+    : assignManually(
+        assignments,
+        rules.writeQuorum,
+        (nodes) => leaderCandidates(image, nodes)[0] ?? elementAt(nodes, 0),
       );
 }
 
