@@ -60,7 +60,7 @@ export function* shutDown(server: StoppingServer, stallMs: number): Waits {
   server.confirmResponses();
   yield* waitFor(() => !server.isConfirming(), stallMs);
   server.closeClients();
-  yield* waitFor(() => !handover.isNeededByPeers, lingerMsMax);
+  yield* waitFor(() => !handover.isNeededByPeers || !server.broker.hasController, lingerMsMax);
 }
 
 /** Returns whether the node has offered any partition to another leader. */

@@ -401,7 +401,7 @@ class ControlServer implements ControlEffects, PeerSink {
   /** Completes a shutdown once every append is durable. */
   #maybeFinishStop(): void {
     if (!this.#stopping || this.#durable < this.#tail) return;
-    if (!this.#node.isIdle && performance.now() < this.#stopBy) return;
+    if (!this.#node.isIdle && this.#hasController && performance.now() < this.#stopBy) return;
     this.#stopping = false;
     this.#isStopped = true;
     this.#ticker.stop();

@@ -39,7 +39,7 @@ export function stopCleanly(node: SimNode): void {
     control.post({ kind: "leave" });
     const deadline = clock.now + proposalDrainMsMax;
     do yield;
-    while (!control.core.isIdle && clock.now < deadline);
+    while (!control.core.isIdle && data.node.broker.hasController && clock.now < deadline);
     node.log("info", "stopped", {});
     node.crash();
   }
