@@ -18,6 +18,7 @@ function allocate(size: number): Uint8Array<ArrayBuffer> {
 
 /** The size of a safe integer as a zigzag varint. */
 export function varintBytes(value: number): number {
+  if (value >= 0 && value < 8192) return value < 64 ? 1 : 2;
   const magnitude = value < 0 ? -value - 1 : value;
   let size = 1;
   for (let limit = 64; magnitude >= limit; limit *= 128) size += 1;
@@ -62,6 +63,15 @@ export class ByteWriter {
 
   /** Writes a safe integer as a zigzag varint, without 32-bit operators. */
   writeVarint(value: number): void {
+    // Nearly all sizes and deltas are this small.
+    if (value >= 0 && value < 8192) {
+      const bytes = this.reserve(varintBytes(value));
+      const at = this.position;
+      bytes[at] = ((value << 1) & 0x7f) | (value < 64 ? 0 : 0x80);
+      if (value >= 64) bytes[at + 1] = value >> 6;
+      this.position = at + (value < 64 ? 1 : 2);
+      return;
+    }
     // Twice the magnitude may not be a safe integer, so the lowest group is split off first.
     const magnitude = value < 0 ? -value - 1 : value;
     const rest = Math.floor(magnitude / 64);

@@ -12,7 +12,7 @@ import { abbreviate } from "../text/abbreviate.ts";
 import { afterWhitespace, JsonScanner, spells } from "../text/json_scanner.ts";
 import { nearest } from "../text/suggestion.ts";
 import { varintBytes } from "./byte_writer.ts";
-import { parseTime, timeMsMax } from "./iso_time.ts";
+import { digitsAt, parseTimeAt, timeMsMax } from "./iso_time.ts";
 import { type RecordList, unset } from "./record_list.ts";
 import { convertJson, JsonConversion, skipJson } from "../storage/storage.ts";
 
@@ -61,7 +61,7 @@ const listFields = maskOf(records, next, atEnd);
 const headerFields = maskOf(key, name, value, valueBase64);
 const proxyFields = maskOf(key, value, partition);
 
-const [quote, comma, colon, zero, lowerN] = [0x22, 0x2c, 0x3a, 0x30, 0x6e];
+const [quote, comma, colon, lowerN] = [0x22, 0x2c, 0x3a, 0x6e];
 const [openBracket, closeBracket, openBrace, closeBrace] = [0x5b, 0x5d, 0x7b, 0x7d];
 const partitionMax = 2 ** 31 - 1;
 /** JSON.parse explains a syntax error best, but its values can take many times the size of the text. */
@@ -303,7 +303,8 @@ class Parser {
     base64: number,
     encoding: FieldEncoding = "text",
   ): void {
-    const [start, end] = [fields.start(field), fields.end(field)];
+    const start = fields.start(field);
+    const end = fields.end(field);
     if (!fields.has(field)) {
       if (fields.has(base64)) this.#writeString(fields, base64, JsonConversion.base64);
       else this.#out.writeVarint(-1);
@@ -319,7 +320,8 @@ class Parser {
   #writeString(fields: Fields, field: number, conversion: number = JsonConversion.text): void {
     this.#checkString(fields, field);
     const out = this.#out;
-    const [start, end] = [fields.start(field) + 1, fields.end(field) - 1];
+    const start = fields.start(field) + 1;
+    const end = fields.end(field) - 1;
     const sizeAt = out.position;
     out.writeVarint(end - start);
     const contentAt = out.position;
@@ -389,7 +391,8 @@ class Parser {
         -1,
         this.#options.isExport === true ? Number.MAX_SAFE_INTEGER : timeMsMax,
       );
-    const ms = parseTime(this.#stringAt(ofRecord.start(timestamp), ofRecord.end(timestamp)));
+    const [start, end] = [ofRecord.start(timestamp), ofRecord.end(timestamp)];
+    const ms = parseTimeAt(this.#json, start + 1, end - 1, () => this.#stringAt(start, end));
     if (ms >= 0) return ms;
     const remedy = "Use the format 2026-01-02T03:04:05.678Z";
     return this.#fail(timestamp, `is not a timestamp in or after 1970. ${remedy}`);
@@ -397,11 +400,8 @@ class Parser {
 
   #integerOf(field: number, min: number, max: number): number {
     if (!ofRecord.has(field)) return unset;
-    let number = 0;
-    for (let at = ofRecord.start(field); at < ofRecord.end(field); at += 1) {
-      const digit = (this.#json[at] ?? 0) - zero;
-      number = digit >= 0 && digit <= 9 ? number * 10 + digit : Number.NaN;
-    }
+    const start = ofRecord.start(field);
+    let number = digitsAt(this.#json, start, ofRecord.end(field) - start);
     // Such as -1, 1.0 or 1e3. Any other kind of value is NaN.
     if (Number.isNaN(number)) number = Number(this.#textOf(ofRecord, field)) + 0;
     if (Number.isInteger(number) && number >= min && number <= max) return number;

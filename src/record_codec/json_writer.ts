@@ -37,11 +37,26 @@ const escapes = Array.from({ length: backslash + 1 }, (_, code) =>
   JSON.stringify(String.fromCharCode(code)).slice(1, -1),
 );
 const noHeaders: readonly RecordHeader[] = [];
-/** What precedes each form of a field. */
-const labels = {
-  key: { plain: ',"key":', base64: ',"keyBase64":"' },
-  value: { plain: ',"value":', base64: ',"valueBase64":"' },
-};
+const labelOf = (part: RecordPart): string => (part === "key" ? ',"key":' : ',"value":');
+
+/** Covers the longest partition, offset and time, with their labels. */
+const metadataBytesMax = 96;
+
+// Each `put` function writes at `at`, where there must be room, and returns the position after that.
+
+function putAscii(bytes: Uint8Array, at: number, text: string): number {
+  for (let i = 0; i < text.length; i += 1) bytes[at + i] = text.charCodeAt(i);
+  return at + text.length;
+}
+
+function putInteger(bytes: Uint8Array, at: number, value: number): number {
+  if (value < 0 || value > 0x7fff_ffff) return putAscii(bytes, at, String(value));
+  let end = at + 1;
+  for (let rest = value | 0; rest >= 10; rest = (rest / 10) | 0) end += 1;
+  for (let i = end - 1, rest = value | 0; i >= at; i -= 1, rest = (rest / 10) | 0)
+    bytes[i] = 0x30 + (rest % 10);
+  return end;
+}
 
 /** A key or value, which is `bytes[start..end)`. */
 class Field {
@@ -75,49 +90,32 @@ export class JsonWriter extends ByteWriter {
   /** Null until a field has a control character, which few records do. */
   #isBinary: boolean | null = false;
   /** Where the last time was written, because the records of a batch mostly have one timestamp. */
-  readonly #time = { ms: Number.NaN, start: 0, end: 0 };
+  readonly #time = { ms: Number.NaN, start: 0, size: 0 };
 
   /** `text` must be ASCII. */
   writeAscii(text: string): void {
-    const bytes = this.reserve(text.length);
-    const { position } = this;
-    for (let i = 0; i < text.length; i += 1) bytes[position + i] = text.charCodeAt(i);
-    this.position += text.length;
+    this.position = putAscii(this.reserve(text.length), this.position, text);
   }
 
   writeText(text: string): void {
     this.writeBytes(encoder.encode(text));
   }
 
-  writeInteger(value: number): void {
-    if (value < 0 || value > 0x7fff_ffff) return this.writeAscii(String(value));
-    let size = 1;
-    for (let limit = 10; value >= limit; limit *= 10) size += 1;
-    const bytes = this.reserve(size);
-    for (let at = this.position + size - 1, rest = value | 0; at >= this.position; at -= 1) {
-      const higher = (rest / 10) | 0;
-      bytes[at] = 0x30 + rest - 10 * higher;
-      rest = higher;
-    }
-    this.position += size;
-  }
-
   /** Starts an object with the place and the time of a record. A negative `timestamp` becomes null. */
   writeOpenMetadata(partition: number, offset: number, timestamp: number): void {
-    this.writeAscii('{"partition":');
-    this.writeInteger(partition);
-    this.writeAscii(',"offset":');
-    this.writeInteger(offset);
+    const bytes = this.reserve(metadataBytesMax);
+    let at = putInteger(bytes, putAscii(bytes, this.position, '{"partition":'), partition);
+    at = putInteger(bytes, putAscii(bytes, at, ',"offset":'), offset);
     const time = this.#time;
-    if (timestamp === time.ms) {
-      // Growing frees the old array.
-      return this.writeBytes(this.reserve(time.end - time.start), time.start, time.end);
+    if (timestamp === time.ms) bytes.copyWithin(at, time.start, time.start + time.size);
+    else {
+      const text = isoTime(timestamp);
+      const field = text === null ? ',"timestamp":null' : `,"timestamp":"${text}"`;
+      time.ms = timestamp;
+      time.start = at;
+      time.size = putAscii(bytes, at, field) - at;
     }
-    time.ms = timestamp;
-    time.start = this.position;
-    const text = isoTime(timestamp);
-    this.writeAscii(text === null ? ',"timestamp":null' : `,"timestamp":"${text}"`);
-    time.end = this.position;
+    this.position = at + time.size;
   }
 
   /** Selects the record at a cursor over `records`. */
@@ -147,7 +145,7 @@ export class JsonWriter extends ByteWriter {
     decodedValue: Decoded = null,
   ): void {
     this.writeOpenMetadata(partition, this.#offset, this.#timestamp);
-    this.#headers = jsonHeadersOf(this.#headers);
+    if (this.#headers.length > 0) this.#headers = jsonHeadersOf(this.#headers);
     this.#isBinary = null;
     this.#writePart("key", this.#key, formats.keyFormat, decodedKey);
     this.#writePart("value", this.#value, formats.valueFormat, decodedValue);
@@ -171,7 +169,7 @@ export class JsonWriter extends ByteWriter {
   }
 
   #writeDecoded(part: RecordPart, field: Field, decoded: NonNullable<Decoded>): void {
-    if ("json" in decoded) this.writeText(labels[part].plain + decoded.json);
+    if ("json" in decoded) this.writeText(labelOf(part) + decoded.json);
     else this.#writeBase64(part, field);
     if (decoded.id !== undefined) this.writeAscii(`,"${part}SchemaId":${decoded.id}`);
     if ("error" in decoded)
@@ -209,7 +207,7 @@ export class JsonWriter extends ByteWriter {
     const isText = bits < 0x80 || isUtf8(bytes.subarray(start, end));
     if (!isText || (controlCount > 0 && (this.#isBinary ??= this.#hasManyControls())))
       return this.#writeBase64(part, field);
-    this.writeAscii(labels[part].plain);
+    this.writeAscii(labelOf(part));
     this.writeByte(quote);
     this.reserve(end - start + escapeCount + 4 * controlCount);
     let from = start;
@@ -226,8 +224,8 @@ export class JsonWriter extends ByteWriter {
   }
 
   #writeBase64(part: RecordPart, { bytes, start, end }: Field): void {
-    if (bytes === null) return this.writeAscii(`${labels[part].plain}null`);
-    this.writeAscii(labels[part].base64);
+    if (bytes === null) return this.writeAscii(`${labelOf(part)}null`);
+    this.writeAscii(`,"${part}Base64":"`);
     this.writeText(bytes.subarray(start, end).toBase64());
     this.writeByte(quote);
   }
@@ -244,7 +242,7 @@ export class JsonWriter extends ByteWriter {
     const isBoolean = first === 0x74 || first === 0x66;
     const isNumber = first === 0x2d || (first >= 0x30 && first <= 0x39);
     if (!isContainer && (part === "key" || !(isBoolean || isNumber))) return false;
-    const label = labels[part].plain;
+    const label = labelOf(part);
     const at = this.position + label.length;
     const size = convertJson(
       JsonConversion.embed,

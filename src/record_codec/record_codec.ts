@@ -23,6 +23,6 @@ export {
   type Receipts,
   recordsOf,
 } from "./page.ts";
-export { RecordList, type Selection, unset, writeBatch } from "./record_list.ts";
+export { numberAt, RecordList, type Selection, unset, writeBatch } from "./record_list.ts";
 export { type Layout, type Rendered, render } from "./render.ts";
 export { library, resolveLibrary } from "../storage/storage.ts";

@@ -1,7 +1,7 @@
 // The records of a write, between its body and its batches. Each record's key, value and headers are
 // already encoded as in a batch (wire/batch.ts), so building a batch takes one copy per record.
 
-import { elementAt } from "../base/arrays.ts";
+import { assert } from "../base/assert.ts";
 import { batchHeaderBytes, type Checksum } from "../wire/batch.ts";
 import { murmur2 } from "../wire/murmur2.ts";
 import { type BatchOptions, type NewRecord, readPayload, sealBatch } from "../wire/records.ts";
@@ -13,6 +13,13 @@ export const unset = -2;
 
 const encoder = new TextEncoder();
 const varints = new Varints();
+
+/** Like `elementAt`, which is slow for each record, because its callers pass every kind of array. */
+export function numberAt(array: readonly number[], index: number): number {
+  const value = array[index];
+  assert(value !== undefined, "index is in range");
+  return value;
+}
 
 export class RecordList extends ByteWriter {
   readonly partitions: number[] = [];
@@ -58,13 +65,13 @@ export class RecordList extends ByteWriter {
   }
 
   #startOf(index: number): number {
-    return elementAt(this.#bounds, index);
+    return numberAt(this.#bounds, index);
   }
 
   /** Decodes a record. Its fields are views of this list. */
   recordAt(index: number): Required<NewRecord> {
     const fields = readPayload(this.bytes, this.#startOf(index), this.#startOf(index + 1));
-    return { ...fields, timestamp: elementAt(this.timestamps, index) };
+    return { ...fields, timestamp: numberAt(this.timestamps, index) };
   }
 
   /** The partition that Kafka's Java client chooses for the record's key, or `fallback` without a key. */
@@ -79,7 +86,7 @@ export class RecordList extends ByteWriter {
 
   /** The size of a record in a batch, without the varint that holds this size. */
   sizeInBatch(index: number, baseTimestamp: number, offsetDelta: number): number {
-    const timestampDelta = elementAt(this.timestamps, index) - baseTimestamp;
+    const timestampDelta = numberAt(this.timestamps, index) - baseTimestamp;
     const payloadBytes = this.#startOf(index + 1) - this.#startOf(index);
     return 1 + varintBytes(timestampDelta) + varintBytes(offsetDelta) + payloadBytes;
   }
@@ -87,7 +94,7 @@ export class RecordList extends ByteWriter {
   copyToBatch(out: ByteWriter, index: number, baseTimestamp: number, offsetDelta: number): void {
     out.writeVarint(this.sizeInBatch(index, baseTimestamp, offsetDelta));
     out.writeByte(0);
-    out.writeVarint(elementAt(this.timestamps, index) - baseTimestamp);
+    out.writeVarint(numberAt(this.timestamps, index) - baseTimestamp);
     out.writeVarint(offsetDelta);
     out.writeBytes(this.bytes, this.#startOf(index), this.#startOf(index + 1));
   }
@@ -111,8 +118,9 @@ export function writeBatch(
   out.position += batchHeaderBytes;
   const totals = { count: 0, baseTimestamp: -1, maxTimestamp: -1 };
   for (const { records, indexes } of selections)
-    for (const index of indexes) {
-      const timestamp = elementAt(records.timestamps, index);
+    for (let i = 0; i < indexes.length; i += 1) {
+      const index = numberAt(indexes, i);
+      const timestamp = numberAt(records.timestamps, index);
       if (totals.count === 0) totals.baseTimestamp = timestamp;
       totals.maxTimestamp = Math.max(totals.maxTimestamp, timestamp);
       records.copyToBatch(out, index, totals.baseTimestamp, totals.count);

@@ -1,10 +1,10 @@
 // What a request hands to the `Writer`: a list of records, or a finished batch.
 
-import { elementAt, viewOf } from "../../base/arrays.ts";
+import { viewOf } from "../../base/arrays.ts";
 import { type None, none, type Offset, type PartitionIndex } from "../../base/ids.ts";
 import { Codec } from "../../contracts/log/batch_summary.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
-import { type RecordList, unset, varintBytes } from "../../record_codec/record_codec.ts";
+import { numberAt, type RecordList, unset, varintBytes } from "../../record_codec/record_codec.ts";
 import { batchCodec, batchHeaderBytes, batchProducerId } from "../../wire/batch.ts";
 import type { Conditions } from "./conditions.ts";
 import { Problem, partitionOf, unknownPartition } from "./problems.ts";
@@ -118,8 +118,8 @@ function divide(
   for (let i = 0; i < records.count; i += 1) {
     if (partitions[i] === unset)
       partitions[i] = options.partition ?? records.partitionOfKey(i, partitionCount, sticky);
-    if (elementAt(timestamps, i) < 0) timestamps[i] = nowMs;
-    const index = elementAt(partitions, i);
+    if (numberAt(timestamps, i) < 0) timestamps[i] = nowMs;
+    const index = numberAt(partitions, i);
     if (index >= partitionCount && options.isPerRecord === true) {
       problems.set(i, unknownPartition(topic, index));
       continue;
@@ -137,7 +137,7 @@ function divide(
     const part: OpenPart = {
       partition: partitionOf(topic, index),
       content: { records, indexes: [] },
-      baseTimestamp: elementAt(timestamps, i),
+      baseTimestamp: numberAt(timestamps, i),
       bytes: batchHeaderBytes,
       isShareable: last === undefined && !isConditional,
     };

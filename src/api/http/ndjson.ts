@@ -264,6 +264,7 @@ class ProduceStream implements Stream {
   async #addChunk(chunk: Uint8Array): Promise<void> {
     const session = this.#session;
     await session.nextSlice();
+    this.#group.records.reserve(chunk.length);
     for (const line of this.#splitter.split(chunk)) {
       if (this.#outcome !== null) return;
       this.#addLine(line);

@@ -3,6 +3,7 @@
 // response is sent as a stream.
 
 import type { Elysia } from "elysia";
+import { freeBuffer } from "../../base/arrays.ts";
 import type { Holding } from "../../limits/budget.ts";
 import { gatewayRequestBytes } from "../../limits/limits.ts";
 import type { SaslOptions } from "../../server/access/auth/sasl_session.ts";
@@ -32,6 +33,14 @@ export interface Source {
   cancel(): Promise<void>;
 }
 
+interface StreamOptions {
+  readonly isShared?: boolean;
+  readonly isLive?: boolean;
+  readonly pieceBytes?: number;
+  /** Called once Bun has taken the whole body. */
+  readonly onSent?: () => void;
+}
+
 const sharedBodies = new WeakMap<Response, Uint8Array<ArrayBuffer>>();
 /** For each response that is sending a body, oldest first: the function that updates its charge. */
 const sendersByBody = new WeakMap<Uint8Array, Set<() => void>>();
@@ -44,18 +53,34 @@ export function respond(
   session: Session,
   body: string | Uint8Array<ArrayBuffer>,
   init: ResponseInit,
-  pieceBytes = chunkBytes,
+  options: StreamOptions = {},
 ): Response {
-  if (body.length <= chunkBytes) return new Response(body, init);
+  if (body.length <= chunkBytes) {
+    // It copies the body.
+    const response = new Response(body, init);
+    options.onSent?.();
+    return response;
+  }
   const bytes = typeof body === "string" ? encoder.encode(body) : body;
   const hold: Hold = (onStall) => session.holdOutput(onStall);
-  return new Response(chargedStream(bytes, null, hold, { pieceBytes }), init);
+  return new Response(chargedStream(bytes, null, hold, options), init);
 }
 
-/** Like `respond`, for records or their offsets. While memory is plentiful, it spends some on speed. */
-export function respondFast(session: Session, body: Uint8Array<ArrayBuffer>, init: ResponseInit) {
+/**
+ * Like `respond`, for records or their offsets. While memory is plentiful, it spends some on speed. With
+ * `isOwned`, it frees the body once Bun has taken it, so that the next body causes no page faults.
+ */
+export function respondFast(
+  session: Session,
+  body: Uint8Array<ArrayBuffer>,
+  init: ResponseInit,
+  isOwned: boolean,
+): Response {
   const { used, capacity } = session.gateway.budgets.responses;
-  return respond(session, body, init, used < capacity / 8 ? largePieceBytes : chunkBytes);
+  const pieceBytes = used < capacity / 8 ? largePieceBytes : chunkBytes;
+  // A socket copies each piece, while a reader in this process would keep views of the body.
+  const canFree = isOwned && session.socket !== null;
+  return respond(session, body, init, { pieceBytes, onSent: () => canFree && freeBuffer(body) });
 }
 
 /** Call before `respond` for a result that can be built again. Throws `busy` if the pool is exhausted. */
@@ -91,7 +116,7 @@ function chargedStream(
   first: Uint8Array | null,
   source: Source | null,
   hold: Hold,
-  { isShared = false, isLive = false, pieceBytes = chunkBytes } = {},
+  { isShared = false, isLive = false, pieceBytes = chunkBytes, onSent }: StreamOptions = {},
 ): ReadableStream<Uint8Array> {
   let chunk = first;
   let sent = 0;
@@ -135,6 +160,7 @@ function chargedStream(
       if (isEnded) break;
       if (next?.value === undefined) {
         end();
+        onSent?.();
         return controller.close();
       }
       [chunk, sent] = [next.value, 0];

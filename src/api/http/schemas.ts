@@ -190,3 +190,8 @@ export function paginate<T>(
   const last = page.length < sorted.length ? page.at(-1) : undefined;
   return { items: page.map(({ row }) => row), nextCursor: last?.key ?? null };
 }
+
+/** For a route's `detail`. As `headers`, the schema would make Elysia copy and check every header. */
+export function describeHeaders(properties: TProperties): object {
+  return { headers: Type.Object(properties) };
+}

@@ -42,8 +42,9 @@ export interface Format extends Formats {
 }
 
 export interface Delivery {
-  /** Other clients may get the same array. */
   readonly body: Body;
+  /** Whether other clients may get the same array. */
+  readonly isShared: boolean;
   readonly count: number;
   /** The position after the page, as a `from` value. */
   readonly next: string;
@@ -338,7 +339,8 @@ export class Subscription {
     const found = reader === null ? this.#render(range, this.#session) : this.#share(range, reader);
     const body = found instanceof Promise ? await found : found;
     this.#session.checkAccess();
-    return { body, count: range.page.count, next: range.next, isAtEnd: range.isAtEnd };
+    const { page, next, isAtEnd } = range;
+    return { body, isShared: reader !== null, count: page.count, next, isAtEnd };
   }
 
   #render(range: PageRange, session: Session): Promise<Body> {

@@ -4,8 +4,8 @@
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { timestampMs } from "@bufbuild/protobuf/wkt";
 import { BinaryReader } from "@bufbuild/protobuf/wire";
-import { concatBytes, elementAt } from "../../base/arrays.ts";
-import { ByteWriter, RecordList, unset } from "../../record_codec/record_codec.ts";
+import { concatBytes } from "../../base/arrays.ts";
+import { ByteWriter, numberAt, RecordList, unset } from "../../record_codec/record_codec.ts";
 import { Problem } from "../gateway/problems.ts";
 import type { WriteResults } from "../gateway/writes.ts";
 import { messageOf } from "./errors.ts";
@@ -88,7 +88,7 @@ export function encodeResults(results: WriteResults, hasTimestamps: boolean): Ui
   };
   for (const [i, offset] of offsets.entries()) {
     stored.position = 0;
-    writeInteger(1, elementAt(partitions, i));
+    writeInteger(1, numberAt(partitions, i));
     const problem = problems.get(i);
     if (problem !== undefined) {
       const bytes = toBinary(ProblemSchema, messageOf(problem));
@@ -97,7 +97,7 @@ export function encodeResults(results: WriteResults, hasTimestamps: boolean): Ui
       stored.writeBytes(bytes);
     } else writeInteger(2, offset);
     if (problem === undefined && hasTimestamps) {
-      const ms = elementAt(timestamps, i);
+      const ms = numberAt(timestamps, i);
       const seconds = Math.floor(ms / 1000);
       stored.writeByte(sized(3));
       stored.writeByte(0);

@@ -10,7 +10,7 @@ import { Models } from "./models.ts";
 type Content = Readonly<Record<string, { readonly schema?: TSchema }>>;
 
 /** The options of a route that describe it. */
-interface RouteOptions extends Partial<Record<"params" | "query" | "headers" | "body", TSchema>> {
+interface RouteOptions extends Partial<Record<"params" | "query" | "body", TSchema>> {
   /** By status, from `responseSchema`. */
   readonly response?: Record<
     string,
@@ -18,6 +18,8 @@ interface RouteOptions extends Partial<Record<"params" | "query" | "headers" | "
   >;
   readonly detail?: {
     readonly hide?: boolean;
+    /** From `describeHeaders`. */
+    readonly headers?: TSchema;
     readonly requestBody?: { readonly content: Content };
   };
 }
@@ -63,7 +65,7 @@ function mapValues<T, R>(
 
 /** The bodies are described here, because the plugin lists JSON, form data and text for each. */
 function describeRoute(
-  { params, query, headers, body, response = {}, detail }: RouteOptions,
+  { params, query, body, response = {}, detail: { headers, ...detail } = {} }: RouteOptions,
   models: Models,
 ): object {
   const convert = (content: Content) =>
@@ -74,7 +76,7 @@ function describeRoute(
     return { description, content: convert(Object.fromEntries(entries)) };
   });
   const content =
-    body === undefined ? detail?.requestBody?.content : { [MediaType.json]: { schema: body } };
+    body === undefined ? detail.requestBody?.content : { [MediaType.json]: { schema: body } };
   return {
     ...mapValues({ params, query, headers }, (schema) => schema && models.convert(schema)),
     detail: {

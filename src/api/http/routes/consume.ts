@@ -37,6 +37,7 @@ import { formatQuery, recordViewSchema } from "../record_schemas.ts";
 import { respond, respondFast } from "../responses.ts";
 import { routeGroup } from "../route_group.ts";
 import {
+  describeHeaders,
   emptyResponse,
   isolationSchema,
   model,
@@ -127,7 +128,7 @@ const offsetsSchema = model("PartitionOffsetList", {
   items: Type.Array(model("PartitionOffset", { partition: partitionSchema, offset: offsetSchema })),
 });
 
-export const lastEventIdHeader = Type.Object({
+export const lastEventIdHeader = describeHeaders({
   "last-event-id": Type.Optional(Type.String({ description: "Resume after this event." })),
 });
 
@@ -229,19 +230,18 @@ export async function readRecords(read: Read, name: string, query: ConsumeQuery)
     return streamEvents(session, request, start, read.isLink ? linkScanBytesMax : Infinity);
   }
   const subscription = await subscribe(from);
-  const { body, next, isAtEnd } = await readWhileConnected(subscription, request, () =>
+  const { body, isShared, next, isAtEnd } = await readWhileConnected(subscription, request, () =>
     subscription.onlyPage(Math.min(waitMs, httpWaitMsMax), limit, from),
   );
   const isInBody = mediaType !== ndjson && mediaType !== binary;
   const hasHeader = !isInBody || next.length <= redundantHeaderCharsMax;
-  return respondFast(session, body, {
-    headers: {
-      ...(hasHeader && { "pyralog-next": next }),
-      "pyralog-at-end": String(isAtEnd),
-      "content-type": mediaType,
-      vary: "accept",
-    },
-  });
+  const headers = {
+    ...(hasHeader && { "pyralog-next": next }),
+    "pyralog-at-end": String(isAtEnd),
+    "content-type": mediaType,
+    vary: "accept",
+  };
+  return respondFast(session, body, { headers }, !isShared);
 }
 
 /** Where a stream starts once its topic has been created. Null if it cannot wait for that. */
@@ -313,9 +313,9 @@ export function consumeRoutes(gateway: Gateway) {
           summary: "Consume records",
           description:
             "Returns a page of records, by default from the start of the topic. To continue, pass the response's `next` as `from`, until `atEnd` is true. Reading removes nothing.\n\nThe Accept header selects JSON, NDJSON, MessagePack, raw values or server-sent events.",
+          ...lastEventIdHeader,
         },
         query: consumeQuery,
-        headers: lastEventIdHeader,
         response: consumeResponses,
       },
     )

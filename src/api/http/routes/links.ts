@@ -180,6 +180,7 @@ export function linkReadRoutes(gateway: Gateway, links: Links, requiresLogin: bo
       },
       {
         detail: {
+          ...lastEventIdHeader,
           operationId: "consumeLink",
           summary: "Consume records through a signed link",
           description: "Works like consume, for the link's topic and key. It needs no login.",
@@ -187,7 +188,6 @@ export function linkReadRoutes(gateway: Gateway, links: Links, requiresLogin: bo
           security: [{}],
         },
         query: linkQuery,
-        headers: lastEventIdHeader,
         response: consumeResponses,
       },
     );

@@ -3,7 +3,7 @@
 // the body itself, because JSON values are stored byte for byte and NDJSON is streamed.
 
 import { type Static, Type } from "@sinclair/typebox";
-import { elementAt, freeBuffer, viewOf } from "../../../base/arrays.ts";
+import { freeBuffer, viewOf } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { keyedProducerIdMin, reservedProducerIdMessage } from "../../../base/ids.ts";
 import { jsonBytesMax } from "../../../limits/limits.ts";
@@ -28,6 +28,7 @@ import { respond, respondFast } from "../responses.ts";
 import { routeGroup } from "../route_group.ts";
 import {
   bodyErrors,
+  describeHeaders,
   model,
   nullable,
   offsetSchema,
@@ -40,7 +41,12 @@ import {
   strictObject,
   timeSchema,
 } from "../schemas.ts";
-import { JsonWriter, parseJsonBody, RecordList } from "../../../record_codec/record_codec.ts";
+import {
+  JsonWriter,
+  numberAt,
+  parseJsonBody,
+  RecordList,
+} from "../../../record_codec/record_codec.ts";
 import { BatchSummary, summaryStride } from "../../../contracts/log/batch_summary.ts";
 import { summarizeBatch } from "../../../storage/storage.ts";
 import { type WriteResults, writeRecords } from "../../gateway/writes.ts";
@@ -72,7 +78,7 @@ const produceQuery = strictObject({
     Type.String({ description: "The RFC 3339 timestamp, if the body is a raw value." }),
   ),
 });
-const produceHeaders = Type.Object({
+const produceHeaders = {
   [keyHeader]: Type.Optional(
     Type.String({
       description:
@@ -82,7 +88,7 @@ const produceHeaders = Type.Object({
   [expectedHeader]: Type.Optional(
     Type.String({ description: "Fail with 409 unless the first record would get this offset." }),
   ),
-});
+};
 
 // These are not unions, for which generators make wrapper types that guess the alternative.
 const recordResult = model(
@@ -175,6 +181,7 @@ export function produceRoutes(gateway: Gateway) {
         summary: "Produce records",
         description:
           "Appends one record, or a list of `records`, and returns their offsets. Records with the same key go to the same partition. A topic that does not exist is created if auto.create.topics.enable is set.\n\nAn NDJSON upload is acknowledged line by line if the client accepts application/x-ndjson. MessagePack has the same fields as JSON, with keys and values as bytes. For a raw value, each X-Record-Header-NAME header becomes a record header. Any body can be compressed with Content-Encoding gzip or deflate.",
+        ...describeHeaders(produceHeaders),
         requestBody: {
           required: true,
           content: {
@@ -186,7 +193,6 @@ export function produceRoutes(gateway: Gateway) {
       parse: "none",
       transform: parseIntegers("partition"),
       query: produceQuery,
-      headers: produceHeaders,
       response: {
         200: responseSchema(resultSchema, "All records were stored.", [json, ndjson]),
         202: responseSchema(resultSchema, "Accepted with acks=none."),
@@ -312,13 +318,11 @@ function respondWithOffsets(
   for (let i = 0; i < offsets.length; i += 1) {
     out.writeAscii(i === 0 ? '{"offsets":[' : "},");
     const problem = failed.size > 0 ? failed.get(i) : undefined;
-    const timestamp = hasTimestamps ? elementAt(timestamps, i) : -1;
+    const timestamp = hasTimestamps ? numberAt(timestamps, i) : -1;
     if (problem !== undefined) out.writeText(`{"problem":${JSON.stringify(problem.body())}`);
-    else out.writeOpenMetadata(elementAt(partitions, i), elementAt(offsets, i), timestamp);
+    else out.writeOpenMetadata(numberAt(partitions, i), numberAt(offsets, i), timestamp);
   }
   out.writeAscii("}]}");
-  return respondFast(session, out.view(), {
-    status: failed.size > 0 ? 207 : 200,
-    headers: jsonHeaders,
-  });
+  const init = { status: failed.size > 0 ? 207 : 200, headers: jsonHeaders };
+  return respondFast(session, out.view(), init, true);
 }
