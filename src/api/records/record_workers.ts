@@ -50,6 +50,8 @@ export type RenderResult = Rendered | { readonly missing: readonly SchemaId[] };
 type Queued<Task> = Omit<Task, "schemas"> & { readonly schemas: SchemaSelection | null };
 type QueuedTask = Queued<ScanTask> | Queued<RenderTask>;
 
+/** The memory of a page and its rendering, as a multiple of the page. */
+const renderRatio = 3;
 const limits = { taskMsMax: 5000, idleMsMax: 60_000 };
 /** The range of the memory limit of one task. */
 const growthBytes = { min: 128 * 1024 * 1024, max: 512 * 1024 * 1024 };
@@ -61,6 +63,13 @@ const pools: Partial<Record<"scan" | "render", WorkerPool<QueuedTask, unknown>>>
 function collectSchemas(task: QueuedTask): ScanTask | RenderTask {
   const schemas = task.schemas?.collect() ?? null;
   return task.kind === "scan" ? { ...task, schemas: schemas ?? [] } : { ...task, schemas };
+}
+
+/** A page can wait after its poll has stopped. */
+function waitCharged<T>(session: Session, bytes: number, work: Promise<T>): Promise<T> {
+  const holding = session.gateway.budgets.responses.hold(session.owner);
+  holding.resize(gatewayRequestBytes + bytes);
+  return session.checkAfter(work.finally(() => holding.resize(0)));
 }
 
 /** Transfers `task.batches`. A request runs one task at a time, which bounds the queue. */
@@ -83,11 +92,9 @@ async function run<Result>(session: Session, task: QueuedTask, remedy: string): 
     onFailure: () => (recordStats.terminations += 1),
   }));
   recordStats.tasks[task.kind] += 1;
-  // A page waits here after its poll has stopped, and rendering multiplies it.
-  const bytes = gatewayRequestBytes + (task.kind === "render" ? 3 : 1) * task.batches.length;
-  budgets.responses.charge(owner, bytes);
+  const bytes = (task.kind === "render" ? renderRatio : 1) * task.batches.length;
   try {
-    return (await session.checkAfter(pool.run(task, owner))) as Result; // proof: the worker ran that task
+    return (await waitCharged(session, bytes, pool.run(task, owner))) as Result; // proof: the worker ran that task
   } catch (error) {
     if (error instanceof WorkerBusyError)
       throw new Problem("busy", `${error.message}. Retry later.`);
@@ -96,8 +103,6 @@ async function run<Result>(session: Session, task: QueuedTask, remedy: string): 
       "too-expensive",
       `a record was abandoned, because ${error.message}. ${remedy}`,
     );
-  } finally {
-    budgets.responses.charge(owner, -bytes);
   }
 }
 
@@ -115,11 +120,6 @@ export async function runScan(session: Session, task: Queued<ScanTask>): Promise
 /** What the data thread has rendered in this turn of the event loop. */
 let rendered: { count: number; size: number } | null = null;
 
-/** A stream repeats the positions of all partitions with each record. */
-function positionsOf(layout: Layout): ReadonlyMap<number, number> | null {
-  return "positions" in layout ? layout.positions : null;
-}
-
 /** These are rendered from an object per record, which takes several times as long as from its bytes. */
 const objectLayouts: ReadonlySet<Layout["kind"]> = new Set([
   "values",
@@ -129,18 +129,22 @@ const objectLayouts: ReadonlySet<Layout["kind"]> = new Set([
 ]);
 const objectCostRatio = 8;
 
-function admitInline(page: Page, layout: Layout): boolean {
+/** Whether the data thread renders the page now or in a later time slice, or else a worker. */
+function placeOf(page: Page, layout: Layout): "now" | "later" | "worker" {
   const { count, headerCount } = page;
-  if (count === 0) return true;
-  const positions = positionsOf(layout);
-  const size = page.size + (positions === null ? 0 : count * formatPositions(positions, "").length);
+  if (count === 0) return "now";
+  const positions = "positions" in layout ? formatPositions(layout.positions, "") : "";
+  // A stream repeats the positions of all partitions with each record.
+  const size = page.size + count * positions.length;
   const cost = (count + headerCount) * (objectLayouts.has(layout.kind) ? objectCostRatio : 1);
-  if (cost > inlineRecordsMax || size > inlineRenderBytesMax) return false;
+  if (cost > inlineRecordsMax || size > inlineRenderBytesMax) return "worker";
   if (rendered === null) setImmediate(() => (rendered = null));
   rendered ??= { count: 0, size: 0 };
   rendered.count += cost;
   rendered.size += size;
-  return rendered.count <= inlineRecordsPerTurnMax && rendered.size <= inlineRenderBytesPerTurnMax;
+  const hasTime =
+    rendered.count <= inlineRecordsPerTurnMax && rendered.size <= inlineRenderBytesPerTurnMax;
+  return hasTime ? "now" : "later";
 }
 
 /** Schemas are untrusted, so the `schema` format needs a worker at any size. */
@@ -154,17 +158,21 @@ export async function renderPage(
   const formats = { keyFormat, valueFormat };
   const needsSchemas = page.count > 0 && (keyFormat === "schema" || valueFormat === "schema");
   const onWorker = (schemas: SchemaSelection | null) => {
-    // The page waits with a copy of its own, and each task takes another one away.
-    if (schemas === null) page.parts = page.copyParts();
+    // Each task takes a copy away.
     const parts = page.copyParts();
     const batches = new Uint8Array(elementAt(parts, 0).batch.buffer);
     const { count } = page;
     const task = { kind: "render", batches, parts, count, layout, formats, schemas } as const;
     return run<RenderResult>(session, task, "Request fewer records, or another format.");
   };
-  let result: RenderResult = await (!needsSchemas && admitInline(page, layout)
-    ? render(page, layout, formats)
-    : onWorker(null));
+  const place = needsSchemas ? "worker" : placeOf(page, layout);
+  // A view would keep its whole fetch in memory while the page waits.
+  if (place !== "now") page.parts = page.copyParts();
+  if (place === "later")
+    await waitCharged(session, renderRatio * page.size, session.gateway.laterSlice(session.owner));
+  let result: RenderResult = await (place === "worker"
+    ? onWorker(null)
+    : render(page, layout, formats));
   while ("missing" in result)
     result = await onWorker(await selectSchemas(session, result.missing, subjects));
   session.checkAccess();

@@ -149,11 +149,14 @@ test("gateway: one turn renders a limited amount, and huge JSON goes to a worker
   const render = (page: Page) => renderPage(writer, page, { kind: "lines" });
   await new Promise(setImmediate);
   const before = recordStats.tasks.render;
-  await Promise.all(new Array(50).fill(pageOf("x".repeat(100_000))).map(render));
-  expect(recordStats.tasks.render - before).toBe(9);
+  using laterSlice = spyOn(gateway, "laterSlice");
+  const pages = Array.from({ length: 50 }, () => pageOf("x".repeat(100_000)));
+  await Promise.all(pages.map(render));
+  expect(laterSlice).toHaveBeenCalledTimes(9);
+  expect(recordStats.tasks.render - before).toBe(0);
   const line = await render(pageOf(`[${"0,".repeat(1_000_000)}0]`));
   expect(Buffer.from(line).toString("utf8", 0, 200)).toContain('"value":[0,');
-  expect(recordStats.tasks.render - before).toBe(10);
+  expect(recordStats.tasks.render - before).toBe(1);
 });
 
 test("gateway: the positions in a stream's page count toward its size", async () => {
