@@ -1,5 +1,6 @@
 // The limits and timeouts of the TypeScript code, and the relations between them that it relies on.
-// docs/reference/known_limits.md lists those that an application can reach.
+// docs/reference/known_limits.md lists those that an application can reach. portions.ts has the limits
+// that divide work on many partitions.
 
 import { assert } from "../base/assert.ts";
 
@@ -233,8 +234,6 @@ assert(
 export const transactionBytesMax = 4 * 1024 * 1024;
 /** Entries in the `record_errors` of one partition. */
 export const recordErrorsMax = 10_000;
-/** Partitions that load producer state concurrently. Batches for further partitions wait. */
-export const producerLoadsMax = 256;
 /** Backoff after producer state fails to load. Idempotent batches are rejected meanwhile. */
 export const producerLoadRetryMs = 1000;
 /**
@@ -339,13 +338,8 @@ export const replicationFactorMax = 31;
  */
 export const leaderRebalanceIntervalMs = 300_000;
 export const leaderRebalancePartitionsMax = 10_000;
-/**
- * How often leaderships move back to a node or off draining ones, and how many at once. A node that
- * gets hundreds at once pauses them all for seconds. The rest keep their present leaders meanwhile, so
- * a third of 10,000 partitions return in about 35 s.
- */
+/** How often a portion of leaderships moves back to a node, or off draining ones. */
 export const leadershipReturnIntervalMs = 500;
-export const leadershipReturnsMax = 50;
 /** How often the controller checks that the replicas of drained and lost nodes are moving. */
 export const drainCheckIntervalMs = 5000;
 /** The age that a partition's epoch needs before a return or a rebalance changes its leader. */
@@ -427,8 +421,6 @@ export const isolatedProduceMsMax = 5_000;
 export const earlyMessagesMax = 8192;
 /** Batch bytes in those messages. */
 export const earlyBytesMax = 16 * 1024 * 1024;
-/** Batches that an epoch recovery requests concurrently. */
-export const repairsInFlightMax = 16;
 /** Batches that all epoch recoveries of a node keep in order to resend them. One more may exceed it. */
 export const recoveryBytesMax = 16 * 1024 * 1024;
 /**
@@ -446,8 +438,6 @@ export const repairBytesPerMs = 90_000;
 export const repairBatchCostMin = 2048;
 /** The last offsets of an epoch, where a leader that failed may have left an unreported gap. */
 export const repairTailOffsets = 4096;
-/** A small gap takes three round trips, and a node that was away has one in every partition. */
-export const repairTasksMax = 16;
 /** The longest time that a repair task runs before it counts as slow. */
 export const repairTurnMs = 1000;
 

@@ -208,7 +208,7 @@ export const suites: readonly Suite[] = [
     long.command(
       `long-sim-${part}`,
       "250 simulator seeds",
-      "bun run sim --seed $SEED --seeds 250 --keep-going",
+      "bun run sim --seed $SEED --seeds 250 --keep-going --require-limits",
       cpuBound,
     ),
   ),

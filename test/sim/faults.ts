@@ -1,5 +1,7 @@
 // The faults of the cluster simulator.
 
+import { nodesetOf } from "../../src/contracts/log/copyset.ts";
+import { restartWaitMs } from "../../src/limits/limits.ts";
 import { stopCleanly } from "./node/clean_stop.ts";
 import type { SimNode } from "./node/node.ts";
 import { addressOf, type Channel } from "./node/transport.ts";
@@ -264,11 +266,37 @@ function injectAtMachine(name: string, { id }: SimNode, scenario: Scenario): Ret
   };
 }
 
+/**
+ * A leader loses its link to a replica that the controller considers healthy, and all other nodes
+ * restart. An epoch recovery then waits for that replica (ADR 130).
+ */
+function restartWithBrokenLink({ cluster, random, trace }: Scenario): () => void {
+  const { image } = cluster;
+  const links = [...image.topics()].flatMap((topic) =>
+    [...topic.partitionSlots()].flatMap((slot) =>
+      nodesetOf(image.placementOf(slot).table)
+        .filter((node) => !image.isLedBy(slot, node))
+        .map((node) => [image.leaderOf(slot), node] as const),
+    ),
+  );
+  if (links.length === 0) return noRepair;
+  const [leader, replica] = random.pick(links);
+  trace?.(`fault brokenLink between nodes ${leader} and ${replica}`);
+  for (const node of cluster.nodes)
+    if (node.id !== replica && node.isReady) node.exitAndRestart("a fault");
+  const [from, to] = [addressOf(leader, "data"), addressOf(replica, "data")];
+  return cluster.network.partition([from], [to], "both");
+}
+
+/** How long the faults that `longFaults` selects last beyond the others. */
+const longFaultMs = restartWaitMs + 2000;
+
 /** Runs the fault phase, then ends every fault that is still in effect. */
 export function injectFaults(scenario: Scenario): void {
   const { cluster, random, parameters, trace } = scenario;
   const { clock } = cluster;
   const endMs = clock.now + parameters.durationMs;
+  const longEndMs = endMs + parameters.longFaults * longFaultMs;
   while (parameters.faults.length > 0) {
     const nextMs = clock.now + 1 + random.below(2 * parameters.faultIntervalMs);
     if (nextMs >= endMs - 1) break;
@@ -279,10 +307,20 @@ export function injectFaults(scenario: Scenario): void {
     const isMachine = parameters.machines > 0 && machineFaults.includes(name) && random.chance(600);
     const repair = (isMachine ? injectAtMachine : inject)(name, node, scenario);
     if (!repair) continue;
-    const lengthMs = Math.min(random.below(random.pick([100, 800, 3000])), endMs - 1 - clock.now);
+    const lengthMs =
+      parameters.longFaults === 1 && random.chance(100)
+        ? longEndMs - 1 - clock.now
+        : Math.min(random.below(random.pick([100, 800, 3000])), endMs - 1 - clock.now);
     trace?.(`fault ${name} at node ${node.id} for ${Math.round(lengthMs)} ms`);
     clock.schedule(lengthMs, repair);
   }
   clock.runTo(endMs);
+  if (parameters.longFaults === 1) {
+    // The nodes that the other faults have stopped need a moment to register.
+    clock.runTo(endMs + 500);
+    const repair = restartWithBrokenLink(scenario);
+    clock.runTo(longEndMs);
+    repair();
+  }
   trace?.("faults end");
 }

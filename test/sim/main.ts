@@ -5,6 +5,7 @@ import { Command, InvalidArgumentError, Option } from "commander";
 import { Checkpoint } from "../runner/checkpoint.ts";
 import { plantedBugs, recordSeed } from "./mutants/catalog.ts";
 import { BugNotFound, findBug } from "./mutants/find.ts";
+import { limitNames } from "./portions.ts";
 import { commandOf, type Overrides, type SimulatorName, simulators } from "./simulators.ts";
 
 function parseCount(text: string): number {
@@ -28,6 +29,7 @@ const program = new Command("bun run sim")
   .option("--set <name=value>", "fix a parameter, such as nodes=50 (repeatable)", parseOverride, {})
   .option("--trace", "print faults, log events and client requests")
   .option("--keep-going", "report every failing seed instead of stopping at the first")
+  .option("--require-limits", "fail unless the seeds together reach every limit of portions.ts")
   .option("--bug <names...>", "plant bugs and find them: bug names, a simulator name, or all")
   .option("--record", "with --bug, save the seeds that found the bugs; a repeated run continues")
   .option("--cpu-seconds <n>", "with --bug, how long to search for each bug", parseCount, 60)
@@ -44,6 +46,7 @@ const options = program.opts<{
   set: Overrides;
   trace?: true;
   keepGoing?: true;
+  requireLimits?: true;
   bug?: string[];
   record?: true;
   cpuSeconds: number;
@@ -72,11 +75,14 @@ async function runSeeds(): Promise<void> {
   const summary = { simulator: options.of, firstSeed, seeds: 0, violations: 0, traceHash: 0 };
   const totals: Record<string, unknown> = {};
   const failedSeeds: number[] = [];
+  const seedsByLimit = new Map<string, number>(limitNames.map((name) => [name, 0]));
   while (summary.seeds < seedsMax && performance.now() < deadline) {
     const seed = firstSeed + summary.seeds++;
     try {
       const { traceHash, ...counters } = simulate(seed, options.set, trace);
       summary.traceHash = (Math.imul(summary.traceHash, 31) + traceHash) >>> 0;
+      for (const name of counters.limitsReached ?? [])
+        seedsByLimit.set(name, (seedsByLimit.get(name) ?? 0) + 1);
       for (const [name, value] of Object.entries<unknown>(counters)) {
         // Numbers are summed, and choices such as the strategy are counted by value.
         if (seedsMax === 1) totals[name] = value;
@@ -93,7 +99,12 @@ async function runSeeds(): Promise<void> {
   }
   const { user, system } = process.cpuUsage();
   const cpuSeconds = Math.round((user + system) / 1e5) / 10;
+  if (options.of === "cluster" && seedsMax > 1)
+    totals["seedsByLimit"] = Object.fromEntries(seedsByLimit);
   console.log(JSON.stringify({ ...summary, failedSeeds, cpuSeconds, ...totals }));
+  const missed = limitNames.filter((name) => seedsByLimit.get(name) === 0);
+  if (options.requireLimits && missed.length > 0)
+    program.error(`no seed reached ${missed.join(", ")}; see test/sim/portions.ts`);
 }
 
 async function runBugs(selectors: readonly string[]): Promise<void> {

@@ -6,6 +6,7 @@ import { controlLimits } from "../../src/core/node/node.ts";
 import type { ClusterOptions } from "./cluster.ts";
 import { DataThread } from "./node/data_thread.ts";
 import { drawPools } from "./pools.ts";
+import { drawPortions } from "./portions.ts";
 import type { SimRandom } from "./random.ts";
 import type { Overrides } from "./simulators.ts";
 import type { RemoteSettings } from "../../src/contracts/host/remote_tasks.ts";
@@ -17,7 +18,7 @@ export type RunParameters = ReturnType<typeof drawParameters>;
 
 export function drawParameters(
   random: SimRandom,
-  { pools, diskMistakes: mistakes, ...fixed }: Overrides,
+  { pools, portions, diskMistakes: mistakes, ...fixed }: Overrides,
   names: Readonly<
     Record<"diskMistakes" | "faults" | "outageFaults" | "workloads", readonly string[]>
   >,
@@ -140,14 +141,17 @@ export function drawParameters(
   // These follow from the others, so that runs without striping keep their seeds.
   const hasCoordinator =
     drawn.strategy === "per_record_coordinator" && nodes >= 5 && drawn.blockShift === 5;
+  const isUnfixed = Object.keys(overrides).length === 0;
+  unused.delete("longFaults");
   const parameters = {
     ...drawn,
     ...drawPools(seed, pools),
+    portions: drawPortions(seed, portions),
     diskMistakes: diskMistakes.map((name) => known("diskMistakes", name, names.diskMistakes)),
     /** 1: a disk reads at most 3,000 uncached batches per second. */
     slowReads: everyFourth("slowReads", 1),
-    /** 1: a node opens one new partition per tick, unless a request or a peer needs another. */
-    slowOpens: everyFourth("slowOpens", 2),
+    /** 1: some faults outlast the longest waits of the protocol. */
+    longFaults: Number(overrides["longFaults"] ?? (isUnfixed && seed % 10 === 7)),
     /** 1: the cluster starts at the lowest feature level, and is upgraded during the faults. */
     upgrade: everyFourth("upgrade", 3),
     nodesetSize: drawn.partitions === 1 ? 4 : 9,
@@ -285,8 +289,6 @@ export function clusterOptions(parameters: RunParameters, random: SimRandom): Cl
       // Some loads find their headers in memory, and some on disk.
       thread.node.broker.partitions.recentHeaders.limits = { ring: 16, page: 3 };
       const { blocks, cleaner, chunks, reads } = thread.node.broker.partitions;
-      const { streams } = thread.node.broker.partitions;
-      if (parameters.slowOpens === 1) streams.assignedPerTick = 1;
       blocks.blockBytes = 200;
       cleaner.limits = { chunkBytes: parameters.chunkBytes, replicaTimeoutMs: 300 };
       chunks.pageBytes = parameters.chunkPageBytes;

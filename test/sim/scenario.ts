@@ -13,6 +13,7 @@ import type { SimRandom } from "./random.ts";
 import type { Trace } from "./simulators.ts";
 import { fail } from "./violation.ts";
 import type { TopicId } from "../../src/base/ids.ts";
+import type { LimitName } from "../../src/limits/portions.ts";
 
 /** A task suspends by yielding a function that arranges for `resume` to be called later. */
 export type Task<T = void> = Generator<(resume: () => void) => void, T, void>;
@@ -32,6 +33,7 @@ export class Scenario {
   /** Including deleted ones, which a restore may bring back. */
   readonly createdTopics = new Map<TopicId, TopicModel>();
   readonly counters: Record<string, number> = {};
+  readonly limitsReached = new Set<LimitName>();
   /** True until the faults end. A workload then completes its outstanding work and returns. */
   isActive = true;
   /** True until the random faults end. Operators change nothing during an outage. */
@@ -60,6 +62,10 @@ export class Scenario {
     const options = clusterOptions(parameters, random);
     this.cluster = new Cluster(parameters.nodes, random, {
       ...options,
+      settings: {
+        ...options.settings,
+        portions: { sizes: parameters.portions, onLimit: (name) => this.limitsReached.add(name) },
+      },
       createDataThread: (node, settings) => {
         const thread = options.createDataThread(node, settings);
         shrinkPools(this, thread);
@@ -78,8 +84,8 @@ export class Scenario {
   }
 
   get hasFaults(): boolean {
-    const { faults, outage, upgrade, diskMistakes, workloads } = this.parameters;
-    const hasCrashes = upgrade === 1 || workloads.includes("uncleanElections");
+    const { faults, outage, upgrade, longFaults, diskMistakes, workloads } = this.parameters;
+    const hasCrashes = upgrade === 1 || longFaults === 1 || workloads.includes("uncleanElections");
     return faults.length + diskMistakes.length > 0 || outage !== "none" || hasCrashes;
   }
 

@@ -160,6 +160,7 @@ export function simulate(seed: number, overrides: Overrides = {}, trace: Trace =
     steps: clock.steps,
     runsWithDataLoss: Number(scenario.mayHaveLostData),
     ...scenario.counters,
+    limitsReached: [...scenario.limitsReached].sort(),
     traffic: nodes.map(({ id, traffic }) => ({ node: id, ...traffic })),
   };
 }

@@ -10,7 +10,7 @@ export type Simulate = (
   seed: number,
   overrides?: Overrides,
   trace?: Trace,
-) => { readonly traceHash: number };
+) => { readonly traceHash: number; readonly limitsReached?: readonly string[] };
 
 /** Loaded on demand, because a planted bug must be installed before the code it changes. */
 export const simulators = {

@@ -3,6 +3,7 @@
 
 import type { CopysetStrategy } from "../log/copyset.ts";
 import type { NodeId } from "../../base/ids.ts";
+import type { Portions } from "../../limits/portions.ts";
 import type { MemoryPlan } from "../../limits/memory_plan.ts";
 import type { RemoteSettings } from "./remote_tasks.ts";
 
@@ -44,6 +45,8 @@ export interface Settings {
   readonly blockShift?: number;
   /** Overrides the `epochSettleMs` limit, so that leaderships return during a short simulation. */
   readonly epochSettleMs?: number;
+  /** Overrides `portionSizes`, so that a simulation with few partitions reaches them. */
+  readonly portions?: Portions;
   /** The `[kafka]` section, keyed by Kafka's config names ("num.partitions"). */
   readonly kafka: ReadonlyMap<string, string>;
   /** Undefined unless storage.remote.url is set. */

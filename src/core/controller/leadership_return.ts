@@ -8,7 +8,7 @@
 // - the node is stable and has caught up on all its replicas. Otherwise it would serve clients while
 //   it repairs. The periodic election ends this wait, because one replica may never catch up;
 // - the node has the partition's records, and the partition's epoch has settled (epoch_age.ts);
-// - the node recovers fewer than `leadershipReturnsMax` of the partitions that it got before.
+// - the node recovers less than a portion of the partitions that it got before.
 //
 // Each partition is offered once per return. A later transfer, resignation or controlled shutdown is
 // therefore not undone.
@@ -23,8 +23,8 @@ import {
   leaderRebalanceIntervalMs,
   leaderRebalancePartitionsMax,
   leadershipReturnIntervalMs,
-  leadershipReturnsMax,
 } from "../../limits/limits.ts";
+import { isPortionFull } from "../../limits/portions.ts";
 import {
   canLead,
   type ClusterImage,
@@ -103,9 +103,12 @@ export class LeadershipReturn {
     );
     if (draining.size === 0 || !storageNodes(nodes).some(canLead)) return [];
     const inFlight = this.#drained.filter((name) => isRecovering(image, findSlot(image, name)));
-    const portion = leadershipsOf(image, draining)
-      .take(leadershipReturnsMax - inFlight.length)
-      .toArray();
+    const portion: Resignation[] = [];
+    for (const each of leadershipsOf(image, draining)) {
+      if (isPortionFull(image.settings, "drainedLeaderships", inFlight.length + portion.length))
+        break;
+      portion.push(each);
+    }
     this.#drained = [...inFlight, ...portion];
     return portion;
   }
@@ -177,7 +180,7 @@ function takePortion(image: ClusterImage, node: NodeId, pending: Return, now: nu
   };
   const portion: Transfer[] = [];
   for (const [key, each] of pending.owed) {
-    if (inFlight.length + portion.length >= leadershipReturnsMax) break;
+    if (isPortionFull(image.settings, "leadershipReturns", inFlight.length + portion.length)) break;
     const slot = findSlot(image, each);
     if (slot !== undefined && isOwed(slot)) {
       if (!each.age.pollSettled(image, slot, now) || !isReady(image, slot, node)) continue;

@@ -5,9 +5,8 @@ import type { PartitionName } from "../../contracts/host/commands.ts";
 import { type Gap, mergeGaps, type RecordedGap } from "../../contracts/log/epochs.ts";
 import type { Slot } from "../../base/ids.ts";
 import { retryIntervalMs } from "../../limits/limits.ts";
+import { portionOf } from "../../limits/portions.ts";
 import type { Environment } from "./environment.ts";
-
-const partitionsPerCommandMax = 2048;
 
 export class IsrReporter {
   readonly #env: Environment;
@@ -52,7 +51,8 @@ export class IsrReporter {
     if (now < this.#nextReportAt || image.isLoadingSnapshot || self?.bootId !== settings.bootId)
       return;
     this.#nextReportAt = now + retryIntervalMs;
-    const taken = this.#unreported.entries().take(partitionsPerCommandMax).toArray();
+    const countMax = portionOf(settings, "gapsPerReport", this.#unreported.size);
+    const taken = this.#unreported.entries().take(countMax).toArray();
     for (const [key] of taken) this.#unreported.delete(key);
     // A slot that was deleted before this command can be reused before the command is rejected.
     const reports = taken.filter(([, { slot }]) => image.slotTopic(slot) !== undefined);
@@ -70,7 +70,8 @@ export class IsrReporter {
 
   #findClosed(): readonly (PartitionName & { readonly version: number })[] {
     const { image, settings } = this.#env;
-    const slots = this.#outOfSync.values().take(partitionsPerCommandMax).toArray();
+    const countMax = portionOf(settings, "gapsPerReport", this.#outOfSync.size);
+    const slots = this.#outOfSync.values().take(countMax).toArray();
     return slots.flatMap((slot) => {
       this.#outOfSync.delete(slot);
       const gap = image.gaps.find(slot, settings.nodeId);

@@ -186,7 +186,11 @@ export class Roles {
     if (node !== settings.nodeId || record.bootId !== settings.bootId) return;
     // A snapshot lists the nodes before the partitions, which must all be known to enter limbo.
     if (image.isLoadingSnapshot) return;
-    const replicator = new Replicator(record, replicationLimitsOf(settings.memory), []);
+    const replicator = new Replicator(
+      record,
+      replicationLimitsOf(settings.memory, settings.portions),
+      [],
+    );
     this.replicator = replicator;
     this.#parts.onStarted();
     for (const each of image.nodes()) replicator.applyNode(each, this.#host);

@@ -6,6 +6,7 @@
 
 import { assert } from "../../base/assert.ts";
 import type { Slot } from "../../base/ids.ts";
+import { portionOf } from "../../limits/portions.ts";
 import { run, type Steps, waitFor } from "../../base/steps.ts";
 import type { ChunkId } from "../../contracts/host/chunk_tasks.ts";
 import type { Command, PartitionName } from "../../contracts/host/commands.ts";
@@ -48,8 +49,6 @@ interface Logs {
   isOpen(slot: Slot): boolean;
 }
 
-const visitsPerTick = 256;
-
 export class Scheduler<State> {
   readonly led = new Map<Slot, LedPartition & State>();
   /** In the order of their next visit. */
@@ -77,7 +76,7 @@ export class Scheduler<State> {
   }
 
   tick(): void {
-    this.#visitsLeft = visitsPerTick;
+    this.#visitsLeft = portionOf(this.#env.settings, "jobVisitsPerTick", this.queue.size);
   }
 
   /** Takes the first partition that can start a job, unless this tick has visited enough. */

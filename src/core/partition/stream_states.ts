@@ -14,17 +14,14 @@ import { f64At, ensureCapacity, u8At } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import { isAssignedTo } from "../../contracts/log/epochs.ts";
 import { type Offset, type Slot, slot as slotOf } from "../../base/ids.ts";
+import { portionOf } from "../../limits/portions.ts";
 import type { OpenedPartition } from "../../contracts/host/node_contract.ts";
 import type { Environment } from "./environment.ts";
 import { hasReplica } from "../../contracts/log/copyset.ts";
 
 const State = { closed: 0, opening: 1, stored: 2, held: 3 } as const;
-const opensPerTick = 64;
-const trimsPerTick = 64;
 
 export class StreamStates {
-  /** How many streams metadata changes may open per tick. Simulations lower it. */
-  assignedPerTick = 256;
   readonly #env: Environment;
   #state = new Uint8Array(0);
   #logStart = new Float64Array(0);
@@ -91,7 +88,10 @@ export class StreamStates {
   }
 
   /** A node that is starting has no requests to delay, so it passes no limit. */
-  openEventually(slot: Slot, openCountMax = this.assignedPerTick): void {
+  openEventually(
+    slot: Slot,
+    openCountMax = portionOf(this.#env.settings, "assignedOpensPerTick"),
+  ): void {
     if (u8At(this.#state, slot) !== State.closed) return;
     if (slot >= this.#cursor && (this.#env.image.nodeCount === 1 || this.isLocal(slot))) return;
     if (this.#openCount < openCountMax) this.open(slot);
@@ -112,14 +112,19 @@ export class StreamStates {
 
   tick(): void {
     this.#openCount = 0;
-    if (this.#queued.size > 0)
-      for (const slot of this.#queued.values().take(this.assignedPerTick)) this.open(slot);
-    if (this.#deferredTrims.size > 0)
-      for (const trim of this.#deferredTrims.entries().take(trimsPerTick).toArray())
-        this.trim(...trim);
+    const { image, settings } = this.#env;
+    if (this.#queued.size > 0) {
+      const countMax = portionOf(settings, "assignedOpensPerTick", this.#queued.size);
+      for (const slot of this.#queued.values().take(countMax)) this.open(slot);
+    }
+    if (this.#deferredTrims.size > 0) {
+      const countMax = portionOf(settings, "deferredTrimsPerTick", this.#deferredTrims.size);
+      for (const trim of this.#deferredTrims.entries().take(countMax).toArray()) this.trim(...trim);
+    }
+    const opensMax = portionOf(settings, "backgroundOpensPerTick", image.slotCount - this.#cursor);
     if (this.#failed.size > 0)
-      for (const slot of this.#failed.values().take(opensPerTick)) this.open(slot);
-    for (let i = 0; i < opensPerTick && this.#cursor < this.#env.image.slotCount; i += 1) {
+      for (const slot of this.#failed.values().take(opensMax)) this.open(slot);
+    for (let i = 0; i < opensMax && this.#cursor < image.slotCount; i += 1) {
       this.open(slotOf(this.#cursor));
       this.#cursor += 1;
     }

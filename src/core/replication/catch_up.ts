@@ -10,6 +10,7 @@
 // Invariant: a proven replica stores each of its batches that was committed before its process started.
 
 import { leaderEpoch, type NodeId, offset, type Slot } from "../../base/ids.ts";
+import { portionOf } from "../../limits/portions.ts";
 import { hasMember } from "../../contracts/log/copyset.ts";
 import { epochAfter, type RecordedGap } from "../../contracts/log/epochs.ts";
 import type { ReplicationEffects } from "./effects.ts";
@@ -18,9 +19,6 @@ import type { MessageOf } from "./messages.ts";
 import type { Repair } from "./repair.ts";
 import { hasPeers, type RepairTask } from "./repair_task.ts";
 import type { ReplicationLimits } from "./settings.ts";
-
-/** A node that has started needs a target for each of its partitions. */
-const requestsPerTick = 256;
 
 /** A replica's need for the confirmation of the leader of `epoch`. */
 interface Round {
@@ -105,7 +103,8 @@ export class CatchUp {
       for (const [slot, epoch] of this.suspects) this.requestBump(slot, epoch, effects);
     }
     if (this.rounds.size === 0) return;
-    for (const [slot, round] of this.rounds.entries().take(requestsPerTick)) {
+    const countMax = portionOf(this.limits, "catchUpRequestsPerTick", this.rounds.size);
+    for (const [slot, round] of this.rounds.entries().take(countMax)) {
       if (now < round.sendAt) return;
       const task = this.repair.tasks.get(slot);
       this.rounds.delete(slot);

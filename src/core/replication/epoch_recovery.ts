@@ -533,7 +533,10 @@ export class EpochRecovery {
       if (isBlocked && isEnough) continue;
       isDone = false;
       // A blocked batch keeps its place in the window, or each retry would visit the whole tail.
-      if (windowCount === this.limits.repairsInFlightMax) break;
+      if (windowCount === this.limits.repairsInFlightMax) {
+        this.limits.portions?.onLimit?.("recoveryRepairs");
+        break;
+      }
       windowCount += 1;
       if (isBlocked || (batch.isInFlight && !isRetry)) continue;
       if (batch.replica !== null) {

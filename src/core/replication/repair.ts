@@ -218,7 +218,7 @@ export class Repair {
   tick(now: number, effects: ReplicationEffects): void {
     this.throttle.tick(now - this.now);
     this.now = now;
-    this.verified.tick(now, this.tasks, effects);
+    this.verified.tick(now, this.tasks, this.limits, effects);
     if (this.unfinished.size === 0) return;
     if (now - this.sweptAt >= this.limits.retryIntervalMs) this.sweep(effects);
     for (const task of this.running.keys()) this.retry(task, effects);
@@ -247,7 +247,10 @@ export class Repair {
     for (const task of running.keys()) this.advance(task, effects);
     for (const [queue, work] of this.queues) {
       for (const task of queue) {
-        if (running.size >= this.limits.repairTasksMax || (work && this.hasHalf(work))) break;
+        if (running.size >= this.limits.repairTasksMax || (work && this.hasHalf(work))) {
+          this.limits.portions?.onLimit?.("repairTasks");
+          break;
+        }
         queue.delete(task);
         running.set(task, this.now);
         this.advance(task, effects);

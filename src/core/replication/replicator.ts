@@ -23,6 +23,7 @@ import {
 } from "../../contracts/log/epochs.ts";
 import { type NodeId, type Slot, type LogPosition } from "../../base/ids.ts";
 import { diskStallMs, tickLateMsMax } from "../../limits/limits.ts";
+import { isPortionFull, portionOf } from "../../limits/portions.ts";
 import type { AppendWaiter, ReplicationEffects } from "./effects.ts";
 import { CatchUp } from "./catch_up.ts";
 import { FailoverPace } from "./failover_pace.ts";
@@ -64,14 +65,6 @@ interface Seal {
 }
 
 export type ProduceResult = "accepted" | "no-quorum" | "not-leader";
-
-/**
- * Limits recovery retries per tick. When a node with thousands of partitions fails, unlimited
- * retries would keep the members from responding to the first requests.
- */
-const recoveriesPerTick = 256;
-/** Limits the partitions whose high watermark is sent in one tick of a round. */
-const releasesPerTick = 1024;
 
 export class Replicator {
   readonly member: Member;
@@ -580,7 +573,8 @@ export class Replicator {
   /** All partitions at once, so that each follower is woken only once. */
   private releaseRound(effects: ReplicationEffects): void {
     if (this.now < this.releaseAt) return;
-    for (const slot of this.unreleased.values().take(releasesPerTick)) {
+    const countMax = portionOf(this.limits, "releasesPerTick", this.unreleased.size);
+    for (const slot of this.unreleased.values().take(countMax)) {
       this.unreleased.delete(slot);
       this.leaderOf(slot)?.release(this.now, effects);
     }
@@ -603,7 +597,7 @@ export class Replicator {
   private recover(now: number, effects: ReplicationEffects): void {
     let sent = 0;
     for (const [slot, recovery] of this.recoveries) {
-      if (sent === recoveriesPerTick) return;
+      if (isPortionFull(this.limits, "recoveriesPerTick", sent)) return;
       if (!recovery.tick(now, effects)) continue;
       sent += 1;
       this.recoveries.delete(slot);

@@ -56,8 +56,10 @@ export class Restarts {
    */
   isAwaited(node: NodeId, since: number, restartedAt: number): boolean {
     const { restartWaitMs, restartSkewMs } = this.limits;
-    return (
-      this.now < (this.responsive.has(node) ? since + restartWaitMs : restartedAt + restartSkewMs)
-    );
+    const isResponsive = this.responsive.has(node);
+    const isAwaited =
+      this.now < (isResponsive ? since + restartWaitMs : restartedAt + restartSkewMs);
+    if (isResponsive && !isAwaited) this.limits.portions?.onLimit?.("restartWait");
+    return isAwaited;
   }
 }

@@ -3,6 +3,7 @@
 
 import * as limits from "../../limits/limits.ts";
 import { largestBatchOf, type MemoryPlan, scaleToLimit } from "../../limits/memory_plan.ts";
+import { type Portions, portionOf, portionSizes } from "../../limits/portions.ts";
 
 export interface ReplicationLimits {
   readonly blocksInFlightMax: number;
@@ -34,6 +35,7 @@ export interface ReplicationLimits {
   readonly repairTailOffsets: number;
   readonly repairTasksMax: number;
   readonly repairTurnMs: number;
+  readonly portions?: Portions | undefined;
 }
 
 export const replicationLimits: ReplicationLimits = {
@@ -58,24 +60,33 @@ export const replicationLimits: ReplicationLimits = {
   restartSkewMs: limits.restartSkewMs,
   earlyMessagesMax: limits.earlyMessagesMax,
   earlyBytesMax: limits.earlyBytesMax,
-  repairsInFlightMax: limits.repairsInFlightMax,
+  repairsInFlightMax: portionSizes.recoveryRepairs,
   recoveryBytesMax: limits.recoveryBytesMax,
   recoveryOffsetBytesMax: limits.recoveryOffsetBytesMax,
   repairOffsetsMax: limits.repairOffsetsMax,
   repairBytesPerMs: limits.repairBytesPerMs,
   repairBatchCostMin: limits.repairBatchCostMin,
   repairTailOffsets: limits.repairTailOffsets,
-  repairTasksMax: limits.repairTasksMax,
+  repairTasksMax: portionSizes.repairTasks,
   repairTurnMs: limits.repairTurnMs,
 };
 
 /** The limits of a node with this memory. Recovery and repair progress with buffers of any size. */
-export function replicationLimitsOf(memory: MemoryPlan | undefined): ReplicationLimits {
-  if (memory === undefined) return replicationLimits;
+export function replicationLimitsOf(
+  memory: MemoryPlan | undefined,
+  portions?: Portions,
+): ReplicationLimits {
+  const portioned = {
+    ...replicationLimits,
+    portions,
+    repairsInFlightMax: portionOf({ portions }, "recoveryRepairs"),
+    repairTasksMax: portionOf({ portions }, "repairTasks"),
+  };
+  if (memory === undefined) return portioned;
   // An early batch that does not fit has to wait for the leader's resend timeout.
   const earlyBytesMin = Math.min(limits.earlyBytesMax, largestBatchOf(memory));
   return {
-    ...replicationLimits,
+    ...portioned,
     earlyBytesMax: Math.max(earlyBytesMin, scaleToLimit(limits.earlyBytesMax, memory)),
     recoveryBytesMax: scaleToLimit(limits.recoveryBytesMax, memory),
     recoveryOffsetBytesMax: scaleToLimit(limits.recoveryOffsetBytesMax, memory),

@@ -10,6 +10,7 @@
 // Invariant: a replica stores each of its committed batches that starts below its verified offset.
 
 import type { Slot } from "../../base/ids.ts";
+import { type HasPortions, portionOf } from "../../limits/portions.ts";
 import type { CopysetList, Placement } from "../../contracts/log/copyset.ts";
 import {
   type PartitionEpochs,
@@ -21,7 +22,6 @@ import type { ReplicationEffects } from "./effects.ts";
 import type { RepairTask } from "./repair_task.ts";
 
 const saveIntervalMs = 1000;
-const savesPerTick = 256;
 
 export class VerifiedOffsets {
   /** What the store had when the partition opened, until its metadata is applied. */
@@ -51,14 +51,20 @@ export class VerifiedOffsets {
     this.restored.delete(slot);
   }
 
-  tick(now: number, tasks: ReadonlyMap<Slot, RepairTask>, effects: ReplicationEffects): void {
+  tick(
+    now: number,
+    tasks: ReadonlyMap<Slot, RepairTask>,
+    limits: HasPortions,
+    effects: ReplicationEffects,
+  ): void {
     if (this.saving.length === 0) {
       if (now < this.saveAt || this.changed.size === 0) return;
       this.saveAt = now + saveIntervalMs;
       this.saving = [...this.changed];
       this.changed.clear();
     }
-    for (const slot of this.saving.splice(-savesPerTick)) {
+    const countMax = portionOf(limits, "verifiedOffsetsPerTick", this.saving.length);
+    for (const slot of this.saving.splice(-countMax)) {
       const task = tasks.get(slot);
       if (task === undefined) continue;
       const { epochs, unsealed, verifiedTo: offset } = task;

@@ -13,8 +13,8 @@ import {
   epochSettleMs,
   leaderRebalanceIntervalMs,
   leadershipReturnIntervalMs,
-  leadershipReturnsMax,
 } from "../../../src/limits/limits.ts";
+import { portionSizes } from "../../../src/limits/portions.ts";
 import { MetadataFixture } from "../../../src/core/metadata/fixture.ts";
 import { fence, leaderCounts, slotsOf, unfence } from "../../../src/core/metadata/plan/fixture.ts";
 import { LeadershipReturn } from "../../../src/core/controller/leadership_return.ts";
@@ -77,9 +77,9 @@ test.each([...copysetStrategies])(
     expect([poll(0, false), poll(epochSettleMs, false)]).toEqual([0, 0]);
     // The share of striped partitions includes some that never changed, which need not wait.
     if (strategy === "per_partition") expect(poll()).toBe(0);
-    for (let count = 0; count < 1000; count += leadershipReturnsMax) {
+    for (let count = 0; count < 1000; count += portionSizes.leadershipReturns) {
       // The next portion waits until the nodes have recovered this one.
-      expect([poll(epochSettleMs), poll()]).toEqual([2 * leadershipReturnsMax, 0]);
+      expect([poll(epochSettleMs), poll()]).toEqual([2 * portionSizes.leadershipReturns, 0]);
       seal();
     }
     expect([poll(), ...leaderCounts(fixture).values()]).toEqual([0, ...Array(6).fill(1000)]);
@@ -156,7 +156,11 @@ test.each([...copysetStrategies])("drain: leaderships leave in portions (%s)", (
     partition: image.slotPartition(slot),
   };
   fixture.run({ kind: "transfer", partitions: [{ ...name, leader }] });
-  for (const count of [leadershipReturnsMax, leadershipReturnsMax, leadershipReturnsMax - 1]) {
+  for (const count of [
+    portionSizes.drainedLeaderships,
+    portionSizes.drainedLeaderships,
+    portionSizes.drainedLeaderships - 1,
+  ]) {
     expect([resign(), resign(), poll()]).toEqual([count, 0, 0]);
     seal();
   }
@@ -176,7 +180,7 @@ test("drain: a node that fails during its drain loses its other leaderships at o
 
 test("drain: a node that leads more than a portion becomes empty, and every partition moves its records", () => {
   const cluster = new CountingCluster(4).start();
-  cluster.createTopic(topicName, 4 * leadershipReturnsMax + 20);
+  cluster.createTopic(topicName, 4 * portionSizes.drainedLeaderships + 20);
   cluster.write(1);
   const { id: node } = cluster.node(1);
   cluster.commit({ kind: "drain", node, isMachine: false });

@@ -5,12 +5,12 @@ import { beforeEach, describe, expect, test } from "bun:test";
 import type { ProduceResponse } from "../../../proto/kafka/00_produce.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { nodeId, partitionIndex } from "../../../src/base/ids.ts";
-import { producerLoadsMax } from "../../../src/limits/limits.ts";
+import { portionSizes } from "../../../src/limits/portions.ts";
 import { ScriptedCluster } from "../scripted.ts";
 import { batchOf, createTopic, produceRequest } from "./data_requests.ts";
 
 /** More than the two new leaders can load concurrently. */
-const partitions = 2 * producerLoadsMax + 40;
+const partitions = 2 * portionSizes.producerLoads + 40;
 const before = [1, 2, 3].map(nodeId);
 const after = [4, 5, 6].map(nodeId);
 

@@ -6,11 +6,8 @@ import { nodeId, offset as offsetOf, slot } from "../../../src/base/ids.ts";
 import { copysetStrategies } from "../../../src/contracts/log/copyset.ts";
 import { HeaderReplay } from "../../../src/core/partition/producers/header_replay.ts";
 import { ProducerTable } from "../../../src/core/partition/producers/producers.ts";
-import {
-  producerLoadsMax,
-  producerSnapshotDelayMs,
-  trimSnapshotWaitMsMax,
-} from "../../../src/limits/limits.ts";
+import { producerSnapshotDelayMs, trimSnapshotWaitMsMax } from "../../../src/limits/limits.ts";
+import { portionSizes } from "../../../src/limits/portions.ts";
 import type { ScriptedNode, ScriptedOptions } from "../scripted.ts";
 import { settle, Table } from "./compaction_fixture.ts";
 import { batchOf, expire, produceBatch, withTopic } from "./data_requests.ts";
@@ -180,7 +177,7 @@ describe("trim barrier", () => {
 
 test("producer state: a replaced disk gets the snapshots of more partitions than it pulls at once", () => {
   const cluster = new OperatedCluster(3);
-  cluster.createTopic("t", producerLoadsMax / 16 + 4);
+  cluster.createTopic("t", portionSizes.snapshotPulls + 4);
   cluster.runUntilIdle();
   cluster.fill(1);
   cluster.tick(producerSnapshotDelayMs + 1000, 500);

@@ -8,9 +8,9 @@ import { keyedProducerIdMin, noTopicId, slot } from "../../../src/base/ids.ts";
 import {
   keyedProducersPerPartitionMax,
   producerLoadRetryMs,
-  producerLoadsMax,
   diskStallMs,
 } from "../../../src/limits/limits.ts";
+import { portionSizes } from "../../../src/limits/portions.ts";
 import { buildBatch } from "../../../src/wire/records.ts";
 import { type ScriptedNode, startNode } from "../scripted.ts";
 import { ProducerLoader } from "../../../src/core/partition/producers/producer_loader.ts";
@@ -274,13 +274,13 @@ describe("batches waiting for producer state", () => {
 
   test("do not block other partitions, and concurrent loads are limited", () => {
     using load = spyOn(ProducerLoader.prototype, "load");
-    const partitions = producerLoadsMax + 4;
+    const partitions = portionSizes.producerLoads + 4;
     const node = restarted(partitions);
     const calls = Array.from({ length: partitions }, (_, index) =>
       send(node, batchOf(7, 3), { index }),
     );
     node.runUntilIdle();
-    expect(load).toHaveBeenCalledTimes(producerLoadsMax * 0.75);
+    expect(load).toHaveBeenCalledTimes(portionSizes.producerLoads * 0.75);
     expect(node.heldReads).toHaveLength(readsMax);
     expect(produce(node, batchOf(-1, -1), partitions - 1)).toBe(-0);
     node.releaseReads();
@@ -290,7 +290,7 @@ describe("batches waiting for producer state", () => {
   });
 
   test("cost linear work when their topic is deleted", () => {
-    const partitions = 4 * producerLoadsMax;
+    const partitions = 4 * portionSizes.producerLoads;
     const node = restarted(partitions);
     for (let index = 0; index < partitions; index += 1) send(node, batchOf(7, 3), { index });
     node.runUntilIdle();

@@ -4,7 +4,7 @@ import { fail } from "node:assert";
 import { expect, test } from "bun:test";
 import { nodeId, partitionIndex, type Slot } from "../../../src/base/ids.ts";
 import { ConfigResource } from "../../../src/core/metadata/metadata.ts";
-import { repairTasksMax } from "../../../src/limits/limits.ts";
+import { portionSizes } from "../../../src/limits/portions.ts";
 import { batchOf, produceBatch } from "./data_requests.ts";
 import { OperatedCluster } from "./operations_fixture.ts";
 
@@ -64,7 +64,7 @@ test("repair throttle: a move with its own rates is not limited by that of repai
 });
 
 test.each(rates)("repair throttle: a node catches up while %s stalls its moves", (rate) => {
-  const moves = 3 * repairTasksMax;
+  const moves = 3 * portionSizes.repairTasks;
   const cluster = start(1 + moves);
   reassign(cluster, [0], 1, 2, 4);
   cluster.tickUntil(() => movingCount(cluster) === 0);

@@ -2,12 +2,14 @@
 // once the batch is on its disk. Its verified offset never passes that batch. A replica that has
 // restarted is in the ISR only with all its batches that were committed before that.
 
+import { isOffline } from "../../../src/contracts/host/commands.ts";
 import { copysetAt } from "../../../src/contracts/log/copyset.ts";
 import { type RecordedGap, epochContaining } from "../../../src/contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../src/base/ids.ts";
 import { isCaughtUp } from "../../../src/core/metadata/metadata.ts";
 import { placementsHash } from "../../../src/core/replication/verified_offsets.ts";
 import type { Cluster } from "../cluster.ts";
+import type { SimNode } from "../node/node.ts";
 import type { Scenario } from "../scenario.ts";
 import type { Checker } from "../simulation.ts";
 import { fail } from "../violation.ts";
@@ -46,9 +48,12 @@ export function checkIsr(scenario: Scenario): Checker {
   };
   clock.schedule(sampleMs, sample);
   const checkProofs = watchProofs(scenario);
+  const unfences = watchUnfences(scenario);
   return {
+    onLog: unfences.onLog,
     onCommitted() {
       checkProofs();
+      unfences.onCommitted();
       for (const [slot, before] of gaps)
         for (const gap of before) {
           if (image.gaps.find(slot, gap.node) !== undefined || !isLossless()) continue;
@@ -177,26 +182,77 @@ function checkVerified(cluster: Cluster, checked: WeakSet<object>): void {
       }
 }
 
-/** Covers the batches of current leaders that are running and have no proposal outstanding. */
+/** Whether the node's threads run, have the latest metadata and have no proposal outstanding. */
+function canReport({ image }: Cluster, { process }: SimNode): boolean {
+  if (process?.data.image.index !== image.index || !process.control.core.isIdle) return false;
+  return !process.control.loop.isPaused && !process.data.loop.isPaused;
+}
+
+/**
+ * A leader reports the gaps in its own batches. For those of earlier leaders, a replica in the ISR
+ * reports its own gap. A replica that is offline or has restarted is not in the ISR (ADR 151).
+ */
 function* findUnreported(cluster: Cluster): Iterable<MissingBatch> {
   const { image, nodes } = cluster;
   if (nodes.length === 1) return;
   for (const topic of image.topics())
-    for (const [index, each] of topic.slots.entries()) {
-      const slot = each as Slot;
-      const { process } = cluster.node(image.leaderOf(slot));
-      if (process?.data.image.index !== image.index || !process.control.core.isIdle) continue;
-      if (process.control.loop.isPaused || process.data.loop.isPaused) continue;
-      const local = process.data.image.topicById(topic.id)?.slotOf(index);
-      const { partitions } = process.data.node.broker;
-      if (local === undefined || !partitions.isOpen(local)) continue;
-      for (const batch of missingBatches(cluster, slot, partitions.highWatermarkOf(local)))
-        if (
-          batch.epoch >= image.leaderSinceOf(slot) &&
-          image.gaps.find(slot, batch.node) === undefined
-        )
-          yield batch;
+    for (const slot of topic.partitionSlots()) {
+      const leader = cluster.node(image.leaderOf(slot));
+      const view = canReport(cluster, leader) ? viewOf(cluster, leader.id, slot) : null;
+      const isOpen = view?.partitions.isOpen(view.slot) === true;
+      const end = isOpen ? view.partitions.highWatermarkOf(view.slot) : image.targetStartOf(slot);
+      for (const batch of missingBatches(cluster, slot, end)) {
+        if (image.gaps.find(slot, batch.node) !== undefined) continue;
+        const isOwn = batch.epoch >= image.leaderSinceOf(slot);
+        if (isOwn ? isOpen : isInIsr(cluster, slot, cluster.node(batch.node))) yield batch;
+      }
     }
+}
+
+function isInIsr(cluster: Cluster, slot: Slot, node: SimNode): boolean {
+  const record = cluster.image.nodeOf(node.id);
+  if (record === undefined || isOffline(record.state) || record.isLimbo) return false;
+  if (record.bootId !== node.process?.data.settings.bootId) return false;
+  return isCaughtUp(cluster.image, slot, node.id) && canReport(cluster, node);
+}
+
+/**
+ * Returns the parts of a check that a node is unfenced only with a gap for each batch that it lacks of
+ * the epochs that were sealed meanwhile. A controller does not know the seals of a snapshot (ADR 151).
+ */
+function watchUnfences(scenario: Scenario) {
+  const { cluster } = scenario;
+  const { image } = cluster;
+  const offline = new Map<NodeId, { incarnation: number; targets: Map<Slot, number> }>();
+  return {
+    onLog(node: SimNode, _level: string, event: string): void {
+      if (!["start", "metadata-restored", "metadata-rebuilt"].includes(event)) return;
+      if (node.drive.metadata.snapshot === null) return;
+      for (const { targets } of offline.values()) targets.clear();
+    },
+    onCommitted(): void {
+      for (const { node, state, incarnation } of image.nodes()) {
+        const before = offline.get(node);
+        if (isOffline(state)) {
+          if (before?.incarnation === incarnation) continue;
+          const slots = [...image.topics()].flatMap((topic) => [...topic.partitionSlots()]);
+          const targets = new Map(slots.map((slot) => [slot, image.targetOf(slot)]));
+          offline.set(node, { incarnation, targets });
+          continue;
+        }
+        offline.delete(node);
+        if (before?.incarnation !== incarnation || scenario.lossyFaults > 0) continue;
+        for (const [slot, first] of before.targets) {
+          if (image.slotTopic(slot) === undefined || image.targetOf(slot) === first) continue;
+          scenario.count("unfencedReplicas");
+          if (image.gaps.find(slot, node) !== undefined) continue;
+          for (const batch of missingBatches(cluster, slot, image.targetStartOf(slot)))
+            if (batch.node === node && batch.epoch >= first)
+              fail(`ISR: ${batch.description}, but was unfenced without a gap`);
+        }
+      }
+    },
+  };
 }
 
 /** Batches below `limit` that are on some disk, but not on every disk of their copyset. */

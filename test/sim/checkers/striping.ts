@@ -22,7 +22,8 @@ import {
   listEpochs,
 } from "../../../src/contracts/log/epochs.ts";
 import { copysetsOf } from "../../../src/core/metadata/placement/failure_domains.ts";
-import { isStopping } from "../../../src/core/metadata/placement/node_roles.ts";
+import type { Node } from "../../../src/core/metadata/metadata.ts";
+import { isImpaired, isStopping } from "../../../src/core/metadata/placement/node_roles.ts";
 import type { Cluster } from "../cluster.ts";
 import type { Scenario, Task } from "../scenario.ts";
 import type { Checker } from "../simulation.ts";
@@ -56,7 +57,11 @@ export function checkStriping(scenario: Scenario): Checker {
     if (nodes.every((node) => isOffline(node?.state ?? "lost"))) return;
     // So does one whose leader cannot be replaced, because the other nodes are stopping (L1).
     if (!healthy.some(({ node }) => image.isLedBy(slot, node)) && healthy.every(isStopping)) return;
-    const faulty = nodes.find((node) => node === undefined || !healthy.includes(node));
+    // A draining leader keeps its placements until their portion moves (ADR 152), if their nodes work.
+    const isDeferred = image.nodeOf(image.leaderOf(slot))?.state === "draining";
+    const mayStay = (node: Node): boolean =>
+      healthy.includes(node) || (isDeferred && node.state === "draining" && !isImpaired(node));
+    const faulty = nodes.find((node) => node === undefined || !mayStay(node));
     if (faulty !== undefined) fail(`N2: new records still go to node ${faulty.node}`);
   }
 

@@ -37,8 +37,8 @@ function entries(
   seedsMax: number,
   bugs: readonly PlantedBug[],
 ): CatalogEntry[] {
-  // With full pools, a change to a limit does not alter the schedule of a recorded seed.
-  const defaults = simulator === "cluster" ? { pools: "full" } : {};
+  // With full pools and portions, a change to a limit does not alter the schedule of a recorded seed.
+  const defaults = simulator === "cluster" ? { pools: "full", portions: "full" } : {};
   return bugs.map((bug) => ({
     ...bug,
     overrides: { ...defaults, ...bug.overrides },

@@ -1,8 +1,11 @@
 // An operator who moves leaders and replicas, drains nodes and changes the copyset strategy. The
 // cluster may reject any of these. The other workloads check that none of them harms clients.
+//
+// L3  a drain that is not canceled ends, unless too few other nodes are left for a partition
 
-import { type Command, isLeaving } from "../../../src/contracts/host/commands.ts";
-import { copysetStrategies } from "../../../src/contracts/log/copyset.ts";
+import { type Command, isDrained, isLeaving } from "../../../src/contracts/host/commands.ts";
+import { copysetStrategies, hasReplica } from "../../../src/contracts/log/copyset.ts";
+import { storageNodes } from "../../../src/core/metadata/metadata.ts";
 import { type NodeId, partitionIndex, type Slot } from "../../../src/base/ids.ts";
 import { Client } from "../client.ts";
 import type { Scenario, Task } from "../scenario.ts";
@@ -88,6 +91,7 @@ function* run(scenario: Scenario): Task {
         scenario.count("drains");
         const isMachine = scenario.parameters.machines > 0 && random.chance(500);
         propose({ kind: "drain", node: node.id, isMachine });
+        if (canKeepDrains(scenario) && random.chance(600)) break;
         cluster.clock.schedule(random.below(1000), () =>
           propose({ kind: "undrain", node: node.id, isMachine }),
         );
@@ -104,12 +108,37 @@ function* run(scenario: Scenario): Task {
   const probeAt = cluster.clock.now + idleWaitMs;
   yield* awaitProposals(scenario, probeAt);
   yield* awaitProposals(scenario, probeAt);
+  if (canKeepDrains(scenario)) yield* awaitDrains(scenario);
   yield* scenario.waitFor(() => {
     const draining = [...cluster.image.nodes()].find(({ state }) => isLeaving(state));
     if (draining === undefined) return null;
     propose({ kind: "undrain", node: draining.node, isMachine: false });
     return `node ${draining.node} is ${draining.state}`;
   });
+}
+
+/** Outages and disk mistakes begin once every node is active. */
+function canKeepDrains({ parameters }: Scenario): boolean {
+  return parameters.outage === "none" && parameters.diskMistakes.length === 0;
+}
+
+function* awaitDrains(scenario: Scenario): Task {
+  const { image } = scenario.cluster;
+  const drained = () => [...image.nodes()].filter(({ state }) => isDrained(state));
+  yield* scenario.waitFor(() => {
+    const staying = storageNodes(image.nodes()).filter(({ state }) => !isDrained(state));
+    for (const { node } of drained())
+      for (const topic of image.topics())
+        for (const slot of topic.partitionSlots()) {
+          const isLeader = image.isLedBy(slot, node);
+          const isReplica = image.placementsOf(slot).some((each) => hasReplica(each, node));
+          if ((isLeader || isReplica) && image.placementOf(slot).table.width <= staying.length)
+            return `L3: drained node ${node} keeps ${topic.name}/${image.slotPartition(slot)}`;
+        }
+    return null;
+  });
+  for (const { node } of drained())
+    scenario.count(image.slotsOn(node).length === 0 ? "drainsFinished" : "drainsBlocked");
 }
 
 /**

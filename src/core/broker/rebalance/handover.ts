@@ -8,6 +8,7 @@ import { isOffline } from "../../../contracts/host/commands.ts";
 import { nodesetOf } from "../../../contracts/log/copyset.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
 import { retryIntervalMs } from "../../../limits/limits.ts";
+import { portionOf } from "../../../limits/portions.ts";
 import {
   canLead,
   hasRecords,
@@ -16,8 +17,6 @@ import {
   stoppingLevel,
 } from "../../metadata/metadata.ts";
 import type { Environment } from "../../partition/partition.ts";
-
-const partitionsPerCommandMax = 500;
 
 export class Handover {
   /** The partitions whose next leader has opened its epoch. */
@@ -90,7 +89,8 @@ export class Handover {
     const successors = this.#successors();
     this.#settle(successors);
     const partitions = [];
-    for (const slot of this.#queued.splice(0, partitionsPerCommandMax - this.#inFlight.size)) {
+    const countMax = portionOf(settings, "handovers", this.remainingCount);
+    for (const slot of this.#queued.splice(0, countMax - this.#inFlight.size)) {
       const topic = image.slotTopic(slot)?.id;
       if (topic === undefined || !image.isLedBy(slot, settings.nodeId)) continue;
       const leader = this.#successorOf(slot, successors);

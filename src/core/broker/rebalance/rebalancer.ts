@@ -15,6 +15,7 @@ import { memberAt } from "../../../contracts/log/copyset.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
 import { retryIntervalMs } from "../../../limits/limits.ts";
+import { portionOf } from "../../../limits/portions.ts";
 import { run, Signal, type Steps, waitFor } from "../../../base/steps.ts";
 import {
   type BalancePlan,
@@ -27,8 +28,6 @@ import type { Environment, Partitions } from "../../partition/partition.ts";
 
 /** Sizes change while data moves, so the plan is checked again, but not forever. */
 const roundsMax = 3;
-/** A moving partition takes space on both sets of nodes, and pauses briefly if its leader changes. */
-const movesPerWaveMax = 128;
 const bytesPerWaveAndNode = 1024 * 1024 * 1024;
 /** Replicas of an overloaded cluster may not catch up, nor its epochs settle, until it is rebalanced. */
 const catchUpWaitMsMax = 60_000;
@@ -174,8 +173,12 @@ export class Rebalancer {
         bytesTotal: bytesDone + bytes,
         waitingFor: null,
       };
+      const movesMax = portionOf(this.#env.settings, "movesPerWave", moves);
       // The epochs of all waves age together, so usually only the first wave waits.
-      const waves = Array.from(wavesOf(plan), (wave) => ({ wave, ages: this.#agesOf(wave) }));
+      const waves = Array.from(wavesOf(plan, movesMax), (wave) => ({
+        wave,
+        ages: this.#agesOf(wave),
+      }));
       for (const { wave, ages } of waves) {
         yield* this.#awaitEpochs(ages);
         if (nodeChanges !== this.#nodeChanges) return null;
@@ -323,13 +326,16 @@ export class Rebalancer {
 const success: CommandResult = { code: ErrorCode.NONE, message: null };
 
 /** Moves that copy nothing come first, because they take effect at once. */
-function* wavesOf({ moves, nodes }: BalancePlan): Iterable<readonly PlannedMove[]> {
+function* wavesOf(
+  { moves, nodes }: BalancePlan,
+  movesMax: number,
+): Iterable<readonly PlannedMove[]> {
   let wave: PlannedMove[] = [];
   for (const move of moves.toSorted((a, b) => a.bytes - b.bytes)) {
     wave.push(move);
     const isLarge =
       wave.length >= nodes.length && bytesOf(wave) >= nodes.length * bytesPerWaveAndNode;
-    if (wave.length < movesPerWaveMax && !isLarge) continue;
+    if (wave.length < movesMax && !isLarge) continue;
     yield wave;
     wave = [];
   }

@@ -2,15 +2,13 @@
 
 import { nodeStates } from "../../../contracts/host/commands.ts";
 import { none, partitionIndex, slot as slotOf } from "../../../base/ids.ts";
+import { portionOf } from "../../../limits/portions.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import { ConfigResource } from "../configs/configs.ts";
 import type { ClusterImage } from "./image.ts";
 import { PlacementListBuilder } from "../placement/placement_table.ts";
 import type { Topic } from "./topics.ts";
 import { emptyRemoteLog, remoteChangesOf } from "../../../contracts/log/remote_log.ts";
-
-/** A record is encoded and applied in one step. A row is a partition, a sealed epoch or a chunk. */
-const rowsPerRecord = 1024;
 
 /** Emits the records of a snapshot of the image, in order. */
 export function snapshotRecords(image: ClusterImage, emit: (record: MetadataRecord) => void): void {
@@ -93,8 +91,9 @@ function* snapshotTopic(
     assignments: [assignment],
     configs: [...pairs(image.configs.of(ConfigResource.topic, topic.name))],
   });
+  const rowsMax = portionOf(image.settings, "rowsPerSnapshotRecord", topic.slots.length);
   for (let from = 0; from < topic.slots.length; ) {
-    const states = image.statesOf(topic, partitionIndex(from), rowsPerRecord);
+    const states = image.statesOf(topic, partitionIndex(from), rowsMax);
     const slots = [...topic.slots.subarray(from, from + states.partitions.length)];
     const elections = slots.flatMap((slot, i) => {
       const election = image.uncleanElectionOf(slotOf(slot));

@@ -19,11 +19,8 @@ import { assert } from "../../../base/assert.ts";
 import { isOffline, type PartitionName } from "../../../contracts/host/commands.ts";
 import { nodesetOf, type Placement } from "../../../contracts/log/copyset.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
-import {
-  leadershipReturnsMax,
-  metadataEntryBytesMax,
-  reassignmentsPerRecordMax,
-} from "../../../limits/limits.ts";
+import { metadataEntryBytesMax, reassignmentsPerRecordMax } from "../../../limits/limits.ts";
+import { portionOf } from "../../../limits/portions.ts";
 import type { MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 import type { ClusterImage } from "../image/image.ts";
 import type { AssignmentGroup } from "../image/metadata_view.ts";
@@ -62,7 +59,7 @@ const encodedBytes = { move: 12, placement: 12, table: 8, node: 4 };
 export function rebalance(image: ClusterImage, nodes: readonly PlacementNode[]): Rebalance {
   const groups = image.assignmentGroups();
   const assignmentsOf = assignerOf(image, nodes, groups);
-  const deferred = findDeferred(nodes, groups);
+  const deferred = findDeferred(image, nodes, groups);
   const list = new PlacementListBuilder();
   const moves: MetadataRecordOf<"moves">["moves"][number][] = [];
   const { tables, placements } = list.placementList;
@@ -110,6 +107,7 @@ function assignerOf(
 
 /** The groups that draining nodes lead and that can wait, because all their nodes work. */
 function findDeferred(
+  image: ClusterImage,
   nodes: readonly PlacementNode[],
   groups: readonly AssignmentGroup[],
 ): ReadonlySet<AssignmentGroup> {
@@ -123,7 +121,7 @@ function findDeferred(
       nodesetOf(placement.table).every((node) => states.has(node)),
   );
   const count = deferred.reduce((sum, group) => sum + group.count, 0);
-  const hasPortions = count > leadershipReturnsMax;
+  const hasPortions = count > portionOf(image.settings, "drainedLeaderships");
   return new Set(hasPortions && storageNodes(nodes).some(canLead) ? deferred : []);
 }
 

@@ -14,6 +14,7 @@ import { hasMember } from "../../../contracts/log/copyset.ts";
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { memberId, type NodeId, none, toLogPosition } from "../../../base/ids.ts";
+import { isPortionFull, portionOf } from "../../../limits/portions.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { marksOf, type Node, type NodeMarks, noMarks } from "../image/metadata_view.ts";
@@ -32,9 +33,6 @@ import { rebalance } from "./assignment.ts";
 import { success, type Plan, errorResult } from "./plan_result.ts";
 
 type CommandOf<K extends Command["kind"]> = Extract<Command, { kind: K }>;
-
-/** They fit in the part of an entry that moves leave free. */
-export const gapsPerUnfenceMax = 4096;
 
 /**
  * Returns one record that starts reassigning all data on leaving or removed nodes. `nodes` is the
@@ -329,14 +327,15 @@ export function planLiveness(
  * If they fill the entry, the node stays fenced until the controller repeats the command.
  */
 function planUnfence(image: ClusterImage, existing: Node): readonly MetadataRecord[] {
-  const unreported = image.unreportedGaps.of(image, existing.node).take(gapsPerUnfenceMax);
+  const countMax = portionOf(image.settings, "gapsPerUnfence");
+  const unreported = image.unreportedGaps.of(image, existing.node).take(countMax);
   const gaps = Array.from(unreported, ([slot, gap]) => {
     const topic = image.slotTopic(slot);
     assert(topic !== undefined, "a deleted partition has no unreported gap");
     return { topic: topic.id, partition: image.slotPartition(slot), ...gap };
   });
   const records = recordGaps(image, gaps);
-  if (gaps.length === gapsPerUnfenceMax) return records;
+  if (isPortionFull(image.settings, "gapsPerUnfence", gaps.length)) return records;
   const state = stateAfter.unfence[existing.state];
   return [...records, ...planNodeChanges(image, [existing], () => ({ state }))];
 }

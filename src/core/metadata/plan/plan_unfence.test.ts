@@ -1,10 +1,10 @@
 import { expect, test } from "bun:test";
 import { nodeId, offset, type Slot } from "../../../base/ids.ts";
+import { portionSizes } from "../../../limits/portions.ts";
 import { mergeGaps } from "../../../contracts/log/epochs.ts";
 import { MetadataFixture } from "../fixture.ts";
 import { ReplicaStates } from "../image/replica_states.ts";
 import { fence, incarnation, replicated, slotsOf, unfence } from "./fixture.ts";
-import { gapsPerUnfenceMax } from "./plan_nodes.ts";
 
 const node = nodeId(1);
 const topics = ["a", "b", "c"];
@@ -72,7 +72,9 @@ test("unfence: an empty epoch needs no gap, and neither does one that the node h
 });
 
 test("unfence: a node stays fenced while its gaps fill an entry", () => {
-  const { fixture, image, moved, outOfSync } = failOver(3 * Math.ceil((gapsPerUnfenceMax + 1) / 3));
+  const { fixture, image, moved, outOfSync } = failOver(
+    3 * Math.ceil((portionSizes.gapsPerUnfence + 1) / 3),
+  );
   unfence(fixture, node);
   expect(image.nodeOf(node)?.state).toBe("fenced");
   unfence(fixture, node);

@@ -10,6 +10,7 @@ import type { ChunkId, ChunkName } from "../../../contracts/host/chunk_tasks.ts"
 import { chunksOnly } from "../../../contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
 import { peerRequestMsMax } from "../../../limits/limits.ts";
+import { portionOf } from "../../../limits/portions.ts";
 import {
   type Chunk,
   compareIds,
@@ -54,7 +55,6 @@ interface ChunkFile {
  */
 const jobsMax = { pass: 8, repair: 2, move: 2 } as const;
 type JobKind = keyof typeof jobsMax;
-const partitionsPerTick = 64;
 /** How many partitions a finished repair searches for the next one. */
 const partitionsPerRepair = 8;
 const retryMs = 1_000;
@@ -292,8 +292,8 @@ export class ChunkReplicas implements PartitionFeature {
     this.#ticked.notify();
     this.#sendWaits.tick();
     if (this.#unsettled.size === 0 || !this.#isListed || this.#env.image.isLoadingSnapshot) return;
-    for (const slot of this.#unsettled.values().take(partitionsPerTick).toArray())
-      this.#visit(slot);
+    const countMax = portionOf(this.#env.settings, "chunkVisitsPerTick", this.#unsettled.size);
+    for (const slot of this.#unsettled.values().take(countMax).toArray()) this.#visit(slot);
   }
 
   #tryRepair(slot: Slot, file: ChunkFile, chunk: Chunk): void {

@@ -69,7 +69,7 @@ export class PeerChannel {
     if (!fits) this.#transmit(to, frame);
     frame.add(message, topic, image.slotPartition(message.slot));
     this.isTurnOpen = true;
-    if (frame.isFull || !fits) this.#transmit(to, frame);
+    if (frame.isFull(this.#env.settings) || !fits) this.#transmit(to, frame);
   }
 
   /** False if the send buffer for the node would drop a message with a payload of this size. */

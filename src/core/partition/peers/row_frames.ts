@@ -25,6 +25,7 @@ import {
   type TopicId,
   topicId,
 } from "../../../base/ids.ts";
+import { type HasPortions, isPortionFull, portionSizes } from "../../../limits/portions.ts";
 import type { Effects } from "../../../contracts/host/node_contract.ts";
 import { isUnsigned } from "../../../contracts/peer_fields.ts";
 import { batchBytes, batchCrc, batchHeaderBytes } from "../../../wire/batch.ts";
@@ -38,7 +39,7 @@ export type RowMessage = MessageOf<"store" | "stored" | "release" | "seal" | "se
 /** It follows the types of `messageTables`. */
 export const rowFrameType = 42;
 const [headerBytes, rowBytes, checksumBytes] = [8, 56, 4];
-const rowsMax = 128;
+const rowsMax = portionSizes.rowsPerFrame;
 /** A larger frame would save nothing, and its first batch could not be stored before its last arrives. */
 export const rowFrameBytesMax = 256 * 1024;
 const magicAt = 16;
@@ -69,8 +70,10 @@ export class RowFrameWriter {
   /** `take` replaces the first with the rows that are in use. */
   #parts: Uint8Array[] = [this.#head];
 
-  get isFull(): boolean {
-    return this.#rowCount === rowsMax || this.bytes >= rowFrameBytesMax;
+  isFull(settings: HasPortions): boolean {
+    return (
+      isPortionFull(settings, "rowsPerFrame", this.#rowCount) || this.bytes >= rowFrameBytesMax
+    );
   }
 
   /** Requires a frame that is not full. */

@@ -24,9 +24,9 @@ import {
 import {
   abortedPerPartitionMax,
   producerLoadRetryMs,
-  producerLoadsMax,
   retryIntervalMs,
 } from "../../../limits/limits.ts";
+import { portionSizes } from "../../../limits/portions.ts";
 import { evidenceOf } from "../../replication/replication.ts";
 import type { PrefixReads, Search } from "../compaction/prefix_reads.ts";
 import { hasMoved, isCovered, withoutAbandoned } from "../coverage.ts";
@@ -226,7 +226,10 @@ export class ProducerLoader implements PartitionFeature {
     let room = total;
     for (const other of this.#loads.values())
       if (other !== load) room -= other.replay.table.abortedCount;
-    const countMax = Math.min(abortedPerPartitionMax, Math.max(1, room, total / producerLoadsMax));
+    const countMax = Math.min(
+      abortedPerPartitionMax,
+      Math.max(1, room, total / portionSizes.producerLoads),
+    );
     load.replay.table.pruneAborted(this.#env.image.tailStartOf(load.slot), Math.floor(countMax));
   }
 

@@ -15,7 +15,7 @@ function lead() {
     isTransactional: () => false,
     configs: { brokerNumber: () => 86_400_000 },
   };
-  const env = { wall: 1.8e12, image, budgets: { state: new Budget(2 ** 24) } };
+  const env = { wall: 1.8e12, settings: {}, image, budgets: { state: new Budget(2 ** 24) } };
   const logs = { hasActiveProducers: () => false, endOf: () => 0 };
   const states = new ProducerStates(env as never, logs as never, {} as never);
   states.onSlotsAdded(1);

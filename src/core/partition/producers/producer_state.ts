@@ -25,11 +25,11 @@ import {
 import {
   abortedPerPartitionMax,
   producerLoadRetryMs,
-  producerLoadsMax,
   producersPerPartitionMax,
   producerSnapshotIntervalBytes,
   producerSnapshotIntervalRatio,
 } from "../../../limits/limits.ts";
+import { portionOf } from "../../../limits/portions.ts";
 import type { Environment } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";
 import type { PeerChannel } from "../peers/peer_channel.ts";
@@ -63,7 +63,7 @@ interface Load {
   readonly waiters: Waiter[];
   /** False while only the next snapshot waits for it. No client then notices a failure. */
   isNeeded: boolean;
-  /** Its place among the `producerLoadsMax` running loads. It starts once that is granted. */
+  /** Its place among the running loads. It starts once that is granted. */
   readonly place: Reservation;
 }
 
@@ -113,7 +113,7 @@ export class ProducerStates implements PartitionFeature {
   /** Running and queued loads. */
   readonly #loads = new Map<Slot, Load>();
   /** Counts running loads by topic, so that a topic with unreachable replicas cannot take them all. */
-  readonly #running = new Budget(producerLoadsMax);
+  readonly #running = new Budget(0);
   /** When a failed load may be retried. */
   readonly #retryAt = new Map<Slot, number>();
   #expireAt = 0;
@@ -128,6 +128,8 @@ export class ProducerStates implements PartitionFeature {
   }
 
   onSlotsAdded(count: number): void {
+    // The settings do not exist yet when the constructor runs.
+    this.#running.capacity = portionOf(this.#env.settings, "producerLoads");
     this.#isLoaded = ensureCapacity(this.#isLoaded, count);
     this.#ledFrom = ensureCapacity(this.#ledFrom, count);
     this.#rejected.onSlotsAdded(count);
@@ -355,7 +357,7 @@ export class ProducerStates implements PartitionFeature {
 
   /** Preloads may wait for offline replicas, so they use at most half of the concurrent loads. */
   get #canPreload(): boolean {
-    return this.#running.used < producerLoadsMax / 2;
+    return this.#running.used < this.#running.capacity / 2;
   }
 
   /** If producer state is likely to be needed, the load runs while clients are still failing over. */
@@ -388,7 +390,7 @@ export class ProducerStates implements PartitionFeature {
   tick(): void {
     const { now } = this.#env;
     this.#running.grantWaiting();
-    this.schedule.tick(now, this.#onSnapshotDue);
+    this.schedule.tick(now, this.#onSnapshotDue, this.#env.settings);
     if (this.#expiring === null) {
       if (now < this.#expireAt) return;
       const intervalMs = Math.max(1000, this.#expirationMs * expiryIntervalRatio);
@@ -427,6 +429,7 @@ export class ProducerStates implements PartitionFeature {
     this.#loads.set(slot, load);
     if (isNeeded) this.#retryAt.delete(slot);
     if (place.isGranted) this.#start(slot);
+    else this.#env.settings.portions?.onLimit?.("producerLoads");
     return load;
   }
 
@@ -471,6 +474,6 @@ export class ProducerStates implements PartitionFeature {
     this.#loads.delete(slot);
     load.place.release();
     // Granting visits every topic that waits, so it is left to ticks while most places are taken.
-    if (this.#running.used < producerLoadsMax / 2) this.#running.grantWaiting();
+    if (this.#running.used < this.#running.capacity / 2) this.#running.grantWaiting();
   }
 }

@@ -2,16 +2,13 @@
 // and the snapshot also covers producers whose batches are already trimmed (ADR 14).
 
 import type { Slot } from "../../../base/ids.ts";
-import { producerLoadsMax } from "../../../limits/limits.ts";
+import { isPortionFull } from "../../../limits/portions.ts";
 import { type Environment, isOnline } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";
 import type { PeerChannel } from "../peers/peer_channel.ts";
 import type { PeerRequest } from "../peers/peer_requests.ts";
 import type { ProducerStateSource } from "./producer_state_source.ts";
 import { searchSnapshot } from "./snapshot_search.ts";
-
-/** Pulls share their sources' disks with the loads of new leaders, for which clients wait. */
-const pullsMax = producerLoadsMax / 16;
 
 export class SnapshotPulls implements PartitionFeature {
   readonly #env: Environment;
@@ -35,9 +32,13 @@ export class SnapshotPulls implements PartitionFeature {
   pull(slot: Slot, since: number): boolean {
     if (this.#pulled.get(slot) === since) return true;
     if (this.#running.has(slot)) return false;
-    if (this.#running.size < pullsMax) this.#start(slot, since);
-    else this.#queued.set(slot, since);
+    if (this.#isFull) this.#queued.set(slot, since);
+    else this.#start(slot, since);
     return false;
+  }
+
+  get #isFull(): boolean {
+    return isPortionFull(this.#env.settings, "snapshotPulls", this.#running.size);
   }
 
   #start(slot: Slot, since: number): void {
@@ -66,13 +67,13 @@ export class SnapshotPulls implements PartitionFeature {
 
   tick(): void {
     for (const [slot, since] of this.#queued) {
-      if (this.#running.size >= pullsMax) return;
+      if (this.#isFull) return;
       this.#start(slot, since);
     }
     // The epochs of the lost snapshots are sealed by the time that limbo ends.
     if (this.#rebuilding.size === 0 || this.#isInLimbo) return;
     for (const slot of this.#rebuilding) {
-      if (this.#running.size >= pullsMax) return;
+      if (this.#isFull) return;
       this.#rebuilding.delete(slot);
       this.pull(slot, 0);
     }

@@ -6,12 +6,12 @@
 
 import type { Slot } from "../../../base/ids.ts";
 import { producerSnapshotDelayMs, producerSnapshotIntervalRatio } from "../../../limits/limits.ts";
+import { type HasPortions, isPortionFull } from "../../../limits/portions.ts";
 
 /** In snapshot bytes. Time alone pays for 1,000 partitions with one producer each in every round. */
 const Credit = { perMs: 32, perBatch: 128, max: 1024 * 1024 } as const;
 /** The frame and message around a snapshot. */
 const snapshotOverheadBytes = 160;
-const snapshotsPerTick = 64;
 
 export class SnapshotSchedule {
   /** Simulations lower it. */
@@ -34,13 +34,14 @@ export class SnapshotSchedule {
   }
 
   /** `write` must call `onSnapshot`. */
-  tick(now: number, write: (slot: Slot) => void): void {
+  tick(now: number, write: (slot: Slot) => void, settings: HasPortions = {}): void {
     this.#credit = Math.min(Credit.max, this.#credit + (now - this.#now) * Credit.perMs);
     this.#now = now;
-    let left = snapshotsPerTick;
+    let count = 0;
     for (const [slot, changedAt] of this.changedAt) {
-      if (now < changedAt + this.delayMs || this.#credit <= 0 || left === 0) return;
-      left -= 1;
+      if (now < changedAt + this.delayMs || this.#credit <= 0) return;
+      if (isPortionFull(settings, "producerSnapshotsPerTick", count)) return;
+      count += 1;
       write(slot);
     }
   }

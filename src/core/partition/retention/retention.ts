@@ -10,6 +10,7 @@
 
 import { viewOf } from "../../../base/arrays.ts";
 import { type Offset, offset, type Slot, slot as slotOf } from "../../../base/ids.ts";
+import { portionOf } from "../../../limits/portions.ts";
 import { run, type Steps } from "../../../base/steps.ts";
 import type { RetentionLimits } from "../../../contracts/host/commands.ts";
 import { batchBaseOffset, batchMaxTimestamp } from "../../../wire/batch.ts";
@@ -26,7 +27,6 @@ import type { SpanReads } from "./span_reads.ts";
 const stepFraction = 0.1;
 /** A long check proposes what it has found after this many bytes. */
 const progressBytes = 1024 ** 3;
-const visitsPerTick = 1024;
 /** Each check has one request in flight, to the disk or to a replica. */
 const concurrentChecks = 8;
 
@@ -115,7 +115,9 @@ export class Retention implements PartitionFeature {
     const intervalMs = image.configs.brokerNumber("log.retention.check.interval.ms");
     if (!this.hasBacklog && now - this.#roundStartedAt >= intervalMs)
       [this.#nextSlot, this.#roundStartedAt] = [0, now];
-    const end = Math.min(image.slotCount, this.#nextSlot + visitsPerTick);
+    const left = image.slotCount - this.#nextSlot;
+    const countMax = portionOf(this.#env.settings, "retentionVisitsPerTick", left);
+    const end = Math.min(image.slotCount, this.#nextSlot + countMax);
     for (; this.#nextSlot < end && this.#running.size < concurrentChecks; this.#nextSlot += 1)
       this.#visit(slotOf(this.#nextSlot));
     if (!this.hasBacklog) this.#nextSlot = Infinity;

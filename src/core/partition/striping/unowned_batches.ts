@@ -14,13 +14,12 @@
 // So such a response carries `ownedSince`, and the leader ignores it until it has applied that index.
 
 import type { NodeId, Slot } from "../../../base/ids.ts";
+import { portionOf } from "../../../limits/portions.ts";
 import type { UnownedRule } from "../../../contracts/host/node_contract.ts";
 import { copysetCount, positionOf } from "../../../contracts/log/copyset.ts";
 import type { EpochRange } from "../../../contracts/log/epochs.ts";
 import type { Environment } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";
-
-const visitsPerTick = 256;
 
 interface Logs {
   isStored(slot: Slot): boolean;
@@ -64,7 +63,8 @@ export class UnownedBatches implements PartitionFeature {
 
   tick(): void {
     if (this.#deferred.size === 0 || this.#env.image.isLoadingSnapshot) return;
-    for (const slot of this.#deferred.values().take(visitsPerTick)) {
+    const countMax = portionOf(this.#env.settings, "unownedVisitsPerTick", this.#deferred.size);
+    for (const slot of this.#deferred.values().take(countMax)) {
       this.#deferred.delete(slot);
       this.onChange(slot);
     }
