@@ -1,5 +1,5 @@
-// LeasePartitions: from a node that serves an HTTP poll or acknowledgment to the node that runs the
-// group's HTTP member (ADR 53). Only the peer transport carries it.
+// LeasePartitions: from a node that serves an HTTP poll or acknowledgment to the group's
+// coordinator (ADR 53). Only the peer transport carries it.
 
 import { api, array, bool, int8, int16, int32, int64, string, uuid } from "../schema.ts";
 
@@ -33,7 +33,7 @@ export const LeasePartitions = api("LeasePartitions", {
   },
   response: {
     errorCode: int16,
-    /** With an error: the type and detail of the problem for the HTTP client. */
+    /** With an error: the detail of the HTTP client's problem. Only 0.7.0 also sends its type. */
     slug: string,
     detail: string,
     /** False if the action's condition did not hold. */

@@ -3,7 +3,6 @@
 
 import type { Api, ApiHost } from "../server/listeners/api_contract.ts";
 import { Gateway } from "./gateway/gateway.ts";
-import type { LeaseService } from "./gateway/groups/lease_service.ts";
 import type { LoadConsole } from "./http/routes/console.ts";
 import { loadedRegistry, loadRegistry } from "./schemas/loader.ts";
 
@@ -11,9 +10,6 @@ export const preloadHttp = () => import("./http/listener.ts");
 
 export function createNodeApi(node: ApiHost, loadConsole: LoadConsole): Api {
   const gateway = new Gateway(node.host, node.dispatcher, node.peers, node.log);
-  let leases: Promise<LeaseService> | undefined;
-  const loadLeases = async (): Promise<LeaseService> =>
-    new (await import("./gateway/groups/lease_service.ts")).LeaseService(gateway);
   return {
     listenHttp: async (options) =>
       new (await preloadHttp()).HttpListener({ ...options, gateway, loadConsole }),
@@ -21,7 +17,6 @@ export function createNodeApi(node: ApiHost, loadConsole: LoadConsole): Api {
       (await import("./rpc/grpc_listener.ts")).GrpcListener.listen({ ...options, gateway }),
     listenMetrics: async (options) =>
       (await import("./http/metrics_listener.ts")).startMetricsListener(gateway, options),
-    leasePartitions: async (request) => (await (leases ??= loadLeases())).submit(request),
     get loadedRegistry() {
       return loadedRegistry(gateway);
     },

@@ -13,7 +13,7 @@ import {
   type HeartbeatTransport,
   isFenced,
   Membership,
-} from "../client_membership/client_membership.ts";
+} from "./client_membership.ts";
 import { apis } from "../wire/apis.ts";
 import {
   type ConsumedBatch,

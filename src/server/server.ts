@@ -231,8 +231,6 @@ class Node {
     const bound = { ...config.server, bind_addr: listeners.address };
     const dispatcher = new Dispatcher(host, advertisedAddress(bound));
     node.#dispatcher = dispatcher;
-    // A node without an HTTP listener can be the coordinator of a group that is polled.
-    dispatcher.leases = async (request) => (await node.loadApi()).leasePartitions(request);
     node.#peerRequests = dataPeers?.requests ?? null;
     if (dataPeers !== null) {
       dataPeers.requests.handler = dispatcher.forwarded;

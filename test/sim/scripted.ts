@@ -7,7 +7,7 @@ import { type NodeId, nodeId } from "../../src/base/ids.ts";
 import type { Call, Input } from "../../src/contracts/host/node_contract.ts";
 import type { Settings } from "../../src/contracts/host/settings.ts";
 import type { ClusterImage } from "../../src/core/metadata/metadata.ts";
-import type { ApiName } from "../../src/wire/apis.ts";
+import type { peerApis } from "../../src/server/requests/request.ts";
 import { Cluster } from "./cluster.ts";
 import { DataThread } from "./node/data_thread.ts";
 import { tickMs } from "./node/event_loop.ts";
@@ -16,6 +16,8 @@ import { addressOf } from "./node/transport.ts";
 import { SimRandom } from "./random.ts";
 import type { RemoteSettings } from "../../src/contracts/host/remote_tasks.ts";
 import type { SimBucket } from "./bucket.ts";
+
+type ApiName = keyof typeof peerApis;
 
 export interface ScriptedOptions {
   /** Static broker configs. */

@@ -61,10 +61,6 @@ export class Gateway {
   /** Only for choosing the node that a request goes to. */
   readonly leaderOf: (slot: Slot) => NodeId;
   readonly nodeId: NodeId;
-  /** Undefined until `__consumer_offsets` exists. */
-  readonly coordinatorOf: (group: string) => { node: NodeId; epoch: number } | undefined;
-  /** Whether the cluster has a password for the principal. */
-  readonly isStoredUser: (principal: string) => boolean;
   readonly audit: AuditLog;
   readonly quotas: ClientQuotas;
   readonly budgets: Budgets;
@@ -105,14 +101,6 @@ export class Gateway {
     this.clusterId = () => image.clusterId;
     this.leaderOf = (slot) => image.leaderOf(slot);
     this.nodeId = settings.nodeId;
-    this.coordinatorOf = (group) => {
-      const slot = groups.slotOf(group);
-      return slot === undefined
-        ? undefined
-        : { node: image.leaderOf(slot), epoch: image.epochOf(slot) };
-    };
-    this.isStoredUser = (principal) =>
-      image.users.get(principal.replace(/^User:/, "")) !== undefined;
     this.audit = host.audit;
     this.quotas = host.quotas;
     this.budgets = host.budgets;
@@ -292,10 +280,10 @@ export class Gateway {
     throw noMemory(owner);
   }
 
-  /** Throws `busy` unless the owner may open another stream that holds `bytes`. */
-  admitStream(owner: string, bytes = streamBytes): void {
+  /** Throws `busy` unless the owner may open another stream */
+  admitStream(owner: string): void {
     const { connections } = this.budgets;
-    if (connections.canCharge(owner, bytes)) return;
+    if (connections.canCharge(owner, streamBytes)) return;
     connections.recordRejection(owner);
     throw tooManyStreams(owner);
   }

@@ -156,10 +156,6 @@ export const routes: { readonly [N in RequestName]?: Route<N> } = {
     split: (topology, body) => toCoordinator(topology, only(body.groupIds), body),
     entries: ({ groups }) => groups,
   },
-  ConsumerGroupHeartbeat: {
-    split: (topology, body) => toCoordinator(topology, body.groupId, body),
-    entries: (response) => [response],
-  },
   ShareGroupDescribe: {
     split: (topology, body) => toCoordinator(topology, only(body.groupIds), body),
     entries: ({ groups }) => groups,
@@ -171,10 +167,7 @@ export const routes: { readonly [N in RequestName]?: Route<N> } = {
     },
     entries: ({ responses }) => partitionsIn(responses),
   },
-  LeasePartitions: {
-    split: (topology, body) => toCoordinator(topology, body.groupId, body),
-    entries: (response) => [response],
-  },
+  LeasePartitions: byGroupId(),
   AlterShareGroupOffsets: byGroupId(),
   DeleteShareGroupOffsets: byGroupId(),
   DescribeShareProgress: byGroupId(),

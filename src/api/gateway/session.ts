@@ -57,7 +57,7 @@ export class Session extends RequestScope implements Endpoint, Cluster {
    * requests. Many results can arrive together, so it also needs a time slice to continue.
    */
   #continueWith<T>(api: RequestName, result: T): T | Promise<T> {
-    if (this.isReleased || api === "LeasePartitions" || changesState(api)) return result;
+    if (this.isReleased || changesState(api)) return result;
     const bytes = estimateSize(result, api !== "ShareFetch");
     // Acquired records must not be dropped, and their reader charges them.
     if (bytes > this.#resultBytes && api !== "ShareFetch") {

@@ -5,7 +5,7 @@
 
 import { checkResult, describeConfigs, describeShareProgress } from "../../admin/admin.ts";
 import { ErrorCode } from "../../base/error_code.ts";
-import { none, offset as offsetOf, type PartitionIndex, partitionIndex } from "../../base/ids.ts";
+import { offset as offsetOf, type PartitionIndex, partitionIndex } from "../../base/ids.ts";
 import {
   DeadLetterHeader,
   isDeadLetterHeader,
@@ -87,7 +87,7 @@ export async function redrive(
     await startOf(session, topic, partitions, "latest"),
   ];
   const positions = new Map(
-    partitions.map((each) => [each, Math.max(committed.get(each)?.offset ?? 0, firstOf(each))]),
+    partitions.map((each) => [each, Math.max(committed.get(each) ?? 0, firstOf(each))]),
   );
   const backlog = (): number =>
     partitions.reduce(
@@ -122,7 +122,6 @@ export async function redrive(
         const errorCode = await commitOffsets(
           session,
           cursor,
-          { id: "", epoch: none },
           [[topic, offsets]],
           redriveRetentionMs,
         );

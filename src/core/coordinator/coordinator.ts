@@ -8,8 +8,8 @@
 // them immediately, and releases the responses once they are committed. If an append fails, it
 // discards the shard and reloads it from the log.
 //
-// group/ implements the classic protocol and offsets, consumer/ the protocol of KIP-848, and share/
-// the share groups of KIP-932.
+// group/ implements the classic protocol and offsets, consumer/ the protocol of KIP-848 and the leases
+// of HTTP polls, and share/ the share groups of KIP-932.
 //
 // To load a shard, `apply` every record in the log and then call `finishLoading`. The loaded
 // members start a new session timeout.
@@ -100,6 +100,7 @@ import {
   planConsumerHeartbeat,
 } from "./consumer/heartbeat.ts";
 import { expireMembers, resumeGroup } from "./consumer/consumer_membership.ts";
+import { Leases } from "./consumer/leases.ts";
 import { validateConsumerFetch } from "./consumer/offset_fencing.ts";
 import { RegexResolver } from "./consumer/regex_resolver.ts";
 import { storeRegex } from "./consumer/target.ts";
@@ -110,6 +111,7 @@ import { ShareGroups } from "./share/share_groups.ts";
 export { assignorNames } from "./consumer/cluster_view.ts";
 export { Epoch } from "./consumer/consumer_group.ts";
 export { heartbeatError } from "./consumer/heartbeat.ts";
+export { leaseError, type LeaseRequest, type LeaseResponse } from "./consumer/leases.ts";
 export type { JoinResult, Protocol, SyncResult } from "./group/group.ts";
 export type { DescribedGroup, ListedGroup } from "./group/admin.ts";
 export type { JoinRequest } from "./group/join.ts";
@@ -141,6 +143,7 @@ export { shardOf } from "./runtime/runtime.ts";
 
 export class Shard {
   readonly shares: ShareGroups;
+  readonly leases: Leases;
   readonly deletedTopics: DeletedTopics;
   readonly #state: ShardState;
   #isLoaded = false;
@@ -171,6 +174,7 @@ export class Shard {
       bytes: 0,
     };
     this.shares = new ShareGroups(this.#state);
+    this.leases = new Leases(this.#state, (...join) => this.consumerHeartbeat(...join));
     this.deletedTopics = new DeletedTopics(this.#state, this.shares);
   }
 
@@ -238,8 +242,11 @@ export class Shard {
     this.#isLoaded = true;
     this.#nextSweep = operation.now + this.#state.settings.retentionCheckMs;
     for (const group of this.#state.groups.values()) {
-      if (group.consumer !== null)
-        resumeGroup(new GroupWriter(this.#state, operation, group), this.#lastLoaded);
+      if (group.consumer !== null) {
+        const writer = new GroupWriter(this.#state, operation, group);
+        resumeGroup(writer, this.#lastLoaded);
+        this.leases.resume(writer);
+      }
       if (group.stored !== null) this.#restore(operation, group, group.stored);
     }
     resumeShareMembers(this.shares, operation);
@@ -390,7 +397,8 @@ export class Shard {
   }
 
   get hasTimers(): boolean {
-    return this.#state.timers.size + this.#state.memberTimers.size + this.shares.timers.size > 0;
+    const { timers, memberTimers } = this.#state;
+    return timers.size + memberTimers.size + this.leases.timers.size + this.shares.timers.size > 0;
   }
 
   /** Fires the timers that are due. */
@@ -398,6 +406,7 @@ export class Shard {
     assert(this.#isLoaded, "shard must be loaded");
     const { timers } = this.#state;
     timers.advance(operation.now, (timer) => onTimer(this.#state, operation, timer));
+    this.leases.tick(operation);
     expireMembers(this.#state, operation);
     expireShareMembers(this.shares, operation);
   }

@@ -31,6 +31,8 @@ const resumesMax = 200;
 export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
   /** Totals since this node started. */
   readonly stats = { rebalances: 0, expirations: 0 };
+  /** See `GroupSettings`. The simulator shortens it. */
+  httpIdleMsMax = 10_000;
   readonly #host: CoordinatorHost;
   #nextResumeAt = 0;
   /** The deleted topics that wait until every shard has finished its scan for the earlier ones. */
@@ -149,6 +151,7 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
       offsetMetadataMax: configs.brokerNumber("offset.metadata.max.bytes"),
       offsetsRetentionMs: configs.brokerNumber("offsets.retention.minutes") * 60_000,
       retentionCheckMs: configs.brokerNumber("offsets.retention.check.interval.ms"),
+      httpIdleMsMax: this.httpIdleMsMax,
       recordBytesMax: groupMetadataBytesMax,
       work: this.#host.work,
       execute: (plan, owner) =>

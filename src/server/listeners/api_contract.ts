@@ -34,8 +34,6 @@ export interface Api {
   listenHttp(options: HttpListenerOptions): Promise<ApiListener & { idleMsMax: number }>;
   listenGrpc(options: GrpcListenerOptions): Promise<ApiListener>;
   listenMetrics(options: MetricsListenerOptions): Promise<MetricsListener>;
-  /** Serves the HTTP polls of the groups that this node coordinates. */
-  readonly leasePartitions: Dispatcher["leases"];
   /** Undefined until the schema registry is first used. */
   readonly loadedRegistry: LoadedRegistry | undefined;
   readonly currentSchemas: SchemaSource["current"];

@@ -32,10 +32,6 @@ type Complete = (result: RequestResult) => void;
 export class Dispatcher implements ClientConnection, RequestHandler {
   /** Produce requests that have been accepted and have no response yet. */
   producesInFlight = 0;
-  /** Serves the one API whose handler is not in the core. */
-  leases: (request: ApiRequest<"LeasePartitions">) => Promise<RequestResult> = async () => ({
-    kind: "unreachable",
-  });
   readonly #host: Host;
   readonly #advertised: Address;
   readonly #connection: number;
@@ -72,7 +68,6 @@ export class Dispatcher implements ClientConnection, RequestHandler {
       if (request.signal?.aborted) return resolve({ kind: "canceled" });
       const complete = resolve as Complete; // proof: the handler of N replies with the response of N
       if (isProduce(request)) this.#enqueue(request, complete);
-      else if (isLease(request)) void this.leases(request).then(complete);
       else this.#callCancelable(request, complete);
     });
   }
@@ -116,7 +111,7 @@ export class Dispatcher implements ClientConnection, RequestHandler {
   #call(connection: number, request: ApiRequest, complete: Complete): void {
     const { api, body, caller } = request;
     const table = isPeerApi(api) ? peerApis[api] : null;
-    const apiKey = table?.key ?? gatewayApiKeys.get(api);
+    const apiKey = gatewayApiKeys.get(api) ?? table?.key;
     assert(apiKey !== undefined, "every request name has an API key");
     const order = this.#nextOrder;
     this.#nextOrder += 1;
@@ -165,10 +160,6 @@ export class Dispatcher implements ClientConnection, RequestHandler {
   close(): void {
     assert(false, "only acks=0 closes the connection of a Produce, and it is never submitted");
   }
-}
-
-function isLease(request: ApiRequest): request is ApiRequest<"LeasePartitions"> {
-  return request.api === "LeasePartitions";
 }
 
 /** Fetched records are views into a buffer that the next read overwrites. */

@@ -1,10 +1,11 @@
 // What HTTP requests cost the broker, in requests and fetched bytes.
 
 import { expect, spyOn, test } from "bun:test";
+import { LeaseAction } from "../../../proto/records/lease_partitions.ts";
 import { recordBytesOf } from "../../../src/server/access/quotas/record_bytes.ts";
-import { LeaseMember } from "../../../src/api/gateway/groups/lease_member.ts";
 import { Session } from "../../../src/api/gateway/session.ts";
 import { Dispatcher } from "../../../src/server/requests/dispatcher.ts";
+import type { ApiRequest } from "../../../src/server/requests/request.ts";
 import { partitionIndex } from "../../../src/base/ids.ts";
 import { buildBatch } from "../../../src/wire/records.ts";
 import { until } from "../../harness/until.ts";
@@ -107,13 +108,16 @@ test("gateway: concurrent writes share a Produce request, and fail separately", 
 test("http: a lease is released if its client has left, and delivered during a shutdown", async () => {
   node.createTopic("canceled", 1);
   await fill("canceled", 0, 1, 1, 1);
-  using lease = spyOn(LeaseMember.prototype, "lease");
+  const submit = Reflect.get(Dispatcher.prototype, "submit");
   const pollWith = async (interrupt: (client: AbortController) => void) => {
     const client = new AbortController();
-    lease.mockImplementationOnce(function (this: LeaseMember, ...args) {
-      interrupt(client);
-      return this.lease(...args);
-    });
+    using _ = spyOn(Dispatcher.prototype, "submit").mockImplementation(function (
+      this: Dispatcher,
+      request: ApiRequest,
+    ) {
+      if ("action" in request.body && request.body.action === LeaseAction.lease) interrupt(client);
+      return submit.call(this, request);
+    } as typeof submit);
     const response = await handle("/v1/groups/canceled/poll", {
       method: "POST",
       headers: { "content-type": "application/json" },

@@ -99,9 +99,11 @@ test("http: a search has at most one range for each partition", async () => {
 });
 
 test("http: the member of a group poll is charged for its partitions", async () => {
+  const { state } = host.budgets;
+  const before = state.used;
   const response = await post("/v1/groups/g/poll", { topic: "wide", waitMs: 20_000 });
   expect(await response.text()).toContain('"offset":0');
-  expect(connections.used).toBeGreaterThan(100_000);
+  expect(state.used - before).toBeGreaterThan(100_000);
 });
 
 test("http: what a request builds from a small body is charged", async () => {

@@ -4,7 +4,6 @@ import { afterAll, expect } from "bun:test";
 import { partitionIndex } from "../../../src/base/ids.ts";
 import { anonymousIdentity } from "../../../src/server/access/auth/identity.ts";
 import { Gateway } from "../../../src/api/gateway/gateway.ts";
-import { LeaseService } from "../../../src/api/gateway/groups/lease_service.ts";
 import { Session } from "../../../src/api/gateway/session.ts";
 import { createApi } from "../../../src/api/http/app.ts";
 import { Links } from "../../../src/server/access/auth/links.ts";
@@ -34,8 +33,6 @@ export async function startGateway() {
   const log = { debug() {}, info() {}, warn, error: console.error };
   const dispatcher = new Dispatcher(host, { host: "", port: 0 });
   const gateway = new Gateway(host, dispatcher, null, log);
-  const leases = new LeaseService(gateway);
-  dispatcher.leases = (request) => leases.submit(request);
   const links = new Links(host.node.broker.image, () => []);
   const app = createApi(gateway, {} as never, links, () => {}).listen({
     hostname: "127.0.0.1",

@@ -8,7 +8,7 @@ import { Rpc } from "../../../src/api/rpc/rpc.ts";
 import { buildBatch } from "../../../src/wire/records.ts";
 import { recordOf, startGateway } from "./in_process_gateway.ts";
 
-const { node, host, gateway, responses, handle, post, writer } = await startGateway();
+const { node, host, responses, handle, post, writer } = await startGateway();
 const size = 500_000;
 const record = { ...recordOf(0), value: Buffer.alloc(size, "a") };
 const topic = writer.topic("narrow");
@@ -81,6 +81,5 @@ test("http: the member of a poll keeps no copy of its group ID that is not charg
   await unchargedPerMember("warm-up");
   // Each copy takes 30 KB.
   const bytes = await unchargedPerMember(`\u0100${"a".repeat(15_000)}`);
-  gateway.endStreams();
   expect(bytes).toBeLessThan(25_000);
 });

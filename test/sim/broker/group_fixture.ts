@@ -50,6 +50,7 @@ export class Coordinator extends ShardFixture {
         isAllowed: (...[, , , name]: unknown[]) => name !== hidden,
         version: 0,
       },
+      users: { get: () => undefined },
       topicByName: (name: string) => topics.get(name),
       topicById: (id: TopicId) => topics.get(id),
       topicNamesVersion: 0,

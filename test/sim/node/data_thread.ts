@@ -30,10 +30,10 @@ import type {
 import type { SpanQuery } from "../../../src/contracts/log/spans.ts";
 import type { Settings } from "../../../src/contracts/host/settings.ts";
 import type { ClusterImage } from "../../../src/core/metadata/metadata.ts";
-import { DataNode } from "../../../src/core/node/node.ts";
+import { DataNode, gatewayApiKeys } from "../../../src/core/node/node.ts";
 import { WriteQueue } from "../../../src/server/admission/write_queue.ts";
 import { ChunkTasks } from "../../../src/server/background/chunks/chunk_tasks.ts";
-import { type ApiName, apis } from "../../../src/wire/apis.ts";
+import { peerApis } from "../../../src/server/requests/request.ts";
 import { checkBatch } from "../../../src/wire/batch.ts";
 import { crc32c } from "../../../src/wire/crc32c.ts";
 import type { ProduceRequest } from "../../../proto/kafka/00_produce.ts";
@@ -182,11 +182,16 @@ export class DataThread implements Effects {
     });
   }
 
-  createCall(name: ApiName, version: number, request: unknown, connection: number): Call {
+  createCall(
+    name: keyof typeof peerApis,
+    version: number,
+    request: unknown,
+    connection: number,
+  ): Call {
     return {
       connection,
       order: this.#requestCount++,
-      apiKey: apis[name].key,
+      apiKey: gatewayApiKeys.get(name) ?? peerApis[name].key,
       version,
       correlationId: this.#requestCount,
       clientId: "test",

@@ -1,9 +1,9 @@
 // The HTTP polls of consumer groups on the node that received them (ADR 53). A poll lists the free
-// partitions at the group's member, fetches as its own caller, and then leases what it has read:
+// partitions at the coordinator, fetches as its own caller, and then leases what it has read:
 //
 //   1. Polls A and B both find partition 0 free at offset 7.
 //   2. Records arrive. A leases the partition at offset 7 and responds.
-//   3. The member rejects B's lease, so B discards its records and starts over.
+//   3. The coordinator rejects B's lease, so B discards its records and starts over.
 
 import { LeaseAction } from "../../../../proto/records/lease_partitions.ts";
 import { elementAt } from "../../../base/arrays.ts";
@@ -16,7 +16,6 @@ import { earliest, latest, offsetsAt, type Positions } from "../positions.ts";
 import { Problem, shuttingDown } from "../problems.ts";
 import type { Session } from "../session.ts";
 import { currentTopic, encodeLease, type Lease, requestLease } from "./lease.ts";
-import { awaitCoordinator } from "./requests.ts";
 
 export interface PollOptions {
   readonly maxRecords: number;
@@ -67,13 +66,12 @@ export class GroupPolls {
 
   /** Returns null if no free partition has records within `waitMs`, or if the client leaves. */
   async poll(request: Omit<GroupPoll, "signal">): Promise<Delivery | null> {
-    const { session, group, waitMs } = request;
+    const { session, waitMs } = request;
     const { gateway } = session;
     const shutdown = new AbortController();
     const poll = { ...request, signal: AbortSignal.any([request.client, shutdown.signal]) };
     gateway.polls.add(shutdown);
     try {
-      if (gateway.coordinatorOf(group) === undefined) await awaitCoordinator(session, group);
       const now = performance.now();
       const delivery = (await pollUntil(poll, now)) ?? (await this.#wait(poll, now + waitMs));
       if (delivery === null && shutdown.signal.aborted) throw shuttingDown();

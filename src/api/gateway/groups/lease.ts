@@ -10,7 +10,6 @@ import { partitionsMax } from "../../../limits/limits.ts";
 import type { RequestBody, ResponseBody } from "../../../server/requests/request.ts";
 import { partitionOf, Problem, problemOf, problems, type Slug } from "../problems.ts";
 import type { Session } from "../session.ts";
-import { fetchStableOffsets } from "./requests.ts";
 
 type Request = RequestBody<"LeasePartitions">;
 
@@ -73,24 +72,7 @@ export async function acknowledge(session: Session, group: string, id: string): 
   throw expired(Date.now() >= lease.expiresAt ? timeoutReason : reassignedReason);
 }
 
-/** The member ID of a topic's HTTP workers, in every group and on every coordinator. */
-export function sharedMemberIdOf(topic: Topic): string {
-  return `http-${topic.id}`;
-}
-
-/** Returns the ranges whose end the group has not committed. */
-export async function findUncommitted(
-  session: Session,
-  group: string,
-  topic: Topic,
-  ranges: Request["partitions"],
-): Promise<Request["partitions"]> {
-  const partitions = ranges.map(({ partition }) => partition);
-  const commits = await fetchStableOffsets(session, group, topic, partitions);
-  return ranges.filter(({ partition, end }) => (commits.get(partition)?.offset ?? -1) < end);
-}
-
-/** Sends LeasePartitions to the group's HTTP member, and throws the problem that it reports. */
+/** Sends LeasePartitions to the group's coordinator, and throws the problem that it reports. */
 export async function requestLease(
   session: Session,
   groupId: string,

@@ -1,7 +1,7 @@
 // Requests to a group's coordinator.
 
 import { ErrorCode } from "../../../base/error_code.ts";
-import { type NodeId, none, offset } from "../../../base/ids.ts";
+import { none, offset } from "../../../base/ids.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
 import type { RequestBody } from "../../../server/requests/request.ts";
 import { partitionsIn } from "../routing.ts";
@@ -55,7 +55,7 @@ export async function fetchStableOffsets(
   group: string,
   topic: Topic,
   partitions: readonly number[],
-): Promise<Map<number, { readonly offset: number; readonly metadata: string }>> {
+): Promise<Map<number, number>> {
   const topics = [
     {
       name: topic.name,
@@ -75,35 +75,25 @@ export async function fetchStableOffsets(
   return new Map(
     stable.map((each) => [
       each.partitionIndex,
-      {
-        offset: checkResult(session, each, `group ${group}`).committedOffset,
-        metadata: each.metadata ?? "",
-      },
+      checkResult(session, each, `group ${group}`).committedOffset,
     ]),
   );
 }
 
 /**
- * Returns the first error code, or NONE. A `retentionTimeMs` of -1 stands for the broker's. If the
- * member names a coordinator, the request goes only to that node.
+ * Commits from outside the group, and returns the first error code or NONE. A `retentionTimeMs` of -1
+ * stands for the broker's.
  */
 export async function commitOffsets(
   session: Session,
   group: string,
-  member: {
-    readonly id: string;
-    readonly epoch: number;
-    readonly coordinator?: NodeId | undefined;
-  },
-  byTopic: Iterable<
-    readonly [Topic, readonly { partition: number; offset: number; metadata?: string }[]]
-  >,
+  byTopic: Iterable<readonly [Topic, readonly { partition: number; offset: number }[]]>,
   retentionTimeMs = -1,
 ): Promise<number> {
   const body: RequestBody<"OffsetCommit"> = {
     groupId: group,
-    generationIdOrMemberEpoch: member.epoch,
-    memberId: member.id,
+    generationIdOrMemberEpoch: none,
+    memberId: "",
     groupInstanceId: null,
     retentionTimeMs,
     topics: [...byTopic].map(([topic, commits]) => ({
@@ -113,13 +103,12 @@ export async function commitOffsets(
         partitionIndex: partitionOf(topic, commit.partition),
         committedOffset: offset(commit.offset),
         committedLeaderEpoch: none,
-        committedMetadata: commit.metadata ?? null,
+        committedMetadata: null,
       })),
     })),
   };
-  const { topics } = await (member.coordinator === undefined
-    ? session.request("OffsetCommit", body, retentionTimeMs < 0 ? {} : { version: retentionUntil })
-    : session.requestAt(member.coordinator, "OffsetCommit", body));
+  const versioned = retentionTimeMs < 0 ? {} : { version: retentionUntil };
+  const { topics } = await session.request("OffsetCommit", body, versioned);
   return (
     partitionsIn(topics).find(({ errorCode }) => errorCode !== ErrorCode.NONE)?.errorCode ??
     ErrorCode.NONE

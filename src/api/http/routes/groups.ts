@@ -2,7 +2,6 @@
 
 import { type Static, Type } from "@sinclair/typebox";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { none } from "../../../base/ids.ts";
 import { gatewayElementBytes, lagPartitionBytes } from "../../../limits/limits.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { partitionOf, Problem, problemOf } from "../../gateway/problems.ts";
@@ -255,7 +254,6 @@ async function resetOffsets(
   const errorCode = await commitOffsets(
     session,
     group,
-    { id: "", epoch: none },
     Array.from(byName, ([name, each]) => [session.topic(name), each] as const),
   );
   if (errorCode === ErrorCode.UNKNOWN_MEMBER_ID) {

@@ -201,6 +201,8 @@ export const apiRules: Rules = {
   ElectUnclean: alterCluster,
   CreateLinkKey: { requires: ({ topic }) => [["Read", "Topic", topic]] },
   ReplaceLinkKey: onCluster("Alter"),
+  // The handler reports a denial in its response, which may have to reach a peer.
+  LeasePartitions: { each: { Group: "Read", Topic: "Read" }, changesGroup: true },
 };
 
 /** Whether the API writes records or makes an admin change. */

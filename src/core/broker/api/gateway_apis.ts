@@ -1,6 +1,6 @@
 // Requests that the HTTP and RPC listeners need and the Kafka protocol lacks. They arrive as Calls
-// with a principal, like Kafka requests. Any node can serve them, so they are never forwarded and
-// have no wire format.
+// with a principal, like Kafka requests. Any node can serve all but LeasePartitions, so the others
+// are never forwarded and have no wire format.
 
 import { run } from "../../../base/steps.ts";
 import { assert } from "../../../base/assert.ts";
@@ -40,6 +40,8 @@ import { copysetAt } from "../../../contracts/log/copyset.ts";
 import { isOnline } from "../../partition/partition.ts";
 import type { RestartCheck } from "../health/cluster_health.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
+import type { LeaseRequest, LeaseResponse } from "../../coordinator/coordinator.ts";
+import { leasePartitions } from "./lease_partitions.ts";
 
 /** The topics that one ListTopics request authorizes. */
 const listedTopicsMax = 2000;
@@ -136,6 +138,7 @@ export interface GatewayApis {
     request: Extract<Command, { kind: "drain" | "undrain" | "unregister" }>;
     response: CommandResult;
   };
+  LeasePartitions: { request: LeaseRequest; response: LeaseResponse };
 }
 
 const handlers: {
@@ -279,6 +282,7 @@ const handlers: {
   AlterNode(broker, call) {
     broker.clientProposals.propose(call, call.request, ({ result }) => broker.reply(call, result));
   },
+  LeasePartitions: leasePartitions,
 };
 
 function setLinkKey(

@@ -9,6 +9,7 @@ export interface ClusterView {
   readonly index: number;
   readonly configs: Pick<Configs, "brokerValue" | "brokerNumber" | "groupNumber">;
   readonly authorizer: Pick<Authorizer, "isEnabled" | "isAllowed" | "version">;
+  readonly users: { get(name: string): object | undefined };
   topicByName(name: string): Topic | undefined;
   topicById(id: TopicId): Topic | undefined;
   /** Increases when a topic is created or deleted. */

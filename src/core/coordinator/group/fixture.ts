@@ -29,12 +29,14 @@ const testSettings: Omit<GroupSettings, "memory" | "work" | "execute"> = {
   offsetMetadataMax: 4_096,
   offsetsRetentionMs: 7 * 24 * 3_600_000,
   retentionCheckMs: 600_000,
+  httpIdleMsMax: 10_000,
   recordBytesMax: 4 * 1024 * 1024,
   // Classic groups do not read the cluster's metadata.
   cluster: {
     index: 0,
     configs: { brokerValue: () => null, brokerNumber: () => 0, groupNumber: () => 0 },
     authorizer: { isEnabled: false, isAllowed: () => true, version: 0 },
+    users: { get: () => undefined },
     topicByName: () => undefined,
     topicById: () => undefined,
     topicNamesVersion: 0,

@@ -29,6 +29,8 @@ export interface GroupSettings {
   readonly offsetsRetentionMs: number;
   /** Kafka: offsets.retention.check.interval.ms. */
   readonly retentionCheckMs: number;
+  /** The member of HTTP polls leaves after this long without a request or a lease. */
+  readonly httpIdleMsMax: number;
   /** Limit for a group metadata record, and for the records of one OffsetCommit. */
   readonly recordBytesMax: number;
   readonly memory: ShardMemory;

@@ -1,6 +1,6 @@
-// The client side of the consumer group protocol (KIP-848), shared by the TypeScript client and the HTTP
-// gateway. A `Membership` joins a group, sends heartbeats and follows its assignment. Its host
-// provides the transport, and fetches records and commits offsets.
+// The client side of the consumer group protocol (KIP-848). A `Membership` joins a group, sends
+// heartbeats and follows its assignment. Its host provides the transport, and fetches records and
+// commits offsets.
 //
 // Invariant: a revoked partition is reported as owned for as long as the host uses it. Until then the
 // coordinator accepts this member's commits for it and gives it to no other member.
@@ -58,7 +58,7 @@ export function isFenced(code: number): boolean {
 }
 
 export class Membership {
-  readonly id: string;
+  readonly id: string = crypto.randomUUID();
   /** The member epoch; 0 until the member has joined. */
   epoch = joinEpoch;
   /** The partitions that the host may start to use. The array is replaced when they change. */
@@ -72,9 +72,7 @@ export class Membership {
   #isLeaving = false;
   #wake = (): void => undefined;
 
-  /** With the `id` of a current member, it takes over that member's assignment. */
-  constructor(subscription: Subscription, host: MembershipHost, id: string = crypto.randomUUID()) {
-    this.id = id;
+  constructor(subscription: Subscription, host: MembershipHost) {
     this.subscription = subscription;
     this.#host = host;
     this.#finished = this.#run();
