@@ -10,7 +10,8 @@ import type { ClusterImage } from "../../src/core/metadata/metadata.ts";
 import type { Reservation } from "../../src/limits/budget.ts";
 import { ownerOf } from "../../src/limits/memory_plan.ts";
 import type { WriteTurn } from "../../src/server/admission/write_queue.ts";
-import { type AnyApi, type ApiName, apis } from "../../src/wire/apis.ts";
+import { peerApis as apis } from "../../src/server/requests/request.ts";
+import type { AnyApi } from "../../src/wire/apis.ts";
 import { decodeMessage, encodeMessage } from "../../src/wire/codec.ts";
 import { type AnyMessage, defaultOf } from "../../src/wire/layout.ts";
 import { Writer } from "../../src/wire/writer.ts";
@@ -29,6 +30,7 @@ type Draft<T> = T extends number
       ? readonly Draft<Element>[]
       : { readonly [K in keyof T]?: Draft<T[K]> };
 
+type ApiName = keyof typeof apis;
 type Request<Name extends ApiName> = Draft<RequestOf<(typeof apis)[Name]>>;
 /** Null if the connection failed, in which case the request may or may not have taken effect. */
 type Response<Name extends ApiName> = ResponseOf<(typeof apis)[Name]> | null;

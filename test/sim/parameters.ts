@@ -290,6 +290,7 @@ export function clusterOptions(parameters: RunParameters, random: SimRandom): Cl
       thread.node.broker.partitions.recentHeaders.limits = { ring: 16, page: 3 };
       const { blocks, cleaner, chunks, reads } = thread.node.broker.partitions;
       blocks.blockBytes = 200;
+      thread.node.broker.groups.httpIdleMsMax = 200;
       cleaner.limits = { chunkBytes: parameters.chunkBytes, replicaTimeoutMs: 300 };
       chunks.pageBytes = parameters.chunkPageBytes;
       reads.prefix.lease.leaseMsMin = 300;

@@ -37,6 +37,7 @@ import { consumerGroups } from "./workloads/consumer_groups.ts";
 import { consumers, deleteRecords } from "./workloads/consumers.ts";
 import { fetchSessions } from "./workloads/fetch_sessions.ts";
 import { groups } from "./workloads/groups.ts";
+import { httpPolls } from "./workloads/http_polls.ts";
 import { mirror } from "./workloads/mirror.ts";
 import { offsets } from "./workloads/offsets.ts";
 import { producers } from "./workloads/producers.ts";
@@ -66,6 +67,7 @@ const workloads: Readonly<Record<string, Workload>> = {
   fetchSessions,
   groups,
   consumerGroups,
+  httpPolls,
   offsets,
   admin,
   rebalance,

@@ -6,6 +6,7 @@ import type { SimulatorName } from "../simulators.ts";
 import { clusterBugs } from "./cluster.ts";
 import { compactionBugs } from "./compaction.ts";
 import { consumerGroupBugs } from "./consumer_groups.ts";
+import { leaseBugs } from "./leases.ts";
 import { mirrorBugs } from "./mirror.ts";
 import { operationsBugs } from "./operations.ts";
 import { outageBugs } from "./outages.ts";
@@ -52,6 +53,7 @@ export const plantedBugs: readonly CatalogEntry[] = [
   ...entries("cluster", 1000, clusterBugs),
   ...entries("cluster", 1000, compactionBugs),
   ...entries("cluster", 1000, consumerGroupBugs),
+  ...entries("cluster", 1000, leaseBugs),
   ...entries("cluster", 1000, transactionBugs),
   ...entries("cluster", 1000, remoteStorageBugs),
   ...entries("cluster", 1000, mirrorBugs),

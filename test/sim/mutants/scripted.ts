@@ -7,6 +7,7 @@ import { availabilityBugs } from "./availability.ts";
 import { leavingBugs } from "./leaving.ts";
 import type { ScriptedBug } from "./plant.ts";
 import { quorumBugs } from "./quorum.ts";
+import { scriptedLeaseBugs } from "./leases.ts";
 import { scriptedMirrorBugs } from "./mirror.ts";
 import { scriptedShareBugs } from "./share.ts";
 import { pauseBugs } from "./pauses.ts";
@@ -42,6 +43,7 @@ export const scriptedBugs: readonly ScriptedBug[] = [
   ...scriptedRemoteBugs,
   ...scriptedMirrorBugs,
   ...scriptedShareBugs,
+  ...scriptedLeaseBugs,
   alsoScripted(
     "unsynced-transactions",
     "test/sim/broker/read_committed.test.ts",

@@ -18,9 +18,16 @@ import type { Scenario, Task } from "../scenario.ts";
 import { fail } from "../violation.ts";
 import { createTopic } from "./topics.ts";
 
-const groupId = "migrating";
-const topic = "assigned";
-const allPartitions = [0, 1, 2, 3].map((partition) => partitionIndex(partition));
+/** The group of a `Member`, and its topic. */
+interface Subscription {
+  readonly groupId: string;
+  readonly topic: string;
+  /** The offset that the member commits next. */
+  nextOffsetOf(partition: number): number;
+}
+
+export const partitionCount = 4;
+const allPartitions = Array.from({ length: partitionCount }, (_, index) => partitionIndex(index));
 const timeoutMs = 500;
 const fencingErrors: readonly number[] = [
   ErrorCode.UNKNOWN_MEMBER_ID,
@@ -34,23 +41,18 @@ const rejoinErrors: readonly number[] = [
   ErrorCode.ILLEGAL_GENERATION,
   ErrorCode.MEMBER_ID_REQUIRED,
 ];
-const subscription = encodeVersioned(ConsumerProtocolSubscription, 0, {
-  topics: [topic],
-  userData: null,
-  ownedPartitions: [],
-  generationId: -1,
-  rackId: null,
-});
 
 export function consumerGroups(scenario: Scenario): void {
   scenario.spawn("consumer group", run(scenario));
 }
 
 function* run(scenario: Scenario): Task {
-  yield* createTopic(scenario, new TopicModel(scenario, topic, allPartitions.length));
+  const { clock } = scenario.cluster;
+  const group = { groupId: "migrating", topic: "assigned", nextOffsetOf: () => clock.steps };
+  yield* createTopic(scenario, new TopicModel(scenario, group.topic, partitionCount));
   const model = new OwnershipModel(scenario);
   const members = [null, null, "static"].map(
-    (instanceId) => new Member(scenario, model, instanceId),
+    (instanceId) => new Member(scenario, model, instanceId, group),
   );
   let isDone = false;
   for (const member of members)
@@ -59,7 +61,7 @@ function* run(scenario: Scenario): Task {
       member.run(() => isDone),
     );
   yield* scenario.waitFor(() => (scenario.isActive ? "the faults" : null));
-  const faultsEnd = scenario.cluster.clock.steps;
+  const faultsEnd = clock.steps;
   yield* scenario.waitFor(() => {
     const owned = members.map(({ claims }) =>
       claims.filter(({ until }) => until > faultsEnd).map(({ partition }) => partition),
@@ -75,18 +77,25 @@ function* run(scenario: Scenario): Task {
   isDone = true;
 }
 
-class Member {
+export class Member {
   readonly #scenario: Scenario;
   readonly #model: OwnershipModel;
   readonly #client: Client;
   readonly #instanceId: string | null;
+  readonly #group: Subscription;
   #mode: "classic" | "uniform" | "range" | "regex" = "uniform";
   #memberId = "";
   /** The member epoch or generation; 0 if the member has to join. */
   #epoch = 0;
   claims: Claim[] = [];
 
-  constructor(scenario: Scenario, model: OwnershipModel, instanceId: string | null) {
+  constructor(
+    scenario: Scenario,
+    model: OwnershipModel,
+    instanceId: string | null,
+    group: Subscription,
+  ) {
+    this.#group = group;
     this.#scenario = scenario;
     this.#model = model;
     this.#client = new Client(scenario);
@@ -96,12 +105,13 @@ class Member {
 
   get #identity() {
     const instanceId = this.#instanceId;
+    const { groupId } = this.#group;
     return { groupId, memberId: this.#memberId, instanceId, groupInstanceId: instanceId };
   }
 
   *run(isDone: () => boolean): Task {
     while (!isDone()) {
-      const coordinator = yield* this.#client.findCoordinator(groupId);
+      const coordinator = yield* this.#client.findCoordinator(this.#group.groupId);
       for (let isHealthy = true; isHealthy && !isDone(); ) {
         if (this.#misbehaves(40)) yield* this.#leave(coordinator);
         if (this.#misbehaves(15)) yield* this.#scenario.sleep(2 * timeoutMs);
@@ -147,13 +157,14 @@ class Member {
   }
 
   *#heartbeat(coordinator: SimNode): Task<boolean> {
+    const { topic } = this.#group;
     const topicId =
       this.#scenario.cluster.image.topicByName(topic)?.id ?? fail("a topic disappeared");
     const partitions = this.claims.map(({ partition }) => partition);
     const response = yield* this.#client.request(coordinator, "ConsumerGroupHeartbeat", 1, {
       ...this.#identity,
       ...(this.#mode === "regex"
-        ? { subscribedTopicRegex: "assign.*" }
+        ? { subscribedTopicRegex: `${topic.slice(0, -2)}.*` }
         : { subscribedTopicNames: [topic], serverAssignor: this.#mode }),
       memberEpoch: this.#epoch,
       rebalanceTimeoutMs: timeoutMs,
@@ -177,6 +188,14 @@ class Member {
         }),
       );
     this.claims = [];
+    const { topic } = this.#group;
+    const subscription = encodeVersioned(ConsumerProtocolSubscription, 0, {
+      topics: [topic],
+      userData: null,
+      ownedPartitions: [],
+      generationId: -1,
+      rackId: null,
+    });
     const join = yield* this.#client.request(coordinator, "JoinGroup", 5, {
       ...this.#identity,
       sessionTimeoutMs: timeoutMs,
@@ -213,12 +232,12 @@ class Member {
     const sentAt = this.#scenario.cluster.clock.steps;
     const partitions = this.claims.map(({ partition }) => ({
       partitionIndex: partition,
-      committedOffset: sentAt,
+      committedOffset: this.#group.nextOffsetOf(partition),
     }));
     const response = yield* this.#client.request(coordinator, "OffsetCommit", 9, {
       ...this.#identity,
       generationIdOrMemberEpoch: this.#epoch,
-      topics: [{ name: topic, partitions }],
+      topics: [{ name: this.#group.topic, partitions }],
     });
     if (
       isOk(
