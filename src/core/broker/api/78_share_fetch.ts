@@ -19,7 +19,7 @@ import type { Call } from "../../../contracts/host/node_contract.ts";
 import { AcquireMode, ShareSessionEpoch } from "../../../contracts/log/share.ts";
 import type { ApiError } from "../access/access.ts";
 import { type Broker, defineHandler } from "../broker.ts";
-import type { FetchedPartition } from "../share/share_fetches.ts";
+import type { FetchedPartition } from "../share/pending_fetch.ts";
 import { partitionKey } from "../share/share_sessions.ts";
 import type { Acknowledged } from "../share/shares.ts";
 import { endpointsOf } from "./leader_hints.ts";

@@ -5,7 +5,7 @@
 // records. Whenever it may have records again, its waiting fetches run in arrival order.
 //
 // Each time a fetch runs, it does one of three things: start a read, wait or complete. It leaves out the
-// partitions that its owner has no memory for.
+// partitions that its owner has no memory for. pending_fetch.ts lists its states.
 //
 // A fetch uses a partition's state only after the coordinator has confirmed it to that session. A group
 // is reset only while it has no members, so no session acquires from a state that was reset.
@@ -16,7 +16,7 @@ import { parkLongPoll } from "../parked_requests.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { offset, type Slot } from "../../../base/ids.ts";
-import { fetchBytesMax, fetchWaitMsMax, retryIntervalMs } from "../../../limits/limits.ts";
+import { fetchBytesMax, retryIntervalMs } from "../../../limits/limits.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
 import type { Call, ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import { AcquireMode } from "../../../contracts/log/share.ts";
@@ -24,46 +24,12 @@ import type { ShareFetchRequest } from "../../../../proto/kafka/78_share_fetch.t
 import { batchBaseOffset } from "../../../wire/batch.ts";
 import { Delivery } from "../../partition/partition.ts";
 import { oversizedErrorCode } from "../oversized_batches.ts";
-import { type Acquisition, acquireRead, type PlannedRead } from "./acquisition.ts";
+import { acquireRead, type PlannedRead } from "./acquisition.ts";
 import type { LoadedPartition } from "./loaded_partition.ts";
 import { type LoadedPartitions, removeFrom } from "./loaded_partitions.ts";
+import { type FetchDone, type FetchedPartition, PendingFetch } from "./pending_fetch.ts";
 import { locate, type ShareHost } from "./share_host.ts";
 import type { SessionPartition, ShareSession } from "./share_sessions.ts";
-
-/** The outcome for one partition of the session. */
-export interface FetchedPartition {
-  readonly source: SessionPartition;
-  code: number;
-  message?: string;
-  /** The error is that this node does not serve the partition to the client. */
-  isRejected: boolean;
-  acquisition: Acquisition | null;
-  /** How often this fetch has requested the partition's state. */
-  attempts: number;
-}
-
-interface Job {
-  readonly call: Call<ShareFetchRequest>;
-  readonly isLoggedIn: () => boolean;
-  readonly session: ShareSession;
-  readonly parts: readonly FetchedPartition[];
-  deadline: number;
-  readonly bytesMax: number;
-  readonly watched: Map<LoadedPartition, SessionPartition>;
-  /** Null once it has been called. */
-  done: ((parts: readonly FetchedPartition[], hasWaited: boolean) => void) | null;
-  isReading: boolean;
-  /** It has been woken, and waits in the work queue. */
-  isQueued: boolean;
-  hasWaited: boolean;
-  /** Bytes that must be committed before min_bytes can be reached. */
-  missingBytes: number;
-  /** The cost of its reads that found nothing to deliver. */
-  skipCost: number;
-  /** The size of its last read while there is no memory for that, and when it stops waiting for it. */
-  deniedBytes: number;
-  readonly roomDeadline: number;
-}
 
 interface Plan extends PlannedRead {
   /** Where the readable records end. The read's limit is lower if its stable range ends earlier. */
@@ -80,13 +46,11 @@ const attemptsMax = 2;
 /** The size of a partition's first read. Later ones follow from the size of its records. */
 const firstReadBytes = 256 * 1024;
 const readBytesMin = 8 * 1024;
-/** If a fetch for 0 records has returned and its client takes none, the next returns after this long. */
+/** If a probe has returned and its client takes none, the next returns after this long. */
 const handOverMs = 100;
 /** A fetch of more partitions than this may notice a reset of its group's offsets `trustMs` late. */
 const alwaysConfirmedMax = 32;
 const trustMs = 2000;
-/** A fetch that has no memory for its records completes empty at this age. */
-const roomWaitMs = 5000;
 /**
  * A read of only markers or aborted records is followed by another, which visits all partitions again.
  * A fetch completes empty once it has visited this many. A read counts as 100.
@@ -98,16 +62,16 @@ export class ShareFetches {
   readonly stats = { delivered: 0, redelivered: 0 };
   readonly #host: ShareHost;
   readonly #loaded: LoadedPartitions;
-  readonly #deadlines = new Deadlines<Job>();
+  readonly #deadlines = new Deadlines<PendingFetch>();
   readonly #handOvers = new Deadlines<LoadedPartition>();
-  readonly #waiters = new Map<LoadedPartition, Set<Job>>();
+  readonly #waiters = new Map<LoadedPartition, Set<PendingFetch>>();
   /** The keys of `#waiters`. A commit must not visit the partition's idle groups. */
   readonly #awaited = new Map<Slot, Set<LoadedPartition>>();
-  readonly #byConnection = new Map<number, Set<Job>>();
+  readonly #byConnection = new Map<number, Set<PendingFetch>>();
   /** Advancing a fetch visits all its partitions, and thousands can be dropped in one step. */
-  readonly #outdated = new Set<Job>();
+  readonly #outdated = new Set<PendingFetch>();
   /** The fetches that have seen all changes of this round of `onChange` calls. */
-  readonly #advanced = new Set<Job>();
+  readonly #advanced = new Set<PendingFetch>();
   readonly #reading = new Set<LoadedPartition>();
   /** From each partition's last read. */
   readonly #bytesPerOffset = new WeakMap<LoadedPartition, number>();
@@ -119,35 +83,9 @@ export class ShareFetches {
     this.#bytesMax = Math.min(fetchBytesMax, host.image.configs.brokerNumber("fetch.max.bytes"));
   }
 
-  /**
-   * Fetches from the session's partitions. The records that `done` gets are valid only during that call.
-   * With a maximum of 0 records, the fetch waits until some are available but acquires none.
-   */
-  start(call: Call<ShareFetchRequest>, session: ShareSession, done: Job["done"]): void {
-    const { maxWaitMs, maxBytes } = call.request;
-    const parts = Array.from(session.partitions.values(), (source): FetchedPartition => {
-      return { source, code: ErrorCode.NONE, isRejected: false, acquisition: null, attempts: 0 };
-    });
-    // The first partition can fill the response, so each fetch starts at the next one.
-    parts.push(...parts.splice(0, session.startIndex % Math.max(1, parts.length)));
-    session.startIndex += 1;
-    const job: Job = {
-      call,
-      isLoggedIn: this.#host.access.watchLogin(call),
-      session,
-      parts,
-      deadline: this.#host.now + Math.min(Math.max(0, maxWaitMs), fetchWaitMsMax),
-      bytesMax: Math.min(maxBytes, this.#bytesMax, call.quotaBytes ?? Infinity),
-      watched: new Map(),
-      done,
-      isReading: false,
-      isQueued: false,
-      hasWaited: false,
-      missingBytes: 0,
-      skipCost: 0,
-      deniedBytes: 0,
-      roomDeadline: this.#host.now + roomWaitMs,
-    };
+  /** Fetches from the session's partitions. The records that `done` gets are valid only during that call. */
+  start(call: Call<ShareFetchRequest>, session: ShareSession, done: FetchDone): void {
+    const job = new PendingFetch(this.#host, call, session, this.#bytesMax, done);
     session.cancelFetch?.();
     session.cancelFetch = () => this.#complete(job);
     session.resumeFetch = () => this.#resume(job);
@@ -185,35 +123,52 @@ export class ShareFetches {
     if (this.#advanced.size > 0) this.#advanced.clear();
   }
 
-  /** Runs the partition's waiting fetches while it has something for them. */
+  /** Wakes the fetches that the partition's change concerns. */
   onChange(loaded: LoadedPartition): void {
     const jobs = this.#waiters.get(loaded);
     if (jobs === undefined) return;
-    if (loaded.isDropped) {
-      this.#waiters.delete(loaded);
-      removeFrom(this.#awaited, loaded.slot, loaded);
-      // The last pending load resumes a fetch anyway.
-      const isUrgent = loaded.dropCode === ErrorCode.NOT_LEADER_OR_FOLLOWER;
-      for (const job of jobs)
-        if (isUrgent || job.session.unconfirmedCount === 0) this.#outdated.add(job);
-      return;
-    }
+    if (loaded.isDropped) this.#onDropped(loaded, jobs);
+    else this.#offerRecords(loaded, jobs);
+  }
+
+  #onDropped(loaded: LoadedPartition, jobs: ReadonlySet<PendingFetch>): void {
+    this.#waiters.delete(loaded);
+    removeFrom(this.#awaited, loaded.slot, loaded);
+    // The last pending load resumes a fetch anyway.
+    const isUrgent = loaded.dropCode === ErrorCode.NOT_LEADER_OR_FOLLOWER;
+    for (const job of jobs)
+      if (isUrgent || job.session.unconfirmedCount === 0) this.#outdated.add(job);
+  }
+
+  /**
+   * Wakes the waiting fetches in arrival order, until one reads the partition or all of its records are
+   * claimed. For example, 30 records arrive, and 100 new sessions wait for 10 records each:
+   *
+   * 1. The first three fetches run. Each must have the state confirmed first, and claims 10 records.
+   * 2. The confirmation changes the partition, so this runs again, and the first fetch starts a read.
+   * 3. The end of each read changes the partition too. The other 97 fetches are never woken.
+   */
+  #offerRecords(loaded: LoadedPartition, jobs: ReadonlySet<PendingFetch>): void {
     let unclaimed = this.#readableCount(loaded);
     for (const job of jobs) {
       if (this.#reading.has(loaded) || unclaimed <= 0) return;
       if (job.missingBytes > 0) continue;
-      const isConfirming = (): boolean => job.watched.get(loaded)?.confirmation === "pending";
-      if (!isConfirming() && !this.#advanced.has(job)) {
+      if (!job.isConfirming(loaded) && !this.#advanced.has(job)) {
         this.#advanced.add(job);
         this.#resume(job);
       }
-      // The confirmation changes the partition again, which continues this loop.
-      if (job.done !== null && isConfirming())
-        unclaimed -= Math.max(1, job.call.request.maxRecords);
-      if (job.done !== null || job.call.request.maxRecords > 0) continue;
-      unclaimed -= 1;
-      this.#handOvers.set(loaded, this.#host.now + handOverMs);
+      unclaimed -= this.#claim(job, loaded);
     }
+  }
+
+  /** Returns how many records a woken fetch is about to take, although it has not started a read. */
+  #claim(job: PendingFetch, loaded: LoadedPartition): number {
+    if (!job.isCompleted)
+      return job.isConfirming(loaded) ? Math.max(1, job.call.request.maxRecords) : 0;
+    if (!job.isProbe) return 0;
+    // The client of a probe sends another fetch for the record, unless it has gone.
+    this.#handOvers.set(loaded, this.#host.now + handOverMs);
+    return 1;
   }
 
   /** Advances the fetches that have lost a partition. Returns false if there were none. */
@@ -233,28 +188,32 @@ export class ShareFetches {
     return end - (state?.nextOffset(rules) ?? Infinity);
   }
 
-  /** Advances a fetch that has waited, now or in a later tick. */
-  #resume(job: Job): void {
-    if (job.done === null || job.isReading || job.isQueued) return;
-    job.isQueued = true;
+  /** Wakes a waiting fetch. In any other state, it will see the change by itself. */
+  #resume(job: PendingFetch): void {
+    if (job.isWaiting) this.#enqueue(job);
+  }
+
+  /** Advances the fetch now or in a later tick. */
+  #enqueue(job: PendingFetch): void {
+    job.enter("queued");
     const { call, parts } = job;
     this.#host.work.run(ownerOf(call), call.connection, partitionCost * parts.length, () => {
-      job.isQueued = false;
+      if (job.isCompleted) return;
+      job.enter("running");
       this.#advance(job);
     });
   }
 
-  /** Starts a read, parks the fetch or completes it. `canRead` is false if a read just gave nothing. */
-  #advance(job: Job, canRead = true): void {
-    if (job.done === null || job.isReading) return;
+  /** A running fetch starts a read, waits or completes. `canRead` is false if a read just gave nothing. */
+  #advance(job: PendingFetch, canRead = true): void {
     if (!this.#isAuthorized(job)) return this.#complete(job);
     if (job.deniedBytes > 0 && !this.#reserve(job, job.deniedBytes)) return;
     const { maxRecords } = job.call.request;
     const { reads, isPending } = this.#planReads(job, canRead ? Math.max(1, maxRecords) : 0);
-    if (reads.length > 0) return maxRecords > 0 ? this.#read(job, reads) : this.#complete(job);
+    if (reads.length > 0) return job.isProbe ? this.#complete(job) : this.#read(job, reads);
     const isOver = this.#host.now >= job.deadline && !isPending;
     if (isOver || this.#mustReroute(job)) return this.#complete(job);
-    job.hasWaited = true;
+    job.enter("awaiting-records");
     job.deadline = parkLongPoll(job.call, job.deadline, this.#host.now);
     this.#deadlines.set(job, job.deadline);
   }
@@ -263,7 +222,7 @@ export class ShareFetches {
    * Opens and confirms the partitions, and plans reads for about `recordCount` records. `isPending` means
    * that a confirmation or another fetch's read is in flight, so an empty response would be premature.
    */
-  #planReads(job: Job, recordCount: number): { reads: Read[]; isPending: boolean } {
+  #planReads(job: PendingFetch, recordCount: number): { reads: Read[]; isPending: boolean } {
     const reads: Read[] = [];
     let isPending = false;
     let wanted = recordCount;
@@ -289,11 +248,11 @@ export class ShareFetches {
   }
 
   /** Returns false if the fetch has no memory for `bytes` of records. It then waits, or has completed. */
-  #reserve(job: Job, bytes: number): boolean {
+  #reserve(job: PendingFetch, bytes: number): boolean {
     const { now } = this.#host;
     job.deniedBytes = job.call.reserveRecords?.(bytes) === false ? bytes : 0;
     if (job.deniedBytes === 0) return true;
-    job.hasWaited = true;
+    job.enter("awaiting-memory");
     if (now >= job.roomDeadline) this.#complete(job);
     else this.#deadlines.set(job, now + retryIntervalMs);
     return false;
@@ -303,13 +262,13 @@ export class ShareFetches {
    * Whether a fetch may skip a partition without confirming its state. Every HTTP request is a session
    * of its own, so confirming all partitions of a large topic would take a round trip for each.
    */
-  #canTrust({ parts }: Job, { state, confirmingSince }: LoadedPartition): boolean {
+  #canTrust({ parts }: PendingFetch, { state, confirmingSince }: LoadedPartition): boolean {
     const isRecent = this.#host.now - confirmingSince < trustMs;
     return parts.length > alwaysConfirmedMax && state !== null && isRecent;
   }
 
   /** A fetch can outlast its login and its ACL on the group. `#resolve` checks those on the topics. */
-  #isAuthorized({ call, isLoggedIn, session }: Job): boolean {
+  #isAuthorized({ call, isLoggedIn, session }: PendingFetch): boolean {
     const { authorizer } = this.#host.image;
     if (!isLoggedIn()) return false;
     return !authorizer.isEnabled || authorizer.isAllowed(call, "Read", "Group", session.group);
@@ -319,7 +278,7 @@ export class ShareFetches {
    * Whether the client has to change its request. Other errors wait, so that it does not spin. An HTTP
    * request backs off by itself, and would wait up to a minute without a partition that failed to load.
    */
-  #mustReroute({ parts, session }: Job): boolean {
+  #mustReroute({ parts, session }: PendingFetch): boolean {
     return (
       parts.every(({ isRejected }) => isRejected) ||
       parts.some(
@@ -330,7 +289,7 @@ export class ShareFetches {
   }
 
   /** Returns the partition's state, which may be loading, or null after an error or without memory. */
-  #resolve(job: Job, part: FetchedPartition): LoadedPartition | null {
+  #resolve(job: PendingFetch, part: FetchedPartition): LoadedPartition | null {
     const { source } = part;
     const { slot, code } = locate(this.#host, job.call, source);
     if (code !== ErrorCode.NONE) [part.code, part.isRejected] = [code, true];
@@ -351,13 +310,13 @@ export class ShareFetches {
     loaded.usedAt = this.#host.now;
     if (!job.watched.has(loaded)) {
       job.watched.set(loaded, source);
-      this.#waiters.set(loaded, (this.#waiters.get(loaded) ?? new Set<Job>()).add(job));
+      this.#waiters.set(loaded, (this.#waiters.get(loaded) ?? new Set<PendingFetch>()).add(job));
       this.#awaited.set(slot, (this.#awaited.get(slot) ?? new Set<LoadedPartition>()).add(loaded));
     }
     return loaded;
   }
 
-  #confirm({ session }: Job, source: SessionPartition, loaded: LoadedPartition): void {
+  #confirm({ session }: PendingFetch, source: SessionPartition, loaded: LoadedPartition): void {
     session.unconfirmedCount += 1;
     source.confirmation = "pending";
     loaded.confirmingSince = this.#host.now;
@@ -371,7 +330,7 @@ export class ShareFetches {
   }
 
   /** Returns null if the partition has nothing to read now. */
-  #plan(job: Job, loaded: LoadedPartition, wanted: number): Plan | null {
+  #plan(job: PendingFetch, loaded: LoadedPartition, wanted: number): Plan | null {
     const { partitions } = this.#host;
     const { state, rules, slot } = loaded;
     if (state === null) return null;
@@ -406,17 +365,17 @@ export class ShareFetches {
     return { read, aborted: range.aborted, end: range.lastStable };
   }
 
-  #read(job: Job, reads: readonly Read[]): void {
-    job.isReading = true;
+  #read(job: PendingFetch, reads: readonly Read[]): void {
+    job.enter("reading");
     job.missingBytes = 0;
     for (const { loaded } of reads) this.#reading.add(loaded);
     const onRead = (outcomes: readonly ReadOutcome[]): void => {
-      job.isReading = false;
       for (const { loaded } of reads) {
         this.#reading.delete(loaded);
         loaded.markChanged();
       }
-      if (job.done === null) return;
+      if (job.isCompleted) return;
+      job.enter("running");
       if (this.#isAuthorized(job)) this.#onRead(job, reads, this.#dropOversized(reads, outcomes));
       else this.#complete(job);
     };
@@ -439,7 +398,7 @@ export class ShareFetches {
     });
   }
 
-  #onRead(job: Job, reads: readonly Read[], outcomes: readonly ReadOutcome[]): void {
+  #onRead(job: PendingFetch, reads: readonly Read[], outcomes: readonly ReadOutcome[]): void {
     const { now, partitions, topicCounts } = this.#host;
     const { minBytes, maxRecords, shareAcquireMode } = job.call.request;
     const total = outcomes.reduce((sum, { records }) => sum + records.byteLength, 0);
@@ -488,21 +447,20 @@ export class ShareFetches {
   }
 
   /** Follows a read that delivered nothing. */
-  #continue(job: Job): void {
+  #continue(job: PendingFetch): void {
     if (job.missingBytes > 0) this.#advance(job, false);
-    else this.#resume(job);
+    else this.#enqueue(job);
   }
 
-  #complete(job: Job): void {
-    const { done, session } = job;
-    job.done = session.cancelFetch = session.resumeFetch = null;
+  #complete(job: PendingFetch): void {
+    job.session.cancelFetch = job.session.resumeFetch = null;
     this.#deadlines.cancel(job);
     removeFrom(this.#byConnection, job.call.connection, job);
     for (const loaded of job.watched.keys()) {
       removeFrom(this.#waiters, loaded, job);
       if (!this.#waiters.has(loaded)) removeFrom(this.#awaited, loaded.slot, loaded);
     }
-    done?.(job.parts, job.hasWaited);
+    job.respond();
   }
 }
 

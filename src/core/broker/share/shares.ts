@@ -3,6 +3,7 @@
 //
 //   share_sessions.ts      the partitions that each member fetches
 //   share_fetches.ts       reads and long polls; acquisition.ts turns batches into locks
+//   pending_fetch.ts       the states of one fetch
 //   loaded_partitions.ts   the state of each group and partition; loaded_partition.ts loads and saves one
 //   dead_letters.ts        writes the dead letters of records that were rejected or failed too often
 //   progress.ts            lag and other counts
