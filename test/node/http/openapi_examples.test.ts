@@ -53,6 +53,14 @@ test("http: every operation has a description, and the example of every body wor
     await execute("produce");
     return { receipts: [(await execute("receiveRecords")).body.records[0].receipt] };
   };
+  /** Only times and opaque strings may differ from the example of the response. */
+  const expectLikeExample = (id: string, body: object): void => {
+    const { responses } = all.find((each) => each.operationId === id);
+    const { example } = responses[200].content["application/json"];
+    const mask = (value: object) =>
+      JSON.stringify(value).replace(/(?<="(timestamp|expiresAt|lease)":"|@)[^"]+/g, "");
+    expect(JSON.parse(mask(body))).toEqual(JSON.parse(mask(example)));
+  };
   const failures: Record<string, string> = {};
   for (const { operationId: id, requestBody } of withBody) {
     const { status, body } = await execute(
@@ -60,6 +68,9 @@ test("http: every operation has a description, and the example of every body wor
       await pastedFor(requestBody.content["application/json"].example),
     );
     if (status >= 300 || status === 207) failures[id] = JSON.stringify(body);
+    if (id === "produce" || id === "poll") expectLikeExample(id, body);
+    if (id === "produce")
+      expectLikeExample("consume", (await get(`${base}/v1/topics/orders/records`)).body);
     if (id === "poll") lease = body.lease;
     if (id === "searchRecords" || id === "receiveRecords") expect(body.records).toHaveLength(1);
     if (id === "decodeValues") expect(body.values).toEqual([{ id: 1, json: '{"amount":12.5}' }]);

@@ -1,4 +1,6 @@
 import { expect, test } from "bun:test";
+import { launch } from "../console/browser.ts";
+import { startHttp } from "./http.ts";
 import { produceFromSwaggerUi } from "./swagger_ui.ts";
 
 test("http: Swagger UI produces a record in an offline browser", async () => {
@@ -6,3 +8,34 @@ test("http: Swagger UI produces a record in an offline browser", async () => {
   expect(status).toContain("200");
   expect(stored).toEqual([{ amount: 12.5 }]);
 });
+
+test("http: /docs follows the theme, fits a phone, and shows a write's body first", async () => {
+  await using cleanup = new AsyncDisposableStack();
+  const base = cleanup.adopt(await startHttp(), ({ server }) => server.dispose()).base();
+  await using browser = await launch();
+  const page = await browser.newPage({
+    viewport: { width: 360, height: 800 },
+    colorScheme: "dark",
+  });
+  await page.goto(`${base}/docs`);
+  const produce = page.locator("#operations-Getting_started-produce");
+  await produce.locator(".opblock-summary-control").click();
+  await produce.locator("textarea", { hasText: "user-1" }).waitFor();
+  const topOf = async (selector: string) => (await produce.locator(selector).boundingBox())?.y ?? 0;
+  expect(await topOf("textarea")).toBeLessThan(await topOf("table.parameters"));
+  await produce.locator(".execute").click();
+  await produce.locator(".live-responses-table").waitFor();
+  expect(await page.evaluate("document.documentElement.scrollWidth")).toBe(360);
+
+  // Its response has no example of its own.
+  const record = page.locator(".opblock", { hasText: "/partitions/{partition}/records/" }).first();
+  await record.locator(".opblock-summary-control").click();
+  expect(await record.locator(".example").first().innerText()).toContain('"partition": 0');
+
+  const scheme = "getComputedStyle(document.documentElement).colorScheme";
+  expect(await page.evaluate(scheme)).toBe("dark");
+  // The console's switch overrides the system's theme.
+  await page.evaluate(`localStorage.setItem("theme", "light")`);
+  await page.reload();
+  expect(await page.evaluate(scheme)).not.toBe("dark");
+}, 120_000);

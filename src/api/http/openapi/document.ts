@@ -27,6 +27,7 @@ interface RouteOptions extends Partial<Record<"params" | "query" | "body", TSche
 /** The parts of the generated document that are changed afterward. */
 export interface OpenApiDocument {
   readonly info: object;
+  readonly components: object;
   readonly paths: Record<string, Record<string, Operation>>;
 }
 
@@ -39,7 +40,7 @@ export interface Operation {
     example?: unknown;
   }[];
   readonly requestBody?: { readonly content: Record<string, { example?: unknown }> };
-  readonly responses: Record<string, { readonly content?: object }>;
+  readonly responses: Record<string, { readonly content?: Record<string, object> }>;
 }
 
 function addExamples({ paths }: OpenApiDocument): void {

@@ -1,6 +1,9 @@
 // The examples of the OpenAPI document. They tell one story, about the topic "orders", so that each
 // works unedited after those above it on /docs. test/node/http/openapi_examples.test.ts runs them.
 
+import { ErrorCode } from "../../../base/error_code.ts";
+import { problemOf } from "../../gateway/problems.ts";
+
 const order = {
   type: "record",
   name: "Order",
@@ -55,6 +58,27 @@ export const bodyExamples: Readonly<Record<string, object>> = {
   encodeValues: { subject: "orders-value", values: ['{"amount":12.5}'] },
   decodeValues: { values: ["AAAAAAEAAAAAAAApQA=="] },
 };
+
+const stored = { partition: 2, offset: 0, timestamp: "2026-01-02T03:04:05.678Z" };
+const records = [{ ...stored, ...bodyExamples["produce"] }];
+const notLeader = problemOf(ErrorCode.LEADER_NOT_AVAILABLE, "orders/1 has no leader").body();
+
+/** JSON responses, by operation ID and status. Swagger UI makes up the others from their schemas. */
+export const responseExamples: Readonly<Record<string, Readonly<Record<string, object>>>> = {
+  produce: {
+    200: { offsets: [stored] },
+    202: { offsets: [] },
+    207: { offsets: [stored, { problem: notLeader }] },
+  },
+  consume: { 200: { records, next: "0:0,1:0,2:1@kQ3zXw", atEnd: true } },
+  poll: { 200: { records, lease: "k5RiaWxsaW5nzQEs", expiresAt: "2026-01-02T03:06:06.012Z" } },
+};
+
+/** For the operations on a topic that can respond with 404. */
+export const unknownTopicExample = problemOf(
+  ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+  'topic "orders" does not exist',
+).body();
 
 const pathExamples: Readonly<Record<string, string | number>> = {
   topic: "orders",

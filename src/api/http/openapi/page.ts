@@ -2,6 +2,7 @@
 // client generators name their classes after its tags, and validators need each of its statuses.
 
 import type { OpenApiDocument, Operation } from "./document.ts";
+import { responseExamples, unknownTopicExample } from "./examples.ts";
 
 const firstTag = "Getting started";
 const firstOperations = ["createTopic", "produce", "consume", "poll", "acknowledge"];
@@ -43,18 +44,44 @@ export function arrangeForPage(document: OpenApiDocument) {
     ...document,
     info: { ...document.info, description },
     tags,
+    components: withSmallIntegers(document.components),
     paths: Object.fromEntries(paths),
   };
+}
+
+/** Swagger UI would show each integer with its maximum, such as partition 2147483647. */
+function withSmallIntegers(schema: unknown): unknown {
+  if (Array.isArray(schema)) return schema.map(withSmallIntegers);
+  if (typeof schema !== "object" || schema === null) return schema;
+  if ("format" in schema && (schema.format === "int32" || schema.format === "int64"))
+    return { examples: ["minimum" in schema ? schema.minimum : 0], ...schema };
+  return Object.fromEntries(
+    Object.entries(schema).map(([key, value]) => [key, withSmallIntegers(value)]),
+  );
+}
+
+/** The example is for the response's first media type. */
+function withExample(response: Operation["responses"][string] = {}, example: object | undefined) {
+  const [first] = Object.entries(response.content ?? {});
+  if (first === undefined || example === undefined) return response;
+  return { ...response, content: { ...response.content, [first[0]]: { ...first[1], example } } };
 }
 
 /** The errors of an operation have one schema, so they become one response. */
 function arrange(operation: Operation): Operation {
   const all = Object.entries(operation.responses);
   const errors = all.filter(([status]) => Number(status) >= 400);
-  const responses = Object.fromEntries(all.filter(([status]) => Number(status) < 400));
+  const examples = responseExamples[operation.operationId];
+  const responses = Object.fromEntries(
+    all
+      .filter(([status]) => Number(status) < 400)
+      .map(([status, response]) => [status, withExample(response, examples?.[status])]),
+  );
+  const needsTopic =
+    "404" in operation.responses && operation.parameters?.some(({ name }) => name === "topic");
   const statuses = errors.map(([status]) => status).join(", ");
   const error = {
-    ...errors[0]?.[1],
+    ...withExample(errors[0]?.[1], needsTopic ? unknownTopicExample : undefined),
     description: `An error, with one of the statuses ${statuses}.`,
   };
   return {

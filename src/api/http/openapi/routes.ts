@@ -7,6 +7,42 @@ import { respondShared } from "../responses.ts";
 import { Problem, problemTypes } from "../../gateway/problems.ts";
 import { arrangeForPage } from "./page.ts";
 
+/** Swagger UI has no options for the order of a form's parts, and its tables need a wide window. */
+const pageStyle = `
+body { margin: 0; }
+.swagger-ui .info .url { display: none; }
+.swagger-ui .opblock-section:has(> .opblock-section-request-body) {
+  display: flex; flex-direction: column; reading-flow: flex-visual;
+}
+.swagger-ui .opblock-section-request-body { order: -1; }
+.swagger-ui .opblock textarea { min-height: 160px; }
+@media (max-width: 640px) {
+  .swagger-ui .wrapper { padding: 0 8px; }
+  .swagger-ui .info { margin: 20px 0; }
+  .swagger-ui .scheme-container { padding: 12px 0; }
+  .swagger-ui .opblock-tag { flex-wrap: wrap; }
+  .swagger-ui .opblock-tag small { flex: 1 0 100%; order: 1; padding: 0; }
+  .swagger-ui .opblock-tag .expand-operation { margin-left: auto; }
+  .swagger-ui .opblock .opblock-summary-method { min-width: 56px; font-size: 12px; }
+  .swagger-ui .opblock .opblock-summary-path { max-width: none; word-break: break-all; }
+  .swagger-ui .opblock .opblock-summary-description { flex-basis: 100%; }
+  .swagger-ui .opblock .opblock-section-header { flex-wrap: wrap; gap: 8px; padding: 8px 12px; }
+  .swagger-ui .opblock :is(.table-container, .responses-inner, .execute-wrapper, .btn-group,
+    .opblock-description-wrapper) { padding: 12px; }
+  .swagger-ui :is(.parameters, .responses-table),
+  .swagger-ui :is(.parameters, .responses-table) > tbody,
+  .swagger-ui :is(.parameters, .responses-table) > tbody > tr,
+  .swagger-ui :is(.parameters, .responses-table) > tbody > tr > td {
+    display: block; width: auto; max-width: none; min-width: 0;
+  }
+  .swagger-ui :is(.parameters, .responses-table) > thead,
+  .swagger-ui :is(.parameters, .responses-table) > tbody > tr > td.response-col_links { display: none; }
+  .swagger-ui table.parameters > tbody > tr > td { margin: 0; padding: 8px 0 0; }
+  .swagger-ui .parameters :is(.parameter__name, .parameter__type, .parameter__in) { display: inline; }
+  .swagger-ui :is(select, input) { max-width: 100%; }
+  .swagger-ui .model-box { max-width: 100%; overflow-x: auto; }
+}
+`;
 const page = `<!doctype html>
 <html lang="en">
 <head>
@@ -15,7 +51,7 @@ const page = `<!doctype html>
 <title>Pyralog HTTP API</title>
 <link rel="icon" href="data:,">
 <link rel="stylesheet" href="/docs/ui.css">
-<style>.swagger-ui .info .url { display: none; }</style>
+<style>${pageStyle}</style>
 </head>
 <body>
 <div id="page"></div>
@@ -24,7 +60,15 @@ const page = `<!doctype html>
 </body>
 </html>
 `;
-const startScript = `SwaggerUIBundle({
+/** The theme is the one that the user has picked in the console, or else the system's. */
+const startScript = `const prefersDark = matchMedia("(prefers-color-scheme: dark)");
+function applyTheme() {
+  const theme = localStorage.getItem("theme") ?? (prefersDark.matches ? "dark" : "light");
+  document.documentElement.classList.toggle("dark-mode", theme === "dark");
+}
+applyTheme();
+prefersDark.onchange = onstorage = applyTheme;
+SwaggerUIBundle({
   url: "/docs/page.json",
   defaultModelsExpandDepth: 0,
   dom_id: "#page",
