@@ -108,7 +108,7 @@ function EpochColumns(
           </div>
         ))}
       </div>
-      <small class="axis">{span({ start, end })}</small>
+      <small class="axis">Offsets {span({ start, end })}</small>
     </div>
   );
 }
@@ -137,8 +137,37 @@ function Prefix({ placement, partition, nodes, remote }: Props) {
         ))}
         {remote && <i class={remote.remoteEndOffset >= range.end ? "cell remote" : "cell"} />}
       </div>
-      <small class="axis">{span(range)}</small>
+      <small class="axis">Offsets {span(range)}</small>
     </div>
+  );
+}
+
+/** Explains the words on the map, with the figures of its newest epoch. */
+function Terms({ epochs }: { readonly epochs: readonly Epoch[] }) {
+  const newest = epochs.at(-1);
+  if (newest === undefined) return null;
+  const [quorum, size] = [newest.writeQuorum, newest.copysets[0]?.length ?? 0];
+  const isStriped = epochs.some(({ copysets }) => copysets.length > 1);
+  const terms = {
+    Leader: "The node that takes the writes, and gives each record its offset.",
+    Epoch: "A part of the log with one leader. A failure or a move starts a new epoch.",
+    "Open, sealed": "The open epoch takes the writes. A sealed epoch has ended, and is still read.",
+    ...(newest.state === "recovering" && {
+      Recovering: "The new leader is finding out where the previous epoch ended.",
+    }),
+    [`Quorum ${quorum} of ${size}`]: `Each record goes to ${plural(size, "node")}, and is acknowledged once ${quorum} of them ${quorum === 1 ? "has" : "have"} it.`,
+    ...(isStriped && {
+      Block: "One column of offsets. Blocks that are on the same nodes have the same color.",
+    }),
+  };
+  return (
+    <dl class="terms">
+      {Object.entries(terms).map(([term, meaning]) => (
+        <div key={term}>
+          <dt>{term}:</dt> <dd>{meaning}</dd>
+        </div>
+      ))}
+    </dl>
   );
 }
 
@@ -152,12 +181,12 @@ export function PlacementMap(props: Props) {
   const epochs = retained.slice(-shownCount);
   const blocks = Math.max(8, Math.floor(blocksMax / epochs.length));
   const legend = {
-    "copyset-0": "Replica, colored by copyset",
-    mixed: "Older blocks",
+    "copyset-0": "Stored here",
+    mixed: "Older records, partly here",
     repairing: "Repairing",
     incoming: "Moving here",
-    offline: "Offline",
-    remote: "Remote",
+    offline: "Stored here, but offline",
+    ...(remote && { remote: "In the bucket" }),
   };
   return (
     <>
@@ -206,6 +235,7 @@ export function PlacementMap(props: Props) {
           </button>
         )}
       </div>
+      <Terms epochs={epochs} />
     </>
   );
 }

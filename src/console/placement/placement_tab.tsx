@@ -23,11 +23,12 @@ export function PlacementTab({ topic, partitionCount, partitions }: PartitionsPr
   const isSelected = (each: { readonly partition: number }) => each.partition === partition;
   const remote = storage.data?.remote.find(isSelected);
   const reassignment = placement.data?.reassignment;
+  const strategy = strategies.get(placement.data?.epochs.at(-1)?.strategy ?? "");
   return (
     <>
       <Card
         title={`${topic}/${partition}`}
-        note={strategies.get(placement.data?.epochs.at(-1)?.strategy ?? "")?.explanation}
+        note={strategy && `${strategy.label} strategy: ${strategy.explanation}`}
         actions={
           <Select
             label="Partition"

@@ -11,12 +11,12 @@ export const strategies = new Map(
     per_record_hybrid: {
       label: "Hybrid",
       explanation:
-        "The leader stores every record. The other replicas rotate with each block of offsets.",
+        "The leader stores every record. The other nodes take turns, one block of offsets at a time.",
     },
     per_record_coordinator: {
       label: "Coordinator",
       explanation:
-        "The leader only assigns offsets. Each block is stored on a rotating copyset of the other nodes.",
+        "The leader only assigns offsets. The other nodes take turns storing blocks of offsets.",
     },
   } satisfies Record<CopysetStrategy, unknown>),
 );

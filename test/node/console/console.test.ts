@@ -420,6 +420,7 @@ test("[long] console: the demo recovers from a killed, a partitioned and a pause
     .getByRole("img", { name: /Led by node [23]/ })
     .waitFor();
   await ui.see("offline", ui.page.locator(".lanes"));
+  await ui.see(/Quorum 2 of 3: Each record goes to 3 nodes/, ui.page.locator(".terms"));
   await waitFor("there is a new leader", (row) => row.partition === partition && row.leader > 1);
   const end = rows[partition]?.endOffset ?? 0;
   await waitFor(
