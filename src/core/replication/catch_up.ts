@@ -9,6 +9,7 @@
 //
 // Invariant: a proven replica stores each of its batches that was committed before its process started.
 
+import { assert } from "../../base/assert.ts";
 import { leaderEpoch, type NodeId, offset, type Slot } from "../../base/ids.ts";
 import { portionOf } from "../../limits/portions.ts";
 import { hasMember } from "../../contracts/log/copyset.ts";
@@ -125,6 +126,8 @@ export class CatchUp {
     const { epoch, start, leader } = task.unsealed;
     if (epoch !== task.epochs.current || this.isSuspect(task)) return;
     if (task.own.intervals.some(({ kind, to }) => kind === "due" && to > start)) return;
+    // The leader forgets this replica's misses below `plannedTo`.
+    assert(task.plannedTo >= start, "a replica has planned all sealed epochs");
     const request = { slot: task.slot, epoch, version, incarnation: this.incarnation };
     effects.send(leader, {
       kind: "catch-up-request",
@@ -152,6 +155,7 @@ export class CatchUp {
     const task = this.taskOf(message);
     if (task === undefined || this.rounds.get(slot)?.version !== version) return;
     const replica = this.member.replicaOf(slot);
+    assert(this.member.epochsOf(slot)?.current === epoch, "repair has the replica's metadata");
     // The next process may find neither this high watermark nor the batches on the disk, and an epoch
     // recovery would then take its word that they were never committed.
     if (replica.unprovenEpoch >= epoch && target > replica.storedHighWatermark) {
@@ -161,6 +165,7 @@ export class CatchUp {
     replica.raiseHighWatermark(target);
     replica.unprovenEpoch = 0;
     task.planTo(target);
+    assert(task.plannedTo >= target, "a target is planned before the replica can be proven");
     if (target > 0) return this.repair.schedule(task, false);
     replica.confirmedVersion = version;
     this.rounds.delete(slot);
@@ -171,9 +176,10 @@ export class CatchUp {
     if (!this.unproven.has(slot)) return true;
     const task = this.repair.tasks.get(slot);
     if (task === undefined || task.own.isPending()) return false;
-    const { epoch, placement } = task.unsealed;
+    const { epoch, start, placement } = task.unsealed;
     const needsTarget = epoch <= this.member.replicaOf(slot).unprovenEpoch || this.isSuspect(task);
     if (needsTarget && hasPeers(placement, this.node)) return false;
+    assert(task.verifiedTo >= start, "a proven replica has verified all sealed epochs");
     return this.unproven.delete(slot);
   }
 

@@ -58,6 +58,7 @@ pub fn ReaderType(comptime Store: type) type {
             id: u32,
             query: ReadRequest,
             by: LookupMode,
+            /// The timestamp of a lookup, the page size for headers, or the argument of a digest or of spans.
             value: i64,
             bisection: Bisection,
             /// Where a lookup continues after a chunk without a match.
@@ -130,6 +131,7 @@ pub fn ReaderType(comptime Store: type) type {
             const slot = reader.free_first;
             if (slot == none) return .busy;
             const request = &reader.requests[slot];
+            assert(request.state == .free);
             reader.free_first = request.next;
             request.* = .{
                 .state = .queued,
@@ -155,6 +157,9 @@ pub fn ReaderType(comptime Store: type) type {
         fn push(reader: *Reader, slot: u32) void {
             const capacity: u32 = @intCast(reader.queue.len);
             assert(reader.queue_count < capacity);
+            assert(reader.requests[slot].state == .queued);
+            // A request that waited with `big` would keep every large batch from being read.
+            assert(!reader.requests[slot].holds_big);
             reader.queue[(reader.queue_head + reader.queue_count) % capacity] = slot;
             reader.queue_count += 1;
         }
@@ -223,12 +228,15 @@ pub fn ReaderType(comptime Store: type) type {
                 return Continuations.step(Store, store, scratch);
             };
             const request = &reader.requests[slot];
+            assert(request.state == .queued);
             request.state = .running;
             request.is_one_of_many = reader.queue_count >= shared_scans.waiting_requests_min;
             const is_for_client = request.query.priority == .client;
+            assert(is_for_client or !reader.has_background_read);
             if (!is_for_client) reader.has_background_read = true;
             reader.scan_count += @intFromBool(request.kind == .headers);
             if (request.needs_big) {
+                assert(!reader.big_in_use);
                 reader.big_in_use = true;
                 request.holds_big = true;
             }
@@ -240,6 +248,8 @@ pub fn ReaderType(comptime Store: type) type {
             const start_ns = store.io.now_ns();
             result.status = serve(store, request, target, scratch, &result);
             const end_ns = store.io.now_ns();
+            // Slots are adjacent, so a longer result would include the records of another request.
+            if (result.status == .ok) assert(result.start + result.bytes <= target.len);
             if (result.is_uncached and is_for_client) store.pacer.record(.{ .start_ns = start_ns, .end_ns = end_ns });
 
             const needs_big = result.status == .too_small and result.bytes <= reader.big.len and !request.holds_big;
@@ -248,8 +258,10 @@ pub fn ReaderType(comptime Store: type) type {
             defer if (is_done) store.notify();
             defer store.lock.unlock();
 
+            assert(request.state == .running);
             reader.scan_count -= @intFromBool(request.kind == .headers);
             if (!is_for_client) {
+                assert(reader.has_background_read);
                 if (result.is_uncached) store.pacer.record_background(.{ .start_ns = start_ns, .end_ns = end_ns });
                 reader.has_background_read = false;
                 if (reader.queue_count > 0) store.readers_condition.signal();
@@ -391,6 +403,10 @@ pub fn ReaderType(comptime Store: type) type {
             // fit.
             while (remaining >= last_batch_bytes and !cursor.is_turn_over()) {
                 const found = cursor.next() orelse return final_status(cursor, result);
+                // The cursor has rejected any frame from a file that violates these.
+                assert(found.header.stream == query.stream);
+                assert(found.header.end() > result.next);
+                assert(found.header.end() <= query.limit);
                 // Stop at a gap. Another replica may have the missing offsets.
                 if (found.header.base > result.next) return if (result.batches > 0) .ok else .absent;
                 const batch = found.payload;
@@ -414,12 +430,15 @@ pub fn ReaderType(comptime Store: type) type {
                     end = at;
                 }
                 if (batch.len > target.len - end) return .ok;
+                // Packing moves a batch toward the start, so it overwrites no frame that is still unread.
+                assert(!inside or end <= at);
                 const destination = target[end..][0..batch.len];
                 // Record the batch first, because moving it may overwrite its frame header.
                 add_batch(result, found, found.header.length);
                 if (!inside) stdx.copy(destination, batch) else if (end != at) @memmove(destination, batch);
                 remaining -= batch.len;
                 end += batch.len;
+                assert(end == result.start + result.bytes);
                 const free = @min(target.len, std.mem.alignForward(usize, end, 8));
                 cursor.output = @alignCast(target[free..]);
                 cursor.query.bytes_max = @intCast(@min(remaining, cursor.output.len));
@@ -531,6 +550,7 @@ pub fn ReaderType(comptime Store: type) type {
         /// Requires the lock.
         fn release_big(store: *Store, request: *Request) void {
             if (!request.holds_big) return;
+            assert(store.reader.big_in_use);
             request.holds_big = false;
             store.reader.big_in_use = false;
             store.reader.big_shrink_ns = store.io.now_ns() + limits.big_buffer_idle_ns;
@@ -549,6 +569,7 @@ pub fn ReaderType(comptime Store: type) type {
             store.lock.unlock();
             memory.shrink(reader.big, limits.buffer_resident_bytes);
             store.lock.lock();
+            assert(reader.big_in_use);
             reader.big_in_use = false;
             store.readers_condition.signal();
         }

@@ -16,6 +16,7 @@
 // holds back further large results until this thread has received the earlier ones.
 
 import { elementAt, freeBuffer, noBytes } from "../../../base/arrays.ts";
+import { assert } from "../../../base/assert.ts";
 import { FairQueue } from "../../../limits/fair_queue.ts";
 import type { Slot } from "../../../base/ids.ts";
 import { peerRequestMsMax } from "../../../limits/limits.ts";
@@ -182,6 +183,7 @@ export class BucketFetches {
 
   #count(owner: string, change: number): void {
     const count = (this.#fetchCounts.get(owner) ?? 0) + change;
+    assert(count >= 0, "a fetch that ends was counted");
     if (count === 0) this.#fetchCounts.delete(owner);
     else this.#fetchCounts.set(owner, count);
   }
@@ -189,6 +191,7 @@ export class BucketFetches {
   /** Returns false if the fetch must wait. Its first read may exceed its allowance (KIP-74). */
   #admit(job: BucketFetch, canStart: boolean): boolean {
     const { parts, reads } = job;
+    assert(this.#fetches.has(job) && reads.size === 0, "a fetch is admitted once");
     const divisor = this.#fetchCounts.size * (this.#fetchCounts.get(job.owner) ?? 1);
     let allowance = Math.min(job.bytesMax, this.#sizes.fetchBytes / Math.max(2, divisor));
     const fits = (bytes: number): boolean => reads.size === 0 || bytes <= allowance;
@@ -325,6 +328,8 @@ export class BucketFetches {
   #finish(read: BucketRead, outcome: ReadOutcome): void {
     const { slot } = read.part;
     const { status, records } = outcome;
+    assert(read.outcome === null, "a read finishes once");
+    assert(this.#kept.has(read) === (read.fetches.size === 0), "a read without a fetch is kept");
     this.#deliveredBytes.clear();
     // Without room for the result, its fetches return at once, or the next one reads it again.
     const hasRoom =
@@ -347,7 +352,8 @@ export class BucketFetches {
     job: BucketFetch,
     outcomes = job.parts.map((_, index) => job.reads.get(index)?.outcome ?? undefined),
   ): void {
-    if (this.#fetches.delete(job)) this.#count(job.owner, -1);
+    assert(this.#fetches.delete(job), "a fetch gets one response");
+    this.#count(job.owner, -1);
     this.#waiting.take(job);
     this.#lastResponse = { connection: job.connection, at: this.#env.now };
     // Hundreds of fetches can share one large result, and each response copies it.
@@ -368,11 +374,15 @@ export class BucketFetches {
 
   #release(read: BucketRead): void {
     const { slot } = read.part;
-    const rest = (this.#reads.get(slot) ?? []).filter((each) => each !== read);
+    assert(read.outcome !== null && read.fetches.size === 0, "a read in use keeps its memory");
+    const all = this.#reads.get(slot) ?? [];
+    const rest = all.filter((each) => each !== read);
+    assert(rest.length === all.length - 1, "a read is released once");
     if (rest.length > 0) this.#reads.set(slot, rest);
     else this.#reads.delete(slot);
     this.#kept.delete(read);
     this.#resize(read, 0);
+    assert(this.#reads.size > 0 || this.#bytes === 0, "only reads hold memory");
     if (read.isCopy) freeBuffer(read.outcome?.records ?? noBytes);
   }
 }

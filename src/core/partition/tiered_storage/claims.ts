@@ -9,6 +9,7 @@
 //
 // If the original is waiting too, the first to upload or claim wins; see `RemoteIo.announceStart`.
 
+import { assert } from "../../../base/assert.ts";
 import { type Steps, waitFor } from "../../../base/steps.ts";
 import type { RemoteSettings } from "../../../contracts/host/remote_tasks.ts";
 import { claimKey, generationOf } from "../../../contracts/log/bucket_claim.ts";
@@ -99,6 +100,7 @@ export class Claims {
   *#store(replaced: readonly string[]): Steps<string | null> {
     const { clusterId, bucketClaim } = this.#env.image;
     const marker = claimKey(clusterId, bucketClaim);
+    assert(!replaced.includes(marker), "a claim does not delete itself");
     const result = yield* this.#io.run({ kind: "put-marker", marker, replaced });
     return result.kind === "error" ? result.message : null;
   }

@@ -2,6 +2,7 @@
 // every copyset strategy. The objects are garbage unless the uploader commits the result.
 
 import { elementAt, noBytes, viewOf } from "../../../base/arrays.ts";
+import { assert } from "../../../base/assert.ts";
 import { Attribute } from "../../../contracts/log/batch_summary.ts";
 import type { AbortedRange, ChunkId } from "../../../contracts/host/chunk_tasks.ts";
 import { offset, type Slot } from "../../../base/ids.ts";
@@ -104,6 +105,8 @@ export class Upload {
     onBatch: (end: number, bytes: number) => void,
   ): Steps<JobError> {
     const { env } = this.#host;
+    assert(from < limit, "an upload of the tail has records");
+    assert(this.lastWritten === null && this.#bytes === 0, "an upload runs once");
     const producers = yield* this.#loadProducers(from);
     if (typeof producers === "string") return producers;
     let next = from;
@@ -133,6 +136,7 @@ export class Upload {
   *copyPrefix(fanout: number): Steps<JobError> {
     const { env } = this.#host;
     const slot = this.#slot;
+    assert(this.lastWritten === null && this.#bytes === 0, "an upload runs once");
     const { end, chunks, version } = env.image.prefixOf(slot);
     const isReplaced = (): boolean => {
       const current = env.image.prefixOf(slot);
@@ -243,6 +247,7 @@ export class Upload {
   *#read(from: number, limit: number): Steps<Runs | string> {
     const { env } = this.#host;
     if (from >= limit) return interrupted;
+    assert(this.#bytes < this.#chunkBytes, "a full chunk is stored before the next read");
     const parts = this.#planRead(from, limit);
     const bytesMax = parts.length * elementAt(parts, 0).bytesMax;
     const outcomes = yield* this.memory.read(
@@ -294,6 +299,7 @@ export class Upload {
 
   /** Starts all appends before it waits, while the runs are valid. */
   *#append(runs: readonly Uint8Array[]): Steps<JobError> {
+    assert(runs.length > 0, "an append without runs would never finish");
     return yield* waitFor<JobError>((done) => {
       let pending = runs.length;
       let error: string | null = null;
@@ -311,7 +317,9 @@ export class Upload {
 
   *#put(end: number, producers: Uint8Array): Steps<JobError> {
     const { env, io } = this.#host;
+    assert(this.#bytes > 0, "a chunk has at least one batch");
     const id = this.#host.logs.chunks.nextId(this.#slot);
+    assert(id.sequence > (this.lastWritten?.sequence ?? this.id), "no object is overwritten");
     this.lastWritten = id;
     const draft = {
       ...id,

@@ -14,6 +14,7 @@ import {
 import type { RemoteSettings } from "../../../contracts/host/remote_tasks.ts";
 import { nodeOwner } from "../../../limits/memory_plan.ts";
 import { elementAt } from "../../../base/arrays.ts";
+import { assert } from "../../../base/assert.ts";
 import { run, Signal, type Steps } from "../../../base/steps.ts";
 import type { Cleaner } from "../compaction/cleaner.ts";
 import { type Environment, logPartition } from "../environment.ts";
@@ -342,6 +343,8 @@ export class Uploader implements PartitionFeature, UploadHost {
   }
 
   #beginUpload(led: Led, chunkBytes: number, bytes: number): Upload {
+    assert(led.running === null, "a partition has one upload at a time");
+    assert(this.io.isBucketVerified, "an upload goes only to the cluster's own bucket");
     const memory = new JobMemory(this.env.budgets.background, {
       fixedBytes: bytes,
       ordinaryBytes: ordinaryChunkCount * chunkBytes,
@@ -363,6 +366,7 @@ export class Uploader implements PartitionFeature, UploadHost {
     led.lastWritten = upload.lastWritten ?? led.lastWritten;
     run(this.io.run({ kind: "discard", upload: upload.id }), () => {
       upload.memory.release();
+      assert(this.#uploadCount > 0, "an upload that ends was counted");
       this.#uploadCount -= 1;
     });
   }
@@ -370,6 +374,7 @@ export class Uploader implements PartitionFeature, UploadHost {
   /** Removes the chunks from `from` on from the metadata, so that they are uploaded again. */
   *#forgetLost(led: Led, from: number): Steps<JobError> {
     const { image } = this.env;
+    assert(from >= image.localStartOf(led.slot), "only chunks with local copies are forgotten");
     const [log, to] = [image.remoteLogOf(led.slot), image.remoteEndOf(led.slot)];
     const compactedTo = from < log.compactedTo ? 0 : log.compactedTo;
     led.backlog.dueTo = Math.max(led.backlog.dueTo, to);
@@ -382,6 +387,7 @@ export class Uploader implements PartitionFeature, UploadHost {
    */
   *#offload(slot: Slot, limit: number): Steps<JobError> {
     const { image } = this.env;
+    assert(this.io.isBucketVerified, "replicas are freed only for the cluster's own bucket");
     for (let end = image.localStartOf(slot), count = 1; ; count += 1) {
       const chunks = yield* this.io.open(slot, end);
       if (typeof chunks === "string") return chunks;
@@ -399,6 +405,7 @@ export class Uploader implements PartitionFeature, UploadHost {
     const { image, now: startedAt } = this.env;
     const { slot, backlog } = led;
     const [parent, from] = [image.remoteLogOf(slot), image.remoteEndOf(slot)];
+    assert(limit <= this.logs.highWatermarkOf(slot), "only committed records are uploaded");
     const { countedBytes } = backlog;
     const reserved = from < backlog.countedFrom ? chunkBytes : Math.min(chunkBytes, countedBytes);
     const upload = this.#beginUpload(led, chunkBytes, reserved);
@@ -410,8 +417,9 @@ export class Uploader implements PartitionFeature, UploadHost {
       (yield* upload.copyTail(from, limit, count)) ??
       (yield* this.#commit(led, parent, { from, to: from, chunks: upload.chunks }));
     if (error !== null) return error;
+    assert(upload.chunks.length === 1, "an upload of the tail has one chunk");
     this.#onUploaded(led, upload, chunkBytes, startedAt);
-    backlog.onUploaded(upload.chunks[0]?.end ?? from, bytes);
+    backlog.onUploaded(elementAt(upload.chunks, 0).end, bytes);
     // Assumes that the records arrived evenly.
     backlog.since += (startedAt - backlog.since) * (countedBytes === 0 ? 1 : bytes / countedBytes);
     return null;
@@ -436,6 +444,7 @@ export class Uploader implements PartitionFeature, UploadHost {
     parent: RemoteLog,
     splice: Pick<RemoteLogChange, "from" | "to" | "chunks">,
   ): Steps<JobError> {
+    assert(splice.from <= splice.to, "a commit replaces a range of offsets");
     const command = { kind: "commit-upload", parent: parent.version } as const;
     return this.#scheduler.commit(
       led,
