@@ -26,7 +26,7 @@ import { batchHeaderBytes, replaceRecords } from "../../../wire/batch.ts";
 import { buildBatch, readBatch } from "../../../wire/records.ts";
 import { executeTask } from "../../validation/batch_tasks.ts";
 import * as scheduler from "../../validation/task_scheduler.ts";
-import { Disk, type Reader } from "./disk.ts";
+import { coldPartBytesMin, Disk, type Reader } from "./disk.ts";
 import { type Retained, retainedMsMax } from "./held_records.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "pyralog-disk-"));
@@ -299,6 +299,47 @@ test("server: cold reads with more parts than read slots complete, with oversize
         expected,
       );
   }
+}, 60_000);
+
+test("server: cold parts pass the bytes that they do not use on to later parts", async () => {
+  const { batches, partAt } = await writeColdPartition(43, 20_000);
+  const batchBytes = batches[1]?.byteLength ?? NaN;
+  const sizesOf = async (parts: readonly ReadPart[], bytesMax: number) => {
+    inputs = [];
+    disk.read(1, parts, bytesMax);
+    await until("the read is done", () => reads().length > 0);
+    return reads().flatMap((read) => read.parts.map(({ records }) => records.byteLength));
+  };
+  const parts = Array.from({ length: 40 }, (_, at) => partAt(1 + at, 100_000));
+  expect(await sizesOf(parts, 1_000_000)).toEqual(parts.map(() => batchBytes));
+
+  // The last part that starts still needs room for its whole limit.
+  const count = 1 + Math.floor(200_000 / batchBytes);
+  expect(await sizesOf(parts, 300_000)).toEqual(
+    parts.map((_, at) => (at < count ? batchBytes : 0)),
+  );
+
+  // These parts are too small for their batch, but each costs a disk read.
+  using read = spyOn(directory.log, "readAsync");
+  await sizesOf(
+    parts.map((part) => ({ ...part, bytesMax: coldPartBytesMin })),
+    10 * coldPartBytesMin,
+  );
+  expect(read).toHaveBeenCalledTimes(10);
+}, 60_000);
+
+test("server: a waiting part is not read from the next partition in its slot", async () => {
+  const { partAt } = await writeColdPartition(44);
+  const replaced = openPartition(45);
+  const waiting = { ...partAt(0, 50_000), slot: replaced };
+  disk.read(1, [partAt(1, 100_000), waiting], 100_000);
+  disk.remove(replaced);
+  // proof: 22 characters of base64url; the first partition
+  disk.open(replaced, "AAAAAAAAAAAAAAAAAAAACQ" as TopicId, 0 as PartitionIndex);
+  const batch = buildBatch([{ key: null, value: new Uint8Array(10), timestamp: 0 }]);
+  disk.replicas.append(replaced, leaderEpoch(0), offset(0), 1, offset(0), false, batch);
+  await until("the read is done", () => reads().length > 0);
+  expect(reads()[0]?.parts[1]?.records.byteLength).toBe(0);
 }, 60_000);
 
 test("server: the parts of a pending read count as progress", async () => {

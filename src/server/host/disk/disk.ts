@@ -52,6 +52,11 @@ const largeBufferMs = 10_000;
 const lookupsPerOwnerMax = concurrentLookupsMax / 2;
 /** A lookup counts once for this much of its batch, up to `lookupsPerOwnerMax`. */
 const bytesPerLookup = 2 * 1024 * 1024;
+/**
+ * A part that went to a reader thread uses at least this much of its read's size. A fetch of 50 MiB
+ * then waits for at most 3,200 partitions, which is about a second at 3,000 IOPS.
+ */
+export const coldPartBytesMin = 16 * 1024;
 
 /** The client that a read is for. */
 export interface Reader {
@@ -59,6 +64,12 @@ export interface Reader {
   /** Charged for the records that wait for the other parts of the read. */
   readonly responses: Budget;
   isConnected(): boolean;
+}
+
+interface WaitingPart {
+  readonly at: number;
+  readonly part: ReadPart;
+  readonly stream: number;
 }
 
 /** Collects the parts of one `read` effect. */
@@ -71,6 +82,11 @@ class ReadJob {
   readonly reader: Reader | undefined;
   pendingParts = 0;
   chargedBytes = 0;
+  /** What is left of the read's size. A pending part has reserved all that it may return. */
+  bytesLeft = 0;
+  /** Parts that found the size reserved, in their order. Their outcomes are empty until they start. */
+  readonly waitingParts: WaitingPart[] = [];
+  startedWaitingCount = 0;
   constructor(request: number, count: number, reader: Reader | undefined) {
     this.request = request;
     for (let i = 0; i < count; i += 1) this.outcomes.push(null);
@@ -84,11 +100,19 @@ class ReadJob {
 }
 
 type PendingRequest = { readonly slot: Slot } & (
-  | { readonly kind: "read"; readonly job: ReadJob; readonly at: number; readonly offset: Offset }
+  | PendingRead
   | PendingLookup
   | { readonly kind: "spans"; readonly request: number }
   | { readonly kind: "producer-snapshot" | "headers" }
 );
+
+interface PendingRead {
+  readonly kind: "read";
+  readonly job: ReadJob;
+  readonly at: number;
+  readonly offset: Offset;
+  readonly reservedBytes: number;
+}
 
 /** A request waiting for a free reader slot or for the lookup limit. */
 interface QueuedRequest {
@@ -255,7 +279,7 @@ export class Disk {
 
   read(request: number, parts: readonly ReadPart[], bytesMax: number, reader?: Reader): void {
     const job = new ReadJob(request, parts.length, reader);
-    let left = bytesMax;
+    job.bytesLeft = bytesMax;
     let filled = 0;
     job.pendingParts = 1;
     for (let at = 0; at < parts.length; at += 1) {
@@ -266,9 +290,11 @@ export class Disk {
         continue;
       }
       const first = at === 0;
-      const limit = Math.min(part.bytesMax, left);
+      const limit = Math.min(part.bytesMax, job.bytesLeft);
       if (limit <= 0 && !first) {
         job.outcomes[at] = { status: "ok", records: noBytes, nextOffset: part.offset };
+        if (job.pendingParts > 1 && part.bytesMax > 0)
+          job.waitingParts.push({ at, part, stream: this.#streams.of(part.slot) });
         continue;
       }
       const result = this.#readRing(part, Math.max(limit, 0), first, filled);
@@ -281,12 +307,11 @@ export class Disk {
       }
       if (isCold) {
         this.#submitRead(job, at, part, Math.max(limit, 1), first);
-        left -= limit;
         continue;
       }
       job.outcomes[at] = this.#outcome(part, result, filled);
       filled += result.bytes;
-      left -= result.bytes;
+      job.bytesLeft -= result.bytes;
     }
     if (job.pendingParts > 1) {
       job.charge(filled);
@@ -424,10 +449,28 @@ export class Disk {
 
   #submitRead(job: ReadJob, at: number, part: ReadPart, bytesMax: number, first: boolean): void {
     job.pendingParts += 1;
-    const stream = this.#streams.of(part.slot);
-    this.#submit({ kind: "read", slot: part.slot, job, at, offset: part.offset }, (id) =>
-      this.#store.readAsync(id, stream, part.offset, part.limit, bytesMax, first, part.priority),
+    job.bytesLeft -= bytesMax;
+    const { slot, offset: from, limit, priority } = part;
+    const stream = this.#streams.of(slot);
+    this.#submit({ kind: "read", slot, job, at, offset: from, reservedBytes: bytesMax }, (id) =>
+      this.#store.readAsync(id, stream, from, limit, bytesMax, first, priority),
     );
+  }
+
+  /**
+   * Passes what a completed part did not use on to the waiting parts. Otherwise a fetch of 50 MiB would
+   * read only 50 partitions, however little each returns, and the partitions of a replay would drift
+   * too far apart to share a scan (ADR 180).
+   */
+  #startWaitingParts({ job, reservedBytes }: PendingRead, usedBytes: number): void {
+    job.bytesLeft += reservedBytes - Math.max(usedBytes, coldPartBytesMin);
+    for (; job.startedWaitingCount < job.waitingParts.length; job.startedWaitingCount += 1) {
+      const { at, part, stream } = elementAt(job.waitingParts, job.startedWaitingCount);
+      if (part.bytesMax > job.bytesLeft || job.reader?.isConnected() === false) return;
+      const isSameStream = this.#streams.find(part.slot) === stream;
+      if (isSameStream && !this.replicas.hasPendingTruncation(part.slot))
+        this.#submitRead(job, at, part, part.bytesMax, false);
+    }
   }
 
   /** Lets the outcomes outlive the ring buffer or the read slots that they point into. */
@@ -616,6 +659,7 @@ export class Disk {
           completion?.status === Status.cold
             ? { status: "ok", records: noBytes, nextOffset: next, isDeferred: true }
             : { status, records: bytes, nextOffset: next };
+        if (completion?.status === Status.ok) this.#startWaitingParts(pending, bytes.byteLength);
         return this.#completePart(pending.job);
       }
       case "lookup": {
