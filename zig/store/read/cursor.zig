@@ -87,8 +87,6 @@ pub fn CursorType(comptime Store: type) type {
         /// Whether its small reads take part in shared scans, and count toward them.
         scans: enum { none, counted, uncounted } = .none,
         has_scanned: bool = false,
-        /// So many other requests were waiting that a scan may soon pay off.
-        is_one_of_many: bool = false,
         /// The last small read.
         last_place: ?shared_scans.Place = null,
         /// Searches of sealed indexes. Those for the first batch do not count, because the next
@@ -501,7 +499,7 @@ pub fn CursorType(comptime Store: type) type {
         }
 
         /// Returns whether a shared scan serves the small read at `place`, and advances that scan if
-        /// necessary. Instead of starting on another span, it ends a request that has a batch.
+        /// necessary. It ends a request that has a batch, if that keeps the request with the scan's readers.
         fn join_scan(cursor: *Cursor, file: io_layer.File, place: shared_scans.Place) bool {
             if (cursor.scans == .none) return false;
             const store = cursor.store;
@@ -509,8 +507,9 @@ pub fn CursorType(comptime Store: type) type {
             const now_ns = store.io.now_ns();
             const before = cursor.last_place orelse place;
             cursor.last_place = place;
-            if (!scans.is_same_span(before, place) and cursor.next_offset > cursor.query.offset) {
-                if (scans.is_started(before, now_ns) or (cursor.is_one_of_many and cursor.slow_reads > 1)) {
+            if (cursor.next_offset > cursor.query.offset) {
+                const is_span_over = !scans.is_same_span(before, place) and cursor.ends_with_span(before);
+                if (is_span_over or (cursor.is_uncached and scans.is_ahead_of_scan(place, now_ns))) {
                     cursor.finish(.empty);
                     return false;
                 }
@@ -529,6 +528,24 @@ pub fn CursorType(comptime Store: type) type {
                 _ = store.io.pread(file, cursor.scratch[0..bytes], offset) catch break;
             }
             return true;
+        }
+
+        /// Whether the place's span is shared, or so many other requests wait that it may soon be.
+        fn ends_with_span(cursor: *const Cursor, place: shared_scans.Place) bool {
+            const store = cursor.store;
+            if (store.reader.shared_scans.is_shared(place, store.io.now_ns())) return true;
+            if (!cursor.is_uncached) return false;
+            store.lock.lock();
+            defer store.lock.unlock();
+
+            return store.reader.queue_count >= shared_scans.waiting_requests_min;
+        }
+
+        /// The file offset at which prefetching stops, because the request will end there.
+        fn prefetch_end(cursor: *const Cursor, place: shared_scans.Place, read_bytes: u32) u64 {
+            const can_join = cursor.scans != .none and read_bytes < shared_scans.bytes_per_read;
+            if (!can_join or !cursor.ends_with_span(place)) return std.math.maxInt(u64);
+            return cursor.store.reader.shared_scans.span_end(place);
         }
 
         /// The chunk's segment must be pinned.
@@ -556,7 +573,7 @@ pub fn CursorType(comptime Store: type) type {
             const in_place = length == chunk.length and length <= cursor.output.len;
             const target = (if (in_place) cursor.output else cursor.scratch)[0..length];
             if (!in_place) cursor.scratch_used = @max(cursor.scratch_used, length);
-            if (cursor.is_uncached and !is_shared) cursor.lookahead.prefetch(store.io, entry.file.?);
+            if (cursor.is_uncached and !is_shared) cursor.lookahead.prefetch(store.io, entry.file.?, cursor.prefetch_end(place, length));
             const start_ns = store.io.now_ns();
             const is_suspect = is_shared and cursor.was_slow and store.reader.shared_scans.expects_cached(place, start_ns);
             const done = try store.io.pread(entry.file.?, target, chunk.offset);

@@ -84,12 +84,13 @@ pub const Lookahead = struct {
         return .{ .bytes = end - start, .next = next };
     }
 
-    /// Starts the read of the last run taken and the following reads, without waiting for them.
-    pub fn prefetch(lookahead: *Lookahead, io: anytype, file: File) void {
+    /// Starts the read of the last run taken and the following reads that begin before the file offset
+    /// `end`, without waiting for them.
+    pub fn prefetch(lookahead: *Lookahead, io: anytype, file: File, end: u64) void {
         var index = lookahead.taken -| 1;
         var bytes: u32 = 0;
         for (0..prefetch_reads_max) |_| {
-            if (index == lookahead.count) return;
+            if (index == lookahead.count or lookahead.runs[index].offset >= end) return;
             const read = lookahead.read_from(index);
             if (bytes > 0 and bytes + read.bytes > prefetch_bytes_max) return;
             if (index >= lookahead.prefetched) {
@@ -148,6 +149,6 @@ test "lookahead: prefetches no read that would exceed the limit in bytes" {
     const length = prefetch_bytes_max / 2 - 8;
     var lookahead: Lookahead = .{ .limit = 3, .bytes_left = 3 * length };
     for ([_]u32{ 0, 1, 2 }) |nth| _ = lookahead.add(nth, .{ .offset = nth * length, .length = length, .end = nth + 1, .epoch = 1 });
-    lookahead.prefetch(&io, undefined);
+    lookahead.prefetch(&io, undefined, std.math.maxInt(u64));
     try std.testing.expectEqual(2 * length, io.bytes);
 }

@@ -65,7 +65,6 @@ pub fn ReaderType(comptime Store: type) type {
             resume_offset: ?i64 = null,
             /// The pacer decides at submission. Later, the first jobs of each tick would starve the others.
             is_paused: bool,
-            is_one_of_many: bool = false,
             needs_big: bool,
             holds_big: bool,
             /// Location of the result in `memory`.
@@ -230,7 +229,6 @@ pub fn ReaderType(comptime Store: type) type {
             const request = &reader.requests[slot];
             assert(request.state == .queued);
             request.state = .running;
-            request.is_one_of_many = reader.queue_count >= shared_scans.waiting_requests_min;
             const is_for_client = request.query.priority == .client;
             assert(is_for_client or !reader.has_background_read);
             if (!is_for_client) reader.has_background_read = true;
@@ -339,7 +337,6 @@ pub fn ReaderType(comptime Store: type) type {
             defer result.has_scanned = cursor.has_scanned;
 
             cursor.is_paused = request.is_paused;
-            cursor.is_one_of_many = request.is_one_of_many;
             const is_fetch = request.kind == .read or request.kind == .replica_read;
             if (is_fetch and request.query.priority == .client) cursor.scans = .counted;
             switch (request.kind) {

@@ -8,7 +8,8 @@
 //!
 //! A request ends at the end of a scanned span, and so does a slow one while many others
 //! wait. A consumer of many partitions thus gets the batches of each from the same span. Only the first
-//! span is read in pieces, and a page cache of a few spans is enough.
+//! span is read in pieces, and a page cache of a few spans is enough. A partition that has had a head
+//! start gets one batch per request until the scan reaches it.
 
 const std = @import("std");
 const stdx = @import("../../os/stdx.zig");
@@ -26,6 +27,8 @@ const scans_max = 3;
 /// Readers further apart than this are unlikely to share the cache.
 const span_lifetime_ns = 30 * std.time.ns_per_s;
 const spans_max = 256;
+/// A scan that has read nothing for this long is not worth waiting for.
+const scan_idle_ns = std.time.ns_per_s;
 
 /// A segment's generation and a file offset in it.
 pub const Place = struct { generation: u32, offset: u32 };
@@ -40,6 +43,10 @@ const Span = struct {
     scanned_to: u32 = 0,
     /// Whether the span before it was worth a scan, and had one.
     follows_scan: bool = false,
+
+    fn is_shared(span: *const Span) bool {
+        return span.scanned_to != 0 or span.follows_scan or span.misses > 0;
+    }
 };
 
 pub const SharedScans = struct {
@@ -47,6 +54,8 @@ pub const SharedScans = struct {
     /// A scan of this size takes 130 ms on such a volume. Tests lower it.
     span_bytes: u32 = 16 << 20,
     spans: [spans_max]Span = @splat(.{}),
+    /// Where and when any scan last claimed a block.
+    last_claim: ?struct { generation: u32, index: u32, at_ns: u64 } = null,
 
     pub const Plan = enum {
         /// Read the batch by itself, as without scans.
@@ -59,6 +68,11 @@ pub const SharedScans = struct {
         return a.generation == b.generation and a.offset / scans.span_bytes == b.offset / scans.span_bytes;
     }
 
+    /// The file offset after the place's span.
+    pub fn span_end(scans: *const SharedScans, place: Place) u64 {
+        return @as(u64, place.offset / scans.span_bytes + 1) * scans.span_bytes;
+    }
+
     /// Call before each small read. A read ahead is not counted, because its client will repeat it.
     pub fn plan(scans: *SharedScans, place: Place, read: struct { is_counted: bool, now_ns: u64 }) Plan {
         scans.lock.lock();
@@ -68,17 +82,29 @@ pub const SharedScans = struct {
         span.reads +|= @intFromBool(read.is_counted);
         if (span.misses >= misses_per_scan * scans_max) return .separate;
         if (span.scanned_to != 0) return .scan;
-        if (!span.follows_scan) span.follows_scan = scans.follows_scan(span, read.now_ns);
+        if (!span.follows_scan and span.misses == 0) span.follows_scan = scans.follows_scan(span, read.now_ns);
         if (span.follows_scan) return .scan;
         return if (span.reads >= scans.span_bytes / bytes_per_read) .scan else .separate;
     }
 
-    /// Whether a scan of the place's span has begun.
-    pub fn is_started(scans: *SharedScans, place: Place, now_ns: u64) bool {
+    /// Whether the place's span has had a scan, or is about to.
+    pub fn is_shared(scans: *SharedScans, place: Place, now_ns: u64) bool {
         scans.lock.lock();
         defer scans.lock.unlock();
 
-        return scans.span_at(place, now_ns).scanned_to != 0;
+        return scans.span_at(place, now_ns).is_shared();
+    }
+
+    /// Whether a running scan will soon reach the place, which is in its segment or the next. A batch
+    /// that is read before then costs two reads, because it also splits a block of the scan.
+    pub fn is_ahead_of_scan(scans: *SharedScans, place: Place, now_ns: u64) bool {
+        scans.lock.lock();
+        defer scans.lock.unlock();
+
+        const claim = scans.last_claim orelse return false;
+        const span = scans.span_at(place, now_ns);
+        if (now_ns > claim.at_ns + scan_idle_ns or span.is_shared()) return false;
+        return if (span.generation == claim.generation) span.index > claim.index else span.generation == claim.generation +% 1;
     }
 
     /// Returns the offset of the next block that the caller must read for the scan to pass `place`.
@@ -90,6 +116,7 @@ pub const SharedScans = struct {
         if (place.offset < span.scanned_to) return null;
         const offset = @max(span.scanned_to, span.index * scans.span_bytes);
         span.scanned_to = offset + block_bytes;
+        scans.last_claim = .{ .generation = span.generation, .index = span.index, .at_ns = now_ns };
         return offset;
     }
 
@@ -111,8 +138,10 @@ pub const SharedScans = struct {
         if (place.offset >= span.scanned_to) return;
         span.misses += 1;
         if (span.misses % misses_per_scan != 0) return;
+        // The readers that made the scan worthwhile may be gone, so the next one has to be earned again.
         span.scanned_to = 0;
-        span.follows_scan = true;
+        span.reads = 0;
+        span.follows_scan = false;
     }
 
     /// The threshold is lower than for a first scan, so that a replay near it does not alternate.
@@ -123,8 +152,10 @@ pub const SharedScans = struct {
             const is_before = before.generation == span.generation and before.index == span.index - 1;
             return is_before and is_worthwhile(before, reads_min, now_ns);
         }
-        // Only its first reads search for the previous segment, whose last span may be short.
-        if (span.reads > 16) return false;
+        // The previous segment's last span may be short, so any of its spans counts. Only the scan's own
+        // readers pay for that search.
+        const claim = scans.last_claim orelse return false;
+        if (claim.generation +% 1 != span.generation or now_ns > claim.at_ns + span_lifetime_ns) return false;
         for (&scans.spans) |*before| {
             if (before.generation + 1 == span.generation and is_worthwhile(before, reads_min, now_ns)) return true;
         }
@@ -155,9 +186,9 @@ test "shared scans: a span that the cache keeps dropping is scanned three times,
     var scans: SharedScans = .{};
     const first: Place = .{ .generation = 1, .offset = 0 };
     const last: Place = .{ .generation = 1, .offset = scans.span_bytes - 1 };
-    while (scans.plan(first, .{ .is_counted = true, .now_ns = 0 }) == .separate) {}
     var blocks: u32 = 0;
-    while (scans.plan(first, .{ .is_counted = true, .now_ns = 0 }) != .separate) {
+    for (0..10_000) |_| {
+        if (scans.plan(first, .{ .is_counted = true, .now_ns = 0 }) == .separate) continue;
         while (scans.claim_block(last, 0)) |_| blocks += 1;
         scans.record_miss(first, 0);
     }

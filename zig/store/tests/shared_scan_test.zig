@@ -42,26 +42,57 @@ const PageCache = struct {
 
 const Cost = struct { operations: u64, bytes: u64 };
 
+/// Submits a fetch's reads. As on a real node, the first read starts before the others are submitted.
+const Fetch = struct {
+    node: *Node,
+    offsets: []const i64,
+    next: u32 = 0,
+
+    fn submit_next(fetch: *Fetch) void {
+        defer fetch.next += 1;
+
+        if (fetch.offsets[fetch.next] == batch_count) return;
+        std.debug.assert(.ok == Store.Reader.submit(fetch.node.log(), .read, 1, .{
+            .stream = fetch.next + 1,
+            .offset = fetch.offsets[fetch.next],
+            .limit = batch_count,
+            .bytes_max = 128 << 10,
+            .min_one_batch = true,
+        }, .timestamp, 0));
+    }
+
+    fn submit_rest(context: *anyopaque) void {
+        const fetch: *Fetch = @ptrCast(@alignCast(context));
+        while (fetch.next < fetch.offsets.len) fetch.submit_next();
+    }
+};
+
+const Options = struct {
+    count: u32,
+    cache_bytes: u64,
+    has_scans: bool = true,
+    keeps_spans: bool = false,
+    /// The streams of the first fetch, if not all. librdkafka starts before it has every position.
+    first_count: ?u32 = null,
+};
+
 /// Fetches from the first `count` streams together, as a consumer does, and checks their offsets.
-fn replay(node: *Node, options: struct { count: u32, cache_bytes: u64, has_scans: bool = true }) !Cost {
+fn replay(node: *Node, options: Options) !Cost {
     var cache: PageCache = .{ .node = node, .capacity_bytes = options.cache_bytes };
     defer cache.loaded_at.deinit(testing.allocator);
 
     node.disk.on_read = .{ .context = &cache, .call = PageCache.on_read };
     defer node.disk.on_read = null;
 
-    node.log().reader.shared_scans = .{ .span_bytes = span_bytes };
+    if (!options.keeps_spans) node.log().reader.shared_scans = .{ .span_bytes = span_bytes };
     var offsets: [stream_count]i64 = @splat(0);
-    while (std.mem.min(i64, offsets[0..options.count]) < batch_count) {
-        for (offsets[0..options.count], 1..) |offset, id| {
-            if (offset < batch_count) try testing.expectEqual(.ok, Store.Reader.submit(node.log(), .read, 1, .{
-                .stream = @intCast(id),
-                .offset = offset,
-                .limit = batch_count,
-                .bytes_max = 128 << 10,
-                .min_one_batch = true,
-            }, .timestamp, 0));
-        }
+    var count = options.first_count orelse options.count;
+    while (std.mem.min(i64, offsets[0..options.count]) < batch_count) : (count = options.count) {
+        var fetch: Fetch = .{ .node = node, .offsets = offsets[0..count] };
+        while (node.log().reader.queue_count == 0) fetch.submit_next();
+        node.disk.before_io = .{ .context = &fetch, .call = Fetch.submit_rest };
+        defer node.disk.before_io = null;
+
         while (node.log().reader.queue_count > 0) {
             if (!options.has_scans) node.log().reader.shared_scans = .{};
             _ = Store.Reader.step(node.log(), 0);
@@ -95,10 +126,17 @@ test "shared scans: a replay of all streams reads sequentially, and no replay co
     for ([_]u64{ 1 << 30, 3 * span_bytes }) |cache_bytes| {
         const all = try replay(node, .{ .count = stream_count, .cache_bytes = cache_bytes });
         try testing.expect(all.operations < 23 * stored_bytes / 1_000_000);
-        try testing.expect(all.bytes < 2 * stored_bytes);
+        try testing.expect(all.bytes < stored_bytes * 5 / 4);
     }
 
+    const staggered = try replay(node, .{ .count = stream_count, .cache_bytes = 1 << 30, .first_count = 5 });
+    // Those five streams would otherwise stay ahead of the scan, and take one read for each batch.
+    try testing.expect(staggered.operations < 5 * batch_count);
+
+    // The spans of that replay are still marked as scanned, but the cache has lost them.
+    const one_after_all = try replay(node, .{ .count = 1, .cache_bytes = 1 << 30, .keeps_spans = true });
     const one = try replay(node, .{ .count = 1, .cache_bytes = 1 << 30 });
+    try testing.expect(one_after_all.bytes <= one.bytes + span_bytes);
     try testing.expectEqual(try replay(node, .{ .count = 1, .cache_bytes = 1 << 30, .has_scans = false }), one);
 
     // This cache loses a span before its second reader arrives.
