@@ -4,11 +4,12 @@ import { expect, setDefaultTimeout, test } from "bun:test";
 import { LeaseAction } from "../../../proto/records/lease_partitions.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { partitionIndex } from "../../../src/base/ids.ts";
+import { anonymous } from "../../../src/base/principals.ts";
 import type { LeaseRequest, LeaseResponse } from "../../../src/core/coordinator/coordinator.ts";
 import type { ScriptedNode } from "../scripted.ts";
 import { heartbeat, memberIds, start } from "./consumer_group_requests.ts";
 import { deleteTopic } from "./coordinator_faults.ts";
-import { idOf, longMs } from "./group_requests.ts";
+import { idOf, longMs, roundTrip } from "./group_requests.ts";
 import { startCluster, TestProducer } from "./transaction_requests.ts";
 
 setDefaultTimeout(longMs);
@@ -17,10 +18,18 @@ const [first, second] = ["a".repeat(16), "b".repeat(16)];
 const range = (partition: number, start = 0, end = 5) => ({ partition, start, end });
 const both = [range(0), range(1)];
 
-function send(node: ScriptedNode, action: number, fields: Partial<LeaseRequest> = {}) {
+function send(
+  node: ScriptedNode,
+  action: number,
+  fields: Partial<LeaseRequest> = {},
+  principal = anonymous,
+) {
   const defaults = { groupId: "g", topic: "t", token: first, leaseMs: 300_000, partitions: [] };
   const request = { ...defaults, topicId: idOf(node, "t"), action, ...fields };
-  return node.request("LeasePartitions", 0, request) as LeaseResponse;
+  const call = { ...node.createCall("LeasePartitions", 0, request, 1), principal };
+  node.post({ kind: "request", call });
+  node.runUntilIdle();
+  return node.responseTo(call) as LeaseResponse;
 }
 
 /** Returns "partition@offset" for each free partition. */
@@ -90,6 +99,21 @@ test("leases: a restart keeps the lease of a revoked partition, which moves once
   node.cluster.tick(5000, 500);
   expect(assignedTo(node, "kafka")).toHaveLength(1);
   expect(free(node)).toHaveLength(1);
+});
+
+test("leases: the lease of a deleted user ends", () => {
+  const node = start();
+  const user = { name: "alice", mechanism: 1 };
+  const password = { iterations: 4096, salt: Uint8Array.of(1), saltedPassword: new Uint8Array(32) };
+  const alter = (deletions: object[], upsertions: object[]) =>
+    roundTrip(node, "AlterUserScramCredentials", 0, { deletions, upsertions });
+  alter([], [{ ...user, ...password }]);
+  send(node, LeaseAction.skip, { partitions: [range(0, -1, 0), range(1, -1, 0)] });
+  send(node, LeaseAction.lease, { partitions: both }, "User:alice");
+  expect(free(node)).toEqual([]);
+  alter([user], []);
+  expect(free(node)).toEqual(["0@0", "1@0"]);
+  expect(send(node, LeaseAction.lease, { token: second, partitions: both }).isApplied).toBe(true);
 });
 
 test("leases: the member leaves when its topic is deleted", () => {

@@ -259,7 +259,8 @@ class LeaseTable {
       return committed === null ? [] : [{ partition, offset: committed }];
     });
     // Concurrent polls begin with different partitions.
-    this.#moveToBack(free.slice(0, 1), null);
+    for (const { partition } of free.slice(0, 1))
+      this.#moveToBack(partition, partitions.get(partition) ?? null);
     return free;
   }
 
@@ -268,8 +269,9 @@ class LeaseTable {
     const { id: memberId, current } = this.#http.member;
     const expiresAt = Math.floor(operation.wall) + leaseMs;
     const user = principal.replace(/^User:/, "");
-    this.#moveToBack(ranges, cluster.users.get(user) === undefined ? null : { token, user });
+    const holder = cluster.users.get(user) === undefined ? null : { token, user };
     const response = this.commit(ranges, "start", `${memberId} ${token} ${expiresAt}`);
+    if (response.isApplied) for (const { partition } of ranges) this.#moveToBack(partition, holder);
     return { ...response, memberId, memberEpoch: current.epoch, expiresAt };
   }
 
@@ -302,11 +304,8 @@ class LeaseTable {
     return topics.find(({ topicId }) => topicId === this.#topic.id)?.partitions ?? [];
   }
 
-  #moveToBack(entries: readonly { readonly partition: number }[], holder: Holder | null): void {
-    const { partitions } = this.#http;
-    for (const { partition } of entries) {
-      partitions.delete(partition);
-      partitions.set(partition, holder);
-    }
+  #moveToBack(partition: number, holder: Holder | null): void {
+    this.#http.partitions.delete(partition);
+    this.#http.partitions.set(partition, holder);
   }
 }
