@@ -364,8 +364,8 @@ export class BucketFetches {
     if (!isDropped) this.#deliveredBytes.set(job.owner, delivered + bytes);
     job.done(isDropped ? [] : outcomes);
     for (const read of job.reads.values()) {
-      read.fetches.delete(job);
-      if (read.fetches.size > 0) continue;
+      // Two equal parts would share a read.
+      if (!read.fetches.delete(job) || read.fetches.size > 0) continue;
       if (read.outcome === null) this.#kept.add(read);
       else this.#release(read);
     }
