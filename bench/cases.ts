@@ -176,6 +176,7 @@ export const cases: Readonly<Record<string, Case>> = {
     description: "records per second, and CPU per record, of the HTTP and gRPC APIs",
     run: benchHttp,
     workloads: Object.keys(httpLoads),
+    nodes: [1, 3],
     vs: ["baseline"],
   },
 };

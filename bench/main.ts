@@ -16,7 +16,10 @@ function usage(): string {
       ...(workloads ? [row("", `workloads: ${workloads.join(", ")}`)] : []),
     ]),
     row("counts", "instructions and system calls per batch against counts.json [--update]"),
-    row("release", "measure and publish the figures of the docs; needs root [--allow-busy]"),
+    row(
+      "release [STEP...]",
+      "measure and publish the figures of the docs; needs root [--allow-busy]",
+    ),
     row("page", "generate those pages again from bench/results.jsonl"),
     "",
     optionsUsage,

@@ -1,7 +1,8 @@
-// `bun run bench release` measures every published figure on one clean commit, and generates the pages.
-// It keeps each result in .cache, so that running it again on the same commit repeats only the steps
-// that failed, were interrupted or were disturbed by other processes. With --quick, the results and the
-// pages go to .cache too.
+// `bun run bench release [STEP...]` measures the published figures on one clean commit, and generates the
+// pages. A step is named by the start of its key, such as `http` or `saturation/16k`, and the other steps
+// keep their results. Running it again on the same commit repeats only the steps that failed, were
+// interrupted or were disturbed by other processes. No run of the same code is dropped. With --quick, the
+// results and the pages go to .cache.
 
 import { existsSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -13,7 +14,14 @@ import { cases, runCases } from "./cases.ts";
 import { type Options, parseOptions } from "./harness/options.ts";
 import { UsageError } from "./harness/usage_error.ts";
 import { writePages } from "./report/pages.ts";
-import { keyOf, readResults, type Result, resultsPath, writeResults } from "./report/results.ts";
+import {
+  keyOf,
+  mergeResults,
+  readResults,
+  type Result,
+  resultsPath,
+  writeResults,
+} from "./report/results.ts";
 
 /**
  * The arguments of each step, and those that --quick omits. Steps with many requests come first on each
@@ -35,7 +43,6 @@ const steps: readonly (readonly [args: string, sizes?: string])[] = [
   ["typical --nodes 3 --workload 1-group", "--warm-up 50"],
   ["latency --workload os --vs none --set storage.cache.flush_interval_ms=100", "--warm-up 15"],
   ["tls", "--warm-up 240"],
-  ["scale --workload 16k-batches", "--warm-up 90"],
   ["scale --workload coordinator-16k", "--warm-up 30"],
   ["scale --workload coordinator-large", "--warm-up 15"],
   ["first-load --vs none"],
@@ -57,7 +64,8 @@ const steps: readonly (readonly [args: string, sizes?: string])[] = [
   ["coordinator"],
   ["leader-disk", "--pairs 1"],
   ["engine"],
-  ["http"],
+  ["http --nodes 1"],
+  ["http --nodes 3 --workload write-100,write-1000", "--warm-up 30"],
 ];
 
 function optionsOf(extra: readonly string[]): Options[] {
@@ -71,6 +79,12 @@ const keyOfStep = ({ caseName, workloads: [workload = ""], nodes }: Options) =>
   keyOf({ case: caseName, workload, nodes });
 
 const isQuiet = ({ quiet_rounds, rounds }: Result) => quiet_rounds > rounds / 2;
+
+/** Whether two commits build the same executable. */
+function isSameCode(a: string, b: string): boolean {
+  const paths = ["src", "zig", "proto", "build.zig", "bun.lock", ":(exclude)*.test.ts"];
+  return Bun.spawnSync(["git", "diff", "--quiet", a, b, "--", ...paths], { cwd: root }).success;
+}
 
 /** Saves the results of each step that completes. A failed step does not stop the others. */
 async function measure(list: readonly Options[], pathOf: (step: Options) => string): Promise<void> {
@@ -86,9 +100,10 @@ async function measure(list: readonly Options[], pathOf: (step: Options) => stri
       console.error(
         `== step ${count} of ${list.length}, after ${minutes} min: ${keyOfStep(options)}`,
       );
-      results = [];
+      const path = pathOf(options);
+      results = existsSync(path) ? readResults(path) : [];
       await runStep()
-        ?.then(() => writeResults(pathOf(options), results))
+        ?.then(() => writeResults(path, results))
         .catch((error) => console.error(`== ${keyOfStep(options)} failed:`, error));
     },
   );
@@ -99,8 +114,14 @@ export async function release(args: readonly string[]): Promise<number> {
   needRoot("limit the bandwidth of disks");
   const isQuick = args.includes("--quick");
   const allowsBusy = isQuick || args.includes("--allow-busy");
-  const extra = args.filter((arg) => arg !== "--allow-busy");
-  const all = optionsOf(extra);
+  const names = args.filter((arg) => /^[a-z]/.test(arg));
+  const extra = args.filter((arg) => arg !== "--allow-busy" && !names.includes(arg));
+  const isNamed = (step: Options, name: string) => keyOfStep(step).startsWith(name);
+  const all = optionsOf(extra).filter(
+    (step) => names.length === 0 || names.some((name) => isNamed(step, name)),
+  );
+  const unknown = names.find((name) => !all.some((step) => isNamed(step, name)));
+  if (unknown !== undefined) throw new UsageError(`no step's key starts with ${unknown}`);
   const { commit } = describeMachine(tmpdir());
   if (!isQuick && commit.endsWith("+")) throw new UsageError("commit your changes first");
   if (!isQuick && !/^(--pairs [3-9])?$/.test(extra.join(" ")))
@@ -110,7 +131,11 @@ export async function release(args: readonly string[]): Promise<number> {
   const progress = join(folder, "progress");
   const pathOf = (step: Options) => join(progress, `${keyOfStep(step)}.jsonl`);
   const isUsable = (path: string) =>
-    existsSync(path) && (allowsBusy || readResults(path).every(isQuiet));
+    existsSync(path) &&
+    (allowsBusy ||
+      Map.groupBy(readResults(path), keyOf)
+        .values()
+        .every((runs) => runs.some(isQuiet)));
   const missing = () => all.filter((step) => !isUsable(pathOf(step)));
 
   if (!isQuick && missing().length > 0) run([process.execPath, "run", "build"], root);
@@ -121,10 +146,9 @@ export async function release(args: readonly string[]): Promise<number> {
     return 1;
   }
   const target = isQuick ? folder : root;
-  writeResults(
-    join(target, resultsPath),
-    all.flatMap((step) => readResults(pathOf(step))),
-  );
+  const added = all.flatMap((step) => readResults(pathOf(step)));
+  const published = isQuick && names.length === 0 ? [] : readResults(join(root, resultsPath));
+  writeResults(join(target, resultsPath), mergeResults(published, added, isSameCode));
   writePages(target);
   if (isQuick) rmSync(progress, { recursive: true });
   return 0;

@@ -1,7 +1,8 @@
-// Measures the records per second and the CPU per record of one node's HTTP and gRPC APIs, beside a server
-// that stores nothing.
+// Measures the records per second and the CPU per record of the HTTP and gRPC APIs, beside a server that
+// stores nothing. The clients of a cluster use all of its nodes.
 
 import { join } from "node:path";
+import { elementAt } from "../../src/base/arrays.ts";
 import { freePort, waitUntil } from "../../test/harness/process/child.ts";
 import { treeCpuSeconds } from "../../test/harness/process/proc.ts";
 import { startCpuMeter } from "../harness/cpu.ts";
@@ -9,21 +10,28 @@ import type { Options } from "../harness/options.ts";
 import { compare, type Side, warmUpJit } from "../harness/rounds.ts";
 import { eventOf, type Load, loads, login, runLoad, storedCount, topic } from "../http/loads.ts";
 import { startServer } from "../systems/system.ts";
-import { prepareSystem, type SystemName } from "../systems/systems.ts";
+import { prepareSystem, startSystem, type SystemName } from "../systems/systems.ts";
 
 const writtenPartitions = 6;
 
 interface Target extends AsyncDisposable {
   readonly name: string;
-  readonly ports: { readonly http: number; readonly grpc: number };
+  /** By node. */
+  readonly ports: readonly { readonly http: number; readonly grpc: number }[];
   readonly system: Parameters<typeof startCpuMeter>[0];
 }
 
-async function startNode(name: SystemName, options: Options, hasLogin: boolean): Promise<Target> {
-  const ports = { http: freePort(), grpc: freePort() };
+async function startNodes(name: SystemName, options: Options, hasLogin: boolean): Promise<Target> {
+  const ports = Array.from({ length: options.nodes }, () => ({
+    http: freePort(),
+    grpc: freePort(),
+  }));
+  const listeners = (id: number) => [
+    `server.http_addr=127.0.0.1:${elementAt(ports, id - 1).http}`,
+    `server.grpc_addr=127.0.0.1:${elementAt(ports, id - 1).grpc}`,
+  ];
   const settings = [
-    `server.http_addr=127.0.0.1:${ports.http}`,
-    `server.grpc_addr=127.0.0.1:${ports.grpc}`,
+    ...listeners(1),
     ...(hasLogin
       ? [
           'security.authentication=["SCRAM-SHA-256"]',
@@ -34,11 +42,10 @@ async function startNode(name: SystemName, options: Options, hasLogin: boolean):
     ...options.settings,
   ];
   // The usual probe uses the Kafka port, without a login.
-  const ready = () => respond(ports.http, "/readyz");
-  const system = await startServer(
-    { ...prepareSystem(name, { ...options, settings }), ready },
-    30_000,
-  );
+  const ready = () => respond(elementAt(ports, 0).http, "/readyz");
+  const system = await (options.nodes === 1
+    ? startServer({ ...prepareSystem(name, { ...options, settings }), ready }, 30_000)
+    : startSystem(name, { ...options, settings, memberSettings: ({ id }) => listeners(id) }));
   return { name, ports, system, [Symbol.asyncDispose]: () => system.stop() };
 }
 
@@ -50,7 +57,7 @@ async function startFloor(): Promise<Target> {
     respond(ports.http, `/v1/topics/${topic}/records`),
   );
   const system = { members: [child], cpuSeconds: () => treeCpuSeconds(child.pid) };
-  return { name: "floor", ports, system, [Symbol.asyncDispose]: async () => child.kill() };
+  return { name: "floor", ports: [ports], system, [Symbol.asyncDispose]: async () => child.kill() };
 }
 
 function respond(port: number, path: string): Promise<true | undefined> {
@@ -83,11 +90,12 @@ async function replaceTopic(port: number, { kind }: Load): Promise<void> {
 function sideOf({ name, ports, system }: Target, load: Load, options: Options): Side {
   return {
     name,
-    prepare: async () => (name === "floor" ? undefined : replaceTopic(ports.http, load)),
+    prepare: async () =>
+      name === "floor" ? undefined : replaceTopic(elementAt(ports, 0).http, load),
     async measure() {
       const meter = startCpuMeter(system);
-      const port = load.kind === "grpc" ? ports.grpc : ports.http;
-      const { records, seconds } = await runLoad(load, port, options.quick ? 0.2 : 1);
+      const used = ports.map(({ grpc, http }) => (load.kind === "grpc" ? grpc : http));
+      const { records, seconds } = await runLoad(load, used, options.quick ? 0.2 : 1);
       const cpu = meter();
       return {
         records_per_s: records / seconds,
@@ -99,15 +107,18 @@ function sideOf({ name, ports, system }: Target, load: Load, options: Options): 
 }
 
 export async function benchHttp(options: Options): Promise<void> {
-  const selected = Object.entries(loads).filter(([name]) => options.workloads.includes(name));
+  const isAlone = options.nodes === 1;
+  const selected = Object.entries(loads).filter(
+    ([name, { hasLogin }]) => options.workloads.includes(name) && (isAlone || hasLogin !== true),
+  );
   for (const [hasLogin, group] of Map.groupBy(selected, ([, load]) => load.hasLogin === true)) {
     await using started = new AsyncDisposableStack();
     const nodes: Target[] = [];
     for (const name of ["pyralog" as const, ...options.systems])
-      nodes.push(started.use(await startNode(name, options, hasLogin)));
+      nodes.push(started.use(await startNodes(name, options, hasLogin)));
     const floor = started.use(await startFloor());
     for (const [workload, load] of group) {
-      const targets = load.hasFloor === true ? [...nodes, floor] : nodes;
+      const targets = load.hasFloor === true && isAlone ? [...nodes, floor] : nodes;
       const sides = targets.map((target) => sideOf(target, load, options));
       await warmUpJit(sides, options, 10);
       await compare(sides, options, workload);

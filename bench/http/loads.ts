@@ -179,13 +179,13 @@ function grpcClient(port: number): Client {
 }
 
 /** Returns the records that were written or read within about `seconds`, and the exact time. */
-export async function runLoad(load: Load, port: number, seconds: number) {
+export async function runLoad(load: Load, ports: readonly number[], seconds: number) {
   const bodies = bodiesOf(load);
-  const channel = load.kind === "grpc" ? grpcClient(port) : null;
+  const channel = load.kind === "grpc" ? grpcClient(elementAt(ports, 0)) : null;
   // Fewer clients saturate a node if their requests are large.
   const clients = Array.from(
     { length: Math.min(connectionCount, Math.max(4, 16_000 / load.count)) },
-    (_, i) => channel ?? httpClient(load, port, i),
+    (_, i) => channel ?? httpClient(load, elementAt(ports, i % ports.length), i),
   );
   const start = performance.now();
   let sent = 0;

@@ -1,6 +1,6 @@
 // Generates docs/capacity.md.
 
-import { format, table } from "./markdown.ts";
+import { format, summarize, table } from "./markdown.ts";
 import type { Measurements } from "./results.ts";
 import {
   ceilingOf,
@@ -21,11 +21,11 @@ function ceilingTable(measured: Measurements): string {
     ["1 MB", large],
   ] as const;
   return table(
-    ["Batch", "Records/s", "MB/s", "Cores in use"],
+    ["Batch", "Records/s", "MB/s", "Cores in use", "Version"],
     shapes.map(([name, key]) => {
       const cost = costOf(measured, key);
       const values = [ceilingOf(cost), 1000 / cost, measured.median(key, "cpu_s_per_gb") / cost];
-      return [name, ...values.map((value) => format(value, 2))];
+      return [name, ...values.map((value) => format(value, 2)), measured.versionOf(key)];
     }),
   );
 }
@@ -40,10 +40,11 @@ function ioModeTable(measured: Measurements): string {
     ["The same, with the time for sorting afterward", "sustained/1", "mb_per_s"],
   ] as const;
   return table(
-    ["", "Buffered", "Direct"],
+    ["", "Buffered", "Direct", "Version"],
     figures.map(([name, key, figure]) => [
       name,
-      ...["pyralog", "direct"].map((side) => format(measured.median(key, figure, side))),
+      ...["pyralog", "direct"].map((side) => summarize(measured.samples(key, figure, side))),
+      measured.versionOf(key),
     ]),
   );
 }
@@ -81,7 +82,7 @@ Each consumer of a backlog adds ${format(costOf(measured, "consume/1") * 100, 2)
 
 The loads use \`acks=all\`, fsync, and uncompressed batches without idempotence or TLS. The [method](performance.md#method) names the machine and commits.
 
-These are the rates of warm nodes. A node compiles its code while it runs, so it is slower for the first several million records after a start. With one 16 KiB batch per request, three new nodes take ${format(measured.median("first-load/3", "records_per_s"))} records/s, and three warm nodes take ${format(measured.median(medium, "records_per_s"))}. Leave room for that during a rolling restart.
+These are the rates of warm nodes. A node compiles its code while it runs, so it is slower for the first several million records after a start. With one 16 KiB batch per request, three new nodes of version ${measured.versionOf("first-load/3")} took ${format(measured.median("first-load/3", "records_per_s"))} records/s. Leave room for that during a rolling restart.
 
 ## Buffered or direct I/O
 

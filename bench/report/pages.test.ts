@@ -4,7 +4,14 @@ import { join } from "node:path";
 import { root } from "../../test/harness/tools/tools.ts";
 import { median } from "../harness/stats.ts";
 import { pagesOf } from "./pages.ts";
-import { type Measurements, measurementsOf, readResults, resultsPath } from "./results.ts";
+import {
+  type Measurements,
+  measurementsOf,
+  mergeResults,
+  readResults,
+  type Result,
+  resultsPath,
+} from "./results.ts";
 import { rowOf } from "./rows.ts";
 
 /** Every figure has these samples. */
@@ -12,7 +19,7 @@ function measurements(ours: readonly number[], theirs: readonly number[]): Measu
   const samples = (_: string, __: string, side = "pyralog") => (side === "pyralog" ? ours : theirs);
   return {
     source: "",
-    comparedVersions: ["1.2.3"],
+    versionOf: () => "1.2.3",
     samples,
     median: (key, figure, side) => median(samples(key, figure, side)),
     isCold: (_, side) => side === "kafka",
@@ -36,7 +43,7 @@ test("pages: the README gets its figures, and each target a verdict", () => {
     ...["met", "missed", "missed", "missed", "met"],
     ...["missed", "met", "missed"],
     ...["met", "met", "missed"],
-    ...["modeled", "modeled"],
+    ...["modeled", "missed"],
   ]);
 });
 
@@ -66,6 +73,27 @@ test("pages: the source names each commit, and marks uncommitted changes", () =>
   expect(measurementsOf(results).source).toContain(
     "commit aaaaaaaa of 1.2.3 (`latency/os`, `http` at bbbbbbbb+ of 1.2.3),",
   );
+});
+
+test("results: a repeated run adds its rounds, and only a run of other code replaces them", () => {
+  const [first] = readResults(join(root, resultsPath));
+  const runOf = (commit: string, at: string, ...rates: number[]) =>
+    ({
+      ...first,
+      case: "c",
+      workload: "w",
+      nodes: 1,
+      commit,
+      at,
+      sides: { pyralog: { rates } },
+    }) as Result;
+  const merge = (published: Result[], run: Result) =>
+    mergeResults(published, [run], (a, b) => a[0] === b[0]);
+  const ratesOf = (results: Result[]) => measurementsOf(results).samples("c/w/1", "rates");
+  const twice = merge([runOf("a1", "1", 1, 2)], runOf("a2", "2", 9));
+  expect(ratesOf(twice)).toEqual([1, 2, 9]);
+  expect(ratesOf(merge(twice, runOf("a2", "2", 9)))).toEqual([1, 2, 9]);
+  expect(ratesOf(merge(twice, runOf("b1", "3", 5)))).toEqual([5]);
 });
 
 test("pages: the published figures are those of the saved results (bun run bench page)", () => {

@@ -5,7 +5,7 @@ import { kafkaVersion } from "../../test/harness/tools/kafka_jars.ts";
 import { partitionCount } from "../cases/partitions.ts";
 import { connectionCount, loads } from "../http/loads.ts";
 import { drawChart } from "./chart.ts";
-import { format, table } from "./markdown.ts";
+import { format, rangeOf, summarize, table } from "./markdown.ts";
 import { type Measurements, resultsPath } from "./results.ts";
 import { type Row, rowOf, sustainedRowOf } from "./rows.ts";
 
@@ -69,8 +69,13 @@ export function performancePage(measured: Measurements): string {
   const rows = [...local, ...onVolumes];
   const tableOf = (list: readonly Row[]) =>
     table(
-      ["", "Pyralog", "Kafka", "Ratio"],
-      list.map(({ cells }) => cells),
+      ["", "Pyralog", "Kafka", "Ratio", "Version"],
+      list.map(({ cells, ours, theirs, version }) => [
+        ...cells.map(
+          (cell, i) => cell + (i === 1 || i === 2 ? rangeOf(i === 1 ? ours : theirs) : ""),
+        ),
+        version,
+      ]),
     );
   const losses = rows.filter(({ isLoss }) => isLoss).length;
   const of = (key: string, figure: string, side?: string) =>
@@ -84,28 +89,41 @@ export function performancePage(measured: Measurements): string {
     ["Fault", "Pause", "Pause if the node was also the controller"],
     faults.map(([name, fault]) => [
       name,
-      ...["leader", "controller"].map(
-        (role) => `${of(`failover/${fault}-${role}/3`, "gap_ms")} ms`,
+      ...["leader", "controller"].map((role) =>
+        summarize(measured.samples(`failover/${fault}-${role}/3`, "gap_ms"), " ms"),
       ),
     ]),
   );
+  const httpRow = (label: string, key: string, hasFloor = false) => {
+    const cpu = (side?: string) =>
+      summarize(measured.samples(key, "cpu_us_per_record", side), " µs");
+    return [
+      label,
+      summarize(measured.samples(key, "records_per_s")),
+      cpu(),
+      hasFloor ? cpu("floor") : "",
+    ];
+  };
   const httpLoads = table(
     ["Load", "Records per second", "CPU per record", "CPU of a server that stores nothing"],
-    Object.entries(loads).map(([name, { label, hasFloor }]) => {
-      const cpu = (side?: string) => `${of(`http/${name}/1`, "cpu_us_per_record", side)} µs`;
-      return [label, of(`http/${name}/1`, "records_per_s"), cpu(), hasFloor ? cpu("floor") : ""];
-    }),
+    [
+      ...Object.entries(loads).map(([name, { label, hasFloor }]) =>
+        httpRow(label, `http/${name}/1`, hasFloor),
+      ),
+      httpRow("Write 100, three nodes", "http/write-100/3"),
+      httpRow("Write 1,000, three nodes", "http/write-1000/3"),
+    ],
   );
   const diskMs = (figure: string) => format(measured.median("latency/1", figure, "minimal") / 1000);
   return `# Performance
 
-This page compares Pyralog ${measured.comparedVersions.join(" and ")} with Apache Kafka ${kafkaVersion}. Both run with their default durability, so Pyralog acknowledges a write only after it is synced to disk (fsync), and Kafka does not wait for the disk. All nodes and clients share one small virtual machine. The speed of that machine can vary by a factor of two or more from one row to the next, so rely on the ratio between the two systems rather than on the rates. To estimate how many nodes you need, see [capacity planning](capacity.md).
+This page compares Pyralog with Apache Kafka ${kafkaVersion}. Both run with their default durability, so Pyralog acknowledges a write only after it is synced to disk (fsync), and Kafka does not wait for the disk. All nodes and clients share one small virtual machine. The speed of that machine can vary by a factor of two or more from one row to the next, so rely on the ratio between the two systems rather than on the rates. To estimate how many nodes you need, see [capacity planning](capacity.md).
 
 ![Throughput and CPU use of Pyralog and Apache Kafka](performance/kafka.svg)
 
 ## On a local disk
 
-The ratio is Pyralog's figure divided by Kafka's. It is **bold** where Kafka wins, which is in ${losses} of the ${rows.length} rows on this page. The sign ≈ means that the difference is within the variation between runs. The sign † marks a server that was still warming up. Each system has one node, unless the row says otherwise.
+Each figure is the median of all rounds, with the lowest and the highest in parentheses. The last column names the version of Pyralog that was measured. The ratio is Pyralog's figure divided by Kafka's. It is **bold** where Kafka wins, which is in ${losses} of the ${rows.length} rows on this page. The sign ≈ means that the difference is within the variation between runs. The sign † marks a server that was still warming up. Each system has one node, unless the row says otherwise.
 
 ${tableOf(local)}
 
@@ -136,7 +154,7 @@ The rows with three nodes favor Pyralog, because three JVMs and their clients co
 
 ## Failover
 
-When a node fails, the partitions that it led cannot take writes until another node has taken them over. This table shows that pause in a nearly empty cluster of three nodes. With 1,000 partitions, a client that retries every 10 ms waits ${of("crash/1000/3", "pause_ms")} ms after a crash.
+When a node fails, the partitions that it led cannot take writes until another node has taken them over. This table shows that pause in a nearly empty cluster of three nodes of version ${measured.versionOf("failover/kill-leader/3")}. With 1,000 partitions, a client that retries every 10 ms waits ${of("crash/1000/3", "pause_ms")} ms after a crash.
 
 ${failovers}
 
@@ -144,7 +162,7 @@ A frozen process is given \`raft.pause_grace_ms\` to continue, so that a short p
 
 ## HTTP and gRPC
 
-In this table, up to ${connectionCount} clients send requests to one node as fast as it responds. A record is a JSON object of about 250 bytes with a key, and every write is synced to disk. The last column shows what the libraries alone cost. It is measured on a server whose Elysia route or Connect handler receives the same requests and returns a prepared response.
+In this table, up to ${connectionCount} clients send requests to one node of version ${measured.versionOf("http/write-1/1")}, as fast as it responds. In the last two rows, the clients use all three nodes of a cluster with three replicas, and the CPU is that of all nodes. A record is a JSON object of about 250 bytes with a key, and every write is synced to disk. The last column shows what the libraries alone cost. It is measured on a server whose Elysia route or Connect handler receives the same requests and returns a prepared response.
 
 ${httpLoads}
 
@@ -152,13 +170,13 @@ Most of the cost of a small request is the request itself, so send records in li
 
 ## Other figures
 
-- **Memory.** An idle node uses ${of("startup/1", "rss_mb")} MB. With ${format(partitionCount)} partitions and a memory limit of 4 GiB, a node uses ${of("partitions/1", "rss_mb")} MB, and it restarts after \`kill -9\` in ${of("partitions/1", "restart_ms")} ms.
+- **Memory.** An idle node of version ${measured.versionOf("startup/1")} uses ${of("startup/1", "rss_mb")} MB. With ${format(partitionCount)} partitions and a memory limit of 4 GiB, a node of version ${measured.versionOf("partitions/1")} uses ${of("partitions/1", "rss_mb")} MB, and it restarts after \`kill -9\` in ${of("partitions/1", "restart_ms")} ms.
 - **Tests.** In a [test](getting_started/testing.md), a consumer group gets its first record ${of("test-start/1", "first_record_ms")} ms after the call to \`start()\`.
 
 ## Method
 
 ${measured.source} [The results](../${resultsPath}) have every round.
 
-The systems take turns, and each figure is the median of at least three rounds unless noted. Before the rounds, each system runs the workload until it has compiled its code and its rate has stopped rising, or until a time limit. Producers use \`acks=all\`. Three nodes keep three replicas, with \`min.insync.replicas=2\`. Kafka runs in combined KRaft mode, with the JVM flags and the 1 GB heap of its start script. CPU time excludes JIT compilation and the kernel's writeback. The disk is virtual, and a benchmark cannot verify that it honors fsync.
+The systems take turns, and a run has at least three rounds unless noted. If the same code ran more than once, the figure covers the rounds of all its runs. Before the rounds, each system runs the workload until it has compiled its code and its rate has stopped rising, or until a time limit. Producers use \`acks=all\`. Three nodes keep three replicas, with \`min.insync.replicas=2\`. Kafka runs in combined KRaft mode, with the JVM flags and the 1 GB heap of its start script. CPU time excludes JIT compilation and the kernel's writeback. The disk is virtual, and a benchmark cannot verify that it honors fsync.
 `;
 }

@@ -1,4 +1,4 @@
-// The results of a release: one JSON line per measurement.
+// The results of a release: one JSON line per run. The pages use the rounds of all runs of a measurement.
 
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname } from "node:path";
@@ -44,8 +44,8 @@ export function samplesOf(result: Result, side: string, figure: string): readonl
 export interface Measurements {
   /** Names the commits and the machine. */
   readonly source: string;
-  /** The releases of Pyralog that ran beside Kafka. */
-  readonly comparedVersions: readonly string[];
+  /** The release of Pyralog that was measured. */
+  versionOf(key: string): string;
   /** Throws if the figure was not measured. */
   samples(key: string, figure: string, side?: string): readonly number[];
   median(key: string, figure: string, side?: string): number;
@@ -71,8 +71,11 @@ function commitsOf(results: readonly Result[]): string {
 }
 
 export function measurementsOf(results: readonly Result[]): Measurements {
-  const byKey = new Map(results.map((result) => [keyOf(result), result]));
-  const find = (key: string, figure: string, side: string) => byKey.get(key)?.sides[side]?.[figure];
+  const byKey = Map.groupBy(results, keyOf);
+  const find = (key: string, figure: string, side: string) => {
+    const found = (byKey.get(key) ?? []).flatMap((run) => samplesOf(run, side, figure));
+    return found.length === 0 ? undefined : found;
+  };
   const samples = (key: string, figure: string, side = "pyralog") => {
     const found = find(key, figure, side);
     if (found === undefined) throw new Error(`${key} has no ${figure} of ${side}`);
@@ -84,13 +87,25 @@ export function measurementsOf(results: readonly Result[]): Measurements {
   const disturbed = rounds - sum(results.map((result) => result.quiet_rounds));
   return {
     source: `The steps of \`bun run bench release\` ran at ${commitsOf(results)}, on ${cpus} cores (${cpu}) with ${memory_gb} GB of memory and ${fs}. Other processes disturbed ${disturbed} of ${rounds} rounds.`,
-    comparedVersions: [
-      ...new Set(results.filter(({ sides }) => "kafka" in sides).map(({ version }) => version)),
-    ],
+    versionOf: (key) => elementAt(byKey.get(key) ?? [], 0).version,
     samples,
     median: (key, figure, side) => median(samples(key, figure, side)),
     isCold: (key, side) => median(find(key, "jit_share", side) ?? [0]) >= warmJitShare,
   };
+}
+
+/**
+ * Adds new runs to the published ones. A run replaces those of the same measurement only if they ran
+ * other code, so that repeating a measurement cannot drop a result.
+ */
+export function mergeResults(
+  published: readonly Result[],
+  added: readonly Result[],
+  isSameCode: (a: string, b: string) => boolean,
+): Result[] {
+  const isReplacedBy = (old: Result, run: Result): boolean =>
+    keyOf(old) === keyOf(run) && (old.at === run.at || !isSameCode(old.commit, run.commit));
+  return [...published.filter((old) => !added.some((run) => isReplacedBy(old, run))), ...added];
 }
 
 /** A server is warm once JIT compilation takes less than this share of its CPU. */

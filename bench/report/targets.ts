@@ -3,10 +3,11 @@
 import { diskBytesPerSecond } from "../cases/coordinator.ts";
 import { crashWorkloads } from "../cases/crash.ts";
 import { recordBytes } from "../cases/saturation.ts";
-import { format, table } from "./markdown.ts";
+import { format, summarize, table } from "./markdown.ts";
 import type { Measurements } from "./results.ts";
 
-type Target = readonly [name: string, status: string, evidence: string];
+/** `key` names a measurement of the version that the evidence is about. */
+type Target = readonly [name: string, status: string, evidence: string, key?: string];
 /** A load, as words that can follow "met", and whether it reached the target. */
 type Condition = readonly [words: string, isReached: boolean];
 
@@ -54,12 +55,18 @@ function millionWrites(measured: Measurements): Target {
     return [`with ${load} under direct I/O`, rate(key, "direct") >= 1e6];
   });
   const rates = loads.map(
-    ([load, key]) => `${format(rate(key))} (${format(rate(key, "direct"))}) with ${load}`,
+    ([load, key]) => `${summarize(measured.samples(key, "records_per_s"))} with ${load}`,
   );
+  const http = "http/write-1000/3";
   return [
     "1 million writes/s on 3 `per_partition` nodes",
-    statusOf([...conditions, ["with single records", rate(single) >= 1e6]]),
-    `Warm nodes take these records of 100 B per second, with [direct I/O](#buffered-or-direct-io) in parentheses: ${listOf(rates)}. They take ${format(rate(single))} with one record per request.`,
+    statusOf([
+      ...conditions,
+      ["over HTTP", rate(http) >= 1e6],
+      ["with single records", rate(single) >= 1e6],
+    ]),
+    `Warm nodes take these Kafka records of 100 B per second: ${listOf(rates)}. [Direct I/O](#buffered-or-direct-io) has its own rates. Over HTTP, they take ${summarize(measured.samples(http, "records_per_s"))} JSON records of 250 B, at 1,000 per request. With one Kafka record per request, version ${measured.versionOf(single)} took ${format(rate(single))}.`,
+    medium,
   ];
 }
 
@@ -76,6 +83,7 @@ function writeLatency(measured: Measurements): Target {
       ["with `os` durability on three nodes", p99Ms("os/3") < 1],
     ]),
     `The p99 is ${ms("1")} on one node and ${ms("3")} on three. With \`os\` durability and a flush every 100 ms, it is ${ms("os/1")} and ${ms("os/3")}. Three minimal servers, which only forward and write each request, have ${ms("3", "minimal")} with fsync and ${ms("os/3", "minimal")} without.`,
+    "latency/3",
   ];
 }
 
@@ -83,7 +91,7 @@ function speedTargets(measured: Measurements): Target[] {
   const rate = (key: string, side?: string) => measured.median(key, "records_per_s", side);
   const [tenMedium, tenLarge] = ["scale/coordinator-16k/10", "scale/coordinator-large/10"];
   const tenCores = (key: string) => 10 * ceilingOf(costOf(measured, key));
-  const overEtcd = (key: string) => rate(key) / rate("etcd/3", "etcd");
+  const etcdRate = rate("etcd/3", "etcd");
   const allLoads = [["one record per request", single], ...loads] as const;
   const engine = (operation: string) =>
     measured.median("engine/1", `${operation}_wall_records_per_s`);
@@ -93,17 +101,20 @@ function speedTargets(measured: Measurements): Target[] {
       "5 million writes/s on 10 coordinator-only nodes ‡",
       metIf(Math.max(rate(tenMedium), rate(tenLarge)) >= 5e6),
       `Ten nodes that share the machine take ${format(rate(tenMedium))} records/s in 16 KiB batches, and ${format(rate(tenLarge))} in 1 MB batches. By extrapolation, a core for each data thread would allow ${format(tenCores(tenMedium))} and ${format(tenCores(tenLarge))}.`,
+      tenLarge,
     ],
     writeLatency(measured),
     [
       "100 times the throughput of consensus per record",
-      statusOf(allLoads.map(([load, key]) => [`with ${load}`, overEtcd(key) >= 100])),
-      `Divided by the rate of etcd, Pyralog's rate is ${listOf(allLoads.map(([load, key]) => `${format(overEtcd(key), 2)} with ${load}`))}.`,
+      statusOf(allLoads.map(([load, key]) => [`with ${load}`, rate(key) >= 100 * etcdRate])),
+      `Three etcd nodes take ${format(etcdRate)} writes per second. Pyralog's rates, in the first row, come from other runs, so this comparison is rough.`,
+      medium,
     ],
     [
       "Storage engine on one thread: 100,000 writes/s and 1 million reads/s of 1 KB",
       metIf(engine("append_1") >= 1e5 && engine("read") >= 1e6),
       `${format(engine("append_1"))} appends, which a background thread writes without awaiting fsync, and ${format(engine("read"))} random reads from the write cache.`,
+      "engine/1",
     ],
   ];
 }
@@ -126,16 +137,19 @@ function coordinatorTargets(measured: Measurements): Target[] {
       "99% less disk I/O on a coordinator-only leader",
       metIf(leaderMb <= 0.01 * replicaMb),
       `In one run, its disk wrote ${format(leaderMb)} MB instead of ${format(replicaMb)} MB. All disks together wrote ${format(clusterMb)} instead of ${format(defaultMb)} MB.`,
+      "leader-disk/4",
     ],
     [
       "100 to 500 partitions per coordinator-only node ‡",
       metIf(dedicated("coordinator") >= 100),
       `A [dedicated coordinator](concepts/copyset_strategies.md#dedicate-nodes-to-leading) led ${format(dedicated("coordinator"))} busy partitions, limited by ${dedicated("storage_nodes")} storage nodes with disks of ${diskBytesPerSecond / 1e6} MB/s.`,
+      "coordinator/9",
     ],
     [
       "20 to 50 times the partitions per coordinator-only node ‡",
       metIf(perNode >= 20),
       `That is ${format(ratio, 2)} times what a default node led, or ${format(perNode, 2)} times counting the storage nodes.`,
+      "coordinator/9",
     ],
   ];
 }
@@ -171,6 +185,7 @@ function reliabilityTargets(measured: Measurements): Target[] {
         ["for a frozen process", worst("freeze") < failoverMsMax],
       ]),
       `After a crash, librdkafka waits ${format(worst("kill"))} ms with 3 partitions. A client that retries every 10 ms waits ${listOf(pauses)}. With 1,000 partitions of uncached records on throttled volumes, it waits ${format(measured.median("cold/crash/3", "pause_ms"))} ms. With 3 partitions, dropped packets take ${format(gap("drop-leader"))} ms (${format(gap("drop-controller"))} for the controller), and a frozen process ${format(worst("freeze"))} ms.`,
+      "failover/kill-leader/3",
     ],
   ];
 }
@@ -178,19 +193,17 @@ function reliabilityTargets(measured: Measurements): Target[] {
 function scalingTargets(measured: Measurements): Target[] {
   const sameLoad = (size: string) => measured.median("same-load/10", `${size}_s_per_gb`);
   const light = sameLoad("ten") / sameLoad("three");
-  // On three nodes, every strategy stores the same replicas.
-  const saturated = (workload: string) =>
-    costOf(measured, `scale/${workload}/10`) / costOf(measured, medium);
   return [
     [
       "Linear scaling to 10 `per_partition` nodes ‡",
-      modeledIf(Math.max(light, saturated("16k-batches")) <= linearCostMax),
-      `A record costs ten data threads ${format(light)} times what it costs three at a light load, and [${format(saturated("16k-batches"))} times](scaling.md#what-still-grows) when saturated. We accept ${linearCostMax}.`,
+      light <= linearCostMax ? `${modeledIf(true)} at a light load` : missed,
+      `With both clusters running side by side at a light load, a record costs ten data threads ${format(light)} times what it costs three. We accept ${linearCostMax}. Saturated clusters of both sizes have not been compared in one run, and [some costs grow](scaling.md#what-still-grows).`,
+      "same-load/10",
     ],
     [
-      "Linear scaling to 50 coordinator-only nodes ‡",
-      modeledIf(saturated("coordinator-16k") <= linearCostMax),
-      `That ratio is ${format(saturated("coordinator-16k"))} on ten saturated nodes. Larger clusters are [only simulated](scaling.md).`,
+      "Linear scaling to 50 coordinator-only nodes",
+      missed,
+      "Clusters of more than ten nodes are [only simulated](scaling.md).",
     ],
   ];
 }
@@ -199,9 +212,15 @@ export function designTargets(measured: Measurements): string {
   const rows = [speedTargets, coordinatorTargets, reliabilityTargets, scalingTargets].flatMap(
     (targets) => targets(measured),
   );
-  return `Pyralog was designed for the targets below, which name no batch size or machine. A target is **met** if real processes reached it. If only some loads reached it, the status names those loads. A target is **missed** if no run reached it, and **modeled** if it rests on an extrapolation to more cores.
+  const cells = rows.map(([name, status, evidence, key]) => [
+    name,
+    status,
+    evidence,
+    key === undefined ? "" : measured.versionOf(key),
+  ]);
+  return `Pyralog was designed for the targets below, which name no batch size or machine. A target is **met** if the median of all rounds on real processes reached it. If only some loads reached it, the status names those loads. A target is **missed** if no load reached it, and **modeled** if it rests on an extrapolation to more cores.
 
-Settings are the defaults unless noted, and ‡ marks runs with longer Raft timeouts and no automatic rebalancing. All nodes and clients share one machine, whose speed can vary by a factor of two or more. The benchmarks [ran one after another](performance.md#method), so a ratio between two of them also contains that variation.
+Settings are the defaults unless noted, and ‡ marks runs with longer Raft timeouts and no automatic rebalancing. All nodes and clients share one machine, whose speed can vary by a factor of two or more. Parentheses give the lowest and the highest round, and the last column names the version that was [measured](performance.md#method).
 
-${table(["Target", "Status", "Evidence"], rows)}`;
+${table(["Target", "Status", "Evidence", "Version"], cells)}`;
 }
