@@ -55,12 +55,7 @@ export function respond(
   init: ResponseInit,
   options: StreamOptions = {},
 ): Response {
-  if (body.length <= chunkBytes) {
-    // It copies the body.
-    const response = new Response(body, init);
-    options.onSent?.();
-    return response;
-  }
+  if (body.length <= chunkBytes) return new Response(body, init);
   const bytes = typeof body === "string" ? encoder.encode(body) : body;
   const hold: Hold = (onStall) => session.holdOutput(onStall);
   return new Response(chargedStream(bytes, null, hold, options), init);
@@ -68,7 +63,7 @@ export function respond(
 
 /**
  * Like `respond`, for records or their offsets. While memory is plentiful, it spends some on speed. With
- * `isOwned`, it frees the body once Bun has taken it, so that the next body causes no page faults.
+ * `isOwned`, it frees a large body once Bun has taken it, so that the next body causes no page faults.
  */
 export function respondFast(
   session: Session,
