@@ -102,7 +102,11 @@ async function runSeeds(): Promise<void> {
   if (options.of === "cluster" && seedsMax > 1)
     totals["seedsByLimit"] = Object.fromEntries(seedsByLimit);
   console.log(JSON.stringify({ ...summary, failedSeeds, cpuSeconds, ...totals }));
-  const missed = limitNames.filter((name) => seedsByLimit.get(name) === 0);
+  const missed = [
+    ...limitNames.filter((name) => seedsByLimit.get(name) === 0),
+    // Two checks that only a part of the runs can make.
+    ...["drainsFinished", "unfencedReplicas"].filter((name) => !(name in totals)),
+  ];
   if (options.requireLimits && missed.length > 0)
     program.error(`no seed reached ${missed.join(", ")}; see test/sim/portions.ts`);
 }

@@ -204,9 +204,22 @@ function* findUnreported(cluster: Cluster): Iterable<MissingBatch> {
       for (const batch of missingBatches(cluster, slot, end)) {
         if (image.gaps.find(slot, batch.node) !== undefined) continue;
         const isOwn = batch.epoch >= image.leaderSinceOf(slot);
-        if (isOwn ? isOpen : isInIsr(cluster, slot, cluster.node(batch.node))) yield batch;
+        const isDue = isOwn
+          ? isOpen && !hasSlowCommit(cluster, slot, batch.base)
+          : isInIsr(cluster, slot, cluster.node(batch.node));
+        if (isDue) yield batch;
       }
     }
+}
+
+/** A follower gets twice as long as the quorum took, so that a slower disk stays in the ISR (`Leader.evict`). */
+function hasSlowCommit(cluster: Cluster, slot: Slot, base: number): boolean {
+  const node = cluster.node(cluster.image.leaderOf(slot));
+  const view = viewOf(cluster, node.id, slot);
+  const window = view?.partitions.roles.leaderOf(view.slot)?.["window"] ?? [];
+  return window.some(
+    (each) => each.base <= base && node.nowMs < each.firstSentAt + 2 * each.commitMs,
+  );
 }
 
 function isInIsr(cluster: Cluster, slot: Slot, node: SimNode): boolean {
@@ -223,12 +236,19 @@ function isInIsr(cluster: Cluster, slot: Slot, node: SimNode): boolean {
 function watchUnfences(scenario: Scenario) {
   const { cluster } = scenario;
   const { image } = cluster;
-  const offline = new Map<NodeId, { incarnation: number; targets: Map<Slot, number> }>();
+  const offline = new Map<
+    NodeId,
+    { incarnation: number; targets: Map<Slot, number>; unaware: Set<SimNode> }
+  >();
   return {
     onLog(node: SimNode, _level: string, event: string): void {
-      if (!["start", "metadata-restored", "metadata-rebuilt"].includes(event)) return;
-      if (node.drive.metadata.snapshot === null) return;
-      for (const { targets } of offline.values()) targets.clear();
+      const isLoad = ["start", "metadata-restored", "metadata-rebuilt"].includes(event);
+      if (!isLoad && event !== "raft-leader") return;
+      const isController = !isLoad || node.process?.control.core.leader === node.id;
+      for (const { targets, unaware } of offline.values()) {
+        if (isLoad && node.drive.metadata.snapshot !== null) unaware.add(node);
+        if (isController && unaware.has(node)) targets.clear();
+      }
     },
     onCommitted(): void {
       for (const { node, state, incarnation } of image.nodes()) {
@@ -237,7 +257,7 @@ function watchUnfences(scenario: Scenario) {
           if (before?.incarnation === incarnation) continue;
           const slots = [...image.topics()].flatMap((topic) => [...topic.partitionSlots()]);
           const targets = new Map(slots.map((slot) => [slot, image.targetOf(slot)]));
-          offline.set(node, { incarnation, targets });
+          offline.set(node, { incarnation, targets, unaware: new Set() });
           continue;
         }
         offline.delete(node);

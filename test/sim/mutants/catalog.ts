@@ -7,6 +7,7 @@ import { clusterBugs } from "./cluster.ts";
 import { compactionBugs } from "./compaction.ts";
 import { consumerGroupBugs } from "./consumer_groups.ts";
 import { leaseBugs } from "./leases.ts";
+import { portionBugs } from "./leaving.ts";
 import { mirrorBugs } from "./mirror.ts";
 import { operationsBugs } from "./operations.ts";
 import { outageBugs } from "./outages.ts";
@@ -64,6 +65,7 @@ export const plantedBugs: readonly CatalogEntry[] = [
   ...entries("cluster", 1000, retentionBugs),
   ...entries("cluster", 1000, producerBugs),
   ...entries("cluster", 1000, poolBugs),
+  ...entries("cluster", 1000, portionBugs),
   ...entries("cluster", 1000, diskMistakeBugs),
   ...entries("saturation", 5, saturationBugs),
   ...entries("raft", 10_000, raftBugs),

@@ -1,11 +1,67 @@
-// Planted bugs in clean stops and drains, each with the scripted test that finds it.
+// Planted bugs in clean stops, drains and the other work that is divided into portions.
 
-import type { ScriptedBug } from "./plant.ts";
+import type { PlantedBug, ScriptedBug } from "./plant.ts";
 
 const handover = "src/core/broker/rebalance/handover.ts";
 const plan = "src/core/metadata/plan";
 const shutdownTests = "test/sim/broker/shutdown.test.ts";
 const drainTests = "test/sim/broker/drain.test.ts";
+
+const small = {
+  ...{ nodes: 4, replicationFactor: 3, writeQuorum: 2, partitions: 3, portions: "small" },
+  ...{ strategy: "per_partition", durability: "fsync", durationMs: 4000, earlyFaults: 0 },
+};
+
+export const portionBugs: readonly PlantedBug[] = [
+  {
+    name: "drain-stops-after-one-portion",
+    description: "the controller takes no further leaderships from a draining node",
+    edits: [
+      [
+        "src/core/controller/leadership_return.ts",
+        "if (now < this.#nextDrainAt) return [];",
+        "if (now < this.#nextDrainAt || this.#drained.length > 0) return [];",
+      ],
+    ],
+    violation: /L3: /,
+    overrides: { ...small, nodes: 5, faults: "", workloads: "admin,offsets,topicChurn" },
+  },
+  {
+    name: "unfenced-without-gaps",
+    description: "no node records what a fenced node has missed of the epochs sealed meanwhile",
+    edits: [
+      [`${plan}/plan_nodes.ts`, "const records = recordGaps(image, gaps);", "const records = [];"],
+      [
+        "src/core/replication/replicator.ts",
+        "if (this.offline.has(node)) effects.reportGap(",
+        "if (false) effects.reportGap(",
+      ],
+    ],
+    violation: /unfenced without a gap/,
+    overrides: {
+      ...small,
+      portions: "full",
+      faults: "suspend",
+      workloads: "",
+      snapshotAfterBytes: 1 << 20,
+    },
+  },
+  {
+    name: "own-gap-not-reported",
+    description:
+      "a replica that lacks batches of an earlier leader stays in the ISR while it repairs",
+    edits: [["src/core/replication/repair.ts", "!effects.isGapRecorded(task.slot, node)", "false"]],
+    violation: /has no recorded gap/,
+    overrides: {
+      ...small,
+      faults: "stalledDisk,slowDisk,crash",
+      workloads: "",
+      faultIntervalMs: 600,
+      durationMs: 8000,
+      thinkMs: 600,
+    },
+  },
+];
 
 export const leavingBugs: readonly ScriptedBug[] = [
   {
@@ -42,6 +98,19 @@ export const leavingBugs: readonly ScriptedBug[] = [
     edits: [[handover, "2 * stopping.length > online.length", "false"]],
     test: [shutdownTests, "followers stay .*200 ms"],
     violation: /L2: /,
+  },
+  {
+    name: "unfence-after-first-portion",
+    description: "a node is unfenced although its gaps did not fit in one entry",
+    edits: [
+      [
+        `${plan}/plan_nodes.ts`,
+        'isPortionFull(image.settings, "gapsPerUnfence", gaps.length)',
+        "false",
+      ],
+    ],
+    test: [`${plan}/plan_unfence.test.ts`, "stays fenced while"],
+    violation: /error: expect\(received\)/,
   },
   {
     name: "reassignment-onto-drained-node",
