@@ -473,8 +473,6 @@ class Node {
     if (this.#stopping) return;
     this.#stopping = true;
     this.#control.announceStop();
-    if (this.#peerRequests !== null) this.#peerRequests.handler = null;
-    this.#listeners?.stopAccepting();
     for (const _ of shutDown(this.#stoppingServer(), handoverStallMs[cause])) {
       this.#host.wake();
       await Bun.sleep(1);
@@ -504,6 +502,10 @@ class Node {
       // A node that has not registered yet has nothing to hand over.
       input: (input) => {
         if (this.#dispatcher !== null) host.input(input);
+      },
+      stopAccepting: () => {
+        if (this.#peerRequests !== null) this.#peerRequests.handler = null;
+        this.#listeners?.stopAccepting();
       },
       finishRequests: () =>
         (this.#listeners?.finish() ?? true) && (this.#dispatcher?.producesInFlight ?? 0) === 0,

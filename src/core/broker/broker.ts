@@ -187,7 +187,6 @@ export class Broker implements Environment, PartitionListener {
         this.peerProbes.onQuorumChange(input.quorum);
         return this.clusterHealth.onQuorumChange(input.quorum);
       case "stopping":
-        this.clientProposals.isStopping = true;
         return this.handover.mark(input.hasFinishedWrites);
       case "hand-over":
         this.partitions.producers.writeSnapshots();

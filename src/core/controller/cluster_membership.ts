@@ -320,6 +320,8 @@ export class Membership {
       if (kind === null) continue;
       // A single node is never fenced, because no other node could take over.
       if (kind === "fence" && image.nodeCount === 1) continue;
+      // After the restart, the first node to register would get the partitions of all fenced ones.
+      if (kind === "fence" && isClusterStopping(image)) continue;
       if (this.#now < (this.#proposedAt.get(node) ?? 0) + proposalRetryMs) continue;
       this.#proposedAt.set(node, this.#now);
       pollCommands.push({ kind, node, incarnation });
@@ -383,4 +385,8 @@ export class Membership {
     );
     return chooseMembers(configuration, candidates);
   }
+}
+
+function isClusterStopping(image: ClusterImage): boolean {
+  return [...image.nodes()].every(({ state, isStopping }) => isStopping || isOffline(state));
 }

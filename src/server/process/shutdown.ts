@@ -7,6 +7,11 @@
 import type { Input } from "../../contracts/host/node_contract.ts";
 import type { DataNode } from "../../core/node/node.ts";
 
+/**
+ * A signal to all nodes reaches each at its own time. A node keeps serving for this long, so that it does
+ * not give its partitions to nodes that stop a moment later. They would all move back after the restart.
+ */
+const signalSkewMs = 100;
 /** How long shutdown waits for in-flight requests to complete. */
 const drainMsMax = 5000;
 /** The handover fails produces that are still in flight, so they get this head start. */
@@ -22,6 +27,8 @@ export interface StoppingServer {
   /** Monotonic milliseconds. */
   now(): number;
   input(input: Input): void;
+  /** Rejects new connections, and the requests that other nodes forward. */
+  stopAccepting(): void;
   /** Stops starting requests. Returns true once every accepted write has its response. */
   finishRequests(): boolean;
   hasProducers(): boolean;
@@ -46,6 +53,9 @@ export function* shutDown(server: StoppingServer, stallMs: number): Waits {
   }
 
   server.input({ kind: "stopping", hasFinishedWrites: false });
+  yield* waitFor(() => !handover.hasUnmarkedSuccessors, signalSkewMs);
+  server.broker.clientProposals.isStopping = true;
+  server.stopAccepting();
   yield* waitFor(() => server.finishRequests(), handoverDelayMsMax);
   const hasOffered = yield* handOver(server, stallMs);
   // Producers get NOT_LEADER_OR_FOLLOWER with the new leader (KIP-951). After a closed connection, some

@@ -91,15 +91,15 @@ test.each([...copysetStrategies])(
     const cluster = new LoadedCluster(featureLevelMax, strategy);
     const { leaders } = cluster;
     cluster.startProducers();
-    expect(cluster.stopAll([0, 0, 0])).toBeLessThan(100);
+    expect(cluster.stopAll([0, 30, 60])).toBeLessThan(150);
     expect(cluster.leaders).toEqual(leaders);
   },
 );
 
 test.each([
   [0, 4, 8],
-  [0, 0, 60],
-  [60, 0, 200],
+  [0, 0, 105],
+  [150, 0, 300],
 ])(
   "shutdown: a cluster stops without a batch in doubt (signals after %d, %d and %d ms)",
   (first, second, third) => {
@@ -131,7 +131,7 @@ test("shutdown: a node that stops alone redirects its producers, and waits for n
   const node = cluster.node(1);
   cluster.startProducers();
   stopCleanly(node);
-  expect(cluster.runUntil("the exit", () => node.process === null)).toBeWithin(500, 600);
+  expect(cluster.runUntil("the exit", () => node.process === null)).toBeWithin(600, 700);
   expect(cluster.leaders).not.toContain(1);
   expect([...cluster.errors]).toEqual([ErrorCode.NOT_LEADER_OR_FOLLOWER]);
   node.start();
@@ -155,3 +155,17 @@ test.each([...copysetStrategies])(
     cluster.runUntil("the failover", () => cluster.leaders.every((id) => id === other.id));
   },
 );
+
+test("shutdown: a cluster restarts with the same leaders, even if one node has exited first", () => {
+  const cluster = new LoadedCluster();
+  const { leaders, nodes } = cluster;
+  for (const { process } of nodes)
+    process?.data.post({ kind: "stopping", hasFinishedWrites: false });
+  cluster.runFor(100);
+  cluster.node(1).crash();
+  cluster.runFor(1000);
+  for (const node of nodes) node.crash();
+  for (const node of nodes.toReversed()) node.start();
+  cluster.runUntil("the restart", () => nodes.every(({ isReady }) => isReady));
+  expect(cluster.leaders).toEqual(leaders);
+});

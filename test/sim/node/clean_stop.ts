@@ -20,6 +20,7 @@ export function stopCleanly(node: SimNode): void {
         broker: data.node.broker,
         now: () => node.nowMs,
         input: (input) => data.step(input),
+        stopAccepting: () => {},
         finishRequests: () => {
           data.isFinishing = true;
           return !data.connections.some(({ isWriting }) => isWriting);

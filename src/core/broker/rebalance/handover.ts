@@ -71,6 +71,11 @@ export class Handover {
     return awaited.some(({ hasFinishedWrites }) => !hasFinishedWrites);
   }
 
+  /** Whether this node has partitions for nodes that may yet be marked as stopping too. */
+  get hasUnmarkedSuccessors(): boolean {
+    return this.#canMark && this.isLeading && this.#successors().length > 0;
+  }
+
   mark(hasFinishedWrites: boolean): void {
     this.#mark = { hasFinishedWrites };
     this.#nextMarkAt = 0;
@@ -111,13 +116,16 @@ export class Handover {
     return self?.bootId === settings.bootId ? self : undefined;
   }
 
+  get #canMark(): boolean {
+    const { image } = this.#env;
+    return this.#self !== undefined && image.nodeCount > 1 && image.featureLevel >= stoppingLevel;
+  }
+
   /** Returns whether it has proposed. A mark that fails does not hold back the transfers. */
   #proposeMark(): boolean {
-    const { image, now } = this.#env;
-    if (this.#mark === null || now < this.#nextMarkAt) return false;
+    if (this.#mark === null || this.#env.now < this.#nextMarkAt) return false;
     const [self, { hasFinishedWrites }] = [this.#self, this.#mark];
-    if (self === undefined || image.nodeCount === 1 || image.featureLevel < stoppingLevel)
-      return false;
+    if (self === undefined || !this.#canMark) return false;
     // No peer waits for a node that was never marked.
     const isDue = hasFinishedWrites ? self.isStopping && !self.hasFinishedWrites : !self.isStopping;
     if (!isDue) return false;
