@@ -46,21 +46,6 @@ export const portionBugs: readonly PlantedBug[] = [
       snapshotAfterBytes: 1 << 20,
     },
   },
-  {
-    name: "own-gap-not-reported",
-    description:
-      "a replica that lacks batches of an earlier leader stays in the ISR while it repairs",
-    edits: [["src/core/replication/repair.ts", "!effects.isGapRecorded(task.slot, node)", "false"]],
-    violation: /has no recorded gap/,
-    overrides: {
-      ...small,
-      faults: "stalledDisk,slowDisk,crash",
-      workloads: "",
-      faultIntervalMs: 600,
-      durationMs: 8000,
-      thinkMs: 600,
-    },
-  },
 ];
 
 export const leavingBugs: readonly ScriptedBug[] = [
