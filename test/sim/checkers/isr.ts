@@ -50,7 +50,7 @@ export function checkIsr(scenario: Scenario): Checker {
   const checkProofs = watchProofs(scenario);
   const unfences = watchUnfences(scenario);
   return {
-    onLog: unfences.onLog,
+    onLog: (node, _level, event) => unfences.onLog(node, event),
     onCommitted() {
       checkProofs();
       unfences.onCommitted();
@@ -241,7 +241,7 @@ function watchUnfences(scenario: Scenario) {
     { incarnation: number; targets: Map<Slot, number>; unaware: Set<SimNode> }
   >();
   return {
-    onLog(node: SimNode, _level: string, event: string): void {
+    onLog(node: SimNode, event: string): void {
       const isLoad = ["start", "metadata-restored", "metadata-rebuilt"].includes(event);
       if (!isLoad && event !== "raft-leader") return;
       const isController = !isLoad || node.process?.control.core.leader === node.id;
