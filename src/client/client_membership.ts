@@ -64,6 +64,8 @@ export class Membership {
   /** The partitions that the host may start to use. The array is replaced when they change. */
   assigned: readonly GroupPartition[] = [];
   readonly subscription: Subscription;
+  /** The coordinator has responded to the request to leave. */
+  hasLeft = false;
   readonly #host: MembershipHost;
   readonly #finished: Promise<void>;
   /** The owned partitions in the latest heartbeat. */
@@ -108,7 +110,8 @@ export class Membership {
         await this.#sleep(retryBackoffMs);
       }
     }
-    await Promise.allSettled([this.#send(leaveEpoch)]);
+    const [{ status }] = await Promise.allSettled([this.#send(leaveEpoch)]);
+    this.hasLeft = status === "fulfilled";
   }
 
   /** Returns the milliseconds until the next heartbeat. */

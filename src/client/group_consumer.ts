@@ -4,7 +4,7 @@
 //
 // The CLI iterates over it directly. A `GroupWorker` moves each batch into a `Backlog` instead, which
 // then decides how far each partition is committed. A revoked partition stays in use while its handler
-// runs, and another switch releases it, so a slow handler does not hold up the other partitions.
+// runs, and another switch releases it, so a slow handler does not hold up the partitions that stay.
 
 import { ErrorCode } from "../base/error_code.ts";
 import type { TopicId } from "../base/ids.ts";
@@ -61,6 +61,8 @@ export interface Backlog {
   /** The offset of the partition's first unfinished record, if it has one. */
   unfinishedOffset(key: string): number | undefined;
   isRunning(key: string): boolean;
+  /** Resolves when the partition's current handler has ended. Null if it has none. Never rejects. */
+  handlerOf(key: string): Promise<unknown> | null;
   isFull(key: string): boolean;
   /** No further handler starts in these partitions. Replaces the previous set. */
   setRevoked(keys: ReadonlySet<string>): void;
@@ -153,10 +155,7 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
       {
         ...heartbeatTransport(network, this.#retries),
         partitionsInUse: () => this.#inUse,
-        onAssignment: () => {
-          backlog?.setRevoked(new Set(this.#revoked().map(keyOf)));
-          this.#interrupt();
-        },
+        onAssignment: () => this.#onAssignment(),
         onLost: () => this.#dropPartitions(),
         onFailure: (error) => {
           this.#dropPartitions();
@@ -276,11 +275,16 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
       if ((await Promise.race([this.commit(), timeout])) === "timeout")
         throw new UnreachableError(
           `group ${this.#group}`,
-          "the final commit timed out, so its records may be delivered again",
+          "the final commit timed out, so its last records may be delivered again; stop consumers before their cluster",
         );
     } finally {
       await Promise.race([this.#membership.leave(), timeout]);
       clearTimeout(timer);
+      const { hasLeft, epoch } = this.#membership;
+      if (!hasLeft && epoch > 0 && this.#failure === null && this.#backlog !== undefined)
+        console.warn(
+          `pyralog-client: could not leave group ${this.#group}, so this member's partitions move only after its session timeout (45 s by default); stop consumers before their cluster`,
+        );
     }
   }
 
@@ -318,6 +322,17 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
       if (!isTransient(error) && !(error instanceof KafkaError && isFenced(error.code)))
         throw error;
     }
+  }
+
+  /**
+   * The coordinator moves the revoked partitions only together, so the others would be idle for as long
+   * as one runs a slow handler. They therefore all continue until the current handlers have ended. A
+   * switch that has begun must not finish with its old target, so it is interrupted at once.
+   */
+  #onAssignment(): void {
+    const handlers = this.#revoked().flatMap((each) => this.#backlog?.handlerOf(keyOf(each)) ?? []);
+    if (handlers.length === 0 || this.#isInterrupted) this.#interrupt();
+    else void Promise.all(handlers).then(() => this.#interrupt());
   }
 
   /** Switches to the current assignment. Leaves `#isInterrupted` set if that changes meanwhile. */
@@ -386,6 +401,7 @@ export class GroupConsumer implements AsyncIterable<ConsumedBatch> {
   }
 
   #interrupt(): void {
+    this.#backlog?.setRevoked(new Set(this.#revoked().map(keyOf)));
     this.#interruptCount += 1;
     this.#isInterrupted = true;
     this.#consumer?.close();

@@ -49,7 +49,7 @@ interface PartitionBacklog extends PartitionId {
   records: readonly ConsumedRecord[] | null;
   index: number;
   /** Set while the handler runs. */
-  attempt: Attempt | null;
+  running: { readonly attempt: Attempt; readonly outcome: Promise<RecordError | null> } | null;
   /** How often that record has failed. */
   failureCount: number;
   /** Ends the wait for the next attempt. */
@@ -121,6 +121,10 @@ export class GroupWorker implements Backlog {
     return this.#running.has(key);
   }
 
+  handlerOf(key: string): Promise<unknown> | null {
+    return this.#partitions.get(key)?.running?.outcome ?? null;
+  }
+
   isFull(key: string): boolean {
     const bytes = this.#partitions.get(key)?.bytes ?? 0;
     return bytes >= partitionBytes || this.#bytes >= this.#bytesMax || this.#revoked.has(key);
@@ -140,9 +144,9 @@ export class GroupWorker implements Backlog {
       this.#ready.delete(partition);
       this.#bytes -= partition.bytes;
       partition.wake?.();
-      if (partition.attempt !== null)
+      if (partition.running !== null)
         this.#runner.reportLoss(
-          partition.attempt,
+          partition.running.attempt,
           `this member has lost its place in group ${this.#group}`,
         );
     }
@@ -172,7 +176,7 @@ export class GroupWorker implements Backlog {
         ...{
           records: null,
           index: 0,
-          attempt: null,
+          running: null,
           failureCount: 0,
           wake: null,
           isDropped: false,
@@ -224,9 +228,10 @@ export class GroupWorker implements Backlog {
       partition.records ??= recordsOf(batch);
       const record = partition.records[partition.index];
       if (record !== undefined) {
-        partition.attempt = new Attempt(partition, record, partition.failureCount + 1);
-        const error = await this.#runner.run(partition.attempt);
-        partition.attempt = null;
+        const attempt = new Attempt(partition, record, partition.failureCount + 1);
+        partition.running = { attempt, outcome: this.#runner.run(attempt) };
+        const error = await partition.running.outcome;
+        partition.running = null;
         if (error !== null) {
           if (!partition.isDropped) this.#runner.report(error);
           // A handler that ignores its timeout must not be overtaken.

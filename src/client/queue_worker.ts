@@ -121,7 +121,8 @@ export class QueueWorker {
     );
     this.#host = {
       member: this.#membership.member,
-      onLost: ({ attempt }, error) => attempt !== null && runner.reportLoss(attempt, error),
+      onLost: ({ attempt }, error) =>
+        attempt !== null && runner.reportLoss(attempt, explain(error)),
       onConfirmed: options.onConfirmed,
     };
     this.done = this.#run();
@@ -384,4 +385,11 @@ export class QueueWorker {
 
 function isSuspect({ wasAbandoned, deliveryCount }: Job): boolean {
   return wasAbandoned && deliveryCount >= suspectDeliveries;
+}
+
+/** A change of leader is routine, and Kafka's name for it means nothing to most applications. */
+function explain(error: unknown): unknown {
+  return error instanceof KafkaError && error.code === ErrorCode.NOT_LEADER_OR_FOLLOWER
+    ? new KafkaError(error.code, error.subject, "the partition has a new leader")
+    : error;
 }

@@ -13,6 +13,7 @@ import {
 import { Client, type Received, RecordError, UsageError } from "../../../src/client/client.ts";
 import { Consumer } from "../../../src/client/consumer.ts";
 import { rejectionOf } from "../../harness/rejection.ts";
+import { Server } from "../../harness/servers/server.ts";
 import { until } from "../../harness/until.ts";
 import { numbers, range, sorted, start, useNode } from "./handlers_fixture.ts";
 
@@ -162,6 +163,51 @@ test(
     await Promise.all([first.stop(), joined.stop()]);
     expect(sorted(seen)).toEqual(range(200));
     expect(second.map(({ offset }) => offset)).toEqual(range(100).slice(11));
+  },
+  timeoutMs,
+);
+
+test(
+  "consume: revoked partitions continue while a slow handler keeps them from moving",
+  async () => {
+    const topic = await fill("delayed", 8, 8);
+    const seen: number[] = [];
+    const holds = range(8).map(() => Promise.withResolvers<void>());
+    let [runningCount, movedCount] = [0, 0];
+    const handle = async ({ offset, partition, value }: Received<number>) => {
+      if (offset === 0 && ++runningCount) await holds[partition]?.promise;
+      seen.push(value);
+    };
+    const first = start((signal) => topic.consume("delayed", handle, { signal, concurrency: 8 }));
+    await until("every partition is blocked", () => runningCount === 8);
+    const joined = start((signal) =>
+      topic.consume("delayed", ({ value }) => (movedCount++, seen.push(value)), { signal }),
+    );
+    let kept: number[] = [];
+    await until("four partitions are revoked", async () => {
+      const { members } = await node.client.admin.groups.describe("delayed");
+      const { target = [] } = members.find(({ assigned }) => assigned.length === 8) ?? {};
+      kept = target.map(({ partition }) => partition);
+      return kept.length === 4;
+    });
+    // Five heartbeats, after which the first member knows of the revocation.
+    await Bun.sleep(1000);
+    const slow = range(8).find((partition) => !kept.includes(partition));
+    const others = range(8).filter((partition) => partition !== slow);
+    for (const partition of others) holds[partition]?.resolve();
+    await Promise.all(others.map((partition, i) => topic.send(8 + i, { partition })));
+    await until("the other partitions have caught up", () => seen.length === 14);
+    expect(movedCount).toBe(0);
+
+    for (const { resolve } of holds) resolve();
+    let count = 15;
+    await until("the new member has records", async () => {
+      await topic.send(count++, { partition: slow });
+      return movedCount > 0;
+    });
+    await until("everything is handled", () => seen.length >= count);
+    await Promise.all([first.stop(), joined.stop()]);
+    expect(sorted(seen)).toEqual(range(count));
   },
   timeoutMs,
 );
@@ -317,6 +363,27 @@ test(
     ]);
   },
   timeoutMs,
+);
+
+test(
+  "consume: a member that stops after its cluster says that it could not leave",
+  async () => {
+    await using cleanup = new AsyncDisposableStack();
+    const server = cleanup.adopt(await Server.start(), (each) => each.dispose());
+    const client = cleanup.use(new Client({ bootstrap: [server.address] }));
+    const warn = cleanup.adopt(spyOn(console, "warn"), (spy) => spy.mockRestore());
+    warn.mockImplementation(() => {});
+    const topic = client.topic("late");
+    await topic.send(1);
+    const worker = start((signal) => topic.consume("late", () => {}, { signal, onRetry() {} }));
+    await until("the record is committed", async () => {
+      return (await client.admin.groups.offsets("late")).some(({ offset }) => offset === 1);
+    });
+    await server.stop();
+    await worker.stop();
+    expect(warn.mock.calls).toEqual([[expect.stringContaining("could not leave group late")]]);
+  },
+  2 * timeoutMs,
 );
 
 test("arguments: a wrong one throws a UsageError at the call", async () => {
