@@ -192,7 +192,7 @@ test(
     });
     // Five heartbeats, after which the first member knows of the revocation.
     await Bun.sleep(1000);
-    const slow = range(8).find((partition) => !kept.includes(partition));
+    const slow = range(8).findIndex((partition) => !kept.includes(partition));
     const others = range(8).filter((partition) => partition !== slow);
     for (const partition of others) holds[partition]?.resolve();
     await Promise.all(others.map((partition, i) => topic.send(8 + i, { partition })));
