@@ -318,12 +318,11 @@ export function injectFaults(scenario: Scenario): void {
   if (parameters.longFaults === 1) {
     // Operators would move the leaders that wait, and busy clients would make the run slow.
     scenario.areOperatorsActive = false;
-    scenario.thinkFactor = 10;
+    scenario.restsUntilMs = longEndMs;
     // The nodes that the other faults have stopped need a moment to register.
     clock.runTo(endMs + 500);
     const repair = restartWithBrokenLink(scenario);
     clock.runTo(longEndMs);
-    scenario.thinkFactor = 1;
     repair();
   }
   trace?.("faults end");

@@ -29,7 +29,10 @@ const program = new Command("bun run sim")
   .option("--set <name=value>", "fix a parameter, such as nodes=50 (repeatable)", parseOverride, {})
   .option("--trace", "print faults, log events and client requests")
   .option("--keep-going", "report every failing seed instead of stopping at the first")
-  .option("--require-limits", "fail unless the seeds together reach every limit of portions.ts")
+  .option(
+    "--require-limits",
+    "run up to four times as many seeds until every limit is reached, or fail",
+  )
   .option("--bug <names...>", "plant bugs and find them: bug names, a simulator name, or all")
   .option("--record", "with --bug, save the seeds that found the bugs; a repeated run continues")
   .option("--cpu-seconds <n>", "with --bug, how long to search for each bug", parseCount, 60)
@@ -76,7 +79,15 @@ async function runSeeds(): Promise<void> {
   const totals: Record<string, unknown> = {};
   const failedSeeds: number[] = [];
   const seedsByLimit = new Map<string, number>(limitNames.map((name) => [name, 0]));
-  while (summary.seeds < seedsMax && performance.now() < deadline) {
+  const findMissed = (): string[] => [
+    ...limitNames.filter((name) => seedsByLimit.get(name) === 0),
+    // Two checks that only a part of the runs can make.
+    ...["drainsFinished", "unfencedReplicas"].filter((name) => !(name in totals)),
+  ];
+  // One seed in fifty reaches the rarest limits, so a range of seeds can miss them by chance.
+  const needsMore = (): boolean =>
+    options.requireLimits === true && summary.seeds < 4 * seedsMax && findMissed().length > 0;
+  while ((summary.seeds < seedsMax || needsMore()) && performance.now() < deadline) {
     const seed = firstSeed + summary.seeds++;
     try {
       const { traceHash, ...counters } = simulate(seed, options.set, trace);
@@ -102,11 +113,7 @@ async function runSeeds(): Promise<void> {
   if (options.of === "cluster" && seedsMax > 1)
     totals["seedsByLimit"] = Object.fromEntries(seedsByLimit);
   console.log(JSON.stringify({ ...summary, failedSeeds, cpuSeconds, ...totals }));
-  const missed = [
-    ...limitNames.filter((name) => seedsByLimit.get(name) === 0),
-    // Two checks that only a part of the runs can make.
-    ...["drainsFinished", "unfencedReplicas"].filter((name) => !(name in totals)),
-  ];
+  const missed = findMissed();
   if (options.requireLimits && missed.length > 0)
     program.error(`no seed reached ${missed.join(", ")}; see test/sim/portions.ts`);
 }

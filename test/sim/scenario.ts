@@ -38,8 +38,8 @@ export class Scenario {
   isActive = true;
   /** True until the random faults end. Operators change nothing during an outage. */
   areOperatorsActive = true;
-  /** Stretches the pauses of all clients. */
-  thinkFactor = 1;
+  /** Until this virtual time, the clients pause ten times as long. */
+  restsUntilMs = 0;
   /** True from the burst at the end of a run (overload.ts). New clients then belong to one user. */
   isOverloaded = false;
   /** The nodes that stay faulty during an outage (outage.ts), and their faults. */
@@ -124,9 +124,8 @@ export class Scenario {
 
   /** A random pause between requests, `factor` times as long as usual. */
   think(factor = 1): Task {
-    return this.sleep(
-      1 + this.random.below(2 * factor * this.thinkFactor * this.parameters.thinkMs),
-    );
+    const ms = 1 + this.random.below(2 * factor * this.parameters.thinkMs);
+    return this.sleep(Math.max(ms, Math.min(10 * ms, this.restsUntilMs - this.cluster.clock.now)));
   }
 
   /** Waits until `unmetCondition` returns null. Otherwise it describes what is missing. */
