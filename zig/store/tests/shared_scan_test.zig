@@ -129,9 +129,9 @@ test "shared scans: a replay of all streams reads sequentially, and no replay co
         try testing.expect(all.bytes < stored_bytes * 5 / 4);
     }
 
-    const staggered = try replay(node, .{ .count = stream_count, .cache_bytes = 1 << 30, .first_count = 5 });
-    // Those five streams would otherwise stay ahead of the scan, and take one read for each batch.
-    try testing.expect(staggered.operations < 5 * batch_count);
+    const staggered = try replay(node, .{ .count = stream_count, .cache_bytes = 1 << 30, .first_count = 3 });
+    // If those streams stayed ahead of the scan, each of their batches would add a read.
+    try testing.expect(staggered.operations < 14 * stored_bytes / 1_000_000);
 
     // The spans of that replay are still marked as scanned, but the cache has lost them.
     const one_after_all = try replay(node, .{ .count = 1, .cache_bytes = 1 << 30, .keeps_spans = true });
