@@ -337,8 +337,8 @@ pub fn ReaderType(comptime Store: type) type {
             defer result.has_scanned = cursor.has_scanned;
 
             cursor.is_paused = request.is_paused;
-            const is_fetch = request.kind == .read or request.kind == .replica_read;
-            if (is_fetch and request.query.priority == .client) cursor.scans = .counted;
+            // A repair copies a few partitions at a time, so it would scan the file once for each group.
+            if (request.kind == .read and request.query.priority == .client) cursor.scans = .counted;
             switch (request.kind) {
                 .producer_snapshot, .spans => unreachable,
                 .read, .replica_read => return serve_batches(&cursor, request, target, result),

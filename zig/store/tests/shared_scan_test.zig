@@ -5,6 +5,7 @@ const testing = std.testing;
 const abi = @import("../../abi/abi_types.zig");
 const batches = @import("../../testing/batches.zig");
 const faulty = @import("../../testing/io.zig");
+const Kind = @import("../read/reader.zig").Kind;
 const Node = @import("node.zig").Node;
 const Store = @import("node.zig").Store;
 
@@ -45,6 +46,7 @@ const Cost = struct { operations: u64, bytes: u64 };
 /// Submits a fetch's reads. As on a real node, the first read starts before the others are submitted.
 const Fetch = struct {
     node: *Node,
+    kind: Kind,
     offsets: []const i64,
     next: u32 = 0,
 
@@ -52,7 +54,7 @@ const Fetch = struct {
         defer fetch.next += 1;
 
         if (fetch.offsets[fetch.next] == batch_count) return;
-        std.debug.assert(.ok == Store.Reader.submit(fetch.node.log(), .read, 1, .{
+        std.debug.assert(.ok == Store.Reader.submit(fetch.node.log(), fetch.kind, 1, .{
             .stream = fetch.next + 1,
             .offset = fetch.offsets[fetch.next],
             .limit = batch_count,
@@ -70,6 +72,7 @@ const Fetch = struct {
 const Options = struct {
     count: u32,
     cache_bytes: u64,
+    kind: Kind = .read,
     has_scans: bool = true,
     keeps_spans: bool = false,
     /// The streams of the first fetch, if not all. librdkafka starts before it has every position.
@@ -88,7 +91,7 @@ fn replay(node: *Node, options: Options) !Cost {
     var offsets: [stream_count]i64 = @splat(0);
     var count = options.first_count orelse options.count;
     while (std.mem.min(i64, offsets[0..options.count]) < batch_count) : (count = options.count) {
-        var fetch: Fetch = .{ .node = node, .offsets = offsets[0..count] };
+        var fetch: Fetch = .{ .node = node, .kind = options.kind, .offsets = offsets[0..count] };
         while (node.log().reader.queue_count == 0) fetch.submit_next();
         node.disk.before_io = .{ .context = &fetch, .call = Fetch.submit_rest };
         defer node.disk.before_io = null;
@@ -145,4 +148,7 @@ test "shared scans: a replay of all streams reads sequentially, and no replay co
     try testing.expect(separate.operations > 200 * stored_bytes / 1_000_000);
     try testing.expect(scanned.operations < separate.operations * 3 / 2);
     try testing.expect(scanned.bytes < separate.bytes + 8 * stored_bytes);
+
+    const repair = try replay(node, .{ .count = stream_count, .cache_bytes = span_bytes / 4, .kind = .replica_read });
+    try testing.expect(repair.bytes < 2 * stored_bytes);
 }
