@@ -106,7 +106,7 @@ export const cases: Readonly<Record<string, Case>> = {
     vs: brokers,
   },
   sustained: {
-    description: "MB/s that such a volume takes, including writeback and sorting; needs root",
+    description: "a lasting load on such a volume, its replay and its sorting; needs root",
     run: benchSustained,
     vs: brokers,
   },

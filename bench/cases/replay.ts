@@ -1,6 +1,6 @@
 // Measures a consumer of old records on a throttled volume with an empty page cache, while a light
 // producer writes to the same node. The batches of 120 partitions are interleaved. `sustained` measures
-// the rate at which such a volume takes them.
+// the rate at which such a volume takes them, and what postponing their sorting costs.
 
 import { Volume } from "../../test/cluster/chaos/volume.ts";
 import { cloudLimits } from "../../test/harness/disks/throttled_device.ts";
@@ -25,6 +25,11 @@ const producerCount = 4;
 const writebackIntervalMs = 1000;
 /** More than a segment, so that no replayed record is in the active one. */
 const newer = { recordsPerBatch: 100, rounds: 23 };
+/** Rounds of those batches that exceed the staging ring, so that no replayed record is in memory. */
+const ringFiller = {
+  rounds: 6,
+  bytes: 6 * partitionCounts.all * newer.recordsPerBatch * recordBytes,
+};
 
 function partitionsUpTo(count: number): number[] {
   return Array.from({ length: count }, (_, index) => index);
@@ -139,37 +144,71 @@ export async function benchReplay(options: Options): Promise<void> {
     );
 }
 
-/** Writes batches of 8 KB at full speed. The time includes the writeback and sorting that follow. */
+/** Writes at full speed, and returns the ms until every batch is acknowledged and on the volume. */
+async function saturate(server: Server, volume: Volume, batch: Uint8Array, rounds: number) {
+  const sync = () => output(["sync", "--file-system", volume.path]);
+  const startMs = performance.now();
+  const filled = Promise.all(
+    Array.from({ length: producerCount }, () => fill(server, "old", batch, rounds)),
+  );
+  const isKafka = server.system.name === "kafka";
+  // Under a lasting load, the kernel writes Kafka's pages back while it receives more.
+  while (isKafka && Bun.peek.status(filled) === "pending")
+    await Promise.all([Promise.race([filled, Bun.sleep(writebackIntervalMs)]), sync()]);
+  await filled;
+  if (isKafka) await sync();
+  return performance.now() - startMs;
+}
+
+/**
+ * Writes batches of 8 KB at full speed, so that sorting has to wait. Then replays them at once from an
+ * empty page cache, and finally lets the node sort them.
+ */
 export function benchSustained(options: Options): Promise<void> {
-  const batch = batchOf(8, recordBytes);
+  const encoded = batchOf(8, recordBytes);
+  const batch = { bytes: encoded.length, records: 8 };
+  const filler = batchOf(newer.recordsPerBatch, recordBytes);
   // Whole segments, so that a run sorts as much as it writes.
-  const bytes = (options.quick ? 0.1 : 2) * 256 * 2 ** 20;
-  const rounds = Math.ceil(bytes / batch.length / partitionCounts.all / producerCount);
+  const wanted = options.quick ? 25e6 : 2 * 256 * 2 ** 20 - ringFiller.bytes;
+  const rounds = Math.ceil(wanted / batch.bytes / partitionCounts.all / producerCount);
+  const megabytes = (rounds * producerCount * partitionCounts.all * batch.bytes) / 1e6;
   return onVolume(options, async (servers, volume) => {
-    const sides = servers.map((server) => ({
-      name: server.name,
-      fillsBytes: 3 * bytes,
-      async measure() {
-        const [before, startMs] = [volume.traffic(), performance.now()];
-        const producers = Array.from({ length: producerCount }, () =>
-          fill(server, "old", batch, rounds),
-        );
-        const filled = Promise.all(producers).then(() => performance.now() - startMs);
-        // Under a lasting load, the kernel writes Kafka's pages back while it receives more.
-        while (server.system.name === "kafka" && Bun.peek.status(filled) === "pending") {
-          const due = Promise.race([filled, Bun.sleep(writebackIntervalMs)]);
-          await Promise.all([due, output(["sync", "--file-system", volume.path])]);
-        }
-        const peakMs = await filled;
-        const ms = (await waitForWrites(volume)) - startMs;
-        return {
-          mb_per_s: bytes / 1000 / ms,
-          peak_mb_per_s: bytes / 1000 / peakMs,
-          written_mb_per_mb: (volume.traffic().writtenBytes - before.writtenBytes) / bytes,
-        };
-      },
-    }));
-    await warmUp(sides, options.quick ? 0 : 1);
+    const sides = servers.map((server) => {
+      let start = 0;
+      return {
+        name: server.name,
+        fillsBytes: 3e6 * megabytes,
+        async measure() {
+          const before = volume.traffic();
+          const writeMs = await saturate(server, volume, encoded, rounds);
+          const written = volume.traffic();
+          await fill(server, "newer", filler, ringFiller.rounds);
+          await output(["sync", "--file-system", volume.path]);
+          await volume.evict();
+          const consumer = await Connection.open(server.system.address);
+          const offsets = new Map(partitionsUpTo(partitionCounts.all).map((at) => [at, start]));
+          start += rounds * producerCount * batch.records;
+          const [evicted, replayStartMs] = [volume.traffic(), performance.now()];
+          await readAll(consumer, "old", offsets, batch);
+          const [replayed, replayEndMs] = [volume.traffic(), performance.now()];
+          consumer.close();
+          const idleAt = await waitForWrites(volume);
+          const storedMegabytes = megabytes + ringFiller.bytes / 1e6;
+          return {
+            mb_per_s: (1000 * megabytes) / writeMs,
+            written_mb_per_mb: (written.writtenBytes - before.writtenBytes) / 1e6 / megabytes,
+            replay_mb_per_s: (1000 * megabytes) / (replayEndMs - replayStartMs),
+            replay_reads_per_mb: (replayed.reads - evicted.reads) / megabytes,
+            later_written_mb_per_mb:
+              (volume.traffic().writtenBytes - evicted.writtenBytes) / 1e6 / storedMegabytes,
+            later_s_per_gb: (idleAt - replayEndMs) / storedMegabytes,
+          };
+        },
+      };
+    });
+    // Pyralog is limited by the volume from its first batch on.
+    const cold = sides.filter(({ name }) => name.startsWith("kafka"));
+    await warmUp(cold, options.quick ? 0 : 1);
     await compare(sides, options);
   });
 }
