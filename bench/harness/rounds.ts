@@ -83,8 +83,6 @@ function logRun(label: string, { name }: Side, figures: Figures): void {
 
 async function warmUpRun(side: Side, run: number): Promise<Figures> {
   await side.prepare?.(-run);
-  // Writing back gigabytes that the previous side left unsynced would stall the shared disk.
-  if (run === 1) await Bun.spawn(["sync"]).exited;
   const figures = await side.measure(-run);
   logRun(`warm-up ${run}`, side, figures);
   return figures;
