@@ -36,8 +36,8 @@ function ioModeTable(measured: Measurements): string {
     ["CPU seconds per GB written in 1 MB batches", large, "cpu_s_per_gb"],
     ["Median latency of a single write, in µs", "latency/3", "p50_us"],
     ["MB/s of a consumer that is 200 MB behind", "consume/1", "first_read_mb_per_s"],
-    ["MB/s that a throttled volume sustains", "sustained/1", "peak_mb_per_s"],
-    ["The same, with the time for sorting afterward", "sustained/1", "mb_per_s"],
+    ["MB/s that a throttled volume sustains", "sustained/1", "mb_per_s"],
+    ["Seconds per GB that sorting takes on that volume later", "sustained/1", "later_s_per_gb"],
   ] as const;
   return table(
     ["", "Buffered", "Direct", "Version"],

@@ -7,7 +7,7 @@ import { connectionCount, loads } from "../http/loads.ts";
 import { drawChart } from "./chart.ts";
 import { format, rangeOf, summarize, table } from "./markdown.ts";
 import { type Measurements, resultsPath } from "./results.ts";
-import { type Row, rowOf, sustainedRowOf } from "./rows.ts";
+import { type Row, rowOf } from "./rows.ts";
 
 const throughputs = [
   ["1 MB batches, one node", "saturation/large-batches/1"],
@@ -45,6 +45,8 @@ const volumeComparisons = [
   ["Rebuild an empty disk", "cold/rebuild/3", "mb_per_s"],
   ["Replay one partition", "replay/8k-one/1", "mb_per_s"],
   ["Replay all partitions", "replay/8k-all/1", "mb_per_s"],
+  ["Sustained writes", "sustained/1", "mb_per_s"],
+  ["Replay all partitions right after those writes", "sustained/1", "replay_mb_per_s"],
 ] as const;
 
 export function performanceChart(measured: Measurements): string {
@@ -63,9 +65,8 @@ export function performancePage(measured: Measurements): string {
   const rowsOf = (list: readonly (readonly [label: string, key: string, figure: string])[]) =>
     list.map((each) => rowOf(measured, ...each));
   const local = rowsOf(comparisons);
-  const onVolumes = [...rowsOf(volumeComparisons), sustainedRowOf(measured, "Sustained writes")];
-  const secondsPerGigabyte = (figure: string) => 1000 / measured.median("sustained/1", figure);
-  const sortingSeconds = secondsPerGigabyte("mb_per_s") - secondsPerGigabyte("peak_mb_per_s");
+  const onVolumes = rowsOf(volumeComparisons);
+  const sortingSeconds = measured.median("sustained/1", "later_s_per_gb");
   const rows = [...local, ...onVolumes];
   const tableOf = (list: readonly Row[]) =>
     table(
@@ -141,12 +142,12 @@ Cloud disks limit how much a server may read and write. For these rows, a local 
 ${tableOf(onVolumes)}
 
 - **Crash, rejoin and rebuild** use three nodes. Each node holds 3 GB of records in 1,000 partitions, and none of those records are cached in memory. The node that fails is not the controller. Kafka's pause includes \`broker.session.timeout.ms\`, which you can lower from 9 s. Rejoin and rebuild ran once, while producers wrote up to 10 MB/s.
-- **Replay and sustained writes** use one node, which stores batches of 8 KB in 120 partitions. A replay reads old records that are sorted and not cached. The write rate is what the node acknowledges while producers saturate its volume. Kafka acknowledges before it writes, so the benchmark starts Kafka's writes every second, and waits for the last of them.
+- **Replay and sustained writes** use one node, which stores batches of 8 KB in 120 partitions. A replay reads records that are not cached. Pyralog has sorted the records of the first two replays, but not those of the last. The write rate is what the node acknowledges while producers saturate its volume with about 500 MB. Kafka acknowledges before it writes, so the benchmark starts Kafka's writes every second, and waits for the last of them.
 
 ## Where Pyralog loses
 
 - **A write waits for the disk.** On this machine, even a minimal server that only writes, syncs and responds has a p50 of ${diskMs("p50_us")} ms and a p99 of ${diskMs("p99_us")} ms. A topic can [skip the fsync](concepts/durability.md).
-- **Small batches are written twice.** Pyralog first appends the batches of all partitions to one file, and later [sorts](concepts/storage.md#size-its-throughput) them by partition so that replays are fast. Sorting waits while the volume is busy, so it does not lower the write rate. Afterward, it kept the throttled volume busy for ${format(sortingSeconds, 2)} s per GB. Until then, the records [replay more slowly](concepts/storage.md#replay-unsorted-records), especially those of only a few partitions.
+- **Small batches are written twice.** Pyralog first appends the batches of all partitions to one file, and later [sorts](concepts/storage.md#size-its-throughput) them by partition so that replays are fast. Sorting waits while the volume is busy, so it does not lower the write rate. Afterward, it kept the throttled volume busy for ${format(sortingSeconds, 2)} s per GB. Until then, a replay of only a few partitions [is slow](concepts/storage.md#replay-unsorted-records).
 - **One thread handles a node's requests.** A Kafka broker uses all the cores of its machine, and this machine is too small to show that advantage. On a large machine, you run [several Pyralog nodes](operations/machines.md). A single partition cannot be faster than [one thread](capacity.md#the-data-thread-ceiling).
 - **Reads are copied.** Without TLS, Kafka lets the kernel send records straight from its files. Pyralog reads each batch and verifies its checksum first.
 

@@ -32,18 +32,10 @@ const units: readonly (readonly [name: RegExp, unit: string, factor?: number])[]
   [/^cores$/, " cores"],
 ];
 
-/** `ourFigure` is given if Pyralog has the same quantity under another name. */
-export function rowOf(
-  measured: Measurements,
-  label: string,
-  key: string,
-  figure: string,
-  ourFigure = figure,
-): Row {
+export function rowOf(measured: Measurements, label: string, key: string, figure: string): Row {
   const [, unit = "", factor = 1] = units.find(([name]) => name.test(figure)) ?? [];
   const sideOf = (side: string) => {
-    const name = side === "pyralog" ? ourFigure : figure;
-    const samples = measured.samples(key, name, side).map((value) => value * factor);
+    const samples = measured.samples(key, figure, side).map((value) => value * factor);
     const value = rounded(median(samples));
     const cell = format(value) + unit + (measured.isCold(key, side) ? " †" : "");
     return { samples, value, cell, low: Math.min(...samples), high: Math.max(...samples) };
@@ -65,12 +57,4 @@ export function rowOf(
     isClose,
     cells,
   };
-}
-
-/**
- * The rate at which each system acknowledges a lasting load. Kafka's includes the writeback that its
- * acknowledgments run ahead of. Pyralog's excludes sorting, which waits while the volume is busy.
- */
-export function sustainedRowOf(measured: Measurements, label = ""): Row {
-  return rowOf(measured, label, "sustained/1", "mb_per_s", "peak_mb_per_s");
 }
