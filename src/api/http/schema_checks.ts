@@ -9,7 +9,7 @@ import type { Log } from "../../server/observability/log.ts";
 import { pointerCharsMax, validationProblem } from "./errors.ts";
 import { dropNulls } from "./null_fields.ts";
 
-type Part = "params" | "query" | "body";
+type Part = "headers" | "params" | "query" | "body";
 type Hook = { readonly fn: (values: Context & { readonly responseValue: unknown }) => void };
 
 const nameCharsMax = 32 * 1024;
@@ -40,6 +40,9 @@ function requestChecks(schemas: RouteHooks): Hook[] {
     const schema = schemas[part];
     if (schema !== undefined) hooks.push({ fn: hookOf(requestCheck(part, schema)) });
   };
+  add("headers", (check) => ({ headers }) => {
+    check(headers);
+  });
   add("params", (check) => ({ params }) => {
     check(params);
   });
@@ -62,8 +65,10 @@ export function copyValues(values: Record<string, unknown>): void {
 }
 
 function requestCheck(part: Part, schema: TSchema): (value: unknown) => void {
-  const options = { coerce: part !== "body", additionalProperties: false };
-  const violationsOf = lazyValidator(schema, options);
+  const violationsOf = lazyValidator(schema, {
+    coerce: part !== "body",
+    additionalProperties: part === "headers",
+  });
   return (value) => {
     if (violationsOf(value) === null) return;
     if (part === "body") dropNulls(schema, value);

@@ -10,7 +10,7 @@ import { Models } from "./models.ts";
 type Content = Readonly<Record<string, { readonly schema?: TSchema }>>;
 
 /** The options of a route that describe it. */
-interface RouteOptions extends Partial<Record<"params" | "query" | "body", TSchema>> {
+interface RouteOptions extends Partial<Record<"params" | "query" | "headers" | "body", TSchema>> {
   /** By status, from `responseSchema`. */
   readonly response?: Record<
     string,
@@ -66,9 +66,10 @@ function mapValues<T, R>(
 
 /** The bodies are described here, because the plugin lists JSON, form data and text for each. */
 function describeRoute(
-  { params, query, body, response = {}, detail: { headers, ...detail } = {} }: RouteOptions,
+  { params, query, headers: checked, body, response = {}, detail: all = {} }: RouteOptions,
   models: Models,
 ): object {
+  const { headers = checked, ...detail } = all;
   const convert = (content: Content) =>
     mapValues(content, (each) => ({ ...each, schema: each.schema && models.convert(each.schema) }));
   const responses = mapValues(response, (each) => {
