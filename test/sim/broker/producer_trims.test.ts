@@ -215,6 +215,36 @@ test("producer state: a partition with an empty tail keeps its deleted batches w
   expect(write(0)).toBe(0);
 });
 
+test("producer state: a load finds the snapshot that moved while it searched", () => {
+  const cluster = new OperatedCluster(2, { strategy: "per_record_hybrid" });
+  cluster.createTopic("t", 1);
+  cluster.commit({ kind: "set-replication-factor", topic: cluster.topic.id, replicationFactor: 1 });
+  cluster.tick(3000, 50);
+  const from = cluster.leader().machine.id;
+  const to = cluster.node(3 - from);
+  produce(cluster.leader(), 0, 1, 2);
+  trims.DeleteRecords(cluster.leader(), 2);
+  cluster.tick(500, 50);
+  // The old replica misses the new leader's search, but serves the pull that completes the move.
+  const { peers } = to.node.broker.partitions;
+  const send = peers.send.bind(peers);
+  const missed = new Set<number>();
+  let pull: number | undefined;
+  spyOn(peers, "send").mockImplementation((node, message) => {
+    if (message.kind !== "snapshot-request" || node !== from || message.request === pull)
+      send(node, message);
+    else missed.add(message.request);
+  });
+  cluster.commit({ kind: "drain", node: nodeId(from), isMachine: false });
+  cluster.tick(3000, 50);
+  // The pull has started. The retry starts a search, to which the new leader responds that it has nothing.
+  [pull] = missed;
+  produce(to, 0);
+  cluster.tickUntil(() => cluster.image.isOnlyOn(slot(0), nodeId(3 - from)));
+  cluster.tick(1000, 50);
+  expect(produce(to, 0)).toEqual([0]);
+});
+
 test("producer state: a chunk's state gets the deleted batches from the snapshot", () => {
   const [snapshot, chunk] = [new ProducerTable(), new ProducerTable()];
   snapshot.recordBatch(7, 0, 0, 1, 0, 0, 0);

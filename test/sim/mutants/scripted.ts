@@ -83,6 +83,19 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     violation: /\+ +"kind": "absent"/,
   },
   {
+    name: "snapshot-search-outlives-a-move",
+    description: "a new replica's response from before its pull counts after the move",
+    edits: [
+      [
+        "src/core/partition/producers/snapshot_search.ts",
+        "if (hasMoved(all, current))",
+        "if (false)",
+      ],
+    ],
+    test: ["test/sim/broker/producer_trims.test.ts", "moved while it searched"],
+    violation: /error: expect\(received\)/,
+  },
+  {
     name: "request-ids-repeat-after-restart",
     description: "a response to the previous process is taken for one to a new request",
     edits: [

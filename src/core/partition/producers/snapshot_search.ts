@@ -3,7 +3,7 @@
 
 import type { NodeId, Offset, Slot } from "../../../base/ids.ts";
 import { retryIntervalMs } from "../../../limits/limits.ts";
-import { epochsBetween, isCovered, membersOf } from "../coverage.ts";
+import { epochsBetween, hasMoved, isCovered, membersOf } from "../coverage.ts";
 import { type Evidence, evidenceOf, isAbsenceBelieved } from "../../replication/replication.ts";
 import { type Environment, isOnline, logPartition } from "../environment.ts";
 import type { PeerChannel } from "../peers/peer_channel.ts";
@@ -50,13 +50,18 @@ export function searchSnapshot(env: Environment, peers: PeerChannel, search: Sea
   const responses = new Map<NodeId, Evidence>();
   const sentAt = new Map<NodeId, number>();
   let newest = search.from;
+  /** The placements under which the responses were requested. */
+  let all = env.image.epochsOf(slot);
   const evidenceFrom = (node: NodeId): Evidence => responses.get(node) ?? "none";
   const isPending = (node: NodeId): boolean => !responses.has(node) && search.canRespond(env, node);
 
   /** Ends the search, or returns the nodes to query. */
   const advance = (): readonly NodeId[] => {
     if (newest > 0 && newest === limit) return end();
-    const all = env.image.epochsOf(slot);
+    const current = env.image.epochsOf(slot);
+    // A new replica may have pulled the snapshot since its response, from a node that no longer counts.
+    if (hasMoved(all, current)) for (const each of [responses, sentAt]) each.clear();
+    all = current;
     // No header can replace the snapshot that a trim has waited for, so every replica counts. That
     // includes the replicas of the prefix: if the tail is empty after a move, only they have it.
     const isBelowStart = newest < Math.min(all.logStart, limit);
