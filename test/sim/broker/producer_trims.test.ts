@@ -229,16 +229,16 @@ test("producer state: a load finds the snapshot that moved while it searched", (
   const { peers } = to.node.broker.partitions;
   const send = peers.send.bind(peers);
   const missed = new Set<number>();
-  let pull: number | undefined;
+  const served = new Set<number>();
   spyOn(peers, "send").mockImplementation((node, message) => {
-    if (message.kind !== "snapshot-request" || node !== from || message.request === pull)
+    if (message.kind !== "snapshot-request" || node !== from || served.has(message.request))
       send(node, message);
     else missed.add(message.request);
   });
   cluster.commit({ kind: "drain", node: nodeId(from), isMachine: false });
   cluster.tick(3000, 50);
   // The pull has started. The retry starts a search, to which the new leader responds that it has nothing.
-  [pull] = missed;
+  for (const request of missed) served.add(request);
   produce(to, 0);
   cluster.tickUntil(() => cluster.image.isOnlyOn(slot(0), nodeId(3 - from)));
   cluster.tick(1000, 50);

@@ -88,7 +88,7 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     edits: [
       [
         "src/core/partition/producers/snapshot_search.ts",
-        "if (hasMoved(all, current))",
+        "if (hasMoved(before, all))",
         "if (false)",
       ],
     ],

@@ -38,7 +38,7 @@ import type { PeerRequest } from "../peers/peer_requests.ts";
 import { HeaderPage, HeaderReplay, headersPerStepMax } from "./header_replay.ts";
 import type { ProducerStateSource } from "./producer_state_source.ts";
 import { ProducerTable } from "./producers.ts";
-import { decodeSnapshot, searchSnapshot } from "./snapshot_search.ts";
+import { decodeSnapshot, type RunningSearch, searchSnapshot } from "./snapshot_search.ts";
 
 interface Caller {
   /** Whether the state is worth replaying a long log. */
@@ -55,7 +55,7 @@ interface Load {
   replay: HeaderReplay;
   /** The placements under which the replay's pages were requested. */
   epochs: PartitionEpochs;
-  search: PeerRequest | null;
+  search: RunningSearch | null;
   /** A response does not say where its page starts, so each page has a request ID of its own. */
   readonly requests: Map<NodeId, { readonly from: Offset; readonly request: PeerRequest }>;
   /** Notified by a page, and by the timers of the `requests`. */

@@ -6,15 +6,14 @@ import { isPortionFull } from "../../../limits/portions.ts";
 import { type Environment, isOnline } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";
 import type { PeerChannel } from "../peers/peer_channel.ts";
-import type { PeerRequest } from "../peers/peer_requests.ts";
 import type { ProducerStateSource } from "./producer_state_source.ts";
-import { searchSnapshot } from "./snapshot_search.ts";
+import { type RunningSearch, searchSnapshot } from "./snapshot_search.ts";
 
 export class SnapshotPulls implements PartitionFeature {
   readonly #env: Environment;
   readonly #peers: PeerChannel;
   readonly #source: ProducerStateSource;
-  readonly #running = new Map<Slot, PeerRequest>();
+  readonly #running = new Map<Slot, RunningSearch>();
   /** The reassignment, by metadata index, for which the snapshot was last pulled. 0 is a rebuild. */
   readonly #pulled = new Map<Slot, number>();
   /** The pulls that wait for a place, oldest first, each with its reassignment. */

@@ -24,6 +24,8 @@ interface Search {
   onEnd(): void;
 }
 
+export type RunningSearch = Pick<PeerRequest, "end">;
+
 /** Returns null unless the snapshot is valid, above `from` and at most at `limit`. */
 export function decodeSnapshot(
   env: Environment,
@@ -44,7 +46,11 @@ export function decodeSnapshot(
  * so an older one will do if no more replicas can respond. The local one is awaited even then, because
  * it counts although every batch may have been trimmed. No callback runs before this returns.
  */
-export function searchSnapshot(env: Environment, peers: PeerChannel, search: Search): PeerRequest {
+export function searchSnapshot(
+  env: Environment,
+  peers: PeerChannel,
+  search: Search,
+): RunningSearch {
   const { slot, limit } = search;
   const { nodeId } = env.settings;
   const responses = new Map<NodeId, Evidence>();
@@ -58,10 +64,9 @@ export function searchSnapshot(env: Environment, peers: PeerChannel, search: Sea
   /** Ends the search, or returns the nodes to query. */
   const advance = (): readonly NodeId[] => {
     if (newest > 0 && newest === limit) return end();
-    const current = env.image.epochsOf(slot);
-    // A new replica may have pulled the snapshot since its response, from a node that no longer counts.
-    if (hasMoved(all, current)) for (const each of [responses, sentAt]) each.clear();
-    all = current;
+    const before = all;
+    all = env.image.epochsOf(slot);
+    if (hasMoved(before, all)) return restart();
     // No header can replace the snapshot that a trim has waited for, so every replica counts. That
     // includes the replicas of the prefix: if the tail is empty after a move, only they have it.
     const isBelowStart = newest < Math.min(all.logStart, limit);
@@ -81,6 +86,18 @@ export function searchSnapshot(env: Environment, peers: PeerChannel, search: Sea
     const online = members.filter((node) => isOnline(env, node));
     return [...new Set([nodeId, ...online])].filter((node) => evidenceFrom(node) === "none");
   };
+  /**
+   * A new replica may have pulled the snapshot since its response, from a node that no longer counts.
+   * The new request ID also keeps out such a response that is still in flight.
+   */
+  const restart = (): readonly NodeId[] => {
+    request.end();
+    responses.clear();
+    sentAt.clear();
+    request = peers.requests.open(plan);
+    request.send();
+    return [];
+  };
   const end = (): readonly NodeId[] => {
     request.end();
     search.onEnd();
@@ -92,8 +109,8 @@ export function searchSnapshot(env: Environment, peers: PeerChannel, search: Sea
     newest = snapshot.at;
     search.onNewer(snapshot, table);
   };
-  const request: PeerRequest = peers.requests.open({
-    responses: ["snapshot-response"],
+  const plan = {
+    responses: ["snapshot-response"] as const,
     resendMs: retryIntervalMs,
     send: () => {
       for (const to of advance()) {
@@ -103,12 +120,13 @@ export function searchSnapshot(env: Environment, peers: PeerChannel, search: Sea
         peers.send(to, { kind: "snapshot-request", slot, request: request.id });
       }
     },
-    onResponse: (from, message: MessageOf<"snapshot-response">) => {
+    onResponse: (from: NodeId, message: MessageOf<"snapshot-response">) => {
       offer(message);
       responses.set(from, evidenceOf(message.isConclusive, message.isProven));
       advance();
     },
-  });
+  };
+  let request: PeerRequest = peers.requests.open(plan);
   request.send();
-  return request;
+  return { end: () => request.end() };
 }
