@@ -124,7 +124,7 @@ This page compares Pyralog with Apache Kafka ${kafkaVersion}. Both run with thei
 
 ## On a local disk
 
-Each figure is the median of all rounds, with the lowest and the highest in parentheses. The last column names the version of Pyralog that was measured. The ratio is Pyralog's figure divided by Kafka's. It is **bold** where Kafka wins, which is in ${losses} of the ${rows.length} rows on this page. The sign ≈ means that the difference is within the variation between runs. The sign † marks a server that was still warming up. Each system has one node, unless the row says otherwise.
+Each figure is the median of all rounds, with the lowest and the highest in parentheses. The last column names the version of Pyralog that was measured. The versions ran on [different processors](#method), so two rows do not show how they differ. The ratio is Pyralog's figure divided by Kafka's. It is **bold** where Kafka wins, which is in ${losses} of the ${rows.length} rows on this page. The sign ≈ means that the difference is within the variation between runs. The sign † marks a server that was still warming up. Each system has one node, unless the row says otherwise.
 
 ${tableOf(local)}
 
