@@ -215,7 +215,11 @@ test("producer state: a partition with an empty tail keeps its deleted batches w
   expect(write(0)).toBe(0);
 });
 
-test("producer state: a load finds the snapshot that moved while it searched", () => {
+/**
+ * A new leader searches for the snapshot while a move completes. Returns the result of a retry. If
+ * `isResponseLate`, the leader's responses to its own search arrive in order, but after the move.
+ */
+function retryAfterMove({ isResponseLate }: { isResponseLate: boolean }): number[] {
   const cluster = new OperatedCluster(2, { strategy: "per_record_hybrid" });
   cluster.createTopic("t", 1);
   cluster.commit({ kind: "set-replication-factor", topic: cluster.topic.id, replicationFactor: 1 });
@@ -230,10 +234,13 @@ test("producer state: a load finds the snapshot that moved while it searched", (
   const send = peers.send.bind(peers);
   const missed = new Set<number>();
   const served = new Set<number>();
-  spyOn(peers, "send").mockImplementation((node, message) => {
-    if (message.kind !== "snapshot-request" || node !== from || served.has(message.request))
-      send(node, message);
-    else missed.add(message.request);
+  const late: Parameters<typeof send>[] = [];
+  const spy = spyOn(peers, "send").mockImplementation((node, message) => {
+    if (message.kind === "snapshot-request" && node === from && !served.has(message.request))
+      missed.add(message.request);
+    else if (message.kind === "snapshot-response" && isResponseLate && served.size > 0)
+      late.push([node, message]);
+    else send(node, message);
   });
   cluster.commit({ kind: "drain", node: nodeId(from), isMachine: false });
   cluster.tick(3000, 50);
@@ -242,7 +249,19 @@ test("producer state: a load finds the snapshot that moved while it searched", (
   produce(to, 0);
   cluster.tickUntil(() => cluster.image.isOnlyOn(slot(0), nodeId(3 - from)));
   cluster.tick(1000, 50);
-  expect(produce(to, 0)).toEqual([0]);
+  expect(late.length > 0).toBe(isResponseLate);
+  spy.mockRestore();
+  for (const [node, message] of late) send(node, message);
+  cluster.tick(1000, 50);
+  return produce(to, 0);
+}
+
+test("producer state: a load finds the snapshot that moved while it searched", () => {
+  expect(retryAfterMove({ isResponseLate: false })).toEqual([0]);
+});
+
+test("producer state: a load ignores a response from before a move that arrives after it", () => {
+  expect(retryAfterMove({ isResponseLate: true })).toEqual([0]);
 });
 
 test("producer state: a chunk's state gets the deleted batches from the snapshot", () => {

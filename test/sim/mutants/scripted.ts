@@ -96,6 +96,19 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     violation: /error: expect\(received\)/,
   },
   {
+    name: "snapshot-search-keeps-its-request-id",
+    description: "a response that is in flight during a move counts after the move",
+    edits: [
+      [
+        "src/core/partition/producers/snapshot_search.ts",
+        "request.end();\n    responses.clear();\n    sentAt.clear();\n    request = peers.requests.open(plan);",
+        "responses.clear();\n    sentAt.clear();",
+      ],
+    ],
+    test: ["test/sim/broker/producer_trims.test.ts", "from before a move that arrives after it"],
+    violation: /error: expect\(received\)/,
+  },
+  {
     name: "request-ids-repeat-after-restart",
     description: "a response to the previous process is taken for one to a new request",
     edits: [
