@@ -1,12 +1,18 @@
 // A new leader knows the producers whose batches were deleted (ADR 14).
 
 import { describe, expect, spyOn, test } from "bun:test";
+import { fail } from "node:assert";
+import { elementAt } from "../../../src/base/arrays.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { nodeId, offset as offsetOf, slot } from "../../../src/base/ids.ts";
 import { copysetStrategies } from "../../../src/contracts/log/copyset.ts";
 import { HeaderReplay } from "../../../src/core/partition/producers/header_replay.ts";
 import { ProducerTable } from "../../../src/core/partition/producers/producers.ts";
-import { producerSnapshotDelayMs, trimSnapshotWaitMsMax } from "../../../src/limits/limits.ts";
+import {
+  peerRequestMsMax,
+  producerSnapshotDelayMs,
+  trimSnapshotWaitMsMax,
+} from "../../../src/limits/limits.ts";
 import { portionSizes } from "../../../src/limits/portions.ts";
 import type { ScriptedNode, ScriptedOptions } from "../scripted.ts";
 import { settle, Table } from "./compaction_fixture.ts";
@@ -262,6 +268,50 @@ test("producer state: a load finds the snapshot that moved while it searched", (
 
 test("producer state: a load ignores a response from before a move that arrives after it", () => {
   expect(retryAfterMove({ isResponseLate: true })).toEqual([0]);
+});
+
+/** After a failover, only an impaired replica has the snapshot. It responds once `spy` is restored. */
+function withImpairedHolder() {
+  const cluster = new OperatedCluster(3);
+  cluster.createTopic("t", 1);
+  cluster.runUntilIdle();
+  const leader = cluster.leader();
+  const { id } = leader.machine;
+  const followers = [...cluster.nodes.values()].filter((node) => node !== leader);
+  const [successor, holder] = [elementAt(followers, 0), elementAt(followers, 1)];
+  // The successor misses the batches and their snapshot.
+  cluster.partition(id, successor.machine.id);
+  produce(leader, 0, 1, 2);
+  trims.DeleteRecords(leader, 3);
+  const { peers } = holder.node.broker.partitions;
+  const send = peers.send.bind(peers);
+  const spy = spyOn(peers, "send").mockImplementation((to, message) => {
+    if (message.kind !== "snapshot-response") send(to, message);
+  });
+  cluster.kill(id);
+  cluster.fence(id);
+  const { node, incarnation } =
+    cluster.image.nodeOf(holder.machine.id) ?? fail("the node is registered");
+  cluster.commit({ kind: "mark-node", node, incarnation, isDiskImpaired: true, isIsolated: false });
+  cluster.tick(500, 50);
+  expect(cluster.leader().machine.id).toBe(successor.machine.id);
+  return { cluster, successor, spy };
+}
+
+test("producer state: a load waits for an impaired replica that may have the only snapshot", () => {
+  const { cluster, successor, spy } = withImpairedHolder();
+  produce(successor, 0);
+  cluster.tick(1000, 50);
+  spy.mockRestore();
+  cluster.tick(1000, 50);
+  expect(produce(successor, 0, 3)).toEqual([0, 3]);
+});
+
+test("producer state: a load waits for an impaired replica for a limited time", () => {
+  const { cluster, successor } = withImpairedHolder();
+  produce(successor, 3);
+  cluster.tick(peerRequestMsMax + 500, 50);
+  expect(produce(successor, 3, 4)).toEqual([3, 4]);
 });
 
 test("producer state: a chunk's state gets the deleted batches from the snapshot", () => {

@@ -109,6 +109,13 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     violation: /error: expect\(received\)/,
   },
   {
+    name: "snapshot-search-skips-impaired-replica",
+    description: "a load continues without the snapshot that only an impaired replica has",
+    edits: [["src/core/partition/producers/snapshot_search.ts", " && !isImpairedAwaited", ""]],
+    test: ["test/sim/broker/producer_trims.test.ts", "may have the only snapshot"],
+    violation: /error: expect\(received\)/,
+  },
+  {
     name: "request-ids-repeat-after-restart",
     description: "a response to the previous process is taken for one to a new request",
     edits: [

@@ -195,7 +195,7 @@ export class ProducerLoader implements PartitionFeature {
         slot: load.slot,
         from: load.replay.at,
         limit: load.limit,
-        // Headers can replace a snapshot, so an impaired disk is not awaited for one.
+        // An impaired disk is not awaited for a snapshot that headers can replace.
         canRespond: isResponsive,
         onNewer: ({ at }, table) => this.#startAt(load, table, at),
         onEnd: () => done(null),

@@ -2,7 +2,7 @@
 // only up to the sealed end of its epoch.
 
 import type { NodeId, Offset, Slot } from "../../../base/ids.ts";
-import { retryIntervalMs } from "../../../limits/limits.ts";
+import { peerRequestMsMax, retryIntervalMs } from "../../../limits/limits.ts";
 import { epochsBetween, hasMoved, isCovered, membersOf } from "../coverage.ts";
 import { type Evidence, evidenceOf, isAbsenceBelieved } from "../../replication/replication.ts";
 import { type Environment, isOnline, logPartition } from "../environment.ts";
@@ -60,6 +60,7 @@ export function searchSnapshot(
   let all = env.image.epochsOf(slot);
   const evidenceFrom = (node: NodeId): Evidence => responses.get(node) ?? "none";
   const isPending = (node: NodeId): boolean => !responses.has(node) && search.canRespond(env, node);
+  const impairedDeadline = env.now + peerRequestMsMax;
 
   /** Ends the search, or returns the nodes to query. */
   const advance = (): readonly NodeId[] => {
@@ -82,8 +83,15 @@ export function searchSnapshot(
           () => members.some(isPending),
         )) ||
       !members.some(isPending);
-    if (hasEnough && responses.has(nodeId)) return end();
     const online = members.filter((node) => isOnline(env, node));
+    // Without a read quorum, an impaired replica may have the only snapshot of the deleted batches.
+    // The wait is limited, because a node with a stalled disk is never fenced.
+    const isImpairedAwaited =
+      isBelowStart &&
+      env.now < impairedDeadline &&
+      online.some((node) => !responses.has(node)) &&
+      !isCovered(epochs, (node) => evidenceFrom(node) !== "none");
+    if (hasEnough && !isImpairedAwaited && responses.has(nodeId)) return end();
     return [...new Set([nodeId, ...online])].filter((node) => evidenceFrom(node) === "none");
   };
   /**
