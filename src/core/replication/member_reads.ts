@@ -161,10 +161,11 @@ export class MemberReads {
   ): void {
     const pending = this.member.finishRead(request);
     if (pending.kind === "digest-request") {
-      const { slot, epoch, from, to } = pending.message;
+      const { slot, epoch, from, to, placementHash } = pending.message;
       if (this.member.epochsOf(slot) === undefined) return; // The replica was removed during the read.
       if (digest === null) return;
       const result = {
+        placementHash,
         limbo: !isConclusive || pending.isInLimbo,
         isProven: pending.isProven,
         hasReadError,

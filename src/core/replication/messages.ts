@@ -40,6 +40,7 @@ const count = countAt(48);
 const highWatermark = offsetAt(40);
 const incarnation = numberAt(56);
 const version = numberAt(40);
+const placementHash = numberAt(56);
 const range = { from: offsetAt(32), to: offsetAt(40) };
 
 /** A batch is not empty, and it ends at a valid offset. */
@@ -128,13 +129,24 @@ export const replicationTables = {
   "batch-response": { type: 12, fields: { by, epoch: target, base, replica: replicaOrNull } },
   /**
    * Requests the digest of the committed batches with base offsets in [from, to), in blocks of
-   * 2^`shift` offsets. `epoch` is that of the last offset.
+   * 2^`shift` offsets. `epoch` is that of the last offset. See `RepairWindow.placementHash`.
    */
-  "digest-request": { type: 13, fields: { epoch, ...range, shift: count } },
-  /** If `limbo`, the digest may be incomplete. */
+  "digest-request": { type: 13, fields: { epoch, ...range, shift: count, placementHash } },
+  /**
+   * If `limbo`, the digest may be incomplete. `placementHash` repeats that of the request. Version
+   * 0.7.0 ignores that field, and responds with 0.
+   */
   "digest-response": {
     type: 14,
-    fields: { epoch, ...range, limbo: flag, isProven, hasReadError, digest: triples },
+    fields: {
+      epoch,
+      ...range,
+      placementHash,
+      limbo: flag,
+      isProven,
+      hasReadError,
+      digest: triples,
+    },
   },
 
   /**

@@ -13,6 +13,7 @@ function digestResponse(to: number, digest: Float64Array, limbo = false) {
     slot,
     epoch: e1,
     ...window,
+    placementHash: 0,
     limbo,
     isProven: true,
     hasReadError: false,

@@ -362,6 +362,7 @@ export class Repair {
     const window = task?.window;
     if (task === undefined || window?.epoch !== message.epoch) return;
     if (window.from !== message.from || window.to !== message.to) return;
+    if (message.placementHash !== window.placementHash && message.placementHash !== 0) return;
     window.addDigest(from, message.digest, evidenceOf(!message.limbo, message.isProven));
     if (message.hasReadError) window.unreadable.add(from);
     else window.unreadable.delete(from);
@@ -518,12 +519,13 @@ export class Repair {
   }
 
   private resend(task: RepairTask, window: RepairWindow, effects: ReplicationEffects): void {
-    const { epoch, shift } = window;
+    const { epoch, shift, placementHash } = window;
     const [from, to] = [offset(window.from), offset(window.to)];
+    const request = { slot: task.slot, epoch, from, to, shift, placementHash };
     window.sentAt = this.now;
     for (const run of inFlightOf(window)) this.requestRun(task, window, run, effects);
     for (const node of task.state === "comparing" ? this.recipientsOf(task, window) : [])
-      effects.send(node, { kind: "digest-request", slot: task.slot, epoch, from, to, shift });
+      effects.send(node, { kind: "digest-request", ...request });
   }
 
   private isOverdue({ failures }: RepairTask, since: number): boolean {

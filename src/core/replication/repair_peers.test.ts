@@ -19,6 +19,7 @@ function listing(...bounds: number[]) {
     epoch: e1,
     from: offset(0),
     to: offset(30),
+    placementHash: 0,
     limbo: false,
     isProven: true,
     hasReadError: false,

@@ -8,6 +8,7 @@ import { batchAt, digestOf, e1, e2, epochsOf, Fixture, placementOf, slot } from 
 const digestRequest = {
   kind: "digest-request",
   shift: 0,
+  placementHash: 0,
   slot,
   epoch: e1,
   from: offset(0),

@@ -11,6 +11,7 @@ import {
   positionOf,
 } from "../../contracts/log/copyset.ts";
 import type { EpochRange } from "../../contracts/log/epochs.ts";
+import { murmur2 } from "../../wire/murmur2.ts";
 import type { Evidence } from "./absence.ts";
 import { digestStride, noDigest, oneBlockShift } from "./messages.ts";
 import type { Status } from "./repair_backlog.ts";
@@ -41,6 +42,17 @@ export class RepairWindow {
   readonly firstEpoch: LeaderEpoch;
   readonly epoch: LeaderEpoch;
   readonly range: EpochRange;
+  /**
+   * Identifies the placement of `range`, and is never 0. A digest counts only under the placement for
+   * which it was requested:
+   *
+   * 1. Node 2 lags. Its response to node 4, which lists no batch, is delayed.
+   * 2. Node 2 catches up, and a move makes it the only replica.
+   * 3. A move to node 4 begins. The old response would now prove that the batches are lost.
+   *
+   * A request ID would also discard the response of a slow disk whenever a window is repeated.
+   */
+  readonly placementHash: number;
   /** Where a reassignment moves the range. Null for the task's `own` offsets. */
   readonly target: Placement | null;
   /** Includes this node's, once the task is comparing. */
@@ -66,6 +78,7 @@ export class RepairWindow {
     this.firstEpoch = bounds.firstEpoch;
     this.epoch = bounds.epoch;
     this.range = bounds.range;
+    this.placementHash = hashOf(bounds.range.placement);
     this.target = bounds.target;
     this.progressAt = now;
   }
@@ -177,6 +190,13 @@ export function hasSameBlocks(a: Placement, b: Placement): boolean {
   const count = copysetCount(a.table);
   if (count !== copysetCount(b.table)) return false;
   return count === 1 || (a.shift === b.shift && a.salt === b.salt);
+}
+
+/** Hashes the table's members, because its ID is valid only within one metadata image. */
+function hashOf({ table, salt, shift, writeQuorum, spares }: Placement): number {
+  const layout = [table.width, salt, shift, writeQuorum, spares?.from ?? -1];
+  const numbers = Float64Array.from([...layout, ...table.members, ...(spares?.nodes ?? [])]);
+  return 1 + (murmur2(new Uint8Array(numbers.buffer)) >>> 0);
 }
 
 function endOf(digest: Float64Array): number {

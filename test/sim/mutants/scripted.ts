@@ -399,6 +399,15 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     violation: /error: expect\(received\)/,
   },
   {
+    name: "digest-outlives-a-move",
+    description: "repair counts a digest that it requested under an earlier placement",
+    edits: [
+      ["src/core/replication/repair.ts", "message.placementHash !== window.placementHash", "false"],
+    ],
+    test: ["test/sim/broker/late_digest.test.ts", "does not count after a move"],
+    violation: /error: expect\(received\)/,
+  },
+  {
     name: "slow-digest-restarted",
     description: "repair starts a digest again when the disk is slower than the retry interval",
     edits: [

@@ -68,13 +68,14 @@ const examples: readonly AnyMessage[] = [
   { kind: "batch-request", bytesMax: 0, slot, epoch, base, end, by },
   { kind: "batch-response", slot, epoch, base, by, replica },
   { kind: "batch-response", slot, epoch, base, by, replica: null },
-  { kind: "digest-request", shift: 0, slot, epoch, from: base, to: end },
+  { kind: "digest-request", shift: 0, placementHash: 0, slot, epoch, from: base, to: end },
   {
     kind: "digest-response",
     slot,
     epoch,
     from: base,
     to: end,
+    placementHash: 0,
     limbo: true,
     isProven: false,
     hasReadError: false,
@@ -182,9 +183,14 @@ const examples: readonly AnyMessage[] = [
   { kind: "snapshot-sync-response", slot, request, isDurable: true },
   {
     ...{ kind: "digest-response", slot, epoch, from: base, to: end, digest },
-    ...{ limbo: true, isProven: false, hasReadError: true },
+    ...{ limbo: true, isProven: false, hasReadError: true, placementHash: 0 },
   },
   { kind: "window-receipt", slot, mark: 97, incarnation, syncMs: 30 },
+  { kind: "digest-request", shift: 3, placementHash: 2 ** 32, slot, epoch, from: base, to: end },
+  {
+    ...{ kind: "digest-response", slot, epoch, from: base, to: end, digest },
+    ...{ limbo: false, isProven: true, hasReadError: false, placementHash: 2 ** 32 },
+  },
 ];
 
 test("peer messages: the bytes are those of the previous release", () => {

@@ -11,7 +11,7 @@
 // starts over on a replaced disk.
 //
 // Epoch recovery and repair do not use this class. Their messages need no ID, because they name an
-// epoch or a range of offsets, so a late response is still true.
+// epoch, or a range of offsets and its placement, so a late response is still true.
 
 import type { NodeId, Slot } from "../../../base/ids.ts";
 import { peerRequestMsMax, retryIntervalMs } from "../../../limits/limits.ts";
