@@ -386,3 +386,25 @@ test("leader: it does not resign while a member returns its probes, however slow
   node.tick(600);
   expect(hasResigned()).toBe(true);
 });
+
+test("leader: it resigns if the members that return its probes keep dropping its batch", () => {
+  const { node, produce, acknowledge } = leading();
+  produce();
+  acknowledge(0, [0]);
+  for (let ms = 0; ms < 1500; ms += 100) {
+    node.updateWindows();
+    node.tick(100);
+  }
+  expect(node.proposals).toContainEqual(expect.objectContaining({ kind: "resign", slot }));
+});
+
+test("leader: a partition can commit only while a write quorum of its members keeps storing", () => {
+  const { node, produce } = leading();
+  const [other, unknown] = [slotOf(1), slotOf(2)];
+  node.apply(epochsOf({ leader: 0, placement: placementOf([[0, 1, 3]]) }), other);
+  const canCommit = () => [slot, other, unknown].map(node.replicator.quorumCheck());
+  produce();
+  expect(canCommit()).toEqual([true, true, true]);
+  for (let i = 0; i < 10; i += 1) node.tick(100);
+  expect(canCommit()).toEqual([false, true, true]);
+});

@@ -6,6 +6,8 @@
 import type { Probe } from "./instrument.ts";
 
 const percentMin = 80;
+/** A third of its lines run only in the suites `macos` and `windows`, which have no probes. */
+const exemptModule = "src/platform";
 
 /** In these modules, every line must be covered or be an assertion. */
 export function isStrict(path: string): boolean {
@@ -77,7 +79,8 @@ export function findViolations(files: readonly FileCoverage[]): readonly string[
   const violations: string[] = [];
   for (const [name, members] of Map.groupBy(files, moduleOf)) {
     const { percent } = countLines(members);
-    if (percent < percentMin) violations.push(`${name}: ${percent}% is below ${percentMin}%`);
+    if (percent < percentMin && name !== exemptModule)
+      violations.push(`${name}: ${percent}% is below ${percentMin}%`);
   }
   for (const file of files.filter(({ path }) => isStrict(path))) {
     const numbers = uncoveredLines(file);

@@ -148,3 +148,29 @@ test("leases: a malformed request changes nothing", () => {
     expect(send(node, LeaseAction.skip, fields)).toMatchObject({ errorCode, isApplied: false });
   expect(free(node)).toEqual(["0@-1", "1@-1"]);
 });
+
+test("leases: a poll of a full group gets the error of its join", () => {
+  const node = start({ "group.consumer.max.size": "1" });
+  heartbeat(node, "kafka");
+  expect(send(node, LeaseAction.list).errorCode).toBe(ErrorCode.GROUP_MAX_SIZE_REACHED);
+  expect(memberIds(node)).toEqual(["kafka"]);
+});
+
+test("leases: a member that was removed stays away, and its lease does not follow the partition", () => {
+  const node = startLeased();
+  const [memberId = ""] = memberIds(node) ?? [];
+  heartbeat(node, memberId, { memberEpoch: -1 });
+  node.cluster.tick(1000, 500);
+  expect(memberIds(node)).toEqual([]);
+  expect(assignedTo(node, "kafka")).toEqual([0, 1]);
+  expect(send(node, LeaseAction.acknowledge, { partitions: both }).isApplied).toBe(false);
+});
+
+test("leases: a partition that has moved to a Kafka consumer is no longer listed", () => {
+  const node = start();
+  expect(free(node)).toEqual(["0@-1", "1@-1"]);
+  heartbeat(node, "kafka");
+  node.cluster.tick(1000, 500);
+  const [moved = -1] = assignedTo(node, "kafka");
+  expect(free(node)).toEqual([`${1 - moved}@-1`]);
+});
