@@ -248,6 +248,7 @@ export const intendedDifferences: readonly IntendedDifference[] = [
     behavior:
       "With transaction version 2, a commit of a transaction that has already been aborted fails with PRODUCER_FENCED. Kafka 4.4 returns INVALID_TXN_STATE, and has since made the same change (KAFKA-20785).",
     reason: "INVALID_TXN_STATE ends a Kafka Streams application, which recovers from being fenced.",
+    example: { family: "transactions", seed: 1242 },
     matches: (d) => d.api === "EndTxn" && hasErrors(d, "INVALID_TXN_STATE", "PRODUCER_FENCED"),
   },
   {
