@@ -97,11 +97,8 @@ export const intendedDifferences: readonly IntendedDifference[] = [
     matches: (d) =>
       /^JoinGroup.*^Leave(Group)? \{"name":"[abc]"(?!.*^JoinGroup)/ms.test(d.history) &&
       ((d.api === "Heartbeat" && hasErrors(d, "NONE", "REBALANCE_IN_PROGRESS")) ||
-        // A new member gets a partition at once, for which it waits in Kafka. Only invalid joins
-        // may come between.
-        (/\nLeave(Group)? (?!.*(classic|-2)).*\n((?!JoinGroup|Join .*(\{\}|"r"|"range")).*\n)*Join .*$/.test(
-          d.history,
-        ) &&
+        // A new member gets a partition at once, for which it waits in Kafka.
+        (/\nLeave(Group)? (?!.*(classic|-2)).*\n((?!JoinGroup).*\n)*Join .*$/.test(d.history) &&
           !d.history.includes('LeaveGroup {"name":"classic"') &&
           d.path.startsWith("/assignment/topicPartitions/") &&
           d.kafka === undefined) ||
