@@ -2,7 +2,7 @@
 // PACKAGES names packages that are already built.
 
 import { afterAll, expect, test } from "bun:test";
-import { mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync } from "node:fs";
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
 import { version } from "../../package.json" with { type: "json" };
 import { output, removeScratchDir, scratchDir } from "../harness/process/child.ts";
@@ -79,6 +79,9 @@ test("packages: npm, with Vitest, Jest, Node and Bun", async () => {
   const cwd = join(scratch, "node");
   await Bun.write(join(cwd, "package.json"), "{}");
   symlinkSync(root, join(scratch, "pyralog"));
+  // The workflows run this file in a new clone that has only the archives.
+  if (!existsSync(join(root, "dist/pyralog")))
+    await output([process.execPath, "run", "build"], { cwd: root, timeoutMs: 600_000 });
   await output(["sh", "-ec", files.get("vendor.sh") ?? "false"], { cwd });
   await project("node.sh", "orders.test.js");
   // The rest of this test uses the packages of a release.
