@@ -56,7 +56,7 @@ const bugs: readonly PlantedBug[] = [
     file: "zig/store/background/recycle.zig",
     original: "if (segment.pins > 1) {",
     replacement: "if (segment.pins > 1 and !BUG) {",
-    firstSeed: 51,
+    firstSeed: 74,
   },
   {
     name: "writes to a new segment whose directory entry is not synced",

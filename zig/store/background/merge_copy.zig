@@ -93,7 +93,7 @@ pub fn CopyType(comptime Store: type) type {
         synced: u32 = 0,
         /// The last frame added to the output.
         previous: frame.Header = std.mem.zeroes(frame.Header),
-        /// The stream and epoch being copied, their rule, and the end of the last batch handled.
+        /// The stream and epoch being copied, the rule of their current run, and the end of the last batch handled.
         progress: struct { stream: u32 = 0, epoch: u32 = 0, rule: ?Rule = null, end: i64 = 0 } = .{},
         has_dropped: bool = false,
         /// `unowned.Table.revocations` when the merge began.
@@ -296,9 +296,11 @@ pub fn CopyType(comptime Store: type) type {
             copy.remaining_bytes -= run.live_bytes();
             if (run.live_start >= run.live_end) return;
             if (copy.progress.stream != run.stream or copy.progress.epoch != run.epoch) {
-                const rule = copy.store.find_rule(run.stream, run.live_start, run.live_end);
-                copy.progress = .{ .stream = run.stream, .epoch = run.epoch, .rule = rule };
+                copy.progress = .{ .stream = run.stream, .epoch = run.epoch };
             }
+            // A rule need not cover its whole epoch. If the copy kept a batch that the usage scan counts as
+            // unowned, the segment would be merged forever.
+            copy.progress.rule = copy.store.find_rule(run.stream, run.live_start, run.live_end);
             if (copy.next_offset(run) >= run.live_end) return;
             const bytes = copy.read(run.input, run.position, run.length) catch |failure| {
                 return if (is_file_fault(failure)) copy.salvage_run(run) else copy.block(run.input);

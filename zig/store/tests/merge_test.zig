@@ -192,6 +192,24 @@ test "merge: unowned batches leave the disk, and the others stay" {
     }
 }
 
+test "merge: a rule that begins inside a segment takes one merge" {
+    var node: Node = undefined;
+    try init_striped(&node, 1);
+    defer node.model.deinit();
+
+    const store = node.model.log();
+    try testing.expectEqual(.ok, store.stream_own_all(node.busy.id));
+    var rule: Rule = .{ .start = 1, .end = 36, .shift = 0, .salt = 0, .copyset_count = 1 };
+    rule.add_copyset(0);
+    try testing.expectEqual(.ok, store.stream_disown(node.busy.id, rule));
+    node.enable_merges();
+    node.run(100);
+    try testing.expectEqual(1, try readable(&node, node.busy));
+    const merges = store.counters.merges.load(.monotonic);
+    node.run(100);
+    try testing.expectEqual(merges, store.counters.merges.load(.monotonic));
+}
+
 test "merge: the rules of trimmed epochs are reused by other streams" {
     var node: Node = undefined;
     try node.init(1, 1 << 30);
