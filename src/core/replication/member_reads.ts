@@ -21,6 +21,7 @@ import type { BatchOutcome } from "../../contracts/log/replica_batch.ts";
 import type { ReplicationEffects } from "./effects.ts";
 import type { Member } from "./member.ts";
 import { anyEpoch, type MessageOf, oneBlockShift, type ReadResult } from "./messages.ts";
+import { placementHashOf } from "./repair_window.ts";
 
 /** A read from disk returns at most about this much, unless its first batch is larger. */
 const expectedBytesMax = 1024 * 1024;
@@ -118,6 +119,13 @@ export class MemberReads {
     return epochs !== undefined && epochContaining(epochs, end - 1)?.epoch === epoch;
   }
 
+  /** Under another placement, this node may lack batches that the requester expects it to have. */
+  private hasSamePlacement({ slot, to, placementHash }: MessageOf<"digest-request">): boolean {
+    const epochs = this.member.epochsOf(slot);
+    const placement = epochs && epochContaining(epochs, to - 1)?.placement;
+    return placementHash === 0 || placementHash === (placement && placementHashOf(placement));
+  }
+
   /** Serves repair. Returns the id of the disk read. */
   serveDigest(
     from: NodeId,
@@ -126,7 +134,8 @@ export class MemberReads {
   ): number | null {
     const { slot, epoch, to } = message;
     const epochs = this.member.epochsOf(slot);
-    if (epochs === undefined || !this.hasSameLog(slot, epoch, to)) {
+    const isCurrent = this.hasSameLog(slot, epoch, to) && this.hasSamePlacement(message);
+    if (epochs === undefined || !isCurrent) {
       effects.pullMetadata();
       return null;
     }

@@ -3,6 +3,7 @@
 import { expect, test } from "bun:test";
 import { leaderEpoch, nodeId, offset, slot as slotOf } from "../../base/ids.ts";
 import { batchAt, digestOf, e1, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
+import { placementHashOf } from "./repair_window.ts";
 import { replicationLimits } from "./settings.ts";
 
 const sealed = epochsOf({ ends: [30] });
@@ -98,6 +99,17 @@ test("repair: a digest reports a read error, and proves no absence", () => {
   node.receive(1, { ...listing(), kind: "digest-request", shift: 0 });
   node.finishDigest(digestOf(0), false, true);
   expect(node.takeSent()).toMatchObject([{ limbo: true, hasReadError: true }]);
+});
+
+test("repair: a digest is read only under the placement that its request names", () => {
+  const node = new Fixture(sealed);
+  const request = { ...listing(), kind: "digest-request", shift: 0 } as const;
+  node.receive(1, { ...request, placementHash: placementHashOf(placementOf([[0]])) });
+  expect([node.reads.length, node.metadataPulls]).toEqual([0, 1]);
+  const placementHash = placementHashOf(sealed.placement);
+  node.receive(1, { ...request, placementHash });
+  node.finishDigest(digestOf(0));
+  expect(node.takeSent()).toMatchObject([{ kind: "digest-response", placementHash }]);
 });
 
 test("repair: sixteen partitions with gaps are pulled at once, and compared four at a time", () => {

@@ -43,8 +43,8 @@ export class RepairWindow {
   readonly epoch: LeaderEpoch;
   readonly range: EpochRange;
   /**
-   * Identifies the placement of `range`, and is never 0. A digest counts only under the placement for
-   * which it was requested:
+   * Identifies the placement of `range`, and is never 0. A digest counts only under the placement
+   * under which it was requested and read:
    *
    * 1. Node 2 lags. Its response to node 4, which lists no batch, is delayed.
    * 2. Node 2 catches up, and a move makes it the only replica.
@@ -78,7 +78,7 @@ export class RepairWindow {
     this.firstEpoch = bounds.firstEpoch;
     this.epoch = bounds.epoch;
     this.range = bounds.range;
-    this.placementHash = hashOf(bounds.range.placement);
+    this.placementHash = placementHashOf(bounds.range.placement);
     this.target = bounds.target;
     this.progressAt = now;
   }
@@ -193,7 +193,7 @@ export function hasSameBlocks(a: Placement, b: Placement): boolean {
 }
 
 /** Hashes the table's members, because its ID is valid only within one metadata image. */
-function hashOf({ table, salt, shift, writeQuorum, spares }: Placement): number {
+export function placementHashOf({ table, salt, shift, writeQuorum, spares }: Placement): number {
   const layout = [table.width, salt, shift, writeQuorum, spares?.from ?? -1];
   const numbers = Float64Array.from([...layout, ...table.members, ...(spares?.nodes ?? [])]);
   return 1 + (murmur2(new Uint8Array(numbers.buffer)) >>> 0);
