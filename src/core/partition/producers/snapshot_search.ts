@@ -60,7 +60,7 @@ export function searchSnapshot(
   let all = env.image.epochsOf(slot);
   const evidenceFrom = (node: NodeId): Evidence => responses.get(node) ?? "none";
   const isPending = (node: NodeId): boolean => !responses.has(node) && search.canRespond(env, node);
-  const impairedDeadline = env.now + peerRequestMsMax;
+  let impairedDeadline = env.now + peerRequestMsMax;
 
   /** Ends the search, or returns the nodes to query. */
   const advance = (): readonly NodeId[] => {
@@ -102,6 +102,7 @@ export function searchSnapshot(
     request.end();
     responses.clear();
     sentAt.clear();
+    impairedDeadline = env.now + peerRequestMsMax;
     request = peers.requests.open(plan);
     request.send();
     return [];
