@@ -328,6 +328,15 @@ test("server: cold parts pass the bytes that they do not use on to later parts",
   expect(read).toHaveBeenCalledTimes(10);
 }, 60_000);
 
+test("server: reads with waiting parts never hold all read slots", async () => {
+  const { partAt } = await writeColdPartition(46, 20_000);
+  const count = 2 * directory.log.readSlots;
+  for (let request = 1; request <= count; request += 1)
+    disk.read(request, [partAt(1, 100_000), partAt(2, 50_000)], 100_000);
+  await until("the reads are done", () => reads().length === count);
+  for (const { parts } of reads()) expect(parts[1]?.records.byteLength).toBeGreaterThan(20_000);
+}, 60_000);
+
 test("server: a waiting part is not read from the next partition in its slot", async () => {
   const { partAt } = await writeColdPartition(44);
   const replaced = openPartition(45);

@@ -93,6 +93,11 @@ class ReadJob {
     this.reader = reader;
   }
 
+  /** Whether the read ends with its next part, and so needs no other slot while it holds that part's. */
+  get hasOnePartLeft(): boolean {
+    return this.pendingParts === 1 && this.startedWaitingCount === this.waitingParts.length;
+  }
+
   charge(bytes: number): void {
     this.chargedBytes += bytes;
     this.reader?.responses.charge(this.reader.owner, bytes);
@@ -605,7 +610,7 @@ export class Disk {
     }
     // Records stay in their slot until the whole read is consumed, which saves a copy.
     const canHold = this.held.canHold(completion);
-    if (pending.kind === "read" && status === "ok" && (canHold || pending.job.pendingParts === 1)) {
+    if (pending.kind === "read" && status === "ok" && (canHold || pending.job.hasOnePartLeft)) {
       const held = this.held.hold(completion);
       pending.job.heldSlots.push(held);
       return this.#finish(pending, status, held.bytes, completion);
