@@ -83,8 +83,11 @@ pub const SharedScans = struct {
         if (span.misses >= misses_per_scan * scans_max) return .separate;
         if (span.scanned_to != 0) return .scan;
         if (!span.follows_scan and span.misses == 0) span.follows_scan = scans.follows_scan(span, read.now_ns);
-        if (span.follows_scan) return .scan;
-        return if (span.reads >= scans.span_bytes / bytes_per_read) .scan else .separate;
+        return if (scans.is_scan_due(span)) .scan else .separate;
+    }
+
+    fn is_scan_due(scans: *const SharedScans, span: *const Span) bool {
+        return span.follows_scan or span.reads >= scans.span_bytes / bytes_per_read;
     }
 
     /// Whether the place's span has had a scan, or is about to.
@@ -114,6 +117,8 @@ pub const SharedScans = struct {
 
         const span = scans.span_at(place, now_ns);
         if (place.offset < span.scanned_to) return null;
+        // Another span may have had the entry since `plan`. Two scans would restart each other without end.
+        if (span.scanned_to == 0 and !scans.is_scan_due(span)) return null;
         const offset = @max(span.scanned_to, span.index * scans.span_bytes);
         span.scanned_to = offset + block_bytes;
         scans.last_claim = .{ .generation = span.generation, .index = span.index, .at_ns = now_ns };
@@ -195,4 +200,14 @@ test "shared scans: a span that the cache keeps dropping is scanned three times,
     try std.testing.expectEqual(scans_max * scans.span_bytes / block_bytes, blocks);
     const next: Place = .{ .generation = 1, .offset = scans.span_bytes };
     try std.testing.expectEqual(.separate, scans.plan(next, .{ .is_counted = true, .now_ns = 0 }));
+}
+
+test "shared scans: a scan ends when another span takes its entry" {
+    var scans: SharedScans = .{};
+    const place: Place = .{ .generation = 1, .offset = scans.span_bytes - 1 };
+    const colliding: Place = .{ .generation = 16, .offset = scans.span_bytes };
+    while (scans.plan(place, .{ .is_counted = true, .now_ns = 0 }) == .separate) {}
+    try std.testing.expectEqual(0, scans.claim_block(place, 0));
+    try std.testing.expectEqual(.separate, scans.plan(colliding, .{ .is_counted = true, .now_ns = 0 }));
+    try std.testing.expectEqual(null, scans.claim_block(place, 0));
 }
