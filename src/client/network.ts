@@ -287,12 +287,17 @@ export class Network {
    */
   async withRetries<T>(attempt: () => Promise<T>, retryMs = this.options.retryMs): Promise<T> {
     const deadline = activeNow() + retryMs;
+    let previous: unknown = null;
     for (let attempts = 0; ; attempts += 1) {
       try {
         return await attempt();
       } catch (error) {
         const pauseMs = backoffMs(attempts);
-        if (!this.canRetry(error) || this.#closed || activeNow() + pauseMs > deadline) throw error;
+        // A node that crashes during a client's first request looks like one that requires a login.
+        const isUnconfirmed = isSetupError(error) && !isSetupError(previous);
+        previous = error;
+        const canRetry = isUnconfirmed || this.canRetry(error);
+        if (!canRetry || this.#closed || activeNow() + pauseMs > deadline) throw error;
         await sleep(pauseMs);
       }
     }
