@@ -11,7 +11,6 @@ import {
   positionOf,
 } from "../../contracts/log/copyset.ts";
 import type { EpochRange } from "../../contracts/log/epochs.ts";
-import { murmur2 } from "../../wire/murmur2.ts";
 import type { Evidence } from "./absence.ts";
 import { digestStride, noDigest, oneBlockShift } from "./messages.ts";
 import type { Status } from "./repair_backlog.ts";
@@ -192,11 +191,14 @@ export function hasSameBlocks(a: Placement, b: Placement): boolean {
   return count === 1 || (a.shift === b.shift && a.salt === b.salt);
 }
 
-/** Hashes the table's members, because its ID is valid only within one metadata image. */
+/** FNV-1a. It covers the table's members, because its ID is valid only within one metadata image. */
 export function placementHashOf({ table, salt, shift, writeQuorum, spares }: Placement): number {
   const layout = [table.width, salt, shift, writeQuorum, spares?.from ?? -1];
-  const numbers = Float64Array.from([...layout, ...table.members, ...(spares?.nodes ?? [])]);
-  return 1 + (murmur2(new Uint8Array(numbers.buffer)) >>> 0);
+  const text = [layout, table.members, spares?.nodes ?? []].map((each) => each.join()).join(";");
+  let hash = 0x811c9dc5;
+  for (let at = 0; at < text.length; at += 1)
+    hash = Math.imul(hash ^ text.charCodeAt(at), 0x01000193);
+  return 1 + (hash >>> 0);
 }
 
 function endOf(digest: Float64Array): number {
