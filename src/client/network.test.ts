@@ -17,5 +17,6 @@ test("network: a new client believes that it needs a login only after two attemp
     return () => ((count += 1) <= times ? Promise.reject(error) : Promise.resolve(count));
   };
   expect(await network.withRetries(failing(1))).toBe(2);
-  await expect(network.withRetries(failing(2))).rejects.toBeInstanceOf(LoginRequiredError);
+  const outcome = await network.withRetries(failing(2)).catch((error: unknown) => error);
+  expect(outcome).toBeInstanceOf(LoginRequiredError);
 });
