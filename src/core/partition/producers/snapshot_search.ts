@@ -99,10 +99,10 @@ export function searchSnapshot(
    * The new request ID also keeps out such a response that is still in flight.
    */
   const restart = (): readonly NodeId[] => {
+    impairedDeadline = env.now + peerRequestMsMax;
     request.end();
     responses.clear();
     sentAt.clear();
-    impairedDeadline = env.now + peerRequestMsMax;
     request = peers.requests.open(plan);
     request.send();
     return [];
