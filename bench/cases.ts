@@ -148,8 +148,9 @@ export const cases: Readonly<Record<string, Case>> = {
     run: benchPartitions,
   },
   etcd: {
-    description: "writes/s of etcd, which runs Raft for each record",
-    run: benchEtcd,
+    description: "saturation beside etcd, which runs Raft for each record",
+    runOn: benchEtcd,
+    workloads: Object.keys(saturationWorkloads),
     nodes: [3],
   },
   coordinator: {

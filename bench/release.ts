@@ -60,7 +60,7 @@ const steps: readonly (readonly [args: string, sizes?: string])[] = [
   ["startup"],
   ["test-start", "--pairs 5"],
   ["partitions"],
-  ["etcd"],
+  ["etcd", "--warm-up 30"],
   ["coordinator"],
   ["leader-disk", "--pairs 1"],
   ["engine"],

@@ -1,15 +1,17 @@
-// Measures consensus per record: etcd, where each Put of 100 bytes is a Raft entry that two of three
-// nodes sync.
+// Compares Pyralog with consensus per record: etcd, where each Put of 100 bytes is a Raft entry that two
+// of three nodes sync.
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { output } from "../../test/harness/process/child.ts";
 import { needTool } from "../../test/harness/tools/tools.ts";
 import type { Options } from "../harness/options.ts";
-import { compare, type Side, warmUp } from "../harness/rounds.ts";
+import type { Side } from "../harness/rounds.ts";
+import type { Server } from "../harness/servers.ts";
 import { etcdLeader, etcdStatus } from "../systems/etcd.ts";
 import type { System } from "../systems/system.ts";
 import { startSystem } from "../systems/systems.ts";
+import { saturate } from "./saturation.ts";
 
 /** Enough concurrent Puts for etcd to share each fsync among many. */
 const [connections, streams] = [4, 128];
@@ -42,12 +44,12 @@ function etcdSide(system: System, count: number): Side {
   };
 }
 
-export async function benchEtcd(options: Options): Promise<void> {
+export async function benchEtcd(servers: readonly Server[], options: Options): Promise<void> {
   const system = await startSystem("etcd", options);
   try {
-    const sides = [etcdSide(system, options.count ?? (options.quick ? 2000 : 20_000))];
-    await warmUp(sides, 1);
-    await compare(sides, options);
+    const others = [etcdSide(system, options.quick ? 2000 : 20_000)];
+    for (const workload of options.workloads)
+      await saturate(servers, options, workload, { others });
   } finally {
     await system.stop();
   }

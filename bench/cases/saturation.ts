@@ -74,16 +74,23 @@ function loadOf(options: Options, workload: string, label: string, tls?: Tls) {
   return { topic, partitions, sideOf };
 }
 
-/** `label` names the result. */
+interface Extras {
+  /** Names the result. Defaults to the workload. */
+  readonly label?: string;
+  readonly tls?: Tls;
+  /** Systems without the Kafka protocol, which bring their own load to the same rounds. */
+  readonly others?: readonly Side[];
+}
+
 export async function saturate(
   servers: readonly Server[],
   options: Options,
   workload: string,
-  { label = workload, tls }: { readonly label?: string; readonly tls?: Tls } = {},
+  { label = workload, tls, others = [] }: Extras = {},
 ): Promise<void> {
   const { topic, partitions, sideOf } = loadOf(options, workload, label, tls);
   await withTopic(servers, topic, partitions, async () => {
-    const sides = servers.map(sideOf);
+    const sides = [...servers.map(sideOf), ...others];
     await warmUpJit(sides, options, 20 * options.nodes);
     await compare(sides, options, label);
   });
