@@ -1,8 +1,9 @@
 // Liveness: after the faults end, the cluster must return to full health by itself.
 
 import { isOffline } from "../../../src/contracts/host/commands.ts";
-import type { Slot } from "../../../src/base/ids.ts";
+import type { NodeId, Slot } from "../../../src/base/ids.ts";
 import { voterCountFor } from "../../../src/core/controller/voters.ts";
+import { proposalRetryMs } from "../../../src/limits/limits.ts";
 import type { Cluster } from "../cluster.ts";
 import type { Scenario, Task } from "../scenario.ts";
 import { fail } from "../violation.ts";
@@ -10,16 +11,26 @@ import { fail } from "../violation.ts";
 /** Enough for a controller election and the failure detector's rejoin delay. */
 const unfenceTimeoutMs = 5000;
 
+/**
+ * The controller first records a node's unreported gaps, one portion in each `proposalRetryMs`. A portion
+ * of the simulator can be a single gap, so a node gets that much longer each time its gaps become fewer.
+ */
 export function checkUnfencing(scenario: Scenario): Task {
   const { clock, nodes, image } = scenario.cluster;
-  const deadline = clock.now + unfenceTimeoutMs;
+  const firstDeadline = clock.now + unfenceTimeoutMs;
+  const waits = new Map<NodeId, { gapCount: number; deadline: number }>();
   return scenario.waitFor(() => {
-    const fenced = nodes.find(
-      ({ id, isReady }) => isReady && isOffline(image.nodeOf(id)?.state ?? "fenced"),
-    );
-    if (fenced === undefined) return null;
-    const problem = `node ${fenced.id} is still fenced`;
-    return clock.now < deadline ? problem : fail(`liveness: ${problem}`);
+    let problem: string | null = null;
+    for (const { id, isReady } of nodes) {
+      if (!isReady || !isOffline(image.nodeOf(id)?.state ?? "fenced")) continue;
+      const gapCount = [...image.unreportedGaps.of(image, id)].length;
+      const last = waits.get(id) ?? { gapCount, deadline: firstDeadline };
+      const deadline = last.deadline + (gapCount < last.gapCount ? proposalRetryMs : 0);
+      waits.set(id, { gapCount, deadline });
+      problem = `node ${id} is still fenced`;
+      if (clock.now >= deadline) fail(`liveness: ${problem}`);
+    }
+    return problem;
   });
 }
 
