@@ -100,14 +100,17 @@ export function checkChunks(scenario: Scenario): Checker {
   const { cluster } = scenario;
   let checkedIndex = 0;
   const committed = new Set<string>();
-  /** A replaced disk is excused until its node has reported that it is repaired (ADR 34). */
-  const isTrusted = (id: NodeId): boolean => {
-    const node = cluster.image.nodeOf(id);
-    // It lacks chunks that it has reported (ADR 130). `verify` checks that it gets them back.
-    if (id === scenario.nodeWithWrongDisk) return false;
-    if (!("diskLoss" in scenario.counters)) return true;
-    return node?.memberId === cluster.node(id).drive.id && !node.isLimbo;
-  };
+  /** A replaced disk is excused while its node, or its replica of the partition, is in limbo (ADR 62). */
+  const isTrustedWith =
+    (slot: Slot) =>
+    (id: NodeId): boolean => {
+      const node = cluster.image.nodeOf(id);
+      // It lacks chunks that it has reported (ADR 130). `verify` checks that it gets them back.
+      if (id === scenario.nodeWithWrongDisk) return false;
+      if (!("diskLoss" in scenario.counters)) return true;
+      if ((cluster.image.gaps.find(slot, id)?.limboEpoch ?? 0) > 0) return false;
+      return node?.memberId === cluster.node(id).drive.id && !node.isLimbo;
+    };
   return {
     onLog(_node, _level, event) {
       if (event === "compacted") scenario.count("compactions");
@@ -123,7 +126,9 @@ export function checkChunks(scenario: Scenario): Checker {
     onCommitted() {
       const { image } = cluster;
       if (image.index === checkedIndex) return;
-      for (const { name, label, copyset, width, missing, targets, since } of chunksOf(cluster)) {
+      for (const chunk of chunksOf(cluster)) {
+        const { name, label, copyset, width, missing, targets, since } = chunk;
+        const isTrusted = isTrustedWith(chunk.slot);
         if (2 * (copyset.length - missing.filter(isTrusted).length) <= width)
           fail(`${label} is under-replicated: nodes ${missing.join()} do not store it`);
         // A target's report that it caught up may have been in flight during the commit.
