@@ -1,8 +1,10 @@
 // Reads every partition from start to end, and checks that deleted topics have left the disks.
 
-import { type NodeId, topicId } from "../../../src/base/ids.ts";
+import { type NodeId, type Slot, topicId } from "../../../src/base/ids.ts";
+import { isOffline } from "../../../src/contracts/host/commands.ts";
 import { copysetAt, nodesetOf } from "../../../src/contracts/log/copyset.ts";
 import { Client } from "../client.ts";
+import type { Cluster } from "../cluster.ts";
 import type { Scenario, Task } from "../scenario.ts";
 import type { Checker } from "../simulation.ts";
 import { fail } from "../violation.ts";
@@ -19,8 +21,16 @@ export function checkLogs(scenario: Scenario): Checker {
     onCommitted() {
       for (const { name, partitions } of scenario.createdTopics.values())
         for (const model of partitions) {
-          const slot = image.topicByName(name)?.slotOf(model.index);
-          if (slot === undefined) continue;
+          const topic = image.topicByName(name);
+          const slot = topic?.slotOf(model.index);
+          if (topic === undefined || slot === undefined) continue;
+          if (
+            model.forgottenTo < image.logStartOf(slot) &&
+            isSnapshotOffline(scenario.cluster, slot, `${topic.id}/${model.index}`)
+          ) {
+            scenario.trace?.(`${model.name} has its producer snapshot only on offline nodes`);
+            model.forgottenTo = image.logStartOf(slot);
+          }
           const placement = image.targetPlacementOf(slot);
           const nodes = nodesetOf(placement.table);
           const hasMoved = replicas.get(model)?.some((node) => nodes.includes(node)) === false;
@@ -52,6 +62,21 @@ export function checkLogs(scenario: Scenario): Checker {
       );
     },
   };
+}
+
+/**
+ * Whether the partition has an online leader while only offline nodes store a producer snapshot that
+ * covers its deleted batches. The leader does not wait for them (docs/reference/known_limits.md).
+ */
+function isSnapshotOffline({ image, nodes }: Cluster, slot: Slot, key: string): boolean {
+  const isOnline = (id: NodeId): boolean => !isOffline(image.nodeOf(id)?.state ?? "lost");
+  const holders = nodes.filter(
+    ({ drive }) =>
+      (drive.log.streams.get(key)?.producerSnapshot?.at ?? 0) >= image.logStartOf(slot),
+  );
+  return (
+    isOnline(image.leaderOf(slot)) && holders.length > 0 && !holders.some(({ id }) => isOnline(id))
+  );
 }
 
 function* readLog(scenario: Scenario, partition: PartitionModel): Task {

@@ -66,7 +66,7 @@ export class PartitionModel {
   /** The highest offset sent in a DeleteRecords request. */
   requestedLogStart = 0;
   /**
-   * The highest trim that could not wait for a producer snapshot. A new leader may not recognize the
+   * The highest trim whose producer snapshot a new leader may lack. That leader may not recognize the
    * retry of a batch below it (docs/reference/known_limits.md).
    */
   forgottenTo = 0;
