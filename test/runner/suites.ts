@@ -327,7 +327,13 @@ export const suites: readonly Suite[] = [
     "bun test/cluster/load/large_metadata.ts",
     machine,
   ),
-  long.command("long-soak", "46 minutes of steady load", "bun bench/endurance/soak.ts", machine),
+  // With small records the producers busy-wait, so other jobs make their rate uneven.
+  long.command(
+    "long-soak",
+    "46 minutes of steady load",
+    "bun bench/endurance/soak.ts --record-bytes 16000",
+    machine,
+  ),
   long.command(
     "long-disk-use",
     "15 minutes of mixed retention",
