@@ -1,5 +1,6 @@
 // Runs steady load on topics with short retention and checks that disk use, memory and file
-// descriptors do not grow. Prints a JSON summary and exits with 1 if they do.
+// descriptors do not grow. Prints a JSON summary and exits with 1 if they do, or if the load
+// falls short of its rate.
 //
 //   bun bench/endurance/soak.ts [--minutes 46] [--warmup 22] [--mb-per-s 16] [--consumers 1]
 //                          [--record-bytes 1024] [--set section.key=value]...
@@ -38,6 +39,8 @@ const retentionSeconds = 60;
 const driftMax = { disk: 0.01, rss: 0.05 };
 /** Retention and a merge may each hold one more file at the moment of a sample. */
 const descriptorGrowthMax = 2;
+/** A node that stores nothing is flat too, so a run must reach this fraction of its target rate. */
+const rateFractionMin = 0.9;
 
 /** The default five-minute check interval would delay the steady state. */
 const soakSettings = ["kafka.log_retention_check_interval_ms=10000"];
@@ -306,6 +309,7 @@ function evaluate({ samples, newFiles, files }: Observations, options: Options) 
   };
   const descriptorGrowth = growthOfMinimum(steady.map((sample) => sample.descriptors));
   const writtenBytes = (last.producedRecords - first.producedRecords) * options.recordBytes;
+  const megabytesPerSecond = writtenBytes / 1e6 / (last.seconds - first.seconds);
   // A ratio above 1 shows that the space of expired records was reused.
   const diskMax = Math.max(...steady.map((sample) => sample.diskBytes));
   const reused = writtenBytes / diskMax;
@@ -315,6 +319,8 @@ function evaluate({ samples, newFiles, files }: Observations, options: Options) 
     descriptorGrowth <= descriptorGrowthMax;
   return {
     flat,
+    reached_rate: megabytesPerSecond >= rateFractionMin * options.megabytesPerSecond,
+    written_mb_per_s: rounded(megabytesPerSecond),
     drift: Object.fromEntries(
       Object.entries(drifts).map(([name, value]) => [name, rounded(value)]),
     ),
@@ -369,7 +375,7 @@ async function main(): Promise<number> {
       command: ["bun bench/endurance/soak.ts", ...args].join(" "),
     });
     console.log(line);
-    return verdict.flat ? 0 : 1;
+    return verdict.flat && verdict.reached_rate ? 0 : 1;
   } finally {
     await Promise.all(load.map((child) => child.stop(2_000)));
     await system.stop();
