@@ -108,7 +108,8 @@ export function checkChunks(scenario: Scenario): Checker {
       // It lacks chunks that it has reported (ADR 130). `verify` checks that it gets them back.
       if (id === scenario.nodeWithWrongDisk) return false;
       if (!("diskLoss" in scenario.counters)) return true;
-      if ((cluster.image.gaps.find(slot, id)?.limboEpoch ?? 0) > 0) return false;
+      const isLimbo = (cluster.image.gaps.find(slot, id)?.limboEpoch ?? 0) > 0;
+      if (isLimbo && cluster.node(id).isReplacement) return false;
       return node?.memberId === cluster.node(id).drive.id && !node.isLimbo;
     };
   return {

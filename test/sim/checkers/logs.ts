@@ -74,9 +74,9 @@ function isSnapshotOffline({ image, nodes }: Cluster, slot: Slot, key: string): 
     ({ drive }) =>
       (drive.log.streams.get(key)?.producerSnapshot?.at ?? 0) >= image.logStartOf(slot),
   );
-  return (
-    isOnline(image.leaderOf(slot)) && holders.length > 0 && !holders.some(({ id }) => isOnline(id))
-  );
+  // A trim waits until a write quorum stores the snapshot, so fewer holders are no excuse.
+  if (holders.length < image.placementOf(slot).writeQuorum) return false;
+  return isOnline(image.leaderOf(slot)) && !holders.some(({ id }) => isOnline(id));
 }
 
 function* readLog(scenario: Scenario, partition: PartitionModel): Task {
