@@ -22,12 +22,12 @@ A Kafka client for Node 20 or newer and Bun, with typed topics, work queues and 
     import { Client } from "${name}";
 
     const client = new Client({ bootstrap: ["127.0.0.1:9092"] });
-    process.once("SIGTERM", () => client.close());
-
     const emails = client.queue("emails");
     await emails.declare({ attempts: 3 });
     await emails.send({ to: "ada@example.com" });
-    await emails.work((job) => sendEmail(job.value, job.signal), { concurrency: 10 });
+
+    for (const name of ["SIGINT", "SIGTERM"]) process.once(name, () => client.close());
+    await emails.work(async (job) => console.log(job.value.to), { concurrency: 10 });
 
 See \`examples/\` for sample programs. The type declarations document every method.
 `;

@@ -55,8 +55,7 @@ test(
     const server = await Server.start();
     cleanup.defer(() => server.dispose());
     const source = blockOf("README.md", "import").replace("127.0.0.1:9092", server.address);
-    const sendEmail = "const sendEmail = async ({ to }) => console.log(to);\n";
-    writeFileSync(join(project, "readme.js"), sendEmail + source);
+    writeFileSync(join(project, "readme.js"), source);
     const worker = startNode("readme", ["readme.js"]);
     await until("the job has run", () => worker.log() !== "");
     expect([await worker.stop(), worker.log()]).toEqual([0, "ada@example.com\n"]);
