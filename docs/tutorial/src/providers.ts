@@ -18,6 +18,7 @@ export async function charge(order: Order, signal: AbortSignal): Promise<"paid" 
 }
 
 export async function sendEmail(order: Order, signal: AbortSignal): Promise<void> {
+  // Give a real mail service the same idempotency key as the bank.
   await call("mail service", signal);
   if (order.email.endsWith(".invalid")) throw new PermanentError(`${order.email} does not exist`);
   console.log(`emailed order ${order.id}`);
