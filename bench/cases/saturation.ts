@@ -79,7 +79,7 @@ interface Extras {
   readonly label?: string;
   readonly tls?: Tls;
   /** Systems without the Kafka protocol, which bring their own load to the same rounds. */
-  readonly others?: readonly Side[];
+  readonly others?: readonly Omit<Side, "prepare">[];
 }
 
 export async function saturate(
@@ -90,7 +90,12 @@ export async function saturate(
 ): Promise<void> {
   const { topic, partitions, sideOf } = loadOf(options, workload, label, tls);
   await withTopic(servers, topic, partitions, async () => {
-    const sides = [...servers.map(sideOf), ...others];
+    const own = servers.map(sideOf);
+    // A server that still sorts the records of its last run would take CPU from the other system.
+    const prepare = async (round: number) => {
+      for (const side of own) await side.prepare?.(round);
+    };
+    const sides = [...own, ...others.map((side) => ({ ...side, prepare }))];
     await warmUpJit(sides, options, 20 * options.nodes);
     await compare(sides, options, label);
   });
