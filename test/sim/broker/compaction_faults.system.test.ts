@@ -305,3 +305,39 @@ test("compaction: a drain waits until the new replica has stored the chunks", ()
   table.wait(30_000);
   expect([cluster.image.slotsOn(leader.machine.id), table.read()]).toEqual([[], "0:a 1:b"]);
 });
+
+test("compaction: a chunk that moves while a read asks its replicas does not count as absent", () => {
+  const table = new Table({}, 2, { replicationFactor: 1, writeQuorum: 1 });
+  const { cluster, leader: from } = table;
+  table.write("a=1 b=1");
+  table.wait();
+  const to = cluster.node(3 - from.machine.id);
+  to.machine.drive.chunks.isFull = true;
+  cluster.commit({ kind: "drain", node: from.machine.id, isMachine: false });
+  table.wait(5000);
+
+  // The new replica finds no chunk on its own disk, and its request to the old replica is delayed.
+  const { peers, reads } = to.node.broker.partitions;
+  const send = peers.send.bind(peers);
+  const late: Parameters<typeof send>[] = [];
+  const spy = spyOn(peers, "send").mockImplementation((node, message) => {
+    if (message.kind === "chunk-request" && message.query.kind === "producers")
+      late.push([node, message]);
+    else send(node, message);
+  });
+  const statuses: string[] = [];
+  to.node.broker.begin(to);
+  run(reads.prefix.readProducers(slot), ({ status }) => statuses.push(status));
+  to.node.broker.end();
+  table.wait(100);
+  to.machine.drive.chunks.isFull = false;
+  table.wait(3000);
+  expect([filesOf(from), filesOf(to).length, statuses]).toEqual([[], 1, []]);
+
+  spy.mockRestore();
+  to.node.broker.begin(to);
+  for (const [node, message] of late) send(node, message);
+  to.node.broker.end();
+  table.wait();
+  expect(statuses).toEqual(["failed"]);
+});

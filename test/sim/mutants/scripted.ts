@@ -83,6 +83,19 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     violation: /\+ +"kind": "absent"/,
   },
   {
+    name: "chunk-read-outlives-a-move",
+    description: "a chunk counts as lost although it moved to a replica that had already responded",
+    edits: [
+      [
+        "src/core/partition/compaction/chunk_replicas.ts",
+        "if (hasMoved(",
+        "if (false && hasMoved(",
+      ],
+    ],
+    test: ["test/sim/broker/compaction_faults.system.test.ts", "moves while a read asks"],
+    violation: /\+ +"absent"/,
+  },
+  {
     name: "snapshot-search-outlives-a-move",
     description: "a new replica's response from before its pull counts after the move",
     edits: [

@@ -7,7 +7,7 @@
 
 import { assert } from "../../../base/assert.ts";
 import type { ChunkId, ChunkName } from "../../../contracts/host/chunk_tasks.ts";
-import { chunksOnly } from "../../../contracts/log/epochs.ts";
+import { chunksOnly, type PartitionEpochs } from "../../../contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
 import { peerRequestMsMax } from "../../../limits/limits.ts";
 import { portionOf } from "../../../limits/portions.ts";
@@ -20,6 +20,7 @@ import {
 } from "../../../contracts/log/prefix.ts";
 import type { Repair, RepairSource } from "../../replication/replication.ts";
 import type { MessageOf } from "../peers/peer_messages.ts";
+import { hasMoved } from "../coverage.ts";
 import { rejectDeletion } from "../deletion_checks.ts";
 import { type Environment, isOnline, isResponsive, logPartition } from "../environment.ts";
 import type { InputHandlers, MessageHandlers, PartitionFeature } from "../features.ts";
@@ -207,6 +208,21 @@ export class ChunkReplicas implements PartitionFeature {
       .filter((node) => image.nodeOf(node) !== undefined)
       .filter((node) => image.uncleanElectionOf(slot)?.abandoned.includes(node) !== true)
       .sort((a, b) => distance(a) - distance(b));
+  }
+
+  /**
+   * Whether the responses of `sources`, which were requested from the time of `epochs` on, cover every
+   * copy of the chunk. A reassignment can copy it to a node that has already responded, and then delete
+   * it from the nodes that have not.
+   */
+  hasTriedAll(
+    slot: Slot,
+    chunk: Chunk,
+    sources: readonly NodeId[],
+    epochs: PartitionEpochs,
+  ): boolean {
+    if (hasMoved(epochs, this.#env.image.epochsOf(slot))) return false;
+    return this.sourcesOf(slot, chunk).every((node) => sources.includes(node));
   }
 
   /** Names a new chunk or version. An epoch belongs to one process, so the id is unique. */
@@ -415,6 +431,7 @@ export class ChunkReplicas implements PartitionFeature {
     size: number,
     sources: readonly NodeId[],
   ): Steps<ChunkFile["state"]> {
+    const epochs = this.#env.image.epochsOf(slot);
     let isAbsent = true;
     for (const source of sources) {
       if (source === this.#env.settings.nodeId) continue;
@@ -431,9 +448,9 @@ export class ChunkReplicas implements PartitionFeature {
     // The sources may have newer metadata, in which the chunk is garbage or stored elsewhere.
     if (!isAbsent || !(yield* this.#lease.confirm())) return "missing";
     const chunk = this.#assigned(slot).find((each) => compareIds(each, name) === 0);
-    const hasTriedAll =
-      chunk && this.sourcesOf(slot, chunk).every((node) => sources.includes(node));
-    return hasTriedAll === true ? "lost" : "missing";
+    return chunk !== undefined && this.hasTriedAll(slot, chunk, sources, epochs)
+      ? "lost"
+      : "missing";
   }
 
   *#copy(slot: Slot, chunk: ChunkName, size: number, source: NodeId): Steps<ChunkRead["status"]> {

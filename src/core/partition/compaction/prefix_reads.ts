@@ -163,6 +163,7 @@ export class PrefixReads {
   *#read(slot: Slot, chunk: Chunk, query: ChunkQuery): Steps<ChunkRead | "replaced"> {
     const { image } = this.#env;
     const topic = image.slotTopic(slot);
+    const epochs = image.epochsOf(slot);
     const sources = this.#chunks.sourcesOf(slot, chunk);
     let status: ChunkRead["status"] = "absent";
     for (const source of sources) {
@@ -176,7 +177,7 @@ export class PrefixReads {
     const isCurrent = yield* this.lease.confirm();
     const { chunks } = image.prefixOf(slot);
     if (!chunks.some((each) => compareIds(each, chunk) === 0)) return "replaced";
-    const hasMoved = this.#chunks.sourcesOf(slot, chunk).some((node) => !sources.includes(node));
-    return isCurrent && !hasMoved ? { status, bytes: noBytes } : failedRead;
+    const hasTriedAll = this.#chunks.hasTriedAll(slot, chunk, sources, epochs);
+    return isCurrent && hasTriedAll ? { status, bytes: noBytes } : failedRead;
   }
 }
