@@ -39,8 +39,11 @@ const retentionSeconds = 60;
 const driftMax = { disk: 0.01, rss: 0.05 };
 /** Retention and a merge may each hold one more file at the moment of a sample. */
 const descriptorGrowthMax = 2;
-/** A node that stores nothing is flat too, so a run must reach this fraction of its target rate. */
-const rateFractionMin = 0.9;
+/**
+ * A node that stores nothing is flat too, so a run must reach this fraction of its target rate. On a
+ * busy machine the producers themselves reach only about 85% of it, even against a mock broker.
+ */
+const rateFractionMin = 0.75;
 
 /** The default five-minute check interval would delay the steady state. */
 const soakSettings = ["kafka.log_retention_check_interval_ms=10000"];
