@@ -212,7 +212,9 @@ export class ConnectionRejectedError extends UnreachableError {
 }
 
 /** True if the client's settings do not fit the listener. */
-export function isSetupError(error: unknown): boolean {
+export function isSetupError(
+  error: unknown,
+): error is TlsMismatchError | NotKafkaError | LoginRequiredError {
   return [TlsMismatchError, NotKafkaError, LoginRequiredError].some(
     (kind) => error instanceof kind,
   );

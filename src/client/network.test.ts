@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import { LoginRequiredError } from "./errors.ts";
+import { LoginRequiredError, TlsMismatchError } from "./errors.ts";
 import { Network, networkOptionsOf } from "./network.ts";
 
 test("client: a bootstrap option that is not a list of addresses is named in the error", () => {
@@ -9,14 +9,23 @@ test("client: a bootstrap option that is not a list of addresses is named in the
   }
 });
 
-test("network: a new client believes that it needs a login only after two attempts in a row", async () => {
-  const network = new Network(networkOptionsOf({ bootstrap: ["127.0.0.1:9092"] }));
-  const failing = (times: number) => {
-    let count = 0;
-    const error = new LoginRequiredError("127.0.0.1:9092");
-    return () => ((count += 1) <= times ? Promise.reject(error) : Promise.resolve(count));
-  };
-  expect(await network.withRetries(failing(1))).toBe(2);
-  const outcome = await network.withRetries(failing(2)).catch((error: unknown) => error);
-  expect(outcome).toBeInstanceOf(LoginRequiredError);
+test("network: a new client believes that its settings are wrong once the same node has said so twice", async () => {
+  const [first, second] = ["127.0.0.1:9092", "127.0.0.2:9092"];
+  const network = new Network(networkOptionsOf({ bootstrap: [first, second] }));
+  const outcomeAfter = (...errors: Error[]) =>
+    network
+      .withRetries(() => {
+        const error = errors.shift();
+        return error === undefined ? Promise.resolve("connected") : Promise.reject(error);
+      })
+      .catch((error: unknown) => error);
+  const noLogin = new LoginRequiredError(first);
+  const noTls = (address: string) => new TlsMismatchError(address, "no-tls");
+
+  expect(await outcomeAfter(noLogin)).toBe("connected");
+  expect(await outcomeAfter(noTls(first), noTls(second))).toBe("connected");
+  expect(await outcomeAfter(noLogin, noLogin)).toBe(noLogin);
+  expect(await outcomeAfter(noTls(first), noTls(second), noTls(first))).toBeInstanceOf(
+    TlsMismatchError,
+  );
 });

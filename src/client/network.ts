@@ -287,15 +287,16 @@ export class Network {
    */
   async withRetries<T>(attempt: () => Promise<T>, retryMs = this.options.retryMs): Promise<T> {
     const deadline = activeNow() + retryMs;
-    let previous: unknown = null;
+    const suspects = new Set<string>();
     for (let attempts = 0; ; attempts += 1) {
       try {
         return await attempt();
       } catch (error) {
         const pauseMs = backoffMs(attempts);
-        // A node that crashes during a client's first request looks like one that requires a login.
-        const isUnconfirmed = isSetupError(error) && !isSetupError(previous);
-        previous = error;
+        // A node that crashes during a client's first request looks like a node that has no TLS or
+        // requires a login. Several nodes can crash together, so the same node must do it twice.
+        const isUnconfirmed = isSetupError(error) && !suspects.has(error.address);
+        if (isUnconfirmed) suspects.add(error.address);
         const canRetry = isUnconfirmed || this.canRetry(error);
         if (!canRetry || this.#closed || activeNow() + pauseMs > deadline) throw error;
         await sleep(pauseMs);
