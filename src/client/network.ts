@@ -147,6 +147,8 @@ export class Network {
   readonly #coordinators = new Map<string, number>();
   /** One element for each request to a coordinator that is in flight. */
   readonly #awaitedCoordinators = new Set<Coordinator>();
+  /** By address. The error itself is kept, because nested retry loops each check it. */
+  readonly #firstSetupErrors = new Map<string, Error>();
   /** Lookups in flight, so that concurrent callers share one request. */
   readonly #lookups = new Map<string, Promise<TopicMetadata>>();
   #controller = -1;
@@ -276,9 +278,14 @@ export class Network {
   /**
    * Whether a request may succeed later. Once the client has reached the cluster, its settings are
    * right, and what looks like a wrong one is a restart or a certificate that will be replaced.
+   * Until then, a node that crashes during the first request looks like a node that has no TLS or
+   * requires a login, so only the second such error from the same address is final.
    */
   canRetry(error: unknown): boolean {
-    return isTransient(error) && (this.hasReachedCluster || !isSetupError(error));
+    if (this.hasReachedCluster || !isSetupError(error)) return isTransient(error);
+    if (!this.#firstSetupErrors.has(error.address))
+      this.#firstSetupErrors.set(error.address, error);
+    return this.#firstSetupErrors.get(error.address) === error;
   }
 
   /**
@@ -287,18 +294,12 @@ export class Network {
    */
   async withRetries<T>(attempt: () => Promise<T>, retryMs = this.options.retryMs): Promise<T> {
     const deadline = activeNow() + retryMs;
-    const suspects = new Set<string>();
     for (let attempts = 0; ; attempts += 1) {
       try {
         return await attempt();
       } catch (error) {
         const pauseMs = backoffMs(attempts);
-        // A node that crashes during a client's first request looks like a node that has no TLS or
-        // requires a login. Several nodes can crash together, so the same node must do it twice.
-        const isUnconfirmed = isSetupError(error) && !suspects.has(error.address);
-        if (isUnconfirmed) suspects.add(error.address);
-        const canRetry = isUnconfirmed || this.canRetry(error);
-        if (!canRetry || this.#closed || activeNow() + pauseMs > deadline) throw error;
+        if (!this.canRetry(error) || this.#closed || activeNow() + pauseMs > deadline) throw error;
         await sleep(pauseMs);
       }
     }
