@@ -53,7 +53,7 @@ function example(measured: Measurements): string {
   const cost = costOf(measured, medium) + costOf(measured, "consume/1");
   const ceiling = Number(ceilingOf(cost).toPrecision(2));
   const nodes = Math.max(3, Math.ceil(2e6 / (ceiling / 2)) + 1);
-  return `For example, take 2,000,000 records/s of 100 B in 16 KiB batches, with one consumer group. The ceiling is ${format(ceiling)} records/s per node, so plan for ${format(ceiling / 2)}. With the spare, that is ${nodes} nodes.`;
+  return `For example, take 2,000,000 records/s of 100 B in 16 KiB batches, with one consumer group. That group's reads lower the ceiling to ${format(ceiling)} records/s per node, so plan for ${format(ceiling / 2)}. With the spare, that is ${nodes} nodes.`;
 }
 
 export function capacityPage(measured: Measurements): string {

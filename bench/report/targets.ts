@@ -3,11 +3,12 @@
 import { diskBytesPerSecond } from "../cases/coordinator.ts";
 import { crashWorkloads } from "../cases/crash.ts";
 import { recordBytes } from "../cases/saturation.ts";
+import { median, pairRatios } from "../harness/stats.ts";
 import { format, summarize, table } from "./markdown.ts";
 import type { Measurements } from "./results.ts";
 
-/** `key` names a measurement of the version that the evidence is about. */
-type Target = readonly [name: string, status: string, evidence: string, key?: string];
+/** `keys` name the measurements whose versions the evidence is about. */
+type Target = readonly [name: string, status: string, evidence: string, ...keys: string[]];
 /** A load, as words that can follow "met", and whether it reached the target. */
 type Condition = readonly [words: string, isReached: boolean];
 
@@ -83,7 +84,23 @@ function writeLatency(measured: Measurements): Target {
       ["with `os` durability on three nodes", p99Ms("os/3") < 1],
     ]),
     `The p99 is ${ms("1")} on one node and ${ms("3")} on three. With \`os\` durability and a flush every 100 ms, it is ${ms("os/1")} and ${ms("os/3")}. Three minimal servers, which only forward and write each request, have ${ms("3", "minimal")} with fsync and ${ms("os/3", "minimal")} without.`,
-    "latency/3",
+    ...["1", "3", "os/1", "os/3"].map((key) => `latency/${key}`),
+  ];
+}
+
+function consensusPerRecord(measured: Measurements): Target {
+  const besideEtcd = (load: string) => load.replace("saturation", "etcd");
+  const rates = (load: string, side?: string) =>
+    measured.samples(besideEtcd(load), "records_per_s", side);
+  const ratios = (load: string) => pairRatios(rates(load), rates(load, "etcd"));
+  const all = [["one record per request", single], ...loads] as const;
+  const etcd = summarize(all.flatMap(([, load]) => rates(load, "etcd")));
+  const factors = all.map(([words, load]) => `${summarize(ratios(load))} with ${words}`);
+  return [
+    "100 times the throughput of consensus per record",
+    statusOf(all.map(([words, load]) => [`with ${words}`, median(ratios(load)) >= 100])),
+    `Three etcd nodes take ${etcd} writes of 100 B per second, with one Put in each request. In the same rounds, the rate of three Pyralog nodes divided by that of etcd is ${listOf(factors)}.`,
+    besideEtcd(medium),
   ];
 }
 
@@ -91,8 +108,6 @@ function speedTargets(measured: Measurements): Target[] {
   const rate = (key: string, side?: string) => measured.median(key, "records_per_s", side);
   const [tenMedium, tenLarge] = ["scale/coordinator-16k/10", "scale/coordinator-large/10"];
   const tenCores = (key: string) => 10 * ceilingOf(costOf(measured, key));
-  const etcdRate = rate("etcd/3", "etcd");
-  const allLoads = [["one record per request", single], ...loads] as const;
   const engine = (operation: string) =>
     measured.median("engine/1", `${operation}_wall_records_per_s`);
   return [
@@ -104,12 +119,7 @@ function speedTargets(measured: Measurements): Target[] {
       tenLarge,
     ],
     writeLatency(measured),
-    [
-      "100 times the throughput of consensus per record",
-      statusOf(allLoads.map(([load, key]) => [`with ${load}`, rate(key) >= 100 * etcdRate])),
-      `Three etcd nodes take ${format(etcdRate)} writes per second. Pyralog's rates, in the first row, come from other runs, so this comparison is rough.`,
-      medium,
-    ],
+    consensusPerRecord(measured),
     [
       "Storage engine on one thread: 100,000 writes/s and 1 million reads/s of 1 KB",
       metIf(engine("append_1") >= 1e5 && engine("read") >= 1e6),
@@ -212,11 +222,11 @@ export function designTargets(measured: Measurements): string {
   const rows = [speedTargets, coordinatorTargets, reliabilityTargets, scalingTargets].flatMap(
     (targets) => targets(measured),
   );
-  const cells = rows.map(([name, status, evidence, key]) => [
+  const cells = rows.map(([name, status, evidence, ...keys]) => [
     name,
     status,
     evidence,
-    key === undefined ? "" : measured.versionOf(key),
+    listOf([...new Set(keys.map((key) => measured.versionOf(key)))]),
   ]);
   return `Pyralog was designed for the targets below, which name no batch size or machine. A target is **met** if the median of all rounds on real processes reached it. If only some loads reached it, the status names those loads. A target is **missed** if no load reached it, and **modeled** if it rests on an extrapolation to more cores.
 
