@@ -67,7 +67,9 @@ test("listener: a consumer continues beside stalled ones, and catches up once th
     return (await sizeAt(newcomer, 0)) < fullSize;
   });
   if (newcomer === undefined) throw new Error("no new connection was opened");
-  for (let at = 1; at < 8; at += 1) expect(await sizeAt(healthy, at)).toBeGreaterThan(batchBytes);
+  // A fetch returns nothing if the budget runs out during its read. The next one reads less.
+  for (let at = 1; at < 8; at += 1)
+    expect((await sizeAt(healthy, at)) || (await sizeAt(healthy, at))).toBeGreaterThan(batchBytes);
   for (const socket of stalledSockets) socket.destroy();
   await until("fetches have their full size", async () => (await sizeAt(healthy, 0)) === fullSize);
   newcomer.close();
