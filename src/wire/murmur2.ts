@@ -35,6 +35,11 @@ export function murmur2(bytes: Uint8Array, start = 0, end = bytes.length): numbe
  * @example
  * const partition = partitionOfKey(new TextEncoder().encode("customer-42"), 6);
  */
-export function partitionOfKey(key: Uint8Array, count: number): number {
-  return (murmur2(key) & 0x7fffffff) % count;
+export function partitionOfKey(
+  key: Uint8Array,
+  count: number,
+  start = 0,
+  end = key.length,
+): number {
+  return (murmur2(key, start, end) & 0x7fffffff) % count;
 }

@@ -104,9 +104,13 @@ export function validateRecords(
     timestampErrorOf(f64At(summaries, at + BatchSummary.highestTimestamp), rules, now) === null &&
     (records === undefined || records.length <= recordBytesMax);
   if (isValid) return null;
-  // A small request must not cause a large response, however well its records compress.
-  const errorsMax = Math.min(recordErrorsMax, Math.floor(batch.length / recordBytesMin));
+  const errorsMax = recordErrorsMaxOf(batch);
   return listRecordErrors(new RecordCursor(batch, records), rules, now, recordBytesMax, errorsMax);
+}
+
+/** A small request must not cause a large response, however well its records compress. */
+export function recordErrorsMaxOf(batch: Uint8Array): number {
+  return Math.min(recordErrorsMax, Math.floor(batch.length / recordBytesMin));
 }
 
 /** The batches of a request share `recordErrorsMax`. Beyond it, each lists only its first error. */
@@ -120,7 +124,7 @@ export function limitRecordErrors(
   return { ...rejection, recordErrors };
 }
 
-const recordBytesMin = 7;
+export const recordBytesMin = 7;
 const missingKey: BatchRejection = {
   code: ErrorCode.INVALID_RECORD,
   message: "a compacted topic requires a key in every record",

@@ -7,6 +7,7 @@ import type { LookupBy, PageBounds } from "../../contracts/host/node_contract.ts
 import { nativeCrc32c, summarizeRecords } from "../../storage/storage.ts";
 import { batchCodec, batchHeaderBytes, RecordCursor, replaceRecords } from "../../wire/batch.ts";
 import { packHeaders } from "../../wire/packed_headers.ts";
+import { type KeyPlacement, validateKeyPlacement } from "../../wire/record_keys.ts";
 import { type RecordRules, validateRecords } from "../../wire/record_validation.ts";
 import { findRecord } from "../../wire/records.ts";
 import { isRejected } from "../../wire/rejection.ts";
@@ -32,6 +33,8 @@ export interface ValidateTask {
   /** Size limit of the converted batch. */
   readonly bytesMax: number;
   readonly collectsSchemaIds?: boolean;
+  /** Set if a key has one partition in the topic. */
+  readonly placement?: KeyPlacement | null;
   /** Only its decompressed size is checked, and `summary` may have errors. */
   readonly isMirrored?: boolean;
 }
@@ -104,7 +107,8 @@ function validate(task: ValidateTask, records: Uint8Array): TaskResult<ValidateT
   if (!task.isMirrored) summarizeRecords(batch, records, summary);
   const rejection = task.isMirrored
     ? null
-    : validateRecords(batch, summary, 0, task.rules, task.now, records);
+    : (validateRecords(batch, summary, 0, task.rules, task.now, records) ??
+      (task.placement ? validateKeyPlacement(task.placement, batch, records) : null));
   const schemaIds =
     task.collectsSchemaIds && rejection === null ? collectSchemaIds(batch, records) : null;
   const result = {

@@ -243,6 +243,9 @@ export class ProduceValidator {
           level,
           bytesMax,
           collectsSchemaIds,
+          placement: topic.isKeyed
+            ? { partition: partition.index, partitionCount: topic.slots.length }
+            : null,
         };
       }
     }

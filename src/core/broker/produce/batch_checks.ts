@@ -13,6 +13,7 @@ import { batchRecordsMax } from "../../../limits/limits.ts";
 import { describeBatchLimit } from "../../../contracts/operations/batch_limits.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import { isMirroredBatch } from "../../../wire/mirrored_batches.ts";
+import { validateKeyPlacement } from "../../../wire/record_keys.ts";
 import {
   batchRulesOf,
   errorsOf,
@@ -175,7 +176,13 @@ export function validateBatch(
   const outcome = pending.validationResults?.get(at);
   const rejection =
     outcome === undefined
-      ? validateRecords(batch, summaries, at, batchRulesOf(topic, summaries, at), broker.wall)
+      ? (validateRecords(batch, summaries, at, batchRulesOf(topic, summaries, at), broker.wall) ??
+        (topic.isKeyed
+          ? validateKeyPlacement(
+              { partition: result.index, partitionCount: topic.slots.length },
+              batch,
+            )
+          : null))
       : outcome;
   if (rejection !== null) {
     result.recordErrors = limitRecordErrors(rejection, pending).recordErrors ?? noRecordErrors;

@@ -13,6 +13,7 @@ import { Codec } from "../../../contracts/log/batch_summary.ts";
 import { copysetStrategies, type CopysetStrategy } from "../../../contracts/log/copyset.ts";
 import { batchBytesMax, configCharsPerResource, fitsInString } from "../../../limits/limits.ts";
 import { retentionPausedConfig } from "../../../contracts/operations/disaster_recovery.ts";
+import { keyPartitionerConfig } from "../../../contracts/operations/keys.ts";
 import { Loggers } from "../../../contracts/operations/loggers.ts";
 import { mirrorPromotionConfig, mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
 import { largestBatchOf } from "../../../limits/memory_plan.ts";
@@ -80,6 +81,7 @@ export interface TopicConfigs {
   /** Not parsed, which would multiply its size. See queue_holds.ts. */
   readonly holds: string;
   readonly hasHolds: boolean;
+  readonly isKeyed: boolean;
   readonly isMirrored: boolean;
   readonly isPromoted: boolean;
   readonly isTiered: boolean;
@@ -164,6 +166,7 @@ const parsers: ReadonlyMap<string, (draft: Draft, text: string) => void> = new M
     (draft, text) => (draft.durability = text.trim() === "os" ? "os" : "fsync"),
   ],
   [holdsConfig, (draft, text) => ([draft.holds, draft.hasHolds] = [text, /\S/.test(text)])],
+  [keyPartitionerConfig, (draft, text) => (draft.isKeyed = text.trim() === "murmur2")],
   [mirrorPromotionConfig, (draft, text) => (draft.isPromoted = text !== "")],
   [mirrorSourceConfig, (draft, text) => (draft.isMirrored = text.trim() !== "")],
   [
@@ -211,6 +214,7 @@ const blank: TopicConfigs = {
   durability: "fsync",
   holds: "",
   hasHolds: false,
+  isKeyed: false,
   isMirrored: false,
   isPromoted: false,
   isTiered: false,

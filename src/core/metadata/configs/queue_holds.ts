@@ -56,13 +56,3 @@ function decode(encoded: string): string {
     throw error;
   }
 }
-
-/** Returns an error message if these topic configs need a higher feature level, otherwise null. */
-export function validateHoldsLevel(
-  level: number,
-  configs: ReadonlyMap<string, string>,
-): string | null {
-  return level < holdsLevel && configs.has(holdsConfig)
-    ? `${holdsConfig} needs feature level ${holdsLevel}; run "pyralog cluster upgrade finalize"`
-    : null;
-}

@@ -3,6 +3,7 @@
 // topic and write them back.
 
 import { copysetStrategies } from "../../../contracts/log/copyset.ts";
+import { keyPartitionerConfig, keyPartitionerLevel } from "../../../contracts/operations/keys.ts";
 import { mirrorPromotionConfig, mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
 import {
   any,
@@ -15,7 +16,7 @@ import {
   type Synonym,
   type ValueRule,
 } from "./config_spec.ts";
-import { holdsConfig, holdsPattern } from "./queue_holds.ts";
+import { holdsConfig, holdsLevel, holdsPattern } from "./queue_holds.ts";
 
 function setting(
   name: string,
@@ -281,6 +282,14 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "When a replica acknowledges: 'fsync' after syncing to disk, 'os' once in the page cache.",
   ),
   setting(
+    keyPartitionerConfig,
+    "string",
+    "any",
+    oneOf("any", "murmur2"),
+    [],
+    "With 'murmur2', each key has one partition: the topic rejects a keyed record in another partition, and cannot grow. Ordered queues and conditional writes require it.",
+  ),
+  setting(
     mirrorPromotionConfig,
     "string",
     "",
@@ -417,3 +426,23 @@ export const topicConfigs: readonly ConfigSpec[] = [
 export const topicConfigByName: ReadonlyMap<string, ConfigSpec> = new Map(
   topicConfigs.map((spec) => [spec.name, spec]),
 );
+
+/**
+ * The configs that turn on a feature, with the feature level that each needs. They survive a request
+ * that replaces all configs of a topic, because the tool that sends it does not know them.
+ */
+export const featureConfigs: ReadonlyMap<string, number> = new Map([
+  [holdsConfig, holdsLevel],
+  [keyPartitionerConfig, keyPartitionerLevel],
+]);
+
+/** Returns an error message if these topic configs need a higher feature level, otherwise null. */
+export function validateConfigLevels(
+  level: number,
+  configs: ReadonlyMap<string, string>,
+): string | null {
+  for (const [name, needed] of featureConfigs)
+    if (level < needed && configs.has(name))
+      return `${name} needs feature level ${needed}; run "pyralog cluster upgrade finalize"`;
+  return null;
+}

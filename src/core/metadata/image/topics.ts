@@ -142,6 +142,10 @@ export class Topic {
       bytes: bytes === -2 ? this.retentionBytes : bytes,
     };
   }
+  /** Whether each key has one partition, and the partition count is fixed (ADR 236). */
+  get isKeyed(): boolean {
+    return this.configs.isKeyed;
+  }
   get compacts(): boolean {
     return this.configs.compacts;
   }

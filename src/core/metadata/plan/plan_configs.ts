@@ -26,7 +26,7 @@ import {
   excessCharsOf,
   specOf,
 } from "../configs/configs.ts";
-import { holdsConfig, holdsLevel, validateHoldsLevel } from "../configs/queue_holds.ts";
+import { featureConfigs, validateConfigLevels } from "../configs/topic_configs.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { configsWeightOf } from "../metadata_weights.ts";
 import { singleReplicaConfig } from "../configs/broker_configs.ts";
@@ -156,9 +156,10 @@ function planChange(image: ClusterImage, change: ConfigChange, added: number): C
   const unknownBroker =
     change.resource === "broker" ? validateResource(image, change, added) : null;
   if (unknownBroker !== null) return { kind: "rejected", result: unknownBroker };
-  // A tool that sets all configs of a topic does not know about the holds of its queues.
   const isKept = ([name, value]: [string, string]): boolean =>
-    change.resource === "topic" && name === holdsConfig && value !== "";
+    change.resource === "topic" &&
+    featureConfigs.has(name) &&
+    value !== specOf(resource, name)?.default;
   const after = new Map(change.replace ? [...before].filter(isKept) : before);
   for (const operation of change.operations) {
     if (!applyOperation(resource, after, operation)) {
@@ -169,8 +170,10 @@ function planChange(image: ClusterImage, change: ConfigChange, added: number): C
       );
     }
   }
-  // Such a tool also writes back the default, which an older node would not know.
-  if (image.featureLevel < holdsLevel && after.get(holdsConfig) === "") after.delete(holdsConfig);
+  // Tools write back the defaults that they have read, which an older node would not know.
+  for (const [name, level] of featureConfigs)
+    if (image.featureLevel < level && after.get(name) === specOf(resource, name)?.default)
+      after.delete(name);
   const changes = difference(before, after);
   if (after.size > configsPerResourceMax) return tooManyConfigs;
   const result = validateValues(image, change, after) ?? validateResource(image, change, added);
@@ -251,7 +254,7 @@ function validateValues(
       return invalid(
         ErrorCode.INVALID_CONFIG,
         image.configs.validateTopicConfigs(after) ??
-          validateHoldsLevel(image.featureLevel, after) ??
+          validateConfigLevels(image.featureLevel, after) ??
           validateMirrorChange(image, change.name, after) ??
           validateTieringChange(image, change.name, after),
       );

@@ -24,7 +24,8 @@ import { MetadataSpace } from "./metadata_space.ts";
 import { ConfigSpace } from "./plan_configs.ts";
 import { leaderCandidates } from "./plan_partitions.ts";
 import { excessCharsOf, internalTopicLayout } from "../configs/configs.ts";
-import { validateHoldsLevel } from "../configs/queue_holds.ts";
+import { validateConfigLevels } from "../configs/topic_configs.ts";
+import { keyPartitionerConfig } from "../../../contracts/operations/keys.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { storageNodes } from "../placement/node_roles.ts";
 import {
@@ -260,7 +261,7 @@ function validateConfigs(image: ClusterImage, topic: TopicToCreate): CommandResu
     return { code: ErrorCode.INVALID_CONFIG, message };
   }
   const error =
-    image.configs.validateTopicConfigs(values) ?? validateHoldsLevel(image.featureLevel, values);
+    image.configs.validateTopicConfigs(values) ?? validateConfigLevels(image.featureLevel, values);
   return error === null ? null : { code: ErrorCode.INVALID_CONFIG, message: error };
 }
 
@@ -485,6 +486,11 @@ function validateIncrease(image: ClusterImage, increase: PartitionIncrease): Com
   if (increase.count < count) {
     const message = `Topic ${topic.name} has ${count} partitions and cannot shrink to ${increase.count}`;
     return { code: ErrorCode.INVALID_PARTITIONS, message };
+  }
+  // A mirror follows its source, which has accepted the change.
+  if (topic.isKeyed && !topic.isMirrored) {
+    const message = `Topic ${topic.name} has ${keyPartitionerConfig}=murmur2, so its partition count is fixed at ${count}; more partitions would move its keys`;
+    return { code: ErrorCode.POLICY_VIOLATION, message };
   }
   if (increase.assignments === null)
     return validateReplicationFactor(image, topic.replicationFactor);

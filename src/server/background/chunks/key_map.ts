@@ -3,7 +3,7 @@
 
 import { f64At, i32At } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
-import { KeyHash } from "./key_hash.ts";
+import { KeyHash } from "../../../wire/key_hash.ts";
 
 /** An entry is a 16-byte digest and an f64: the offset plus one, or 0 if the entry is free. */
 const entryBytes = 24;
@@ -22,7 +22,7 @@ export function keyMapCapacity(bytes: number): number {
 
 export class KeyMap {
   readonly #capacityMax: number;
-  readonly #hash = new KeyHash();
+  readonly #hash = new KeyHash(crypto.getRandomValues(new Int32Array(4)));
   #table: Table;
 
   constructor(capacityMax: number) {

@@ -2,7 +2,7 @@
 // digest as equal, so a producer must not be able to construct a collision. Chaskey needs only
 // 32-bit arithmetic, which makes it much faster in JavaScript than SipHash or a native call per key.
 
-import { i32At, u8At } from "../../../base/arrays.ts";
+import { i32At, u8At } from "../base/arrays.ts";
 
 const blockBytes = 16;
 const rounds = 12;
@@ -18,7 +18,7 @@ export class KeyHash {
   readonly #paddedSubkey: Int32Array;
 
   /** `secret` has four words. */
-  constructor(secret: Int32Array = crypto.getRandomValues(new Int32Array(4))) {
+  constructor(secret: Int32Array) {
     this.#secret = secret;
     this.#fullSubkey = timesTwo(secret);
     this.#paddedSubkey = timesTwo(this.#fullSubkey);
