@@ -74,6 +74,8 @@ export const ShareFetch = api("ShareFetch", {
       }),
     }),
     nodeEndpoints,
+    /** A Pyralog extension, set only with `includeAbandoned`: a key's next record waits for an outcome. */
+    isOrdered: bool.tag(extensionTag + 20),
   },
 });
 export type ShareFetchRequest = RequestOf<typeof ShareFetch>;

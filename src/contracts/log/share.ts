@@ -27,6 +27,8 @@ export const QueueConfig = {
   copiesRecords: "errors.deadletterqueue.copy.record.enable",
   isolation: "share.isolation.level",
   offsetReset: "share.auto.offset.reset",
+  order: "pyralog.share.order",
+  acquireMode: "pyralog.share.acquire.mode",
   acceptsDeadLetters: "errors.deadletterqueue.group.enable",
 } as const;
 

@@ -36,6 +36,7 @@ function sessionOf(responses: Budget, partitions: object[], nextSlice: () => Pro
     requestAt: async () => ({
       errorCode: 0,
       acquisitionLockTimeoutMs: 0,
+      isOrdered: false,
       responses: [{ partitions }],
     }),
   };

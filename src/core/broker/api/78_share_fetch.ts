@@ -92,6 +92,7 @@ function reject(broker: Broker, call: FetchCall, error: ApiError): void {
     acquisitionLockTimeoutMs: 0,
     responses: [],
     nodeEndpoints: [],
+    isOrdered: false,
   };
   if (error.errorCode !== ErrorCode.SHARE_SESSION_LIMIT_REACHED)
     return broker.reply(call, response);
@@ -144,13 +145,15 @@ function responseOf(
     if (part.code !== ErrorCode.NONE || part.acquisition?.ranges.length) add(part.source, part);
   for (const result of acknowledged.values()) add(result);
   const responses = Array.from(byTopic, ([topicId, partitions]) => ({ topicId, partitions }));
+  const rules = broker.shares.rulesOf(call.request.groupId ?? "");
   return {
     throttleTimeMs: 0,
     errorCode: ErrorCode.NONE,
     errorMessage: null,
-    acquisitionLockTimeoutMs: broker.shares.lockMsOf(call.request.groupId ?? ""),
+    acquisitionLockTimeoutMs: rules.lockMs,
     responses,
     nodeEndpoints: endpointsOf(broker, call, hintsIn(responses)),
+    isOrdered: call.request.includeAbandoned && rules.isOrdered,
   };
 }
 

@@ -52,7 +52,7 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
     }));
     broker.reply(call, {
       ...blank,
-      acquisitionLockTimeoutMs: shares.lockMsOf(session.group),
+      acquisitionLockTimeoutMs: shares.rulesOf(session.group).lockMs,
       responses,
       nodeEndpoints: endpointsOf(broker, call, hintsIn(responses)),
     });

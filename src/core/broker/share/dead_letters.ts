@@ -28,11 +28,11 @@ import { buildBatch, type NewRecord, readBatch, type StoredRecord } from "../../
 import { isRejected } from "../../../wire/rejection.ts";
 import { shareEnvelope } from "../../coordinator/groups.ts";
 import { schemasTopic, type Topic, validateTopicName } from "../../metadata/metadata.ts";
-import { isOnline, logPartition, type SharePartition } from "../../partition/partition.ts";
+import { isOnline, logPartition, type ShareState } from "../../partition/partition.ts";
 import type { LoadedPartition } from "./loaded_partition.ts";
 import { resendMs, type ShareHost, timeoutMs } from "./share_host.ts";
 
-type Archiving = ReturnType<SharePartition["archiving"]>;
+type Archiving = ReturnType<ShareState["archiving"]>;
 /** The records of a batch that were read, and the offset up to which there are no others. */
 type Page = {
   readonly records: readonly StoredRecord[];
@@ -97,7 +97,7 @@ export class DeadLetters {
     if (reservation.isGranted) work.run(owner, loaded, writeCost, start);
   }
 
-  #startWrite(loaded: LoadedPartition, state: SharePartition): void {
+  #startWrite(loaded: LoadedPartition, state: ShareState): void {
     // The partition may have been dropped in this step, before `onChange` has seen that.
     if (loaded.isDropped) return;
     const onDone = (reason: string | null): void => {
@@ -144,7 +144,7 @@ export class DeadLetters {
   }
 
   /** Writes one batch. Returns null, or why it failed. */
-  *#write(loaded: LoadedPartition, state: SharePartition): Steps<string | null> {
+  *#write(loaded: LoadedPartition, state: ShareState): Steps<string | null> {
     let pending = state.archiving(deadLettersPerBatchMax);
     yield* waitFor<number>((done) => loaded.sync(done));
     const name = loaded.rules.deadLetterTopic;

@@ -21,6 +21,7 @@ import type { Call } from "../../../contracts/host/node_contract.ts";
 import { AcknowledgeType, putBackType, ShareSessionEpoch } from "../../../contracts/log/share.ts";
 import { isRejected } from "../../../wire/rejection.ts";
 import { countdown, shareCodec } from "../../coordinator/groups.ts";
+import type { ShareRules } from "../../metadata/metadata.ts";
 import type { Acknowledgment, PartitionFeature } from "../../partition/partition.ts";
 import { DeadLetters } from "./dead_letters.ts";
 import { Declarations } from "./declarations.ts";
@@ -78,9 +79,9 @@ export class Shares implements PartitionFeature {
     host.partitions.holds.findHolder = (group, slot) => findHolder(host, group, slot);
   }
 
-  lockMsOf(group: string): number {
+  rulesOf(group: string): ShareRules {
     const [loaded] = this.loaded.inGroup(group);
-    return (loaded?.rules ?? this.#host.image.configs.shareRules(group)).lockMs;
+    return loaded?.rules ?? this.#host.image.configs.shareRules(group);
   }
 
   /**

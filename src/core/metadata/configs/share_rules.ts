@@ -19,6 +19,8 @@ export function parseShareRules(text: (name: string) => string, bounded: (name: 
     deadLetterTopic: copyOf(abbreviate(text(QueueConfig.deadLetterTopic), topicNameMax)),
     copiesRecords: text(QueueConfig.copiesRecords).toLowerCase() === "true",
     isReadCommitted: text(QueueConfig.isolation) === "read_committed",
+    isOrdered: text(QueueConfig.order) === "key",
+    isExact: text(QueueConfig.acquireMode) === "record_limit",
     canRenew: text("share.renew.acknowledge.enable").toLowerCase() === "true",
     offsetReset: parseOffsetReset(text(QueueConfig.offsetReset)),
   };
