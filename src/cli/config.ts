@@ -5,6 +5,7 @@ import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { plural } from "../text/plural.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 import { type Format, writeOutput, show, printMessage } from "./terminal.ts";
+import { decodeText } from "../text/decode.ts";
 
 /** An effective configuration value and its source. */
 export interface Origin {
@@ -50,7 +51,7 @@ export async function init(
 }
 
 export async function convert(service: ConfigService, file: string): Promise<void> {
-  const { toml, manualCount } = service.convertProperties(readFileSync(file, "utf8"));
+  const { toml, manualCount } = service.convertProperties(decodeText(readFileSync(file), file));
   await writeOutput(toml);
   if (manualCount > 0)
     warn(`convert ${plural(manualCount, "config")} by hand; see the comments at the top`);

@@ -4,6 +4,7 @@
 import { readFileSync } from "node:fs";
 import type { SaslOptions, TlsOptions } from "../client/client.ts";
 import { usageError } from "./command_error.ts";
+import { decodeSecret } from "../text/decode.ts";
 
 /** The global options that a profile saves. */
 export interface CredentialOptions {
@@ -31,7 +32,7 @@ const passwordMechanisms = ["SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN"] as const;
 const files = new Map<string, string>();
 
 function read(path: string): string {
-  const text = files.get(path) ?? readFileSync(path, "utf8").replace(/\r?\n$/, "");
+  const text = files.get(path) ?? decodeSecret(readFileSync(path), path);
   files.set(path, text);
   return text;
 }
@@ -54,7 +55,7 @@ function tlsOf({ tls = false, tlsCa, tlsCert, tlsKey }: CredentialOptions): Cred
 
 /** The file is read for each login, so that another program can refresh the token. */
 function tokenFrom(path: string): SaslOptions {
-  return { mechanism: "OAUTHBEARER", token: () => readFileSync(path, "utf8").trim() };
+  return { mechanism: "OAUTHBEARER", token: () => decodeSecret(readFileSync(path), path) };
 }
 
 function saslOf(

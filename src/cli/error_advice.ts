@@ -12,6 +12,7 @@ import {
 } from "../client/client.ts";
 import { isNodeLimit, oversizedBatchCode } from "../contracts/operations/batch_limits.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
+import { EncodingError } from "../text/decode.ts";
 
 const inSyncAdvice =
   "not enough in-sync replicas: pyralog health · check min.insync.replicas: pyralog topic config NAME";
@@ -92,6 +93,7 @@ function adviceFor({ codeName, subject, message }: KafkaError): string | null {
 /** Returns null for an unexpected error, which is a bug. */
 export function toCommandError(error: unknown): CommandError | null {
   if (error instanceof CommandError) return error;
+  if (error instanceof EncodingError) return new CommandError(CommandExit.failed, error.message);
   if (error instanceof KafkaError) {
     if (error.codeName === "GROUP_ID_NOT_FOUND") {
       const next = "list the groups: pyralog group list";

@@ -1,6 +1,5 @@
 // `pyralog group ...`: list, describe with lag, reset, delete-offsets, delete, redrive.
 
-import { readFileSync } from "node:fs";
 import {
   type PartitionOffset,
   type GroupDescription,
@@ -215,21 +214,9 @@ export interface ResetOptions {
   readonly dryRun?: boolean;
 }
 
-/** A file has the format of `kafka-consumer-groups.sh --export`. */
-function parseSource(to: string): string | PartitionOffset[] {
-  const [, kind, rest = ""] = /^(file):(.+)$/.exec(to) ?? [];
-  if (kind === "file") {
-    const lines = readFileSync(rest, "utf8").split("\n");
-    const offsets = lines.flatMap((line, i) => {
-      if (line.trim() === "") return [];
-      const [, topic, partition, offset] =
-        /^"?([\w.-]+)"?,(\d{1,9}),(\d{1,15})\s*$/.exec(line) ?? [];
-      if (topic === undefined)
-        throw usageError(`${rest}:${i + 1}: expected TOPIC,PARTITION,OFFSET`);
-      return { topic, partition: Number(partition), offset: Number(offset) };
-    });
-    return offsets;
-  }
+async function parseSource(to: string): Promise<string | PartitionOffset[]> {
+  const [, path] = /^file:(.+)$/.exec(to) ?? [];
+  if (path !== undefined) return (await import("./offsets_file.ts")).readOffsetsFile(path);
   if (parseResetTarget(to) !== null) return to;
   throw usageError(`invalid --to value "${to}"`, `use ${resetTargetForms}`);
 }
@@ -247,7 +234,7 @@ export async function reset(
   { topic: topics, allTopics = false, to, dryRun = false }: ResetOptions,
 ): Promise<void> {
   if (allTopics && topics.length > 0) throw usageError("give either --topic or --all-topics");
-  const source = parseSource(to);
+  const source = await parseSource(to);
   const isListed = typeof source !== "string" || source.startsWith("group:");
   if (!allTopics && !isListed && topics.length === 0)
     throw usageError("no topic given", "use --topic TOPIC or TOPIC/PARTITION, or --all-topics");

@@ -74,19 +74,17 @@ describe("cli: lines", () => {
     };
     const value = '{"id": 12345678901234567890, "x":1.0,"value":[{"key":"\\u00fc"}]}';
     const line = `{"partition":1,"offset":7,"timestamp":"2026-01-02T03:04:05.678Z","key":1.50,"value":${value},"headers":[{"key":"trace","value":"1"},{"key":"raw","valueBase64":"/w=="}]}`;
-    for (const start of ["", "\ufeff"]) {
-      expect(read(start + line)).toEqual({
-        key: "1.50",
-        value,
-        headers: [
-          ["trace", Uint8Array.of(0x31)],
-          ["raw", Uint8Array.of(0xff)],
-        ],
-        partition: 1,
-        partitionCount: null,
-        timestamp: Date.UTC(2026, 0, 2, 3, 4, 5, 678),
-      });
-    }
+    expect(read(line)).toEqual({
+      key: "1.50",
+      value,
+      headers: [
+        ["trace", Uint8Array.of(0x31)],
+        ["raw", Uint8Array.of(0xff)],
+      ],
+      partition: 1,
+      partitionCount: null,
+      timestamp: Date.UTC(2026, 0, 2, 3, 4, 5, 678),
+    });
     expect(read('{"key":null,"value":false,"timestamp":null}')).toMatchObject({
       key: null,
       value: "false",

@@ -18,9 +18,7 @@ import {
 } from "../record_codec/record_codec.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 import { tmpdir } from "node:os";
-
-/** Some programs write this before JSON. */
-const byteOrderMark = [0xef, 0xbb, 0xbf];
+import { Utf8Stream } from "../text/decode.ts";
 
 /** Returns the text, or hexadecimal digits for binary data. */
 export function toDisplayText(bytes: Uint8Array | null): string {
@@ -79,10 +77,9 @@ export function loadParser(): void {
 
 /** @throws CommandError that names the line. */
 export function parseLine(line: Uint8Array, location: string): LineRecord {
-  const hasMark = byteOrderMark.every((byte, i) => line[i] === byte);
   const list = new RecordList(line.length + 16);
   try {
-    parseJsonRecord(line.subarray(hasMark ? byteOrderMark.length : 0), list, {
+    parseJsonRecord(line, list, {
       isExport: true,
     });
   } catch (error) {
@@ -103,6 +100,20 @@ export function parseLine(line: Uint8Array, location: string): LineRecord {
   };
 }
 
+/** Yields the input as UTF-8 without a byte order mark. `onBytes` counts the input. */
+export async function* utf8Chunks(
+  stream: AsyncIterable<Uint8Array>,
+  source: string,
+  onBytes: (count: number) => void = () => {},
+): AsyncGenerator<Uint8Array> {
+  const text = new Utf8Stream(source);
+  for await (const chunk of stream) {
+    onBytes(chunk.length);
+    yield text.convert(chunk);
+  }
+  yield text.convert(null);
+}
+
 const newline = 0x0a;
 /**
  * Reading a file never yields by itself, so yield after this many bytes to handle responses and
@@ -113,14 +124,10 @@ const yieldBytes = 65_536;
 /**
  * Splits a stream into lines without their newline. The lines may be views of the stream's chunks.
  */
-export async function* splitLines(
-  stream: AsyncIterable<Uint8Array>,
-  onBytes: (count: number) => void = () => {},
-): AsyncGenerator<Uint8Array> {
+export async function* splitLines(stream: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   let partial: Uint8Array[] = [];
   let bytesSinceYield = 0;
   for await (const chunk of stream) {
-    onBytes(chunk.length);
     let start = 0;
     for (let end = chunk.indexOf(newline); end >= 0; end = chunk.indexOf(newline, start)) {
       const rest = chunk.subarray(start, end);

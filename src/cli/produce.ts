@@ -13,11 +13,12 @@ import { headersOfText } from "../text/value_type.ts";
 import { deliveryTimeoutMs, type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { bytes, count, milliseconds, parseCount, parsePair } from "./format.ts";
-import { splitLines } from "./lines.ts";
+import { splitLines, utf8Chunks } from "./lines.ts";
 import type { WaitNotice } from "./wait_notice.ts";
 import { requirePartition } from "./topic.ts";
 import { type Format, writeOutput, printMessage, yaml } from "./terminal.ts";
 import { type EncodeOptions, encodeRecords, type KeyValue } from "./schema/serde.ts";
+import { EncodingError } from "../text/decode.ts";
 
 export interface ProduceOptions extends EncodeOptions {
   readonly key?: string;
@@ -27,6 +28,7 @@ export interface ProduceOptions extends EncodeOptions {
   readonly timestamp?: string;
   readonly acks: string;
   readonly compression: string;
+  readonly binary?: boolean;
   readonly quiet?: boolean;
 }
 
@@ -85,7 +87,7 @@ export async function produce(
       deliveryTimeoutMs,
       allowAutoTopicCreation: false,
     });
-    const source = new Source(values);
+    const source = new Source(values, options.binary ?? false);
     const report = new DeliveryReport(format, options.quiet ?? false, (error) =>
       source.stop(error),
     );
@@ -156,14 +158,16 @@ const encoder = new TextEncoder();
 /** The input lines, which can be stopped early. */
 class Source {
   readonly #values: readonly string[];
+  readonly #isBinary: boolean;
   readonly #reader: ReadableStreamDefaultReader<Uint8Array> | null;
   /** The first reason for stopping. */
   failure: Error | null = null;
   lineCount = 0;
 
   /** Reads standard input if `values` is empty. */
-  constructor(values: readonly string[]) {
+  constructor(values: readonly string[], isBinary: boolean) {
     this.#values = values;
+    this.#isBinary = isBinary;
     this.#reader = values.length > 0 ? null : Bun.stdin.stream().getReader();
   }
 
@@ -174,14 +178,17 @@ class Source {
   }
 
   async *records(split: Splitter): AsyncGenerator<KeyValue> {
+    const reader = this.#reader;
+    const isText = reader !== null && !this.#isBinary;
+    const chunks = reader && this.#chunks(reader);
     const all =
-      this.#reader === null
+      chunks === null
         ? this.#values.map((each) => encoder.encode(each))
-        : splitLines(this.#chunks(this.#reader));
+        : splitLines(isText ? utf8Chunks(chunks, "standard input") : chunks);
     for await (const line of all) {
       if (this.failure !== null) return;
       this.lineCount += 1;
-      yield split(line, this.lineCount);
+      yield split(isText ? textOf(line, this.lineCount) : line, this.lineCount);
     }
   }
 
@@ -192,6 +199,15 @@ class Source {
       yield value;
     }
   }
+}
+
+function textOf(line: Uint8Array, number: number): Uint8Array {
+  if (isUtf8(line) && !line.includes(0)) return line.at(-1) === 0x0d ? line.subarray(0, -1) : line;
+  throw new CommandError(
+    CommandExit.failed,
+    new EncodingError(`line ${number}`).message,
+    "to store the bytes as they are, add --binary",
+  );
 }
 
 type Splitter = (line: Uint8Array, number: number) => KeyValue;

@@ -18,6 +18,7 @@ import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { type Format, writeOutput, show, printMessage } from "./terminal.ts";
 import type { CredentialOptions } from "./credentials.ts";
 import { isObject } from "./lines.ts";
+import { decodeText } from "../text/decode.ts";
 
 export interface Profile extends CredentialOptions {
   readonly name: string;
@@ -81,7 +82,7 @@ export function readProfiles(path = profilesPath()): Profiles {
   if (!existsSync(path)) return { current: null, all: [] };
   let table: unknown;
   try {
-    table = parse(readFileSync(path, "utf8"));
+    table = parse(decodeText(readFileSync(path), path));
   } catch (error) {
     throw invalidFile(path, error instanceof Error ? error.message : String(error));
   }

@@ -14,11 +14,19 @@ import { assignmentsOf, checkTopicOf, parseStartPosition } from "./start_positio
 import { deliveryTimeoutMs, type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 import { bytes, count, parseCount, parseDuration } from "./format.ts";
-import { formatExportLine, type LineRecord, loadParser, splitLines, parseLine } from "./lines.ts";
+import {
+  formatExportLine,
+  type LineRecord,
+  loadParser,
+  splitLines,
+  parseLine,
+  utf8Chunks,
+} from "./lines.ts";
 import { parseCompression } from "./produce.ts";
 import { progress } from "./progress.ts";
 import { requirePartition } from "./topic.ts";
 import { writeOutput, printMessage } from "./terminal.ts";
+import { afterWhitespace } from "../text/json_scanner.ts";
 
 export interface ExportOptions {
   readonly from?: string;
@@ -206,9 +214,9 @@ class Partitioner {
   async scan(): Promise<void> {
     let [number, highest] = [0, 0];
     const { name, stream } = openSource(this.#file);
-    for await (const line of splitLines(stream)) {
+    for await (const line of splitLines(utf8Chunks(stream, name))) {
       number += 1;
-      if (line.length > 0)
+      if (afterWhitespace(line, 0) < line.length)
         highest = Math.max(highest, parseLine(line, `${name}:${number}`).partition ?? 0);
     }
     this.#countInFile = highest + 1;
@@ -268,12 +276,12 @@ export async function importTopic(
         else failure ??= error;
       };
       try {
-        const lines = splitLines(source.stream, (more) => {
+        const chunks = utf8Chunks(source.stream, source.name, (more) => {
           readBytes += more;
         });
-        for await (const line of lines) {
+        for await (const line of splitLines(chunks)) {
           number += 1;
-          if (line.length === 0) continue;
+          if (afterWhitespace(line, 0) === line.length) continue;
           const record = parseLine(line, `${source.name}:${number}`);
           if (partitioner.needsScan(record)) await partitioner.scan();
           const keep = partitioner.partitionOf(record);

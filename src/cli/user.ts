@@ -8,6 +8,7 @@ import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { type Target, withClient } from "./connect.ts";
 import { generateSecret } from "./credentials.ts";
 import { confirm, type Format, printMessage, show, writeOutput } from "./terminal.ts";
+import { decodeSecret } from "../text/decode.ts";
 
 const healthTimeoutMs = 1000;
 
@@ -33,7 +34,7 @@ export async function setPassword(
   if (passwordStdin && process.stdin.isTTY)
     printMessage("type the password, then Enter and Ctrl-D");
   const password = passwordStdin
-    ? (await Bun.stdin.text()).replace(/\r?\n$/, "")
+    ? decodeSecret(await Bun.stdin.bytes(), "standard input")
     : generateSecret();
   if (password.length < passwordCharsMin)
     throw usageError(

@@ -2,7 +2,7 @@
 // metadata replay. The rest of the server is imported during the replay.
 
 import { manifestLimits } from "../contracts/host/remote_tasks.ts";
-import { existsSync, mkdirSync, readFileSync } from "node:fs";
+import { existsSync, mkdirSync } from "node:fs";
 import { resolve } from "node:path";
 import { newActivityCounters } from "./process/stall_detector.ts";
 import { parseAddress } from "../base/address.ts";
@@ -21,6 +21,7 @@ import { ConfigError } from "./config/config_error.ts";
 import { isAuthenticationEnabled } from "./config/listeners.ts";
 import type { RemoteSettings } from "../contracts/host/remote_tasks.ts";
 import type { LoadApi } from "./listeners/api_contract.ts";
+import { readTextFile } from "./config/text_file.ts";
 
 /** Exists while `pyralog recover` replaces the contents of a data directory. */
 export const interruptedRecoveryFile = "RECOVERY_INTERRUPTED";
@@ -54,7 +55,7 @@ function load({ configFile, set }: StartOptions, printsWarnings: boolean): Confi
     file: configFile,
     set,
     env: process.env,
-    readFile: (path) => readFileSync(path, "utf8"),
+    readFile: readTextFile,
     warn: (line) => printsWarnings && process.stderr.write(`pyralog: warning: ${line}\n`),
   });
 }

@@ -7,6 +7,7 @@ import { createSemaphore, reserve } from "../../server/process/reservations.ts";
 import { bufferedBytesMax, bufferedBytesOf } from "./bodies.ts";
 import { Problem } from "./problems.ts";
 import type { RequestScope } from "./scope.ts";
+import { toUtf8 } from "../../text/decode.ts";
 
 type Bytes = Uint8Array<ArrayBuffer>;
 
@@ -209,4 +210,16 @@ export async function readBody(
   } finally {
     reader.close();
   }
+}
+
+/** Like `readBody`, for a body that may be a text file. Returns UTF-8 without a byte order mark. */
+export async function readTextBody(
+  scope: Pick<RequestScope, "owner" | "admit" | "receive">,
+  request: Request,
+  bytesMax: number,
+): Promise<Uint8Array> {
+  const text = toUtf8(await readBody(scope, request, bytesMax), "the body");
+  if (text.length <= bytesMax) return text;
+  const detail = `the body exceeds ${bytesMax} bytes in UTF-8. Split it into several requests.`;
+  throw new Problem("body-too-large", detail, { bytesMax });
 }

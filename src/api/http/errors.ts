@@ -15,6 +15,7 @@ import { Problem } from "../gateway/problems.ts";
 import type { Log } from "../../server/observability/log.ts";
 import { dropNulls } from "./null_fields.ts";
 import { RecordError } from "../../record_codec/record_codec.ts";
+import { EncodingError } from "../../text/decode.ts";
 
 /** A body can contain an error every few bytes, so only the first ones are examined. */
 const errorsExaminedMax = 100;
@@ -24,6 +25,7 @@ export const pointerCharsMax = 256;
 export function toProblem(error: unknown, log: Log): Problem {
   if (error instanceof Problem) return error;
   if (error instanceof RecordError) return new Problem(error.kind, error.message, error.extra);
+  if (error instanceof EncodingError) return new Problem("malformed-json", `${error.message}.`);
   if (error instanceof ParseError) return toProblem(error.cause, log);
   if (error instanceof RegistryError) {
     if (error.status >= 500) return new Problem("busy", error.message);

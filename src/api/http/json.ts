@@ -7,7 +7,7 @@ import type { Gateway } from "../gateway/gateway.ts";
 import { sessionOf } from "./authentication.ts";
 import { checkRoute } from "./route_rules.ts";
 import { Problem } from "../gateway/problems.ts";
-import { readBody } from "../gateway/body_reader.ts";
+import { readTextBody } from "../gateway/body_reader.ts";
 import { MediaType, requireContentType } from "./media_types.ts";
 import { parseJson } from "../../record_codec/record_codec.ts";
 
@@ -32,7 +32,7 @@ export function jsonParser(
     const session = sessionOf(gateway, request, server);
     checkRoute(session, request.method, ruleNameOf(route), params);
     requireContentType(request, mediaTypes);
-    const bytes = await readBody(session, request, bytesMax);
+    const bytes = await readTextBody(session, request, bytesMax);
     if (countJsonValues(bytes, jsonValuesMax) <= jsonValuesMax) return parseJson(bytes);
     throw new Problem(
       "body-too-large",

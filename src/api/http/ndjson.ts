@@ -22,6 +22,7 @@ import type { Topic } from "../../core/metadata/metadata.ts";
 import type { WriteOptions } from "../gateway/record_write.ts";
 import { type WriteResults, writeRecords } from "../gateway/writes.ts";
 import { elementAt } from "../../base/arrays.ts";
+import { Utf8Stream } from "../../text/decode.ts";
 
 const newline = 0x0a;
 const encoder = new TextEncoder();
@@ -242,13 +243,14 @@ class ProduceStream implements Stream {
 
   async #readBody(): Promise<void> {
     const { gateway, owner } = this.#session;
+    const text = new Utf8Stream("the body");
     for (let isLast = false; !isLast && this.#outcome === null; ) {
       this.#charge(0);
       const received = await this.#body.read();
       this.#lastActive = gateway.now();
       isLast = received === null;
       // The last line may lack its newline.
-      const chunk = received ?? Uint8Array.of(newline);
+      const chunk = isLast ? Uint8Array.of(...text.convert(null), newline) : text.convert(received);
       this.#charge(chunk.length);
       const bytes = memoryOfBody(this.#splitter.incompleteBytes + chunk.length);
       const reservation = await gateway.reserve(owner, bytes, this.#ended.signal);

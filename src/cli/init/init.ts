@@ -13,6 +13,7 @@ import { isObject } from "../lines.ts";
 import { printMessage } from "../terminal.ts";
 import { certificateDays, createAuthority, issueCertificate } from "./certificates.ts";
 import { addressOf, nodeConfig, nodeProfile, type PlannedNode, planNodes } from "./node_config.ts";
+import { decodeText } from "../../text/decode.ts";
 
 export interface InitOptions {
   readonly tls?: boolean;
@@ -92,7 +93,7 @@ function generateClusterName(directory: string): string {
 /** A node that is added later needs the name of the first one. */
 function readClusterName([first]: readonly PlannedNode[]): string | null {
   const file = join(first?.directory ?? "", "node.toml");
-  const table: unknown = existsSync(file) ? parse(readFileSync(file, "utf8")) : null;
+  const table: unknown = existsSync(file) ? parse(decodeText(readFileSync(file), file)) : null;
   const name = isObject(table) && isObject(table["cluster"]) ? table["cluster"]["name"] : null;
   return typeof name === "string" ? name : null;
 }
@@ -125,7 +126,7 @@ function write(directory: string, name: string, text: string): void {
 /** Writes the file unless it exists, and returns its contents. */
 function keepOrWrite(directory: string, name: string, text: string): string {
   if (!existsSync(join(directory, name))) write(directory, name, text);
-  return readFileSync(join(directory, name), "utf8");
+  return decodeText(readFileSync(join(directory, name)), join(directory, name));
 }
 
 /** Replaces the node certificates and keeps everything else that exists. */

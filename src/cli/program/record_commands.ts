@@ -17,6 +17,7 @@ export function addProduce(program: Command): void {
     .option("--timestamp <ms>", "timestamp in epoch milliseconds (default: now)")
     .option("--acks <level>", "all, leader or none", "all")
     .option("-z, --compression <codec>", "none, gzip or zstd", "none")
+    .option("--binary", "store each line of standard input byte for byte (default: as UTF-8 text)")
     .option("--schema <subject[:version]>", "encode JSON values with a registered schema")
     .option("--key-schema <subject[:version]>", "encode JSON keys with a registered schema")
     .option("--message <name>", "Protobuf message of the values (default: the first)")

@@ -7,6 +7,7 @@ import { CommandError, CommandExit, usageError } from "../command_error.ts";
 import { parseCount, parsePair } from "../format.ts";
 import { confirm, parseFormat, printMessage, show, showOne, writeOutput } from "../terminal.ts";
 import { connectRegistry, ignoreNotFound, parseSubjectVersion, pathOf } from "./connection.ts";
+import { decodeText } from "../../text/decode.ts";
 
 export interface SchemaOptions extends ClusterTarget {
   readonly output?: string;
@@ -87,7 +88,7 @@ async function readSchema(options: SchemaOptions, file: string) {
   return {
     schemaType: type.toUpperCase(),
     references,
-    schema: await (file === "-" ? Bun.stdin : Bun.file(file)).text(),
+    schema: decodeText(await (file === "-" ? Bun.stdin : Bun.file(file)).bytes(), file),
   };
 }
 

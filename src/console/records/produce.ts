@@ -4,6 +4,7 @@ import { parse, stringify } from "lossless-json";
 import { request } from "../api/request.ts";
 import { count, plural } from "../ui/format.ts";
 import { type Fields, parsePairs } from "../ui/forms.tsx";
+import { decodeText } from "../../text/decode.ts";
 
 export const subjectPrefix = "subject:";
 
@@ -31,7 +32,9 @@ async function importBody(file: File, encodesKey: boolean, encodesValue: boolean
     ...(encodesKey && { keySchemaId: undefined }),
     ...(encodesValue && { valueSchemaId: undefined }),
   };
-  const lines = (await file.text()).split("\n").filter((line) => line.trim() !== "");
+  const lines = decodeText(new Uint8Array(await file.arrayBuffer()), file.name)
+    .split("\n")
+    .filter((line) => line.trim() !== "");
   const records = lines.map((line) => Object.assign({}, parse(line), replaced));
   return new Blob([stringify({ records }) ?? ""], { type: "application/json" });
 }

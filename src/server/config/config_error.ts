@@ -1,5 +1,7 @@
 // The error for an invalid configuration, with its place in the file, and the collection of several.
 
+import { EncodingError } from "../../text/decode.ts";
+
 /** The configuration cannot be used. The process exits with 2. */
 export class ConfigError extends Error {
   override readonly name = "ConfigError";
@@ -64,6 +66,7 @@ export interface Location {
 const noLocation: Location = { file: null, line: null, column: null };
 
 export function readProblem(error: unknown): string {
+  if (error instanceof EncodingError) return error.message;
   const code = error instanceof Error && "code" in error ? error.code : null;
   return code === "ENOENT" ? "there is no such file" : String(error);
 }

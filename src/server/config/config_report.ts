@@ -1,7 +1,6 @@
 // Output of `pyralog config`: the template, the JSON schema, and the effective values with their
 // origins. All derive from the tables that the node uses to load its configuration.
 
-import { readFileSync } from "node:fs";
 import { brokerConfigByName, documentationOf } from "../../core/metadata/metadata.ts";
 import {
   describeDefault,
@@ -17,6 +16,7 @@ import { documentedKeys, keyByPath, listenerKeys, valueAt } from "./config_keys.
 import { describeOpenPorts } from "./exposure.ts";
 import { openToNetwork } from "../../contracts/operations/health.ts";
 import { replacedKafkaConfigs } from "./kafka_properties.ts";
+import { readTextFile } from "./text_file.ts";
 
 export { convertProperties } from "./kafka_properties.ts";
 
@@ -162,12 +162,11 @@ export function origins(
   set: readonly string[],
   warn: (line: string) => void,
 ): readonly ValueOrigin[] {
-  const readFile = (path: string): string => readFileSync(path, "utf8");
-  const input = { file, set, env: process.env, readFile, warn };
+  const input = { file, set, env: process.env, readFile: readTextFile, warn };
   const { config, origins: found } = explainConfig(input);
   const open = describeOpenPorts(config, config.clientListeners);
   if (open !== null) warn(`the node is ${open}; ${openToNetwork.remedy}`);
-  const text = file === null ? "" : readFile(file);
+  const text = file === null ? "" : readTextFile(file);
   const origin = (path: string): string => locationOf(found.get(path), file, text);
   const own = [...keyByPath].map(([path, { isSecret }]) => {
     const value = redactUrl(valueAt(config, path));

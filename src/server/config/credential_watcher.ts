@@ -7,6 +7,7 @@ import { readFile, stat } from "node:fs/promises";
 import type { Log } from "../observability/log.ts";
 import type { Sections } from "./config_keys.ts";
 import { type Credentials, credentialFilesOf, readCredentials } from "./security.ts";
+import { decodeText } from "../../text/decode.ts";
 
 const pollIntervalMs = 2000;
 
@@ -71,7 +72,7 @@ async function contentOf(path: string): Promise<string | Error> {
   try {
     // Reading a pipe again would block a thread forever.
     if (!(await stat(path)).isFile()) return new Error("it is not a regular file");
-    return await readFile(path, "utf8");
+    return decodeText(await readFile(path), "the file");
   } catch (error) {
     return error instanceof Error ? error : new Error(String(error));
   }

@@ -1,7 +1,7 @@
 // `pyralog recover`: reads the surviving data directories, reports what is lost, and copies the rest
 // into a new cluster (ADR 45). The survivors' files do not change.
 
-import { readFileSync, statfsSync } from "node:fs";
+import { statfsSync } from "node:fs";
 import { resolve } from "node:path";
 import { elementAt } from "../../base/arrays.ts";
 import type { Slot } from "../../base/ids.ts";
@@ -26,6 +26,7 @@ import { findMissingUploads } from "./missing_uploads.ts";
 import { createCluster } from "./new_cluster.ts";
 import { isDataDirectory, OfflineDirectory } from "./offline_directory.ts";
 import { Survivors } from "./survivors.ts";
+import { readTextFile } from "../config/text_file.ts";
 
 /** The storage engine opens 16 directories per process, and one is the new directory. */
 const survivorsMax = 15;
@@ -34,12 +35,11 @@ export async function recover(options: DisasterRecoveryOptions): Promise<Disaste
   const unavailable = whyUnavailable("pyralog recover");
   if (unavailable !== null) return { kind: "failed", message: unavailable };
   const onProgress = (message: string): void => options.onProgress(message);
-  const readFile = (path: string): string => readFileSync(path, "utf8");
   const config = loadConfig({
     file: options.configFile,
     set: options.set,
     env: process.env,
-    readFile,
+    readFile: readTextFile,
     warn: () => {},
   });
   const dataDir = config.server.data_dir;

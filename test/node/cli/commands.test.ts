@@ -479,14 +479,16 @@ test("cli: binary values are printed as base64 or hex", async () => {
   expect((await runOk(["consume", "bytes", "--format", "%s"])).out).toBe("0xfffe");
 });
 
-test("cli: produce and consume --raw preserve bytes exactly", async () => {
+test("cli: produce --binary and consume --raw preserve bytes exactly", async () => {
   await runOk(["topic", "create", "exact", "-p", "1"]);
   const input = Buffer.concat([
     Buffer.from("\ufeffwith a mark\r\n\n"),
     Buffer.from([0xff, 0xfe, 0x01, 0x0a, 0x00, 0x0a]),
     Buffer.from("zwölf\n"),
   ]);
-  const sent = await runOk(["produce", "exact", "-o", "json"], { input: new Blob([input]) });
+  const sent = await runOk(["produce", "exact", "--binary", "-o", "json"], {
+    input: new Blob([input]),
+  });
   expect(sent.out.trimEnd().split("\n")).toHaveLength(5);
   const { nodeCommand } = await import("../../harness/servers/pyralog.ts");
   const raw = Bun.spawn([...nodeCommand(), "consume", "exact", "--raw", "-b", server.address], {
@@ -494,7 +496,7 @@ test("cli: produce and consume --raw preserve bytes exactly", async () => {
   });
   expect(Buffer.from(await new Response(raw.stdout).arrayBuffer())).toEqual(input);
   const keyed = new Blob([new Uint8Array([0xff, 0x3a, 0xfe, 0x0a])]);
-  await runOk(["produce", "exact", "-K", ":"], { input: keyed });
+  await runOk(["produce", "exact", "--binary", "-K", ":"], { input: keyed });
   const last = await runOk(["consume", "exact", "--from", "last:1", "-o", "json"]);
   expect(JSON.parse(last.out)).toMatchObject({ keyBase64: "/w==", valueBase64: "/g==" });
 });

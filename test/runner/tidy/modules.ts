@@ -197,8 +197,9 @@ function checkImport(
       path !== "src/server/runtime/tcp_sockets.ts"
     )
       return "bun:ffi belongs to storage/";
-    // The regex engine is itself pure.
+    // These packages are themselves pure.
     if (spec === "re2js" && path === "src/text/regex.ts") return null;
+    if (spec.startsWith("@exodus/bytes/") && path === "src/text/decode.ts") return null;
     const foreign = pure.has(module) && !isTest;
     return foreign ? `a pure module imports package '${spec}'; move it to server/` : null;
   }

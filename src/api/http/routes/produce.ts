@@ -23,7 +23,7 @@ import { schemaHeaders } from "../../../contracts/log/schema_frame.ts";
 import { headersOfText } from "../../../text/value_type.ts";
 import { encodeFramed } from "../../schemas/serde.ts";
 import { batchHeaderBytes, batchProducerId } from "../../../wire/batch.ts";
-import { readBody } from "../../gateway/body_reader.ts";
+import { readBody, readTextBody } from "../../gateway/body_reader.ts";
 import { produceNdjson } from "../ndjson.ts";
 import { MediaType, requireContentType } from "../media_types.ts";
 import { respond, respondFast } from "../responses.ts";
@@ -219,7 +219,8 @@ export function produceRoutes(gateway: Gateway) {
 /** A body with one or more records. The topic is created only once they have been found valid. */
 async function produceRecords(produce: Produce, isRaw: boolean): Promise<Response> {
   const { session, request, name, query, mediaType } = produce;
-  const body = await (isRaw ? readRawBody(produce) : readBody(session, request, jsonBytesMax));
+  const read = mediaType === json ? readTextBody : readBody;
+  const body = await (isRaw ? readRawBody(produce) : read(session, request, jsonBytesMax));
   let records = new RecordList(body.length + 16);
   /** With the body and the query, this distinguishes a retry from another request with the same key. */
   let variant: readonly (string | Uint8Array)[] = [];

@@ -13,7 +13,7 @@ import { partitionOf, errorResponse, type Problem } from "../../gateway/problems
 import type { Session } from "../../gateway/session.ts";
 import { listTopics } from "../../gateway/topic_list.ts";
 import { renderPage } from "../../records/record_workers.ts";
-import { readBody } from "../../gateway/body_reader.ts";
+import { readTextBody } from "../../gateway/body_reader.ts";
 import { toProblem } from "../errors.ts";
 import { negotiate, requireContentType } from "../media_types.ts";
 import { respond } from "../responses.ts";
@@ -100,7 +100,7 @@ function parseRecords(body: Uint8Array, mediaType: string): RecordList {
 
 async function produce(session: Session, request: Request, name: string, partition?: number) {
   const mediaType = requireContentType(request, [binary, json]);
-  const records = parseRecords(await readBody(session, request, jsonBytesMax), mediaType);
+  const records = parseRecords(await readTextBody(session, request, jsonBytesMax), mediaType);
   // The partition in the path overrides that of a record.
   if (partition !== undefined) records.partitions.fill(unset);
   const topic = session.findTopic(name) ?? (await session.createTopicForWrite(name));
