@@ -23,7 +23,7 @@ export const DescribeShareProgress = api("DescribeShareProgress", {
   },
   response: {
     errorCode: int16,
-    /** The partitions that the group has used, in the topics that the caller may describe. */
+    /** The partitions that the group has used or holds, in the topics that the caller may describe. */
     partitions: array({
       topic: string,
       partition: partitionIndex,

@@ -2,9 +2,11 @@
 // because a group whose offset is beyond the end skips the records that are written until it gets there.
 
 import { ErrorCode } from "../base/error_code.ts";
+import { plural } from "../text/plural.ts";
 import { type Cluster, type Endpoint, keyOf, type PartitionId } from "./endpoint.ts";
 import { groupOffsets } from "./groups.ts";
 import { PartitionMap } from "./partition_map.ts";
+import { countQueue, describeShareProgress } from "./share_groups.ts";
 import {
   parseStartPosition,
   resolveStart,
@@ -135,6 +137,15 @@ export async function resetGroup(
       reset.offsets.push({ ...id, before, offset, end });
     }
   }
-  if (!dryRun) await host.commit(group, reset.offsets);
+  if (dryRun) return reset;
+  // An HTTP worker is no member, so only its locks show that it is running.
+  const progress = await host.atCoordinator(group, (node) => describeShareProgress(node, group));
+  const { inFlight } = countQueue(progress ?? []);
+  if (inFlight > 0)
+    throw fail(
+      ErrorCode.NON_EMPTY_GROUP,
+      `the workers of group ${group} hold ${plural(inFlight, "job")}, which must finish or time out before a reset`,
+    );
+  await host.commit(group, reset.offsets);
   return reset;
 }

@@ -29,6 +29,7 @@ export type {
   ConfigOwner,
   CreatedTopic,
   EntityQuotas,
+  PendingDeadLetters,
   GroupDescription,
   GroupLag,
   GroupMember,

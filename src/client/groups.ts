@@ -158,15 +158,29 @@ export class Groups {
 
   /**
    * Moves an empty group or share group to a position, within the range of each partition.
-   * @throws KafkaError UNKNOWN_MEMBER_ID, or NON_EMPTY_GROUP for a share group, if it has members.
+   * @throws KafkaError UNKNOWN_MEMBER_ID, or NON_EMPTY_GROUP for a share group, if it has members or
+   * running jobs.
    * @example
    * const plan = await client.admin.groups.reset("billing", { to: "-5m", dryRun: true });
    * await client.admin.groups.reset("billing", { to: plan.offsets });
    */
   async reset(group: string, request: admin.ResetRequest): Promise<admin.Reset> {
     checkReset(request);
+    return admin.resetGroup(this.#host, group, request);
+  }
+
+  /**
+   * Counts the dead letters of a queue that no redrive has sent back, and says where they are.
+   * @example
+   * const { topic, count } = await client.admin.groups.deadLetters("mails");
+   */
+  deadLetters(group: string): Promise<admin.PendingDeadLetters> {
+    return admin.findDeadLetters(this.#host, group);
+  }
+
+  get #host(): admin.ResetHost {
     const network = this.#network;
-    const host: admin.ResetHost = {
+    return {
       atCoordinator: (name, use) => network.atCoordinator(name, use),
       errorOf: (code, subject, message) => new KafkaError(code, subject, message),
       commit: (name, offsets) => this.commit(name, offsets),
@@ -183,7 +197,6 @@ export class Groups {
         return offsets;
       },
     };
-    return admin.resetGroup(host, group, request);
   }
 
   /**

@@ -124,12 +124,15 @@ test(
       missing: 0,
       remaining: 0,
     });
-    expect(await receive(1)).toMatchObject([
+    const resent = await receive(1);
+    expect(resent).toMatchObject([
       { offset: 3, value: "job-0", headers: [{ key: "n", value: "0" }] },
     ]);
     expect((await get(http(1, "/topics/curl/groups"))).body.items).toMatchObject([
       { group: "curl", lag: 1 },
     ]);
+    expect((await post(1, "reset", { to: "earliest" })).status).toBe(409);
+    await post(1, "accept", { receipts: [resent[0].receipt] });
     await post(1, "reset", { to: "earliest" });
     const sums = async (...names: string[]) => {
       const metrics = await Promise.all([1, 2, 3].map((node) => cluster.metrics(node)));

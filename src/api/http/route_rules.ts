@@ -73,6 +73,7 @@ export const routeRules = {
   "GET /v1/groups": perResource,
   "GET /v1/groups/:group": on("Group", "Describe"),
   "GET /v1/groups/:group/lag": on("Group", "Describe"),
+  "GET /v1/groups/:group/dead-letters": on("Group", "Describe", "DescribeConfigs"),
   "PUT /v1/groups/:group/offsets": on("Group", "Read"),
   "DELETE /v1/groups/:group/offsets": on("Group", "Delete"),
   "POST /v1/groups/:group/reset": on("Group", "Read"),

@@ -4,17 +4,16 @@ import { RotateCcw } from "lucide-preact";
 import { useLocation } from "preact-iso/router";
 import { useMemo } from "preact/hooks";
 import { formatTrend } from "../../text/lag_summary.ts";
-import { plural } from "../../text/plural.ts";
-import { redriveNotes } from "../../text/redrive_summary.ts";
 import { useApi } from "../api/queries.ts";
 import { type Output, request } from "../api/request.ts";
 import { Chart } from "../ui/chart.tsx";
-import { count, partitionList, unknown } from "../ui/format.ts";
-import { Action, Confirm, Field, type Fields, Form, Select } from "../ui/forms.tsx";
+import { count, partitionList, plural, unknown } from "../ui/format.ts";
+import { Action, Confirm, type Fields, Form, Select } from "../ui/forms.tsx";
 import { Card, Empty, Loaded, Notice, Page, State, Stats } from "../ui/layout.tsx";
 import { href } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
 import { behind, findingTitles } from "./lag.ts";
+import { QueueCards } from "./queue_cards.tsx";
 import { ResetForm } from "./reset_form.tsx";
 
 type Member = Output<"GET /v1/groups/:group">["members"][number];
@@ -54,61 +53,6 @@ function DeleteOffsets({ group, topics }: { group: string; topics: readonly stri
   );
 }
 
-function Redrive({ group, topics }: { group: string; topics: readonly string[] }) {
-  const submit = async (field: Fields) => {
-    const { sent, remaining, ...rest } = await request("POST /v1/groups/:group/redrive", {
-      params: { group },
-      body: {
-        topics: field("topics")
-          .split(/[\s,]+/)
-          .filter(Boolean),
-      },
-    });
-    const notes = [...redriveNotes(rest), ...(remaining > 0 ? [`${count(remaining)} remain`] : [])];
-    return [`Sent ${plural(sent, "record")} back`, ...notes].join("; ");
-  };
-  return (
-    <Action label="Send dead letters back" title="Send dead letters back?">
-      <Form verb="Send" onSubmit={submit}>
-        <Field
-          label="Topics"
-          hint={`Separated by commas. The group has read: ${topics.join(", ")}`}
-        >
-          <input name="topics" required defaultValue={topics.length === 1 ? topics[0] : ""} />
-        </Field>
-        <p>
-          Up to 1,000 records are appended to their topic again. Every group that reads the topic
-          gets them.
-        </p>
-      </Form>
-    </Action>
-  );
-}
-
-function Queue({
-  group,
-  topics,
-  queue,
-}: {
-  readonly group: string;
-  readonly topics: readonly string[];
-  readonly queue: NonNullable<Report["queue"]>;
-}) {
-  return (
-    <Card title="Records" actions={queue.dead > 0 && <Redrive group={group} topics={topics} />}>
-      <Stats
-        values={{
-          Waiting: count(queue.waiting),
-          "In flight": count(queue.inFlight),
-          Retried: count(queue.retried),
-          Dead: count(queue.dead),
-          "Deleted unfinished": count(queue.deleted),
-        }}
-      />
-    </Card>
-  );
-}
-
 function Findings({ group, report }: { readonly group: string; readonly report: Report }) {
   const tones = [
     ["warn", report.causes],
@@ -131,7 +75,7 @@ function Findings({ group, report }: { readonly group: string; readonly report: 
   );
 }
 
-function Members({ members }: { readonly members: readonly Member[] }) {
+function Members({ members, isQueue }: { members: readonly Member[]; isQueue: boolean }) {
   const assignment = ({ assigned, target = assigned }: Member) => {
     const [current, next] = [partitionList(assigned), partitionList(target)];
     return current === next ? current : `${current} → ${next}`;
@@ -142,7 +86,13 @@ function Members({ members }: { readonly members: readonly Member[] }) {
         label="Members"
         rows={members}
         keyOf={(row) => row.memberId}
-        empty={<Empty title="No members">The group is idle, so its offsets can be reset.</Empty>}
+        empty={
+          <Empty title="No members">
+            {isQueue
+              ? "Workers that use HTTP are not members. Their jobs count as in flight."
+              : "No consumer has joined the group."}
+          </Empty>
+        }
         columns={(column) => [
           column.text("Client ID", (row) => row.clientId),
           column.optional(column.text("Member", (row) => row.instanceId ?? row.memberId)),
@@ -161,6 +111,7 @@ export function GroupPage({ group }: { readonly group: string }) {
   const lag = useApi("GET /v1/groups/:group/lag", { params });
   const committed = lag.data?.items.filter((each) => each.committed !== null) ?? [];
   const topics = [...new Set(committed.map(({ topic }) => topic))];
+  const inFlight = lag.data?.queue?.inFlight ?? 0;
   const remove = async () => {
     await request("DELETE /v1/groups/:group", { params });
     router.route(href("groups"));
@@ -171,6 +122,7 @@ export function GroupPage({ group }: { readonly group: string }) {
       <Confirm verb="Delete" subject={`group ${group}`} onSubmit={remove}>
         This deletes the committed offsets. Consumers that rejoin start at their auto.offset.reset
         position.
+        {inFlight > 0 && <b> Workers still hold {plural(inFlight, "job")}.</b>}
       </Confirm>
       {lag.data && (
         <Action label="Reset offsets" icon={<RotateCcw />} class="primary" kind="wide">
@@ -178,6 +130,7 @@ export function GroupPage({ group }: { readonly group: string }) {
             group={group}
             current={lag.data.items}
             memberCount={description.data.members.length}
+            inFlight={inFlight}
           />
         </Action>
       )}
@@ -190,7 +143,7 @@ export function GroupPage({ group }: { readonly group: string }) {
           <>
             <Stats
               values={{
-                State: <State value={state} />,
+                State: <State value={state === "Empty" && inFlight > 0 ? "Running" : state} />,
                 "Total lag": count(lag.data?.lag),
                 Behind: behind(lag.data?.seconds),
                 Members: members.length,
@@ -199,9 +152,9 @@ export function GroupPage({ group }: { readonly group: string }) {
               }}
             />
             {lag.data && <Findings group={group} report={lag.data} />}
-            {lag.data?.queue && <Queue group={group} topics={topics} queue={lag.data.queue} />}
+            {lag.data?.queue && <QueueCards group={group} topics={topics} queue={lag.data.queue} />}
             {lag.data && !lag.data.queue && <LagChart {...lag.data} />}
-            <Members members={members} />
+            <Members members={members} isQueue={type === "share"} />
             <Card
               title="Offsets"
               actions={topics.length > 0 && <DeleteOffsets group={group} topics={topics} />}

@@ -47,13 +47,16 @@ function diagnoseListing({ lag, type, state }: Group): Diagnosis | null {
   return state === "Empty" ? { tone: "good", label: "Caught up", seconds: 0 } : null;
 }
 
-function diagnoseReport({ causes, warnings, trend, lag, seconds, items }: Report): Diagnosis {
+function diagnoseReport(report: Report): Diagnosis {
+  const { causes, warnings, trend, lag, seconds, items, queue } = report;
   const [first] = [...warnings, ...causes];
   if (first !== undefined) {
     const tone = warnings.length > 0 || first.code === "unavailable-partition" ? "bad" : "warn";
     return { tone, label: findingTitles[first.code], detail: first.reason, seconds };
   }
   if (lag === 0) return { ...trends["caught-up"], seconds };
+  if (queue?.inFlight) return { tone: "good", label: "Running jobs", seconds };
+  if (queue?.waiting) return { tone: "neutral", label: "Jobs waiting", seconds };
   if (trend !== null) return { ...trends[trend], seconds };
   const hasOffsets = items.some(({ committed }) => committed !== null);
   return { tone: "neutral", label: hasOffsets ? "Has unread records" : "No offsets", seconds };
@@ -141,7 +144,8 @@ export function GroupsPage() {
               keyOf={(row) => row.group}
               empty={
                 <Empty title="No groups found">
-                  A group appears when a consumer joins it or commits an offset.
+                  A group appears when a consumer joins it or commits an offset, or when a queue is
+                  declared.
                 </Empty>
               }
               columns={(column) => [

@@ -36,8 +36,9 @@ export function ResetForm(props: {
   group: string;
   current: readonly Committed[];
   memberCount: number;
+  inFlight: number;
 }) {
-  const { group, current, memberCount } = props;
+  const { group, current, memberCount, inFlight } = props;
   const [choice, setChoice] = useState({ topic: "", partition: "", to: "earliest", value: "" });
   const { to, value } = choice;
   const topics = [...new Set(current.map(({ topic }) => topic))];
@@ -67,12 +68,17 @@ export function ResetForm(props: {
     <Form
       verb="Reset"
       isDestructive
-      isDisabled={memberCount > 0 || offsets.length === 0 || preview.error !== null}
+      isDisabled={memberCount + inFlight > 0 || offsets.length === 0 || preview.error !== null}
       onSubmit={reset}
     >
       {memberCount > 0 && (
         <Notice tone="warn" title={`The group has ${plural(memberCount, "active member")}`}>
           Stop its consumers before you reset offsets.
+        </Notice>
+      )}
+      {memberCount === 0 && inFlight > 0 && (
+        <Notice tone="warn" title={`Workers hold ${plural(inFlight, "job")}`}>
+          Stop the workers, and let their jobs finish before you reset offsets.
         </Notice>
       )}
       <div class="columns">

@@ -69,7 +69,7 @@ export interface DeliveryState {
 }
 
 /** At most one of `runs` and `packedRuns` has elements. */
-type StoredState = DeliveryState & { readonly packedRuns: readonly number[] };
+export type StoredState = DeliveryState & { readonly packedRuns: readonly number[] };
 
 /**
  * Each element has 3 bits of state, 5 of count, and a base-128 digit of the length. Adjacent runs must

@@ -178,11 +178,24 @@ test("console: a group explains its lag, and its offsets for a topic are deleted
 test("console: a share group counts its records, and sends its dead letters back", async () => {
   await node.createQueue("workers", "jobs");
   await ui.go("/groups/workers");
-  await ui.see(/Waiting\s*2\s*In flight\s*1\s*Retried\s*1\s*Dead\s*1/);
+  await ui.see(/Waiting\s*2\s*In flight\s*1\s*Retried\s*1\s*Dead letters\s*1/);
+  await ui.see(/^Running$/);
+  await ui.click("Reset offsets");
+  await ui.see("Workers hold 1 job");
+  await ui.click("Cancel");
+  const rejection = await node
+    .call("POST", "/v1/groups/workers/reset", { to: "latest" })
+    .catch(String);
+  expect(rejection).toContain("hold 1 job");
+  await ui.page.getByRole("link", { name: "unknown codec" }).click();
+  await ui.see("dlq.jobs/0 at offset 0");
+  await ui.go("/groups/workers");
   await ui.click("Send dead letters back");
   await ui.submit();
   await ui.see("Sent 1 record back");
-  await ui.see(/Waiting\s*3/);
+  await ui.see(/Waiting\s*3.*Dead letters\s*0/);
+  const { items } = await node.call("GET", "/v1/groups");
+  expect(items).not.toContainEqual(expect.objectContaining({ group: "workers.redrive" }));
   await ui.page.route(/workers\/lag/, (route) =>
     route.fulfill({ status: 503, json: { detail: "no coordinator" } }),
   );
@@ -194,15 +207,30 @@ test("console: a share group counts its records, and sends its dead letters back
     await node.call("DELETE", `/v1/${path}`);
 });
 
-test("console: a form declares a queue", async () => {
+test("console: a declared queue counts its jobs at once, and its dead letters through a reset", async () => {
   await ui.go("/groups");
   await ui.click("Declare queue");
   await ui.submit({ Topic: "mails", Attempts: "3" });
-  await ui.see(/Waiting/);
+  await node.call("POST", "/v1/topics/mails/records", { records: [{ value: 1 }, { value: 2 }] });
+  await ui.see(/Waiting\s*2/);
   expect(await node.call("PUT", "/v1/queues/mails", {})).toMatchObject({
     attempts: 3,
     holdsJobs: true,
   });
+  const reject = async () => {
+    const { records } = await node.call("POST", "/v1/groups/mails/receive", { topic: "mails" });
+    await node.call("POST", "/v1/groups/mails/reject", { receipts: [records[0].receipt] });
+  };
+  await reject();
+  await ui.see(/Dead letters\s*1/);
+  await node.call("POST", "/v1/groups/mails/reset", { to: "last:1" });
+  await ui.page.reload();
+  await ui.see(/Dead letters\s*1/);
+  await ui.see("Send dead letters back");
+  await node.call("PUT", "/v1/queues/mails", { deadLetterTopic: null });
+  await reject();
+  await ui.see(/Dropped\s*1/);
+  expect(await ui.page.getByText("Send dead letters back").count()).toBe(0);
   for (const path of ["groups/mails", "topics/mails", "topics/dlq.mails"])
     await node.call("DELETE", `/v1/${path}`);
 });

@@ -37,7 +37,10 @@ export async function startSecured(settings: Readonly<Record<string, string>> = 
       await this.call("POST", `/v1/topics/${topic}/records`, { records });
       const received = await this.call("POST", `${path}/receive`, { topic, maxRecords: 3 });
       for (const [i, verb] of ["reject", "release"].entries())
-        await this.call("POST", `${path}/${verb}`, { receipts: [received.records[i].receipt] });
+        await this.call("POST", `${path}/${verb}`, {
+          receipts: [received.records[i].receipt],
+          reason: "unknown codec",
+        });
     },
     async leaveTransactionOpen(transactionalId: string, topic: string) {
       const sasl = { mechanism: "scram-sha-256", ...admin } as const;

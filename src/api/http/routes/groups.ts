@@ -45,6 +45,8 @@ import {
   computeLag,
   deleteOffsets,
   explainLag,
+  findDeadLetters,
+  withoutRedriveGroups,
   lagFindingCodes,
   totalLag,
   deleteGroup,
@@ -152,6 +154,17 @@ const lagReport = model("GroupLag", {
   queue,
   items: Type.Array(model("PartitionLag", { ...partitionLag.properties, seconds, queue })),
 });
+const deadLetters = model("DeadLetters", {
+  topic: nullable(Type.String(), "null if the queue drops failed jobs."),
+  count: Type.Integer({
+    description:
+      "The offsets in `ranges`. If queues share the topic, they include the dead letters of the others.",
+  }),
+  ranges: Type.Array(
+    model("OffsetRange", { partition: partitionSchema, start: offsetSchema, end: offsetSchema }),
+    { description: "What the next redrive examines. `end` is exclusive." },
+  ),
+});
 const warnings = Type.Array(Type.String(), {
   description: "Offsets that were out of range, and were replaced with the nearest valid one.",
 });
@@ -243,7 +256,7 @@ export async function listAllGroups(session: Session): Promise<GroupSummary[]> {
     if (!(error instanceof Problem) || error.slug !== "not-leader") throw error;
     return { errorCode: ErrorCode.COORDINATOR_NOT_AVAILABLE, groups: [] };
   });
-  if (errorCode === ErrorCode.NONE) return groups;
+  if (errorCode === ErrorCode.NONE) return withoutRedriveGroups(groups);
   throw problemOf(
     errorCode,
     "some group coordinators are unavailable, so the list would be incomplete",
@@ -303,7 +316,7 @@ export function groupRoutes(gateway: Gateway) {
           operationId: "listGroups",
           summary: "List consumer groups",
           description:
-            "A group is a set of consumers that share the records of a topic and remember their progress. Only the groups that the caller may describe are listed.",
+            "A group is a set of consumers that share the records of a topic and remember their progress. Only the groups that the caller may describe are listed, without those that store the progress of a queue's redrives.",
         },
         transform: parseIntegers("limit"),
         query: strictObject({ ...pageQuery.properties, ...groupLagQuery }),
@@ -330,6 +343,23 @@ export function groupRoutes(gateway: Gateway) {
       query: noQuery,
       response: { 200: responseSchema(lagReport, "The lag."), ...problems(404) },
     })
+    .get(
+      "/v1/groups/:group/dead-letters",
+      async ({ session, params: { group } }) => {
+        await describe(session, group);
+        return findDeadLetters(resetHost(session), group);
+      },
+      {
+        detail: {
+          operationId: "getDeadLetters",
+          summary: "Count the dead letters of a queue that still need action",
+          description:
+            "Returns the dead-letter topic, and the offsets in it that no redrive has examined. Search those to see why the jobs failed.",
+        },
+        query: noQuery,
+        response: { 200: responseSchema(deadLetters, "The dead letters."), ...problems(404) },
+      },
+    )
     .get(
       "/v1/groups/:group/config",
       async ({ session, params: { group }, query }) =>

@@ -11,13 +11,14 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { validateDeadLetterTopic } from "../share/dead_letters.ts";
-import { describeProgress } from "../share/progress.ts";
+import { describeProgress, type PartitionProgress } from "../share/progress.ts";
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
   const { groupId, deadLetterTopic } = call.request;
-  describeProgress(broker, call, groupId, (code, all) => {
+  const { offsetReset, deadLetterTopic: own } = broker.image.configs.shareRules(groupId);
+  const queueTopics = offsetReset === "earliest" ? broker.shares.declarations.heldBy(groupId) : [];
+  const reply = (code: number, all: PartitionProgress[] | null): void => {
     const isMissing = code === ErrorCode.NONE && all === null;
-    const own = broker.image.configs.shareRules(groupId).deadLetterTopic;
     const name = deadLetterTopic || own;
     const isVisible = (topic: string) =>
       topic !== "" && broker.access.isVisible(call, "Topic", topic);
@@ -33,7 +34,8 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
       partitions,
       deadLetterProblem: isVisible(name) ? (validateDeadLetterTopic(broker.image, name) ?? "") : "",
     });
-  });
+  };
+  describeProgress(broker, call, groupId, reply, queueTopics);
 }
 
 export const describeShareProgress = defineHandler<Request, Response>(

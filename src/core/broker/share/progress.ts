@@ -3,10 +3,16 @@
 
 import type { ShareMessage } from "../../../../proto/records/share_messages.ts";
 import { elementAt } from "../../../base/arrays.ts";
-import type { NodeId, PartitionIndex, Slot, TopicId } from "../../../base/ids.ts";
+import {
+  type NodeId,
+  type PartitionIndex,
+  partitionIndex,
+  type Slot,
+  slot as slotOf,
+  type TopicId,
+} from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
-import { countRecords } from "../../../contracts/log/share.ts";
-import type { StoredPartition } from "../../coordinator/coordinator.ts";
+import { countRecords, type StoredState } from "../../../contracts/log/share.ts";
 import { countdown, shareEnvelope } from "../../coordinator/groups.ts";
 import { isOnline } from "../../partition/partition.ts";
 import type { DeadLetters } from "./dead_letters.ts";
@@ -33,23 +39,26 @@ type Stored = {
   readonly topicId: TopicId;
   readonly partition: PartitionIndex;
   /** A function, because measuring the size of the runs would cost far more than counting them. */
-  readonly stateOf: () => StoredPartition;
+  readonly stateOf: () => StoredState;
 };
 type Surveyed = ShareMessage<"share-surveyed">["partitions"][number];
 
 const surveyResendMs = 500;
 const surveyTimeoutMs = 2000;
+const unread = { runs: [], packedRuns: [], deadCount: 0, deletedCount: 0 };
 const unknown: Surveyed = { end: -1, inFlight: 0, deadLetterFailure: "" };
 
 /**
  * Calls `done` with a coordinator error, or with NONE and null if this is not a share group. Returns the
- * number of partitions to survey, or 0 if the coordinator is still loading.
+ * number of partitions to survey, or 0 if the coordinator is still loading. In `queueTopics`, a partition
+ * that no worker has read counts from its log start.
  */
 export function describeProgress(
   host: ShareHost,
   call: Call,
   group: string,
   done: (code: number, partitions: PartitionProgress[] | null) => void,
+  queueTopics: readonly string[] = [],
 ): number {
   let count = 0;
   host.groups.execute(
@@ -57,7 +66,17 @@ export function describeProgress(
     ({ shares }) => {
       const topics = shares.byId.get(group)?.partitions;
       if (topics === undefined) return null;
-      return [...topics].flatMap(([topicId, partitions]) =>
+      const all = new Map<TopicId, ReadonlyMap<PartitionIndex, StoredState>>(topics);
+      for (const topic of queueTopics.flatMap((name) => host.image.topicByName(name) ?? [])) {
+        const states = Array.from(topic.slots, (each, i) => {
+          const state = topics.get(topic.id)?.get(partitionIndex(i));
+          const isStarted = state !== undefined && state.startOffset >= 0;
+          const startOffset = host.image.logStartOf(slotOf(each));
+          return [partitionIndex(i), isStarted ? state : { ...unread, startOffset }] as const;
+        });
+        all.set(topic.id, new Map(states));
+      }
+      return [...all].flatMap(([topicId, partitions]) =>
         Array.from(partitions, ([partition, state]) => {
           count += 1;
           return { topicId, partition, stateOf: () => state };

@@ -1,0 +1,49 @@
+// The dead letters of a queue that still need action: those that no redrive has examined.
+
+import { QueueConfig, redriveGroupSuffix } from "../contracts/log/share.ts";
+import type { OffsetRange } from "../contracts/operations/search.ts";
+import { describeConfigs } from "./configs.ts";
+import { fetchOffsets, type GroupSummary } from "./groups.ts";
+import { PartitionMap } from "./partition_map.ts";
+import type { ResetHost } from "./reset.ts";
+import { Time } from "./start_position.ts";
+
+export interface PendingDeadLetters {
+  /** Null if the queue drops failed jobs. */
+  readonly topic: string | null;
+  /** The offsets in `ranges`. If queues share the topic, they include the dead letters of the others. */
+  readonly count: number;
+  /** What the next redrive examines, for each partition that has such offsets. */
+  readonly ranges: OffsetRange[];
+}
+
+/** Needs DescribeConfigs on the group, and Describe on the topic and on the group GROUP.redrive. */
+export async function findDeadLetters(
+  host: Pick<ResetHost, "atCoordinator" | "partitionCount" | "offsetsAt">,
+  group: string,
+): Promise<PendingDeadLetters> {
+  const configs = await host.atCoordinator(group, (node) => describeConfigs(node, { group }));
+  const topic = configs.find(({ name }) => name === QueueConfig.deadLetterTopic)?.value;
+  if (!topic) return { topic: null, count: 0, ranges: [] };
+  const partitions = [...new Array(await host.partitionCount(topic)).keys()];
+  const cursor = group + redriveGroupSuffix;
+  const examined = PartitionMap.of(
+    await host.atCoordinator(cursor, (node) => fetchOffsets(node, cursor)),
+  );
+  const starts = await host.offsetsAt(topic, partitions, Time.earliest);
+  const ends = await host.offsetsAt(topic, partitions, Time.latest);
+  const ranges = partitions.flatMap((partition) => {
+    const start = Math.max(starts[partition] ?? 0, examined.get({ topic, partition })?.offset ?? 0);
+    const end = ends[partition] ?? 0;
+    return start < end ? { partition, start, end } : [];
+  });
+  return { topic, count: ranges.reduce((sum, { start, end }) => sum + end - start, 0), ranges };
+}
+
+/** Leaves out the groups in which the listed queues store the progress of their redrives. */
+export function withoutRedriveGroups<T extends GroupSummary>(groups: readonly T[]): T[] {
+  const cursors = new Set(
+    groups.flatMap(({ group, type }) => (type === "share" ? group + redriveGroupSuffix : [])),
+  );
+  return groups.filter(({ group, state }) => !cursors.has(group) || state !== "Empty");
+}

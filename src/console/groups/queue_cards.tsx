@@ -1,0 +1,203 @@
+// A queue's jobs by state, and the dead letters that still need action.
+
+import { DeadLetterHeader } from "../../contracts/log/share.ts";
+import { formatRanges } from "../../contracts/operations/search.ts";
+import { redriveNotes } from "../../text/redrive_summary.ts";
+import { type Query, usePolled } from "../api/queries.ts";
+import { hasStatus, type Output, request } from "../api/request.ts";
+import type { LogRecord } from "../records/record.ts";
+import { Preview } from "../records/record_drawer.tsx";
+import { initialProgress, Scan } from "../records/scan.ts";
+import { count, localTime, plural, unknown } from "../ui/format.ts";
+import { Action, Field, type Fields, Form } from "../ui/forms.tsx";
+import { Card, Empty, Loaded, Stats } from "../ui/layout.tsx";
+import { href } from "../ui/location.ts";
+import { Table } from "../ui/table.tsx";
+
+type Counts = NonNullable<Output<"GET /v1/groups/:group/lag">["queue"]>;
+
+interface DeadLetters {
+  readonly topic: string | null;
+  readonly ranges: string;
+  readonly total: number;
+  /** The newest ones, or why they cannot be read. */
+  readonly letters: readonly LogRecord[];
+  readonly error: Error | null;
+}
+
+interface Props {
+  readonly group: string;
+  /** The topics that the group reads. */
+  readonly topics: readonly string[];
+}
+
+const lettersMax = 100;
+
+function Redrive({ group, topics }: Props) {
+  const submit = async (field: Fields) => {
+    const { sent, remaining, ...rest } = await request("POST /v1/groups/:group/redrive", {
+      params: { group },
+      body: {
+        topics: field("topics")
+          .split(/[\s,]+/)
+          .filter(Boolean),
+      },
+    });
+    const notes = [...redriveNotes(rest), ...(remaining > 0 ? [`${count(remaining)} remain`] : [])];
+    return [`Sent ${plural(sent, "record")} back`, ...notes].join("; ");
+  };
+  return (
+    <Action label="Send dead letters back" title="Send dead letters back?">
+      <Form verb="Send" onSubmit={submit}>
+        <Field
+          label="Topics"
+          hint={`Separated by commas. The group has read: ${topics.join(", ")}`}
+        >
+          <input name="topics" required defaultValue={topics.length === 1 ? topics[0] : ""} />
+        </Field>
+        <p>
+          Up to 1,000 records are appended to their topic again. Every group that reads the topic
+          gets them.
+        </p>
+      </Form>
+    </Action>
+  );
+}
+
+/** Searches only if the offsets have changed. A user who may not read the topic still gets its count. */
+async function loadDeadLetters(
+  group: string,
+  signal: AbortSignal,
+  previous: DeadLetters | undefined,
+): Promise<DeadLetters> {
+  const input = { params: { group } };
+  const {
+    topic,
+    ranges,
+    count: total,
+  } = await request("GET /v1/groups/:group/dead-letters", input, signal);
+  const search = {
+    ranges: formatRanges(ranges),
+    headers: [{ key: DeadLetterHeader.group, value: group }],
+    ...({ order: "newest", keyFormat: "schema", valueFormat: "schema" } as const),
+    limit: lettersMax,
+  };
+  const isFinal = previous?.error === null || hasStatus(previous?.error, 403);
+  if (isFinal && previous?.topic === topic && previous.ranges === search.ranges) return previous;
+  let progress = initialProgress();
+  if (topic !== null && total > 0)
+    await new Scan({ topic, isLive: false, search }, (next) => (progress = next), signal).run();
+  const { records: letters, error, isTruncated } = progress;
+  // The rest of the offsets are the dead letters of other queues.
+  const isComplete = error === null && letters.length < lettersMax && !isTruncated;
+  return {
+    topic,
+    ranges: search.ranges,
+    total: isComplete ? letters.length : total,
+    letters,
+    error,
+  };
+}
+
+function headerOf({ headers }: LogRecord, name: string): string {
+  return headers.find(({ key }) => key === name)?.value.text ?? unknown;
+}
+
+function LetterTable({ topic, letters }: { topic: string; letters: readonly LogRecord[] }) {
+  const idOf = ({ partition, offset }: LogRecord) => `${partition}:${offset}`;
+  return (
+    <Table
+      label="Dead letters"
+      rows={letters}
+      keyOf={idOf}
+      empty={<Empty title="No dead letters">No failed job needs action.</Empty>}
+      columns={(column) => [
+        column.optional(
+          { ...column.text("Failed at", (row) => localTime(row.timestamp), 250), kind: "mono" },
+          1,
+        ),
+        {
+          title: "Error",
+          sortBy: (row) => headerOf(row, DeadLetterHeader.message),
+          cell: (row) => (
+            <a
+              href={`${href("topics", topic)}?record=${idOf(row)}`}
+              title={headerOf(row, DeadLetterHeader.message)}
+            >
+              {headerOf(row, DeadLetterHeader.message)}
+            </a>
+          ),
+        },
+        column.optional(
+          column.number(
+            "Attempts",
+            (row) => Number(headerOf(row, DeadLetterHeader.deliveryCount)) || null,
+            92,
+          ),
+        ),
+        column.optional(
+          { title: "Key", width: 140, kind: "mono", cell: (row) => <Preview payload={row.key} /> },
+          2,
+        ),
+        { title: "Job", kind: "mono", cell: (row) => <Preview payload={row.value} /> },
+      ]}
+    />
+  );
+}
+
+function DeadLettersCard(props: Props & { readonly query: Query<DeadLetters> }) {
+  const { group, query } = props;
+  const { topic, total = 0, letters = [], error = null } = query.data ?? {};
+  const filter = new URLSearchParams({
+    mode: "header",
+    filter: `${DeadLetterHeader.group}=${group}`,
+  });
+  const note = topic && (
+    <>
+      Failed jobs in <a href={`${href("topics", topic)}?${filter.toString()}`}>{topic}</a> that have
+      not been sent back.
+      {error === null && letters.length < total && ` These are the newest ${letters.length}.`}
+    </>
+  );
+  return (
+    <Card title="Dead letters" note={note} actions={total > 0 && <Redrive {...props} />}>
+      <Loaded query={error === null ? query : { data: undefined, error }}>
+        {() =>
+          topic ? (
+            <LetterTable topic={topic} letters={letters} />
+          ) : (
+            <Empty title="No dead-letter topic">
+              This queue drops a job that has failed for good. To keep such jobs, run{" "}
+              <code>pyralog queue declare</code> with <code>--dead-letter-topic</code>.
+            </Empty>
+          )
+        }
+      </Loaded>
+    </Card>
+  );
+}
+
+export function QueueCards(props: Props & { readonly queue: Counts }) {
+  const { group, queue } = props;
+  const query = usePolled<DeadLetters>(["dead letters", group], (signal, previous) =>
+    loadDeadLetters(group, signal, previous),
+  );
+  return (
+    <>
+      <Card title="Jobs">
+        <Stats
+          values={{
+            Waiting: count(queue.waiting),
+            "In flight": count(queue.inFlight),
+            Retried: count(queue.retried),
+            ...(query.data?.topic === null
+              ? { Dropped: count(queue.dead) }
+              : { "Dead letters": count(query.data?.total) }),
+            "Deleted unfinished": count(queue.deleted),
+          }}
+        />
+      </Card>
+      <DeadLettersCard {...props} query={query} />
+    </>
+  );
+}
