@@ -6,11 +6,11 @@ import { benchConsume, benchDistant } from "./cases/consume.ts";
 import { benchCoordinator } from "./cases/coordinator.ts";
 import { benchCrash, crashWorkloads } from "./cases/crash.ts";
 import { benchEngine } from "./cases/engine.ts";
-import { benchEtcd } from "./cases/etcd.ts";
 import { benchFailover } from "./cases/failover.ts";
 import { benchHttp } from "./cases/http.ts";
 import { benchLatency } from "./cases/latency.ts";
 import { benchLeaderDisk } from "./cases/leader_disk.ts";
+import { benchOtherLogs } from "./cases/other_logs.ts";
 import { benchPartitions } from "./cases/partitions.ts";
 import { benchReplay, benchSustained, replayWorkloads } from "./cases/replay.ts";
 import { benchSameLoad } from "./cases/same_load.ts";
@@ -21,6 +21,7 @@ import {
   saturationWorkloads,
   scaleSettings,
   scaleWorkloads,
+  singleWriteWorkloads,
 } from "./cases/saturation.ts";
 import { benchStartup } from "./cases/startup.ts";
 import { benchSubscribers, subscriberWorkloads } from "./cases/subscribers.ts";
@@ -149,9 +150,17 @@ export const cases: Readonly<Record<string, Case>> = {
   },
   etcd: {
     description: "saturation beside etcd, which runs Raft for each record",
-    runOn: benchEtcd,
+    runOn: benchOtherLogs,
     workloads: Object.keys(saturationWorkloads),
     nodes: [3],
+    vs: ["etcd"],
+  },
+  "single-writes": {
+    description: "one record per request; a workload is PARTITIONSxREQUESTS_IN_FLIGHT",
+    runOn: benchOtherLogs,
+    workloads: Object.keys(singleWriteWorkloads),
+    nodes: [3],
+    vs: ["etcd", "nats", "nats-fsync", ...brokers],
   },
   coordinator: {
     description: "the partitions that a dedicated coordinator leads on slow disks; needs root",

@@ -2,9 +2,9 @@
 
 import { startCpuMeter, startDataThreadMeter } from "../harness/cpu.ts";
 import type { Options } from "../harness/options.ts";
-import { compare, type Side, warmUpJit } from "../harness/rounds.ts";
+import { compare, type Side, warmUp, warmUpJit } from "../harness/rounds.ts";
 import { deleteAllRecords, type Server, waitForIdle, withTopic } from "../harness/servers.ts";
-import { batchOf, connectProducers, type Tls } from "../load/saturate.ts";
+import { batchOf, connectProducers, type ProducerOptions, type Tls } from "../load/saturate.ts";
 import { startSystem } from "../systems/systems.ts";
 
 export const recordBytes = 100;
@@ -14,13 +14,15 @@ const replicationLagMs = 150;
 /** The most records that fit in 16 KiB. */
 export const recordsPer16k = 148;
 
+interface Shape extends Pick<ProducerOptions, "sharesRequests" | "inFlight"> {
+  readonly recordsPerBatch: number;
+  readonly partitions: number;
+  /** Records in one run. */
+  readonly count: number;
+}
+
 /** 9,000 records make about 1 MB. */
-export const saturationWorkloads: Readonly<
-  Record<
-    string,
-    { recordsPerBatch: number; partitions: number; count: number; sharesRequests?: true }
-  >
-> = {
+export const saturationWorkloads: Readonly<Record<string, Shape>> = {
   "16k-batches": { recordsPerBatch: recordsPer16k, partitions: 100, count: 2_000_000 },
   "16k-shared": {
     recordsPerBatch: recordsPer16k,
@@ -32,11 +34,24 @@ export const saturationWorkloads: Readonly<
   "single-record": { recordsPerBatch: 1, partitions: 100, count: 20_000 },
 };
 
+/** One record per request, by the number of partitions and of requests in flight. */
+export const singleWriteWorkloads: Readonly<Record<string, Shape>> = {
+  "1x60": { recordsPerBatch: 1, partitions: 1, inFlight: 60, count: 24_000 },
+  "1x1000": { recordsPerBatch: 1, partitions: 1, inFlight: 1000, count: 40_000 },
+  "100x60": { recordsPerBatch: 1, partitions: 100, inFlight: 60, count: 20_000 },
+  "100x1000": { recordsPerBatch: 1, partitions: 100, inFlight: 1000, count: 40_000 },
+};
+
+export function shapeOf(workload: string): Shape {
+  const shape = saturationWorkloads[workload] ?? singleWriteWorkloads[workload];
+  if (shape === undefined) throw new Error(`unknown workload ${workload}`);
+  return shape;
+}
+
 /** Returns the topic of a workload, and the side that saturates it on a server. */
 function loadOf(options: Options, workload: string, label: string, tls?: Tls) {
-  const shape = saturationWorkloads[workload];
-  if (shape === undefined) throw new Error(`unknown workload ${workload}`);
-  const { recordsPerBatch, partitions, sharesRequests } = shape;
+  const shape = shapeOf(workload);
+  const { recordsPerBatch, partitions, sharesRequests, inFlight } = shape;
   const topic = `saturation-${label}`;
   const wanted = options.count ?? shape.count / (options.quick ? 20 : 1);
   const batchesEach = Math.ceil(wanted / recordsPerBatch / partitions);
@@ -54,6 +69,7 @@ function loadOf(options: Options, workload: string, label: string, tls?: Tls) {
       using producers = await connectProducers(system.address, topic, batch, {
         tls,
         sharesRequests,
+        inFlight,
       });
       const [meter, dataThreads] = [startCpuMeter(system), startDataThreadMeter(system)];
       const [startMs, startCpu] = [performance.now(), process.cpuUsage()];
@@ -95,9 +111,9 @@ export async function saturate(
     const prepare = async (round: number) => {
       for (const side of own) await side.prepare?.(round);
     };
-    const sides = [...own, ...others.map((side) => ({ ...side, prepare }))];
-    await warmUpJit(sides, options, 20 * options.nodes);
-    await compare(sides, options, label);
+    await warmUpJit(own, options, 20 * options.nodes);
+    await warmUp(others, options.quick ? 0 : 1);
+    await compare([...own, ...others.map((side) => ({ ...side, prepare }))], options, label);
   });
 }
 

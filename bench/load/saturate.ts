@@ -4,6 +4,7 @@
 import { once } from "node:events";
 import { connect, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
+import { elementAt } from "../../src/base/arrays.ts";
 import { produceBody } from "../../test/harness/kafka/apis.ts";
 import { encodeBatch } from "../../test/harness/kafka/batch.ts";
 import { KafkaClient } from "../../test/harness/kafka/client.ts";
@@ -12,7 +13,7 @@ import { BodyWriter, parseAddress } from "../../test/harness/kafka/connection.ts
 /** Each has one connection to each leader. A node skips its time slices for a single address. */
 const sourceHosts = ["127.0.0.2", "127.0.0.3", "127.0.0.4", "127.0.0.5"];
 /** Kafka's default max.in.flight.requests.per.connection. */
-const requestsInFlightMax = 5;
+const defaultWindow = 5;
 /** Index, error code, base offset, append time and log start offset. */
 const partitionResponseBytes = 30;
 
@@ -38,6 +39,8 @@ function requestOf(topic: string, partitions: readonly number[], batch: Uint8Arr
 interface Sender {
   readonly socket: Socket;
   readonly requests: readonly Buffer[];
+  /** This many connections send the same requests, and divide the rounds. */
+  readonly sharers: number;
 }
 
 async function open(address: string, localAddress: string, tls: Tls | undefined): Promise<Socket> {
@@ -49,20 +52,25 @@ async function open(address: string, localAddress: string, tls: Tls | undefined)
 }
 
 function send(
-  { socket, requests }: Sender,
+  { socket, requests, sharers }: Sender,
   topic: string,
   rounds: number,
   durationMs: number,
+  window: number,
 ): Promise<void> {
   // After the size, correlation ID, topic count and topic name.
   const partitionCountAt = 4 + 4 + 4 + 2 + topic.length;
-  const total = rounds * requests.length;
+  const total = Math.ceil((rounds * requests.length) / sharers);
   const { promise, resolve, reject } = Promise.withResolvers<void>();
   let [due, sent, acknowledged] = [durationMs === 0 ? total : 0, 0, 0];
   let input: Buffer = Buffer.alloc(0);
   const fillWindow = () => {
-    for (; sent < Math.min(due, acknowledged + requestsInFlightMax); sent += 1)
-      socket.write(requests[sent % requests.length] ?? "");
+    const ready: Buffer[] = [];
+    for (; sent < Math.min(due, acknowledged + window); sent += 1)
+      ready.push(elementAt(requests, sent % requests.length));
+    // The clients of etcd and NATS also write a deep pipeline at once.
+    if (window > defaultWindow && ready.length > 1) socket.write(Buffer.concat(ready));
+    else for (const request of ready) socket.write(request);
   };
   socket.on("error", reject);
   socket.on("close", () => reject(new Error("the server closed the connection")));
@@ -103,28 +111,35 @@ export interface ProducerOptions {
    * requests of a busy Java producer do. Otherwise it has a single batch.
    */
   readonly sharesRequests?: boolean | undefined;
+  /** Requests in flight on all connections together. By default, each connection has five. */
+  readonly inFlight?: number | undefined;
 }
 
 export async function connectProducers(
   bootstrap: string,
   topic: string,
   batch: Uint8Array,
-  { tls, sharesRequests }: ProducerOptions = {},
+  { tls, sharesRequests, inFlight }: ProducerOptions = {},
 ): Promise<Producers> {
   const client = await KafkaClient.connect(bootstrap);
   const { nodes, leaders } = await client.leaders(topic).finally(() => client.close());
   const senders: Sender[] = [];
   for (const [leader, led] of Map.groupBy(leaders.keys(), (index) => leaders[index] ?? -1)) {
-    for (const [source, host] of sourceHosts.slice(0, led.length).entries()) {
-      const own = led.filter((_, index) => index % sourceHosts.length === source);
+    const sharers = inFlight !== undefined && leaders.length === 1 ? sourceHosts.length : 1;
+    for (const [source, host] of sourceHosts.slice(0, led.length * sharers).entries()) {
+      const own = led.filter((_, index) => sharers > 1 || index % sourceHosts.length === source);
       const groups = sharesRequests ? [own] : own.map((partition) => [partition]);
       const requests = groups.map((partitions) => requestOf(topic, partitions, batch));
-      senders.push({ socket: await open(nodes.get(leader) ?? "", host, tls), requests });
+      senders.push({ socket: await open(nodes.get(leader) ?? "", host, tls), requests, sharers });
     }
   }
   return {
     async run(rounds, durationMs = 0) {
-      await Promise.all(senders.map((sender) => send(sender, topic, rounds, durationMs)));
+      const windowOf = (index: number) =>
+        inFlight === undefined ? defaultWindow : Math.floor((inFlight + index) / senders.length);
+      await Promise.all(
+        senders.map((sender, index) => send(sender, topic, rounds, durationMs, windowOf(index))),
+      );
     },
     [Symbol.dispose]() {
       for (const { socket } of senders) socket.destroy();

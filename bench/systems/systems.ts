@@ -3,11 +3,20 @@
 import { freePort, freePorts } from "../../test/harness/process/child.ts";
 import { prepare as prepareEtcd } from "./etcd.ts";
 import { prepare as prepareKafka } from "./kafka.ts";
+import { prepare as prepareNats } from "./nats.ts";
 import { type System, type LaunchConfig, type NodeConfig, startCluster } from "./system.ts";
 import { prepare as prepareNode } from "./pyralog.ts";
 
 /** `direct` is Pyralog with direct I/O, and `baseline` is another Pyralog executable. */
-export type SystemName = "pyralog" | "direct" | "baseline" | "kafka" | "kafka-fsync" | "etcd";
+export type SystemName =
+  | "pyralog"
+  | "direct"
+  | "baseline"
+  | "kafka"
+  | "kafka-fsync"
+  | "etcd"
+  | "nats"
+  | "nats-fsync";
 
 export interface SystemOptions {
   /** Replaces this checkout's build. */
@@ -48,6 +57,7 @@ function prepareMember(
   const { executable, baseline, memberSettings, kafkaMemberSettings } = options;
   const settings = [...options.settings, ...((config && memberSettings?.(config)) ?? [])];
   const extra = { ...kafkaExtra, ...(config && kafkaMemberSettings?.(config)) };
+  const member = () => config ?? { id: 1, port, peerPorts: [freePort()], replicationFactor: 1 };
   switch (name) {
     case "pyralog":
       return prepareNode({ executable, settings, port, ...node });
@@ -66,9 +76,10 @@ function prepareMember(
     case "kafka-fsync":
       return prepareKafka({ flush: name === "kafka-fsync", extra, ...node });
     case "etcd":
-      return prepareEtcd(
-        config ?? { id: 1, port: freePort(), peerPorts: [freePort()], replicationFactor: 1 },
-      );
+      return prepareEtcd(member());
+    case "nats":
+    case "nats-fsync":
+      return prepareNats(member(), name === "nats-fsync");
   }
 }
 
