@@ -32,6 +32,7 @@ test {
     _ = @import("os/io_test.zig");
     _ = @import("codec/json.zig");
     _ = @import("codec/json_fuzz.zig");
+    _ = @import("codec/record_table.zig");
     _ = @import("codec/lz4.zig");
     _ = @import("codec/lz4_fuzz.zig");
     _ = @import("codec/matches.zig");

@@ -36,6 +36,7 @@ export interface Load {
   readonly hasFloor?: boolean;
   readonly hasLogin?: boolean;
   readonly hasIdempotencyKey?: boolean;
+  readonly isMinimal?: boolean;
   readonly addressCount?: number;
 }
 
@@ -61,6 +62,10 @@ export const loads: Readonly<Record<string, Load>> = {
   "write-1-addresses": write("Write 1, from 32 addresses", 1, { addressCount: connectionCount }),
   "write-100": write("Write 100", 100),
   "write-1000": write("Write 1,000", 1000),
+  "write-1000-minimal": write("Write 1,000 with return=minimal", 1000, {
+    isMinimal: true,
+    hasFloor: false,
+  }),
   ndjson: write("Upload 10,000 lines of NDJSON", 10_000, {
     type: "application/x-ndjson",
     encode: (events) => events.map((each) => `${JSON.stringify(each)}\n`).join(""),
@@ -112,6 +117,7 @@ function headOf(load: Load, n: number, body: Buffer): string {
     "host: localhost",
   ];
   if (load.hasLogin) lines.push(`authorization: Basic ${btoa(`${login.user}:${login.password}`)}`);
+  if (load.isMinimal) lines.push("prefer: return=minimal");
   if (load.hasIdempotencyKey) lines.push(`idempotency-key: ${crypto.randomUUID()}`);
   return `${lines.join("\r\n")}\r\n\r\n`;
 }

@@ -20,6 +20,7 @@ function measurements(ours: readonly number[], theirs: readonly number[]): Measu
   return {
     source: "",
     versionOf: () => "1.2.3",
+    has: () => true,
     samples,
     median: (key, figure, side) => median(samples(key, figure, side)),
     isCold: (_, side) => side === "kafka",

@@ -108,9 +108,9 @@ export function performancePage(measured: Measurements): string {
   const httpLoads = table(
     ["Load", "Records per second", "CPU per record", "CPU of a server that stores nothing"],
     [
-      ...Object.entries(loads).map(([name, { label, hasFloor }]) =>
-        httpRow(label, `http/${name}/1`, hasFloor),
-      ),
+      ...Object.entries(loads)
+        .filter(([name]) => measured.has(`http/${name}/1`))
+        .map(([name, { label, hasFloor }]) => httpRow(label, `http/${name}/1`, hasFloor)),
       httpRow("Write 100, three nodes", "http/write-100/3"),
       httpRow("Write 1,000, three nodes", "http/write-1000/3"),
     ],

@@ -47,6 +47,7 @@ export interface Measurements {
   /** The release of Pyralog that was measured. */
   versionOf(key: string): string;
   /** Throws if the figure was not measured. */
+  has(key: string): boolean;
   samples(key: string, figure: string, side?: string): readonly number[];
   median(key: string, figure: string, side?: string): number;
   /** Whether JIT compilation still took much of the side's CPU. */
@@ -88,6 +89,7 @@ export function measurementsOf(results: readonly Result[]): Measurements {
   return {
     source: `The steps of \`bun run bench release\` ran at ${commitsOf(results)}, on ${cpus} cores (${cpu}) with ${memory_gb} GB of memory and ${fs}. Other processes disturbed ${disturbed} of ${rounds} rounds.`,
     versionOf: (key) => elementAt(byKey.get(key) ?? [], 0).version,
+    has: (key) => byKey.has(key),
     samples,
     median: (key, figure, side) => median(samples(key, figure, side)),
     isCold: (key, side) => median(find(key, "jit_share", side) ?? [0]) >= warmJitShare,

@@ -77,11 +77,9 @@ export function loadParser(): void {
 
 /** @throws CommandError that names the line. */
 export function parseLine(line: Uint8Array, location: string): LineRecord {
-  const list = new RecordList(line.length + 16);
+  const list = new RecordList(line);
   try {
-    parseJsonRecord(line, list, {
-      isExport: true,
-    });
+    parseJsonRecord(line, list, { isExport: true });
   } catch (error) {
     if (!(error instanceof RecordError)) throw error;
     throw new CommandError(

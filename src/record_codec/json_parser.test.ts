@@ -10,8 +10,9 @@ library(embedded);
 /** The stored values, or the problem. Latin-1 lets a text have invalid UTF-8. */
 function outcomeOf(text: string): string {
   try {
-    const list = new RecordList(0);
-    parseJsonBody(Buffer.from(text, "latin1"), list);
+    const body = Buffer.from(text, "latin1");
+    const list = new RecordList(body);
+    parseJsonBody(body, list);
     const values = list.partitions.map((_, i) => list.recordAt(i).value);
     return values.map((value) => value && Buffer.from(value).toString()).join();
   } catch (error) {

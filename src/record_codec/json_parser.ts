@@ -14,9 +14,28 @@ import { afterWhitespace, JsonScanner, spells } from "../text/json_scanner.ts";
 import { nearest } from "../text/suggestion.ts";
 import { varintBytes } from "./byte_writer.ts";
 import { digitsAt, parseTimeAt, timeMsMax } from "./iso_time.ts";
-import { type RecordList, unset } from "./record_list.ts";
+import {
+  fieldAt,
+  fieldOf,
+  Fields,
+  headerFields,
+  listFields,
+  names,
+  proxyListFields,
+  proxyRecordFields,
+  recordFields,
+  unknown,
+} from "./json_fields.ts";
+import {
+  type Column,
+  headersColumn,
+  keyColumn,
+  type RecordList,
+  unset,
+  valueColumn,
+} from "./record_list.ts";
 import { encodedValueTypes, isExact, isNumberStart } from "./value_types.ts";
-import { convertJson, JsonConversion, skipJson } from "../storage/storage.ts";
+import { convertJson, JsonConversion, scanJson } from "../storage/storage.ts";
 
 /** The input is invalid. The message ends with what to do next. */
 export class RecordError extends Error {
@@ -47,22 +66,21 @@ export interface JsonOptions {
   readonly isExport?: boolean;
 }
 
-/** The most frequent come first. */
-const names = [
-  ...["value", "key", "headers", "valueBase64", "keyBase64", "partition", "timestamp"],
-  ...["topic", "offset", "valueEncoding", "partitionCount", "records", "next", "atEnd", "name"],
-];
-const [value, key, headers, valueBase64, keyBase64, partition, timestamp] = [0, 1, 2, 3, 4, 5, 6];
-const [topic, offset, valueEncoding, partitionCount] = [7, 8, 9, 10];
-const [records, next, atEnd, name] = [11, 12, 13, 14];
-const unknown = names.length;
-const fieldsByName = new Map(names.map((each, field) => [each, field]));
-
-const maskOf = (...fields: number[]): number => fields.reduce((all, each) => all | (1 << each), 0);
-const recordFields = (1 << records) - 1;
-const listFields = maskOf(records, next, atEnd);
-const headerFields = maskOf(key, name, value, valueBase64);
-const proxyFields = maskOf(key, value, partition);
+const value = fieldOf("value");
+const key = fieldOf("key");
+const headers = fieldOf("headers");
+const valueBase64 = fieldOf("valueBase64");
+const keyBase64 = fieldOf("keyBase64");
+const partition = fieldOf("partition");
+const timestamp = fieldOf("timestamp");
+const topic = fieldOf("topic");
+const offset = fieldOf("offset");
+const valueEncoding = fieldOf("valueEncoding");
+const partitionCount = fieldOf("partitionCount");
+const records = fieldOf("records");
+const next = fieldOf("next");
+const atEnd = fieldOf("atEnd");
+const name = fieldOf("name");
 
 const [quote, comma, colon, lowerN] = [0x22, 0x2c, 0x3a, 0x6e];
 const [openBracket, closeBracket, openBrace, closeBrace] = [0x5b, 0x5d, 0x7b, 0x7d];
@@ -73,27 +91,6 @@ const pointerCharsMax = 256;
 /** Unlike a TextDecoder, it needs no view. */
 const { utf8Slice } = Buffer.prototype as { utf8Slice: (start: number, end: number) => string }; // proof: Bun has this method of Node
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
-
-/** Where the values of one object's fields are. The entry `unknown` has the first unknown name. */
-class Fields {
-  readonly starts = new Int32Array(unknown + 1);
-  readonly ends = new Int32Array(unknown + 1);
-  /** A bit for each field that the object has, and for each of those that is not null. */
-  present = 0;
-  set = 0;
-
-  has(field: number): boolean {
-    return (this.set & (1 << field)) !== 0;
-  }
-
-  start(field: number): number {
-    return this.starts[field] ?? 0;
-  }
-
-  end(field: number): number {
-    return this.ends[field] ?? 0;
-  }
-}
 
 // Parsing is synchronous, so all parsers share these.
 const [ofRecord, ofHeader] = [new Fields(), new Fields()];
@@ -139,13 +136,9 @@ export function tooManyRecords(): RecordError {
   return new RecordError("body-too-large", detail);
 }
 
-/** The field whose name and closing quote are at `start`. */
-function fieldAt(json: Uint8Array, start: number): number {
-  for (let field = 0; field < unknown; field += 1) {
-    const each = names[field] ?? "";
-    if (json[start + each.length] === quote && spells(json, start, each)) return field;
-  }
-  return unknown;
+/** The position after the value that follows `start`, or -1 if it is malformed or too deep. */
+function skipJson(json: Uint8Array, start: number, depthMax: number): number {
+  return scanJson(json, start, depthMax) >> 1;
 }
 
 class Parser {
@@ -153,18 +146,22 @@ class Parser {
   readonly #out: RecordList;
   readonly #options: JsonOptions;
   readonly #firstIndex: number;
+  readonly #sideBytes: number;
   /** The object that is being read, for error messages. A record's or header's index is -1 outside one. */
   #isEnvelope = false;
   #recordIndex = -1;
   #headerIndex = -1;
   /** The start of the last value that was scanned. */
   #scannedAt = 0;
+  /** Where the side buffer has the headers of all strings without others, or -1. */
+  #stringHeadersAt = -1;
 
   constructor(json: Uint8Array, out: RecordList, options: JsonOptions) {
     this.#json = json;
     this.#out = out;
     this.#options = options;
     this.#firstIndex = out.count;
+    this.#sideBytes = out.side.position;
   }
 
   parse(mayBeList: boolean): void {
@@ -172,7 +169,7 @@ class Parser {
       if (!isUtf8(this.#json)) this.#failSyntax();
       if (!mayBeList || !this.#tryPlainList()) this.#parseAny(mayBeList);
     } catch (error) {
-      this.#out.truncate(this.#firstIndex);
+      this.#out.truncate(this.#firstIndex, this.#sideBytes);
       throw error;
     }
   }
@@ -191,8 +188,8 @@ class Parser {
     } catch (error) {
       if (!(error instanceof RecordError)) throw error;
     }
-    this.#out.truncate(this.#firstIndex);
-    this.#recordIndex = this.#headerIndex = -1;
+    this.#out.truncate(this.#firstIndex, this.#sideBytes);
+    this.#recordIndex = this.#headerIndex = this.#stringHeadersAt = -1;
     return false;
   }
 
@@ -204,7 +201,7 @@ class Parser {
       throw new RecordError("validation", 'the body is an array. Wrap it as {"records": [...]}.');
     if (!mayBeList || !(ofRecord.has(records) || isRestProxy)) return this.#addRecord(start);
     this.#isEnvelope = true;
-    if (isRestProxy) this.#checkObject(ofRecord, start, maskOf(records), 0);
+    if (isRestProxy) this.#checkObject(ofRecord, start, proxyListFields, 0);
     else this.#checkObject(ofRecord, start, listFields, recordFields);
     if (!ofRecord.has(records)) this.#fail(records, "is required. See /docs");
     this.#checkString(ofRecord, next);
@@ -234,7 +231,7 @@ class Parser {
   /** Locates the fields of an object whose own level is `depth`. It skips any other value. */
   #scanObject(fields: Fields, start: number, depth: number): number {
     const json = this.#json;
-    fields.present = fields.set = 0;
+    fields.present = fields.set = fields.escaped = 0;
     this.#scannedAt = start;
     if (json[start] !== openBrace) return skipJson(json, start, jsonDepthMax - depth + 1);
     let at = afterWhitespace(json, start + 1);
@@ -246,16 +243,18 @@ class Parser {
       const valueStart = this.#after(nameEnd, colon);
       if (valueStart < 0) break;
       this.#scannedAt = afterWhitespace(json, valueStart);
-      const end = skipJson(json, this.#scannedAt, jsonDepthMax - depth);
+      const scan = scanJson(json, this.#scannedAt, jsonDepthMax - depth);
+      const end = scan >> 1;
       if (end < 0) break;
       // The name may have escapes.
-      if (field === unknown) field = fieldsByName.get(this.#stringAt(at, nameEnd)) ?? unknown;
+      if (field === unknown) field = fieldOf(this.#stringAt(at, nameEnd));
       const bit = 1 << field;
       if (field !== unknown || (fields.present & bit) === 0) {
         fields.starts[field] = field === unknown ? at : this.#scannedAt;
         fields.ends[field] = field === unknown ? nameEnd : end;
       }
       fields.present |= bit;
+      fields.escaped |= (scan & 1) << field;
       fields.set = json[this.#scannedAt] === lowerN ? fields.set & ~bit : fields.set | bit;
       at = afterWhitespace(json, end);
       if (json[at] !== comma) return json[at] === closeBrace ? at + 1 : -1;
@@ -280,7 +279,7 @@ class Parser {
     const fields = ofRecord;
     const { isRestProxy = false } = this.#options;
     // A generated client has one type for both forms, and may send the fields of the other as null.
-    if (isRestProxy) this.#checkObject(fields, start, proxyFields, 0);
+    if (isRestProxy) this.#checkObject(fields, start, proxyRecordFields, 0);
     else this.#checkObject(fields, start, recordFields, listFields);
     const hasValue = (fields.present & (1 << value)) !== 0 || isRestProxy;
     if (fields.has(valueBase64) ? fields.has(value) : !hasValue) {
@@ -291,16 +290,12 @@ class Parser {
       const detail = `${this.#subject} has both key and keyBase64. Remove one of them.`;
       throw new RecordError("validation", detail, { pointer: "/key" });
     }
-    this.#writePart(fields, key, keyBase64, this.#options.key);
+    this.#setPart(keyColumn, key, keyBase64, this.#options.key);
     const encoding = this.#statedEncoding();
-    this.#writePart(fields, value, valueBase64, encoding);
+    this.#setPart(valueColumn, value, valueBase64, encoding);
     const type = encoding === undefined ? this.#valueType() : null;
     if (fields.has(headers)) this.#writeHeaders(fields.start(headers), type);
-    else if (type === null) this.#out.writeByte(0);
-    else {
-      this.#out.writeVarint(1);
-      this.#out.writeBytes(encodedValueTypes[type]);
-    }
+    else if (type !== null) this.#setTypeHeader(type);
     this.#checkString(fields, topic);
     this.#integerOf(offset, 0, Number.MAX_SAFE_INTEGER);
     const sourceCount = this.#integerOf(partitionCount, 1, partitionMax);
@@ -331,42 +326,45 @@ class Parser {
     return isExact(this.#textOf(ofRecord, value)) ? null : "json";
   }
 
-  #writePart(
-    fields: Fields,
-    field: number,
-    base64: number,
-    encoding: FieldEncoding = "text",
-  ): void {
+  #setPart(column: Column, field: number, base64: number, encoding: FieldEncoding = "text"): void {
+    const fields = ofRecord;
     const start = fields.start(field);
     const end = fields.end(field);
     if (!fields.has(field)) {
-      if (fields.has(base64)) this.#writeString(fields, base64, JsonConversion.base64);
-      else this.#out.writeVarint(-1);
-    } else if (encoding === "base64") this.#writeString(fields, field, JsonConversion.paddedBase64);
-    else if (encoding === "text" && this.#json[start] === quote) this.#writeString(fields, field);
-    else {
-      this.#out.writeVarint(end - start);
-      this.#out.writeBytes(this.#json, start, end);
-    }
+      if (fields.has(base64)) this.#setConverted(column, base64, JsonConversion.base64);
+    } else if (encoding === "base64")
+      this.#setConverted(column, field, JsonConversion.paddedBase64);
+    else if (encoding === "json" || this.#json[start] !== quote)
+      this.#out.setField(column, this.#json, start, end);
+    else if ((fields.escaped & (1 << field)) === 0)
+      this.#out.setField(column, this.#json, start + 1, end - 1);
+    else this.#setConverted(column, field, JsonConversion.text);
   }
 
-  /** Writes the size and the bytes. The size is not known yet, but it is at most that of the source. */
-  #writeString(fields: Fields, field: number, conversion: number = JsonConversion.text): void {
+  #setConverted(column: Column, field: number, conversion: number): void {
+    const start = this.#reserveSide(ofRecord.start(field));
+    this.#convert(ofRecord, field, conversion);
+    this.#out.setSideField(column, start);
+  }
+
+  /**
+   * Returns the position in the side buffer. The records of a body tend to be alike, so the first use makes
+   * room for all that follows `start` in the body.
+   */
+  #reserveSide(start: number): number {
+    const { side } = this.#out;
+    if (side.position === 0) side.reserve(this.#json.length - start);
+    return side.position;
+  }
+
+  /** Appends the content of a string to the side buffer, and returns its size. */
+  #convert(fields: Fields, field: number, conversion: number): number {
     this.#checkString(fields, field);
-    const out = this.#out;
+    const { side } = this.#out;
     const start = fields.start(field) + 1;
     const end = fields.end(field) - 1;
-    const sizeAt = out.position;
-    out.writeVarint(end - start);
-    const contentAt = out.position;
-    const size = convertJson(
-      conversion,
-      this.#json,
-      start,
-      end,
-      out.reserve(end - start),
-      contentAt,
-    );
+    const target = side.reserve(end - start);
+    const size = convertJson(conversion, this.#json, start, end, target, side.position);
     if (size < 0 && conversion !== JsonConversion.text)
       this.#fail(field, "is invalid. Expected base64");
     if (size < 0)
@@ -374,13 +372,35 @@ class Parser {
         field,
         "has a lone surrogate, which UTF-8 cannot encode. Send the bytes as base64",
       );
-    out.position += size;
-    if (size === end - start) return;
+    side.position += size;
+    return size;
+  }
+
+  #setTypeHeader(type: ValueType): void {
+    const { side } = this.#out;
+    const header = encodedValueTypes[type];
+    let start = type === "string" ? this.#stringHeadersAt : -1;
+    if (start < 0) {
+      start = side.position;
+      side.writeVarint(1);
+      side.writeBytes(header);
+      if (type === "string") this.#stringHeadersAt = start;
+    }
+    this.#out.setSideField(headersColumn, start, start + 1 + header.length);
+  }
+
+  /** Writes a size and the bytes. The size is not known yet, but it is at most that of the source. */
+  #writeHeaderField(field: number, conversion: number = JsonConversion.text): void {
+    const { side } = this.#out;
+    const sizeAt = side.position;
+    side.writeVarint(ofHeader.end(field) - ofHeader.start(field) - 2);
+    const contentAt = side.position;
+    const size = this.#convert(ofHeader, field, conversion);
     if (sizeAt + varintBytes(size) < contentAt)
-      out.bytes.copyWithin(sizeAt + varintBytes(size), contentAt, out.position);
-    out.position = sizeAt;
-    out.writeVarint(size);
-    out.position += size;
+      side.bytes.copyWithin(sizeAt + varintBytes(size), contentAt, side.position);
+    side.position = sizeAt;
+    side.writeVarint(size);
+    side.position += size;
   }
 
   #writeHeaders(start: number, type: ValueType | null): void {
@@ -388,8 +408,8 @@ class Parser {
     const addedCount = type === null ? 0 : 1;
     const headersMax = this.#options.isExport === true ? Infinity : jsonHeadersMax - addedCount;
     if (json[start] !== openBracket) this.#fail(headers, "is invalid. Expected array");
-    const out = this.#out;
-    const countAt = out.position;
+    const out = this.#out.side;
+    const countAt = this.#reserveSide(start);
     out.writeByte(0);
     let count = 0;
     for (let at = this.#after(start + 1, closeBracket) < 0 ? start + 1 : -1; at >= 0; count += 1) {
@@ -400,15 +420,15 @@ class Parser {
       this.#checkObject(fields, headerStart, headerFields, 0);
       if (fields.has(key) === fields.has(name))
         this.#fail(key, 'needs exactly one key. Send either "key" or "name"');
-      this.#writeString(fields, fields.has(key) ? key : name);
+      this.#writeHeaderField(fields.has(key) ? key : name);
       this.#checkString(fields, value);
-      if (fields.has(value) && fields.has(valueBase64)) {
+      const { position } = out;
+      if (fields.has(valueBase64)) this.#writeHeaderField(valueBase64, JsonConversion.base64);
+      if (fields.has(value)) {
         // The text wins, but the other field must be valid too.
-        const { position } = out;
-        this.#writeString(fields, valueBase64, JsonConversion.base64);
         out.position = position;
-      }
-      this.#writePart(fields, value, valueBase64);
+        this.#writeHeaderField(value);
+      } else if (!fields.has(valueBase64)) out.writeVarint(-1);
       this.#headerIndex = -1;
     }
     if (type !== null) out.writeBytes(encodedValueTypes[type]);
@@ -419,6 +439,7 @@ class Parser {
     out.position = countAt;
     out.writeVarint(count);
     out.position = end + extraBytes;
+    this.#out.setSideField(headersColumn, countAt);
   }
 
   #timestampOf(): number {

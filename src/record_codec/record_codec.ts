@@ -3,7 +3,7 @@
 // JSON code handles single records without building an object or a string for them (ADR 158). It needs
 // the native library, except for `JsonWriter.writeField`.
 
-export { ByteWriter, varintBytes } from "./byte_writer.ts";
+export { ByteWriter } from "./byte_writer.ts";
 export { describeCounts, keepsPartition, type PartitionChoice } from "./copies.ts";
 export { isoTime, parseTime, timeMsMax } from "./iso_time.ts";
 export {
@@ -24,6 +24,14 @@ export {
   type Receipts,
   recordsOf,
 } from "./page.ts";
-export { numberAt, RecordList, type Selection, unset, writeBatch } from "./record_list.ts";
+export {
+  keyColumn,
+  numberAt,
+  RecordList,
+  type Selection,
+  unset,
+  valueColumn,
+  writeBatch,
+} from "./record_list.ts";
 export { type Layout, type Rendered, render } from "./render.ts";
 export { library, resolveLibrary } from "../storage/storage.ts";

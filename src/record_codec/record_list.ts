@@ -1,18 +1,38 @@
-// The records of a write, between its body and its batches. Each record's key, value and headers are
-// already encoded as in a batch (wire/batch.ts), so building a batch takes one copy per record.
+// The records of a write, between its body and its batches: a table with the ranges of each record's key,
+// value and headers. A field that is stored as the client sent it stays in the body, and is copied only
+// into its batch. Any other, such as a string with escapes, is written to a side buffer first.
 
+import { freeBuffer } from "../base/arrays.ts";
 import { assert } from "../base/assert.ts";
+import { writeRecordTable } from "../storage/storage.ts";
 import { batchHeaderBytes, type Checksum } from "../wire/batch.ts";
 import { murmur2 } from "../wire/murmur2.ts";
-import { type BatchOptions, type NewRecord, readPayload, sealBatch } from "../wire/records.ts";
-import { Varints } from "../wire/varints.ts";
+import {
+  type BatchOptions,
+  decodeHeaders,
+  type NewRecord,
+  type RecordHeader,
+  sealBatch,
+} from "../wire/records.ts";
 import { ByteWriter, varintBytes } from "./byte_writer.ts";
 
 /** In place of a partition or a timestamp that the client has not set. */
 export const unset = -2;
 
+/** Where a field's start and size are in a row (zig/codec/record_table.zig). */
+export const keyColumn = 0;
+export const valueColumn = 2;
+/** The headers are encoded as in a batch, beginning with their count. */
+export const headersColumn = 4;
+export type Column = typeof keyColumn | typeof valueColumn | typeof headersColumn;
+const rowLength = 6;
+/** Only sizes the first table. */
+const typicalRecordBytes = 200;
+
 const encoder = new TextEncoder();
-const varints = new Varints();
+const noBytes = new Uint8Array(0);
+/** The index and the timestamp delta of each record that one native call writes. */
+const picks = new Float64Array(2 * 1024);
 
 /** Like `elementAt`, which is slow for each record, because its callers pass every kind of array. */
 export function numberAt(array: readonly number[], index: number): number {
@@ -21,42 +41,92 @@ export function numberAt(array: readonly number[], index: number): number {
   return value;
 }
 
-export class RecordList extends ByteWriter {
+function cellAt(table: Int32Array, index: number): number {
+  const value = table[index];
+  assert(value !== undefined, "the record is in the table");
+  return value;
+}
+
+/** To add a record, call `add`, or set its fields and then call `endRecord`. An unset field is null. */
+export class RecordList {
   readonly partitions: number[] = [];
   /** Unix ms. */
   readonly timestamps: number[] = [];
   /** For the records of an export: the partition count of their topic. Empty, or with holes, for others. */
   readonly sourceCounts: (number | undefined)[] = [];
-  /** Record `i` is `bytes[bounds[i]..bounds[i + 1])`. */
-  readonly #bounds = [0];
+  readonly side = new ByteWriter(0);
+  readonly #source: Uint8Array;
+  /** Has a row for the next record too. A start beyond the source is in `side`. A size of -1 is null. */
+  #table: Int32Array;
+
+  /** The list takes over `source`, which must not change, because a batch can be built more than once. */
+  constructor(source: Uint8Array = noBytes) {
+    this.#source = source;
+    this.#table = new Int32Array(rowLength * (2 + Math.floor(source.length / typicalRecordBytes)));
+    this.#clearNext();
+  }
 
   get count(): number {
     return this.partitions.length;
   }
 
-  /** Copies the record. */
+  /** Copies the record, except for a value that is the whole source. */
   add({ key, value, headers = [], timestamp }: NewRecord, partition = unset): this {
-    this.#writeField(key);
-    this.#writeField(value);
-    this.writeVarint(headers.length);
-    for (const header of headers) {
-      this.#writeField(encoder.encode(header.key));
-      this.#writeField(header.value);
-    }
+    if (key !== null) this.setField(keyColumn, key, 0, key.length);
+    if (value !== null) this.setField(valueColumn, value, 0, value.length);
+    if (headers.length > 0) this.#setHeaders(headers);
     this.endRecord(partition, timestamp);
     return this;
   }
 
-  #writeField(field: Uint8Array | null): void {
-    this.writeVarint(field?.length ?? -1);
-    if (field !== null) this.writeBytes(field);
+  #setHeaders(headers: readonly RecordHeader[]): void {
+    const { side } = this;
+    const start = side.position;
+    side.writeVarint(headers.length);
+    for (const { key, value } of headers)
+      for (const field of [encoder.encode(key), value]) {
+        side.writeVarint(field?.length ?? -1);
+        if (field !== null) side.writeBytes(field);
+      }
+    this.setSideField(headersColumn, start);
   }
 
-  /** Makes a record of the bytes that have been written since the last one. */
+  /** Sets a field of the next record to `bytes[start..end)`. It copies them unless they are the source. */
+  setField(column: Column, bytes: Uint8Array, start: number, end: number): void {
+    if (bytes === this.#source) return this.#setRange(column, start, end - start);
+    const { position } = this.side;
+    this.side.writeBytes(bytes, start, end);
+    this.setSideField(column, position);
+  }
+
+  /** Sets a field of the next record to a range of `side`, which records may share. */
+  setSideField(column: Column, start: number, end = this.side.position): void {
+    this.#setRange(column, this.#source.length + start, end - start);
+  }
+
+  #setRange(column: Column, start: number, size: number): void {
+    const at = rowLength * this.count + column;
+    this.#table[at] = start;
+    this.#table[at + 1] = size;
+  }
+
   endRecord(partition: number, timestamp: number): void {
-    this.#bounds.push(this.position);
     this.partitions.push(partition);
     this.timestamps.push(timestamp);
+    if (rowLength * this.count === this.#table.length) this.#grow();
+    this.#clearNext();
+  }
+
+  #grow(): void {
+    const larger = new Int32Array(4 * this.#table.length);
+    larger.set(this.#table);
+    this.#table = larger;
+  }
+
+  #clearNext(): void {
+    const at = rowLength * this.count + 1;
+    const table = this.#table;
+    table[at + keyColumn] = table[at + valueColumn] = table[at + headersColumn] = -1;
   }
 
   /** Applies to the last record. */
@@ -64,54 +134,97 @@ export class RecordList extends ByteWriter {
     this.sourceCounts[this.count - 1] = partitionCount;
   }
 
-  /** Keeps the first `count` records. */
-  truncate(count: number): void {
+  /** Keeps the first `count` records, and the `sideBytes` that `side` had after them. */
+  truncate(count: number, sideBytes: number): void {
     this.partitions.length = this.timestamps.length = count;
     this.sourceCounts.splice(count);
-    this.#bounds.length = count + 1;
-    this.position = this.#startOf(count);
+    this.side.position = sideBytes;
+    this.#clearNext();
   }
 
-  #startOf(index: number): number {
-    return numberAt(this.#bounds, index);
+  /** Frees the large buffers, including the source unless it is part of a larger one. */
+  free(): void {
+    const source = this.#source;
+    if (source.length === source.buffer.byteLength) freeBuffer(source);
+    this.side.free();
+  }
+
+  #sizeOf(index: number, column: Column): number {
+    return cellAt(this.#table, rowLength * index + column + 1);
+  }
+
+  /** Returns a view of the field. */
+  fieldAt(index: number, column: Column): Uint8Array | null {
+    const size = this.#sizeOf(index, column);
+    if (size < 0) return null;
+    const start = cellAt(this.#table, rowLength * index + column);
+    const inSide = start - this.#source.length;
+    if (inSide < 0) return this.#source.subarray(start, start + size);
+    return this.side.bytes.subarray(inSide, inSide + size);
   }
 
   /** Decodes a record. Its fields are views of this list. */
   recordAt(index: number): Required<NewRecord> {
-    const fields = readPayload(this.bytes, this.#startOf(index), this.#startOf(index + 1));
-    return { ...fields, timestamp: numberAt(this.timestamps, index) };
+    const headers = this.fieldAt(index, headersColumn);
+    return {
+      key: this.fieldAt(index, keyColumn),
+      value: this.fieldAt(index, valueColumn),
+      headers: headers === null ? [] : decodeHeaders(headers),
+      timestamp: numberAt(this.timestamps, index),
+    };
   }
 
   hasKey(index: number): boolean {
-    // This is the varint of the size -1.
-    return this.bytes[this.#startOf(index)] !== 1;
+    return this.#sizeOf(index, keyColumn) >= 0;
   }
 
   /** The partition that Kafka's Java client chooses for the record's key, or `fallback` without a key. */
   partitionOfKey(index: number, partitionCount: number, fallback: number): number {
-    varints.reset(this.bytes);
-    varints.position = this.#startOf(index);
-    const size = varints.int32(this.position);
+    const size = this.#sizeOf(index, keyColumn);
     if (size < 0) return fallback;
-    const hash = murmur2(this.bytes, varints.position, varints.position + size);
+    const at = cellAt(this.#table, rowLength * index + keyColumn);
+    const isInSide = at >= this.#source.length;
+    const start = isInSide ? at - this.#source.length : at;
+    const hash = murmur2(isInSide ? this.side.bytes : this.#source, start, start + size);
     return (hash & 0x7fffffff) % partitionCount;
   }
 
-  /** The size of a record in a batch, without the varint that holds this size. */
+  /** The size of a record in a batch. */
   sizeInBatch(index: number, baseTimestamp: number, offsetDelta: number): number {
-    const timestampDelta = numberAt(this.timestamps, index) - baseTimestamp;
-    const payloadBytes = this.#startOf(index + 1) - this.#startOf(index);
-    return 1 + varintBytes(timestampDelta) + varintBytes(offsetDelta) + payloadBytes;
+    const deltas =
+      varintBytes(numberAt(this.timestamps, index) - baseTimestamp) + varintBytes(offsetDelta);
+    const fields =
+      fieldBytes(this.#sizeOf(index, keyColumn)) + fieldBytes(this.#sizeOf(index, valueColumn));
+    const size = 1 + deltas + fields + Math.max(1, this.#sizeOf(index, headersColumn));
+    return varintBytes(size) + size;
   }
 
-  copyToBatch(out: ByteWriter, index: number, baseTimestamp: number, offsetDelta: number): void {
-    out.writeVarint(this.sizeInBatch(index, baseTimestamp, offsetDelta));
-    out.writeByte(0);
-    out.writeVarint(numberAt(this.timestamps, index) - baseTimestamp);
-    out.writeVarint(offsetDelta);
-    out.writeBytes(this.bytes, this.#startOf(index), this.#startOf(index + 1));
+  /** Appends records to a batch that has `totals.count` already, and updates `totals`. */
+  copyToBatch(out: ByteWriter, indexes: readonly number[], totals: Totals): void {
+    const { baseTimestamp } = totals;
+    for (let first = 0; first < indexes.length; first += picks.length / 2) {
+      const count = Math.min(picks.length / 2, indexes.length - first);
+      let { maxTimestamp } = totals;
+      for (let i = 0; i < count; i += 1) {
+        const index = numberAt(indexes, first + i);
+        const timestamp = numberAt(this.timestamps, index);
+        if (timestamp > maxTimestamp) maxTimestamp = timestamp;
+        picks[2 * i] = index;
+        picks[2 * i + 1] = timestamp - baseTimestamp;
+      }
+      const table = { source: this.#source, side: this.side.bytes, rows: this.#table };
+      out.position = writeRecordTable(table, picks, count, totals.count, out.bytes, out.position);
+      totals.count += count;
+      totals.maxTimestamp = maxTimestamp;
+    }
   }
 }
+
+function fieldBytes(size: number): number {
+  return size < 0 ? 1 : varintBytes(size) + size;
+}
+
+type Totals = Record<"count" | "baseTimestamp" | "maxTimestamp", number>;
 
 /** Some records of a list, in order. */
 export interface Selection {
@@ -119,7 +232,10 @@ export interface Selection {
   readonly indexes: readonly number[];
 }
 
-/** Appends one uncompressed batch with all selected records, whose timestamps must be set. */
+/**
+ * Appends one uncompressed batch with all selected records, whose timestamps must be set. `out` must have
+ * room for its header and for the `sizeInBatch` of each record.
+ */
 export function writeBatch(
   out: ByteWriter,
   selections: readonly Selection[],
@@ -127,17 +243,12 @@ export function writeBatch(
   checksum: Checksum,
 ): void {
   const start = out.position;
-  out.reserve(batchHeaderBytes);
   out.position += batchHeaderBytes;
   const totals = { count: 0, baseTimestamp: -1, maxTimestamp: -1 };
-  for (const { records, indexes } of selections)
-    for (let i = 0; i < indexes.length; i += 1) {
-      const index = numberAt(indexes, i);
-      const timestamp = numberAt(records.timestamps, index);
-      if (totals.count === 0) totals.baseTimestamp = timestamp;
-      totals.maxTimestamp = Math.max(totals.maxTimestamp, timestamp);
-      records.copyToBatch(out, index, totals.baseTimestamp, totals.count);
-      totals.count += 1;
-    }
+  for (const { records, indexes } of selections) {
+    if (totals.count === 0)
+      totals.baseTimestamp = numberAt(records.timestamps, numberAt(indexes, 0));
+    records.copyToBatch(out, indexes, totals);
+  }
   sealBatch(out.bytes.subarray(start, out.position), totals, options, checksum);
 }

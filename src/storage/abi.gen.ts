@@ -2,7 +2,7 @@
 // change that file instead.
 
 /** The `pyralog_abi_hash()` of a compatible library. */
-export const abiHash = 0x234041bc;
+export const abiHash = 0xe2d06886;
 
 export const Status = {
   ok: 0,
@@ -411,6 +411,26 @@ export const symbols = {
   //   at)
   pyralog_json_convert: {
     args: ["u32", "u32", "buffer", "buffer_length", "u32", "u32", "buffer", "buffer_length", "u32"],
+    returns: "i32",
+  },
+  // pyralog_record_table_write(source, source_length, side, side_length, rows, rows_length, picks,
+  //   picks_length, count, first_delta, target, target_length, at)
+  pyralog_record_table_write: {
+    args: [
+      "buffer",
+      "buffer_length",
+      "buffer",
+      "buffer_length",
+      "buffer",
+      "buffer_length",
+      "buffer",
+      "buffer_length",
+      "u32",
+      "u32",
+      "buffer",
+      "buffer_length",
+      "u32",
+    ],
     returns: "i32",
   },
   // pyralog_decompress(codec, source, source_length, target, target_length, out)

@@ -36,8 +36,11 @@ export function nativeCrc32c(bytes: Uint8Array, start: number, end: number): num
   return library().pyralog_crc32c(0, bytes, bytes, start, end) >>> 0;
 }
 
-/** The position after the JSON value that follows `start`, or -1 if it is malformed or too deep. */
-export function skipJson(bytes: Uint8Array, start: number, depthMax: number): number {
+/**
+ * Returns twice the position after the JSON value that follows `start`, plus one if the value has escapes.
+ * Returns -1 if it is malformed or too deep.
+ */
+export function scanJson(bytes: Uint8Array, start: number, depthMax: number): number {
   return library().pyralog_json_skip(bytes, bytes, start, depthMax);
 }
 
@@ -72,6 +75,37 @@ export function convertJson(
     target,
     at,
   );
+}
+
+/**
+ * Encodes the first `count` picked records of a table (zig/codec/record_table.zig) at `at`, where `target`
+ * must have room for them. Returns the position after them.
+ */
+export function writeRecordTable(
+  { source, side, rows }: { source: Uint8Array; side: Uint8Array; rows: Int32Array },
+  picks: Float64Array,
+  count: number,
+  firstOffsetDelta: number,
+  target: Uint8Array,
+  at: number,
+): number {
+  const end = library().pyralog_record_table_write(
+    source,
+    source,
+    side,
+    side,
+    rows,
+    rows,
+    picks,
+    picks,
+    count,
+    firstOffsetDelta,
+    target,
+    target,
+    at,
+  );
+  assert(end >= 0, "the records are in their buffers, and fit in the target");
+  return end;
 }
 
 /** Decompresses LZ4 or Snappy and returns the filled prefix of `target`. */

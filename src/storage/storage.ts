@@ -13,7 +13,8 @@ export {
   nativeCompress,
   nativeCrc32c,
   nativeDecompress,
-  skipJson,
+  scanJson,
+  writeRecordTable,
   summarizeBatch,
   summarizeRecords,
 } from "./codec.ts";

@@ -251,12 +251,9 @@ export function recordAt(cursor: RecordCursor, records: Uint8Array): StoredRecor
   };
 }
 
-/** Decodes the key, value and headers of a valid record, which are `bytes[start..end)`. */
-export function readPayload(bytes: Uint8Array, start: number, end: number) {
-  const fields = fieldsAt(bytes, start);
-  const key = readField(fields, end);
-  const value = readField(fields, end);
-  return { key, value, headers: readHeaders(fields, end) };
+/** Decodes a valid list of headers, which begins with their count. */
+export function decodeHeaders(bytes: Uint8Array): RecordHeader[] {
+  return readHeaders(fieldsAt(bytes, 0), bytes.length);
 }
 
 function fieldsAt(bytes: Uint8Array, position: number): Varints {

@@ -5,11 +5,14 @@ const std = @import("std");
 
 pub const depth_limit = 63;
 
+const Block = @Vector(16, u8);
+
 const Scanner = struct {
     bytes: []const u8,
     at: usize,
     has_non_ascii: bool = false,
     has_whitespace: bool = false,
+    has_escapes: bool = false,
 
     const Error = error{Malformed};
 
@@ -98,14 +101,15 @@ const Scanner = struct {
             if (byte == '"') return;
             if (byte < ' ') return error.Malformed;
             if (byte >= 0x80) s.has_non_ascii = true;
-            if (byte == '\\') s.at += (escape_at(s.bytes[s.at..]) orelse return error.Malformed).size;
+            if (byte != '\\') continue;
+            s.has_escapes = true;
+            s.at += if (short_escapes[s.peek()] != 0) 1 else (escape_at(s.bytes[s.at..]) orelse return error.Malformed).size;
         }
     }
 };
 
 /// How many of the first bytes are known to need no attention in a string. It may count too few.
 inline fn plain_prefix(bytes: []const u8, allows_non_ascii: bool) usize {
-    const Block = @Vector(16, u8);
     var at: usize = 0;
     while (bytes.len - at >= 16) : (at += 16) {
         const block: Block = bytes[at..][0..16].*;
@@ -118,33 +122,29 @@ inline fn plain_prefix(bytes: []const u8, allows_non_ascii: bool) usize {
     return at;
 }
 
+/// By the byte after a backslash: the byte that the two stand for, or else 0.
+const short_escapes = table: {
+    var table: [256]u8 = @splat(0);
+    for ("\"\\/bfnrt", "\"\\/\x08\x0c\n\r\t") |letter, byte| table[letter] = byte;
+    break :table table;
+};
+
 /// Decodes what follows a backslash into a UTF-16 code unit.
 inline fn escape_at(bytes: []const u8) ?struct { unit: u16, size: usize } {
     if (bytes.len == 0) return null;
-    const unit: u16 = switch (bytes[0]) {
-        '"', '\\', '/' => |byte| byte,
-        'b' => 0x08,
-        'f' => 0x0c,
-        'n' => '\n',
-        'r' => '\r',
-        't' => '\t',
-        'u' => {
-            if (bytes.len < 5) return null;
-            var sum: u16 = 0;
-            for (bytes[1..5]) |digit| sum = sum << 4 | (std.fmt.charToDigit(digit, 16) catch return null);
-            return .{ .unit = sum, .size = 5 };
-        },
-        else => return null,
-    };
-    return .{ .unit = unit, .size = 1 };
+    if (short_escapes[bytes[0]] != 0) return .{ .unit = short_escapes[bytes[0]], .size = 1 };
+    if (bytes[0] != 'u' or bytes.len < 5) return null;
+    var sum: u16 = 0;
+    for (bytes[1..5]) |digit| sum = sum << 4 | (std.fmt.charToDigit(digit, 16) catch return null);
+    return .{ .unit = sum, .size = 5 };
 }
 
 /// Returns the position after the value that follows `start`, or null if it is malformed or nested more
 /// than `depth_max` deep. UTF-8 is not checked.
-pub fn skip(bytes: []const u8, start: usize, depth_max: u32) ?usize {
+pub fn skip(bytes: []const u8, start: usize, depth_max: u32) ?struct { end: usize, has_escapes: bool } {
     var scanner: Scanner = .{ .bytes = bytes, .at = start };
     scanner.value(depth_max) catch return null;
-    return scanner.at;
+    return .{ .end = scanner.at, .has_escapes = scanner.has_escapes };
 }
 
 /// Copies `json` as one line if it is exactly one value in UTF-8. `target` has the same length.
@@ -168,13 +168,22 @@ pub fn unescape(text: []const u8, target: []u8) ?usize {
     var at: usize = 0;
     var size: usize = 0;
     while (at < text.len) {
-        // Copying a whole block is faster than copying only its plain bytes.
-        if (text.len - at >= 16) {
-            target[size..][0..16].* = text[at..][0..16].*;
-            const plain = plain_prefix(text[at..][0..16], true);
-            at += plain;
-            size += plain;
-            if (plain == 16) continue;
+        // Copying whole blocks is faster than copying only their plain bytes.
+        if (text.len - at >= 2 * 16 + 1) {
+            const base = at;
+            var marks: u32 = @as(u16, @bitCast(@as(Block, text[at..][0..16].*) == @as(Block, @splat('\\'))));
+            while (true) {
+                target[size..][0..16].* = text[at..][0..16].*;
+                const mark = @max(at, base + @ctz(marks | 1 << 16));
+                size += mark - at;
+                at = mark;
+                if (marks == 0 or short_escapes[text[at + 1]] == 0) break;
+                target[size] = short_escapes[text[at + 1]];
+                size += 1;
+                marks &= ~(@as(u32, 3) << @intCast(at - base));
+                at += 2;
+            }
+            if (marks == 0) continue;
         }
         at += 1;
         if (text[at - 1] != '\\') {

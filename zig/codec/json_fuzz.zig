@@ -14,7 +14,7 @@ fn check(text: []const u8) !void {
     if (is_shallow and std.mem.find(u8, text, "\\u") == null)
         try testing.expectEqual(try std.json.validate(testing.allocator, text), is_valid);
     for (0..text.len + 2) |start| {
-        if (json.skip(text, start, 3)) |end| try testing.expect(end > start and end <= text.len);
+        if (json.skip(text, start, 3)) |value| try testing.expect(value.end > start and value.end <= text.len);
     }
     const size = json.unescape(text, target[0..text.len]) orelse return;
     try testing.expect(size <= text.len);

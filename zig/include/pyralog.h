@@ -9,7 +9,7 @@
 #include <stdint.h>
 
 /* The pyralog_abi_hash() of a compatible library. */
-#define PYRALOG_ABI_HASH 0x234041bcu
+#define PYRALOG_ABI_HASH 0xe2d06886u
 
 typedef int32_t pyralog_status;
 
@@ -593,6 +593,20 @@ int32_t pyralog_json_convert(
     size_t source_length,
     uint32_t start,
     uint32_t end,
+    uint8_t *target,
+    size_t target_length,
+    uint32_t at);
+int32_t pyralog_record_table_write(
+    const uint8_t *source,
+    size_t source_length,
+    const uint8_t *side,
+    size_t side_length,
+    const uint8_t *rows,
+    size_t rows_length,
+    const uint8_t *picks,
+    size_t picks_length,
+    uint32_t count,
+    uint32_t first_delta,
     uint8_t *target,
     size_t target_length,
     uint32_t at);

@@ -13,7 +13,6 @@ import {
   type PartitionChoice,
   type RecordList,
   unset,
-  varintBytes,
 } from "../../record_codec/record_codec.ts";
 import { batchResendsMax } from "../../limits/limits.ts";
 import { batchHeaderBytes } from "../../wire/batch.ts";
@@ -227,8 +226,7 @@ export class RecordWrite {
 
 /** What the record would add to the part's batch. */
 function sizeIn({ content, baseTimestamp }: RecordPart, index: number): number {
-  const size = content.records.sizeInBatch(index, baseTimestamp, content.indexes.length);
-  return varintBytes(size) + size;
+  return content.records.sizeInBatch(index, baseTimestamp, content.indexes.length);
 }
 
 /** Throws, because one such record shows that all of its export needs the choice. */

@@ -122,6 +122,7 @@ export function parseMsgpackBody(body: Uint8Array, into: RecordList): void {
   const records = isList
     ? validateList(parsed, "the body").records
     : [validateRecord(parsed, "the record")];
+  into.side.reserve(body.length);
   for (const { key = null, value, headers = [], timestamp: time, partition } of records) {
     const timestamp =
       typeof time === "string" ? timeOf(time, `record ${into.count}`) : (time ?? -1);

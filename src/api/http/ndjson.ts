@@ -37,7 +37,7 @@ const linesPerProblem = 32;
 const readerBytes = 256 * 1024;
 
 class LineGroup {
-  readonly records = new RecordList(256);
+  readonly records = new RecordList();
   /** The 1-based number of the line of each record. */
   readonly lines: number[] = [];
   /** By line number. */
@@ -267,7 +267,7 @@ class ProduceStream implements Stream {
   async #addChunk(chunk: Uint8Array): Promise<void> {
     const session = this.#session;
     await session.nextSlice();
-    this.#group.records.reserve(chunk.length);
+    this.#group.records.side.reserve(chunk.length);
     for (const line of this.#splitter.split(chunk)) {
       if (this.#outcome !== null) return;
       this.#addLine(line);
@@ -342,7 +342,7 @@ class ProduceStream implements Stream {
     while (
       this.#outcome === null &&
       (this.#linesInFlight > streamLinesInFlightMax ||
-        this.#group.records.position > streamBytesInFlightMax / 2)
+        this.#group.records.side.position > streamBytesInFlightMax / 2)
     )
       await new Promise<void>((resolve) => (this.#wakeReader = resolve));
   }

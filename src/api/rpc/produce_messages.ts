@@ -5,7 +5,14 @@ import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { timestampMs } from "@bufbuild/protobuf/wkt";
 import { BinaryReader } from "@bufbuild/protobuf/wire";
 import { concatBytes } from "../../base/arrays.ts";
-import { ByteWriter, numberAt, RecordList, unset } from "../../record_codec/record_codec.ts";
+import {
+  ByteWriter,
+  keyColumn,
+  numberAt,
+  RecordList,
+  unset,
+  valueColumn,
+} from "../../record_codec/record_codec.ts";
 import { Problem } from "../gateway/problems.ts";
 import type { WriteResults } from "../gateway/writes.ts";
 import { messageOf } from "./errors.ts";
@@ -31,7 +38,7 @@ export interface DecodedProduce {
 /** Throws if the message is malformed. */
 export function decodeProduce(message: Uint8Array): DecodedProduce {
   const reader = new BinaryReader(message);
-  const records = new RecordList(message.length + 16);
+  const records = new RecordList(message);
   const otherFields: Uint8Array[] = [];
   while (reader.pos < reader.len) {
     const start = reader.pos;
@@ -51,18 +58,14 @@ function addRecord(reader: BinaryReader, message: Uint8Array, records: RecordLis
   if (end > reader.len) throw new RangeError("a record is truncated");
   const start = reader.pos;
   for (let field = 1; field <= 2 && reader.pos <= end; field += 1) {
-    const isPresent = reader.pos < end && message[reader.pos] === sized(field);
-    if (isPresent) reader.pos += 1;
-    const size = isPresent ? reader.uint32() : -1;
-    records.writeVarint(size);
-    reader.pos += Math.max(0, size);
-    if (size > 0 && reader.pos <= end) records.writeBytes(message, reader.pos - size, reader.pos);
+    if (reader.pos === end || message[reader.pos] !== sized(field)) continue;
+    reader.pos += 1;
+    const size = reader.uint32();
+    reader.pos += size;
+    records.setField(field === 1 ? keyColumn : valueColumn, message, reader.pos - size, reader.pos);
   }
-  if (reader.pos === end) {
-    records.writeByte(0);
-    return records.endRecord(unset, unset);
-  }
-  records.truncate(records.count);
+  if (reader.pos === end) return records.endRecord(unset, unset);
+  records.truncate(records.count, records.side.position);
   reader.pos = end;
   const {
     key = null,

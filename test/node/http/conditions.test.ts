@@ -135,3 +135,29 @@ test("http: invalid conditions are rejected (NDJSON, several partitions, bad off
   }
   expect(await values("invalid")).toEqual([]);
 });
+
+test("http: with return=minimal, a write lists offsets only if a record has failed", async () => {
+  const config = { "cleanup.policy": "compact" };
+  await send(`${base}/v1/topics`, "POST", { name: "minimal", partitions: 1, config });
+  const write = (prefer: string, ...records: object[]) =>
+    fetch(`${base}/v1/topics/minimal/records`, {
+      method: "POST",
+      headers: { ...jsonType, prefer },
+      body: JSON.stringify({ records }),
+    });
+  const valid = { key: "k", value: "v" };
+  for (const prefer of ["return=minimal", 'wait=5, Return = "minimal"; x=1']) {
+    const response = await write(prefer, valid);
+    expect([response.status, await response.text()]).toEqual([200, '{"offsets":[]}']);
+    expect(response.headers.get("preference-applied")).toBe("return=minimal");
+  }
+  expect(await values("minimal")).toEqual(["v", "v"]);
+  for (const prefer of ["return=representation", "return=minimally", "x-return=minimal"])
+    expect(await (await write(prefer, valid)).json()).toMatchObject({
+      offsets: [{ partition: 0 }],
+    });
+  const partial = await write("return=minimal", valid, { value: "no key" });
+  expect(partial.status).toBe(207);
+  expect(await partial.json()).toMatchObject({ offsets: [{ offset: 5 }, { problem: {} }] });
+  expect((await write("return=minimal", { value: "no key" })).status).toBe(422);
+});

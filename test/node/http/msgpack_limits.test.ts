@@ -7,7 +7,7 @@ import { RecordList } from "../../../src/record_codec/record_codec.ts";
 const packr = new Packr({ useRecords: false });
 
 function countRecords(body: Uint8Array): number {
-  const records = new RecordList(0);
+  const records = new RecordList();
   parseMsgpackBody(body, records);
   return records.count;
 }

@@ -30,7 +30,8 @@ test("gateway: a write holds its records and their batch, and frees both without
   using submit = spyOn(Dispatcher.prototype, "submit").mockReturnValue(done.promise);
   const bufferBytes = () => (Bun.gc(true), heapStats().extraMemorySize);
   const before = bufferBytes();
-  const lists = Array.from({ length: 100 }, () => new RecordList(270_016).add(recordOf(270_000)));
+  const bodies = Array.from({ length: 100 }, () => new Uint8Array(270_000));
+  const lists = bodies.map((value) => new RecordList(value).add({ ...recordOf(0), value }));
   const results = lists.map((list, partition) =>
     writeRecords(writer, writer.topic("wide"), list, { acks: -1, partition }),
   );
@@ -40,7 +41,7 @@ test("gateway: a write holds its records and their batch, and frees both without
   expect((bufferBytes() - before) / (100 * 270_000)).toBeLessThan(2.3);
   done.resolve({ kind: "canceled" } as never);
   await Promise.all(results);
-  const buffers = [...lists.map(({ bytes }) => bytes), ...batches().map(({ records }) => records)];
+  const buffers = [...bodies, ...batches().map(({ records }) => records)];
   expect(new Set(buffers.map((each) => each?.length))).toEqual(new Set([0]));
 });
 

@@ -146,7 +146,7 @@ test.each([0, 1])(
       const expiresAt = i === ended ? 1 : 2;
       const identity = { ...writer.identity, expiresAt, isValid: () => nowMs < expiresAt };
       const session = new Session(gateway, caller, identity);
-      const records = new RecordList(0).add(recordOf(1));
+      const records = new RecordList().add(recordOf(1));
       const { problems } = await writeRecords(session, session.topic("wide"), records, {
         acks: -1,
       });

@@ -62,7 +62,7 @@ export async function startGateway() {
 
   const writer = new Session(gateway, caller);
   writer.release();
-  const records = new RecordList(0);
+  const records = new RecordList();
   for (let i = 0; i < 10_000; i += 1) records.add(recordOf(1));
   await writeRecords(writer, writer.topic("wide"), records, { acks: -1, partition: 0 });
   return {

@@ -33,7 +33,7 @@ async function write(name: string, client: Client = {}): Promise<(number | strin
   const { topic = "wide", isValid = () => true, bytes = 1, count = 1, ...options } = client;
   const session = new Session(gateway, caller, { ...anonymousIdentity, isValid });
   Object.assign(session, { caller: { ...session.caller, ...client.caller } });
-  const records = new RecordList(0);
+  const records = new RecordList();
   for (let i = 0; i < count; i += 1)
     records.add({ key: Buffer.from(name + i), value: new Uint8Array(bytes), timestamp: -1 });
   const pending = writeRecords(session, session.topic(topic), records, {

@@ -58,6 +58,10 @@ import { recordListSchema, recordSchema } from "../record_schemas.ts";
 const { json, ndjson, binary, text, msgpack, msgpackAlias, batch } = MediaType;
 const mediaTypes = [json, ndjson, binary, text, msgpack, msgpackAlias, batch];
 const jsonHeaders = { "content-type": `${json};charset=utf-8` };
+/** RFC 7240. A preference is not a demand, so any other is ignored. */
+const minimalPreference = /(?:^|,)\s*return\s*=\s*("?)minimal\1\s*(?:[,;]|$)/i;
+const minimalHeaders = { ...jsonHeaders, "preference-applied": "return=minimal" };
+const noOffsets = '{"offsets":[]}';
 const recordHeaderPrefix = "x-record-header-";
 /** With `none`, the broker still responds to us; we just do not wait for it. */
 const kafkaAcks = { all: -1, leader: 1, none: 1 } as const;
@@ -96,6 +100,11 @@ const produceHeaders = {
   ),
   [expectedHeader]: Type.Optional(
     Type.String({ description: "Fail with 409 unless the first record would get this offset." }),
+  ),
+  prefer: Type.Optional(
+    Type.String({
+      description: "With return=minimal, `offsets` is empty if all records were stored.",
+    }),
   ),
 };
 
@@ -221,11 +230,12 @@ async function produceRecords(produce: Produce, isRaw: boolean): Promise<Respons
   const { session, request, name, query, mediaType } = produce;
   const read = mediaType === json ? readTextBody : readBody;
   const body = await (isRaw ? readRawBody(produce) : read(session, request, jsonBytesMax));
-  let records = new RecordList(body.length + 16);
+  const isCopied = !isRaw && mediaType !== json;
+  let records = new RecordList(isCopied ? undefined : body);
   /** With the body and the query, this distinguishes a retry from another request with the same key. */
   let variant: readonly (string | Uint8Array)[] = [];
   if (isRaw) variant = addRawValue(produce, body, records);
-  else if (mediaType !== json) (await import("../msgpack.ts")).parseMsgpackBody(body, records);
+  else if (isCopied) (await import("../msgpack.ts")).parseMsgpackBody(body, records);
   else if ((query.keySubject ?? query.valueSubject) === undefined) parseJsonBody(body, records);
   else {
     records = await encodeWithSchemas(produce, body, records);
@@ -237,12 +247,12 @@ async function produceRecords(produce: Produce, isRaw: boolean): Promise<Respons
     ...variant,
     ...(query.partitions === "by-key" ? [query.partitions] : []),
   ]);
-  freeBuffer(body);
+  if (isCopied) freeBuffer(body);
   const topic = session.findTopic(name) ?? (await session.createTopicForWrite(name));
   const pending = writeRecords(session, topic, records, { ...optionsOf(produce), ...conditions });
   if (query.acks === "none") return respondAccepted(session);
   // For a deduplicated retry the original timestamp is unknown, and both responses must be equal.
-  return respondWithOffsets(session, await pending, conditions.idempotency === undefined);
+  return respondWithOffsets(produce, await pending, conditions.idempotency === undefined);
 }
 
 /** Replaces the keys or values, which are JSON, with their encoding in a registered schema. */
@@ -265,7 +275,8 @@ async function encodeWithSchemas(
       headers: record.headers.filter(({ key }) => key !== schemaHeaders[part]),
     }));
   }
-  const encoded = new RecordList(parsed.position);
+  const encoded = new RecordList();
+  encoded.side.reserve(body.length);
   for (const [i, record] of records.entries()) encoded.add(record, parsed.partitions[i]);
   Object.assign(encoded.sourceCounts, parsed.sourceCounts);
   return encoded;
@@ -306,7 +317,7 @@ async function produceBatch(produce: Produce): Promise<Response> {
   const { baseOffset, logAppendTimeMs } = await append;
   const [partitions, offsets, timestamps] = [[partition], [baseOffset], [logAppendTimeMs]];
   return respondWithOffsets(
-    session,
+    produce,
     { partitions, offsets, timestamps, problems: new Map() },
     true,
   );
@@ -320,16 +331,18 @@ function createTopicForBatch(session: Session, name: string, batch: Uint8Array) 
 }
 
 function respondAccepted(session: Session): Response {
-  return respond(session, '{"offsets":[]}', { status: 202, headers: jsonHeaders });
+  return respond(session, noOffsets, { status: 202, headers: jsonHeaders });
 }
 
 function respondWithOffsets(
-  session: Session,
+  { session, request }: Produce,
   { partitions, offsets, timestamps, problems: failed }: WriteResults,
   hasTimestamps: boolean,
 ): Response {
   const first = failed.get(0);
   if (first !== undefined && failed.size === offsets.length) throw first;
+  if (failed.size === 0 && minimalPreference.test(request.headers.get("prefer") ?? ""))
+    return new Response(noOffsets, { headers: minimalHeaders });
   const out = new JsonWriter(32 + resultBytes * offsets.length);
   for (let i = 0; i < offsets.length; i += 1) {
     out.writeAscii(i === 0 ? '{"offsets":[' : "},");

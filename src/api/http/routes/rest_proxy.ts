@@ -84,7 +84,7 @@ async function describePartitions(session: Session, topic: string) {
 }
 
 function parseRecords(body: Uint8Array, mediaType: string): RecordList {
-  const records = new RecordList(body.length);
+  const records = new RecordList(body);
   const encoding = mediaType === json ? "json" : "base64";
   try {
     parseJsonBody(body, records, { key: encoding, value: encoding, isRestProxy: true });
