@@ -7,6 +7,9 @@ import {
   type ResponseOf,
   api,
   array,
+  bool,
+  bytes,
+  extensionTag,
   int16,
   int32,
   int64Saturated,
@@ -82,6 +85,8 @@ export const Fetch = api("Fetch", {
     }).since(7),
     /** The consumer's rack, for fetching from a follower (KIP-392); empty if unset. */
     rackId: string.since(11).ignorable(),
+    /** The node may leave out the records that have another key (ADR 246). */
+    key: bytes.since(12).nullable(12).default(null).tag(extensionTag).ignorable(),
   },
   response: {
     /** How long the request was throttled by a quota. */
@@ -142,6 +147,13 @@ export const Fetch = api("Fetch", {
     nodeEndpoints: array({ nodeId, host: string, port: int32, rack: string.nullable() })
       .since(16)
       .tag(0)
+      .ignorable(),
+    /** With `key`: the stored bytes that were left out. They count toward the consumer's quota. */
+    skippedBytes: int32.since(12).tag(extensionTag).ignorable(),
+    /** With `key`: the topic has that key's records only in the partition that murmur2 selects. */
+    wasAlwaysKeyed: bool
+      .since(12)
+      .tag(extensionTag + 1)
       .ignorable(),
   },
 });

@@ -229,6 +229,8 @@ const TopicRecord = record("TopicRecord", {
   isRecovered: bool.tag(2),
   /** Index in `singleReplicaOrigins`. Needs feature level 9. */
   singleReplica: int8.tag(3),
+  /** In snapshots and restores: the topic is keyed, but was not always. Needs feature level 9. */
+  wasKeyedLater: bool.tag(4),
   ...placementList,
   /** Partition i gets entry i mod length. Epoch 1 is open and starts at offset 0. */
   assignments: array(assignment),

@@ -10,6 +10,7 @@ import {
   batchHeaderBytes,
   batchMagic,
   batchMagicOf,
+  type RecordCursor,
 } from "../wire/batch.ts";
 import { crc32c } from "../wire/crc32c.ts";
 import { readRecords } from "../wire/records.ts";
@@ -29,11 +30,14 @@ export interface FetchedBatch {
   readonly highWatermark: number;
 }
 
-/** Returns the records at the offsets that are to be read. @throws CorruptBatchError */
-export function recordsOf(fetched: FetchedBatch): readonly ConsumedRecord[] {
+/**
+ * Returns the records at the offsets that are to be read, with `key` only those that have it.
+ * @throws CorruptBatchError
+ */
+export function recordsOf(fetched: FetchedBatch, key?: Uint8Array): readonly ConsumedRecord[] {
   const { batch, from, to } = fetched;
   const location = `${keyOf(fetched)} at offset ${batchBaseOffset(viewOf(batch), 0)}`;
-  const all = decodeBatch(location, batch);
+  const all = decodeBatch(location, batch, key && ((_, cursor) => cursor.isKey(key)));
   const isInRange = (all[0]?.offset ?? from) >= from && (all.at(-1)?.offset ?? from) < to;
   return isInRange ? all : all.filter(({ offset }) => offset >= from && offset < to);
 }
@@ -53,7 +57,7 @@ export function checkBatch(location: string, batch: Uint8Array): void {
 export function decodeBatch(
   location: string,
   batch: Uint8Array,
-  isWanted?: (offset: number) => boolean,
+  isWanted?: (offset: number, cursor: RecordCursor) => boolean,
 ): readonly ConsumedRecord[] {
   const codec = batchAttributes(viewOf(batch), 0) & Attribute.codecMask;
   const records = readRecords(

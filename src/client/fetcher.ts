@@ -10,17 +10,11 @@
 // polls of other partitions.
 
 import { ErrorCode } from "../base/error_code.ts";
-import {
-  leaderEpoch,
-  noTopicId,
-  none,
-  offset as offsetId,
-  partitionIndex,
-  type TopicId,
-} from "../base/ids.ts";
+import { noTopicId, type TopicId } from "../base/ids.ts";
 import type { ResponseOf } from "../../proto/schema.ts";
 import { apis } from "../wire/apis.ts";
-import { BatchFilter, defaultIsolation, IsolationLevel } from "../wire/markers.ts";
+import { buildFetchRequest } from "../wire/fetch_request.ts";
+import { BatchFilter, defaultIsolation } from "../wire/markers.ts";
 import { activeNow } from "./clock.ts";
 import type { ConsumerOptions, StartAt } from "./consumer_options.ts";
 import { Copysets } from "./copysets.ts";
@@ -302,36 +296,16 @@ export class Fetcher {
       this.#hasFullPartition ? pausedWaitMs : Infinity,
     );
     const byTopic = inFetchOrder(partitions);
+    const topics = [...byTopic.values()].map((each) => ({
+      name: each[0]?.topic ?? "",
+      id: each[0]?.topicId ?? noTopicId,
+      partitions: each,
+    }));
+    const limits = { maxBytes: fetchBytes, partitionMaxBytes: partitionBytes };
     const response = await connection.request(
       apis.Fetch,
       connection.versionOf(apis.Fetch, usesIds ? 13 : 12),
-      {
-        clusterId: null,
-        replicaId: none,
-        replicaState: { replicaId: none, replicaEpoch: -1 },
-        maxWaitMs,
-        minBytes: 1,
-        maxBytes: fetchBytes,
-        isolationLevel: IsolationLevel[isolation],
-        sessionId: 0,
-        sessionEpoch: -1,
-        topics: [...byTopic.values()].map((each) => ({
-          topic: each[0]?.topic ?? "",
-          topicId: each[0]?.topicId ?? noTopicId,
-          partitions: each.map(({ partition, position, epoch }) => ({
-            partition: partitionIndex(partition),
-            currentLeaderEpoch: epoch < 0 ? none : leaderEpoch(epoch),
-            fetchOffset: offsetId(position),
-            lastFetchedEpoch: none,
-            logStartOffset: none,
-            partitionMaxBytes: partitionBytes,
-            replicaDirectoryId: noTopicId,
-            highWatermark: null,
-          })),
-        })),
-        forgottenTopicsData: [],
-        rackId: "",
-      },
+      buildFetchRequest(topics, { ...limits, maxWaitMs, isolation }),
       maxWaitMs + connection.timeoutMs,
     );
     if (response.errorCode !== ErrorCode.NONE) throw new KafkaError(response.errorCode, "fetch");

@@ -4,7 +4,7 @@ import { ErrorCode } from "../base/error_code.ts";
 import { none, partitionIndex } from "../base/ids.ts";
 import type { Connection } from "./connection.ts";
 import { isStale, isTransient, KafkaError, UsageError } from "./errors.ts";
-import type { Network, TopicMetadata } from "./network.ts";
+import type { Network, Purpose, TopicMetadata } from "./network.ts";
 import { type Isolation, IsolationLevel } from "../wire/markers.ts";
 import { keyOf, type PartitionId, Time } from "../admin/admin.ts";
 
@@ -130,10 +130,11 @@ export function atLeader<T>(
   network: Network,
   id: PartitionId,
   use: (connection: Connection) => Promise<T>,
+  purpose?: Purpose,
 ): Promise<T> {
   return network.withRetries(async () => {
     try {
-      return await use(await network.node(await leaderOf(network, id)));
+      return await use(await network.node(await leaderOf(network, id), purpose));
     } catch (error) {
       network.invalidate(id.topic);
       throw error;

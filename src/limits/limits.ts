@@ -502,6 +502,8 @@ export const keyCharsMax = 1024;
 export const linkLifetimeMs = { default: 3_600_000, max: 7 * 86_400_000 } as const;
 /** After this many bytes of old records, a link's stream ends, and its client must reconnect. */
 export const linkScanBytesMax = 64 * 1024 * 1024;
+/** A request for a page of one key ends after it has scanned this much, or for this long. */
+export const keyScanMax = { bytes: 64 * 1024 * 1024, ms: 2000 } as const;
 /** Size of an RPC message (gRPC's default). */
 export const rpcBytesMax = 4 * 1024 * 1024;
 /** Records plus headers per RPC message. Each one allocates an object. */

@@ -253,6 +253,7 @@ export async function fetchBatches<P extends FetchPart>(
     topics,
     forgottenTopicsData: [],
     rackId: "",
+    key: null,
   } as const;
   const { errorCode, responses } = await node.call("Fetch", request, version);
   if (errorCode !== 0) throw new KafkaError(errorCode, "fetch");

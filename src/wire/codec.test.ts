@@ -180,6 +180,7 @@ describe("wire: int64 values beyond 2^53", () => {
     topics: [],
     forgottenTopicsData: [],
     rackId: "",
+    key: null,
   };
   function partitionOf(bytes: Uint8Array): unknown {
     const decoded = decodeRequest(apis.Fetch, 18, bytes, 0, bytes.length);
@@ -252,6 +253,7 @@ describe("wire: fields missing from a version", () => {
       topics: [],
       forgottenTopicsData: [],
       rackId: "",
+      key: null,
     });
   });
 
@@ -430,6 +432,8 @@ describe("wire: views and writers", () => {
       },
     ],
     nodeEndpoints: [],
+    skippedBytes: 0,
+    wasAlwaysKeyed: false,
   });
 
   test("wire: records are a view of the decoded bytes", () => {

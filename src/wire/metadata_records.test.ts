@@ -80,6 +80,7 @@ const samples: readonly MetadataRecord[] = [
     isRecovered: false,
     singleReplica: 0,
     growths: [{ fromCount: 2, wall: 5 }],
+    wasKeyedLater: true,
     topicId: id,
     name: "t",
     partitions: 3,

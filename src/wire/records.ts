@@ -227,14 +227,14 @@ function recordsOf(bytes: Uint8Array): Uint8Array | DecodeRejection {
 export function readRecords(
   header: Uint8Array,
   records: Uint8Array,
-  /** Selects records by their offset. The others cost no object. */
-  isWanted?: (offset: number) => boolean,
+  /** Selects records. The others cost no object. */
+  isWanted?: (offset: number, cursor: RecordCursor) => boolean,
 ): readonly StoredRecord[] | DecodeRejection {
   const cursor = new RecordCursor(header, records);
   const decoded: StoredRecord[] = [];
   while (cursor.next()) {
     if (!cursor.hasSafeIntegers) return rejection("unsafe-int64");
-    if (isWanted?.(cursor.offset) !== false) decoded.push(recordAt(cursor, records));
+    if (isWanted?.(cursor.offset, cursor) !== false) decoded.push(recordAt(cursor, records));
   }
   return cursor.isMalformed ? rejection("truncated") : decoded;
 }

@@ -2,12 +2,13 @@
 // and cuts the batches to a page within a budget.
 
 import { ErrorCode } from "../../base/error_code.ts";
-import { none, noTopicId, offset, type PartitionIndex } from "../../base/ids.ts";
+import type { PartitionIndex } from "../../base/ids.ts";
 import {
   decodedBytesMax,
   decodedHeadersMax,
   httpRecordsMax,
   inlineBatchBytesMax,
+  keyScanMax,
 } from "../../limits/limits.ts";
 import { type MemoryPlan, servedBytesMaxOf } from "../../limits/memory_plan.ts";
 import { Codec } from "../../contracts/log/batch_summary.ts";
@@ -16,7 +17,6 @@ import {
   describeNeededLimit,
 } from "../../contracts/operations/batch_limits.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
-import type { FetchRequest } from "../../../proto/kafka/01_fetch.ts";
 import {
   batchBaseOffset,
   batchBytes,
@@ -24,6 +24,7 @@ import {
   batchHeaderBytes,
   batchLastOffsetDelta,
 } from "../../wire/batch.ts";
+import { buildFetchRequest } from "../../wire/fetch_request.ts";
 import { FetchEstimate } from "./fetch_estimate.ts";
 import { FetchMemory, heldBytesOf } from "./fetch_memory.ts";
 import { type DecompressError, decompressReasons } from "../../server/validation/compression.ts";
@@ -36,7 +37,6 @@ import {
   BatchFilter,
   defaultIsolation,
   type Isolation,
-  IsolationLevel,
 } from "../../wire/markers.ts";
 import { formatPositions, Page } from "../../record_codec/record_codec.ts";
 import { cutPage } from "../../server/validation/batch_tasks.ts";
@@ -59,41 +59,6 @@ interface Unread {
   readonly partition: PartitionIndex;
   records: Uint8Array;
   readonly filter: BatchFilter;
-}
-
-const sessionless = -1;
-
-function requestOf(
-  topic: Topic,
-  positions: readonly Position[],
-  waitMs: number,
-  bytesMax: number,
-  isolation: Isolation,
-): FetchRequest {
-  const partitions = positions.map(([partition, fetchOffset]) => ({
-    partition,
-    currentLeaderEpoch: none,
-    fetchOffset: offset(fetchOffset),
-    lastFetchedEpoch: none,
-    logStartOffset: none,
-    partitionMaxBytes: bytesMax,
-    replicaDirectoryId: noTopicId,
-    highWatermark: null,
-  }));
-  return {
-    clusterId: null,
-    replicaId: none,
-    replicaState: { replicaId: none, replicaEpoch: -1 },
-    maxWaitMs: waitMs,
-    minBytes: 1,
-    maxBytes: bytesMax,
-    isolationLevel: IsolationLevel[isolation],
-    sessionId: 0,
-    sessionEpoch: sessionless,
-    topics: [{ topic: "", topicId: topic.id, partitions }],
-    forgottenTopicsData: [],
-    rackId: "",
-  };
 }
 
 /** Records per page of a stream, in which each record carries the positions of all partitions. */
@@ -121,7 +86,7 @@ export class Poll {
   #stopped = false;
   /** Whether the last page has reached the end that every partition had when it was fetched. */
   isAtEnd = false;
-  /** The bytes of all batches that pages were cut from, after decompression. */
+  /** The bytes of all batches that pages were cut from, after decompression, or that a leader skipped. */
   scannedBytes = 0;
   /** The end of each partition in the last fetch of a page. */
   #ends: readonly Position[] = [];
@@ -192,16 +157,15 @@ export class Poll {
    * likely to take, and starts over with a larger fetch if that leaves the page short.
    */
   async readOnce(limit: number, waitMs: number): Promise<Page> {
+    if (this.#key !== undefined) return this.#scanKey(limit, waitMs);
     const session = this.#session;
     const estimate = FetchEstimate.of(this.#topic);
     const starts = this.#rotated();
     const deadline = performance.now() + waitMs;
     const bytesMax = Math.min(this.#bytesMax, session.fetchBytesMax);
-    // Any number of records can come between two of one key.
-    const expected = this.#key === undefined ? limit : Infinity;
-    let count = estimate.partitionCountFor(starts, expected);
+    let count = estimate.partitionCountFor(starts, limit);
     for (let bytes = 0; ; count = starts.length) {
-      bytes = Math.min(bytesMax, Math.max(4 * bytes, estimate.bytesFor(expected)));
+      bytes = Math.min(bytesMax, Math.max(4 * bytes, estimate.bytesFor(limit)));
       const isPartial = count < starts.length;
       const fetched = await (isPartial
         ? this.#tryFetch(starts.slice(0, count), bytes)
@@ -220,6 +184,35 @@ export class Poll {
       if (isFull || !(isCutOff || isPartial)) return page;
       for (const [partition, at] of starts) this.positions.set(partition, at);
     }
+  }
+
+  /** Any number of records can come between two of one key, so its page takes many fetches. */
+  async #scanKey(limit: number, waitMs: number): Promise<Page> {
+    const { gateway, owner, readBytesMax } = this.#session;
+    const [found, memory] = [new Page(), gateway.budgets.responses.hold(owner)];
+    const scannedMax = this.scannedBytes + keyScanMax.bytes;
+    const deadline = performance.now() + keyScanMax.ms;
+    const hasRoom = (): boolean =>
+      found.count < limit &&
+      found.size < Math.min(this.#bytesMax, readBytesMax) &&
+      found.headerCount < decodedHeadersMax;
+    try {
+      for (let scanned = -1; scanned < this.scannedBytes; waitMs = 0) {
+        scanned = this.scannedBytes;
+        const page = await this.next(limit - found.count, waitMs);
+        page.parts = page.copyParts();
+        found.append(page);
+        memory.resize(found.size);
+        const hasTime = this.scannedBytes < scannedMax && performance.now() < deadline;
+        if (!(this.#hasMore && hasRoom() && hasTime)) break;
+      }
+    } catch (error) {
+      if (!(error instanceof UndecodableRecord) || found.count === 0) throw error;
+    } finally {
+      memory.resize(0);
+    }
+    this.#memory.holdPage(found);
+    return found;
   }
 
   get #hasMore(): boolean {
@@ -328,14 +321,21 @@ export class Poll {
     bytesMax: number,
     canRetry = true,
   ): Promise<readonly FetchedPartition[]> {
-    const request = requestOf(this.#topic, positions, waitMs, bytesMax, this.#isolation);
+    const wanted = positions.map(([partition, position]) => ({ partition, position }));
+    const request = buildFetchRequest([{ name: "", id: this.#topic.id, partitions: wanted }], {
+      maxWaitMs: waitMs,
+      maxBytes: bytesMax,
+      isolation: this.#isolation,
+      key: this.#key,
+    });
     this.#memory.reset();
-    const { responses } = await this.#session.fetch(
+    const { responses, skippedBytes } = await this.#session.fetch(
       request,
       this.#abort.signal,
       this.#memory,
       canRetry,
     );
+    this.scannedBytes += skippedBytes;
     const byIndex = new Map(partitionsIn(responses).map((each) => [each.partitionIndex, each]));
     const partitions = positions.flatMap(([partition]) => byIndex.get(partition) ?? []);
     const fetched: FetchedPartition[] = [];

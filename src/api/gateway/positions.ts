@@ -12,6 +12,7 @@ import type { Session } from "./session.ts";
 import { partitionOf, Problem, problemOf } from "./problems.ts";
 import { partitionsIn } from "./routing.ts";
 import { defaultIsolation, type Isolation, IsolationLevel } from "../../wire/markers.ts";
+import { partitionOfKey } from "../../wire/murmur2.ts";
 import { parseTime } from "../../record_codec/record_codec.ts";
 
 export const { earliest, latest } = Time;
@@ -28,12 +29,20 @@ export function topicTagOf(topic: Topic): string {
 }
 
 /** For a reader that has had a position in the topic. */
-export function topicDeleted(name: string): Problem {
+function topicDeleted(name: string): Problem {
   return new Problem(
     "topic-recreated",
     `topic "${name}" was deleted, and its positions are no longer valid. To read a new topic of that name, start again from "earliest" or "latest".`,
     { retryable: false },
   );
+}
+
+/** Returns the topic as it is now. Throws `topic-recreated` if it was deleted. */
+export function checkTopicExists(session: Session, { name, id }: Topic): Topic {
+  session.checkAccess();
+  const topic = session.gateway.describeTopic(name);
+  if (topic?.id !== id) throw topicDeleted(name);
+  return topic;
 }
 
 function hasTopicTag(position: string): boolean {
@@ -77,16 +86,30 @@ export function partitionsOf(
   );
 }
 
-/** Returns the start offset of the selected partition, or of all partitions. */
+/** What a client wants of a topic. */
+export interface Selection {
+  /** Undefined selects all partitions, including those that are added later. */
+  readonly partition: number | undefined;
+  /** Selects the records that have exactly this key. */
+  readonly key: Uint8Array | undefined;
+  readonly isolation: Isolation | undefined;
+}
+
+/** Returns the one partition that has all selected records, or undefined if any partition can have some. */
+function onlyPartitionOf(topic: Topic, { partition, key }: Selection): number | undefined {
+  if (partition !== undefined || key === undefined || !topic.wasAlwaysKeyed) return partition;
+  return partitionOfKey(key, topic.slots.length);
+}
+
+/** Returns the start offset of each partition that can have selected records. */
 export async function positionsFrom(
   session: Session,
   topic: Topic,
-  selected: number | undefined,
+  selection: Selection,
   from: string,
-  isolation?: Isolation,
 ): Promise<Positions> {
-  const partitions = partitionsOf(topic, selected);
-  const at = await startOf(session, topic, partitions, from, isolation);
+  const partitions = partitionsOf(topic, onlyPartitionOf(topic, selection));
+  const at = await startOf(session, topic, partitions, from, selection.isolation);
   const positions: Positions = new Map();
   for (const partition of partitions) positions.set(partition, at(partition));
   return positions;
@@ -117,13 +140,6 @@ export async function startOf(
     for (const partition of at.positions.keys()) partitionOf(topic, partition);
     // Partitions that were added later start at offset 0.
     return (partition) => at.positions.get(partition) ?? 0;
-  }
-  if (typeof at === "object" && "offset" in at && partitions.length > 1) {
-    throw new Problem(
-      "validation",
-      `offset:N needs a single partition, but "${topic.name}" has ${partitions.length}. Add partition=, or list positions such as 0:12,1:40.`,
-      { pointer: "/from" },
-    );
   }
   return resolveStart(at, (timestamp) =>
     offsetsAt(session, topic, timestamp, isolation, partitions),

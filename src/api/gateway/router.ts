@@ -13,7 +13,7 @@ import {
   type ResponseBody,
 } from "../../server/requests/request.ts";
 import { busy, loginEnded, Problem, problemOf, shuttingDown, unknownOutcome } from "./problems.ts";
-import { hasFetchResult, routes, type Topology } from "./routing.ts";
+import { hasFetchResult, mergeFetches, routes, type Topology } from "./routing.ts";
 
 /** Failover takes about a second. After this long, the cluster has probably lost its quorum. */
 export const retryMsMax = 5000;
@@ -131,12 +131,8 @@ export class Router {
       );
       signal?.removeEventListener("abort", cancel);
       cancel();
-      // The other leaders' partitions had no records a moment ago. A later entry replaces an earlier one.
-      if (!first.isRetriable)
-        return {
-          ...response,
-          responses: [...response.responses, ...unwrap(request, first).responses],
-        };
+      // The other leaders' partitions had no records a moment ago.
+      if (!first.isRetriable) return mergeFetches(response, unwrap(request, first));
       await Bun.sleep(backoffMsMin);
     }
   }

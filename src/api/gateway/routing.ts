@@ -83,6 +83,12 @@ export function hasFetchResult({ responses }: ResponseBody<"Fetch">): boolean {
   );
 }
 
+/** For a partition that both responses have, the later entry counts. */
+export function mergeFetches(a: ResponseBody<"Fetch">, b: ResponseBody<"Fetch">) {
+  const skippedBytes = a.skippedBytes + b.skippedBytes;
+  return { ...a, responses: [...a.responses, ...b.responses], skippedBytes };
+}
+
 function byTopicName<N extends "ListOffsets" | "DeleteRecords">(): Route<N> {
   return {
     split(topology, body) {
@@ -118,7 +124,7 @@ export const routes: { readonly [N in RequestName]?: Route<N> } = {
       return byLeader(topology, body, topic, ({ partition }) => partition);
     },
     entries: ({ responses }) => partitionsIn(responses),
-    merge: (a, b) => ({ ...a, responses: [...a.responses, ...b.responses] }),
+    merge: mergeFetches,
     isSufficient: hasFetchResult,
   },
   ListOffsets: byTopicName(),

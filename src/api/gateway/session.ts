@@ -240,7 +240,8 @@ export class Session extends RequestScope implements Endpoint, Cluster {
     const response = await this.#send(request, (router) =>
       canRetry ? router.longPoll(request) : router.request(request, false),
     );
-    this.throttle.charge("consumer_byte_rate", recordBytesOf(response.responses));
+    const bytes = recordBytesOf(response.responses) + response.skippedBytes;
+    this.throttle.charge("consumer_byte_rate", bytes);
     return response;
   }
 

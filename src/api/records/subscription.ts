@@ -1,30 +1,28 @@
-// One client's read of a topic: a page, a long poll, an event stream or an RPC stream (ADR 171).
+// One client's read of a topic that waits for records: a long poll, an event stream or an RPC stream
+// (ADR 171).
 //
-// A client that is behind reads with a `Poll` of its own. Once it has caught up and is willing to wait,
-// it takes its pages from the topic's `SharedReader`, which all such clients share. It returns to its
-// own reads whenever the shared reader cannot serve it. Either way, its own session is authorized and
-// charged.
+//   behind ── its own read reaches the end ──► joining ── it meets the shared reader ──► shared
+//      ▲                                          │                                        │
+//      └──────────────── the shared reader cannot serve it ────────────────────────────────┘
+//
+// A client that is behind goes straight to `shared` if the shared reader still has its records. In every
+// state, its own session is authorized and charged.
 
 import type { Topic } from "../../core/metadata/metadata.ts";
 import type { Holding } from "../../limits/budget.ts";
 import { readBytesMin, sharedPageMs } from "../../limits/limits.ts";
 import { type Formats, keyTextOf, type Layout, Page } from "../../record_codec/record_codec.ts";
-import { defaultIsolation, type Isolation } from "../../wire/markers.ts";
+import { defaultIsolation } from "../../wire/markers.ts";
 import { pageRatio } from "../gateway/fetch_memory.ts";
 import { Poll, streamRecordsMaxOf } from "../gateway/poll.ts";
-import { topicDeleted, topicTagOf } from "../gateway/positions.ts";
+import { checkTopicExists, type Selection, topicTagOf } from "../gateway/positions.ts";
 import { Problem, shuttingDown } from "../gateway/problems.ts";
 import type { Session } from "../gateway/session.ts";
 import { renderPage } from "./record_workers.ts";
 import { type Body, isAtOrBefore, type Offsets, positionsOf, PageRange } from "./page_range.ts";
 import { SharedReader, type Waiter } from "./shared_reader.ts";
 
-export interface SubscriptionOptions {
-  /** Undefined selects all partitions, including those that are added later. */
-  readonly partition: number | undefined;
-  /** Selects the records that have exactly this key. */
-  readonly key: Uint8Array | undefined;
-  readonly isolation: Isolation | undefined;
+export interface ReadOptions extends Selection {
   readonly bytesMax: number;
   /** See `Poll`. */
   readonly clamp: boolean;
@@ -51,6 +49,32 @@ export interface Delivery {
   readonly isAtEnd: boolean;
 }
 
+type State =
+  /** Reads with a `Poll` of its own. */
+  | { readonly kind: "behind" }
+  /**
+   * Its own read has found it at the end, at `since` in monotonic ms. It may start a shared reader, or
+   * wait for one that has yet to reach its position.
+   */
+  | { readonly kind: "joining"; readonly since: number }
+  /** Its position comes from this reader, so it needs no fetch to validate it. */
+  | { readonly kind: "shared"; readonly reader: SharedReader };
+
+const behind: State = { kind: "behind" };
+
+/** One call for a page. */
+type Demand = { readonly countMax: number; readonly deadline: number } & (
+  | { readonly kind: "stream" }
+  /** Its only page continues the rotation of `from`. */
+  | { readonly kind: "long-poll"; readonly from: string }
+);
+
+/** `reader` is the shared reader that has the range, or null if the client has read it itself. */
+interface Found {
+  readonly range: PageRange;
+  readonly reader: SharedReader | null;
+}
+
 export class Subscription {
   /** The bytes that the client's own reads have examined, after decompression. */
   scannedBytes = 0;
@@ -58,26 +82,20 @@ export class Subscription {
   aborted = false;
   readonly #session: Session;
   readonly #topic: Topic;
-  readonly #options: SubscriptionOptions;
+  readonly #options: ReadOptions;
   readonly #key: string | null;
   readonly #formatId: string;
   readonly #disown: () => void;
   #position: Offsets;
   #readerId: string;
-  /**
-   * The shared reader that the last range came from, or null if the client has read that range itself.
-   */
-  #source: SharedReader | null = null;
+  #state = behind;
+  /** It stays between the client's own reads, with what they have fetched and not yet delivered. */
   #poll: Poll | null = null;
-  /** When its last own read has found the client at the end, in monotonic ms. */
-  #reachedEndAt = -Infinity;
   #waiter: Waiter | null = null;
   #rendered: Holding | null = null;
-  /** The `from` value whose rotation a single page continues, or null for a stream. */
-  #from: string | null = null;
 
   /** The end of the session stops the subscription. */
-  constructor(session: Session, topic: Topic, position: Offsets, options: SubscriptionOptions) {
+  constructor(session: Session, topic: Topic, position: Offsets, options: ReadOptions) {
     // The session then withholds every page after this permission has ended.
     session.authorize("Read", "Topic", topic.name);
     const { key, format } = options;
@@ -115,12 +133,12 @@ export class Subscription {
 
   /** The current position, as a `from` value. */
   get next(): string {
-    return this.#emptyRange().next;
+    return this.#nothing().range.next;
   }
 
   /** Returns a page without records, at the current position. */
   renderPosition(): Promise<Delivery> {
-    return this.#deliver(this.#emptyRange());
+    return this.#deliver(this.#nothing());
   }
 
   /**
@@ -130,17 +148,22 @@ export class Subscription {
   async nextPage(waitMs: number, limit = Infinity): Promise<Delivery> {
     this.#rendered?.resize(0);
     const countMax = Math.min(limit, streamRecordsMaxOf(this.#position.size));
-    const delivery = await this.#deliver(await this.#nextRange(countMax, waitMs));
+    const demand = { kind: "stream", countMax, deadline: performance.now() + waitMs } as const;
+    this.#checkTopic();
+    const found = await (waitMs === 0 ? this.#readAlone(demand, 0) : this.#waitForRange(demand));
+    const delivery = await this.#deliver(found);
     this.#poll?.holdRendered(0);
     return delivery;
   }
 
   /** Like `nextPage`, for a client that reads no further page. `from` is where it started. */
-  async onlyPage(waitMs: number, limit: number, from: string): Promise<Delivery> {
-    this.#from = from;
-    const range = await this.#nextRange(limit, waitMs).finally(() => this.stop());
-    const delivery = await this.#deliver(range);
-    range.page.free();
+  async longPoll(waitMs: number, countMax: number, from: string): Promise<Delivery> {
+    const deadline = performance.now() + waitMs;
+    this.#checkTopic();
+    const demand = { kind: "long-poll", from, countMax, deadline } as const;
+    const found = await this.#waitForRange(demand).finally(() => this.stop());
+    const delivery = await this.#deliver(found);
+    found.range.page.free();
     return delivery;
   }
 
@@ -150,41 +173,34 @@ export class Subscription {
     if (!this.aborted) (this.#rendered ??= gateway.budgets.responses.hold(owner)).resize(bytes);
   }
 
-  async #nextRange(countMax: number, waitMs: number): Promise<PageRange> {
+  async #waitForRange(demand: Demand): Promise<Found> {
     const { gateway, throttle } = this.#session;
-    const deadline = performance.now() + waitMs;
-    this.#checkTopic();
-    if (waitMs === 0) return this.#readAlone(countMax, 0);
-    const remainingMs = (): number => Math.max(0, Math.ceil(deadline - performance.now()));
+    const remainingMs = (): number => Math.max(0, Math.ceil(demand.deadline - performance.now()));
     if (gateway.quotas.isActive) await throttle.pause("consumer_byte_rate", this);
     for (let [hasReadAlone, hasWaited] = [false, false]; ; ) {
       if (this.aborted || gateway.isDraining) throw shuttingDown();
-      // A page may say that it is at the end only of what was fetched after its request began.
-      const needsFreshEnd = this.#from !== null && !hasWaited;
-      const found = SharedReader.find(gateway, this.#readerId);
-      const canTake = found !== undefined && !this.#hasAllOf(found);
-      const shared =
-        canTake && (!needsFreshEnd || found.hasWaiters) ? this.#takeFrom(found, countMax) : null;
-      if (shared !== null && shared.page.count > 0)
-        return needsFreshEnd ? shared.openEnded : shared;
-      if (shared !== null) continue;
+      const current = SharedReader.find(gateway, this.#readerId);
+      const taken = current ? this.#takeFrom(current, demand, hasWaited) : null;
+      if (taken?.range.page.count === 0) continue;
+      if (taken !== null) return taken;
 
-      const reader = this.#readerToWaitAt(found);
+      const reader = this.#readerToWaitAt(current);
       if (reader === null) {
-        const range = await this.#readAlone(countMax, hasReadAlone ? remainingMs() : 0);
-        if (range.page.count > 0 || !range.isAtEnd || remainingMs() === 0) return range;
+        const own = await this.#readAlone(demand, hasReadAlone ? remainingMs() : 0);
+        if (own.range.page.count > 0 || !own.range.isAtEnd || remainingMs() === 0) return own;
         hasReadAlone = true;
         continue;
       }
+
       const hasTimedOut = await this.#waitAt(reader, remainingMs());
       hasWaited = true;
       this.#checkTopic();
       if (reader.failure instanceof Problem && sharedFailures.has(reader.failure.slug))
         throw reader.failure;
-      if (reader.isClosed) return this.#readAlone(countMax, remainingMs());
+      if (reader.isClosed) return this.#readAlone(demand, remainingMs());
       // A page must not omit a record that was acknowledged before its request, however short its wait.
       if (hasTimedOut)
-        return this.#from === null ? this.#emptyRange() : this.#readAlone(countMax, 0);
+        return demand.kind === "stream" ? this.#nothing() : this.#readAlone(demand, 0);
     }
   }
 
@@ -194,7 +210,7 @@ export class Subscription {
    */
   #readerToWaitAt(reader: SharedReader | undefined): SharedReader | null {
     if (this.#position === reader?.end) return reader;
-    if (!this.#hasReachedEnd || (reader !== undefined && !this.#hasAllOf(reader))) return null;
+    if (!this.#isJoining || (reader !== undefined && !this.#hasAllOf(reader))) return null;
     // The client is ahead of the shared reader, which may be working through a backlog.
     if (reader?.hasWaiters) return reader.isAtEnd ? reader : null;
     return new SharedReader(
@@ -216,17 +232,21 @@ export class Subscription {
     return true;
   }
 
-  #takeFrom(reader: SharedReader, countMax: number): PageRange | null {
+  /** Returns null if the reader cannot serve the client. The range may have no records. */
+  #takeFrom(reader: SharedReader, demand: Demand, hasWaited: boolean): Found | null {
     const { gateway, owner, throttle } = this.#session;
-    const position = this.#position;
+    // A page may say that it is at the end only of what was fetched after its request began.
+    const needsFreshEnd = demand.kind === "long-poll" && !hasWaited;
+    if (this.#hasAllOf(reader) || (needsFreshEnd && !reader.hasWaiters)) return null;
+    const [position, state, isJoining] = [this.#position, this.#state, this.#isJoining];
     // Only a fetch can tell whether a position beyond the shared reader exists, or what replaces a
     // deleted one.
-    if (this.#source !== reader && !this.#hasReachedEnd)
+    if (!isJoining && !(state.kind === "shared" && state.reader === reader))
       if (!isAtOrBefore(position, reader.end) || gateway.isTrimmed(this.#topic, position))
         return null;
     const range = reader.rangeAfter(position, {
       key: this.#key,
-      countMax,
+      countMax: demand.countMax,
       bytesMax: this.#options.bytesMax,
     });
     if (range === null) return null;
@@ -236,9 +256,14 @@ export class Subscription {
     if (count === 0 && isAtOrBefore(range.end, position)) return null;
     this.#stopPoll();
     throttle.charge("consumer_byte_rate", size);
-    this.#source = reader;
     this.#position = range.end;
-    return range;
+    const isStillAhead = isJoining && !isAtOrBefore(range.end, reader.end);
+    if (!isStillAhead) this.#share(reader);
+    return { range: needsFreshEnd ? range.openEnded : range, reader };
+  }
+
+  #share(reader: SharedReader): void {
+    this.#state = { kind: "shared", reader };
   }
 
   /** Resolves to whether the time has passed without a range. */
@@ -253,7 +278,10 @@ export class Subscription {
       this.#waiter = null;
       clearTimeout(timer);
       reader.leave(waiter);
-      if (isAligned) [this.#position, this.#source] = [waiter.resumeAt ?? reader.end, reader];
+      if (isAligned) {
+        this.#position = waiter.resumeAt ?? reader.end;
+        this.#share(reader);
+      }
       resolve(hasTimedOut);
     };
     // A client that is ahead of the shared reader needs every range, to notice when the two meet.
@@ -264,38 +292,39 @@ export class Subscription {
     return promise;
   }
 
-  async #readAlone(countMax: number, waitMs: number): Promise<PageRange> {
+  async #readAlone(demand: Demand, waitMs: number): Promise<Found> {
     if (this.aborted) throw shuttingDown();
-    const [start, from] = [this.#position, this.#from];
-    const poll = (this.#poll ??= this.#startPoll());
-    const scannedBytes = poll.scannedBytes;
+    const start = this.#position;
+    const poll = (this.#poll ??= this.#startPoll(demand));
+    const { scannedBytes } = poll;
+    const isStream = demand.kind === "stream";
     let page: Page;
     try {
-      page = await (from === null ? poll.next(countMax, waitMs) : poll.readOnce(countMax, waitMs));
+      page = await poll[isStream ? "next" : "readOnce"](demand.countMax, waitMs);
     } catch (error) {
       this.#checkTopic();
       throw error;
     }
     const { isAtEnd, tag } = poll;
     this.scannedBytes += poll.scannedBytes - scannedBytes;
-    this.#source = null;
-    this.#reachedEndAt = isAtEnd ? this.#session.gateway.now() : -Infinity;
-    this.#position = new Map(poll.positions);
-    const next = from === null ? undefined : poll.cursor;
-    return new PageRange(page, { start, end: this.#position, isAtEnd, tag }, next);
+    this.#state = isAtEnd ? { kind: "joining", since: this.#session.gateway.now() } : behind;
+    const end = (this.#position = new Map(poll.positions));
+    const next = isStream ? undefined : poll.cursor;
+    return { range: new PageRange(page, { start, end, isAtEnd, tag }, next), reader: null };
   }
 
-  #startPoll(): Poll {
+  #startPoll(demand: Demand): Poll {
     const { bytesMax, clamp, isolation, key } = this.#options;
     const positions = positionsOf(this.#position);
     const poll = new Poll(this.#session, this.#topic, positions, bytesMax, clamp, isolation, key);
-    if (this.#from !== null) poll.resumeRotation(this.#from);
+    if (demand.kind === "long-poll") poll.resumeRotation(demand.from);
     return poll;
   }
 
-  /** A client that has stalled since then must not start a shared reader at its old position. */
-  get #hasReachedEnd(): boolean {
-    return this.#session.gateway.now() - this.#reachedEndAt <= sharedPageMs;
+  /** A client that has stalled while joining must not start a shared reader at its old position. */
+  get #isJoining(): boolean {
+    const state = this.#state;
+    return state.kind === "joining" && this.#session.gateway.now() - state.since <= sharedPageMs;
   }
 
   #stopPoll(): void {
@@ -303,43 +332,45 @@ export class Subscription {
     this.#poll = null;
   }
 
-  /** Throws if the topic was deleted. Partitions that were added start at their beginning. */
+  /** Throws if the topic was deleted. Partitions that the client has not read start at offset 0. */
   #checkTopic(): void {
     this.#session.checkAccess();
     if (this.aborted) throw shuttingDown();
-    const topic = this.#session.gateway.describeTopic(this.#topic.name);
-    if (topic?.id !== this.#topic.id) throw topicDeleted(this.#topic.name);
+    const topic = checkTopicExists(this.#session, this.#topic);
     if (!this.#lacksPartitionsOf(topic)) return;
     const position = this.#position;
     this.#position = new Map(topic.slots.keys().map((each) => [each, position.get(each) ?? 0]));
     this.#readerId = this.#readerIdOf();
-    this.#reachedEndAt = -Infinity;
+    this.#state = behind;
     this.#stopPoll();
   }
 
-  #lacksPartitionsOf({ slots }: Topic): boolean {
-    return this.#options.partition === undefined && slots.length > this.#position.size;
+  /** The topic has grown, or no longer keeps the client's key in one partition. */
+  #lacksPartitionsOf(topic: Topic): boolean {
+    if (topic.slots.length <= this.#position.size || this.#options.partition !== undefined)
+      return false;
+    return this.#key === null || !topic.wasAlwaysKeyed;
   }
 
   #readerIdOf(): string {
-    const { partition, isolation = defaultIsolation } = this.#options;
-    const partitions = partition ?? `all ${this.#position.size}`;
-    return `${this.#topic.id} ${partitions} ${isolation}`;
+    const { size } = this.#position;
+    const partitions = size === 1 ? this.#position.keys().next().value : `all ${size}`;
+    return `${this.#topic.id} ${partitions} ${this.#options.isolation ?? defaultIsolation}`;
   }
 
-  #emptyRange(): PageRange {
+  #nothing(): Found {
     const [start, tag] = [this.#position, topicTagOf(this.#topic)];
-    return new PageRange(new Page(), { start, end: start, isAtEnd: false, tag });
+    const range = new PageRange(new Page(), { start, end: start, isAtEnd: false, tag });
+    return { range, reader: null };
   }
 
-  async #deliver(range: PageRange): Promise<Delivery> {
-    const isShared = range.page.count > 0 && this.#options.format.id !== null;
-    const reader = isShared ? this.#source : null;
-    const found = reader === null ? this.#render(range, this.#session) : this.#share(range, reader);
+  async #deliver({ range, reader }: Found): Promise<Delivery> {
+    const isShared = reader !== null && range.page.count > 0 && this.#options.format.id !== null;
+    const found = isShared ? this.#renderShared(range, reader) : this.#render(range, this.#session);
     const body = found instanceof Promise ? await found : found;
     this.#session.checkAccess();
     const { page, next, isAtEnd } = range;
-    return { body, isShared: reader !== null, count: page.count, next, isAtEnd };
+    return { body, isShared, count: page.count, next, isAtEnd };
   }
 
   #render(range: PageRange, session: Session): Promise<Body> {
@@ -351,10 +382,10 @@ export class Subscription {
    * The shared reader renders its own ranges, so that no client waits for the memory or workers of
    * another.
    */
-  #share(range: PageRange, reader: SharedReader): Body | Promise<Body> {
+  #renderShared(range: PageRange, reader: SharedReader): Body | Promise<Body> {
     const { keyFormat, valueFormat } = this.#options.format;
     const needsSchemas = keyFormat === "schema" || valueFormat === "schema";
-    if (needsSchemas || !range.isFetched) return this.#shareAsClient(range, reader, needsSchemas);
+    if (needsSchemas || !range.isFetched) return this.#renderAsClient(range, reader, needsSchemas);
     const id = this.#formatId;
     return (
       range.bodies?.get(id) ?? reader.keep(range, id, this.#render(range, reader.session), true)
@@ -362,7 +393,7 @@ export class Subscription {
   }
 
   /** Schemas have ACLs of their own, so only clients with the same permissions share their result. */
-  async #shareAsClient(
+  async #renderAsClient(
     range: PageRange,
     reader: SharedReader,
     needsSchemas: boolean,

@@ -21,7 +21,7 @@ import { noTopicId } from "../../base/ids.ts";
 import { eventPingMs, jsonRecordsMax } from "../../limits/limits.ts";
 import type { Session } from "../gateway/session.ts";
 import { conditionsOf } from "../gateway/conditions.ts";
-import { confirmTopicTag, positionsFrom } from "../gateway/positions.ts";
+import { confirmTopicTag, positionsFrom, type Selection } from "../gateway/positions.ts";
 import { Problem, problemOf } from "../gateway/problems.ts";
 import { Subscription } from "../records/subscription.ts";
 import { errorOf } from "./errors.ts";
@@ -178,17 +178,12 @@ async function* consume(
       "read_committed and read_uncommitted exclude each other. Set one of them.",
     );
   const isolation = request.readUncommitted ? "read_uncommitted" : undefined;
-  const positions = await positionsFrom(
-    session,
-    topic,
-    partition,
-    from === "" ? "earliest" : from,
-    isolation,
-  );
+  const selection: Selection = { partition, key: request.key, isolation };
+  const positions = await positionsFrom(session, topic, selection, from === "" ? "earliest" : from);
   context.signal.throwIfAborted();
   const isJson = /json/i.test(context.requestHeader.get("content-type") ?? "");
   const subscription = new Subscription(session, topic, positions, {
-    ...{ partition, key: request.key, isolation, bytesMax: responseBytesMax, clamp: false },
+    ...{ ...selection, bytesMax: responseBytesMax, clamp: false },
     format: { id: `rpc ${isJson}`, layoutOf: ({ next }) => ({ kind: "rpc", next, isJson }) },
   });
   // Empty responses act as keep-alives and detect a dead client.

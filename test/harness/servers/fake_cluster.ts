@@ -237,7 +237,12 @@ export class FakeCluster {
         );
         const defaults = { throttleTimeMs: 0, errorCode: 0, sessionId: 0, nodeEndpoints: [] };
         const responses = [{ topic, topicId: noTopicId, partitions }];
-        return reply(apis.Fetch, { ...defaults, responses });
+        return reply(apis.Fetch, {
+          ...defaults,
+          responses,
+          skippedBytes: 0,
+          wasAlwaysKeyed: false,
+        });
       }
       default:
         throw new Error(`the fake cluster does not implement API ${apiKey}`);

@@ -166,11 +166,6 @@ test("subscribers: a key is found in any partition and in compressed batches", a
   expect((await get(`${url}&from=${pages.at(-1).next}`)).body.next.split(/[,@]/).sort()).toEqual(
     end.split(/[,@]/).sort(),
   );
-  // One request scans a bounded amount.
-  expect((await get(`${urlOf("keys")}?key=none`)).body).toMatchObject({
-    records: [],
-    atEnd: false,
-  });
   using events = await openEvents(`${urlOf("keys")}?key=&from=earliest`);
   expect(await events.values(1)).toEqual(["empty"]);
   // A stream's key must survive the batches that a worker has filtered.

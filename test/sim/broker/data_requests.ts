@@ -115,6 +115,7 @@ export function fetchRequest(
     ],
     forgottenTopicsData: [],
     rackId: "",
+    key: null,
     ...rest,
   };
 }

@@ -2,7 +2,7 @@
 
 import { type Static, Type } from "@sinclair/typebox";
 import { parseStartPosition } from "../../../admin/admin.ts";
-import { validateTopicName } from "../../../core/metadata/metadata.ts";
+import { type Topic, validateTopicName } from "../../../core/metadata/metadata.ts";
 import {
   batchBytesMax,
   delimiterCharsMax,
@@ -14,6 +14,7 @@ import {
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Poll } from "../../gateway/poll.ts";
 import {
+  checkTopicExists,
   confirmTopicTag,
   offsetRanges,
   partitionsOf,
@@ -32,8 +33,13 @@ import {
   recordsOf,
 } from "../../../record_codec/record_codec.ts";
 import { renderPage } from "../../records/record_workers.ts";
-import type { PageRange } from "../../records/page_range.ts";
-import { type Format, Subscription } from "../../records/subscription.ts";
+import { PageRange } from "../../records/page_range.ts";
+import {
+  type Delivery,
+  type Format,
+  type ReadOptions,
+  Subscription,
+} from "../../records/subscription.ts";
 import { formatQuery, recordViewSchema } from "../record_schemas.ts";
 import { respond, respondFast } from "../responses.ts";
 import { routeGroup } from "../route_group.ts";
@@ -67,13 +73,13 @@ export const consumeQuery = strictObject({
     Type.String({
       maxLength: keyCharsMax,
       description:
-        "Only the records with exactly this key, in any partition. There is no index, so old records are scanned, and a page can be empty before the end.",
+        "Only the records with exactly this key. There is no index, so old records are scanned, and a page can be empty before the end. In a topic that was created with pyralog.key.partitioner=murmur2, only the key's partition is scanned.",
     }),
   ),
   from: Type.Optional(
     Type.String({
       description:
-        "Where to start: earliest (default), latest (default for server-sent events), offset:42, a time such as 2026-01-02T03:04:05Z, -5m (five minutes ago), last:10 or -10 (the last 10 records of each partition), or `next` from a previous response.",
+        "Where to start: earliest (default), latest (default for server-sent events), offset:42 (in each partition), a time such as 2026-01-02T03:04:05Z, -5m (five minutes ago), last:10 or -10 (the last 10 records of each partition), or `next` from a previous response.",
     }),
   ),
   limit: Type.Optional(
@@ -216,7 +222,7 @@ export async function readRecords(read: Read, name: string, query: ConsumeQuery)
   const from = isStream
     ? request.headers.get("last-event-id") || (query.from ?? "latest")
     : (query.from ?? "earliest");
-  const options = {
+  const options: ReadOptions = {
     ...{ partition, isolation, clamp: query.clamp ?? false },
     key: query.key === undefined ? undefined : Buffer.from(query.key),
     bytesMax: query.maxBytes ?? maxBytesDefault,
@@ -224,29 +230,20 @@ export async function readRecords(read: Read, name: string, query: ConsumeQuery)
   };
   const subscribe = async (start: string): Promise<Subscription> => {
     const topic = session.topic(name);
-    const positions = await positionsFrom(session, topic, partition, start, isolation);
+    const positions = await positionsFrom(session, topic, options, start);
     return new Subscription(session, topic, positions, options);
   };
   await confirmTopicTag(session, name, from);
-  // A node with old metadata must not replay a topic from its start.
-  const isMissing =
-    isStream &&
-    session.findTopic(name) === undefined &&
-    (await session.findCurrentTopic(name)) === undefined;
   const waitMs = Number.parseInt(wait, 10) * (wait.endsWith("ms") ? 1 : 1000);
   if (isStream || waitMs > 0) disableTimeout();
-  if (isStream) {
-    const firstStart = isMissing ? startInNewTopic(name, from) : null;
-    const start =
-      firstStart === null
-        ? await subscribe(from)
-        : { topic: name, from: firstStart, subscribe: () => subscribe(firstStart) };
-    return streamEvents(session, request, start, read.isLink ? linkScanBytesMax : Infinity);
-  }
-  const subscription = await subscribe(from);
-  const { body, isShared, next, isAtEnd } = await readWhileConnected(subscription, request, () =>
-    subscription.onlyPage(Math.min(waitMs, httpWaitMsMax), limit, from),
-  );
+  if (isStream) return follow(read, name, from, subscribe);
+  const { body, isShared, next, isAtEnd } = await (waitMs === 0
+    ? readPage(read, session.topic(name), options, { from, limit })
+    : subscribe(from).then((subscription) =>
+        readWhileConnected(subscription, request, () =>
+          subscription.longPoll(Math.min(waitMs, httpWaitMsMax), limit, from),
+        ),
+      ));
   const isInBody = mediaType !== ndjson && mediaType !== binary;
   const hasHeader = !isInBody || next.length <= redundantHeaderCharsMax;
   const headers = {
@@ -256,6 +253,48 @@ export async function readRecords(read: Read, name: string, query: ConsumeQuery)
     vary: "accept",
   };
   return respondFast(session, body, { headers }, !isShared);
+}
+
+/** Reads what is there now. */
+async function readPage(
+  { session, request }: Read,
+  topic: Topic,
+  options: ReadOptions,
+  { from, limit }: { readonly from: string; readonly limit: number },
+): Promise<Delivery> {
+  const { bytesMax, clamp, isolation, key, format } = options;
+  const start = await positionsFrom(session, topic, options, from);
+  const poll = new Poll(session, topic, new Map(start), bytesMax, clamp, isolation, key);
+  poll.resumeRotation(from);
+  const page = await readWhileConnected(poll, request, () => poll.readOnce(limit, 0)).catch(
+    (error: unknown) => {
+      checkTopicExists(session, topic);
+      throw error;
+    },
+  );
+  const { positions: end, isAtEnd, tag, cursor: next } = poll;
+  const range = new PageRange(page, { start, end, isAtEnd, tag }, next);
+  const body = await renderPage(session, page, format.layoutOf(range), format);
+  page.free();
+  return { body, isShared: false, count: page.count, next, isAtEnd };
+}
+
+/** Starts an event stream, which waits for its topic if that does not exist yet. */
+async function follow(
+  { session, request, isLink }: Read,
+  name: string,
+  from: string,
+  subscribe: (from: string) => Promise<Subscription>,
+): Promise<Response> {
+  // A node with old metadata must not replay a topic from its start.
+  const isMissing =
+    session.findTopic(name) === undefined && (await session.findCurrentTopic(name)) === undefined;
+  const firstStart = isMissing ? startInNewTopic(name, from) : null;
+  const start =
+    firstStart === null
+      ? await subscribe(from)
+      : { topic: name, from: firstStart, subscribe: () => subscribe(firstStart) };
+  return streamEvents(session, request, start, isLink ? linkScanBytesMax : Infinity);
 }
 
 /** Where a stream starts once its topic has been created. Null if it cannot wait for that. */

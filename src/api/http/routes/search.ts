@@ -12,7 +12,6 @@ import {
   rangesPattern,
 } from "../../../contracts/operations/search.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
-import { parseStartPosition } from "../../../admin/admin.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import {
   checkTopicTag,
@@ -176,9 +175,6 @@ async function resolveRanges(
   const all = skipOffline ? await listOnlinePartitions(session, topic) : [...topic.slots.keys()];
   const partitions = selected.length === 0 ? all : selected.map((each) => partitionOf(topic, each));
   const resolve = async (position: string, field: string) => {
-    // Unlike a consumer, a search applies one offset to all partitions.
-    const at = parseStartPosition(position, 0);
-    if (typeof at === "object" && at !== null && "offset" in at) return () => at.offset;
     if (position === "earliest") return () => 0;
     if (position === "latest" && field === "to") return () => Number.POSITIVE_INFINITY;
     return startOf(session, topic, partitions, position, isolation, field);

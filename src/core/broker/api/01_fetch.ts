@@ -115,6 +115,8 @@ function reject(broker: Broker, call: FetchCall, code: number): void {
     sessionId: 0,
     responses: [],
     nodeEndpoints: [],
+    skippedBytes: 0,
+    wasAlwaysKeyed: false,
   });
 }
 

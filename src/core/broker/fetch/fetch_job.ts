@@ -26,6 +26,8 @@ export class FetchJob {
   /** The effective max_bytes and min_bytes. */
   readonly bytesMax: number;
   readonly bytesMin: number;
+  /** The request's own is a view of its connection's buffer. */
+  readonly key: Uint8Array | null;
   /** Bytes committed since the last read, and bytes available at that read. */
   newBytes = 0;
   availableBytes = 0;
@@ -51,6 +53,7 @@ export class FetchJob {
     this.parts = parts;
     this.session = session;
     this.incremental = incremental;
+    this.key = call.request.key ? new Uint8Array(call.request.key) : null;
     this.deadline = limits.deadline;
     this.bytesMax = limits.bytesMax;
     // A larger min_bytes could never be satisfied.

@@ -48,6 +48,7 @@ import {
   batchHeaderBytes,
   mayLackRecords,
 } from "../../../wire/batch.ts";
+import { KeyFilter } from "../../../wire/key_filter.ts";
 import { IsolationLevel } from "../../../wire/markers.ts";
 
 interface FetchHost extends Environment {
@@ -73,6 +74,12 @@ export const immediateVisitsMax = 1000;
 const abortedEntryBytes = 16;
 /** A list of this length is covered by the request's charge for the partition. */
 const unchargedAbortedMax = 16;
+
+/** A fetch of one key examines about this many records, which takes a few milliseconds. */
+const keyFilterRecordsMax = 100_000;
+
+type KeyScan = Pick<FetchResponse, "skippedBytes" | "wasAlwaysKeyed">;
+const noScan: KeyScan = { skippedBytes: 0, wasAlwaysKeyed: false };
 
 export class Fetches {
   readonly #broker: FetchHost;
@@ -674,6 +681,15 @@ export class Fetches {
     else this.followerBytes += records.byteLength;
   }
 
+  #selectKey({ parts }: FetchJob, key: Uint8Array): KeyScan {
+    const filter = new KeyFilter(key, keyFilterRecordsMax);
+    for (const part of parts) part.records &&= filter.apply(part.records);
+    const wasAlwaysKeyed = parts.every(
+      (part) => part.code === ErrorCode.NONE && this.#topicOf(part)?.wasAlwaysKeyed === true,
+    );
+    return { skippedBytes: filter.skippedBytes, wasAlwaysKeyed };
+  }
+
   #respond(job: FetchJob): void {
     job.isDone = true;
     this.#unpark(job);
@@ -682,6 +698,7 @@ export class Fetches {
     const responses: { topic: string; topicId: TopicId; partitions: PartitionResponse[] }[] = [];
     const hints: PartitionResponse["currentLeader"][] = [];
     let last: (typeof responses)[number] | undefined;
+    const scan = job.key === null ? noScan : this.#selectKey(job, job.key);
     for (const part of job.parts) {
       const preferred = job.preferred?.get(part) ?? none;
       if (job.incremental && preferred === none && !hasChanged(part)) continue;
@@ -706,6 +723,8 @@ export class Fetches {
       sessionId: session?.id ?? 0,
       responses,
       nodeEndpoints: hints.length === 0 ? [] : endpointsOf(this.#broker, job.call, hints),
+      skippedBytes: scan.skippedBytes,
+      wasAlwaysKeyed: scan.wasAlwaysKeyed,
     };
     this.#broker.effects.reply(job.call, response, job.hasWaited);
   }

@@ -393,6 +393,29 @@ describe("metadata: image", () => {
     expect(snapshotOf(fixture.image)).toEqual(before);
   });
 
+  test("a snapshot keeps whether a topic was always keyed", () => {
+    const fixture = new MetadataFixture();
+    const setting = "pyralog.key.partitioner";
+    const created = { always: "murmur2", later: "any", interrupted: "murmur2", never: "any" };
+    for (const [name, value] of Object.entries(created))
+      fixture.create(name, 2, { [setting]: value });
+    const lagging = buildImage(fixture.settings, fixture.log);
+    const set = (name: string, value: string): void => {
+      const operations = [{ name: setting, operation: "set" as const, value }];
+      const changes = [{ resource: "topic" as const, name, replace: false, operations }];
+      fixture.run({ kind: "alter-configs", changes, validateOnly: false });
+    };
+    set("interrupted", "any");
+    for (const name of ["always", "later", "interrupted"]) set(name, "murmur2");
+    const snapshot = snapshotOf(fixture.image);
+    for (const record of snapshot) lagging.apply(record, 0);
+    for (const image of [fixture.image, lagging, buildImage(fixture.settings, snapshot)]) {
+      const topics = Object.keys(created).map((name) => image.topicByName(name));
+      expect(topics.map((each) => each?.isKeyed)).toEqual([true, true, true, false]);
+      expect(topics.map((each) => each?.wasAlwaysKeyed)).toEqual([true, false, false, false]);
+    }
+  });
+
   test("a snapshot that is not newer is ignored", () => {
     const fixture = new MetadataFixture();
     fixture.create("t");

@@ -560,6 +560,7 @@ export class ClusterImage extends MetadataView {
     );
     topic.setOrigin(record);
     topic.growths = record.growths;
+    topic.wasAlwaysKeyed = !record.wasKeyedLater && topic.isKeyed && !topic.isMirrored;
     this.topicsByNumber[number] = topic;
     this.topicsByName.set(name, topic);
     this.values.topicNamesWeight += textWeightOf(name);
@@ -584,6 +585,7 @@ export class ClusterImage extends MetadataView {
     stale.delete(topicId);
     topic.setOrigin(record);
     topic.growths = record.growths;
+    topic.wasAlwaysKeyed = !record.wasKeyedLater;
     this.configs.change(ConfigResource.topic, name, record.configs);
     this.#reconfigure(topic, onChange);
     if (record.partitions > topic.slots.length)
@@ -680,6 +682,7 @@ export class ClusterImage extends MetadataView {
       changes === undefined
         ? this.configs.topicConfigs(overrides)
         : this.configs.changedTopicConfigs(topic.configs, overrides, changes);
+    topic.wasAlwaysKeyed &&= topic.isKeyed && !topic.isMirrored;
     onChange({ kind: "configs-changed", topic, slots: topic.slots });
     if (topic.durability === durability) return;
     for (const slot of topic.slots) onChange({ kind: "epochs-changed", slot: slot as Slot }); // proof: from the table

@@ -90,6 +90,7 @@ function* snapshotTopic(
     isRecovered: topic.isRecovered,
     singleReplica: singleReplicaOrigins.indexOf(topic.singleReplica),
     growths: topic.growths,
+    wasKeyedLater: topic.isKeyed && !topic.wasAlwaysKeyed,
     ...list.placementList,
     assignments: [assignment],
     configs: [...pairs(image.configs.of(ConfigResource.topic, topic.name))],

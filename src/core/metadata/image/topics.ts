@@ -60,6 +60,11 @@ export class Topic {
    * number is the topic's generation, which decides where a write with an idempotency key goes (ADR 201).
    */
   growths: readonly { readonly fromCount: number; readonly wall: number }[] = [];
+  /**
+   * The topic has rejected misplaced keys since its creation, so one partition has all records of a key.
+   * A mirror takes its records unchecked.
+   */
+  wasAlwaysKeyed = false;
   /** Replaced when a config changes. Topics without overrides share one object. */
   configs: TopicConfigs;
   /** Identifies the topic in this image's partition table. */

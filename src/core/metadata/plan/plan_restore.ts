@@ -186,6 +186,7 @@ function* topicUnits(
             isRecovered: true,
             singleReplica: singleReplicaOrigins.indexOf(origin),
             growths: topic.growths,
+            wasKeyedLater: topic.isKeyed && !topic.wasAlwaysKeyed,
             configs,
           }
         : { kind: "partitions", ...shared, count: first + added.length, wall: 0 },

@@ -360,6 +360,7 @@ function topicRecord(
     isRecovered: false,
     singleReplica: singleReplicaOrigins.indexOf(isRecorded ? origin : "unknown"),
     growths: [],
+    wasKeyedLater: false,
     topicId: newTopicId(image, random),
     name: topic.name,
     partitions,

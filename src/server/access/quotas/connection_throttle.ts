@@ -10,6 +10,8 @@ import type { Client, ClientQuotas } from "./client_quotas.ts";
 import { recordBytesOf } from "./record_bytes.ts";
 
 type Request = Omit<Call, "summaries">;
+/** A response to Fetch or ShareFetch. */
+type Fetched = Pick<FetchResponse, "responses"> & { readonly skippedBytes?: number };
 
 /** As in Kafka, so that one slow request does not cost a consumer its group membership. */
 const requestThrottleMsMax = 1000;
@@ -100,8 +102,8 @@ export class ConnectionThrottle {
   onResponse(call: Call, response: unknown): unknown {
     if (!this.#quotas.isActive || response === null) return response;
     if (isFetch(call.apiKey)) {
-      const { responses } = response as FetchResponse; // proof: both APIs have these fields
-      this.#quotas.chargeBytes(call, "consumer_byte_rate", recordBytesOf(responses));
+      const { responses, skippedBytes = 0 } = response as Fetched; // proof: both APIs have these fields
+      this.#quotas.chargeBytes(call, "consumer_byte_rate", recordBytesOf(responses) + skippedBytes);
     }
     // The Java client accepts an empty Fetch response only with a throttle time.
     const throttleTimeMs = Math.max(this.#throttleMs(call), call.quotaBytes === 0 ? 1 : 0);

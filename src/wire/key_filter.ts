@@ -1,0 +1,71 @@
+// Reduces the batches of a Fetch response to the records of one key (ADR 246). The result looks like a
+// compacted log, so a consumer needs no further rule to keep its position.
+
+import { concatBytes, viewOf } from "../base/arrays.ts";
+import { Attribute, Codec } from "../contracts/log/batch_summary.ts";
+import {
+  batchAttributes,
+  batchBytes,
+  batchCodec,
+  batchEndOffset,
+  batchHeaderBytes,
+  batchLeaderEpoch,
+  batchRecordsCount,
+  RecordCursor,
+  replaceRecords,
+} from "./batch.ts";
+import { buildEmptyBatch } from "./records.ts";
+
+export class KeyFilter {
+  /** The stored bytes that were examined and left out. */
+  skippedBytes = 0;
+  readonly #key: Uint8Array;
+  #recordsLeft: number;
+
+  /** Once it has examined `recordsMax` records, the filter leaves all further batches to a later fetch. */
+  constructor(key: Uint8Array, recordsMax: number) {
+    this.#key = key;
+    this.#recordsLeft = recordsMax;
+  }
+
+  /**
+   * Takes the batches of one partition. Markers, compressed batches and malformed ones stay as they are.
+   * If the last batch is dropped, an empty one has its last offset.
+   */
+  apply(batches: Uint8Array): Uint8Array {
+    const view = viewOf(batches);
+    const kept: Uint8Array[] = [];
+    let [at, droppedAt] = [0, -1];
+    while (at + batchHeaderBytes <= batches.length && this.#recordsLeft > 0) {
+      const end = at + batchBytes(view, at);
+      if (end > batches.length) break;
+      const batch = batches.subarray(at, end);
+      const isControl = (batchAttributes(view, at) & Attribute.control) !== 0;
+      const isOpaque = isControl || batchCodec(batch) !== Codec.none;
+      const reduced = isOpaque ? batch : this.#reduce(batch);
+      if (reduced !== null) kept.push(reduced);
+      if (!isOpaque) this.#recordsLeft -= batchRecordsCount(view, at);
+      this.skippedBytes += batch.length - (reduced?.length ?? 0);
+      droppedAt = reduced === null ? at : -1;
+      at = end;
+    }
+    if (droppedAt >= 0)
+      kept.push(
+        buildEmptyBatch(batchEndOffset(view, droppedAt) - 1, batchLeaderEpoch(view, droppedAt)),
+      );
+    return concatBytes(kept);
+  }
+
+  /** Returns null if no record has the key. */
+  #reduce(batch: Uint8Array): Uint8Array | null {
+    const records = batch.subarray(batchHeaderBytes);
+    const cursor = new RecordCursor(batch, records, { skipsHeaders: true });
+    const matches: Uint8Array[] = [];
+    for (let start = 0; cursor.next(); start = cursor.end)
+      if (cursor.isKey(this.#key)) matches.push(records.subarray(start, cursor.end));
+    if (cursor.isMalformed) return batch;
+    const count = matches.length;
+    if (count === 0) return null;
+    return count === cursor.count ? batch : replaceRecords(batch, matches, Codec.none, { count });
+  }
+}
