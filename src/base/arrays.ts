@@ -17,6 +17,12 @@ export function i32At(array: Int32Array, index: number): number {
   return value;
 }
 
+export function u16At(array: Uint16Array, index: number): number {
+  const value = array[index];
+  assert(value !== undefined, "index is in range");
+  return value;
+}
+
 export function u8At(array: Uint8Array, index: number): number {
   const value = array[index];
   assert(value !== undefined, "index is in range");

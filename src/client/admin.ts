@@ -39,6 +39,7 @@ import {
   type TopicStorage,
 } from "../admin/admin.ts";
 import * as admin from "../admin/admin.ts";
+import { Delays } from "./delays.ts";
 
 export interface PartitionSize extends PartitionId {
   readonly node: number;
@@ -103,12 +104,15 @@ export class Admin {
   readonly groups: Groups;
   /** The transactions of Kafka producers. */
   readonly transactions: Transactions;
+  /** The records that wait for their due time. */
+  readonly delays: Delays;
   readonly #network: Network;
 
   constructor(network: Network) {
     this.#network = network;
     this.groups = new Groups(network);
     this.transactions = new Transactions(network);
+    this.delays = new Delays(network);
   }
 
   /** Returns the nodes and the named topics (null: all). Slower while a leader is unresponsive. */

@@ -81,6 +81,9 @@ export { type Handler, PermanentError, type Received, RecordError } from "./atte
 export type { Link, LinkOptions } from "./links.ts";
 export type { WorkOptions } from "./queue_worker.ts";
 export type { Queue, QueueOptions, SendOptions, Topic } from "./topic.ts";
+export type { DelayCounts, Schedule, WaitingRecord } from "../admin/admin.ts";
+export type { Delayed, DelayedSendOptions, ScheduleOptions, Waiting } from "./delayed_sends.ts";
+export type { Delays } from "./delays.ts";
 export type { Schema } from "./values.ts";
 export type { Acl, AclFilter, NewAcl } from "../contracts/access/acls.ts";
 export type { QuotaEntity } from "../contracts/access/quotas.ts";

@@ -10,6 +10,7 @@ import { StickyPartitioner } from "./partitioner.ts";
 import type { ProducerBuffer } from "./producer_buffer.ts";
 import type { ProducerOptions } from "./producer_options.ts";
 import { copyRecord, type OnDelivery, type OutgoingRecord } from "./records.ts";
+import { targetOf } from "../contracts/log/delays.ts";
 
 /** The objects of a record that waits for metadata. */
 const pendingRecordBytes = 256;
@@ -85,8 +86,13 @@ export class ProducerTopic {
     const hasRecords = (): boolean =>
       this.#waiting.length > 0 || [...this.queues.values()].some(({ isEmpty }) => !isEmpty);
     [this.isLoading, this.requestedAt] = [true, activeNow()];
-    network
-      .topicOrCreate(this.#name, () => options.allowAutoTopicCreation && hasRecords())
+    const target = targetOf(this.#name);
+    const found = network.topicOrCreate(
+      target ?? this.#name,
+      () => options.allowAutoTopicCreation && hasRecords(),
+    );
+    // A delay topic is a part of its target, so it needs no permission to be created.
+    (target === null ? found : found.then(() => network.topicOrCreate(this.#name, hasRecords)))
       // The first result may come from the client's cache.
       .then((found) => this.#apply(found, this.#topicId === null ? -Infinity : this.requestedAt))
       .catch((error: unknown) => {

@@ -1,5 +1,6 @@
 // Topics and queues with typed values: what a service sends to, and runs its handlers on (ADR 175).
 
+import type { DelayCounts, Schedule } from "../admin/admin.ts";
 import type { Admin } from "./admin.ts";
 import {
   callback,
@@ -26,6 +27,17 @@ import {
   type TopicSettings,
   topicRules,
 } from "./declare.ts";
+import {
+  type AnyDelayOptions,
+  decodeWaiting,
+  type Delayed,
+  type DelayedSendOptions,
+  delayRules,
+  type ScheduleOptions,
+  scheduleRules,
+  sendDelayed,
+  type Waiting,
+} from "./delayed_sends.ts";
 import { isUnknownTopic, KafkaError, UsageError } from "./errors.ts";
 import { GroupWorker } from "./group_worker.ts";
 import { type Handler, HandlerRunner, type Received, workerRules } from "./attempt.ts";
@@ -61,7 +73,8 @@ export interface TopicHost {
 
 /** The producer checks their values. */
 const anything: Rule = ["", () => true];
-const sendRules = { key: anything, headers: anything, partition: anything, timestamp: anything };
+const recordRules = { key: anything, headers: anything, partition: anything };
+const sendRules = { ...recordRules, ...delayRules, timestamp: anything };
 const { untilEnd, onOutOfRange, isolation, rack } = consumerRules;
 const consumeRules = {
   ...workerRules,
@@ -74,7 +87,7 @@ const consumeRules = {
   ...{ from: startAt, untilEnd, onOutOfRange, isolation, rack },
 };
 
-abstract class Destination<Input> {
+abstract class Destination<T, Input> {
   readonly name: string;
   /** @internal */
   protected readonly host: TopicHost;
@@ -98,8 +111,20 @@ abstract class Destination<Input> {
    * @example
    * await orders.send({ id: 1, cents: 250 }, { key: "customer-42", headers: { source: "web" } });
    */
-  async send(value: Input, options: SendOptions = {}): Promise<Delivered> {
-    checkOptions("send", options, sendRules);
+  send(value: Input, options?: SendOptions): Promise<Delivered>;
+  /**
+   * Resolves when the cluster has stored the value, which it appends to the topic at the due time.
+   * @example
+   * await reminders.send(invoice, { id: invoice.id, delayMs: 3 * 86_400_000 });
+   */
+  send(value: Input, options: DelayedSendOptions): Promise<Delayed>;
+  async send(
+    value: Input,
+    given: SendOptions & AnyDelayOptions = {},
+  ): Promise<Delivered | Delayed> {
+    checkOptions("send", given, sendRules);
+    const { id, delayMs, deliverAt, ...options } = given;
+    if ((id ?? delayMs ?? deliverAt) !== undefined) return this.#sendDelayed("send", value, given);
     const encoded = this.codec.encode(value);
     const headers = this.codec.headersFor(value, options.headers);
     return this.#send({
@@ -108,6 +133,63 @@ abstract class Destination<Input> {
       topic: this.name,
       value: encoded instanceof Promise ? await encoded : encoded,
     });
+  }
+
+  /**
+   * Appends the value again and again, until `cancel`. It is safe to repeat, also from many processes:
+   * a schedule with the same ID and rule gets the new value, and keeps its next time.
+   * @example
+   * await reports.schedule({ kind: "daily" }, { id: "daily", cron: "0 9 * * *", timeZone: "Europe/Berlin" });
+   */
+  async schedule(value: Input, options: ScheduleOptions): Promise<void> {
+    checkOptions("schedule", options, { ...recordRules, ...scheduleRules }, ["id"]);
+    await this.#sendDelayed("schedule", value, options);
+  }
+
+  /**
+   * Cancels a delayed record or a schedule. Resolves to true if it was waiting, and is then never
+   * delivered. Resolves to false if it was already delivered or canceled, or never existed.
+   * @example
+   * const wasInTime = await reminders.cancel({ id: invoice.id });
+   */
+  async cancel(record: { readonly id: string }): Promise<boolean> {
+    checkArgument("cancel", "the argument", record, object);
+    return this.host.admin.delays.cancel(this.name, record.id);
+  }
+
+  /**
+   * Returns the delayed record or schedule with this ID, or null if none is waiting.
+   * @example
+   * const reminder = await reminders.lookUp({ id: invoice.id });
+   */
+  async lookUp(record: { readonly id: string }): Promise<Waiting<T> | null> {
+    checkArgument("lookUp", "the argument", record, object);
+    const found = await this.host.admin.delays.lookUp(this.name, record.id);
+    return found && decodeWaiting(found, this.codec);
+  }
+
+  /** Lists the schedules by ID. */
+  schedules(): Promise<Schedule[]> {
+    return this.host.admin.delays.schedules(this.name);
+  }
+
+  /** Counts the waiting records, and says whether they are delivered on time. */
+  delays(): Promise<DelayCounts> {
+    return this.host.admin.delays.describe(this.name);
+  }
+
+  async #sendDelayed(
+    call: "send" | "schedule",
+    value: Input,
+    options: SendOptions & AnyDelayOptions,
+  ) {
+    const encoded = this.codec.encode(value);
+    const headers = this.codec.headersFor(value, options.headers) ?? [];
+    const record = {
+      topic: this.name,
+      value: encoded instanceof Promise ? await encoded : encoded,
+    };
+    return sendDelayed(call, { ...options, headers, ...record }, (each) => this.#send(each));
   }
 
   /**
@@ -144,7 +226,7 @@ abstract class Destination<Input> {
  * await orders.send({ id: 1, cents: 250 }, { key: "customer-42" });
  * await orders.consume("billing", (order) => charge(order.value, order.signal));
  */
-export class Topic<T, Input = T> extends Destination<Input> {
+export class Topic<T, Input = T> extends Destination<T, Input> {
   /**
    * Creates the topic, or applies the settings to the existing one. It is safe to repeat.
    * @example
@@ -207,7 +289,7 @@ export class Topic<T, Input = T> extends Destination<Input> {
  * await emails.send({ to: "ada@example.com" });
  * await emails.work((job) => sendEmail(job.value, job.signal), { concurrency: 10 });
  */
-export class Queue<T, Input = T> extends Destination<Input> {
+export class Queue<T, Input = T> extends Destination<T, Input> {
   readonly group: string;
 
   /** @internal */

@@ -71,6 +71,10 @@ import { DeleteShareGroupOffsets } from "../../proto/kafka/92_delete_share_group
 import { DescribeShareProgress } from "../../proto/kafka/1030_describe_share_progress.ts";
 import { DeclareQueue } from "../../proto/kafka/1031_declare_queue.ts";
 import { UseQueue } from "../../proto/kafka/1032_use_queue.ts";
+import { DescribeDelays } from "../../proto/kafka/1050_describe_delays.ts";
+import { LookUpDelayed } from "../../proto/kafka/1051_look_up_delayed.ts";
+import { CancelDelayed } from "../../proto/kafka/1052_cancel_delayed.ts";
+import { ListSchedules } from "../../proto/kafka/1053_list_schedules.ts";
 import { DescribeCopysets } from "../../proto/kafka/1000_describe_copysets.ts";
 import { DescribeTraffic } from "../../proto/kafka/1010_describe_traffic.ts";
 import { DescribeTopicStats } from "../../proto/kafka/1011_describe_topic_stats.ts";
@@ -164,6 +168,10 @@ export const apis = {
   DescribeShareProgress,
   DeclareQueue,
   UseQueue,
+  DescribeDelays,
+  LookUpDelayed,
+  CancelDelayed,
+  ListSchedules,
 } as const;
 export type ApiName = keyof typeof apis;
 

@@ -251,6 +251,14 @@ export function recordAt(cursor: RecordCursor, records: Uint8Array): StoredRecor
   };
 }
 
+/** Decodes the key, value and headers of a valid record. */
+export function readPayload(bytes: Uint8Array) {
+  const fields = fieldsAt(bytes, 0);
+  const key = readField(fields, bytes.length);
+  const value = readField(fields, bytes.length);
+  return { key, value, headers: readHeaders(fields, bytes.length) };
+}
+
 /** Decodes a valid list of headers, which begins with their count. */
 export function decodeHeaders(bytes: Uint8Array): RecordHeader[] {
   return readHeaders(fieldsAt(bytes, 0), bytes.length);

@@ -6,6 +6,7 @@ import type { NodeId, Slot } from "../../base/ids.ts";
 import { canDeclareQueues } from "../../contracts/log/share.ts";
 import { type ClusterImage, type Topic } from "../../core/metadata/metadata.ts";
 import type { RequestBody, RequestName, ResponseBody } from "../../server/requests/request.ts";
+import { delayTopicOf } from "../../contracts/log/delays.ts";
 
 /** Used only to choose a node. Nothing read from it is returned to a client. */
 export interface Topology {
@@ -117,6 +118,16 @@ function byQueue<Q extends { readonly groupId: string }>() {
   };
 }
 
+function byDelayTopic<Q extends { readonly topic: string }>() {
+  return {
+    split(topology: Topology, body: Q): Parts<Q> {
+      const slot = topology.image.topicByName(delayTopicOf(body.topic))?.slotOf(0);
+      return [[leaderOf(topology, slot), body]];
+    },
+    entries: (response: { readonly errorCode: number }) => [response],
+  };
+}
+
 export const routes: { readonly [N in RequestName]?: Route<N> } = {
   Fetch: {
     split(topology, body) {
@@ -190,6 +201,10 @@ export const routes: { readonly [N in RequestName]?: Route<N> } = {
   DescribeShareProgress: byGroupId(),
   DeclareQueue: byQueue(),
   UseQueue: byQueue(),
+  DescribeDelays: byDelayTopic(),
+  LookUpDelayed: byDelayTopic(),
+  CancelDelayed: byDelayTopic(),
+  ListSchedules: byDelayTopic(),
   OffsetFetch: {
     split: (topology, body) => toCoordinator(topology, only(body.groups).groupId, body),
     entries: ({ groups }) => groups,

@@ -431,6 +431,8 @@ export interface Effects {
   crc32c(bytes: Uint8Array, start: number, end: number): number;
   /** Derives the keys that are stored for a password (RFC 5802, section 3). */
   scramKeys(mechanism: ScramMechanism, saltedPassword: Uint8Array): ScramKeys;
+  /** The first Unix ms after `after` that matches the cron expression, or why there is none. */
+  nextCronTime(expression: string, timeZone: string, after: number): number | string;
   /** Permanently discards batches at or above `from` that belong to `epoch` or an older one. */
   truncate(slot: Slot, epoch: LeaderEpoch, from: Offset): void;
   /** Sends the parts to another node as one frame, best effort. They are not used after the call. */

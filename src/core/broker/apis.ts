@@ -73,6 +73,10 @@ import { deleteShareGroupOffsets } from "./api/92_delete_share_group_offsets.ts"
 import { describeShareProgress } from "./api/1030_describe_share_progress.ts";
 import { declareQueue } from "./api/1031_declare_queue.ts";
 import { useQueue } from "./api/1032_use_queue.ts";
+import { describeDelays } from "./api/1050_describe_delays.ts";
+import { lookUpDelayed } from "./api/1051_look_up_delayed.ts";
+import { cancelDelayed } from "./api/1052_cancel_delayed.ts";
+import { listSchedules } from "./api/1053_list_schedules.ts";
 import { describeCopysets } from "./api/1000_describe_copysets.ts";
 import { describeTraffic } from "./api/1010_describe_traffic.ts";
 import { describeTopicStats } from "./api/1011_describe_topic_stats.ts";
@@ -169,6 +173,10 @@ export const handlers: readonly ApiHandler[] = [
   describeShareProgress,
   declareQueue,
   useQueue,
+  describeDelays,
+  lookUpDelayed,
+  cancelDelayed,
+  listSchedules,
 ];
 
 /**

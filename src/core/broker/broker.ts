@@ -41,6 +41,7 @@ import { Shares } from "./share/shares.ts";
 import { OversizedBatches } from "./oversized_batches.ts";
 import { TopicCounts } from "./topic_counts.ts";
 import { TransactionalBatches } from "./produce/transactional_batches.ts";
+import { Delays } from "./delays/delays.ts";
 
 /** The handler of one Kafka API. ApiVersions advertises those registered in `apis.ts`. */
 export interface ApiHandler {
@@ -81,6 +82,7 @@ export class Broker implements Environment, PartitionListener {
   readonly groups: Groups;
   readonly transactions: Transactions;
   readonly shares: Shares;
+  readonly delays: Delays;
   readonly producerIds: ProducerIds = new ProducerIds(this);
   readonly metadataBarrier: MetadataBarrier = new MetadataBarrier(this);
   readonly topicCounts: TopicCounts;
@@ -137,6 +139,7 @@ export class Broker implements Environment, PartitionListener {
     this.groups = new Groups(this);
     this.transactions = new Transactions(this);
     this.shares = this.partitions.features.register(new Shares(this));
+    this.delays = this.partitions.features.register(new Delays(this));
     this.partitions.features.register({
       messages: {
         transaction: (from, { slot, body }) => this.transactions.receive(from, slot, body),
@@ -216,6 +219,7 @@ export class Broker implements Environment, PartitionListener {
       this.partitions.hasBacklog ||
       this.clusterHealth.isBusy ||
       this.rebalancer.isBusy ||
+      this.delays.isBusy ||
       this.work.isBusy
     );
   }
@@ -263,8 +267,9 @@ export class Broker implements Environment, PartitionListener {
     this.effects.propose(request, command);
   }
 
-  onAppend(slot: Slot, records: number, bytes: number): void {
-    this.topicCounts.addProduced(slot, records, bytes);
+  onAppend(slot: Slot, records: number, batch: Uint8Array, base: number): void {
+    this.topicCounts.addProduced(slot, records, batch.byteLength);
+    this.delays.onAppend(slot, batch, base);
   }
 
   #tick(now: number, wall: number, intervalMs: number | undefined): void {

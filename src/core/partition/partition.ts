@@ -95,6 +95,7 @@ export type { Holder } from "./retention/holds.ts";
 export type { CommitWaiter } from "./commit_waiters.ts";
 export { type Environment, isOnline, logPartition } from "./environment.ts";
 export type { MessageHandlers, PartitionFeature } from "./features.ts";
+export type { MessageOf } from "./peers/peer_messages.ts";
 export type { PeerChannel } from "./peers/peer_channel.ts";
 export { type PeerRequest, PeerRequests } from "./peers/peer_requests.ts";
 export type { SealWaiter } from "./deposed_appends.ts";
@@ -113,7 +114,8 @@ export type { StableRange } from "./transactions/transaction_index.ts";
 /** The parts of the broker that every append and commit reaches. */
 export interface PartitionListener {
   readonly fetches: FetchWaiters;
-  onAppend(slot: Slot, records: number, bytes: number): void;
+  /** `batch` does not have its base offset yet. */
+  onAppend(slot: Slot, records: number, batch: Uint8Array, base: Offset): void;
 }
 
 export class Partitions {
@@ -363,7 +365,7 @@ export class Partitions {
     const partition = this.roles.leadershipOf(slot);
     const base = this.#offsets.assign(slot, count);
     const [end, bytes] = [offset(base + count), batch.byteLength];
-    this.#listener.onAppend(slot, recordCount, bytes);
+    this.#listener.onAppend(slot, recordCount, batch, base);
     this.producers.schedule.onChange(slot, bytes, this.#env.now);
     const pending = new PendingAppend(this.#appends, partition, base, end, bytes, waiter, owner);
     if (logAppendTime !== -1) pending.copy = this.#withAppendTime(batch, logAppendTime);

@@ -320,6 +320,10 @@ export const probes: readonly Probe[] = [
   // An invalid request, so that the probe leaves no share group behind.
   probe("DeclareQueue", [group("AlterConfigs")], ({ name }) => ({ groupId: name, topic: "" })),
   probe("UseQueue", [group("Read"), topic("Read")], ({ name }) => ({ groupId: name, topic: name })),
+  probe("DescribeDelays", [topic("Describe")], ({ name }) => ({ topic: name })),
+  probe("LookUpDelayed", [topic("Read")], ({ name }) => ({ topic: name })),
+  probe("CancelDelayed", [topic("Write")], ({ name }) => ({ topic: name })),
+  probe("ListSchedules", [topic("Read")], ({ name }) => ({ topic: name })),
   probe("DescribeCopysets", [topic("Describe")], ({ name }) => ({ topics: [name] })),
   probe("DescribeHealth", [cluster("Describe")], empty),
   probe("DescribeTraffic", [cluster("Describe")], empty),

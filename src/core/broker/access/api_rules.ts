@@ -27,6 +27,10 @@ function onGroup(operation: AclOperation) {
   };
 }
 
+function onTopic(operation: AclOperation) {
+  return { requires: ({ topic }: { topic: string }): Action[] => [[operation, "Topic", topic]] };
+}
+
 function onConfigs(operation: AclOperation) {
   return { each: { Topic: operation, Group: operation, Cluster: operation } };
 }
@@ -188,6 +192,10 @@ export const apiRules: Rules = {
     ],
     changesGroup: true,
   },
+  DescribeDelays: { ...onTopic("Describe"), isRepeatable: true },
+  LookUpDelayed: { ...onTopic("Read"), isRepeatable: true },
+  CancelDelayed: onTopic("Write"),
+  ListSchedules: { ...onTopic("Read"), isRepeatable: true },
   DescribeBacklog: { ...describeTopics, isRepeatable: true },
   PreviewRetention: { each: { Topic: "AlterConfigs", Cluster: "AlterConfigs" } },
   DescribeStorage: { requires: ({ topic }) => [["Describe", "Topic", topic]] },
@@ -218,7 +226,9 @@ export const apiRules: Rules = {
 
 /** Whether the API writes records or makes an admin change. */
 export function isWrite(api: string): boolean {
-  return api === "Produce" || apiRules[api as keyof Rules].isAudited === true; // proof: every API has a rule
+  return (
+    api === "Produce" || api === "CancelDelayed" || apiRules[api as keyof Rules].isAudited === true
+  ); // proof: every API has a rule
 }
 
 /** Whether the API is a write or changes a group. Its result must then reach the client. */

@@ -332,6 +332,14 @@ function appendBatch(
       message,
     );
   }
+  if (topic.delayTarget !== null) {
+    const admitted = broker.delays.admit(slot, batch, pending.owner);
+    if (!(admitted instanceof Uint8Array)) {
+      result.recordErrors = admitted.recordErrors ?? noRecordErrors;
+      return reject(result, admitted.code, admitted.message);
+    }
+    batch = admitted;
+  }
   if (!validateCapacity(broker, slot, result, batch, count)) return;
   const overLimit =
     producerId < 0 ? null : broker.partitions.producers.admit(slot, producerId, pending.owner);

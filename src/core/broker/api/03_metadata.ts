@@ -33,6 +33,7 @@ import {
 } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { PairSet } from "./partition_set.ts";
+import { targetOf } from "../../../contracts/log/delays.ts";
 
 type TopicResponse = MetadataResponse["topics"][number];
 type MetadataCall = Call<MetadataRequest, MetadataResponse>;
@@ -46,8 +47,9 @@ function handle(broker: Broker, call: MetadataCall): void {
   const denied = new Map<string, number>();
   const missing: string[] = [];
   for (const name of topicsToCreate(broker, call)) {
-    const action = ["Create", "Topic", name] as const;
-    if (broker.access.isAllowed(call, action, "Create")) missing.push(name);
+    const isDelays = targetOf(name) !== null;
+    const action = [isDelays ? "Write" : "Create", "Topic", name] as const;
+    if (broker.access.isAllowed(call, action, isDelays ? undefined : "Create")) missing.push(name);
     else denied.set(name, broker.access.deny(call, action).code);
   }
   if (missing.length === 0) return confirmLeaders(broker, call, denied);
@@ -88,11 +90,13 @@ function isForAllTopics(call: MetadataCall): boolean {
 /** The topics to auto-create, without duplicates. */
 function topicsToCreate(broker: Broker, call: MetadataCall): string[] {
   if (!call.request.allowAutoTopicCreation || isForAllTopics(call)) return [];
-  if (!broker.image.configs.brokerBoolean("auto.create.topics.enable")) return [];
+  const isEnabled = broker.image.configs.brokerBoolean("auto.create.topics.enable");
   const names = new Set<string>();
   for (const { name, topicId } of call.request.topics ?? []) {
     if (name === null || topicId !== noTopicId || broker.image.topicByName(name) !== undefined)
       continue;
+    // A delay topic is a part of its target.
+    if (!isEnabled && targetOf(name) === null) continue;
     // The registry could not use a topic with the default configs.
     if (name === schemasTopic) continue;
     if (validateTopicName(name) === null && !isInternalTopic(name)) names.add(name);

@@ -8,6 +8,7 @@ import { type Caller, internalCaller } from "../../../contracts/host/node_contra
 import type { Settings } from "../../../contracts/host/settings.ts";
 import { schemasTopic } from "../image/topic_names.ts";
 import { AclSet } from "./acl_set.ts";
+import { targetOf } from "../../../contracts/log/delays.ts";
 
 const everyone = "User:*";
 const noAcls: ReadonlySet<Acl> = new Set();
@@ -83,6 +84,10 @@ export class Authorizer {
     name: string,
   ): boolean {
     if (!this.isEnabled || this.#superUsers.has(caller.principal)) return true;
+    // A write to a delay topic becomes a write to its target, so only the target's ACLs count.
+    const target = type === "Topic" ? targetOf(name) : null;
+    if (target !== null && targetOf(target) === null)
+      return this.isAllowed(caller, operation, type, target);
     const maker = makerOf(caller.principal);
     if (maker !== null) {
       const isRead = type === "Topic" && (operation === "Read" || operation === "Describe");

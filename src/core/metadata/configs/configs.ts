@@ -40,6 +40,7 @@ import { deletingConfigs, safestOf } from "./deleting_defaults.ts";
 import { holdsConfig } from "./queue_holds.ts";
 import { parseShareRules, type ShareRules } from "./share_rules.ts";
 import { topicConfigByName, topicConfigs } from "./topic_configs.ts";
+import { delayBytesMaxConfig, delayPausedConfig } from "../../../contracts/log/delays.ts";
 
 /** Kafka's codes for the resource types whose configs are stored in the metadata log. */
 export const ConfigResource = { topic: 2, broker: 4, clientMetrics: 16, group: 32 } as const;
@@ -76,6 +77,8 @@ export interface TopicConfigs {
   readonly lz4Level: number;
   readonly zstdLevel: number;
   readonly copysetStrategy: CopysetStrategy;
+  readonly delayBytesMax: number;
+  readonly isDelayPaused: boolean;
   readonly deleteRetentionMs: number;
   readonly durability: "fsync" | "os";
   /** Not parsed, which would multiply its size. See queue_holds.ts. */
@@ -165,6 +168,11 @@ const parsers: ReadonlyMap<string, (draft: Draft, text: string) => void> = new M
     "pyralog.durability",
     (draft, text) => (draft.durability = text.trim() === "os" ? "os" : "fsync"),
   ],
+  [delayBytesMaxConfig, (draft, text) => (draft.delayBytesMax = numberOf(text))],
+  [
+    delayPausedConfig,
+    (draft, text) => (draft.isDelayPaused = text.trim().toLowerCase() === "true"),
+  ],
   [holdsConfig, (draft, text) => ([draft.holds, draft.hasHolds] = [text, /\S/.test(text)])],
   [keyPartitionerConfig, (draft, text) => (draft.isKeyed = text.trim() === "murmur2")],
   [mirrorPromotionConfig, (draft, text) => (draft.isPromoted = text !== "")],
@@ -213,6 +221,8 @@ const blank: TopicConfigs = {
   deleteRetentionMs: 0,
   durability: "fsync",
   holds: "",
+  delayBytesMax: 0,
+  isDelayPaused: false,
   hasHolds: false,
   isKeyed: false,
   isMirrored: false,

@@ -17,6 +17,11 @@ import {
   type ValueRule,
 } from "./config_spec.ts";
 import { holdsConfig, holdsLevel, holdsPattern } from "./queue_holds.ts";
+import {
+  delayBytesMaxConfig,
+  delayPausedConfig,
+  delaysLevel,
+} from "../../../contracts/log/delays.ts";
 
 function setting(
   name: string,
@@ -274,6 +279,22 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "How the replicas of a record are chosen. Internal topics always use per_partition.",
   ),
   setting(
+    delayBytesMaxConfig,
+    "long",
+    "4294967296",
+    atLeast(0),
+    [],
+    "Size of the delayed records that may wait for this topic. Further ones are rejected.",
+  ),
+  setting(
+    delayPausedConfig,
+    "boolean",
+    "false",
+    any,
+    [],
+    "Whether delayed records and schedules keep waiting although they are due.",
+  ),
+  setting(
     "pyralog.durability",
     "string",
     "fsync",
@@ -433,6 +454,8 @@ export const topicConfigByName: ReadonlyMap<string, ConfigSpec> = new Map(
  */
 export const featureConfigs: ReadonlyMap<string, number> = new Map([
   [holdsConfig, holdsLevel],
+  [delayBytesMaxConfig, delaysLevel],
+  [delayPausedConfig, delaysLevel],
   [keyPartitionerConfig, keyPartitionerLevel],
 ]);
 

@@ -9,6 +9,7 @@ import type { Slot, TopicId } from "../../../base/ids.ts";
 import type { TopicConfigs } from "../configs/configs.ts";
 import { type Holds, parseHolds } from "../configs/queue_holds.ts";
 import { type Backup, backupOf } from "./topic_names.ts";
+import { targetOf } from "../../../contracts/log/delays.ts";
 
 /** The constraints that a topic's configs put on its placements. */
 export interface PlacementRules {
@@ -45,6 +46,8 @@ export class Topic {
   readonly name: string;
   readonly internal: boolean;
   readonly backup: Backup | null;
+  /** For a delay topic, the name of the topic that its records wait for (ADR 239). */
+  readonly delayTarget: string | null;
   /** That of partition 0. Other partitions may differ after a reassignment. */
   replicationFactor: number;
   /** After a disaster recovery: the replication factor to restore when nodes join. Otherwise 0. */
@@ -82,6 +85,7 @@ export class Topic {
     this.name = name;
     this.internal = internal;
     this.backup = backupOf(name);
+    this.delayTarget = targetOf(name);
     this.replicationFactor = replicationFactor;
     this.slots = new Int32Array(0);
     this.configs = configs;

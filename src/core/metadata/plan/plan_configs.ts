@@ -37,6 +37,7 @@ import { validateTopicName } from "../image/topic_names.ts";
 import { EntrySize } from "../placement/placement_table.ts";
 import { success, type Plan, tooLargePlan } from "./plan_result.ts";
 import { deleteRemoteData } from "./plan_remote.ts";
+import { inheritedChangeOf, validateDelayConfigs } from "./delay_topics.ts";
 
 type AlterConfigs = Extract<Command, { kind: "alter-configs" }>;
 
@@ -64,7 +65,9 @@ export function planConfigs(
   const added = new Map<ConfigChange["resource"], number>();
   const space = new ConfigSpace(image, new MetadataSpace(image, "configs"));
   const size = new EntrySize();
-  for (const change of command.changes) {
+  // The loop appends what delay topics inherit.
+  const all = [...command.changes];
+  for (const change of all) {
     const before = configsOf(image, change);
     const isNew = before.size === 0;
     const planned = planChange(image, change, added.get(change.resource) ?? 0);
@@ -92,12 +95,15 @@ export function planConfigs(
     }
     const topic = change.resource === "topic" ? image.topicByName(change.name) : undefined;
     if (topic === undefined) continue;
+    const inherited = inheritedChangeOf(image, topic.name, planned.changes);
+    if (inherited !== null && !all.some(({ name }) => name === inherited.name)) all.push(inherited);
     const configs = image.configs.topicConfigs(planned.after);
     records.push(...updatePlacements(image, topic, configs, size));
     if (size.isTooLarge) return tooLargePlan;
     if (topic.configs.isTiered && !configs.isTiered)
       records.push(...deleteRemoteData(image, topic));
   }
+  changes.length = command.changes.length;
   return { records, outcome: { kind: "alter-configs", changes } };
 }
 
@@ -255,6 +261,7 @@ function validateValues(
         ErrorCode.INVALID_CONFIG,
         image.configs.validateTopicConfigs(after) ??
           validateConfigLevels(image.featureLevel, after) ??
+          validateDelayConfigs(change.name, after) ??
           validateMirrorChange(image, change.name, after) ??
           validateTieringChange(image, change.name, after),
       );

@@ -49,6 +49,8 @@ import { singleReplicaLevel } from "../image/single_replicas.ts";
 import { type PlacementRules, rulesOf, singleReplicaOrigins } from "../image/topics.ts";
 import { EntrySize } from "../placement/placement_table.ts";
 import { success, type Plan, tooLargePlan } from "./plan_result.ts";
+import { delayTopicOf } from "../../../contracts/log/delays.ts";
+import { validateNewDelayTopic, withDelayLayout } from "./delay_topics.ts";
 
 type CommandOf<K extends Command["kind"]> = Extract<Command, { kind: K }>;
 
@@ -112,7 +114,8 @@ export function planCreateTopics(
       space.reserve(topic.name, valuesOf(topic))
     );
   };
-  for (const topic of command.topics) {
+  for (const requested of command.topics) {
+    const topic = withDelayLayout(image, requested);
     // The limits come last, because clients create a topic at every start and ignore that it exists.
     const result = commandError ?? validateNewTopic(image, topic, pending) ?? reserve(topic);
     if (result !== null) {
@@ -219,6 +222,7 @@ function validateNewTopic(
 ): CommandResult | null {
   return (
     validateName(image, topic, pending) ??
+    validateNewDelayTopic(image, topic) ??
     validateConfigs(image, topic) ??
     (topic.assignments.length > 0
       ? validateAssignments(image, topic)
@@ -417,6 +421,11 @@ export function planDeleteTopics(
       topics.push(success);
     }
   }
+  for (const id of [...deleted]) {
+    const delays = image.topicByName(delayTopicOf(image.topicById(id)?.name ?? ""));
+    if (delays !== undefined && !deleted.has(delays.id))
+      records.push({ kind: "delete-topic", topicId: delays.id });
+  }
   return { records, outcome: { kind: "delete-topics", topics } };
 }
 
@@ -475,7 +484,7 @@ function validateIncrease(image: ClusterImage, increase: PartitionIncrease): Com
     const message = `Topic ${increase.name} does not exist`;
     return { code: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, message };
   }
-  if (topic.internal || topic.name === schemasTopic) {
+  if (topic.internal || topic.name === schemasTopic || topic.delayTarget !== null) {
     const message = `Topic ${topic.name} is internal; its partition count cannot change`;
     return { code: ErrorCode.INVALID_TOPIC_EXCEPTION, message };
   }

@@ -144,6 +144,8 @@ export class Cleaner implements PartitionFeature, PassHost {
   /** Shared by all passes, as in Kafka. */
   readonly throttle = new Throttle(0);
   readonly ticked = new Signal();
+  /** No pass starts for these partitions. */
+  readonly paused = new Set<Slot>();
   readonly #logs: PartitionLogs;
   /** Its queue is the rest of the current round. */
   readonly #scheduler: Scheduler<Cleaned>;
@@ -426,6 +428,7 @@ export class Cleaner implements PartitionFeature, PassHost {
         this.#logs.expire(slot, logStart, retention);
       }
     }
+    if (this.paused.has(slot)) return null;
     if (this.env.now < led.retryAt || this.#logs.remote.uploader.needsPrefix(slot)) return null;
     // The pass of a former leadership is still ending.
     if (this.isCleaning(slot)) return null;

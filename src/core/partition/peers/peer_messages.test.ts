@@ -153,6 +153,8 @@ const examples: readonly AnyMessage[] = [
   { kind: "sizes-request", slot, request, cursor: 47 },
   { kind: "sizes-response", slot, request, cursor: 47, spareBytes: 53, sizes: bytes },
   // Add the examples of new kinds here, after those that have a released encoding.
+  { kind: "due-batches", slot, request, batches: Uint8Array.of(1, 2) },
+  { kind: "due-appended", slot, request, code: 6 },
   { kind: "share", slot, body: Uint8Array.of(1, 2) },
   { kind: "stored", slot, epoch, base, lastBase: end, incarnation },
   { kind: "window-probe", slot, mark: 59, incarnation },

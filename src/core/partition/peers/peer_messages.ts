@@ -197,6 +197,10 @@ export const messageTables = {
   },
 
   // Type 42 is a frame of several messages (row_frames.ts).
+
+  /** From the leader of a delay partition to that of its target. They need feature level 9. */
+  "due-batches": { type: 60, fields: { request, batches: payload } },
+  "due-appended": { type: 61, fields: { request, code: integer(-1) } },
 };
 
 type Tables = typeof messageTables;
@@ -220,6 +224,8 @@ export const kindsWithoutReplica: ReadonlySet<string> = new Set<keyof Tables>([
     "share",
     "sizes-request",
     "sizes-response",
+    "due-batches",
+    "due-appended",
   ] as const),
   ...(["chunk-request", "chunk-response", "chunk-offer", "chunk-stored"] as const),
 ]);

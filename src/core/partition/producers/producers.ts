@@ -170,6 +170,13 @@ export class ProducerTable {
     return row === noCell ? -1 : this.#rows.narrow(row, Narrow.epoch);
   }
 
+  /** Of the producer's last known record, or -1. */
+  lastSequenceOf(producerId: number): number {
+    const row = this.#rows.find(producerId);
+    const newest = row === noCell ? noCell : this.#rows.linkOf(row);
+    return newest === noCell ? -1 : this.#lastSequence(newest);
+  }
+
   /** Of the producer's last marker, or -1. */
   coordinatorEpochOf(producerId: number): number {
     const row = this.#rows.find(producerId);

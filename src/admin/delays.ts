@@ -1,0 +1,183 @@
+// Delayed records and schedules. Sending one is an ordinary write to the topic's delay topic. The other
+// operations go to that topic's leader, or to any node if the delay topic does not exist.
+
+import { randomBytes, randomUUID } from "node:crypto";
+import { topicId } from "../base/ids.ts";
+import {
+  DelayHeader,
+  deliverAtMax,
+  everyMsMin,
+  type ScheduleRule,
+  validateDelayId,
+} from "../contracts/log/delays.ts";
+import { textHeader, unwrap } from "../wire/delayed_records.ts";
+import { type NewRecord, type RecordHeader, readPayload } from "../wire/records.ts";
+import { checkResult, type Endpoint } from "./endpoint.ts";
+
+export type { ScheduleRule };
+
+export interface DelayOptions {
+  /** Replaces the waiting record or schedule with this ID. A delayed record gets a UUID by default. */
+  readonly id?: string | undefined;
+  readonly delayMs?: number | undefined;
+  /** Unix ms. For a schedule, this or `delayMs` gives its first time. */
+  readonly deliverAt?: number | undefined;
+  readonly everyMs?: number | undefined;
+  readonly cron?: string | undefined;
+  /** Of `cron`. Default UTC. */
+  readonly timeZone?: string | undefined;
+  /** Of the target. */
+  readonly partition?: number | undefined;
+}
+
+export interface DelayedRecord {
+  readonly id: string;
+  /** Unix ms. Null for a schedule whose first time the node computes. */
+  readonly deliverAt: number | null;
+  /** To append to the delay topic. */
+  readonly record: Required<NewRecord>;
+}
+
+/** A record that has not been appended to its topic yet. */
+export interface WaitingRecord {
+  readonly id: string;
+  /** Unix ms. */
+  readonly deliverAt: number;
+  readonly key: Uint8Array | null;
+  readonly value: Uint8Array | null;
+  readonly headers: readonly RecordHeader[];
+  /** Null unless the sender has chosen one. */
+  readonly partition: number | null;
+  readonly schedule: ScheduleRule | null;
+}
+
+export interface Schedule extends ScheduleRule {
+  readonly id: string;
+  /** Its next time, in Unix ms. */
+  readonly deliverAt: number;
+}
+
+export interface DelayCounts {
+  /** The waiting records. A schedule counts as one. */
+  readonly count: number;
+  /** Their size, to within 3%. */
+  readonly bytes: number;
+  /** The topic's config `pyralog.delay.max.bytes`. */
+  readonly bytesMax: number;
+  readonly scheduleCount: number;
+  /** Unix ms, or null if no record is waiting. */
+  readonly nextDeliverAt: number | null;
+  /** For how long the next record has been due. */
+  readonly latenessMs: number;
+  /** Why due records are not delivered, if the node knows a reason. */
+  readonly problem: string | null;
+}
+
+const encoder = new TextEncoder();
+const reservedNames: ReadonlySet<string> = new Set(Object.values(DelayHeader));
+
+/** Returns why the text cannot be an ID, or null. */
+export function validateId(id: string): string | null {
+  return id.isWellFormed() ? validateDelayId(encoder.encode(id)) : "an ID must be valid Unicode";
+}
+
+function validateOptions(options: DelayOptions): string | null {
+  const { id, delayMs, deliverAt, everyMs, cron, timeZone } = options;
+  const isSchedule = everyMs !== undefined || cron !== undefined;
+  if (delayMs !== undefined && deliverAt !== undefined)
+    return "give delayMs or deliverAt, not both";
+  if (everyMs !== undefined && cron !== undefined) return "give everyMs or cron, not both";
+  if (timeZone !== undefined && cron === undefined) return "timeZone applies only to cron";
+  if (isSchedule && id === undefined) return "a schedule needs an id, by which it can be canceled";
+  if (!isSchedule && delayMs === undefined && deliverAt === undefined)
+    return "an id names a waiting record, so it needs delayMs or deliverAt";
+  if (delayMs !== undefined && !(delayMs >= 0)) return "delayMs must not be negative";
+  if (everyMs !== undefined && !(Number.isSafeInteger(everyMs) && everyMs >= everyMsMin))
+    return `everyMs must be a whole number of at least ${everyMsMin}`;
+  // Such a time is in 1973. The record would be delivered at once, so early.
+  if (deliverAt !== undefined && !(deliverAt >= 1e11))
+    return "deliverAt must be in milliseconds since 1970, not in seconds";
+  return id === undefined ? null : validateId(id);
+}
+
+/** Returns the record that makes `record` wait, or what is wrong. `now` is Unix ms. */
+export function toDelayedRecord(
+  record: NewRecord,
+  options: DelayOptions,
+  now: number,
+): DelayedRecord | string {
+  const error = validateOptions(options);
+  if (error !== null) return error;
+  if (record.value === null) return "a delayed record needs a value, which cannot be null";
+  const { id = randomUUID(), delayMs, everyMs, cron, timeZone, partition } = options;
+  const time = delayMs === undefined ? options.deliverAt : now + delayMs;
+  const deliverAt = time === undefined ? null : Math.ceil(time);
+  if (deliverAt !== null && deliverAt > deliverAtMax) return "the due time is after the year 9999";
+  // A handler may send on the headers of a record that was delayed before.
+  const headers = (record.headers ?? []).filter(({ key }) => !reservedNames.has(key));
+  if (record.key !== null) headers.push({ key: DelayHeader.key, value: record.key });
+  if (deliverAt !== null) headers.push(textHeader(DelayHeader.deliverAt, deliverAt));
+  if (partition !== undefined) headers.push(textHeader(DelayHeader.partition, partition));
+  if (everyMs !== undefined) headers.push(textHeader(DelayHeader.everyMs, everyMs));
+  if (cron !== undefined) headers.push(textHeader(DelayHeader.cron, cron));
+  if (timeZone !== undefined) headers.push(textHeader(DelayHeader.timeZone, timeZone));
+  const key = encoder.encode(id);
+  return { id, deliverAt, record: { key, value: record.value, headers, timestamp: now } };
+}
+
+/** Returns null if no record with this ID is waiting. */
+export async function lookUpDelayed(
+  leader: Endpoint,
+  topic: string,
+  id: string,
+): Promise<WaitingRecord | null> {
+  const response = await leader.call("LookUpDelayed", { topic, id: encoder.encode(id) });
+  const { payload } = checkResult(leader, response, `topic ${topic}`);
+  if (payload === null) return null;
+  const stored = readPayload(payload);
+  const { deliverAt, ...rest } = unwrap(stored);
+  return { id, deliverAt: deliverAt ?? 0, value: stored.value, ...rest };
+}
+
+export function newCancelToken(): string {
+  return randomBytes(16).toString("base64url");
+}
+
+/**
+ * Cancels up to `cancelsPerRequestMax` records or schedules. Returns for each ID whether a record was
+ * waiting, which will then never be delivered. A retry must have the `token` of the first attempt.
+ */
+export async function cancelDelayed(
+  leader: Endpoint,
+  topic: string,
+  ids: readonly string[],
+  token = newCancelToken(),
+): Promise<boolean[]> {
+  const records = ids.map((id) => ({ id: encoder.encode(id) }));
+  const response = await leader.call("CancelDelayed", { topic, token: topicId(token), records });
+  return checkResult(leader, response, `topic ${topic}`).records.map((each) => each.wasWaiting);
+}
+
+/** Returns one page of schedules by ID. Unless `next` is null, pass it as `after` for the next page. */
+export async function listSchedules(
+  leader: Endpoint,
+  topic: string,
+  after = "",
+): Promise<{ readonly schedules: readonly Schedule[]; readonly next: string | null }> {
+  const response = await leader.call("ListSchedules", { topic, after });
+  const { schedules, hasMore } = checkResult(leader, response, `topic ${topic}`);
+  return {
+    schedules: schedules.map((each) => ({
+      ...each,
+      everyMs: each.everyMs < 0 ? null : each.everyMs,
+    })),
+    next: hasMore ? (schedules.at(-1)?.id ?? null) : null,
+  };
+}
+
+export async function describeDelays(leader: Endpoint, topic: string): Promise<DelayCounts> {
+  const response = await leader.call("DescribeDelays", { topic });
+  const { errorCode: _code, ...counts } = checkResult(leader, response, `topic ${topic}`);
+  const nextDeliverAt = counts.nextDeliverAt < 0 ? null : counts.nextDeliverAt;
+  return { ...counts, nextDeliverAt, problem: counts.problem || null };
+}

@@ -1,0 +1,57 @@
+// The public format of delayed records (ADR 239). A record that waits for topic T is stored in the only
+// partition of the compacted topic `__delayed.T`. Its key there is its ID, and a tombstone cancels it.
+
+/** An older node would neither deliver the records nor apply the target's ACLs to them. */
+export const delaysLevel = 9;
+
+const prefix = "__delayed.";
+
+export function delayTopicOf(target: string): string {
+  return prefix + target;
+}
+
+/** The topic that a delay topic delivers to, or null for any other name. */
+export function targetOf(name: string): string | null {
+  return name.startsWith(prefix) ? name.slice(prefix.length) : null;
+}
+
+/** Configs of the target. */
+export const delayBytesMaxConfig = "pyralog.delay.max.bytes";
+export const delayPausedConfig = "pyralog.delay.paused";
+
+/** Numbers are decimal text. Of several headers with one name, the last counts. */
+export const DelayHeader = {
+  /** Unix ms. The delivered record has it too. */
+  deliverAt: "pyralog-deliver-at",
+  /** The key of the delivered record. */
+  key: "pyralog-key",
+  partition: "pyralog-partition",
+  everyMs: "pyralog-every-ms",
+  cron: "pyralog-cron",
+  timeZone: "pyralog-time-zone",
+  /** Only in the delivered record. */
+  id: "pyralog-id",
+} as const;
+
+export const delayIdBytesMax = 256;
+/** The last millisecond of the year 9999. */
+export const deliverAtMax = 253_402_300_799_999;
+/** A shorter interval would keep a node busy with one schedule. */
+export const everyMsMin = 100;
+export const cancelsPerRequestMax = 1000;
+
+/** Exactly one of `everyMs` and `cron` is set. */
+export interface ScheduleRule {
+  readonly everyMs: number | null;
+  /** Five fields: minute, hour, day of the month, month and day of the week. */
+  readonly cron: string | null;
+  /** The IANA name of the zone in which `cron` is read. Null for an interval. */
+  readonly timeZone: string | null;
+}
+
+/** Returns why `bytes` cannot be an ID, or null. The node's own records have keys that start with 0. */
+export function validateDelayId(bytes: Uint8Array): string | null {
+  return bytes.length === 0 || bytes.length > delayIdBytesMax || bytes[0] === 0
+    ? `an ID must have 1 to ${delayIdBytesMax} bytes, and must not start with a zero byte`
+    : null;
+}

@@ -1,0 +1,41 @@
+// ListSchedules (1053), v0, a Pyralog extension: lists a topic's schedules by ID.
+// The leader of the topic's delay partition serves it, or any node if there is none.
+//
+// Errors: UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER (also during a load).
+
+import type {
+  ListSchedulesRequest as Request,
+  ListSchedulesResponse as Response,
+} from "../../../../proto/kafka/1053_list_schedules.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
+import { type Broker, defineHandler } from "../broker.ts";
+import type { Schedule } from "../delays/delay_state.ts";
+import { confirm, serveDelays } from "../delays/requests.ts";
+
+const pageSize = 1000;
+
+function handle(broker: Broker, call: Call<Request, Response>): void {
+  const { topic, after } = call.request;
+  serveDelays<readonly Schedule[]>(
+    broker,
+    { topic, empty: [] },
+    (partition, done) => {
+      const rest = [...partition.state.schedules.values()].filter(({ id }) => id > after);
+      rest.sort((a, b) => (a.id < b.id ? -1 : 1));
+      confirm(broker, partition, rest.slice(0, pageSize + 1), done);
+    },
+    (errorCode, found) =>
+      broker.reply(call, {
+        errorCode,
+        schedules: found.slice(0, pageSize).map(({ id, due, rule }) => ({
+          id,
+          deliverAt: due,
+          ...rule,
+          everyMs: rule.everyMs ?? -1,
+        })),
+        hasMore: found.length > pageSize,
+      }),
+  );
+}
+
+export const listSchedules = defineHandler<Request, Response>("ListSchedules", handle);

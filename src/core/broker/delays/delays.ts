@@ -1,0 +1,206 @@
+// Delayed records and schedules (ADR 239). They wait in a delay topic, an ordinary compacted topic whose
+// format is in contracts/log/delays.ts. Its leader appends them to their target topic when they are due.
+//
+//   admission.ts         checks what clients send
+//   delay_state.ts       the waiting records, as a function of the log: id_table.ts, due_window.ts
+//   step.ts              moves due records to the outbox, in one batch of the delay partition
+//   deliveries.ts        appends the outbox to the target, without duplicates
+//   delay_partition.ts   loads a partition, and drives the above
+//   requests.ts          what the Kafka API extensions share
+//
+// Invariants: no record is appended to its target before a majority of the clocks has reached its due
+// time; a committed record that is neither replaced nor canceled is appended exactly once; a record whose
+// cancel has returned true is never appended.
+
+import { ErrorCode } from "../../../base/error_code.ts";
+import { offset, type Slot } from "../../../base/ids.ts";
+import { Signal } from "../../../base/steps.ts";
+import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
+import type { BatchRejection } from "../../../contracts/log/batch_summary.ts";
+import { delayBytesMaxConfig, delayPausedConfig } from "../../../contracts/log/delays.ts";
+import { elementAt } from "../../../base/arrays.ts";
+import type { MessageHandlers, PartitionFeature } from "../../partition/partition.ts";
+import { admitBatch } from "./admission.ts";
+import type { DelayHost } from "./delay_host.ts";
+import { DelayPartition, type SharedDelays } from "./delay_partition.ts";
+import { appendDue } from "./deliveries.ts";
+import { DueClock } from "./due_clock.ts";
+
+export interface DelayStatus {
+  /** The target. */
+  readonly topic: string;
+  /** While this is false, the counts are incomplete. */
+  readonly isLoaded: boolean;
+  /** The records that are not in the target yet. A schedule counts as one. */
+  readonly count: number;
+  readonly bytes: number;
+  readonly bytesMax: number;
+  readonly scheduleCount: number;
+  /** Unix ms, or -1 if no record is waiting. */
+  readonly nextDeliverAt: number;
+  /** For how long the next record has been due. It is 0 on a mirror. */
+  readonly latenessMs: number;
+  /** Why due records are not delivered, or empty. */
+  readonly problem: string;
+  /** Since this node became the leader. */
+  readonly deliveredCount: number;
+}
+
+/** All windows of a node share this part of the `state` pool. */
+const windowPoolFraction = 1 / 16;
+const windowBytesMin = 16 * 1024;
+/** Delayed records leave the sender this part of the pool, so that its workers can still join. */
+const reservedPoolFraction = 1 / 64;
+const readsMax = 4;
+/** An idle node ticks every 100 ms, so a record that is due within this time counts as work. */
+const soonMs = 250;
+
+export class Delays implements PartitionFeature, SharedDelays {
+  readonly messages: MessageHandlers = {
+    pong: (from, { wall }) => this.clock.onReading(from, wall),
+    "due-batches": (from, message) =>
+      this.#host.partitions.peers.requests.serve(from, message, appendDue(this.#host, message)),
+  };
+  /** The size of a read and of a step, and a bound for `windowBytes`. Simulations lower them. */
+  limits = { pageBytes: 1024 * 1024, stepBytes: 1024 * 1024, windowBytes: Infinity };
+  readonly clock: DueClock;
+  readonly ticked = new Signal();
+  /** The delay partitions that are open on this node. */
+  readonly led = new Map<Slot, DelayPartition>();
+  /** Whether a record is due soon, as of the last tick. */
+  isBusy = false;
+  readonly #host: DelayHost;
+  #readCount = 0;
+  readonly #queuedReads: (() => void)[] = [];
+
+  constructor(host: DelayHost) {
+    this.#host = host;
+    this.clock = new DueClock(host);
+  }
+
+  get windowBytes(): number {
+    const share = (this.#host.budgets.state.capacity * windowPoolFraction) / this.led.size;
+    return Math.min(this.limits.windowBytes, Math.max(windowBytesMin, share));
+  }
+
+  onLeadershipGained(slot: Slot): void {
+    const topic = this.#host.image.slotTopic(slot);
+    if (topic === undefined || topic.delayTarget === null) return;
+    const partition = new DelayPartition(this.#host, this, slot, topic, topic.delayTarget);
+    this.led.set(slot, partition);
+    partition.start();
+  }
+
+  onLeadershipLost(slot: Slot): void {
+    this.led.get(slot)?.drop();
+    this.led.delete(slot);
+  }
+
+  /** Call for every append to any partition, in offset order. */
+  onAppend(slot: Slot, batch: Uint8Array, base: number): void {
+    if (this.led.size > 0) this.led.get(slot)?.onAppend(batch, base);
+  }
+
+  tick(): void {
+    this.clock.tick();
+    this.ticked.notify();
+    this.isBusy = false;
+    for (const partition of this.led.values()) {
+      partition.advance(true);
+      const waitMs = partition.state.window.nextDue - this.clock.time;
+      this.isBusy ||= waitMs < soonMs && partition.writableTarget?.configs.isDelayPaused === false;
+    }
+  }
+
+  read(
+    slot: Slot,
+    from: number,
+    limit: number,
+    bytesMax: number,
+    done: (read: ReadOutcome) => void,
+  ): void {
+    const partition = this.led.get(slot);
+    const part = { slot, offset: offset(from), limit: offset(limit), bytesMax, skipsAborted: true };
+    this.#queuedReads.push(() => {
+      if (partition?.isCurrent !== true)
+        return done({ status: "failed", records: new Uint8Array(0), nextOffset: part.offset });
+      this.#readCount += 1;
+      this.#host.partitions.reads.read([part], bytesMax, (outcomes) => {
+        this.#readCount -= 1;
+        done(elementAt(outcomes, 0));
+        this.#startReads();
+      });
+    });
+    this.#startReads();
+  }
+
+  #startReads(): void {
+    while (this.#readCount < readsMax && this.#queuedReads.length > 0)
+      this.#queuedReads.shift()?.();
+  }
+
+  /**
+   * Checks a client's batch for an open delay partition, right before its append. Returns the batch to
+   * append. A mirror's batch is accepted as it is.
+   */
+  admit(slot: Slot, batch: Uint8Array, owner: string): Uint8Array | BatchRejection {
+    const partition = this.led.get(slot);
+    const { time } = this.clock;
+    if (partition?.isLoaded !== true || time === 0)
+      return { code: ErrorCode.NOT_LEADER_OR_FOLLOWER, message: "the waiting records are loading" };
+    if (partition.topic.isMirrored) return batch;
+    const { target, state, targetName: name } = partition;
+    const refuse = (message: string) => ({ code: ErrorCode.POLICY_VIOLATION, message });
+    if (target === undefined) return refuse(`topic ${name} does not exist`);
+    if (target.isMirrored) return refuse(`topic ${name} is a read-only mirror`);
+    const { effects, budgets } = this.#host;
+    const batchBytesMax = partition.batchBytesMaxFor(target);
+    const admitted = admitBatch({ effects, state, target, batchBytesMax, time }, batch);
+    if ("code" in admitted) return admitted;
+    if (admitted.addedBytes === 0) return admitted.batch;
+    const { delayBytesMax } = target.configs;
+    const { count, recordBytes } = state.ids;
+    if (recordBytes + admitted.addedBytes > delayBytesMax)
+      return refuse(
+        `topic ${name} has ${count} waiting records with ${recordBytes} bytes, and its limit is ${delayBytesMax} bytes; raise its config ${delayBytesMaxConfig}, or cancel records`,
+      );
+    if (budgets.state.canCharge(owner, budgets.state.capacity * reservedPoolFraction))
+      return admitted.batch;
+    budgets.state.recordRejection(owner);
+    return refuse(
+      `topic ${name} has ${count} waiting records, and its node has no memory for more; raise server.memory_limit, or cancel records`,
+    );
+  }
+
+  statuses(): DelayStatus[] {
+    return Array.from(this.led.values(), (partition) => this.statusOf(partition));
+  }
+
+  statusOf(partition: DelayPartition): DelayStatus {
+    const { state, target, targetName, deliveries, isLoaded } = partition;
+    const { ids, outbox, window } = state;
+    const due = Math.min(window.nextDue, outbox.earliestDue);
+    const isMirror = partition.topic.isMirrored || target?.isMirrored === true;
+    const isPaused = target?.configs.isDelayPaused === true;
+    // A node without a second opinion on the time delivers nothing, which must show as lateness.
+    const time = this.clock.time || Math.floor(this.#host.wall);
+    const problem =
+      partition.failure ??
+      deliveries.problemOf(targetName) ??
+      (target === undefined ? `topic ${targetName} does not exist` : null) ??
+      (isPaused ? `its config ${delayPausedConfig} is true` : null) ??
+      (this.clock.time === 0 ? "no other machine has reported its time" : "");
+    return {
+      topic: targetName,
+      isLoaded,
+      count: ids.count + outbox.recordCount,
+      bytes: ids.recordBytes,
+      bytesMax: target?.configs.delayBytesMax ?? 0,
+      scheduleCount: state.schedules.size,
+      nextDeliverAt: due === Infinity ? -1 : due,
+      latenessMs: isMirror || !isLoaded ? 0 : Math.max(0, time - due),
+      problem,
+      deliveredCount: deliveries.deliveredCount,
+    };
+  }
+}

@@ -1,0 +1,74 @@
+// The batches of a delay partition whose transactions are open. They take effect at a commit marker.
+//
+// Compaction keeps the committed record with the highest offset, so the order of the markers must not
+// decide which record of an ID counts:
+//
+// 1. A transaction writes ID x at offset 10.
+// 2. Another producer writes or cancels x at offset 11.
+// 3. The transaction commits at offset 12. Its record is already replaced.
+
+/** Of a record in `#offsets`, besides its bytes in the batch. */
+const recordOverheadBytes = 200;
+
+interface OpenBatch {
+  readonly base: number;
+  readonly batch: Uint8Array;
+  readonly ids: readonly (readonly [id: string, offset: number])[];
+}
+
+/** One character for each byte, so that different IDs give different strings. */
+export function idText(bytes: Uint8Array, start = 0, end = bytes.length): string {
+  let text = "";
+  for (const byte of bytes.subarray(start, end)) text += String.fromCharCode(byte);
+  return text;
+}
+
+export class OpenTransactions {
+  memoryBytes = 0;
+  /** By producer ID, in offset order. */
+  readonly #batches = new Map<number, OpenBatch[]>();
+  /** By `idText`: the records that no committed one has replaced. */
+  readonly #offsets = new Map<string, Set<number>>();
+
+  get isEmpty(): boolean {
+    return this.#offsets.size === 0;
+  }
+
+  /** Takes over `open.batch`. */
+  add(producerId: number, open: OpenBatch): void {
+    const batches = this.#batches.get(producerId) ?? [];
+    this.#batches.set(producerId, batches);
+    batches.push(open);
+    this.memoryBytes += open.batch.length + open.ids.length * recordOverheadBytes;
+    for (const [id, offset] of open.ids)
+      this.#offsets.set(id, (this.#offsets.get(id) ?? new Set<number>()).add(offset));
+  }
+
+  has(id: string): boolean {
+    return this.#offsets.has(id);
+  }
+
+  isCurrent(id: string, offset: number): boolean {
+    return this.#offsets.get(id)?.has(offset) === true;
+  }
+
+  /** A record of this ID at `offset` has taken effect. */
+  supersede(id: string, offset: number): void {
+    for (const each of this.#offsets.get(id) ?? []) if (each < offset) this.#forget(id, each);
+  }
+
+  /** Passes each batch of the producer's transaction to `visit`, and then forgets it. */
+  end(producerId: number, visit: (open: OpenBatch) => void): void {
+    for (const open of this.#batches.get(producerId) ?? []) {
+      visit(open);
+      for (const [id, offset] of open.ids) this.#forget(id, offset);
+      this.memoryBytes -= open.batch.length + open.ids.length * recordOverheadBytes;
+    }
+    this.#batches.delete(producerId);
+  }
+
+  #forget(id: string, offset: number): void {
+    const offsets = this.#offsets.get(id);
+    if (offsets?.delete(offset) === true && offsets.size === 0) this.#offsets.delete(id);
+  }
+}

@@ -1,0 +1,110 @@
+// Reads the headers of the records in a delay topic (contracts/log/delays.ts).
+
+import { hasBytesAt, u8At } from "../base/arrays.ts";
+import { DelayHeader, type ScheduleRule } from "../contracts/log/delays.ts";
+import type { RecordCursor } from "./batch.ts";
+import type { NewRecord, RecordHeader } from "./records.ts";
+import { Varints } from "./varints.ts";
+
+const encoder = new TextEncoder();
+const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
+const deliverAtName = encoder.encode(DelayHeader.deliverAt);
+const everyMsName = encoder.encode(DelayHeader.everyMs);
+const cronName = encoder.encode(DelayHeader.cron);
+const reservedNames: ReadonlySet<string> = new Set(Object.values(DelayHeader));
+
+/** NaN unless `bytes[start..end)` are 1 to 15 decimal digits. */
+function decimalAt(bytes: Uint8Array, start: number, end: number): number {
+  if (end <= start || end - start > 15) return Number.NaN;
+  let value = 0;
+  for (let at = start; at < end; at += 1) {
+    const digit = u8At(bytes, at) - 48;
+    if (digit < 0 || digit > 9) return Number.NaN;
+    value = value * 10 + digit;
+  }
+  return value;
+}
+
+/** What a scan needs of each record. It allocates nothing. */
+export class Timing {
+  /** Unix ms. NaN if the header is missing or malformed. */
+  deliverAt = Number.NaN;
+  isSchedule = false;
+  readonly #fields = new Varints();
+
+  /** `cursor` is at a valid record of `records`. */
+  read(cursor: RecordCursor, records: Uint8Array): void {
+    const fields = this.#fields;
+    const { end } = cursor;
+    this.deliverAt = Number.NaN;
+    this.isSchedule = false;
+    fields.bytes = records;
+    fields.position = cursor.valueEnd;
+    for (let count = fields.int32(end); count > 0; count -= 1) {
+      const nameSize = fields.int32(end);
+      const name = fields.position;
+      fields.position += nameSize;
+      const size = Math.max(0, fields.int32(end));
+      const value = fields.position;
+      fields.position += size;
+      if (hasBytesAt(records, name, nameSize, deliverAtName))
+        this.deliverAt = decimalAt(records, value, value + size);
+      else
+        this.isSchedule ||=
+          hasBytesAt(records, name, nameSize, everyMsName) ||
+          hasBytesAt(records, name, nameSize, cronName);
+    }
+  }
+}
+
+/** A record of a delay topic, as its sender gave it. A malformed number is NaN. */
+export interface Unwrapped {
+  readonly key: Uint8Array | null;
+  /** The sender's own. */
+  readonly headers: RecordHeader[];
+  readonly deliverAt: number | null;
+  readonly partition: number | null;
+  readonly schedule: ScheduleRule | null;
+}
+
+export function unwrap(record: Pick<NewRecord, "headers">): Unwrapped {
+  const headers: RecordHeader[] = [];
+  let key: Uint8Array | null = null;
+  let deliverAt: number | null = null;
+  let partition: number | null = null;
+  let everyMs: number | null = null;
+  let cron: string | null = null;
+  let timeZone: string | null = null;
+  for (const header of record.headers ?? []) {
+    const { key: name, value } = header;
+    if (!reservedNames.has(name)) headers.push(header);
+    else if (name === DelayHeader.key) key = value;
+    else if (name === DelayHeader.deliverAt) deliverAt = numberOf(value);
+    else if (name === DelayHeader.partition) partition = numberOf(value);
+    else if (name === DelayHeader.everyMs) everyMs = numberOf(value);
+    else if (name === DelayHeader.cron) cron = textOf(value);
+    else if (name === DelayHeader.timeZone) timeZone = textOf(value);
+  }
+  if (cron !== null) timeZone ??= "UTC";
+  const isSchedule = everyMs !== null || timeZone !== null;
+  const schedule = isSchedule ? { everyMs, cron, timeZone } : null;
+  return { key, headers, deliverAt, partition, schedule };
+}
+
+function numberOf(value: Uint8Array | null): number {
+  return value === null ? Number.NaN : decimalAt(value, 0, value.length);
+}
+
+export function textOf(value: Uint8Array | null): string {
+  return value === null ? "" : decoder.decode(value);
+}
+
+export function textHeader(key: string, value: string | number): RecordHeader {
+  return { key, value: encoder.encode(String(value)) };
+}
+
+/** Returns the headers with another due time. */
+export function withDeliverAt(headers: readonly RecordHeader[], time: number): RecordHeader[] {
+  const others = headers.filter(({ key }) => key !== DelayHeader.deliverAt);
+  return [...others, textHeader(DelayHeader.deliverAt, time)];
+}
