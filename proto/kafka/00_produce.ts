@@ -6,6 +6,7 @@ import {
   type ResponseOf,
   api,
   array,
+  extensionTag,
   int16,
   int32,
   int64,
@@ -39,6 +40,27 @@ export const Produce = api("Produce", {
         records: records.nullable(),
       }),
     }),
+    /**
+     * A Pyralog extension: a batch is appended only if the keys of its conditions have not changed
+     * (ADR 237). OFFSET_OUT_OF_RANGE lists the conflicts in `recordErrors`, and OFFSET_NOT_AVAILABLE the
+     * conditions that must be sent again. A request that is read in pieces loses them, so the client sends
+     * one batch per request: if that is large enough to be split, it is rejected for its size.
+     */
+    conditions: array({
+      /** The index of the batch among those of all topics in the request. */
+      entry: int32,
+      /** The first record that depends on the condition. */
+      batchIndex: int32,
+      version: struct({
+        topicId: uuid,
+        partition: int32,
+        leaderEpoch: int32,
+        position: int64,
+        keyDigest: int64,
+      }),
+    })
+      .since(9)
+      .tag(extensionTag),
   },
   response: {
     topics: array({
@@ -78,6 +100,13 @@ export const Produce = api("Produce", {
         })
           .since(10)
           .tag(0)
+          .ignorable(),
+        /** A Pyralog extension for keyed topics: with an offset, this gives the version of a key. */
+        keyedLog: struct({ topicId: uuid, leaderEpoch: int32 })
+          .since(9)
+          .nullable(9)
+          .default(null)
+          .tag(extensionTag)
           .ignorable(),
       }),
     }),

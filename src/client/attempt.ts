@@ -3,6 +3,9 @@
 
 import { AsyncResource } from "node:async_hooks";
 import { inspect } from "node:util";
+import { noTopicId, type TopicId } from "../base/ids.ts";
+import { formatVersion } from "../contracts/operations/keys.ts";
+import { digestOfKey } from "../wire/record_keys.ts";
 import { deadLetterMessageCharsMax } from "../limits/limits.ts";
 import { abbreviate } from "../text/abbreviate.ts";
 import {
@@ -35,6 +38,8 @@ export interface Received<T> extends PartitionId {
   readonly attempt: number;
   /** Fires at `timeoutMs`, or if the record may have gone to another worker. A stop does not fire it. */
   readonly signal: AbortSignal;
+  /** For `ifVersion`: a write of the same key succeeds only if this is still its last record. */
+  readonly version: string;
   /** The record as it was read. */
   readonly raw: ConsumedRecord;
   /** With the option `batchRecordsMax`, all records of the attempt, from `raw` on. @internal */
@@ -172,9 +177,19 @@ export class Attempt implements Received<unknown> {
   readonly timestamp: number;
   readonly attempt: number;
   readonly raw: ConsumedRecord;
+  readonly #topicId: TopicId;
+  readonly #leaderEpoch: number;
   #controller: AbortController | undefined;
 
-  constructor({ topic, partition }: PartitionId, raw: ConsumedRecord, attempt: number) {
+  /** `leaderEpoch` is that of the record's batch. */
+  constructor(
+    { topic, partition, topicId }: PartitionId & { readonly topicId?: TopicId | null },
+    raw: ConsumedRecord,
+    attempt: number,
+    leaderEpoch = 0,
+  ) {
+    this.#topicId = topicId ?? noTopicId;
+    this.#leaderEpoch = leaderEpoch;
     this.key = raw.key === null ? null : decoder.decode(raw.key);
     this.headers = raw.headers.every(isValueType) ? noHeaders : headersAsText(raw.headers);
     this.topic = topic;
@@ -183,6 +198,17 @@ export class Attempt implements Received<unknown> {
     this.timestamp = raw.timestamp;
     this.attempt = attempt;
     this.raw = raw;
+  }
+
+  get version(): string {
+    const { partition, offset, raw } = this;
+    return formatVersion({
+      topicId: this.#topicId,
+      partition,
+      leaderEpoch: this.#leaderEpoch,
+      position: offset + 1,
+      keyDigest: raw.key === null ? 0 : digestOfKey(raw.key),
+    });
   }
 
   get signal(): AbortSignal {

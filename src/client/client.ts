@@ -6,6 +6,7 @@
 
 import { Admin } from "./admin.ts";
 import type { ClientOptions } from "./client_options.ts";
+import { ConditionalWrites } from "./conditional_writes.ts";
 import { Consumer } from "./consumer.ts";
 import type { Assignment, ConsumerOptions } from "./consumer_options.ts";
 import type { KafkaError } from "./errors.ts";
@@ -45,11 +46,13 @@ export type {
 export { totalLag } from "../admin/admin.ts";
 export type { Admin, Reassignment, PartitionSize } from "./admin.ts";
 export { type Compression, compressions, CorruptBatchError } from "./compression.ts";
+export type { Versioned } from "./conditional_writes.ts";
 export type { ConsumedBatch, Consumer } from "./consumer.ts";
 export type { Assignment, ConsumerOptions, StartAt } from "./consumer_options.ts";
 export type { Position } from "./fetched_partition.ts";
 export {
   codeName,
+  ConflictError,
   ConnectionRejectedError,
   KafkaError,
   LoginRequiredError,
@@ -127,6 +130,7 @@ export class Client implements AsyncDisposable {
   readonly admin: Admin;
   readonly #network: Network;
   readonly #links: LinkRequests;
+  readonly #conditional: ConditionalWrites;
   readonly #producers = new Set<Producer>();
   readonly #consumers = new Set<Consumer>();
   readonly #workers = new Set<Worker>();
@@ -138,6 +142,7 @@ export class Client implements AsyncDisposable {
   constructor(options: ClientOptions) {
     this.#network = new Network(networkOptionsOf(options));
     this.admin = new Admin(this.#network);
+    this.#conditional = new ConditionalWrites(this.#network);
     this.#links = new LinkRequests(this.#network, options.httpUrls ?? []);
   }
 
@@ -245,7 +250,9 @@ export class Client implements AsyncDisposable {
     // Their handlers may still send. A worker's error goes to the caller of `work` or `consume`.
     await Promise.allSettled(Array.from(this.#workers, ({ done }) => done));
     try {
-      await Promise.all([...this.#producers].map((producer) => producer.close()));
+      await Promise.all(
+        [this.#conditional, ...this.#producers].map((producer) => producer.close()),
+      );
     } finally {
       await this.#network.close();
     }
@@ -256,6 +263,7 @@ export class Client implements AsyncDisposable {
       network: this.#network,
       admin: this.admin,
       links: this.#links,
+      conditional: this.#conditional,
       producer: this.producer(options),
       run: (start, signal) => this.#run(start, signal),
     };

@@ -6,11 +6,13 @@ import {
   type QueueSettings,
 } from "../admin/admin.ts";
 import { ErrorCode } from "../base/error_code.ts";
+import { keyPartitionerConfig } from "../contracts/operations/keys.ts";
 import type { Admin } from "./admin.ts";
 import {
   integerFrom,
   millisecondsFrom,
   object,
+  oneOf,
   orNull,
   type Rule,
   topicName,
@@ -20,9 +22,17 @@ import { KafkaError, UsageError } from "./errors.ts";
 import type { Network } from "./network.ts";
 
 export type { DeclaredQueue, QueueSettings };
-export type TopicSettings = Pick<QueueSettings, "partitions" | "replicas" | "configs">;
+export interface TopicSettings extends Pick<QueueSettings, "partitions" | "replicas" | "configs"> {
+  /** Gives each key one partition, which `ifVersion` requires. The partition count is then fixed. */
+  readonly orderBy?: "key" | undefined;
+}
 
-export const topicRules = { partitions: integerFrom(1), replicas: integerFrom(1), configs: object };
+export const topicRules = {
+  partitions: integerFrom(1),
+  replicas: integerFrom(1),
+  configs: object,
+  orderBy: oneOf("key"),
+};
 export const queueRules = {
   ...topicRules,
   attempts: [
@@ -56,9 +66,15 @@ export async function declareTopic(
   name: string,
   settings: TopicSettings,
 ): Promise<void> {
-  if (await create(admin, name, settings)) return;
-  const { partitions = 1, configs = {} } = settings;
+  const keyed = settings.orderBy === undefined ? {} : { [keyPartitionerConfig]: "murmur2" };
+  const configs = { ...settings.configs, ...keyed };
+  if (await create(admin, name, { ...settings, configs })) return;
+  // A keyed topic cannot grow, so the partitions come first.
+  await grow(admin, name, settings.partitions ?? 1);
   if (Object.keys(configs).length > 0) await admin.configure({ topic: name }, configs);
+}
+
+async function grow(admin: Admin, name: string, partitions: number): Promise<void> {
   if ((await admin.topic(name)).partitions.length >= partitions) return;
   await admin.addPartitions(name, partitions).catch(async (error: unknown) => {
     // Another process was faster.

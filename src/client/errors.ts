@@ -230,6 +230,15 @@ export class UsageError extends Error {
 }
 
 /**
+ * The key has changed since the version that a `send` depends on. The record was not stored.
+ * @example
+ * if (error instanceof ConflictError) continue; // read the key again
+ */
+export class ConflictError extends Error {
+  override readonly name = "ConflictError";
+}
+
+/**
  * Makes `instanceof` hold between copies of these classes. A process has two copies of the client if one of
  * its modules uses `import` and another `require`. Subclasses that are not listed keep the usual test.
  */
@@ -246,7 +255,7 @@ export function shareAcrossCopies(classes: Record<string, new (...args: never) =
   }
 }
 
-shareAcrossCopies({ KafkaError, UnreachableError, UsageError });
+shareAcrossCopies({ KafkaError, UnreachableError, UsageError, ConflictError });
 shareAcrossCopies({ TlsMismatchError, NotKafkaError, LoginRequiredError, ConnectionRejectedError });
 
 /** An exception in the application's callback must not affect other records, and has no caller to go to. */

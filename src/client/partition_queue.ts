@@ -355,7 +355,7 @@ export class PartitionQueue {
   }
 }
 
-function recordsOf({ bytes }: Batch) {
+export function recordsOf({ bytes }: Batch) {
   const section = decompressSection(bytes.subarray(batchHeaderBytes), batchCodec(bytes));
   const records = readRecords(bytes, section);
   assert(!isRejected(records), "the producer can decode its own batch");

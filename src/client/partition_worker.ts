@@ -3,6 +3,8 @@
 // Invariants: `offset` passes a record only after its handler has succeeded or its dead letter is stored.
 // No handler starts before the partition's current crash mark is committed.
 
+import { viewOf } from "../base/arrays.ts";
+import { batchLeaderEpoch } from "../wire/batch.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { firstSoloRun } from "../contracts/log/crash_mark.ts";
 import { resetCommand } from "../text/group_commands.ts";
@@ -94,6 +96,8 @@ export class PartitionWorker {
   /** The records of the first batch, once it has been decoded, and the first that is unfinished. */
   #records: readonly ConsumedRecord[] | null = null;
   #index = 0;
+  /** Of that batch. */
+  #leaderEpoch = 0;
   /** How often that record has failed. */
   #failureCount = 0;
   #endWait = (): void => undefined;
@@ -187,7 +191,7 @@ export class PartitionWorker {
     while (this.#isActive && failure === null) {
       const record = this.#nextRecord();
       if (record === undefined || record.offset >= end) break;
-      const attempt = new Attempt(this.source, record, this.#failureCount + 1);
+      const attempt = new Attempt(this.source, record, this.#failureCount + 1, this.#leaderEpoch);
       const batch = this.#nextBatch(end);
       const outcome = runner.run(batch === null ? attempt : Object.assign(attempt, { batch }));
       if (outcome !== null) {
@@ -224,6 +228,7 @@ export class PartitionWorker {
       if (batch === undefined) return undefined;
       try {
         this.#records = recordsOf(batch);
+        this.#leaderEpoch = batchLeaderEpoch(viewOf(batch.batch), 0);
         if (this.#records.length === 0) this.#finishBatch();
       } catch (error) {
         this.#host.fetcher.rejectBatch(batch, error);

@@ -1,9 +1,18 @@
 // Counts a producer's unacknowledged records and their memory, and reports the outcome of each record.
 
+import { formatVersion, type KeyedLog } from "../contracts/operations/keys.ts";
+import { digestOfKey } from "../wire/record_keys.ts";
 import { logCallbackError } from "./errors.ts";
 import type { PartitionId } from "./offsets.ts";
-import type { Batch, BufferUsage } from "./partition_queue.ts";
+import { type Batch, type BufferUsage, recordsOf } from "./partition_queue.ts";
 import type { Delivered, OnDelivery } from "./records.ts";
+
+/** What the leader reports about a stored batch. */
+export interface Stored {
+  readonly baseOffset: number;
+  readonly logAppendTimeMs: number;
+  readonly keyedLog: KeyedLog | null;
+}
 
 export class ProducerBuffer implements BufferUsage {
   bytes = 0;
@@ -21,13 +30,25 @@ export class ProducerBuffer implements BufferUsage {
     return this.bytes < this.#bytesMax;
   }
 
-  deliver({ topic, partition }: PartitionId, batch: Batch, base: number, appendTime: number): void {
+  deliver({ topic, partition }: PartitionId, batch: Batch, stored: Stored): void {
+    const { baseOffset: base, logAppendTimeMs: appendTime, keyedLog } = stored;
+    let records: ReturnType<typeof recordsOf> | undefined;
     this.#release(batch.reserved, batch.count);
     for (let i = 0; i < batch.count; i += 1) {
       const onDelivery = batch.callbacks[i] ?? null;
       if (onDelivery === null) continue;
       const timestamp = appendTime >= 0 ? appendTime : (batch.timestamps[i] ?? -1);
-      notify(onDelivery, null, { topic, partition, offset: base < 0 ? -1 : base + i, timestamp });
+      const delivered = { topic, partition, offset: base < 0 ? -1 : base + i, timestamp };
+      const key = keyedLog && base >= 0 ? (records ??= recordsOf(batch))[i]?.key : null;
+      if (keyedLog && key) {
+        const version = {
+          ...keyedLog,
+          partition,
+          position: base + i + 1,
+          keyDigest: digestOfKey(key),
+        };
+        notify(onDelivery, null, { ...delivered, version: formatVersion(version) });
+      } else notify(onDelivery, null, delivered);
     }
   }
 

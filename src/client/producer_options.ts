@@ -36,6 +36,8 @@ export interface ProducerOptions {
   readonly allowAutoTopicCreation?: boolean;
 }
 
+export const defaultDeliveryTimeoutMs = 120_000;
+
 const producerRules = {
   acks: oneOf("all", "leader", "none"),
   compression: oneOf(...compressions),
@@ -50,7 +52,7 @@ const producerRules = {
 /** Applies the defaults. @throws UsageError */
 export function producerOptionsOf(options: ProducerOptions): Required<ProducerOptions> {
   checkOptions("producer", options, producerRules);
-  const { lingerMs = 5, deliveryTimeoutMs = 120_000 } = options;
+  const { lingerMs = 5, deliveryTimeoutMs = defaultDeliveryTimeoutMs } = options;
   if (lingerMs >= deliveryTimeoutMs)
     throw new UsageError("producer: lingerMs must be less than deliveryTimeoutMs");
   return {

@@ -26,12 +26,13 @@ import { backoffMs, type Network } from "./network.ts";
 import { keyOf } from "./offsets.ts";
 import { type Batch, type Identity, noIdentity, type PartitionQueue } from "./partition_queue.ts";
 import type { ProducerOptions } from "./producer_options.ts";
-import { ProducerBuffer } from "./producer_buffer.ts";
+import { ProducerBuffer, type Stored } from "./producer_buffer.ts";
 import type { ProducerTopic } from "./producer_topic.ts";
 
 const requestsPerLeaderMax = 5;
 const requestBytesMax = 8 * 1024 * 1024;
 const initBackoffMs = 250;
+const unacknowledged: Stored = { baseOffset: -1, logAppendTimeMs: -1, keyedLog: null };
 const acksOf = { all: -1, leader: 1, none: 0 } as const;
 
 type PartitionResponse = ResponseOf<typeof apis.Produce>["topics"][number]["partitions"][number];
@@ -184,7 +185,7 @@ export class ProducerSender {
         const jitter = Math.random();
         for (const [i, [queue, batch]] of batches.entries()) {
           const response = responses[i];
-          if (response === undefined) this.#deliver(queue, batch, -1, -1);
+          if (response === undefined) this.#deliver(queue, batch, unacknowledged);
           else this.#handleResponse(queue, batch, response, retryAt(batch, jitter));
         }
       })
@@ -213,6 +214,7 @@ export class ProducerSender {
           records: batch.bytes,
         })),
       })),
+      conditions: [],
     };
     const version = connection.versionOf(apis.Produce, 12);
     if (request.acks === 0)
@@ -234,9 +236,9 @@ export class ProducerSender {
     response: PartitionResponse,
     notBefore: number,
   ): void {
-    const { errorCode: code, baseOffset, logAppendTimeMs, errorMessage, recordErrors } = response;
+    const { errorCode: code, errorMessage, recordErrors } = response;
     if (code === ErrorCode.NONE || code === ErrorCode.DUPLICATE_SEQUENCE_NUMBER) {
-      this.#deliver(queue, batch, baseOffset, logAppendTimeMs);
+      this.#deliver(queue, batch, response);
       return;
     }
     batch.lastError = code;
@@ -308,9 +310,9 @@ export class ProducerSender {
     }
   }
 
-  #deliver(queue: PartitionQueue, batch: Batch, baseOffset: number, appendTime: number): void {
+  #deliver(queue: PartitionQueue, batch: Batch, stored: Stored): void {
     queue.complete(batch);
-    this.buffer.deliver(queue, batch, baseOffset, appendTime);
+    this.buffer.deliver(queue, batch, stored);
   }
 
   #reject(queue: PartitionQueue, batch: Batch, error: unknown): void {
@@ -374,7 +376,7 @@ export class ProducerSender {
     if (this.#isInitializing || this.queues.some(({ inFlight }) => inFlight > 0)) return;
     if (this.queues.every(({ isEmpty }) => isEmpty)) return;
     this.#isInitializing = true;
-    this.#newIdentity()
+    newIdentity(this.network)
       .then((identity) => {
         this.identity = identity;
         for (const queue of this.queues) {
@@ -396,18 +398,18 @@ export class ProducerSender {
         this.pump();
       });
   }
+}
 
-  async #newIdentity(): Promise<Identity> {
-    const connection = await this.network.withRetries(() => this.network.any());
-    const { errorCode, producerId, producerEpoch } = await connection.call("InitProducerId", {
-      transactionalId: null,
-      transactionTimeoutMs: 60_000,
-      producerId: none,
-      producerEpoch: -1,
-    });
-    if (errorCode !== ErrorCode.NONE) throw new KafkaError(errorCode, "InitProducerId");
-    return { producerId, producerEpoch };
-  }
+export async function newIdentity(network: Network): Promise<Identity> {
+  const connection = await network.withRetries(() => network.any());
+  const { errorCode, producerId, producerEpoch } = await connection.call("InitProducerId", {
+    transactionalId: null,
+    transactionTimeoutMs: 60_000,
+    producerId: none,
+    producerEpoch: -1,
+  });
+  if (errorCode !== ErrorCode.NONE) throw new KafkaError(errorCode, "InitProducerId");
+  return { producerId, producerEpoch };
 }
 
 /** The time before which a failed batch is not retried. */

@@ -372,7 +372,7 @@ export class QueueWorker {
       this.#waiting.shift();
       if (job.isLost || job.record === undefined) continue;
       const startedAt = latest;
-      const attempt = new Attempt(job.source, job.record, job.deliveryCount);
+      const attempt = new Attempt(job.source, job.record, job.deliveryCount, job.leaderEpoch);
       job.attempt = attempt;
       this.#runningCount += 1;
       void (this.#runner.run(attempt) ?? Promise.resolve()).then(

@@ -34,6 +34,8 @@ export interface Delivered {
   readonly offset: number;
   /** The record's timestamp, or the broker's if the topic uses LogAppendTime. */
   readonly timestamp: number;
+  /** For `ifVersion`. Set if the record has a key, and the topic was declared with `orderBy: "key"`. */
+  readonly version?: string;
 }
 
 /**

@@ -16,7 +16,7 @@ import {
   ShareSessionEpoch,
 } from "../contracts/log/share.ts";
 import { apis } from "../wire/apis.ts";
-import { batchAttributes, batchesOf } from "../wire/batch.ts";
+import { batchAttributes, batchesOf, batchLeaderEpoch } from "../wire/batch.ts";
 import type { Connection } from "./connection.ts";
 import { checkBatch, decodeBatch } from "./fetched_batch.ts";
 import { KafkaError } from "./errors.ts";
@@ -43,6 +43,8 @@ export interface Job {
   readonly wasAbandoned: boolean;
   /** Undefined if the offset has no record. */
   readonly record: ConsumedRecord | undefined;
+  /** Of the last batch that was fetched with it. */
+  readonly leaderEpoch: number;
   readonly receivedAt: number;
   /** When the request that last locked it was sent. */
   lockedAt: number;
@@ -308,7 +310,7 @@ export class ShareSession {
     jobs: Job[],
   ): void {
     if (result.acquiredRecords.length === 0) return;
-    const records = recordsIn(source, result);
+    const { records, leaderEpoch } = recordsIn(source, result);
     const receivedAt = performance.now();
     this.#noteLock(lockedAt);
     for (const { firstOffset, lastOffset, deliveryCount, wasAbandoned } of result.acquiredRecords)
@@ -327,6 +329,7 @@ export class ShareSession {
           deliveryCount,
           wasAbandoned,
           record,
+          leaderEpoch,
           receivedAt,
           lockedAt,
           attempt: null,
@@ -419,11 +422,13 @@ function recordsIn(source: PartitionId, { records, acquiredRecords }: FetchedPar
   const last = acquiredRecords.at(-1)?.lastOffset ?? -1;
   const isWanted = (offset: number): boolean => first <= offset && offset <= last;
   const byOffset = new Map<number, ConsumedRecord>();
+  let leaderEpoch = 0;
   for (const batch of batchesOf(records)) {
     checkBatch(keyOf(source), batch);
+    leaderEpoch = batchLeaderEpoch(viewOf(batch), 0);
     if ((batchAttributes(viewOf(batch), 0) & Attribute.control) !== 0) continue;
     for (const record of decodeBatch(keyOf(source), batch, isWanted))
       byOffset.set(record.offset, record);
   }
-  return byOffset;
+  return { records: byOffset, leaderEpoch };
 }

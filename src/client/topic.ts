@@ -17,6 +17,7 @@ import {
   text,
   topicName,
 } from "./arguments.ts";
+import type { ConditionalWrites, Versioned } from "./conditional_writes.ts";
 import { consumerRules, startAt } from "./consumer_options.ts";
 import {
   type DeclaredQueue,
@@ -49,7 +50,10 @@ import { QueueWorker, type WorkOptions } from "./queue_worker.ts";
 import type { Delivered, OutgoingRecord } from "./records.ts";
 import { ValueCodec, type ValueOptions, valueRules } from "./values.ts";
 
-export type SendOptions = Omit<OutgoingRecord, "topic" | "value">;
+export interface SendOptions extends Omit<OutgoingRecord, "topic" | "value"> {
+  /** Stores the record only if its key has got no record since this version. */
+  readonly ifVersion?: string;
+}
 
 export interface QueueOptions {
   /** The share group of the workers. Each group gets every job. Default: the queue's name. */
@@ -67,6 +71,7 @@ export interface TopicHost {
   readonly admin: Admin;
   readonly links: LinkRequests;
   readonly producer: Producer;
+  readonly conditional: ConditionalWrites;
   /** Starts the worker, and stops it at the signal or when the client closes. */
   run(start: () => Worker, signal: AbortSignal | undefined): Promise<void>;
 }
@@ -74,7 +79,8 @@ export interface TopicHost {
 /** The producer checks their values. */
 const anything: Rule = ["", () => true];
 const recordRules = { key: anything, headers: anything, partition: anything };
-const sendRules = { ...recordRules, ...delayRules, timestamp: anything };
+const sendRules = { ...recordRules, ...delayRules, timestamp: anything, ifVersion: anything };
+const versionRule: Rule = ["the version of a read, a send or a handler's record", text[1]];
 const { untilEnd, onOutOfRange, isolation, rack } = consumerRules;
 const consumeRules = {
   ...workerRules,
@@ -106,10 +112,17 @@ abstract class Destination<T, Input> {
    * Resolves when the cluster has stored the value. Concurrent calls share batches. Records with the
    * same key keep the order of their calls, unless the schema is asynchronous.
    * @throws UsageError if the value is invalid.
+   * @throws ConflictError if the key has changed since `ifVersion`.
    * @throws KafkaError if the cluster rejects the record.
    * @throws UnreachableError after two minutes without success. The record may have been stored.
    * @example
    * await orders.send({ id: 1, cents: 250 }, { key: "customer-42", headers: { source: "web" } });
+   */
+  send(value: Input, options: SendOptions & { readonly ifVersion: string }): Promise<Versioned>;
+  /**
+   * Without `ifVersion`, the value is stored whatever other writers do.
+   * @example
+   * await orders.send({ id: 1, cents: 250 });
    */
   send(value: Input, options?: SendOptions): Promise<Delivered>;
   /**
@@ -123,16 +136,25 @@ abstract class Destination<T, Input> {
     given: SendOptions & AnyDelayOptions = {},
   ): Promise<Delivered | Delayed> {
     checkOptions("send", given, sendRules);
-    const { id, delayMs, deliverAt, ...options } = given;
-    if ((id ?? delayMs ?? deliverAt) !== undefined) return this.#sendDelayed("send", value, given);
+    // A version that is undefined by mistake must not turn the check off.
+    if ("ifVersion" in given) checkArgument("send", "ifVersion", given.ifVersion, versionRule);
+    const { id, delayMs, deliverAt, ifVersion, ...options } = given;
+    if ((id ?? delayMs ?? deliverAt) !== undefined) {
+      if (ifVersion !== undefined)
+        throw new UsageError("send: a delayed record cannot have ifVersion");
+      return this.#sendDelayed("send", value, given);
+    }
     const encoded = this.codec.encode(value);
     const headers = this.codec.headersFor(value, options.headers);
-    return this.#send({
-      ...options,
-      ...(headers !== undefined && { headers }),
-      topic: this.name,
-      value: encoded instanceof Promise ? await encoded : encoded,
-    });
+    return this.#send(
+      {
+        ...options,
+        ...(headers !== undefined && { headers }),
+        topic: this.name,
+        value: encoded instanceof Promise ? await encoded : encoded,
+      },
+      ifVersion,
+    );
   }
 
   /**
@@ -203,9 +225,12 @@ abstract class Destination<T, Input> {
     return this.#send({ topic: this.name, key, value, headers });
   }
 
-  async #send(record: OutgoingRecord): Promise<Delivered> {
+  async #send(record: OutgoingRecord, ifVersion?: string): Promise<Delivered> {
     try {
-      return await this.host.producer.send(record);
+      const { producer, conditional } = this.host;
+      return await (ifVersion === undefined
+        ? producer.send(record)
+        : conditional.send(record, ifVersion));
     } catch (error) {
       if (!(error instanceof KafkaError && isUnknownTopic(error))) throw error;
       throw new KafkaError(

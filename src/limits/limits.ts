@@ -98,6 +98,8 @@ export const newDecompressedBytesMax = batchBytesMax - 61;
 export const decompressedRequestBytesMax = 1024 * 1024 * 1024;
 /** Records in one batch. Bounds the passes that the cleaner needs for its keys. */
 export const batchRecordsMax = 2 ** 20;
+/** Keys that a leader searches one partition's log for at once. Further conditional writes wait. */
+export const keyLookupsMax = 4096;
 /** Bytes that the data thread decompresses itself, per batch and per event loop turn. */
 export const inlineBatchBytesMax = 1024 * 1024;
 export const inlineBytesPerTurnMax = 4 * 1024 * 1024;

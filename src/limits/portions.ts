@@ -52,6 +52,11 @@ export const portionSizes = {
   retentionVisitsPerTick: 1024,
   chunkVisitsPerTick: 64,
   unownedVisitsPerTick: 256,
+
+  /** The size of a leader's table of one partition's keys, a power of two. An entry takes 16 bytes. */
+  keyTableEntries: 2 ** 19,
+  /** The keys that a scan of the log adds to that table in one step. */
+  keysPerWindow: 16_384,
 };
 
 export type PortionName = keyof typeof portionSizes;

@@ -293,7 +293,13 @@ export async function appendBatches(
       topics.push({ name: topic, topicId: topicId(id), partitions: [] });
     topics.at(-1)?.partitions.push({ index: partitionIndex(partition), records: batch });
   }
-  const request = { transactionalId: null, acks: -1, timeoutMs: appendTimeoutMs, topics };
+  const request = {
+    transactionalId: null,
+    conditions: [],
+    acks: -1,
+    timeoutMs: appendTimeoutMs,
+    topics,
+  };
   const results = (await node.call("Produce", request, 13)).topics.flatMap(
     (each) => each.partitions,
   );

@@ -166,7 +166,13 @@ export class PartitionReturn implements PartitionId {
     const partitions = [{ index: partitionIndex(partition), records: batch }];
     const topics = [{ name: topic, topicId: noTopicId, partitions }];
     const { baseOffset } = await atLeader(source.network, this, async (node) => {
-      const request = { transactionalId: null, acks: -1, timeoutMs: node.timeoutMs, topics };
+      const request = {
+        transactionalId: null,
+        conditions: [],
+        acks: -1,
+        timeoutMs: node.timeoutMs,
+        topics,
+      };
       const response = await node.call("Produce", request, 12);
       const subject = `the source, for ${keyOf(this)} from offset ${elementAt(records, 0).offset}`;
       return checkResult(node, response.topics[0]?.partitions[0], subject);

@@ -44,7 +44,12 @@ export class ProduceSplitter {
   readonly #batchBytesMax: number;
   readonly #reader = new Reader();
   readonly #steps = this.#readRequest();
-  #fields: Omit<ProduceRequest, "topics"> = { transactionalId: null, acks: 0, timeoutMs: 0 };
+  #fields: Omit<ProduceRequest, "topics"> = {
+    transactionalId: null,
+    acks: 0,
+    timeoutMs: 0,
+    conditions: [],
+  };
   // These describe the current piece.
   #topics: { name: string; topicId: TopicId; partitions: SplitPartition[] }[] = [];
   #elementCount = 0;
@@ -84,7 +89,7 @@ export class ProduceSplitter {
   *#readRequest(): Steps {
     const transactionalId = this.#readString();
     const acks = this.#reader.view.getInt16(this.#take(2));
-    this.#fields = { transactionalId, acks, timeoutMs: this.#readInt32() };
+    this.#fields = { transactionalId, acks, timeoutMs: this.#readInt32(), conditions: [] };
     for (let left = this.#readCount(); left > 0; left -= 1) yield* this.#readTopic();
     yield* this.#skipTags();
     yield* this.#skip(this.#end - this.#at + this.#restBytes);
@@ -134,7 +139,7 @@ export class ProduceSplitter {
     this.#take(left);
   }
 
-  /** Produce has no tagged fields, so a long section counts as malformed. */
+  /** No request of this size has tagged fields, so a long section counts as malformed. */
   *#skipTags(): Steps {
     if (!this.#isFlexible) return;
     yield* this.#need(fieldBytesMax);

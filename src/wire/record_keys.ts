@@ -1,9 +1,14 @@
 // The keys of a batch, for topics in which a key has one partition (ADR 236).
 
-import { viewOf } from "../base/arrays.ts";
+import { f64At, viewOf } from "../base/arrays.ts";
 import { ErrorCode } from "../base/error_code.ts";
-import type { BatchRejection } from "../contracts/log/batch_summary.ts";
-import { Attribute } from "../contracts/log/batch_summary.ts";
+import {
+  Attribute,
+  type BatchRejection,
+  BatchSummary,
+  type KeyDigests,
+} from "../contracts/log/batch_summary.ts";
+import { fixedPartitionSequence, keyedProducerIdMin } from "../base/ids.ts";
 import { keyPartitionerConfig } from "../contracts/operations/keys.ts";
 import { batchAttributes, batchHeaderBytes, RecordCursor } from "./batch.ts";
 import { KeyHash } from "./key_hash.ts";
@@ -22,12 +27,7 @@ export function digestOfKey(bytes: Uint8Array, start = 0, end = bytes.length): n
   return (hash.b >>> 11) * 2 ** 32 + (hash.a >>> 0);
 }
 
-/** One element per record, in the order of the batch. */
-export interface KeyDigests {
-  readonly digests: Float64Array;
-  /** From the batch's header, so those of a produced batch start at 0. */
-  readonly offsets: Float64Array;
-}
+export type { KeyDigests };
 
 /**
  * Returns null if a record is malformed. For a compressed batch, pass its decompressed `records`. A
@@ -57,13 +57,37 @@ export interface KeyPlacement {
   readonly partitionCount: number;
 }
 
+interface PlacedTopic {
+  readonly isKeyed: boolean;
+  readonly slots: Int32Array;
+  readonly growths: readonly unknown[];
+}
+
+/** Returns null if the produced batch whose summary is at `at` may have any keys. */
+export function placementOf(
+  { isKeyed, slots, growths }: PlacedTopic,
+  partition: number,
+  summaries: Float64Array,
+  at: number,
+): KeyPlacement | null {
+  if (!isKeyed) return null;
+  // The leader recognizes or fences a batch for an earlier partition count, and never stores it (ADR 201).
+  const isProbe =
+    f64At(summaries, at + BatchSummary.producerId) >= keyedProducerIdMin &&
+    f64At(summaries, at + BatchSummary.baseSequence) !== fixedPartitionSequence &&
+    f64At(summaries, at + BatchSummary.producerEpoch) < growths.length;
+  return isProbe ? null : { partition, partitionCount: slots.length };
+}
+
 /** Returns null unless a record of this valid batch has a key that belongs in another partition. */
 export function validateKeyPlacement(
-  { partition, partitionCount }: KeyPlacement,
+  placement: KeyPlacement | null,
   batch: Uint8Array,
-  records = batch.subarray(batchHeaderBytes),
+  decompressed?: Uint8Array,
 ): BatchRejection | null {
-  if (partitionCount === 1) return null;
+  if (placement === null || placement.partitionCount === 1) return null;
+  const { partition, partitionCount } = placement;
+  const records = decompressed ?? batch.subarray(batchHeaderBytes);
   const cursor = new RecordCursor(batch, records, { skipsHeaders: true });
   const recordErrors: { batchIndex: number; message: string }[] = [];
   const errorsMax = recordErrorsMaxOf(batch);

@@ -144,6 +144,7 @@ export function drawParameters(
   const isUnfixed = Object.keys(overrides).length === 0;
   unused.delete("longFaults");
   unused.delete("heldQueue");
+  unused.delete("conditionalWrites");
   const parameters = {
     ...drawn,
     ...drawPools(seed, pools),
@@ -155,6 +156,8 @@ export function drawParameters(
     longFaults: Number(overrides["longFaults"] ?? (isUnfixed && seed % 10 === 7)),
     /** 1: the workload in workloads/held_queue.ts runs too. */
     heldQueue: Number(overrides["heldQueue"] ?? (isUnfixed && seed % 5 === 0)),
+    /** 1: the workload in workloads/conditional_writes.ts runs too. */
+    conditionalWrites: Number(overrides["conditionalWrites"] ?? (isUnfixed && seed % 7 === 2)),
     /** 1: the cluster starts at the lowest feature level, and is upgraded during the faults. */
     upgrade: everyFourth("upgrade", 3),
     nodesetSize: drawn.partitions === 1 ? 4 : 9,

@@ -33,6 +33,7 @@ import { Scenario, type Task } from "./scenario.ts";
 import { commandOf, type Overrides, type Trace } from "./simulators.ts";
 import { admin } from "./workloads/admin.ts";
 import { compaction } from "./workloads/compaction.ts";
+import { conditionalWrites } from "./workloads/conditional_writes.ts";
 import { consumerGroups } from "./workloads/consumer_groups.ts";
 import { consumers, deleteRecords } from "./workloads/consumers.ts";
 import { fetchSessions } from "./workloads/fetch_sessions.ts";
@@ -104,6 +105,7 @@ function* startWorkloads(scenario: Scenario): Task {
     scenario.spawn("disk space", fillDisks(scenario));
   for (const name of scenario.parameters.workloads) workloads[name]?.(scenario);
   if (scenario.parameters.heldQueue === 1) heldQueue(scenario);
+  if (scenario.parameters.conditionalWrites === 1) conditionalWrites(scenario);
 }
 
 /** Runs one seed and returns its counters. Throws on a violation. */

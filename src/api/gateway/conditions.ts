@@ -17,6 +17,8 @@ export interface Conditions {
   readonly idempotency?: Idempotency;
   /** Append only if this is the log end offset. */
   readonly expectedEnd?: Offset;
+  /** Append only if the one key of the records has not changed since this version. */
+  readonly ifVersion?: string | undefined;
 }
 
 export interface Idempotency {

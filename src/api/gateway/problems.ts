@@ -28,6 +28,7 @@ export const problems = {
   "authorization-disabled": [409, "Authorization is off"],
   "topic-exists": [409, "The topic already exists"],
   "offset-mismatch": [409, "The log end offset is not the expected offset"],
+  "version-conflict": [409, "The key has changed since the version"],
   "group-not-empty": [409, "The group has members"],
   "lease-expired": [409, "The lease has ended"],
   "lock-lost": [409, "The lock on a record has ended"],
@@ -338,6 +339,10 @@ export function unknownPartition({ name, slots }: Topic, index: number): Problem
     `topic "${name}" has no partition ${index}. Its partitions are 0 to ${slots.length - 1}; POST /v1/topics/${name}/partitions adds more.`,
     { kafkaCode: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION },
   );
+}
+
+export function versionConflict(detail: string): Problem {
+  return new Problem("version-conflict", `${detail}. Read the key again, and decide anew.`);
 }
 
 export function produceProblem(

@@ -5,6 +5,7 @@
 
 import { ErrorCode } from "../../base/error_code.ts";
 import type { BatchRejection } from "../../contracts/log/batch_summary.ts";
+import type { KeyVersion } from "../../contracts/operations/keys.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import {
   describeCounts,
@@ -19,6 +20,7 @@ import { batchHeaderBytes } from "../../wire/batch.ts";
 import { ownRulesOf, recordErrorOf } from "../../wire/record_validation.ts";
 import type { Conditions } from "./conditions.ts";
 import { Problem, partitionOf, problemOf, unknownPartition } from "./problems.ts";
+import { conditionOf, versionAfter } from "./versions.ts";
 import { type Appended, batchBytesTarget, type Part, type RecordErrors } from "./writer.ts";
 
 export interface WriteOptions extends Conditions {
@@ -60,13 +62,17 @@ export class RecordWrite {
   hasInvalidRecords = false;
   /** The first problem of a whole batch. */
   batchProblem: Problem | null = null;
+  version: string | undefined;
+  readonly #condition: KeyVersion | undefined;
+  /** Whether either all records are stored, or none. */
+  readonly #isAtomic: boolean;
   #settledCount = 0;
   #remainders: RecordPart[] = [];
   readonly #records: RecordList;
   readonly #options: WriteOptions;
 
   /**
-   * Fails the records that break the topic's rules. With an expected offset, it throws the first such
+   * Fails the records that break the topic's rules. With an expected offset or version, it throws the first such
    * problem instead. A record without a timestamp gets `nowMs`.
    */
   constructor(topic: Topic, records: RecordList, options: WriteOptions, nowMs: number) {
@@ -79,14 +85,16 @@ export class RecordWrite {
     this.timestamps = timestamps;
     this.#records = records;
     this.#options = options;
+    const { ifVersion, expectedEnd } = options;
+    this.#condition = ifVersion === undefined ? undefined : conditionOf(topic, records, ifVersion);
+    this.#isAtomic = expectedEnd !== undefined || ifVersion !== undefined;
     const rules = ownRulesOf(topic);
     let known: Map<BatchRejection, Problem> | undefined;
     for (let i = 0; i < count; i += 1) {
       if (numberAt(timestamps, i) < 0) timestamps[i] = nowMs;
       const error = recordErrorOf(records.hasKey(i), numberAt(timestamps, i), rules, nowMs);
       if (error === null) continue;
-      if (options.expectedEnd !== undefined)
-        throw problemOf(error.code, `record ${i}: ${error.message}`);
+      if (this.#isAtomic) throw problemOf(error.code, `record ${i}: ${error.message}`);
       known ??= new Map();
       const problem = known.getOrInsertComputed(error, () => problemOf(error.code, error.message));
       this.hasInvalidRecords = true;
@@ -121,7 +129,7 @@ export class RecordWrite {
     const records = this.#records;
     const { idempotency, expectedEnd, partition, isPerRecord } = this.#options;
     // A condition covers one batch, so the records of a partition must not be split.
-    const isConditional = idempotency !== undefined || expectedEnd !== undefined;
+    const isConditional = idempotency !== undefined || this.#isAtomic;
     const bytesMax = Math.min(isConditional ? Infinity : batchBytesTarget, topic.maxMessageBytes);
     const sticky = seed % partitionCount;
     const parts: RecordPart[] = [];
@@ -154,7 +162,8 @@ export class RecordWrite {
         content: { records, indexes: [] },
         baseTimestamp: numberAt(timestamps, i),
         bytes: batchHeaderBytes,
-        isShareable: last === undefined && !isConditional,
+        isShareable: last === undefined && idempotency === undefined && expectedEnd === undefined,
+        condition: this.#condition,
         resendsLeft: batchResendsMax,
       };
       part.bytes += sizeIn(part, i);
@@ -162,6 +171,11 @@ export class RecordWrite {
       parts.push(part);
       lastParts.set(index, part);
     }
+    if (this.#condition !== undefined && parts.length > 1)
+      throw new Problem(
+        "validation",
+        "a key has one partition. Remove the partition from the records.",
+      );
     if (expectedEnd !== undefined && parts.length > 1)
       throw new Problem(
         "validation",
@@ -174,11 +188,13 @@ export class RecordWrite {
   complete(part: RecordPart, outcome: Appended | Problem, blamed: RecordErrors = []): void {
     const { indexes } = part.content;
     if (outcome instanceof Problem) {
-      if (blamed.length > 0 && this.#options.expectedEnd === undefined)
+      if (blamed.length > 0 && !this.#isAtomic)
         this.#failBlamed(part, Number(outcome.extra["kafkaCode"]), blamed);
       else if (!isFenced(outcome)) this.#failBatch(indexes, outcome);
       return;
     }
+    if (part.condition !== undefined)
+      this.version = versionAfter(part.condition, outcome, indexes.length);
     let offset = outcome.baseOffset;
     for (const index of indexes) {
       this.offsets[index] = offset;
@@ -250,6 +266,6 @@ function notAttempted(): Problem {
 function batchTooLarge(topic: Topic): Problem {
   return new Problem(
     "record-too-large",
-    `with an Idempotency-Key or an expected offset, each partition's records must fit in one batch of max.message.bytes (${topic.maxMessageBytes}). Send fewer at a time.`,
+    `with an Idempotency-Key, an expected offset or ifVersion, each partition's records must fit in one batch of max.message.bytes (${topic.maxMessageBytes}). Send fewer at a time.`,
   );
 }

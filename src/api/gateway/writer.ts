@@ -19,13 +19,14 @@ import {
   type PartitionIndex,
   type Slot,
 } from "../../base/ids.ts";
+import type { KeyedLog, KeyVersion } from "../../contracts/operations/keys.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import { smallRequestBytesMax } from "../../limits/limits.ts";
 import { ByteWriter, type Selection, writeBatch } from "../../record_codec/record_codec.ts";
 import type { ApiRequest, RequestResult, ResponseBody } from "../../server/requests/request.ts";
 import { nativeCrc32c } from "../../storage/storage.ts";
 import type { BatchOptions } from "../../wire/records.ts";
-import { loginEnded, type Problem, produceProblem } from "./problems.ts";
+import { loginEnded, type Problem, produceProblem, versionConflict } from "./problems.ts";
 import {
   Backoff,
   failureProblem,
@@ -45,6 +46,7 @@ export interface Appended {
   readonly baseOffset: number;
   /** Unix ms, or -1 if the records keep their own timestamps. */
   readonly logAppendTimeMs: number;
+  readonly keyedLog?: KeyedLog | null;
 }
 
 /** What one request writes to one topic. */
@@ -78,6 +80,8 @@ export interface Part {
   readonly isShareable: boolean;
   /** The header fields of a batch that is built for this part alone. */
   readonly producer?: BatchOptions;
+  /** Of the one key of its records. It shares a batch only with the conditional parts of other keys. */
+  readonly condition?: KeyVersion | undefined;
 }
 
 /** Parts that wait to be sent. */
@@ -112,6 +116,11 @@ const recordErrorCodes: ReadonlySet<number> = new Set([
   ErrorCode.RECORD_LIST_TOO_LARGE,
 ]);
 
+const conditionCodes: ReadonlySet<number> = new Set([
+  ErrorCode.OFFSET_OUT_OF_RANGE,
+  ErrorCode.OFFSET_NOT_AVAILABLE,
+]);
+
 /** The batches of one Produce request. */
 class Produce {
   readonly node: NodeId;
@@ -119,6 +128,9 @@ class Produce {
   readonly batches: Batch[] = [];
   /** By partition, the batch that further parts may join. */
   readonly #open = new Map<PartitionIndex, Batch>();
+  /** Likewise for conditional parts, with the digests of their keys. */
+  #openConditional: Map<PartitionIndex, Batch> | undefined;
+  #keys: Set<number> | undefined;
 
   constructor(node: NodeId) {
     this.node = node;
@@ -126,9 +138,15 @@ class Produce {
 
   add(attempt: Attempt, part: Part): void {
     const { write } = attempt;
-    const { partition, content, isShareable } = part;
+    const { partition, content, condition } = part;
+    // A condition covers the log before its batch, so a key's second write needs a later batch.
+    const isShareable = part.isShareable && !(condition && this.#keys?.has(condition.keyDigest));
+    if (condition) (this.#keys ??= new Set()).add(condition.keyDigest);
+    const openBatches = condition
+      ? (this.#openConditional ??= new Map<PartitionIndex, Batch>())
+      : this.#open;
     if (this.writes.at(-1) !== write) this.writes.push(write);
-    const open = isShareable ? this.#open.get(partition) : undefined;
+    const open = isShareable ? openBatches.get(partition) : undefined;
     const bytes = part.bytes + deltaGrowthBytes * countOf(content);
     const bytesMax = Math.min(batchBytesTarget, write.topic.maxMessageBytes);
     if (open !== undefined && open.bytes + bytes <= bytesMax) {
@@ -138,7 +156,7 @@ class Produce {
     }
     const batch = { partition, members: [{ attempt, part }], bytes };
     this.batches.push(batch);
-    if (isShareable) this.#open.set(partition, batch);
+    if (isShareable) openBatches.set(partition, batch);
   }
 
   /** All batches that are built here share one buffer, which the caller frees. */
@@ -159,17 +177,39 @@ class Produce {
       return { index, records: out.bytes.subarray(start, out.position) };
     });
     const topics = [{ name: "", topicId: topic.id, partitions }];
+    const conditions = this.#keys === undefined ? [] : batches.flatMap(conditionsOf);
     // A request to a peer can wait, and must not leave with the records of a login that has ended.
     const isValid = (): boolean => writes.every((each) => each.scope.identity.isValid());
     const request = {
       api: "Produce",
-      body: { transactionalId: null, acks, timeoutMs: produceTimeoutMs, topics },
+      body: { transactionalId: null, acks, timeoutMs: produceTimeoutMs, topics, conditions },
       caller: { ...scope.caller, identity: { ...scope.identity, isValid } },
       expectedEnd,
       atMostOnce: !isIdempotent || expectedEnd !== none,
     } as const;
     return { request, buffer: out.bytes };
   }
+}
+
+function conditionsOf({ members }: Batch, entry: number) {
+  let end = 0;
+  return members.flatMap(({ part: { condition: version, content } }) => {
+    const batchIndex = end;
+    end += countOf(content);
+    return version === undefined ? [] : [{ entry, batchIndex, version }];
+  });
+}
+
+/** If the batch has failed for its conditions, returns the messages of those at fault, by part. */
+function failedConditionsOf(batch: Batch, { errorCode, recordErrors }: AppendResult) {
+  if (!conditionCodes.has(errorCode) || recordErrors.length === 0) return null;
+  const messages = new Map(recordErrors.map((each) => [each.batchIndex, each.message ?? ""]));
+  return new Map(
+    conditionsOf(batch, 0).map(({ batchIndex }, i) => [
+      elementAt(batch.members, i).part,
+      messages.get(batchIndex),
+    ]),
+  );
 }
 
 function countOf(content: Part["content"]): number {
@@ -274,10 +314,13 @@ export class Writer {
     const closed = new Map<Write, Set<PartitionIndex>>();
     const entries = result.kind === "response" ? elementAt(result.body.topics, 0).partitions : [];
     for (let i = batches.length - 1; i >= 0; i -= 1) {
-      const { members } = elementAt(batches, i);
+      const batch = elementAt(batches, i);
+      const { members } = batch;
       const entry = result.kind === "response" ? elementAt(entries, i) : result.kind;
       const isStored = typeof entry !== "string" && entry.errorCode === ErrorCode.NONE;
-      const next = isStored
+      const failed =
+        isStored || typeof entry === "string" ? null : failedConditionsOf(batch, entry);
+      const step = isStored
         ? "fail"
         : this.#nextStep(node, request, entry, members.length, writes.length);
       let [baseOffset, problem]: [number, Problem | null] = [
@@ -286,6 +329,8 @@ export class Writer {
       ];
       for (const { attempt, part } of members) {
         const { write, backoff } = attempt;
+        const fault = failed?.get(part);
+        const next = failed !== null && fault === undefined ? "alone" : step;
         const isDue = next === "alone" || (next === "retry" && backoff?.isExhausted !== true);
         if (isDue && closed.get(write)?.has(part.partition) !== true) {
           write.isAlone ||= next === "alone";
@@ -300,9 +345,15 @@ export class Writer {
         if (!part.isShareable)
           closed.getOrInsertComputed(write, () => new Set()).add(part.partition);
         if (isStored) {
-          write.complete(part, { baseOffset, logAppendTimeMs: entry.logAppendTimeMs });
+          write.complete(part, {
+            baseOffset,
+            logAppendTimeMs: entry.logAppendTimeMs,
+            keyedLog: entry.keyedLog,
+          });
           baseOffset += countOf(part.content);
-        } else {
+        } else if (fault !== undefined && step === "fail")
+          write.complete(part, versionConflict(fault));
+        else {
           problem ??=
             typeof entry === "string"
               ? failureProblem(request, node, entry)

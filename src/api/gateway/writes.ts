@@ -23,6 +23,8 @@ export type WriteResults = Readonly<
 > & {
   /** Of the records whose offset is -1. */
   readonly problems: ReadonlyMap<number, Problem>;
+  /** Of the key, after a write with `ifVersion`. */
+  readonly version?: string | undefined;
 };
 
 /**

@@ -113,5 +113,10 @@ export function encodeResults(results: WriteResults, hasTimestamps: boolean): Ui
     out.writeUnsigned(stored.position);
     out.writeBytes(stored.bytes, 0, stored.position);
   }
+  if (results.version !== undefined) {
+    out.writeByte(sized(2));
+    out.writeUnsigned(results.version.length);
+    out.writeBytes(Buffer.from(results.version));
+  }
   return out.view();
 }

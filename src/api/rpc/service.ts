@@ -139,12 +139,18 @@ async function produce(call: RpcCall, context: HandlerContext): Promise<ProduceR
     ),
   ];
   const conditions = conditionsOf(session.caller, { headers: context.requestHeader }, payload);
+  const { partition, ifVersion } = request;
+  if (ifVersion !== undefined && request.acks === Acks.NONE)
+    throw new Problem("validation", "if_version does not apply to ACKS_NONE. Wait for the result.");
   const topic =
-    session.findTopic(request.topic) ?? (await session.createTopicForWrite(request.topic));
-  const { partition } = request;
+    session.findTopic(request.topic) ??
+    (ifVersion === undefined
+      ? await session.createTopicForWrite(request.topic)
+      : session.topic(request.topic));
   const pending = writeRecords(session, topic, records, {
     acks: isAcksAll ? -1 : 1,
     partition,
+    ifVersion,
     ...conditions,
   });
   if (request.acks === Acks.NONE) return create(ProduceResponseSchema);

@@ -7,7 +7,7 @@
 import { internalPrincipal } from "../../base/principals.ts";
 import type { VerifiedOffset } from "../log/epochs.ts";
 import type { RecentActivity } from "../operations/recent_activity.ts";
-import type { BatchRejection } from "../log/batch_summary.ts";
+import type { BatchRejection, KeyDigests } from "../log/batch_summary.ts";
 import type { ChunkResult, ChunkTask } from "./chunk_tasks.ts";
 import type { Command, Outcome } from "./commands.ts";
 import type { BatchOutcome, ReadPurpose } from "../log/replica_batch.ts";
@@ -85,6 +85,8 @@ export interface Call<Q = unknown, R = unknown> extends Caller {
    * null means valid. The core cannot decompress, so it rejects a compressed batch without one.
    */
   readonly validationResults?: ReadonlyMap<number, BatchRejection | null>;
+  /** Likewise, the key digests of the compressed batches for keyed topics. */
+  readonly keyDigests?: ReadonlyMap<number, Float64Array> | undefined;
   /**
    * Produce only: fail with OFFSET_OUT_OF_RANGE unless this is the log end offset. -1 disables it.
    */
@@ -314,6 +316,7 @@ export type PartitionInput =
   | { readonly kind: "digest-read"; readonly request: number; readonly outcome: DigestOutcome }
   /** An uncompressed batch, which the node may keep. Null if the records cannot be decoded. */
   | { readonly kind: "page-read"; readonly request: number; readonly batch: Uint8Array | null }
+  | { readonly kind: "keys-read"; readonly request: number; readonly keys: KeyDigests | null }
   | { readonly kind: "batch-read"; readonly request: number; readonly outcome: BatchOutcome };
 
 /** The records of a batch from offset `from` on. The first may exceed `bytesMax`. */
@@ -448,6 +451,8 @@ export interface Effects {
   read(request: number, parts: readonly ReadPart[], bytesMax: number, connection: number): void;
   /** Decompresses a part of a batch, which the host may keep. Completed by `page-read`. */
   readPage(request: number, batch: Uint8Array, bounds: PageBounds, owner: string): void;
+  /** Decompresses a batch for its keys. It must not change until `keys-read` completes the call. */
+  readKeys(request: number, batch: Uint8Array): void;
   /** Completed by `chunk-task-done`. */
   runChunkTask(request: number, task: ChunkTask): void;
   /** Completed by `remote-task-done`. */

@@ -70,3 +70,10 @@ export interface BatchRejection {
 
 /** The summaries of a request that has no batches, or has not been validated yet. */
 export const noSummaries = new Float64Array(0);
+
+/** The keys of a batch (wire/record_keys.ts), with one element per record. */
+export interface KeyDigests {
+  readonly digests: Float64Array;
+  /** From the batch's header, so those of a produced batch start at 0. */
+  readonly offsets: Float64Array;
+}

@@ -11,6 +11,7 @@ import type { NodeId, Slot } from "../../base/ids.ts";
 import { erasureIntervalMs } from "../../limits/limits.ts";
 import type { Effects } from "../../contracts/host/node_contract.ts";
 import type { Budgets } from "../../limits/memory_plan.ts";
+import type { WorkQueue } from "../../limits/work_queue.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
 import { type ClusterImage, isImpaired, type Topic } from "../metadata/metadata.ts";
 
@@ -18,6 +19,7 @@ export interface Environment {
   readonly settings: Settings;
   /** The node's memory pools, which the core and the server share. */
   readonly budgets: Budgets;
+  readonly work: WorkQueue;
   /** Committed metadata, as far as this node has applied it. */
   readonly image: ClusterImage;
   /** Available only during a step. */

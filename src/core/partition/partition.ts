@@ -51,6 +51,7 @@ import { Features } from "./features.ts";
 import { type FetchWaiters, FollowerFetch } from "./reads/follower_fetch.ts";
 import { nodeOwner } from "../../limits/memory_plan.ts";
 import { IsrReporter } from "./isr_reporter.ts";
+import { KeyVersions } from "./keys/key_versions.ts";
 import { LogOffsets } from "./log_offsets.ts";
 import { type AppendContext, PendingAppend } from "./pending_append.ts";
 import { PeerChannel } from "./peers/peer_channel.ts";
@@ -144,6 +145,7 @@ export class Partitions {
   readonly blocks: BlockSizes;
   readonly spans: SpanReads;
   readonly clock: ClusterClock;
+  readonly keys: KeyVersions;
   /** Whether this boot has handled a peer's message or is registered, which clients wait for. */
   hasServed = false;
   readonly #env: Environment;
@@ -212,6 +214,7 @@ export class Partitions {
     this.holds = features.register(new RetentionHolds(env, this, this.#trims));
     this.#retention = features.register(new Retention(env, this));
     this.#conflicts = features.register(new Conflicts(env, this.#host));
+    this.keys = features.register(new KeyVersions(env, this));
     features.register(new FullnessReporter(env, this.disk));
     features.register(new SlotRecycler(env, this));
     const [offsets, buffers, conflicts] = [this.#offsets, this.buffers, this.#conflicts];
@@ -350,6 +353,7 @@ export class Partitions {
   /**
    * Appends one validated batch of `count` offsets and returns its base offset. Requires `checkAppend`.
    * `batch` is neither modified nor retained. `logAppendTime` is Unix ms, or -1 to keep CreateTime.
+   * Without the `keyDigests` of a compressed batch, conditional writes must read the log again.
    */
   append(
     slot: Slot,
@@ -359,12 +363,14 @@ export class Partitions {
     waiter: CommitWaiter,
     recordCount = count,
     owner = nodeOwner,
+    keyDigests?: Float64Array,
   ): Offset {
     const replicator = this.roles.started;
     this.roles.applyConfigs(slot);
     const partition = this.roles.leadershipOf(slot);
     const base = this.#offsets.assign(slot, count);
     const [end, bytes] = [offset(base + count), batch.byteLength];
+    this.keys.onAppend(slot, batch, base, count, keyDigests);
     this.#listener.onAppend(slot, recordCount, batch, base);
     this.producers.schedule.onChange(slot, bytes, this.#env.now);
     const pending = new PendingAppend(this.#appends, partition, base, end, bytes, waiter, owner);

@@ -7,7 +7,12 @@ import type { LookupBy, PageBounds } from "../../contracts/host/node_contract.ts
 import { nativeCrc32c, summarizeRecords } from "../../storage/storage.ts";
 import { batchCodec, batchHeaderBytes, RecordCursor, replaceRecords } from "../../wire/batch.ts";
 import { packHeaders } from "../../wire/packed_headers.ts";
-import { type KeyPlacement, validateKeyPlacement } from "../../wire/record_keys.ts";
+import {
+  type KeyDigests,
+  keyDigestsOf,
+  type KeyPlacement,
+  validateKeyPlacement,
+} from "../../wire/record_keys.ts";
 import { type RecordRules, validateRecords } from "../../wire/record_validation.ts";
 import { findRecord } from "../../wire/records.ts";
 import { isRejected } from "../../wire/rejection.ts";
@@ -33,6 +38,7 @@ export interface ValidateTask {
   /** Size limit of the converted batch. */
   readonly bytesMax: number;
   readonly collectsSchemaIds?: boolean;
+  readonly collectsKeys?: boolean;
   /** Set if a key has one partition in the topic. */
   readonly placement?: KeyPlacement | null;
   /** Only its decompressed size is checked, and `summary` may have errors. */
@@ -56,7 +62,13 @@ interface PageTask extends PageBounds {
   readonly key?: Uint8Array | undefined;
 }
 
-export type BatchTask = ValidateTask | LookupTask | PageTask;
+/** Reduces a stored batch to the digests of its keys. */
+interface KeysTask {
+  readonly kind: "keys";
+  readonly batch: Uint8Array;
+}
+
+export type BatchTask = ValidateTask | LookupTask | PageTask | KeysTask;
 
 interface Outputs {
   readonly validate: {
@@ -65,7 +77,9 @@ interface Outputs {
     /** Null if the batch is stored as it was sent, and "too-large" if it would exceed `bytesMax`. */
     readonly converted: Uint8Array | "too-large" | null;
     readonly schemaIds: SchemaIds | null;
+    readonly keyDigests: Float64Array | null;
   };
+  readonly keys: KeyDigests;
   readonly lookup: { readonly batch: Uint8Array };
   readonly page: {
     readonly batch: Uint8Array;
@@ -99,6 +113,10 @@ function resultOf(task: BatchTask, records: Uint8Array): TaskResult {
       return lookUp(task, records);
     case "page":
       return readPage(task, records);
+    case "keys": {
+      const keys = keyDigestsOf(task.batch, records);
+      return keys === null ? "malformed" : { ...keys, decompressedBytes: records.length };
+    }
   }
 }
 
@@ -108,13 +126,17 @@ function validate(task: ValidateTask, records: Uint8Array): TaskResult<ValidateT
   const rejection = task.isMirrored
     ? null
     : (validateRecords(batch, summary, 0, task.rules, task.now, records) ??
-      (task.placement ? validateKeyPlacement(task.placement, batch, records) : null));
+      validateKeyPlacement(task.placement ?? null, batch, records));
   const schemaIds =
     task.collectsSchemaIds && rejection === null ? collectSchemaIds(batch, records) : null;
   const result = {
     summary,
     rejection,
     schemaIds,
+    keyDigests:
+      task.collectsKeys && rejection === null
+        ? (keyDigestsOf(batch, records)?.digests ?? null)
+        : null,
     converted: null,
     decompressedBytes: records.length,
   };

@@ -20,6 +20,7 @@ import {
 import { ErrorCode } from "../../base/error_code.ts";
 import { noTopicId } from "../../base/ids.ts";
 import {
+  batchRecordsMax,
   decompressedBatchBytesMax,
   decompressedRequestBytesMax,
   newDecompressedBytesMax,
@@ -45,6 +46,7 @@ import {
   limitRecordErrors,
   unsafeInt64Message,
 } from "../../wire/record_validation.ts";
+import { placementOf } from "../../wire/record_keys.ts";
 import { isMirroredBatch } from "../../wire/mirrored_batches.ts";
 import type { SplitPartition } from "../../wire/produce_splitter.ts";
 import type { SchemaIds } from "../../wire/schema_ids.ts";
@@ -78,6 +80,8 @@ interface Entry {
   task: ValidateTask | null;
   /** Null unless the topic validates schemas. */
   schemaIds: SchemaIds | null;
+  /** Set for a batch that is stored compressed in a keyed topic. */
+  keyDigests?: Float64Array;
 }
 
 /** A Produce request with the login that it arrived under, if the client has one on this node. */
@@ -188,6 +192,7 @@ export class ProduceValidator {
     const { image, wall: now } = this.#host.broker;
     const entries: Entry[] = [];
     let at = -summaryStride;
+    let digestCount = 0;
     for (const { name, topicId, partitions } of request.topics) {
       const topic = topicId === noTopicId ? image.topicByName(name) : image.topicById(topicId);
       for (const partition of partitions) {
@@ -233,6 +238,7 @@ export class ProduceValidator {
           continue;
         const summary = summaries.slice(at, at + summaryStride);
         const level = topic.compressionLevel(codec);
+        digestCount += f64At(summaries, at + BatchSummary.recordsCount);
         entry.task = {
           kind: "validate",
           batch,
@@ -243,9 +249,8 @@ export class ProduceValidator {
           level,
           bytesMax,
           collectsSchemaIds,
-          placement: topic.isKeyed
-            ? { partition: partition.index, partitionCount: topic.slots.length }
-            : null,
+          collectsKeys: topic.isKeyed && codec !== Codec.none && digestCount <= batchRecordsMax,
+          placement: placementOf(topic, partition.index, summaries, at),
         };
       }
     }
@@ -294,6 +299,7 @@ export class ProduceValidator {
     validationResults.set(at, result.rejection);
     summaries.set(result.summary, at);
     entry.schemaIds = result.schemaIds;
+    if (result.keyDigests !== null) entry.keyDigests = result.keyDigests;
     if (result.converted !== "too-large") entry.batch = result.converted ?? entry.batch;
     else if (task !== null && task.bytesMax < topic.maxMessageBytes)
       validationResults.set(at, rejections["converted-request"]);
@@ -421,8 +427,10 @@ export class ProduceValidator {
 
   #submit(call: Call, entries: readonly Entry[]): void {
     const { summaries, validationResults } = call;
-    for (const { partition, batch, at } of entries) {
+    let keyDigests: Map<number, Float64Array> | undefined;
+    for (const { partition, batch, at, keyDigests: digests } of entries) {
       partition.records = batch;
+      if (digests !== undefined) (keyDigests ??= new Map()).set(at, digests);
       const maxTimestamp = Math.max(-1, f64At(summaries, at + BatchSummary.highestTimestamp));
       if (
         summaries[at + BatchSummary.maxTimestamp] === maxTimestamp ||
@@ -434,7 +442,7 @@ export class ProduceValidator {
       summaries[at + BatchSummary.maxTimestamp] = maxTimestamp;
       stampMaxTimestamp(batch, maxTimestamp, nativeCrc32c);
     }
-    this.#host.submit(call);
+    this.#host.submit(keyDigests === undefined ? call : { ...call, keyDigests });
   }
 }
 

@@ -210,6 +210,7 @@ export class FakeCluster {
           logStartOffset: none,
           recordErrors: [],
           errorMessage: null,
+          keyedLog: null,
           currentLeader: this.#hintOf(part.index, part.errorCode),
         }));
         const topics = [{ name: topic, topicId: noTopicId, partitions }];

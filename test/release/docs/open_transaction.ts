@@ -19,6 +19,7 @@ if (process.argv.includes("--hanging")) {
   await network.topic("orders");
   await (await network.node(1)).request(apis.Produce, 9, {
     transactionalId: "unknown",
+    conditions: [],
     acks: -1,
     timeoutMs: 60_000,
     topics: [

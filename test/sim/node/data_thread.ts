@@ -201,7 +201,7 @@ export class DataThread implements Effects {
       port: this.machine.port,
       clientAddress: "127.0.0.1",
       principal: anonymous,
-      request,
+      request: name === "Produce" ? { conditions: [], ...(request as object) } : request,
       summaries: summarize(name === "Produce" ? (request as ProduceRequest).topics : []),
     };
   }
@@ -390,6 +390,15 @@ export class DataThread implements Effects {
       kind: "page-read",
       request,
       batch: typeof page === "string" ? null : page.batch,
+    }));
+  }
+
+  readKeys(request: number, batch: Uint8Array): void {
+    const keys = executeTask({ kind: "keys", batch }, decompressedBatchBytesMax);
+    this.readLater(() => ({
+      kind: "keys-read",
+      request,
+      keys: typeof keys === "string" ? null : keys,
     }));
   }
 

@@ -74,6 +74,12 @@ const produceQuery = strictObject({
     }),
   ),
   key: Type.Optional(Type.String({ description: "The record key, if the body is a raw value." })),
+  ifVersion: Type.Optional(
+    Type.String({
+      description:
+        "Fail with 409 if the key of the records has got a record since this version, which a read or write of that key has returned.",
+    }),
+  ),
   keySubject: Type.Optional(
     Type.String({ description: "Encode keys with this subject's latest schema." }),
   ),
@@ -123,6 +129,9 @@ const resultSchema = model(
   "ProduceResponse",
   {
     offsets: Type.Optional(Type.Array(recordResult)),
+    version: Type.Optional(
+      Type.String({ description: "With ifVersion: the version for the next write." }),
+    ),
     done: Type.Optional(Type.Boolean()),
     lines: Type.Optional(Type.Integer()),
     failed: Type.Optional(Type.Integer()),
@@ -150,7 +159,12 @@ interface Produce {
 }
 
 function optionsOf({ acks, query }: Produce): WriteOptions {
-  return { acks, partition: query.partition, partitionChoice: query.partitions };
+  return {
+    acks,
+    partition: query.partition,
+    partitionChoice: query.partitions,
+    ifVersion: query.ifVersion,
+  };
 }
 
 /** Covers the batch header, and a key and record headers, which come from the request's head. */
@@ -190,6 +204,14 @@ export function produceRoutes(gateway: Gateway) {
         throw new Problem(
           "validation",
           "the key and timestamp parameters apply only to a raw value. Set them in the record instead.",
+        );
+      if (
+        query.ifVersion !== undefined &&
+        (query.acks === "none" || mediaType === ndjson || mediaType === batch)
+      )
+        throw new Problem(
+          "validation",
+          `ifVersion does not apply to acks=none, NDJSON or a record batch. Send ${json}, and wait for the result.`,
         );
       if (mediaType !== ndjson && mediaType !== batch) return await produceRecords(produce, isRaw);
       rejectConditions(request, `${mediaType} bodies`);
@@ -246,9 +268,12 @@ async function produceRecords(produce: Produce, isRaw: boolean): Promise<Respons
     body,
     ...variant,
     ...(query.partitions === "by-key" ? [query.partitions] : []),
+    ...(query.ifVersion === undefined ? [] : [query.ifVersion]),
   ]);
   if (isCopied) freeBuffer(body);
-  const topic = session.findTopic(name) ?? (await session.createTopicForWrite(name));
+  const topic =
+    session.findTopic(name) ??
+    (query.ifVersion === undefined ? await session.createTopicForWrite(name) : session.topic(name));
   const pending = writeRecords(session, topic, records, { ...optionsOf(produce), ...conditions });
   if (query.acks === "none") return respondAccepted(session);
   // For a deduplicated retry the original timestamp is unknown, and both responses must be equal.
@@ -336,7 +361,7 @@ function respondAccepted(session: Session): Response {
 
 function respondWithOffsets(
   { session, request }: Produce,
-  { partitions, offsets, timestamps, problems: failed }: WriteResults,
+  { partitions, offsets, timestamps, problems: failed, version }: WriteResults,
   hasTimestamps: boolean,
 ): Response {
   const first = failed.get(0);
@@ -351,7 +376,7 @@ function respondWithOffsets(
     if (problem !== undefined) out.writeText(`{"problem":${JSON.stringify(problem.body())}`);
     else out.writeOpenMetadata(numberAt(partitions, i), numberAt(offsets, i), timestamp);
   }
-  out.writeAscii("}]}");
+  out.writeAscii(version === undefined ? "}]}" : `}],"version":"${version}"}`);
   const init = { status: failed.size > 0 ? 207 : 200, headers: jsonHeaders };
   return respondFast(session, out.view(), init, true);
 }

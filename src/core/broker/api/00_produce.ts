@@ -44,6 +44,7 @@ import {
   validateBatch,
   revalidateBatch,
 } from "../produce/batch_checks.ts";
+import { type BatchKeys, checkConditions } from "../produce/key_conditions.ts";
 import { validateMirroredBatch } from "../produce/mirrored_checks.ts";
 import { isGracePeriodOver } from "../produce/quorum_check.ts";
 import { isMirroredBatch } from "../../../wire/mirrored_batches.ts";
@@ -65,7 +66,9 @@ function handle(broker: Broker, call: Call<ProduceRequest, ProduceResponse>): vo
     transactionalId !== null && producerCount > 0
       ? broker.access.check(call, "TransactionalId", transactionalId)
       : null;
-  let at = 0;
+  const conditions =
+    request.conditions.length === 0 ? null : Map.groupBy(request.conditions, ({ entry }) => entry);
+  let [at, entry] = [0, -1];
   for (const requestTopic of request.topics) {
     const topic = byId
       ? broker.image.topicById(requestTopic.topicId)
@@ -78,6 +81,7 @@ function handle(broker: Broker, call: Call<ProduceRequest, ProduceResponse>): vo
       const result = newResult(index);
       partitions.push(result);
       const summaryAt = at;
+      entry += 1;
       if (records !== null) at += summaryStride;
       if (denial !== null) {
         // The message would reveal the name of a topic that was given by id.
@@ -91,7 +95,26 @@ function handle(broker: Broker, call: Call<ProduceRequest, ProduceResponse>): vo
         reject(result, ErrorCode.INVALID_PRODUCER_ID_MAPPING, mixedMessage);
       else if (topic === undefined || slot === none)
         reject(result, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, null);
-      else planPartition(broker, pending, topic, slot, result, records, call.summaries, summaryAt);
+      else {
+        const keys =
+          conditions === null && !topic.isKeyed
+            ? null
+            : {
+                conditions: conditions?.get(entry) ?? [],
+                digests: call.keyDigests?.get(summaryAt),
+              };
+        planPartition(
+          broker,
+          pending,
+          topic,
+          slot,
+          result,
+          records,
+          call.summaries,
+          summaryAt,
+          keys,
+        );
+      }
       if (records !== null) pending.reserveIfRetried(slot, result, call.summaries, summaryAt);
     }
     pending.topics.push({
@@ -129,6 +152,7 @@ function newResult(index: PartitionIndex): PartitionResult {
     recordErrors: noRecordErrors,
     errorMessage: null,
     currentLeader: noHint,
+    keyedLog: null,
   };
 }
 
@@ -141,6 +165,7 @@ function planPartition(
   records: Uint8Array | null,
   summaries: Float64Array,
   at: number,
+  keys: BatchKeys | null,
 ): void {
   const replicationFactor = broker.image.placementOf(slot).table.width;
   const isValid =
@@ -169,12 +194,14 @@ function planPartition(
       ? broker.partitions.isOpen(slot) && broker.partitions.producers.isReady(slot, producerId >= 0)
       : broker.transactionalBatches.canAppend(slot, transactionalId, producerId, producerEpoch);
   if (isReady) {
-    return appendBatch(broker, pending, topic, slot, result, records, summaries, at);
+    return appendBatch(broker, pending, topic, slot, result, records, summaries, at, keys);
   }
   // A partition that becomes ready on its own sends the ID in a verification of its own.
   const idBytes = 3 * (transactionalId?.length ?? 0);
   const requestBytes = pending.hasWaited ? 0 : waitingRequestBytes;
-  const copyBytes = records.byteLength + requestElementBytes + idBytes + requestBytes;
+  const keyBytes =
+    (keys?.digests?.byteLength ?? 0) + requestElementBytes * (keys?.conditions.length ?? 0);
+  const copyBytes = records.byteLength + requestElementBytes + idBytes + requestBytes + keyBytes;
   if (isGracePeriodOver(broker, slot))
     return reject(result, ErrorCode.NOT_ENOUGH_REPLICAS, quorumOfflineMessage);
   pending.memory.charge(copyBytes);
@@ -193,7 +220,7 @@ function planPartition(
     if (!pending.isComplete) {
       result.errorCode = ErrorCode.NONE;
       if (code === ErrorCode.NONE)
-        appendBatch(broker, pending, topic, slot, result, batch, summary, 0);
+        appendBatch(broker, pending, topic, slot, result, batch, summary, 0, keys);
       else if (code === ErrorCode.NOT_LEADER_OR_FOLLOWER)
         rejectNotLeader(broker, pending, slot, result);
       else reject(result, ...admissionError(broker, code, pending.version));
@@ -258,8 +285,11 @@ function appendBatch(
   batch: Uint8Array,
   summaries: Float64Array,
   at: number,
+  keys: BatchKeys | null,
 ): void {
   if (!revalidateBatch(topic, result, summaries, at)) return;
+  if (keys !== null)
+    result.keyedLog = { topicId: topic.id, leaderEpoch: broker.partitions.epochOf(slot) };
   // Only a mirrored batch can have more offsets than records.
   const count = f64At(summaries, at + BatchSummary.lastOffsetDelta) + 1;
   const isMirrored = isMirroredBatch(summaries, at);
@@ -332,6 +362,15 @@ function appendBatch(
       message,
     );
   }
+  // This follows the check for a duplicate, because a retry would conflict with its own record.
+  const failure = keys && checkConditions(broker, topic, slot, keys, pending.owner);
+  if (failure !== null) {
+    const { code, message, recordErrors, needsLeadership } = failure;
+    if (needsLeadership)
+      return rejectIfStillLeader(broker, pending, slot, result, code, message, recordErrors);
+    result.recordErrors = recordErrors;
+    return reject(result, code, message);
+  }
   if (topic.delayTarget !== null) {
     const admitted = broker.delays.admit(slot, batch, pending.owner);
     if (!(admitted instanceof Uint8Array)) {
@@ -360,6 +399,7 @@ function appendBatch(
     waiter,
     recordCount,
     pending.owner,
+    keys?.digests,
   );
   if (producerId >= 0) {
     const table = broker.partitions.producers.tableOf(slot);
@@ -410,6 +450,7 @@ function rejectIfStillLeader(
   result: PartitionResult,
   code: number,
   message: string,
+  recordErrors = noRecordErrors,
 ): void {
   pending.hasWaiter = true;
   pending.memory.charge(waiterBytes);
@@ -421,6 +462,7 @@ function rejectIfStillLeader(
     if (pending.isComplete) return;
     const { partitions } = broker;
     const isLeader = isCurrent && partitions.isOpen(slot) && partitions.epochOf(slot) === epoch;
+    if (isLeader) result.recordErrors = recordErrors;
     if (isLeader) reject(result, code, message);
     else rejectNotLeader(broker, pending, slot, result);
     pending.completeBatch();

@@ -13,7 +13,7 @@ import { batchRecordsMax } from "../../../limits/limits.ts";
 import { describeBatchLimit } from "../../../contracts/operations/batch_limits.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import { isMirroredBatch } from "../../../wire/mirrored_batches.ts";
-import { validateKeyPlacement } from "../../../wire/record_keys.ts";
+import { placementOf, validateKeyPlacement } from "../../../wire/record_keys.ts";
 import {
   batchRulesOf,
   errorsOf,
@@ -177,12 +177,7 @@ export function validateBatch(
   const rejection =
     outcome === undefined
       ? (validateRecords(batch, summaries, at, batchRulesOf(topic, summaries, at), broker.wall) ??
-        (topic.isKeyed
-          ? validateKeyPlacement(
-              { partition: result.index, partitionCount: topic.slots.length },
-              batch,
-            )
-          : null))
+        validateKeyPlacement(placementOf(topic, result.index, summaries, at), batch))
       : outcome;
   if (rejection !== null) {
     result.recordErrors = limitRecordErrors(rejection, pending).recordErrors ?? noRecordErrors;

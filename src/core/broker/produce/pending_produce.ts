@@ -23,7 +23,11 @@ type Mutable<T> = { -readonly [K in keyof T]: T[K] };
 const replicationTimeoutMessage = "not enough replicas acknowledged in time";
 export const quorumOfflineMessage = "too few replicas are online to commit the batch now";
 const leadershipLostMessage = "leadership changed before the batch committed";
-const unvalidated = { summaries: new Float64Array(0), validationResults: undefined };
+const unvalidated = {
+  summaries: new Float64Array(0),
+  validationResults: undefined,
+  keyDigests: undefined,
+};
 
 /** After these errors, the producer's next batch could succeed although this one was not appended. */
 const passingErrors: ReadonlySet<number> = new Set([
@@ -202,7 +206,7 @@ export class PendingProduce implements Expiring {
 
   #release(): void {
     this.topics = [];
-    const request = { ...this.request, transactionalId: null, topics: [] };
+    const request = { ...this.request, transactionalId: null, topics: [], conditions: [] };
     Object.assign(this.#call, unvalidated, { request });
   }
 

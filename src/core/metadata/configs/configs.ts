@@ -537,6 +537,8 @@ export class Configs {
       const [min, max] = [minCompactionLagMs, maxCompactionLagMs];
       return `min.compaction.lag.ms (${min}) exceeds max.compaction.lag.ms (${max})`;
     }
+    if (configs.isKeyed && configs.acceptsDeadLetters)
+      return `${keyPartitionerConfig}=murmur2 excludes errors.deadletterqueue.group.enable, because a dead letter's partition follows from that of its job`;
     if (!configs.isTiered) return null;
     if (this.#settings.remote === undefined)
       return "remote.storage.enable requires a bucket; set storage.remote.url on every node";

@@ -26,6 +26,9 @@ import {
   excessCharsOf,
   specOf,
 } from "../configs/configs.ts";
+import { keyPartitionerConfig } from "../../../contracts/operations/keys.ts";
+import { QueueConfig } from "../../../contracts/log/share.ts";
+import { parseHolds } from "../configs/queue_holds.ts";
 import { featureConfigs, validateConfigLevels } from "../configs/topic_configs.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { configsWeightOf } from "../metadata_weights.ts";
@@ -263,6 +266,7 @@ function validateValues(
           validateConfigLevels(image.featureLevel, after) ??
           validateDelayConfigs(change.name, after) ??
           validateMirrorChange(image, change.name, after) ??
+          validateKeyChange(image, change.name, after) ??
           validateTieringChange(image, change.name, after),
       );
     }
@@ -303,6 +307,23 @@ function validateMirrorChange(
   // Tools read all configs of a topic and write them back.
   if (source === "") return null;
   return `${mirrorSourceConfig} can be set only when the topic is created; "pyralog mirror" does that`;
+}
+
+/** Without one partition for each key, the topic's ordered queues would stop. */
+function validateKeyChange(
+  image: ClusterImage,
+  name: string,
+  after: ReadonlyMap<string, string>,
+): string | null {
+  if (image.topicByName(name)?.isKeyed !== true) return null;
+  const { isKeyed, holds } = image.configs.topicConfigs(after);
+  if (isKeyed) return null;
+  const isOrdered = (group: string): boolean =>
+    image.configs.of(ConfigResource.group, group).get(QueueConfig.order)?.trim() === "key";
+  const group = parseHolds(holds).keys().find(isOrdered);
+  return group === undefined
+    ? null
+    : `The ordered queue ${group} needs ${keyPartitionerConfig}=murmur2; delete its group first`;
 }
 
 /** Source: KIP-950. */

@@ -1,0 +1,263 @@
+// Decides whether a key has changed since a version, for conditional writes (ADR 237).
+//
+// A leader tracks a partition's keys from its first condition on, and until it has had none for a while.
+// It never waits: if it must read the log or see a batch commit first, the writer sends its batch again.
+
+import { Callbacks } from "../../../base/callbacks.ts";
+import type { Offset, Slot } from "../../../base/ids.ts";
+import { Random } from "../../../base/random.ts";
+import { run, type Steps } from "../../../base/steps.ts";
+import { Codec, type KeyDigests } from "../../../contracts/log/batch_summary.ts";
+import type { KeyVersion } from "../../../contracts/operations/keys.ts";
+import type { Holding, Reservation } from "../../../limits/budget.ts";
+import { keyLookupsMax } from "../../../limits/limits.ts";
+import { portionOf } from "../../../limits/portions.ts";
+import { batchCodec } from "../../../wire/batch.ts";
+import { keyDigestsOf } from "../../../wire/record_keys.ts";
+import { type Environment, logPartition } from "../environment.ts";
+import type { InputHandlers, PartitionFeature } from "../features.ts";
+import type { Reads } from "../reads/reads.ts";
+import { scanKeys } from "./key_scan.ts";
+import { KeyTable } from "./key_table.ts";
+import { type LogBounds, RecentKeys } from "./recent_keys.ts";
+
+export type Verdict =
+  | { readonly kind: "unchanged" }
+  /** The leader cannot tell yet. */
+  | { readonly kind: "undecided" }
+  /** The key has a committed record that the version does not cover. Every later leader agrees. */
+  | { readonly kind: "changed"; readonly offset: number }
+  /** The log cannot tell. */
+  | { readonly kind: "lost"; readonly reason: string };
+
+interface Logs {
+  readonly reads: Reads;
+  isOpen(slot: Slot): boolean;
+  logStartOf(slot: Slot): number;
+  highWatermarkOf(slot: Slot): number;
+  endOf(slot: Slot): Offset;
+}
+
+interface Tracked {
+  readonly keys: RecentKeys;
+  /** Of the first condition. It is charged for the table and the scans. */
+  readonly owner: string;
+  readonly memory: Holding;
+  /** The memory of the scan's read. */
+  read: Reservation | null;
+  isScanning: boolean;
+  /** Monotonic ms. */
+  usedAt: number;
+  scanRetryAt: number;
+}
+
+const unchanged: Verdict = { kind: "unchanged" };
+const undecided: Verdict = { kind: "undecided" };
+const firstCapacity = 4;
+const lookupBytes = 128;
+/** The tables can be rebuilt, so they leave most of the `state` pool to state that cannot. */
+const poolFractionMax = 0.25;
+const tableIdleMs = 10 * 60_000;
+/** A writer retries at least once a second. */
+const lookupIdleMs = 10_000;
+const sweepIntervalMs = 1000;
+/** In the units of `WorkQueue`. */
+const costPerByte = 1 / 8;
+
+export class KeyVersions implements PartitionFeature {
+  readonly inputs: InputHandlers = {
+    "keys-read": ({ request, keys }) => this.#decompressions.complete(request, keys),
+  };
+  readonly #env: Environment;
+  readonly #logs: Logs;
+  readonly #tracked = new Map<Slot, Tracked>();
+  readonly #decompressions = new Callbacks<KeyDigests | null>();
+  #tableBytes = 0;
+  #sweepAt = 0;
+
+  constructor(env: Environment, logs: Logs) {
+    this.#env = env;
+    this.#logs = logs;
+  }
+
+  /** The partition must be open. The verdict holds until the next append. */
+  check(slot: Slot, version: KeyVersion, owner: string): Verdict {
+    const reason = this.#whyForeign(slot, version);
+    if (reason !== null) return { kind: "lost", reason };
+    const { now } = this.#env;
+    const { keyDigest, position } = version;
+    const tracked = this.#tracked.get(slot) ?? this.#track(slot, owner);
+    const { keys } = tracked;
+    tracked.usedAt = now;
+    const finding = keys.find(keyDigest, position, this.#boundsOf(slot));
+    if (finding === "unchanged") return unchanged;
+    if (finding === "removed")
+      return {
+        kind: "lost",
+        reason: "retention or compaction has removed records since the version",
+      };
+    // A failover can still discard an uncommitted record, and the writer could not read it either.
+    if (finding !== "unknown")
+      return finding < this.#logs.highWatermarkOf(slot)
+        ? { kind: "changed", offset: finding }
+        : undecided;
+    if (keys.lookups.has(keyDigest) || this.#makeRoomForLookup(slot, tracked))
+      keys.lookUp(keyDigest, position, now);
+    this.#charge(tracked);
+    if (!tracked.isScanning && now >= tracked.scanRetryAt) this.#scan(slot, tracked);
+    return undecided;
+  }
+
+  /** Every append calls this. `digests` are those of a compressed batch, if the caller has them. */
+  onAppend(
+    slot: Slot,
+    batch: Uint8Array,
+    base: number,
+    count: number,
+    digests?: Float64Array,
+  ): void {
+    const keys = this.#tracked.size === 0 ? undefined : this.#tracked.get(slot)?.keys;
+    if (keys === undefined) return;
+    const known = batchCodec(batch) === Codec.none ? keyDigestsOf(batch)?.digests : digests;
+    if (known === undefined) keys.onOpaqueAppend(base + count);
+    else keys.onAppend(base, known);
+  }
+
+  onLeadershipLost(slot: Slot): void {
+    const tracked = this.#tracked.get(slot);
+    if (tracked === undefined) return;
+    this.#tracked.delete(slot);
+    this.#tableBytes -= tracked.keys.table.bytes;
+    tracked.memory.resize(0);
+    tracked.read?.release();
+    this.#env.work.cancel(tracked);
+  }
+
+  tick(): void {
+    const { now } = this.#env;
+    if (this.#tracked.size === 0 || now < this.#sweepAt) return;
+    this.#sweepAt = now + sweepIntervalMs;
+    for (const [slot, tracked] of this.#tracked) {
+      const { lookups } = tracked.keys;
+      for (const [digest, { usedAt }] of lookups)
+        if (now - usedAt > lookupIdleMs) lookups.delete(digest);
+      this.#charge(tracked);
+      if (now - tracked.usedAt > tableIdleMs) this.onLeadershipLost(slot);
+    }
+  }
+
+  /** Returns why the version does not describe this log, or null. */
+  #whyForeign(
+    slot: Slot,
+    { topicId, partition, leaderEpoch, position }: KeyVersion,
+  ): string | null {
+    const { image } = this.#env;
+    const topic = image.slotTopic(slot);
+    if (topicId !== topic?.id)
+      return "the version is from another topic, or from a deleted one of this name";
+    if (partition !== image.slotPartition(slot))
+      return `the version is from partition ${partition}, where the key no longer belongs`;
+    const end = this.#logs.endOf(slot);
+    if (position <= image.epochEnd(slot, leaderEpoch, end).end) return null;
+    // A client's metadata can lag, so an epoch that ends too early proves nothing without a loss.
+    const mayHaveLost =
+      position > end ||
+      topic.isRecovered ||
+      (image.uncleanElectionOf(slot)?.epoch ?? -1) >= leaderEpoch ||
+      image.epochsOf(slot).ranges.some((range) => range.lossPossible && range.epoch >= leaderEpoch);
+    return mayHaveLost ? "the partition has lost records that the version covers" : null;
+  }
+
+  #boundsOf(slot: Slot): LogBounds {
+    const { image } = this.#env;
+    const start = this.#logs.logStartOf(slot);
+    const { end, cleanedAt } = image.prefixOf(slot);
+    const isCompacted = cleanedAt > 0 || image.slotTopic(slot)?.compacts === true;
+    return { start, intactFrom: Math.max(start, isCompacted ? end : 0) };
+  }
+
+  #track(slot: Slot, owner: string): Tracked {
+    const { budgets, settings, now } = this.#env;
+    const table = new KeyTable(firstCapacity, new Random(settings.seed, slot).uint32());
+    const tryGrow = (): boolean => {
+      const canGrow =
+        table.capacity < portionOf(settings, "keyTableEntries", 2 * table.capacity) &&
+        this.#tableBytes + table.bytes <= poolFractionMax * budgets.state.capacity &&
+        budgets.state.canCharge(owner, table.bytes);
+      if (!canGrow) return false;
+      this.#tableBytes += table.bytes;
+      tracked.memory.resize(tracked.memory.amount + table.bytes);
+      return true;
+    };
+    const tracked: Tracked = {
+      keys: new RecentKeys(table, this.#logs.endOf(slot), tryGrow),
+      owner,
+      memory: budgets.state.hold(owner),
+      read: null,
+      isScanning: false,
+      usedAt: now,
+      scanRetryAt: 0,
+    };
+    this.#tableBytes += table.bytes;
+    this.#charge(tracked);
+    this.#tracked.set(slot, tracked);
+    return tracked;
+  }
+
+  #charge({ keys, memory }: Tracked): void {
+    memory.resize(keys.table.bytes + lookupBytes * keys.lookups.size);
+  }
+
+  /** Without room, the condition gets its lookup once another one has finished. */
+  #makeRoomForLookup(slot: Slot, { keys, owner }: Tracked): boolean {
+    const { lookups } = keys;
+    const hasMemory = lookups.size === 0 || this.#env.budgets.state.canCharge(owner, lookupBytes);
+    if (hasMemory && lookups.size < keyLookupsMax) return true;
+    // Unfinished lookups move to the end as they take turns.
+    const [digest, oldest] = lookups.entries().next().value ?? [];
+    if (digest === undefined || oldest === undefined) return true;
+    return (
+      keys.find(digest, oldest.position, this.#boundsOf(slot)) !== "unknown" &&
+      lookups.delete(digest)
+    );
+  }
+
+  #scan(slot: Slot, tracked: Tracked): void {
+    const logs = this.#logs;
+    const host = {
+      env: this.#env,
+      reads: logs.reads,
+      decompressions: this.#decompressions,
+      boundsOf: () => this.#boundsOf(slot),
+      highWatermarkOf: () => logs.highWatermarkOf(slot),
+      admitRead: (bytes: number) => this.#admitRead(tracked, bytes),
+    };
+    tracked.isScanning = true;
+    run(
+      scanKeys(host, slot, tracked.keys),
+      (outcome) => {
+        tracked.isScanning = false;
+        tracked.read?.release();
+        tracked.read = null;
+        if (outcome === "done") return;
+        tracked.scanRetryAt = this.#env.now + sweepIntervalMs;
+        logPartition(this.#env, slot, "warn", "key-scan-failed", {
+          advice: 'conditional writes with an old version wait; check "pyralog health"',
+        });
+      },
+      () => (this.#tracked.get(slot) === tracked && logs.isOpen(slot) ? undefined : "done"),
+    );
+  }
+
+  *#admitRead(tracked: Tracked, bytes: number): Steps {
+    const { budgets, work } = this.#env;
+    const [owner, cost] = [tracked.owner, bytes * costPerByte];
+    tracked.read?.release();
+    yield (done) => {
+      tracked.read = budgets.responses.reserve(owner, bytes, () =>
+        work.defer(owner, tracked, cost, done),
+      );
+      if (tracked.read.isGranted) work.run(owner, tracked, cost, done);
+    };
+  }
+}
