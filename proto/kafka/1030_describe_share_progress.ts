@@ -6,6 +6,7 @@ import {
   type ResponseOf,
   api,
   array,
+  bool,
   int16,
   int64,
   partitionIndex,
@@ -43,6 +44,8 @@ export const DescribeShareProgress = api("DescribeShareProgress", {
       deleted: int64.tag(0),
       /** Why the leader's last write of dead letters failed, or empty. */
       deadLetterFailure: string.tag(1),
+      /** So many records wait for a retry that the leader delivers no new one. */
+      isFull: bool.tag(2),
     }),
     /** Why the dead-letter topic cannot be used, or empty. The group need not exist. */
     deadLetterProblem: string.tag(0),

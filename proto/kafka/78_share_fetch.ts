@@ -46,6 +46,8 @@ export const ShareFetch = api("ShareFetch", {
     forgottenTopicsData: array({ topicId: uuid, partitions: array(partitionIndex) }),
     /** A Pyralog extension: the response may set `wasAbandoned`. */
     includeAbandoned: bool.tag(extensionTag),
+    /** A Pyralog extension: after a change of leader, the member acknowledges its records at the new one. */
+    keepsLocks: bool.tag(extensionTag + 1),
   },
   response: {
     throttleTimeMs: int32,

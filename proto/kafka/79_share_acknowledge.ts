@@ -38,6 +38,8 @@ export const acknowledgedTopics = array({
       acknowledgeTypes: array(int8),
       /** A Pyralog extension: why the records were released or rejected, for their dead letters. */
       failure: string.tag(extensionTag),
+      /** A Pyralog extension: how long released records wait. If negative, the group's backoff applies. */
+      delayMs: int32.default(-1).tag(extensionTag + 1),
     }),
   }),
 });

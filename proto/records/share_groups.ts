@@ -4,6 +4,7 @@
 import {
   type Fields,
   array,
+  bytes,
   int8,
   int16,
   int32,
@@ -11,6 +12,7 @@ import {
   message,
   partitionIndex,
   string,
+  struct,
   uuid,
   versionMax,
 } from "../schema.ts";
@@ -38,6 +40,9 @@ export const deliveryState = {
   /** A stored record has either this or `runs`. See `packRuns`. */
   packedRuns: array(int16).tag(0),
   deletedCount: int64.tag(1),
+  /** These two need feature level 9. */
+  backoffs: struct({ count: int32, end: int64 }).nullable().default(null).tag(2),
+  locks: array({ from: int64, to: int64, holder: string }).tag(3),
 };
 
 /** Orders the loads and saves of one partition. `request` increases within a leader epoch. */
@@ -79,6 +84,15 @@ export const shareRecordTypes = {
       partitionCount: int32,
       ...fence,
       ...deliveryState,
+      /** The process that has loaded the state and not sent its last save, or 0. Needs feature level 9. */
+      bootId: int64.tag(10),
     },
+  ),
+  /** One page of a partition's backoffs. See src/core/partition/share/backoff_page.ts. Needs feature level 9. */
+  "share-backoffs": recordType(
+    "Backoffs",
+    1003,
+    { group: string, topicId: uuid, partition: partitionIndex, page: int32 },
+    { bytes },
   ),
 };

@@ -25,17 +25,29 @@ function table<F extends Fields>(type: number, name: string, fields: F) {
 /** `owner` is the client that the stored state is charged to. */
 const stateRequest = { ...fence, group: string, owner: string, stateId: string };
 const response = { request: int64, code: int16 };
+/** Pages of backoffs. One without bytes was removed. */
+const pages = array({ id: int32, bytes });
 
 export const shareTables = {
   /**
    * Fences earlier leaders. With an empty state ID, it creates the group and its state for the partition
    * if they are missing.
    */
-  "share-load": table(0, "ShareLoad", stateRequest),
+  "share-load": table(0, "ShareLoad", {
+    ...stateRequest,
+    /** The leader's process, if it will end with a last save. Otherwise 0. */
+    bootId: int64.tag(0),
+    /** Fail with REBALANCE_IN_PROGRESS while an earlier leader is online and owes its last save. */
+    awaitsLastSave: bool.tag(1),
+  }),
   /** Without a state, it only checks that a save would be accepted. */
   "share-save": table(1, "ShareSave", {
     ...stateRequest,
     state: struct(deliveryState).nullable(),
+    /** Those that have changed. They are stored together with the state. */
+    pages: pages.tag(0),
+    /** The leader has stopped using the state. */
+    isLast: bool.tag(1),
   }),
   /** Only a successful load returns a state. */
   "share-state": table(2, "ShareState", {
@@ -44,6 +56,7 @@ export const shareTables = {
     state: struct(deliveryState).nullable(),
     /** The metadata index that the leader must have applied to know the group's configs, or 0. */
     configsIndex: int64.tag(0),
+    pages: pages.tag(1),
   }),
   /** From the coordinator to a leader. The envelope has any one of the partitions. */
   "share-survey": table(3, "ShareSurvey", {
@@ -54,7 +67,12 @@ export const shareTables = {
   /** In request order. `end` is the high watermark, or -1 if the partition is not open there. */
   "share-surveyed": table(4, "ShareSurveyed", {
     request: int64,
-    partitions: array({ end: int64, inFlight: int64, deadLetterFailure: string.tag(0) }),
+    partitions: array({
+      end: int64,
+      inFlight: int64,
+      deadLetterFailure: string.tag(0),
+      isFull: bool.tag(1),
+    }),
   }),
   /** To the leader of the dead-letter partition in the envelope. */
   "dead-letters": table(5, "DeadLetters", { request: int64, owner: string, batch: bytes }),
@@ -69,6 +87,9 @@ export const shareTables = {
     logEpoch: int32,
     isAbandoned: bool,
   }),
+  /** From the coordinator to a leader: end the backoffs of this state. Needs feature level 9. */
+  "share-retry": table(10, "ShareRetry", { request: int64, group: string, owner: string }),
+  "share-retried": table(11, "ShareRetried", { ...response, count: int32 }),
 };
 
 type Tables = typeof shareTables;

@@ -34,6 +34,7 @@ export const lagFindingCodes = [
   "records-deleted",
   "retention",
   "dead-letters-failing",
+  "queue-full",
 ] as const;
 
 export interface LagFinding {
@@ -550,5 +551,14 @@ export function diagnoseQueue(group: string, progress: ShareProgress, problem: s
   const byReason = Map.groupBy(waiting, (each) => problem || each.deadLetterFailure);
   byReason.delete("");
   const causes = Array.from(byReason, ([reason, ids]) => findingOf(reason, ids));
-  return { causes, warnings: problem && causes.length === 0 ? [findingOf(problem, [])] : [] };
+  const warnings = problem && causes.length === 0 ? [findingOf(problem, [])] : [];
+  const full = progress.filter(({ isFull }) => isFull);
+  if (full.length > 0)
+    causes.push({
+      code: "queue-full",
+      reason: "as many jobs wait for a retry as a partition can hold, so it delivers no new job",
+      remedy: `fix what makes the jobs fail, and then retry them: pyralog group retry ${shellWord(group, "GROUP")}`,
+      partitions: full.map(({ topic, partition }) => ({ topic, partition })),
+    });
+  return { causes, warnings };
 }

@@ -17,7 +17,7 @@ export interface QueueSettings {
   readonly replicas?: number | undefined;
   /** Topic configs by their Kafka names, such as `{ "retention.ms": "30d" }`. Other configs are kept. */
   readonly configs?: Readonly<Record<string, string | number | boolean>> | undefined;
-  /** How often a job may run. Clusters allow 2 to 10 unless they are configured otherwise. Default 5. */
+  /** How often a job may run. Clusters allow 2 to 25 unless they are configured otherwise. Default 5. */
   readonly attempts?: number | undefined;
   /** The delay before the second attempt. It doubles for each further one. Default 1 s. */
   readonly backoffMs?: number | undefined;

@@ -49,6 +49,14 @@ export async function findDeadLetterProblem(
   return response.deadLetterProblem || null;
 }
 
+/** Ends the wait of the group's jobs that are in backoff, in one topic or in all. Returns their number. */
+export async function retryJobs(node: Endpoint, group: string, topic?: string): Promise<number> {
+  const response = await node.call("RetryShareRecords", { groupId: group, topic: topic ?? null });
+  const isAboutTopic =
+    topic !== undefined && response.errorCode === ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
+  return checkResult(node, response, isAboutTopic ? `topic ${topic}` : `group ${group}`).count;
+}
+
 /** Adds up the partitions. A record counts as dead while its dead letter is being written. */
 export function countQueue(partitions: ShareProgress): QueueCounts {
   const sum = (of: (each: ShareProgress[number]) => number): number =>

@@ -1,9 +1,10 @@
-// `pyralog queue declare`.
+// `pyralog queue declare` and `pyralog group retry`.
 
+import { plural } from "../text/plural.ts";
 import { usageError } from "./command_error.ts";
 import { type Target, withClient } from "./connect.ts";
 import { parseCount, parseDuration, parsePair } from "./format.ts";
-import { type Format, showOne } from "./terminal.ts";
+import { type Format, printMessage, showOne } from "./terminal.ts";
 
 export interface DeclareOptions {
   readonly group?: string;
@@ -15,6 +16,16 @@ export interface DeclareOptions {
   readonly maxBackoff?: string;
   readonly deadLetterTopic?: string;
   readonly dropFailed?: boolean;
+}
+
+export async function retry(
+  target: Target,
+  group: string,
+  { topic }: { readonly topic?: string },
+): Promise<void> {
+  await withClient(target, async ({ admin }) => {
+    printMessage(`retrying ${plural(await admin.groups.retry(group, { topic }), "job")} now`);
+  });
 }
 
 export async function declare(

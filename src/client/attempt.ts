@@ -3,6 +3,7 @@
 
 import { AsyncResource } from "node:async_hooks";
 import { inspect } from "node:util";
+import { retryDelayMsMax } from "../contracts/log/share.ts";
 import { noTopicId, type TopicId } from "../base/ids.ts";
 import { formatVersion } from "../contracts/operations/keys.ts";
 import { digestOfKey } from "../wire/record_keys.ts";
@@ -16,7 +17,7 @@ import {
   numberFrom,
   type Rule,
 } from "./arguments.ts";
-import { logCallbackError, shareAcrossCopies } from "./errors.ts";
+import { logCallbackError, shareAcrossCopies, UsageError } from "./errors.ts";
 import { keyOf, type PartitionId } from "./offsets.ts";
 import type { ConsumedRecord } from "./records.ts";
 import type { RetryOptions } from "./retry_policy.ts";
@@ -85,6 +86,27 @@ export class PermanentError extends Error {
 }
 
 /**
+ * A handler throws this to choose the delay before the next attempt, instead of the backoff. The attempt
+ * counts as failed. A negative delay is 0, so that a time in the past needs no check.
+ * @throws UsageError unless `delayMs` is a number up to 2,147,483,647, which is almost 25 days.
+ * @example
+ * if (response.status === 429) throw new RetryAfter(90_000, "the customer's server is busy");
+ */
+export class RetryAfter extends Error {
+  override readonly name = "RetryAfter";
+  readonly delayMs: number;
+
+  constructor(delayMs: number, message = `retry in ${delayMs} ms`, options?: { cause?: unknown }) {
+    if (typeof delayMs !== "number" || !(delayMs <= retryDelayMsMax))
+      throw new UsageError(
+        `RetryAfter: delayMs must be a number up to ${retryDelayMsMax}, not ${inspect(delayMs)}`,
+      );
+    super(message, options);
+    this.delayMs = Math.max(0, Math.ceil(delayMs));
+  }
+}
+
+/**
  * An attempt has failed, or the worker has lost the record. `cause` is the original error.
  * @example
  * await emails.work(send, { onError: (error) => log.warn({ kind: error.kind, err: error.cause }) });
@@ -120,7 +142,12 @@ export class RecordError extends Error {
   }
 }
 
-shareAcrossCopies({ PermanentError, RecordError });
+shareAcrossCopies({ PermanentError, RecordError, RetryAfter });
+
+/** The delay that the handler has chosen, in ms. */
+export function retryDelayOf({ cause }: RecordError): number | undefined {
+  return cause instanceof RetryAfter ? cause.delayMs : undefined;
+}
 
 export function canRetry({ kind, cause }: RecordError): boolean {
   return (

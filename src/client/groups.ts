@@ -226,6 +226,17 @@ export class Groups {
     );
   }
 
+  /**
+   * Ends the wait of a queue's jobs that are in backoff, in one topic or in all, and returns their number.
+   * @throws KafkaError GROUP_ID_NOT_FOUND unless the group is a share group
+   */
+  retry(group: string, selection: { readonly topic?: string | undefined } = {}): Promise<number> {
+    checkOptions("retry", selection, { topic: text });
+    return this.#network.atCoordinator(group, (node) =>
+      admin.retryJobs(node, group, selection.topic),
+    );
+  }
+
   /** Deletes an empty group and its offsets. */
   async delete(group: string): Promise<void> {
     const request = (node: admin.Endpoint) => admin.deleteGroup(node, group);

@@ -11,6 +11,7 @@ import { resetCommand } from "../text/group_commands.ts";
 import {
   Attempt,
   canRetry,
+  retryDelayOf,
   describeCause,
   type HandlerRunner,
   RecordError,
@@ -299,7 +300,7 @@ export class PartitionWorker {
     if (this.state === "lost") return;
     if (canRetry(error) && ++this.#failureCount < attempts) {
       const doublings = Math.min(this.#failureCount - 1, 31);
-      return this.#pause(Math.min(backoffMs * 2 ** doublings, maxBackoffMs));
+      return this.#pause(retryDelayOf(error) ?? Math.min(backoffMs * 2 ** doublings, maxBackoffMs));
     }
     if (deadLetters === null) throw error;
     do {

@@ -4,7 +4,9 @@
 //   waiting -> running     a slot is free
 //   waiting -> put back    it has waited for `waitMsMax`, or the worker stops
 //   running -> accepted | released | rejected
-//   any     -> lost        its lock, its session or its leader has ended
+//   any     -> lost        its lock has ended
+//
+// A job outlives its session and its leader: displaced_jobs.ts has it until a session adopts it.
 //
 // The worker holds `concurrency` jobs, and as many more as it expects to start within `prefetchMs`. The
 // leaders with a backlog share that room in turn. The others each get a long poll for all of it, so the
@@ -13,6 +15,7 @@
 import { ErrorCode } from "../base/error_code.ts";
 import { AcknowledgeType } from "../contracts/log/share.ts";
 import { activeNow } from "./clock.ts";
+import { DisplacedJobs } from "./displaced_jobs.ts";
 import { KafkaError, UnreachableError } from "./errors.ts";
 import {
   Attempt,
@@ -20,6 +23,7 @@ import {
   describeCause,
   type HandlerRunner,
   type RecordError,
+  retryDelayOf,
   sliceMs,
   type WorkerOptions,
 } from "./attempt.ts";
@@ -28,7 +32,7 @@ import type { PartitionId } from "./offsets.ts";
 import { PartitionWindow } from "./partition_window.ts";
 import { RetryPolicy } from "./retry_policy.ts";
 import { type SharedPartition, ShareMembership } from "./share_membership.ts";
-import { type Job, type SessionHost, ShareSession } from "./share_session.ts";
+import { finish, type Job, putBack, type SessionHost, ShareSession } from "./share_session.ts";
 
 export interface WorkOptions extends WorkerOptions {
   /** Return once no job is available. Jobs that are waiting for a retry stay in the queue. */
@@ -51,6 +55,8 @@ interface Leader {
   hasBacklog: boolean;
   /** The room that is set aside for its fetch in flight. */
   reserved: number;
+  /** Its fetch in flight may wait, and has not been interrupted. */
+  isPolling: boolean;
   /** The partitions of its fetch in flight, if that may wait for `pollMsIdle`. */
   idlePoll: readonly SharedPartition[] | null;
   /** When its consecutive failures began, on the clock of `activeNow`, and their number. */
@@ -68,7 +74,7 @@ const waitMsMax = 1000;
  * other jobs, and may have no room when the fetch returns; and if it has none.
  */
 const [pollMsHolding, pollMsBusy, pollMsIdle] = [100, 500, 5000];
-/** Outcomes that no fetch carries are sent at most this often, so that they share requests. */
+/** Outcomes that no fetch carries are sent at most this often, so that they share requests. An ordered queue's cannot wait. */
 const outcomeIntervalMs = 20;
 const tickMs = 100;
 /** An abandoned job with this many deliveries may be the one that crashes the process. */
@@ -88,6 +94,7 @@ export class QueueWorker {
   readonly #retries: RetryPolicy;
   readonly #membership: ShareMembership;
   readonly #host: SessionHost;
+  readonly #displaced: DisplacedJobs;
   /** In the order of their turns. */
   readonly #leaders = new Map<number, Leader>();
   #waiting: Job[] = [];
@@ -127,8 +134,10 @@ export class QueueWorker {
       member: this.#membership.member,
       onLost: ({ attempt }, error) =>
         attempt !== null && runner.reportLoss(attempt, explain(error)),
+      onDisplaced: (displaced) => this.#displaced.add(displaced),
       onConfirmed: options.onConfirmed,
     };
+    this.#displaced = new DisplacedJobs(network, this.#host);
     this.done = this.#run();
   }
 
@@ -146,6 +155,7 @@ export class QueueWorker {
     await Promise.race([this.#released.promise, timeout]);
     for (const leader of this.#leaders.values())
       this.#endSession(leader, new UnreachableError(`node ${leader.id}`, "the stop timed out"));
+    this.#displaced.loseAll();
     this.#leaders.clear();
     this.#membership.leave();
     await Promise.race([left, timeout]);
@@ -163,17 +173,22 @@ export class QueueWorker {
   #route(): void {
     if (this.#isStopped) return;
     const byLeader = this.#membership.partitionsByLeader;
-    for (const id of byLeader.keys())
-      if (!this.#leaders.has(id))
-        this.#leaders.set(id, {
-          ...{ id, purpose: `share ${this.#host.member.memberId} ${id}` },
-          window: new PartitionWindow(),
-          ...{ session: null, isBusy: false, requestedAt: 0, hasBacklog: false, reserved: 0 },
-          ...{ idlePoll: null, failingSince: Infinity, failureCount: 0, fetchNotBefore: 0 },
-        });
+    for (const id of byLeader.keys()) this.#leaderOf(id);
     for (const leader of this.#leaders.values())
       if (leader.window.offer(byLeader.get(leader.id) ?? [])) leader.fetchNotBefore = 0;
     this.#schedule();
+  }
+
+  #leaderOf(id: number): Leader {
+    const leader = this.#leaders.get(id) ?? {
+      ...{ id, purpose: `share ${this.#host.member.memberId} ${id}` as const },
+      window: new PartitionWindow(),
+      ...{ session: null, isBusy: false, requestedAt: 0, hasBacklog: false, reserved: 0 },
+      ...{ isPolling: false, idlePoll: null },
+      ...{ failingSince: Infinity, failureCount: 0, fetchNotBefore: 0 },
+    };
+    this.#leaders.set(id, leader);
+    return leader;
   }
 
   /** Waiting for the next turn lets the outcomes of this one share a request. */
@@ -186,6 +201,7 @@ export class QueueWorker {
   #pump(): void {
     this.#scheduledAt = Infinity;
     const now = performance.now();
+    if (this.#displaced.size > 0) this.#relocate(now);
     for (const leader of this.#leaders.values()) {
       const { session } = leader;
       if (session?.connection.isClosed && !leader.isBusy)
@@ -198,35 +214,61 @@ export class QueueWorker {
     this.#putBack(now);
     this.#fetch(now);
     for (const leader of this.#leaders.values()) {
-      this.#endIdlePoll(leader, now);
+      this.#endPoll(leader, now);
       this.#acknowledgeOrClose(leader, now);
     }
     this.#startJobs(now);
     const leaders = [...this.#leaders.values()];
-    const isEmpty = leaders.length > 0 && leaders.every(({ window }) => window.isDrained);
+    const isSettled = this.#displaced.size === 0;
+    const isEmpty =
+      isSettled && leaders.length > 0 && leaders.every(({ window }) => window.isDrained);
     if (this.#options.untilEmpty && isEmpty && !this.#isStopped) this.close();
     clearTimeout(this.#timer);
     if (this.#isStopped && this.#runningCount === 0) {
       this.#idle.resolve();
-      if (leaders.length === 0) return this.#released.resolve();
+      if (leaders.length === 0 && isSettled) return this.#released.resolve();
     }
     // The end of a fetch schedules the next run.
-    if (this.#isIdle && leaders.every(({ idlePoll }) => idlePoll !== null)) return;
+    if (this.#isIdle && isSettled && leaders.every(({ idlePoll }) => idlePoll !== null)) return;
     const hasOutcomes = leaders.some(({ session, isBusy }) => session?.hasOutcomes && !isBusy);
-    this.#timer = setTimeout(() => this.#schedule(), hasOutcomes ? outcomeIntervalMs : tickMs);
+    this.#timer = setTimeout(
+      () => this.#schedule(),
+      hasOutcomes || !isSettled ? outcomeIntervalMs : tickMs,
+    );
   }
 
   get #isIdle(): boolean {
     return this.#runningCount === 0 && this.#waiting.length === 0;
   }
 
-  /** Makes an idle poll return once it is in the way, or might bring jobs that the worker has no room for. */
-  #endIdlePoll(leader: Leader, now: number): void {
-    if (leader.idlePoll === null) return;
-    const isOutdated = this.#isStopped || leader.idlePoll !== leader.window.partitions;
-    if (!isOutdated && (this.#isIdle || now - leader.requestedAt < pollMsBusy)) return;
-    leader.idlePoll = null;
-    leader.session?.interrupt();
+  /** Takes the displaced jobs to the leaders of their partitions. */
+  #relocate(now: number): void {
+    for (const id of this.#displaced.nextLeaders(now, this.#isStopped)) {
+      const leader = this.#leaderOf(id);
+      if (leader.session !== null) leader.session.adopt(this.#displaced.take(id));
+      else this.#request(leader, async () => void (await this.#sessionOf(leader)));
+    }
+  }
+
+  /** Connects if necessary. The session adopts the displaced jobs first, or a fetch might run them again. */
+  async #sessionOf(leader: Leader): Promise<ShareSession> {
+    leader.session ??= new ShareSession(
+      await this.#network.node(leader.id, leader.purpose),
+      this.#host,
+    );
+    if (this.#displaced.size > 0) leader.session.adopt(this.#displaced.take(leader.id));
+    return leader.session;
+  }
+
+  /** Makes a poll return once it is in the way, or might bring jobs that the worker has no room for. */
+  #endPoll(leader: Leader, now: number): void {
+    const { session, idlePoll, window, requestedAt } = leader;
+    if (session === null || !leader.isPolling) return;
+    const isOutdated = this.#isStopped || idlePoll !== window.partitions || session.heldCount > 0;
+    const isTooLong = isOutdated || (!this.#isIdle && now - requestedAt >= pollMsBusy);
+    if (!(idlePoll !== null && isTooLong) && !(session.isOrdered && session.hasOutcomes)) return;
+    [leader.isPolling, leader.idlePoll] = [false, null];
+    session.interrupt();
   }
 
   /** Gives back the waiting jobs that cannot start soon. Apache Kafka would count that as a delivery. */
@@ -235,12 +277,12 @@ export class QueueWorker {
     const suspect = this.#isolated?.job ?? this.#waiting.find(isSuspect);
     const isFull = this.#runningCount >= this.#concurrency;
     this.#waiting = this.#waiting.filter((job) => {
-      if (job.isLost) return false;
-      const isLate = isFull && now - job.receivedAt >= waitMsMax && job.session.isPyralog;
+      if (job.isLost || job.type !== null) return false;
+      const isLate = isFull && now - job.receivedAt >= waitMsMax && job.session?.isPyralog;
       // The handlers have become slower than their average says.
       if (isLate) this.#handlerMs = Infinity;
       if (!isLate && !this.#isStopped && (suspect ?? job) === job) return true;
-      job.session.putBack(job);
+      putBack(job);
       return false;
     });
   }
@@ -264,7 +306,14 @@ export class QueueWorker {
     );
     const portion = Math.ceil(room / leaders.filter(({ hasBacklog }) => hasBacklog).length);
     let left = room;
+    const isStarting = this.#waiting.length > 0 && this.#runningCount < this.#concurrency;
     for (const leader of ready) {
+      // If the jobs that start now end in this turn, the fetch can carry their outcomes.
+      const { session, hasBacklog } = leader;
+      if (isStarting && session?.isOrdered && !session.hasOutcomes && !hasBacklog) {
+        this.#schedule();
+        continue;
+      }
       const count = leader.hasBacklog ? Math.min(portion, left) : room;
       if (count === 0) continue;
       if (leader.hasBacklog) left -= leader.reserved = count;
@@ -276,14 +325,12 @@ export class QueueWorker {
 
   async #fetchFrom(leader: Leader, count: number): Promise<void> {
     if (leader.id < 0) throw new KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, this.#topics.join());
-    leader.session ??= new ShareSession(
-      await this.#network.node(leader.id, leader.purpose),
-      this.#host,
-    );
+    const session = await this.#sessionOf(leader);
     if (this.#isStopped) return;
-    const { session, window } = leader;
+    const { window } = leader;
     const { partitions } = window;
     const pollMs = Math.floor(Math.min(this.#pollMsOf(leader, session), window.dwellMs));
+    leader.isPolling = pollMs > 0;
     if (pollMs > pollMsBusy) leader.idlePoll = partitions;
     const { jobs, error } = await session.fetch(partitions, count, pollMs);
     for (const job of jobs) {
@@ -311,10 +358,11 @@ export class QueueWorker {
     const { session } = leader;
     const isUnused = this.#isStopped || leader.window.partitions.length === 0;
     if (session === null) {
-      // A stop also ends an attempt to connect.
-      if (isUnused && (this.#isStopped || !leader.isBusy)) this.#remove(leader);
+      // A stop also ends an attempt to connect, unless jobs may need it.
+      const isAborted = this.#isStopped && this.#displaced.size === 0;
+      if (isUnused && (isAborted || !leader.isBusy)) this.#remove(leader);
     } else if (session.hasOutcomes) {
-      if (isUnused || now - leader.requestedAt >= outcomeIntervalMs)
+      if (isUnused || session.isOrdered || now - leader.requestedAt >= outcomeIntervalMs)
         this.#request(leader, () => session.acknowledge());
     } else if (isUnused && session.heldCount === 0)
       this.#request(leader, () => session.close().finally(() => this.#endSession(leader, null)));
@@ -338,16 +386,15 @@ export class QueueWorker {
       .finally(() => {
         leader.isBusy = false;
         leader.reserved = 0;
-        leader.idlePoll = null;
+        [leader.isPolling, leader.idlePoll] = [false, null];
         // A connection may have opened after the stop.
         if (this.#leaders.get(leader.id) !== leader) this.#network.disconnect(leader.purpose);
         this.#schedule();
       });
   }
 
-  /** The leader releases the session's jobs when its connection closes. */
   #endSession(leader: Leader, error: unknown): void {
-    leader.session?.loseAll(error);
+    leader.session?.end(error);
     Object.assign(leader, { session: null, hasBacklog: false });
     leader.window.reset();
     this.#network.disconnect(leader.purpose);
@@ -370,7 +417,7 @@ export class QueueWorker {
       const [job] = this.#waiting;
       if (job === undefined || (isSuspect(job) && !this.#isolate(job, now))) return;
       this.#waiting.shift();
-      if (job.isLost || job.record === undefined) continue;
+      if (job.isLost || job.type !== null || job.record === undefined) continue;
       const startedAt = latest;
       const attempt = new Attempt(job.source, job.record, job.deliveryCount, job.leaderEpoch);
       job.attempt = attempt;
@@ -405,10 +452,10 @@ export class QueueWorker {
     this.#handlerMs = this.#handlerMs === Infinity ? ms : 0.9 * this.#handlerMs + 0.1 * ms;
     this.#runningCount -= 1;
     if (this.#isolated?.job === job) this.#isolated = null;
-    if (error === null) job.session.finish(job, AcknowledgeType.accept);
+    if (error === null) finish(job, AcknowledgeType.accept);
     else if (!job.isLost) {
       const type = canRetry(error) ? AcknowledgeType.release : AcknowledgeType.reject;
-      job.session.finish(job, type, describeCause(error.cause));
+      finish(job, type, describeCause(error.cause), retryDelayOf(error));
       this.#runner.report(error);
     }
     this.#schedule();

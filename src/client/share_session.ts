@@ -1,11 +1,12 @@
 // A queue worker's session with one partition leader (KIP-932): the jobs whose locks it holds, and the
 // requests that fetch jobs, renew their locks and send their outcomes. The caller sends one request at a
-// time, apart from `interrupt`. If a request throws, the session is over, and the caller must call `loseAll`.
+// time, apart from `interrupt`. If a request throws, the session is over, and the caller must call `end`.
 //
-// Invariant: a job stays in `held` until the leader has confirmed its outcome, or `onLost` has been called.
+// Invariant: a job stays in `held` until the leader has confirmed its outcome, or `onLost` or `onDisplaced`
+// has been called.
 
 import type { ShareFetchResponse } from "../../proto/kafka/78_share_fetch.ts";
-import { viewOf } from "../base/arrays.ts";
+import { elementAt, viewOf } from "../base/arrays.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { type Offset, offset as offsetOf, partitionIndex, type TopicId } from "../base/ids.ts";
 import { Attribute } from "../contracts/log/batch_summary.ts";
@@ -19,7 +20,7 @@ import { apis } from "../wire/apis.ts";
 import { batchAttributes, batchesOf, batchLeaderEpoch } from "../wire/batch.ts";
 import type { Connection } from "./connection.ts";
 import { checkBatch, decodeBatch } from "./fetched_batch.ts";
-import { KafkaError } from "./errors.ts";
+import { isTransient, KafkaError } from "./errors.ts";
 import type { Attempt } from "./attempt.ts";
 import { keyOf, type PartitionId } from "./offsets.ts";
 import type { ConsumedRecord } from "./records.ts";
@@ -35,8 +36,9 @@ interface SessionPartition extends SharedPartition {
 
 /** An acquired offset. Times are real, because a lock also expires while the process is frozen. */
 export interface Job {
-  readonly session: ShareSession;
-  readonly source: SessionPartition;
+  /** Null while it is displaced. */
+  session: ShareSession | null;
+  source: SessionPartition;
   readonly offset: number;
   readonly deliveryCount: number;
   /** Its previous delivery ended without an outcome. Only Pyralog reports that. */
@@ -53,14 +55,30 @@ export interface Job {
   /** The outcome, once it has one. */
   type: number | null;
   failure: string;
+  /** The handler's choice of when to retry, or -1. */
+  delayMs: number;
+  /** How often its outcome has been sent. Unless that is 0, the outcome may be stored. */
+  sendCount: number;
+  /** When it was first displaced since a leader last confirmed its lock, and the lookups of a leader since. */
+  displacedAt: number;
+  searchCount: number;
   /** It was in a request that failed because of some lock that had ended. */
   isDoubtful: boolean;
   isLost: boolean;
 }
 
+/** A job without a session. `error` has ended that session, whose locks lasted for `lockMs`. */
+export interface Displaced {
+  readonly job: Job;
+  readonly error: unknown;
+  readonly lockMs: number;
+}
+
 export interface SessionHost {
   readonly member: { readonly groupId: string; readonly memberId: string };
   onLost(job: Job, error: unknown): void;
+  /** The job has left its session, and may still be locked at its partition's leader. */
+  onDisplaced(displaced: Displaced): void;
   onConfirmed?: ((job: PartitionId & { readonly offset: number }) => void) | undefined;
 }
 
@@ -83,11 +101,27 @@ const omitted: Result = {
   errorMessage: "the response lacks the partition",
 };
 
+/** Records the outcome for the next request. `failure` is for the job's dead letter. */
+export function finish(job: Job, type: number, failure = "", delayMs = -1): void {
+  if (job.isLost) return;
+  job.type = type;
+  job.failure = failure;
+  job.delayMs = delayMs;
+  job.session?.onFinished(job);
+}
+
+/** Gives back a job that has not started. */
+export function putBack(job: Job): void {
+  finish(job, job.session?.isPyralog === false ? AcknowledgeType.release : putBackType);
+}
+
 export class ShareSession {
   /** The number of jobs in `held`, over all partitions. */
   heldCount = 0;
   /** From the last response. Until then, the least that a cluster can be configured to use. */
   lockMs = 1000;
+  /** A key's next job waits for the outcome of the one before it. */
+  isOrdered = false;
   readonly connection: Connection;
   readonly #host: SessionHost;
   readonly #partitions = new Map<string, SessionPartition>();
@@ -95,6 +129,8 @@ export class ShareSession {
   #finished: Job[] = [];
   /** No lock needs a renewal before this time. */
   #renewAt = Infinity;
+  /** It has adopted running jobs, and does not know whether the leader has their locks. */
+  #mustRenew = false;
   #epoch: number = ShareSessionEpoch.open;
 
   constructor(connection: Connection, host: SessionHost) {
@@ -111,40 +147,53 @@ export class ShareSession {
     return this.connection.newestVersion("DescribeShareProgress") >= 0;
   }
 
-  /** Records the outcome for the next request. `failure` is for the job's dead letter. */
-  finish(job: Job, type: number, failure = ""): void {
-    if (job.isLost) return;
-    job.type = type;
-    job.failure = failure;
+  onFinished(job: Job): void {
     this.#finished.push(job);
   }
 
-  /** Gives back a job that has not started. */
-  putBack(job: Job): void {
-    this.finish(job, this.isPyralog ? putBackType : AcknowledgeType.release);
+  /** Takes over displaced jobs. It renews their locks at once, to learn whether the leader has them. */
+  adopt(jobs: readonly Displaced[]): void {
+    for (const { job, lockMs } of jobs) {
+      if (this.#epoch === ShareSessionEpoch.open) this.lockMs = lockMs;
+      const source = this.#partitionOf(job.source);
+      if (source.held.has(job.offset)) {
+        job.isLost = true;
+        this.#host.onLost(job, "the partition's new leader has delivered it again");
+        continue;
+      }
+      [job.session, job.source] = [this, source];
+      source.held.set(job.offset, job);
+      this.heldCount += 1;
+      this.#noteLock(job.lockedAt);
+      if (job.type === null) this.#mustRenew = true;
+      else this.#finished.push(job);
+    }
   }
 
-  /** Gives up the locks that have expired, and returns whether any other is a third of the way there. */
+  /** Gives up the locks that have expired, and returns whether any other needs a renewal. */
   checkLocks(now: number): boolean {
-    if (now < this.#renewAt) return false;
+    if (now < this.#renewAt) return this.#mustRenew;
     this.#renewAt = Infinity;
     for (const job of this.#unfinished()) {
       if (now - job.lockedAt < this.lockMs) this.#noteLock(job.lockedAt);
       else this.#lose(job, "its lock expired before the worker could renew it");
     }
-    return now >= this.#renewAt;
+    return now >= this.#renewAt || this.#mustRenew;
   }
 
-  loseAll(error: unknown): void {
+  end(error: unknown): void {
+    for (const source of this.#partitions.values())
+      if (isTransient(error)) this.#displace(source, error);
+      else for (const job of source.held.values()) this.#lose(job, error);
     this.#finished = [];
-    for (const { held } of this.#partitions.values())
-      for (const job of held.values()) this.#lose(job, error);
   }
 
   /** Sends the outcomes, and returns the new jobs and the error of a partition, or null. */
   async fetch(partitions: readonly SharedPartition[], maxRecords: number, maxWaitMs: number) {
     const wanted = new Set(partitions.map((each) => this.#partitionOf(each)));
-    const sent = this.#takeOutcomes();
+    // The request that opens a session cannot carry the outcomes of adopted jobs.
+    const isOpening = this.#epoch === ShareSessionEpoch.open;
+    const sent: JobsByPartition = isOpening ? new Map() : this.#takeOutcomes();
     // A partition in the request joins the session, and one that is forgotten then leaves it.
     const listed = new Map(
       [...wanted].filter((each) => !each.isInSession).map((each) => [each, []]),
@@ -168,6 +217,7 @@ export class ShareSession {
     const response = await this.connection.request(apis.ShareFetch, version, request, timeoutMs);
     const results = this.#resultsOf(response);
     this.lockMs = response.acquisitionLockTimeoutMs || this.lockMs;
+    this.isOrdered = response.isOrdered;
     this.#settle(sent, (source) => {
       const result = results.get(source);
       return (
@@ -182,9 +232,7 @@ export class ShareSession {
     for (const [source, result] of results) {
       if (result.errorCode === ErrorCode.NONE) this.#acquire(source, result, sentAt, jobs);
       else error = new KafkaError(result.errorCode, keyOf(source), result.errorMessage);
-      // The next renewal would find that out too, but another worker may already have these jobs.
-      if (result.errorCode === ErrorCode.NOT_LEADER_OR_FOLLOWER)
-        for (const job of source.held.values()) this.#lose(job, error);
+      if (result.errorCode === ErrorCode.NOT_LEADER_OR_FOLLOWER) this.#displace(source, error);
     }
     return { jobs, error };
   }
@@ -200,7 +248,8 @@ export class ShareSession {
       ...this.#next(),
       ...{ maxWaitMs, minBytes: 1, maxBytes: fetchBytes, maxRecords, batchSize: maxRecords },
       ...{ shareAcquireMode: AcquireMode.recordLimit, isRenewAck: false },
-      ...{ includeAbandoned: this.isPyralog, topics: [], forgottenTopicsData: [] },
+      ...{ includeAbandoned: this.isPyralog, keepsLocks: this.isPyralog },
+      ...{ topics: [], forgottenTopicsData: [] },
     };
   }
 
@@ -212,12 +261,17 @@ export class ShareSession {
 
   /** Renews the lock of every job without an outcome. Source: KIP-1222. */
   async renew(): Promise<void> {
-    const [sent] = selectJobs(this.#unfinished());
+    const [sent, rest] = selectJobs(this.#unfinished());
+    this.#mustRenew &&= rest.length > 0;
     const sentAt = performance.now();
     const results = await this.#acknowledge(topicsOf(sent, AcknowledgeType.renew), true);
     for (const [source, jobs] of sent)
       if (this.#isStored(source, jobs, results.get(source)))
-        for (const job of jobs) [job.lockedAt, job.isDoubtful] = [sentAt, false];
+        for (const job of jobs) {
+          [job.lockedAt, job.isDoubtful] = [sentAt, false];
+          [job.displacedAt, job.searchCount] = [Infinity, 0];
+        }
+      else this.#mustRenew ||= jobs.some((job) => job.session === this && !job.isLost);
   }
 
   /** Ends a session that holds no job. */
@@ -228,7 +282,12 @@ export class ShareSession {
   }
 
   async #acknowledge(topics: ReturnType<typeof topicsOf>, isRenewAck: boolean) {
-    const request = { ...this.#next(), isRenewAck, topics };
+    // Only a fetch can open a session, and adopted jobs must not wait for one.
+    const member =
+      this.#epoch === ShareSessionEpoch.open
+        ? { ...this.#host.member, shareSessionEpoch: ShareSessionEpoch.sessionless }
+        : this.#next();
+    const request = { ...member, isRenewAck, topics };
     const response = await this.connection.request(apis.ShareAcknowledge, version, request);
     this.lockMs = response.acquisitionLockTimeoutMs || this.lockMs;
     return this.#resultsOf(response);
@@ -271,6 +330,7 @@ export class ShareSession {
   #takeOutcomes(): JobsByPartition {
     const [sent, rest] = selectJobs(this.#finished.filter(({ isLost }) => !isLost));
     this.#finished = rest;
+    for (const jobs of sent.values()) for (const job of jobs) job.sendCount += 1;
     return sent;
   }
 
@@ -278,7 +338,7 @@ export class ShareSession {
     for (const [source, jobs] of sent) {
       const isStored = this.#isStored(source, jobs, resultOf(source));
       for (const job of jobs) {
-        if (job.isLost) continue;
+        if (job.isLost || job.session !== this) continue;
         if (!isStored) this.#finished.push(job);
         else this.#forget(job);
         if (isStored && job.type === AcknowledgeType.accept)
@@ -290,13 +350,17 @@ export class ShareSession {
   }
 
   /**
-   * The leader rejects all of a partition's jobs if one lock has ended. Jobs that were locked together
-   * share their fate, so such a request is repeated for each of those sets. Otherwise the jobs are lost.
+   * The leader rejects all of a partition's jobs if one lock has ended. Jobs that were locked and sent
+   * together share their fate, so such a request is repeated for each of those sets.
    */
   #isStored(source: SessionPartition, jobs: readonly Job[], result = omitted): boolean {
     if (result.errorCode === ErrorCode.NONE) return true;
-    const isMixed = jobs.some(({ lockedAt }) => lockedAt !== jobs[0]?.lockedAt);
+    const isMixed = jobs.some((job) => !hasSameFate(job, elementAt(jobs, 0)));
     const error = new KafkaError(result.errorCode, keyOf(source), result.errorMessage);
+    if (result.errorCode === ErrorCode.NOT_LEADER_OR_FOLLOWER) {
+      this.#displace(source, error);
+      return false;
+    }
     for (const job of jobs)
       if (isMixed && result.errorCode === ErrorCode.INVALID_RECORD_STATE) job.isDoubtful = true;
       else this.#lose(job, error);
@@ -316,8 +380,11 @@ export class ShareSession {
     for (const { firstOffset, lastOffset, deliveryCount, wasAbandoned } of result.acquiredRecords)
       for (let offset = firstOffset; offset <= lastOffset; offset += 1) {
         const known = source.held.get(offset);
-        // The leader had dropped the lock without the worker's knowledge. The job need not run again.
-        if (known !== undefined) {
+        if (known !== undefined && isBack(known, deliveryCount)) {
+          known.isLost = true;
+          this.#forget(known);
+        } else if (known !== undefined) {
+          // The leader had dropped the lock. The job need not run again.
           known.lockedAt = lockedAt;
           continue;
         }
@@ -335,12 +402,16 @@ export class ShareSession {
           attempt: null,
           type: null,
           failure: "",
+          delayMs: -1,
+          sendCount: 0,
+          displacedAt: Infinity,
+          searchCount: 0,
           isDoubtful: false,
           isLost: false,
         };
         source.held.set(offset, job);
         this.heldCount += 1;
-        if (record === undefined) this.finish(job, AcknowledgeType.gap);
+        if (record === undefined) finish(job, AcknowledgeType.gap);
         else jobs.push(job);
       }
   }
@@ -354,12 +425,38 @@ export class ShareSession {
     this.heldCount -= 1;
   }
 
+  /** Apache Kafka hands no lock to another leader or session. */
+  #displace(source: SessionPartition, error: unknown): void {
+    for (const job of source.held.values()) {
+      if (!this.isPyralog) {
+        this.#lose(job, error);
+        continue;
+      }
+      this.#forget(job);
+      job.session = null;
+      job.displacedAt = Math.min(job.displacedAt, performance.now());
+      // Another worker may have it by now, so it must not start.
+      if (job.attempt === null) job.type ??= putBackType;
+      this.#host.onDisplaced({ job, error, lockMs: this.lockMs });
+    }
+    this.#finished = this.#finished.filter(({ session }) => session === this);
+  }
+
   #lose(job: Job, error: unknown): void {
     if (job.isLost) return;
     job.isLost = true;
     this.#forget(job);
     this.#host.onLost(job, error);
   }
+}
+
+function hasSameFate(a: Job, b: Job): boolean {
+  return a.lockedAt === b.lockedAt && a.sendCount === b.sendCount;
+}
+
+/** Whether a new delivery of a job has the effect of the outcome that the worker has yet to send. */
+function isBack({ type, deliveryCount }: Job, newCount: number): boolean {
+  return type === putBackType || (type === AcknowledgeType.release && newCount > deliveryCount);
 }
 
 /** Returns the jobs for one request, ascending within each partition, and those that must wait. */
@@ -372,9 +469,9 @@ function selectJobs(jobs: readonly Job[]): [JobsByPartition, Job[]] {
     if (doubtful === undefined) continue;
     selected.set(
       source,
-      all.filter(({ lockedAt }) => lockedAt === doubtful.lockedAt),
+      all.filter((job) => hasSameFate(job, doubtful)),
     );
-    for (const job of all) if (job.lockedAt !== doubtful.lockedAt) rest.push(job);
+    for (const job of all) if (!hasSameFate(job, doubtful)) rest.push(job);
   }
   return [selected, rest];
 }
@@ -396,6 +493,7 @@ function rangesOf(jobs: readonly Job[], common: number | undefined) {
     lastOffset: Offset;
     acknowledgeTypes: number[];
     failure: string;
+    delayMs: number;
   };
   const ranges: Range[] = [];
   for (const job of jobs) {
@@ -403,7 +501,10 @@ function rangesOf(jobs: readonly Job[], common: number | undefined) {
     if (type === null) continue;
     const last = ranges.at(-1);
     const at = offsetOf(job.offset);
-    const isLikeLast = last?.acknowledgeTypes[0] === type && last.failure === job.failure;
+    const isLikeLast =
+      last?.acknowledgeTypes[0] === type &&
+      last.failure === job.failure &&
+      last.delayMs === job.delayMs;
     if (isLikeLast && last.lastOffset === at - 1) last.lastOffset = at;
     else
       ranges.push({
@@ -411,6 +512,7 @@ function rangesOf(jobs: readonly Job[], common: number | undefined) {
         lastOffset: at,
         acknowledgeTypes: [type],
         failure: job.failure,
+        delayMs: job.delayMs,
       });
   }
   return ranges;

@@ -625,8 +625,8 @@ export const groupJoinEpochMax = groupEpochMax - 2 ** 24;
 
 /** The locks of a share group in one partition, even to complete a batch. */
 export const shareLocksMax = 10_000;
-/** Records in backoff that do not count as locks. Each can add two runs to every save (ADR 91). */
-export const shareBackoffsMax = 20_000;
+/** Records in backoff in one partition that do not count as locks. One save can rewrite them all (ADR 235). */
+export const shareBackoffsMax = 120_000;
 /** Dead letters in one batch. */
 export const deadLettersPerBatchMax = 500;
 /** A worker's error in a dead letter. A longer one is abbreviated. */

@@ -71,6 +71,7 @@ import { DeleteShareGroupOffsets } from "../../proto/kafka/92_delete_share_group
 import { DescribeShareProgress } from "../../proto/kafka/1030_describe_share_progress.ts";
 import { DeclareQueue } from "../../proto/kafka/1031_declare_queue.ts";
 import { UseQueue } from "../../proto/kafka/1032_use_queue.ts";
+import { RetryShareRecords } from "../../proto/kafka/1033_retry_share_records.ts";
 import { DescribeDelays } from "../../proto/kafka/1050_describe_delays.ts";
 import { LookUpDelayed } from "../../proto/kafka/1051_look_up_delayed.ts";
 import { CancelDelayed } from "../../proto/kafka/1052_cancel_delayed.ts";
@@ -168,6 +169,7 @@ export const apis = {
   DescribeShareProgress,
   DeclareQueue,
   UseQueue,
+  RetryShareRecords,
   DescribeDelays,
   LookUpDelayed,
   CancelDelayed,

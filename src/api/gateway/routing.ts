@@ -199,6 +199,7 @@ export const routes: { readonly [N in RequestName]?: Route<N> } = {
   AlterShareGroupOffsets: byGroupId(),
   DeleteShareGroupOffsets: byGroupId(),
   DescribeShareProgress: byGroupId(),
+  RetryShareRecords: byGroupId(),
   DeclareQueue: byQueue(),
   UseQueue: byQueue(),
   DescribeDelays: byDelayTopic(),

@@ -84,6 +84,7 @@ export const routeRules = {
   "POST /v1/groups/:group/release": on("Group", "Read"),
   "POST /v1/groups/:group/reject": on("Group", "Read"),
   "POST /v1/groups/:group/renew": on("Group", "Read"),
+  "POST /v1/groups/:group/retry": on("Group", "Read"),
   "POST /v1/groups/:group/redrive": on("Group", "Read", "DescribeConfigs"),
   "GET /v1/groups/:group/config": on("Group", "DescribeConfigs"),
   "PATCH /v1/groups/:group/config": on("Group", "AlterConfigs"),

@@ -188,6 +188,14 @@ export function addGroup(program: Command): void {
     ),
   );
   examples(settings, "pyralog group config workers --set share.record.lock.duration.ms=60s");
+  const retry = parent
+    .command("retry")
+    .description("deliver a queue's jobs that wait for a retry now")
+    .argument("<group>")
+    .option("--topic <topic>", "only the jobs of this topic");
+  retry.action(async (name: string) =>
+    (await import("../queue.ts")).retry(globals(retry), name, retry.opts()),
+  );
   const redrive = parent
     .command("redrive")
     .description("send a share group's dead letters back to their topic")

@@ -21,6 +21,7 @@ export const findingTitles: Readonly<Record<Code, string>> = {
   "records-deleted": "Unread records deleted",
   retention: "Unread records will expire",
   "dead-letters-failing": "Dead letters failing",
+  "queue-full": "Too many jobs waiting for a retry",
 };
 
 export function behind(seconds: number | null | undefined): string {

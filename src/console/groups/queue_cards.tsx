@@ -64,6 +64,24 @@ function Redrive({ group, topics }: Props) {
   );
 }
 
+function RetryNow({ group }: Props) {
+  const submit = async () => {
+    const input = { params: { group }, body: {} };
+    const { retried } = await request("POST /v1/groups/:group/retry", input);
+    return `Retrying ${plural(retried, "job")} now`;
+  };
+  return (
+    <Action label="Retry now" title="Retry the waiting jobs now?">
+      <Form verb="Retry" onSubmit={submit}>
+        <p>
+          Every job that waits for a retry is delivered at once. A job that fails again has used one
+          more of its attempts.
+        </p>
+      </Form>
+    </Action>
+  );
+}
+
 /** Searches only if the offsets have changed. A user who may not read the topic still gets its count. */
 async function loadDeadLetters(
   group: string,
@@ -184,7 +202,7 @@ export function QueueCards(props: Props & { readonly queue: Counts }) {
   );
   return (
     <>
-      <Card title="Jobs">
+      <Card title="Jobs" actions={queue.retried > 0 && <RetryNow {...props} />}>
         <Stats
           values={{
             Waiting: count(queue.waiting),

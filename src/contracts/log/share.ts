@@ -52,6 +52,22 @@ export function isArchiving({ state }: { readonly state: number }): boolean {
   return state === RecordState.rejected || state === RecordState.exhausted;
 }
 
+/** From this feature level on, backoffs are stored with their times, and a leader hands over its locks. */
+export const durableRetriesLevel = 9;
+
+/** The longest delay that a worker can choose for a retry: almost 25 days. */
+export const retryDelayMsMax = 0x7fffffff;
+
+/** In a load, this stands for any state that exists. */
+export const anyStateId = "*";
+
+/** A member's lock on the offsets [from, to). */
+export interface StoredLock {
+  readonly from: number;
+  readonly to: number;
+  readonly holder: string;
+}
+
 /** What survives a failover of one group's partition. No record in it is acquired. */
 export interface DeliveryState {
   /** Every record below it is finished. -1 until the leader has applied share.auto.offset.reset. */
@@ -66,6 +82,13 @@ export interface DeliveryState {
   readonly deadCount: number;
   /** The offsets that were deleted from the log before they were finished. */
   readonly deletedCount: number;
+  /**
+   * The number of records in the pages of backoffs, which `runs` has as finished, and the offset after the
+   * last one. Null if the state has no pages, and `runs` has such records as available.
+   */
+  readonly backoffs?: { readonly count: number; readonly end: number } | null;
+  /** Only in a leader's last save. `runs` has these records as available. */
+  readonly locks?: readonly StoredLock[];
 }
 
 /** At most one of `runs` and `packedRuns` has elements. */
@@ -113,6 +136,12 @@ export function countRecords(state: StoredState, logStart: number, end: number) 
     else if (isArchiving(run)) archiving += run.length;
     else if (run.count > 0) retried += retained;
   }
+  // Until the leader has trimmed the pages, this can take deleted records for waiting ones.
+  const { count: pagedCount = 0, end: pagedEnd = 0 } = state.backoffs ?? {};
+  const waiting = Math.max(0, Math.min(pagedCount, finished, pagedEnd - logStart));
+  deleted += pagedCount - waiting;
+  retried += waiting;
+  finished -= waiting;
   const lag = end < 0 || startOffset < 0 ? -1 : Math.max(0, end - startOffset - finished);
   return { startOffset, lag, retried, archiving, dead: state.deadCount, deleted };
 }
@@ -125,7 +154,13 @@ export function truncateState<S extends DeliveryState>(state: S, end: number): S
     room -= length;
     return length > 0 ? { ...run, length } : [];
   });
-  return { ...state, startOffset: Math.min(state.startOffset, end), runs };
+  const locks = state.locks?.filter(({ to }) => to <= end);
+  return { ...state, startOffset: Math.min(state.startOffset, end), runs, locks };
+}
+
+/** The offset from which no record has been delivered. Backoffs from there on are from a lost log. */
+export function coveredEnd({ startOffset, runs }: DeliveryState): number {
+  return runs.reduce((end, { length }) => end + length, startOffset);
 }
 
 /** The headers of a dead letter, whose values are text. Source: KIP-1191. */

@@ -73,6 +73,7 @@ import { deleteShareGroupOffsets } from "./api/92_delete_share_group_offsets.ts"
 import { describeShareProgress } from "./api/1030_describe_share_progress.ts";
 import { declareQueue } from "./api/1031_declare_queue.ts";
 import { useQueue } from "./api/1032_use_queue.ts";
+import { retryShareRecords } from "./api/1033_retry_share_records.ts";
 import { describeDelays } from "./api/1050_describe_delays.ts";
 import { lookUpDelayed } from "./api/1051_look_up_delayed.ts";
 import { cancelDelayed } from "./api/1052_cancel_delayed.ts";
@@ -173,6 +174,7 @@ export const handlers: readonly ApiHandler[] = [
   describeShareProgress,
   declareQueue,
   useQueue,
+  retryShareRecords,
   describeDelays,
   lookUpDelayed,
   cancelDelayed,

@@ -211,6 +211,7 @@ export class Shard {
       case "share-group":
       case "share-member":
       case "share-partition":
+      case "share-backoffs":
         // After the load, `ShareGroups.write` has applied it.
         return this.#isLoaded ? undefined : this.shares.apply(record);
       case "group-tombstone": {

@@ -46,6 +46,7 @@ export function encodeGroupRecord(record: GroupRecord, wall: number): NewRecord 
     case "share-group":
     case "share-member":
     case "share-partition":
+    case "share-backoffs":
       return { ...encodeShareRecord(record), timestamp: wall };
     default:
       return assertNever(record);

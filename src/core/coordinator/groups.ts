@@ -3,6 +3,7 @@
 import type { ShareMessage } from "../../../proto/records/share_messages.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { type NodeId, noTopicId, type Slot, type TopicId } from "../../base/ids.ts";
+import { isOffline } from "../../contracts/host/commands.ts";
 import { groupMetadataBytesMax } from "../../limits/limits.ts";
 import { Random } from "../../base/random.ts";
 import type { Topic } from "../metadata/metadata.ts";
@@ -161,21 +162,24 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
     const { group, request } = message;
     const topicId = image.slotTopic(slot)?.id ?? noTopicId;
     const key = { group, topicId, partition: image.slotPartition(slot) };
+    const isRunning = (bootId: number): boolean =>
+      [...image.nodes()].some((node) => node.bootId === bootId && !isOffline(node.state));
     this.execute(
       group,
       ({ shares }, operation) => {
         // A leader retries dead letters without any worker.
-        if (!shares.hasArchiving || !shares.isArchiving(key))
+        const isLast = message.kind === "share-save" && message.isLast;
+        if (!isLast && (!shares.hasArchiving || !shares.isArchiving(key)))
           this.recordUse(shares, operation, group);
         return message.kind === "share-load"
-          ? planLoad(shares, operation, key, message)
+          ? planLoad(shares, operation, key, message, isRunning)
           : planSave(shares, operation, key, message);
       },
       (code, result) => {
         const outcome =
           typeof result === "number" || result === null
-            ? { code: result ?? code, stateId: "", state: null }
-            : { code: ErrorCode.NONE, stateId: result.stateId, state: result };
+            ? { code: result ?? code, stateId: "", state: null, pages: [] }
+            : { code: ErrorCode.NONE, stateId: result.state.stateId, ...result };
         const configsIndex = this.#configured.get(group)?.index ?? 0;
         partitions.peers.send(
           from,

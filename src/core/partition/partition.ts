@@ -108,6 +108,7 @@ export {
   type DeliveryRules,
   SharePartition,
 } from "./share/share_partition.ts";
+export { Backoffs } from "./share/backoffs.ts";
 export type { ShareState } from "./share/share_state.ts";
 export { sampleSize } from "./sample_size.ts";
 export type { StableRange } from "./transactions/transaction_index.ts";

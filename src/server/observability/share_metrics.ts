@@ -119,7 +119,7 @@ function* finishedOf(broker: Broker): Iterable<Sample> {
   for (const { group, topic, partitions } of sampleQueues(broker)) {
     let sum = 0;
     for (const { state } of partitions) {
-      sum += state.startOffset;
+      sum += state.startOffset - (state.backoffs?.count ?? 0);
       for (const run of runsOf(state)) if (run.state === RecordState.finished) sum += run.length;
     }
     yield [group, topic, sum];

@@ -85,6 +85,8 @@ function* handOver(server: StoppingServer, stallMs: number): Waits<boolean> {
     if (handover.transferredCount > partitions) progressAt = server.now();
     partitions = handover.transferredCount;
   }
+  // The next leaders of queues wait for the locks of the running jobs (ADR 234).
+  while (broker.shares.loaded.retiringCount > 0 && server.now() - progressAt < stallMs) yield;
   const remaining = handover.remainingCount;
   if (partitions + remaining > 0) server.log("leadership-transferred", { partitions, remaining });
   return partitions + remaining > 0;

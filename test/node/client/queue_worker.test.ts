@@ -304,7 +304,7 @@ test(
     expect(`${await rejectionOf(queue.declare({ deadLetterTopic: "wrong-dlq" }))}`).toMatch(
       /^UsageError.*must start with "dlq."/,
     );
-    expect(await rejectionOf(queue.declare({ attempts: 11 }))).toBeInstanceOf(UsageError);
+    expect(await rejectionOf(queue.declare({ attempts: 26 }))).toBeInstanceOf(UsageError);
     expect((await client.admin.cluster(["wrong", "wrong-dlq"])).topics).toEqual([]);
     expect((await rejectionOf(queue.send(1))).message).toContain("call declare() first");
   },
@@ -392,7 +392,7 @@ test(
     const connection = await Connection.open(address, networkOptionsOf({ bootstrap: [address] }));
     try {
       const member = { groupId: queue.group, memberId: "member" };
-      const session = new ShareSession(connection, { member, onLost() {} });
+      const session = new ShareSession(connection, { member, onLost() {}, onDisplaced() {} });
       const waiting = session.fetch(partitions, 1, 10 * timeoutMs);
       session.interrupt();
       expect(await waiting).toEqual({ jobs: [], error: null });

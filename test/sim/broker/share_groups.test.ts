@@ -395,7 +395,7 @@ test("share groups: the broker's configs bound those of a group", () => {
   });
   const invalid = [
     ["share.record.lock.duration.ms", "60001"],
-    ["share.delivery.count.limit", "11"],
+    ["share.delivery.count.limit", "26"],
     ["share.auto.offset.reset", "by_duration:PT"],
     ["errors.deadletterqueue.topic.name", "__consumer_offsets"],
   ] as const;

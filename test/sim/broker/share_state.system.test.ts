@@ -158,7 +158,7 @@ test("share state: offsets that the log lost and reused are delivered", () => {
   expect(new Worker(cluster, "b", index).take()).toBe("2-11");
 });
 
-test("share state: scattered backoffs do not block a new record, and take four bytes each", () => {
+test("share state: scattered backoffs do not block a new record, and add nothing to its save", () => {
   const cluster = startQueue({ ...earliest, "pyralog.share.retry.backoff.ms": "600000" }, 3);
   const index = otherPartition(cluster);
   const worker = new Worker(cluster, "a", index);
@@ -177,7 +177,7 @@ test("share state: scattered backoffs do not block a new record, and take four b
   expect(worker.take(1)).toBe(`${end}-${end}`);
   const saves = holdMessages(worker.node);
   const accepted = worker.startSettle(end, end, "accept");
-  expect(saves.held[0]?.[1][0]?.length).toBeWithin(2 * end, 2 * end + 300);
+  expect(saves.held[0]?.[1][0]?.length).toBeLessThan(300);
   saves.stop();
   saves.deliver();
   expect(worker.await(accepted)).toBe(ErrorCode.NONE);

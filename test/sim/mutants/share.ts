@@ -60,7 +60,9 @@ export const shareBugs: readonly PlantedBug[] = [
   {
     name: "share-accepts-dead-record",
     description: "a late accept of a dead letter succeeds",
-    edits: [[stateMachine, "of this.#dead)", "of this.#dead.slice(0, 0))"]],
+    edits: [
+      [stateMachine, "this.#dead.within(firstOffset, lastOffset + 1)", "this.#dead.within(0, 0)"],
+    ],
     violation: /Q5/,
     overrides: calm,
   },

@@ -31,12 +31,14 @@ export async function acknowledgeOffsets(
   { holder, topicId: id, partition }: Holding,
   offsets: readonly (readonly [at: number, type: number])[],
   failure = "",
+  delayMs = -1,
 ) {
   const acknowledgementBatches = offsets.map(([at, type]) => ({
     firstOffset: offset(at),
     lastOffset: offset(at),
     acknowledgeTypes: [type],
     failure,
+    delayMs,
   }));
   const response = await session.request("ShareAcknowledge", {
     groupId: group,
@@ -56,14 +58,15 @@ export async function acknowledgeOffsets(
 
 /**
  * Applies one type to receipts that match `receiptPattern`, and returns the group's lock duration in ms.
- * `reason` is for their dead letters. Throws `lock-lost` with the receipts that failed; the others have taken effect.
+ * `reason` is for their dead letters, and `delayMs` replaces the backoff of a release.
+ * Throws `lock-lost` with the receipts that failed; the others have taken effect.
  */
 export async function acknowledgeReceipts(
   session: Session,
   group: string,
   receipts: readonly string[],
   type: number,
-  reason = "",
+  { reason = "", delayMs = -1 }: { readonly reason?: string; readonly delayMs?: number } = {},
 ): Promise<number> {
   const failure = abbreviate(reason, deadLetterMessageCharsMax).toWellFormed();
   const offsetOf = (receipt: string): number => Number(receipt.slice(receipt.lastIndexOf(".") + 1));
@@ -79,6 +82,7 @@ export async function acknowledgeReceipts(
         holding,
         offsets.map((at) => [at, type]),
         failure,
+        delayMs,
       );
       if (result?.errorCode === ErrorCode.INVALID_RECORD_STATE) return { lost: own, lockMs };
       checkResult(session, result, `group ${group}`);

@@ -250,6 +250,7 @@ export class Receive {
       shareAcquireMode: AcquireMode.recordLimit,
       isRenewAck: false,
       includeAbandoned: false,
+      keepsLocks: true,
       topics: [
         {
           topicId: topic.id,

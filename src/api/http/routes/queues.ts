@@ -1,7 +1,7 @@
 // Routes for work queues: declare one, receive its records, then acknowledge their receipts.
 
 import { Type } from "@sinclair/typebox";
-import { declareQueue } from "../../../admin/admin.ts";
+import { declareQueue, retryJobs } from "../../../admin/admin.ts";
 import {
   deadLetterMessageCharsMax,
   httpReceiptsMax,
@@ -121,6 +121,14 @@ const failureBody = strictModel("FailureReport", {
     }),
   ),
 });
+const releaseBody = strictModel("ReleaseRequest", {
+  ...failureBody.properties,
+  delayMs: delay("How long the jobs wait for their next delivery. Default: the queue's backoff."),
+});
+const retryBody = strictModel("RetryRequest", { topic: Type.Optional(topicNameSchema) });
+const retried = model("RetryResponse", {
+  retried: Type.Integer({ description: "The jobs whose wait has ended early." }),
+});
 const redriveBody = strictModel("RedriveRequest", {
   topics: Type.Optional(
     Type.Array(topicNameSchema, {
@@ -166,9 +174,9 @@ export function queueRoutes(gateway: Gateway) {
   const settle = async (
     session: Session,
     group: string,
-    { receipts, reason }: { readonly receipts: readonly string[]; readonly reason?: string },
+    { receipts, ...report }: { readonly receipts: readonly string[] },
     type: number,
-  ) => void (await acknowledgeReceipts(session, group, receipts, type, reason));
+  ) => void (await acknowledgeReceipts(session, group, receipts, type, report));
 
   return routeGroup(gateway, { tags: ["Groups"] })
     .put(
@@ -245,9 +253,9 @@ export function queueRoutes(gateway: Gateway) {
         ...settling(
           "releaseRecords",
           "Release received records",
-          "They are delivered again, unless they have reached share.delivery.count.limit.",
+          "They are delivered again after `delayMs` or the queue's backoff, unless they have reached share.delivery.count.limit.",
         ),
-        body: failureBody,
+        body: releaseBody,
       },
     )
     .post(
@@ -291,6 +299,27 @@ export function queueRoutes(gateway: Gateway) {
             "When the locks end.",
           ),
           ...acknowledgeProblems,
+        },
+      },
+    )
+    .post(
+      "/v1/groups/:group/retry",
+      async ({ session, params, body }) => ({
+        retried: await retryJobs(session, params.group, body.topic),
+      }),
+      {
+        detail: {
+          operationId: "retryWaitingJobs",
+          summary: "Retry a share group's waiting jobs now",
+          description:
+            "Ends the backoff or the chosen delay of every job that waits for a retry, in one topic or in all. No other group is affected.",
+        },
+        query: noQuery,
+        parse,
+        body: retryBody,
+        response: {
+          200: responseSchema(retried, "The jobs are available to workers."),
+          ...problems(...bodyErrors, 404, 504),
         },
       },
     )

@@ -174,6 +174,7 @@ export const apiRules: Rules = {
   ShareAcknowledge: { ...onGroup("Read"), each: { Topic: "Read" }, changesGroup: true },
   DescribeShareGroupOffsets: { each: { Group: "Describe", Topic: "Describe" }, isRepeatable: true },
   AlterShareGroupOffsets: { ...onGroup("Read"), each: { Topic: "Read" }, isAudited: true },
+  RetryShareRecords: { ...onGroup("Read"), each: { Topic: "Read" }, isAudited: true },
   DeleteShareGroupOffsets: { ...onGroup("Delete"), each: { Topic: "Read" }, isAudited: true },
   DescribeCopysets: describeTopics,
   DescribeHealth: { ...onCluster("Describe"), isRepeatable: true },

@@ -36,6 +36,7 @@ function handle(broker: Broker, call: FetchCall): void {
   const { shares } = broker;
   const session = enterSession(broker, call, validate(request));
   if ("errorCode" in session) return reject(broker, call, session);
+  session.keepsLocks = request.keepsLocks;
   const isClosing = request.shareSessionEpoch === ShareSessionEpoch.close;
   if (!isClosing && hasTooManyPartitions(broker, request)) {
     shares.sessions.close([session]);

@@ -35,6 +35,13 @@ export function* queueProblems({
         "fix the dead-letter topic, or set the group's errors.deadletterqueue.topic.name to an empty value to discard the records",
     };
   }
+  const full = [...shares.loaded.all()].filter((each) => each.state?.isFull(each.rules));
+  for (const { group, slot } of oneForEachGroup(full))
+    yield {
+      code: "queue-full",
+      message: `queue ${group} has as many jobs waiting for a retry in ${nameOf(image, slot)} as a partition can hold, and delivers no new job from there`,
+      remedy: 'fix what makes the jobs fail, and then run "pyralog group retry"',
+    };
   const isRejecting = disk.isWritable && disk.isNearlyFull(settings.segmentBytes);
   if (isRejecting && [...image.topics()].some((topic) => topic.isHeld))
     yield {

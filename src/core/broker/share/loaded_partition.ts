@@ -4,6 +4,9 @@
 // Changes apply at once, and whatever depends on them waits in `sync`. One request to the coordinator
 // is in flight, and the changes made meanwhile share the next. If a request fails, the state is dropped
 // with its locks, and is loaded again for the next fetch or for its dead letters.
+//
+// A leader that steps down drops the state too, but hands its locks to the next leader in a last save
+// (ADR 234).
 
 import type { ShareMessage } from "../../../../proto/records/share_messages.ts";
 import { assert } from "../../../base/assert.ts";
@@ -11,30 +14,49 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import { type Offset, offset, type Slot } from "../../../base/ids.ts";
 import { run, type Steps, waitFor } from "../../../base/steps.ts";
 import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
-import { packRuns, runsOf, truncateState } from "../../../contracts/log/share.ts";
+import {
+  anyStateId,
+  coveredEnd,
+  durableRetriesLevel,
+  packRuns,
+  runsOf,
+  type StoredLock,
+  truncateState,
+} from "../../../contracts/log/share.ts";
 import { batchEndOffset } from "../../../wire/batch.ts";
 import { viewOf } from "../../../base/arrays.ts";
 import { findRecord } from "../../../wire/records.ts";
 import { isRejected } from "../../../wire/rejection.ts";
 import { shareEnvelope } from "../../coordinator/groups.ts";
 import type { ShareRules } from "../../metadata/metadata.ts";
-import { logPartition, SharePartition } from "../../partition/partition.ts";
+import {
+  Backoffs,
+  logPartition,
+  SharePartition,
+  type ShareState,
+} from "../../partition/partition.ts";
 import { resendMs, type ShareHost, timeoutMs } from "./share_host.ts";
 
 type Response = Omit<ShareMessage<"share-state">, "kind" | "request" | "configsIndex">;
 /** The fields that loads and saves have in common. */
-type Header = Omit<ShareMessage<"share-load">, "kind">;
+type Header = Omit<ShareMessage<"share-load">, "kind" | "bootId" | "awaitsLastSave">;
+type Changes = Pick<ShareMessage<"share-save">, "state" | "pages">;
+
+const noChanges: Changes = { state: null, pages: [] };
 
 const noConnection = -1;
 /** The cost of a load or save, including the coordinator's work if that is on this node. */
 const requestCost = 200;
 /** Before a request is sent again to a coordinator that is loading or busy. */
 const retryBackoffMs = 100;
+/** How long a load waits for the last save of the previous leader, which may be frozen or cut off. */
+const lastSaveWaitMs = 3000;
 
 const retriableCodes: ReadonlySet<number> = new Set([
   ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
   ErrorCode.COORDINATOR_NOT_AVAILABLE,
   ErrorCode.NOT_COORDINATOR,
+  ErrorCode.REBALANCE_IN_PROGRESS,
 ]);
 
 export class LoadedPartition {
@@ -46,6 +68,8 @@ export class LoadedPartition {
   state: SharePartition | null = null;
   /** The error for clients once it is dropped, and NONE until then. */
   dropCode: number = ErrorCode.NONE;
+  /** It was dropped because the coordinator has no such state. */
+  isMissing = false;
   /** When a request last used it, in monotonic ms. */
   usedAt: number;
   /** When a fetch last had the coordinator confirm it, in monotonic ms. */
@@ -60,6 +84,10 @@ export class LoadedPartition {
   /** Wait for the request in flight, which is null if there is none, and for the one after it. */
   #saving: Set<(code: number) => void> | null = null;
   #waiting = new Set<(code: number) => void>();
+  /** What the save in flight carries. */
+  #savingChanges = noChanges;
+  /** When the coordinator first made the load wait for the previous leader, in monotonic ms. */
+  #awaitingSince = Infinity;
   /** Stays set if a wait is canceled, so that the next fetch can trust the state. */
   #needsSync = false;
   /** The request in flight, which would keep a dropped partition in memory. */
@@ -82,6 +110,10 @@ export class LoadedPartition {
 
   get isDropped(): boolean {
     return this.dropCode !== ErrorCode.NONE;
+  }
+
+  get #isDurable(): boolean {
+    return this.#host.image.featureLevel >= durableRetriesLevel;
   }
 
   get rules(): ShareRules {
@@ -131,8 +163,8 @@ export class LoadedPartition {
     const { state } = this;
     if (state === null || this.#saving !== null) return;
     if (!state.isDirty && !this.#needsSync) return;
-    const stored = state.isDirty ? this.#encode(state) : null;
-    const save = { kind: "share-save", state: stored } as const;
+    this.#savingChanges = state.isDirty ? this.#encode(state, []) : noChanges;
+    const save = { kind: "share-save", ...this.#savingChanges, isLast: false } as const;
     state.isDirty = false;
     const saving = this.#waiting;
     [this.#saving, this.#waiting, this.#needsSync] = [saving, new Set(), false];
@@ -140,22 +172,69 @@ export class LoadedPartition {
       (header) => ({ ...header, ...save }),
       ({ code }) => {
         if (code !== ErrorCode.NONE) return this.drop(this.#failureOf(code));
-        this.#saving = null;
+        [this.#saving, this.#savingChanges] = [null, noChanges];
         this.markChanged();
         for (const done of saving) done(code);
       },
     );
   }
 
-  #encode(state: SharePartition): Response["state"] {
-    const stored = { ...state.toStored(), logEpoch: this.#host.partitions.epochOf(this.slot) };
-    return { ...stored, runs: [], packedRuns: packRuns(stored.runs) };
+  #encode(state: ShareState, locks: readonly StoredLock[]): Changes {
+    const { now, partitions } = this.#host;
+    const { backoffs } = state;
+    const isPaged = (backoffs.isPaged = this.#isDurable);
+    const stored = { ...state.toStored(), logEpoch: partitions.epochOf(this.slot), locks };
+    const summary = isPaged ? { count: backoffs.size, end: backoffs.endOffset } : null;
+    return {
+      state: { ...stored, runs: [], packedRuns: packRuns(stored.runs), backoffs: summary },
+      pages: isPaged ? backoffs.takeChanges(now, partitions.clock.stamp) : [],
+    };
+  }
+
+  /**
+   * Drops the state after sending a last save, which has the locks of the holders that `isKept` selects.
+   * The callers that wait in `sync` get the outcome of that save, and then `done` is called.
+   */
+  retire(isKept: (holder: string) => boolean, done: () => void): void {
+    const { state } = this;
+    if (this.#leaderEpoch < 0 || !this.#isDurable) {
+      this.drop(ErrorCode.NOT_LEADER_OR_FOLLOWER);
+      return done();
+    }
+    const locks = state?.locksOf(isKept) ?? [];
+    // This save can overtake the one in flight, so it repeats that one's pages.
+    const earlier = this.#savingChanges;
+    const isSaved = state === null || (!state.isDirty && !earlier.state && locks.length === 0);
+    const changes = isSaved ? noChanges : this.#encode(state, locks);
+    const byId = new Map([...earlier.pages, ...changes.pages].map((page) => [page.id, page]));
+    const save = {
+      kind: "share-save",
+      ...changes,
+      pages: [...byId.values()],
+      isLast: true,
+    } as const;
+    const waiting = state === null ? [] : this.#takeWaiting();
+    if (state === null) this.#stateId = anyStateId;
+    this.drop(ErrorCode.NOT_LEADER_OR_FOLLOWER);
+    this.#request(
+      (header) => ({ ...header, ...save }),
+      ({ code }) => {
+        for (const each of waiting) each(code === ErrorCode.NONE ? code : this.dropCode);
+        done();
+      },
+    );
+  }
+
+  #takeWaiting(): ((code: number) => void)[] {
+    const waiting = [...(this.#saving ?? []), ...this.#waiting];
+    [this.#saving, this.#waiting] = [null, new Set()];
+    return waiting;
   }
 
   drop(code: number): void {
     if (this.isDropped) return;
-    const waiting = [...(this.#saving ?? []), ...this.#waiting];
-    [this.dropCode, this.state, this.#saving, this.#waiting] = [code, null, null, new Set()];
+    const waiting = this.#takeWaiting();
+    [this.dropCode, this.state, this.#savingChanges] = [code, null, noChanges];
     this.#endRequest();
     this.#host.work.cancel(this);
     this.markChanged();
@@ -163,17 +242,25 @@ export class LoadedPartition {
   }
 
   *#load(): Steps<number> {
-    const { partitions, groups, image } = this.#host;
+    const { partitions, groups, image, settings } = this.#host;
     const { slot } = this;
     const opened = yield* waitFor<number>((done) => partitions.whenOpen(slot, done));
     if (opened !== ErrorCode.NONE) return opened;
     this.#leaderEpoch = partitions.epochOf(slot);
     yield* waitFor<number>((done) => groups.whenTopicExists(done));
-    const { code, stateId, state } = yield* waitFor<Response>((done) =>
-      this.#request((header) => ({ ...header, kind: "share-load" }), done),
+    const bootId = this.#isDurable ? settings.bootId : 0;
+    const { code, stateId, state, pages } = yield* waitFor<Response>((done) =>
+      this.#request((header) => {
+        const awaitsLastSave =
+          bootId !== 0 && this.#host.now < this.#awaitingSince + lastSaveWaitMs;
+        return { ...header, kind: "share-load", bootId, awaitsLastSave };
+      }, done),
     );
+    this.isMissing = code === ErrorCode.FENCED_STATE_EPOCH;
     if (state === null) return this.#failureOf(code);
     this.#stateId = stateId;
+    // The pages are views of the response, and the search for the start offset can take several steps.
+    const copies = pages.map(({ id, bytes }) => ({ id, bytes: new Uint8Array(bytes) }));
     const startOffset = state.startOffset < 0 ? yield* this.#findStart() : state.startOffset;
     if (startOffset === null) return ErrorCode.KAFKA_STORAGE_ERROR;
     // An unclean election, a loss of unsynced data or a recovery can end an epoch below the state.
@@ -181,7 +268,11 @@ export class LoadedPartition {
     const epochEnd = image.epochEnd(slot, state.logEpoch, logEnd).end;
     const end = epochEnd < 0 ? logEnd : epochEnd;
     const initial = truncateState({ ...state, startOffset, runs: runsOf(state) }, end);
-    this.state = new SharePartition(initial, this.rules, this.#host.now);
+    const { now } = this.#host;
+    const [from, to] = [initial.startOffset, coveredEnd(initial)];
+    const backoffs = Backoffs.load(copies, from, to, now, partitions.clock.time);
+    backoffs.isPaged = this.#isDurable;
+    this.state = new SharePartition(initial, this.rules, now, backoffs);
     this.state.isDirty = state.logEpoch !== partitions.epochOf(slot);
     return ErrorCode.NONE;
   }
@@ -274,11 +365,15 @@ export class LoadedPartition {
       onResponse: (_, response: ShareMessage<"share-state">) => {
         // Stale configs could make a queue that was just declared skip or drop its jobs.
         const isEarly = response.configsIndex > image.index;
+        if (response.code === ErrorCode.REBALANCE_IN_PROGRESS && this.#awaitingSince === Infinity) {
+          this.#awaitingSince = this.#host.now;
+          request.deadline += lastSaveWaitMs;
+        }
         if (isEarly || retriableCodes.has(response.code))
           request.resendAt = this.#host.now + retryBackoffMs;
         else finish(response);
       },
-      onFailure: () => finish({ code: ErrorCode.REQUEST_TIMED_OUT, stateId: "", state: null }),
+      onFailure: () => finish({ code: ErrorCode.REQUEST_TIMED_OUT, stateId: "", ...noChanges }),
     });
     this.#inFlight = request;
     request.send();

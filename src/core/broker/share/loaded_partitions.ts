@@ -5,14 +5,16 @@ import type { Holding } from "../../../limits/budget.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
+import { anyStateId } from "../../../contracts/log/share.ts";
 import { LoadedPartition } from "./loaded_partition.ts";
 import type { ShareHost } from "./share_host.ts";
 
 /** State without locks or requests is dropped after this long. */
 const idleMs = 5 * 60_000;
-/** Estimates of the heap that a partition and each of its ranges take. */
+/** Estimates of the heap that a partition, each of its ranges and each backoff take. */
 const partitionBytes = 2048;
 const rangeBytes = 128;
+const backoffBytes = 96;
 
 function bytesOf(group: string, rangeCount: number): number {
   return partitionBytes + 2 * group.length + rangeBytes * rangeCount;
@@ -21,6 +23,8 @@ function bytesOf(group: string, rangeCount: number): number {
 export class LoadedPartitions {
   /** Records whose lock has expired since this node started. */
   expiredCount = 0;
+  /** The last saves that are in flight. A node that stops waits for them. */
+  retiringCount = 0;
   readonly #host: ShareHost;
   readonly #bySlot = new Map<Slot, Map<string, LoadedPartition>>();
   readonly #byGroup = new Map<string, Set<LoadedPartition>>();
@@ -78,8 +82,36 @@ export class LoadedPartitions {
     return partition;
   }
 
-  dropSlot(slot: Slot, code: number): void {
-    for (const partition of [...(this.#bySlot.get(slot)?.values() ?? [])]) partition.drop(code);
+  /**
+   * Calls `done` with the partition once it is loaded, without creating a state. Otherwise the code is
+   * FENCED_STATE_EPOCH if there is none, or why the load failed.
+   */
+  whenLoaded(
+    group: string,
+    slot: Slot,
+    owner: string,
+    done: (loaded: LoadedPartition | number) => void,
+  ): void {
+    if (!this.canOpen(group, slot, owner)) return done(ErrorCode.NOT_LEADER_OR_FOLLOWER);
+    const loaded = this.open(group, slot, owner, anyStateId);
+    const finish = (): void => {
+      if (!loaded.isDropped) done(loaded);
+      else done(loaded.isMissing ? ErrorCode.FENCED_STATE_EPOCH : loaded.dropCode);
+    };
+    if (loaded.state !== null || loaded.isDropped) finish();
+    else loaded.sync(finish);
+  }
+
+  /** `isKept` selects the holders whose locks the partition's next leader gets. */
+  dropSlot(slot: Slot, code: number, isKept: (group: string, holder: string) => boolean): void {
+    for (const partition of [...(this.#bySlot.get(slot)?.values() ?? [])])
+      if (code !== ErrorCode.NOT_LEADER_OR_FOLLOWER) partition.drop(code);
+      else this.#retire(partition, (holder) => isKept(partition.group, holder));
+  }
+
+  #retire(partition: LoadedPartition, isKept: (holder: string) => boolean): void {
+    this.retiringCount += 1;
+    partition.retire(isKept, () => (this.retiringCount -= 1));
   }
 
   tick(): void {
@@ -87,7 +119,7 @@ export class LoadedPartitions {
     this.#timers.advance(now, (partition) => {
       this.expiredCount += partition.state?.expire(partition.rules, now) ?? 0;
       const isUnused = now >= partition.usedAt + idleMs;
-      if (isUnused && partition.isIdle) return partition.drop(ErrorCode.NOT_LEADER_OR_FOLLOWER);
+      if (isUnused && partition.isIdle) return this.#retire(partition, () => false);
       if (isUnused) partition.usedAt = now;
       partition.markChanged();
     });
@@ -100,7 +132,8 @@ export class LoadedPartitions {
     this.#changed = new Set();
     for (const partition of changed) {
       const { state, group, owner, usedAt } = partition;
-      const bytes = bytesOf(group, state?.rangeCount ?? 0) + 2 * (state?.failureChars ?? 0);
+      const extraBytes = state ? backoffBytes * state.backoffs.size + 2 * state.failureChars : 0;
+      const bytes = bytesOf(group, state?.rangeCount ?? 0) + extraBytes;
       if (state !== null)
         this.#timers.set(partition, Math.min(state.nextDeadline, usedAt + idleMs));
       this.#memory.get(partition)?.resize(bytes);

@@ -33,6 +33,7 @@ export interface PartitionProgress {
   readonly dead: number;
   readonly deleted: number;
   readonly deadLetterFailure: string;
+  readonly isFull: boolean;
 }
 
 type Stored = {
@@ -46,7 +47,7 @@ type Surveyed = ShareMessage<"share-surveyed">["partitions"][number];
 const surveyResendMs = 500;
 const surveyTimeoutMs = 2000;
 const unread = { runs: [], packedRuns: [], deadCount: 0, deletedCount: 0 };
-const unknown: Surveyed = { end: -1, inFlight: 0, deadLetterFailure: "" };
+const unknown: Surveyed = { end: -1, inFlight: 0, deadLetterFailure: "", isFull: false };
 
 /**
  * Calls `done` with a coordinator error, or with NONE and null if this is not a share group. Returns the
@@ -170,7 +171,8 @@ export function onSurvey(
       const found = loaded.find(group, slot);
       const inFlight = found?.state?.inFlightCount ?? 0;
       const deadLetterFailure = (found && failures.get(found)?.reason) ?? "";
-      return { end: partitions.highWatermarkOf(slot), inFlight, deadLetterFailure };
+      const isFull = found?.state?.isFull(found.rules) ?? false;
+      return { end: partitions.highWatermarkOf(slot), inFlight, deadLetterFailure, isFull };
     });
     const response = { kind: "share-surveyed", request, partitions: surveyed } as const;
     partitions.peers.send(from, shareEnvelope(envelope, response));

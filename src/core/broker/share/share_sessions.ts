@@ -37,6 +37,8 @@ export class ShareSession {
   readonly member: string;
   /** It lasts for one fetch, and its end releases nothing (ADR 92). */
   isTemporary = false;
+  /** The member follows its records to a partition's next leader. Kafka's clients give them up. */
+  keepsLocks = false;
   /** The partitions in which the member may hold records, including forgotten ones. */
   acquiredIn = new Set<Slot>();
   /** The epoch that the next request must have. */
@@ -98,6 +100,11 @@ export class ShareSessions {
 
   get size(): number {
     return this.#byKey.size;
+  }
+
+  /** Whether the holder can use its locks at another leader. One without a session is an HTTP worker, or new here. */
+  keepsLocks(group: string, member: string): boolean {
+    return this.#byKey.get(keyOf({ group, member }))?.keepsLocks ?? true;
   }
 
   /**

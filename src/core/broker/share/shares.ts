@@ -8,6 +8,7 @@
 //   dead_letters.ts        writes the dead letters of records that were rejected or failed too often
 //   declarations.ts        declares queues, with the configs of queue_defaults.ts
 //   holders.ts             how far retention may go in a queue's topic
+//   early_retries.ts       ends backoffs at an operator's request
 //   progress.ts            lag and other counts
 //
 // Invariants: an acknowledgment succeeds only after the coordinator has committed it; a record has one
@@ -18,13 +19,20 @@ import { elementAt } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { NodeId, PartitionIndex, Slot, TopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
-import { AcknowledgeType, putBackType, ShareSessionEpoch } from "../../../contracts/log/share.ts";
+import {
+  AcknowledgeType,
+  durableRetriesLevel,
+  putBackType,
+  ShareSessionEpoch,
+} from "../../../contracts/log/share.ts";
+import { ownerOf } from "../../../limits/memory_plan.ts";
 import { isRejected } from "../../../wire/rejection.ts";
 import { countdown, shareCodec } from "../../coordinator/groups.ts";
 import type { ShareRules } from "../../metadata/metadata.ts";
 import type { Acknowledgment, PartitionFeature } from "../../partition/partition.ts";
 import { DeadLetters } from "./dead_letters.ts";
 import { Declarations } from "./declarations.ts";
+import { onRetry } from "./early_retries.ts";
 import { findHolder, onFindHolder } from "./holders.ts";
 import type { LoadedPartition } from "./loaded_partition.ts";
 import { LoadedPartitions } from "./loaded_partitions.ts";
@@ -121,17 +129,17 @@ export class Shares implements PartitionFeature {
 
   #acknowledge(
     call: Call<AcknowledgeFields>,
-    { group, member }: ShareSession,
+    session: ShareSession,
     target: Acknowledged,
     done: (code: number, message?: string | null) => void,
   ): void {
     const { slot, code } = locate(this.#host, call, target);
     if (slot === undefined || code !== ErrorCode.NONE) return done(code);
-    const loaded = this.loaded.find(group, slot);
-    const rules = loaded?.rules ?? this.#host.image.configs.shareRules(group);
+    const { group } = session;
+    const found = this.loaded.find(group, slot);
+    const rules = found?.rules ?? this.#host.image.configs.shareRules(group);
     const reason = validate(target.batches, call.request.isRenewAck);
     if (reason !== null) return done(ErrorCode.INVALID_REQUEST, reason);
-    const { now } = this.#host;
     // Without session epochs, a client may repeat a request.
     const isRepeatable = call.request.shareSessionEpoch === ShareSessionEpoch.sessionless;
     if (
@@ -142,11 +150,30 @@ export class Shares implements PartitionFeature {
       const error = isRepeatable ? ErrorCode.INVALID_REQUEST : ErrorCode.INVALID_RECORD_STATE;
       return done(error, "The group has share.renew.acknowledge.enable=false.");
     }
+    if (found?.state) return this.#apply(found, session, target, done);
+    // The previous leader may have handed over the member's locks.
+    const mayInherit = session.isTemporary || session.keepsLocks || rules.isOrdered;
+    if (!mayInherit || this.#host.image.featureLevel < durableRetriesLevel)
+      return this.#apply(null, session, target, done);
+    this.loaded.whenLoaded(group, slot, ownerOf(call), (loaded) => {
+      if (loaded === ErrorCode.NOT_LEADER_OR_FOLLOWER) done(loaded);
+      else this.#apply(typeof loaded === "number" ? null : loaded, session, target, done);
+    });
+  }
+
+  #apply(
+    loaded: LoadedPartition | null,
+    { member, isTemporary, acquiredIn }: ShareSession,
+    target: Acknowledged,
+    done: (code: number, message?: string | null) => void,
+  ): void {
+    const { now } = this.#host;
     const outcome =
-      loaded?.state?.acknowledge(member, target.batches, rules, now, isRepeatable) ??
+      loaded?.state?.acknowledge(member, target.batches, loaded.rules, now, isTemporary) ??
       ErrorCode.INVALID_RECORD_STATE;
-    if (loaded === undefined || outcome !== ErrorCode.NONE)
-      return done(outcome, stateErrors[outcome]);
+    if (loaded === null || outcome !== ErrorCode.NONE) return done(outcome, stateErrors[outcome]);
+    // The end of the session must release inherited locks too.
+    acquiredIn.add(loaded.slot);
     for (const { firstOffset, lastOffset, acknowledgeTypes: types } of target.batches)
       for (const type of types.filter((each) => each !== putBackType))
         this.acknowledgedCounts[type] =
@@ -199,7 +226,7 @@ export class Shares implements PartitionFeature {
   }
 
   onLeadershipLost(slot: Slot, code: number): void {
-    this.loaded.dropSlot(slot, code);
+    this.loaded.dropSlot(slot, code, (group, holder) => this.sessions.keepsLocks(group, holder));
   }
 
   #receive(from: NodeId, slot: Slot, body: Uint8Array): void {
@@ -214,6 +241,8 @@ export class Shares implements PartitionFeature {
         return onSurvey(this.#host, this.loaded, this.deadLetters, from, slot, message);
       case "share-find-holder":
         return onFindHolder(this.#host, from, slot, message);
+      case "share-retry":
+        return onRetry(this.#host, this.loaded, from, slot, message);
       case "share-resume":
         if (this.#host.partitions.isLeader(slot))
           this.loaded.open(message.group, slot, message.owner, message.stateId);

@@ -81,7 +81,7 @@ export class DeletedTopics {
     }
     const shares = this.#shares;
     for (const id of [...shares.byId.keys()]) {
-      const topicIds = [...(shares.byId.get(id)?.partitions.keys() ?? [])];
+      const topicIds = [...(shares.byId.get(id)?.topicIds ?? [])];
       for (const topicId of topicIds)
         while (ids.has(topicId) && shares.hasTopic(id, topicId))
           yield this.#execute(id, (operation) =>

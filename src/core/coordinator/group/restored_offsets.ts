@@ -3,7 +3,7 @@
 // cluster, so it has to join again, which replaces its position with the committed offset.
 
 import { none, offset, type Slot } from "../../../base/ids.ts";
-import { truncateState } from "../../../contracts/log/share.ts";
+import { runsOf, truncateState } from "../../../contracts/log/share.ts";
 import type { ClusterImage } from "../../metadata/metadata.ts";
 import type { GroupRecord } from "./records.ts";
 
@@ -20,8 +20,9 @@ export function restoreGroupRecord(
     consumed === undefined ? Infinity : (image.remoteLogOf(consumed).restoredEnds[restore] ?? 0);
   if (record.kind === "share-partition" && record.value !== null) {
     const end = endOf(image.topicById(record.topicId)?.slotOf(record.partition));
+    const unpacked = { ...record.value, runs: runsOf(record.value), packedRuns: [] };
     // The lost cluster may have used leader epochs that the restored one has yet to reach.
-    const value = { ...truncateState(record.value, end), leaderEpoch: none, logEpoch: none };
+    const value = { ...truncateState(unpacked, end), leaderEpoch: none, logEpoch: none };
     return { ...record, value };
   }
   if (record.kind === "consumer" && record.subject !== undefined) return { ...record, value: null };

@@ -363,7 +363,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
   }
 
   /** Splits the records into batches and queues them. */
-  #append({ records, wall, producer }: ShardOperation<R, E>, owner: string): void {
+  #append({ records, wall, producer, isAtomic }: ShardOperation<R, E>, owner: string): void {
     const isTransactional = producer !== null;
     const options = isTransactional
       ? { ...producer, baseSequence: 0, attributes: Attribute.transactional }
@@ -389,7 +389,7 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
     for (const record of records) {
       const encoded = this.#spec.encode(record, wall);
       const size = (encoded.key?.byteLength ?? 0) + (encoded.value?.byteLength ?? 0);
-      if (batch.length > 0 && bytes + size > coordinatorBatchBytes) close();
+      if (!isAtomic && batch.length > 0 && bytes + size > coordinatorBatchBytes) close();
       batch.push(encoded);
       bytes += size;
     }

@@ -76,6 +76,8 @@ export class ShardOperation<R, E extends ShardEvent> {
   readonly afterCommit: (() => void)[] = [];
   /** If set, the records belong to this producer's transaction. */
   producer: Producer | null = null;
+  /** The records go into one batch, so that all or none of them survive. */
+  isAtomic = false;
   /** Who is charged for the memory that the operation adds. Null for the coordinator itself. */
   owner: string | null = null;
 

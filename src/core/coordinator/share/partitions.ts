@@ -5,31 +5,48 @@
 // 2. It sends load 8, and later confirms an accept with save 9.
 // 3. Save 7 arrives. Without the fence, it would make the accepted record available again.
 //
-// A reset or deletion replaces the state ID, which rejects the saves of the current leader too.
+// A reset or deletion replaces the state ID, which rejects the saves of the current leader too. A reset
+// leaves the pages of backoffs, and the next leader to load them removes them.
+//
+// A leader that steps down sends a last save with its locks. A load would fence that save, so it waits
+// while that leader's process is online (ADR 234).
 
 import type { ShareMessage } from "../../../../proto/records/share_messages.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
+import { anyStateId } from "../../../contracts/log/share.ts";
 import type { Operation } from "../group/operation.ts";
 import type { PartitionKey, StoredPartition } from "./records.ts";
-import { partitionBytes } from "./share_group.ts";
+import { pageBytes, partitionBytes } from "./share_group.ts";
 import type { ShareGroups } from "./share_groups.ts";
 
 type Fence = Pick<StoredPartition, "leaderEpoch" | "request">;
 
-/** Returns the state, FENCED_STATE_EPOCH, FENCED_LEADER_EPOCH, GROUP_ID_NOT_FOUND or POLICY_VIOLATION. */
+type Pages = ShareMessage<"share-save">["pages"];
+
+/**
+ * Returns the state, FENCED_STATE_EPOCH, FENCED_LEADER_EPOCH, REBALANCE_IN_PROGRESS, GROUP_ID_NOT_FOUND or
+ * POLICY_VIOLATION.
+ */
 export function planLoad(
   groups: ShareGroups,
   operation: Operation,
   key: PartitionKey,
-  { leaderEpoch, request, stateId }: ShareMessage<"share-load">,
-): StoredPartition | number {
+  load: ShareMessage<"share-load">,
+  isOnline: (bootId: number) => boolean,
+): { readonly state: StoredPartition; readonly pages: Pages } | number {
+  const { leaderEpoch, request, bootId } = load;
   const stored = storedAt(groups, key);
+  const stateId = load.stateId === anyStateId && stored !== undefined ? "" : load.stateId;
   if (stateId !== "" && stateId !== stored?.stateId) return ErrorCode.FENCED_STATE_EPOCH;
   if (stored !== undefined && isOlder({ leaderEpoch, request }, stored))
     return ErrorCode.FENCED_LEADER_EPOCH;
-  const value = { ...(stored ?? initialState(groups, key)), leaderEpoch, request };
-  const code = store(groups, operation, key, value);
-  return code === ErrorCode.NONE ? value : code;
+  const isInUse = stored !== undefined && stored.bootId !== 0 && stored.leaderEpoch < leaderEpoch;
+  if (isInUse && load.awaitsLastSave && isOnline(stored.bootId))
+    return ErrorCode.REBALANCE_IN_PROGRESS;
+  const state = { ...(stored ?? initialState(groups, key)), leaderEpoch, request, bootId };
+  const code = store(groups, operation, key, state);
+  if (code !== ErrorCode.NONE) return code;
+  return { state, pages: Array.from(pagesAt(groups, key) ?? [], ([id, bytes]) => ({ id, bytes })) };
 }
 
 /** Returns NONE, FENCED_STATE_EPOCH, FENCED_LEADER_EPOCH, or POLICY_VIOLATION for lack of memory. */
@@ -40,10 +57,16 @@ export function planSave(
   save: ShareMessage<"share-save">,
 ): number {
   const stored = storedAt(groups, key);
-  if (stored?.stateId !== save.stateId) return ErrorCode.FENCED_STATE_EPOCH;
+  // A leader that steps down during its load does not know the state ID.
+  const isUnread = save.stateId === anyStateId && stored?.leaderEpoch === save.leaderEpoch;
+  if (stored === undefined || (stored.stateId !== save.stateId && !isUnread))
+    return ErrorCode.FENCED_STATE_EPOCH;
   if (isOlder(save, stored)) return ErrorCode.FENCED_LEADER_EPOCH;
-  if (save.state === null || save.request === stored.request) return ErrorCode.NONE;
-  return store(groups, operation, key, { ...stored, ...save.state, request: save.request });
+  if ((save.state === null && !save.isLast) || save.request === stored.request)
+    return ErrorCode.NONE;
+  const bootId = save.isLast ? 0 : stored.bootId;
+  const value = { ...stored, ...save.state, request: save.request, bootId };
+  return store(groups, operation, key, value, save.pages);
 }
 
 /**
@@ -61,7 +84,7 @@ export function planReset(
   const opened = groups.open(
     operation,
     group,
-    added.length * partitionBytes({ runs: [], packedRuns: [] }),
+    added.length * partitionBytes({ runs: [], packedRuns: [], locks: [] }),
   );
   if (typeof opened === "number") return opened;
   for (const { topicId, partition, startOffset } of offsets) {
@@ -83,6 +106,10 @@ function storedAt(groups: ShareGroups, key: PartitionKey): StoredPartition | und
   return groups.byId.get(key.group)?.partitions.get(key.topicId)?.get(key.partition);
 }
 
+function pagesAt(groups: ShareGroups, key: PartitionKey) {
+  return groups.byId.get(key.group)?.backoffs.get(key.topicId)?.get(key.partition);
+}
+
 function initialState(groups: ShareGroups, key: PartitionKey): StoredPartition {
   const { random, settings } = groups.state;
   const sibling = groups.byId.get(key.group)?.partitions.get(key.topicId)?.values().next().value;
@@ -98,6 +125,9 @@ function initialState(groups: ShareGroups, key: PartitionKey): StoredPartition {
     deadCount: 0,
     deletedCount: 0,
     logEpoch: -1,
+    backoffs: null,
+    locks: [],
+    bootId: 0,
   };
 }
 
@@ -106,12 +136,22 @@ function store(
   operation: Operation,
   key: PartitionKey,
   value: StoredPartition,
+  pages: Pages = [],
 ): number {
-  const growth = partitionBytes(value) - partitionBytes(storedAt(groups, key));
+  const known = pagesAt(groups, key);
+  let growth = partitionBytes(value) - partitionBytes(storedAt(groups, key));
+  for (const { id, bytes } of pages) growth += pageBytes(bytes) - pageBytes(known?.get(id));
   const opened = groups.open(operation, key.group, growth);
   // The leader would retry COORDINATOR_NOT_AVAILABLE, which a lack of memory does not repay.
   if (opened === ErrorCode.COORDINATOR_NOT_AVAILABLE) return ErrorCode.POLICY_VIOLATION;
   if (typeof opened === "number") return opened;
+  // A record that has left a page is only in the new state, and one that has entered is only in the page.
+  operation.isAtomic = true;
+  for (const { id, bytes } of pages) {
+    const page = bytes.byteLength > 0 ? { bytes } : null;
+    if (page !== null || known?.has(id))
+      groups.write(operation, { kind: "share-backoffs", ...key, page: id, value: page });
+  }
   groups.write(operation, { kind: "share-partition", ...key, value });
   return ErrorCode.NONE;
 }

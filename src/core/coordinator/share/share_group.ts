@@ -31,6 +31,8 @@ export class ShareGroup {
   readonly members = new Map<string, ShareMember>();
   /** No topic is empty. */
   readonly partitions = new Map<TopicId, Map<PartitionIndex, StoredPartition>>();
+  /** The pages of backoffs, by topic, partition and page ID. No map is empty. */
+  readonly backoffs = new Map<TopicId, Map<PartitionIndex, Map<number, Uint8Array>>>();
   /** The estimated memory of the above, the target and the assignor. */
   bytes: number;
   /** The last client that was admitted since the load. */
@@ -67,8 +69,26 @@ export class ShareGroup {
         this.bytes += put(topic, record.partition, record.value, partitionBytes);
         if (topic.size === 0) this.partitions.delete(record.topicId);
         else this.partitions.set(record.topicId, topic);
+        return;
+      }
+      case "share-backoffs": {
+        const { topicId, partition, page, value } = record;
+        const topic =
+          this.backoffs.get(topicId) ?? new Map<PartitionIndex, Map<number, Uint8Array>>();
+        const pages = topic.get(partition) ?? new Map<number, Uint8Array>();
+        // The record's bytes are a view of a message or of a read.
+        this.bytes += put(pages, page, value && new Uint8Array(value.bytes), pageBytes);
+        if (pages.size === 0) topic.delete(partition);
+        else topic.set(partition, pages);
+        if (topic.size === 0) this.backoffs.delete(topicId);
+        else this.backoffs.set(topicId, topic);
       }
     }
+  }
+
+  /** The topics that have any delivery state. */
+  get topicIds(): ReadonlySet<TopicId> {
+    return new Set([...this.partitions.keys(), ...this.backoffs.keys()]);
   }
 }
 
@@ -77,9 +97,14 @@ export function shareMemberBytes(id: string, member: ShareMember | undefined): n
 }
 
 export function partitionBytes(
-  stored: Pick<StoredPartition, "runs" | "packedRuns"> | undefined,
+  stored: Pick<StoredPartition, "runs" | "packedRuns" | "locks"> | undefined,
 ): number {
-  return stored === undefined ? 0 : 384 + 48 * stored.runs.length + 8 * stored.packedRuns.length;
+  if (stored === undefined) return 0;
+  return 384 + 48 * stored.runs.length + 8 * stored.packedRuns.length + 128 * stored.locks.length;
+}
+
+export function pageBytes(page: Uint8Array | undefined): number {
+  return page === undefined || page.byteLength === 0 ? 0 : 160 + page.byteLength;
 }
 
 /** Sets or deletes an entry, and returns the change in memory. */

@@ -151,14 +151,15 @@ export class ShareGroups {
   delete(operation: Operation, id: string, countMax: number): number | null {
     const code = this.checkEmpty(id);
     if (code !== ErrorCode.NONE) return code;
-    for (const topicId of this.byId.get(id)?.partitions.keys() ?? [])
+    for (const topicId of this.byId.get(id)?.topicIds ?? [])
       if (!this.deleteTopic(operation, id, topicId, countMax)) return null;
     this.write(operation, { kind: "share-group", group: id, value: null });
     return code;
   }
 
   hasTopic(group: string, topicId: TopicId): boolean {
-    return this.byId.get(group)?.partitions.has(topicId) === true;
+    const found = this.byId.get(group);
+    return found !== undefined && (found.partitions.has(topicId) || found.backoffs.has(topicId));
   }
 
   /**
@@ -170,13 +171,20 @@ export class ShareGroups {
       if (operation.records.length >= countMax) return false;
       this.write(operation, { kind: "share-partition", group, topicId, partition, value: null });
     }
+    // The pages go last. Without them, a state that remains would take their records for finished.
+    for (const [partition, pages] of this.byId.get(group)?.backoffs.get(topicId) ?? [])
+      for (const page of pages.keys()) {
+        if (operation.records.length >= countMax) return false;
+        const key = { group, topicId, partition, page };
+        this.write(operation, { kind: "share-backoffs", ...key, value: null });
+      }
     return true;
   }
 
   /** Deletes the delivery state of the topics that no longer exist. Returns false if some remains. */
   sweep(operation: Operation): boolean {
-    for (const { id, partitions } of this.byId.values())
-      for (const topicId of partitions.keys()) {
+    for (const { id, topicIds } of this.byId.values())
+      for (const topicId of topicIds) {
         if (this.state.settings.cluster.topicById(topicId) !== undefined) continue;
         if (!this.deleteTopic(operation, id, topicId, groupRecordsPerStep)) return false;
       }

@@ -192,7 +192,7 @@ const staticConfigs: readonly ConfigSpec[] = [
   ),
   ...shareDefault(
     "delivery.count.limit",
-    [2, 5, 10],
+    [2, 5, 25],
     between(2, 25),
     "number of deliveries of a record in a share group",
   ),

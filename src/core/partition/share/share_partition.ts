@@ -9,18 +9,17 @@
 //   rejected | exhausted -> finished   the dead letter is committed; at once without a dead-letter topic
 //   available -> finished              there is nothing to deliver: a marker, aborted, compacted, trimmed
 //
-// Invariants: the ranges cover [start offset, infinity) without overlap; adjacent ranges differ; the
+// A record in backoff is in `backoffs`, and the ranges treat it as finished. Once it is due, it returns to
+// the ranges as they have room. So their number does not grow with the records in backoff (ADR 235).
+//
+// Invariants: the ranges cover all offsets from their first without overlap; adjacent ranges differ; the
 // first is not finished; the last has never been delivered. Finished ranges merge, so there are about two
 // ranges per unfinished record at most, however far a slow record falls behind.
 
 import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import {
-  deadLetterMessageCharsMax,
-  shareBackoffsMax,
-  shareLocksMax,
-} from "../../../limits/limits.ts";
+import { deadLetterMessageCharsMax, shareLocksMax } from "../../../limits/limits.ts";
 import { abbreviate } from "../../../text/abbreviate.ts";
 import {
   AcknowledgeType,
@@ -28,7 +27,10 @@ import {
   isArchiving,
   putBackType,
   RecordState,
+  type StoredLock,
 } from "../../../contracts/log/share.ts";
+import { backoffMsOf, Backoffs } from "./backoffs.ts";
+import { DeadRanges } from "./dead_ranges.ts";
 
 /** From the group's configs. */
 export interface DeliveryRules {
@@ -49,7 +51,7 @@ interface Status {
   readonly count: number;
   /** The member that has acquired the records, otherwise empty. */
   readonly holder: string;
-  /** When the lock or the backoff ends, in monotonic ms. Infinite if there is neither. */
+  /** When the lock ends, in monotonic ms. Infinite if there is none. */
   readonly until: number;
   /** The last delivery ended without an outcome, so the record may have crashed its holder. Not stored. */
   readonly wasAbandoned: boolean;
@@ -71,6 +73,14 @@ export interface Acknowledgment {
   readonly acknowledgeTypes: readonly number[];
   /** Why the records were released or rejected. */
   readonly failure?: string;
+  /** How long released records wait, in ms. If it is negative, the group's backoff applies. */
+  readonly delayMs?: number;
+}
+
+/** What a holder has said about records that failed. */
+interface Report {
+  readonly failure: string;
+  readonly delayMs: number | undefined;
 }
 
 export interface AcquiredRange {
@@ -98,15 +108,14 @@ export class Delivery {
   }
 }
 
-const deadRangesMax = 16;
+/** Records that are due return to the ranges in portions of this size. Each can add two runs to a save. */
+const readyRetriesMax = 500;
 const finished = unowned(RecordState.finished, 0);
 const undelivered = unowned(RecordState.available, 0);
 
 export class SharePartition {
   /** The state has changed in a way that must be stored. The caller clears it. */
   isDirty = false;
-  /** No lock or backoff ends before this time. */
-  nextDeadline = Infinity;
   /** Records that are acquired. */
   inFlightCount = 0;
   /** Records that are rejected or exhausted. */
@@ -115,65 +124,120 @@ export class SharePartition {
   failureChars = 0;
   /** While the caller sets this, all records in backoff count as locks, and no failure is kept. */
   isMemoryShort = false;
-  #deadCount: number;
+  readonly backoffs: Backoffs;
+  readonly #dead: DeadRanges;
   #deletedCount: number;
-  #backoffCount = 0;
-  /** Covers every dead record. The first range stands for all older ones, and covers other records too. */
-  readonly #dead = [{ from: 0, to: 0 }];
-  /** Records that have been delivered and are not finished. */
+  /** No lock ends before this time. */
+  #lockDeadline = Infinity;
+  /** The records in the ranges that have been delivered and are not finished. */
   #unfinishedCount = 0;
   readonly #ranges: Range[];
 
-  /** A backoff is not stored, so it starts again. */
-  constructor(stored: DeliveryState, rules: DeliveryRules, now: number) {
-    const { startOffset, runs, deadCount, deletedCount } = stored;
+  /** A stored lock lasts for a whole lock duration, because it may just have been renewed. */
+  constructor(stored: DeliveryState, rules: DeliveryRules, now: number, backoffs = new Backoffs()) {
+    const { startOffset, runs, deadCount, deletedCount, locks = [] } = stored;
     assert(startOffset >= 0, "the start offset is resolved");
-    this.#deadCount = deadCount;
+    this.backoffs = backoffs;
     this.#deletedCount = deletedCount;
     this.#ranges = [{ from: startOffset, to: Infinity, status: undelivered }];
     let at = startOffset;
     for (const { length, state, count } of runs) {
-      const isRetry = state === RecordState.available && count > 0;
-      this.#set(at, at + length, isRetry ? retry(count, rules, now) : unowned(state, count));
+      const range = { from: at, to: at + length, status: unowned(state, count) };
+      // A state without pages has no due times, so its backoffs start again.
+      const isWaiting = !stored.backoffs && state === RecordState.available && count > 0;
+      this.#wait(range, isWaiting ? backoffMsOf(count, rules) : 0, now);
       at += length;
     }
-    if (deadCount > 0) elementAt(this.#dead, 0).to = at;
+    this.#dead = new DeadRanges(deadCount, at);
+    for (const lock of locks)
+      for (const { from, to, status } of this.#overlapping(lock.from, lock.to)) {
+        const held = locked(lock.holder, status.count + 1, rules, now);
+        this.#set(Math.max(from, lock.from), Math.min(to, lock.to), held);
+      }
   }
 
   get startOffset(): number {
-    return elementAt(this.#ranges, 0).from;
+    return Math.min(elementAt(this.#ranges, 0).from, this.backoffs.firstOffset);
   }
 
   get rangeCount(): number {
     return this.#ranges.length;
   }
 
+  get nextDeadline(): number {
+    return Math.min(this.#lockDeadline, this.backoffs.nextDeadline);
+  }
+
   get #lockCount(): number {
-    const exemptMax = this.isMemoryShort ? 0 : shareBackoffsMax;
-    return this.#unfinishedCount - Math.min(this.#backoffCount, exemptMax);
+    return this.#unfinishedCount + this.backoffs.excess(this.isMemoryShort);
+  }
+
+  isFull({ locksMax }: DeliveryRules): boolean {
+    return this.backoffs.excess(this.isMemoryShort) > 0 && this.#lockCount >= locksMax;
   }
 
   /** A delivery in progress is left out, so that a failover does not count against its records. */
   toStored(): DeliveryState {
     const runs: { length: number; state: number; count: number }[] = [];
+    let at = this.startOffset;
+    const extendTo = (to: number, state: number, count: number): void => {
+      const last = runs.at(-1);
+      if (last?.state === state && last.count === count) last.length += to - at;
+      else if (to > at) runs.push({ length: to - at, state, count });
+      at = to;
+    };
+    const unpaged = this.backoffs.isPaged ? [] : [...this.backoffs].reverse();
+    const finishTo = (to: number): void => {
+      while ((unpaged.at(-1)?.offset ?? Infinity) < to) {
+        const { offset, count } = elementAt(unpaged, unpaged.length - 1);
+        unpaged.pop();
+        extendTo(offset, RecordState.finished, 0);
+        extendTo(offset + 1, RecordState.available, count);
+      }
+      extendTo(to, RecordState.finished, 0);
+    };
     for (const { from, to, status } of this.#ranges) {
+      if (status.state === RecordState.finished) continue;
+      if (at < from) finishTo(from);
       const isAcquired = status.state === RecordState.acquired;
       const state = isAcquired ? RecordState.available : status.state;
-      const count = isAcquired ? status.count - 1 : status.count;
-      const last = runs.at(-1);
-      if (last?.state === state && last.count === count) last.length += to - from;
-      else runs.push({ length: to - from, state, count });
+      extendTo(to, state, isAcquired ? status.count - 1 : status.count);
     }
-    const counts = { deadCount: this.#deadCount, deletedCount: this.#deletedCount };
+    const counts = { deadCount: this.#dead.count, deletedCount: this.#deletedCount };
     return { startOffset: this.startOffset, runs: runs.slice(0, -1), ...counts };
+  }
+
+  locksOf(isKept: (holder: string) => boolean): StoredLock[] {
+    return this.#ranges
+      .filter(({ status }) => status.state === RecordState.acquired && isKept(status.holder))
+      .map(({ from, to, status }) => ({ from, to, holder: status.holder }));
+  }
+
+  retryNow(now: number): number {
+    const count = this.backoffs.endAll(now);
+    this.isDirty ||= count > 0;
+    return count;
   }
 
   /** The lowest offset that can be acquired once the log has it. Infinite if there is none. */
   nextOffset({ locksMax }: DeliveryRules): number {
+    this.#takeRetries(locksMax);
     const hasLocks = this.#lockCount < locksMax;
     for (const { from, status } of this.#ranges)
       if (isReady(status) && (hasLocks || status.count > 0)) return from;
     return Infinity;
+  }
+
+  /** Needs no save, because the stored pages also say that these records are due. */
+  #takeRetries(locksMax: number): void {
+    const readyCount = this.#unfinishedCount - this.inFlightCount - this.archivingCount;
+    if (2 * readyCount > readyRetriesMax) return;
+    const room = Math.min(readyRetriesMax - readyCount, locksMax - this.#unfinishedCount);
+    for (const { offset, count, wasAbandoned } of this.backoffs.takeDue(room)) {
+      const { from } = elementAt(this.#ranges, 0);
+      if (offset < from) this.#ranges.unshift({ from: offset, to: from, status: finished });
+      this.#set(offset, offset + 1, { ...unowned(RecordState.available, count), wasAbandoned });
+    }
   }
 
   /**
@@ -249,6 +313,9 @@ export class SharePartition {
 
   /** Finishes and counts the available offsets that the log has deleted. */
   trim(logStart: number): void {
+    const { length } = this.backoffs.takeBelow(logStart);
+    this.#deletedCount += length;
+    this.isDirty ||= length > 0;
     for (const { from, to, status } of this.#overlapping(0, logStart))
       if (status.state === RecordState.available)
         this.#deletedCount += Math.min(to, logStart) - from;
@@ -272,6 +339,7 @@ export class SharePartition {
     const isAllowed = ({ status }: Range): boolean =>
       status.holder === holder || (isRepeatable && status.state === RecordState.finished);
     for (const { firstOffset, lastOffset, acknowledgeTypes } of acknowledgments) {
+      if (this.backoffs.hasAny(firstOffset, lastOffset + 1)) return ErrorCode.INVALID_RECORD_STATE;
       const ranges = this.#overlapping(firstOffset, lastOffset + 1);
       const isRenewal = isRepeatable && acknowledgeTypes.includes(AcknowledgeType.renew);
       if (isRenewal && !this.#isHeld(holder, firstOffset, lastOffset + 1))
@@ -280,25 +348,27 @@ export class SharePartition {
         return ErrorCode.INVALID_REQUEST;
       if (!ranges.every(isAllowed)) return ErrorCode.INVALID_RECORD_STATE;
       if (!acknowledgeTypes.includes(AcknowledgeType.accept)) continue;
-      for (const { from, to } of this.#dead)
-        if (!this.#isHeld(holder, Math.max(from, firstOffset), Math.min(to, lastOffset + 1)))
-          return ErrorCode.INVALID_RECORD_STATE;
+      for (const { from, to } of this.#dead.within(firstOffset, lastOffset + 1))
+        if (!this.#isHeld(holder, from, to)) return ErrorCode.INVALID_RECORD_STATE;
     }
-    for (const { firstOffset, lastOffset, acknowledgeTypes: types, failure } of acknowledgments) {
-      const kept = this.isMemoryShort ? "" : abbreviate(failure ?? "", deadLetterMessageCharsMax);
+    for (const { firstOffset, lastOffset, acknowledgeTypes: types, ...rest } of acknowledgments) {
+      const text = this.isMemoryShort ? "" : (rest.failure ?? "");
+      const report = {
+        failure: abbreviate(text, deadLetterMessageCharsMax),
+        delayMs: rest.delayMs,
+      };
       for (let first = 0, next = 1; first < types.length; first = next, next += 1) {
         while (types[next] === types[first]) next += 1;
         const to = next === types.length ? lastOffset + 1 : firstOffset + next;
-        this.#apply(firstOffset + first, to, elementAt(types, first), rules, now, kept);
+        this.#apply(firstOffset + first, to, elementAt(types, first), rules, now, report);
       }
     }
     return ErrorCode.NONE;
   }
 
   #isHeld(holder: string, from: number, to: number): boolean {
-    if (from >= to) return true;
-    const ranges = this.#overlapping(from, to);
-    return from >= this.startOffset && ranges.every(({ status }) => status.holder === holder);
+    if (from < elementAt(this.#ranges, 0).from) return false;
+    return this.#overlapping(from, to).every(({ status }) => status.holder === holder);
   }
 
   #apply(
@@ -307,7 +377,7 @@ export class SharePartition {
     type: number,
     rules: DeliveryRules,
     now: number,
-    failure: string,
+    report: Report,
   ): void {
     for (const range of this.#overlapping(from, to)) {
       const { state, holder, count, wasAbandoned } = range.status;
@@ -320,9 +390,9 @@ export class SharePartition {
           ...unowned(RecordState.available, count - 1),
           wasAbandoned,
         });
-      else if (type === AcknowledgeType.release) this.#release(part, rules, now, failure);
+      else if (type === AcknowledgeType.release) this.#release(part, rules, now, report);
       else if (type === AcknowledgeType.reject)
-        this.#giveUp(part, RecordState.rejected, rules, failure);
+        this.#giveUp(part, RecordState.rejected, rules, report.failure);
       else this.#change(part.from, part.to, finished);
     }
   }
@@ -335,12 +405,12 @@ export class SharePartition {
 
   /** Ends the locks and backoffs that are due. Returns the number of records whose lock expired. */
   expire(rules: DeliveryRules, now: number): number {
+    this.backoffs.advance(now);
+    if (now < this.#lockDeadline) return 0;
     const before = this.inFlightCount;
-    for (const range of this.#ranges.filter(({ status }) => status.until <= now)) {
-      if (range.status.state === RecordState.acquired) this.#release(range, rules, now, null);
-      else this.#set(range.from, range.to, { ...range.status, until: Infinity });
-    }
-    this.nextDeadline = this.#ranges.reduce(
+    for (const range of this.#ranges.filter(({ status }) => status.until <= now))
+      this.#release(range, rules, now, null);
+    this.#lockDeadline = this.#ranges.reduce(
       (min, { status }) => Math.min(min, status.until),
       Infinity,
     );
@@ -362,21 +432,28 @@ export class SharePartition {
 
   /** Finishes a record whose dead letter is committed. */
   archive(offset: number): void {
-    const { status } = elementAt(this.#ranges, this.#indexOf(offset));
-    assert(offset >= this.startOffset && isArchiving(status), "the record is archiving");
+    const { from, status } = elementAt(this.#ranges, this.#indexOf(offset));
+    assert(offset >= from && isArchiving(status), "the record is archiving");
     this.#finishDead(offset, offset + 1);
   }
 
-  /** `failure` is null if the holder has reported no outcome. */
-  #release(range: Range, rules: DeliveryRules, now: number, failure: string | null): void {
+  /** `report` is null if the holder has reported no outcome. */
+  #release(range: Range, rules: DeliveryRules, now: number, report: Report | null): void {
     const { count } = range.status;
     if (count >= rules.deliveryLimit)
-      this.#giveUp(range, RecordState.exhausted, rules, failure ?? "");
-    else
-      this.#change(range.from, range.to, {
-        ...retry(count, rules, now),
-        wasAbandoned: failure === null,
-      });
+      return this.#giveUp(range, RecordState.exhausted, rules, report?.failure ?? "");
+    const status = { ...unowned(RecordState.available, count), wasAbandoned: report === null };
+    this.isDirty = true;
+    this.#wait({ ...range, status }, backoffMsOf(count, rules, report?.delayMs), now);
+  }
+
+  /** Gives the records their status after `delayMs`. */
+  #wait({ from, to, status }: Range, delayMs: number, now: number): void {
+    if (delayMs <= 0) return this.#set(from, to, status);
+    const { count, wasAbandoned } = status;
+    this.#set(from, to, finished);
+    for (let offset = from; offset < to; offset += 1)
+      this.backoffs.add({ offset, count, wasAbandoned, dueAt: now + delayMs, digest: 0 });
   }
 
   #giveUp({ from, to, status }: Range, state: number, rules: DeliveryRules, failure: string): void {
@@ -386,14 +463,7 @@ export class SharePartition {
   }
 
   #finishDead(from: number, to: number): void {
-    const last = this.#dead.at(-1);
-    if (last?.to === from) last.to = to;
-    else this.#dead.push({ from, to });
-    if (this.#dead.length > deadRangesMax) {
-      const end = Math.max(elementAt(this.#dead, 0).to, elementAt(this.#dead, 1).to);
-      this.#dead.splice(0, 2, { from: 0, to: end });
-    }
-    this.#deadCount += to - from;
+    this.#dead.add(from, to);
     this.#change(from, to, finished);
   }
 
@@ -410,7 +480,7 @@ export class SharePartition {
     assert(old.from <= from && from < to && to <= old.to, "a change is inside one range");
     this.#count(old.status, from - to);
     this.#count(status, to - from);
-    this.nextDeadline = Math.min(this.nextDeadline, status.until);
+    this.#lockDeadline = Math.min(this.#lockDeadline, status.until);
     const first = Math.max(0, index - 1);
     const after = ranges[index + 1];
     const pieces: Range[] = index > 0 ? [elementAt(ranges, first)] : [];
@@ -427,12 +497,11 @@ export class SharePartition {
     this.failureChars += records * status.failure.length;
     if (status.state === RecordState.acquired) this.inFlightCount += records;
     else if (isArchiving(status)) this.archivingCount += records;
-    else if (status.until !== Infinity) this.#backoffCount += records;
   }
 
   /** A copy, so the caller may change the ranges while it iterates. */
   #overlapping(from: number, to: number): Range[] {
-    if (to <= Math.max(from, this.startOffset)) return [];
+    if (to <= Math.max(from, elementAt(this.#ranges, 0).from)) return [];
     return this.#ranges.slice(this.#indexOf(from), this.#indexOf(to - 1) + 1);
   }
 
@@ -456,14 +525,8 @@ function locked(holder: string, count: number, { lockMs }: DeliveryRules, now: n
   return { ...unowned(RecordState.acquired, count), holder, until: now + lockMs };
 }
 
-function retry(count: number, rules: DeliveryRules, now: number): Status {
-  const delayMs = Math.min(rules.backoffMs * 2 ** (count - 1), rules.backoffMsMax);
-  const until = delayMs > 0 ? now + delayMs : Infinity;
-  return { ...unowned(RecordState.available, count), until };
-}
-
-function isReady({ state, until }: Status): boolean {
-  return state === RecordState.available && until === Infinity;
+function isReady({ state }: Status): boolean {
+  return state === RecordState.available;
 }
 
 /** Appends a range, or merges it into the last one. */

@@ -1,7 +1,8 @@
 // What a leader needs of one share group's delivery state in one partition, apart from acquiring records.
 // `SharePartition` implements it for Kafka's unordered delivery. It does no I/O, and times are monotonic ms.
 
-import type { DeliveryState } from "../../../contracts/log/share.ts";
+import type { DeliveryState, StoredLock } from "../../../contracts/log/share.ts";
+import type { Backoffs } from "./backoffs.ts";
 import type { Acknowledgment, DeliveryRules } from "./share_partition.ts";
 
 export interface ShareState {
@@ -17,8 +18,16 @@ export interface ShareState {
   /** The entries and the text that the state holds, for an estimate of its memory. */
   readonly rangeCount: number;
   readonly failureChars: number;
+  /** The records in backoff. The caller stores their changes with each save. */
+  readonly backoffs: Backoffs;
 
   toStored(): DeliveryState;
+  /** The locks that `toStored` leaves out, of the holders that can use them at the next leader. */
+  locksOf(isKept: (holder: string) => boolean): StoredLock[];
+  /** Whether so many records wait for a retry that no new one is delivered. */
+  isFull(rules: DeliveryRules): boolean;
+  /** Ends every backoff, and returns their number. */
+  retryNow(now: number): number;
   /** Applies all acknowledgments or none, and returns an error code. */
   acknowledge(
     holder: string,

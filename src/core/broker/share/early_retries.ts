@@ -1,0 +1,73 @@
+// Ends the backoffs of a share group at an operator's request. The coordinator knows which partitions have
+// any, and their leaders end them and save that.
+
+import type { ShareMessage } from "../../../../proto/records/share_messages.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import type { NodeId, Slot } from "../../../base/ids.ts";
+import { type Steps, waitFor } from "../../../base/steps.ts";
+import { countdown, shareEnvelope } from "../../coordinator/groups.ts";
+import type { LoadedPartition } from "./loaded_partition.ts";
+import type { LoadedPartitions } from "./loaded_partitions.ts";
+import { resendMs, type ShareHost, timeoutMs } from "./share_host.ts";
+
+/** The coordinator's side. `done` gets the number of records, and that of the partitions that failed. */
+export function retryPartitions(
+  { image, partitions }: ShareHost,
+  group: string,
+  owner: string,
+  slots: readonly Slot[],
+  done: (count: number, failedCount: number) => void,
+): void {
+  let [count, failedCount] = [0, 0];
+  const finishOne = countdown(slots.length, () => done(count, failedCount));
+  for (const slot of slots) {
+    const isDeleted = (): boolean => image.slotTopic(slot) === undefined;
+    const request = partitions.peers.requests.open({
+      responses: ["share-retried"],
+      resendMs,
+      // The leader may have to load the state first.
+      timeoutMs: 2 * timeoutMs,
+      route: () => (isDeleted() ? -1 : image.epochOf(slot)),
+      send: () => {
+        const message = { kind: "share-retry", request: request.id, group, owner } as const;
+        if (!isDeleted()) partitions.peers.send(image.leaderOf(slot), shareEnvelope(slot, message));
+      },
+      onResponse: (_, response: ShareMessage<"share-retried">) => {
+        if (response.code !== ErrorCode.NONE) return;
+        request.end();
+        count += response.count;
+        finishOne();
+      },
+      onFailure: () => {
+        failedCount += 1;
+        finishOne();
+      },
+    });
+    request.send();
+  }
+}
+
+/** The leader's side. */
+export function onRetry(
+  host: ShareHost,
+  all: LoadedPartitions,
+  from: NodeId,
+  slot: Slot,
+  message: ShareMessage<"share-retry">,
+): void {
+  const { request, group, owner } = message;
+  function* retry(): Steps<{ code: number; count: number }> {
+    const loaded = yield* waitFor<LoadedPartition | number>((done) =>
+      all.whenLoaded(group, slot, owner, done),
+    );
+    if (typeof loaded === "number")
+      return { code: loaded === ErrorCode.FENCED_STATE_EPOCH ? ErrorCode.NONE : loaded, count: 0 };
+    const count = loaded.state?.retryNow(host.now) ?? 0;
+    return { code: yield* waitFor<number>((done) => void loaded.sync(done)), count };
+  }
+  function* respond() {
+    return shareEnvelope(slot, { kind: "share-retried", request, ...(yield* retry()) });
+  }
+  if (host.partitions.isLeader(slot))
+    host.partitions.peers.requests.serve(from, message, respond());
+}

@@ -1,0 +1,247 @@
+// The records of one share group and partition that wait for their next delivery (ADR 235). They are
+// sorted by offset and divided into pages. The coordinator stores each page as a record of its own, so a
+// save carries only the pages that have changed. Times are monotonic ms.
+//
+// Invariants: no page is empty, the pages do not overlap, and two neighbors together have more than half
+// of `pageEntriesMax`, except after a load that dropped entries.
+
+import { elementAt } from "../../../base/arrays.ts";
+import { assert } from "../../../base/assert.ts";
+import { shareBackoffsMax } from "../../../limits/limits.ts";
+import { type Backoff, decodePage, encodePage, type StoredPage } from "./backoff_page.ts";
+
+interface Page {
+  readonly id: number;
+  entries: Backoff[];
+  /** The earliest due time of the entries, and the earliest that is still ahead. */
+  firstDueAt: number;
+  nextDueAt: number;
+}
+
+const pageEntriesMax = 128;
+/** Below feature level 9, each record in backoff can add two runs to every save. */
+const unpagedBackoffsMax = 20_000;
+
+/** The delay after the failure of delivery number `count`. `delayMs` is the worker's choice, or negative. */
+export function backoffMsOf(
+  count: number,
+  rules: { readonly backoffMs: number; readonly backoffMsMax: number },
+  delayMs = -1,
+): number {
+  return delayMs >= 0 ? delayMs : Math.min(rules.backoffMs * 2 ** (count - 1), rules.backoffMsMax);
+}
+
+export class Backoffs {
+  /** The entries, including those that are due and have not been taken. */
+  size = 0;
+  /** No further entry becomes due before this time. */
+  nextDeadline = Infinity;
+  /** False below feature level 9. The state must then store the entries itself, without their times. */
+  isPaged = true;
+  readonly #pages: Page[] = [];
+  /** By ID, since the last save. Null if the page was removed. */
+  readonly #changed = new Map<number, Page | null>();
+  /** IDs are reused, because each one leaves a tombstone in the coordinator's log. */
+  readonly #freeIds: number[] = [];
+  #nextId = 0;
+  /** The time of the last `advance`. */
+  #now = -Infinity;
+  /** False only if no entry is due. */
+  #mayHaveDue = false;
+
+  /** Keeps the entries in [from, to). `time` is the cluster's time at `now`, in Unix ms, and is not ahead. */
+  static load(stored: readonly StoredPage[], from: number, to: number, now: number, time: number) {
+    const backoffs = new Backoffs();
+    const ids = new Set(stored.map(({ id }) => id));
+    for (; ids.size > 0; backoffs.#nextId += 1)
+      if (!ids.delete(backoffs.#nextId)) backoffs.#freeIds.push(backoffs.#nextId);
+    for (const { id, bytes } of stored) {
+      const all = decodePage(bytes, now, time);
+      const page = newPage(
+        id,
+        all.filter(({ offset }) => from <= offset && offset < to),
+      );
+      backoffs.size += page.entries.length;
+      if (page.entries.length === 0) backoffs.#free(page);
+      else {
+        backoffs.#pages.push(page);
+        backoffs.#onChange(page);
+        if (page.entries.length === all.length) backoffs.#changed.delete(id);
+      }
+    }
+    backoffs.#pages.sort((a, b) => elementAt(a.entries, 0).offset - elementAt(b.entries, 0).offset);
+    backoffs.advance(now);
+    return backoffs;
+  }
+
+  /** Infinite if there is no entry. */
+  get firstOffset(): number {
+    return this.#pages[0]?.entries[0]?.offset ?? Infinity;
+  }
+
+  /** The offset after the last entry, or 0. */
+  get endOffset(): number {
+    return (this.#pages.at(-1)?.entries.at(-1)?.offset ?? -1) + 1;
+  }
+
+  /** How many of the entries count as locks, and so keep new records from being delivered. */
+  excess(isMemoryShort: boolean): number {
+    const exemptMax = isMemoryShort ? 0 : this.isPaged ? shareBackoffsMax : unpagedBackoffsMax;
+    return Math.max(0, this.size - exemptMax);
+  }
+
+  *[Symbol.iterator](): Iterator<Backoff> {
+    for (const { entries } of this.#pages) yield* entries;
+  }
+
+  hasAny(from: number, to: number): boolean {
+    const entries = this.#pages[this.#pageIndexOf(from)]?.entries ?? [];
+    return entries.some(({ offset }) => from <= offset && offset < to);
+  }
+
+  add(entry: Backoff): void {
+    const pages = this.#pages;
+    if (pages.length === 0) pages.push(newPage(this.#takeId(), []));
+    const index = Math.min(this.#pageIndexOf(entry.offset), pages.length - 1);
+    const page = elementAt(pages, index);
+    const at = page.entries.findLastIndex(({ offset }) => offset <= entry.offset) + 1;
+    assert(page.entries[at - 1]?.offset !== entry.offset, "a record has one backoff");
+    page.entries.splice(at, 0, entry);
+    this.size += 1;
+    if (page.entries.length > pageEntriesMax) {
+      const upper = newPage(this.#takeId(), page.entries.splice(pageEntriesMax / 2));
+      pages.splice(index + 1, 0, upper);
+      this.#onChange(upper);
+      this.#onChange(page);
+    } else {
+      this.#changed.set(page.id, page);
+      this.#noteDueTime(page, entry.dueAt);
+    }
+  }
+
+  /** Makes the entries due whose time has come. */
+  advance(now: number): void {
+    this.#now = now;
+    if (now < this.nextDeadline) return;
+    this.nextDeadline = Infinity;
+    for (const page of this.#pages) {
+      if (page.nextDueAt <= now) this.#findDueTimes(page);
+      this.nextDeadline = Math.min(this.nextDeadline, page.nextDueAt);
+    }
+  }
+
+  /** Makes every entry due, and returns how many were not. */
+  endAll(now: number): number {
+    this.advance(now);
+    let count = 0;
+    for (const page of this.#pages.filter(({ nextDueAt }) => nextDueAt < Infinity)) {
+      count += page.entries.filter(({ dueAt }) => dueAt > now).length;
+      page.entries = page.entries.map((entry) => ({ ...entry, dueAt: now }));
+      this.#onChange(page);
+    }
+    this.nextDeadline = Infinity;
+    return count;
+  }
+
+  /** Removes and returns the due entries with the lowest offsets. */
+  takeDue(countMax: number): Backoff[] {
+    const taken: Backoff[] = [];
+    if (!this.#mayHaveDue || countMax <= 0) return taken;
+    for (const page of this.#pages)
+      if (page.firstDueAt <= this.#now && taken.length < countMax)
+        this.#take(page, taken, ({ dueAt }) => dueAt <= this.#now && taken.length < countMax);
+    this.#mayHaveDue = taken.length === countMax;
+    this.#joinPages();
+    return taken;
+  }
+
+  /** Removes and returns the entries below an offset. */
+  takeBelow(end: number): Backoff[] {
+    const taken: Backoff[] = [];
+    if (end <= this.firstOffset) return taken;
+    for (const page of this.#pages.slice(0, this.#pageIndexOf(end - 1) + 1))
+      this.#take(page, taken, ({ offset }) => offset < end);
+    this.#joinPages();
+    return taken;
+  }
+
+  /** The pages to store. A removed one has no bytes. `stamp` is the time at `now`, and is not behind. */
+  takeChanges(now: number, stamp: number): StoredPage[] {
+    const changes = Array.from(this.#changed, ([id, page]) => ({
+      id,
+      bytes: encodePage(page?.entries ?? [], now, stamp),
+    }));
+    this.#changed.clear();
+    return changes;
+  }
+
+  #take(page: Page, taken: Backoff[], isTaken: (entry: Backoff) => boolean): void {
+    const kept: Backoff[] = [];
+    for (const entry of page.entries) (isTaken(entry) ? taken : kept).push(entry);
+    this.size -= page.entries.length - kept.length;
+    page.entries = kept;
+    this.#onChange(page);
+  }
+
+  /** Removes empty pages, and joins small neighbors. */
+  #joinPages(): void {
+    const pages = this.#pages;
+    let count = 0;
+    for (const page of pages) {
+      const last = pages[count - 1];
+      const { length } = page.entries;
+      if (length === 0) this.#free(page);
+      else if (last === undefined || last.entries.length + length > pageEntriesMax / 2)
+        pages[count++] = page;
+      else {
+        last.entries.push(...page.entries);
+        this.#onChange(last);
+        this.#free(page);
+      }
+    }
+    pages.length = count;
+    if (count === 0) this.nextDeadline = Infinity;
+  }
+
+  #takeId(): number {
+    return this.#freeIds.pop() ?? this.#nextId++;
+  }
+
+  #free({ id }: Page): void {
+    this.#freeIds.push(id);
+    this.#changed.set(id, null);
+  }
+
+  #onChange(page: Page): void {
+    this.#changed.set(page.id, page);
+    this.#findDueTimes(page);
+  }
+
+  #findDueTimes(page: Page): void {
+    page.firstDueAt = page.nextDueAt = Infinity;
+    for (const { dueAt } of page.entries) this.#noteDueTime(page, dueAt);
+  }
+
+  #noteDueTime(page: Page, dueAt: number): void {
+    page.firstDueAt = Math.min(page.firstDueAt, dueAt);
+    if (dueAt <= this.#now) this.#mayHaveDue = true;
+    else page.nextDueAt = Math.min(page.nextDueAt, dueAt);
+    this.nextDeadline = Math.min(this.nextDeadline, page.nextDueAt);
+  }
+
+  /** The first page that has an entry at or after the offset, or the number of pages. */
+  #pageIndexOf(offset: number): number {
+    let [low, high] = [0, this.#pages.length];
+    while (low < high) {
+      const middle = (low + high) >> 1;
+      const last = elementAt(this.#pages, middle).entries.at(-1)?.offset ?? Infinity;
+      if (last < offset) low = middle + 1;
+      else high = middle;
+    }
+    return low;
+  }
+}
+
+function newPage(id: number, entries: Backoff[]): Page {
+  return { id, entries, firstDueAt: Infinity, nextDueAt: Infinity };
+}
