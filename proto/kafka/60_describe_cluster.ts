@@ -7,6 +7,7 @@ import {
   api,
   array,
   bool,
+  extensionTag,
   int16,
   int32,
   int8,
@@ -23,6 +24,8 @@ export const DescribeCluster = api("DescribeCluster", {
     /** 1 = brokers, 2 = controllers. */
     endpointType: int8.since(1).default(1),
     includeFencedBrokers: bool.since(2),
+    /** A Pyralog extension. */
+    includeHttpUrl: bool.tag(extensionTag),
   },
   response: {
     /** How long the request was throttled by a quota. */
@@ -45,6 +48,8 @@ export const DescribeCluster = api("DescribeCluster", {
     }),
     /** One bit per AclOperation, or -2^31 if not requested. */
     clusterAuthorizedOperations: int32.default(-2147483648),
+    /** A Pyralog extension: the HTTP API of the node that responds. Empty if it has none. */
+    httpUrl: string.tag(extensionTag),
   },
 });
 export type DescribeClusterRequest = RequestOf<typeof DescribeCluster>;

@@ -6,13 +6,7 @@ import { formatAddress } from "../base/address.ts";
 import { UnreachableError } from "../client/client.ts";
 import { strategyWarning } from "../contracts/operations/ineffective_configs.ts";
 import type { NodeDescription, RecordPlacement } from "../api/http/app.ts";
-import {
-  type Target,
-  credentialsOf,
-  type Endpoints,
-  resolveEndpoints,
-  withClient,
-} from "./connect.ts";
+import { type Target, credentialsOf, resolveEndpoints, withClient } from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { bytes } from "./format.ts";
 import { statusPrinter } from "./progress.ts";
@@ -32,7 +26,6 @@ export interface ClusterTarget extends Target {
   readonly http?: string;
 }
 
-const httpPort = 8080;
 const httpAdvice = "set PYRALOG_HTTP or --http to the server.http_addr of a running node";
 const requestTimeoutMs = 20_000;
 /** After this long without a response, the other nodes are tried first. */
@@ -60,56 +53,62 @@ interface ClusterView {
 }
 
 /**
- * Returns the --http address, or the first reachable one from PYRALOG_HTTP and the bootstrap hosts
- * at the default port. A node without a controller is the last resort. Unless PYRALOG_HTTP alone
- * selects the cluster, the node's cluster id must match, because another cluster may be using that
- * port.
+ * Returns the --http address, or the first reachable one from PYRALOG_HTTP, the profile and those that
+ * the nodes advertise. Unless PYRALOG_HTTP alone selects the cluster, the node's cluster ID must match,
+ * because another cluster may be using that port.
  */
 export async function findHttpAddress(target: ClusterTarget): Promise<string> {
-  const { http, bootstrap: bootstrapFlag, profile } = target;
+  const { http, bootstrap, profile } = target;
   if (http !== undefined) {
     nameCluster(urlOf(http));
     return urlOf(http);
   }
   const configured = (process.env["PYRALOG_HTTP"] ?? "").split(",").filter((each) => each !== "");
-  const isFromEnvironment =
-    configured.length > 0 && bootstrapFlag === undefined && profile === undefined;
-  if (isFromEnvironment) nameCluster(configured.join(","));
-  const endpoints = isFromEnvironment ? null : await resolveEndpoints(target);
-  const clusterId =
-    endpoints === null
-      ? null
-      : await withClient(target, async (client) => (await client.admin.cluster()).clusterId);
-  let failure: Error | null = null;
-  let staleAddress: string | null = null;
-  const probes = [
-    ...configured.map(urlOf),
-    ...(endpoints === null ? [] : defaultHttpAddresses(endpoints)),
-  ].map((address) => ({ address, timeoutMs: probeTimeoutMs }));
-  for (const { address, timeoutMs } of probes) {
-    if (timeoutMs > probeTimeoutMs && staleAddress !== null) break;
+  if (configured.length > 0 && bootstrap === undefined && profile === undefined) {
+    nameCluster(configured.join(","));
+    return firstWorking(target, configured.map(urlOf), null);
+  }
+  const saved = (await resolveEndpoints(target)).http;
+  return withClient(target, async ({ admin }, notice) => {
+    const { clusterId } = await admin.cluster();
+    notice.pause();
+    async function* addresses() {
+      yield* configured.map(urlOf);
+      yield* saved ?? admin.httpUrls();
+    }
+    return firstWorking(target, addresses(), clusterId);
+  });
+}
+
+/** A slow node is tried after the others, and a node without a controller is the last resort. */
+async function firstWorking(
+  target: ClusterTarget,
+  addresses: Iterable<string> | AsyncIterable<string>,
+  clusterId: string | null,
+): Promise<string> {
+  const [slow, stale, failures]: [string[], string[], Error[]] = [[], [], []];
+  const isWorking = async (address: string, timeoutMs: number): Promise<boolean> => {
     try {
       const view = await probeNode(target, address, timeoutMs);
-      if (clusterId === null || view.clusterId === clusterId) {
-        if (!view.isStale) return address;
-        staleAddress ??= address;
-        continue;
+      if (clusterId !== null && view.clusterId !== clusterId) {
+        const message = `${address} belongs to a different cluster than ${clusterId}`;
+        throw new CommandError(CommandExit.unreachable, message, httpAdvice);
       }
-      const message = `${address} belongs to a different cluster than ${endpoints?.bootstrap.join()}`;
-      failure ??= new CommandError(CommandExit.unreachable, message, httpAdvice);
+      if (!view.isStale) return true;
+      stale.push(address);
     } catch (error) {
-      if (error instanceof TimeoutError && timeoutMs === probeTimeoutMs)
-        probes.push({ address, timeoutMs: requestTimeoutMs });
-      else failure ??= error instanceof Error ? error : new Error(String(error));
+      if (error instanceof TimeoutError && timeoutMs === probeTimeoutMs) slow.push(address);
+      else failures.push(error instanceof Error ? error : new Error(String(error)));
     }
-  }
-  if (staleAddress !== null) return staleAddress;
-  const isGuessed = configured.length === 0 && endpoints?.http === null;
-  if (isGuessed && failure instanceof CommandError && failure.code === CommandExit.unreachable) {
-    const next = `a Kafka address does not give the HTTP port, so ${httpPort} was assumed; ${httpAdvice}`;
-    throw new CommandError(failure.code, failure.message, next);
-  }
-  throw failure ?? usageError("no node address given", httpAdvice);
+    return false;
+  };
+  for await (const address of addresses)
+    if (await isWorking(address, probeTimeoutMs)) return address;
+  for (const address of slow)
+    if (stale.length === 0 && (await isWorking(address, requestTimeoutMs))) return address;
+  if (stale[0] !== undefined) return stale[0];
+  const message = "no node advertises an HTTP address for this machine";
+  throw failures[0] ?? new CommandError(CommandExit.unreachable, message, httpAdvice);
 }
 
 /**
@@ -163,13 +162,6 @@ async function probeNode(target: ClusterTarget, address: string, timeoutMs: numb
     );
     return { clusterId: scope.clusters["kafka-cluster"], isStale: false };
   }
-}
-
-function defaultHttpAddresses({ bootstrap, tls, http }: Endpoints): readonly string[] {
-  if (http !== null) return http;
-  const scheme = tls === false ? "http" : "https";
-  const hosts = new Set(bootstrap.map((address) => address.replace(/:\d+$/, "")));
-  return [...hosts].map((host) => `${scheme}://${host}:${httpPort}`);
 }
 
 function urlOf(configured: string): string {

@@ -40,6 +40,7 @@ import {
 } from "../admin/admin.ts";
 import * as admin from "../admin/admin.ts";
 import { Delays } from "./delays.ts";
+import { advertisedHttpUrls } from "./http_urls.ts";
 
 export interface PartitionSize extends PartitionId {
   readonly node: number;
@@ -140,6 +141,11 @@ export class Admin {
     const widthOf = (table: CopysetList | undefined): number =>
       table !== undefined && copysetCount(table) > 1 ? table.width : 0;
     return topics.map(({ name }) => tables.get(name)?.map(widthOf) ?? []);
+  }
+
+  /** The URLs of the nodes' HTTP API, asked for one at a time. None for Apache Kafka. */
+  httpUrls(): AsyncIterable<string> {
+    return advertisedHttpUrls(this.#network);
   }
 
   /** Queries every node. One that does not respond within `timeoutMs` is reported as unreachable. */

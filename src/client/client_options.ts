@@ -21,7 +21,7 @@ import type { SaslOptions } from "./sasl.ts";
 export interface ClientOptions {
   /** Bootstrap servers as `host:port`, with an IPv6 host in brackets. */
   readonly bootstrap: readonly string[];
-  /** The URLs of the nodes' HTTP API, or of their load balancer. Only `topic.link` needs them. */
+  /** Replaces the HTTP addresses that the nodes advertise, such as with a load balancer's, for `topic.link`. */
   readonly httpUrls?: readonly string[] | undefined;
   /** Kafka's client.id, shown in broker logs. Default "pyralog-client". */
   readonly clientId?: string;

@@ -8,6 +8,7 @@ import { ErrorCode } from "../base/error_code.ts";
 import { fieldOf } from "./arguments.ts";
 import { KafkaError, UnreachableError, UsageError } from "./errors.ts";
 import type { Network } from "./network.ts";
+import { advertisedHttpUrls } from "./http_urls.ts";
 
 export type LinkOptions = ({ readonly key: string } | { readonly allKeys: true }) & {
   /** From one second to seven days. Default one hour. */
@@ -24,27 +25,39 @@ export class LinkRequests {
   readonly #network: Network;
   readonly #urls: readonly string[];
   /** Requests go to this URL until it fails. */
-  #index = 0;
+  #working: string | null = null;
 
+  /** Without `urls`, it uses those that the nodes advertise. */
   constructor(network: Network, urls: readonly string[]) {
     this.#network = network;
     this.#urls = urls.map((url) => url.replace(/\/$/, ""));
   }
 
   create(topic: string, options: LinkOptions): Promise<Link> {
+    const [path, body] = [`/v1/topics/${topic}/links`, JSON.stringify(options)];
     return this.#network.withRetries(async () => {
-      const index = this.#index;
-      const base = this.#urls[index];
-      if (base === undefined)
-        throw new UsageError("link: pass the URLs of the HTTP API to new Client, as httpUrls");
-      const response = this.#post(base, `/v1/topics/${topic}/links`, JSON.stringify(options));
-      try {
-        return linkOf(base, topic, await response);
-      } catch (error) {
-        if (error instanceof UnreachableError) this.#index = (index + 1) % this.#urls.length;
-        throw error;
+      let failure: Error = new UsageError(
+        "link: no node advertises an HTTP address for this machine; set server.http_addr on the nodes, or pass httpUrls to new Client",
+      );
+      for await (const base of this.#candidates()) {
+        try {
+          const link = linkOf(base, topic, await this.#post(base, path, body));
+          this.#working = base;
+          return link;
+        } catch (error) {
+          if (!(error instanceof UnreachableError)) throw error;
+          [failure, this.#working] = [error, null];
+        }
       }
+      throw failure;
     });
+  }
+
+  async *#candidates(): AsyncGenerator<string> {
+    const working = this.#working;
+    if (working !== null) yield working;
+    for await (const url of this.#urls.length > 0 ? this.#urls : advertisedHttpUrls(this.#network))
+      if (url !== working) yield url;
   }
 
   /** It uses Node's own modules, because `fetch` cannot be given a CA or a client certificate. */
@@ -52,14 +65,14 @@ export class LinkRequests {
     const { tls, sasl, connectTimeoutMs, requestTimeoutMs } = this.#network.options;
     const isSecure = base.startsWith("https:");
     if (tls !== false && !isSecure)
-      throw new UsageError(`link: the client uses TLS, so ${base} in httpUrls must use https`);
+      throw new UsageError(`link: the client uses TLS, so ${base} must use https`);
     const { request } = isSecure ? await import("node:https") : await import("node:http");
     const { serverName, ...tlsOptions } = typeof tls === "boolean" ? {} : tls;
     const authorization =
       sasl?.mechanism === "OAUTHBEARER"
         ? `Bearer ${await sasl.token()}`
         : sasl && `Basic ${Buffer.from(`${sasl.username}:${sasl.password}`).toString("base64")}`;
-    const timeoutMs = this.#urls.length > 1 ? connectTimeoutMs : requestTimeoutMs;
+    const timeoutMs = this.#urls.length === 1 ? requestTimeoutMs : connectTimeoutMs;
     const options: RequestOptions = {
       ...(tlsOptions as RequestOptions), // proof: node:tls takes any Uint8Array as PEM
       ...(serverName !== undefined && { servername: serverName }),

@@ -292,7 +292,7 @@ export class Topic<T, Input = T> extends Destination<T, Input> {
 
   /**
    * Makes a signed link, with which a browser can read and follow one key, or all keys, without a login.
-   * The client needs the option `httpUrls`, and its user the permission Read on the topic.
+   * The user needs the permission Read on the topic.
    * @throws UsageError if the options are invalid, or the cluster cannot make links.
    * @throws KafkaError if the login fails or the permission is missing.
    * @throws UnreachableError if no URL has responded within `retryMs`.

@@ -216,6 +216,7 @@ class Check {
         includeClusterAuthorizedOperations: true,
         endpointType: 1,
         includeFencedBrokers: false,
+        includeHttpUrl: false,
       }),
     );
     if ((allowed & (1 << codeOf(aclOperations, "ClusterAction"))) === 0)

@@ -246,7 +246,12 @@ test("cluster: every node describes the same quorum, and a dead node can be unre
   await tool(controller, "cluster", "drain", String(dead));
   await until("the node is unregistered", async () => (await unregister()) === 0);
   const { brokers } = await requestAt(controller, apis.DescribeCluster, {
-    ...{ includeClusterAuthorizedOperations: false, endpointType: 1, includeFencedBrokers: true },
+    ...{
+      includeClusterAuthorizedOperations: false,
+      endpointType: 1,
+      includeFencedBrokers: true,
+      includeHttpUrl: false,
+    },
   });
   expect(brokers.map(({ brokerId }) => brokerId).sort()).toEqual(
     ids.filter((id) => id !== dead).map(nodeId),

@@ -90,7 +90,6 @@ async function startSecuredCluster() {
   });
   const env = {
     CLUSTER_BOOTSTRAP: bootstrap.join(),
-    CLUSTER_HTTP_URLS: upstreams.map((each) => `http://${each}`).join(),
     CLUSTER_USER: shop.username,
     CLUSTER_PASSWORD: shop.password,
     PUBLIC_LINKS_URL: cleanup.use(await startNginx(upstreams, undefined, "links")).url,
@@ -184,7 +183,7 @@ test(
     instances[1]?.kill("SIGKILL");
     await cluster.server(1).kill9();
     await placeOrders(first);
-    // The new link must come from another node than the first of `CLUSTER_HTTP_URLS`.
+    // The new link must come from another node than the one that was killed.
     await page.reload();
     await until("the page has its records again", async () => (await shown()).length > 0);
     await cluster.server(1).start();

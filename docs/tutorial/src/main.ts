@@ -8,7 +8,6 @@ import { createApp } from "./web.ts";
 const {
   PORT = "3000",
   CLUSTER_BOOTSTRAP = "127.0.0.1:9092",
-  CLUSTER_HTTP_URLS = "http://127.0.0.1:8080",
   CLUSTER_USER: username,
   CLUSTER_PASSWORD: password = "",
   CLUSTER_CA_FILE: caFile,
@@ -17,7 +16,6 @@ const {
 
 const client = new Client({
   bootstrap: CLUSTER_BOOTSTRAP.split(","),
-  httpUrls: CLUSTER_HTTP_URLS.split(","),
   sasl: username ? { mechanism: "SCRAM-SHA-256", username, password } : undefined,
   tls: caFile ? { ca: readFileSync(caFile) } : false,
 });

@@ -53,6 +53,7 @@ export async function pollNodes(session: Session): Promise<NodePoll> {
     includeClusterAuthorizedOperations: false,
     endpointType: 1,
     includeFencedBrokers: false,
+    includeHttpUrl: false,
   });
   return new NodePoll(
     session,

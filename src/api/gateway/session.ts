@@ -186,6 +186,7 @@ export class Session extends RequestScope implements Endpoint, Cluster {
       includeClusterAuthorizedOperations: false,
       endpointType: 1,
       includeFencedBrokers: false,
+      includeHttpUrl: false,
     });
     const results = brokers.map(async ({ brokerId }) => {
       // Each node's request is measured and validated at once, and can list every partition.

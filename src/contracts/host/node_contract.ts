@@ -491,3 +491,11 @@ export interface LatencyHistogram {
   /** Cumulative and ascending: `count` requests took at most `ms`. */
   readonly buckets: readonly { readonly ms: number; readonly count: number }[];
 }
+
+/** Where clients reach a node's HTTP API. */
+export interface HttpEndpoint {
+  readonly scheme: "http" | "https";
+  /** Null if it is the host at which the client reaches the node's Kafka listener. */
+  readonly host: string | null;
+  readonly port: number;
+}

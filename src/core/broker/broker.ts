@@ -8,7 +8,7 @@ import { Callbacks } from "../../base/callbacks.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import type { Command, Outcome, OutcomeOf } from "../../contracts/host/commands.ts";
 import { type NodeId, none, type Slot } from "../../base/ids.ts";
-import type { Call, Effects, Input } from "../../contracts/host/node_contract.ts";
+import type { Call, Effects, Input, HttpEndpoint } from "../../contracts/host/node_contract.ts";
 import { Random } from "../../base/random.ts";
 import { type Budgets, createBudgets } from "../../limits/memory_plan.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
@@ -109,6 +109,8 @@ export class Broker implements Environment, PartitionListener {
   readonly ranges: readonly ApiRange[];
   now = 0;
   wall = 0;
+  /** The host sets it. */
+  http: HttpEndpoint | null = null;
 
   readonly #pools: readonly Budgets[keyof Budgets][];
   #effects: Effects | null = null;

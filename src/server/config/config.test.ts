@@ -6,6 +6,7 @@ import { type Config, describeDefault, loadConfig } from "./config.ts";
 import { configKeys, keyByPath } from "./config_keys.ts";
 import { describeOpenPorts } from "./exposure.ts";
 import { ConfigError } from "./config_error.ts";
+import { httpEndpointOf } from "./http_endpoint.ts";
 
 interface Sources {
   readonly toml?: string;
@@ -35,6 +36,18 @@ function problem(sources: Sources): ConfigError {
   throw new Error("the configuration was accepted");
 }
 
+test.each([
+  [[], { scheme: "http", host: null, port: 8080 }],
+  [["server.http_addr=off"], null],
+  [["server.http_addr=127.0.0.1:0"], null],
+  [["server.http_addr=0.0.0.0:81"], { scheme: "http", host: null, port: 81 }],
+  [["server.bind_addr=0.0.0.0:9092"], { scheme: "http", host: "127.0.0.1", port: 8080 }],
+  [["server.advertised_http_addr=a.example:80"], { scheme: "http", host: "a.example", port: 80 }],
+] as const)("server: the advertised HTTP address follows the settings (%j)", (set, expected) => {
+  const { config } = load({ set: [...set, "security.trusted_network=true"] });
+  expect(httpEndpointOf(config)).toEqual(expected);
+});
+
 test("server: without any configuration a node has its defaults", () => {
   const { config, warnings } = load({});
   expect(config.server).toEqual({
@@ -56,6 +69,7 @@ test("server: without any configuration a node has its defaults", () => {
     data_dir: "./pyralog-data",
     memory_limit: null,
     advertised_addr: null,
+    advertised_http_addr: null,
   });
   expect(config.storage.segment_max_size).toBe(268_435_456);
   expect(config.replication.durability).toBe("fsync");

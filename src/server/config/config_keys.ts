@@ -471,6 +471,9 @@ export const configKeys = {
     advertised_addr: advertisedAddress(
       "Kafka address that clients receive in metadata. Defaults to bind_addr. If that is a wildcard, it defaults to the node's own Kafka address in cluster.bootstrap_servers. Without such an entry, the node reports the address that the client connected to, and other nodes report the host of its peer_addr or its host name.",
     ),
+    advertised_http_addr: advertisedAddress(
+      "HTTP address that the CLI and the TypeScript client receive. Set it if a container or a firewall maps the port. Defaults to http_addr, with the advertised Kafka host in place of a wildcard or of the host of bind_addr.",
+    ),
   },
   cluster: {
     name: optionalText(

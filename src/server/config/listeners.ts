@@ -104,7 +104,7 @@ function bindings(
     metrics_host ?? (security.trusted_network ? parseAddress(server.bind_addr).host : "127.0.0.1");
   const builtIn = [
     ["kafka", server.bind_addr, server.advertised_addr],
-    ["http", server.http_addr, null],
+    ["http", server.http_addr, server.advertised_http_addr],
     ["grpc", server.grpc_addr, null],
     ["registry", server.registry_addr, null],
     ["metrics", port === null ? null : formatAddress({ host, port }), null],

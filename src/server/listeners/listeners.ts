@@ -23,6 +23,7 @@ import { bindFailure, portSetting } from "../process/ports.ts";
 import type { Log } from "../observability/log.ts";
 import { followStateRejections } from "../observability/state_rejections.ts";
 import type { Api, ApiListener, MetricsListener, Monitoring } from "./api_contract.ts";
+import { httpEndpointOf } from "../config/http_endpoint.ts";
 
 /** `sibling` is given when `listener` is the second loopback address of a listener. */
 type Bind = (listener: ListenerConfig, sibling?: BoundEndpoint) => Promise<BoundEndpoint>;
@@ -136,6 +137,7 @@ export class Listeners {
 
   startKafka(): Promise<void> {
     const { certificates, security } = this.#config;
+    this.#host.node.broker.http = httpEndpointOf(this.#config);
     return this.#bindAll("kafka", async (listener) => {
       const { name, address, advertised } = listener;
       const sasl = this.#saslOf(listener);
@@ -183,6 +185,8 @@ export class Listeners {
         sibling,
       });
       this.#http.push(http);
+      if (listener.name === "http")
+        this.#host.node.broker.http = httpEndpointOf(this.#config, parseAddress(http.address).port);
       return http;
     });
     await this.#bindAll("grpc", async (listener) => {

@@ -76,10 +76,10 @@ const cases: readonly FailureCase[] = [
     messages: ["is in use by process"],
   },
   {
-    name: "an HTTP API that is not on the default port",
+    name: "a node without an HTTP API",
     args: () => ["cluster", ...bootstrap()],
     code: 5,
-    messages: [":8080", "Kafka address does not give the HTTP port", "set PYRALOG_HTTP"],
+    messages: ["no node advertises an HTTP address", "set PYRALOG_HTTP"],
   },
   {
     name: "a mirror source that is an HTTP port",

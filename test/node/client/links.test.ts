@@ -13,7 +13,6 @@ afterAll(() => node.dispose());
 const connect = (options: Partial<ClientOptions> = {}): Client =>
   new Client({
     bootstrap: [node.server.address],
-    httpUrls: [node.http],
     tls: { ca: node.pki.ca },
     sasl: { mechanism: "SCRAM-SHA-256", ...admin },
     ...options,
@@ -35,6 +34,12 @@ test("client: a link comes from the first URL that works, and shows only its key
   expect(await keysOf({ allKeys: true, lifetimeMs: 60_000 })).toEqual(["ada", "bob"]);
 }, 60_000);
 
+test("client: a link needs no URL, because the node advertises it", async () => {
+  await using client = connect();
+  expect(await Array.fromAsync(client.admin.httpUrls())).toEqual([node.http]);
+  expect((await client.topic("updates").link({ key: "ada" })).path).toStartWith("/");
+});
+
 test("client: a link that cannot be made fails with its cause", async () => {
   const failureOf = async (options: Partial<ClientOptions>, link: object = { key: "ada" }) => {
     await using client = connect(options);
@@ -46,7 +51,6 @@ test("client: a link that cannot be made fails with its cause", async () => {
   const mechanism = "SCRAM-SHA-256";
   const guest = await createUser({ address: node.plaintext }, "guest");
   expect(await failureOf({}, { key: undefined })).toMatch(/^UsageError.*exactly one of/);
-  expect(await failureOf({ httpUrls: undefined })).toMatch(/^UsageError.*httpUrls/);
   expect(await failureOf({ httpUrls: ["http://a"] })).toMatch(/^UsageError.*https/);
   expect(await failureOf({ sasl: { mechanism, ...guest } })).toContain("TOPIC_AUTHORIZATION");
   const wrong = { mechanism, username: "guest", password: "wrong" } as const;

@@ -44,7 +44,7 @@ async function start(options: ServerOptions) {
   const settings = { ...options.node, "server.grpc_addr": "127.0.0.1:0" };
   const { server, base } = await startHttp({ ...options, node: settings });
   const baseUrl = `http://${/gRPC\s+(\S+:\d+)/.exec(server.log())?.[1]}`;
-  const env = { PYRALOG_BOOTSTRAP: server.address, PYRALOG_HTTP: base() };
+  const env = { PYRALOG_BOOTSTRAP: server.address };
   let nameCount = 0;
   const node: TestNode = {
     address: server.address,

@@ -79,6 +79,7 @@ export function describeCluster(session: Session) {
     includeClusterAuthorizedOperations: false,
     endpointType: brokerEndpoints,
     includeFencedBrokers: true,
+    includeHttpUrl: false,
   });
 }
 

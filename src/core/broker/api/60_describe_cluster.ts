@@ -12,6 +12,7 @@ import { none } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { addressOf, operationsNotRequested } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";
+import { formatAddress } from "../../../base/address.ts";
 
 const EndpointType = { brokers: 1, controllers: 2 } as const;
 
@@ -40,7 +41,13 @@ function handle(broker: Broker, call: Call<DescribeClusterRequest, DescribeClust
     clusterAuthorizedOperations: includeClusterAuthorizedOperations
       ? broker.access.authorizedOperations(call, "Cluster")
       : operationsNotRequested,
+    httpUrl: call.request.includeHttpUrl ? httpUrlOf(broker, call) : "",
   });
+}
+
+function httpUrlOf({ http }: Broker, call: Call): string {
+  if (http === null) return "";
+  return `${http.scheme}://${formatAddress({ host: http.host ?? call.host, port: http.port })}`;
 }
 
 function reject(
@@ -62,6 +69,7 @@ function reject(
     controllerId: none,
     brokers: [],
     clusterAuthorizedOperations: operationsNotRequested,
+    httpUrl: "",
   });
 }
 
