@@ -30,6 +30,7 @@ import {
   quotaEntityOf,
 } from "./access_rules.ts";
 import { checkResult, type Endpoint } from "./endpoint.ts";
+import { passwordCharsMin } from "../limits/limits.ts";
 
 /** Only a rule that can never match has a problem. */
 type Reviewed<T> = T & { readonly problem?: string };
@@ -194,6 +195,8 @@ export async function listUsers(node: Endpoint, name?: string): Promise<User[]> 
 export async function setPassword(node: Endpoint, name: string, password: string): Promise<void> {
   const problem = findUserNameProblem(name);
   if (problem !== null && !(await userNames(node)).includes(name)) rejectProblem(node, problem);
+  if (Array.from(password).length < passwordCharsMin)
+    rejectProblem(node, `a password needs at least ${passwordCharsMin} characters`);
   const upsertions = scramMechanisms.map(async (mechanism) => ({
     name,
     ...(await newUpsertion(mechanism, password)),

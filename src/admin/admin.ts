@@ -7,6 +7,7 @@ export * from "./delays.ts";
 export * from "./dead_letters.ts";
 export * from "./endpoint.ts";
 export * from "./groups.ts";
+export * from "./hanging_transactions.ts";
 export * from "./health.ts";
 export * from "./queues.ts";
 export * from "./reset.ts";

@@ -170,10 +170,12 @@ export async function computeShareLag(
 ): Promise<GroupLag[]> {
   const progressOf = PartitionMap.of(progress);
   const lags = await computeLag(startOffsetsOf(progress), [], endsOf);
-  return lags.map((each) => {
-    const lag = progressOf.get(each)?.lag ?? -1;
-    return { ...each, lag: lag < 0 ? null : lag };
-  });
+  return lags
+    .filter(({ offset }) => offset !== null)
+    .map((each) => {
+      const lag = progressOf.get(each)?.lag ?? -1;
+      return { ...each, lag: lag < 0 ? null : lag };
+    });
 }
 
 /** Deletes an empty group and its offsets. */
@@ -256,7 +258,7 @@ export async function deleteOffsets(
   return offsets;
 }
 
-/** Returns end offsets: null without a leader, and none for a deleted topic. */
+/** Returns the ends of all partitions of these topics: null without a leader, and none for a deleted topic. */
 export type EndsOf = (partitions: readonly PartitionId[]) => Promise<PartitionMap<number | null>>;
 
 type GroupPosition = Omit<GroupLag, "end" | "lag">;
@@ -270,9 +272,31 @@ export function positionsOf(
   for (const id of assigned)
     if (all.get(id) === undefined)
       all.set(id, { topic: id.topic, partition: id.partition, offset: null, metadata: "" });
-  return all
-    .values()
-    .sort((a, b) => (a.topic === b.topic ? a.partition - b.partition : a.topic < b.topic ? -1 : 1));
+  return all.values().sort(byPartition);
+}
+
+export function byPartition(a: PartitionId, b: PartitionId): number {
+  return a.topic === b.topic ? a.partition - b.partition : a.topic < b.topic ? -1 : 1;
+}
+
+/**
+ * Returns the other partitions of the group's topics that have had records. The group has no offset
+ * there, so their lag is unknown, and a total without them would be too low.
+ */
+export function uncommittedLags(
+  positions: readonly PartitionId[],
+  ends: PartitionMap<number | null>,
+): GroupLag[] {
+  const known = PartitionMap.of(positions);
+  const lags: GroupLag[] = [];
+  for (const topic of new Set(positions.map((each) => each.topic)))
+    for (let partition = 0; ; partition += 1) {
+      const end = ends.get({ topic, partition });
+      if (end === undefined) break;
+      if (end !== 0 && known.get({ topic, partition }) === undefined)
+        lags.push(lagAt({ topic, partition, offset: null, metadata: "" }, end));
+    }
+  return lags;
 }
 
 export function lagAt(
@@ -285,7 +309,7 @@ export function lagAt(
   return { topic, partition, offset, metadata, end, lag };
 }
 
-/** Returns the lag of every partition that has a committed offset or is assigned, in order. */
+/** Returns the lag of every partition that has a committed offset, is assigned or is unread, in order. */
 export async function computeLag(
   committed: readonly CommittedOffset[],
   assigned: readonly PartitionId[],
@@ -293,8 +317,9 @@ export async function computeLag(
 ): Promise<GroupLag[]> {
   const all = positionsOf(committed, assigned);
   const ends = await endsOf(all);
-  return all.flatMap((each) => {
+  const lags = all.flatMap((each) => {
     const end = ends.get(each);
     return end === undefined ? [] : lagAt(each, end);
   });
+  return [...lags, ...uncommittedLags(all, ends)].sort(byPartition);
 }

@@ -16,6 +16,8 @@ import {
   lagAt,
   positionsOf,
   startOffsetsOf,
+  byPartition,
+  uncommittedLags,
 } from "./groups.ts";
 import {
   type BlockedPartition,
@@ -68,7 +70,7 @@ export interface LagLimits {
   readonly pause: () => Promise<void> | null;
 }
 
-/** `endsOf` is used only if the cluster cannot explain lag. */
+/** `endsOf` is used only for partitions that the nodes do not explain. */
 export async function explainLag(
   cluster: Cluster,
   group: GroupDescription,
@@ -132,15 +134,26 @@ export async function explainLag(
   const facts = { ...progress, group, history, partitions, throttled, transactionalIds };
   const diagnosis = await diagnose(facts, limits.pause);
   await limits.pause();
+  const counts = new Map(
+    responses.flatMap(({ topics }) => topics.map((each) => [each.name, each.partitionCount])),
+  );
+  const incomplete = [...Map.groupBy(partitions, ({ topic }) => topic)].flatMap(([topic, known]) =>
+    known.length < (counts.get(topic) ?? 0) ? known : [],
+  );
+  const uncommitted =
+    incomplete.length === 0 ? [] : uncommittedLags(incomplete, await endsOf(incomplete));
   return {
-    lag: totalLag(partitions),
+    lag: totalLag([...partitions, ...uncommitted]),
     seconds: oldestOf(partitions.filter(({ offset }) => offset !== null).map(secondsOf)),
     ...diagnosis,
     history,
-    partitions: partitions.map((each) => {
-      const { topic, partition, offset, metadata, end, lag } = each;
-      return { topic, partition, offset, metadata, end, lag, seconds: secondsOf(each) };
-    }),
+    partitions: [
+      ...partitions.map((each) => {
+        const { topic, partition, offset, metadata, end, lag } = each;
+        return { topic, partition, offset, metadata, end, lag, seconds: secondsOf(each) };
+      }),
+      ...uncommitted.map((each) => ({ ...each, seconds: null })),
+    ].sort(byPartition),
   };
 }
 

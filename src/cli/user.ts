@@ -3,8 +3,7 @@
 import { fchmodSync, fstatSync } from "node:fs";
 import type { Client } from "../client/client.ts";
 import { openToNetwork } from "../contracts/operations/health.ts";
-import { passwordCharsMin } from "../limits/limits.ts";
-import { CommandError, CommandExit, usageError } from "./command_error.ts";
+import { CommandError, CommandExit } from "./command_error.ts";
 import { type Target, withClient } from "./connect.ts";
 import { generateSecret } from "./credentials.ts";
 import { confirm, type Format, printMessage, show, writeOutput } from "./terminal.ts";
@@ -36,11 +35,6 @@ export async function setPassword(
   const password = passwordStdin
     ? decodeSecret(await Bun.stdin.bytes(), "standard input")
     : generateSecret();
-  if (password.length < passwordCharsMin)
-    throw usageError(
-      `a password needs at least ${passwordCharsMin} characters`,
-      "omit --password-stdin to generate one",
-    );
   await withClient(target, async ({ admin }) => {
     const { users } = admin;
     const exists = (await users.list()).some((user) => user.name === name);

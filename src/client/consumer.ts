@@ -8,6 +8,8 @@ import {
   type ConsumerOptions,
   consumerRules,
   startAt,
+  toStartAt,
+  type StartAt,
 } from "./consumer_options.ts";
 import { isTransient, KafkaError, UsageError } from "./errors.ts";
 import { type FetchedBatch, recordsOf } from "./fetched_batch.ts";
@@ -195,7 +197,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
     const isCached = ({ topic, partition }: Assignment): boolean =>
       partition !== undefined && network.cachedTopic(topic)?.partitions[partition] !== undefined;
     if (!this.#assignments.every(isCached)) await network.cluster(names, undefined, 0);
-    const starts = new Map<string, Required<Assignment>>();
+    const starts = new Map<string, Required<Assignment> & { readonly from: StartAt }>();
     for (const { topic, partition: one, from = "earliest" } of this.#assignments) {
       const metadata = await network.topic(topic);
       if (one === undefined && !this.#hasEnd) this.#followed.set(topic, metadata);
@@ -203,7 +205,7 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
       if (one !== undefined && metadata.partitions[one] === undefined)
         await leaderOf(network, { topic, partition: one });
       for (const { partition } of one === undefined ? metadata.partitions : [{ partition: one }])
-        starts.set(keyOf({ topic, partition }), { topic, partition, from });
+        starts.set(keyOf({ topic, partition }), { topic, partition, from: toStartAt(from) });
     }
     await this.#fetcher.loadTopics(names);
     for (const start of starts.values()) this.#fetcher.add(start);

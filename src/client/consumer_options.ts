@@ -1,6 +1,6 @@
 // What a consumer reads and how, with the rules that check the application's values.
 
-import type { StartAt } from "../admin/admin.ts";
+import { parseStartPosition, type StartAt, startPositionForms } from "../admin/admin.ts";
 import type { Isolation } from "../wire/markers.ts";
 import {
   callback,
@@ -16,6 +16,7 @@ import {
   text,
 } from "./arguments.ts";
 import type { RetryOptions } from "./retry_policy.ts";
+import { assert } from "../base/assert.ts";
 
 export type { StartAt };
 
@@ -24,7 +25,7 @@ export interface Assignment {
   /** Default: all. Without `untilEnd`, partitions that are added later are read from their start. */
   readonly partition?: number;
   /** Default earliest. */
-  readonly from?: StartAt;
+  readonly from?: StartAt | (string & {});
 }
 
 export interface ConsumerOptions extends RetryOptions {
@@ -53,11 +54,24 @@ export interface ConsumerOptions extends RetryOptions {
   readonly isolation?: Isolation;
 }
 
+/** A position of several partitions is no start. */
+function parseStartAt(spelled: string): StartAt | null {
+  const parsed = parseStartPosition(spelled);
+  return typeof parsed === "object" && parsed !== null && "positions" in parsed ? null : parsed;
+}
+
+/** `from` must have passed the rule `startAt`. */
+export function toStartAt(from: StartAt | (string & {})): StartAt {
+  const parsed = typeof from === "string" ? parseStartAt(from) : from;
+  assert(parsed !== null, "the start position was checked");
+  return parsed;
+}
+
 export const startAt: Rule = [
-  '"earliest", "latest", { offset }, { timestamp } or { last }',
+  `{ offset }, { timestamp }, { last }, ${startPositionForms}`,
   (value) => {
     if (typeof value !== "object" || value === null)
-      return value === "earliest" || value === "latest";
+      return typeof value === "string" && parseStartAt(value) !== null;
     const [name = "", ...others] = Object.keys(value);
     const isKnown = ["offset", "timestamp", "last"].includes(name) && others.length === 0;
     return isKnown && integerFrom(name === "timestamp" ? -Infinity : 0)[1](fieldOf(value, name));

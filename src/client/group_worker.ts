@@ -26,6 +26,7 @@ import type { Network } from "./network.ts";
 import { keyOf, type PartitionId } from "./offsets.ts";
 import { type ConsumeOptions, type PartitionHost, PartitionWorker } from "./partition_worker.ts";
 import { RetryPolicy } from "./retry_policy.ts";
+import { toStartAt } from "./consumer_options.ts";
 
 /** A partition that the member uses, from `onAssigned` until its release. */
 interface Owned extends GroupPartition, PartitionId {
@@ -88,7 +89,7 @@ export class GroupWorker {
       deadLetterTopic === undefined ? null : new DeadLetters(network, group, deadLetterTopic);
     this.#host = { group, options, runner, fetcher, deadLetters, commit: () => this.#tryCommit() };
     void this.#retries.reportMissing(topics);
-    this.#start = new GroupStart(network, group, topics, from, isolation);
+    this.#start = new GroupStart(network, group, topics, toStartAt(from), isolation);
     this.#membership = new Membership(network, subscription, this.#retries, {
       partitionsInUse: () =>
         [...this.#owned.values()].filter(({ worker }) => worker.state !== "lost"),

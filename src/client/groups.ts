@@ -130,14 +130,13 @@ export class Groups {
 
   async #endsOf(all: readonly PartitionId[]): Promise<admin.PartitionMap<number | null>> {
     const { topics } = await this.#network.cluster([...new Set(all.map((each) => each.topic))]);
-    const leaders = new admin.PartitionMap<number>();
     const ends = new admin.PartitionMap<number | null>();
+    const online: PartitionId[] = [];
     for (const { name: topic, partitions } of topics)
       for (const { partition, leader } of partitions) {
-        leaders.set({ topic, partition }, leader);
         ends.set({ topic, partition }, null);
+        if (leader >= 0) online.push({ topic, partition });
       }
-    const online = all.filter((each) => (leaders.get(each) ?? -1) >= 0);
     const found = await listOffsets(
       this.#network,
       online.map(({ topic, partition }) => ({ topic, partition, timestamp: Time.latest })),

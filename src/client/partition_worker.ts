@@ -38,7 +38,7 @@ export interface ConsumeOptions extends WorkerOptions, Pick<ConsumerOptions, "is
   /** Gets a record after its last attempt. Without it, the consumer stops with the error. */
   readonly deadLetterTopic?: string | undefined;
   /** Where a new group starts. Default "earliest". */
-  readonly from?: StartAt;
+  readonly from?: StartAt | (string & {});
   /**
    * Where to continue, without a report, if the group's next records have been deleted. By default, a dead
    * letter names them, and without a dead-letter topic the consumer stops, as it always does with "throw".

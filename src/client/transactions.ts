@@ -8,20 +8,14 @@ import { apis } from "../wire/apis.ts";
 import { KafkaError } from "./errors.ts";
 import type { Network } from "./network.ts";
 import { atLeader, keyOf, type PartitionId } from "./offsets.ts";
-import { type TransactionDescription, type TransactionSummary } from "../admin/admin.ts";
+import type {
+  OpenTransaction,
+  TransactionDescription,
+  TransactionSummary,
+} from "../admin/admin.ts";
 import * as admin from "../admin/admin.ts";
 
-/** A transaction that has records but no marker in a partition. */
-export interface OpenTransaction extends PartitionId {
-  readonly producerId: number;
-  readonly producerEpoch: number;
-  /** Of the producer's previous marker, or -1. */
-  readonly coordinatorEpoch: number;
-  readonly startOffset: number;
-  readonly lastSequence: number;
-  /** Of the producer's last batch, in Unix ms. */
-  readonly lastTimestamp: number;
-}
+export type { OpenTransaction };
 
 const stateTopic = "__transaction_state";
 
@@ -98,14 +92,8 @@ export class Transactions {
   }
 
   /** Returns the transactions that hold back the partition's last stable offset. */
-  async open({ topic, partition }: PartitionId): Promise<readonly OpenTransaction[]> {
-    const id = { topic, partition };
-    const producers = await atLeader(this.#network, id, (node) =>
-      admin.describeProducers(node, id),
-    );
-    return producers.flatMap(({ currentTxnStartOffset: startOffset, ...producer }) =>
-      startOffset < 0 ? [] : [{ ...id, startOffset, ...producer }],
-    );
+  open(id: PartitionId): Promise<readonly OpenTransaction[]> {
+    return atLeader(this.#network, id, (node) => admin.openTransactions(node, id));
   }
 
   /**
@@ -115,36 +103,25 @@ export class Transactions {
   async findHanging(partitions: readonly PartitionId[]): Promise<readonly OpenTransaction[]> {
     const candidates: OpenTransaction[] = [];
     for (const each of partitions) candidates.push(...(await this.open(each)));
-    if (candidates.length === 0) return [];
-    const ids = new Map((await this.list()).map((each) => [each.producerId, each.transactionalId]));
-    const hanging: OpenTransaction[] = [];
-    for (const each of candidates) {
-      const id = ids.get(each.producerId);
-      const included = id === undefined ? [] : (await this.describe(id)).partitions;
-      if (included.map(keyOf).includes(keyOf(each))) continue;
-      // The transaction may have completed normally since the first request.
-      hanging.push(
-        ...(await this.open(each)).filter(({ startOffset }) => startOffset === each.startOffset),
-      );
-    }
-    if (hanging.some((each) => !ids.has(each.producerId))) await this.#requireDescribeOnAll();
-    return hanging;
+    const host: admin.TransactionHost = {
+      open: (id) => this.open(id),
+      list: () => this.list(),
+      describe: (id) => this.describe(id),
+      canDescribe: (id) => this.#canDescribe(id),
+      errorOf: (code, subject, message) => new KafkaError(code, subject, message),
+    };
+    return admin.selectHanging(host, candidates);
   }
 
-  /** `list` silently omits the ids that the user may not describe. Only a wildcard covers a random id. */
-  async #requireDescribeOnAll(): Promise<void> {
+  async #canDescribe(id: string): Promise<boolean> {
     try {
-      await this.describe(crypto.randomUUID());
+      await this.describe(id);
     } catch (error) {
       const code = error instanceof KafkaError ? error.code : null;
-      if (code === ErrorCode.TRANSACTIONAL_ID_NOT_FOUND) return;
-      if (code !== ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED) throw error;
-      throw new KafkaError(
-        code,
-        "transactions",
-        'a live transaction would look hanging; grant Describe on the transactional id "*"',
-      );
+      if (code === ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED) return false;
+      if (code !== ErrorCode.TRANSACTIONAL_ID_NOT_FOUND) throw error;
     }
+    return true;
   }
 
   /** Writes an abort marker to one partition. Use it only on a result of `findHanging`. */

@@ -99,6 +99,7 @@ export const routeRules = {
   "DELETE /v1/users/:name": on("Cluster", "Alter"),
 
   "GET /v1/transactions": perResource,
+  "GET /v1/hanging-transactions": perResource,
   "GET /v1/transactions/:id": on("TransactionalId", "Describe"),
   "POST /v1/transactions/:id/abort": on("TransactionalId", "Write"),
 

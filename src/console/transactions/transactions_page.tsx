@@ -9,6 +9,7 @@ import { Action, Checkbox, Form, SearchBox } from "../ui/forms.tsx";
 import { Card, Empty, Loaded, Page } from "../ui/layout.tsx";
 import { useParams } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
+import { HangingCard } from "./hanging_card.tsx";
 
 type Transaction = Output<"GET /v1/transactions/:id">;
 
@@ -84,6 +85,7 @@ export function TransactionsPage() {
       title="Transactions"
       note="An open transaction holds back read_committed consumers of its partitions."
     >
+      <HangingCard />
       <Card>
         <div class="toolbar">
           <SearchBox
@@ -107,8 +109,7 @@ export function TransactionsPage() {
               keyOf={(row) => row.transactionalId}
               empty={
                 <Empty title="No open transactions">
-                  Producers with a transactional.id appear here. If consumers still wait, look for a
-                  transaction that no coordinator knows: <code>pyralog txn list --hanging</code>
+                  Producers with a transactional.id appear here.
                 </Empty>
               }
               columns={(column) => [

@@ -94,6 +94,8 @@ const samples: Partial<Record<keyof typeof routeRules, Sample | Sample[]>> = {
   "POST /v1/groups/:group/redrive": { body: {}, status: 404 },
   "PATCH /v1/groups/:group/config": { body: { config: { "share.auto.offset.reset": null } } },
   "GET /v1/transactions": listing("TransactionalId"),
+  // test/node/console/rules.test.ts covers what it hides.
+  "GET /v1/hanging-transactions": { needs: [] },
   "POST /v1/transactions/:id/abort": { status: 409 },
   "POST /v1/nodes/:node/drain": unknownNode,
   "DELETE /v1/nodes/:node": unknownNode,

@@ -12,7 +12,7 @@ const web = Bun.serve({ hostname: "127.0.0.1", port: 0, fetch: () => new Respons
 let server: Server;
 
 beforeAll(async () => {
-  server = await Server.start();
+  server = await Server.start({ node: { "server.http_addr": "off" } });
   await cli(["topic", "create", "orders", "-p", "2", "-b", server.address]);
   await cli(["topic", "create", "small", "-c", "max.message.bytes=1000", "-b", server.address]);
   await Bun.write(join(folder, "bad.toml"), '[server]\nbind_addr = "127.0.0.1:0\n');

@@ -17,7 +17,9 @@ test("findHanging: fails for a user who may not describe all transactional ids",
   await producer.init();
   await producer.write("t", Buffer.from("x"), 1);
   const find = () => new Transactions(network).findHanging([{ topic: "t", partition: 0 }]);
+  const viaHttp = () => send(`${node.base()}/v1/hanging-transactions`, "GET");
   expect(await find()).toEqual([]);
+  expect((await viaHttp()).body.items).toEqual([]);
 
   const acl = {
     principal: "User:other",
@@ -30,4 +32,5 @@ test("findHanging: fails for a user who may not describe all transactional ids",
   };
   await send(`${node.base()}/v1/acls`, "POST", { acls: [acl] });
   expect(await find().catch(String)).toContain("a live transaction would look hanging");
+  expect((await viaHttp()).body.detail).toContain("a live transaction would look hanging");
 });

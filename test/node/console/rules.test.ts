@@ -9,6 +9,7 @@ import { admin, basic, createUser } from "../../harness/servers/secured.ts";
 import { send } from "../http/http.ts";
 import { ConsolePage, launch } from "./browser.ts";
 import { startSecured } from "./secured.ts";
+import { leaveTransactionHanging } from "../../harness/kafka/hanging_transaction.ts";
 
 const env = { PYRALOG_USER: admin.username, PYRALOG_PASSWORD: admin.password };
 let browser: Browser;
@@ -16,7 +17,10 @@ let node: Awaited<ReturnType<typeof startSecured>>;
 let ui: ConsolePage;
 
 beforeAll(async () => {
-  [browser, node] = await Promise.all([launch(), startSecured()]);
+  [browser, node] = await Promise.all([
+    launch(),
+    startSecured({ "kafka.transaction_partition_verification_enable": "false" }),
+  ]);
   await node.call("POST", "/v1/topics", { name: "secret", partitions: 3 });
   const records = Array.from({ length: 30 }, (_, i) => ({ partition: i % 3, value: i }));
   await node.call("POST", "/v1/topics/secret/records", { records });
@@ -125,6 +129,18 @@ test("console: an abort spares the producer's next transaction", async () => {
   await ui.click("Abort");
   await ui.submit();
   await ui.see("No open transactions");
+});
+
+test("console: a transaction that no coordinator knows is listed", async () => {
+  const sasl = { mechanism: "SCRAM-SHA-256", ...admin } as const;
+  const network = new Network(networkOptionsOf({ bootstrap: [node.server.address], sasl }));
+  await leaveTransactionHanging(network, "secret");
+  await network.close();
+  await ui.go("/transactions");
+  await ui.page.getByRole("row", { name: "secret/0" }).waitFor();
+  const stranger = basic(await createUser(node.server, "stranger"));
+  const { body } = await send(`${node.base}/v1/hanging-transactions`, "GET", undefined, stranger);
+  expect(body.items).toEqual([]);
 });
 
 test("console: an administrator does not delete itself, and neither does the CLI", async () => {

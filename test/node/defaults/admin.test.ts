@@ -1,7 +1,7 @@
 // Gives the same good and bad admin inputs to the CLI, HTTP and the client, and expects the same result.
 
 import { expect } from "bun:test";
-import type { NewAcl, QuotaEntity } from "../../../src/client/client.ts";
+import { type NewAcl, type QuotaEntity, totalLag } from "../../../src/client/client.ts";
 import { componentsOf } from "../../../src/contracts/access/quotas.ts";
 import { useNode } from "./node.ts";
 import { rule, type Table } from "./rules.ts";
@@ -192,7 +192,10 @@ rule("a plan applies only to the offsets that it was made for", applyPlan, async
 
 const countFrom: Table<(topic: string, from: string) => Promise<number>> = {
   ...others,
-  client: null,
+  async client(topic, from) {
+    const consumer = node().client.consumer([{ topic, partition: 0, from }], { untilEnd: true });
+    return (await Array.fromAsync(consumer)).flatMap(({ records }) => records).length;
+  },
   async http(topic, from) {
     const path = `/v1/topics/${topic}/records?partition=0&from=${from}`;
     return (await node().http("GET", path)).body.records.length;
@@ -207,4 +210,38 @@ rule("a read accepts the same start positions", countFrom, async (count) => {
   const topic = await newTopic();
   for (const [from, expected] of Object.entries({ "last:1": 1, "-5m": 2, 1: 3, "2020-01-31": 4 }))
     expect([from, await count(topic, from)]).toEqual([from, expected]);
+});
+
+const lags: Table<(group: string) => Promise<(number | null)[]>> = {
+  ...others,
+  async http(group) {
+    const { body } = await node().http("GET", `/v1/groups/${group}/lag`);
+    return [body, ...body.items].map(({ lag }) => lag);
+  },
+  async client(group) {
+    const partitions = await node().client.admin.groups.lag(group);
+    return [totalLag(partitions), ...partitions.map(({ lag }) => lag)];
+  },
+  async cli(group) {
+    const report = JSON.parse((await node().cli(["group", "describe", group, "-o", "json"])).out);
+    return [report, ...report.partitions].map(({ lag }) => lag);
+  },
+};
+
+rule("a group's lag does not leave out a partition without a commit", lags, async (lagsOf) => {
+  const topic = await newTopic();
+  await node().client.admin.groups.commit(topic, [{ topic, partition: 0, offset: 1 }]);
+  expect(await lagsOf(topic)).toEqual([null, 3, null]);
+});
+
+const setPassword: Table<Operation<[string]>> = {
+  ...others,
+  http: (password) => viaHttp("PUT", "/v1/users/short", { password }),
+  client: (password) => viaClient(node().client.admin.users.setPassword("short", password)),
+  cli: async (input) =>
+    (await node().cli(["user", "create", "short", "--password-stdin"], { input })).err,
+};
+
+rule("a short password is rejected", setPassword, async (set) => {
+  for (const short of ["1234567", "😀😀😀😀"]) expect(await set(short)).toContain("at least 8");
 });

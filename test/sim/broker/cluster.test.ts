@@ -16,6 +16,7 @@ describe("the cluster, topic partitions and directories", () => {
         includeClusterAuthorizedOperations: true,
         endpointType: 1,
         includeFencedBrokers: false,
+        includeHttpUrl: false,
       };
       expect(
         roundTrip<DescribeClusterResponse>(node, "DescribeCluster", version, request),
@@ -35,6 +36,7 @@ describe("the cluster, topic partitions and directories", () => {
         includeClusterAuthorizedOperations: false,
         endpointType,
         includeFencedBrokers: false,
+        includeHttpUrl: false,
       });
     expect(of(2)).toMatchObject({
       errorCode: ErrorCode.MISMATCHED_ENDPOINT_TYPE,

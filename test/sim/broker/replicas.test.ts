@@ -136,6 +136,7 @@ describe("replicas", () => {
     const of = (includeFencedBrokers: boolean) =>
       roundTrip<DescribeClusterResponse>(node, "DescribeCluster", 2, {
         ...{ includeClusterAuthorizedOperations: false, endpointType: 1, includeFencedBrokers },
+        includeHttpUrl: false,
       }).brokers.map(({ brokerId, isFenced }): unknown[] => [brokerId, isFenced]);
     const others = [
       [1, false],

@@ -30,7 +30,12 @@ import {
   fenceProducer,
   findAbortable,
   listTransactions,
+  openTransactions,
+  scanOpenTransactions,
+  selectHanging,
+  type TransactionHost,
 } from "../../../admin/admin.ts";
+import { listTopics } from "../../gateway/topic_list.ts";
 
 const listing = model("TransactionListing", {
   transactionalId: Type.String(),
@@ -50,6 +55,12 @@ const producer = model("ProducerState", {
   lastSequence: Type.Integer({ description: "-1 if the producer has no batch in this epoch." }),
   lastTimestamp: nullable(timeSchema),
   transactionStartOffset: nullable(offsetSchema, "null unless a transaction is open."),
+});
+const hanging = model("HangingTransaction", {
+  ...topicPartition.properties,
+  startOffset: offsetSchema,
+  producerId: Type.Integer(),
+  lastTimestamp: nullable(timeSchema),
 });
 
 /** Without the topic there is no coordinator, and a read should not create one. */
@@ -98,6 +109,25 @@ async function listProducers(
   }));
 }
 
+async function listHanging(session: Session): Promise<Static<typeof hanging>[]> {
+  const isWanted = ({ name }: { name: string }) => session.isAllowed("Read", "Topic", name);
+  const partitions = (await listTopics(session, { isWanted })).flatMap(({ name, slots }) =>
+    Array.from(slots, (_, partition) => ({ topic: name, partition })),
+  );
+  const host: TransactionHost = {
+    open: (id) => openTransactions(session, id),
+    list: () => listTransactions(session),
+    describe: (id) => describeTransaction(session, id),
+    canDescribe: async (id) => session.isAllowed("Describe", "TransactionalId", id),
+    errorOf: (code, subject, message) => session.errorOf(code, subject, message),
+  };
+  const found = await selectHanging(host, await scanOpenTransactions(session, partitions));
+  return found.map(({ topic, partition, startOffset, producerId, lastTimestamp }) => ({
+    ...{ topic, partition, startOffset, producerId },
+    lastTimestamp: isoTime(lastTimestamp),
+  }));
+}
+
 export function transactionRoutes(gateway: Gateway) {
   return routeGroup(gateway, { tags: ["Transactions"] })
     .onTransform(parseIntegers("partition", "limit"))
@@ -114,6 +144,25 @@ export function transactionRoutes(gateway: Gateway) {
         },
         query: pageQuery,
         response: pageResponses(listing, "transactional ids"),
+      },
+    )
+    .get(
+      "/v1/hanging-transactions",
+      async ({ session, query }) =>
+        paginate(
+          await listHanging(session),
+          ({ topic, partition, startOffset }) => `${topic}/${partition}@${startOffset}`,
+          query,
+        ),
+      {
+        detail: {
+          operationId: "listHangingTransactions",
+          summary: "List the transactions that no coordinator knows",
+          description:
+            "Such a transaction never times out, and blocks read_committed consumers. The search covers the available partitions of the topics that the caller may read.",
+        },
+        query: pageQuery,
+        response: pageResponses(hanging, "hanging transactions"),
       },
     )
     .get("/v1/transactions/:id", async ({ session, params }) => describe(session, params.id), {

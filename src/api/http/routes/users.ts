@@ -157,12 +157,6 @@ export function userRoutes(gateway: Gateway, sasl: SaslOptions | null) {
     .put(
       "/v1/users/:name",
       async ({ session, params, body }) => {
-        // JSON Schema's `minLength` counts code points, but TypeBox counts UTF-16 units.
-        if (Array.from(body.password).length < passwordCharsMin)
-          throw new Problem(
-            "validation",
-            `a password needs at least ${passwordCharsMin} characters`,
-          );
         await setPassword(session, params.name, body.password);
         return describeUser(session, params.name);
       },
@@ -176,7 +170,10 @@ export function userRoutes(gateway: Gateway, sasl: SaslOptions | null) {
         query: noQuery,
         parse: jsonParser(gateway),
         body: strictModel("SetPasswordRequest", {
-          password: Type.String({ minLength: passwordCharsMin, maxLength: 1024 }),
+          password: Type.String({
+            maxLength: 1024,
+            description: `At least ${passwordCharsMin} characters.`,
+          }),
         }),
         response: { 200: responseSchema(userSchema, "The user."), ...problems(404, ...bodyErrors) },
       },
