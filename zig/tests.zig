@@ -21,6 +21,7 @@ test {
     _ = @import("store/tests/sort_test.zig");
     _ = @import("store/recovery/corruption.zig");
     _ = @import("store/write/alignment.zig");
+    _ = @import("store/write/io_choice.zig");
     _ = @import("store/write/prezero.zig");
     _ = @import("store/tests/extent_test.zig");
     _ = @import("store/tests/fault_test.zig");

@@ -40,7 +40,7 @@ function ioModeTable(measured: Measurements): string {
     ["Seconds per GB that sorting takes on that volume later", "sustained/1", "later_s_per_gb"],
   ] as const;
   return table(
-    ["", "Buffered", "Direct", "Version"],
+    ["", "Default", "`direct`", "Version"],
     figures.map(([name, key, figure]) => [
       name,
       ...["pyralog", "direct"].map((side) => summarize(measured.samples(key, figure, side))),
@@ -86,17 +86,19 @@ These are the rates of warm nodes. A node compiles its code while it runs, so it
 
 ## Buffered or direct I/O
 
-By default, a node writes through the page cache of the operating system. With \`storage.io = "direct"\`, it writes straight to the disk, which saves a copy of every byte. Both modes give the same durability and write the same files, so you can change the setting at any restart.
+A write through the page cache of the operating system costs a copy of every byte, but lets later readers find the records in memory. Direct I/O saves that copy, and leaves the records in memory only while they are in the [staging ring](operations/memory.md). By default, a node uses direct I/O while it writes batches of 64 KiB or more at over 140 MB/s, and no consumer is behind that ring. The first consumer that falls behind during such a load reads from the disk, and the node then uses the page cache again. \`pyralog_direct_written_bytes_total\` counts the direct writes.
+
+\`storage.io\` can fix the mode. All modes give the same durability and write the same files, so you can change the setting at any restart.
 
 ${ioModeTable(measured)}
 
-The last two rows are for one node, and the others for three.
+The last two rows are for one node, and the others for three. Before version 0.9.0, the default was always buffered.
 
-**Choose direct I/O** if writes use most of the nodes' CPU, the disks are fast and local, and consumers keep up with the producers.
+**Choose \`direct\`** if small batches use most of the nodes' CPU, the disks are fast and local, and consumers keep up with the producers. [Sorting](concepts/storage.md#size-its-throughput) then reads from the disk, and every write waits for the disk, even without fsync.
 
-**Keep the default** on a cloud volume with limited bandwidth, if consumers often lag, or for topics with \`os\` durability. With direct I/O, a write leaves its records in memory only while they are in the [staging ring](operations/memory.md), whose size is \`storage.cache.max_size\`, 64 MiB by default. The first consumer that is further behind reads from the disk, and so does [sorting](concepts/storage.md#size-its-throughput). Every write also waits for the disk, even without fsync.
+**Choose \`buffered\`** if the load comes close to the bandwidth of the volume, so that a consumer could not catch up from the disk.
 
-Direct I/O needs Linux, and a file system that supports it, such as ext4 or XFS. Otherwise the node does not start, and says why.
+Direct I/O needs Linux. The default uses it only on ext4 and XFS. With \`direct\`, a node on a file system without support does not start, and says why.
 
 ## Check your own cluster
 

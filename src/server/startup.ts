@@ -8,7 +8,13 @@ import { newActivityCounters } from "./process/stall_detector.ts";
 import { parseAddress } from "../base/address.ts";
 import { nodeId } from "../base/ids.ts";
 import type { Settings } from "../contracts/host/settings.ts";
-import { Directory, type Opened, type OpenFailure, resolveLibrary } from "../storage/storage.ts";
+import {
+  Directory,
+  type IoMode,
+  type Opened,
+  type OpenFailure,
+  resolveLibrary,
+} from "../storage/storage.ts";
 import { type Config, isFirstOnMachine, loadConfig } from "./config/config.ts";
 import { describeOpenPorts } from "./config/exposure.ts";
 import { positionVariable } from "./config/machine.ts";
@@ -81,12 +87,12 @@ export async function open(
   const libraryPath = loadLibrary(config);
   await probePorts(config);
   const directory = openDirectory(config, libraryPath);
-  if (config.storage.io === "direct" && !directory.opened.direct) {
+  if (config.storage.io === "direct" && directory.opened.io !== "direct") {
     // Not a clean stop, because this process has not acted on what the recovery found.
     directory.close(false);
     throw new FatalError(
       ExitCode.usage,
-      `storage.io is "direct", but the file system of ${config.server.data_dir} does not support direct I/O in blocks of 4 KiB. Set storage.io = "buffered", or move server.data_dir to ext4 or XFS on Linux.`,
+      `storage.io is "direct", but the file system of ${config.server.data_dir} does not support direct I/O in blocks of 4 KiB. Remove the setting, or move server.data_dir to ext4 or XFS on Linux.`,
     );
   }
   const settings = settingsOf(config, options.version, directory.opened);
@@ -136,6 +142,11 @@ export function loadLibrary(config: Config): string {
   );
 }
 
+/** The load of a power-cut test is too light for `auto` to mix the modes, so the test forces that. */
+function ioModeOf(setting: Config["storage"]["io"]): IoMode {
+  return process.env["PYRALOG_TEST_MIXED_IO"] === "1" ? "mixed" : setting;
+}
+
 /** If `overlay` is given, the engine opens that, and the data directory does not change. */
 export function openDirectory(config: Config, libraryPath: string, overlay?: string): Directory {
   const { storage } = config;
@@ -155,7 +166,7 @@ export function openDirectory(config: Config, libraryPath: string, overlay?: str
     indexInterval: storage.index_interval,
     enableMmap: storage.enable_mmap,
     fullFsync: storage.full_fsync,
-    direct: storage.io === "direct" && overlay === undefined,
+    io: overlay === undefined ? ioModeOf(storage.io) : "buffered",
     flushIntervalMs: storage.cache.flush_interval_ms,
     retentionCheckMs: Number(config.kafka.log_retention_check_interval_ms),
     mergeBytesPerSecond: storage.merge_rate,

@@ -2,7 +2,7 @@
 // change that file instead.
 
 /** The `pyralog_abi_hash()` of a compatible library. */
-export const abiHash = 0xe2d06886;
+export const abiHash = 0x41f51f91;
 
 export const Status = {
   ok: 0,
@@ -53,7 +53,9 @@ export const layouts = {
     spare_segments_max: 92,
     merge_bytes_per_s: 96,
     erasure_interval_s: 100,
-    size: 104,
+    io_mode: 104,
+    unused: 108,
+    size: 112,
   },
   OpenResult: {
     dir: 0,
@@ -68,7 +70,7 @@ export const layouts = {
     torn_bytes: 52,
     disk_id: 56,
     cluster_id: 72,
-    direct: 88,
+    io_mode: 88,
     rejected_version: 92,
     error_number: 96,
     lock_pid: 100,
@@ -190,7 +192,8 @@ export const layouts = {
     unsorted_bytes: 296,
     summary_bytes: 304,
     segments_corrupt: 312,
-    size: 320,
+    direct_bytes: 320,
+    size: 328,
   },
   Snapshot: {
     index: 0,
@@ -242,6 +245,11 @@ export const symbols = {
   // pyralog_store_poll(store, out, completions, completions_length)
   pyralog_store_poll: {
     args: ["u32", "buffer", "buffer", "buffer_length"],
+    returns: "i32",
+  },
+  // pyralog_store_start_write(store)
+  pyralog_store_start_write: {
+    args: ["u32"],
     returns: "i32",
   },
   // pyralog_store_stats(store, out)

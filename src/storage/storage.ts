@@ -32,6 +32,10 @@ export {
   type StreamEntry,
 } from "./store.ts";
 
+/** In the order of `IoMode` in zig/abi/abi_types.zig. `mixed` is for fault tests. */
+export const ioModes = ["buffered", "direct", "auto", "mixed"] as const;
+export type IoMode = (typeof ioModes)[number];
+
 export interface DirectoryOptions {
   readonly segmentBytes: number;
   /** Free segment files that may be kept for reuse. */
@@ -41,8 +45,7 @@ export interface DirectoryOptions {
   readonly activeIndexBytes?: number;
   readonly indexInterval: number;
   readonly enableMmap: boolean;
-  /** Write with direct I/O if the file system supports it. */
-  readonly direct: boolean;
+  readonly io: IoMode;
   readonly flushIntervalMs: number;
   readonly retentionCheckMs: number;
   /** 0 disables scrubbing. */
@@ -79,8 +82,8 @@ export interface Opened {
   readonly logTail: number;
   readonly corruptRanges: number;
   readonly tornBytes: number;
-  /** Whether direct I/O is in use. */
-  readonly direct: boolean;
+  /** The requested mode, or `buffered` if the file system does not support that. */
+  readonly io: IoMode;
   readonly diskId: string;
   readonly clusterId: string;
 }
@@ -103,7 +106,6 @@ const metaRingBytes = 16 * 1024 * 1024;
 const prezeroMibPerSecond = 256;
 const failedPathBytes = 32;
 const flagMmap = 1;
-const flagDirect = 2;
 const flagOverlay = 4;
 const flagNoFullFsync = 8;
 /** One data directory: lock, identity, boot record and the stores `log` and `meta`. */
@@ -143,7 +145,7 @@ export class Directory {
       logTail: view.getFloat64(at.log_tail, true),
       corruptRanges: view.getUint32(at.corrupt_ranges, true),
       tornBytes: view.getUint32(at.torn_bytes, true),
-      direct: view.getUint32(at.direct, true) === 1,
+      io: ioModes[view.getUint32(at.io_mode, true)] ?? "buffered",
       diskId: idOfBytes(view, at.disk_id),
       clusterId: idOfBytes(view, at.cluster_id),
     };
@@ -176,10 +178,9 @@ function optionsStruct(options: DirectoryOptions): Uint8Array {
   view.setUint32(at.read_slots, u32(options.readSlots ?? readSlotsMax), true);
   view.setUint32(at.read_slot_bytes, readSlotBytes, true);
   const flags =
-    (options.enableMmap ? flagMmap : 0) |
-    (options.direct ? flagDirect : 0) |
-    (options.fullFsync === false ? flagNoFullFsync : 0);
+    (options.enableMmap ? flagMmap : 0) | (options.fullFsync === false ? flagNoFullFsync : 0);
   view.setUint32(at.flags, flags | (options.isOverlay === true ? flagOverlay : 0), true);
+  view.setUint32(at.io_mode, u32(ioModes.indexOf(options.io)), true);
   view.setUint32(at.flush_interval_ms, u32(options.flushIntervalMs), true);
   view.setUint32(at.prezero_mib_per_s, prezeroMibPerSecond, true);
   view.setUint32(at.retention_check_ms, u32(options.retentionCheckMs), true);

@@ -277,7 +277,13 @@ export const suites: readonly Suite[] = [
     "bun run powercut --workload reclaim --rounds 30",
     machine,
   ),
-  long.command("long-powercut", "40 power losses", "bun run powercut", machine),
+  long.command(
+    "long-powercut",
+    "40 power losses, with mixed I/O modes",
+    "bun run powercut",
+    machine,
+  ),
+  long.command("long-powercut-xfs", "the same on XFS", "bun run powercut --fs xfs", machine),
   long.command(
     "long-powercut-direct",
     "the same with direct I/O",

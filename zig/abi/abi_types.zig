@@ -1,6 +1,15 @@
 //! Structs shared with TypeScript. They have no padding, and wide integers are f64 below 2^53.
 //! Log positions are the exception: see `position_max` in store/limits.zig.
 
+/// How the partition log is written. See store/write/io_choice.zig.
+pub const IoMode = enum(u32) {
+    buffered = 0,
+    direct = 1,
+    auto = 2,
+    /// For fault tests: each commit group is direct or buffered at random.
+    mixed = 3,
+};
+
 pub const OpenOptions = extern struct {
     log_segment_bytes: f64,
     meta_segment_bytes: f64,
@@ -14,7 +23,7 @@ pub const OpenOptions = extern struct {
     read_slots: u32,
     /// A batch larger than a slot uses one shared overflow buffer.
     read_slot_bytes: u32,
-    /// Bit 0 enables mmap reads. Bit 1 enables direct I/O for the partition log.
+    /// Bit 0 enables mmap reads.
     /// Bit 2: the directory is an overlay (os/io.zig), and is only read.
     /// Bit 3: on macOS, a sync does not flush the drive's cache.
     flags: u32,
@@ -33,6 +42,9 @@ pub const OpenOptions = extern struct {
     merge_bytes_per_s: u32 = 0,
     /// Dead batches leave the files at multiples of this time. 0 disables erasure.
     erasure_interval_s: u32 = 0,
+    /// An `IoMode`.
+    io_mode: u32 = 0,
+    unused: u32 = 0,
 };
 
 pub const OpenResult = extern struct {
@@ -50,8 +62,8 @@ pub const OpenResult = extern struct {
     torn_bytes: u32 = 0,
     disk_id: [16]u8 = @splat(0),
     cluster_id: [16]u8 = @splat(0),
-    /// 1 if the partition log uses direct I/O.
-    direct: u32 = 0,
+    /// The `IoMode` in use, which is `buffered` if the file system does not support the requested one.
+    io_mode: u32 = 0,
     /// After a failed open: the directory's format version if that was the cause, otherwise 0.
     rejected_version: u32 = 0,
     /// After a failed open: the last errno, and the process that holds the lock.
@@ -213,6 +225,8 @@ pub const Stats = extern struct {
     summary_bytes: f64 = 0,
     /// Segments with known corruption that are still part of the log.
     segments_corrupt: f64 = 0,
+    /// The part of `written_bytes` that bypassed the page cache.
+    direct_bytes: f64 = 0,
 };
 
 /// An entry returned by `stream_list`.

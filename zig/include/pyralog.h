@@ -9,7 +9,7 @@
 #include <stdint.h>
 
 /* The pyralog_abi_hash() of a compatible library. */
-#define PYRALOG_ABI_HASH 0xe2d06886u
+#define PYRALOG_ABI_HASH 0x41f51f91u
 
 typedef int32_t pyralog_status;
 
@@ -60,6 +60,8 @@ struct pyralog_open_options {
   uint32_t spare_segments_max;
   uint32_t merge_bytes_per_s;
   uint32_t erasure_interval_s;
+  uint32_t io_mode;
+  uint32_t unused;
 };
 
 static_assert(offsetof(struct pyralog_open_options, log_segment_bytes) == 0, "offset");
@@ -82,7 +84,9 @@ static_assert(offsetof(struct pyralog_open_options, initial_file_bytes) == 88, "
 static_assert(offsetof(struct pyralog_open_options, spare_segments_max) == 92, "offset");
 static_assert(offsetof(struct pyralog_open_options, merge_bytes_per_s) == 96, "offset");
 static_assert(offsetof(struct pyralog_open_options, erasure_interval_s) == 100, "offset");
-static_assert(sizeof(struct pyralog_open_options) == 104, "size");
+static_assert(offsetof(struct pyralog_open_options, io_mode) == 104, "offset");
+static_assert(offsetof(struct pyralog_open_options, unused) == 108, "offset");
+static_assert(sizeof(struct pyralog_open_options) == 112, "size");
 
 struct pyralog_open_result {
   uint32_t dir;
@@ -97,7 +101,7 @@ struct pyralog_open_result {
   uint32_t torn_bytes;
   uint8_t disk_id[16];
   uint8_t cluster_id[16];
-  uint32_t direct;
+  uint32_t io_mode;
   uint32_t rejected_version;
   int32_t error_number;
   uint32_t lock_pid;
@@ -117,7 +121,7 @@ static_assert(offsetof(struct pyralog_open_result, corrupt_ranges) == 48, "offse
 static_assert(offsetof(struct pyralog_open_result, torn_bytes) == 52, "offset");
 static_assert(offsetof(struct pyralog_open_result, disk_id) == 56, "offset");
 static_assert(offsetof(struct pyralog_open_result, cluster_id) == 72, "offset");
-static_assert(offsetof(struct pyralog_open_result, direct) == 88, "offset");
+static_assert(offsetof(struct pyralog_open_result, io_mode) == 88, "offset");
 static_assert(offsetof(struct pyralog_open_result, rejected_version) == 92, "offset");
 static_assert(offsetof(struct pyralog_open_result, error_number) == 96, "offset");
 static_assert(offsetof(struct pyralog_open_result, lock_pid) == 100, "offset");
@@ -301,6 +305,7 @@ struct pyralog_stats {
   double unsorted_bytes;
   double summary_bytes;
   double segments_corrupt;
+  double direct_bytes;
 };
 
 static_assert(offsetof(struct pyralog_stats, appends) == 0, "offset");
@@ -346,7 +351,8 @@ static_assert(offsetof(struct pyralog_stats, streams_deleted) == 288, "offset");
 static_assert(offsetof(struct pyralog_stats, unsorted_bytes) == 296, "offset");
 static_assert(offsetof(struct pyralog_stats, summary_bytes) == 304, "offset");
 static_assert(offsetof(struct pyralog_stats, segments_corrupt) == 312, "offset");
-static_assert(sizeof(struct pyralog_stats) == 320, "size");
+static_assert(offsetof(struct pyralog_stats, direct_bytes) == 320, "offset");
+static_assert(sizeof(struct pyralog_stats) == 328, "size");
 
 struct pyralog_snapshot {
   double index;
@@ -394,6 +400,8 @@ pyralog_status pyralog_store_poll(
     struct pyralog_poll *out,
     uint8_t *completions,
     size_t completions_length);
+pyralog_status pyralog_store_start_write(
+    uint32_t store);
 pyralog_status pyralog_store_stats(
     uint32_t store,
     struct pyralog_stats *out);

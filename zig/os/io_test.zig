@@ -94,7 +94,7 @@ test "io: file contents, sizes and names round-trip (real files)" {
     try testing.expect(space.total > 0 and space.free <= space.total);
 }
 
-test "io: direct writes are visible to buffered reads (real files)" {
+test "io: alternating direct and buffered writes are visible to buffered reads (real files)" {
     var io: Real = .{};
     var directory: TestDirectory = .{};
     var buffers: [2][512]u8 = undefined;
@@ -109,19 +109,21 @@ test "io: direct writes are visible to buffered reads (real files)" {
 
     try io.allocate(file, 65536);
     var blocks: [4][direct_bytes]u8 align(direct_bytes) = undefined;
-    for (&blocks, 1..) |*block, value| block.* = @splat(@intCast(value));
     const reader = try io.open(path, .read);
     defer io.close(reader);
 
+    const support = try io.probe_direct_io(file, &blocks[3]);
     const vectors: [3][]const u8 = .{ &blocks[2], std.mem.sliceAsBytes(blocks[0..2]), &blocks[2] };
     var read: [5 * direct_bytes]u8 = undefined;
-    for ([_]Durability{ .unsynced, .synced }) |durability| {
-        try io.pwritev(file, &vectors, direct_bytes, durability);
-        try testing.expectEqual(read.len, try io.pread(reader, &read, 0));
-        const expected = [_]u8{ 0, 3, 1, 2, 3 };
-        for (expected, 0..) |value, nth| try testing.expectEqual(value, read[nth * direct_bytes]);
-        // The second iteration uses direct I/O if the file system supports it.
-        if (!try io.enable_direct_io(file, &blocks[3])) break;
+    // Each write replaces blocks that the last read has cached, and that may still be dirty.
+    for (0..8) |round| {
+        for (&blocks, 1..) |*block, value| block.* = @splat(@intCast(10 * round + value));
+        if (support != .none) try io.set_direct_io(file, round % 2 == 1);
+        try io.pwritev(file, &vectors, direct_bytes, if (round % 4 < 2) .unsynced else .synced);
+        const cached = io.pread_cached(reader, &read, 0);
+        try testing.expectEqual(read.len - cached, try io.pread(reader, read[cached..], cached));
+        for ([_]usize{ 3, 1, 2, 3 }, 1..) |value, nth| try testing.expectEqual(10 * round + value, read[nth * direct_bytes]);
+        if (support == .mixable) try testing.expectEqual(read.len, io.pread_cached(reader, &read, 0));
     }
 }
 

@@ -130,6 +130,10 @@ pub const Real = struct {
         return .at(path, position);
     }
 
+    pub fn pread_cached(_: *Real, _: File, _: []u8, _: u64) usize {
+        return 0;
+    }
+
     pub fn prefetch(_: *Real, _: File, _: u64, _: u32) void {}
 
     pub fn pwrite(io: *Real, file: File, bytes: []const u8, position: u64) Error!void {
@@ -144,8 +148,12 @@ pub const Real = struct {
         }
     }
 
-    pub fn enable_direct_io(_: *Real, _: File, _: []u8) Error!bool {
-        return false;
+    pub fn probe_direct_io(_: *Real, _: File, _: *[io_layer.direct_bytes]u8) Error!io_layer.DirectSupport {
+        return .none;
+    }
+
+    pub fn set_direct_io(_: *Real, _: File, _: bool) Error!void {
+        unreachable; // `probe_direct_io` finds no support
     }
 
     pub fn pwritev(

@@ -202,7 +202,7 @@ pub fn DataDirType(comptime IO: type) type {
             out.torn_bytes = @intCast(@min(torn, std.math.maxInt(u32)));
             out.disk_id = dir.identity.disk_id;
             out.cluster_id = dir.identity.cluster_id;
-            out.direct = @intFromBool(dir.log.writer.direct);
+            out.io_mode = @backingInt(dir.log.writer.choice.mode);
         }
 
         /// Records a clean shutdown if `clean` is set and every staged frame is durable.
@@ -465,7 +465,7 @@ pub fn DataDirType(comptime IO: type) type {
                 .read_slot_bytes = options.read_slot_bytes,
                 .mmap = options.flags & 1 != 0,
                 // Metadata writes are too small to benefit from direct I/O.
-                .direct = is_log and options.flags & 2 != 0,
+                .io_mode = if (is_log) @fromBackingInt(options.io_mode) else .buffered,
                 .flush_interval_ns = @as(u64, options.flush_interval_ms) * std.time.ns_per_ms,
                 .prezero_bytes_per_s = @as(u64, options.prezero_mib_per_s) << 20,
                 .retention_check_ns = @as(u64, options.retention_check_ms) * std.time.ns_per_ms,

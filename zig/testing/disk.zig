@@ -102,7 +102,7 @@ pub const Inode = struct {
             done += chunk.len;
             const untouched = block.current == null and block.durable == null;
             if (!untouched and !block.cached and chunk.len < block_size) inode.read_modify_writes += 1;
-            block.cached = true;
+            block.cached = !inode.is_direct;
             if (untouched and std.mem.allEqual(u8, chunk, 0)) continue;
             const target = try inode.make_writable(block);
             @memcpy(target[start..][0..chunk.len], chunk);
@@ -111,6 +111,14 @@ pub const Inode = struct {
                 block.dirty |= @as(u8, 1) << @intCast(sector);
             }
         }
+    }
+
+    /// Returns how many leading bytes of the range are in the page cache.
+    pub fn cached_bytes(inode: *const Inode, position: u64, count: usize) usize {
+        const blocks = inode.blocks.items;
+        var index: usize = @intCast(position / block_size);
+        while (index < blocks.len and index * block_size < position + count and blocks[index].cached) index += 1;
+        return @intCast(@min(count, index * block_size -| position));
     }
 
     /// Evicts clean blocks from the page cache.

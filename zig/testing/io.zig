@@ -89,8 +89,7 @@ pub const Options = struct {
     seed: u64,
     /// Disk capacity in bytes.
     capacity: u64 = 1 << 30,
-    /// Simulates a file system without direct I/O.
-    direct_unsupported: bool = false,
+    direct_support: layer.DirectSupport = .mixable,
 };
 
 const scheduled_max = 16;
@@ -121,6 +120,10 @@ pub const Disk = struct {
     has_power: bool = true,
     power_failures: u32 = 0,
     read_bytes: u64 = 0,
+    /// How often a file has switched between direct and buffered writes.
+    mode_changes: u64 = 0,
+    /// Whether `pread_cached` finds the blocks that writes have left in the page cache.
+    reports_cache: bool = false,
     prefetches: struct { calls: u64 = 0, bytes: u64 = 0 } = .{},
     /// Called before each read, write and sync, so that tests can interleave other threads' work.
     before_io: ?IoHook = null,
@@ -382,6 +385,17 @@ pub const Faulty = struct {
         return count;
     }
 
+    pub fn pread_cached(io: *Faulty, file: File, buffer: []u8, position: u64) usize {
+        const count = blk: {
+            const disk = io.lock_disk();
+            defer disk.mutex.unlock();
+
+            if (!disk.reports_cache) return 0;
+            break :blk (disk.inode_of(file) catch return 0).cached_bytes(position, buffer.len);
+        };
+        return if (count == 0) 0 else io.pread(file, buffer[0..count], position) catch 0;
+    }
+
     pub fn prefetch(io: *Faulty, file: File, position: u64, bytes: u32) void {
         const disk = io.lock_disk();
         defer disk.mutex.unlock();
@@ -402,6 +416,7 @@ pub const Faulty = struct {
         const fault = try disk.begin_call(.pwrite, inode.name);
         try disk.check_capacity(inode, position + bytes.len);
         if (bytes.len == 0) return;
+        if (inode.is_direct) assert(position % layer.direct_bytes == 0 and bytes.len % layer.direct_bytes == 0);
         const kind = fault orelse return write(inode, bytes, position);
         switch (kind) {
             .short_write => {
@@ -424,15 +439,20 @@ pub const Faulty = struct {
         }
     }
 
-    /// Simulated direct I/O only enforces the alignment rules on writes.
-    pub fn enable_direct_io(io: *Faulty, file: File, block: []u8) Error!bool {
-        assert(block.len == layer.direct_bytes);
+    pub fn probe_direct_io(io: *Faulty, _: File, _: *[layer.direct_bytes]u8) Error!layer.DirectSupport {
+        return io.disk.options.direct_support;
+    }
+
+    /// A direct write must be aligned, and drops its blocks from the page cache. Like any other, it is
+    /// durable only after a sync.
+    pub fn set_direct_io(io: *Faulty, file: File, is_on: bool) Error!void {
         const disk = io.lock_disk();
         defer disk.mutex.unlock();
 
+        assert(disk.options.direct_support != .none);
         const inode = try disk.inode_of(file);
-        inode.is_direct = !disk.options.direct_unsupported;
-        return inode.is_direct;
+        disk.mode_changes += @intFromBool(inode.is_direct != is_on);
+        inode.is_direct = is_on;
     }
 
     fn is_direct(io: *Faulty, file: File) Error!bool {
@@ -457,7 +477,6 @@ pub const Faulty = struct {
         defer allocator.free(whole);
 
         if (try io.is_direct(file)) for (buffers) |buffer| {
-            assert(position % layer.direct_bytes == 0);
             assert(buffer.len % layer.direct_bytes == 0);
             assert(@intFromPtr(buffer.ptr) % layer.direct_bytes == 0);
         };

@@ -181,8 +181,10 @@ pub const Model = struct {
         if (model.disk.options.seed % 4 >= 2) open_options.initial_file_bytes = segment_bytes / 2;
         open_options.merge_bytes_per_s = model.merge_bytes_per_s;
         if (model.mapped) open_options.flags |= 1;
-        // Alternate between direct and buffered writes across restarts.
-        if ((model.disk.options.seed + model.boot_count) % 2 == 0) open_options.flags |= 2;
+        // The restarts take turns: direct writes, buffered writes, and twice both in the same files.
+        const modes = [_]abi.IoMode{ .direct, .buffered, .mixed, .mixed };
+        open_options.io_mode = @backingInt(modes[(model.disk.options.seed + model.boot_count) % modes.len]);
+        model.disk.reports_cache = model.disk.options.seed % 3 == 1;
         model.disk.before_io = .{ .context = model, .call = interleave };
         const status = model.dir.open("/data", &open_options, &model.opened);
         model.is_open = status == .ok;

@@ -64,18 +64,18 @@ export fn sim_disk_free(node: u32) void {
     nodes[node] = null;
 }
 
-/// Opens the store, with direct I/O if `direct` is 1. `out`: recovered log end position, number of
+/// Opens the store with an `IoMode`. `out`: recovered log end position, number of
 /// corrupt ranges.
-export fn sim_start(node: u32, direct: u32, out: [*]f64) i32 {
+export fn sim_start(node: u32, io_mode: u32, out: [*]f64) i32 {
     const self = nodes[node].?;
     self.dir.io = .{ .disk = &self.disk };
     self.dir.threads = false;
     self.dir.wall_ms = null;
     var opened: abi.OpenResult = .{};
     var chosen = options;
-    if (direct == 1) chosen.flags |= 2;
+    chosen.io_mode = io_mode;
     const status = self.dir.open("/data", &chosen, &opened);
-    std.debug.assert(status != .ok or opened.direct == direct);
+    std.debug.assert(status != .ok or opened.io_mode == io_mode);
     if (status == .ok) self.dir.log.options.mark_idle_ns = 5 * std.time.ns_per_ms;
     out[0] = opened.log_tail;
     out[1] = @floatFromInt(opened.corrupt_ranges);

@@ -96,7 +96,13 @@ export interface ConfigInput {
 const otherVariables = new Set([
   ...["PYRALOG_BOOTSTRAP", "PYRALOG_HTTP", "PYRALOG_PROFILE", "PYRALOG_URL"],
   ...["PYRALOG_USER", "PYRALOG_PASSWORD", "PYRALOG_TOKEN"],
-  ...["PYRALOG_NATIVE_LIB", "PYRALOG_TRACE_FFI", "PYRALOG_ZIG", positionVariable],
+  ...[
+    "PYRALOG_NATIVE_LIB",
+    "PYRALOG_TRACE_FFI",
+    "PYRALOG_TEST_MIXED_IO",
+    "PYRALOG_ZIG",
+    positionVariable,
+  ],
 ]);
 
 /** Kafka configs that are accepted as aliases of a Pyralog setting. */

@@ -521,9 +521,9 @@ export const configKeys = {
       "Read sealed segments through mmap. An I/O error then raises SIGBUS instead of returning an error.",
     ),
     io: choice(
-      "buffered",
-      ["buffered", "direct"],
-      "How segments are written. `direct` bypasses the page cache with O_DIRECT, and needs a file system that supports it, such as ext4 or XFS on Linux. It saves CPU, but consumers that lag then read from disk.",
+      "auto",
+      ["auto", "buffered", "direct"],
+      "How segments are written. `buffered` uses the page cache. `direct` bypasses it with O_DIRECT, which saves CPU, but consumers that lag then read from disk. `auto` bypasses it on ext4 and XFS while large batches arrive fast and no consumer lags.",
     ),
     full_fsync: boolean(
       true,

@@ -14,6 +14,11 @@ const engineMetrics = [
   ["sync_seconds_max", "sync_ns_max", "Duration of the longest sync."],
   ["write_seconds_total", "write_ns_total", "Time in writes that do not sync."],
   ["written_bytes_total", "written_bytes", "Bytes written to segments."],
+  [
+    "direct_written_bytes_total",
+    "direct_bytes",
+    "Those of the bytes written that used direct I/O.",
+  ],
   ["prezeroed_bytes_total", "prezeroed_bytes", "Zeros written to preallocate segments."],
   ["tail_cache_hits_total", "ring_hits", "Reads served from the write buffer."],
   ["tail_cache_misses_total", "ring_misses", "Reads served from segment files."],

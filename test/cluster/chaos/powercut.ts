@@ -1,5 +1,5 @@
-// `bun run powercut --rounds N --fs ext4|xfs [--io buffered|direct] [--seed S]` simulates power
-// loss under load. Requires root. Prints a JSON summary and exits with 1 on a violation.
+// `bun run powercut --rounds N --fs ext4|xfs [--io mixed|buffered|direct] [--seed S]` simulates
+// power loss under load. Requires root. Prints a JSON summary and exits with 1 on a violation.
 // `--workload reclaim` aims the cuts at segment merges and compaction.
 
 import { parseArgs } from "node:util";
@@ -13,7 +13,7 @@ const { values } = parseArgs({
     rounds: { type: "string", default: "40" },
     workload: { type: "string", default: "produce" },
     fs: { type: "string", default: "ext4" },
-    io: { type: "string", default: "buffered" },
+    io: { type: "string", default: "mixed" },
     seed: { type: "string", default: String(Date.now() % 2 ** 31) },
   },
 });
@@ -21,8 +21,8 @@ if (values.fs !== "ext4" && values.fs !== "xfs") {
   console.error(`--fs is ext4 or xfs, not ${values.fs}`);
   process.exit(2);
 }
-if (values.io !== "buffered" && values.io !== "direct") {
-  console.error(`--io is buffered or direct, not ${values.io}`);
+if (values.io !== "mixed" && values.io !== "buffered" && values.io !== "direct") {
+  console.error(`--io is mixed, buffered or direct, not ${values.io}`);
   process.exit(2);
 }
 if (values.workload !== "produce" && values.workload !== "reclaim") {

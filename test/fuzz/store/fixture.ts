@@ -23,7 +23,7 @@ const options: DirectoryOptions = {
   ringBytes: 1024 * 1024,
   indexInterval: 4096,
   enableMmap: true,
-  direct: false,
+  io: "auto",
   flushIntervalMs: 5,
   retentionCheckMs: 60_000,
   scrubBytesPerSecond: 0,

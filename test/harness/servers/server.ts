@@ -22,6 +22,8 @@ export interface ServerOptions {
   readonly authorization?: { readonly superUser: string; readonly allowsUnprotected: boolean };
   /** Survives `dispose`. Defaults to a temporary folder. */
   readonly dataDir?: string;
+  /** Further environment variables. */
+  readonly env?: Readonly<Record<string, string>>;
 }
 
 /** How to start one kind of server and detect that it is ready. */
@@ -57,6 +59,7 @@ export class Server {
   readonly #kind: ServerKind;
   readonly #folder: string;
   readonly #launcher: Launcher;
+  #env: ServerOptions["env"];
   #child: Child | undefined;
   #port = 0;
 
@@ -72,7 +75,9 @@ export class Server {
     const folder = scratchDir(kind.name);
     const dataDir = options.dataDir ?? join(folder, "data");
     mkdirSync(dataDir, { recursive: true });
-    return new Server(kind, folder, dataDir, await kind.prepare(options, folder, dataDir));
+    const server = new Server(kind, folder, dataDir, await kind.prepare(options, folder, dataDir));
+    server.#env = options.env;
+    return server;
   }
 
   static async start(options: ServerOptions = {}, kind = kindUnderTest): Promise<Server> {
@@ -120,6 +125,7 @@ export class Server {
     this.#child = new Child({
       command: await this.#launcher.command(this.#port, this.executable),
       logPath,
+      ...(this.#env && { env: this.#env }),
     });
     this.runs.push(this.#child);
   }

@@ -579,7 +579,7 @@ pub fn RecoveryType(comptime Store: type) type {
             store.durable.store(recovery.end, .seq_cst);
             Store.Writer.enter(store, file_id);
             store.writer.offset = offset;
-            try Store.Writer.select_io_mode(store);
+            try Store.Writer.probe_io_mode(store);
             store.writer.marked = recovery.end;
             store.streams.collect_free();
             return recovery.resolve_prepared();

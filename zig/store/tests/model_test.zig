@@ -10,7 +10,7 @@ const seeds = model_zig.seeds;
 /// Seeds from this one on enable segment merges.
 const merge_seed_first = 1000;
 
-const History = struct { merges: u64 = 0, scrubbed_bytes: u64 = 0, switches: u64 = 0, hash: u64 = 0 };
+const History = struct { merges: u64 = 0, scrubbed_bytes: u64 = 0, switches: u64 = 0, mode_changes: u64 = 0, hash: u64 = 0 };
 
 fn run(seed: u64, boots: u32, steps: u32) !History {
     var model: Model = undefined;
@@ -33,6 +33,7 @@ fn run(seed: u64, boots: u32, steps: u32) !History {
     }
     try model.start_and_check();
     history.switches = model.switches;
+    history.mode_changes = model.disk.mode_changes;
     history.hash = model.disk.hash();
     return history;
 }
@@ -72,14 +73,17 @@ test "model: the store matches the model across shutdowns, kills and power failu
     const range = seeds(0, 40);
     var scrubbed_bytes: u64 = 0;
     var switches: u64 = 0;
+    var mode_changes: u64 = 0;
     for (range[0]..range[1]) |seed| {
         const history = try run(seed, 6, 200);
         scrubbed_bytes += history.scrubbed_bytes;
         switches += history.switches;
+        mode_changes += history.mode_changes;
     }
     if (range[1] - range[0] < 40) return;
-    // Check coverage: the runs must have scrubbed data and interleaved threads.
+    // Check coverage: the runs must have scrubbed data, interleaved threads and mixed the I/O modes.
     try testing.expect(scrubbed_bytes > 0);
+    try testing.expect(mode_changes > 30 * (range[1] - range[0]));
     try testing.expect(switches > 100 * (range[1] - range[0]));
 }
 

@@ -149,6 +149,16 @@ test "shared scans: a replay of all streams reads sequentially, and no replay co
     try testing.expect(scanned.operations < separate.operations * 3 / 2);
     try testing.expect(scanned.bytes < separate.bytes + 8 * stored_bytes);
 
+    // Every read is slow here, as after losing the CPU. If the kernel reports hits, nothing is read twice.
+    node.disk.reports_cache = true;
+    node.log().reader.continuations = .{};
+    const prefetches = node.disk.prefetches.calls;
+    _ = try replay(node, .{ .count = stream_count, .cache_bytes = 0 });
+    try testing.expectEqual(prefetches, node.disk.prefetches.calls);
+    try testing.expectEqual(null, node.log().reader.shared_scans.last_claim);
+    try testing.expectEqual(0, node.log().reader.continuations.count);
+    node.disk.reports_cache = false;
+
     const repair = try replay(node, .{ .count = stream_count, .cache_bytes = span_bytes / 4, .kind = .replica_read });
     try testing.expect(repair.bytes < 2 * stored_bytes);
 }

@@ -70,14 +70,13 @@ const Node = struct {
     dir: *DataDir,
     opened: abi.OpenResult,
 
-    /// `direct` enables direct I/O if the file system supports it.
-    fn open(temp_dir: *const TempDir, direct: bool) !Node {
+    fn open(temp_dir: *const TempDir, io_mode: abi.IoMode) !Node {
         const dirs = try memory.reserve(DataDir, 1);
         dirs[0].io = .{};
         dirs[0].threads = true;
         var node: Node = .{ .dir = &dirs[0], .opened = .{} };
         var chosen = options;
-        if (direct) chosen.flags |= 2;
+        chosen.io_mode = @backingInt(io_mode);
         try testing.expectEqual(.ok, node.dir.open(temp_dir.path(), &chosen, &node.opened));
         return node;
     }
@@ -172,7 +171,7 @@ test "store: appended batches become durable and are readable after a restart" {
     try temp_dir.init();
     defer temp_dir.remove();
 
-    var node = try Node.open(&temp_dir, true);
+    var node = try Node.open(&temp_dir, .mixed);
     try testing.expectEqual(0, node.opened.boot_kind);
     const entry = try node.open_stream(3);
     try testing.expectEqual(1, entry.flags);
@@ -207,7 +206,7 @@ test "store: appended batches become durable and are readable after a restart" {
         }
         try testing.expectEqual(count, offset);
         try node.close(boot % 2 == 0);
-        node = try Node.open(&temp_dir, boot != 1);
+        node = try Node.open(&temp_dir, if (boot == 1) .buffered else .direct);
         const kind: u32 = if (boot % 2 == 0) 1 else 2;
         try testing.expectEqual(kind, node.opened.boot_kind);
         const reopened = try node.open_stream(3);

@@ -1,4 +1,4 @@
-//! Counts the writer's syncs. The test runs the writer's steps itself, on a simulated disk.
+//! Counts the writer's syncs and its direct writes. The test runs the writer's steps itself, on a simulated disk.
 
 const std = @import("std");
 const testing = std.testing;
@@ -6,6 +6,8 @@ const abi = @import("../../abi/abi_types.zig");
 const batches = @import("../../testing/batches.zig");
 const data_dir = @import("../data_dir.zig");
 const faulty = @import("../../testing/io.zig");
+const io_choice = @import("../write/io_choice.zig");
+const ReadRequest = @import("../read/tail.zig").ReadRequest;
 const memory = @import("../../os/memory.zig");
 
 const DataDir = data_dir.DataDirType(faulty.Faulty);
@@ -16,6 +18,7 @@ const Node = struct {
     dir: *DataDir,
     stream: u32 = 0,
     end: i64 = 0,
+    may_wait: bool = false,
 
     fn init(node: *Node, ring_bytes: u32) !void {
         node.* = .{
@@ -28,6 +31,7 @@ const Node = struct {
         var options = @import("store_test.zig").options;
         options.log_segment_bytes = 32 << 20;
         options.log_ring_bytes = ring_bytes;
+        options.io_mode = @backingInt(abi.IoMode.auto);
         var opened: abi.OpenResult = .{};
         try testing.expectEqual(.ok, node.dir.open("/data", &options, &opened));
         var entry: abi.StreamEntry = undefined;
@@ -55,6 +59,7 @@ const Node = struct {
             .stream = node.stream,
             .epoch = 1,
             .needs_sync = true,
+            .may_wait = node.may_wait,
             .count = 1,
             .base = node.end,
             .high_watermark = 0,
@@ -83,6 +88,61 @@ test "writer: one sync covers a backlog of up to 16 MiB" {
     try node.append(17 * 16);
     try testing.expectEqual(2, node.syncs_after(0));
     try testing.expectEqual(node.dir.log.staged.load(.seq_cst), node.dir.log.durable.load(.seq_cst));
+}
+
+test "writer: batches that may wait start a write on request, at 256 KiB, or at the stop" {
+    var node: Node = undefined;
+    try node.init(32 << 20);
+    defer node.deinit();
+
+    const store = &node.dir.log;
+    node.may_wait = true;
+    try node.append(3);
+    try testing.expectEqual(0, node.syncs_after(0));
+    Store.Writer.start_write(store);
+    // A later turn does not hold back the earlier one.
+    try node.append(1);
+    try testing.expectEqual(1, node.syncs_after(0));
+    try node.append(3);
+    try testing.expectEqual(0, node.syncs_after(0));
+    try node.append(1);
+    try testing.expectEqual(1, node.syncs_after(0));
+    try node.append(1);
+    try testing.expect(store.stop());
+}
+
+test "writer: a fast load turns direct, without reading a block, until a consumer falls behind" {
+    var node: Node = undefined;
+    try node.init(4 << 20);
+    defer node.deinit();
+
+    const store = &node.dir.log;
+    const direct_bytes = &store.writer.counters.direct_bytes;
+    var first_direct: i64 = 0;
+    while (direct_bytes.load(.monotonic) < 2 * io_choice.lagging_bytes_min) {
+        if (direct_bytes.load(.monotonic) == 0) first_direct = node.end;
+        // The small group is buffered.
+        for ([_]u32{ 15, 1 }) |count| {
+            try node.append(count);
+            _ = node.syncs_after(1);
+            while (Store.Maintenance.step(store)) {}
+        }
+    }
+    try testing.expectEqual(io_choice.window_bytes >> 16, first_direct);
+    try testing.expect(node.disk.mode_changes > 16);
+    try testing.expectEqual(0, node.disk.read_modify_writes(".seg"));
+
+    const query: ReadRequest = .{ .stream = node.stream, .offset = first_direct - 1, .limit = node.end, .bytes_max = 1 << 20, .min_one_batch = true };
+    var cursor: Store.Reader.Cursor = .init(store, query, store.reader.scratch);
+    while (cursor.next()) |_| {}
+    try testing.expectEqual(node.end, cursor.next_offset);
+    cursor.deinit();
+    try node.append(1);
+    _ = node.syncs_after(1);
+    const before = direct_bytes.load(.monotonic);
+    try node.append(15);
+    _ = node.syncs_after(1);
+    try testing.expectEqual(before, direct_bytes.load(.monotonic));
 }
 
 test "writer: a light load syncs once per batch, and once more for the mark after 100 idle ms" {

@@ -21,10 +21,15 @@ const crc32c = @import("../../codec/crc32c.zig").crc32c;
 const link_none = streams.link_none;
 const Status = @import("../../abi/status.zig").Status;
 
+/// A group of this size is worth its sync, so it does not wait for more batches.
+const waiting_bytes_max = 256 << 10;
+
 pub const Batch = struct {
     stream: u32,
     epoch: u32,
     needs_sync: bool,
+    /// More batches follow at once, and then the caller calls `Writer.start_write`.
+    may_wait: bool = false,
     count: u32,
     base: i64,
     high_watermark: i64,
@@ -102,6 +107,8 @@ pub fn AppendType(comptime Store: type) type {
             store.stats.appends += 1;
             store.stats.append_bytes += @floatFromInt(length);
             publish(store, claim, out);
+            const unwritten_bytes = claim.segment.end_position() -| store.written.load(.monotonic);
+            if (!batch.may_wait or unwritten_bytes >= waiting_bytes_max) Store.Writer.start_write(store);
             return .ok;
         }
 
@@ -318,6 +325,7 @@ pub fn AppendType(comptime Store: type) type {
             const position = claim.segment.first_position + claim.offset;
             apply_state(store, claim.header, position);
             publish(store, claim, out);
+            Store.Writer.start_write(store);
         }
 
         /// Applies a state frame, on append and on replay.
@@ -377,7 +385,6 @@ pub fn AppendType(comptime Store: type) type {
             const position = claim.segment.end_position();
             out.* = result_of(store, position);
             store.staged.store(position, .seq_cst);
-            store.writer_wakeup.notify();
             if (Store.Allocation.is_low(store, claim.segment)) store.maintenance_wakeup.notify();
         }
 

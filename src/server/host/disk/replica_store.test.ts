@@ -58,7 +58,7 @@ function start(): void {
     ringBytes: 1024 * 1024,
     indexInterval: 4096,
     enableMmap: false,
-    direct: false,
+    io: "auto",
     flushIntervalMs: 10,
     retentionCheckMs: 300_000,
     scrubBytesPerSecond: 0,

@@ -26,6 +26,7 @@ import { diskRequestsQueuedMax, peerRequestMsMax } from "../../../limits/limits.
 import { type Completion, Status, type Store } from "../../../storage/storage.ts";
 import { batchBaseOffset, batchCrc, batchHeaderBytes } from "../../../wire/batch.ts";
 import type { Input } from "../../../contracts/host/node_contract.ts";
+import { GroupStarter } from "./group_starter.ts";
 import type { Streams } from "./streams.ts";
 
 /** When a batch counts as stored: once synced, or once in the page cache. */
@@ -78,6 +79,7 @@ interface Truncation {
 }
 
 export class ReplicaStore {
+  readonly groups: GroupStarter;
   readonly #store: Store;
   readonly #streams: Streams;
   readonly #input: (input: Input) => void;
@@ -95,6 +97,7 @@ export class ReplicaStore {
     this.#newId = newId;
     this.#input = input;
     this.#store = store;
+    this.groups = new GroupStarter(store);
     this.#streams = streams;
   }
 
@@ -113,7 +116,8 @@ export class ReplicaStore {
   ): LogPosition | null {
     if (this.hasPendingTruncation(slot)) return null;
     const stream = this.#streams.of(slot);
-    return this.#store.append(stream, epoch, base, count, highWatermark, sync, batch);
+    const mayWait = this.groups.onAppend();
+    return this.#store.append(stream, epoch, base, count, highWatermark, sync, batch, mayWait);
   }
 
   /** Stages a fence after all staged batches. Returns null if the store cannot take it now. */

@@ -56,7 +56,7 @@ function open(name: string): TestNode {
     ringBytes: 1024 * 1024,
     indexInterval: 4096,
     enableMmap: false,
-    direct: false,
+    io: "auto",
     flushIntervalMs: 1000,
     retentionCheckMs: 10,
     scrubBytesPerSecond: 0,

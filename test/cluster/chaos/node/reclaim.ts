@@ -17,7 +17,8 @@ import { Server } from "../../../harness/servers/server.ts";
 import { until } from "../../../harness/until.ts";
 import { Random } from "../payload.ts";
 import { type FileSystem, Volume } from "../volume.ts";
-import type { Io } from "./scenarios.ts";
+import type { IoMode } from "../../../../src/storage/storage.ts";
+import { withIo } from "./io_mode.ts";
 
 const mib = 1024 * 1024;
 const keyCount = 500;
@@ -174,7 +175,7 @@ async function waitFor(target: Target, dataDir: string, random: Random): Promise
 /** Runs the rounds on one data directory. Throws at the first violation. */
 export async function powercutReclaim(
   fs: FileSystem,
-  io: Io,
+  io: IoMode,
   rounds: number,
   seed: number,
 ): Promise<ReclaimSummary> {
@@ -186,7 +187,7 @@ export async function powercutReclaim(
   const volume = new Volume(fs, "1G");
   const server = await Server.create({
     dataDir: join(volume.path, "data"),
-    node: { "storage.segment_max_size": 16 * mib, "storage.merge_rate": 2 * mib, "storage.io": io },
+    ...withIo(io, { "storage.segment_max_size": 16 * mib, "storage.merge_rate": 2 * mib }),
     kafka: { "log.cleaner.backoff.ms": 100 },
   });
   try {

@@ -12,8 +12,8 @@ const testMsMax = 600_000;
 const seed = 20_260_101;
 
 const variants = [
-  ["ext4", "buffered"],
-  ["xfs", "direct"],
+  ["ext4", "mixed"],
+  ["xfs", "mixed"],
 ] as const;
 for (const [fs, io] of variants) {
   test(
@@ -46,7 +46,7 @@ if (!testsKafka) {
   test(
     "chaos: power cuts during merges and compaction lose nothing",
     async () => {
-      const summary = await powercutReclaim("ext4", "buffered", 4, seed);
+      const summary = await powercutReclaim("ext4", "auto", 4, seed);
       expect(summary.compactedAway).toBeGreaterThan(0);
     },
     testMsMax,

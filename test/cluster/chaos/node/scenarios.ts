@@ -1,6 +1,8 @@
 // The single-node fault scenarios: power loss, kill -9 and a full disk. Segments are small so that
 // rounds cross segment boundaries.
 
+import type { IoMode } from "../../../../src/storage/storage.ts";
+import { withIo } from "./io_mode.ts";
 import { FullDisks, type FullDiskStats, Kills, PowerCuts } from "./injectors.ts";
 import { runRounds, type Summary } from "./rounds.ts";
 import type { LossMode, FileSystem } from "../volume.ts";
@@ -21,17 +23,19 @@ function alternating(): () => LossMode {
   };
 }
 
-/** Whether the log is written through the page cache or with direct I/O. */
-export type Io = "buffered" | "direct";
-
-export function powercut(fs: FileSystem, io: Io, rounds: number, seed: number): Promise<Summary> {
+export function powercut(
+  fs: FileSystem,
+  io: IoMode,
+  rounds: number,
+  seed: number,
+): Promise<Summary> {
   const nextDrop = alternating();
   return runRounds({
     name: `powercut-${fs}-${io}`,
     rounds,
     seed,
     injector: () => new PowerCuts(fs, nextDrop),
-    server: { kafka, node: { ...node, "storage.io": io }, broker: syncEveryBatch },
+    server: { kafka, ...withIo(io, node), broker: syncEveryBatch },
   });
 }
 

@@ -72,7 +72,7 @@ export class EngineStore extends ModelStore {
   readonly #engine: Engine;
   readonly #node: NodeId;
   readonly #durability: Durability;
-  readonly #isDirect: boolean;
+  readonly #ioMode: number;
   #seed: number;
   #streams = new Map<Slot, number>();
   #tail = 0;
@@ -80,15 +80,9 @@ export class EngineStore extends ModelStore {
   /** The engine deduplicates only recent batches, so an old one can be stored twice. */
   readonly #storedTwice = new WeakSet<StoredBatch>();
 
-  constructor(
-    engine: Engine,
-    node: NodeId,
-    seed: number,
-    durability: Durability,
-    isDirect: boolean,
-  ) {
+  constructor(engine: Engine, node: NodeId, seed: number, durability: Durability, ioMode: number) {
     super();
-    this.#isDirect = isDirect;
+    this.#ioMode = ioMode;
     this.#engine = engine;
     this.#node = node;
     this.#seed = seed;
@@ -108,7 +102,7 @@ export class EngineStore extends ModelStore {
   }
 
   #start(): void {
-    const status = this.#engine.sim_start(this.#node, Number(this.#isDirect), out);
+    const status = this.#engine.sim_start(this.#node, this.#ioMode, out);
     const [tail = 0, corruptRanges] = out;
     if (status !== Status.ok || corruptRanges !== 0)
       fail(
@@ -389,11 +383,11 @@ export class EngineStore extends ModelStore {
 export class EngineDisks {
   readonly #engine: Engine;
   readonly #seed: number;
-  readonly #isDirect: boolean;
+  readonly #ioMode: number;
   readonly #disks: EngineStore[] = [];
 
-  constructor(engine: Engine, seed: number, isDirect: boolean) {
-    this.#isDirect = isDirect;
+  constructor(engine: Engine, seed: number, ioMode: number) {
+    this.#ioMode = ioMode;
     this.#engine = engine;
     this.#seed = seed;
   }
@@ -404,7 +398,7 @@ export class EngineDisks {
       node,
       (this.#seed * 64 + node) >>> 0,
       durability,
-      this.#isDirect,
+      this.#ioMode,
     );
     this.#disks.push(disk);
     return disk;

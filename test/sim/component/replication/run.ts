@@ -1,5 +1,6 @@
 // Runs the replication simulation from a seed or from a saved fault schedule.
 
+import { ioModes } from "../../../../src/storage/storage.ts";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { Overrides, Trace } from "../../simulators.ts";
@@ -27,7 +28,7 @@ function run(options: Options, trace: Trace): Outcome {
 
 /**
  * Runs one seed, and throws on a violation. `overrides` can set `strategy`, `os` and any of `Rates`.
- * With an engine, `io` is "buffered" or "direct", and otherwise odd seeds use direct I/O.
+ * With an engine, `io` is one of `ioModes`, and otherwise the seeds take turns.
  */
 export function simulate(
   seed: number,
@@ -36,9 +37,10 @@ export function simulate(
   engine: Engine | null = null,
 ): Outcome {
   if (engine === null) return run(optionsOf(seed, overrides), trace);
-  const { io = seed % 2 === 1 ? "direct" : "buffered", ...others } = overrides;
-  if (io !== "buffered" && io !== "direct") throw new Error("io must be buffered or direct");
-  const disks = new EngineDisks(engine, seed, io === "direct");
+  const { io = ioModes[seed % ioModes.length], ...others } = overrides;
+  const ioMode = ioModes.findIndex((mode) => mode === io);
+  if (ioMode < 0) throw new Error(`io must be one of ${ioModes.join(", ")}`);
+  const disks = new EngineDisks(engine, seed, ioMode);
   try {
     return run({ ...optionsOf(seed, others), disk: disks.make }, trace);
   } finally {
