@@ -6,7 +6,8 @@
 import { readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 
-const { system, entry, mode, address, name, jobs, handlerMs, concurrency, workers, pid } = JSON.parse(process.argv[2]);
+const { system, entry, mode, address, name, pid, ...load } = JSON.parse(process.argv[2]);
+const { jobs, handlerMs, concurrency, workers, keys, stuckJobs = 0 } = load;
 const library = await import(entry);
 const value = { text: "x".repeat(89) };
 
@@ -22,10 +23,22 @@ const systems = {
   async pyralog() {
     const client = new library.Client({ bootstrap: [address] });
     const queue = client.queue(name);
-    if (mode === "fill") await queue.declare();
+    if (mode === "fill") await queue.declare(keys ? { orderBy: "key", partitions: 1, backoffMs: 60_000 } : {});
+    let sentCount = 0;
+    const send = () => {
+      for (let i = 0; i < stuckJobs / jobs; i += 1) void queue.send(value, { key: "stuck" });
+      return keys ? queue.send(value, { key: `key-${sentCount++ % keys}` }) : queue.send(value);
+    };
+    const offsets = new Map();
+    const handleInOrder = (job) => {
+      if (job.key === "stuck") throw new Error("stuck");
+      if (job.offset <= offsets.get(job.key)) process.exit(1);
+      offsets.set(job.key, job.offset);
+      return handle(job.value);
+    };
     return {
-      add: (count) => Promise.all(Array.from({ length: count }, () => queue.send(value))),
-      work: () => void queue.work((job) => handle(job.value), { concurrency }),
+      add: (count) => Promise.all(Array.from({ length: count }, send)),
+      work: () => void queue.work(keys ? handleInOrder : (job) => handle(job.value), { concurrency, onError() {} }),
       close: () => client.close(),
     };
   },

@@ -17,17 +17,40 @@ import { cached, needNode, needTool, npmInstall, root } from "../../test/harness
 import { until } from "../../test/harness/until.ts";
 import { median } from "../harness/stats.ts";
 
-const { rounds, idle } = new Command("bun run bench:queue")
+const { rounds, idle, ordered, scale } = new Command("bun run bench:queue")
   .option("--rounds <count>", "runs of each system, of which the median counts", Number, 3)
   .option("--idle", "measure 200 workers without jobs instead")
+  .option("--ordered", "order Pyralog's queue by key, in one partition; BullMQ's has no order")
+  .option("--scale <factor>", "multiplies the numbers of jobs", Number, 1)
   .parse()
-  .opts<{ rounds: number; idle?: true }>();
-const loads = idle
-  ? [{ handlerMs: 0, concurrency: 1, jobs: 0, workers: 200 }]
-  : [
-      { handlerMs: 0, concurrency: 100, jobs: 50_000 },
-      { handlerMs: 50, concurrency: 100, jobs: 20_000 },
-    ];
+  .opts<{ rounds: number; idle?: true; ordered?: true; scale: number }>();
+
+interface Load {
+  readonly title: string;
+  readonly handlerMs: number;
+  readonly concurrency: number;
+  readonly jobs: number;
+  readonly workers?: number;
+  /** The jobs have this many keys, in turn. */
+  readonly keys?: number;
+  /** Further jobs of one key whose first job always fails. They are evenly spread among the others. */
+  readonly stuckJobs?: number;
+}
+
+const plain = { handlerMs: 0, concurrency: 100 };
+const manyKeys = { ...plain, jobs: 100_000 * scale, keys: 10_000 };
+const loads: readonly Load[] = idle
+  ? [{ title: "idle", handlerMs: 0, concurrency: 1, jobs: 0, workers: 200 }]
+  : ordered
+    ? [
+        { title: "10,000 keys", ...manyKeys },
+        { title: "10,000 keys and a stuck one", ...manyKeys, stuckJobs: 1_000_000 * scale },
+        { title: "one key", handlerMs: 0, concurrency: 1, jobs: 2000 * scale, keys: 1 },
+      ]
+    : [
+        { title: "0 ms", ...plain, jobs: 50_000 * scale },
+        { title: "50 ms", ...plain, handlerMs: 50, jobs: 20_000 * scale },
+      ];
 const packages = { bullmq: "6.9.0", ioredis: "5.8.2" };
 
 exitOnSignals();
@@ -60,9 +83,10 @@ const figures = new Map<string, number[][]>();
 try {
   await until("Redis is ready", () => redis.log().includes("Ready to accept"));
   for (let round = 0; round < rounds; round += 1)
-    for (const load of loads)
+    for (const [index, load] of loads.entries())
       for (const { pid, ...target } of systems) {
-        const name = `jobs-${round}-${load.handlerMs}`;
+        if (load.stuckJobs !== undefined && target.system === "bullmq") continue;
+        const name = `jobs-${round}-${index}`;
         const run = (mode: string) =>
           output(
             [
@@ -87,7 +111,7 @@ try {
         const cpu = [workerCpu, treeCpuSeconds(pid) - before].map(
           (each) => (1e6 * each) / load.jobs,
         );
-        const key = `${load.handlerMs} ms, ${target.system}`;
+        const key = `${load.title}, ${target.system}`;
         figures.set(key, [...(figures.get(key) ?? []), [load.jobs / seconds, ...cpu]]);
       }
 } finally {

@@ -40,6 +40,7 @@ export const DeclareQueue = api("DeclareQueue", {
     deadLetterTopic: string,
     /** Whether the cluster's default retention leaves the queue's unfinished jobs alone. */
     isHeld: bool,
+    isOrdered: bool,
   },
 });
 export type DeclareQueueRequest = RequestOf<typeof DeclareQueue>;

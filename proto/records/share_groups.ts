@@ -43,6 +43,14 @@ export const deliveryState = {
   /** These two need feature level 9. */
   backoffs: struct({ count: int32, end: int64 }).nullable().default(null).tag(2),
   locks: array({ from: int64, to: int64, holder: string }).tag(3),
+  /** Needs feature level 9, like the config that selects it. */
+  ordered: struct({
+    ...{ scanOffset: int64, unfinished: int64, retried: int32, archiving: int32 },
+    ...{ keys: bytes, holders: array(string) },
+  })
+    .nullable()
+    .default(null)
+    .tag(20),
 };
 
 /** Orders the loads and saves of one partition. `request` increases within a leader epoch. */

@@ -25,6 +25,8 @@ export interface QueueSettings {
   readonly maxBackoffMs?: number | undefined;
   /** Gets a job after its last attempt. With null, the job is dropped. Default "dlq." and the group. */
   readonly deadLetterTopic?: string | null | undefined;
+  /** With "key", the jobs of each key run one at a time and in order, and the partition count is fixed. Default "none". */
+  readonly orderBy?: "key" | "none" | undefined;
 }
 
 /** The settings that a queue has after a declaration. */
@@ -34,6 +36,7 @@ export interface DeclaredQueue extends QueueId {
   readonly backoffMs: number;
   readonly maxBackoffMs: number;
   readonly deadLetterTopic: string | null;
+  readonly orderBy: "key" | "none";
   /**
    * Whether the cluster's default retention leaves unfinished jobs alone. That needs AlterConfigs on the
    * topic, and a cluster whose upgrade to 0.9.0 is finalized.
@@ -57,6 +60,7 @@ export async function declareQueue(
       [QueueConfig.attempts]: settings.attempts,
       [QueueConfig.backoffMs]: settings.backoffMs,
       [QueueConfig.backoffMsMax]: settings.maxBackoffMs,
+      [QueueConfig.order]: settings.orderBy,
       [QueueConfig.deadLetterTopic]:
         settings.deadLetterTopic === null ? "" : settings.deadLetterTopic,
     }),
@@ -67,7 +71,8 @@ export async function declareQueue(
     `queue ${topic}`,
   );
   const retries = { attempts, backoffMs, maxBackoffMs, deadLetterTopic: deadLetterTopic || null };
-  return { topic, group, partitions, ...retries, holdsJobs: isHeld };
+  const orderBy = response.isOrdered ? "key" : "none";
+  return { topic, group, partitions, ...retries, orderBy, holdsJobs: isHeld };
 }
 
 /** Call before a worker's first fetch from the topic. Apache Kafka keeps its own defaults. */

@@ -16,6 +16,7 @@ export interface DeclareOptions {
   readonly maxBackoff?: string;
   readonly deadLetterTopic?: string;
   readonly dropFailed?: boolean;
+  readonly orderBy?: "key" | "none";
 }
 
 export async function retry(
@@ -52,6 +53,7 @@ export async function declare(
     backoffMs: duration(options.backoff),
     maxBackoffMs: duration(options.maxBackoff),
     deadLetterTopic: dropFailed ? null : deadLetterTopic,
+    orderBy: options.orderBy,
   };
   await withClient(target, async (client) => {
     const queue = await client.queue(topic, { group }).declare(settings);
@@ -59,6 +61,7 @@ export async function declare(
       ["Topic", queue.topic],
       ["Group", queue.group],
       ["Partitions", queue.partitions],
+      ["Order", queue.orderBy === "key" ? "by key" : "none"],
       ["Attempts", queue.attempts],
       ["Backoff", `${queue.backoffMs / 1000} s, doubling up to ${queue.maxBackoffMs / 1000} s`],
       ["Dead letters", queue.deadLetterTopic ?? "none; failed jobs are dropped"],

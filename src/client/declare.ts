@@ -42,6 +42,7 @@ export const queueRules = {
   backoffMs: millisecondsFrom(0),
   maxBackoffMs: millisecondsFrom(0),
   deadLetterTopic: orNull(topicName),
+  orderBy: oneOf("key", "none"),
 };
 
 function hasCode(error: unknown, code: number): error is KafkaError {

@@ -145,6 +145,7 @@ export function drawParameters(
   unused.delete("longFaults");
   unused.delete("heldQueue");
   unused.delete("conditionalWrites");
+  unused.delete("orderedQueue");
   const parameters = {
     ...drawn,
     ...drawPools(seed, pools),
@@ -158,6 +159,8 @@ export function drawParameters(
     heldQueue: Number(overrides["heldQueue"] ?? (isUnfixed && seed % 5 === 0)),
     /** 1: the workload in workloads/conditional_writes.ts runs too. */
     conditionalWrites: Number(overrides["conditionalWrites"] ?? (isUnfixed && seed % 7 === 2)),
+    /** 1: the workload in workloads/ordered_queue.ts runs too. */
+    orderedQueue: Number(overrides["orderedQueue"] ?? (isUnfixed && seed % 5 === 2)),
     /** 1: the cluster starts at the lowest feature level, and is upgraded during the faults. */
     upgrade: everyFourth("upgrade", 3),
     nodesetSize: drawn.partitions === 1 ? 4 : 9,

@@ -133,6 +133,13 @@ test("[system] cluster: retention passes no unfinished job of a held queue, thro
   expect(runs.some((run) => "heldJobsExpired" in run)).toBe(true);
 });
 
+for (const strategy of copysetStrategies)
+  for (const [tag, seeds] of [["[system]", 2] as const, ["[long]", 170] as const])
+    test(`${tag} cluster: an ordered queue keeps its invariants in ${seeds} seeds (${strategy})`, () => {
+      for (let seed = firstSeed; seed < firstSeed + seeds; seed += 1)
+        simulateOrExplain(seed, { strategy, workloads: "", orderedQueue: 1 });
+    });
+
 for (const [tag, skipped, seeds] of [
   ["[system]", 0, 5] as const,
   ...Array.from({ length: 8 }, (_, part) => ["[long]", part * 250, 250] as const),

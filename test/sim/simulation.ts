@@ -44,6 +44,7 @@ import { offsets } from "./workloads/offsets.ts";
 import { producers } from "./workloads/producers.ts";
 import { checkRebalance, rebalance } from "./workloads/rebalance.ts";
 import { heldQueue } from "./workloads/held_queue.ts";
+import { orderedQueue } from "./workloads/ordered_queue.ts";
 import { checkRetention, retention } from "./workloads/retention.ts";
 import { share } from "./workloads/share.ts";
 import { prepareUpgrade } from "./workloads/upgrade.ts";
@@ -106,6 +107,7 @@ function* startWorkloads(scenario: Scenario): Task {
   for (const name of scenario.parameters.workloads) workloads[name]?.(scenario);
   if (scenario.parameters.heldQueue === 1) heldQueue(scenario);
   if (scenario.parameters.conditionalWrites === 1) conditionalWrites(scenario);
+  if (scenario.parameters.orderedQueue === 1) orderedQueue(scenario);
 }
 
 /** Runs one seed and returns its counters. Throws on a violation. */

@@ -1,6 +1,6 @@
 // The commands that manage topics, consumer groups and transactions.
 
-import type { Command } from "commander";
+import { type Command, Option } from "commander";
 import {
   configOptions,
   examples,
@@ -237,7 +237,13 @@ export function addQueue(program: Command): void {
     .option("--backoff <duration>", "delay before the second attempt, which doubles (default: 1s)")
     .option("--max-backoff <duration>", "longest delay (default: 15m, or --backoff if longer)")
     .option("--dead-letter-topic <topic>", "gets a job after its last attempt (default: dlq.GROUP)")
-    .option("--drop-failed", "drop a job after its last attempt");
+    .option("--drop-failed", "drop a job after its last attempt")
+    .addOption(
+      new Option(
+        "--order-by <order>",
+        "with key, each key's jobs run one at a time and in order",
+      ).choices(["key", "none"]),
+    );
   declare.action(async (name: string) =>
     (await import("../queue.ts")).declare(globals(declare), format(declare), name, declare.opts()),
   );

@@ -324,6 +324,8 @@ export interface PageBounds {
   readonly from: number;
   readonly countMax: number;
   readonly bytesMax: number;
+  /** The records stay as they are, however many headers they have, because they will not be decoded. */
+  readonly keepsHeaders?: boolean;
 }
 
 /** Selects the batches with base offsets in [start, end) whose copysets lack this node. */

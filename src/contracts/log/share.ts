@@ -32,6 +32,9 @@ export const QueueConfig = {
   acceptsDeadLetters: "errors.deadletterqueue.group.enable",
 } as const;
 
+/** Of the configs `order` and `acquireMode`, and of the stored state of an ordered group. */
+export const orderLevel = 9;
+
 const declarationsLevel = 9;
 
 /** During an upgrade, a group's coordinator may not know DeclareQueue and UseQueue. Any node then serves them. */
@@ -89,6 +92,21 @@ export interface DeliveryState {
   readonly backoffs?: { readonly count: number; readonly end: number } | null;
   /** Only in a leader's last save. `runs` has these records as available. */
   readonly locks?: readonly StoredLock[];
+  /** If set, `runs` only marks the records that were finished before the group became ordered. */
+  readonly ordered?: OrderedState | null;
+}
+
+/** The state of a group that is ordered by key (ADR 232). */
+interface OrderedState {
+  /** Every record below it is finished, unless `keys` or a backoff has its key and an offset up to its own. */
+  readonly scanOffset: number;
+  /** The records of those keys, the ones with a failed delivery, and the ones that wait for a dead letter. */
+  readonly unfinished: number;
+  readonly retried: number;
+  readonly archiving: number;
+  /** With their locks. See `packKeys`. */
+  readonly keys: Uint8Array;
+  readonly holders: readonly string[];
 }
 
 /** At most one of `runs` and `packedRuns` has elements. */
@@ -125,6 +143,7 @@ export function runsOf(stored: Pick<StoredState, "runs" | "packedRuns">): Delive
 
 /** See DescribeShareProgress for the counts. `end` is the high watermark, or -1 if it is unknown. */
 export function countRecords(state: StoredState, logStart: number, end: number) {
+  if (state.ordered) return countOrdered(state, state.ordered, logStart, end);
   const startOffset = state.startOffset < 0 ? -1 : Math.max(state.startOffset, logStart);
   let [at, finished, retried, archiving] = [state.startOffset, 0, 0, 0];
   let deleted = state.deletedCount + startOffset - state.startOffset;
@@ -146,6 +165,42 @@ export function countRecords(state: StoredState, logStart: number, end: number) 
   return { startOffset, lag, retried, archiving, dead: state.deadCount, deleted };
 }
 
+/** Until the leader has read a key again, this can take its deleted records for waiting ones. */
+function countOrdered(state: StoredState, ordered: OrderedState, logStart: number, end: number) {
+  const { scanOffset, archiving } = ordered;
+  const startOffset = Math.max(state.startOffset, logStart);
+  const retained = Math.min(ordered.unfinished, Math.max(0, scanOffset - startOffset));
+  const unscanned = (to: number): number =>
+    Math.max(0, to - scanOffset) - finishedIn(state, scanOffset, to);
+  const lost = Math.max(0, ordered.unfinished - retained - archiving) + unscanned(logStart);
+  const lag = end < 0 ? -1 : retained + Math.max(0, unscanned(end) - unscanned(logStart));
+  const retried = Math.min(ordered.retried, retained);
+  const [dead, deleted] = [state.deadCount, state.deletedCount + lost];
+  return { startOffset, lag, retried, archiving, dead, deleted };
+}
+
+/** How many of the offsets [from, to) the runs have as finished. */
+function finishedIn(state: StoredState, from: number, to: number): number {
+  let [at, count] = [state.startOffset, 0];
+  for (const { length, state: each } of runsOf(state)) {
+    if (each === RecordState.finished)
+      count += Math.max(0, Math.min(at + length, to) - Math.max(at, from));
+    at += length;
+  }
+  return count;
+}
+
+/** The offsets that the group has finished or started after. Retention does not change that. */
+export function countFinished(state: StoredState): number {
+  const { startOffset, ordered, backoffs } = state;
+  const from = ordered?.scanOffset ?? startOffset;
+  return from + finishedIn(state, from, Infinity) - (ordered?.unfinished ?? backoffs?.count ?? 0);
+}
+
+export function hasArchiving(state: StoredState): boolean {
+  return state.ordered ? state.ordered.archiving > 0 : runsOf(state).some(isArchiving);
+}
+
 /** Forgets the offsets from `end` on, because the log has lost them and will reuse them. */
 export function truncateState<S extends DeliveryState>(state: S, end: number): S {
   let room = end - state.startOffset;
@@ -155,12 +210,17 @@ export function truncateState<S extends DeliveryState>(state: S, end: number): S
     return length > 0 ? { ...run, length } : [];
   });
   const locks = state.locks?.filter(({ to }) => to <= end);
-  return { ...state, startOffset: Math.min(state.startOffset, end), runs, locks };
+  // The leader that loads an ordered state drops the keys from its scan offset on.
+  const ordered = state.ordered && {
+    ...state.ordered,
+    scanOffset: Math.min(state.ordered.scanOffset, end),
+  };
+  return { ...state, startOffset: Math.min(state.startOffset, end), runs, locks, ordered };
 }
 
 /** The offset from which no record has been delivered. Backoffs from there on are from a lost log. */
-export function coveredEnd({ startOffset, runs }: DeliveryState): number {
-  return runs.reduce((end, { length }) => end + length, startOffset);
+export function coveredEnd({ startOffset, runs, ordered }: DeliveryState): number {
+  return ordered?.scanOffset ?? runs.reduce((end, { length }) => end + length, startOffset);
 }
 
 /** The headers of a dead letter, whose values are text. Source: KIP-1191. */

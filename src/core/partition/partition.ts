@@ -109,6 +109,9 @@ export {
   SharePartition,
 } from "./share/share_partition.ts";
 export { Backoffs } from "./share/backoffs.ts";
+export type { CachedRecord } from "./share/ordered_keys.ts";
+export type { KeyPage, LockedRecord, OrderedPartition } from "./share/ordered_partition.ts";
+export { type AnyShareState, canSwitch, createShareState } from "./share/state_kinds.ts";
 export type { ShareState } from "./share/share_state.ts";
 export { sampleSize } from "./sample_size.ts";
 export type { StableRange } from "./transactions/transaction_index.ts";

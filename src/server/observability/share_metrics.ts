@@ -2,7 +2,7 @@
 // the partition leaders report locks and traffic. Sum a metric over the nodes.
 
 import { topicMetricsMax } from "../../limits/limits.ts";
-import { AcknowledgeType, countRecords, RecordState, runsOf } from "../../contracts/log/share.ts";
+import { AcknowledgeType, countFinished, countRecords } from "../../contracts/log/share.ts";
 import type { Broker } from "../../core/broker/broker.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import { endOffsets, sampleQueues } from "./group_sampler.ts";
@@ -117,12 +117,7 @@ function unfinishedOf(broker: Broker): UnreadSeries[] {
 /** Retention does not move a stored state, so this stands still without workers. */
 function* finishedOf(broker: Broker): Iterable<Sample> {
   for (const { group, topic, partitions } of sampleQueues(broker)) {
-    let sum = 0;
-    for (const { state } of partitions) {
-      sum += state.startOffset - (state.backoffs?.count ?? 0);
-      for (const run of runsOf(state)) if (run.state === RecordState.finished) sum += run.length;
-    }
-    yield [group, topic, sum];
+    yield [group, topic, partitions.reduce((sum, { state }) => sum + countFinished(state), 0)];
   }
 }
 

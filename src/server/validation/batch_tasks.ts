@@ -199,7 +199,7 @@ export function cutPage(
     } else if (count > 0 && cursor.end - end > decodedBytesMax) {
       // The caller may reject a page of a large record, and must not lose others with it.
       break;
-    } else if (headerCount + cursor.headerCount > decodedHeadersMax) {
+    } else if (!task.keepsHeaders && headerCount + cursor.headerCount > decodedHeadersMax) {
       if (count > 0) break;
       const batch = packHeaders(task.batch, records, cursor, nativeCrc32c);
       return {

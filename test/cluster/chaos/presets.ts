@@ -208,6 +208,12 @@ export const presets: Readonly<Record<string, Preset>> = {
     volumeSize: "1G",
     full: { faults: "leader=3,kill,stop,roll", calmMs: [8000, 15_000], minutes: 10 },
   },
+  keys: {
+    description: "a webhook service in key order on Node, through kills and a rolling restart",
+    ...{ workloads: "webhooks", faults: "application,leader,roll" },
+    ...{ calmMs: [1000, 3000], volumeSize: "1G", isInMemory: true, waitsForHealth: true },
+    full: { faults: "application=2,leader=2,kill,roll", minutes: 5 },
+  },
   queue: {
     description: "a share group whose workers, coordinator and leaders are killed",
     ...{ workloads: "workers", faults: "leader=2", isPerStrategy: true, recoveryMsMax: 240_000 },

@@ -123,7 +123,7 @@ class Scenario {
     const { plan, members, access } = this.#fixture;
     const count = this.#faultCounts[name] ?? 0;
     this.#faultCounts[name] = count + 1;
-    await this.#each((workload) => workload.beforeFault?.(round));
+    await this.#each((workload) => workload.beforeFault?.(round, name));
     await this.#sleep(plan.calmMs);
     members.checkRunning();
     report(`round ${round + 1}: ${name}`);

@@ -41,7 +41,7 @@ export interface Workload {
   /** Starts or resumes the writes, and waits until new records arrive in every partition. */
   waitForProgress?(): Promise<void>;
   /** `round` counts from 0. */
-  beforeFault?(round: number): Promise<void>;
+  beforeFault?(round: number, fault: string): Promise<void>;
   /** Called as a fault begins. The result is called when its round ends, and returns a figure to print. */
   measureFault?(): () => string;
   /** Called by a fault that leaves the other machines a quorum. It heals only after this returns. */

@@ -180,7 +180,7 @@ test("share limits: without memory, an acknowledgment makes room for the next lo
   worker.fetch({ ...request, topics: topics.map((topic) => ({ ...topic, partitions })) });
   worker.fetch({ ...request, topics: [] });
   const state = [...shares.loaded.all()].at(-1)?.state;
-  expect([state?.startOffset, state?.inFlightCount]).toEqual([1, 1]);
+  expect([state?.toStored().startOffset, state?.inFlightCount]).toEqual([1, 1]);
 });
 
 test("share limits: the groups that loaded first do not take every in-flight series", async () => {

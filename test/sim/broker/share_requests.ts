@@ -1,8 +1,11 @@
 // A share consumer for tests on the scripted cluster. It consumes "t" in group "g".
 
 import { expect } from "bun:test";
+import { concatBytes } from "../../../src/base/arrays.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
+import { slot } from "../../../src/base/ids.ts";
 import { AcknowledgeType, AcquireMode } from "../../../src/contracts/log/share.ts";
+import { decodeMessage } from "../../../src/core/partition/peers/peer_messages.ts";
 import { type ApiName, apis } from "../../../src/wire/apis.ts";
 import { complete, type Request, type Response } from "../../compat/differential/session.ts";
 import { ScriptedCluster, type ScriptedNode, type ScriptedOptions } from "../scripted.ts";
@@ -88,6 +91,25 @@ export function enqueue(cluster: ScriptedCluster, count: number | Uint8Array, in
 export function progressOf(cluster: ScriptedCluster, partition = 0) {
   const { partitions } = ask(coordinatorOf(cluster), "DescribeShareProgress", { groupId: "g" });
   return partitions.find((each) => each.partition === partition);
+}
+
+/** Holds back the node's share messages. `stop` lets new ones through, and `deliver` sends the held. */
+export function holdMessages(node: ScriptedNode) {
+  const transmit = node.transmit.bind(node);
+  const held: Parameters<typeof transmit>[] = [];
+  node.transmit = (to, parts) => {
+    if (decodeMessage(concatBytes(parts), slot(0))?.kind === "share")
+      held.push([to, [concatBytes(parts)]]);
+    else transmit(to, parts);
+  };
+  return {
+    held,
+    stop: () => void (node.transmit = transmit),
+    deliver(): void {
+      for (const message of held) transmit(...message);
+      node.runUntilIdle();
+    },
+  };
 }
 
 /** The acquired ranges, such as "0-4 7-7#2" with the second delivery of offset 7. */

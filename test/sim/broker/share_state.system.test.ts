@@ -3,16 +3,13 @@
 import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { type Effects, internalCaller } from "../../../src/contracts/host/node_contract.ts";
-import { slot } from "../../../src/base/ids.ts";
 import { shareBackoffsMax } from "../../../src/limits/limits.ts";
 import { AcknowledgeType, ShareSessionEpoch } from "../../../src/contracts/log/share.ts";
 import { clientStreamsMax } from "../../../src/core/broker/client_proposals.ts";
-import { concatBytes } from "../../../src/base/arrays.ts";
-import { decodeMessage } from "../../../src/core/partition/peers/peer_messages.ts";
 import { batchesOf } from "../../../src/wire/batch.ts";
 import { buildBatch, readBatch, type StoredRecord } from "../../../src/wire/records.ts";
 import { planForMetadata } from "../../harness/metadata_limit.ts";
-import type { ScriptedCluster, ScriptedNode } from "../scripted.ts";
+import type { ScriptedCluster } from "../scripted.ts";
 import { deleteTopic, failOver } from "./coordinator_faults.ts";
 import { batchOf, createTopic, fetchRequest } from "./data_requests.ts";
 import {
@@ -21,31 +18,13 @@ import {
   coordinatorOf,
   earliest,
   enqueue,
+  holdMessages,
   otherPartition,
   progressOf,
   startQueue,
   Worker,
 } from "./share_requests.ts";
 import { begin, leaderOf, slotOf, TestProducer } from "./transaction_requests.ts";
-
-/** Holds back the node's share messages. `stop` lets new ones through, and `deliver` sends the held. */
-function holdMessages(node: ScriptedNode) {
-  const transmit = node.transmit.bind(node);
-  const held: Parameters<typeof transmit>[] = [];
-  node.transmit = (to, parts) => {
-    if (decodeMessage(concatBytes(parts), slot(0))?.kind === "share")
-      held.push([to, [concatBytes(parts)]]);
-    else transmit(to, parts);
-  };
-  return {
-    held,
-    stop: () => void (node.transmit = transmit),
-    deliver(): void {
-      for (const message of held) transmit(...message);
-      node.runUntilIdle();
-    },
-  };
-}
 
 /** Three nodes, and a worker that holds ten records of a partition that the coordinator does not lead. */
 function startApart(configs: Record<string, string> = {}) {

@@ -7,6 +7,20 @@ const loadedPartition = "src/core/broker/share/loaded_partition.ts";
 const storedState = "src/core/coordinator/share/partitions.ts";
 const stateTests = "test/sim/broker/share_state.system.test.ts";
 const calm = { nodes: 1, faults: "", workloads: "share" };
+const orderedState = "src/core/partition/share/ordered_partition.ts";
+const orderedTests = "test/sim/broker/ordered_queue.test.ts";
+const calmOrder = { nodes: 1, faults: "", workloads: "", orderedQueue: 1 };
+const crashingOrder = {
+  ...calmOrder,
+  nodes: 3,
+  faults: "crash",
+  durability: "fsync",
+  faultIntervalMs: 250,
+  thinkMs: 30,
+  networkMsMax: 1,
+  diskMsMax: 1,
+  durationMs: 4000,
+};
 
 export const shareBugs: readonly PlantedBug[] = [
   {
@@ -75,9 +89,49 @@ export const shareBugs: readonly PlantedBug[] = [
     violation: /Q4/,
     overrides: calm,
   },
+  {
+    name: "ordered-cache-out-of-order",
+    description: "a key's cached jobs overtake each other",
+    edits: [[orderedState, "key.cached.push(record);", "key.cached.splice(1, 0, record);"]],
+    violation: /Q6: .* of its key/,
+    overrides: calmOrder,
+  },
+  {
+    name: "ordered-locks-forgotten",
+    description: "a new leader ends the stored locks of an ordered group at once",
+    edits: [
+      [
+        orderedState,
+        "if (key.isInherited) key.until = now + rules.lockMs;",
+        "if (key.isInherited) key.until = now;",
+      ],
+    ],
+    violation: /Q7/,
+    overrides: crashingOrder,
+  },
+  {
+    name: "ordered-backlog-forgotten",
+    description: "a key whose cache is empty counts as finished, although it has further jobs",
+    edits: [[orderedState, "const isRead = key.readTo > key.last;", "const isRead = true;"]],
+    violation: /Q8/,
+    overrides: calmOrder,
+  },
 ];
 
 export const scriptedShareBugs: readonly ScriptedBug[] = [
+  {
+    name: "ordered-delivers-before-save",
+    description: "a job of an ordered group is sent before its lock is stored",
+    edits: [
+      [
+        "src/core/broker/share/ordered_delivery.ts",
+        "const finishOne = countdown(this.#locked.length, done);",
+        "for (const { loaded } of this.#locked) loaded.markChanged();\n    if (this.bytes >= 0) return done();\n    const finishOne = done;",
+      ],
+    ],
+    test: [orderedTests, "unless the jobs were not sent yet"],
+    violation: /1-1#2 2-2/,
+  },
   {
     name: "share-dead-letter-of-other-error",
     description: "adjacent records that failed share the error of one",

@@ -88,7 +88,7 @@ class Queue {
   }
 }
 
-const sessionErrors = [
+export const sessionErrors = [
   ErrorCode.SHARE_SESSION_NOT_FOUND,
   ErrorCode.INVALID_SHARE_SESSION_EPOCH,
   ErrorCode.SHARE_SESSION_LIMIT_REACHED,
@@ -125,7 +125,10 @@ function* run(queue: Queue): Task {
   while (scenario.isActive) yield* scenario.sleep(50);
   const ends = yield* awaitDrained(queue);
   queue.isDrained = true;
-  yield* readDeadLetters(queue);
+  yield* readDeadLetters(scenario, deadLetterTopic, (letter) => {
+    checkDeadLetter(queue, letter);
+    scenario.onProgress("share group");
+  });
   for (const partition of scenario.topic.partitions)
     for (let at = partition.requestedLogStart; at < (ends[partition.index] ?? 0); at += 1) {
       const { isAcceptSent, hasDeadLetter } = queue.job(partition.index, at);
@@ -284,18 +287,21 @@ function* awaitDrained({ scenario }: Queue): Task<number[]> {
   }
 }
 
-function* readDeadLetters(queue: Queue): Task {
-  const { scenario } = queue;
+export function* readDeadLetters(
+  scenario: Scenario,
+  topic: string,
+  onLetter: (letter: StoredRecord) => void,
+): Task {
   const { cluster } = scenario;
   const client = new Client(scenario);
   // A deposed leader could report an early end.
   const { index } = cluster.image;
   for (let fetchOffset = 0; ; yield* scenario.think(0.1)) {
-    const node = client.guessLeader(deadLetterTopic, 0);
+    const node = client.guessLeader(topic, 0);
     if ((node.process?.data.image.index ?? 0) < index) continue;
     const topics = [
       {
-        topic: deadLetterTopic,
+        topic,
         partitions: [{ partition: 0, fetchOffset, partitionMaxBytes: 100_000 }],
       },
     ];
@@ -304,8 +310,7 @@ function* readDeadLetters(queue: Queue): Task {
     if (result === undefined || !isOk(result)) continue;
     for (const letter of recordsOf(result.records)) {
       fetchOffset = letter.offset + 1;
-      checkDeadLetter(queue, letter);
-      scenario.onProgress("share group");
+      onLetter(letter);
     }
     if (fetchOffset >= result.highWatermark || scenario.mayHaveLostData) return;
   }
@@ -343,7 +348,7 @@ function checkDeadLetter(queue: Queue, { headers, value }: StoredRecord): void {
   );
 }
 
-function recordsOf(bytes: Uint8Array | null): StoredRecord[] {
+export function recordsOf(bytes: Uint8Array | null): StoredRecord[] {
   return [...batchesOf(bytes ?? new Uint8Array(0))].flatMap((batch) => {
     const records = readBatch(batch);
     return isRejected(records) ? fail("a batch is malformed") : records;

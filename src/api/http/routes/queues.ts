@@ -40,6 +40,10 @@ export type { RedriveResult } from "../../records/redrive.ts";
 const { partitions, replicationFactor, config } = newTopic.properties;
 const delay = (description: string) =>
   Type.Optional(Type.Integer({ minimum: 0, maximum: 0x7fffffff, description }));
+const orderBy = Type.Union([Type.Literal("key"), Type.Literal("none")], {
+  description:
+    "With key, the jobs of each key run one at a time and in order, and the topic's partition count is fixed. A new queue has none.",
+});
 const declareBody = strictModel("DeclareQueueRequest", {
   group: Type.Optional(
     Type.String({
@@ -51,6 +55,7 @@ const declareBody = strictModel("DeclareQueueRequest", {
   partitions,
   replicationFactor,
   config,
+  orderBy: Type.Optional(orderBy),
   attempts: Type.Optional(
     Type.Integer({
       minimum: 2,
@@ -73,6 +78,7 @@ const declared = model("Queue", {
   topic: Type.String(),
   group: Type.String(),
   partitions: Type.Integer(),
+  orderBy,
   attempts: Type.Integer(),
   backoffMs: Type.Integer(),
   maxBackoffMs: Type.Integer(),

@@ -17,7 +17,7 @@ import { checkGroupId, groupErrorOf } from "./share_requests.ts";
 
 const noSettings = {
   ...{ partitions: 0, attempts: 0, backoffMs: 0, maxBackoffMs: 0 },
-  ...{ deadLetterTopic: "", isHeld: false },
+  ...{ deadLetterTopic: "", isHeld: false, isOrdered: false },
 };
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
@@ -52,6 +52,7 @@ function settingsOf({ image }: Broker, { groupId, topic: name }: Request): typeo
     maxBackoffMs: rules.backoffMsMax,
     deadLetterTopic: rules.deadLetterTopic,
     isHeld: topic?.holds.has(groupId) === true,
+    isOrdered: rules.isOrdered,
   };
 }
 

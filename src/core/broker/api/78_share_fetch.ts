@@ -6,7 +6,8 @@
 // INVALID_SHARE_SESSION_EPOCH, SHARE_SESSION_LIMIT_REACHED (after max_wait_ms).
 // Per partition: UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER (also if the group's
 // coordinator is unavailable), GROUP_ID_NOT_FOUND (a group of another type), KAFKA_STORAGE_ERROR,
-// CORRUPT_MESSAGE, and for acknowledgments those of ShareAcknowledge.
+// CORRUPT_MESSAGE, INVALID_CONFIG (an ordered group, and a topic whose keys can be in any partition), and
+// for acknowledgments those of ShareAcknowledge.
 
 import type {
   ShareFetchRequest as Request,
@@ -19,14 +20,18 @@ import type { Call } from "../../../contracts/host/node_contract.ts";
 import { AcquireMode, ShareSessionEpoch } from "../../../contracts/log/share.ts";
 import type { ApiError } from "../access/access.ts";
 import { type Broker, defineHandler } from "../broker.ts";
-import type { FetchedPartition } from "../share/pending_fetch.ts";
-import { partitionKey } from "../share/share_sessions.ts";
+import type { FetchDone, FetchedPartition } from "../share/pending_fetch.ts";
+import { partitionKey, type ShareSession } from "../share/share_sessions.ts";
 import type { Acknowledged } from "../share/shares.ts";
 import { endpointsOf } from "./leader_hints.ts";
 import { hasTooManyPartitions } from "./session_requests.ts";
 import { enterSession, hintsIn, leaderOf } from "./share_requests.ts";
 
 type FetchCall = Call<Request, Response>;
+type Reply = (
+  acknowledged: ReadonlyMap<string, Acknowledged>,
+  ...fetched: Parameters<FetchDone>
+) => void;
 
 /** A delayed response outlives its connection, so it cannot wait as long as a fetch. */
 const rejectionDelayMsMax = 2000;
@@ -57,16 +62,43 @@ function handle(broker: Broker, call: FetchCall): void {
       errorCode: ErrorCode.SHARE_SESSION_LIMIT_REACHED,
       errorMessage: `The node has no room for a share session with ${session.partitions.size} partitions; subscribe to fewer topics or raise server.memory_limit.`,
     });
+  const reply: Reply = (acknowledged, fetched, hasWaited) => {
+    broker.reply(call, responseOf(broker, call, acknowledged, fetched), hasWaited);
+    if (session.isTemporary) shares.sessions.close([session]);
+  };
+  const fetches = !isClosing && !request.isRenewAck;
+  if (fetches && shares.rulesOf(session.group).isOrdered)
+    return acknowledgeAndFetch(broker, call, session, reply);
   // Records are valid only during the step that reads them, so the acknowledgments come first.
   shares.acknowledge(call, session, (acknowledged) => {
-    const done = (fetched: readonly FetchedPartition[], hasWaited: boolean): void => {
-      broker.reply(call, responseOf(broker, call, acknowledged, fetched), hasWaited);
-      if (session.isTemporary) shares.sessions.close([session]);
-    };
     // If the session has moved on, this connection may have closed, and nothing would end the fetch.
-    const hasMoved = session.connection !== call.connection;
-    if (isClosing || hasMoved || request.isRenewAck) done([], false);
-    else shares.fetches.start(call, session, done);
+    if (!fetches || session.connection !== call.connection) reply(acknowledged, [], false);
+    else shares.fetches.start(call, session, (...fetched) => reply(acknowledged, ...fetched));
+  });
+}
+
+/** In an ordered group, the accept of a key's record and the lock of its next one share a save. */
+function acknowledgeAndFetch(
+  { shares }: Broker,
+  call: FetchCall,
+  session: ShareSession,
+  reply: Reply,
+): void {
+  let acknowledged: ReadonlyMap<string, Acknowledged> | null = null;
+  let fetched: Parameters<FetchDone> | null = null;
+  shares.acknowledge(call, session, (results) => {
+    acknowledged = results;
+    if (fetched !== null) reply(results, ...fetched);
+  });
+  shares.fetches.start(call, session, (parts, hasWaited) => {
+    if (acknowledged !== null) return reply(acknowledged, parts, hasWaited);
+    // The group may have become unordered, and its records are then views of a read.
+    for (const part of parts)
+      part.acquisition &&= {
+        ...part.acquisition,
+        records: new Uint8Array(part.acquisition.records),
+      };
+    fetched = [parts, hasWaited];
   });
 }
 

@@ -50,11 +50,7 @@ export function acquireRead(
   const view = viewOf(records);
   const ranges: AcquiredRange[] = [];
   let [start, end] = [Infinity, 0];
-  // By producer, last first. Each batch takes those that have ended before it.
-  const pending = Map.groupBy(
-    aborted.toSorted((a, b) => b.lastOffset - a.lastOffset),
-    ({ producerId }) => producerId,
-  );
+  const pending = abortedByProducer(aborted);
   // Compaction leaves gaps between batches. A run without records is skipped in one change.
   let [skipFrom, skipTo]: [number, number] = [from, from];
   let hasRoom = true;
@@ -74,10 +70,19 @@ export function acquireRead(
   return { records: withoutUnacquired(records.subarray(start, end), ranges), ranges };
 }
 
-function isDeliverable(
+/** By producer, last first. Each batch takes those that have ended before it. */
+export function abortedByProducer(aborted: StableRange["aborted"]) {
+  return Map.groupBy(
+    aborted.toSorted((a, b) => b.lastOffset - a.lastOffset),
+    ({ producerId }) => producerId,
+  );
+}
+
+/** Call it for the batches in the order of their offsets. */
+export function isDeliverable(
   view: DataView,
   at: number,
-  aborted: ReadonlyMap<number, StableRange["aborted"][number][]>,
+  aborted: ReturnType<typeof abortedByProducer>,
 ): boolean {
   const attributes = batchAttributes(view, at);
   if ((attributes & Attribute.control) !== 0 || batchRecordsCount(view, at) === 0) return false;

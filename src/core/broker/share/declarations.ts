@@ -15,6 +15,7 @@ import type { Action } from "../../../contracts/access/acls.ts";
 import type { CommandResult, ConfigChange } from "../../../contracts/host/commands.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { canDeclareQueues, QueueConfig } from "../../../contracts/log/share.ts";
+import { keyPartitionerConfig } from "../../../contracts/operations/keys.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
 import { truncateGroupId } from "../../coordinator/groups.ts";
 import {
@@ -24,9 +25,11 @@ import {
   holdsLevel,
   isInternalTopic,
   loggedOut,
+  validateConfigLevels,
   validateTopicName,
 } from "../../metadata/metadata.ts";
 import { validateDeadLetterName, validateDeadLetterTopic } from "./dead_letters.ts";
+import { checkOrderedTopic } from "./ordered_delivery.ts";
 import {
   deadLetterDefaults,
   defaultDeadLetterTopic,
@@ -71,16 +74,20 @@ export class Declarations {
     // An invalid request must not leave a group behind.
     const plan = declaration.plan(call.request);
     if ("code" in plan) return done(plan);
-    this.#start(declaration, () => declaration.declare(call.request), done);
+    this.#start(declaration, (known) => declaration.declare(call.request, known), done);
   }
 
   use(call: Call<UseQueueRequest>, done: Done): void {
-    const { topic } = call.request;
-    if (this.#host.image.topicByName(topic) === undefined)
+    const { image } = this.#host;
+    const { topic, groupId } = call.request;
+    const found = image.topicByName(topic);
+    if (found === undefined)
       return done({
         code: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
         message: `topic ${topic} does not exist`,
       });
+    const unordered = checkOrderedTopic(image, groupId, found);
+    if (unordered !== null) return done(unordered);
     const declaration = new Declaration(this.#host, call, false);
     this.#start(declaration, (known) => declaration.use(known), done);
   }
@@ -212,7 +219,10 @@ class Declaration {
     if (denial !== null) return denial;
     const given = valuesOf(request.groupConfigs);
     const own = this.#groupConfigs;
-    const changes = new Map([...groupDefaults(own, this.#defaultDeadLetterTopic, true), ...given]);
+    const changes = new Map([
+      ...groupDefaults(image, own, this.#defaultDeadLetterTopic, true),
+      ...given,
+    ]);
     const [first, longest] = [given.get(QueueConfig.backoffMs), QueueConfig.backoffMsMax];
     const longestMs = given.get(longest) ?? image.configs.shareRules(this.group).backoffMsMax;
     if (first !== undefined && Number(first) > Number(longestMs)) {
@@ -221,22 +231,36 @@ class Declaration {
       changes.set(longest, first);
     }
     const name = changes.get(QueueConfig.deadLetterTopic)?.trim() ?? "";
+    // Turning off what no node has turned on needs no feature level.
+    if (changes.get(QueueConfig.order) === "none" && !own.has(QueueConfig.order))
+      changes.delete(QueueConfig.order);
+    const partitioner = valuesOf(request.topicConfigs).get(keyPartitionerConfig)?.trim();
+    if (this.#isOrdered(request) && (partitioner ?? "murmur2") !== "murmur2")
+      return invalid(`a queue that is ordered by key needs ${keyPartitionerConfig}=murmur2`);
     const problem =
+      validateConfigLevels(image.featureLevel, changes) ??
       image.configs.validateGroupConfigs(new Map([...own, ...changes])) ??
       image.configs.validateTopicConfigs(this.#topicConfigsAfter(request)) ??
       (name === "" ? null : this.#validateDeadLetterTopic(name));
     return problem === null ? changes : invalid(problem);
   }
 
-  #checkTopicAccess({ partitions, topicConfigs }: DeclareQueueRequest): Failure {
+  #isOrdered({ groupConfigs }: DeclareQueueRequest): boolean {
+    const order = valuesOf(groupConfigs).get(QueueConfig.order);
+    return (order ?? this.#groupConfigs.get(QueueConfig.order))?.trim() === "key";
+  }
+
+  #checkTopicAccess(request: DeclareQueueRequest): Failure {
+    const { partitions, topicConfigs } = request;
     const name = this.#topic;
     const topic = this.#host.image.topicByName(name);
     if (topic === undefined) return this.#require(["Create", "Topic", name]);
     // A caller that may neither create nor describe the topic must not learn that it exists.
     if (!this.#isAllowed(["Describe", "Topic", name]))
       return this.#require(["Create", "Topic", name]) ?? this.#require(["Describe", "Topic", name]);
+    const isChanged = topicConfigs.length > 0 || (this.#isOrdered(request) && !topic.isKeyed);
     return (
-      (topicConfigs.length > 0 ? this.#require(["AlterConfigs", "Topic", name]) : null) ??
+      (isChanged ? this.#require(["AlterConfigs", "Topic", name]) : null) ??
       (partitions > topic.slots.length ? this.#require(["Alter", "Topic", name]) : null)
     );
   }
@@ -256,12 +280,21 @@ class Declaration {
       : validateDeadLetterName(image, name);
   }
 
-  /** The topic comes last, so that a worker that is already waiting for it finds the group's configs. */
-  *declare(request: DeclareQueueRequest): Steps<Failure> {
+  /**
+   * A new topic comes last, so that a worker that is already waiting for it finds the group's configs. An
+   * existing one comes first, because the workers of an ordered group would fail without its config.
+   */
+  *declare(request: DeclareQueueRequest, { topicIds }: Known): Steps<Failure> {
     const { image } = this.#host;
     const denial = this.#require(["AlterConfigs", "Group", this.group]);
     const changes = denial ?? this.plan(request);
     if ("code" in changes) return changes;
+    const isUnkeyed = (id: TopicId): boolean =>
+      image.topicById(id)?.isKeyed === false && image.topicById(id)?.name !== this.#topic;
+    if (changes.get(QueueConfig.order) === "key" && topicIds.some(isUnkeyed)) {
+      const message = `group "${truncateGroupId(this.group)}" also reads a topic without ${keyPartitionerConfig}=murmur2, and its order applies to all of its topics; give the queue another group`;
+      return { code: ErrorCode.INVALID_CONFIG, message };
+    }
     const after = new Map([...this.#groupConfigs, ...changes]);
     const { maxMessageBytes } = image.configs.topicConfigs(this.#topicConfigsAfter(request));
     const layout = { ...defaultLayout, replicationFactor: request.replicationFactor };
@@ -269,7 +302,9 @@ class Declaration {
     const failure = yield* this.#declareDeadLetterTopic(name, maxMessageBytes, layout);
     // A caller that may not create the dead-letter topic gets a queue whose failed jobs wait for it.
     if (failure !== null && failure.code !== ErrorCode.TOPIC_AUTHORIZATION_FAILED) return failure;
+    const isTopicFirst = this.#isOrdered(request) && image.topicByName(this.#topic) !== undefined;
     return (
+      (isTopicFirst ? yield* this.#declareTopic(request) : null) ??
       (yield* this.#configureGroup(changes)) ??
       (yield* this.#declareTopic(request)) ??
       (yield* this.#hold())
@@ -279,7 +314,7 @@ class Declaration {
   *use({ hasTopic, wasHeld, topicIds }: Known): Steps<Failure> {
     const { image } = this.#host;
     const name = this.#defaultDeadLetterTopic;
-    const changes = new Map(groupDefaults(this.#groupConfigs, name, !hasTopic));
+    const changes = new Map(groupDefaults(image, this.#groupConfigs, name, !hasTopic));
     // The config applies to all topics of the group, and the worker may be able to read the copies.
     if (changes.has(QueueConfig.copiesRecords) && !topicIds.every((id) => this.#canRead(id)))
       changes.delete(QueueConfig.copiesRecords);
@@ -313,19 +348,24 @@ class Declaration {
     return yield* this.#configure("topic", name, configs);
   }
 
+  /** The topic grows before it gets its configs, one of which may fix the partition count. */
   *#declareTopic(request: DeclareQueueRequest): Steps<Failure> {
-    const { image } = this.#host;
-    const [name, configs, count] = [
-      this.#topic,
-      valuesOf(request.topicConfigs),
-      request.partitions,
-    ];
-    const failure =
-      (image.topicByName(name) === undefined
-        ? yield* this.#create(name, request, configs)
-        : null) ?? (yield* this.#configure("topic", name, configs));
-    const hasEnough = (): boolean => (image.topicByName(name)?.slots.length ?? count) >= count;
-    if (failure !== null || hasEnough()) return failure;
+    const name = this.#topic;
+    const configs = new Map(valuesOf(request.topicConfigs));
+    if (this.#isOrdered(request)) configs.set(keyPartitionerConfig, "murmur2");
+    const isNew = this.#host.image.topicByName(name) === undefined;
+    return (
+      (isNew ? yield* this.#create(name, request, configs) : null) ??
+      (yield* this.#grow(request.partitions)) ??
+      (yield* this.#configure("topic", name, configs))
+    );
+  }
+
+  *#grow(count: number): Steps<Failure> {
+    const name = this.#topic;
+    const hasEnough = (): boolean =>
+      (this.#host.image.topicByName(name)?.slots.length ?? count) >= count;
+    if (hasEnough()) return null;
     const topics = [{ name, count, assignments: null }];
     const { wall } = this.#host;
     const result =

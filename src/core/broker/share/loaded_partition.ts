@@ -32,7 +32,9 @@ import type { ShareRules } from "../../metadata/metadata.ts";
 import {
   Backoffs,
   logPartition,
-  SharePartition,
+  type AnyShareState,
+  canSwitch,
+  createShareState,
   type ShareState,
 } from "../../partition/partition.ts";
 import { resendMs, type ShareHost, timeoutMs } from "./share_host.ts";
@@ -65,7 +67,7 @@ export class LoadedPartition {
   /** The client whose request loaded it, which is charged for its memory. */
   readonly owner: string;
   /** Null until it is loaded, and after it is dropped. */
-  state: SharePartition | null = null;
+  state: AnyShareState | null = null;
   /** The error for clients once it is dropped, and NONE until then. */
   dropCode: number = ErrorCode.NONE;
   /** It was dropped because the coordinator has no such state. */
@@ -130,6 +132,20 @@ export class LoadedPartition {
     return state.nextDeadline === Infinity && state.archivingCount === 0;
   }
 
+  /**
+   * Replaces the state if the group's order has changed and that is safe now. Returns whether records
+   * must not be delivered out of order.
+   */
+  applyOrder(): boolean {
+    const { state, rules } = this;
+    if (state !== null && state.isOrdered !== rules.isOrdered && canSwitch(state)) {
+      this.state = createShareState(state.toStored(), rules, this.#host.now, state.backoffs);
+      this.state.isDirty = true;
+      this.markChanged();
+    }
+    return rules.isOrdered || this.state?.isOrdered === true;
+  }
+
   /** Call after changing `state`. */
   markChanged(): void {
     this.#onChange(this);
@@ -183,7 +199,12 @@ export class LoadedPartition {
     const { now, partitions } = this.#host;
     const { backoffs } = state;
     const isPaged = (backoffs.isPaged = this.#isDurable);
-    const stored = { ...state.toStored(), logEpoch: partitions.epochOf(this.slot), locks };
+    const stored = {
+      ordered: null,
+      ...state.toStored(),
+      logEpoch: partitions.epochOf(this.slot),
+      locks,
+    };
     const summary = isPaged ? { count: backoffs.size, end: backoffs.endOffset } : null;
     return {
       state: { ...stored, runs: [], packedRuns: packRuns(stored.runs), backoffs: summary },
@@ -272,7 +293,7 @@ export class LoadedPartition {
     const [from, to] = [initial.startOffset, coveredEnd(initial)];
     const backoffs = Backoffs.load(copies, from, to, now, partitions.clock.time);
     backoffs.isPaged = this.#isDurable;
-    this.state = new SharePartition(initial, this.rules, now, backoffs);
+    this.state = createShareState(initial, this.rules, now, backoffs);
     this.state.isDirty = state.logEpoch !== partitions.epochOf(slot);
     return ErrorCode.NONE;
   }

@@ -27,6 +27,7 @@ export type FetchDone = (parts: readonly FetchedPartition[], hasWaited: boolean)
 /**
  *   running            it plans its reads or acquires their records, within one step
  *   reading            its reads are in flight, and no other fetch of the group reads those partitions
+ *   saving             it has locked records of an ordered group, and waits until that is stored
  *   awaiting-records   it waits for a change of a partition, a confirmation or its deadline
  *   awaiting-memory    it had no room for the records that it read, and tries again shortly
  *   queued             it has been woken, and waits in the work queue
@@ -35,15 +36,17 @@ export type FetchDone = (parts: readonly FetchedPartition[], hasWaited: boolean)
 type State =
   | "running"
   | "reading"
+  | "saving"
   | "awaiting-records"
   | "awaiting-memory"
   | "queued"
   | "completed";
 
-/** A disconnect or the session's next request completes a fetch in any state. */
+/** A disconnect completes a fetch in any state, and so does the session's next request unless it is saving. */
 const nextStates: Readonly<Record<State, readonly State[]>> = {
-  running: ["reading", "awaiting-records", "awaiting-memory", "queued", "completed"],
+  running: ["reading", "saving", "awaiting-records", "awaiting-memory", "queued", "completed"],
   reading: ["running", "completed"],
+  saving: ["running", "completed"],
   "awaiting-records": ["queued", "completed"],
   "awaiting-memory": ["queued", "completed"],
   queued: ["running", "completed"],
@@ -70,6 +73,10 @@ export class PendingFetch {
   deniedBytes = 0;
   /** The cost of its reads that found nothing to deliver. */
   skipCost = 0;
+  /** The records that it has locked, while it is saving. */
+  delivery: { cancel(): void } | null = null;
+  /** The session has a later request. */
+  isSuperseded = false;
   #state: State = "running";
   #hasWaited = false;
   /** Null once it has been called, because a read in flight keeps the fetch in memory. */
@@ -121,6 +128,12 @@ export class PendingFetch {
     assert(nextStates[this.#state].includes(state), "a legal transition");
     this.#state = state;
     this.#hasWaited ||= this.isWaiting;
+  }
+
+  /** Unlocks the records that have not been added to the response. */
+  cancelDelivery(): void {
+    this.delivery?.cancel();
+    this.delivery = null;
   }
 
   respond(): void {

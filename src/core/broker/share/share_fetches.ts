@@ -7,6 +7,9 @@
 // Each time a fetch runs, it does one of three things: start a read, wait or complete. It leaves out the
 // partitions that its owner has no memory for. pending_fetch.ts lists its states.
 //
+// In an ordered group, key_scan.ts reads ahead of the fetches. A fetch locks records that are cached, and
+// delivers them once their locks are stored.
+//
 // A fetch uses a partition's state only after the coordinator has confirmed it to that session. A group
 // is reset only while it has no members, so no session acquires from a state that was reset.
 
@@ -25,8 +28,11 @@ import { batchBaseOffset } from "../../../wire/batch.ts";
 import { Delivery } from "../../partition/partition.ts";
 import { oversizedErrorCode } from "../oversized_batches.ts";
 import { acquireRead, type PlannedRead } from "./acquisition.ts";
+import type { PageReads } from "./key_page.ts";
+import { KeyScans } from "./key_scan.ts";
 import type { LoadedPartition } from "./loaded_partition.ts";
 import { type LoadedPartitions, removeFrom } from "./loaded_partitions.ts";
+import { checkOrder, OrderedDelivery } from "./ordered_delivery.ts";
 import { type FetchDone, type FetchedPartition, PendingFetch } from "./pending_fetch.ts";
 import { locate, type ShareHost } from "./share_host.ts";
 import type { SessionPartition, ShareSession } from "./share_sessions.ts";
@@ -60,6 +66,7 @@ const skipCostMax = 200_000;
 export class ShareFetches {
   /** Records acquired since this node started, and how many of those were redeliveries. */
   readonly stats = { delivered: 0, redelivered: 0 };
+  readonly #scans: KeyScans;
   readonly #host: ShareHost;
   readonly #loaded: LoadedPartitions;
   readonly #deadlines = new Deadlines<PendingFetch>();
@@ -77,9 +84,10 @@ export class ShareFetches {
   readonly #bytesPerOffset = new WeakMap<LoadedPartition, number>();
   readonly #bytesMax: number;
 
-  constructor(host: ShareHost, loaded: LoadedPartitions) {
+  constructor(host: ShareHost, loaded: LoadedPartitions, pages: PageReads) {
     this.#host = host;
     this.#loaded = loaded;
+    this.#scans = new KeyScans(host, pages);
     this.#bytesMax = Math.min(fetchBytesMax, host.image.configs.brokerNumber("fetch.max.bytes"));
   }
 
@@ -87,7 +95,12 @@ export class ShareFetches {
   start(call: Call<ShareFetchRequest>, session: ShareSession, done: FetchDone): void {
     const job = new PendingFetch(this.#host, call, session, this.#bytesMax, done);
     session.cancelFetch?.();
-    session.cancelFetch = () => this.#complete(job);
+    // Records that are locked already would have to be read and stored again.
+    session.cancelFetch = () => {
+      job.isSuperseded = true;
+      session.cancelFetch = session.resumeFetch = null;
+      if (job.delivery === null || session.isClosed) this.#complete(job);
+    };
     session.resumeFetch = () => this.#resume(job);
     const jobs = this.#byConnection.get(call.connection) ?? new Set();
     this.#byConnection.set(call.connection, jobs.add(job));
@@ -98,6 +111,7 @@ export class ShareFetches {
   tick(): void {
     this.#deadlines.advance(this.#host.now, (job) => this.#resume(job));
     this.#handOvers.advance(this.#host.now, (loaded) => loaded.markChanged());
+    this.#scans.tick();
   }
 
   onConnectionClosed(connection: number): void {
@@ -125,9 +139,11 @@ export class ShareFetches {
 
   /** Wakes the fetches that the partition's change concerns. */
   onChange(loaded: LoadedPartition): void {
+    if (!loaded.state?.isOrdered) this.#scans.forget(loaded);
     const jobs = this.#waiters.get(loaded);
     if (jobs === undefined) return;
     if (loaded.isDropped) this.#onDropped(loaded, jobs);
+    else if (loaded.applyOrder()) this.#offerKeys(loaded, jobs);
     else this.#offerRecords(loaded, jobs);
   }
 
@@ -161,6 +177,18 @@ export class ShareFetches {
     }
   }
 
+  /** Like `#offerRecords`. A woken fetch locks its records at once, unless it is a probe. */
+  #offerKeys(loaded: LoadedPartition, jobs: ReadonlySet<PendingFetch>): void {
+    let claimed = 0;
+    for (const job of jobs) {
+      if (!job.isWaiting) continue;
+      if (checkOrder(this.#host, loaded) !== null) return;
+      if (this.#scans.fill(loaded, claimed + 1) <= claimed) return;
+      this.#resume(job);
+      if (job.isProbe) claimed += this.#claim(job, loaded);
+    }
+  }
+
   /** Returns how many records a woken fetch is about to take, although it has not started a read. */
   #claim(job: PendingFetch, loaded: LoadedPartition): number {
     if (!job.isCompleted)
@@ -185,7 +213,7 @@ export class ShareFetches {
     const end = rules.isReadCommitted
       ? partitions.transactions.lastStableOf(slot)
       : partitions.highWatermarkOf(slot);
-    return end - (state?.nextOffset(rules) ?? Infinity);
+    return state === null || state.isOrdered ? 0 : end - state.nextOffset(rules);
   }
 
   /** Wakes a waiting fetch. In any other state, it will see the change by itself. */
@@ -209,8 +237,11 @@ export class ShareFetches {
     if (!this.#isAuthorized(job)) return this.#complete(job);
     if (job.deniedBytes > 0 && !this.#reserve(job, job.deniedBytes)) return;
     const { maxRecords } = job.call.request;
-    const { reads, isPending } = this.#planReads(job, canRead ? Math.max(1, maxRecords) : 0);
-    if (reads.length > 0) return job.isProbe ? this.#complete(job) : this.#read(job, reads);
+    const wanted = canRead ? Math.max(1, maxRecords) : 0;
+    const { reads, ordered, isPending } = this.#planReads(job, wanted);
+    if (job.isProbe && reads.length + ordered.length > 0) return this.#complete(job);
+    if (ordered.length > 0) return this.#lockKeys(job, ordered);
+    if (reads.length > 0) return this.#read(job, reads);
     const isOver = this.#host.now >= job.deadline && !isPending;
     if (isOver || this.#mustReroute(job)) return this.#complete(job);
     job.enter("awaiting-records");
@@ -221,15 +252,28 @@ export class ShareFetches {
   /**
    * Opens and confirms the partitions, and plans reads for about `recordCount` records. `isPending` means
    * that a confirmation or another fetch's read is in flight, so an empty response would be premature.
+   * The partitions in `ordered` have records that need no read.
    */
-  #planReads(job: PendingFetch, recordCount: number): { reads: Read[]; isPending: boolean } {
+  #planReads(job: PendingFetch, recordCount: number) {
     const reads: Read[] = [];
+    const ordered: FetchedPartition[] = [];
     let isPending = false;
     let wanted = recordCount;
     for (const part of job.parts) {
       const loaded = this.#resolve(job, part);
       if (loaded === null) continue;
       const { source } = part;
+      if (loaded.applyOrder()) {
+        const readyCount = wanted > 0 ? this.#prepareKeys(part, loaded, wanted) : 0;
+        wanted -= readyCount;
+        // The save of the locks confirms the state too.
+        if (readyCount > 0) ordered.push(part);
+        else if (wanted > 0 && source.confirmation === "none" && !this.#canTrust(job, loaded))
+          this.#confirm(job, source, loaded);
+        const isScanning = this.#scans.isReading(loaded) && this.#host.now < job.roomDeadline;
+        isPending ||= isScanning || source.confirmation === "pending";
+        continue;
+      }
       const isBusy = this.#reading.has(loaded);
       const planned = wanted > 0 && !isBusy ? this.#plan(job, loaded, wanted) : null;
       if (source.confirmation === "none" && (planned !== null || !this.#canTrust(job, loaded)))
@@ -244,7 +288,34 @@ export class ShareFetches {
       wanted -= planned.read.limit - planned.read.offset;
       if (source.confirmation === "done") reads.push({ ...planned, part, loaded });
     }
-    return { reads, isPending };
+    return { reads, ordered, isPending };
+  }
+
+  /** Returns how many records of an ordered partition can be locked now. */
+  #prepareKeys(part: FetchedPartition, loaded: LoadedPartition, wanted: number): number {
+    const rejection = checkOrder(this.#host, loaded);
+    const readyCount = rejection === null ? this.#scans.fill(loaded, wanted) : 0;
+    const failure = rejection ?? this.#scans.failureOf(loaded);
+    if (readyCount === 0 && failure !== null)
+      [part.code, part.message] = [failure.code, failure.message];
+    return readyCount;
+  }
+
+  #lockKeys(job: PendingFetch, parts: readonly FetchedPartition[]): void {
+    const delivery = new OrderedDelivery(this.#host, job, parts);
+    job.delivery = delivery;
+    if (!this.#reserve(job, delivery.bytes)) return job.cancelDelivery();
+    job.enter("saving");
+    delivery.whenStored(() => {
+      job.enter("running");
+      const { session, call } = job;
+      const isWanted = !session.isClosed && session.connection === call.connection;
+      const count = isWanted && this.#isAuthorized(job) ? delivery.finish() : 0;
+      job.cancelDelivery();
+      for (const part of parts) this.#count(job, part);
+      if (count > 0 || !isWanted || job.isSuperseded) this.#complete(job);
+      else this.#enqueue(job);
+    });
   }
 
   /** Returns false if the fetch has no memory for `bytes` of records. It then waits, or has completed. */
@@ -333,7 +404,7 @@ export class ShareFetches {
   #plan(job: PendingFetch, loaded: LoadedPartition, wanted: number): Plan | null {
     const { partitions } = this.#host;
     const { state, rules, slot } = loaded;
-    if (state === null) return null;
+    if (state === null || state.isOrdered) return null;
     // Locks take memory, so the members must first acknowledge the records that they hold.
     if (state.isMemoryShort && state.inFlightCount > 0) {
       this.#host.budgets.state.recordRejection(loaded.owner);
@@ -399,7 +470,7 @@ export class ShareFetches {
   }
 
   #onRead(job: PendingFetch, reads: readonly Read[], outcomes: readonly ReadOutcome[]): void {
-    const { now, partitions, topicCounts } = this.#host;
+    const { now, partitions } = this.#host;
     const { minBytes, maxRecords, shareAcquireMode } = job.call.request;
     const total = outcomes.reduce((sum, { records }) => sum + records.byteLength, 0);
     const isAll = reads.every(({ end }, i) => elementAt(outcomes, i).nextOffset >= end);
@@ -408,7 +479,9 @@ export class ShareFetches {
       return this.#continue(job);
     }
     if (!this.#reserve(job, total)) return;
-    const isExact = shareAcquireMode === AcquireMode.recordLimit;
+    const isExact =
+      shareAcquireMode === AcquireMode.recordLimit ||
+      reads.some(({ loaded }) => loaded.rules.isExact);
     const delivery = new Delivery(job.session.member, maxRecords, isExact);
     let room = job.bytesMax;
     for (const [i, planned] of reads.entries()) {
@@ -416,7 +489,7 @@ export class ShareFetches {
       const { slot } = read;
       const outcome = elementAt(outcomes, i);
       const bytes = outcome.records.byteLength;
-      if (loaded.state === null) continue;
+      if (loaded.state === null || loaded.state.isOrdered || loaded.rules.isOrdered) continue;
       // The ACL on the topic may have changed during the read.
       if (locate(this.#host, job.call, part.source).code !== ErrorCode.NONE) continue;
       if (outcome.status !== "ok" && read.offset >= partitions.logStartOf(slot))
@@ -426,24 +499,30 @@ export class ShareFetches {
       if (bytes === 0 || (bytes > room && delivery.count > 0)) continue;
       this.#bytesPerOffset.set(loaded, bytesPerOffset(outcome));
       part.acquisition = acquireRead(loaded.state, planned, outcome, delivery, loaded.rules, now);
-      if (part.acquisition.ranges.length > 0) {
-        // The first of several members that start together is assigned every partition, and would leave
-        // the others nothing. So a session begins with one partition, as it usually does in Kafka.
-        if (job.session.acquiredIn.size === 0 && !job.session.isTemporary) delivery.room = 0;
-        job.session.acquiredIn.add(slot);
-      }
+      // The first of several members that start together is assigned every partition, and would leave
+      // the others nothing. So a session begins with one partition, as it usually does in Kafka.
+      const isFirst = job.session.acquiredIn.size === 0 && !job.session.isTemporary;
+      if (isFirst && part.acquisition.ranges.length > 0) delivery.room = 0;
       room -= part.acquisition.records.byteLength;
-      topicCounts.addFetched(slot, part.acquisition.records.byteLength);
-      for (const { firstOffset, lastOffset, deliveryCount } of part.acquisition.ranges)
-        if (deliveryCount > 1) this.stats.redelivered += lastOffset + 1 - firstOffset;
+      this.#count(job, part);
     }
-    this.stats.delivered += delivery.count;
     job.skipCost += 100 + job.parts.length;
     if (delivery.count > 0 || job.skipCost > skipCostMax) return this.#complete(job);
     // An empty read was deferred or had no memory. The next is started by a wake-up or the next fetch.
     const isEmpty = outcomes.every(({ status, records }) => status === "ok" && !records.byteLength);
     if (isEmpty) job.missingBytes += 1;
     this.#continue(job);
+  }
+
+  /** Records what the fetch delivers from a partition. */
+  #count({ session }: PendingFetch, { acquisition, source: { loaded } }: FetchedPartition): void {
+    if (acquisition === null || acquisition.ranges.length === 0 || loaded === null) return;
+    session.acquiredIn.add(loaded.slot);
+    this.#host.topicCounts.addFetched(loaded.slot, acquisition.records.byteLength);
+    for (const { firstOffset, lastOffset, deliveryCount } of acquisition.ranges) {
+      this.stats.delivered += lastOffset + 1 - firstOffset;
+      if (deliveryCount > 1) this.stats.redelivered += lastOffset + 1 - firstOffset;
+    }
   }
 
   /** Follows a read that delivered nothing. */
@@ -453,7 +532,8 @@ export class ShareFetches {
   }
 
   #complete(job: PendingFetch): void {
-    job.session.cancelFetch = job.session.resumeFetch = null;
+    if (!job.isSuperseded) job.session.cancelFetch = job.session.resumeFetch = null;
+    job.cancelDelivery();
     this.#deadlines.cancel(job);
     removeFrom(this.#byConnection, job.call.connection, job);
     for (const loaded of job.watched.keys()) {

@@ -47,6 +47,8 @@ export class ShareSession {
   /** By `partitionKey`. */
   readonly partitions = new Map<string, SessionPartition>();
   isClosed = false;
+  /** The member itself has closed it, so none of its jobs is running. */
+  hasStopped = false;
   /** The index of the partition that the next fetch starts at, modulo their number. */
   startIndex = 0;
   /** Partitions whose confirmation is in flight. */

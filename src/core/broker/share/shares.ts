@@ -4,6 +4,7 @@
 //   share_sessions.ts      the partitions that each member fetches
 //   share_fetches.ts       reads and long polls; acquisition.ts turns batches into locks
 //   pending_fetch.ts       the states of one fetch
+//   key_scan.ts            reads ahead for ordered groups; ordered_delivery.ts sends their locked records
 //   loaded_partitions.ts   the state of each group and partition; loaded_partition.ts loads and saves one
 //   dead_letters.ts        writes the dead letters of records that were rejected or failed too often
 //   declarations.ts        declares queues, with the configs of queue_defaults.ts
@@ -81,8 +82,8 @@ export class Shares implements PartitionFeature {
     this.#host = host;
     this.loaded = new LoadedPartitions(host);
     this.sessions = new ShareSessions(host, (sessions) => this.#releaseAll(sessions));
-    this.fetches = new ShareFetches(host, this.loaded);
     this.deadLetters = new DeadLetters(host);
+    this.fetches = new ShareFetches(host, this.loaded, this.deadLetters.pages);
     this.declarations = new Declarations(host);
     host.partitions.holds.findHolder = (group, slot) => findHolder(host, group, slot);
   }
@@ -124,7 +125,9 @@ export class Shares implements PartitionFeature {
         finishOne();
       });
     finishOne();
-    if (call.request.shareSessionEpoch === ShareSessionEpoch.close) this.sessions.close([session]);
+    if (call.request.shareSessionEpoch !== ShareSessionEpoch.close) return;
+    session.hasStopped = true;
+    this.sessions.close([session]);
   }
 
   #acknowledge(
@@ -185,10 +188,11 @@ export class Shares implements PartitionFeature {
   /** Scans each partition once, however many sessions a connection had. */
   #releaseAll(sessions: readonly ShareSession[]): void {
     const holders = new Map<LoadedPartition, Set<string>>();
-    for (const { group, member, acquiredIn } of sessions)
+    for (const { group, member, acquiredIn, hasStopped } of sessions)
       for (const slot of acquiredIn) {
         const loaded = this.loaded.find(group, slot);
-        if (loaded?.state?.inFlightCount)
+        // A worker that has only lost its connection may still be running a key's job.
+        if (loaded?.state?.inFlightCount && (hasStopped || !loaded.state.isOrdered))
           holders.set(loaded, (holders.get(loaded) ?? new Set<string>()).add(member));
       }
     for (const [loaded, members] of holders) {
@@ -229,13 +233,17 @@ export class Shares implements PartitionFeature {
     this.loaded.dropSlot(slot, code, (group, holder) => this.sessions.keepsLocks(group, holder));
   }
 
-  #receive(from: NodeId, slot: Slot, body: Uint8Array): void {
+  #receive(from: NodeId, slot: Slot, body: Uint8Array, isCopy = false): void {
     const message = shareCodec.decode(body);
     if (isRejected(message))
       return this.#host.effects.log("error", "peer-message-malformed", { from });
     switch (message.kind) {
       case "share-load":
+        return this.#host.groups.onShareRequest(from, slot, message);
       case "share-save":
+        // The coordinator may run it in a later step, and its pages and keys are views of the frame.
+        if (!isCopy && (message.pages.length > 0 || message.state?.ordered))
+          return this.#receive(from, slot, new Uint8Array(body), true);
         return this.#host.groups.onShareRequest(from, slot, message);
       case "share-survey":
         return onSurvey(this.#host, this.loaded, this.deadLetters, from, slot, message);

@@ -84,7 +84,7 @@ export function planReset(
   const opened = groups.open(
     operation,
     group,
-    added.length * partitionBytes({ runs: [], packedRuns: [], locks: [] }),
+    added.length * partitionBytes({ runs: [], packedRuns: [], locks: [], ordered: null }),
   );
   if (typeof opened === "number") return opened;
   for (const { topicId, partition, startOffset } of offsets) {
@@ -127,6 +127,7 @@ function initialState(groups: ShareGroups, key: PartitionKey): StoredPartition {
     logEpoch: -1,
     backoffs: null,
     locks: [],
+    ordered: null,
     bootId: 0,
   };
 }

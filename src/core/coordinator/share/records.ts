@@ -18,6 +18,13 @@ export type ShareRecord = {
   };
 }[keyof Types];
 
+/** The keys of an ordered state are a view of a message or of a read. */
+export function withOwnKeys(record: ShareRecord): ShareRecord {
+  if (record.kind !== "share-partition" || !record.value?.ordered) return record;
+  const ordered = { ...record.value.ordered, keys: new Uint8Array(record.value.ordered.keys) };
+  return { ...record, value: { ...record.value, ordered } };
+}
+
 export function encodeShareRecord(record: ShareRecord) {
   const schema = shareRecordTypes[record.kind];
   return {

@@ -97,10 +97,12 @@ export function shareMemberBytes(id: string, member: ShareMember | undefined): n
 }
 
 export function partitionBytes(
-  stored: Pick<StoredPartition, "runs" | "packedRuns" | "locks"> | undefined,
+  stored: Pick<StoredPartition, "runs" | "packedRuns" | "locks" | "ordered"> | undefined,
 ): number {
   if (stored === undefined) return 0;
-  return 384 + 48 * stored.runs.length + 8 * stored.packedRuns.length + 128 * stored.locks.length;
+  const { runs, packedRuns, locks, ordered } = stored;
+  const keysBytes = ordered === null ? 0 : 256 + ordered.keys.length + 96 * ordered.holders.length;
+  return 384 + 48 * runs.length + 8 * packedRuns.length + 128 * locks.length + keysBytes;
 }
 
 export function pageBytes(page: Uint8Array | undefined): number {

@@ -11,13 +11,18 @@ import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { TopicId } from "../../../base/ids.ts";
 import { groupEpochMax, groupRecordsPerStep } from "../../../limits/limits.ts";
-import { isArchiving, runsOf } from "../../../contracts/log/share.ts";
+import { hasArchiving } from "../../../contracts/log/share.ts";
 import { withTopicNames } from "../consumer/cluster_view.ts";
 import { Assignment } from "../consumer/assignment.ts";
 import { groupBytes } from "../group/memory.ts";
 import type { GroupEvent, Operation } from "../group/operation.ts";
 import { canGrow, type ShardState } from "../group/state.ts";
-import type { PartitionKey, ShareRecord, StoredPartition } from "./records.ts";
+import {
+  type PartitionKey,
+  type ShareRecord,
+  type StoredPartition,
+  withOwnKeys,
+} from "./records.ts";
 import { type SessionTimer, ShareGroup } from "./share_group.ts";
 
 export class ShareGroups {
@@ -32,7 +37,8 @@ export class ShareGroups {
   }
 
   /** Compaction can leave a group's own record after those of its members and partitions. */
-  apply(record: ShareRecord): void {
+  apply(borrowed: ShareRecord): void {
+    const record = withOwnKeys(borrowed);
     const known = this.byId.get(record.group);
     if (known === undefined && record.value === null) return;
     const before = known?.bytes ?? 0;
@@ -41,7 +47,7 @@ export class ShareGroups {
       const { topicId, partition, value } = record;
       const previous = group.partitions.get(topicId)?.get(partition);
       if (previous !== undefined) this.#archiving.delete(previous);
-      if (value !== null && runsOf(value).some(isArchiving))
+      if (value !== null && hasArchiving(value))
         this.#archiving.set(value, { group: group.id, topicId, partition });
     }
     group.apply(record);

@@ -3,6 +3,7 @@
 // topic and write them back.
 
 import { copysetStrategies } from "../../../contracts/log/copyset.ts";
+import { orderLevel, QueueConfig } from "../../../contracts/log/share.ts";
 import { keyPartitionerConfig, keyPartitionerLevel } from "../../../contracts/operations/keys.ts";
 import { mirrorPromotionConfig, mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
 import {
@@ -450,16 +451,18 @@ export const topicConfigByName: ReadonlyMap<string, ConfigSpec> = new Map(
 
 /**
  * The configs that turn on a feature, with the feature level that each needs. They survive a request
- * that replaces all configs of a topic, because the tool that sends it does not know them.
+ * that replaces all configs of a topic or group, because the tool that sends it does not know them.
  */
 export const featureConfigs: ReadonlyMap<string, number> = new Map([
+  [QueueConfig.acquireMode, orderLevel],
+  [QueueConfig.order, orderLevel],
   [holdsConfig, holdsLevel],
   [delayBytesMaxConfig, delaysLevel],
   [delayPausedConfig, delaysLevel],
   [keyPartitionerConfig, keyPartitionerLevel],
 ]);
 
-/** Returns an error message if these topic configs need a higher feature level, otherwise null. */
+/** Returns an error message if these configs need a higher feature level, otherwise null. */
 export function validateConfigLevels(
   level: number,
   configs: ReadonlyMap<string, string>,

@@ -166,9 +166,7 @@ function planChange(image: ClusterImage, change: ConfigChange, added: number): C
     change.resource === "broker" ? validateResource(image, change, added) : null;
   if (unknownBroker !== null) return { kind: "rejected", result: unknownBroker };
   const isKept = ([name, value]: [string, string]): boolean =>
-    change.resource === "topic" &&
-    featureConfigs.has(name) &&
-    value !== specOf(resource, name)?.default;
+    featureConfigs.has(name) && value !== specOf(resource, name)?.default;
   const after = new Map(change.replace ? [...before].filter(isKept) : before);
   for (const operation of change.operations) {
     if (!applyOperation(resource, after, operation)) {
@@ -272,7 +270,11 @@ function validateValues(
     }
     case "group":
       if (change.name === "") return invalid(ErrorCode.INVALID_REQUEST, "The group ID is empty");
-      return invalid(ErrorCode.INVALID_CONFIG, image.configs.validateGroupConfigs(after));
+      return invalid(
+        ErrorCode.INVALID_CONFIG,
+        image.configs.validateGroupConfigs(after) ??
+          validateConfigLevels(image.featureLevel, after),
+      );
     case "client-metrics":
       if (change.name === "")
         return invalid(ErrorCode.INVALID_REQUEST, "The subscription name is empty");

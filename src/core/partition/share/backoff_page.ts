@@ -1,6 +1,6 @@
 // The stored form of a page of backoffs (ADR 235). It is a list of unsigned LEB128 numbers: the time of
 // the save in Unix ms, and for each entry the distance from the previous offset, twice the delivery count
-// plus `wasAbandoned`, the remaining ms, and the digest.
+// plus `wasAbandoned`, the remaining ms, and the length and numbers of its key.
 //
 // A page has the remaining times instead of due times, so that a wrong clock does limited harm:
 //
@@ -19,9 +19,11 @@ export interface Backoff {
   readonly wasAbandoned: boolean;
   /** Monotonic ms. */
   readonly dueAt: number;
-  /** Of its key, in an ordered group. Otherwise 0. */
-  readonly digest: number;
+  /** What an ordered group keeps of the record's key, as safe integers of at least 0. Otherwise empty. */
+  readonly key: readonly number[];
 }
+
+export const noKey: Backoff["key"] = [];
 
 export interface StoredPage {
   readonly id: number;
@@ -39,11 +41,12 @@ export function encodePage(entries: readonly Backoff[], now: number, stamp: numb
   };
   if (entries.length > 0) put(Math.max(0, stamp));
   let previous = 0;
-  for (const { offset, count, wasAbandoned, dueAt, digest } of entries) {
+  for (const { offset, count, wasAbandoned, dueAt, key } of entries) {
     put(offset - previous);
     put(2 * count + Number(wasAbandoned));
     put(Math.max(0, Math.ceil(dueAt - now)));
-    put(digest);
+    put(key.length);
+    for (const each of key) put(each);
     previous = offset;
   }
   return Uint8Array.from(bytes);
@@ -65,13 +68,15 @@ export function decodePage(bytes: Uint8Array, now: number, time: number): Backof
   for (let [at, offset] = [1, 0]; at + 4 <= numbers.length; at += 4) {
     offset += elementAt(numbers, at);
     const marks = elementAt(numbers, at + 1);
+    const keyLength = elementAt(numbers, at + 3);
     entries.push({
       offset,
       count: Math.floor(marks / 2),
       wasAbandoned: marks % 2 === 1,
       dueAt: savedAt + elementAt(numbers, at + 2),
-      digest: elementAt(numbers, at + 3),
+      key: keyLength === 0 ? noKey : numbers.slice(at + 4, at + 4 + keyLength),
     });
+    at += keyLength;
   }
   return entries;
 }

@@ -119,6 +119,13 @@ export class Backoffs {
     }
   }
 
+  setKey(offset: number, key: Backoff["key"]): void {
+    const page = elementAt(this.#pages, this.#pageIndexOf(offset));
+    const at = page.entries.findIndex((entry) => entry.offset === offset);
+    page.entries[at] = { ...elementAt(page.entries, at), key };
+    this.#changed.set(page.id, page);
+  }
+
   /** Makes the entries due whose time has come. */
   advance(now: number): void {
     this.#now = now;

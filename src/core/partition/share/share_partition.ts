@@ -29,6 +29,7 @@ import {
   RecordState,
   type StoredLock,
 } from "../../../contracts/log/share.ts";
+import { noKey } from "./backoff_page.ts";
 import { backoffMsOf, Backoffs } from "./backoffs.ts";
 import { DeadRanges } from "./dead_ranges.ts";
 
@@ -114,6 +115,7 @@ const finished = unowned(RecordState.finished, 0);
 const undelivered = unowned(RecordState.available, 0);
 
 export class SharePartition {
+  readonly isOrdered = false;
   /** The state has changed in a way that must be stored. The caller clears it. */
   isDirty = false;
   /** Records that are acquired. */
@@ -453,7 +455,7 @@ export class SharePartition {
     const { count, wasAbandoned } = status;
     this.#set(from, to, finished);
     for (let offset = from; offset < to; offset += 1)
-      this.backoffs.add({ offset, count, wasAbandoned, dueAt: now + delayMs, digest: 0 });
+      this.backoffs.add({ offset, count, wasAbandoned, dueAt: now + delayMs, key: noKey });
   }
 
   #giveUp({ from, to, status }: Range, state: number, rules: DeliveryRules, failure: string): void {

@@ -1,5 +1,6 @@
 // What a leader needs of one share group's delivery state in one partition, apart from acquiring records.
-// `SharePartition` implements it for Kafka's unordered delivery. It does no I/O, and times are monotonic ms.
+// `SharePartition` implements it for Kafka's unordered delivery, and `OrderedPartition` for order by key.
+// Neither does I/O, and times are monotonic ms.
 
 import type { DeliveryState, StoredLock } from "../../../contracts/log/share.ts";
 import type { Backoffs } from "./backoffs.ts";

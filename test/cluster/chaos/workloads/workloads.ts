@@ -34,6 +34,7 @@ import { Standby } from "./standby.ts";
 import { Tables, tableSettings } from "./table.ts";
 import { Tiered, tieredSettings } from "./tiered.ts";
 import { startTransactions } from "./transactions.ts";
+import { webhooks } from "./webhooks.ts";
 import { startWorkers } from "./workers.ts";
 
 const needKcat = () => needTool("kcat", "kcat");
@@ -70,6 +71,7 @@ export const workloadKinds: Readonly<Record<string, WorkloadKind>> = {
     settings: () => ({ "kafka.offsets_topic_num_partitions": 1 }),
   },
   handlers,
+  webhooks,
   "crashing-handlers": crashingHandlers,
   producers: { start: startProducers, needs: ["plaintext"], install: installProducers },
   consumers: { start: startConsumers, needs: ["plaintext"], install: installConsumers },

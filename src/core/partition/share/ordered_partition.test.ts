@@ -1,0 +1,169 @@
+import { expect, test } from "bun:test";
+import fc from "fast-check";
+import { ErrorCode } from "../../../base/error_code.ts";
+import { AcknowledgeType, putBackType } from "../../../contracts/log/share.ts";
+import { Backoffs } from "./backoffs.ts";
+import { type KeyPage, type LockedRecord, OrderedPartition } from "./ordered_partition.ts";
+import { Delivery, type DeliveryRules } from "./share_partition.ts";
+
+const { accept, release, reject, renew } = AcknowledgeType;
+const rules: DeliveryRules = {
+  ...{ lockMs: 100, deliveryLimit: 4, locksMax: 4 },
+  ...{ backoffMs: 30, backoffMsMax: 30, deadLetterTopic: "" },
+};
+const bytes = new Uint8Array(10);
+const empty = { startOffset: 0, runs: [], deadCount: 0, deletedCount: 0 };
+
+/** A partition, with its log and its coordinator. */
+class Model {
+  /** The key of each record, by offset. Negative keys stand for none. */
+  readonly log = new Map<number, number>();
+  readonly pages = new Map<number, Uint8Array>();
+  state = new OrderedPartition(empty, rules, 0, new Backoffs());
+  start = 0;
+  end = 0;
+  now = 0;
+
+  page(from: number, length: number): KeyPage {
+    const to = Math.min(this.end, from + length);
+    const records = [...this.log].filter(([offset]) => from <= offset && offset < to);
+    return {
+      ...{ from, to, size: bytes.length },
+      get offset() {
+        return records[0]?.[0] ?? to;
+      },
+      get digest() {
+        return records[0]?.[1] ?? -1;
+      },
+      copy() {
+        return { offset: this.offset, baseOffset: 0, header: bytes, bytes, isWhole: false };
+      },
+      next: () => void records.shift(),
+    };
+  }
+
+  fetch(count: number, pageLength: number, cacheBytesMax: number): LockedRecord[] {
+    const { state } = this;
+    state.cacheBytesMax = cacheBytesMax;
+    state.trim(this.start);
+    state.takeRetries(count, rules);
+    const unread = state.unreadOffset(count % 2 === 0 ? "lowest" : "oldest");
+    if (unread < Infinity) state.reread(this.page(unread, pageLength));
+    state.scan(this.page(state.scanOffset, pageLength), count, rules);
+    return state.acquire(new Delivery("w", count, true), Infinity, rules, this.now);
+  }
+
+  settle(offset: number, type: number, isRepeatable = false): number {
+    const batch = { firstOffset: offset, lastOffset: offset, acknowledgeTypes: [type] };
+    return this.state.acknowledge("w", [batch], rules, this.now, isRepeatable);
+  }
+
+  advance(ms: number): void {
+    this.now += ms;
+    this.state.expire(rules, this.now);
+  }
+
+  reload(): void {
+    const { now, state } = this;
+    const stored = state.toStored();
+    for (const page of state.backoffs.takeChanges(now, now)) this.pages.set(page.id, page.bytes);
+    const pages = Array.from(this.pages, ([id, page]) => ({ id, bytes: page }));
+    const backoffs = Backoffs.load(pages, stored.startOffset, state.scanOffset, now, now);
+    this.state = new OrderedPartition(stored, rules, now, backoffs);
+  }
+}
+
+const kinds = [
+  ...(["append", "append", "append", "fetch", "fetch", "fetch", "accept", "accept"] as const),
+  ...(["fail", "advance", "reload", "evict", "unlock", "trim", "compact"] as const),
+];
+const steps = fc.array(fc.tuple(fc.constantFrom(...kinds), fc.nat(1000)), {
+  ...{ minLength: 50, maxLength: 250 },
+});
+
+test("ordered partition: each key's records finish in order, whatever is cached, stored or deleted", () => {
+  const property = fc.property(steps, fc.boolean(), (history, isLossy) => {
+    const model = new Model();
+    /** By key: the lock that the worker holds, and the last offset that was delivered. */
+    const [held, last] = [new Map<number, LockedRecord>(), new Map<number, number>()];
+    const [keys, accepted, delivered] = [[] as number[], new Set<number>(), new Set<number>()];
+    const keyAt = (offset: number) => ((keys[offset] ?? 0) < 0 ? -1 - offset : (keys[offset] ?? 0));
+    const fetch = (n: number): LockedRecord[] => {
+      const locks = model.fetch(1 + (n % 3), 1 + (n % 7), [0, 800, Infinity][n % 5] ?? 3000);
+      for (const { record } of locks) {
+        const key = keyAt(record.offset);
+        expect(held.get(key)?.until ?? 0).toBeLessThanOrEqual(model.now);
+        expect(record.offset).toBeGreaterThanOrEqual(Math.max(last.get(key) ?? 0, model.start));
+        expect(accepted.has(record.offset)).toBe(false);
+        last.set(key, record.offset);
+        delivered.add(record.offset);
+      }
+      return locks;
+    };
+    const settle = (key: number, { record: { offset } }: LockedRecord, type: number): void => {
+      const isStored = model.settle(offset, type) === ErrorCode.NONE;
+      if (isStored && type === accept) accepted.add(offset);
+      if (type !== renew) held.delete(key);
+    };
+    const hold = (locks: readonly LockedRecord[]): void => {
+      for (const lock of locks) held.set(keyAt(lock.record.offset), lock);
+    };
+    for (const [kind, n] of history) {
+      const lock = [...held][n % Math.max(1, held.size)];
+      if (kind === "append") model.log.set(model.end++, keys[keys.push((n % 6) - 1) - 1] ?? 0);
+      else if (kind === "fetch") hold(fetch(n));
+      else if (kind === "unlock") model.state.unlock("w", fetch(n));
+      else if (kind === "accept" && lock) settle(...lock, accept);
+      else if (kind === "fail" && lock)
+        settle(...lock, [release, release, reject, renew, putBackType][n % 5] ?? release);
+      else if (kind === "advance") model.advance(n % 70);
+      else if (kind === "reload") model.reload();
+      else if (kind === "evict") model.state.dropCache();
+      else if (kind === "compact" && isLossy) model.log.delete(n % (model.end + 1));
+      else if (kind === "trim" && isLossy && n % 3 === 0)
+        model.start = Math.max(model.start, n % (model.end + 1));
+      const { ordered, deadCount } = model.state.toStored();
+      if (!isLossy)
+        expect((ordered?.unfinished ?? 0) + accepted.size + deadCount).toBe(model.state.scanOffset);
+    }
+    for (let i = 0; !model.state.isEmpty || model.state.scanOffset < model.end; i += 1) {
+      expect(i).toBeLessThan(5000);
+      model.advance(20);
+      hold(fetch(i));
+      for (const lock of held) settle(...lock, accept);
+    }
+    const retained = [...model.log.keys()].filter((offset) => offset >= model.start);
+    expect(retained.filter((offset) => !delivered.has(offset))).toEqual([]);
+    const unaccepted = retained.filter((offset) => !accepted.has(offset));
+    expect(unaccepted.length).toBeLessThanOrEqual(model.state.toStored().deadCount);
+    expect([model.state.cachedBytes, model.state.inFlightCount]).toEqual([0, 0]);
+  });
+  fc.assert(property, { seed: 1, numRuns: 300 });
+});
+
+test("ordered partition: a repeated acknowledgment succeeds only if it is true", () => {
+  const model = new Model();
+  for (const key of [1, 2, 3]) model.log.set(model.end++, key);
+  model.fetch(3, 3, Infinity);
+  expect([model.settle(0, accept), model.settle(1, reject)]).toEqual([0, 0]);
+  const repeat = (offset: number, type: number) => model.settle(offset, type, true) === 0;
+  expect([repeat(0, accept), repeat(0, renew), repeat(1, accept), repeat(1, reject)]).toEqual([
+    ...[true, false, false, true],
+  ]);
+  // The inherited lock of offset 2 runs out, so its job will run again.
+  model.reload();
+  model.advance(rules.lockMs);
+  model.reload();
+  expect([repeat(2, accept), repeat(3, accept)]).toEqual([false, false]);
+});
+
+test("ordered partition: a record that keeps crashing its worker is delivered alone", () => {
+  const model = new Model();
+  for (const key of [1, 2]) model.log.set(model.end++, key);
+  const counts = [0, 1, 2].map(() => {
+    const { length } = model.fetch(2, 2, Infinity);
+    for (const ms of [rules.lockMs, rules.backoffMs]) model.advance(ms);
+    return length;
+  });
+  expect(counts).toEqual([2, 2, 1]);
+});

@@ -1,0 +1,83 @@
+// A queue that is ordered by key, through each interface of a real node.
+
+import { expect, test } from "bun:test";
+import { KafkaError } from "../../../src/client/client.ts";
+import { rejectionOf } from "../../harness/rejection.ts";
+import { useNode } from "../defaults/node.ts";
+import { range } from "./handlers_fixture.ts";
+
+const node = useNode();
+const timeoutMs = 30_000;
+
+const declarations: Record<string, (topic: string) => Promise<unknown>> = {
+  client: (topic) => node().client.queue(topic).declare({ orderBy: "key", partitions: 2 }),
+  http: async (topic) =>
+    (await node().http("PUT", `/v1/queues/${topic}`, { orderBy: "key", partitions: 2 })).body,
+  async cli(topic) {
+    const args = ["queue", "declare", topic, "--order-by", "key", "-p", "2", "-o", "json"];
+    return JSON.parse((await node().cli(args)).out);
+  },
+};
+
+test.each(Object.entries(declarations))(
+  "ordered queue: %s declares one, and an HTTP worker gets a key's jobs one by one",
+  async (_, declare) => {
+    const topic = await node().newTopic();
+    expect(await declare(topic)).toMatchObject({ orderBy: "key", partitions: 2 });
+    const queue = node().client.queue(topic);
+    expect(await queue.declare()).toMatchObject({ orderBy: "key" });
+    await Promise.all(["a1", "a2", "b1"].map((job) => queue.send(job, { key: job.charAt(0) })));
+    const route = `/v1/groups/${topic}`;
+    const receive = async (): Promise<{ value: string; receipt: string }[]> =>
+      (await node().http("POST", `${route}/receive`, { topic, maxRecords: 10 })).body.records;
+    const jobs = [...(await receive()), ...(await receive()), ...(await receive())];
+    expect(jobs.map(({ value }) => value).sort()).toEqual(["a1", "b1"]);
+    await node().http("POST", `${route}/accept`, { receipts: jobs.map(({ receipt }) => receipt) });
+    expect((await receive()).map(({ value }) => value)).toEqual(["a2"]);
+  },
+  timeoutMs,
+);
+
+test(
+  "ordered queue: compressed jobs run in order, also a huge one and one with many headers",
+  async () => {
+    const { client } = node();
+    const topic = node().newName();
+    await client.queue(topic).declare({ orderBy: "key", partitions: 1, backoffMs: 0 });
+    const producer = client.producer({ compression: "zstd" });
+    const headers = Object.fromEntries(range(101_000).map((i) => [`h${i}`, ""]));
+    const sizeOf = (n: number) => (n === 100 ? 9_000_000 : n % 10 === 0 ? 200_000 : 10);
+    await Promise.all(
+      range(200).map((n) => {
+        const value = JSON.stringify({ n, text: "x".repeat(sizeOf(n)) });
+        return producer.send({ topic, key: `k${n % 4}`, value, ...(n === 7 && { headers }) });
+      }),
+    );
+    const next = new Map(range(4).map((n) => [`k${n}`, n]));
+    const [faults, stop] = [[] as number[], new AbortController()];
+    await client.queue<{ n: number; text: string }>(topic).work(
+      ({ key, value: { n, text }, attempt, headers: own }) => {
+        if (n % 9 === 1 && attempt === 1) throw new Error("busy");
+        const isWhole =
+          text.length === sizeOf(n) && Object.keys(own).length >= (n === 7 ? 101_000 : 0);
+        if (next.get(`${key}`) !== n || !isWhole) faults.push(n);
+        next.set(`${key}`, n + 4);
+        if ([...next.values()].every((each) => each >= 200)) stop.abort();
+      },
+      { concurrency: 8, signal: stop.signal, onError() {} },
+    );
+    expect(faults).toEqual([]);
+  },
+  timeoutMs,
+);
+
+test("ordered queue: a worker fails on a topic whose keys can be in any partition", async () => {
+  const { client } = node();
+  const topic = await node().newTopic();
+  await client.admin.configure({ group: topic }, { "pyralog.share.order": "key" });
+  const error = await rejectionOf(client.queue(topic).work(() => {}));
+  expect(error).toBeInstanceOf(KafkaError);
+  expect(String(error)).toContain("--order-by key");
+  const { status, body } = await node().http("POST", `/v1/groups/${topic}/receive`, { topic });
+  expect([status < 500, body.detail]).toEqual([true, expect.stringContaining("--order-by key")]);
+});
