@@ -29,8 +29,11 @@ export class CancelResults {
   apply(headers: readonly RecordHeader[]): void {
     const value = headers.find(({ key }) => key === headerName)?.value;
     if (!value || value.length > tokenChars + cancelsPerRequestMax) return;
-    if (this.#newerBytes >= generationBytes)
-      [this.#older, this.#newer, this.#newerBytes] = [this.#newer, new Map(), 0];
+    if (this.#newerBytes >= generationBytes) {
+      this.#older = this.#newer;
+      this.#newer = new Map();
+      this.#newerBytes = 0;
+    }
     const text = textOf(value);
     this.#newer.set(text.slice(0, tokenChars), text.slice(tokenChars));
     this.#newerBytes += text.length + entryOverheadBytes;
