@@ -36,6 +36,7 @@ let held: readonly string[];
 
 const connect = (server = cluster.server(1)) =>
   new Client({ bootstrap: [server.address], retryMs: 60_000 });
+const waitingIn = async (client: Client) => (await client.topic("ledger").lookUp({ id: "a" }))?.value;
 const recover = (dataDir: string, ...args: string[]) =>
   cli(["recover", "--set", `server.data_dir=${dataDir}`, "--set", "server.node_id=1", ...args]);
 
@@ -133,6 +134,7 @@ beforeAll(async () => {
     configs: { ...everywhere, "cleanup.policy": "compact", "max.compaction.lag.ms": "1" },
   });
   await compact(client, "a1", "b1", "a2");
+  await client.topic("ledger").send("waiting", { id: "a", delayMs: 86_400_000 });
   await (await transact("committed")).commit();
   await (await transact("aborted")).abort();
   await transact("open");
@@ -199,6 +201,7 @@ test("recover: the survivor alone serves every record that it held, and accepts 
   );
   expect(await readAll(client)).toEqual([...held]);
   expect(await read(client, "ledger")).toEqual(["committed"]);
+  expect(await waitingIn(client)).toBe("waiting");
   expect(await read(client, "table")).toEqual(["b1", "a2"]);
   const offsets = await client.admin.groups.offsets("readers");
   expect(new Set(offsets.map(({ offset }) => offset))).toEqual(new Set([0, 77, recordCount]));
@@ -299,6 +302,7 @@ test("backup: copies of all data directories start as the same cluster", async (
   await using client = connect();
   expect((await client.admin.cluster()).clusterId).toBe(oldClusterId);
   expect((await readAll(client)).length).toBe(12 * recordCount);
+  expect(await waitingIn(client)).toBe("waiting");
   expect(await read(client, "table")).toEqual(["b1", "a2"]);
 });
 

@@ -146,6 +146,7 @@ export function drawParameters(
   unused.delete("heldQueue");
   unused.delete("conditionalWrites");
   unused.delete("orderedQueue");
+  unused.delete("delays");
   const parameters = {
     ...drawn,
     ...drawPools(seed, pools),
@@ -161,6 +162,8 @@ export function drawParameters(
     conditionalWrites: Number(overrides["conditionalWrites"] ?? (isUnfixed && seed % 7 === 2)),
     /** 1: the workload in workloads/ordered_queue.ts runs too. */
     orderedQueue: Number(overrides["orderedQueue"] ?? (isUnfixed && seed % 5 === 2)),
+    /** 1: the workload in workloads/delays.ts runs too. */
+    delays: Number(overrides["delays"] ?? (isUnfixed && seed % 5 === 2)),
     /** 1: the cluster starts at the lowest feature level, and is upgraded during the faults. */
     upgrade: everyFourth("upgrade", 3),
     nodesetSize: drawn.partitions === 1 ? 4 : 9,
@@ -300,6 +303,7 @@ export function clusterOptions(parameters: RunParameters, random: SimRandom): Cl
       const { blocks, cleaner, chunks, reads } = thread.node.broker.partitions;
       blocks.blockBytes = 200;
       thread.node.broker.groups.httpIdleMsMax = 200;
+      thread.node.broker.delays.limits = { pageBytes: 600, stepBytes: 2000, windowBytes: 3000 };
       cleaner.limits = { chunkBytes: parameters.chunkBytes, replicaTimeoutMs: 300 };
       chunks.pageBytes = parameters.chunkPageBytes;
       reads.prefix.lease.leaseMsMin = 300;

@@ -127,6 +127,19 @@ test("[long] cluster: 100 seeds pass with nodes that share machines", () => {
     simulateOrExplain(seed, { machines: 3 + (seed % 2) });
 });
 
+test("[system] cluster: delayed records are appended once and on time, with each copyset strategy", () => {
+  const faults = "crash,partition,clockJump";
+  for (const strategy of ["per_partition", "per_record_hybrid", "per_record_coordinator"]) {
+    const run = simulateOrExplain(1, { nodes: 4, faults, workloads: "", delays: 1, strategy });
+    expect(Object.keys(run)).toContain("delayedRecords");
+  }
+});
+
+test("[long] cluster: 500 seeds pass with delayed records", () => {
+  for (let seed = firstSeed; seed < firstSeed + 500; seed += 1)
+    simulateOrExplain(seed, { delays: 1 });
+});
+
 test("[system] cluster: retention passes no unfinished job of a held queue, through failovers", () => {
   const overrides = { nodes: 3, faults: "crash", workloads: "", heldQueue: 1, durationMs: 4000 };
   const runs = [1, 2, 3, 4, 5].map((seed) => simulateOrExplain(seed, overrides));

@@ -54,6 +54,7 @@ import { transactions } from "./workloads/transactions.ts";
 import { checkRemoteStorage } from "./checkers/remote_storage.ts";
 import { checkTruncation } from "./checkers/truncation.ts";
 import { diskMistakes, planDiskMistakes } from "./disk_mistakes.ts";
+import { delays } from "./workloads/delays.ts";
 
 /** Spawns client tasks, which loop while `scenario.isActive`. */
 type Workload = (scenario: Scenario) => void;
@@ -108,6 +109,7 @@ function* startWorkloads(scenario: Scenario): Task {
   if (scenario.parameters.heldQueue === 1) heldQueue(scenario);
   if (scenario.parameters.conditionalWrites === 1) conditionalWrites(scenario);
   if (scenario.parameters.orderedQueue === 1) orderedQueue(scenario);
+  if (scenario.parameters.delays === 1) delays(scenario);
 }
 
 /** Runs one seed and returns its counters. Throws on a violation. */

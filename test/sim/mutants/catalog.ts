@@ -25,6 +25,7 @@ import { stripingBugs } from "./striping.ts";
 import { transactionBugs } from "./transactions.ts";
 import { remoteStorageBugs } from "./remote_storage.ts";
 import { diskMistakeBugs } from "./disk_mistakes.ts";
+import { delayBugs } from "./delays.ts";
 
 export interface CatalogEntry extends PlantedBug {
   readonly simulator: SimulatorName;
@@ -57,6 +58,7 @@ export const plantedBugs: readonly CatalogEntry[] = [
   ...entries("cluster", 1000, conditionalWriteBugs),
   ...entries("cluster", 1000, consumerGroupBugs),
   ...entries("cluster", 1000, leaseBugs),
+  ...entries("cluster", 1000, delayBugs),
   ...entries("cluster", 1000, transactionBugs),
   ...entries("cluster", 1000, remoteStorageBugs),
   ...entries("cluster", 1000, mirrorBugs),

@@ -1,0 +1,78 @@
+// Planted bugs in delayed records.
+
+import type { PlantedBug } from "./plant.ts";
+
+const folder = "src/core/broker/delays";
+const calm = { nodes: 3, replicationFactor: 3, faults: "", workloads: "", delays: 1 };
+const failing = { ...calm, faults: "crash", durationMs: 4000, faultIntervalMs: 250 };
+
+export const delayBugs: readonly PlantedBug[] = [
+  {
+    name: "delay-trusts-own-clock",
+    description: "a record is due by its leader's clock alone",
+    edits: [
+      [
+        `${folder}/due_clock.ts`,
+        "this.#time ??= this.#findTime();",
+        "this.#time = this.#env.wall;",
+      ],
+    ],
+    violation: /D1:/,
+    overrides: { ...calm, faults: "clockJump" },
+  },
+  {
+    name: "delay-outbox-is-not-loaded",
+    description: "a new leader ignores the outbox entries that its predecessor has not delivered",
+    edits: [
+      [
+        `${folder}/delay_partition.ts`,
+        "const backlog = this.#backlog ?? [];",
+        `for (const lane of this.state.outbox.lanes.values())
+          for (const { key } of lane.values()) this.state.outbox.remove(key);
+        const backlog = this.#backlog ?? [];`,
+      ],
+    ],
+    violation: /D2:/,
+    overrides: failing,
+  },
+  {
+    name: "delay-step-cancels-open-transaction",
+    description: "a record is delivered, with its tombstone, while a transaction is replacing it",
+    edits: [[`${folder}/step.ts`, "state.transactions.has(idText(id))", "false"]],
+    violation: /D2:/,
+    overrides: calm,
+  },
+  {
+    name: "delay-target-appends-resend",
+    description: "a target appends a batch again when it is resent",
+    edits: [
+      [
+        `${folder}/deliveries.ts`,
+        "sequence <= producers.tableOf(slot).lastSequenceOf(id)",
+        "false",
+      ],
+    ],
+    violation: /D3:/,
+    overrides: failing,
+  },
+  {
+    name: "delay-outbox-sent-before-commit",
+    description: "an outbox entry is delivered before its step has committed",
+    edits: [[`${folder}/deliveries.ts`, "entry.offset >= highWatermark || ", ""]],
+    violation: /D3:|D4:/,
+    overrides: { ...failing, faults: "crash,partition" },
+  },
+  {
+    name: "delay-cancel-confirmed-before-commit",
+    description: "a cancel returns before its tombstone has committed",
+    edits: [
+      [
+        `${folder}/delay_partition.ts`,
+        "this.#append(batch, owner, () => {});",
+        "this.#append(batch, owner, () => {});\nreturn done(results);",
+      ],
+    ],
+    violation: /D4:/,
+    overrides: { ...failing, faults: "crash,partition" },
+  },
+];
