@@ -135,7 +135,7 @@ export async function lookUpDelayed(
   const { payload } = checkResult(leader, response, `topic ${topic}`);
   if (payload === null) return null;
   const stored = readPayload(payload);
-  const { deliverAt, ...rest } = unwrap(stored);
+  const { deliverAt, isArmed: _isArmed, ...rest } = unwrap(stored);
   return { id, deliverAt: deliverAt ?? 0, value: stored.value, ...rest };
 }
 

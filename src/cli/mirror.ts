@@ -22,6 +22,7 @@ import { profileNamed } from "./profiles.ts";
 import { statusPrinter } from "./progress.ts";
 import { exportMissing, importOnce, type ImportResult, importRegistry } from "./schema/import.ts";
 import { confirm, escapeControls, type Format, printMessage, show } from "./terminal.ts";
+import { targetOf } from "../contracts/log/delays.ts";
 
 export interface MirrorFlags extends ClusterTarget {
   readonly from: string;
@@ -135,10 +136,12 @@ function topicsOf(
   const [index = 0, shards = 0] = /^(\d+)\/(\d+)$/.exec(shard)?.slice(1).map(Number) ?? [];
   if (index < 1 || index > shards)
     throw usageError(`invalid --shard "${shard}"`, "use 1/3, 2/3 and 3/3 for three processes");
-  const selects = (name: string) =>
+  const selectsTopic = (name: string) =>
     entries.some(({ matches }) => matches(name)) &&
     !excludes(name) &&
     partitionOfKey(Buffer.from(name), shards) === index - 1;
+  // A delay topic goes with its target, unless it is excluded.
+  const selects = (name: string) => !excludes(name) && selectsTopic(targetOf(name) ?? name);
   const required =
     topics === undefined || shards > 1 ? [] : entries.filter(({ pattern }) => !excludes(pattern));
   return Object.assign(selects, { entries: required });

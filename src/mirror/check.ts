@@ -34,6 +34,7 @@ import {
   findUnmatched,
 } from "./obstacles.ts";
 import { findOwnership, isPromoted } from "./ownership.ts";
+import { targetOf } from "../contracts/log/delays.ts";
 
 interface CheckOptions {
   readonly topics: Selector;
@@ -139,6 +140,8 @@ class Check {
     source: string,
     entries: readonly ConfigEntry[],
   ): Promise<void> {
+    // The destination would need its target first, and gives it the layout of that.
+    if (targetOf(name) !== null) return;
     const { configs: overrides, replicas } = this.#options;
     const validate = async (configs: ConfigOverrides) => {
       const all = { ...configs, ...overrides, [mirrorSourceConfig]: source };

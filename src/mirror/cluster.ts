@@ -39,6 +39,7 @@ import {
   type Promotion,
 } from "../contracts/operations/mirror.ts";
 import { type Isolation, IsolationLevel } from "../wire/markers.ts";
+import { targetOf } from "../contracts/log/delays.ts";
 
 export interface Clusters {
   readonly source: Cluster;
@@ -84,7 +85,9 @@ export class Cluster implements AsyncDisposable {
     const { clusterId, topics } = await this.admin.cluster();
     const selected = topics.filter(
       ({ name, internal }) =>
-        !internal && !["_schemas", promotionsTopic].includes(name) && selects(name),
+        (!internal || targetOf(name) !== null) &&
+        !["_schemas", promotionsTopic].includes(name) &&
+        selects(name),
     );
     return { id: clusterId ?? "", topics: new Map(selected.map((each) => [each.name, each])) };
   }

@@ -32,6 +32,8 @@ import { type Ends, findHiddenGroups, GroupOffsets } from "./group_offsets.ts";
 import { findLeftBehind, findUnmatched } from "./obstacles.ts";
 import { findOwnership, isPromoted, savePromotions } from "./ownership.ts";
 import { type Log, type MirroredTopic, PartitionCopy } from "./partition_copy.ts";
+import { targetOf } from "../contracts/log/delays.ts";
+import { overridesFor } from "./delays.ts";
 
 export { check } from "./check.ts";
 export { Cluster, type Clusters, type Selector } from "./cluster.ts";
@@ -206,12 +208,21 @@ export class Mirror {
     const absent = [...theirs.topics.values()].filter(({ name }) => !ours.topics.has(name));
     const owned = absent.length > 0 && (await findOwnership(this.#clusters));
     const missing = absent.filter(
-      (each) => recopies(each.name) || !(owned && isPromoted(owned, each)),
+      (each) =>
+        recopies(each.name) ||
+        recopies(targetOf(each.name) ?? each.name) ||
+        !(owned && isPromoted(owned, each)),
     );
     if (missing.length > 0 && !wasCreating) {
-      this.#creation = forEachConcurrently(missing, (topic) =>
-        this.#create(theirs.id, topic),
-      ).finally(() => (this.#creation = null));
+      const create = (isDelays: boolean) =>
+        forEachConcurrently(
+          missing.filter(({ name }) => (targetOf(name) !== null) === isDelays),
+          (topic) => this.#create(theirs.id, topic),
+        );
+      // A delay topic cannot exist before its target.
+      this.#creation = create(false)
+        .then(() => create(true))
+        .finally(() => (this.#creation = null));
       await Promise.race([this.#creation, sleep(creationWaitMs, undefined, { ref: false })]);
     }
     // Otherwise a new topic that `ours` has would not count as a mirror.
@@ -249,7 +260,10 @@ export class Mirror {
         name,
         partitions: partitions.length,
         replicas,
-        configs: { ...configs, [mirrorSourceConfig]: `${clusterId}/${topicId}` },
+        configs: {
+          ...overridesFor(name, configs),
+          [mirrorSourceConfig]: `${clusterId}/${topicId}`,
+        },
       })
       .catch(ignoring(ErrorCode.TOPIC_ALREADY_EXISTS))
       .catch((error: unknown) => this.#notify(`cannot create ${name}: ${messageOf(error)}`));
@@ -303,7 +317,11 @@ export class Mirror {
       const [wanted, current] = [theirs.get(topic.name), ours.get(topic.name)];
       if (wanted === undefined || current === undefined) return;
       if (valueOf(current, mirrorSourceConfig) === "") return;
-      const changes = configChanges(wanted, current, this.#options.configs);
+      const changes = configChanges(
+        wanted,
+        current,
+        overridesFor(topic.name, this.#options.configs),
+      );
       topic.isCompacted ||= isCompacted(wanted) || isCompacted(current);
       topic.tombstoneMs = Number(
         wanted.find(({ name }) => name === "delete.retention.ms")?.value ?? Infinity,

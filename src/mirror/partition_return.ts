@@ -25,6 +25,7 @@ import {
 } from "../wire/batch.ts";
 import { buildBatch } from "../wire/records.ts";
 import type { Clusters, OffsetRange } from "./cluster.ts";
+import { isOutboxKey, targetOf } from "../contracts/log/delays.ts";
 
 /** Its commits have offset -1, and a `Checkpoint` as their metadata. */
 export const rollbackGroup = "pyralog-mirror-rollback";
@@ -136,6 +137,8 @@ export class PartitionReturn implements PartitionId {
     if (this.#next >= this.end) return;
     for await (const fetched of this.#clusters.destination.batchesFrom(this, this.#next))
       for (const record of recordsOf(fetched)) {
+        // Their records go back with the target.
+        if (targetOf(this.topic) !== null && isOutboxKey(record.key)) continue;
         const size = recordBytes(record);
         if (bytes + size > room) await flush();
         records.push(record);

@@ -35,6 +35,7 @@ import {
 } from "./obstacles.ts";
 import { savePromotions } from "./ownership.ts";
 import { comparedOffsets, type Log } from "./partition_copy.ts";
+import { findUnpaused } from "./delays.ts";
 
 export interface PromotedPartition extends PartitionId {
   /** The offset of the first record that the destination accepts. */
@@ -77,6 +78,8 @@ export async function promote(
   if (hidden?.level === "error") return hidden.message;
   if (hidden !== null) options.log(`warning: ${hidden.message}`);
   const names = topics.map(({ name }) => name);
+  const unpaused = await findUnpaused(source, "source", names);
+  if (unpaused !== null) return unpaused;
   for (const message of await findLostConfigs({ ...clusters, kind: "promotion" }, names))
     options.log(`warning: ${message}`);
   const configs = await source.configs(names);

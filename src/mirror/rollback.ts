@@ -27,6 +27,8 @@ import {
 import { savePromotions } from "./ownership.ts";
 import type { Log } from "./partition_copy.ts";
 import { PartitionReturn, rollbackGroup } from "./partition_return.ts";
+import { delayPausedConfig, targetOf } from "../contracts/log/delays.ts";
+import { findUnpaused } from "./delays.ts";
 
 export interface RollbackOptions {
   readonly topics: Selector;
@@ -53,6 +55,8 @@ export async function rollBack(clusters: Clusters, options: RollbackOptions) {
   const { partitions, promotions, returning, limits } = plan;
   const byKey = new Map(partitions.map((each) => [keyOf(each), each]));
   const names = [...promotions.keys()];
+  const unpaused = await findUnpaused(destination, "destination", names);
+  if (unpaused !== null) return unpaused;
   const move = { source: destination, destination: source, kind: "rollback" } as const;
   const hidden = await findHiddenGroups(destination, options.groups, "destination");
   if (hidden?.level === "error") return hidden.message;
@@ -108,6 +112,10 @@ export async function rollBack(clusters: Clusters, options: RollbackOptions) {
   options.log(
     `copied ${plural(copied, "record")} and the offsets of ${plural(groups.length, "group")}`,
   );
+  for (const target of names.flatMap((name) => targetOf(name) ?? []))
+    options.log(
+      `to deliver the delayed records of ${target} again, run "pyralog topic config ${target} --set ${delayPausedConfig}=false" in the source`,
+    );
   return partitions.map(({ topic, partition, sourceEnd: end }) => ({ topic, partition, end }));
 }
 

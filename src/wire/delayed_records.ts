@@ -65,6 +65,7 @@ export interface Unwrapped {
   readonly deliverAt: number | null;
   readonly partition: number | null;
   readonly schedule: ScheduleRule | null;
+  readonly isArmed: boolean;
 }
 
 export function unwrap(record: Pick<NewRecord, "headers">): Unwrapped {
@@ -75,6 +76,7 @@ export function unwrap(record: Pick<NewRecord, "headers">): Unwrapped {
   let everyMs: number | null = null;
   let cron: string | null = null;
   let timeZone: string | null = null;
+  let isArmed = false;
   for (const header of record.headers ?? []) {
     const { key: name, value } = header;
     if (!reservedNames.has(name)) headers.push(header);
@@ -84,11 +86,12 @@ export function unwrap(record: Pick<NewRecord, "headers">): Unwrapped {
     else if (name === DelayHeader.everyMs) everyMs = numberOf(value);
     else if (name === DelayHeader.cron) cron = textOf(value);
     else if (name === DelayHeader.timeZone) timeZone = textOf(value);
+    else if (name === DelayHeader.armed) isArmed = true;
   }
   if (cron !== null) timeZone ??= "UTC";
   const isSchedule = everyMs !== null || timeZone !== null;
   const schedule = isSchedule ? { everyMs, cron, timeZone } : null;
-  return { key, headers, deliverAt, partition, schedule };
+  return { key, headers, deliverAt, partition, schedule, isArmed };
 }
 
 function numberOf(value: Uint8Array | null): number {
@@ -103,8 +106,9 @@ export function textHeader(key: string, value: string | number): RecordHeader {
   return { key, value: encoder.encode(String(value)) };
 }
 
-/** Returns the headers with another due time. */
-export function withDeliverAt(headers: readonly RecordHeader[], time: number): RecordHeader[] {
-  const others = headers.filter(({ key }) => key !== DelayHeader.deliverAt);
-  return [...others, textHeader(DelayHeader.deliverAt, time)];
+/** Returns the headers of a schedule that is next due at `time`. */
+export function armedHeaders(headers: readonly RecordHeader[], time: number): RecordHeader[] {
+  const { deliverAt, armed } = DelayHeader;
+  const others = headers.filter(({ key }) => key !== deliverAt && key !== armed);
+  return [...others, textHeader(deliverAt, time), { key: armed, value: null }];
 }

@@ -11,6 +11,8 @@ import {
 } from "../contracts/log/schema_frame.ts";
 import { RecordCursor } from "./batch.ts";
 import { Varints } from "./varints.ts";
+import { unwrap } from "./delayed_records.ts";
+import { recordAt } from "./records.ts";
 
 /** Distinct IDs in the keys, or in the values, of one batch. */
 export const schemaIdsMax = 1000;
@@ -77,8 +79,15 @@ class IdCollector {
   }
 }
 
-/** Skips null keys and values. A list stops growing once it exceeds `schemaIdsMax`. */
-export function collectSchemaIds(batch: Uint8Array, records: Uint8Array): SchemaIds {
+/**
+ * Skips null keys and values. A list stops growing once it exceeds `schemaIdsMax`. In a batch that
+ * `isDelayed`, the key that counts is in a header.
+ */
+export function collectSchemaIds(
+  batch: Uint8Array,
+  records: Uint8Array,
+  isDelayed = false,
+): SchemaIds {
   const key = new IdCollector(records, "key");
   const value = new IdCollector(records, "value");
   const cursor = new RecordCursor(batch, records);
@@ -95,7 +104,10 @@ export function collectSchemaIds(batch: Uint8Array, records: Uint8Array): Schema
   while (cursor.next()) {
     fields.position = cursor.payloadStart;
     const keySize = readField();
-    key.startRecord(start, keySize);
+    if (isDelayed) {
+      const own = unwrap(recordAt(cursor, records)).key;
+      key.startRecord((own?.byteOffset ?? 0) - records.byteOffset, own?.length ?? -1);
+    } else key.startRecord(start, keySize);
     const valueSize = readField();
     value.startRecord(start, valueSize);
     for (let count = fields.int32(cursor.end); count > 0; count -= 1) {

@@ -509,3 +509,52 @@ test("cutover: a later stage leaves the schemas and group configs of an earlier 
   });
   expect(await versionsIn(old)).toEqual([[1], [1, 2], [2], [1, 2]]);
 }, 60_000);
+
+test("cutover: delayed records and schedules move with their topic, and back", async () => {
+  const pause = ({ admin }: Side, value: boolean) =>
+    admin.configure({ topic: "later" }, { "pyralog.delay.paused": value });
+  const topicOf = ({ client }: Side) => client.topic("later", { format: "text" });
+  const untilRead = (side: Side, text: string) =>
+    until(`later has ${text}`, async () => (await read(side, "later").catch(String)) === text);
+  await topicOf(old).declare();
+  await topicOf(old).send("a", { delayMs: 0 });
+  await topicOf(old).schedule("s", { id: "daily", everyMs: 86_400_000 });
+  for (const id of ["canceled", "kept"]) await topicOf(old).send("x", { id, delayMs: 86_400_000 });
+  await untilRead(old, "a");
+  const copier = new RunningCli(command("run", "later", "--config", "compression.type=producer"));
+  stack.defer(() => copier.signal("SIGKILL"));
+  const untilCopied = (count: number) =>
+    until(
+      "the copy",
+      async () =>
+        (
+          await topicOf(next)
+            .delays()
+            .catch(() => null)
+        )?.count === count,
+    );
+  await untilCopied(3);
+  expect(await cli(command("check", "later"))).toMatchObject({ code: 0 });
+  expect(await promote("later")).toMatchObject(failure("--set pyralog.delay.paused=true"));
+
+  await pause(old, true);
+  await topicOf(old).send("b", { delayMs: 0 });
+  await topicOf(old).schedule("t", { id: "due", everyMs: 86_400_000, delayMs: 0 });
+  await untilCopied(5);
+  expect(await read(next, "later")).toBe("a");
+  expect(await cli(command("promote", "later", "--quiet-period", "1ms"))).toMatchObject({
+    code: 0,
+  });
+  await untilRead(next, "abt");
+  copier.signal("SIGKILL");
+
+  expect(await topicOf(next).cancel({ id: "canceled" })).toBe(true);
+  expect(await cli(command("rollback", "later"))).toMatchObject(failure("in the destination"));
+  await pause(next, true);
+  expect(await cli(command("rollback", "later"))).toMatchObject({ code: 0 });
+  await pause(old, false);
+  await topicOf(old).send("c", { delayMs: 0 });
+  await untilRead(old, "abtc");
+  expect(await topicOf(old).schedules()).toEqual(await topicOf(next).schedules());
+  expect((await topicOf(old).delays()).count).toBe(3);
+}, 120_000);

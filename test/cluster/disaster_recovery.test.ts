@@ -36,7 +36,8 @@ let held: readonly string[];
 
 const connect = (server = cluster.server(1)) =>
   new Client({ bootstrap: [server.address], retryMs: 60_000 });
-const waitingIn = async (client: Client) => (await client.topic("ledger").lookUp({ id: "a" }))?.value;
+const waitingIn = async (client: Client) =>
+  (await client.topic("ledger").lookUp({ id: "a" }))?.value;
 const recover = (dataDir: string, ...args: string[]) =>
   cli(["recover", "--set", `server.data_dir=${dataDir}`, "--set", "server.node_id=1", ...args]);
 

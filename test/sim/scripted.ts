@@ -166,7 +166,8 @@ export class ScriptedNode extends DataThread {
   override step(input: Input): void {
     if (input.kind === "tick")
       for (const { node } of this.image.nodes())
-        this.node.broker.partitions.clock.onReading(node, this.cluster.wall);
+        for (const { clock } of [this.node.broker.partitions, this.node.broker.delays])
+          clock.onReading(node, this.cluster.wall);
     super.step(input);
   }
 

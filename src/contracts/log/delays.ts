@@ -19,6 +19,13 @@ export function targetOf(name: string): string | null {
 export const delayBytesMaxConfig = "pyralog.delay.max.bytes";
 export const delayPausedConfig = "pyralog.delay.paused";
 
+/** Of a delay topic. Its leader cannot decompress, and must not forget a delivery in a power loss. */
+export const fixedDelayConfigs: ReadonlyMap<string, string> = new Map([
+  ["cleanup.policy", "compact"],
+  ["compression.type", "uncompressed"],
+  ["pyralog.durability", "fsync"],
+]);
+
 /** Numbers are decimal text. Of several headers with one name, the last counts. */
 export const DelayHeader = {
   /** Unix ms. The delivered record has it too. */
@@ -29,6 +36,8 @@ export const DelayHeader = {
   everyMs: "pyralog-every-ms",
   cron: "pyralog-cron",
   timeZone: "pyralog-time-zone",
+  /** The node adds it to a stored schedule, whose due time then also counts in a cluster that it is copied to. */
+  armed: "pyralog-armed",
   /** Only in the delivered record. */
   id: "pyralog-id",
 } as const;
@@ -49,9 +58,14 @@ export interface ScheduleRule {
   readonly timeZone: string | null;
 }
 
-/** Returns why `bytes` cannot be an ID, or null. The node's own records have keys that start with 0. */
+/** Whether this is the key of a record that a delay topic's leader has written for itself. */
+export function isOutboxKey(key: Uint8Array | null): boolean {
+  return key?.[0] === 0;
+}
+
+/** Returns why `bytes` cannot be an ID, or null. */
 export function validateDelayId(bytes: Uint8Array): string | null {
-  return bytes.length === 0 || bytes.length > delayIdBytesMax || bytes[0] === 0
+  return bytes.length === 0 || bytes.length > delayIdBytesMax || isOutboxKey(bytes)
     ? `an ID must have 1 to ${delayIdBytesMax} bytes, and must not start with a zero byte`
     : null;
 }

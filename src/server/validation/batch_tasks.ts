@@ -38,6 +38,8 @@ export interface ValidateTask {
   /** Size limit of the converted batch. */
   readonly bytesMax: number;
   readonly collectsSchemaIds?: boolean;
+  /** The batch is for a delay topic. */
+  readonly isDelayed?: boolean;
   readonly collectsKeys?: boolean;
   /** Set if a key has one partition in the topic. */
   readonly placement?: KeyPlacement | null;
@@ -128,7 +130,9 @@ function validate(task: ValidateTask, records: Uint8Array): TaskResult<ValidateT
     : (validateRecords(batch, summary, 0, task.rules, task.now, records) ??
       validateKeyPlacement(task.placement ?? null, batch, records));
   const schemaIds =
-    task.collectsSchemaIds && rejection === null ? collectSchemaIds(batch, records) : null;
+    task.collectsSchemaIds && rejection === null
+      ? collectSchemaIds(batch, records, task.isDelayed)
+      : null;
   const result = {
     summary,
     rejection,

@@ -233,7 +233,9 @@ export class ProduceValidator {
           continue;
         }
         const codec = rules.compressionCodec ?? batchCodec(batch);
-        const collectsSchemaIds = rules.validatesKeySchema || rules.validatesValueSchema;
+        const schemaRules = this.#schemaTopicOf(topic).configs;
+        const collectsSchemaIds =
+          schemaRules.validatesKeySchema || schemaRules.validatesValueSchema;
         if (codec === Codec.none && batchCodec(batch) === Codec.none && !collectsSchemaIds)
           continue;
         const summary = summaries.slice(at, at + summaryStride);
@@ -249,6 +251,7 @@ export class ProduceValidator {
           level,
           bytesMax,
           collectsSchemaIds,
+          isDelayed: topic.delayTarget !== null,
           collectsKeys: topic.isKeyed && codec !== Codec.none && digestCount <= batchRecordsMax,
           placement: placementOf(topic, partition.index, summaries, at),
         };
@@ -314,10 +317,19 @@ export class ProduceValidator {
     return { code: ErrorCode.MESSAGE_TOO_LARGE, message };
   }
 
+  /** A delayed record must have a schema of the topic that it waits for. */
+  #schemaTopicOf(topic: Topic): Topic {
+    if (topic.delayTarget === null) return topic;
+    return this.#host.broker.image.topicByName(topic.delayTarget) ?? topic;
+  }
+
   /** Drops the entry's schema IDs if they are all known. */
   #hasUnknownSchemaId(entry: Entry): boolean {
     const { topic, schemaIds } = entry;
-    if (schemaIds !== null && checkSchemaIds(topic, schemaIds, this.schemas?.cached()) === null)
+    if (
+      schemaIds !== null &&
+      checkSchemaIds(this.#schemaTopicOf(topic), schemaIds, this.schemas?.cached()) === null
+    )
       entry.schemaIds = null;
     return entry.schemaIds !== null;
   }
@@ -362,7 +374,7 @@ export class ProduceValidator {
       if (schemaIds === null) return;
       entry.schemaIds = null;
       const rejection = await recheckSchemaIds(
-        topic,
+        this.#schemaTopicOf(topic),
         schemaIds,
         (registered ??= this.schemas?.current()),
       );

@@ -312,6 +312,33 @@ test.each(["none", "zstd"] as const)(
   },
 );
 
+test("registry: a delayed record needs the schemas of the topic that it waits for", async () => {
+  const configs = {
+    "confluent.key.schema.validation": "true",
+    "confluent.value.schema.validation": "true",
+  };
+  await client.admin.createTopic({ name: "later", partitions: 1, configs });
+  const framed = async (subject: string) =>
+    Uint8Array.of(
+      0,
+      0,
+      0,
+      0,
+      (await register(server, subject, avro(subject.replace("-", "_")))).id,
+      0,
+    );
+  const [key, value] = [await framed("later-key"), await framed("later-value")];
+  const topic = client.topic("later", { format: "bytes" });
+  const send = (record: { key: Uint8Array; value: Uint8Array }) =>
+    topic
+      .send(record.value, { id: "a", key: record.key, delayMs: 60_000 })
+      .then(() => "ok", String);
+  expect(await send({ key: value, value })).toContain("subject later-key");
+  expect(await send({ key, value: key })).toContain("subject later-value");
+  expect(await send({ key, value })).toBe("ok");
+  expect(await topic.cancel({ id: "a" })).toBe(true);
+});
+
 test("registry: a schema ID or GUID in a header is validated and decoded", async () => {
   const configs = { "confluent.value.schema.validation": "true" };
   await client.admin.createTopic({ name: "headers", partitions: 1, configs });

@@ -1,8 +1,9 @@
 // Planted bugs in delayed records.
 
-import type { PlantedBug } from "./plant.ts";
+import type { PlantedBug, ScriptedBug } from "./plant.ts";
 
 const folder = "src/core/broker/delays";
+const tests = "test/sim/broker/delays.test.ts";
 const calm = { nodes: 3, replicationFactor: 3, faults: "", workloads: "", delays: 1 };
 const failing = { ...calm, faults: "crash", durationMs: 4000, faultIntervalMs: 250 };
 
@@ -56,11 +57,21 @@ export const delayBugs: readonly PlantedBug[] = [
     overrides: failing,
   },
   {
+    name: "delay-cancel-always-in-time",
+    description: "a cancel is confirmed although a step has already taken the record",
+    edits: [[`${folder}/delay_partition.ts`, "this.state.ids.select(id) >= 0", "id.length > 0"]],
+    violation: /D4:/,
+    overrides: calm,
+  },
+];
+
+export const scriptedDelayBugs: readonly ScriptedBug[] = [
+  {
     name: "delay-outbox-sent-before-commit",
     description: "an outbox entry is delivered before its step has committed",
     edits: [[`${folder}/deliveries.ts`, "entry.offset >= highWatermark || ", ""]],
-    violation: /D3:|D4:/,
-    overrides: { ...failing, faults: "crash,partition" },
+    violation: /toBe/,
+    test: [tests, "a step is delivered only after it has committed"],
   },
   {
     name: "delay-cancel-confirmed-before-commit",
@@ -72,7 +83,7 @@ export const delayBugs: readonly PlantedBug[] = [
         "this.#append(batch, owner, () => {});\nreturn done(results);",
       ],
     ],
-    violation: /D4:/,
-    overrides: { ...failing, faults: "crash,partition" },
+    violation: /toBeUndefined/,
+    test: [tests, "a leader that is cut off confirms no cancel"],
   },
 ];

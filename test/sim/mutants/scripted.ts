@@ -20,6 +20,7 @@ import { scriptedConsumerGroupBugs } from "./consumer_groups.ts";
 import { scriptedCompactionBugs } from "./compaction.ts";
 import { scriptedReplicationBugs } from "./replication.ts";
 import { scriptedRaftBugs } from "./raft.ts";
+import { scriptedDelayBugs } from "./delays.ts";
 
 const coordinatorTests = "test/sim/broker/transaction_coordinator.test.ts";
 const ringTests = "test/sim/scaling/failure_detection.test.ts";
@@ -47,6 +48,7 @@ export const scriptedBugs: readonly ScriptedBug[] = [
   ...scriptedMirrorBugs,
   ...scriptedShareBugs,
   ...scriptedLeaseBugs,
+  ...scriptedDelayBugs,
   ...idempotencyKeyBugs,
   alsoScripted(
     "unsynced-transactions",

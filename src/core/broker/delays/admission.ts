@@ -20,7 +20,7 @@ import {
   batchProducerId,
   RecordCursor,
 } from "../../../wire/batch.ts";
-import { type Unwrapped, unwrap, withDeliverAt } from "../../../wire/delayed_records.ts";
+import { type Unwrapped, unwrap, armedHeaders } from "../../../wire/delayed_records.ts";
 import { partitionOfKey } from "../../../wire/murmur2.ts";
 import { buildBatch, readRecords, recordAt } from "../../../wire/records.ts";
 import { isRejected } from "../../../wire/rejection.ts";
@@ -71,13 +71,13 @@ export function admitBatch(scope: AdmissionScope, batch: Uint8Array): Admitted |
     if (!cursor.hasValue) continue;
     const size = cursor.end - cursor.payloadStart;
     addedBytes += size;
-    const { schedule, deliverAt } = record;
+    const { schedule } = record;
     if (stepBytesOf(size, id.length, schedule !== null) > scope.batchBytesMax) {
       const part = schedule === null ? "a delayed record" : "twice the record of a schedule";
       const message = `${part} must be about 500 bytes smaller than max.message.bytes (${scope.batchBytesMax})`;
       return rejection(ErrorCode.MESSAGE_TOO_LARGE, message, index);
     }
-    const time = schedule === null ? null : firstTimeOf(scope, id, schedule, deliverAt);
+    const time = schedule === null ? null : firstTimeOf(scope, id, schedule, record);
     if (typeof time === "string") return rejection(ErrorCode.INVALID_RECORD, time, index);
     if (time !== null) scheduleTimes.set(index, time);
   }
@@ -115,10 +115,10 @@ function firstTimeOf(
   { effects, state, time }: AdmissionScope,
   id: Uint8Array,
   rule: ScheduleRule,
-  deliverAt: number | null,
+  { deliverAt, isArmed }: Unwrapped,
 ): number | string {
   const existing = state.schedules.get(state.ids.select(id));
-  if (existing !== undefined && isSameRule(existing.rule, rule)) return existing.due;
+  if (existing !== undefined && !isArmed && isSameRule(existing.rule, rule)) return existing.due;
   const isPast = deliverAt !== null && deliverAt <= time;
   const next = nextTimeOf(effects, rule, isPast ? deliverAt : time, time);
   return typeof next === "string" ? next : (deliverAt ?? next);
@@ -130,7 +130,7 @@ function withTimes(batch: Uint8Array, times: ReadonlyMap<number, number>): Uint8
   const records = (isRejected(decoded) ? [] : decoded).map((record, index) => {
     const time = times.get(index);
     const timestamp = Math.max(-1, record.timestamp);
-    const headers = time === undefined ? record.headers : withDeliverAt(record.headers, time);
+    const headers = time === undefined ? record.headers : armedHeaders(record.headers, time);
     return { ...record, timestamp, headers };
   });
   return buildBatch(records, {

@@ -57,6 +57,9 @@ export class DelayPartition {
   readonly deliveries: Deliveries;
   /** Why the last read or step failed, or null. */
   failure: string | null = null;
+  /** The last send that was rejected for a limit. `at` is monotonic ms. */
+  rejection: { readonly at: number; readonly reason: { message: string; remedy: string } } | null =
+    null;
   readonly #host: DelayHost;
   readonly #shared: SharedDelays;
   readonly #steps: StepBuilder;

@@ -25,6 +25,7 @@ import type { DelayHost } from "./delay_host.ts";
 import { DelayPartition, type SharedDelays } from "./delay_partition.ts";
 import { appendDue } from "./deliveries.ts";
 import { DueClock } from "./due_clock.ts";
+import { plural } from "../../../text/plural.ts";
 
 export interface DelayStatus {
   /** The target. */
@@ -52,6 +53,7 @@ const windowBytesMin = 16 * 1024;
 /** Delayed records leave the sender this part of the pool, so that its workers can still join. */
 const reservedPoolFraction = 1 / 64;
 const readsMax = 4;
+const warningIntervalMs = 10_000;
 /** An idle node ticks every 100 ms, so a record that is due within this time counts as work. */
 const soonMs = 250;
 
@@ -71,6 +73,8 @@ export class Delays implements PartitionFeature, SharedDelays {
   isBusy = false;
   readonly #host: DelayHost;
   #readCount = 0;
+  /** In monotonic ms, when the next warning is allowed. */
+  #warnAt = 0;
   readonly #queuedReads: (() => void)[] = [];
 
   constructor(host: DelayHost) {
@@ -160,16 +164,20 @@ export class Delays implements PartitionFeature, SharedDelays {
     if (admitted.addedBytes === 0) return admitted.batch;
     const { delayBytesMax } = target.configs;
     const { count, recordBytes } = state.ids;
-    if (recordBytes + admitted.addedBytes > delayBytesMax)
-      return refuse(
-        `topic ${name} has ${count} waiting records with ${recordBytes} bytes, and its limit is ${delayBytesMax} bytes; raise its config ${delayBytesMaxConfig}, or cancel records`,
-      );
-    if (budgets.state.canCharge(owner, budgets.state.capacity * reservedPoolFraction))
-      return admitted.batch;
-    budgets.state.recordRejection(owner);
-    return refuse(
-      `topic ${name} has ${count} waiting records, and its node has no memory for more; raise server.memory_limit, or cancel records`,
-    );
+    const isOverLimit = recordBytes + admitted.addedBytes > delayBytesMax;
+    const reservedBytes = budgets.state.capacity * reservedPoolFraction;
+    if (!isOverLimit && budgets.state.canCharge(owner, reservedBytes)) return admitted.batch;
+    if (!isOverLimit) budgets.state.recordRejection(owner);
+    const waiting = `topic ${name} has ${plural(count, "waiting record")} with ${recordBytes} bytes`;
+    const message = `${waiting}, and ${isOverLimit ? `its limit is ${delayBytesMax} bytes` : "its node has no memory for more"}`;
+    const remedy = `raise ${isOverLimit ? `its config ${delayBytesMaxConfig}` : "server.memory_limit"}, or cancel records`;
+    const { now } = this.#host;
+    if (now >= this.#warnAt) {
+      this.#warnAt = now + warningIntervalMs;
+      effects.log("warn", "delays-full", { topic: name, reason: message, remedy });
+    }
+    partition.rejection = { at: now, reason: { message, remedy } };
+    return refuse(`${message}; ${remedy}`);
   }
 
   statuses(): DelayStatus[] {

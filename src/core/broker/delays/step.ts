@@ -5,7 +5,7 @@
 import type { Random } from "../../../base/random.ts";
 import type { Effects } from "../../../contracts/host/node_contract.ts";
 import { DelayHeader } from "../../../contracts/log/delays.ts";
-import { textHeader, unwrap, withDeliverAt } from "../../../wire/delayed_records.ts";
+import { textHeader, unwrap, armedHeaders } from "../../../wire/delayed_records.ts";
 import { partitionOfKey } from "../../../wire/murmur2.ts";
 import { BatchBuilder, readPayload } from "../../../wire/records.ts";
 import type { Topic } from "../../metadata/metadata.ts";
@@ -91,7 +91,7 @@ export class StepBuilder {
       }
       const again = schedule === null ? null : nextTimeOf(effects, schedule, due, time);
       if (typeof again !== "number") step.add({ key: id, value: null, timestamp });
-      else step.add({ ...stored, headers: withDeliverAt(stored.headers, again), timestamp });
+      else step.add({ ...stored, headers: armedHeaders(stored.headers, again), timestamp });
       const partition = this.#partitionOf(target, key, chosen, payload.length);
       let lane = lanes.get(partition);
       if (lane === undefined) lanes.set(partition, (lane = { due, builder: new BatchBuilder() }));

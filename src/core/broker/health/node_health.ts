@@ -24,6 +24,8 @@ import type { Shares } from "../share/shares.ts";
 import { type ClusterHealth, nameOf } from "./cluster_health.ts";
 import type { PeerProbes } from "./peer_probes.ts";
 import { queueProblems } from "./queue_health.ts";
+import { delayProblems } from "./delay_health.ts";
+import type { Delays } from "../delays/delays.ts";
 
 /** A failed read or lookup is forgotten if no client has repeated it for this long. */
 const readFailureMs = 15_000;
@@ -48,6 +50,7 @@ interface Host extends Environment {
   readonly peerProbes: PeerProbes;
   readonly oversized: OversizedBatches;
   readonly shares: Shares;
+  readonly delays: Delays;
 }
 
 /** The partitions that appear in `stallSamples` consecutive samples. */
@@ -335,7 +338,10 @@ export class NodeHealth {
         `the objects of retired cluster ${uncovered.cluster} are kept, because it may have uploaded records of ${uncovered.partition} that this cluster lacks`,
         `to read them, restore that cluster into a new one; to give them up, delete snapshots/${uncovered.cluster}/ from the bucket and wait for the next cleanup`,
       );
-    for (const { code, message, remedy } of queueProblems(this.#host))
+    for (const { code, message, remedy } of [
+      ...queueProblems(this.#host),
+      ...delayProblems(this.#host),
+    ])
       yield reason(code, "degraded", message, remedy);
     if (this.#isCatchingUp)
       yield reason(

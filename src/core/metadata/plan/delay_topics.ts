@@ -7,17 +7,16 @@ import type {
   TopicToCreate,
 } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { delaysLevel, delayTopicOf, targetOf } from "../../../contracts/log/delays.ts";
+import {
+  delaysLevel,
+  delayTopicOf,
+  fixedDelayConfigs,
+  targetOf,
+} from "../../../contracts/log/delays.ts";
 import { ConfigResource } from "../configs/configs.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { schemasTopic } from "../image/topic_names.ts";
-
-/** The leader reads every record in the core, and a step must not be lost after its delivery. */
-const fixedConfigs: ReadonlyMap<string, string> = new Map([
-  ["cleanup.policy", "compact"],
-  ["compression.type", "uncompressed"],
-  ["pyralog.durability", "fsync"],
-]);
+import { mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
 
 /** A new leader reads the whole log, so delivered records and their tombstones must leave it soon. */
 const defaultConfigs: ReadonlyMap<string, string> = new Map([
@@ -49,7 +48,7 @@ export function withDelayLayout(image: ClusterImage, topic: TopicToCreate): Topi
   const overrides = image.configs.of(ConfigResource.topic, target.name);
   const inherited = [...overrides].filter(([name]) => inheritedConfigs.includes(name));
   const configs = new Map<string, string | null>([
-    ...fixedConfigs,
+    ...fixedDelayConfigs,
     ...defaultConfigs,
     ...inherited,
   ]);
@@ -88,6 +87,8 @@ export function validateNewDelayTopic(
   if (Math.max(topic.partitions, topic.assignments.length) !== 1)
     return { code: ErrorCode.INVALID_PARTITIONS, message: "A delay topic has one partition" };
   const values = new Map(topic.configs.map((each) => [each.name, each.value ?? ""]));
+  if (target.isMirrored && !values.get(mirrorSourceConfig))
+    return refuse(`Topic ${name} is a read-only mirror`);
   const message = validateDelayConfigs(topic.name, values);
   return message === null ? null : { code: ErrorCode.INVALID_CONFIG, message };
 }
@@ -98,7 +99,7 @@ export function validateDelayConfigs(
   configs: ReadonlyMap<string, string>,
 ): string | null {
   if (targetOf(topic) === null) return null;
-  for (const [name, value] of fixedConfigs)
+  for (const [name, value] of fixedDelayConfigs)
     if (configs.get(name) !== value) return `The delay topic ${topic} needs ${name}=${value}`;
   return null;
 }

@@ -14,6 +14,7 @@ import { placementOn, stripesOf, validateReplicationFactor } from "../placement/
 import { GroupBuilder, type Location } from "../placement/failure_domains.ts";
 import { PartitionChanges, startReassignments, validateEpochsLeft } from "./plan_partitions.ts";
 import { errorResult, type Plan, success, tooLarge } from "./plan_result.ts";
+import { delayTopicOf } from "../../../contracts/log/delays.ts";
 
 export function planReplicationFactor(
   image: ClusterImage,
@@ -57,8 +58,11 @@ export function planReplicationFactor(
     }
     names.push(name);
   }
+  const delays = image.topicByName(delayTopicOf(topic.name));
+  const inherited =
+    delays && planReplicationFactor(image, { kind, topic: delays.id, replicationFactor });
   return {
-    records: [...changes.records(), ...startReassignments(names)],
+    records: [...changes.records(), ...startReassignments(names), ...(inherited?.records ?? [])],
     outcome: { kind, result: success },
   };
 }

@@ -1,0 +1,35 @@
+// What a move between clusters must know about delay topics. One is copied like any compacted topic, and
+// delivers nothing while it or its target is a mirror.
+
+import { delayPausedConfig, fixedDelayConfigs, targetOf } from "../contracts/log/delays.ts";
+import type { Cluster } from "./cluster.ts";
+import { type ConfigOverrides, valueOf } from "./configs.ts";
+
+/** `--config` applies to every topic, but a delay topic cannot change some of its configs. */
+export function overridesFor(topic: string, overrides: ConfigOverrides): ConfigOverrides {
+  if (targetOf(topic) === null) return overrides;
+  return Object.fromEntries(
+    Object.entries(overrides).filter(([name]) => !fixedDelayConfigs.has(name)),
+  );
+}
+
+/**
+ * Returns why the topics cannot leave the cluster yet, or null. A cluster that went on delivering would
+ * append the same records as the one that takes over.
+ */
+export async function findUnpaused(
+  cluster: Cluster,
+  side: "source" | "destination",
+  topics: readonly string[],
+): Promise<string | null> {
+  const targets = topics.flatMap((name) => targetOf(name) ?? []);
+  if (targets.length === 0) return null;
+  const configs = await cluster.configs(targets);
+  const errors = targets
+    .filter((name) => valueOf(configs.get(name), delayPausedConfig) === "false")
+    .map(
+      (name) =>
+        `${name} still delivers delayed records in the ${side}; run "pyralog topic config ${name} --set ${delayPausedConfig}=true" there`,
+    );
+  return errors.join("\n") || null;
+}
