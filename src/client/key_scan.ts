@@ -40,7 +40,7 @@ export interface ScannedKey {
 /** What one request reads on the node. */
 const scanBytes = 8 * 1024 * 1024;
 
-/** The topic's name belongs to another topic by now. */
+/** The topic has grown, or its name belongs to another topic by now. */
 class TopicReplaced extends Error {}
 
 /** @throws KafkaError OFFSET_OUT_OF_RANGE if `from` is beyond the end of the log. */
@@ -61,8 +61,12 @@ export async function scanKey(
     const own = await scan(partition);
     const others: PartitionScan[] = [];
     if (options.from === undefined && !own.wasAlwaysKeyed) {
-      const current = await network.refresh(name);
-      if (current.partitions.length !== partitions.length) throw new TopicReplaced();
+      // Cached metadata could lack partitions that have the key.
+      const [current] = (await network.cluster([name])).topics;
+      if (current?.partitions.length !== partitions.length) {
+        network.invalidate(name);
+        throw new TopicReplaced();
+      }
       for (const other of partitions.keys())
         if (other !== partition) others.push(await scan(other));
     }
