@@ -12,6 +12,7 @@ import { benchLatency } from "./cases/latency.ts";
 import { benchLeaderDisk } from "./cases/leader_disk.ts";
 import { benchOtherLogs } from "./cases/other_logs.ts";
 import { benchPartitions } from "./cases/partitions.ts";
+import { benchReads, readWorkloads } from "./cases/reads.ts";
 import { benchReplay, benchSustained, replayWorkloads } from "./cases/replay.ts";
 import { benchSameLoad } from "./cases/same_load.ts";
 import {
@@ -181,6 +182,13 @@ export const cases: Readonly<Record<string, Case>> = {
     description: "CPU per delivered event and memory per subscriber, beside a bare Bun server",
     run: benchSubscribers,
     workloads: Object.keys(subscriberWorkloads),
+  },
+  reads: {
+    description: "server CPU of HTTP reads: one key, streams of many partitions, large batches",
+    run: benchReads,
+    workloads: Object.keys(readWorkloads),
+    nodes: [1, 3],
+    vs: ["baseline"],
   },
   http: {
     description: "records per second, and CPU per record, of the HTTP and gRPC APIs",

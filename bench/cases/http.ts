@@ -21,7 +21,7 @@ interface Target extends AsyncDisposable {
   readonly system: Parameters<typeof startCpuMeter>[0];
 }
 
-async function startNodes(name: SystemName, options: Options, hasLogin: boolean): Promise<Target> {
+export async function startNodes(name: SystemName, options: Options, hasLogin: boolean) {
   const ports = Array.from({ length: options.nodes }, () => ({
     http: freePort(),
     grpc: freePort(),

@@ -1,6 +1,7 @@
 // Renders a page of records as the body of a response. A small page is rendered on the data thread,
 // and a large one by the same code on a worker.
 
+import { assert } from "../base/assert.ts";
 import type { RecordPart } from "../contracts/log/schema_frame.ts";
 import { valueTypeOf } from "../text/value_type.ts";
 import { isJson as isJsonText } from "../text/json_scanner.ts";
@@ -9,13 +10,13 @@ import { recordAt, type StoredRecord } from "../wire/records.ts";
 import { type Decoded, decodeUtf8, type Formats, JsonWriter } from "./json_writer.ts";
 import {
   forEachRecord,
-  formatPositions,
   type Page,
   type PagePart,
   type PageRecord,
   type Receipts,
   recordsOf,
 } from "./page.ts";
+import { PositionText } from "./position_text.ts";
 
 /** The fields of a response besides its records. */
 type Summary = Readonly<Record<string, string | boolean | null>>;
@@ -47,6 +48,8 @@ const encoder = new TextEncoder();
 const listStart = '{"records":[';
 /** About what JSON adds to the stored size of a record. */
 const recordExtraBytes = 96;
+/** The names of an event's fields. */
+const eventExtraBytes = 26;
 
 export async function render(
   page: Records,
@@ -92,7 +95,10 @@ function renderJson(
   formats: Formats,
   schemas?: SchemaDecoder,
 ): Uint8Array<ArrayBuffer> {
-  const writer = new JsonWriter(size + (count + 1) * recordExtraBytes);
+  const id = layout.kind === "events" ? new PositionText(layout.positions, layout.tag) : null;
+  // The offsets in an id may get more digits.
+  const idBytes = id === null ? 0 : Math.ceil(1.1 * id.size) + eventExtraBytes;
+  const writer = new JsonWriter(size + (count + 1) * recordExtraBytes + count * idBytes);
   /** `suffix` must close the record. */
   const write = (prefix: string, cursor: RecordCursor, part: PagePart, suffix: string): void => {
     const record = schemas && recordAt(cursor, part.records);
@@ -131,10 +137,12 @@ function renderJson(
       forEachRecord(parts, (cursor, part) => write("", cursor, part, "}\n"));
       break;
     case "events": {
-      const positions = new Map(layout.positions);
+      assert(id !== null, "events have an id");
       forEachRecord(parts, (cursor, part) => {
-        const next = formatPositions(positions.set(part.partition, cursor.offset + 1), layout.tag);
-        write(`event: record\nid: ${next}\ndata: `, cursor, part, "}\n\n");
+        id.advance(part.partition, cursor.offset + 1);
+        writer.writeAscii("event: record\nid: ");
+        id.writeTo(writer);
+        write("\ndata: ", cursor, part, "}\n\n");
       });
     }
   }

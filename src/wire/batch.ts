@@ -357,6 +357,29 @@ export class RecordCursor {
     return this.hasKey && hasBytesAt(this.#varints.bytes, keyStart, keyEnd - keyStart, key);
   }
 
+  /**
+   * Passes the records below `offset`, several times as fast as `next`, because it checks only their
+   * lengths. Of the cursor's fields, only `index` and `end` follow.
+   */
+  skipBelow(offset: number): void {
+    const varints = this.#varints;
+    const { bytes } = varints;
+    const deltaMin = offset - batchBaseOffset(this.#header, 0);
+    while (deltaMin > 0 && this.index + 1 < this.count) {
+      const length = varints.int32(bytes.length);
+      const end = varints.position + length;
+      if (varints.failed || length < 1 || end > bytes.length) break;
+      // The attributes, and the timestamp delta.
+      let at = varints.position + 1;
+      while (at < end && (bytes[at] ?? 0) >= 0x80) at += 1;
+      varints.position = at + 1;
+      if (varints.int32(end) >= deltaMin || varints.failed) break;
+      this.index += 1;
+      varints.position = this.end = end;
+    }
+    varints.position = this.end;
+  }
+
   /** Advances to the next record. Returns false at the end and at a malformed record. */
   next(): boolean {
     this.index += 1;

@@ -24,6 +24,7 @@ import { expireBodies, type PendingBody } from "./bodies.ts";
 import { fetchChargeMaxOf } from "./fetch_memory.ts";
 import { noMemory, shuttingDown, tooManyStreams } from "./problems.ts";
 import { Router, type Send } from "./router.ts";
+import { BatchPages } from "./batch_pages.ts";
 import { Writer } from "./writer.ts";
 
 /** A long-lived request or response: NDJSON, server-sent events or an RPC stream. */
@@ -82,6 +83,7 @@ export class Gateway {
   /** The request bodies that are being read, oldest first. */
   readonly bodies = new Set<PendingBody>();
   readonly writer: Writer;
+  readonly batchPages: BatchPages;
   /** See `RequestScope.beginCall`. */
   callsInFlight = 0;
   /** Set by `endStreams`. No read may begin to wait afterward. */
@@ -142,6 +144,7 @@ export class Gateway {
     };
     this.#router = new Router(topology, send);
     this.writer = new Writer(topology, send);
+    this.batchPages = new BatchPages(host.budgets.responses);
   }
 
   /** Resolves when the owner may use the data thread. Null if it may now. */

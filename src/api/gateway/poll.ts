@@ -28,7 +28,6 @@ import { buildFetchRequest } from "../../wire/fetch_request.ts";
 import { FetchEstimate } from "./fetch_estimate.ts";
 import { FetchMemory, heldBytesOf } from "./fetch_memory.ts";
 import { type DecompressError, decompressReasons } from "../../server/validation/compression.ts";
-import { runOnWorker, tryInline } from "../../server/validation/task_scheduler.ts";
 import type { Session } from "./session.ts";
 import { Problem, problemOf } from "./problems.ts";
 import { partitionsIn } from "./routing.ts";
@@ -64,6 +63,23 @@ interface Unread {
 /** Records per page of a stream, in which each record carries the positions of all partitions. */
 export function streamRecordsMaxOf(partitionCount: number): number {
   return Math.min(httpRecordsMax, Math.ceil((10 * httpRecordsMax) / partitionCount));
+}
+
+/** Reads once and then stops the reader. The signal, such as a client's disconnect, cancels the wait. */
+export async function readUntilAborted<T>(
+  reader: { stop(): void },
+  signal: AbortSignal,
+  read: () => Promise<T>,
+): Promise<T> {
+  const stop = (): void => reader.stop();
+  if (signal.aborted) stop();
+  else signal.addEventListener("abort", stop);
+  try {
+    return await read();
+  } finally {
+    signal.removeEventListener("abort", stop);
+    stop();
+  }
 }
 
 export class Poll {
@@ -417,9 +433,10 @@ export class Poll {
           bytesMax: budget.bytes,
         } as const;
         const isInPlace = batchCodec(batch) === Codec.none && batch.length <= inlineBatchBytesMax;
-        const part = isInPlace
+        const cut = isInPlace
           ? cutPage(task, batch.subarray(batchHeaderBytes))
-          : (tryInline(task) ?? (await session.checkAfter(runOnWorker(task, session.owner))));
+          : session.cutPage(this.#topic, partition, task);
+        const part = cut instanceof Promise ? await cut : cut;
         if (typeof part === "string" || !this.#memory.canHold(batch, part.batch)) {
           const [found, after] =
             typeof part === "string" ? [part, next] : [part.batch, part.next ?? next];

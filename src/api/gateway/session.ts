@@ -29,6 +29,7 @@ import {
   type RequestName,
   type ResponseBody,
 } from "../../server/requests/request.ts";
+import type { PageTask } from "../../server/validation/batch_tasks.ts";
 import { type AnyApi, type ApiName, apis } from "../../wire/apis.ts";
 import { encodeRequest } from "../../wire/codec.ts";
 import { Writer, WriterFull } from "../../wire/writer.ts";
@@ -244,6 +245,12 @@ export class Session extends RequestScope implements Endpoint, Cluster {
     const bytes = recordBytesOf(response.responses) + response.skippedBytes;
     this.throttle.charge("consumer_byte_rate", bytes);
     return response;
+  }
+
+  /** Cuts a page from a batch that the session has fetched. The result is a promise if that must wait. */
+  cutPage(topic: Topic, partition: number, task: PageTask) {
+    const page = this.gateway.batchPages.cut(task, `${topic.id} ${partition}`, this.owner);
+    return page instanceof Promise ? this.checkAfter(page) : page;
   }
 
   /**

@@ -19,7 +19,6 @@ import type { ScanResult, ScanTask } from "./scan.ts";
 import { recordStats } from "../../server/observability/record_stats.ts";
 import {
   type Formats,
-  formatPositions,
   type Layout,
   type Page,
   type PagePart,
@@ -128,14 +127,15 @@ const objectLayouts: ReadonlySet<Layout["kind"]> = new Set([
   "rest-proxy",
 ]);
 const objectCostRatio = 8;
+/** An event repeats each partition's position, whose copy takes as long as this many bytes of a record. */
+const positionCost = 2;
 
 /** Whether the data thread renders the page now or in a later time slice, or else a worker. */
 function placeOf(page: Page, layout: Layout): "now" | "later" | "worker" {
   const { count, headerCount } = page;
   if (count === 0) return "now";
-  const positions = "positions" in layout ? formatPositions(layout.positions, "") : "";
-  // A stream repeats the positions of all partitions with each record.
-  const size = page.size + count * positions.length;
+  const size =
+    page.size + ("positions" in layout ? count * layout.positions.size * positionCost : 0);
   const cost = (count + headerCount) * (objectLayouts.has(layout.kind) ? objectCostRatio : 1);
   if (cost > inlineRecordsMax || size > inlineRenderBytesMax) return "worker";
   if (rendered === null) setImmediate(() => (rendered = null));

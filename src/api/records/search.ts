@@ -11,12 +11,13 @@ import type { Topic } from "../../core/metadata/metadata.ts";
 import { batchBaseOffset } from "../../wire/batch.ts";
 import type { Isolation } from "../../wire/markers.ts";
 import { partitionOfKey } from "../../wire/murmur2.ts";
-import { Poll } from "../gateway/poll.ts";
+import { type FetchedPartition, Poll, readUntilAborted } from "../gateway/poll.ts";
 import type { Session } from "../gateway/session.ts";
 import { reserve } from "../../server/process/reservations.ts";
 import { type SchemaSelection, selectSchemas } from "../schemas/serde.ts";
 import type { Formats } from "../../record_codec/record_codec.ts";
 import { runScan } from "./record_workers.ts";
+import { StepWindow } from "./step_window.ts";
 import type { Filter, ScanResult, ScanTask } from "./scan.ts";
 import { recordStats } from "../../server/observability/record_stats.ts";
 
@@ -35,7 +36,6 @@ const stepBytes = 2 * fetchBytes;
 /** Only a fetch that has to wait for remote storage or a new leader takes this long. */
 const fetchWaitMs = 500;
 const schemasMax = 1024;
-const growthMax = 4;
 
 /** The partitions that producers with this partitioner choose for a key, or chose before the topic grew. */
 export function partitionsFor(key: Uint8Array, name: Exclude<Partitioner, "any">, topic: Topic) {
@@ -62,6 +62,11 @@ function transferable(bytes: Uint8Array): Uint8Array {
   return bytes.length === bytes.buffer.byteLength ? bytes : new Uint8Array(bytes);
 }
 
+/** The batches at an offset of a range, or else what is left of that range. */
+type Fetched =
+  | ({ readonly kind: "batches" } & FetchedPartition)
+  | { readonly kind: "none"; readonly rest: OffsetRange };
+
 export class Search {
   /** What remains to be searched. The partitions are searched in round robin. */
   readonly ranges: OffsetRange[];
@@ -78,15 +83,7 @@ export class Search {
   #schemas: SchemaSelection | null = null;
   #count = 0;
   #size = 0;
-  /** Matches per step at which every partition gets one before the limit is reached. */
-  readonly #matchesPerStep: number;
-  /** Offsets per step. It grows while steps find less than `matchesPerStep`. */
-  #window: number;
-  #growth = growthMax;
-  /** Whether the last step found less than `matchesPerStep`. */
-  #isSparse = false;
-  /** Set while a backward step is repeated: the lowest offset that it may start at. */
-  #retryStart: number | null = null;
+  readonly #window: StepWindow;
 
   constructor(session: Session, topic: Topic, ranges: OffsetRange[], options: SearchOptions) {
     this.#session = session;
@@ -94,8 +91,8 @@ export class Search {
     this.#topic = topic;
     this.ranges = ranges.filter(({ start, end }) => start < end);
     this.#options = options;
-    this.#matchesPerStep = Math.ceil(options.limit / Math.max(1, this.ranges.length));
-    this.#window = options.order === "any" ? Number.POSITIVE_INFINITY : this.#matchesPerStep;
+    const matchesPerStep = Math.ceil(options.limit / Math.max(1, this.ranges.length));
+    this.#window = new StepWindow(matchesPerStep, options.order === "any");
   }
 
   /**
@@ -124,9 +121,9 @@ export class Search {
     for (let range = this.ranges[0]; range !== undefined; range = this.ranges[0]) {
       if (signal.aborted) return;
       if (this.#count >= this.#options.limit || this.#size >= decodedBytesMax) return;
-      const rest = await this.#step(range, signal);
-      if (rest === null) continue;
-      this.#retryStart = null;
+      const rest = await (this.#options.order === "newest"
+        ? this.#stepBackward(range, signal)
+        : this.#stepForward(range, signal));
       this.ranges.shift();
       if (rest.start < rest.end) this.ranges.push(rest);
       const isMemoryShort = this.#size > 0 && background.roomFor(this.#session.owner) === 0;
@@ -134,53 +131,62 @@ export class Search {
     }
   }
 
-  /** Searches a window of the range. Returns what remains of it, or null to repeat the step. */
-  async #step(range: OffsetRange, signal: AbortSignal): Promise<OffsetRange | null> {
-    const isNewestFirst = this.#options.order === "newest";
-    let window = isNewestFirst
-      ? { ...range, start: Math.max(range.start, range.end - this.#window, this.#retryStart ?? 0) }
-      : { ...range, end: Math.min(range.end, range.start + this.#window) };
-    const { fetched, position } = await this.#fetch(window, signal);
-    // Retention has deleted the start of the window, or it starts beyond the end of the log.
-    if (position > window.start) return { ...range, start: position };
-    if (position < window.start) return { ...range, end: position };
-    if (fetched === undefined) return range;
-    if (fetched.records.length === 0) return { ...range, end: Math.min(range.end, fetched.end) };
-    recordStats.bytes += fetched.records.length;
-    // The first batch is decompressed in any case, so the next step should not need it again.
-    if (isNewestFirst && this.#isSparse && this.#retryStart === null) {
-      const batchStart = batchBaseOffset(viewOf(fetched.records), 0);
-      window = { ...window, start: Math.max(range.start, Math.min(window.start, batchStart)) };
+  /** Searches the start of the range, and returns what remains of it. */
+  async #stepForward(range: OffsetRange, signal: AbortSignal): Promise<OffsetRange> {
+    const window = { ...range, end: Math.min(range.end, range.start + this.#window.size) };
+    while (!signal.aborted) {
+      const fetched = await this.#fetch(range, range.start, signal);
+      if (fetched.kind === "none") return fetched.rest;
+      const result = await this.#scan(window, fetched.records, fetched.aborted);
+      this.#accept(result);
+      const hasOnlyLoadedSchemas = result.end === range.start && result.missing.length > 0;
+      if (!hasOnlyLoadedSchemas) return { ...range, start: result.end };
     }
-    const result = await this.#scan(window, transferable(fetched.records), fetched.aborted);
-    if (isNewestFirst && result.end < window.end) {
-      // A log can only be read forward, so the window must fit in one fetch and one task.
-      const needsOnlySchemas = result.missing.length > 0 && this.#retryStart === null;
-      if (!needsOnlySchemas) this.#shrink(result.end - window.start);
-      this.#retryStart = needsOnlySchemas ? window.start : result.end;
-      return fetched.end < range.end ? { ...range, end: fetched.end } : null;
-    }
-    this.#accept(result);
-    if (isNewestFirst) return { ...range, end: result.start };
-    return result.end === range.start && result.missing.length > 0
-      ? null
-      : { ...range, start: result.end };
+    return range;
   }
 
-  async #fetch({ partition, start }: OffsetRange, signal: AbortSignal) {
-    const index = partitionIndex(partition);
-    const positions = new Map([[index, start]]);
+  /**
+   * Searches the end of the range, and returns what remains of it. A log can only be read forward, so a
+   * window counts only if one fetch and one task cover all of it. Otherwise a shorter one is tried.
+   */
+  async #stepBackward(range: OffsetRange, signal: AbortSignal): Promise<OffsetRange> {
+    let start = Math.max(range.start, range.end - this.#window.size);
+    for (let isFirst = true; !signal.aborted; isFirst = false) {
+      const fetched = await this.#fetch(range, start, signal);
+      if (fetched.kind === "none") return fetched.rest;
+      // The first batch is decompressed in any case, so the next step should not need it again.
+      if (isFirst && this.#window.isSparse) {
+        const batchStart = batchBaseOffset(viewOf(fetched.records), 0);
+        start = Math.max(range.start, Math.min(start, batchStart));
+      }
+      const result = await this.#scan({ ...range, start }, fetched.records, fetched.aborted);
+      if (result.end >= range.end) {
+        this.#accept(result);
+        return { ...range, end: result.start };
+      }
+      if (fetched.end < range.end) return { ...range, end: fetched.end };
+      if (isFirst && result.missing.length > 0) continue;
+      this.#window.shrink(result.end - start);
+      start = Math.max(result.end, range.end - this.#window.size);
+    }
+    return range;
+  }
+
+  async #fetch(range: OffsetRange, start: number, signal: AbortSignal): Promise<Fetched> {
+    const partition = partitionIndex(range.partition);
+    const positions = new Map([[partition, start]]);
     const { isolation } = this.#options;
     const poll = new Poll(this.#session, this.#topic, positions, fetchBytes, true, isolation);
-    const stop = (): void => poll.stop();
-    signal.addEventListener("abort", stop);
-    try {
-      const [fetched] = await poll.fetch(fetchWaitMs);
-      return { fetched, position: positions.get(index) ?? start };
-    } finally {
-      signal.removeEventListener("abort", stop);
-      stop();
-    }
+    const [fetched] = await readUntilAborted(poll, signal, () => poll.fetch(fetchWaitMs));
+    const clamped = positions.get(partition) ?? start;
+    // Retention has deleted the start, or it is beyond the end of the log.
+    if (clamped > start) return { kind: "none", rest: { ...range, start: clamped } };
+    if (clamped < start) return { kind: "none", rest: { ...range, end: clamped } };
+    if (fetched === undefined) return { kind: "none", rest: range };
+    if (fetched.records.length === 0)
+      return { kind: "none", rest: { ...range, end: Math.min(range.end, fetched.end) } };
+    recordStats.bytes += fetched.records.length;
+    return { ...fetched, kind: "batches", records: transferable(fetched.records) };
   }
 
   async #scan(window: OffsetRange, batches: Uint8Array, aborted: ScanTask["aborted"]) {
@@ -201,12 +207,6 @@ export class Search {
     return result;
   }
 
-  /** The window then grows slowly at first, so that few steps are wasted. */
-  #shrink(coveredOffsets: number): void {
-    this.#window = Math.max(1, Math.floor(0.75 * coveredOffsets));
-    this.#growth = 1;
-  }
-
   #accept({ body, count, scanned, failed, failure }: ScanResult): void {
     if (count > 0) this.parts.push(body);
     this.#count += count;
@@ -215,9 +215,6 @@ export class Search {
     this.scanned += scanned;
     this.failed += failed;
     this.failure = failure || this.failure;
-    this.#isSparse = count < this.#matchesPerStep;
-    if (!this.#isSparse) return;
-    this.#growth = Math.min(growthMax, 1.005 * this.#growth);
-    this.#window = Math.ceil(this.#window * this.#growth);
+    this.#window.update(count);
   }
 }

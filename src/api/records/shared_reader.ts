@@ -42,6 +42,15 @@ const keptFraction = 1 / 8;
 /** What one turn of the event loop delivers, so that other requests wait for under a millisecond. */
 const wakesPerTurn = { count: 32, bytes: 512 * 1024 } as const;
 
+/**
+ * A fetch costs the data thread about 10 µs for each partition, however few records it returns. At the end
+ * of a topic, the next fetch therefore starts no sooner than this after the last range, for each partition.
+ * Otherwise a hundred records per second in 500 partitions would take half of the thread.
+ */
+const lingerMsPerPartition = 0.05;
+/** A topic with few partitions needs no timer. */
+const lingerMsMin = 2;
+
 /** A subscriber that waits for the shared reader's next range. */
 export interface Waiter {
   /** From `keyTextOf`. Only a range with that key wakes the waiter. Null: every range does. */
@@ -94,6 +103,8 @@ export class SharedReader {
   #state: "idle" | "fetching" | "waking" | "closed" = "idle";
   /** When a subscriber last began or ended a wait, in monotonic ms. */
   #usedAt: number;
+  /** By `performance.now`. */
+  #nextFetchAt = 0;
 
   /** `id` must differ for different topics, sets of partitions and isolation levels. */
   static find(gateway: Gateway, id: string): SharedReader | undefined {
@@ -240,12 +251,15 @@ export class SharedReader {
   /** Returns null if the topic has not grown. */
   async #fetch(): Promise<PageRange | null> {
     const poll = this.#poll;
+    const lingerMs = this.isAtEnd ? this.#nextFetchAt - performance.now() : 0;
+    if (lingerMs >= lingerMsMin) await Bun.sleep(lingerMs);
     const page = await poll.next(streamRecordsMaxOf(this.end.size), eventPingMs);
     page.parts = page.copyParts();
     poll.holdRendered(0);
     const { isAtEnd, tag } = poll;
     this.isAtEnd = isAtEnd;
     if (isAtOrBefore(poll.positions, this.end)) return null;
+    this.#nextFetchAt = performance.now() + lingerMsPerPartition * this.end.size;
     const [start, end] = [this.end, new Map(poll.positions)];
     return new PageRange(page, { start, end, isAtEnd, tag, isFetched: true });
   }

@@ -57,7 +57,7 @@ export interface LookupTask {
 }
 
 /** Reduces a stored batch to a page of its records. */
-interface PageTask extends PageBounds {
+export interface PageTask extends PageBounds {
   readonly kind: "page";
   readonly batch: Uint8Array;
   /** Skips the records that have another key. */
@@ -190,7 +190,8 @@ export function cutPage(
   records: Uint8Array,
 ): (Exclude<TaskResult<PageTask>, string> & { readonly records: Uint8Array }) | "malformed" {
   const cursor = new RecordCursor(task.batch, records);
-  let [start, end, count, headerCount, next] = [0, 0, 0, 0, task.from];
+  cursor.skipBelow(task.from);
+  let [start, end, count, headerCount, next] = [cursor.end, cursor.end, 0, 0, task.from];
   /** The page's records before the last record that was skipped, and their size. */
   const runs: Uint8Array[] = [];
   let runBytes = 0;

@@ -1,17 +1,22 @@
 // What HTTP requests cost the broker, in requests and fetched bytes.
 
 import { expect, spyOn, test } from "bun:test";
+import { gzipSync } from "node:zlib";
 import { LeaseAction } from "../../../proto/records/lease_partitions.ts";
 import { recordBytesOf } from "../../../src/server/access/quotas/record_bytes.ts";
 import { Session } from "../../../src/api/gateway/session.ts";
 import { Dispatcher } from "../../../src/server/requests/dispatcher.ts";
 import type { ApiRequest } from "../../../src/server/requests/request.ts";
 import { partitionIndex } from "../../../src/base/ids.ts";
+import { Codec } from "../../../src/contracts/log/batch_summary.ts";
+import { recordStats } from "../../../src/server/observability/record_stats.ts";
+import { batchHeaderBytes, replaceRecords } from "../../../src/wire/batch.ts";
 import { buildBatch } from "../../../src/wire/records.ts";
 import { until } from "../../harness/until.ts";
+import { openEvents } from "../http/event_stream.ts";
 import { caller, recordOf, startGateway } from "./in_process_gateway.ts";
 
-const { node, gateway, handle, post, writer } = await startGateway();
+const { node, gateway, handle, post, server, writer } = await startGateway();
 
 interface Page {
   readonly records: { readonly partition: number; readonly offset: number }[];
@@ -60,6 +65,62 @@ test.each(["get", "poll"])(
       expect(own.map(({ offset }) => offset)).toEqual(Array.from({ length: 300 }, (_, i) => i));
   },
 );
+
+test.each([
+  ["inline", 100],
+  ["on-worker", 1500],
+])("http: the pages of a compressed batch decompress it once (%s)", async (topic, bytes) => {
+  node.createTopic(topic, 1);
+  const plain = buildBatch(Array.from({ length: 1000 }, () => recordOf(bytes)));
+  const batch = replaceRecords(plain, gzipSync(plain.subarray(batchHeaderBytes)), Codec.gzip);
+  for (let i = 0; i < 2; i += 1)
+    await writer.produce(writer.topic(topic), partitionIndex(0), batch, -1);
+  const before = gateway.batchPages.decompressionCount;
+  const offsets: number[] = [];
+  while (offsets.length < 2000) {
+    const path = `/v1/topics/${topic}/records?from=0:${offsets.length}&limit=70`;
+    const { records } = await pageOf(handle(path));
+    expect(records).toHaveLength(Math.min(70, 2000 - offsets.length));
+    offsets.push(...records.map(({ offset }) => offset));
+  }
+  expect(offsets).toEqual(Array.from(offsets.keys()));
+  expect(gateway.batchPages.decompressionCount - before).toBe(2);
+  expect(gateway.budgets.responses.heldBy("decompressed batches")).toBe(0);
+});
+
+test("http: each event of 500 partitions has its exact position, and needs no worker", async () => {
+  node.createTopic("events", 500);
+  for (let partition = 0; partition < 500; partition += 7)
+    await fill("events", partition, 1, 12, 1);
+  const { render } = recordStats.tasks;
+  using events = await openEvents(`${server.url}v1/topics/events/records?from=earliest`);
+  const [list = "", tag] = (await events.nextOf("position")).id?.split("@") ?? [];
+  const position = list.split(",");
+  for (let i = 0; i < 72 * 12; i += 1) {
+    const { id, data } = await events.nextOf("record");
+    expect(position[data.partition]).toBe(`${data.partition}:${data.offset}`);
+    position[data.partition] = `${data.partition}:${data.offset + 1}`;
+    expect(id).toBe(`${position.join()}@${tag}`);
+  }
+  expect(recordStats.tasks.render).toBe(render);
+});
+
+test("http: a live stream of 500 partitions does not fetch for each record", async () => {
+  node.createTopic("live", 500);
+  using events = await openEvents(`${server.url}v1/topics/live/records`);
+  await events.nextOf("position");
+  await fill("live", 0, 1, 1, 1);
+  await events.values(1);
+  using fetch = spyOn(Session.prototype, "fetch");
+  const start = performance.now();
+  for (let partition = 0; partition < 40; partition += 1) {
+    await fill("live", partition, 1, 1, 1);
+    await Bun.sleep(1);
+  }
+  await events.values(40);
+  // A slower machine is allowed more fetches.
+  expect(fetch.mock.calls.length).toBeLessThanOrEqual(3 + (performance.now() - start) / 20);
+});
 
 test("http: a page is full even if its records are larger than earlier ones", async () => {
   node.createTopic("growing", 2);

@@ -29,7 +29,6 @@ import {
 import { keyIdOf } from "../../../server/access/key_id.ts";
 import { recordBytesOf } from "../../../server/access/quotas/record_bytes.ts";
 import { AcquiredRecords, shareFetchBytes } from "../../../server/requests/acquired_records.ts";
-import { runOnWorker, tryInline } from "../../../server/validation/task_scheduler.ts";
 import { FetchMemory } from "../fetch_memory.ts";
 import { Page, type Receipts } from "../../../record_codec/record_codec.ts";
 import { busy, Problem, problemOf, shuttingDown } from "../problems.ts";
@@ -360,6 +359,7 @@ export class Receive {
       index = indexOf(firstOffset, index);
       const { found, end, failedEnd } = await this.#decode(
         page,
+        topic,
         partition,
         batches.slice(index, indexOf(lastOffset, index) + 1),
         firstOffset,
@@ -385,6 +385,7 @@ export class Receive {
    */
   async #decode(
     page: Page,
+    topic: Topic,
     partition: number,
     batches: readonly Uint8Array[],
     from: number,
@@ -404,7 +405,8 @@ export class Receive {
       // Each of hundreds of ranges parses its batch from the start.
       const slice = first > batchBaseOffset(viewOf(batch), 0) ? session.nextSlice() : null;
       if (slice !== null) await slice;
-      const part = tryInline(task) ?? (await session.checkAfter(runOnWorker(task, session.owner)));
+      const cut = session.cutPage(topic, partition, task);
+      const part = cut instanceof Promise ? await cut : cut;
       if (typeof part === "string") return { found, end: first, failedEnd: end };
       if (!this.#memory.canHold(batch, part.batch))
         return { found, end: first, failedEnd: Math.min(end, part.next ?? end) };

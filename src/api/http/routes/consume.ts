@@ -12,7 +12,7 @@ import {
   linkScanBytesMax,
 } from "../../../limits/limits.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
-import { Poll } from "../../gateway/poll.ts";
+import { Poll, readUntilAborted } from "../../gateway/poll.ts";
 import {
   checkTopicExists,
   confirmTopicTag,
@@ -144,23 +144,6 @@ export const consumeResponses = {
   ...problems(404, 406, 410, 416),
 };
 
-/** Reads once and then stops the reader. A client disconnect cancels the wait. */
-async function readWhileConnected<T>(
-  reader: { stop(): void },
-  { signal }: Request,
-  read: () => Promise<T>,
-): Promise<T> {
-  const stop = (): void => reader.stop();
-  if (signal.aborted) stop();
-  else signal.addEventListener("abort", stop);
-  try {
-    return await read();
-  } finally {
-    signal.removeEventListener("abort", stop);
-    stop();
-  }
-}
-
 /** For a client that gets no position. It would never get past a page with only hidden records. */
 export function fetchPage(
   poll: Pick<Poll, "readOnce" | "stop" | "scannedBytes">,
@@ -169,7 +152,7 @@ export function fetchPage(
   waitMs: number,
 ): Promise<Page> {
   const deadline = performance.now() + Math.min(waitMs, httpWaitMsMax);
-  return readWhileConnected(poll, request, async () => {
+  return readUntilAborted(poll, request.signal, async () => {
     for (;;) {
       const { scannedBytes } = poll;
       const page = await poll.readOnce(limit, Math.max(0, deadline - performance.now()));
@@ -240,7 +223,7 @@ export async function readRecords(read: Read, name: string, query: ConsumeQuery)
   const { body, isShared, next, isAtEnd } = await (waitMs === 0
     ? readPage(read, session.topic(name), options, { from, limit })
     : subscribe(from).then((subscription) =>
-        readWhileConnected(subscription, request, () =>
+        readUntilAborted(subscription, request.signal, () =>
           subscription.longPoll(Math.min(waitMs, httpWaitMsMax), limit, from),
         ),
       ));
@@ -266,7 +249,7 @@ async function readPage(
   const start = await positionsFrom(session, topic, options, from);
   const poll = new Poll(session, topic, new Map(start), bytesMax, clamp, isolation, key);
   poll.resumeRotation(from);
-  const page = await readWhileConnected(poll, request, () => poll.readOnce(limit, 0)).catch(
+  const page = await readUntilAborted(poll, request.signal, () => poll.readOnce(limit, 0)).catch(
     (error: unknown) => {
       checkTopicExists(session, topic);
       throw error;
@@ -323,7 +306,7 @@ export async function fetchRecord(
   const topic = session.topic(params.topic);
   const partition = partitionOf(topic, params.partition);
   const poll = new Poll(session, topic, new Map([[partition, params.offset]]), 1, true, isolation);
-  const page = await readWhileConnected(poll, request, () => poll.readOnce(1, 0));
+  const page = await readUntilAborted(poll, request.signal, () => poll.readOnce(1, 0));
   const record = recordsOf(page)[0]?.[1];
   if (record?.offset !== params.offset) throw recordNotFound(params);
   return { page, value: record.value };
