@@ -150,11 +150,22 @@ export const cases: Readonly<Record<string, Case>> = {
     run: benchPartitions,
   },
   etcd: {
-    description: "saturation beside etcd, which runs Raft for each record",
+    description: "batches beside etcd, which runs Raft for each record",
     runOn: benchOtherLogs,
-    workloads: Object.keys(saturationWorkloads),
+    workloads: ["16k-batches", "16k-shared", "large-batches"],
     nodes: [3],
     vs: ["etcd"],
+  },
+  "same-durability": {
+    description: "latency and saturation beside a Kafka that syncs every batch",
+    async runOn(servers, options) {
+      for (const workload of options.workloads) {
+        const bench = workload === "latency" ? benchLatency : benchSaturation;
+        await bench(servers, { ...options, workloads: [workload] });
+      }
+    },
+    workloads: ["latency", "large-batches"],
+    vs: ["kafka-fsync"],
   },
   "single-writes": {
     description: "one record per request; a workload is PARTITIONSxREQUESTS_IN_FLIGHT",

@@ -61,6 +61,8 @@ const steps: readonly (readonly [args: string, sizes?: string])[] = [
   ["test-start", "--pairs 5"],
   ["partitions"],
   ["etcd", "--warm-up 30"],
+  ["single-writes --vs etcd,nats,nats-fsync", "--warm-up 15"],
+  ["same-durability", "--warm-up 25"],
   ["coordinator"],
   ["leader-disk", "--pairs 1"],
   ["engine"],
