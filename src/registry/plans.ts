@@ -41,6 +41,15 @@ export function checkSubjectName(state: RegistryState, subject: string | null): 
   );
 }
 
+/** Such a subject would look like another one. One that exists, or is imported, keeps working. */
+export function checkNewSubjectName(state: RegistryState, subject: string): void {
+  if (subject === subject.trim() || state.versionsOf(subject, true).length > 0) return;
+  throw new RegistryError(
+    RegistryCode.invalidSubject,
+    `The subject name "${subject}" has a space at one end. Use "${subject.trim()}".`,
+  );
+}
+
 function describeScope(subject: string | null): string {
   return subject === null ? "The registry" : `Subject '${subject}'`;
 }

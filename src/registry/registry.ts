@@ -21,6 +21,7 @@ import {
 } from "./contract.ts";
 import type { RunTask, Tasks } from "./formats/tasks.ts";
 import {
+  checkNewSubjectName,
   checkSubjectName,
   checkWritable,
   type Plan,
@@ -135,6 +136,7 @@ export class SchemaRegistry {
   async register(request: SchemaRequest, writer?: Writer<Registration>): Promise<SchemaVersion> {
     const current = await this.current();
     checkSubjectName(current, request.subject);
+    if (request.id === null) checkNewSubjectName(current, request.subject);
     const candidate = await this.#parse(current, request);
     // Serializers register at every start, which need not wait for other writes.
     const existing =
