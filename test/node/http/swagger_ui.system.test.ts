@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import { launch } from "../console/browser.ts";
-import { startHttp } from "./http.ts";
+import { jsonType, send, startHttp } from "./http.ts";
 import { produceFromSwaggerUi } from "./swagger_ui.ts";
 
 test("http: Swagger UI produces a record in an offline browser", async () => {
@@ -9,7 +9,7 @@ test("http: Swagger UI produces a record in an offline browser", async () => {
   expect(stored).toEqual([{ amount: 12.5 }]);
 });
 
-test("http: /docs follows the theme, fits a phone, and shows a write's body first", async () => {
+test("http: /docs follows the theme, fits a phone, shows a write's body first, and keeps digits", async () => {
   await using cleanup = new AsyncDisposableStack();
   const base = cleanup.adopt(await startHttp(), ({ server }) => server.dispose()).base();
   await using browser = await launch();
@@ -26,6 +26,15 @@ test("http: /docs follows the theme, fits a phone, and shows a write's body firs
   await produce.locator(".execute").click();
   await produce.locator(".live-responses-table").waitFor();
   expect(await page.evaluate("document.documentElement.scrollWidth")).toBe(360);
+
+  const value = '{"id":9007199254740993,"price":1.10}';
+  await send(`${base}/v1/topics/orders/records`, "POST", `{"value":${value}}`, jsonType);
+  const consume = page.locator("#operations-Getting_started-consume");
+  await consume.locator(".opblock-summary-control").click();
+  await consume.locator('input[value="orders"]').waitFor();
+  await consume.locator(".execute").click();
+  const response = await consume.locator(".live-responses-table .highlight-code").innerText();
+  expect(response.replace(/\s/g, "")).toContain(value);
 
   // Its response has no example of its own.
   const record = page.locator(".opblock", { hasText: "/partitions/{partition}/records/" }).first();

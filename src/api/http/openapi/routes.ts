@@ -68,7 +68,25 @@ function applyTheme() {
 }
 applyTheme();
 prefersDark.onchange = onstorage = applyTheme;
+// Swagger UI would show a response after JSON.parse has rounded its numbers.
+const keepDigits = (key, value, { source }) =>
+  typeof value === "number" ? JSON.rawJSON(source) : value;
+const responseBody = (Original, { React }) => (props) => {
+  if (!/json/i.test(props.contentType)) return React.createElement(Original, props);
+  let text = props.content;
+  try {
+    text = JSON.stringify(JSON.parse(text, keepDigits), null, 2);
+  } catch {
+    // NDJSON, or a browser without JSON.rawJSON: the text is shown as it is.
+    if (typeof text !== "string") return React.createElement(Original, props);
+  }
+  const code = { language: "json", downloadable: true, fileName: "response.json", canCopy: true };
+  return React.createElement("div", null,
+    React.createElement("h5", null, "Response body"),
+    React.createElement(props.getComponent("HighlightCode", true), code, text));
+};
 SwaggerUIBundle({
+  plugins: [() => ({ wrapComponents: { responseBody } })],
   url: "/docs/page.json",
   defaultModelsExpandDepth: 0,
   dom_id: "#page",
