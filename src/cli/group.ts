@@ -4,7 +4,9 @@ import {
   type PartitionOffset,
   type GroupDescription,
   type GroupSummary,
+  type Groups,
   IncompleteListError,
+  KafkaError,
   type LagReport,
   totalLag,
 } from "../client/client.ts";
@@ -19,6 +21,7 @@ import { formatTrend } from "../text/lag_summary.ts";
 import { formatPartitions } from "../text/partitions.ts";
 import { plural } from "../text/plural.ts";
 import { redriveNotes } from "../text/redrive_summary.ts";
+import { shellWord } from "../text/group_commands.ts";
 import { roughDuration } from "../text/units.ts";
 import { colorize, confirm, escapeControls, type Format, show, printMessage } from "./terminal.ts";
 
@@ -63,7 +66,11 @@ export async function describe(target: Target, format: Format, name: string): Pr
   await withClient(target, async (client) => {
     const { groups } = client.admin;
     const group = await groups.describe(name);
-    if (group.type === "share") return showQueue(format, group, await groups.explainLag(group));
+    if (group.type === "share") {
+      await showQueue(format, group, await groups.explainLag(group));
+      if (format === "table" || format === "wide") await printDeadLetters(groups, name);
+      return;
+    }
     const members = group.members.map(({ assigned, memberId, clientId, host }) => ({
       assigned,
       member: { memberId, clientId, host },
@@ -144,6 +151,18 @@ async function showQueue(
   ]);
   if (isTable) printFindings(report);
   printIncomplete(report);
+}
+
+/** The rest of the description needs fewer permissions, and has named a missing topic. */
+async function printDeadLetters(groups: Groups, name: string): Promise<void> {
+  const letters = await groups.deadLetters(name).catch((error: unknown) => {
+    if (error instanceof KafkaError) return null;
+    throw error;
+  });
+  if (!letters?.count) return;
+  printMessage(
+    `${letters.topic} has ${plural(letters.count, "dead letter")} to send back: pyralog group redrive ${shellWord(name, "GROUP")}`,
+  );
 }
 
 /** Sending a record back waits for a read and a commit. */

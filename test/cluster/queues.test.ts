@@ -443,9 +443,9 @@ test(
       2,
       values,
     ]);
-    expect((await run("group describe shell -o table")).out).toMatch(
-      /WAITING +IN FLIGHT +RETRIED +DEAD/,
-    );
+    const described = await run("group describe shell -o table");
+    expect(described.out).toMatch(/WAITING +IN FLIGHT +RETRIED +DEAD/);
+    expect(described.err).toContain("has 1 dead letter to send back");
     expect(JSON.parse((await run("group describe shell -o json")).out).queue).toEqual({
       waiting: 0,
       inFlight: 0,
