@@ -300,28 +300,12 @@ async function showNodes(target: ClusterTarget, address: string, format: Format)
       wide: true,
     },
   ]);
-  for (const row of items) {
-    const message = describeBlockedDrain(row, items);
-    if (message !== null) printMessage(message);
-  }
-}
-
-/** Explains why a drain cannot finish because too few nodes are active, or returns null. */
-function describeBlockedDrain(
-  row: NodeDescription,
-  all: readonly NodeDescription[],
-): string | null {
-  const { node, state, replicationFactorMax: replicas } = row;
-  const activePeers = all.filter(
-    (other) => other.node !== node && other.state === "active" && !other.coordinatorOnly,
-  ).length;
-  const isLeaving = state === "draining" || state === "retired";
-  if (!isLeaving || replicas <= activePeers) return null;
-  const left = activePeers === 1 ? "1 other node is" : `${activePeers} other nodes are`;
-  return (
-    `node ${node} cannot finish draining: the replication factor is ${replicas}, but only ${left} active\n` +
-    `  next: add a node, or cancel the drain: pyralog cluster undrain ${node}`
-  );
+  for (const { node, state, drainProblem } of items)
+    if (drainProblem && (state === "draining" || state === "retired"))
+      printMessage(
+        `node ${node} cannot finish draining: ${drainProblem}\n` +
+          `  next: add a node, or cancel the drain: pyralog cluster undrain ${node}`,
+      );
 }
 
 export async function drain(

@@ -107,6 +107,8 @@ async function showPlan(
       ? "nothing to move"
       : `${plan.moveCount} moves would copy ${bytes(plan.bytes)}; -o json lists them`,
   );
+  if (plan.waitingFor)
+    printMessage(`a rebalance would first wait for ${plan.waitingFor}, and then plan again`);
 }
 
 export async function setReplicas(

@@ -5,6 +5,7 @@ import { assert } from "../base/assert.ts";
 const recordNames = [
   ...["value", "key", "headers", "valueBase64", "keyBase64", "partition", "timestamp"],
   ...["topic", "offset", "valueEncoding", "partitionCount"],
+  ...["keySchemaId", "valueSchemaId", "keySchemaError", "valueSchemaError"],
 ];
 export const names = [...recordNames, "records", "next", "atEnd", "name"];
 /** Stands for any other name. */

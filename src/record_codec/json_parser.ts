@@ -77,6 +77,8 @@ const topic = fieldOf("topic");
 const offset = fieldOf("offset");
 const valueEncoding = fieldOf("valueEncoding");
 const partitionCount = fieldOf("partitionCount");
+const keySchemaId = fieldOf("keySchemaId");
+const valueSchemaId = fieldOf("valueSchemaId");
 const records = fieldOf("records");
 const next = fieldOf("next");
 const atEnd = fieldOf("atEnd");
@@ -290,6 +292,8 @@ class Parser {
       const detail = `${this.#subject} has both key and keyBase64. Remove one of them.`;
       throw new RecordError("validation", detail, { pointer: "/key" });
     }
+    if (fields.has(keySchemaId)) this.#checkDecoded("key", key);
+    if (fields.has(valueSchemaId)) this.#checkDecoded("value", value);
     this.#setPart(keyColumn, key, keyBase64, this.#options.key);
     const encoding = this.#statedEncoding();
     this.#setPart(valueColumn, value, valueBase64, encoding);
@@ -301,6 +305,13 @@ class Parser {
     const sourceCount = this.#integerOf(partitionCount, 1, partitionMax);
     this.#out.endRecord(this.#integerOf(partition, 0, partitionMax), this.#timestampOf());
     if (sourceCount !== unset) this.#out.setSourceCount(sourceCount);
+  }
+
+  /** Storing the JSON of a decoded key or value would stop the consumers that expect its schema. */
+  #checkDecoded(part: "key" | "value", field: number): void {
+    if (!ofRecord.has(field) || this.#options[part] !== undefined) return;
+    const remedy = `Encode it with ${part}Subject, or read it again with ${part}Format=base64`;
+    this.#fail(field, `was decoded with a schema, so it is not the stored bytes. ${remedy}`);
   }
 
   /** Undefined unless the route or the record says which bytes the value stands for. */

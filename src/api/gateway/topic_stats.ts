@@ -71,6 +71,7 @@ function combine(topic: Topic, all: readonly Share[], only?: number) {
   const expectedCount = only === undefined ? topic.slots.length : leaders;
   return {
     unavailablePartitions,
+    rejectsWrites: topic.minInsyncReplicas(topic.replicationFactor) > topic.replicationFactor,
     underReplicatedPartitions: sum(all, (each) => each.underReplicatedCount),
     leaders,
     replicas: sum(replicas, (each) => each.replicaCount),

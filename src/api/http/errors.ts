@@ -9,6 +9,7 @@ import {
 } from "@sinclair/typebox/compiler";
 import { NotFoundError, ParseError } from "elysia";
 import { abbreviate, stackOf } from "../../text/abbreviate.ts";
+import { plural } from "../../text/plural.ts";
 import { nearest } from "../../text/suggestion.ts";
 import { RegistryError } from "../../registry/contract.ts";
 import { Problem } from "../gateway/problems.ts";
@@ -82,13 +83,38 @@ export function validationProblem(all: Iterable<ValueError>, subject: string): P
   });
 }
 
+/** Says what to send, where TypeBox's message would name its own check. */
+function describeBound({
+  type,
+  schema,
+  message,
+}: Pick<ValueError, "type" | "schema" | "message">): string {
+  switch (type) {
+    case ValueErrorType.StringMinLength:
+      return `Use at least ${plural(Number(schema["minLength"]), "character")}`;
+    case ValueErrorType.StringMaxLength:
+      return `Use at most ${plural(Number(schema["maxLength"]), "character")}`;
+    case ValueErrorType.IntegerMinimum:
+    case ValueErrorType.NumberMinimum:
+      return `Use ${schema["minimum"]} or more`;
+    case ValueErrorType.IntegerMaximum:
+    case ValueErrorType.NumberMaximum:
+      return `Use ${schema["maximum"]} or less`;
+    case ValueErrorType.Integer:
+      return "Use an integer";
+    default:
+      return message;
+  }
+}
+
 function describeError({ type, path, schema, message }: ValueError, subject: string): string {
   const names = path.split("/").slice(1);
   const field = path === "" ? subject : `"${names.join(".")}" in ${subject}`;
   if (type === ValueErrorType.ObjectRequiredProperty) return `${field} is required. See /docs.`;
   if (type === ValueErrorType.Union)
     return `${field} is invalid. ${schema.description ?? "See /docs."}`;
-  if (type !== ValueErrorType.ObjectAdditionalProperties) return `${field} is invalid. ${message}.`;
+  if (type !== ValueErrorType.ObjectAdditionalProperties)
+    return `${field} is invalid. ${describeBound({ type, schema, message })}.`;
   const allowed = KindGuard.IsObject(schema) ? Object.keys(schema.properties) : [];
   const suggestion = nearest(names.at(-1) ?? "", allowed);
   if (suggestion !== null) return `unknown field ${field}. Did you mean "${suggestion}"?`;

@@ -55,6 +55,10 @@ const nodeDescription = model("NodeDescription", {
     Type.Integer(),
     "Size of those records. null unless the node is draining and reachable.",
   ),
+  drainProblem: nullable(
+    Type.String(),
+    "Why a drain of the node cannot finish, whether or not one has begun. null if no reason is known.",
+  ),
 });
 export type NodeDescription = Static<typeof nodeDescription>;
 
@@ -83,17 +87,32 @@ export function describeCluster(session: Session) {
   });
 }
 
+type NodeStatus = Pick<NodeDescription, "state" | "coordinatorOnly" | "replicationFactorMax">;
+
+function takesReplicas({ state, coordinatorOnly }: NodeStatus): boolean {
+  return state === "active" && !coordinatorOnly;
+}
+
+function drainProblemOf(node: NodeStatus, activeCount: number): string | null {
+  const others = activeCount - Number(takesReplicas(node));
+  if (node.replicationFactorMax <= others) return null;
+  const left = others === 1 ? "1 other node is" : `${others} other nodes are`;
+  return `the replication factor is ${node.replicationFactorMax}, but only ${left} active`;
+}
+
 async function describeNodes(session: Session): Promise<NodeDescription[]> {
   const { brokers } = await describeCluster(session);
   const { nodes } = await session.request("DescribeNodes", {});
+  const activeCount = [...nodes.values()].filter(takesReplicas).length;
   const descriptions = brokers.map(
     async ({ brokerId: node, host, port, rack, isFenced: fenced }) => {
       const status = nodes.get(nodeId(node));
       if (status === undefined) return [];
       const { isLimbo: recovering, ...rest } = status;
+      const drainProblem = drainProblemOf(status, activeCount);
       const replicaBytes =
         status.state === "draining" ? await fetchReplicaBytes(session, nodeId(node)) : null;
-      return [{ node, host, port, rack, fenced, recovering, ...rest, replicaBytes }];
+      return [{ node, host, port, rack, fenced, recovering, ...rest, replicaBytes, drainProblem }];
     },
   );
   return (await Promise.all(descriptions)).flat().sort((a, b) => a.node - b.node);

@@ -31,6 +31,10 @@ export const topicStats = Type.Optional(
     "TopicStats",
     {
       unavailablePartitions: integer("Partitions whose reads or writes fail."),
+      rejectsWrites: Type.Boolean({
+        description:
+          "Whether min.insync.replicas exceeds the replication factor, so that writes with acks=all fail.",
+      }),
       underReplicatedPartitions: integer("Partitions with a replica that is not in sync."),
       leaders: integer("Partitions that have a leader."),
       replicas: integer("Replicas of all partitions."),

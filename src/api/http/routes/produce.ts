@@ -67,6 +67,9 @@ const recordHeaderPrefix = "x-record-header-";
 const kafkaAcks = { all: -1, leader: 1, none: 1 } as const;
 
 const produceQuery = strictObject({
+  createTopic: Type.Optional(
+    Type.Boolean({ description: "With false, a topic that does not exist is never created." }),
+  ),
   acks: Type.Optional(
     Type.Union([Type.Literal("all"), Type.Literal("leader"), Type.Literal("none")], {
       description:
@@ -192,6 +195,7 @@ export function produceRoutes(gateway: Gateway) {
     "/v1/topics/:topic/records",
     async ({ session, request, params: { topic: name }, query, disableTimeout }) => {
       const mediaType = requireContentType(request, mediaTypes);
+      if (query.createTopic === false) session.topic(name);
       const acks = kafkaAcks[query.acks ?? "all"];
       const produce = { session, request, name, query, mediaType, acks };
       const isRaw = mediaType === binary || mediaType === text;

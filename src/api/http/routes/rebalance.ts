@@ -31,6 +31,10 @@ const loadSchema = model("NodeLoad", {
 const planSchema = model("RebalancePlan", {
   moveCount: Type.Integer(),
   bytes: Type.Integer({ description: "Estimated bytes to copy." }),
+  waitingFor: nullable(
+    Type.String(),
+    "What must happen before a rebalance moves anything. It then makes a new plan.",
+  ),
   moves: Type.Array(
     model("ReplicaMove", {
       topic: Type.String(),
@@ -112,7 +116,13 @@ async function dryRun(session: Session): Promise<RebalanceDescription> {
   const bytes = plan.moves.reduce((sum, move) => sum + move.bytes, 0);
   return {
     ...(await describeRebalance(session)),
-    plan: { moveCount: plan.moves.length, bytes, moves, nodes: [...plan.nodes] },
+    plan: {
+      moveCount: plan.moves.length,
+      bytes,
+      waitingFor: plan.waitingFor,
+      moves,
+      nodes: [...plan.nodes],
+    },
   };
 }
 

@@ -16,6 +16,11 @@ import { partitionOf, Problem } from "../../gateway/problems.ts";
 import type { Session } from "../../gateway/session.ts";
 import { listTopics } from "../../gateway/topic_list.ts";
 import { jsonParser } from "../json.ts";
+import {
+  strategyConfig,
+  topicConfigWarning,
+} from "../../../contracts/operations/ineffective_configs.ts";
+import { describeCluster } from "./cluster.ts";
 import { routeGroup } from "../route_group.ts";
 import {
   bodyErrors,
@@ -36,7 +41,6 @@ import {
   strictObject,
   topicNameSchema,
 } from "../schemas.ts";
-import { describeCluster } from "./cluster.ts";
 import { topicStats, topicStatsOf, topicStatsQuery } from "./listing_stats.ts";
 import * as admin from "../../../admin/admin.ts";
 
@@ -58,6 +62,11 @@ export const deletionSchema = Type.Optional(
     "Only after a dry run: the records that the change would delete, or null if there are none.",
   ),
 );
+const configWarnings = Type.Optional(
+  Type.Array(Type.String(), {
+    description: "Only if a given config is valid, but has no effect or makes writes fail.",
+  }),
+);
 export const alterConfigsBody = strictModel("AlterConfigsRequest", { config: configChanges });
 export const newTopic = strictModel("CreateTopicRequest", {
   name: topicNameSchema,
@@ -67,12 +76,13 @@ export const newTopic = strictModel("CreateTopicRequest", {
   replicationFactor: Type.Optional(Type.Integer({ minimum: 1, maximum: 32_767, examples: [1] })),
   config: Type.Optional(Type.Record(Type.String(), configValue, { additionalProperties: false })),
 });
-const topicListing = model("Topic", {
+const topicListing = Type.Object({
   name: Type.String(),
   id: Type.String(),
   partitions: Type.Integer(),
   internal: Type.Boolean(),
 });
+const createdTopic = model("Topic", { ...topicListing.properties, warnings: configWarnings });
 const topicSummary = model("TopicListing", {
   ...topicListing.properties,
   replicationFactor: Type.Integer(),
@@ -167,7 +177,7 @@ function withDeletion<P extends TProperties>(
   description: string,
 ) {
   return responseSchema(
-    model(`Altered${title}`, { ...properties, deletion: deletionSchema }),
+    model(`Altered${title}`, { ...properties, deletion: deletionSchema, warnings: configWarnings }),
     description,
   );
 }
@@ -219,16 +229,30 @@ async function describeConfig(session: Session, topic: string, name: string) {
   );
 }
 
+async function warningsOf(session: Session, changes: admin.ConfigChanges, replicas: number) {
+  const configs = admin.configValuesOf(changes).filter(({ value }) => value !== null);
+  const nodeCount = configs.some(({ name }) => name === strategyConfig)
+    ? (await describeCluster(session)).brokers.filter(({ isFenced }) => !isFenced).length
+    : 0;
+  const warnings = configs.flatMap(
+    ({ name, value }) => topicConfigWarning(name, value ?? "", nodeCount, replicas) ?? [],
+  );
+  return warnings.length === 0 ? {} : { warnings };
+}
+
 async function alterConfigs(
   session: Session,
   topic: string,
   changes: Static<typeof configChanges>,
   validateOnly = false,
 ) {
-  const owner = { topic: session.topic(topic).name };
+  const { name, replicationFactor } = session.topic(topic);
+  const owner = { topic: name };
+  const warnings = await warningsOf(session, changes, replicationFactor);
   if (Object.keys(changes).length > 0)
     await admin.alterConfigs(session, owner, changes, validateOnly);
-  return validateOnly ? { deletion: await admin.previewDeletion(session, owner, changes) } : {};
+  if (!validateOnly) return warnings;
+  return { ...warnings, deletion: await admin.previewDeletion(session, owner, changes) };
 }
 
 function toListing(topic: Topic): Static<typeof topicListing> {
@@ -261,13 +285,15 @@ async function describeTopic(session: Session, name: string) {
 
 async function createTopic(session: Session, topic: Static<typeof newTopic>, dryRun = false) {
   const { replicationFactor: replicas, config: configs } = topic;
-  const { name, topicId, partitions } = await admin.createTopic(session, {
+  const created = await admin.createTopic(session, {
     ...topic,
     replicas,
     configs,
     dryRun,
   });
-  return { name, id: topicId, partitions, internal: false };
+  const { name, topicId, partitions } = created;
+  const warnings = await warningsOf(session, configs ?? {}, created.replicas);
+  return { name, id: topicId, partitions, internal: false, ...warnings };
 }
 
 async function describePartitions(session: Session, name: string) {
@@ -376,8 +402,8 @@ export function topicRoutes(gateway: Gateway) {
         parse,
         body: newTopic,
         response: {
-          200: responseSchema(topicListing, "The dry run succeeded."),
-          201: responseSchema(topicListing, "The topic was created."),
+          200: responseSchema(createdTopic, "The dry run succeeded."),
+          201: responseSchema(createdTopic, "The topic was created."),
           ...problems(...bodyErrors, 409, 504),
         },
       },

@@ -21,13 +21,13 @@ import {
 import type { NodeId, TopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import {
-  type BalancePlan,
   type ClusterImage,
   type Node,
   previewUncleanElection,
   type Topic,
   type UncleanPreview,
 } from "../../metadata/metadata.ts";
+import type { DryRunPlan } from "../rebalance/rebalancer.ts";
 import type { Broker } from "../broker.ts";
 import {
   objectKey,
@@ -119,7 +119,7 @@ export interface GatewayApis {
   CheckRestart: { request: { node: NodeId }; response: RestartCheck | null };
   DescribeRebalance: { request: Record<string, never>; response: RebalanceStatus };
   /** A dry run. The response is a node's id if that node does not report its disk usage. */
-  PlanRebalance: { request: Record<string, never>; response: BalancePlan | NodeId };
+  PlanRebalance: { request: Record<string, never>; response: DryRunPlan | NodeId };
   AlterRebalance: { request: { action: "start" | "cancel" }; response: CommandResult };
   /** Returns what may be lost. Null if the partition does not exist. */
   ElectUnclean: {

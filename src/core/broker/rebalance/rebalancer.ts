@@ -34,6 +34,9 @@ const catchUpWaitMsMax = 60_000;
 
 type Transfer = PartitionName & { readonly leader: NodeId };
 
+/** With `waitingFor`, a rebalance would move nothing until then, and would then plan again. */
+export type DryRunPlan = BalancePlan & { readonly waitingFor: string | null };
+
 export class Rebalancer {
   readonly #env: Environment;
   readonly #partitions: Pick<Partitions, "sizes" | "replication">;
@@ -45,7 +48,7 @@ export class Rebalancer {
   #trigger: { readonly at: number; readonly after: RebalanceStatus } | null = null;
   #checkAt = 0;
   #isDriving = false;
-  #dryRuns: ((plan: BalancePlan | NodeId) => void)[] = [];
+  #dryRuns: ((plan: DryRunPlan | NodeId) => void)[] = [];
 
   constructor(env: Environment, partitions: Pick<Partitions, "sizes" | "replication">) {
     this.#env = env;
@@ -92,10 +95,12 @@ export class Rebalancer {
   }
 
   /** Plans without moving anything. The result is a node's id if that node does not respond. */
-  dryRun(done: (plan: BalancePlan | NodeId) => void): void {
+  dryRun(done: (plan: DryRunPlan | NodeId) => void): void {
     if (this.#dryRuns.push(done) > 1) return;
     run(this.#plan(), (plan) => {
-      for (const each of this.#dryRuns.splice(0)) each(plan);
+      const result =
+        typeof plan === "number" ? plan : { ...plan, waitingFor: this.#findFencedNode() };
+      for (const each of this.#dryRuns.splice(0)) each(result);
     });
   }
 

@@ -278,6 +278,14 @@ describe("metadata: node membership", () => {
     expect([...leaderCounts(fixture).keys()].sort()).toEqual([2, 3]);
   });
 
+  test("the last node that is not drained cannot be drained", () => {
+    const fixture = new MetadataFixture(replicated, 3);
+    const drain = (node: number) =>
+      fixture.run({ kind: "drain", node: nodeId(node), isMachine: false }).result.code;
+    expect([2, 3, 1, 3].map(drain)).toEqual([0, 0, ErrorCode.INVALID_REQUEST, 0]);
+    expect(fixture.image.nodeOf(nodeId(1))?.state).toBe("active");
+  });
+
   test("the only node cannot be drained", () => {
     const fixture = new MetadataFixture(replicated, 1);
     const rejected = { result: { code: ErrorCode.INVALID_REQUEST } };

@@ -3,6 +3,7 @@
 
 import {
   type Command,
+  isDrained,
   isOffline,
   isLeaving,
   type NodeState,
@@ -378,9 +379,16 @@ export function planDrain(
   }
   // All at once, or the replicas of each node would first move to the next one.
   const targets = isMachine ? image.nodesOn(existing.machine) : [existing];
-  if (kind === "drain" && storageNodes(image.nodes()).every((each) => targets.includes(each))) {
+  const others = storageNodes(image.nodes()).filter((each) => !targets.includes(each));
+  const isLast =
+    others.every(({ state }) => isDrained(state)) &&
+    !targets.every(({ state }) => isDrained(state));
+  if (kind === "drain" && (others.length === 0 || isLast)) {
     const [noun, id] = isMachine ? ["machine", existing.machine] : ["node", node];
-    const message = `${noun} ${id} is the only ${noun}; add another one before draining it`;
+    const message =
+      others.length === 0
+        ? `${noun} ${id} is the only ${noun}; add another one before draining it`
+        : `${noun} ${id} is the only ${noun} that is not drained; add or undrain another one before draining it`;
     const result = errorResult(ErrorCode.INVALID_REQUEST, message);
     return { records: [], outcome: { kind, result } };
   }
