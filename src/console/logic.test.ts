@@ -1,8 +1,10 @@
 import { expect, test } from "bun:test";
+import { inWordsOfConsole } from "./api/wording.ts";
 import { trafficBetween } from "./cluster/traffic.ts";
 import { rangesOf } from "./placement/ranges.ts";
 import { parseRecord, toCsv } from "./records/record.ts";
 import { merge } from "./records/scan.ts";
+import { rankMatches } from "./ui/format.ts";
 import { indentJson } from "./ui/json_text.ts";
 import { sortRows } from "./ui/sort_rows.ts";
 
@@ -39,8 +41,33 @@ test("console: merging keeps offset order when timestamps go backward, and drops
     record("3", 1, 0, 30),
     record("2", 0, 1, 10),
   ];
-  expect(merge(records, 1, 9).map(({ value }) => value.text)).toEqual(["3", "1", "2"]);
-  expect(merge(records, -1, 2).map(({ value }) => value.text)).toEqual(["3", "2"]);
+  expect(merge(records, 1).map(({ value }) => value.text)).toEqual(["3", "1", "2"]);
+  expect(merge(records, -1).map(({ value }) => value.text)).toEqual(["2", "1", "3"]);
+});
+
+test("console: a message keeps its names, and names no route or header", () => {
+  for (const [detail, expected] of [
+    [
+      'topic "a" does not exist. GET /v1/topics lists the topics; POST /v1/topics creates one.',
+      'Topic "a" does not exist.',
+    ],
+    [
+      "invalid user name or password. Send valid Basic credentials in the Authorization header.",
+      "Invalid user name or password.",
+    ],
+    [
+      '"replicationFactor" in the body is invalid. Use 1 or more.',
+      "The replication factor is invalid. Use 1 or more.",
+    ],
+    ["orders/3 is offline", "orders/3 is offline"],
+    ["min.insync.replicas is 2", "min.insync.replicas is 2"],
+  ] as const)
+    expect(inWordsOfConsole(detail)).toBe(expected);
+});
+
+test("console: the palette puts the exact name first", () => {
+  const names = ["eu.orders.0", "orders-old", "clicks", "orders"];
+  expect(rankMatches(names, String, "orders")).toEqual(["orders", "orders-old", "eu.orders.0"]);
 });
 
 test("console: CSV escapes quotes and formulas", () => {

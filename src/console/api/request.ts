@@ -3,6 +3,7 @@
 
 import { devHeader } from "../../contracts/operations/dev_cluster.ts";
 import { httpPageMax } from "../../limits/limits.ts";
+import { inWordsOfConsole } from "./wording.ts";
 import type { HttpApi } from "../../api/http/app.ts";
 
 type At<T, K> = K extends keyof T ? T[K] : never;
@@ -38,7 +39,7 @@ export class ApiError extends Error {
   readonly title: string;
 
   constructor(status: number, title: string, detail: string) {
-    super(detail.charAt(0).toUpperCase() + detail.slice(1));
+    super(inWordsOfConsole(detail));
     this.status = status;
     this.title = title;
   }
@@ -98,8 +99,9 @@ export async function request<R extends string>(
   route: Known<R>,
   input: Input<R> = {},
   signal: AbortSignal | null = null,
+  headers: Record<string, string> = {},
 ): Promise<Output<R>> {
-  const text = await (await rawRequest(route, input, { signal })).text();
+  const text = await (await rawRequest(route, input, { signal, headers })).text();
   return JSON.parse(text || "null") as Output<R>; // proof: the server validates its responses
 }
 

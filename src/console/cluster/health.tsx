@@ -4,6 +4,7 @@ import { CircleCheck, CircleHelp, TriangleAlert } from "lucide-preact";
 import { useEffect, useRef } from "preact/hooks";
 import { queryClient, useApi } from "../api/queries.ts";
 import { hasStatus, type Output } from "../api/request.ts";
+import { sentence } from "../api/wording.ts";
 import { Notice, type Tone } from "../ui/layout.tsx";
 import { href } from "../ui/location.ts";
 
@@ -59,8 +60,7 @@ export function HealthBanner() {
     <div class={`notice banner ${tones[data.status]}`} role="status">
       <TriangleAlert />
       <p>
-        <b>The cluster is {data.status}.</b>{" "}
-        {first.message.replace(/^./, (letter) => letter.toUpperCase())}.
+        <b>The cluster is {data.status}.</b> {sentence(first.message)}.
       </p>
       <a href={href()}>{length === 1 ? "Show what to do" : `Show all ${length} reasons`}</a>
     </div>
@@ -82,11 +82,11 @@ export function Reasons(props: {
       <ul>
         {props.reasons.map(({ message, remedy, consequences = [] }) => (
           <li>
-            {message} <small>Next: {remedy}</small>
+            {sentence(message)} <small>Next: {remedy}</small>
             {consequences.length > 0 && (
               <ul class="consequences" aria-label="Consequences">
                 {consequences.map((each) => (
-                  <li>{each}</li>
+                  <li>{sentence(each)}</li>
                 ))}
               </ul>
             )}

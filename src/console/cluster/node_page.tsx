@@ -10,7 +10,7 @@ import { Badge, Card, Empty, Loaded, Meter, Page, State, Stats, Tabs } from "../
 import { href } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
 import { Reasons, useHealth } from "./health.tsx";
-import { Drain, type Node, type NodeHealth, stateOf } from "./nodes_page.tsx";
+import { BlockedDrains, Drain, type Node, type NodeHealth, stateOf } from "./nodes_page.tsx";
 import { TrafficCharts } from "./traffic_charts.tsx";
 
 /** The pools that divide the memory limit. Health also reports limits that count other things. */
@@ -219,6 +219,7 @@ export function NodePage({ node, tab = "activity" }: { node: string; tab?: strin
       note={data && `${data.host}:${data.port}${data.rack ? ` · rack ${data.rack}` : ""}`}
       actions={data && <Drain nodes={[data]} />}
     >
+      <BlockedDrains nodes={data ? [data] : []} />
       <Loaded query={description}>{(each) => <NodeDetails node={each} tab={tab} />}</Loaded>
     </Page>
   );

@@ -4,9 +4,10 @@ import { useRef } from "preact/hooks";
 import { describeNodeState } from "../../contracts/host/commands.ts";
 import { useApi } from "../api/queries.ts";
 import { type ItemOf, request } from "../api/request.ts";
+import { sentence } from "../api/wording.ts";
 import { bytes, plural, unknown } from "../ui/format.ts";
 import { Action, Form } from "../ui/forms.tsx";
-import { Badge, Card, Loaded, Meter, Page } from "../ui/layout.tsx";
+import { Badge, Card, Loaded, Meter, Notice, Page } from "../ui/layout.tsx";
 import { href } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
 import { Faults } from "./faults.tsx";
@@ -51,6 +52,7 @@ function Remaining({ value, label }: { readonly value: number; readonly label: s
 function Activity({ node, health }: { readonly node: Node; readonly health: NodeHealth }) {
   if (node.state === "draining") {
     if (node.replicaCount === 0) return <Badge tone="good">Drained</Badge>;
+    if (node.drainProblem !== null) return <Badge tone="warn">Drain blocked</Badge>;
     return (
       <Remaining
         key="drain"
@@ -81,6 +83,11 @@ export function Drain({ nodes }: { readonly nodes: readonly Node[] }) {
   const replicaCount = sumOf(nodes, "replicaCount");
   const isDrained = nodes.every(({ state }) => state === "draining" || state === "retired");
   const verb = isDrained ? "Undrain" : "Drain";
+  const notice = !isDrained && first.drainProblem !== null && (
+    <Notice tone="warn" title="The drain cannot finish">
+      {sentence(first.drainProblem)}.
+    </Notice>
+  );
   const submit = async () => {
     await request(isDrained ? "POST /v1/nodes/:node/undrain" : "POST /v1/nodes/:node/drain", {
       params: { node: first.node },
@@ -91,7 +98,7 @@ export function Drain({ nodes }: { readonly nodes: readonly Node[] }) {
   };
   return (
     <Action label={verb} title={`${verb} ${name}?`}>
-      <Form verb={verb} onSubmit={submit}>
+      <Form verb={verb} notice={notice} onSubmit={submit}>
         <p>
           {isDrained
             ? `The ${machine ? "machine" : "node"} can lead and store partitions again.`
@@ -102,12 +109,26 @@ export function Drain({ nodes }: { readonly nodes: readonly Node[] }) {
   );
 }
 
+/** Says why the drains of these nodes stand still. */
+export function BlockedDrains({ nodes }: { readonly nodes: readonly Node[] }) {
+  return nodes.map(
+    ({ node, state, drainProblem }) =>
+      (state === "draining" || state === "retired") &&
+      drainProblem !== null && (
+        <Notice tone="warn" title={`Node ${node} cannot finish draining`}>
+          {sentence(drainProblem)}. <small>Next: add a node, or undrain node {node}.</small>
+        </Notice>
+      ),
+  );
+}
+
 export function NodeTable() {
   const nodes = useApi("GET /v1/nodes", {}, 1000);
   const health = useHealth(1000).data;
   const healthOf = (row: Node) => health?.nodes.find(({ node }) => node === row.node);
   return (
     <Card>
+      <BlockedDrains nodes={nodes.data?.items ?? []} />
       <Loaded query={nodes}>
         {({ items }) => (
           <Table

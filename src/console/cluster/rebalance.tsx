@@ -13,8 +13,14 @@ function PlanForm() {
     await request("POST /v1/cluster/rebalance");
     return "Started the rebalance";
   };
+  const waitingFor = preview.data?.plan?.waitingFor;
+  const notice = waitingFor && (
+    <Notice tone="warn" title="Nothing can move yet">
+      A rebalance first waits for {waitingFor}. It then makes a new plan.
+    </Notice>
+  );
   return (
-    <Form verb="Start" isDisabled={!preview.data?.plan?.moveCount} onSubmit={start}>
+    <Form verb="Start" notice={notice} isDisabled={!preview.data?.plan?.moveCount} onSubmit={start}>
       <Loaded query={preview}>
         {({ plan }) =>
           plan && (
@@ -83,16 +89,22 @@ export function Rebalance() {
               <div class="row padded">
                 <State value={state} />
                 <div class="grow">
-                  <Meter
-                    value={movesDone}
-                    max={movesTotal}
-                    label={`${count(movesDone)} of ${plural(movesTotal, "move")} · ${bytes(bytesDone)} of ${bytes(bytesTotal)}`}
-                  />
+                  {movesTotal === 0 ? (
+                    <span class="muted">
+                      {state === "running" ? "No plan yet" : "Nothing was moved"}
+                    </span>
+                  ) : (
+                    <Meter
+                      value={movesDone}
+                      max={movesTotal}
+                      label={`${count(movesDone)} of ${plural(movesTotal, "move")} · ${bytes(bytesDone)} of ${bytes(bytesTotal)}`}
+                    />
+                  )}
                 </div>
               </div>
               {waitingFor && (
                 <Notice tone="warn" title="Waiting">
-                  {waitingFor}
+                  The rebalance waits for {waitingFor}.
                 </Notice>
               )}
             </>

@@ -6,6 +6,7 @@ import { useMemo } from "preact/hooks";
 import { formatTrend } from "../../text/lag_summary.ts";
 import { useApi } from "../api/queries.ts";
 import { type Output, request } from "../api/request.ts";
+import { sentence } from "../api/wording.ts";
 import { Chart } from "../ui/chart.tsx";
 import { count, partitionList, plural, unknown } from "../ui/format.ts";
 import { Action, Confirm, type Fields, Form, Select } from "../ui/forms.tsx";
@@ -63,7 +64,7 @@ function Findings({ group, report }: { readonly group: string; readonly report: 
       <Notice tone={tone} title={findingTitles[code]}>
         <ul>
           <li>
-            {reason} <small>Next: {remedy}</small>
+            {sentence(reason)} <small>Next: {remedy}</small>
           </li>
         </ul>
         {code === "open-transaction" && <a href={href("transactions")}>Show transactions</a>}

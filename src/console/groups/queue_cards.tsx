@@ -8,7 +8,7 @@ import { hasStatus, type Output, request } from "../api/request.ts";
 import type { LogRecord } from "../records/record.ts";
 import { Preview } from "../records/record_drawer.tsx";
 import { initialProgress, Scan } from "../records/scan.ts";
-import { count, localTime, plural, unknown } from "../ui/format.ts";
+import { count, localTime, plural, timeWidth, unknown } from "../ui/format.ts";
 import { Action, Field, type Fields, Form } from "../ui/forms.tsx";
 import { Card, Empty, Loaded, Stats } from "../ui/layout.tsx";
 import { href } from "../ui/location.ts";
@@ -104,7 +104,7 @@ async function loadDeadLetters(
   if (isFinal && previous?.topic === topic && previous.ranges === search.ranges) return previous;
   let progress = initialProgress();
   if (topic !== null && total > 0)
-    await new Scan({ topic, isLive: false, search }, (next) => (progress = next), signal).run();
+    await new Scan({ topic, isLive: false, search }).run((next) => (progress = next), signal);
   const { records: letters, error, isTruncated } = progress;
   // The rest of the offsets are the dead letters of other queues.
   const isComplete = error === null && letters.length < lettersMax && !isTruncated;
@@ -131,7 +131,10 @@ function LetterTable({ topic, letters }: { topic: string; letters: readonly LogR
       empty={<Empty title="No dead letters">No failed job needs action.</Empty>}
       columns={(column) => [
         column.optional(
-          { ...column.text("Failed at", (row) => localTime(row.timestamp), 250), kind: "mono" },
+          {
+            ...column.text("Failed at", (row) => localTime(row.timestamp), timeWidth),
+            kind: "mono",
+          },
           1,
         ),
         {

@@ -3,9 +3,9 @@
 import { useState } from "preact/hooks";
 import { usePolled, useTopics } from "../api/queries.ts";
 import { type ItemOf, request } from "../api/request.ts";
-import { count, plural } from "../ui/format.ts";
+import { count, plural, zoneOf } from "../ui/format.ts";
 import { Field, Form, Select } from "../ui/forms.tsx";
-import { Card, Empty, Loaded, Notice } from "../ui/layout.tsx";
+import { Card, Empty, Failure, Loaded, Notice } from "../ui/layout.tsx";
 import { Table } from "../ui/table.tsx";
 
 type Committed = ItemOf<"GET /v1/groups/:group/lag">;
@@ -64,23 +64,26 @@ export function ResetForm(props: {
   };
   const onInput = (event: { currentTarget: HTMLInputElement }) =>
     setChoice({ ...choice, value: event.currentTarget.value });
+  const obstacle =
+    memberCount > 0 ? (
+      <Notice tone="warn" title={`The group has ${plural(memberCount, "active member")}`}>
+        Stop its consumers before you reset offsets.
+      </Notice>
+    ) : (
+      inFlight > 0 && (
+        <Notice tone="warn" title={`Workers hold ${plural(inFlight, "job")}`}>
+          Stop the workers, and let their jobs finish before you reset offsets.
+        </Notice>
+      )
+    );
   return (
     <Form
+      notice={preview.error === null ? obstacle : <Failure error={preview.error} />}
       verb="Reset"
       isDestructive
       isDisabled={memberCount + inFlight > 0 || offsets.length === 0 || preview.error !== null}
       onSubmit={reset}
     >
-      {memberCount > 0 && (
-        <Notice tone="warn" title={`The group has ${plural(memberCount, "active member")}`}>
-          Stop its consumers before you reset offsets.
-        </Notice>
-      )}
-      {memberCount === 0 && inFlight > 0 && (
-        <Notice tone="warn" title={`Workers hold ${plural(inFlight, "job")}`}>
-          Stop the workers, and let their jobs finish before you reset offsets.
-        </Notice>
-      )}
       <div class="columns">
         <Select
           label="Topic"
@@ -99,7 +102,7 @@ export function ResetForm(props: {
           onChange={(next) => setChoice({ ...choice, to: next, value: "" })}
         />
         {to === "time" && (
-          <Field label="Local time">
+          <Field label="Local time" hint={zoneOf(value === "" ? new Date() : new Date(value))}>
             <input type="datetime-local" step={1} onInput={onInput} />
           </Field>
         )}
@@ -110,7 +113,7 @@ export function ResetForm(props: {
         )}
       </div>
       <Card title="Preview">
-        <Loaded query={preview}>
+        <Loaded query={preview.error === null ? preview : { data: [], error: null }}>
           {(planned) => (
             <Table
               label="Preview"

@@ -2,7 +2,7 @@
 
 import { useApi } from "../api/queries.ts";
 import { Faults } from "../cluster/faults.tsx";
-import { partitionOptions } from "../records/records_tab.tsx";
+import { partitionOptions } from "../records/controls.tsx";
 import type { PartitionsProps } from "../topics/partitions_tab.tsx";
 import { strategies } from "../topics/strategies.ts";
 import { Select } from "../ui/forms.tsx";

@@ -1,12 +1,16 @@
 // Turns the fields of the produce form into a write.
 
-import { parse, stringify } from "lossless-json";
+import { decodeText } from "../../text/decode.ts";
 import { request } from "../api/request.ts";
 import { count, plural } from "../ui/format.ts";
 import { type Fields, parsePairs } from "../ui/forms.tsx";
-import { decodeText } from "../../text/decode.ts";
 
 export const subjectPrefix = "subject:";
+
+/** Unlike `crypto.randomUUID`, this also works without HTTPS. */
+export function newKey(): string {
+  return crypto.getRandomValues(new Uint32Array(4)).join("-");
+}
 
 /** Returns the JSON member for the key or value. JSON input is kept verbatim, with all its digits. */
 function member(name: "key" | "value", field: Fields): string {
@@ -25,31 +29,30 @@ function member(name: "key" | "value", field: Fields): string {
   return name === "key" ? asString : `${asString},"valueEncoding":"text"`;
 }
 
-/** The API encodes only a JSON list with a schema, and rejects the schema IDs of an export. */
-async function importBody(file: File, encodesKey: boolean, encodesValue: boolean): Promise<Blob> {
-  if (!encodesKey && !encodesValue) return new Blob([file], { type: "application/x-ndjson" });
-  const replaced = {
-    ...(encodesKey && { keySchemaId: undefined }),
-    ...(encodesValue && { valueSchemaId: undefined }),
-  };
-  const lines = decodeText(new Uint8Array(await file.arrayBuffer()), file.name)
-    .split("\n")
-    .filter((line) => line.trim() !== "");
-  const records = lines.map((line) => Object.assign({}, parse(line), replaced));
-  return new Blob([stringify({ records }) ?? ""], { type: "application/json" });
+/** The API encodes only a JSON list with a schema. */
+async function importBody(file: File, hasSubject: boolean): Promise<Blob> {
+  if (!hasSubject) return new Blob([file], { type: "application/x-ndjson" });
+  const text = decodeText(new Uint8Array(await file.arrayBuffer()), file.name);
+  const lines = text.split("\n").filter((line) => line.trim() !== "");
+  return new Blob([`{"records":[${lines.join(",")}]}`], { type: "application/json" });
 }
 
-/** Returns what to tell the user. Rejects if any record has failed. */
+/**
+ * Returns what to tell the user. Rejects if any record has failed. A repeat with the same
+ * `idempotencyKey` stores nothing, except for a file without a subject, which is streamed.
+ */
 export async function produce(
   topic: string,
   field: Fields,
   file: File | undefined,
+  idempotencyKey = newKey(),
 ): Promise<string> {
   const subjectOf = (name: string) => field(name).split(subjectPrefix).slice(1).join(subjectPrefix);
   const [keySubject, valueSubject] = [subjectOf("keyFormat"), subjectOf("valueFormat")];
   const partition = field("partition");
   const isChoice = partition === "keep" || partition === "by-key";
   const query = {
+    createTopic: false,
     ...(isChoice
       ? ({ partitions: partition } as const)
       : partition !== "" && { partition: Number(partition) }),
@@ -60,15 +63,16 @@ export async function produce(
     parsePairs(field("headers")).map(([key, value]) => ({ key, value })),
   );
   const body = file
-    ? await importBody(file, keySubject !== "", valueSubject !== "")
+    ? await importBody(file, keySubject !== "" || valueSubject !== "")
     : new Blob([`{${member("key", field)},${member("value", field)},"headers":${headers}}`], {
         type: "application/json",
       });
-  const result = await request("POST /v1/topics/:topic/records", {
-    params: { topic },
-    query,
-    body,
-  });
+  const result = await request(
+    "POST /v1/topics/:topic/records",
+    { params: { topic }, query, body },
+    null,
+    body.type === "application/json" ? { "idempotency-key": idempotencyKey } : {},
+  );
   if (result.offsets !== undefined) {
     const failures = result.offsets.filter((each) => "problem" in each);
     if (file)

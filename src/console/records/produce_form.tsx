@@ -1,10 +1,17 @@
 // Produces one record, or imports a file of records.
 
-import { useState } from "preact/hooks";
+import { useRef, useState } from "preact/hooks";
 import { useApi } from "../api/queries.ts";
+import { ApiError } from "../api/request.ts";
 import { Field, type Fields, Form, Select } from "../ui/forms.tsx";
-import { produce, subjectPrefix } from "./produce.ts";
-import { partitionOptions } from "./records_tab.tsx";
+import { newKey, produce, subjectPrefix } from "./produce.ts";
+import { partitionOptions } from "./controls.tsx";
+
+/** Whether the file has records as they were stored, which must not be encoded again. */
+async function isExport(file: File | undefined): Promise<boolean> {
+  const start = (await file?.slice(0, 65_536).text()) ?? "";
+  return /^\{.*"offset":\d/.test(start) && !/"(key|value)SchemaId":/.test(start);
+}
 
 export function ProduceForm(props: {
   topic: string;
@@ -12,6 +19,9 @@ export function ProduceForm(props: {
   onProduced: () => void;
 }) {
   const [source, setSource] = useState("form");
+  const [hasExport, setHasExport] = useState(false);
+  // A repeat of the same input is the same write.
+  const idempotencyKey = useRef(newKey());
   const registry = useApi("GET /registry/subjects", {}, 0);
   const subjects = registry.data ?? [];
   const formats = [
@@ -28,13 +38,33 @@ export function ProduceForm(props: {
       : { "": "By key" };
   // A record without the topic's schema would stop its consumers.
   const defaultFormat = (part: string) =>
-    subjects.includes(`${props.topic}-${part}`) ? `${subjectPrefix}${props.topic}-${part}` : "auto";
-  const submit = (field: Fields, form: HTMLFormElement) => {
-    const file = form.querySelector<HTMLInputElement>("[type=file]")?.files?.[0];
-    return produce(props.topic, field, file).finally(props.onProduced);
+    subjects.includes(`${props.topic}-${part}`) && !(source === "file" && hasExport)
+      ? `${subjectPrefix}${props.topic}-${part}`
+      : "auto";
+  const submit = async (field: Fields, form: HTMLFormElement) => {
+    const input = form.querySelector<HTMLInputElement>("[type=file]");
+    try {
+      return await produce(props.topic, field, input?.files?.[0], idempotencyKey.current);
+    } catch (error) {
+      const isRejected = error instanceof ApiError && error.status >= 400 && error.status < 500;
+      if (input === null || isRejected) throw error;
+      // One more click must not import the stored part of the file again.
+      input.value = "";
+      if (!(error instanceof ApiError)) throw error;
+      const advice =
+        "Some records may be stored. Check the topic before you import the file again.";
+      throw new ApiError(error.status, error.title, `${error.message} ${advice}`);
+    } finally {
+      props.onProduced();
+    }
   };
   return (
-    <Form verb="Produce" isDisabled={!registry.data && !registry.error} onSubmit={submit}>
+    <Form
+      verb="Produce"
+      isDisabled={!registry.data && !registry.error}
+      onInput={() => (idempotencyKey.current = newKey())}
+      onSubmit={submit}
+    >
       <div class="columns">
         <Select
           label="Source"
@@ -66,7 +96,11 @@ export function ProduceForm(props: {
       </div>
       {source === "file" ? (
         <Field label="File" hint={'One record per line: {"key": "a", "value": {"n": 1}}'}>
-          <input type="file" required />
+          <input
+            type="file"
+            required
+            onChange={(event) => void isExport(event.currentTarget.files?.[0]).then(setHasExport)}
+          />
         </Field>
       ) : (
         <>

@@ -54,12 +54,12 @@ export function parseRecord(line: string): LogRecord {
     timestamp: view.timestamp,
     key: {
       ...payloadOf(view.key, view.keyBase64, key),
-      schemaId: view.keySchemaId,
+      schemaId: view.keySchemaError === undefined ? view.keySchemaId : undefined,
       schemaError: view.keySchemaError,
     },
     value: {
       ...payloadOf(view.value, view.valueBase64, value, view.valueEncoding === "json"),
-      schemaId: view.valueSchemaId,
+      schemaId: view.valueSchemaError === undefined ? view.valueSchemaId : undefined,
       schemaError: view.valueSchemaError,
     },
     headers: (view.headers ?? []).map((header) => ({

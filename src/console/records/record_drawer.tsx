@@ -13,6 +13,15 @@ import { Badge, Card, Loaded, Notice, Stats } from "../ui/layout.tsx";
 import { Table } from "../ui/table.tsx";
 import { bytesOf, hex, hexDump, type Payload, parseRecord } from "./record.ts";
 
+/** HTML would hide the spaces at the ends, although they make a key another key. */
+function markSpaces(text: string) {
+  const mark = (spaces: string) => spaces !== "" && <span class="spaces">{spaces}</span>;
+  const [leading = ""] = /^ */.exec(text) ?? [];
+  let end = text.length;
+  while (end > leading.length && text[end - 1] === " ") end -= 1;
+  return [mark(leading), text.slice(leading.length, end), mark(text.slice(end))];
+}
+
 /** `length` must be a multiple of four, so that a prefix of base64 can be decoded. */
 export function Preview({ payload, length = 200 }: { payload: Payload; length?: number }) {
   const text = payload.text.slice(0, length);
@@ -26,14 +35,16 @@ export function Preview({ payload, length = 200 }: { payload: Payload; length?: 
   return (
     <>
       {payload.schemaId !== undefined && <Badge tone="accent">schema {payload.schemaId}</Badge>}
-      {payload.kind === "json" ? highlightJson(text) : text}
+      {payload.kind === "json" ? highlightJson(text) : markSpaces(text)}
     </>
   );
 }
 
-function PayloadCard({ title, payload }: { readonly title: string; readonly payload: Payload }) {
+/** `stored` has the bytes, which differ from the text of decoded or embedded JSON. */
+function PayloadCard(props: { title: string; payload: Payload; stored: Payload }) {
+  const { title, payload, stored } = props;
   const { kind, schemaId, schemaError } = payload;
-  const data = useMemo(() => bytesOf(payload), [payload]);
+  const data = useMemo(() => bytesOf(stored), [stored]);
   const text = useMemo(() => {
     if (kind === "binary") return hexDump(data);
     return kind === "json" ? indentJson(payload.text) : payload.text;
@@ -41,13 +52,9 @@ function PayloadCard({ title, payload }: { readonly title: string; readonly payl
   if (kind === "null") return <Card title={title} actions={<Badge>null</Badge>} />;
   const actions = (
     <>
-      {schemaId === undefined ? (
-        <Badge>
-          {kind} · {bytes(data.length)}
-        </Badge>
-      ) : (
-        <Badge tone="accent">schema {schemaId}</Badge>
-      )}
+      <Badge tone={schemaId === undefined ? "neutral" : "accent"}>
+        {schemaId === undefined ? kind : `schema ${schemaId}`} · {bytes(data.length)}
+      </Badge>
       {isSecureContext && (
         <button
           type="button"
@@ -71,7 +78,8 @@ function PayloadCard({ title, payload }: { readonly title: string; readonly payl
   return (
     <Card title={title} actions={actions}>
       {schemaError && (
-        <Notice tone="warn" title="Not decoded">
+        <Notice tone="neutral" title="Not decoded">
+          These bytes may have no schema. Their start looks like a schema ID, but decoding failed:{" "}
           {schemaError}
         </Notice>
       )}
@@ -91,10 +99,16 @@ export function RecordDrawer(props: {
   const [partition = 0, offset = 0] = props.id.split(":").map(Number);
   const params = { topic: props.topic, partition, offset };
   const { format, isolation } = props;
-  const input = { params, query: { keyFormat: format, valueFormat: format, isolation } };
   const route = "GET /v1/topics/:topic/partitions/:partition/records/:offset";
-  const load = async () => parseRecord(await (await rawRequest(route, input)).text());
-  const record = usePolled([route, input], load, 0);
+  const read = async (as: typeof format) => {
+    const query = { keyFormat: as, valueFormat: as, isolation };
+    return parseRecord(await (await rawRequest(route, { params, query })).text());
+  };
+  const load = async () => {
+    const [shown, stored] = await Promise.all([read(format), read("base64")]);
+    return { ...shown, stored };
+  };
+  const record = usePolled([route, params, format, isolation], load, 0);
   const placement = useApi(`${route}/copies`, { params }, 0).data;
   return (
     <Dialog
@@ -104,7 +118,7 @@ export function RecordDrawer(props: {
     >
       <div class="stack padded">
         <Loaded query={record}>
-          {({ timestamp, key, value, headers }) => (
+          {({ timestamp, key, value, headers, stored }) => (
             <>
               <Stats
                 values={{
@@ -116,8 +130,8 @@ export function RecordDrawer(props: {
                   "Leader epoch": count(placement?.epoch),
                 }}
               />
-              <PayloadCard title="Key" payload={key} />
-              <PayloadCard title="Value" payload={value} />
+              <PayloadCard title="Key" payload={key} stored={stored.key} />
+              <PayloadCard title="Value" payload={value} stored={stored.value} />
               <Card title="Headers" actions={<Badge>{headers.length}</Badge>}>
                 <Table
                   label="Headers"

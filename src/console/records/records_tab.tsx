@@ -1,246 +1,53 @@
-// The record browser: search controls, results and export.
+// The record browser: the state of its search, and the results.
 
 import { Download, Pause, Play, RefreshCw } from "lucide-preact";
-import { useEffect, useRef, useState } from "preact/hooks";
-import { parseHeaderCondition, partitioners } from "../../contracts/operations/search.ts";
-import { count, localTime, plural } from "../ui/format.ts";
-import { download, Field, Select } from "../ui/forms.tsx";
+import { useEffect, useMemo, useRef, useState } from "preact/hooks";
+import { count, localTime, plural, timeWidth } from "../ui/format.ts";
+import { download, useChange } from "../ui/forms.tsx";
 import { Badge, Card, Empty, Failure, Notice, Spinner } from "../ui/layout.tsx";
 import { useParams } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
+import { Controls, LookupNote } from "./controls.tsx";
+import { exportLines } from "./export.ts";
 import { type LogRecord, toCsv } from "./record.ts";
 import { Preview, RecordDrawer } from "./record_drawer.tsx";
 import { initialProgress, Scan, type ScanProgress, type ScanRequest } from "./scan.ts";
-
-const defaults = {
-  from: "newest",
-  at: "",
-  until: "",
-  partition: "",
-  limit: "100",
-  filter: "",
-  mode: "text",
-  partitioner: "common",
-  format: "schema",
-  isolation: "committed",
-  record: "",
-};
-const limits = ["20", "100", "500", "2000", "10000"];
-const formats = [
-  ["schema", "Automatic"],
-  ["auto", "No registry"],
-  ["text", "Text"],
-  ["base64", "Binary"],
-] as const;
-const starts = {
-  newest: "Newest",
-  oldest: "Oldest",
-  offset: "Offset",
-  time: "Time",
-  live: "Live tail",
-};
-
-const modes = [
-  ["text", "Text", "Search keys, values and headers"],
-  ["key", "Key", "The exact key"],
-  ["header", "Header", "name, or name=value"],
-  ["cel", "CEL", 'value.total > 100 && key.startsWith("a")'],
-] as const;
-const partitionerOptions = [
-  ["common", "Common ones"],
-  ["murmur2", "murmur2 (Java)"],
-  ["crc32", "crc32 (librdkafka)"],
-  ["fnv1a", "fnv1a (Sarama)"],
-  ["any", "Unknown"],
-] as const;
-
-type View = typeof defaults;
-
-function formatOf(view: View) {
-  return formats.find(([format]) => format === view.format)?.[0] ?? "schema";
-}
-
-function isolationOf(view: View) {
-  return view.isolation === "all" ? "read_uncommitted" : "read_committed";
-}
-
-function filterOf({ mode, filter, partitioner }: View): Partial<ScanRequest["search"]> {
-  if (filter === "") return {};
-  if (mode === "cel") return { expression: filter };
-  if (mode === "header") return { headers: [parseHeaderCondition(filter)] };
-  if (mode !== "key") return { text: filter };
-  const known = partitionerOptions.find(([name]) => name === partitioner);
-  return { key: filter, partitioner: known?.[0] ?? "common" };
-}
-
-function toRequest(topic: string, view: View): ScanRequest {
-  const limit = Number(limits.includes(view.limit) ? view.limit : defaults.limit);
-  const isLive = view.from === "live";
-  return {
-    topic,
-    isLive,
-    search: {
-      ...filterOf(view),
-      ...(view.partition !== "" && { partition: Number(view.partition) }),
-      ...(isLive && { from: `-${limit}` }),
-      ...(view.from === "offset" && { from: `offset:${Number(view.at) || 0}` }),
-      ...(view.from === "time" && { from: `time:${view.at}` }),
-      ...(view.from === "time" && view.until !== "" && { to: `time:${view.until}` }),
-      order: isLive || view.from === "newest" ? "newest" : "oldest",
-      limit,
-      keyFormat: formatOf(view),
-      valueFormat: formatOf(view),
-      isolation: isolationOf(view),
-    },
-  };
-}
+import { defaults, formatOf, isolationOf, toRequest } from "./view.ts";
 
 /** Starts over whenever the request or `revision` changes. */
 function useScan(request: ScanRequest, revision: number) {
   const [progress, setProgress] = useState(initialProgress);
+  const scan = useMemo(() => new Scan(request), [JSON.stringify(request), revision]);
   const running = useRef<AbortController>(null);
+  const start = () => {
+    running.current = new AbortController();
+    setProgress((last) => ({ ...last, isDone: false }));
+    void scan.run(setProgress, running.current.signal);
+  };
   const stop = () => {
     running.current?.abort();
     setProgress((last) => ({ ...last, isDone: true, error: null }));
   };
   useEffect(() => {
-    const started = new AbortController();
-    running.current = started;
     setProgress(initialProgress());
-    void new Scan(request, setProgress, started.signal).run();
-    return () => started.abort();
-  }, [JSON.stringify(request), revision]);
-  return { progress, stop };
+    start();
+    return () => running.current?.abort();
+  }, [scan]);
+  return { progress, stop, resume: start };
 }
 
-function TimeField(props: { label: string; value: string; onChange: (time: string) => void }) {
-  return (
-    <Field label={props.label}>
-      <input
-        type="datetime-local"
-        step={1}
-        defaultValue={props.value && localTime(props.value).slice(0, 19)}
-        onChange={({ currentTarget: { value } }) =>
-          props.onChange(value && new Date(value).toISOString())
-        }
-      />
-    </Field>
-  );
-}
-
-function FilterControls() {
+/** A record that was opened here has its own entry in the history, so that Back closes it. */
+function useDrawer() {
   const [view, update] = useParams(defaults);
-  return (
-    <>
-      <Select
-        label="Match"
-        options={modes.map(([mode, label]) => [mode, label])}
-        value={view.mode}
-        onChange={(mode) => update({ mode })}
-      />
-      {view.mode === "key" && (
-        <Select
-          label="Partitioner"
-          options={partitionerOptions}
-          value={view.partitioner}
-          onChange={(partitioner) => update({ partitioner })}
-        />
-      )}
-      <div class="grow">
-        <Field label="Filter">
-          <input
-            class={view.mode === "cel" ? "mono" : ""}
-            spellcheck={false}
-            placeholder={modes.find(([mode]) => mode === view.mode)?.[2]}
-            defaultValue={view.filter}
-            onChange={(event) => update({ filter: event.currentTarget.value.trim() })}
-          />
-        </Field>
-      </div>
-    </>
-  );
+  const opened = useRef("");
+  return {
+    open: (record: string) => update({ record: (opened.current = record) }, true),
+    close: () => (opened.current === view.record ? history.back() : update({ record: "" })),
+  };
 }
 
-function LookupNote({ lookup }: { readonly lookup: NonNullable<ScanProgress["lookup"]> }) {
-  const [, update] = useParams(defaults);
-  return (
-    <div class="toolbar compact">
-      <span class="muted grow">
-        Searching only partition {[lookup.partition, ...(lookup.otherPartitions ?? [])].join(", ")},
-        assuming the {lookup.partitioner} partitioner ({partitioners[lookup.partitioner]}).
-      </span>
-      <button type="button" onClick={() => update({ partitioner: "any" })}>
-        Search all partitions
-      </button>
-    </div>
-  );
-}
-
-export function partitionOptions(partitionCount: number): string[] {
-  return Array.from({ length: partitionCount }, (_, i) => String(i));
-}
-
-function Controls({ partitionCount }: { readonly partitionCount: number }) {
-  const [view, update] = useParams(defaults);
-  const hourAgo = () => new Date(Date.now() - 3_600_000).toISOString();
-  return (
-    <div class="toolbar controls">
-      <Select
-        label="Start"
-        options={Object.entries(starts)}
-        value={view.from}
-        onChange={(from) => update({ from, at: from === "time" ? hourAgo() : "", until: "" })}
-      />
-      {view.from === "offset" && (
-        <Field label="Start offset">
-          <input
-            type="number"
-            min={0}
-            defaultValue={view.at || "0"}
-            onChange={(event) => update({ at: event.currentTarget.value })}
-          />
-        </Field>
-      )}
-      {view.from === "time" && (
-        <>
-          <TimeField label="Start time" value={view.at} onChange={(at) => at && update({ at })} />
-          <TimeField label="End time" value={view.until} onChange={(until) => update({ until })} />
-        </>
-      )}
-      <Select
-        label="Partition"
-        options={[["", "All"], ...partitionOptions(partitionCount)]}
-        value={view.partition}
-        onChange={(partition) => update({ partition })}
-      />
-      <Select
-        label="Limit"
-        options={limits}
-        value={view.limit}
-        onChange={(limit) => update({ limit })}
-      />
-      <Select
-        label="Decoding"
-        options={formats}
-        value={view.format}
-        onChange={(format) => update({ format })}
-      />
-      <Select
-        label="Isolation"
-        options={[
-          ["committed", "Committed"],
-          ["all", "Uncommitted"],
-        ]}
-        value={view.isolation}
-        onChange={(isolation) => update({ isolation })}
-      />
-      <FilterControls />
-    </div>
-  );
-}
-
-function Results({ progress }: { readonly progress: ScanProgress }) {
-  const [view, update] = useParams(defaults);
+function Results({ progress, onOpen }: { progress: ScanProgress; onOpen: (id: string) => void }) {
+  const [view] = useParams(defaults);
   const idOf = ({ partition, offset }: LogRecord) => `${partition}:${offset}`;
   const offsetMax = Math.max(0, ...progress.records.map(({ offset }) => offset));
   const empty = () => {
@@ -266,7 +73,7 @@ function Results({ progress }: { readonly progress: ScanProgress }) {
         column.optional(
           {
             title: "Timestamp",
-            width: 208,
+            width: timeWidth,
             sortBy: (row) => Date.parse(row.timestamp ?? "") || null,
             kind: "mono",
             cell: (row) => <span class="muted">{localTime(row.timestamp)}</span>,
@@ -285,7 +92,7 @@ function Results({ progress }: { readonly progress: ScanProgress }) {
               type="button"
               class="row-link"
               aria-label={`Open record ${row.partition}:${count(row.offset)}`}
-              onClick={() => update({ record: idOf(row) })}
+              onClick={() => onOpen(idOf(row))}
             >
               {count(row.offset)}
             </button>
@@ -318,17 +125,21 @@ export function RecordsTab(props: { topic: string; partitionCount: number; revis
   const [view, update] = useParams(defaults);
   const [refreshCount, setRefreshCount] = useState(0);
   const request = toRequest(topic, view);
-  const { progress, stop } = useScan(request, props.revision + refreshCount);
+  const { isLive } = request;
+  // A tail finds new records by itself.
+  const { progress, stop, resume } = useScan(request, refreshCount + (isLive ? 0 : props.revision));
+  const drawer = useDrawer();
+  const exporting = useChange();
   const { records, isDone, error, scannedCount, remainingCount } = progress;
-  const isLive = view.from === "live";
+  const isPaused = isLive && isDone && error === null;
   const isBehind = isLive && !isDone && view.filter !== "" && remainingCount > 0;
   const isSearching = !isLive && view.filter !== "" && remainingCount > 0;
-  const exportButton = (format: string, parts: () => string[]) => (
+  const exportButton = (format: string, save: (name: string) => Promise<string | null>) => (
     <button
       type="button"
-      disabled={records.length === 0}
+      disabled={records.length === 0 || exporting.isPending}
       aria-label={`Export ${format}`}
-      onClick={() => download(`${topic}.${format.toLowerCase()}`, parts())}
+      onClick={() => exporting.mutate(() => save(`${topic}.${format.toLowerCase()}`))}
     >
       <Download /> {format}
     </button>
@@ -344,6 +155,12 @@ export function RecordsTab(props: { topic: string; partitionCount: number; revis
         {progress.blockedCount > 0 && (
           <Badge tone="warn">
             {plural(progress.blockedCount, "record")} behind an open transaction
+          </Badge>
+        )}
+        {isPaused && <Badge>Paused</Badge>}
+        {progress.skippedCount > 0 && (
+          <Badge tone="warn" title="More records arrived at once than the list holds">
+            {count(progress.skippedCount)} skipped
           </Badge>
         )}
         <span class="muted grow">
@@ -372,14 +189,36 @@ export function RecordsTab(props: { topic: string; partitionCount: number; revis
             <Play /> Live tail
           </button>
         )}
-        <button type="button" onClick={() => (isDone ? setRefreshCount(refreshCount + 1) : stop())}>
-          {isDone ? <RefreshCw /> : <Pause />} {isDone ? "Refresh" : "Stop"}
-        </button>
-        {exportButton("NDJSON", () => oldestFirst().map(({ line }) => `${line}\n`))}
-        {exportButton("CSV", () => [toCsv(oldestFirst())])}
+        {!isDone && (
+          <button type="button" onClick={stop}>
+            <Pause /> {isLive ? "Pause" : "Stop"}
+          </button>
+        )}
+        {isPaused && (
+          <button type="button" onClick={resume}>
+            <Play /> Resume
+          </button>
+        )}
+        {isDone && !isPaused && (
+          <button type="button" onClick={() => setRefreshCount(refreshCount + 1)}>
+            <RefreshCw /> Refresh
+          </button>
+        )}
+        {exportButton("NDJSON", async (name) => {
+          const lines = await exportLines(topic, oldestFirst());
+          download(name, lines);
+          const goneCount = records.length - lines.length;
+          return goneCount === 0
+            ? null
+            : `The export lacks ${plural(goneCount, "record")} that the topic no longer has`;
+        })}
+        {exportButton("CSV", (name) => {
+          download(name, [toCsv(oldestFirst())]);
+          return Promise.resolve(null);
+        })}
       </div>
       {progress.lookup && <LookupNote lookup={progress.lookup} />}
-      <Failure error={error} />
+      <Failure error={error ?? exporting.error} />
       {progress.failedCount > 0 && (
         <Notice
           tone="warn"
@@ -388,14 +227,14 @@ export function RecordsTab(props: { topic: string; partitionCount: number; revis
           {progress.filterError}
         </Notice>
       )}
-      <Results progress={progress} />
+      <Results progress={progress} onOpen={drawer.open} />
       {view.record !== "" && (
         <RecordDrawer
           topic={topic}
           id={view.record}
           format={formatOf(view)}
           isolation={isolationOf(view)}
-          onClose={() => update({ record: "" })}
+          onClose={drawer.close}
         />
       )}
     </Card>

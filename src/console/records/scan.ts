@@ -1,6 +1,9 @@
 // Finds the first or last matching records of a topic. The node searches, and this merges what it
 // returns by timestamp. A partition is done once one of its matches no longer makes the list, so the
 // cost of a live tail depends on the matches that it shows and not on the produce rate.
+//
+// A live tail searches in rounds, each from the end of the last one. It puts a round's matches above those
+// of earlier rounds, whatever their timestamps are.
 
 import {
   formatRanges,
@@ -9,8 +12,9 @@ import {
   parseRanges,
 } from "../../contracts/operations/search.ts";
 import type { SearchRequest, SearchResponse } from "../../api/http/app.ts";
+import { httpRecordsMax } from "../../limits/limits.ts";
 import { JsonScanner } from "../../text/json_scanner.ts";
-import { ApiError, rawRequest } from "../api/request.ts";
+import { ApiError, rawRequest, request } from "../api/request.ts";
 import { sum } from "../ui/format.ts";
 import { type LogRecord, parseRecord } from "./record.ts";
 
@@ -21,7 +25,7 @@ export interface ScanRequest {
 }
 
 export interface ScanProgress {
-  /** At most `limit` matches, in display order. */
+  /** In display order: at most `limit` matches, and those that a tail has missed in a pause. */
   records: LogRecord[];
   isDone: boolean;
   /** Matches were dropped to stay within the memory limit. */
@@ -33,6 +37,8 @@ export interface ScanProgress {
   blockedCount: number;
   /** In a live tail, how far the end offsets have advanced. */
   arrivedCount: number;
+  /** In a live tail, the matches that were never shown, and the offsets that were never searched. */
+  skippedCount: number;
   /** Records on which the filter expression failed, and the last reason. */
   failedCount: number;
   filterError: string;
@@ -46,6 +52,7 @@ export function initialProgress(): ScanProgress {
     remainingCount: 0,
     blockedCount: 0,
     arrivedCount: 0,
+    skippedCount: 0,
     failedCount: 0,
   };
   const flags = { isDone: false, isTruncated: false };
@@ -58,134 +65,202 @@ const refreshMs = 400;
 const scanner = new JsonScanner(["records"]);
 const decoder = new TextDecoder();
 
+/** The records keep their source text, because JSON.parse rounds numbers. */
+export async function searchPage(topic: string, body: SearchRequest, signal: AbortSignal | null) {
+  const input = { params: { topic }, body };
+  const response = await rawRequest("POST /v1/topics/:topic/search", input, { signal });
+  const bytes = new Uint8Array(await response.arrayBuffer());
+  const [list = bytes] = scanner.reset(bytes).readFields() ?? [];
+  const lines = scanner.reset(list).readElements();
+  return {
+    page: JSON.parse(decoder.decode(bytes)) as SearchResponse, // proof: the route's schema
+    records: lines.map((line) => parseRecord(decoder.decode(line))),
+  };
+}
+
+/** One search up to the end of the log. */
+interface Round {
+  readonly limit: number;
+  readonly signal: AbortSignal;
+  readonly report: () => void;
+  matches: LogRecord[];
+  foundCount: number;
+  /** What was left unsearched, in the partitions whose further matches would not make the list. */
+  readonly abandoned: OffsetRange[];
+}
+
 export class Scan {
   readonly #request: ScanRequest;
-  readonly #report: (progress: ScanProgress) => void;
-  readonly #signal: AbortSignal;
   readonly #progress = initialProgress();
-  /** The first end offset that a live tail saw in each partition. */
-  readonly #firstEnds = new Map<string, number>();
+  /** The end offsets by partition, as of the start of the latest round. */
+  readonly #lastEnds = new Map<number, number>();
+  /** Where the last complete round has ended, and the list after it. */
+  #end: string | undefined;
+  #earlier: readonly LogRecord[] = [];
 
-  constructor(request: ScanRequest, report: (progress: ScanProgress) => void, signal: AbortSignal) {
-    this.#request = request;
-    this.#report = (progress) => signal.aborted || report({ ...progress });
-    this.#signal = signal;
+  constructor(scan: ScanRequest) {
+    this.#request = scan;
   }
 
-  /** Reports errors in the progress. A live tail runs until the signal fires. */
-  async run(): Promise<void> {
+  /**
+   * Reports errors in the progress. A live tail runs until the signal fires. A later run continues it,
+   * and makes room in the list for what has arrived meanwhile.
+   */
+  async run(onProgress: (progress: ScanProgress) => void, signal: AbortSignal): Promise<void> {
     const { isLive, search } = this.#request;
+    const progress = this.#progress;
+    const report = () => void (signal.aborted || onProgress({ ...progress }));
+    progress.isDone = false;
     try {
-      let end = await this.#searchFrom(search.from);
-      while (isLive) {
-        await this.#pause();
-        end = (await this.#searchFrom(end ?? search.from)) ?? end;
+      for (let limit = this.#end === undefined ? search.limit : httpRecordsMax; ; ) {
+        await this.#runRound({ limit, signal, report, matches: [], foundCount: 0, abandoned: [] });
+        if (!isLive) break;
+        limit = Math.max(search.limit, this.#earlier.length);
+        await pause(signal);
       }
     } catch (error) {
-      this.#progress.error = error instanceof Error ? error : new Error(String(error));
+      if (signal.aborted) return;
+      progress.error = error instanceof Error ? error : new Error(String(error));
     }
-    this.#report({ ...this.#progress, isDone: true });
+    progress.isDone = true;
+    report();
   }
 
-  async #pause(): Promise<void> {
-    await new Promise((resolve) => setTimeout(resolve, refreshMs));
-    this.#signal.throwIfAborted();
-  }
-
-  /** Searches up to the current end of the log, and returns that position. */
-  async #searchFrom(from = "earliest"): Promise<string | undefined> {
+  async #runRound(round: Round): Promise<void> {
     const progress = this.#progress;
+    const { from = "earliest", order } = this.#request.search;
     let end: string | undefined;
     for (let ranges: OffsetRange[] | null = null; ranges?.length !== 0; ) {
-      const { page, records } = await this.#send(
-        ranges ? { ranges: formatRanges(ranges) } : { from },
-      );
-      const finished = this.#retain(records);
-      ranges = parseRanges(page.next ?? "").filter(({ partition }) => !finished.has(partition));
+      const position = ranges ? { ranges: formatRanges(ranges) } : { from: this.#end ?? from };
+      const page = await this.#searchOnce(round, position);
+      const rest = parseRanges(page.next ?? "");
+      const finished = this.#retain(round);
+      round.abandoned.push(...rest.filter(({ partition }) => finished.has(partition)));
+      ranges = rest.filter(({ partition }) => !finished.has(partition));
       end ??= page.end;
       if (page.end !== undefined) {
         this.#countArrivals(page.end);
         progress.blockedCount = page.blocked ?? 0;
       }
-      progress.scannedCount += page.scanned;
       progress.remainingCount = offsetCountOf(ranges);
-      progress.failedCount += page.failed?.count ?? 0;
-      progress.filterError = page.failed?.reason ?? progress.filterError;
       progress.lookup = page.lookup;
-      progress.error = null;
-      this.#report(progress);
+      round.report();
     }
-    return end;
+    if (this.#end !== undefined)
+      progress.skippedCount +=
+        round.foundCount - round.matches.length + offsetCountOf(round.abandoned);
+    else if (order === "newest") await this.#searchPastLateRecords(round);
+    [this.#end, this.#earlier] = [end ?? this.#end, progress.records];
+    round.report();
+  }
+
+  /**
+   * A partition whose last records have old timestamps looks finished, although newer ones may come
+   * before them. The node's time index tells which partitions have such records.
+   */
+  async #searchPastLateRecords(round: Round): Promise<void> {
+    const timeMs = rankByTime(round.matches).at(0)?.timeMs;
+    if (round.abandoned.length === 0 || timeMs === undefined) return;
+    const from = `time:${new Date(timeMs + 1).toISOString()}`;
+    const input = { params: { topic: this.#request.topic }, query: { from, skipOffline: true } };
+    const { items } = await request("GET /v1/topics/:topic/offsets", input, round.signal);
+    const starts = new Map(items.map(({ partition, offset }) => [partition, offset]));
+    for (const { partition, start: first, end: unsearchedEnd } of round.abandoned) {
+      const start = Math.max(first, starts.get(partition) ?? unsearchedEnd);
+      if (start >= unsearchedEnd) continue;
+      const kept = round.matches.findLast((each) => each.partition === partition);
+      const end = kept?.offset ?? this.#lastEnds.get(partition) ?? unsearchedEnd;
+      const countMax = round.foundCount + round.limit;
+      let ranges: string | null = formatRanges([{ partition, start, end }]);
+      while (
+        ranges !== null &&
+        round.foundCount < countMax &&
+        lengthOf(round.matches) < 2 * retainedLengthMax
+      )
+        ranges = (await this.#searchOnce(round, { ranges })).next;
+      this.#retain(round);
+    }
   }
 
   #countArrivals(end: string): void {
-    this.#progress.arrivedCount = sum(end.replace(/@.*/, "").split(","), (pair) => {
-      const [partition = "", offset = ""] = pair.split(":");
-      const first = this.#firstEnds.get(partition) ?? Number(offset);
-      this.#firstEnds.set(partition, first);
-      return Number(offset) - first;
-    });
+    for (const pair of end.replace(/@.*/, "").split(",")) {
+      const [partition = 0, offset = 0] = pair.split(":").map(Number);
+      this.#progress.arrivedCount += offset - (this.#lastEnds.get(partition) ?? offset);
+      this.#lastEnds.set(partition, offset);
+    }
   }
 
-  /** Waits out a quota. A live tail also continues after a failover. */
-  async #send(position: SearchRequest): Promise<{ page: SearchResponse; records: LogRecord[] }> {
+  /** Adds matches to the round. Waits out a quota. A live tail also continues after a failover. */
+  async #searchOnce(round: Round, position: SearchRequest): Promise<SearchResponse> {
     const { topic, search, isLive } = this.#request;
-    const body = { ...search, ...position, skipOffline: true, timeoutMs: refreshMs };
-    for (; ; await this.#pause()) {
+    const { limit, signal } = round;
+    const progress = this.#progress;
+    const body = { ...search, ...position, limit, skipOffline: true, timeoutMs: refreshMs };
+    for (; ; await pause(signal)) {
       try {
-        const input = { params: { topic }, body };
-        const init = { signal: this.#signal };
-        const response = await rawRequest("POST /v1/topics/:topic/search", input, init);
-        const bytes = new Uint8Array(await response.arrayBuffer());
-        const [list = bytes] = scanner.reset(bytes).readFields() ?? [];
-        const lines = scanner.reset(list).readElements();
-        return {
-          page: JSON.parse(decoder.decode(bytes)) as SearchResponse, // proof: the route's schema
-          records: lines.map((line) => parseRecord(decoder.decode(line))),
-        };
+        const { page, records } = await searchPage(topic, body, signal);
+        signal.throwIfAborted();
+        round.matches = [...round.matches, ...records];
+        round.foundCount += records.length;
+        progress.scannedCount += page.scanned;
+        progress.failedCount += page.failed?.count ?? 0;
+        progress.filterError = page.failed?.reason ?? progress.filterError;
+        progress.error = null;
+        return page;
       } catch (error) {
         const status = error instanceof ApiError ? error.status : 0;
+        if (signal.aborted) throw error;
         if (status !== 429 && (!isLive || (status >= 400 && status < 500))) throw error;
-        this.#progress.error = error instanceof Error ? error : null;
-        this.#report(this.#progress);
+        progress.error = error instanceof Error ? error : null;
+        round.report();
       }
     }
   }
 
-  /** Returns the partitions whose further matches would not make the list either. */
-  #retain(matches: readonly LogRecord[]): Set<number> {
+  /** Cuts the list to its limits. Returns the partitions whose further matches would not make it either. */
+  #retain(round: Round): Set<number> {
     const progress = this.#progress;
-    const { limit, order } = this.#request.search;
+    const { limit } = round;
+    const merged = merge(round.matches, this.#request.search.order === "newest" ? -1 : 1);
+    const all = [...merged, ...this.#earlier];
     let length = 0;
-    const merged = merge([...progress.records, ...matches], order === "newest" ? -1 : 1, Infinity);
-    progress.records = merged.filter(
+    progress.records = all.filter(
       ({ line }, i) => i === 0 || (i < limit && (length += line.length) <= retainedLengthMax),
     );
     const keptCount = progress.records.length;
-    progress.isTruncated = keptCount < limit && (progress.isTruncated || keptCount < merged.length);
-    // In a live tail, new records displace those of earlier rounds, which ends no partition.
-    const added = new Set(matches);
-    return new Set(
-      merged.slice(keptCount - 1).flatMap((each, i) => {
-        const isOut = i > 0 || keptCount === limit;
-        return isOut && added.has(each) ? [each.partition] : [];
-      }),
-    );
+    progress.isTruncated = keptCount < limit && (progress.isTruncated || keptCount < all.length);
+    round.matches = merged.slice(0, keptCount);
+    const out = merged.slice(keptCount === limit ? keptCount - 1 : keptCount);
+    return new Set(out.map(({ partition }) => partition));
   }
 }
 
-/** Interleaves partitions by timestamp. Each stays in offset order, whatever its timestamps are. */
-export function merge(records: readonly LogRecord[], sign: 1 | -1, limit: number): LogRecord[] {
-  const keyed = [...Map.groupBy(records, ({ partition }) => partition).values()].flatMap((all) => {
+async function pause(signal: AbortSignal): Promise<void> {
+  await new Promise((resolve) => setTimeout(resolve, refreshMs));
+  signal.throwIfAborted();
+}
+
+function lengthOf(records: readonly LogRecord[]): number {
+  return sum(records, ({ line }) => line.length);
+}
+
+/** Oldest first. A record was written after those before it, so it ranks no lower than their timestamps. */
+function rankByTime(records: readonly LogRecord[]) {
+  const ranked = [...Map.groupBy(records, ({ partition }) => partition).values()].flatMap((all) => {
     const distinct = [...new Map(all.map((record) => [record.offset, record])).values()];
-    let key = Number.NEGATIVE_INFINITY;
+    let timeMs = 0;
     return distinct
-      .sort((a, b) => sign * (a.offset - b.offset))
+      .sort((a, b) => a.offset - b.offset)
       .map((record) => {
-        key = Math.max(key, sign * (Date.parse(record.timestamp ?? "") || 0));
-        return { key, record };
+        timeMs = Math.max(timeMs, Date.parse(record.timestamp ?? "") || 0);
+        return { timeMs, record };
       });
   });
-  keyed.sort((a, b) => a.key - b.key || a.record.partition - b.record.partition);
-  return keyed.slice(0, limit).map(({ record }) => record);
+  return ranked.sort((a, b) => a.timeMs - b.timeMs || a.record.partition - b.record.partition);
+}
+
+/** Interleaves partitions by timestamp. Each stays in offset order, whatever its timestamps are. */
+export function merge(records: readonly LogRecord[], sign: 1 | -1): LogRecord[] {
+  const oldestFirst = rankByTime(records).map(({ record }) => record);
+  return sign === 1 ? oldestFirst : oldestFirst.reverse();
 }

@@ -20,7 +20,7 @@ export function sourceOf({ schema, schemaType }: Version): string {
 export function SchemaForm({ base }: { readonly base?: Version }) {
   const router = useLocation();
   const inputOf = (field: Fields) => ({
-    params: { subject: field("subject").trim() },
+    params: { subject: field("subject") },
     body: {
       schema: field("schema"),
       schemaType: formats.find((format) => format === field("format")) ?? "AVRO",
@@ -34,13 +34,22 @@ export function SchemaForm({ base }: { readonly base?: Version }) {
         query: { verbose: "true" },
       }),
   });
+  const verdict = check.data?.is_compatible ? (
+    <Notice tone="good" title="Compatible" />
+  ) : (
+    <Notice tone="bad" title="Incompatible">
+      {check.data?.messages?.join("\n")}
+    </Notice>
+  );
+  const notice = check.error ? <Failure error={check.error} /> : check.data && verdict;
   const register = async (field: Fields) => {
+    check.reset();
     const { id } = await request("POST /registry/subjects/:subject/versions", inputOf(field));
-    router.route(href("schemas", field("subject").trim()));
+    router.route(href("schemas", field("subject")));
     return `Registered schema ${id}`;
   };
   return (
-    <Form verb="Register" onSubmit={register}>
+    <Form verb="Register" notice={notice} onSubmit={register}>
       <div class="columns">
         <Field label="Subject">
           <input
@@ -74,13 +83,6 @@ export function SchemaForm({ base }: { readonly base?: Version }) {
             Check compatibility
           </button>
         </div>
-      )}
-      <Failure error={check.error} />
-      {check.data?.is_compatible === true && <Notice tone="good" title="Compatible" />}
-      {check.data?.is_compatible === false && (
-        <Notice tone="bad" title="Incompatible">
-          {check.data.messages?.join("\n")}
-        </Notice>
       )}
     </Form>
   );

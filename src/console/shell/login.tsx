@@ -5,7 +5,7 @@ import { useLayoutEffect, useState } from "preact/hooks";
 import { callbackPath, type LoginMethods } from "../../contracts/access/console_login.ts";
 import { requestCredentials, setCredentials } from "../api/credentials.ts";
 import { queryClient, usePolled } from "../api/queries.ts";
-import { rawRequest, type Output } from "../api/request.ts";
+import { connection, rawRequest, type Output } from "../api/request.ts";
 import {
   fetchLoginMethods,
   finishSingleSignOn,
@@ -13,7 +13,7 @@ import {
   startSingleSignOn,
 } from "../api/single_sign_on.ts";
 import { Field, type Fields, fieldsOf } from "../ui/forms.tsx";
-import { Failure, Loaded } from "../ui/layout.tsx";
+import { Failure, Loaded, Notice } from "../ui/layout.tsx";
 import { Brand } from "./sidebar.tsx";
 
 function authorizationOf(field: Fields): string {
@@ -52,7 +52,8 @@ export async function handleCallback(): Promise<void> {
   }
 }
 
-function LoginForm({ hasPassword, hasToken, singleSignOn }: LoginMethods) {
+function LoginForm(props: LoginMethods & { readonly hasEnded: boolean }) {
+  const { hasPassword, hasToken, singleSignOn } = props;
   const [wantsToken, setWantsToken] = useState(false);
   const usesToken = wantsToken || !(hasPassword || singleSignOn);
   const hasFields = usesToken || hasPassword;
@@ -71,6 +72,11 @@ function LoginForm({ hasPassword, hasToken, singleSignOn }: LoginMethods) {
         <h1>Log in</h1>
         <p class="muted">Use your credentials for {location.host}.</p>
       </div>
+      {props.hasEnded && login.isIdle && (
+        <Notice tone="warn" title="Your login has ended">
+          It has expired, or your password was changed or your user deleted.
+        </Notice>
+      )}
       {singleSignOn && (
         <button type="button" class="primary" onClick={() => redirect.mutate()}>
           Log in with single sign-on
@@ -108,6 +114,7 @@ function LoginForm({ hasPassword, hasToken, singleSignOn }: LoginMethods) {
 }
 
 export function Login() {
+  const [hasEnded] = useState(connection.authorization !== null);
   const methods = usePolled(["login methods"], fetchLoginMethods, 0);
   useLayoutEffect(() => {
     // Resending rejected credentials would count toward the limit on failed logins.
@@ -117,7 +124,7 @@ export function Login() {
   return (
     <main class="login">
       <Brand />
-      <Loaded query={methods}>{(each) => <LoginForm {...each} />}</Loaded>
+      <Loaded query={methods}>{(each) => <LoginForm {...each} hasEnded={hasEnded} />}</Loaded>
     </main>
   );
 }

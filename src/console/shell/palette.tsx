@@ -2,7 +2,7 @@
 
 import { useState } from "preact/hooks";
 import { useApi, useList, useTopics } from "../api/queries.ts";
-import { contains } from "../ui/format.ts";
+import { count, rankMatches } from "../ui/format.ts";
 import { Dialog, SearchBox } from "../ui/forms.tsx";
 import { href } from "../ui/location.ts";
 
@@ -27,12 +27,13 @@ export function Palette(props: {
   const groups = useList("GET /v1/groups", {}, 0).data ?? [];
   const subjects = useApi("GET /registry/subjects", {}, 0).data ?? [];
   const entry = (kind: string, label: string) => ({ kind, label, url: href(`${kind}s`, label) });
-  const results = [
+  const all = [
     ...props.pages.map((page) => ({ ...page, kind: "page" })),
     ...topics.map(({ name }) => entry("topic", name)),
     ...groups.map(({ group }) => entry("group", group)),
     ...subjects.map((subject) => entry("schema", subject)),
-  ].filter(({ label }) => contains(label, search));
+  ];
+  const results = rankMatches(all, ({ label }) => label, search);
   return (
     <Dialog title="Go to" onClose={props.onClose}>
       <div class="palette padded" onKeyDown={onKeyDown}>
@@ -46,6 +47,9 @@ export function Palette(props: {
             {label} <small>{kind}</small>
           </a>
         ))}
+        {results.length > resultsMax && (
+          <p class="muted">{count(results.length - resultsMax)} more. Type more of the name.</p>
+        )}
         {results.length === 0 && <p class="muted">Nothing matches.</p>}
       </div>
     </Dialog>

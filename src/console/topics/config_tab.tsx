@@ -28,7 +28,21 @@ export interface Scope {
   alter(
     body: { config: Record<string, string | null> },
     query: { dryRun: boolean },
-  ): Promise<Output<"PATCH /v1/cluster/config">>;
+  ): Promise<Outcome>;
+}
+
+type Outcome = Pick<Output<"PATCH /v1/topics/:topic">, "deletion" | "warnings">;
+
+/** What a dry run has found, for the user to confirm. */
+export function OutcomeNotice({ deletion, warnings = [] }: Outcome) {
+  return (
+    <Notice
+      tone={deletion ? "bad" : "warn"}
+      title={deletion ? "This change deletes records" : "Check this config"}
+    >
+      {[...(deletion ? [deletion.summary] : []), ...warnings].join("\n")}
+    </Notice>
+  );
 }
 
 function EditForm({ scopes, config }: { scopes: readonly [Scope, ...Scope[]]; config: Config }) {
@@ -40,13 +54,13 @@ function EditForm({ scopes, config }: { scopes: readonly [Scope, ...Scope[]]; co
   const scope = scopes.find(({ source }) => source === edit.source) ?? scopes[0];
   const isReset = edit.isReset && scope.source === config.source;
   // Applies only to the edit that it was computed for.
-  const [preview, setPreview] = useState<{ edit: typeof edit; summary: string } | null>(null);
-  const summary = preview?.edit === edit ? preview.summary : null;
+  const [preview, setPreview] = useState<({ edit: typeof edit } & Outcome) | null>(null);
+  const shown = preview?.edit === edit ? preview : null;
   const save = async () => {
     const body = { config: { [config.name]: isReset ? null : edit.value } };
-    const { deletion } = summary === null ? await scope.alter(body, { dryRun: true }) : {};
-    if (deletion) {
-      setPreview({ edit, summary: deletion.summary });
+    const outcome = shown === null ? await scope.alter(body, { dryRun: true }) : {};
+    if (outcome.deletion || outcome.warnings) {
+      setPreview({ edit, ...outcome });
       return null;
     }
     await scope.alter(body, { dryRun: false });
@@ -57,8 +71,9 @@ function EditForm({ scopes, config }: { scopes: readonly [Scope, ...Scope[]]; co
     : config.name.endsWith(".bytes") && "10GiB";
   return (
     <Form
-      verb={summary === null ? "Save" : "Save and delete"}
-      isDestructive={summary !== null}
+      verb={shown === null ? "Save" : shown.deletion ? "Save and delete" : "Save anyway"}
+      isDestructive={shown !== null}
+      notice={shown && <OutcomeNotice {...shown} />}
       onSubmit={save}
     >
       <Field
@@ -70,8 +85,8 @@ function EditForm({ scopes, config }: { scopes: readonly [Scope, ...Scope[]]; co
           disabled={isReset}
           value={edit.value}
           onInput={(event) => setEdit({ ...edit, value: event.currentTarget.value })}
-          // A second Enter must not confirm the deletion that the first one revealed.
-          onKeyDown={(event) => summary !== null && event.key === "Enter" && event.preventDefault()}
+          // A second Enter must not confirm what the first one revealed.
+          onKeyDown={(event) => shown !== null && event.key === "Enter" && event.preventDefault()}
         />
       </Field>
       {scopes.length > 1 && (
@@ -88,11 +103,6 @@ function EditForm({ scopes, config }: { scopes: readonly [Scope, ...Scope[]]; co
           isChecked={isReset}
           onChange={(isChecked) => setEdit({ ...edit, isReset: isChecked })}
         />
-      )}
-      {summary !== null && (
-        <Notice tone="bad" title="This change deletes records">
-          {summary}
-        </Notice>
       )}
     </Form>
   );

@@ -72,6 +72,12 @@ export function TopicStatus({ topic: { stats, partitions } }: { readonly topic: 
           : "Unavailable"}
       </Badge>
     );
+  if (stats.rejectsWrites)
+    return (
+      <Badge tone="bad" title="min.insync.replicas exceeds the replication factor">
+        Rejects writes
+      </Badge>
+    );
   if (underReplicated > 0)
     return (
       <Badge tone="warn" title={`${count(underReplicated)} of ${all} under-replicated`}>
@@ -88,7 +94,9 @@ export const statusColumn: Column<Topic> = {
   isLargestFirst: true,
   // One unavailable partition outweighs any number of under-replicated ones.
   sortBy: ({ stats }) =>
-    stats && 2 ** 24 * stats.unavailablePartitions + stats.underReplicatedPartitions,
+    stats &&
+    2 ** 24 * (stats.unavailablePartitions + Number(stats.rejectsWrites)) +
+      stats.underReplicatedPartitions,
   cell: (topic) => <TopicStatus topic={topic} />,
 };
 

@@ -124,6 +124,12 @@ export function TopicPage({ topic, tab = "records" }: { topic: string; tab?: str
       />
       <IncompleteNote topics={[summary]} />
       {(summary.stats?.unavailablePartitions ?? 0) > 0 && <Problems topic={topic} />}
+      {summary.stats?.rejectsWrites && (
+        <Notice tone="bad" title="Writes with acks=all fail">
+          min.insync.replicas exceeds the replication factor, which is {summary.replicationFactor}.
+          Lower it under Configuration.
+        </Notice>
+      )}
       <MirrorNotice topic={topic} />
       <Tabs base={href("topics", topic)} names={tabs} current={tab} />
       {tab === "records" && <RecordsTab {...shared} revision={revision} />}

@@ -18,6 +18,7 @@ import {
 import { Card, Empty, Loaded, Page } from "../ui/layout.tsx";
 import { href, useParams } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
+import { OutcomeNotice } from "./config_tab.tsx";
 import { MirrorsCard } from "./mirrors.tsx";
 import {
   figureColumn,
@@ -41,6 +42,7 @@ const retentions = [
 function CreateForm() {
   const router = useLocation();
   const [strategy, setStrategy] = useState("");
+  const [warnings, setWarnings] = useState<string[] | undefined>();
   const create = async (field: Fields) => {
     const selected = ["cleanup.policy", "retention.ms", "pyralog.copyset.strategy"]
       .filter((name) => field(name) !== "")
@@ -51,12 +53,22 @@ function CreateForm() {
       ...(field("replicas") !== "" && { replicationFactor: Number(field("replicas")) }),
       config: Object.fromEntries([...selected, ...parsePairs(field("config"))]),
     };
+    if (warnings === undefined) {
+      const preview = await request("POST /v1/topics", { body, query: { dryRun: true } });
+      setWarnings(preview.warnings);
+      if (preview.warnings) return null;
+    }
     await request("POST /v1/topics", { body });
     router.route(href("topics", body.name));
     return `Created topic ${body.name}`;
   };
   return (
-    <Form verb="Create" onSubmit={create}>
+    <Form
+      verb={warnings ? "Create anyway" : "Create"}
+      notice={warnings && <OutcomeNotice warnings={warnings} />}
+      onInput={() => setWarnings(undefined)}
+      onSubmit={create}
+    >
       <Field label="Name">
         <input name="name" required maxLength={249} />
       </Field>

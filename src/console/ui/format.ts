@@ -52,14 +52,25 @@ export function duration(ms: Maybe): string {
   return `${rounded.format(ms / size)} ${unit}`;
 }
 
-/** `2026-01-02 03:04:05.678`, in the browser's time zone. */
+/** The browser's time zone at that time: `UTC`, `UTC-8` or `UTC+5:30`. */
+export function zoneOf(date: Date): string {
+  const offset = Math.round(date.getTimezoneOffset());
+  if (!offset) return "UTC";
+  const [hours, minutes] = [Math.floor(Math.abs(offset) / 60), Math.abs(offset) % 60];
+  return `UTC${offset < 0 ? "+" : "-"}${hours}${minutes === 0 ? "" : `:${String(minutes).padStart(2, "0")}`}`;
+}
+
+/** `2026-01-02 03:04:05.678 UTC+1`, in the browser's time zone. */
 export function localTime(iso: string | null): string {
   const date = new Date(iso ?? "");
   const shifted = new Date(date.getTime() - date.getTimezoneOffset() * 60_000);
   return Number.isNaN(shifted.getTime())
     ? unknown
-    : shifted.toISOString().replace("T", " ").slice(0, -1);
+    : `${shifted.toISOString().replace("T", " ").slice(0, -1)} ${zoneOf(date)}`;
 }
+
+/** Of a column of `localTime`, in pixels. */
+export const timeWidth = 216 + 8 * zoneOf(new Date()).length;
 
 export function sum<T>(rows: readonly T[], valueOf: (row: T) => number): number {
   return rows.reduce((total, row) => total + valueOf(row), 0);
@@ -68,6 +79,26 @@ export function sum<T>(rows: readonly T[], valueOf: (row: T) => number): number 
 /** Case-insensitive substring search. */
 export function contains(text: string, search: string): boolean {
   return text.toLowerCase().includes(search.toLowerCase());
+}
+
+/** The names that contain `search`: the exact one, those that start with it, and then the rest. */
+export function rankMatches<T>(
+  rows: readonly T[],
+  nameOf: (row: T) => string,
+  search: string,
+): T[] {
+  const wanted = search.toLowerCase();
+  const rankOf = (name: string) =>
+    name === search
+      ? 0
+      : name.toLowerCase() === wanted
+        ? 1
+        : name.toLowerCase().startsWith(wanted)
+          ? 2
+          : 3;
+  return rows
+    .filter((row) => contains(nameOf(row), search))
+    .sort((a, b) => rankOf(nameOf(a)) - rankOf(nameOf(b)));
 }
 
 /** `orders: 0, 2; clicks: 1` */

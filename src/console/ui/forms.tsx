@@ -144,31 +144,42 @@ interface FormProps {
   readonly verb: string;
   readonly isDestructive?: boolean;
   readonly isDisabled?: boolean;
+  /** Stays in sight beside the buttons, like an error. When it appears, it replaces an earlier error. */
+  readonly notice?: ComponentChildren;
+  readonly onInput?: () => void;
   /** Returns a confirmation for the user, or null to stay open. An error is shown in the form. */
   readonly onSubmit: (field: Fields, form: HTMLFormElement) => Promise<string | null>;
   readonly children: ComponentChildren;
 }
 
 /** The body of a dialog, which closes when the change succeeds. */
-export function Form({ verb, isDestructive, isDisabled, onSubmit, children }: FormProps) {
+export function Form(props: FormProps) {
+  const { verb, isDestructive, isDisabled, notice, onSubmit, children } = props;
   const change = useChange();
+  // A second Enter can arrive before the button is rendered as disabled.
+  const isRunning = useRef(false);
+  useLayoutEffect(() => {
+    if (notice && change.isError) change.reset();
+  }, [Boolean(notice)]);
   const close = (element: Element) => element.closest("dialog")?.close();
   return (
     <form
       autocomplete="off"
+      onInput={() => props.onInput?.()}
       onSubmit={(event) => {
         event.preventDefault();
+        if (isRunning.current) return;
+        isRunning.current = true;
         const form = event.currentTarget;
         change.mutate(() => onSubmit(fieldsOf(form), form), {
           onSuccess: (message) => message !== null && close(form),
+          onSettled: () => (isRunning.current = false),
         });
       }}
     >
-      <div class="stack padded">
-        {children}
-        <Failure error={change.error} />
-      </div>
+      <div class="stack padded">{children}</div>
       <footer>
+        {change.error === null ? notice : <Failure error={change.error} />}
         <button type="button" onClick={(event) => close(event.currentTarget)}>
           Cancel
         </button>

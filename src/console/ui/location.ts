@@ -6,17 +6,23 @@ export function href(...segments: readonly (string | number)[]): string {
   return ["/console", ...segments.map(encodeURIComponent)].join("/");
 }
 
-/** Returns the query parameters with their defaults, and a function that changes some of them. */
+/**
+ * Returns the query parameters with their defaults, and a function that changes some of them.
+ * With `isNewEntry`, Back undoes the change.
+ */
 export function useParams<T extends Record<string, string>>(defaults: T) {
   const router = useLocation();
   const values: T = { ...defaults, ...router.query };
-  const update = (changes: Partial<T>): void => {
+  const update = (changes: Partial<T>, isNewEntry = false): void => {
     const search = new URLSearchParams(location.search);
     for (const [name, value] of Object.entries<string | undefined>(changes)) {
       if (value === undefined || value === defaults[name]) search.delete(name);
       else search.set(name, value);
     }
-    router.route(search.size === 0 ? router.path : `${router.path}?${search.toString()}`, true);
+    router.route(
+      search.size === 0 ? router.path : `${router.path}?${search.toString()}`,
+      !isNewEntry,
+    );
   };
   return [values, update] as const;
 }

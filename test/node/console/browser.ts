@@ -34,9 +34,15 @@ export class ConsolePage {
     });
   }
 
-  static async open(browser: Browser, base: string, path = "/"): Promise<ConsolePage> {
+  static async open(
+    browser: Browser,
+    base: string,
+    path = "/",
+    timezoneId = "UTC",
+  ): Promise<ConsolePage> {
     const context = await browser.newContext({
       viewport: { width: 1366, height: 860 },
+      timezoneId,
       reducedMotion: "reduce",
     });
     const page = await context.newPage();

@@ -40,7 +40,7 @@ afterAll(() => Promise.all([browser.close(), node.server.dispose(), issuer.stop(
 
 test("console: log in, create a topic and configure it", async () => {
   await ui.logIn({ ...admin, password: "wrong" });
-  await ui.page.getByRole("alert").waitFor();
+  await ui.see(/Invalid user name or password\.$/, ui.page.getByRole("alert"));
   await ui.logIn(admin);
   await ui.see("The cluster is healthy");
   const stored = await ui.page.evaluate(() => JSON.stringify([sessionStorage, localStorage]));
@@ -65,12 +65,21 @@ test("console: log in, create a topic and configure it", async () => {
 test("console: register, check and compare schemas", async () => {
   await ui.go("/schemas");
   await ui.click("Register schema");
-  await ui.submit({ Subject: "orders-value", Schema: avro() });
+  await ui.fill({ Subject: "orders-value ", Schema: avro() });
+  await ui.click("Register");
+  await ui.see("has a space at one end");
+  await ui.submit({ Subject: "orders-value" });
   await ui.click("New version");
   await ui.fill({ Schema: avro({ name: "note", type: "string" }) });
   await ui.click("Check compatibility");
   await ui.see(/Incompatible.*note/s);
-  await ui.submit({ Schema: avro({ name: "note", type: "string", default: "" }) });
+  await ui.click("Register");
+  await ui.see("The request failed");
+  await ui.fill({ Schema: avro({ name: "note", type: "string", default: "" }) });
+  await ui.click("Check compatibility");
+  await ui.see(/^Compatible$/);
+  expect(await ui.scope.getByRole("alert").count()).toBe(0);
+  await ui.submit();
   await ui.fill({ "Compare with": "1" });
   await ui.see('"name": "note"', ui.page.locator("ins"));
 });
@@ -94,8 +103,8 @@ test("console: produce Avro, find it by a 64-bit field, and export it", async ()
   await ui.page.reload();
   await ui.see("1 record · 1,000 scanned");
   await ui.see('{"id":9007199254740993,"note":"needle"}');
-  const [file] = await Promise.all([ui.page.waitForEvent("download"), ui.click("Export NDJSON")]);
-  expect(await Bun.file(await file.path()).text()).toContain('"value":{"id":9007199254740993,');
+  const [file] = await Promise.all([ui.page.waitForEvent("download"), ui.click("Export CSV")]);
+  expect(await Bun.file(await file.path()).text()).toContain('{""id"":9007199254740993,');
   await ui.go("/topics/orders?from=offset&at=993");
   await ui.see(/^7 records$/);
   await ui.go("/topics/orders?from=time&at=2020-01-01T00:00:00Z&filter=NEEDLE");
@@ -124,6 +133,7 @@ test("console: a live tail shows markup, binary and 1 MB values literally", asyn
   expect(await ui.page.locator("img").count()).toBe(0);
   expect(await ui.audit()).toEqual([]);
   await ui.page.keyboard.press("Escape");
+  await ui.page.locator("dialog").waitFor({ state: "detached" });
   await ui.click("Open record 0:2");
   await ui.click("Show all 1,000,003 characters");
   expect(await ui.scope.locator("pre").textContent()).toBe(large);
@@ -319,17 +329,21 @@ test("console: tabs share a login and a logout, and a token logs in", async () =
   await ui.see("Log out admin");
 });
 
-test("console: importing an export of Avro records restores their bytes", async () => {
-  await ui.go("/topics/orders?filter=needle");
-  await ui.see("1 record · 1,000 scanned");
-  const [file] = await Promise.all([ui.page.waitForEvent("download"), ui.click("Export NDJSON")]);
-  await ui.click("Produce");
-  await ui.fill({ Source: "file" });
-  await ui.scope.locator("[type=file]").setInputFiles(await file.path());
-  await ui.submit();
-  const read = (offset: number) =>
-    node.call("GET", `/v1/topics/orders/partitions/0/records/${offset}?valueFormat=base64`);
-  expect((await read(1000)).valueBase64).toBe((await read(0)).valueBase64);
+test("console: a login that expires says so, and the next one returns to the page", async () => {
+  await ui.click("Log out admin");
+  await ui.click("Use an access token");
+  expect(await ui.page.getByText("Your login has ended").count()).toBe(0);
+  await ui.go("/topics/orders");
+  // On a busy machine, a token can expire before it is used.
+  for (let seconds = 2, isAccepted = false; !isAccepted; seconds *= 2) {
+    const exp = Math.ceil(Date.now() / 1000) + seconds;
+    await ui.page.locator("textarea").fill(await issuer.token({ exp }));
+    const [response] = await Promise.all([ui.page.waitForResponse(/whoami/), ui.click("Log in")]);
+    isAccepted = response.ok();
+  }
+  await ui.see("Your login has ended");
+  await ui.logIn(admin);
+  await ui.see("Live tail");
 });
 
 test("console: trim, add partitions and set a compatibility level", async () => {
@@ -503,7 +517,7 @@ test("[long] console: the demo recovers from a killed, a partitioned and a pause
   await ui.go("/nodes");
   await ui.click("Drain");
   await ui.submit();
-  await ui.see(/\d+ replicas left/);
+  await ui.see("cannot finish draining");
   await ui.click("Undrain");
   await ui.submit();
   await ui.page.close();

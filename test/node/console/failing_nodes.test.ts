@@ -137,6 +137,23 @@ test("console: the Drain buttons and a record's value fit a small window", async
   }
 });
 
+test("console: the placement map has each replica of three nodes", async () => {
+  await ui.go("/topics/large/placement");
+  await ui.see(/Quorum 2 of 3: Each record goes to 3 nodes/, ui.page.locator(".terms"));
+  const [{ leader }] = (await get(`${base}/v1/topics/large/partitions`)).body.items;
+  await ui.page
+    .getByRole("img", { name: `Led by node ${leader}` })
+    .last()
+    .waitFor();
+  const range = ui.page.getByRole("img", {
+    name: /^Offsets 0 – 299 are on nodes [123], [123], [123]$/,
+  });
+  await until(
+    "all three cells are filled",
+    async () => (await range.locator(".copyset-0").count()) === 3,
+  );
+});
+
 test("console: with one node down, every page says so and marks what it lacks", async () => {
   // The sample with the records, the next one that smooths it, and one more for the copies.
   await waitForSamples(3);
@@ -156,6 +173,9 @@ test("console: with one node down, every page says so and marks what it lacks", 
   await seeFirst("Groups", "app-47");
   await ui.see("Unavailable partition", row("app-48"));
   await ui.see("≥ 2", row("app-48"));
+  await ui.go("/topics/large/placement");
+  await ui.see("offline", ui.page.locator(".lanes > span", { hasText: "Node 3" }));
+  await ui.page.locator(".range .cell:nth-child(3).offline").first().waitFor();
   await ui.go("/nodes/3");
   await ui.see("Node 3 is offline");
   await ui.see("3 out of sync", row("large"));
@@ -164,6 +184,22 @@ test("console: with one node down, every page says so and marks what it lacks", 
   await ui.page.getByRole("link", { name: "Show what to do" }).click();
   await ui.see("node 3 is offline");
   expect(await readPeaks()).toEqual(peaks);
+});
+
+test("console: a rebalance and a drain say why they cannot finish", async () => {
+  await ui.go("/nodes");
+  await ui.click("Rebalance");
+  await ui.see("first waits for node 3 to return");
+  await ui.click("Cancel");
+  await send(`${base}/v1/cluster/rebalance`, "POST");
+  await ui.see("No plan yet");
+  await send(`${base}/v1/cluster/rebalance`, "DELETE");
+  await ui.click("Drain", row("Node 3"));
+  await ui.see("The drain cannot finish");
+  await ui.submit();
+  await ui.see(/Node 3 cannot finish draining.*only 2 other nodes are active/);
+  await ui.click("Undrain");
+  await ui.submit();
 });
 
 test("console: with two nodes down, topics are unavailable and the past traffic remains", async () => {

@@ -64,6 +64,10 @@ test("console: a Deny of a prefix denies, and a rule that can never match is rej
   await ui.go("/security");
   await ui.click("Create user");
   await seeRejection({ Name: "User:carol", Password: "password-of-carol" }, 'use "carol"');
+  await seeRejection(
+    { Name: "carol", Password: "short" },
+    "The password is invalid. Use at least 8 characters.",
+  );
   await ui.click("Cancel");
 });
 
@@ -152,6 +156,34 @@ test("console: an administrator does not delete itself, and neither does the CLI
     env,
   });
   expect(err).toContain("may be the last administrator");
+});
+
+test("console: min.insync.replicas above the replication factor is confirmed, and is not healthy", async () => {
+  await ui.go("/topics");
+  await ui.click("Create topic");
+  await ui.fill({ Name: "strict", "Other configs": "min.insync.replicas=2" });
+  await ui.click("Create");
+  await ui.see("every produce with acks=all will be rejected");
+  await ui.submit({ "Other configs": "" });
+  await ui.go("/topics/strict/configuration?q=min.insync.replicas");
+  await ui.click("Edit");
+  await ui.fill({ Value: "2" });
+  await ui.click("Save");
+  await ui.see("every produce with acks=all will be rejected");
+  expect((await node.call("GET", "/v1/topics/strict")).config).toEqual({});
+  await ui.submit();
+  await ui.see("Rejects writes");
+  await node.call("DELETE", "/v1/topics/strict");
+});
+
+test("console: a changed password ends the login, and the form says why", async () => {
+  await ui.go("/security");
+  await ui.click("Password", ui.page.getByRole("row", { name: "admin" }));
+  await ui.fill({ Password: admin.password });
+  await ui.click("Save");
+  await ui.see("Your login has ended");
+  await ui.logIn(admin);
+  await ui.see("Log out admin");
 });
 
 test("console: Log out ends the token", async () => {

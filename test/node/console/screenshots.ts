@@ -91,7 +91,7 @@ async function visit(ui: ConsolePage, visits: readonly Visit[]): Promise<void> {
       ["acls", "/security/acls", "User:alice"],
       ["quotas", "/security/quotas", "1 MiB"],
       ["transactions", "/transactions", "10 min"],
-      ["queue", "/groups/workers", "In flight"],
+      ["queue", "/groups/workers", "unknown codec"],
       ["create", "/topics", "Other configs", "Create topic"],
       ["produce", "/topics/orders", "Headers", "Produce"],
       ["config", "/topics/orders/configuration", "cleanup.policy"],

@@ -30,8 +30,8 @@ export const consoleAdapter: Adapter = {
   async read(node, topic) {
     let progress = initialProgress();
     const request = { topic, isLive: false, search: { order: "oldest", limit: 1000 } } as const;
-    const scan = new Scan(request, (next) => (progress = next), new AbortController().signal);
-    await inPage(node, () => scan.run());
+    const scan = new Scan(request);
+    await inPage(node, () => scan.run((next) => (progress = next), new AbortController().signal));
     if (progress.error !== null) throw progress.error;
     return progress.records.map(({ partition, offset, key, value }) => ({
       partition,

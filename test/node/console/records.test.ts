@@ -1,0 +1,227 @@
+// The record browser and the produce form neither lose, hide nor change a record.
+
+import { afterAll, afterEach, beforeAll, expect, test } from "bun:test";
+import { join } from "node:path";
+import { Kafka, logLevel, Partitioners } from "kafkajs";
+import type { Browser } from "playwright-core";
+import { cli } from "../../harness/process/cli.ts";
+import { get, type HttpServer, send, startHttp } from "../http/http.ts";
+import { pythonPath, runLines } from "../registry/tools.ts";
+import { ConsolePage, launch } from "./browser.ts";
+
+let browser: Browser;
+let node: HttpServer;
+let base: string;
+let ui: ConsolePage;
+
+const pretty = '{\n  "id": 1.10\n}\n';
+const rows = () => ui.page.getByRole("table", { name: "Records" });
+const topRow = (index = 0) => rows().locator(`[aria-rowindex='${index + 2}']`);
+const create = (name: string, partitions = 1) =>
+  send(`${base}/v1/topics`, "POST", { name, partitions, config: { "retention.ms": -1 } });
+
+async function write(topic: string, records: readonly object[], query = ""): Promise<void> {
+  const { status } = await send(`${base}/v1/topics/${topic}/records${query}`, "POST", { records });
+  expect(status).toBe(200);
+}
+
+async function storedIn(topic: string): Promise<object[]> {
+  const { body } = await get(
+    `${base}/v1/topics/${topic}/records?keyFormat=base64&valueFormat=base64`,
+  );
+  return body.records;
+}
+
+async function save(button: string): Promise<string> {
+  const [file] = await Promise.all([ui.page.waitForEvent("download"), ui.click(button)]);
+  return file.path();
+}
+
+beforeAll(async () => {
+  [browser, node] = await Promise.all([launch(), startHttp()]);
+  base = node.base();
+  ui = await ConsolePage.open(browser, base, "/console", "Asia/Kolkata");
+}, 600_000);
+
+afterEach(() => expect(ui.errors.splice(0)).toEqual([]));
+
+afterAll(() => Promise.all([browser.close(), node.server.dispose()]));
+
+test("console: a paused tail continues where it stopped, and shows a record with an old timestamp", async () => {
+  const numbered = (from: number, length: number) =>
+    Array.from({ length }, (_, i) => ({ partition: i % 2, value: from + i }));
+  await create("tail", 3);
+  await write("tail", numbered(0, 100));
+  await ui.go("/topics/tail?from=live");
+  await ui.see("100 records · 0 arrived");
+  await ui.click("Pause");
+  await write("tail", numbered(100, 150));
+  await ui.click("Resume");
+  await ui.see("250 records · 150 arrived");
+  await write("tail", [{ partition: 2, value: "late", timestamp: Date.now() - 60_000 }]);
+  await ui.see("late", topRow());
+  expect(await ui.page.getByText("skipped").count()).toBe(0);
+  await write(
+    "tail",
+    numbered(250, 300).map((each) => ({ ...each, partition: 0 })),
+  );
+  await ui.see("50 skipped");
+});
+
+test("console: late records do not hide the current ones before them", async () => {
+  const at = (partition: number, length: number, value: string, ageMs: number) =>
+    Array.from({ length }, () => ({ partition, value, timestamp: Date.now() - ageMs }));
+  await create("late", 2);
+  // The late records fill the first page of their partition.
+  await write("late", [
+    ...at(0, 40, "older", 10_000),
+    ...at(1, 5, "current", 0),
+    ...at(1, 14, "late", 60_000),
+  ]);
+  await ui.go("/topics/late?limit=20");
+  await ui.see("current", topRow(14));
+  const values = await rows().locator("td:last-child").allInnerTexts();
+  expect(values.join()).toBe(`${"late,".repeat(14)}${"current,".repeat(5)}older`);
+});
+
+test("console: the form stores a record once, and does not create its topic again", async () => {
+  await create("once");
+  await ui.go("/topics/once");
+  await ui.click("Produce");
+  await ui.fill({ Value: "paid" });
+  await ui.page.route(/once\/records/, (route) => route.fetch().then(() => route.abort()), {
+    times: 1,
+  });
+  await ui.click("Produce");
+  await ui.see("Cannot reach the node");
+  await ui.scope.locator("form").evaluate((form: HTMLFormElement) => {
+    form.requestSubmit();
+    form.requestSubmit();
+  });
+  await ui.see("at offset 0", ui.page.locator("#toasts"));
+  expect(await storedIn("once")).toHaveLength(1);
+
+  // The page must not notice the deletion first.
+  await ui.page.setViewportSize({ width: 1366, height: 650 });
+  await ui.click("Produce");
+  await ui.page.route(
+    /once\/records/,
+    async (route) => {
+      await send(`${base}/v1/topics/once`, "DELETE");
+      await route.continue();
+    },
+    { times: 1 },
+  );
+  const [response] = await Promise.all([
+    ui.page.waitForResponse(/once\/records/),
+    ui.click("Produce"),
+  ]);
+  expect([response.status(), (await get(`${base}/v1/topics/once`)).status]).toEqual([404, 404]);
+  await ui.see("No such topic");
+});
+
+test("console: an error is in sight in a low window and on a phone", async () => {
+  await ui.go("/topics/late");
+  for (const [width, height] of [
+    [1366, 650],
+    [390, 660],
+  ] as const) {
+    await ui.page.setViewportSize({ width, height });
+    await ui.click("Produce");
+    await ui.fill({ "Value format": "json", Value: "{" });
+    await ui.scope.locator("form").evaluate((form: HTMLFormElement) => form.requestSubmit());
+    const isUncovered = await ui.scope.getByRole("alert").evaluate((alert) => {
+      const { left, bottom } = alert.getBoundingClientRect();
+      return alert.contains(document.elementFromPoint(left + 12, bottom - 4));
+    });
+    expect(isUncovered).toBe(true);
+    await ui.click("Cancel");
+  }
+  await ui.page.setViewportSize({ width: 1366, height: 860 });
+});
+
+test("console: records of a Kafka client are shown, found and downloaded as they are stored", async () => {
+  await create("kafka");
+  const kafka = new Kafka({ brokers: [node.server.address], logLevel: logLevel.NOTHING });
+  const producer = kafka.producer({ createPartitioner: Partitioners.DefaultPartitioner });
+  await producer.connect();
+  const messages = [
+    { key: " padded ", value: pretty, timestamp: `${Date.UTC(2026, 0, 2, 3, 4, 5)}` },
+    { key: Buffer.of(0, 0, 0, 42), value: Buffer.of(0, 0, 0, 0, 99, 255), headers: { trace: "t" } },
+    { key: "padded", value: '{"א":"ב","ג":1}' },
+    { key: "gone", value: null },
+  ];
+  await producer.send({ topic: "kafka", messages });
+  await producer.disconnect();
+  await ui.go("/topics/kafka?from=oldest");
+  await ui.see("2026-01-02 08:34:05.000 UTC+5:30", topRow());
+  await ui.see("null", topRow(3));
+  const lefts = await topRow(2)
+    .locator("[class^=json]")
+    .evaluateAll((all) => all.map((each) => each.getBoundingClientRect().left));
+  expect([lefts.length, lefts]).toEqual([4, lefts.toSorted((a, b) => a - b)]);
+
+  await ui.click("Open record 0:1");
+  await ui.see("binary · 6 B");
+  expect(await ui.page.locator(".badge", { hasText: "schema" }).count()).toBe(0);
+  await ui.page.goBack();
+  await ui.click("Open record 0:0");
+  await ui.see(`json · ${pretty.length} B`);
+  expect(await Bun.file(await save("Download Value")).text()).toBe(pretty);
+  await ui.page.goBack();
+
+  for (const [Match, Filter, value] of [
+    ["key", " padded ", "1.10"],
+    ["bytes", "00 00 00 2a", "63 ff"],
+  ] as const) {
+    await ui.fill({ Match, Filter });
+    await ui.see("Press Enter to apply");
+    await ui.page.keyboard.press("Enter");
+    await ui.see("1 record ·");
+    await ui.see(value, topRow());
+  }
+  await ui.go("/topics/kafka");
+  await ui.see(/^4 records$/);
+  expect(await ui.page.getByLabel("Filter").inputValue()).toBe("");
+});
+
+test("console: records of Confluent's serializers are decoded, and every export imports again", async () => {
+  const script = join(import.meta.dir, "../registry/serializers.py");
+  const decoded = ["avro", "json", "protobuf"];
+  for (const topic of decoded) await create(topic);
+  await runLines(["python3", script, `${base}/registry`, node.server.address], [], {
+    PYTHONPATH: pythonPath(),
+  });
+  for (const topic of [...decoded, "kafka"]) {
+    const before = await storedIn(topic);
+    await ui.go(`/topics/${topic}`);
+    await ui.see(new RegExp(`^${before.length} records$`));
+    if (topic !== "kafka")
+      for (const row of [0, 1]) await ui.see(/schema \d+\{"value": ?"a gift"\}/, topRow(row));
+    const file = await save("Export NDJSON");
+    await ui.click("Produce");
+    await ui.fill({ Source: "file" });
+    await ui.scope.locator("[type=file]").setInputFiles(file);
+    await ui.scope.locator("[name=valueFormat]:has([value=auto]:checked)").waitFor();
+    await ui.submit();
+    if (topic === "protobuf") await cli(["import", topic, file, "-b", node.server.address]);
+    const copies = topic === "protobuf" ? [before, before, before] : [before, before];
+    expect(await storedIn(topic)).toEqual(
+      copies.flat().map((each, offset) => ({ ...each, offset })),
+    );
+  }
+  await ui.go("/schemas/protobuf-value");
+  await ui.see("message Order");
+}, 600_000);
+
+test("http: a decoded value is written again only with a subject, and an undecoded one as it is", async () => {
+  const read = async (topic: string, offset: number) =>
+    (await get(`${base}/v1/topics/${topic}/partitions/0/records/${offset}?valueFormat=schema`))
+      .body;
+  const [decoded, binary] = [await read("avro", 1), await read("kafka", 1)];
+  expect(binary.valueSchemaError).toBeString();
+  await write("kafka", [binary]);
+  await write("avro", [decoded], "?valueSubject=avro-value");
+  const { body } = await send(`${base}/v1/topics/avro/records`, "POST", decoded);
+  expect(body.detail).toContain("Encode it with valueSubject");
+});
