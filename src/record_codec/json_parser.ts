@@ -79,6 +79,8 @@ const valueEncoding = fieldOf("valueEncoding");
 const partitionCount = fieldOf("partitionCount");
 const keySchemaId = fieldOf("keySchemaId");
 const valueSchemaId = fieldOf("valueSchemaId");
+const keySchemaError = fieldOf("keySchemaError");
+const valueSchemaError = fieldOf("valueSchemaError");
 const records = fieldOf("records");
 const next = fieldOf("next");
 const atEnd = fieldOf("atEnd");
@@ -292,8 +294,8 @@ class Parser {
       const detail = `${this.#subject} has both key and keyBase64. Remove one of them.`;
       throw new RecordError("validation", detail, { pointer: "/key" });
     }
-    if (fields.has(keySchemaId)) this.#checkDecoded("key", key);
-    if (fields.has(valueSchemaId)) this.#checkDecoded("value", value);
+    if (fields.has(keySchemaId)) this.#checkDecoded("key", key, keySchemaId);
+    if (fields.has(valueSchemaId)) this.#checkDecoded("value", value, valueSchemaId);
     this.#setPart(keyColumn, key, keyBase64, this.#options.key);
     const encoding = this.#statedEncoding();
     this.#setPart(valueColumn, value, valueBase64, encoding);
@@ -301,6 +303,8 @@ class Parser {
     if (fields.has(headers)) this.#writeHeaders(fields.start(headers), type);
     else if (type !== null) this.#setTypeHeader(type);
     this.#checkString(fields, topic);
+    this.#checkString(fields, keySchemaError);
+    this.#checkString(fields, valueSchemaError);
     this.#integerOf(offset, 0, Number.MAX_SAFE_INTEGER);
     const sourceCount = this.#integerOf(partitionCount, 1, partitionMax);
     this.#out.endRecord(this.#integerOf(partition, 0, partitionMax), this.#timestampOf());
@@ -308,7 +312,8 @@ class Parser {
   }
 
   /** Storing the JSON of a decoded key or value would stop the consumers that expect its schema. */
-  #checkDecoded(part: "key" | "value", field: number): void {
+  #checkDecoded(part: "key" | "value", field: number, schemaId: number): void {
+    this.#integerOf(schemaId, 0, Number.MAX_SAFE_INTEGER);
     if (!ofRecord.has(field) || this.#options[part] !== undefined) return;
     const remedy = `Encode it with ${part}Subject, or read it again with ${part}Format=base64`;
     this.#fail(field, `was decoded with a schema, so it is not the stored bytes. ${remedy}`);

@@ -15,8 +15,12 @@ import {
 
 const anyJson = "A string is stored as UTF-8, any other JSON value exactly as written.";
 const ignored = "Ignored. Accepted so that consumed records can be produced unchanged.";
-const schemaIdRule =
-  "From a read. A key or value that was decoded is accepted only with a subject that encodes it again.";
+const schemaId = Type.Integer({
+  minimum: 0,
+  maximum: Number.MAX_SAFE_INTEGER,
+  description:
+    "From a read. A key or value that was decoded is accepted only with a subject that encodes it again.",
+});
 const base64 = Type.String({ pattern: "^[A-Za-z0-9+/]*={0,2}$" });
 
 const valueEncodingSchema = Type.Union([Type.Literal("text"), Type.Literal("json")], {
@@ -57,9 +61,9 @@ export const recordSchema = strictModel("ProducerRecord", {
       description: "Use RFC 3339 or epoch milliseconds; null, -1 or absent means the current time.",
     }),
   ),
-  keySchemaId: Type.Optional(Type.Integer({ description: schemaIdRule })),
+  keySchemaId: Type.Optional(schemaId),
   keySchemaError: Type.Optional(Type.String({ description: ignored })),
-  valueSchemaId: Type.Optional(Type.Integer({ description: schemaIdRule })),
+  valueSchemaId: Type.Optional(schemaId),
   valueSchemaError: Type.Optional(Type.String({ description: ignored })),
   topic: Type.Optional(Type.String({ description: ignored })),
   offset: Type.Optional(
