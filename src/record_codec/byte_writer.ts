@@ -3,8 +3,9 @@
 import { freeBuffer } from "../base/arrays.ts";
 
 type Copy = (this: Uint8Array, to: Uint8Array, at: number, start: number, end: number) => number;
-/** Unlike `set`, it needs no view of the source. It works on any Uint8Array. */
-const { copy } = Buffer.prototype as { copy: Copy }; // proof: Node's types declare the prototype as any
+type Write = (this: Uint8Array, text: string, at: number, size: number) => number;
+/** Unlike `set` and `encodeInto`, these need no view. They work on any Uint8Array. */
+const { copy, utf8Write } = Buffer.prototype as { copy: Copy; utf8Write: Write }; // proof: Node's types declare the prototype as any
 /** Up to this size, a loop is faster than a call of native code. */
 const loopBytesMax = 24;
 /** A smaller array is in the collected heap, which is cheapest until its `buffer` is used. */
@@ -23,6 +24,12 @@ export function varintBytes(value: number): number {
   let size = 1;
   for (let limit = 64; magnitude >= limit; limit *= 128) size += 1;
   return size;
+}
+
+/** Writes at `at`, where there must be room, and returns the position after the text. */
+export function putAscii(bytes: Uint8Array, at: number, text: string): number {
+  for (let i = 0; i < text.length; i += 1) bytes[at + i] = text.charCodeAt(i);
+  return at + text.length;
 }
 
 export class ByteWriter {
@@ -59,6 +66,17 @@ export class ByteWriter {
     if (end - start > loopBytesMax) copy.call(source, bytes, this.position, start, end);
     else for (let at = start; at < end; at += 1) bytes[shift + at] = source[at] ?? 0;
     this.position = shift + end;
+  }
+
+  /** `text` must be ASCII. */
+  writeAscii(text: string): void {
+    this.position = putAscii(this.reserve(text.length), this.position, text);
+  }
+
+  /** Writes the text as UTF-8, which has `size` bytes. */
+  writeText(text: string, size = Buffer.byteLength(text)): void {
+    if (size > 0) utf8Write.call(this.reserve(size), text, this.position, size);
+    this.position += size;
   }
 
   /** Writes a safe integer as a zigzag varint, without 32-bit operators. */

@@ -16,7 +16,7 @@ import { afterWhitespace } from "../text/json_scanner.ts";
 import type { RecordCursor } from "../wire/batch.ts";
 import { encodeHeaders, packedHeaderKey } from "../wire/packed_headers.ts";
 import { type RecordHeader, recordAt, type StoredRecord } from "../wire/records.ts";
-import { ByteWriter } from "./byte_writer.ts";
+import { ByteWriter, putAscii } from "./byte_writer.ts";
 import { isoTime } from "./iso_time.ts";
 import { encodedValueTypes, isExact, isNumberStart } from "./value_types.ts";
 import { convertJson, JsonConversion } from "../storage/storage.ts";
@@ -24,7 +24,9 @@ import { convertJson, JsonConversion } from "../storage/storage.ts";
 type Format = "auto" | "text" | "base64" | "schema";
 
 /** A key or value that was decoded with its schema, or why that failed. Null if it has no schema ID. */
-export type Decoded = ({ readonly id?: number } & ({ json: string } | { error: string })) | null;
+export type Decoded =
+  | ({ readonly id?: number | undefined } & ({ json: string } | { error: string }))
+  | null;
 
 export interface Formats {
   readonly keyFormat?: Format | undefined;
@@ -35,8 +37,6 @@ export interface Formats {
 const controlsMax = 256;
 
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
-
-const encoder = new TextEncoder();
 
 const [space, quote, backslash] = [0x20, 0x22, 0x5c];
 /** By byte: what JSON.stringify writes in its place, if anything. */
@@ -49,14 +49,9 @@ const labelOf = (part: RecordPart): string => (part === "key" ? ',"key":' : ',"v
 
 /** Covers the longest partition, offset and time, with their labels. */
 const metadataBytesMax = 96;
+const integerBytesMax = 20;
 
-// Each `put` function writes at `at`, where there must be room, and returns the position after that.
-
-function putAscii(bytes: Uint8Array, at: number, text: string): number {
-  for (let i = 0; i < text.length; i += 1) bytes[at + i] = text.charCodeAt(i);
-  return at + text.length;
-}
-
+/** Like `putAscii`. */
 function putInteger(bytes: Uint8Array, at: number, value: number): number {
   if (value < 0 || value > 0x7fff_ffff) return putAscii(bytes, at, String(value));
   let end = at + 1;
@@ -101,13 +96,8 @@ export class JsonWriter extends ByteWriter {
   /** Where the last time was written, because the records of a batch mostly have one timestamp. */
   readonly #time = { ms: Number.NaN, start: 0, size: 0 };
 
-  /** `text` must be ASCII. */
-  writeAscii(text: string): void {
-    this.position = putAscii(this.reserve(text.length), this.position, text);
-  }
-
-  writeText(text: string): void {
-    this.writeBytes(encoder.encode(text));
+  writeInteger(value: number): void {
+    this.position = putInteger(this.reserve(integerBytesMax), this.position, value);
   }
 
   /** Starts an object with the place and the time of a record. A negative `timestamp` becomes null. */
@@ -203,9 +193,14 @@ export class JsonWriter extends ByteWriter {
   }
 
   #writeDecoded(part: RecordPart, field: Field, decoded: NonNullable<Decoded>): void {
-    if ("json" in decoded) this.writeText(labelOf(part) + decoded.json);
-    else this.#writeBase64(part, field);
-    if (decoded.id !== undefined) this.writeAscii(`,"${part}SchemaId":${decoded.id}`);
+    if ("json" in decoded) {
+      this.writeAscii(labelOf(part));
+      this.writeText(decoded.json);
+    } else this.#writeBase64(part, field);
+    if (decoded.id !== undefined) {
+      this.writeAscii(part === "key" ? ',"keySchemaId":' : ',"valueSchemaId":');
+      this.writeInteger(decoded.id);
+    }
     if ("error" in decoded)
       this.writeText(`,"${part}SchemaError":${JSON.stringify(decoded.error)}`);
   }

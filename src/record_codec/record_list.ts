@@ -74,12 +74,12 @@ export class RecordList {
   add({ key, value, headers = [], timestamp }: NewRecord, partition = unset): this {
     if (key !== null) this.setField(keyColumn, key, 0, key.length);
     if (value !== null) this.setField(valueColumn, value, 0, value.length);
-    if (headers.length > 0) this.#setHeaders(headers);
+    if (headers.length > 0) this.#setHeaders(this.count, headers);
     this.endRecord(partition, timestamp);
     return this;
   }
 
-  #setHeaders(headers: readonly RecordHeader[]): void {
+  #setHeaders(index: number, headers: readonly RecordHeader[]): void {
     const { side } = this;
     const start = side.position;
     side.writeVarint(headers.length);
@@ -88,12 +88,28 @@ export class RecordList {
         side.writeVarint(field?.length ?? -1);
         if (field !== null) side.writeBytes(field);
       }
-    this.setSideField(headersColumn, start);
+    this.#setSideRange(index, headersColumn, start, side.position);
+  }
+
+  /** Replaces the key or the value of a record with a copy of `bytes`. */
+  replaceField(index: number, column: Column, bytes: Uint8Array): void {
+    const { position } = this.side;
+    this.side.writeBytes(bytes);
+    this.#setSideRange(index, column, position, this.side.position);
+  }
+
+  removeHeaders(index: number, name: string): void {
+    const encoded = this.fieldAt(index, headersColumn);
+    if (encoded === null) return;
+    // The values are views, and writing them to `side` may free its buffer.
+    const headers = decodeHeaders(encoded.slice());
+    const kept = headers.filter(({ key }) => key !== name);
+    if (kept.length < headers.length) this.#setHeaders(index, kept);
   }
 
   /** Sets a field of the next record to `bytes[start..end)`. It copies them unless they are the source. */
   setField(column: Column, bytes: Uint8Array, start: number, end: number): void {
-    if (bytes === this.#source) return this.#setRange(column, start, end - start);
+    if (bytes === this.#source) return this.#setRange(this.count, column, start, end - start);
     const { position } = this.side;
     this.side.writeBytes(bytes, start, end);
     this.setSideField(column, position);
@@ -101,11 +117,15 @@ export class RecordList {
 
   /** Sets a field of the next record to a range of `side`, which records may share. */
   setSideField(column: Column, start: number, end = this.side.position): void {
-    this.#setRange(column, this.#source.length + start, end - start);
+    this.#setSideRange(this.count, column, start, end);
   }
 
-  #setRange(column: Column, start: number, size: number): void {
-    const at = rowLength * this.count + column;
+  #setSideRange(index: number, column: Column, start: number, end: number): void {
+    this.#setRange(index, column, this.#source.length + start, end - start);
+  }
+
+  #setRange(index: number, column: Column, start: number, size: number): void {
+    const at = rowLength * index + column;
     this.#table[at] = start;
     this.#table[at + 1] = size;
   }

@@ -6,7 +6,13 @@
 import { hasBytesAt, viewOf } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import { decodedBytesMax, decodedHeadersMax } from "../../limits/limits.ts";
-import { type RecordPart, type SchemaId, schemaHeaders } from "../../contracts/log/schema_frame.ts";
+import {
+  idAt,
+  noSchemaId,
+  type RecordPart,
+  type SchemaId,
+  schemaHeaders,
+} from "../../contracts/log/schema_frame.ts";
 import { attempt } from "../../registry/formats/tasks.ts";
 import { nativeCrc32c } from "../../storage/storage.ts";
 import {
@@ -223,12 +229,16 @@ class Scan {
     if (this.#textAt < end || this.#escapeAt < end) return true;
     // The text may appear only once the record is decoded.
     return (
-      (keyEnd > keyStart && records[keyStart] === 0) ||
-      (valueSize > 0 && records[valueStart] === 0) ||
+      this.#canReveal(this.#text, idAt(records, keyStart, keyEnd)) ||
+      this.#canReveal(this.#text, idAt(records, valueStart, valueStart + valueSize)) ||
       (cursor.headerCount > 0 &&
         (this.#hasHeader(valueStart + valueSize, end, valueSchemaHeader) ||
           this.#hasHeader(valueStart + valueSize, end, keySchemaHeader)))
     );
+  }
+
+  #canReveal(text: TextFinder, id: number): boolean {
+    return id !== noSchemaId && this.#schemas.canReveal(id, text);
   }
 
   #hasHeader(start: number, end: number, key: Uint8Array, value?: Uint8Array): boolean {

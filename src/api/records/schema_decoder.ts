@@ -8,9 +8,16 @@ import {
   type SchemaId,
   schemaIdOf,
 } from "../../contracts/log/schema_frame.ts";
-import { attempt, threadLimits, decoderOf, type Outcome } from "../../registry/formats/tasks.ts";
+import {
+  attempt,
+  canDecodingAdd,
+  threadLimits,
+  decoderOf,
+  type Outcome,
+} from "../../registry/formats/tasks.ts";
 import type { StoredRecord } from "../../wire/records.ts";
 import type { Schemas } from "../schemas/serde.ts";
+import type { TextFinder } from "./text_finder.ts";
 import type { Decoded } from "../../record_codec/record_codec.ts";
 
 export class SchemaDecoder {
@@ -18,6 +25,7 @@ export class SchemaDecoder {
   readonly missing = new Set<SchemaId>();
   readonly #schemas: ReadonlyMap<SchemaId, Schemas[number][1]>;
   readonly #decoders = new Map<SchemaId, Outcome<ReturnType<typeof decoderOf>>>();
+  readonly #canAdd = new Map<SchemaId, boolean>();
   #charsLeft = threadLimits.decodedCharsMax;
 
   constructor(schemas: Schemas) {
@@ -38,6 +46,19 @@ export class SchemaDecoder {
     if (!ids.every((id) => this.#schemas.has(id))) for (const id of ids) this.missing.add(id);
   }
 
+  /** Whether decoding with the schema could reveal the task's text, or its ID has yet to be reported missing. */
+  canReveal(id: SchemaId, finder: TextFinder): boolean {
+    const known = this.#canAdd.get(id);
+    if (known !== undefined) return known;
+    const schema = this.#schemas.get(id);
+    if (schema === undefined) return !this.missing.has(id);
+    const isIn = (name: string): boolean => finder.isIn(Buffer.from(name));
+    const outcome = attempt(
+      () => "source" in schema && canDecodingAdd(schema.source, finder.text, isIn),
+    );
+    return this.#canAdd.getOrInsert(id, outcome.kind === "ok" && outcome.value);
+  }
+
   decode(record: StoredRecord, part: RecordPart): Decoded {
     const frame = frameOf(record, part);
     if (frame === null) return null;
@@ -45,15 +66,16 @@ export class SchemaDecoder {
     const schema = this.#schemas.get(id);
     if (schema === undefined) return { error: "the records have too many schemas; request fewer" };
     if ("error" in schema) return schema;
-    const label = schema.id !== undefined && { id: schema.id };
     const decoder = this.#decoders.get(id) ?? attempt(() => decoderOf(schema.source));
     this.#decoders.set(id, decoder);
-    if (decoder.kind === "error") return { ...label, error: `Invalid schema: ${decoder.message}` };
+    const fail = (error: string): Decoded => ({ id: schema.id, error });
+    if (decoder.kind === "error") return fail(`Invalid schema: ${decoder.message}`);
     const json = attempt(() => (this.#charsLeft < 0 ? "" : decoder.value(payloadOf(frame))));
-    if (json.kind === "error") return { ...label, error: json.message };
+    if (json.kind === "error") return fail(json.message);
     this.#charsLeft -= json.value.length;
-    if (this.#charsLeft >= 0) return { ...label, json: json.value };
-    const error = `the records decode to more than ${threadLimits.decodedCharsMax} bytes; request fewer`;
-    return { ...label, error };
+    if (this.#charsLeft >= 0) return { id: schema.id, json: json.value };
+    return fail(
+      `the records decode to more than ${threadLimits.decodedCharsMax} bytes; request fewer`,
+    );
   }
 }

@@ -12,6 +12,7 @@ const shortEscaped = /["\\/\b\f\n\r\t]/;
 const escapeLevelsMax = 3;
 
 export class TextFinder {
+  readonly text: string;
   /** The cases of each character. They are equally long, so "ß" does not match "SS". */
   readonly #characters: readonly (readonly Uint8Array[])[];
   readonly #size: number;
@@ -24,6 +25,7 @@ export class TextFinder {
   readonly #escape: Uint8Array;
 
   constructor(text: string) {
+    this.text = text;
     this.#escape = Buffer.from(shortEscaped.test(text) ? "\\" : "\\u");
     this.#characters = Array.from(text, (char) => {
       const cases = new Set([char, char.toLowerCase(), char.toUpperCase()]);

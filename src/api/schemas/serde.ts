@@ -10,7 +10,9 @@ import {
   frameWithSchemaId,
   noSchemaId,
   payloadOf,
+  type RecordPart,
   type SchemaId,
+  schemaHeaders,
   schemaIdOf,
 } from "../../contracts/log/schema_frame.ts";
 import type { RegistryState } from "../../registry/registry.ts";
@@ -18,7 +20,12 @@ import { Problem } from "../gateway/problems.ts";
 import type { Session } from "../gateway/session.ts";
 import { findReadable } from "./access.ts";
 import { registryOf } from "./loader.ts";
-import type { Decoded } from "../../record_codec/record_codec.ts";
+import {
+  type Decoded,
+  keyColumn,
+  type RecordList,
+  valueColumn,
+} from "../../record_codec/record_codec.ts";
 
 /** What a worker needs to decode the frames with each ID. */
 export type Schemas = readonly (readonly [
@@ -141,24 +148,49 @@ export async function encodeFramed(
   const state = await registry.current();
   const schema = state.requireVersion(subject, requested);
   const { id, version } = schema;
-  const outcomes = (
-    await registry.run(
-      "encode",
-      state.sourceOf(schema),
-      texts.filter((text) => text !== null),
-      message,
-    )
-  ).values();
+  const present = texts.filter((text) => text !== null);
+  const { bytes, ends, failure } = await registry.run(
+    "encode",
+    state.sourceOf(schema),
+    present,
+    message,
+  );
+  // Defaults can make a record far larger than its JSON, and the caller copies it.
+  session.retain(3 * bytes.length);
+  let count = 0;
   const values = texts.map((text, index) => {
-    const outcome = text === null ? undefined : outcomes.next().value;
-    if (outcome === undefined) return null;
-    if (outcome.kind === "ok") {
-      // Defaults can make a record far larger than its JSON, and the caller copies it.
-      session.retain(3 * outcome.value.length);
-      return frameWithSchemaId(id, outcome.value);
-    }
-    const detail = `a record does not match version ${version} of subject "${subject}": ${outcome.message}. Correct it and send it again.`;
+    if (text === null) return null;
+    count += 1;
+    if (count <= ends.length)
+      return frameWithSchemaId(
+        id,
+        bytes.subarray(count === 1 ? 0 : ends[count - 2], ends[count - 1]),
+      );
+    const detail = `a record does not match version ${version} of subject "${subject}": ${failure}. Correct it and send it again.`;
     throw new Problem("invalid-record", detail, { index });
   });
   return { id, version, values };
+}
+
+const decoder = new TextDecoder();
+
+/** Replaces the key or the value of each record, which is JSON. Throws like `encodeFramed`. */
+export async function encodeRecords(
+  session: Session,
+  subject: string,
+  records: RecordList,
+  part: RecordPart,
+): Promise<void> {
+  const column = part === "key" ? keyColumn : valueColumn;
+  const texts = records.partitions.map((_, i) => {
+    const json = records.fieldAt(i, column);
+    return json && decoder.decode(json);
+  });
+  const { values } = await encodeFramed(session, { subject }, texts);
+  records.side.reserve(values.reduce((sum, each) => sum + (each?.length ?? 0), 0));
+  for (const [i, value] of values.entries()) {
+    if (value !== null) records.replaceField(i, column, value);
+    // The header of a consumed record would override the new prefix.
+    records.removeHeaders(i, schemaHeaders[part]);
+  }
 }

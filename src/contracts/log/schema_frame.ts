@@ -52,7 +52,7 @@ export function frameOf(
 
 export function frameWithSchemaId(id: number, payload: Uint8Array): Uint8Array {
   const framed = new Uint8Array(idPrefixBytes + payload.length);
-  new DataView(framed.buffer).setUint32(1, id);
+  for (let i = 1; i < idPrefixBytes; i += 1) framed[i] = id >>> (8 * (idPrefixBytes - 1 - i));
   framed.set(payload, idPrefixBytes);
   return framed;
 }

@@ -1,5 +1,6 @@
 // What the registry needs from a schema format. Every function throws an Error for invalid input.
 
+import type { ByteWriter } from "../../record_codec/byte_writer.ts";
 import { type Incompatibility, registryLimits, type Source } from "../contract.ts";
 
 export interface Description {
@@ -15,14 +16,22 @@ export interface Description {
   readonly defect: string | null;
 }
 
+/** The strings that `decode` can write although the payload does not have them as UTF-8. */
+export interface AddedText {
+  readonly names: readonly string[];
+  /** For converted values, such as base64. Every part of one matches a pattern, or is in the payload. */
+  readonly patterns: readonly RegExp[];
+}
+
 export interface Format<Parsed> {
   parse(source: Source): Parsed;
   describe(parsed: Parsed, text: string): Description;
   compare(reader: Parsed, writer: Parsed): readonly Incompatibility[];
   /** Converts the bytes after the schema ID to one line of JSON. */
   decode(parsed: Parsed, payload: Uint8Array): string;
+  addedText(parsed: Parsed): AddedText;
   /** `message` selects a Protobuf message. The default is the first. */
-  encode(parsed: Parsed, json: string, message: string | null): Uint8Array;
+  encoderOf(parsed: Parsed, message: string | null): (json: string, out: ByteWriter) => void;
 }
 
 export type Outcome<T> =

@@ -24,15 +24,27 @@ export function isObject(value: unknown): value is JsonObject {
   return typeof value === "object" && value !== null && !isArray(value) && !JSON.isRawJSON(value);
 }
 
-/** `toNumber` converts the source text of each number. */
-export function parseJson(text: string, toNumber: (source: string) => unknown = Number): unknown {
+/** `toNumber` converts the source text of each number, which makes parsing several times as slow. */
+export function parseJson(text: string, toNumber?: (source: string) => unknown): unknown {
   const bytes = Buffer.from(text);
   checkDepth(scanner.reset(bytes).measureDepth());
-  if (hasMoreJsonValues(bytes, threadLimits.jsonValuesMax))
-    throw new Error(`it has more than ${threadLimits.jsonValuesMax} values`);
+  const { jsonValuesMax } = threadLimits;
+  if (bytes.length >= jsonValuesMax && hasMoreJsonValues(bytes, jsonValuesMax))
+    throw new Error(`it has more than ${jsonValuesMax} values`);
+  if (toNumber === undefined) return JSON.parse(text);
   return JSON.parse(text, (_key, value: unknown, parsed?: { readonly source: string }) =>
     typeof value === "number" && parsed !== undefined ? toNumber(parsed.source) : value,
   );
+}
+
+/** A number with over 15 characters or an exponent, or a negative zero. It may also match in a string. */
+const unusualNumber = /(?:^|[\s:,[])(?:[-\d.]{16}|(?:[-\d.]+[eE][-+]?\d+|-0[.0]*)(?:[\s,\]}]|$))/;
+/** The other numbers that JSON.stringify would write differently. */
+const paddedNumber = /\.\d*0(?:[\s,\]}]|$)|0\.0{6}/;
+
+/** Like `parseJson`, but it may skip `toNumber` for the numbers that a double is sure to keep. */
+export function parseRecord(text: string, toNumber: (source: string) => unknown): unknown {
+  return parseJson(text, unusualNumber.test(text) ? toNumber : undefined);
 }
 
 /** Replaces the Java-style comments outside strings with spaces. */
@@ -55,15 +67,8 @@ export function stripComments(text: string): string {
 
 /** JSON.stringify writes the numbers of the result exactly as they were. */
 export function parseVerbatim(text: string): unknown {
-  return parseJson(text, (source) => JSON.rawJSON(source));
-}
-
-/** Passes the 64-bit integers that a double would round to `toLong`. */
-export function parseWithLongs(text: string, toLong: (digits: string) => unknown): unknown {
-  return parseJson(text, (source) =>
-    !Number.isSafeInteger(Number(source)) && /^-?\d{16,20}$/.test(source)
-      ? toLong(source)
-      : Number(source),
+  return (paddedNumber.test(text) ? parseJson : parseRecord)(text, (source) =>
+    JSON.rawJSON(source),
   );
 }
 
@@ -79,24 +84,31 @@ export class StringBudget {
 
   /** Decoded text has no lone surrogates, so their escapes are not counted. */
   spend(text: string): string {
-    let chars = this.#chars + text.length;
+    let chars = text.length;
     for (let i = 0; i < text.length; i += 1) {
       const code = text.charCodeAt(i);
       if (code < escapeChars.length) chars += escapeChars[code] ?? 0;
     }
-    if (chars > threadLimits.decodedCharsMax) throw new Error("its JSON is too large");
-    this.#chars = chars;
+    this.spendChars(chars);
     return text;
+  }
+
+  spendChars(count: number): void {
+    this.#chars += count;
+    if (this.#chars > threadLimits.decodedCharsMax) throw new Error("its JSON is too large");
   }
 }
 
 /** Throws instead of building a huge text. */
 export function stringifyBounded(value: unknown): string {
   const budget = new StringBudget();
-  return JSON.stringify(value, (key, each: unknown) => {
-    budget.spend(key);
-    return typeof each === "string" ? budget.spend(each) : each;
-  });
+  const visit = (each: unknown): void => {
+    if (typeof each === "string") budget.spend(each);
+    else if (isArray(each)) each.forEach(visit);
+    else if (isObject(each)) for (const key in each) visit(each[budget.spend(key)]);
+  };
+  visit(value);
+  return JSON.stringify(value);
 }
 
 export function sortKeys(value: unknown): unknown {

@@ -3,7 +3,7 @@
 // limit has stopped applying, so each task bounds its own.
 
 import { heapSize } from "bun:jsc";
-import { noBytes } from "../../base/arrays.ts";
+import { ByteWriter } from "../../record_codec/byte_writer.ts";
 import { abbreviate } from "../../text/abbreviate.ts";
 import { registryLimits, type Source } from "../contract.ts";
 import { avro } from "./avro/avro.ts";
@@ -72,6 +72,41 @@ export function decoderOf(source: Source): (payload: Uint8Array) => string {
   return (payload) => formats[source.schemaType].decode(parsed, payload);
 }
 
+/** What JSON has outside its strings, and the floats that it has as strings. */
+const literals = ["true", "false", "null", "nan", "-infinity"];
+
+/**
+ * Whether the JSON of a payload can have a text, in any case, that the payload has neither as UTF-8 nor
+ * behind a JSON escape. `isIn` says whether a name contains the text. Throws for an invalid schema.
+ */
+export function canDecodingAdd(
+  source: Source,
+  text: string,
+  isIn: (name: string) => boolean,
+): boolean {
+  const { names, patterns } = formats[source.schemaType].addedText(parse(source));
+  // Without these, an occurrence is within one string or outside all. Invalid UTF-8 becomes U+FFFD.
+  if (/["\\\ufffd]/.test(text)) return true;
+  const isToken = (part: string): boolean =>
+    /^[-+.\de]*$/.test(part) || literals.some((each) => each.includes(part));
+  if (
+    text
+      .toLowerCase()
+      .split(/[:,[\]{}]/)
+      .every(isToken)
+  )
+    return true;
+  return patterns.some((each) => each.test(text)) || names.some(isIn);
+}
+
+/** The values that were encoded before the first failure. Value `i` ends at `ends[i]` in `bytes`. */
+export interface Encoded {
+  readonly bytes: Uint8Array;
+  readonly ends: Uint32Array;
+  /** Why the next value has failed. */
+  readonly failure: string | null;
+}
+
 export const tasks = {
   describe,
 
@@ -114,20 +149,30 @@ export const tasks = {
     );
   },
 
-  /** Defaults can make a record far larger than its JSON, so the remaining values can fail for that. */
-  encode(source: Source, values: readonly string[], message: string | null): Outcome<Uint8Array>[] {
+  /** Defaults can make a record far larger than its JSON, so a value can fail for that. */
+  encode(source: Source, values: readonly string[], message: string | null): Encoded {
     const parsed = parse(source);
-    const bytesMax = values.reduce((sum, json) => sum + json.length, threadLimits.decodedCharsMax);
-    let bytes = 0;
-    return values.map((json) =>
-      attempt(() => {
-        const encoded =
-          bytes > bytesMax ? noBytes : formats[source.schemaType].encode(parsed, json, message);
-        bytes += encoded.length;
-        if (bytes <= bytesMax) return encoded;
-        throw new Error(`the request's records encode to more than ${bytesMax} bytes; send fewer`);
-      }),
-    );
+    const chars = values.reduce((sum, json) => sum + json.length, 0);
+    const bytesMax = chars + threadLimits.decodedCharsMax;
+    const out = new ByteWriter(chars);
+    const ends: number[] = [];
+    const outcome = attempt(() => {
+      if (values.length === 0) return;
+      const encode = formats[source.schemaType].encoderOf(parsed, message);
+      for (const json of values) {
+        encode(json, out);
+        if (out.position > bytesMax)
+          throw new Error(
+            `the request's records encode to more than ${bytesMax} bytes; send fewer`,
+          );
+        ends.push(out.position);
+      }
+    });
+    // A view would take its whole buffer along.
+    const bytes = out.bytes.slice(0, ends.at(-1) ?? 0);
+    out.free();
+    const failure = outcome.kind === "ok" ? null : outcome.message;
+    return { bytes, ends: Uint32Array.from(ends), failure };
   },
 };
 

@@ -4,7 +4,7 @@ import { expect, test } from "bun:test";
 import fc from "fast-check";
 import type { Outcome } from "../../../src/registry/formats/tasks.ts";
 import { tasks } from "../../../src/registry/formats/tasks.ts";
-import { record, source } from "./sources.ts";
+import { encode as encodeValue, record, source } from "./sources.ts";
 
 const decimal = (precision: unknown, scale?: number) => ({
   type: "bytes",
@@ -22,7 +22,7 @@ function unwrap<T>([outcome]: Outcome<T>[]): T {
 }
 
 const encode = (schema: unknown, json: string): string =>
-  Buffer.from(unwrap(tasks.encode(source("AVRO", schema), [json], null))).toString("hex");
+  Buffer.from(encodeValue(source("AVRO", schema), json)).toString("hex");
 const decode = (schema: unknown, hex: string): string =>
   unwrap(tasks.decode(source("AVRO", schema), [Buffer.from(hex, "hex")], 1e6));
 

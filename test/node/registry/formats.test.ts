@@ -10,7 +10,7 @@ import type { Source } from "../../../src/registry/contract.ts";
 import { attempt, type Outcome, tasks } from "../../../src/registry/formats/tasks.ts";
 import { compileWithBuf } from "./buf.ts";
 import { jsonCases, protobufCases } from "./rule_cases.ts";
-import { record, source } from "./sources.ts";
+import { encode, record, source } from "./sources.ts";
 
 const protos = join(import.meta.dir, "protos");
 const readProto = (name: string) => source("PROTOBUF", readFileSync(join(protos, name), "utf8"));
@@ -20,8 +20,6 @@ function unwrap<T>([outcome]: Outcome<T>[]): T {
   return outcome.value;
 }
 
-const encode = (schema: Source, json: string, message: string | null = null) =>
-  unwrap(tasks.encode(schema, [json], message));
 const decode = (schema: Source, bytes: Uint8Array) => unwrap(tasks.decode(schema, [bytes], 1e6));
 
 for (const [type, cases] of [

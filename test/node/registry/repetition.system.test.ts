@@ -31,8 +31,8 @@ test("registry: a validator does not repeat a long name for each reference", () 
   const allOf = Array.from({ length: 400 }, () => ({ $ref: "#" }));
   const encode = (key: string) =>
     tasks.encode(source("JSON", { properties: { [key]: { allOf } } }), ["{}"], null);
-  expect(encode("name")).toMatchObject([{ kind: "ok" }]);
-  expect(encode(name)).toMatchObject([{ message: expect.stringContaining("repeats long names") }]);
+  expect(encode("name")).toMatchObject({ failure: null });
+  expect(encode(name)).toMatchObject({ failure: expect.stringContaining("repeats long names") });
 });
 
 test("registry: a validator's code is bounded, however its names are escaped and repeated", () => {
@@ -40,13 +40,13 @@ test("registry: a validator's code is bounded, however its names are escaped and
   const $schema = "https://json-schema.org/draft/2019-09/schema";
   const encode = (properties: object) =>
     tasks.encode(source("JSON", { $schema, $dynamicAnchor: "a", properties }), ["{}"], null);
-  expect(encode({ ["\u2028".repeat(10_000)]: { allOf } })).toMatchObject([
-    { message: expect.stringContaining("repeats long names") },
-  ]);
+  expect(encode({ ["\u2028".repeat(10_000)]: { allOf } })).toMatchObject({
+    failure: expect.stringContaining("repeats long names"),
+  });
   const wide = Array.from({ length: 10_000 }, (_, i) => [`field_${i}`, { type: "string" }]);
-  expect(encode(Object.fromEntries(wide))).toMatchObject([{ kind: "ok" }]);
+  expect(encode(Object.fromEntries(wide))).toMatchObject({ failure: null });
   const commenter = { $id: "*/ throw 1; /*", $dynamicAnchor: "b", type: "string" };
-  expect(encode({ commenter })).toMatchObject([{ kind: "ok" }]);
+  expect(encode({ commenter })).toMatchObject({ failure: null });
 });
 
 test("registry: a comparison replaces a long path before it extends it", () => {
@@ -122,8 +122,8 @@ test("registry: a small memory limit lowers the limits on values and on a valida
       await encode({}, `[${"1,".repeat(300_000)}1]`),
       await encode(repeated, "{}"),
     ]).toMatchObject([
-      [{ message: "it has more than 250000 values" }],
-      [{ message: expect.stringContaining("too large to validate") }],
+      { failure: "it has more than 250000 values" },
+      { failure: expect.stringContaining("too large to validate") },
     ]);
   } finally {
     worker.stop();
@@ -134,10 +134,10 @@ test("registry: defaults cannot make the encoded records of one task exceed a li
   const worker = new SchemaWorker({ memoryLimit: 512 * 1024 * 1024 });
   const fields = [{ name: "a", type: "string", default: name }];
   const schema = source("AVRO", { type: "record", name: "R", fields });
-  const outcomes = await worker.runnerFor("a")("encode", schema, new Array(200).fill("{}"), null);
+  const encoded = await worker.runnerFor("a")("encode", schema, new Array(200).fill("{}"), null);
   worker.stop();
-  expect(outcomes.filter(({ kind }) => kind === "ok")).toHaveLength(167);
-  expect(outcomes.at(-1)).toMatchObject({ message: expect.stringContaining("send fewer") });
+  expect(encoded.ends).toHaveLength(167);
+  expect(encoded.failure).toContain("send fewer");
 });
 
 test("registry: options that ranges repeat are not returned as a huge text or descriptor", () => {

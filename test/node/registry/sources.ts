@@ -1,6 +1,7 @@
 // Builds schemas for the registry's tests.
 
 import type { SchemaType, Source } from "../../../src/registry/contract.ts";
+import { tasks } from "../../../src/registry/formats/tasks.ts";
 
 export function source(
   schemaType: SchemaType,
@@ -91,3 +92,10 @@ export const debeziumEnvelope = {
 export const debeziumEvent =
   '{"before":null,"after":{"db.inventory.products.Value":{"id":9223372036854775807,"price":12345678901234567890.10,"created":{"long":-9007199254740993}}},' +
   '"source":{"connector":"postgresql","snapshot":{"string":"false"},"lsn":null},"op":"c","transaction":{"event.block":{"id":"7","total_order":1}}}';
+
+/** Throws why the value does not match. */
+export function encode(schema: Source, json: string, message: string | null = null): Uint8Array {
+  const { bytes, failure } = tasks.encode(schema, [json], message);
+  if (failure !== null) throw new Error(failure);
+  return bytes;
+}

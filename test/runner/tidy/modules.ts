@@ -27,7 +27,7 @@ export const modules: Readonly<Record<string, readonly string[]>> = {
   admin: [...shared, "wire"],
   client: [...shared, "wire", "admin"],
   mirror: [...shared, "wire", "admin", "client"],
-  registry: shared,
+  registry: [...shared, "record_codec"],
   object_store: [...shared, "platform"],
   // metadata declares the `[kafka]` settings that the server's configuration validates.
   server: [
@@ -118,6 +118,7 @@ const extraEntryFiles = new Set([
   "src/core/controller/offline.ts",
   "src/core/coordinator/groups.ts",
   "src/core/coordinator/transactions.ts",
+  "src/record_codec/byte_writer.ts",
   "src/registry/contract.ts",
   "src/registry/formats/tasks.ts",
   "src/server/config/config_report.ts",

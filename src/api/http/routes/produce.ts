@@ -19,9 +19,8 @@ import type { Gateway } from "../../gateway/gateway.ts";
 import { timeOf } from "../../gateway/positions.ts";
 import { partitionOf, Problem, problemOf } from "../../gateway/problems.ts";
 import type { Session } from "../../gateway/session.ts";
-import { schemaHeaders } from "../../../contracts/log/schema_frame.ts";
 import { headersOfText } from "../../../text/value_type.ts";
-import { encodeFramed } from "../../schemas/serde.ts";
+import { encodeRecords } from "../../schemas/serde.ts";
 import { batchHeaderBytes, batchProducerId } from "../../../wire/batch.ts";
 import { readBody, readTextBody } from "../../gateway/body_reader.ts";
 import { produceNdjson } from "../ndjson.ts";
@@ -257,14 +256,14 @@ async function produceRecords(produce: Produce, isRaw: boolean): Promise<Respons
   const read = mediaType === json ? readTextBody : readBody;
   const body = await (isRaw ? readRawBody(produce) : read(session, request, jsonBytesMax));
   const isCopied = !isRaw && mediaType !== json;
-  let records = new RecordList(isCopied ? undefined : body);
+  const records = new RecordList(isCopied ? undefined : body);
   /** With the body and the query, this distinguishes a retry from another request with the same key. */
   let variant: readonly (string | Uint8Array)[] = [];
   if (isRaw) variant = addRawValue(produce, body, records);
   else if (isCopied) (await import("../msgpack.ts")).parseMsgpackBody(body, records);
   else if ((query.keySubject ?? query.valueSubject) === undefined) parseJsonBody(body, records);
   else {
-    records = await encodeWithSchemas(produce, body, records);
+    await parseWithSchemas(produce, body, records);
     variant = [query.keySubject ?? "", query.valueSubject ?? ""];
   }
   const conditions = conditionsOf(session.caller, request, () => [
@@ -285,30 +284,10 @@ async function produceRecords(produce: Produce, isRaw: boolean): Promise<Respons
 }
 
 /** Replaces the keys or values, which are JSON, with their encoding in a registered schema. */
-async function encodeWithSchemas(
-  { session, query }: Produce,
-  body: Uint8Array,
-  parsed: RecordList,
-): Promise<RecordList> {
+async function parseWithSchemas({ session, query }: Produce, body: Uint8Array, into: RecordList) {
   const parts = (["key", "value"] as const).filter((part) => query[`${part}Subject`] !== undefined);
-  parseJsonBody(body, parsed, Object.fromEntries(parts.map((part) => [part, "json"])));
-  let records = parsed.partitions.map((_, i) => parsed.recordAt(i));
-  for (const part of parts) {
-    const texts = records.map(({ [part]: bytes }) => bytes && Buffer.from(bytes).toString());
-    const subject = query[`${part}Subject`] ?? "";
-    const { values } = await encodeFramed(session, { subject }, texts);
-    records = records.map((record, i) => ({
-      ...record,
-      [part]: values[i],
-      // The header of a consumed record would override the new prefix.
-      headers: record.headers.filter(({ key }) => key !== schemaHeaders[part]),
-    }));
-  }
-  const encoded = new RecordList();
-  encoded.side.reserve(body.length);
-  for (const [i, record] of records.entries()) encoded.add(record, parsed.partitions[i]);
-  Object.assign(encoded.sourceCounts, parsed.sourceCounts);
-  return encoded;
+  parseJsonBody(body, into, Object.fromEntries(parts.map((part) => [part, "json"])));
+  for (const part of parts) await encodeRecords(session, query[`${part}Subject`] ?? "", into, part);
 }
 
 /** The whole body is the value of one record. Returns the names and values of its headers. */

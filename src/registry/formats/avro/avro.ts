@@ -9,11 +9,13 @@ import {
   sortKeys,
   stripComments,
 } from "../json.ts";
-import { decodeAvro, encodeAvro, isInteger, ValueBudget } from "./codec.ts";
 import { compareAvro } from "./compatibility.ts";
+import { addedTextOfAvro, decodeAvro } from "./decoder.ts";
+import { encodeAvro, isInteger } from "./encoder.ts";
 import { resolvedFormOf } from "./equality.ts";
 import { parseAvro } from "./parser.ts";
 import { type AvroSchema, type AvroType, nameOf, primitives } from "./schema.ts";
+import { ValueBudget } from "./value_budget.ts";
 
 /**
  * Writes a valid schema the way Java's `Schema.toString` does: standard attributes first, and names
@@ -130,5 +132,6 @@ export const avro: Format<AvroSchema> = {
   },
   compare: compareAvro,
   decode: decodeAvro,
-  encode: encodeAvro,
+  addedText: addedTextOfAvro,
+  encoderOf: (schema) => (json, out) => encodeAvro(schema, json, out),
 };

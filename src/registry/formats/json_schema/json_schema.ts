@@ -123,13 +123,15 @@ export const jsonSchema: Format<Documents> = {
   },
   compare: compareJsonSchema,
   decode: (_documents, payload) => JSON.stringify(parseVerbatim(decoder.decode(payload))),
-  encode(documents, json) {
-    const validate = validators.get(documents) ?? compile(documents);
-    validators.set(documents, validate);
-    if (validate(parseJson(json))) return new TextEncoder().encode(json);
-    const errors = validate.errors?.slice(0, errorsMax) ?? [];
-    throw new Error(
-      errors.map(({ instancePath, message }) => `#${instancePath} ${message}`).join("; "),
-    );
+  addedText: () => ({ names: [], patterns: [] }),
+  encoderOf(documents) {
+    const validate = validators.getOrInsertComputed(documents, compile);
+    return (json, out) => {
+      if (validate(parseJson(json))) return out.writeText(json);
+      const errors = validate.errors?.slice(0, errorsMax) ?? [];
+      throw new Error(
+        errors.map(({ instancePath, message }) => `#${instancePath} ${message}`).join("; "),
+      );
+    };
   },
 };

@@ -5,14 +5,16 @@ import {
   type DescFile,
   type DescMessage,
   fromBinary,
-  fromJsonString,
+  fromJson,
+  type JsonValue,
+  ScalarType,
   toBinary,
   toJson,
 } from "@bufbuild/protobuf";
-import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
+import { BinaryReader } from "@bufbuild/protobuf/wire";
 import { FileDescriptorProtoSchema } from "@bufbuild/protobuf/wkt";
-import { checkDepth, type Format } from "../format.ts";
-import { parseWithLongs, stringifyBounded } from "../json.ts";
+import { type AddedText, checkDepth, type Format } from "../format.ts";
+import { parseRecord, stringifyBounded } from "../json.ts";
 import { builtinFile } from "./builtins.ts";
 import { compareProtobuf } from "./compatibility.ts";
 import { compileProto, link, type ProtoSchema, type ResolveImport } from "./compile.ts";
@@ -66,6 +68,40 @@ function findMessage({ file, registry }: ProtoSchema, name: string | null): Desc
   throw new Error(`the schema has no message${name === null ? "" : ` named ${name}`}`);
 }
 
+/** Protobuf's JSON takes a 64-bit integer as a string too, which is not rounded. */
+function toNumber(source: string): number | string {
+  const number = Number(source);
+  if (!Number.isFinite(number)) throw new Error(`the number ${source} is out of range`);
+  return !Number.isSafeInteger(number) && /^-?\d{16,20}$/.test(source) ? source : number + 0;
+}
+
+const base64Part = /^[a-z\d+/=]+$/i;
+/** By well-known type: the parts of the text that it becomes. A mask's paths change their case. */
+const convertedParts: ReadonlyMap<string, RegExp> = new Map([
+  ["google.protobuf.Timestamp", /^[-\d:.TZ]+$/i],
+  ["google.protobuf.Duration", /^[-\d.s]+$/i],
+  ["google.protobuf.FieldMask", /./s],
+]);
+
+/** An `Any` or an extension can have every type of the registry. */
+function addedTextOf({ registry }: ProtoSchema): AddedText {
+  const names = ["@type"];
+  const patterns = new Set<RegExp>();
+  for (const type of registry) {
+    const pattern = convertedParts.get(type.typeName);
+    if (pattern !== undefined) patterns.add(pattern);
+    if (type.typeName === "google.protobuf.Any") names.push("value");
+    if (type.kind === "enum")
+      for (const { name, jsonName } of type.values) names.push(name, jsonName);
+    const fields = type.kind === "message" ? type.fields : type.kind === "extension" ? [type] : [];
+    for (const field of fields) {
+      names.push(field.kind === "extension" ? field.jsonName : field.name);
+      if (field.scalar === ScalarType.BYTES) patterns.add(base64Part);
+    }
+  }
+  return { names, patterns: [...patterns] };
+}
+
 export const protobuf: Format<ProtoSchema> = {
   parse({ text, dependencies }) {
     const files = new Map<string, DescFile>();
@@ -93,14 +129,16 @@ export const protobuf: Format<ProtoSchema> = {
     const message = fromBinary(type, payload.subarray(input.pos));
     return stringifyBounded(toJson(type, message, { registry, useProtoFieldName: true }));
   },
-  encode(schema, json, name) {
+  addedText: addedTextOf,
+  encoderOf(schema, name) {
     const type = findMessage(schema, name);
-    const quoted = JSON.stringify(parseWithLongs(json, String));
-    const message = fromJsonString(type, quoted, { registry: schema.registry });
+    const options = { registry: schema.registry };
     const indexes = indexesOf(type);
-    const out = new BinaryWriter();
-    for (const each of indexes.join() === "0" ? [0] : [indexes.length, ...indexes])
-      out.sint32(each);
-    return out.raw(toBinary(type, message)).finish();
+    const prefix = indexes.join() === "0" ? [0] : [indexes.length, ...indexes];
+    return (json, out) => {
+      const message = fromJson(type, parseRecord(json, toNumber) as JsonValue, options); // proof: `toNumber` returns JSON
+      for (const each of prefix) out.writeVarint(each);
+      out.writeBytes(toBinary(type, message));
+    };
   },
 };

@@ -43,8 +43,8 @@ function checkRecords(writer: Texts, records: readonly string[], differences: Di
   const schema = sourceOf(writer.map((text) => text.replaceAll('"decimal"', '"opaque"')));
   for (const base64 of records) {
     const [json] = tasks.decode(schema, [Uint8Array.fromBase64(base64)], 1e7);
-    const [bytes] = json?.kind === "ok" ? tasks.encode(schema, [json.value], null) : [];
-    const [again] = bytes?.kind === "ok" ? tasks.decode(schema, [bytes.value], 1e7) : [];
+    const bytes = json?.kind === "ok" ? tasks.encode(schema, [json.value], null) : undefined;
+    const [again] = bytes?.failure === null ? tasks.decode(schema, [bytes.bytes], 1e7) : [];
     if (
       again?.kind === "ok" &&
       json?.kind === "ok" &&
