@@ -21,120 +21,22 @@ import {
 } from "./start_position.ts";
 import { type Target, withClient } from "./connect.ts";
 import { usageError } from "./command_error.ts";
-import { bytes, count, localTime, parseCount } from "./format.ts";
-import { formatLine, toDisplayText } from "./lines.ts";
+import { bytes, count, parseCount } from "./format.ts";
+import { type Print, printer, type PrintOptions } from "./record_printer.ts";
 import { requirePartition, parseTopicPartition } from "./topic.ts";
-import {
-  type Format,
-  escapeControls,
-  colorize,
-  StatusLine,
-  printMessage,
-  yaml,
-} from "./terminal.ts";
-import { frameOf, schemaIdOf } from "../contracts/log/schema_frame.ts";
+import { type Format, StatusLine, printMessage } from "./terminal.ts";
 import { formatPartitionIds } from "../text/partitions.ts";
 import { createDecoder } from "./schema/serde.ts";
 import { describeBlocked, isSearch, search, type SearchOptions } from "./search.ts";
 
-export interface ConsumeOptions extends SearchOptions {
+export interface ConsumeOptions extends SearchOptions, PrintOptions {
   readonly partition?: string;
   readonly number?: string;
-  readonly format?: string;
-  readonly decode?: boolean;
-  readonly raw?: boolean;
   readonly share?: boolean;
 }
 
-function displayText(bytes: Uint8Array | null): string {
-  return escapeControls(toDisplayText(bytes));
-}
-
-/** Formats records of one partition for output. */
-type Print = (
-  topic: string,
-  partition: number,
-  records: readonly ConsumedRecord[],
-) => string | Uint8Array;
 /** Like `Print`, but it may first have to look up a schema. */
 type Render = (...of: Parameters<Print>) => ReturnType<Print> | Promise<ReturnType<Print>>;
-type PrintOne = (topic: string, partition: number, record: ConsumedRecord) => string;
-
-/** The `--format` specifiers, which match kcat's. */
-const specifiers: ReadonlyMap<string, PrintOne> = new Map<string, PrintOne>([
-  ["%t", (topic) => topic],
-  ["%p", (_topic, partition) => String(partition)],
-  ["%o", (_topic, _partition, { offset }) => String(offset)],
-  ["%k", (_topic, _partition, { key }) => displayText(key)],
-  ["%s", (_topic, _partition, { value }) => displayText(value)],
-  ["%T", (_topic, _partition, { timestamp }) => String(timestamp)],
-  ["%h", (_topic, _partition, { headers }) => formatHeaders(headers)],
-  ["%%", () => "%"],
-]);
-
-function formatHeaders(headers: ConsumedRecord["headers"]): string {
-  return headers.map(({ key, value }) => `${escapeControls(key)}=${displayText(value)}`).join(",");
-}
-
-function template(text: string): PrintOne {
-  const parts = text
-    .replaceAll("\\n", "\n")
-    .replaceAll("\\t", "\t")
-    .split(/(%[a-zA-Z%])/)
-    .map((part, index): PrintOne => {
-      // `split` puts the captured specifiers at odd indexes.
-      const isSpecifier = index % 2 === 1;
-      const print = isSpecifier ? specifiers.get(part) : () => part;
-      if (print !== undefined) return print;
-      const known = [...specifiers.keys()].join(", ");
-      throw usageError(`unknown --format specifier "${part}"`, `use one of ${known}`);
-    });
-  return (...of) => parts.map((print) => print(...of)).join("");
-}
-
-function printer(format: Format, options: ConsumeOptions): Print {
-  if (options.raw === true) return (_topic, _partition, records) => rawLines(records);
-  const one = recordPrinter(format, options);
-  return (topic, partition, records) =>
-    records.map((record) => one(topic, partition, record)).join("");
-}
-
-/** The exact value bytes, one per line, as `pyralog produce` reads them. */
-function rawLines(records: readonly ConsumedRecord[]): Uint8Array {
-  const size = records.reduce((sum, { value }) => sum + (value?.length ?? 0) + 1, 0);
-  const lines = Buffer.allocUnsafe(size);
-  let at = 0;
-  for (const { value } of records) {
-    if (value !== null) lines.set(value, at);
-    at += value?.length ?? 0;
-    lines[at] = 0x0a;
-    at += 1;
-  }
-  return lines;
-}
-
-function recordPrinter(format: Format, options: ConsumeOptions): PrintOne {
-  if (options.format !== undefined) return template(options.format);
-  if (format === "json") return (...of) => `${formatLine(...of)}\n`;
-  if (format === "yaml") {
-    return (...of) => `---\n${yaml(JSON.parse(formatLine(...of)))}\n`;
-  }
-  let canHint = options.decode !== true;
-  return (topic, partition, record) => {
-    const frame = canHint ? frameOf(record, "value") : null;
-    // A small big-endian number also starts with zeros.
-    if (frame !== null && schemaIdOf(frame) !== 0) {
-      canHint = false;
-      printMessage("the values seem to have a schema ID; --decode prints them as JSON");
-    }
-    const selection = `${format === "wide" ? `${topic}/` : ""}${partition}@${record.offset}`;
-    const headers =
-      format === "wide" && record.headers.length > 0 ? `  ${formatHeaders(record.headers)}` : "";
-    const value = record.value === null ? colorize("red", "(null)") : displayText(record.value);
-    const key = colorize("cyan", displayText(record.key));
-    return `${colorize("dim", `${localTime(record.timestamp)}  ${selection}`)}  ${key}  ${value}${headers}\n`;
-  };
-}
 
 export async function consume(
   target: Target,

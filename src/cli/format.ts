@@ -26,14 +26,21 @@ export function milliseconds(value: number): string {
 
 /** Local time, such as "10:00:00.112" today and "2026-01-31 10:00:00.112" on another day. */
 export function localTime(timestamp: number): string {
-  const date = new Date(timestamp);
-  if (timestamp < 0 || Number.isNaN(date.getTime())) return "--:--:--.---";
+  if (timestamp < 0 || Number.isNaN(new Date(timestamp).getTime())) return "--:--:--.---";
+  const second = Math.floor(timestamp / 1000);
+  if (second !== lastSecond.second) lastSecond = { second, text: localSecond(new Date(timestamp)) };
+  return `${lastSecond.text}.${String(Math.floor(timestamp) - 1000 * second).padStart(3, "0")}`;
+}
+
+/** Consecutive records mostly have times within one second, whose date is slow to format. */
+let lastSecond = { second: -1, text: "" };
+
+function localSecond(date: Date): string {
   const two = (value: number): string => String(value).padStart(2, "0");
-  const clock = [date.getHours(), date.getMinutes(), date.getSeconds()].map(two).join(":");
   const dayOf = (each: Date): string =>
-    [each.getFullYear(), each.getMonth() + 1, each.getDate()].map(two).join("-");
+    `${each.getFullYear()}-${two(each.getMonth() + 1)}-${two(each.getDate())}`;
   const day = dayOf(date) === dayOf(new Date()) ? "" : `${dayOf(date)} `;
-  return `${day}${clock}.${String(date.getMilliseconds()).padStart(3, "0")}`;
+  return `${day}${two(date.getHours())}:${two(date.getMinutes())}:${two(date.getSeconds())}`;
 }
 
 /** "1KiB", "64k", "100". */

@@ -46,7 +46,8 @@ describe("cli: lines", () => {
     const lines = ["\xef\xbb\xbfeins\r", "zwölf", "", "\xff\xfe\x01", "last ü"];
     for (let size = 1; size <= text.length; size += 1) {
       const found = [];
-      for await (const line of splitLines(chunksOf(text, size))) found.push(Buffer.from(line));
+      for await (const lines of splitLines(chunksOf(text, size)))
+        for (const line of lines) found.push(Buffer.from(line));
       expect(found).toEqual(lines.map((each) => Buffer.from(each, "latin1")));
     }
   });
@@ -60,7 +61,7 @@ describe("cli: lines", () => {
       if (!over) setImmediate(turn);
     };
     setImmediate(turn);
-    for await (const _ of splitLines(chunksOf(text, text.length))) lines += 1;
+    for await (const each of splitLines(chunksOf(text, text.length))) lines += each.length;
     over = true;
     expect(lines).toBe(200_000);
     expect(turns).toBeGreaterThanOrEqual(10);

@@ -20,12 +20,6 @@ import { CommandError, CommandExit } from "./command_error.ts";
 import { tmpdir } from "node:os";
 import { Utf8Stream } from "../text/decode.ts";
 
-/** Returns the text, or hexadecimal digits for binary data. */
-export function toDisplayText(bytes: Uint8Array | null): string {
-  if (bytes === null) return "";
-  return decodeUtf8(bytes) ?? `0x${Buffer.from(bytes).toString("hex")}`;
-}
-
 /** A line to look at. It leaves out a header that only says that text which is not JSON is a string. */
 export function formatLine(topic: string, partition: number, record: ConsumedRecord): string {
   const { value, headers } = record;
@@ -75,11 +69,14 @@ export function loadParser(): void {
   );
 }
 
-/** @throws CommandError that names the line. */
+const exportOptions = { isExport: true };
+const list = new RecordList();
+
+/** The record's bytes are valid until the next call. @throws CommandError that names the line. */
 export function parseLine(line: Uint8Array, location: string): LineRecord {
-  const list = new RecordList(line);
+  list.truncate(0, 0);
   try {
-    parseJsonRecord(line, list, { isExport: true });
+    parseJsonRecord(line, list, exportOptions);
   } catch (error) {
     if (!(error instanceof RecordError)) throw error;
     throw new CommandError(
@@ -89,9 +86,11 @@ export function parseLine(line: Uint8Array, location: string): LineRecord {
     );
   }
   const { key, value, headers, timestamp } = list.recordAt(0);
-  const [partition = unset] = list.partitions;
+  const partition = list.partitions[0] ?? unset;
   return {
-    ...{ key, value, headers: headers.map((each) => [each.key, each.value]) },
+    key,
+    value,
+    headers: headers.map((each) => [each.key, each.value]),
     partition: partition === unset ? null : partition,
     partitionCount: list.sourceCounts[0] ?? null,
     timestamp: timestamp === unset ? null : timestamp,
@@ -120,24 +119,29 @@ const newline = 0x0a;
 const yieldBytes = 65_536;
 
 /**
- * Splits a stream into lines without their newline. The lines may be views of the stream's chunks.
+ * Splits a stream into lines without their newline. It yields those that have arrived together, because a
+ * promise costs more than a short line does. The lines may be views of the stream's chunks.
  */
-export async function* splitLines(stream: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
-  let partial: Uint8Array[] = [];
+export async function* splitLines(stream: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array[]> {
+  const partial: Uint8Array[] = [];
   let bytesSinceYield = 0;
-  for await (const chunk of stream) {
+  for await (const source of stream) {
+    // `subarray` is much slower on a Buffer than on a plain Uint8Array.
+    const chunk = new Uint8Array(source.buffer, source.byteOffset, source.length);
+    let lines: Uint8Array[] = [];
     let start = 0;
     for (let end = chunk.indexOf(newline); end >= 0; end = chunk.indexOf(newline, start)) {
       const rest = chunk.subarray(start, end);
-      yield partial.length === 0 ? rest : Buffer.concat([...partial, rest]);
-      partial = [];
+      lines.push(partial.length === 0 ? rest : Buffer.concat([...partial.splice(0), rest]));
       bytesSinceYield += end + 1 - start;
       start = end + 1;
       if (bytesSinceYield < yieldBytes) continue;
-      bytesSinceYield = 0;
+      yield lines;
+      [lines, bytesSinceYield] = [[], 0];
       await setImmediate();
     }
     if (start < chunk.length) partial.push(chunk.subarray(start));
+    if (lines.length > 0) yield lines;
   }
-  if (partial.length > 0) yield Buffer.concat(partial);
+  if (partial.length > 0) yield [Buffer.concat(partial)];
 }

@@ -183,13 +183,14 @@ class Source {
     const chunks = reader && this.#chunks(reader);
     const all =
       chunks === null
-        ? this.#values.map((each) => encoder.encode(each))
+        ? [this.#values.map((each) => encoder.encode(each))]
         : splitLines(isText ? utf8Chunks(chunks, "standard input") : chunks);
-    for await (const line of all) {
-      if (this.failure !== null) return;
-      this.lineCount += 1;
-      yield split(isText ? textOf(line, this.lineCount) : line, this.lineCount);
-    }
+    for await (const lines of all)
+      for (const line of lines) {
+        if (this.failure !== null) return;
+        this.lineCount += 1;
+        yield split(isText ? textOf(line, this.lineCount) : line, this.lineCount);
+      }
   }
 
   async *#chunks(reader: ReadableStreamDefaultReader<Uint8Array>): AsyncGenerator<Uint8Array> {

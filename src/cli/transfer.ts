@@ -4,7 +4,7 @@
 import { createReadStream, createWriteStream, statSync } from "node:fs";
 import { finished } from "node:stream/promises";
 import { setTimeout as sleep } from "node:timers/promises";
-import { type Client, type PartitionId, Time } from "../client/client.ts";
+import { type Client, type OutgoingRecord, type PartitionId, Time } from "../client/client.ts";
 import {
   describeCounts,
   keepsPartition,
@@ -38,6 +38,7 @@ export interface ExportOptions {
 const transactionPollMs = 200;
 /** An import awaits a record that is this much older than all that it has awaited before. */
 const ageStepMs = 3_600_000;
+const readBytesMax = 1024 * 1024;
 
 function rate(records: number, startedMs: number): string {
   return `${count((records / Math.max(1, performance.now() - startedMs)) * 1000)}/s`;
@@ -180,7 +181,11 @@ function openSource(file: string | undefined): Source {
   if (found === undefined)
     throw new CommandError(CommandExit.notFound, `file ${file} does not exist`);
   if (!found.isFile()) throw new CommandError(CommandExit.failed, `${file} is not a regular file`);
-  return { name: file, stream: createReadStream(file), bytes: found.size };
+  return {
+    name: file,
+    stream: createReadStream(file, { highWaterMark: readBytesMax }),
+    bytes: found.size,
+  };
 }
 
 /** Decides whether the records of an import keep their partitions. */
@@ -214,11 +219,12 @@ class Partitioner {
   async scan(): Promise<void> {
     let [number, highest] = [0, 0];
     const { name, stream } = openSource(this.#file);
-    for await (const line of splitLines(utf8Chunks(stream, name))) {
-      number += 1;
-      if (afterWhitespace(line, 0) < line.length)
-        highest = Math.max(highest, parseLine(line, `${name}:${number}`).partition ?? 0);
-    }
+    for await (const lines of splitLines(utf8Chunks(stream, name)))
+      for (const line of lines) {
+        number += 1;
+        if (afterWhitespace(line, 0) < line.length)
+          highest = Math.max(highest, parseLine(line, `${name}:${number}`).partition ?? 0);
+      }
     this.#countInFile = highest + 1;
   }
 
@@ -241,6 +247,20 @@ class Partitioner {
     requirePartition(this.#topic, this.#targetCount, partition);
     return partition;
   }
+}
+
+function outgoingOf(topic: string, record: LineRecord, partition: number | null): OutgoingRecord {
+  const { key, value, headers, timestamp } = record;
+  const outgoing: { -readonly [K in keyof OutgoingRecord]: OutgoingRecord[K] } = {
+    topic,
+    key,
+    value,
+    headers,
+  };
+  // Spreading them in would take longer than parsing the line.
+  if (timestamp !== null) outgoing.timestamp = timestamp;
+  if (partition !== null) outgoing.partition = partition;
+  return outgoing;
 }
 
 export async function importTopic(
@@ -279,36 +299,32 @@ export async function importTopic(
         const chunks = utf8Chunks(source.stream, source.name, (more) => {
           readBytes += more;
         });
-        for await (const line of splitLines(chunks)) {
-          number += 1;
-          if (afterWhitespace(line, 0) === line.length) continue;
-          const record = parseLine(line, `${source.name}:${number}`);
-          if (partitioner.needsScan(record)) await partitioner.scan();
-          const keep = partitioner.partitionOf(record);
-          producer.enqueue(
-            {
-              topic,
-              key: record.key,
-              value: record.value,
-              headers: record.headers,
-              ...(record.timestamp === null ? {} : { timestamp: record.timestamp }),
-              ...(keep === null ? {} : { partition: keep }),
-            },
-            onDelivery,
-          );
-          // If it has expired, no later line may be stored: the user's next attempt would repeat that line.
-          if (record.timestamp !== null && record.timestamp < oldestAwaited - ageStepMs) {
-            oldestAwaited = record.timestamp;
-            await producer.flush();
-          }
-          await producer.waitForCapacity();
-          if (failure !== null) break;
-          if (number % 1000 === 0) {
-            bar.update(
-              readBytes,
-              `${count(delivered)} records · ${bytes(readBytes)} · ${rate(delivered, startedMs)}`,
+        for await (const lines of splitLines(chunks)) {
+          for (const line of lines) {
+            number += 1;
+            if (afterWhitespace(line, 0) === line.length) continue;
+            let record = parseLine(line, `${source.name}:${number}`);
+            if (partitioner.needsScan(record)) {
+              await partitioner.scan();
+              record = parseLine(line, `${source.name}:${number}`);
+            }
+            producer.enqueue(
+              outgoingOf(topic, record, partitioner.partitionOf(record)),
+              onDelivery,
             );
+            // If it has expired, no later line may be stored: the user's next attempt would repeat that line.
+            if (record.timestamp !== null && record.timestamp < oldestAwaited - ageStepMs) {
+              oldestAwaited = record.timestamp;
+              await producer.flush();
+            }
+            if (!producer.hasCapacity) await producer.waitForCapacity();
+            if (failure !== null) break;
           }
+          if (failure !== null) break;
+          bar.update(
+            readBytes,
+            `${count(delivered)} records · ${bytes(readBytes)} · ${rate(delivered, startedMs)}`,
+          );
         }
       } catch (error) {
         failure ??= error instanceof Error ? error : new Error(String(error));
