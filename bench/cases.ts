@@ -7,6 +7,7 @@ import { benchCoordinator } from "./cases/coordinator.ts";
 import { benchCrash, crashWorkloads } from "./cases/crash.ts";
 import { benchEngine } from "./cases/engine.ts";
 import { benchFailover } from "./cases/failover.ts";
+import { benchFeatures, featureWorkloads } from "./cases/features.ts";
 import { benchHttp } from "./cases/http.ts";
 import { benchLatency } from "./cases/latency.ts";
 import { benchLeaderDisk } from "./cases/leader_disk.ts";
@@ -206,6 +207,12 @@ export const cases: Readonly<Record<string, Case>> = {
     run: benchHttp,
     workloads: Object.keys(httpLoads),
     nodes: [1, 3],
+    vs: ["baseline"],
+  },
+  features: {
+    description: "CPU of records with a schema, listings, consume and import, beside their floors",
+    run: benchFeatures,
+    workloads: Object.keys(featureWorkloads),
     vs: ["baseline"],
   },
 };
