@@ -6,6 +6,7 @@ export * from "./configs.ts";
 export * from "./delays.ts";
 export * from "./dead_letters.ts";
 export * from "./endpoint.ts";
+export * from "./group_listing.ts";
 export * from "./groups.ts";
 export * from "./hanging_transactions.ts";
 export * from "./health.ts";

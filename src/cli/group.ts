@@ -29,9 +29,9 @@ export async function list(target: Target, format: Format): Promise<void> {
   await withClient(target, async (client) => {
     const { groups } = client.admin;
     try {
-      const rows = [];
-      for (const summary of await groups.list())
-        rows.push({ ...summary, lag: totalLag(await groups.lag(summary.group)) });
+      const all = await groups.list();
+      const lags = await groups.lags(all.map(({ group }) => group));
+      const rows = all.map((each) => ({ ...each, lag: totalLag(lags.get(each.group) ?? []) }));
       await showGroups(format, rows);
     } catch (error) {
       // Skip the lag, which would need the unreachable nodes.

@@ -93,8 +93,10 @@ export async function list(
       client.admin.replicationFactors(chosen),
       client.admin.stripeWidths(chosen),
     ]);
-    const sizeOf = Map.groupBy(sizes, key);
+    const sizesOf = Map.groupBy(sizes, ({ topic }) => topic);
     const rows = chosen.map(({ name, partitions, topicId, internal: isInternal }, i): Summary => {
+      const own = sizesOf.get(name) ?? [];
+      const replicasOf = Map.groupBy(own, ({ partition }) => partition);
       const counted = partitions.map(({ partition }) =>
         offsets.get(key({ topic: name, partition })),
       );
@@ -108,11 +110,10 @@ export async function list(
         ),
         bytes: partitions.reduce(
           (sum, { partition }) =>
-            sum +
-            partitionBytes(sizeOf.get(key({ topic: name, partition })), widths[i]?.[partition]),
+            sum + partitionBytes(replicasOf.get(partition), widths[i]?.[partition]),
           0,
         ),
-        totalBytes: sizes.reduce((sum, each) => sum + (each.topic === name ? each.bytes : 0), 0),
+        totalBytes: own.reduce((sum, each) => sum + each.bytes, 0),
         id: topicId,
         internal: isInternal,
       };

@@ -112,6 +112,16 @@ export class Groups {
     return admin.computeLag(committed, assigned, (all) => this.#endsOf(all));
   }
 
+  /** Like `lag` for each of the groups, with a few requests for every hundred of them. */
+  async lags(groups: readonly string[]): Promise<ReadonlyMap<string, readonly GroupLag[]>> {
+    const wanted = new Set(groups);
+    const pending = await this.#network.eachNode((node) => admin.listPendingLags(node, wanted));
+    const lags = await admin.computeLags(pending.flat(), (all) => this.#endsOf(all));
+    // This follows a coordinator that has moved, or throws the group's error.
+    for (const group of wanted) if (!lags.has(group)) lags.set(group, await this.lag(group));
+    return lags;
+  }
+
   /** Like `lag`, with its age, trend and causes. For Apache Kafka, these are null or empty. */
   explainLag(group: GroupDescription): Promise<admin.LagReport> {
     return admin.explainLag(this.#network, group, (all) => this.#endsOf(all));

@@ -208,6 +208,16 @@ export class RequestScope {
     this.#retained.resize(total);
   }
 
+  /** Charges what `work` retains only until it ends. Nothing else may retain memory meanwhile. */
+  async retainDuring<T>(work: () => Promise<T>): Promise<T> {
+    const { amount } = this.#retained;
+    try {
+      return await work();
+    } finally {
+      if (!this.#isReleased) this.#retained.resize(amount);
+    }
+  }
+
   /**
    * A session that outlasts a request calls this at its start. The charge stays while requests to the
    * broker are in flight, which a route leaves behind with acks=none, or if one of several fails.

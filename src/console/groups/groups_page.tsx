@@ -1,11 +1,11 @@
 // The list of consumer groups. The listing has the lag of all groups. A diagnosis takes several
-// requests, so only the visible rows load theirs, unless the table is sorted by it.
+// requests within the cluster, so only the visible rows load theirs, unless the table is sorted by it.
 
 import type { ComponentChildren } from "preact";
 import { Plus } from "lucide-preact";
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { useList, usePolled } from "../api/queries.ts";
-import { type ItemOf, type Output, request } from "../api/request.ts";
+import { type ItemOf, request, requestAll } from "../api/request.ts";
 import type { Column } from "../ui/columns.tsx";
 import { contains, largeCount, plural, unknown } from "../ui/format.ts";
 import { Action, SearchBox } from "../ui/forms.tsx";
@@ -17,7 +17,7 @@ import { behind, findingTitles } from "./lag.ts";
 import { QueueForm } from "./queue_form.tsx";
 
 type Group = ItemOf<"GET /v1/groups">;
-type Report = Output<"GET /v1/groups/:group/lag">;
+type Report = NonNullable<Group["diagnosis"]>;
 
 interface Diagnosis {
   readonly tone: Tone;
@@ -47,8 +47,8 @@ function diagnoseListing({ lag, type, state }: Group): Diagnosis | null {
   return state === "Empty" ? { tone: "good", label: "Caught up", seconds: 0 } : null;
 }
 
-function diagnoseReport(report: Report): Diagnosis {
-  const { causes, warnings, trend, lag, seconds, items, queue } = report;
+function diagnoseReport(report: Report, row: Group): Diagnosis {
+  const { causes, warnings, trend, lag, seconds, queue } = report;
   const [first] = [...warnings, ...causes];
   if (first !== undefined) {
     const tone = warnings.length > 0 || first.code === "unavailable-partition" ? "bad" : "warn";
@@ -58,12 +58,31 @@ function diagnoseReport(report: Report): Diagnosis {
   if (queue?.inFlight) return { tone: "good", label: "Running jobs", seconds };
   if (queue?.waiting) return { tone: "neutral", label: "Jobs waiting", seconds };
   if (trend !== null) return { ...trends[trend], seconds };
-  const hasOffsets = items.some(({ committed }) => committed !== null);
+  const hasOffsets = row.lag?.topics.length !== 0;
   return { tone: "neutral", label: hasOffsets ? "Has unread records" : "No offsets", seconds };
 }
 
-async function loadDiagnosis({ group }: Group, signal: AbortSignal): Promise<Diagnosis> {
-  return diagnoseReport(await request("GET /v1/groups/:group/lag", { params: { group } }, signal));
+async function loadDiagnosis(row: Group, signal: AbortSignal): Promise<Diagnosis> {
+  const params = { group: row.group };
+  return diagnoseReport(await request("GET /v1/groups/:group/lag", { params }, signal), row);
+}
+
+/** Keeps a request short although each of its groups may need the disk. */
+const reportsPerPage = 200;
+/** By the signal of one sort. */
+const allReports = new WeakMap<AbortSignal, Promise<Map<string, Report | undefined>>>();
+
+async function loadAllReports(signal: AbortSignal) {
+  const query = { diagnose: true, limit: reportsPerPage };
+  const groups = await requestAll("GET /v1/groups", { query }, signal);
+  return new Map(groups.map(({ group, diagnosis }) => [group, diagnosis]));
+}
+
+async function diagnoseForSort(row: Group, signal: AbortSignal): Promise<Diagnosis> {
+  const reports = allReports.get(signal) ?? loadAllReports(signal);
+  allReports.set(signal, reports);
+  const report = (await reports).get(row.group);
+  return report === undefined ? loadDiagnosis(row, signal) : diagnoseReport(report, row);
 }
 
 function Diagnosed({
@@ -90,7 +109,7 @@ function diagnosed(
     isLargestFirst: true,
     cell: (row) => <Diagnosed row={row} show={show} />,
     loadSortKey: async (row, signal) =>
-      keyOf(diagnoseListing(row) ?? (await loadDiagnosis(row, signal))),
+      keyOf(diagnoseListing(row) ?? (await diagnoseForSort(row, signal))),
   };
 }
 

@@ -66,7 +66,7 @@ const samples: Partial<Record<keyof typeof routeRules, Sample | Sample[]>> = {
   // A login is no link. test/node/http/links.test.ts covers this route.
   "GET /links/records": { status: 401 },
   "GET /v1/mirrors": { needs: [] },
-  "GET /v1/groups": [listing("Group"), { ...listing("Group"), query: "lag=true" }],
+  "GET /v1/groups": [listing("Group"), { ...listing("Group"), query: "lag=true&diagnose=true" }],
   "GET /v1/topics/:topic/groups": listing("Group"),
   "GET /": { status: 404 },
   "GET /console/assets/:file": { params: { file: "console.css" } },

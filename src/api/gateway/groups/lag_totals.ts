@@ -2,12 +2,12 @@
 
 import {
   describeShareProgress,
+  fetchOffsetsOfGroups,
   type GroupSummary,
   type PartitionId,
   PartitionMap,
 } from "../../../admin/admin.ts";
-import { ErrorCode } from "../../../base/error_code.ts";
-import { type NodeId, partitionIndex } from "../../../base/ids.ts";
+import { partitionIndex } from "../../../base/ids.ts";
 import { gatewayElementBytes } from "../../../limits/limits.ts";
 import { type NodePoll, pollNodes } from "../node_poll.ts";
 import { Problem } from "../problems.ts";
@@ -20,11 +20,6 @@ interface LagTotal {
   readonly uncountedPartitions: number;
   readonly unavailablePartitions: number;
 }
-
-/** Bounds the offsets in one response, and the time that a coordinator takes to collect them. */
-const groupsPerRequest = 100;
-/** Later versions of OffsetFetch identify topics by ID. */
-const namedTopicsVersion = 9;
 
 /** The high watermark is null if no leader has reported it. */
 type Ends = PartitionMap<{ readonly end: number | null; readonly isUnavailable: boolean }>;
@@ -45,8 +40,16 @@ export async function collectLagTotals(
   const listings = await poll.request("ListGroups", () => ({ statesFilter: [], typesFilter: [] }));
   for (const { node, response } of listings) {
     const ids = response.groups.map(({ groupId }) => groupId).filter((id) => wanted.has(id));
-    for (let i = 0; i < ids.length; i += groupsPerRequest) {
-      const committed = await fetchOffsets(poll, node, ids.slice(i, i + groupsPerRequest));
+    const pages = fetchOffsetsOfGroups(ids, async (body, version) => {
+      const [result] = await poll.request(
+        "OffsetFetch",
+        () => body,
+        (each) => each === node,
+        version,
+      );
+      return result?.response;
+    });
+    for await (const committed of pages) {
       const names = new Set([...committed.values()].flat().map(({ topic }) => topic));
       const added = [...names]
         .filter((topic) => !writtenCounts.has(topic))
@@ -85,27 +88,6 @@ export async function collectLagTotals(
     );
   }
   return totals;
-}
-
-async function fetchOffsets(poll: NodePoll, coordinator: NodeId, ids: readonly string[]) {
-  const groups = ids.map((groupId) => ({ groupId, memberId: null, memberEpoch: -1, topics: null }));
-  const [result] = await poll.request(
-    "OffsetFetch",
-    () => ({ groupId: "", topics: [], groups, requireStable: false }),
-    (node) => node === coordinator,
-    namedTopicsVersion,
-  );
-  const found = result?.response.groups.filter(({ errorCode }) => errorCode === ErrorCode.NONE);
-  return new Map(
-    found?.map(({ groupId, topics }) => [
-      groupId,
-      topics.flatMap(({ name: topic, partitions }) =>
-        partitions.flatMap(({ partitionIndex: partition, committedOffset: offset }) =>
-          offset < 0 ? [] : { topic, partition, offset },
-        ),
-      ),
-    ]),
-  );
 }
 
 /** Requests the ends that are not known yet. A partition that no longer exists gets no entry. */

@@ -58,13 +58,6 @@ import {
   type PartitionId,
 } from "../../../admin/admin.ts";
 
-const groupListing = model("GroupListing", {
-  group: Type.String(),
-  state: Type.String({ examples: ["Stable"] }),
-  type: Type.String({ examples: ["classic"] }),
-  protocol: Type.String({ examples: ["consumer"] }),
-  lag: groupLagTotal,
-});
 const groupDescription = model("GroupDescription", {
   group: Type.String(),
   state: Type.String(),
@@ -154,6 +147,28 @@ const lagReport = model("GroupLag", {
   queue,
   items: Type.Array(model("PartitionLag", { ...partitionLag.properties, seconds, queue })),
 });
+const briefFindings = Type.Array(
+  model("LagFindingBrief", Type.Pick(finding, ["code", "reason"]).properties),
+);
+const diagnosis = model(
+  "GroupDiagnosis",
+  {
+    ...Type.Pick(lagReport, ["lag", "seconds", "trend", "queue"]).properties,
+    causes: briefFindings,
+    warnings: briefFindings,
+  },
+  {
+    description: "Only with diagnose=true. If it is missing, the group's lag report has the error.",
+  },
+);
+const groupListing = model("GroupListing", {
+  group: Type.String(),
+  state: Type.String({ examples: ["Stable"] }),
+  type: Type.String({ examples: ["classic"] }),
+  protocol: Type.String({ examples: ["consumer"] }),
+  lag: groupLagTotal,
+  diagnosis: Type.Optional(diagnosis),
+});
 const deadLetters = model("DeadLetters", {
   topic: nullable(Type.String(), "null if the queue drops failed jobs."),
   count: Type.Integer({
@@ -233,16 +248,46 @@ async function withExistingPartitions(
   return { ...group, members };
 }
 
-async function explain(session: Session, group: string): Promise<Response> {
+async function reportOf(session: Session, group: string) {
   // The partitions stay reserved during a pause, which bounds the reports that wait.
   const pause = () => session.nextSlice();
-  const { partitions, ...report } = await explainLag(
+  return explainLag(
     session,
     await withExistingPartitions(session, await describe(session, group)),
     (all) => listEndOffsets(session, all),
     { admit: (count) => session.retain(count * lagPartitionBytes), pause },
   );
-  await pause();
+}
+
+/** A report mostly waits for other nodes and for the disk. */
+const reportsAtOnce = 8;
+
+async function withDiagnoses<T extends GroupSummary>(session: Session, groups: readonly T[]) {
+  const brief = ({ code, reason }: Static<typeof finding>) => ({ code, reason });
+  const diagnose = async (each: T): Promise<T & { diagnosis?: Static<typeof diagnosis> }> => {
+    try {
+      const { lag, seconds, trend, queue, causes, warnings } = await reportOf(session, each.group);
+      const findings = { causes: causes.map(brief), warnings: warnings.map(brief) };
+      return { ...each, diagnosis: { lag, seconds, trend, ...(queue && { queue }), ...findings } };
+    } catch (error) {
+      session.checkAccess();
+      if (error instanceof Problem) return each;
+      throw error;
+    }
+  };
+  const all = [];
+  for (let i = 0; i < groups.length; i += reportsAtOnce) {
+    const some = groups.slice(i, i + reportsAtOnce);
+    const diagnosed = await session.retainDuring(() => Promise.all(some.map(diagnose)));
+    session.retain(JSON.stringify(diagnosed).length);
+    all.push(...diagnosed);
+  }
+  return all;
+}
+
+async function explain(session: Session, group: string): Promise<Response> {
+  const { partitions, ...report } = await reportOf(session, group);
+  await session.nextSlice();
   const items = partitions.map(({ topic, partition, offset, end, lag, seconds, queue }) => {
     const item = { topic, partition, committed: offset, end, lag, seconds };
     return queue === undefined ? item : { ...item, queue };
@@ -307,9 +352,8 @@ export function groupRoutes(gateway: Gateway) {
       "/v1/groups",
       async ({ session, query }) => {
         const page = paginate(await listAllGroups(session), ({ group }) => group, query);
-        return query.lag === true
-          ? { ...page, items: await withLagTotals(session, page.items) }
-          : page;
+        const items = query.lag === true ? await withLagTotals(session, page.items) : page.items;
+        return { ...page, items: query.diagnose ? await withDiagnoses(session, items) : items };
       },
       {
         detail: {
@@ -319,7 +363,16 @@ export function groupRoutes(gateway: Gateway) {
             "A group is a set of consumers that share the records of a topic and remember their progress. Only the groups that the caller may describe are listed, without those that store the progress of a queue's redrives.",
         },
         transform: parseIntegers("limit"),
-        query: strictObject({ ...pageQuery.properties, ...groupLagQuery }),
+        query: strictObject({
+          ...pageQuery.properties,
+          ...groupLagQuery,
+          diagnose: Type.Optional(
+            Type.Boolean({
+              description:
+                "Include a summary of each group's lag report. It costs a disk read for each partition with lag.",
+            }),
+          ),
+        }),
         response: pageResponses(groupListing, "groups"),
       },
     )
