@@ -2,6 +2,7 @@
 
 import { elementAt } from "../src/base/arrays.ts";
 import { benchCold, coldWorkloads } from "./cases/cold.ts";
+import { benchConditional } from "./cases/conditional.ts";
 import { benchConsume, benchDistant } from "./cases/consume.ts";
 import { benchCoordinator } from "./cases/coordinator.ts";
 import { benchCrash, crashWorkloads } from "./cases/crash.ts";
@@ -201,6 +202,13 @@ export const cases: Readonly<Record<string, Case>> = {
     workloads: Object.keys(readWorkloads),
     nodes: [1, 3],
     vs: ["baseline"],
+  },
+  conditional: {
+    description: "conditional writes by key beside plain ones, from 64 clients on one partition",
+    run: benchConditional,
+    workloads: ["client", "http"],
+    nodes: [1, 3],
+    vs: ["nats", "nats-fsync"],
   },
   http: {
     description: "records per second, and CPU per record, of the HTTP and gRPC APIs",

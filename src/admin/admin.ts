@@ -5,6 +5,7 @@ export * from "./access.ts";
 export * from "./configs.ts";
 export * from "./delays.ts";
 export * from "./dead_letters.ts";
+export * from "./redrive_progress.ts";
 export * from "./endpoint.ts";
 export * from "./group_listing.ts";
 export * from "./groups.ts";

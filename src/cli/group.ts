@@ -174,13 +174,37 @@ export async function redrive(
   {
     number,
     topic,
+    key,
+    deadLetter,
     yes = false,
-  }: { readonly number: string; readonly topic: readonly string[]; readonly yes?: boolean },
+  }: {
+    readonly number: string;
+    readonly topic: readonly string[];
+    readonly key?: string;
+    readonly deadLetter?: string;
+    readonly yes?: boolean;
+  },
 ): Promise<void> {
-  const json = { maxRecords: parseCount(number, "-n", 1), topics: topic };
+  const [, partition, offset] = /^(\d{1,9}):(\d{1,15})$/.exec(deadLetter ?? "") ?? [];
+  if (deadLetter !== undefined && offset === undefined)
+    throw usageError(
+      `--dead-letter must be a partition and an offset, such as 0:17, not "${deadLetter}"`,
+    );
+  if (deadLetter !== undefined && key !== undefined)
+    throw usageError("--key and --dead-letter exclude each other");
+  const json = {
+    ...{ maxRecords: parseCount(number, "-n", 1), topics: topic, key },
+    ...(deadLetter !== undefined && {
+      deadLetter: { partition: Number(partition), offset: Number(offset) },
+    }),
+  };
+  const letters =
+    deadLetter === undefined
+      ? `dead letters${key === undefined ? "" : ` with the key "${key}"`}`
+      : `dead letter ${deadLetter}`;
   const address = await findHttpAddress(target);
   await confirm(
-    `Append the dead letters of ${name} to ${topic.join(", ") || "their topic"}? Every group will get them.`,
+    `Append the ${letters} of ${name} to ${topic.join(", ") || "their topic"}? Every group will get them.`,
     yes,
   );
   const path = `/v1/groups/${encodeURIComponent(name)}/redrive`;

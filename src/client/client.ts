@@ -80,6 +80,7 @@ export {
 } from "./offsets.ts";
 export type { DeclaredQueue, QueueSettings, TopicSettings } from "./declare.ts";
 export type { ConsumeOptions } from "./partition_worker.ts";
+export type { KeyHistory, ReadOptions } from "./key_reads.ts";
 export { type Handler, PermanentError, type Received, RecordError, RetryAfter } from "./attempt.ts";
 export type { Link, LinkOptions } from "./links.ts";
 export type { WorkOptions } from "./queue_worker.ts";

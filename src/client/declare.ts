@@ -68,11 +68,12 @@ export async function declareTopic(
   settings: TopicSettings,
 ): Promise<void> {
   const keyed = settings.orderBy === undefined ? {} : { [keyPartitionerConfig]: "murmur2" };
-  const configs = { ...settings.configs, ...keyed };
-  if (await create(admin, name, { ...settings, configs })) return;
-  // A keyed topic cannot grow, so the partitions come first.
-  await grow(admin, name, settings.partitions ?? 1);
+  const { partitions = 1, configs = {} } = settings;
+  if (await create(admin, name, { ...settings, configs: { ...configs, ...keyed } })) return;
   if (Object.keys(configs).length > 0) await admin.configure({ topic: name }, configs);
+  await grow(admin, name, partitions);
+  // A keyed topic cannot grow, so this comes last.
+  if (settings.orderBy !== undefined) await admin.configure({ topic: name }, keyed);
 }
 
 async function grow(admin: Admin, name: string, partitions: number): Promise<void> {

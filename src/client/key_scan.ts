@@ -35,6 +35,8 @@ export interface ScannedKey {
   /** Of that partition. If it is above `from`, retention may have deleted records of the key. */
   readonly logStart: number;
   readonly topicId: TopicId;
+  /** Of the last batch that was read from that partition, or -1. */
+  readonly leaderEpoch: number;
 }
 
 /** What one request reads on the node. */
@@ -72,7 +74,7 @@ export async function scanKey(
     }
     const { position: next, logStart } = own.source;
     const records = [...others, own].flatMap((each) => each.records);
-    return { records, partition, next, logStart, topicId };
+    return { records, partition, next, logStart, topicId, leaderEpoch: own.leaderEpoch };
   } catch (error) {
     if (error instanceof TopicReplaced) return scanKey(network, name, key, options);
     throw error;
@@ -84,6 +86,7 @@ class PartitionScan {
   readonly source: FetchedPartition;
   /** Whether the node has said that no other partition can have the key. */
   wasAlwaysKeyed = false;
+  leaderEpoch = -1;
   readonly #network: Network;
   readonly #key: Uint8Array;
   readonly #options: KeyScanOptions;
@@ -143,8 +146,9 @@ class PartitionScan {
     if (result !== undefined && end !== undefined && end >= 0) {
       source.end ??= end;
       this.wasAlwaysKeyed = response.wasAlwaysKeyed;
+      const filter = new BatchFilter(result.abortedTransactions);
       if (result.records !== null)
-        source.append(result.records, new BatchFilter(result.abortedTransactions));
+        this.leaderEpoch = Math.max(this.leaderEpoch, source.append(result.records, filter));
     }
     // The leader is recovering the partition, has no memory left, or has applied a quota.
     if (source.position === position && !source.hasEnded)

@@ -42,6 +42,7 @@ import {
 import { isUnknownTopic, KafkaError, UsageError } from "./errors.ts";
 import { GroupWorker } from "./group_worker.ts";
 import { type Handler, HandlerRunner, type Received, workerRules } from "./attempt.ts";
+import { type KeyHistory, readKey, type ReadOptions } from "./key_reads.ts";
 import type { Link, LinkOptions, LinkRequests } from "./links.ts";
 import type { Network } from "./network.ts";
 import type { ConsumeOptions } from "./partition_worker.ts";
@@ -80,6 +81,10 @@ export interface TopicHost {
 const anything: Rule = ["", () => true];
 const recordRules = { key: anything, headers: anything, partition: anything };
 const sendRules = { ...recordRules, ...delayRules, timestamp: anything, ifVersion: anything };
+const keyRule: Rule = [
+  "a string or a Uint8Array",
+  (key) => text[1](key) || key instanceof Uint8Array,
+];
 const versionRule: Rule = ["the version of a read, a send or a handler's record", text[1]];
 const { untilEnd, onOutOfRange, isolation, rack } = consumerRules;
 const consumeRules = {
@@ -212,6 +217,18 @@ abstract class Destination<T, Input> {
       value: encoded instanceof Promise ? await encoded : encoded,
     };
     return sendDelayed(call, { ...options, headers, ...record }, (each) => this.#send(each));
+  }
+
+  /**
+   * Returns the committed records of one key, and its version. It scans the key's partition, or every
+   * partition unless the topic was created with `orderBy: "key"`.
+   * @throws RecordError if a value cannot be decoded.
+   * @example
+   * const { records, version } = await ledger.read({ key: "account-7" });
+   */
+  async read(options: ReadOptions): Promise<KeyHistory<T>> {
+    checkOptions("read", options, { key: keyRule, signal: workerRules.signal }, ["key"]);
+    return readKey(this.host.network, this.name, this.codec, options);
   }
 
   /**

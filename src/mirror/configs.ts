@@ -4,13 +4,14 @@
 import type { ConfigEntry } from "../admin/admin.ts";
 import { ignoredReason } from "../contracts/operations/ineffective_configs.ts";
 import { delayBytesMaxConfig } from "../contracts/log/delays.ts";
+import { keyPartitionerConfig } from "../contracts/operations/keys.ts";
 
 export type ConfigOverrides = Readonly<Record<string, string>>;
 
 /** Returns why a config of the source is not copied, or null if it is. */
 export function omissionReason(name: string, isKnown: boolean): string | null {
   if (!isKnown) return "Pyralog does not have it";
-  if (name === delayBytesMaxConfig) return null;
+  if (name === delayBytesMaxConfig || name === keyPartitionerConfig) return null;
   const ignored = ignoredReason(name);
   if (ignored !== null) return `it has no effect: ${ignored}`;
   return /^(min\.insync\.replicas$|remote\.|local\.retention\.|pyralog\.)/.test(name)

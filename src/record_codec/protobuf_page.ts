@@ -15,6 +15,7 @@ function isRepresentable(timestamp: number): boolean {
 export function encodeProtobufPage(
   page: readonly PageRecord[],
   next: string,
+  version?: string,
 ): Uint8Array<ArrayBuffer> {
   const writer = new BinaryWriter();
   for (const [partition, { offset, timestamp, key, value, headers }] of page) {
@@ -34,11 +35,17 @@ export function encodeProtobufPage(
     }
     writer.join();
   }
-  return writer.tag(2, LengthDelimited).string(next).finish();
+  writer.tag(2, LengthDelimited).string(next);
+  if (version !== undefined) writer.tag(3, LengthDelimited).string(version);
+  return writer.finish();
 }
 
 /** Omits zero values, and writes 64-bit integers as strings. Source: the ProtoJSON format. */
-export function encodeJsonPage(page: readonly PageRecord[], next: string): string {
+export function encodeJsonPage(
+  page: readonly PageRecord[],
+  next: string,
+  version?: string,
+): string {
   const records = page.map(([partition, { offset, timestamp, key, value, headers }]) => ({
     partition: partition || undefined,
     offset: offset === 0 ? undefined : String(offset),
@@ -55,5 +62,5 @@ export function encodeJsonPage(page: readonly PageRecord[], next: string): strin
             value: each.value?.toBase64(),
           })),
   }));
-  return JSON.stringify({ records: page.length === 0 ? undefined : records, next });
+  return JSON.stringify({ records: page.length === 0 ? undefined : records, next, version });
 }

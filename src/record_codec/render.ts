@@ -38,7 +38,12 @@ export type Layout =
     }
   | { readonly kind: "values"; readonly delimiter: string }
   | { readonly kind: "msgpack"; readonly fields: Summary }
-  | { readonly kind: "rpc"; readonly next: string; readonly isJson: boolean }
+  | {
+      readonly kind: "rpc";
+      readonly next: string;
+      readonly version?: string | undefined;
+      readonly isJson: boolean;
+    }
   | { readonly kind: "rest-proxy"; readonly topic: string; readonly isJson: boolean };
 
 /** `error` says why the layout cannot represent a record. */
@@ -76,12 +81,12 @@ export async function render(
       };
     case "rpc": {
       const { encodeJsonPage, encodeProtobufPage } = await import("./protobuf_page.ts");
-      const { isJson, next } = layout;
+      const { isJson, next, version } = layout;
       const records = recordsOf(page);
       return {
         body: isJson
-          ? encoder.encode(encodeJsonPage(records, next))
-          : encodeProtobufPage(records, next),
+          ? encoder.encode(encodeJsonPage(records, next, version))
+          : encodeProtobufPage(records, next, version),
       };
     }
     case "rest-proxy":

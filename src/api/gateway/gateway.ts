@@ -60,6 +60,8 @@ export class Gateway {
   readonly authorizer: Authorizer;
   readonly clusterId: () => string;
   /** Only for choosing the node that a request goes to. */
+  /** -1 if the topic has been deleted. */
+  readonly leaderEpochOf: (topic: Topic, partition: number) => number;
   readonly leaderOf: (slot: Slot) => NodeId;
   readonly nodeId: NodeId;
   readonly audit: AuditLog;
@@ -102,6 +104,10 @@ export class Gateway {
     this.authorizer = image.authorizer;
     this.clusterId = () => image.clusterId;
     this.leaderOf = (slot) => image.leaderOf(slot);
+    this.leaderEpochOf = (topic, partition) => {
+      const slot = image.topicById(topic.id)?.slotOf(partition);
+      return slot === undefined ? -1 : image.epochOf(slot);
+    };
     this.nodeId = settings.nodeId;
     this.audit = host.audit;
     this.quotas = host.quotas;
@@ -225,6 +231,10 @@ export class Gateway {
   /** How long a partition remembers an idempotency key at most. */
   get producerExpirationMs(): number {
     return this.#host.node.broker.image.configs.brokerNumber("producer.id.expiration.ms");
+  }
+
+  get offsetMetadataCharsMax(): number {
+    return this.#host.node.broker.image.configs.brokerNumber("offset.metadata.max.bytes");
   }
 
   /**

@@ -1,9 +1,10 @@
 // Sends the dead letters of a share group back to the partitions that they came from, as new records.
-// The committed offsets of the consumer group GROUP.redrive record how far that has got. Each append has an
+// A `RedriveCursor` records which ones it has examined. Each append has an
 // idempotency key from the original's offset, which covers a failure before the commit, concurrent
 // redrives, and a dead letter that was written twice.
 
-import { checkResult, describeConfigs, describeShareProgress } from "../../admin/admin.ts";
+import { describeConfigs, describeShareProgress } from "../../admin/admin.ts";
+import { elementAt } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import {
   fixedPartitionSequence,
@@ -11,23 +12,20 @@ import {
   type PartitionIndex,
   partitionIndex,
 } from "../../base/ids.ts";
-import {
-  DeadLetterHeader,
-  QueueConfig,
-  isDeadLetterHeader,
-  redriveGroupSuffix,
-  redriveRetentionMs,
-} from "../../contracts/log/share.ts";
+import { DeadLetterHeader, QueueConfig, isDeadLetterHeader } from "../../contracts/log/share.ts";
+import type { OffsetRange } from "../../contracts/operations/search.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import type { Isolation } from "../../wire/markers.ts";
+import { partitionOfKey } from "../../wire/murmur2.ts";
 import { buildBatch, type StoredRecord } from "../../wire/records.ts";
+import { RedriveCursor } from "./redrive_cursor.ts";
 import { Search } from "./search.ts";
 import { idempotencyOf } from "../gateway/conditions.ts";
 import { Poll } from "../gateway/poll.ts";
 import { startOf } from "../gateway/positions.ts";
 import { partitionOf, Problem, shuttingDown } from "../gateway/problems.ts";
 import type { Session } from "../gateway/session.ts";
-import { awaitCoordinator, commitOffsets, fetchStableOffsets } from "../gateway/groups/requests.ts";
+import { awaitCoordinator } from "../gateway/groups/requests.ts";
 import { gatewayElementBytes } from "../../limits/limits.ts";
 import { type Page, type PageRecord, recordsOf } from "../../record_codec/record_codec.ts";
 
@@ -40,31 +38,53 @@ export interface RedriveResult {
   superseded: number;
   /** Dead letters whose record was aborted, or is no longer in its topic and has no usable copy. */
   missing: number;
-  /** Dead letters of any group that are left. */
+  /** Dead letters that are left: the selected ones, or else those of any group. */
   remaining: number;
 }
 
 const topicConfig = QueueConfig.deadLetterTopic;
 const pageBytes = 1024 * 1024;
 const pageRecords = 100;
+/** Only a change of leader or remote storage makes a page wait. */
+const pageWaitMs = 10_000;
 /** How often an append to a compacted partition may lose the race against its producers. */
 const attemptsMax = 50;
+/** A failover can write a dead letter twice. Selecting one also selects a repeat this close to it. */
+const repeatDistanceMax = 10_000;
 const decoder = new TextDecoder();
 
+type Source = ReturnType<typeof sourceOf>;
 type Decode = ReturnType<typeof chargedRecordsOf>;
 type Outcome = Exclude<keyof RedriveResult, "remaining">;
 
-/**
- * Examines up to `lettersMax` dead letters, and no more than existed when it started. It appends only to
- * `topics`, which may be empty if the group has state for exactly one topic.
- */
+export interface RedriveRequest {
+  /** The most dead letters to examine. With a selection, only the selected ones count. */
+  readonly maxRecords?: number;
+  /** The topics that may get records back. It may be empty if the group has state for exactly one. */
+  readonly topics?: readonly string[];
+  readonly key?: string;
+  /** A position in the dead-letter topic. */
+  readonly deadLetter?: { readonly partition: number; readonly offset: number };
+}
+
+/** The dead letters that a redrive looks at. */
+interface Selection {
+  readonly ranges: readonly OffsetRange[];
+  readonly key: Uint8Array | undefined;
+  /** Null if it examines all of them, in order. */
+  readonly matches: ((source: Source) => boolean) | null;
+}
+
+/** Examines no dead letter that is newer than its start. */
 export async function redrive(
   session: Session,
   group: string,
-  lettersMax: number,
-  topics: readonly string[],
+  request: RedriveRequest,
   signal: AbortSignal,
 ): Promise<RedriveResult> {
+  const { topics = [], maxRecords = 1000 } = request;
+  if (request.key !== undefined && request.deadLetter !== undefined)
+    throw new Problem("validation", "key and deadLetter exclude each other. Send one of them.");
   await awaitCoordinator(session, group);
   const progress = await describeShareProgress(session, group);
   if (progress === null)
@@ -76,68 +96,118 @@ export async function redrive(
       "rejected",
       `group "${group}" has state for ${sources.size === 0 ? "no topic" : `the topics ${[...sources].join(", ")}`}. Name those that may get records back, with "topics" or --topic.`,
     );
-  const name = (await describeConfigs(session, { group })).find(
-    (each) => each.name === topicConfig,
-  )?.value;
+  const configs = await describeConfigs(session, { group });
+  const configOf = (name: string) => configs.find((each) => each.name === name)?.value;
+  const name = configOf(topicConfig);
   if (!name)
     throw new Problem("rejected", `group "${group}" has no dead-letter topic. Set ${topicConfig}.`);
+  if (request.key !== undefined && configOf(QueueConfig.copiesRecords) !== "true")
+    throw new Problem(
+      "rejected",
+      `the dead letters of group "${group}" have no keys, because ${QueueConfig.copiesRecords} is false. Select a single dead letter instead.`,
+    );
   const topic = session.topic(name);
   session.authorize("Read", "Topic", name);
-  const cursor = group + redriveGroupSuffix;
-  session.authorize("Read", "Group", cursor);
-  await awaitCoordinator(session, cursor);
-  const partitions = Array.from(topic.slots, (_, index) => partitionIndex(index));
-  const committed = await fetchStableOffsets(session, cursor, topic, partitions);
-  const [firstOf, endOf] = [
-    await startOf(session, topic, partitions, "earliest"),
-    await startOf(session, topic, partitions, "latest"),
-  ];
-  const positions = new Map(
-    partitions.map((each) => [each, Math.max(committed.get(each) ?? 0, firstOf(each))]),
-  );
-  const backlog = (): number =>
-    partitions.reduce(
-      (sum, each) => sum + Math.max(0, endOf(each) - (positions.get(each) ?? 0)),
-      0,
-    );
-  const result = { sent: 0, withoutHeaders: 0, superseded: 0, missing: 0, remaining: 0 };
+  const cursor = new RedriveCursor(session, group, topic);
+  await cursor.load();
   const [lettersOf, originalsOf] = [chargedRecordsOf(session), chargedRecordsOf(session)];
-  const poll = new Poll(session, topic, positions, pageBytes, true);
+  const { ranges, key, matches } = await select(session, group, topic, cursor, request, lettersOf);
+  const result = { sent: 0, withoutHeaders: 0, superseded: 0, missing: 0, remaining: 0 };
+  const { deadLetter } = request;
+  if (deadLetter !== undefined && cursor.of(deadLetter.partition).has(deadLetter.offset))
+    return { ...result, superseded: 1 };
+
+  let left = maxRecords;
+  const examine = async (partition: number, letter: StoredRecord): Promise<void> => {
+    const source = sourceOf(letter);
+    const examined = cursor.of(partition);
+    if (examined.has(letter.offset) || matches?.(source) === false) return;
+    if (left === 0) return void (result.remaining += 1);
+    if (signal.aborted) throw shuttingDown();
+    session.checkAccess();
+    if (matches !== null) cursor.checkRoom(partition);
+    if (source.group === group) {
+      const outcome = await sendBack(session, letter, source, sources, originalsOf, signal);
+      result[outcome] += 1;
+      if (outcome === "withoutHeaders") result.sent += 1;
+    }
+    examined.add(matches === null ? 0 : letter.offset, letter.offset + 1);
+    left -= 1;
+  };
+  const ends = new Map(ranges.map(({ partition, end }) => [partition, end]));
+  const positions = new Map(ranges.map((each) => [partitionIndex(each.partition), each.start]));
+  const isUnread = ({ partition, end }: OffsetRange): boolean =>
+    (positions.get(partitionIndex(partition)) ?? end) < end;
+  const poll = new Poll(session, topic, positions, pageBytes, true, undefined, key);
   try {
-    for (let left = Math.min(lettersMax, backlog()); left > 0; ) {
-      const letters = lettersOf(await poll.next(Math.min(left, pageRecords), 0));
-      if (letters.length === 0) break;
-      left -= letters.length;
-      let doneCount = 0;
+    // A selection reads on, to count what it leaves.
+    while (ranges.some(isUnread) && (left > 0 || matches !== null)) {
+      if (signal.aborted) throw shuttingDown();
+      const [before, leftBefore] = [sumOf(positions.values()), left];
+      const letters = lettersOf(await poll.next(pageRecords, pageWaitMs));
+      if (sumOf(positions.values()) === before)
+        throw new Problem("busy", `"${name}" cannot be read now. Repeat the redrive.`, {
+          retryable: true,
+        });
       try {
-        for (const [, letter] of letters) {
-          if (signal.aborted) throw shuttingDown();
-          session.checkAccess();
-          const source = sourceOf(letter);
-          if (source.group === group) {
-            const outcome = await sendBack(session, letter, source, sources, originalsOf, signal);
-            result[outcome] += 1;
-            if (outcome === "withoutHeaders") result.sent += 1;
-          }
-          doneCount += 1;
-        }
+        for (const [partition, letter] of letters)
+          if (letter.offset < (ends.get(partition) ?? 0)) await examine(partition, letter);
+        // Some offsets have no record.
+        if (matches === null && result.remaining === 0)
+          for (const [partition, at] of positions)
+            cursor.of(partition).add(0, Math.min(at, ends.get(partition) ?? 0));
       } finally {
-        for (const [partition, { offset }] of letters.slice(doneCount).reverse())
-          positions.set(partitionIndex(partition), offset);
-        const offsets = Array.from(positions, ([partition, offset]) => ({ partition, offset }));
-        const errorCode = await commitOffsets(
-          session,
-          cursor,
-          [[topic, offsets]],
-          redriveRetentionMs,
-        );
-        checkResult(session, { errorCode }, `group ${cursor}`);
+        if (matches === null || left < leftBefore) await cursor.save();
       }
     }
   } finally {
     poll.stop();
   }
-  return { ...result, remaining: backlog() };
+  if (matches !== null) return result;
+  const counts = ranges.map(({ partition, end }) => cursor.of(partition).countBelow(end));
+  return { ...result, remaining: sumOf(counts.values()) };
+}
+
+function sumOf(numbers: IteratorObject<number>): number {
+  return numbers.reduce((sum, each) => sum + each, 0);
+}
+
+async function select(
+  session: Session,
+  group: string,
+  topic: Topic,
+  cursor: RedriveCursor,
+  { key, deadLetter }: RedriveRequest,
+  decode: Decode,
+): Promise<Selection> {
+  const partitions = Array.from(topic.slots, (_, index) => partitionIndex(index));
+  const firstOf = await startOf(session, topic, partitions, "earliest");
+  const endOf = await startOf(session, topic, partitions, "latest");
+  const ranges = partitions.map((partition) => {
+    cursor.of(partition).add(0, firstOf(partition));
+    return { partition, start: cursor.of(partition).offset, end: endOf(partition) };
+  });
+  if (key !== undefined)
+    return { ranges, key: Buffer.from(key), matches: (source) => source.group === group };
+  if (deadLetter === undefined) return { ranges, key: undefined, matches: null };
+  const { partition, offset } = deadLetter;
+  const letter = await readOriginal(session, topic, deadLetter, decode, "read_committed");
+  const own = letter && sourceOf(letter);
+  if (letter === null || own?.group !== group)
+    throw new Problem(
+      "not-found",
+      `${topic.name}/${partition} has no dead letter of group "${group}" at offset ${offset}. Use its position in the dead-letter topic.`,
+    );
+  const { start, end } = elementAt(ranges, partition);
+  const near = {
+    start: Math.max(start, offset - repeatDistanceMax),
+    end: Math.min(end, offset + repeatDistanceMax),
+  };
+  return {
+    ranges: [{ partition, ...near }],
+    key: letter.key === null ? undefined : new Uint8Array(letter.key),
+    matches: (source) => Bun.deepEquals(source, own),
+  };
 }
 
 function sourceOf({ headers }: StoredRecord) {
@@ -158,7 +228,7 @@ function sourceOf({ headers }: StoredRecord) {
 async function sendBack(
   session: Session,
   letter: StoredRecord,
-  source: ReturnType<typeof sourceOf>,
+  source: Source,
   allowed: ReadonlySet<string>,
   decode: Decode,
   signal: AbortSignal,
@@ -185,10 +255,18 @@ async function sendBack(
   const original = await readCommitted(session, topic, source, decode);
   const record = original === "gone" ? copy : original;
   if (record === null) return "missing";
-  const { producerId } = idempotencyOf(`redrive ${source.group}`, `${source.offset}`, []);
+  // A record can be older than the config that gives its key one partition.
+  const partition = partitionOf(
+    topic,
+    topic.isKeyed && !topic.compacts && record.key !== null
+      ? partitionOfKey(record.key, topic.slots.length)
+      : source.partition,
+  );
+  const id =
+    partition === source.partition ? `${source.offset}` : `${source.partition}:${source.offset}`;
+  const { producerId } = idempotencyOf(`redrive ${source.group}`, id, []);
   const producer = { producerId, producerEpoch: 0, baseSequence: fixedPartitionSequence };
   const batch = buildBatch([{ ...record, timestamp: Date.now() }], producer);
-  const partition = partitionOf(topic, source.partition);
   const isNew =
     topic.compacts && record.key !== null
       ? await appendIfLatest(
@@ -256,12 +334,7 @@ async function appendIfLatest(
 }
 
 /** Returns null if the record was aborted. Fails while an open transaction hides the outcome. */
-async function readCommitted(
-  session: Session,
-  topic: Topic,
-  source: ReturnType<typeof sourceOf>,
-  decode: Decode,
-) {
+async function readCommitted(session: Session, topic: Topic, source: Source, decode: Decode) {
   const read = (isolation: Isolation) => readOriginal(session, topic, source, decode, isolation);
   const record = await read("read_committed");
   if (record !== null) return record;
@@ -280,7 +353,7 @@ async function readCommitted(
 async function readOriginal(
   session: Session,
   topic: Topic,
-  { partition, offset }: ReturnType<typeof sourceOf>,
+  { partition, offset }: Pick<Source, "partition" | "offset">,
   decode: Decode,
   isolation: Isolation,
 ) {

@@ -40,6 +40,7 @@ import {
   ProduceResponseSchema,
   type PyralogService,
 } from "./pyralog.gen.ts";
+import { versionReaderOf } from "../gateway/versions.ts";
 import { writeRecords } from "../gateway/writes.ts";
 import { type DecodedProduce, encodeResults } from "./produce_messages.ts";
 
@@ -188,9 +189,13 @@ async function* consume(
   const positions = await positionsFrom(session, topic, selection, from === "" ? "earliest" : from);
   context.signal.throwIfAborted();
   const isJson = /json/i.test(context.requestHeader.get("content-type") ?? "");
+  const versionAt = versionReaderOf(session.gateway, topic, selection);
   const subscription = new Subscription(session, topic, positions, {
     ...{ ...selection, bytesMax: responseBytesMax, clamp: false },
-    format: { id: `rpc ${isJson}`, layoutOf: ({ next }) => ({ kind: "rpc", next, isJson }) },
+    format: {
+      id: versionAt === null ? `rpc ${isJson}` : null,
+      layoutOf: ({ next, end }) => ({ kind: "rpc", next, version: versionAt?.(end), isJson }),
+    },
   });
   // Empty responses act as keep-alives and detect a dead client.
   const close = session.openStream({

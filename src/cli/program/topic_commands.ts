@@ -206,6 +206,8 @@ export function addGroup(program: Command): void {
         "a topic that may get records back; required if the group has several (repeatable)",
       ),
     )
+    .option("-k, --key <key>", "send only the dead letters with this key")
+    .option("--dead-letter <partition:offset>", "send only this record of the dead-letter topic")
     .option("-n, --number <count>", "examine at most this many dead letters", "10000")
     .option(...http)
     .option(...yes);

@@ -1,7 +1,7 @@
 // A queue's jobs by state, and the dead letters that still need action.
 
 import { DeadLetterHeader } from "../../contracts/log/share.ts";
-import { formatRanges } from "../../contracts/operations/search.ts";
+import { formatRanges, offsetCountOf } from "../../contracts/operations/search.ts";
 import { redriveNotes } from "../../text/redrive_summary.ts";
 import { type Query, usePolled } from "../api/queries.ts";
 import { hasStatus, type Output, request } from "../api/request.ts";
@@ -18,7 +18,8 @@ type Counts = NonNullable<Output<"GET /v1/groups/:group/lag">["queue"]>;
 
 interface DeadLetters {
   readonly topic: string | null;
-  readonly ranges: string;
+  /** Changes whenever the letters do. */
+  readonly offsets: string;
   readonly total: number;
   /** The newest ones, or why they cannot be read. */
   readonly letters: readonly LogRecord[];
@@ -33,7 +34,8 @@ interface Props {
 
 const lettersMax = 100;
 
-function Redrive({ group, topics }: Props) {
+/** With `letter`, only that dead letter is sent back. */
+function Redrive({ group, topics, letter }: Props & { readonly letter?: LogRecord }) {
   const submit = async (field: Fields) => {
     const { sent, remaining, ...rest } = await request("POST /v1/groups/:group/redrive", {
       params: { group },
@@ -41,13 +43,18 @@ function Redrive({ group, topics }: Props) {
         topics: field("topics")
           .split(/[\s,]+/)
           .filter(Boolean),
+        ...(letter && { deadLetter: { partition: letter.partition, offset: letter.offset } }),
+        ...(!letter && field("key") !== "" && { key: field("key") }),
       },
     });
     const notes = [...redriveNotes(rest), ...(remaining > 0 ? [`${count(remaining)} remain`] : [])];
     return [`Sent ${plural(sent, "record")} back`, ...notes].join("; ");
   };
   return (
-    <Action label="Send dead letters back" title="Send dead letters back?">
+    <Action
+      label={letter ? "Send back" : "Send dead letters back"}
+      title={letter ? "Send this dead letter back?" : "Send dead letters back?"}
+    >
       <Form verb="Send" onSubmit={submit}>
         <Field
           label="Topics"
@@ -55,9 +62,15 @@ function Redrive({ group, topics }: Props) {
         >
           <input name="topics" required defaultValue={topics.length === 1 ? topics[0] : ""} />
         </Field>
+        {!letter && (
+          <Field label="Key" hint="Optional. Sends only the dead letters with exactly this key.">
+            <input name="key" />
+          </Field>
+        )}
         <p>
-          Up to 1,000 records are appended to their topic again. Every group that reads the topic
-          gets them.
+          {letter
+            ? "The record is appended to its topic again. Every group that reads the topic gets it."
+            : "Up to 1,000 records are appended to their topic again. Every group that reads the topic gets them."}
         </p>
       </Form>
     </Action>
@@ -92,27 +105,33 @@ async function loadDeadLetters(
   const {
     topic,
     ranges,
+    sent,
     count: total,
   } = await request("GET /v1/groups/:group/dead-letters", input, signal);
   const search = {
     ranges: formatRanges(ranges),
     headers: [{ key: DeadLetterHeader.group, value: group }],
     ...({ order: "newest", keyFormat: "schema", valueFormat: "schema" } as const),
-    limit: lettersMax,
+    // The search also finds the letters that were sent back singly.
+    limit: lettersMax + Math.min(offsetCountOf(sent), 9 * lettersMax),
   };
+  const offsets = `${search.ranges} ${formatRanges(sent)}`;
   const isFinal = previous?.error === null || hasStatus(previous?.error, 403);
-  if (isFinal && previous?.topic === topic && previous.ranges === search.ranges) return previous;
+  if (isFinal && previous?.topic === topic && previous.offsets === offsets) return previous;
   let progress = initialProgress();
   if (topic !== null && total > 0)
     await new Scan({ topic, isLive: false, search }).run((next) => (progress = next), signal);
-  const { records: letters, error, isTruncated } = progress;
+  const { records, error, isTruncated } = progress;
+  const isPending = ({ partition, offset }: LogRecord): boolean =>
+    !sent.some((run) => run.partition === partition && run.start <= offset && offset < run.end);
+  const letters = records.filter(isPending);
   // The rest of the offsets are the dead letters of other queues.
-  const isComplete = error === null && letters.length < lettersMax && !isTruncated;
+  const isComplete = error === null && records.length < search.limit && !isTruncated;
   return {
     topic,
-    ranges: search.ranges,
+    offsets,
     total: isComplete ? letters.length : total,
-    letters,
+    letters: letters.slice(0, lettersMax),
     error,
   };
 }
@@ -121,7 +140,11 @@ function headerOf({ headers }: LogRecord, name: string): string {
   return headers.find(({ key }) => key === name)?.value.text ?? unknown;
 }
 
-function LetterTable({ topic, letters }: { topic: string; letters: readonly LogRecord[] }) {
+function LetterTable({
+  topic,
+  letters,
+  ...props
+}: Props & { topic: string; letters: readonly LogRecord[] }) {
   const idOf = ({ partition, offset }: LogRecord) => `${partition}:${offset}`;
   return (
     <Table
@@ -161,6 +184,7 @@ function LetterTable({ topic, letters }: { topic: string; letters: readonly LogR
           2,
         ),
         { title: "Job", kind: "mono", cell: (row) => <Preview payload={row.value} /> },
+        column.actions(120, (row) => <Redrive {...props} letter={row} />),
       ]}
     />
   );
@@ -185,7 +209,7 @@ function DeadLettersCard(props: Props & { readonly query: Query<DeadLetters> }) 
       <Loaded query={error === null ? query : { data: undefined, error }}>
         {() =>
           topic ? (
-            <LetterTable topic={topic} letters={letters} />
+            <LetterTable {...props} topic={topic} letters={letters} />
           ) : (
             <Empty title="No dead-letter topic">
               This queue drops a job that has failed for good. To keep such jobs, run{" "}

@@ -209,8 +209,9 @@ export const presets: Readonly<Record<string, Preset>> = {
     full: { faults: "leader=3,kill,stop,roll", calmMs: [8000, 15_000], minutes: 10 },
   },
   keys: {
-    description: "a webhook service in key order on Node, through kills and a rolling restart",
-    ...{ workloads: "webhooks", faults: "application,leader,roll" },
+    description:
+      "webhooks in key order and a ledger with racing writers, through kills and a rolling restart",
+    ...{ workloads: "webhooks,ledger", faults: "application,leader,roll" },
     ...{ calmMs: [1000, 3000], volumeSize: "1G", isInMemory: true, waitsForHealth: true },
     full: { faults: "application=2,leader=2,kill,roll", minutes: 5 },
   },

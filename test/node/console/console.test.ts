@@ -201,6 +201,9 @@ test("console: a share group counts its records, and sends its dead letters back
   await ui.see("dlq.jobs/0 at offset 0");
   await ui.go("/groups/workers");
   await ui.click("Send dead letters back");
+  await ui.submit({ Key: "another" });
+  await ui.see("Sent 0 records back");
+  await ui.click("Send back");
   await ui.submit();
   await ui.see("Sent 1 record back");
   await ui.see(/Waiting\s*3.*Dead letters\s*0/);

@@ -247,7 +247,9 @@ async function redriveUntil(group: string, interrupt: (client: AbortController) 
     interrupt(client);
     return {} as never;
   });
-  await Promise.allSettled([redrive(session, group, 10, ["narrow"], client.signal)]);
+  await Promise.allSettled([
+    redrive(session, group, { maxRecords: 10, topics: ["narrow"] }, client.signal),
+  ]);
   session.release();
   return produce.mock.calls.length;
 }

@@ -11,7 +11,7 @@ import { type BatchOptions, buildBatch } from "../../../src/wire/records.ts";
 import type { ScriptedCluster } from "../scripted.ts";
 import { slot, Table } from "./compaction_fixture.ts";
 import { expire, produceRequest } from "./data_requests.ts";
-import { ask, configure, startQueue } from "./share_requests.ts";
+import { ask, configure, declare, startQueue } from "./share_requests.ts";
 import { begin, leaderOf } from "./transaction_requests.ts";
 
 const keyed = { [keyPartitionerConfig]: "murmur2" };
@@ -78,6 +78,16 @@ test("keyed topic: the config waits for feature level 9", () => {
   expect(configure(cluster, keyed, 2, "t")).toBe(ErrorCode.INVALID_CONFIG);
   expect(configure(cluster, { [keyPartitionerConfig]: "any" }, 2, "t")).toBe(ErrorCode.NONE);
   expect(cluster.image.configs.of(2, "t").size).toBe(0);
+});
+
+test("keyed topic: the config stays while an ordered queue needs it", () => {
+  const cluster = startQueue({});
+  const topicConfigs = [{ name: keyPartitionerConfig, value: "murmur2" }];
+  const groupConfigs = [{ name: "pyralog.share.order", value: "key" }];
+  expect(declare(cluster, { topicConfigs, groupConfigs }).errorCode).toBe(ErrorCode.NONE);
+  const off = { [keyPartitionerConfig]: "any" };
+  expect(configure(cluster, off, 2, "t")).toBe(ErrorCode.INVALID_CONFIG);
+  expect(configure(cluster, { ...off, "pyralog.queue.holds": "" }, 2, "t")).toBe(ErrorCode.NONE);
 });
 
 test("conditional writes: a batch names its conflicts, and a retry succeeds at a new leader", () => {

@@ -49,37 +49,6 @@ export async function awaitCoordinator(session: Session, group: string) {
   }
 }
 
-/** Returns offsets by partition, -1 if there is none. Omits those pending in a transaction (KIP-447). */
-export async function fetchStableOffsets(
-  session: Session,
-  group: string,
-  topic: Topic,
-  partitions: readonly number[],
-): Promise<Map<number, number>> {
-  const topics = [
-    {
-      name: topic.name,
-      topicId: topic.id,
-      partitionIndexes: partitions.map((each) => partitionOf(topic, each)),
-    },
-  ];
-  const { groups } = await session.request("OffsetFetch", {
-    groupId: "",
-    topics: [],
-    groups: [{ groupId: group, memberId: null, memberEpoch: none, topics }],
-    requireStable: true,
-  });
-  const stable = partitionsIn(checkResult(session, groups[0], `group ${group}`).topics).filter(
-    ({ errorCode }) => errorCode !== ErrorCode.UNSTABLE_OFFSET_COMMIT,
-  );
-  return new Map(
-    stable.map((each) => [
-      each.partitionIndex,
-      checkResult(session, each, `group ${group}`).committedOffset,
-    ]),
-  );
-}
-
 /**
  * Commits from outside the group, and returns the first error code or NONE. A `retentionTimeMs` of -1
  * stands for the broker's.
@@ -87,7 +56,9 @@ export async function fetchStableOffsets(
 export async function commitOffsets(
   session: Session,
   group: string,
-  byTopic: Iterable<readonly [Topic, readonly { partition: number; offset: number }[]]>,
+  byTopic: Iterable<
+    readonly [Topic, readonly { partition: number; offset: number; metadata?: string }[]]
+  >,
   retentionTimeMs = -1,
 ): Promise<number> {
   const body: RequestBody<"OffsetCommit"> = {
@@ -104,7 +75,7 @@ export async function commitOffsets(
         partitionIndex: partitionOf(topic, commit.partition),
         committedOffset: offset(commit.offset),
         committedLeaderEpoch: none,
-        committedMetadata: null,
+        committedMetadata: commit.metadata ?? null,
       })),
     })),
   };

@@ -24,6 +24,7 @@ import {
 } from "../../gateway/positions.ts";
 import { partitionOf, Problem } from "../../gateway/problems.ts";
 import type { Session } from "../../gateway/session.ts";
+import { versionReaderOf } from "../../gateway/versions.ts";
 import { MediaType, negotiate } from "../media_types.ts";
 import {
   type Formats,
@@ -129,6 +130,12 @@ const recordPageSchema = model("RecordPage", {
     description:
       "True if the page has reached the end of every partition. Otherwise read on, even if the page is empty.",
   }),
+  version: Type.Optional(
+    Type.String({
+      description:
+        "With `key`, in a topic with pyralog.key.partitioner=murmur2: the key's version after this page, for ifVersion.",
+    }),
+  ),
 });
 
 const offsetsSchema = model("PartitionOffsetList", {
@@ -177,15 +184,25 @@ function checkFormats({ keyFormat, valueFormat }: Formats, mediaType: string): v
   );
 }
 
-function formatOf(mediaType: string, query: ConsumeQuery): Format {
+function formatOf(
+  mediaType: string,
+  query: ConsumeQuery,
+  versionAt: ReturnType<typeof versionReaderOf>,
+): Format {
   const { keyFormat, valueFormat, delimiter } = query;
-  const layoutOf = ({ start, next, isAtEnd, tag }: PageRange): Layout => {
+  const layoutOf = ({ start, end, next, isAtEnd, tag }: PageRange): Layout => {
     if (mediaType === events) return { kind: "events", positions: start, tag };
     if (mediaType === binary) return { kind: "values", delimiter: delimiter ?? "\n" };
     if (mediaType === ndjson) return { kind: "lines" };
-    return { kind: mediaType === json ? "object" : "msgpack", fields: { next, atEnd: isAtEnd } };
+    const fields = { next, atEnd: isAtEnd, ...(versionAt && { version: versionAt(end) }) };
+    return { kind: mediaType === json ? "object" : "msgpack", fields };
   };
-  return { id: delimiter === undefined ? mediaType : null, keyFormat, valueFormat, layoutOf };
+  return {
+    id: delimiter === undefined && versionAt === null ? mediaType : null,
+    keyFormat,
+    valueFormat,
+    layoutOf,
+  };
 }
 
 /** A request for a page or a stream, with a login or with a link. */
@@ -205,11 +222,16 @@ export async function readRecords(read: Read, name: string, query: ConsumeQuery)
   const from = isStream
     ? request.headers.get("last-event-id") || (query.from ?? "latest")
     : (query.from ?? "earliest");
+  const key = query.key === undefined ? undefined : Buffer.from(query.key);
+  const versionAt =
+    isStream || key === undefined
+      ? null
+      : versionReaderOf(session.gateway, session.findTopic(name), { key, partition });
   const options: ReadOptions = {
     ...{ partition, isolation, clamp: query.clamp ?? false },
-    key: query.key === undefined ? undefined : Buffer.from(query.key),
+    key,
     bytesMax: query.maxBytes ?? maxBytesDefault,
-    format: formatOf(mediaType, query),
+    format: formatOf(mediaType, query, versionAt),
   };
   const subscribe = async (start: string): Promise<Subscription> => {
     const topic = session.topic(name);

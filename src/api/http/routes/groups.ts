@@ -169,16 +169,23 @@ const groupListing = model("GroupListing", {
   lag: groupLagTotal,
   diagnosis: Type.Optional(diagnosis),
 });
+const offsetRange = model("OffsetRange", {
+  partition: partitionSchema,
+  start: offsetSchema,
+  end: offsetSchema,
+});
 const deadLetters = model("DeadLetters", {
   topic: nullable(Type.String(), "null if the queue drops failed jobs."),
   count: Type.Integer({
     description:
-      "The offsets in `ranges`. If queues share the topic, they include the dead letters of the others.",
+      "The offsets in `ranges` that are not in `sent`. If queues share the topic, they include the dead letters of the others.",
   }),
-  ranges: Type.Array(
-    model("OffsetRange", { partition: partitionSchema, start: offsetSchema, end: offsetSchema }),
-    { description: "What the next redrive examines. `end` is exclusive." },
-  ),
+  ranges: Type.Array(offsetRange, {
+    description: "What the next redrive examines. `end` is exclusive.",
+  }),
+  sent: Type.Array(offsetRange, {
+    description: "The parts of `ranges` that a redrive has selected already.",
+  }),
 });
 const warnings = Type.Array(Type.String(), {
   description: "Offsets that were out of range, and were replaced with the nearest valid one.",

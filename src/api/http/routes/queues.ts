@@ -7,6 +7,7 @@ import {
   httpReceiptsMax,
   httpRecordsMax,
   httpWaitMsMax,
+  keyCharsMax,
 } from "../../../limits/limits.ts";
 import { AcknowledgeType } from "../../../contracts/log/share.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
@@ -27,12 +28,15 @@ import {
   model,
   noQuery,
   nullable,
+  offsetSchema,
+  partitionSchema,
   problems,
   responseSchema,
   strictModel,
   timeSchema,
   topicNameSchema,
 } from "../schemas.ts";
+import { checkKeyText } from "./consume.ts";
 import { newTopic } from "./topics.ts";
 
 export type { RedriveResult } from "../../records/redrive.ts";
@@ -150,6 +154,15 @@ const redriveBody = strictModel("RedriveRequest", {
       description: "The most dead letters to examine (default 1000).",
     }),
   ),
+  key: Type.Optional(
+    Type.String({
+      maxLength: keyCharsMax,
+      description: "Send only the dead letters with this key.",
+    }),
+  ),
+  deadLetter: Type.Optional(
+    strictModel("DeadLetterPosition", { partition: partitionSchema, offset: offsetSchema }),
+  ),
 });
 const redriven = model("RedriveResponse", {
   sent: Type.Integer(),
@@ -164,7 +177,10 @@ const redriven = model("RedriveResponse", {
   missing: Type.Integer({
     description: "Dead letters whose record was aborted, or is gone without a usable copy.",
   }),
-  remaining: Type.Integer({ description: "Dead letters of any group that were not examined." }),
+  remaining: Type.Integer({
+    description:
+      "Dead letters that were not examined: the selected ones, or else those of any group.",
+  }),
 });
 
 export function queueRoutes(gateway: Gateway) {
@@ -333,20 +349,15 @@ export function queueRoutes(gateway: Gateway) {
       "/v1/groups/:group/redrive",
       async ({ session, request, params, body, disableTimeout }) => {
         disableTimeout();
-        return redrive(
-          session,
-          params.group,
-          body.maxRecords ?? 1000,
-          body.topics ?? [],
-          request.signal,
-        );
+        checkKeyText(body.key);
+        return redrive(session, params.group, body, request.signal);
       },
       {
         detail: {
           operationId: "redriveDeadLetters",
           summary: "Send a share group's dead letters back to their topic",
           description:
-            "Appends the records again, so every group that reads the topic gets them. The consumer group `{group}.redrive` stores the progress.",
+            "Appends the records again, so every group that reads the topic gets them. `key` or `deadLetter`, a position in the dead-letter topic, selects some of them, which a later redrive then skips. The consumer group `{group}.redrive` stores the progress.",
         },
         query: noQuery,
         parse,

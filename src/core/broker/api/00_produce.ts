@@ -455,6 +455,8 @@ function rejectIfStillLeader(
   pending.hasWaiter = true;
   pending.memory.charge(waiterBytes);
   const epoch = broker.partitions.epochOf(slot);
+  const isKeyed = () => broker.image.slotTopic(slot)?.isKeyed;
+  const wasKeyed = isKeyed();
   pending.addBatch();
   result.errorCode = ErrorCode.REQUEST_TIMED_OUT;
   broker.metadataBarrier.wait((isCurrent) => {
@@ -462,9 +464,11 @@ function rejectIfStillLeader(
     if (pending.isComplete) return;
     const { partitions } = broker;
     const isLeader = isCurrent && partitions.isOpen(slot) && partitions.epochOf(slot) === epoch;
-    if (isLeader) result.recordErrors = recordErrors;
-    if (isLeader) reject(result, code, message);
-    else rejectNotLeader(broker, pending, slot, result);
+    // The topic may have been declared through another node just before a conditional write.
+    if (isLeader && isKeyed() === wasKeyed) {
+      result.recordErrors = recordErrors;
+      reject(result, code, message);
+    } else rejectNotLeader(broker, pending, slot, result);
     pending.completeBatch();
   });
 }

@@ -27,7 +27,6 @@ import {
   specOf,
 } from "../configs/configs.ts";
 import { keyPartitionerConfig } from "../../../contracts/operations/keys.ts";
-import { QueueConfig } from "../../../contracts/log/share.ts";
 import { parseHolds } from "../configs/queue_holds.ts";
 import { featureConfigs, validateConfigLevels } from "../configs/topic_configs.ts";
 import type { ClusterImage } from "../image/image.ts";
@@ -320,8 +319,7 @@ function validateKeyChange(
   if (image.topicByName(name)?.isKeyed !== true) return null;
   const { isKeyed, holds } = image.configs.topicConfigs(after);
   if (isKeyed) return null;
-  const isOrdered = (group: string): boolean =>
-    image.configs.of(ConfigResource.group, group).get(QueueConfig.order)?.trim() === "key";
+  const isOrdered = (group: string): boolean => image.configs.shareRules(group).isOrdered;
   const group = parseHolds(holds).keys().find(isOrdered);
   return group === undefined
     ? null

@@ -21,6 +21,7 @@ import { startHttpRetries } from "./http_retries.ts";
 import { HttpService } from "./http_service.ts";
 import { startKafkaJs } from "./kafkajs.ts";
 import { startLargeTable } from "./large_table.ts";
+import { startLedger } from "./ledger.ts";
 import { startMirror } from "./mirror.ts";
 import { startMoves } from "./moves.ts";
 import { ownClientOn } from "./own_client.ts";
@@ -92,6 +93,7 @@ export const workloadKinds: Readonly<Record<string, WorkloadKind>> = {
   standby: { start: Standby.start, needs: ["security"] },
   hostile: { start: Hostile.start, needs: ["security"] },
   alerts: { start: startAlerts, needs: ["plaintext"], install: () => needPrometheus("prometheus") },
+  ledger: { start: startLedger, needs: ["plaintext"] },
   moves: { start: startMoves },
   resources: { start: startResources },
 };
