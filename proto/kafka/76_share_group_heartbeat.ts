@@ -5,6 +5,8 @@ import {
   type ResponseOf,
   api,
   array,
+  bool,
+  extensionTag,
   int16,
   int32,
   string,
@@ -25,6 +27,8 @@ export const ShareGroupHeartbeat = api("ShareGroupHeartbeat", {
     // In the remaining fields, null means unchanged since the last heartbeat.
     rackId: string.nullable(),
     subscribedTopicNames: array(string).nullable(),
+    /** A Pyralog extension: the response may set `nodesDigest`. */
+    includeNodesDigest: bool.tag(extensionTag),
   },
   response: {
     throttleTimeMs: int32,
@@ -37,6 +41,8 @@ export const ShareGroupHeartbeat = api("ShareGroupHeartbeat", {
     assignment: struct({
       topicPartitions: array({ topicId: uuid, partitions: array(int32) }),
     }).nullable(),
+    /** A Pyralog extension: not 0, and changes when a node fails or returns. */
+    nodesDigest: int32.tag(extensionTag),
   },
 });
 export type ShareGroupHeartbeatRequest = RequestOf<typeof ShareGroupHeartbeat>;

@@ -78,6 +78,8 @@ export const ShareFetch = api("ShareFetch", {
     nodeEndpoints,
     /** A Pyralog extension, set only with `includeAbandoned`: a key's next record waits for an outcome. */
     isOrdered: bool.tag(extensionTag + 20),
+    /** A Pyralog extension, set only with `keepsLocks`: no lock began sooner than this after the request. */
+    waitedMs: int32.tag(extensionTag),
   },
 });
 export type ShareFetchRequest = RequestOf<typeof ShareFetch>;

@@ -48,6 +48,8 @@ export const shareTables = {
     pages: pages.tag(0),
     /** The leader has stopped using the state. */
     isLast: bool.tag(1),
+    /** As in a load, which may have come before the upgrade was finalized. 0 in a last save. */
+    bootId: int64.tag(2),
   }),
   /** Only a successful load returns a state. */
   "share-state": table(2, "ShareState", {

@@ -77,7 +77,7 @@ interface PendingRequest {
   readonly correlationId: number;
   readonly sentAt: number;
   /** How long the request allows the broker to wait for records. */
-  readonly waitMs: number;
+  waitMs: number;
   readonly timeoutMs: number;
   readonly complete: (bytes: Uint8Array, version: number, bodyStart: number) => void;
   readonly fail: (error: Error) => void;
@@ -167,6 +167,12 @@ export class Connection implements Endpoint {
   get isOverdue(): boolean {
     const since = Math.max(this.waitingSince, this.receivedAt, this.#throttledUntil);
     return activeNow() - since >= overdueMs + (this.#pending[0]?.waitMs ?? 0);
+  }
+
+  /** Call it after a request that ends the long poll in flight, whose response is then due. */
+  endWait(): void {
+    const [first] = this.#pending;
+    if (first !== undefined) first.waitMs = Math.min(first.waitMs, activeNow() - first.sentAt);
   }
 
   get isClosed(): boolean {

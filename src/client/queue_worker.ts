@@ -59,6 +59,8 @@ interface Leader {
   isPolling: boolean;
   /** The partitions of its fetch in flight, if that may wait for `pollMsIdle`. */
   idlePoll: readonly SharedPartition[] | null;
+  /** The member's `nodesDigest` when that fetch was sent. */
+  nodesDigest: number;
   /** When its consecutive failures began, on the clock of `activeNow`, and their number. */
   failingSince: number;
   failureCount: number;
@@ -74,6 +76,8 @@ const waitMsMax = 1000;
  * other jobs, and may have no room when the fetch returns; and if it has none.
  */
 const [pollMsHolding, pollMsBusy, pollMsIdle] = [100, 500, 5000];
+/** Replaces `pollMsIdle` in a cluster that reports waits and failed nodes (ADR 219). */
+const pollMsLong = 30_000;
 /** Outcomes that no fetch carries are sent at most this often, so that they share requests. An ordered queue's cannot wait. */
 const outcomeIntervalMs = 20;
 const tickMs = 100;
@@ -184,7 +188,7 @@ export class QueueWorker {
       ...{ id, purpose: `share ${this.#host.member.memberId} ${id}` as const },
       window: new PartitionWindow(),
       ...{ session: null, isBusy: false, requestedAt: 0, hasBacklog: false, reserved: 0 },
-      ...{ isPolling: false, idlePoll: null },
+      ...{ isPolling: false, idlePoll: null, nodesDigest: 0 },
       ...{ failingSince: Infinity, failureCount: 0, fetchNotBefore: 0 },
     };
     this.#leaders.set(id, leader);
@@ -264,7 +268,9 @@ export class QueueWorker {
   #endPoll(leader: Leader, now: number): void {
     const { session, idlePoll, window, requestedAt } = leader;
     if (session === null || !leader.isPolling) return;
-    const isOutdated = this.#isStopped || idlePoll !== window.partitions || session.heldCount > 0;
+    const mayHaveFailed = leader.nodesDigest !== this.#membership.nodesDigest;
+    const isOutdated =
+      this.#isStopped || mayHaveFailed || idlePoll !== window.partitions || session.heldCount > 0;
     const isTooLong = isOutdated || (!this.#isIdle && now - requestedAt >= pollMsBusy);
     if (!(idlePoll !== null && isTooLong) && !(session.isOrdered && session.hasOutcomes)) return;
     [leader.isPolling, leader.idlePoll] = [false, null];
@@ -331,6 +337,7 @@ export class QueueWorker {
     const { partitions } = window;
     const pollMs = Math.floor(Math.min(this.#pollMsOf(leader, session), window.dwellMs));
     leader.isPolling = pollMs > 0;
+    leader.nodesDigest = this.#membership.nodesDigest;
     if (pollMs > pollMsBusy) leader.idlePoll = partitions;
     const { jobs, error } = await session.fetch(partitions, count, pollMs);
     for (const job of jobs) {
@@ -347,10 +354,14 @@ export class QueueWorker {
     if (jobs.length > 0) leader.fetchNotBefore = 0;
   }
 
-  #pollMsOf({ hasBacklog }: Leader, { heldCount, lockMs, isPyralog }: ShareSession): number {
+  #pollMsOf({ hasBacklog }: Leader, session: ShareSession): number {
+    const { heldCount, lockMs, isPyralog } = session;
     if (hasBacklog || (heldCount === 0 && this.#options.untilEmpty)) return 0;
     const emptyMs = this.#isIdle && isPyralog ? pollMsIdle : pollMsBusy;
-    // The worker counts a lock's time from its request.
+    // The worker counts a lock's time from its request, or from `pollMsIdle` before the response.
+    const canWaitLong =
+      session.reportsWaits && this.#membership.nodesDigest !== 0 && lockMs >= 3 * pollMsIdle;
+    if (heldCount === 0 && this.#isIdle && canWaitLong) return pollMsLong;
     return Math.min(heldCount > 0 ? pollMsHolding : emptyMs, lockMs / 6);
   }
 

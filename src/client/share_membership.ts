@@ -26,10 +26,14 @@ const fencingErrors: ReadonlySet<number> = new Set([
 
 export class ShareMembership {
   readonly member: { readonly groupId: string; readonly memberId: string };
+  /** From the last heartbeat. It changes when a node fails or returns, and is 0 if the coordinator has none. */
+  nodesDigest = 0;
   readonly #network: Network;
   readonly #topics: readonly string[];
   readonly #retries: RetryPolicy;
   #epoch = 0;
+  /** The last heartbeat had a response, so the coordinator and the member agree. */
+  #isInSync = false;
   #assignment: readonly { readonly topicId: TopicId; readonly partitions: readonly number[] }[] =
     [];
   #isLeaving = false;
@@ -65,6 +69,7 @@ export class ShareMembership {
   /** Resolves once the member has left. Calls `onChange` whenever the partitions may have changed. */
   async run(onChange: () => void): Promise<void> {
     void this.#retries.reportMissing(this.#topics);
+    let reported: readonly unknown[] = [];
     while (!this.#isLeaving) {
       const response = await this.#retries.run(async () =>
         this.#isLeaving ? null : this.#heartbeat(this.#epoch),
@@ -77,8 +82,16 @@ export class ShareMembership {
       if (assignment.some(({ topicId }) => !known.has(topicId))) await this.#useQueues();
       if (this.#isLeaving) break;
       this.#assignment = assignment;
+      if (this.nodesDigest !== 0 && response.nodesDigest !== this.nodesDigest)
+        for (const name of this.#topics) this.#network.invalidate(name);
+      this.nodesDigest = response.nodesDigest;
       // A partition whose lookup has failed has no leader, which the worker reports.
-      void Promise.allSettled(this.#topics.map((name) => this.#network.topic(name))).then(onChange);
+      void Promise.allSettled(this.#topics.map((name) => this.#network.topic(name))).then(() => {
+        const topics = this.#topics.map((name) => this.#network.cachedTopic(name));
+        const inputs = [assignment, response.nodesDigest, ...topics];
+        if (inputs.some((each, i) => each !== reported[i])) onChange();
+        reported = inputs;
+      });
       const { promise, resolve } = Promise.withResolvers<void>();
       const timer = setTimeout(resolve, response.heartbeatIntervalMs);
       this.#wake = resolve;
@@ -112,12 +125,6 @@ export class ShareMembership {
 
   #heartbeat(memberEpoch: number) {
     const { groupId } = this.member;
-    const request = {
-      ...this.member,
-      memberEpoch,
-      rackId: null,
-      subscribedTopicNames: this.#topics,
-    };
     return this.#network.atCoordinator(
       groupId,
       async (connection) => {
@@ -125,7 +132,19 @@ export class ShareMembership {
           throw new UsageError(
             `${connection.address} does not support share groups; use Pyralog or Kafka 4.2`,
           );
+        // With the subscription, the response has the assignment even if that has not changed.
+        const subscribedTopicNames = this.#isInSync && memberEpoch !== 0 ? null : this.#topics;
+        const includeNodesDigest = connection.newestVersion("RetryShareRecords") >= 0;
+        const request = {
+          ...this.member,
+          memberEpoch,
+          rackId: null,
+          subscribedTopicNames,
+          includeNodesDigest,
+        };
+        this.#isInSync = false;
         const response = await connection.request(apis.ShareGroupHeartbeat, 1, request);
+        this.#isInSync = response.errorCode === ErrorCode.NONE;
         if (memberEpoch === 0 || !fencingErrors.has(response.errorCode))
           check(response.errorCode, `group ${groupId}`, response.errorMessage);
         return response;

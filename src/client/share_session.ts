@@ -48,7 +48,7 @@ export interface Job {
   /** Of the last batch that was fetched with it. */
   readonly leaderEpoch: number;
   readonly receivedAt: number;
-  /** When the request that last locked it was sent. */
+  /** No later than the start of its lock or of the last renewal. */
   lockedAt: number;
   /** Set once its handler has started. */
   attempt: Attempt | null;
@@ -147,6 +147,11 @@ export class ShareSession {
     return this.connection.newestVersion("DescribeShareProgress") >= 0;
   }
 
+  /** The leader says how long a fetch has waited, so the wait need not count as time of its locks. */
+  get reportsWaits(): boolean {
+    return this.connection.newestVersion("RetryShareRecords") >= 0;
+  }
+
   onFinished(job: Job): void {
     this.#finished.push(job);
   }
@@ -227,10 +232,11 @@ export class ShareSession {
         }
       );
     });
+    const lockedAt = sentAt + response.waitedMs;
     const jobs: Job[] = [];
     let error: KafkaError | null = null;
     for (const [source, result] of results) {
-      if (result.errorCode === ErrorCode.NONE) this.#acquire(source, result, sentAt, jobs);
+      if (result.errorCode === ErrorCode.NONE) this.#acquire(source, result, lockedAt, jobs);
       else error = new KafkaError(result.errorCode, keyOf(source), result.errorMessage);
       if (result.errorCode === ErrorCode.NOT_LEADER_OR_FOLLOWER) this.#displace(source, error);
     }
@@ -241,6 +247,7 @@ export class ShareSession {
   interrupt(): void {
     // An error also fails that fetch, or the next request.
     this.connection.request(apis.ShareFetch, version, this.#fetchRequest(0, 0)).catch(() => {});
+    this.connection.endWait();
   }
 
   #fetchRequest(maxRecords: number, maxWaitMs: number) {

@@ -91,6 +91,7 @@ const samples: Partial<Record<keyof typeof routeRules, Sample | Sample[]>> = {
   "POST /v1/groups/:group/release": unknownReceipt,
   "POST /v1/groups/:group/reject": unknownReceipt,
   "POST /v1/groups/:group/renew": unknownReceipt,
+  "POST /v1/groups/:group/retry": { body: {}, status: 404 },
   "POST /v1/groups/:group/redrive": { body: {}, status: 404 },
   "PATCH /v1/groups/:group/config": { body: { config: { "share.auto.offset.reset": null } } },
   "GET /v1/transactions": listing("TransactionalId"),

@@ -7,6 +7,7 @@ import {
   PermanentError,
   type Received,
   type RecordError,
+  RetryAfter,
   UsageError,
 } from "../../../src/client/client.ts";
 import type { ShareFetchRequest, ShareFetchResponse } from "../../../proto/kafka/78_share_fetch.ts";
@@ -60,6 +61,50 @@ test(
     });
     expect([sorted(runs), runningMax, errors]).toEqual([range(6), 3, []]);
     expect(await countsOf("slow")).toEqual({ waiting: 0, inFlight: 0, dead: 0 });
+  },
+  timeoutMs,
+);
+
+test(
+  "queue: RetryAfter replaces the backoff, also in a consumer group, and counts as an attempt",
+  async () => {
+    const queue = await fill("chosen", 1, { attempts: 3, backoffMs: 600_000 });
+    const attempts: number[] = [];
+    const handle = ({ attempt }: Received<unknown>) => {
+      attempts.push(attempt);
+      throw new RetryAfter(attempt === 1 ? -5 : 20.5, "busy");
+    };
+    const worker = start((signal) => queue.work(handle, { signal, onError() {} }));
+    await lettersOf("chosen", 1);
+    await worker.stop();
+    const options = { attempts: 3, backoffMs: 600_000, onError() {} };
+    await rejectionOf(node.client.topic("chosen").consume("chosen-too", handle, options));
+    expect(attempts).toEqual([1, 2, 3, 1, 2, 3]);
+    for (const delayMs of [Number.NaN, 2 ** 31, "90", undefined])
+      expect(() => new RetryAfter(delayMs as number)).toThrow(UsageError);
+  },
+  timeoutMs,
+);
+
+test(
+  "queue: the outcome of a key's job goes with the next fetch, and interrupts a poll",
+  async () => {
+    const queue = await fill("one-key", 0, { partitions: 1, orderBy: "key" });
+    await Promise.all(range(60).map((value) => queue.send(value, { key: "k" })));
+    using requests = spyOn(Connection.prototype, "request");
+    using interrupts = spyOn(ShareSession.prototype, "interrupt");
+    const [values, counts]: [number[], number[]] = [[], []];
+    const handle = ({ value }: Received<number>) => {
+      values.push(value);
+      if (value === 30) counts.push(requests.mock.calls.length, interrupts.mock.calls.length);
+      return value < 30 ? undefined : Bun.sleep(5);
+    };
+    const worker = start((signal) => queue.work(handle, { signal, concurrency: 10 }));
+    await until("all jobs have run", () => values.length === 60);
+    await worker.stop();
+    expect(values).toEqual(range(60));
+    expect(counts[0]).toBeLessThan(50);
+    expect(interrupts.mock.calls.length - (counts[1] ?? 0)).toBeGreaterThan(10);
   },
   timeoutMs,
 );
@@ -371,9 +416,9 @@ test(
         .map(([, , request]) => (request as ShareFetchRequest).maxWaitMs);
     const attempts: number[] = [];
     const worker = start((signal) => queue.work((job) => attempts.push(job.attempt), { signal }));
-    await until("the worker is idle", () => waits().at(-1) === 5000);
+    await until("the worker is idle", () => waits().at(-1) === 30_000);
     await queue.send(1);
-    await until("it is idle again", () => attempts.length === 1 && waits().at(-1) === 5000);
+    await until("it is idle again", () => attempts.length === 1 && waits().at(-1) === 30_000);
     const count = waits().length;
     await worker.stop();
     expect([waits().slice(count), attempts]).toEqual([[0], [1]]);

@@ -197,6 +197,9 @@ test("console: a share group counts its records, and sends its dead letters back
     .call("POST", "/v1/groups/workers/reset", { to: "latest" })
     .catch(String);
   expect(rejection).toContain("hold 1 job");
+  await ui.click("Retry now");
+  await ui.submit();
+  await ui.see(/Retrying \d jobs? now/);
   await ui.page.getByRole("link", { name: "unknown codec" }).click();
   await ui.see("dlq.jobs/0 at offset 0");
   await ui.go("/groups/workers");

@@ -306,6 +306,7 @@ export async function useQueue(cluster: GoldenCluster): Promise<void> {
       memberId: "member",
       memberEpoch: 0,
       rackId: "r1",
+      includeNodesDigest: false,
       subscribedTopicNames: ["jobs"],
     }),
   );

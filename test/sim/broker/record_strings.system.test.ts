@@ -8,14 +8,21 @@ import { ConsumerProtocolSubscription } from "../../../proto/records/consumer_pr
 import { shareRecordTypes } from "../../../proto/records/share_groups.ts";
 import * as transactions from "../../../proto/records/transaction_state.ts";
 import type { FieldSpec } from "../../../proto/schema.ts";
+import { ErrorCode } from "../../../src/base/error_code.ts";
+import {
+  AcknowledgeType,
+  QueueConfig,
+  ShareSessionEpoch,
+} from "../../../src/contracts/log/share.ts";
 import { stringBytesMax } from "../../../src/limits/limits.ts";
 import * as codec from "../../../src/wire/codec.ts";
 import { elementOf, membersOf } from "../../../src/wire/layout.ts";
 import { complete } from "../../compat/differential/session.ts";
 import type { ScriptedNode } from "../scripted.ts";
-import { noRebalanceDelay } from "./group_requests.ts";
+import { batchOf, produceRequest } from "./data_requests.ts";
+import { idOf, noRebalanceDelay } from "./group_requests.ts";
 import { ask } from "./share_requests.ts";
-import { begin, startCluster } from "./transaction_requests.ts";
+import { begin, slotOf, startCluster } from "./transaction_requests.ts";
 
 const ordinary = {
   clientId: "client",
@@ -78,12 +85,37 @@ function joinShare(node: ScriptedNode, { groupId, memberId, rackId, topic }: Str
   ask(node, "ShareGroupHeartbeat", { groupId, memberId, rackId, subscribedTopicNames: [topic] });
 }
 
+/** Stores a backoff, and the lock that a leader hands over or that an ordered group always stores. */
+function holdJobs(node: ScriptedNode, { groupId, memberId }: Strings, orderBy: string): void {
+  const { cluster } = node;
+  const topic = `jobs-${orderBy}`;
+  const groupConfigs = [{ name: QueueConfig.order, value: orderBy }];
+  if (ask(node, "DeclareQueue", { groupId, topic, groupConfigs, partitions: 1 }).errorCode !== 0)
+    return;
+  begin(node, "Produce", 9, produceRequest(batchOf(["a", "b"]), { name: topic }))();
+  const member = { groupId, memberId, shareSessionEpoch: ShareSessionEpoch.sessionless };
+  const topicsOf = (acknowledgementBatches: object[]) => [
+    { topicId: idOf(node, topic), partitions: [{ acknowledgementBatches }] },
+  ];
+  ask(node, "ShareFetch", { ...member, maxRecords: 2, topics: topicsOf([]) });
+  const acknowledgeTypes = [AcknowledgeType.release];
+  ask(node, "ShareAcknowledge", { ...member, topics: topicsOf([{ acknowledgeTypes }]) });
+  const { broker } = node.node;
+  broker.begin(node);
+  broker.shares.onLeadershipLost(slotOf(cluster, topic, 0), ErrorCode.NOT_LEADER_OR_FOLLOWER);
+  broker.end();
+}
+
 /** Each runs on a new node. Joining with the other protocol converts the group. */
 const scenarios: ((node: ScriptedNode, strings: Strings) => void)[][] = [
   [commitOffset, transact, (node, strings) => joinClassic(node, strings, null), joinConsumer],
   [(node, strings) => joinClassic(node, strings, strings.instanceId)],
   [joinConsumer, (node, strings) => joinClassic(node, strings, null)],
-  [joinShare],
+  [
+    joinShare,
+    (node, strings) => holdJobs(node, strings, "none"),
+    (node, strings) => holdJobs(node, { ...strings, groupId: "ordered" }, "key"),
+  ],
 ];
 
 /** Returns the paths of the string fields: those that `value` has set, or all if it is undefined. */

@@ -137,7 +137,7 @@ test("share state: offsets that the log lost and reused are delivered", () => {
   expect(new Worker(cluster, "b", index).take()).toBe("2-11");
 });
 
-test("share state: scattered backoffs do not block a new record, and add nothing to its save", () => {
+test("share state: scattered backoffs do not block a new record, or enlarge its save, up to their bound", () => {
   const cluster = startQueue({ ...earliest, "pyralog.share.retry.backoff.ms": "600000" }, 3);
   const index = otherPartition(cluster);
   const worker = new Worker(cluster, "a", index);
@@ -163,6 +163,17 @@ test("share state: scattered backoffs do not block a new record, and add nothing
   failOver(worker.node);
   expect(new Worker(cluster, "b", index).take()).toBe(`${end + 1}-${end + 1}`);
   expect(progressOf(cluster, index)?.retried).toBe(shareBackoffsMax);
+  const next = new Worker(cluster, "c", index);
+  const problems = () => [
+    progressOf(cluster, index)?.isFull,
+    [...next.node.node.broker.health.reasons()].some(({ code }) => code === "queue-full"),
+  ];
+  enqueue(cluster, 2000, index);
+  expect([next.take(2000), ...problems()]).toEqual([`${end + 2}-${end + 2000}`, false, false]);
+  next.settle(end + 2, end + 2000, "release");
+  expect([next.take(), ...problems()]).toEqual(["", true, true]);
+  const { count } = ask(coordinatorOf(cluster), "RetryShareRecords", { groupId: "g", topic: null });
+  expect([count, next.take(2)]).toEqual([shareBackoffsMax + 1999, "0-0#2 2-2#2"]);
 }, 60_000);
 
 test("share state: counts the unfinished records that the log deleted, with or without workers", () => {

@@ -6,6 +6,10 @@ const stateMachine = "src/core/partition/share/share_partition.ts";
 const loadedPartition = "src/core/broker/share/loaded_partition.ts";
 const storedState = "src/core/coordinator/share/partitions.ts";
 const stateTests = "test/sim/broker/share_state.system.test.ts";
+const retryTests = "test/sim/broker/share_retries.test.ts";
+const backoffs = "src/core/partition/share/backoffs.ts";
+const backoffPage = "src/core/partition/share/backoff_page.ts";
+const moving = { nodes: 3, faults: "", workloads: "share,admin", partitions: 1 };
 const calm = { nodes: 1, faults: "", workloads: "share" };
 const orderedState = "src/core/partition/share/ordered_partition.ts";
 const orderedTests = "test/sim/broker/ordered_queue.test.ts";
@@ -23,6 +27,27 @@ const crashingOrder = {
 };
 
 export const shareBugs: readonly PlantedBug[] = [
+  {
+    name: "share-last-save-without-locks",
+    description: "a leader that steps down keeps its locks to itself",
+    edits: [[loadedPartition, "state?.locksOf(isKept) ?? []", "[] as StoredLock[]"]],
+    violation: /Q6/,
+    overrides: moving,
+  },
+  {
+    name: "share-page-without-delays",
+    description: "a new leader delivers the records in backoff at once",
+    edits: [[backoffPage, "Math.max(0, Math.ceil(dueAt - now))", "0"]],
+    violation: /Q7/,
+    overrides: moving,
+  },
+  {
+    name: "share-backoff-not-stored",
+    description: "a page that gains a record is not saved",
+    edits: [[backoffs, "this.#changed.set(page.id, page); this.#noteDueTime", "this.#noteDueTime"]],
+    violation: /Q3/,
+    overrides: moving,
+  },
   {
     name: "share-confirms-before-save",
     description: "an accept is confirmed before the coordinator has stored it",
@@ -131,6 +156,27 @@ export const scriptedShareBugs: readonly ScriptedBug[] = [
     ],
     test: [orderedTests, "unless the jobs were not sent yet"],
     violation: /1-1#2 2-2/,
+  },
+  {
+    name: "share-load-overtakes-last-save",
+    description: "a new leader loads the state before the previous one has handed over its locks",
+    edits: [[storedState, "isInUse && load.awaitsLastSave", "false"]],
+    test: [retryTests, "waits for the last save"],
+    violation: /Received: "0-9"/,
+  },
+  {
+    name: "share-last-save-without-earlier-pages",
+    description: "a last save that overtakes another loses that one's backoffs",
+    edits: [[loadedPartition, "[...earlier.pages, ...changes.pages]", "[...changes.pages]"]],
+    test: [retryTests, "overtakes"],
+    violation: /Expected: "0-4#2"/,
+  },
+  {
+    name: "share-page-trusts-clock",
+    description: "a leader whose clock is ahead postpones its backoffs",
+    edits: [[backoffPage, "Math.max(0, time - (numbers[0] ?? 0))", "(time - (numbers[0] ?? 0))"]],
+    test: [retryTests, "a clock that is wrong"],
+    violation: /Expected: "0-9#2"/,
   },
   {
     name: "share-dead-letter-of-other-error",

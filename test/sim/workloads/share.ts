@@ -8,6 +8,8 @@
 //   Q4  A dead letter has the value of a record that was rejected or ran out of deliveries. If it has
 //       a worker's error, that is the error of this record.
 //   Q5  No record has both a confirmed accept and a dead letter.
+//   Q6  Without faults, a change of leader does not end the lock of a worker that follows its records.
+//   Q7  No leader delivers a record before the delay that its worker has chosen.
 
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { partitionIndex, type Slot } from "../../../src/base/ids.ts";
@@ -38,6 +40,8 @@ interface Lock {
   /** The leader's time before the request, so the lock lasts until `shareLockMs` after this. */
   readonly requestedAt: number;
   readonly count: number;
+  /** Its worker follows it to the next leader. */
+  readonly isKept: boolean;
   isGivenUp: boolean;
 }
 
@@ -48,6 +52,8 @@ class Job {
   isRejectSent = false;
   /** In virtual time. */
   confirmedAt = Infinity;
+  /** The last confirmed release with a delay: when it was confirmed, and its end. In virtual time. */
+  delay = { confirmedAt: Infinity, endsAt: 0 };
   hasDeadLetter = false;
 }
 
@@ -71,6 +77,17 @@ class Queue {
   get topic() {
     const { cluster, topic } = this.scenario;
     return cluster.image.topicByName(topic.name) ?? fail("the topic is gone");
+  }
+
+  /** Whether every change of leader is planned, and no leader drops its state for lack of memory. */
+  get isCalm(): boolean {
+    return !this.scenario.hasFaults && this.scenario.parameters.tinyPools === null;
+  }
+
+  /** A delay is stored from feature level 9 on, and a clock that jumps forward can end it. */
+  get keepsDelays(): boolean {
+    const { parameters, mayHaveLostData } = this.scenario;
+    return parameters.upgrade === 0 && !parameters.faults.includes("clockJump") && !mayHaveLostData;
   }
 
   /** What the node knows about a partition at this moment. */
@@ -165,6 +182,7 @@ function* work(queue: Queue, partition: PartitionModel, memberId: string): Task 
   const { random, cluster } = scenario;
   const client = new Client(scenario);
   const hasSession = random.chance(700);
+  const isKept = !hasSession || random.chance(500);
   const epochs = new Map<SimNode, number>();
   const member = (node: SimNode) => {
     const shareSessionEpoch = hasSession ? (epochs.get(node) ?? 0) : ShareSessionEpoch.sessionless;
@@ -182,6 +200,7 @@ function* work(queue: Queue, partition: PartitionModel, memberId: string): Task 
       lastOffset: number;
       acknowledgeTypes: number[];
       failure: string;
+      delayMs: number;
     }[],
   ) => [
     {
@@ -201,6 +220,7 @@ function* work(queue: Queue, partition: PartitionModel, memberId: string): Task 
       minBytes: 1,
       ...(isCatchingUp ? { maxBytes: 100_000, maxRecords: 50 } : limits),
       shareAcquireMode: random.below(2),
+      keepsLocks: isKept,
       topics: topics([]),
     });
     const result = fetched?.responses[0]?.partitions[0];
@@ -228,7 +248,17 @@ function* work(queue: Queue, partition: PartitionModel, memberId: string): Task 
             other?.isGivenUp === false && after.now < other.requestedAt + shareLockMs;
           if (isLocked && loaded !== undefined && other.loaded === loaded && count >= other.count)
             fail(`Q2: ${partition.name}: offset ${offset} has two holders`);
-          const lock = { loaded, requestedAt: before.now, count, isGivenUp: false };
+          // A lock that runs out counts as a delivery, and one that was forgotten does not.
+          partition.check(
+            !(queue.isCalm && other?.isKept && !other.isGivenUp && count === other.count),
+            () => `Q6: offset ${offset} has lost its lock`,
+          );
+          const isDelayed = before.isCurrent && sentAt > job.delay.confirmedAt && queue.keepsDelays;
+          partition.check(
+            !isDelayed || cluster.clock.now >= job.delay.endsAt,
+            () => `Q7: offset ${offset} was delivered before the end of its delay`,
+          );
+          const lock = { loaded, requestedAt: before.now, count, isKept, isGivenUp: false };
           job.lock = lock;
           scenario.count(count > 1 ? "shareRedeliveries" : "shareDeliveries");
           return { offset, job, lock };
@@ -245,8 +275,8 @@ function* work(queue: Queue, partition: PartitionModel, memberId: string): Task 
       job.isAcceptSent ||= type === accept;
       job.isRejectSent ||= type === reject;
     }
-    const acknowledged = yield* client.request(node, "ShareAcknowledge", 2, {
-      ...member(node),
+    const delayMs = random.pick([-1, -1, -1, 0, 400, 1500]);
+    const request = {
       isRenewAck: true,
       topics: topics(
         settled.map(({ offset, type }) => ({
@@ -254,17 +284,42 @@ function* work(queue: Queue, partition: PartitionModel, memberId: string): Task 
           lastOffset: offset,
           acknowledgeTypes: [type],
           failure: `error at ${offset}`,
+          delayMs,
         })),
       ),
+    };
+    // A node's time is that of its last tick.
+    const timeAt = (at: SimNode) =>
+      cluster.clock.now - (at.nowMs - queue.inspect(at, partition.index).now) - 2;
+    let releasedAt = timeAt(node);
+    let acknowledged = yield* client.request(node, "ShareAcknowledge", 2, {
+      ...member(node),
+      ...request,
     });
-    const outcome = acknowledged?.responses[0]?.partitions[0];
+    if (!isServed(node, acknowledged)) continue;
+    let outcome = acknowledged?.responses[0]?.partitions[0];
+    if (isKept && outcome?.errorCode === ErrorCode.NOT_LEADER_OR_FOLLOWER) {
+      const next = client.guessLeader(partition.topic.name, partition.index);
+      const shareSessionEpoch = ShareSessionEpoch.sessionless;
+      releasedAt = timeAt(next);
+      acknowledged = yield* client.request(next, "ShareAcknowledge", 2, {
+        groupId,
+        memberId,
+        shareSessionEpoch,
+        ...request,
+      });
+      outcome = acknowledged?.responses[0]?.partitions[0];
+      if (outcome?.errorCode === ErrorCode.NONE) scenario.count("shareLocksFollowed");
+    }
     // Locks expire, and a new leader has delivered nothing yet (KIP-932).
     const expected = [
       ErrorCode.INVALID_RECORD_STATE,
       ErrorCode.INVALID_REQUEST,
       ErrorCode.UNKNOWN_TOPIC_ID,
     ];
-    if (!isServed(node, acknowledged) || !isOk(outcome, ...expected)) continue;
+    if (!isOk(outcome, ...expected)) continue;
+    for (const { job } of settled.filter(({ type }) => type === release))
+      job.delay = { confirmedAt: cluster.clock.now, endsAt: releasedAt + delayMs };
     for (const { job } of settled.filter(({ type }) => type === accept)) {
       job.confirmedAt = Math.min(job.confirmedAt, cluster.clock.now);
       scenario.count("shareAccepts");

@@ -9,6 +9,7 @@ import type {
   ShareGroupHeartbeatResponse as Response,
 } from "../../../../proto/kafka/76_share_group_heartbeat.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
+import { isOffline } from "../../../contracts/host/commands.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { Epoch, heartbeatError, planShareHeartbeat } from "../../coordinator/coordinator.ts";
 import { type Broker, defineHandler } from "../broker.ts";
@@ -17,7 +18,12 @@ import { validateMember } from "./share_requests.ts";
 function handle(broker: Broker, call: Call<Request, Response>): void {
   const { request } = call;
   const reason = validateMember(request) ?? validate(request);
-  if (reason !== null) return broker.reply(call, heartbeatError(ErrorCode.INVALID_REQUEST, reason));
+  const reply = (response: Omit<Response, "nodesDigest">): void =>
+    broker.reply(call, {
+      ...response,
+      nodesDigest: request.includeNodesDigest ? nodesDigestOf(broker) : 0,
+    });
+  if (reason !== null) return reply(heartbeatError(ErrorCode.INVALID_REQUEST, reason));
   const heartbeat = {
     ...request,
     clientId: call.clientId ?? "",
@@ -29,9 +35,17 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
       broker.groups.recordUse(shares, operation, request.groupId);
       return planShareHeartbeat(shares, operation, heartbeat);
     },
-    (code, response) => broker.reply(call, response ?? heartbeatError(code, null)),
+    (code, response) => reply(response ?? heartbeatError(code, null)),
     call,
   );
+}
+
+/** A leader that has lost power ends no long poll, so its idle workers learn of that here (ADR 219). */
+function nodesDigestOf({ image }: Broker): number {
+  let sum = 0;
+  for (const { state, bootId } of image.nodes())
+    if (!isOffline(state)) sum = (sum + (bootId % 2 ** 30)) % 2 ** 30;
+  return 1 + sum;
 }
 
 /** Returns the reason why the request is invalid, or null. */

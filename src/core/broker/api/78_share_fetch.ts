@@ -21,6 +21,7 @@ import { AcquireMode, ShareSessionEpoch } from "../../../contracts/log/share.ts"
 import type { ApiError } from "../access/access.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import type { FetchDone, FetchedPartition } from "../share/pending_fetch.ts";
+import { timeoutMs } from "../share/share_host.ts";
 import { partitionKey, type ShareSession } from "../share/share_sessions.ts";
 import type { Acknowledged } from "../share/shares.ts";
 import { endpointsOf } from "./leader_hints.ts";
@@ -62,8 +63,11 @@ function handle(broker: Broker, call: FetchCall): void {
       errorCode: ErrorCode.SHARE_SESSION_LIMIT_REACHED,
       errorMessage: `The node has no room for a share session with ${session.partitions.size} partitions; subscribe to fewer topics or raise server.memory_limit.`,
     });
+  const startedAt = broker.now;
   const reply: Reply = (acknowledged, fetched, hasWaited) => {
-    broker.reply(call, responseOf(broker, call, acknowledged, fetched), hasWaited);
+    // The locks of an ordered group begin before their save.
+    const waitedMs = request.keepsLocks ? Math.max(0, broker.now - startedAt - timeoutMs) : 0;
+    broker.reply(call, { ...responseOf(broker, call, acknowledged, fetched), waitedMs }, hasWaited);
     if (session.isTemporary) shares.sessions.close([session]);
   };
   const fetches = !isClosing && !request.isRenewAck;
@@ -126,6 +130,7 @@ function reject(broker: Broker, call: FetchCall, error: ApiError): void {
     responses: [],
     nodeEndpoints: [],
     isOrdered: false,
+    waitedMs: 0,
   };
   if (error.errorCode !== ErrorCode.SHARE_SESSION_LIMIT_REACHED)
     return broker.reply(call, response);
@@ -146,7 +151,7 @@ function responseOf(
   call: FetchCall,
   acknowledged: ReadonlyMap<string, Acknowledged>,
   fetched: readonly FetchedPartition[],
-): Response {
+): Omit<Response, "waitedMs"> {
   const byTopic = new Map<TopicId, Response["responses"][number]["partitions"][number][]>();
   const listed = new Set<string>();
   const add = (

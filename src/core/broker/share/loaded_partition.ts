@@ -118,6 +118,11 @@ export class LoadedPartition {
     return this.#host.image.featureLevel >= durableRetriesLevel;
   }
 
+  /** Tells the coordinator that this process will send a last save. */
+  get #bootId(): number {
+    return this.#isDurable ? this.#host.settings.bootId : 0;
+  }
+
   get rules(): ShareRules {
     const { index, configs } = this.#host.image;
     if (this.#rules?.index !== index)
@@ -180,7 +185,8 @@ export class LoadedPartition {
     if (state === null || this.#saving !== null) return;
     if (!state.isDirty && !this.#needsSync) return;
     this.#savingChanges = state.isDirty ? this.#encode(state, []) : noChanges;
-    const save = { kind: "share-save", ...this.#savingChanges, isLast: false } as const;
+    const bootId = this.#bootId;
+    const save = { kind: "share-save", ...this.#savingChanges, isLast: false, bootId } as const;
     state.isDirty = false;
     const saving = this.#waiting;
     [this.#saving, this.#waiting, this.#needsSync] = [saving, new Set(), false];
@@ -233,6 +239,7 @@ export class LoadedPartition {
       ...changes,
       pages: [...byId.values()],
       isLast: true,
+      bootId: 0,
     } as const;
     const waiting = state === null ? [] : this.#takeWaiting();
     if (state === null) this.#stateId = anyStateId;
@@ -263,13 +270,13 @@ export class LoadedPartition {
   }
 
   *#load(): Steps<number> {
-    const { partitions, groups, image, settings } = this.#host;
+    const { partitions, groups, image } = this.#host;
     const { slot } = this;
     const opened = yield* waitFor<number>((done) => partitions.whenOpen(slot, done));
     if (opened !== ErrorCode.NONE) return opened;
     this.#leaderEpoch = partitions.epochOf(slot);
     yield* waitFor<number>((done) => groups.whenTopicExists(done));
-    const bootId = this.#isDurable ? settings.bootId : 0;
+    const bootId = this.#bootId;
     const { code, stateId, state, pages } = yield* waitFor<Response>((done) =>
       this.#request((header) => {
         const awaitsLastSave =

@@ -54,6 +54,8 @@ const firstReadBytes = 256 * 1024;
 const readBytesMin = 8 * 1024;
 /** If a probe has returned and its client takes none, the next returns after this long. */
 const handOverMs = 100;
+/** Our own workers poll for long, and not every change wakes a fetch: free memory or a config does not. */
+const recheckMs = 5000;
 /** A fetch of more partitions than this may notice a reset of its group's offsets `trustMs` late. */
 const alwaysConfirmedMax = 32;
 const trustMs = 2000;
@@ -246,7 +248,11 @@ export class ShareFetches {
     if (isOver || this.#mustReroute(job)) return this.#complete(job);
     job.enter("awaiting-records");
     job.deadline = parkLongPoll(job.call, job.deadline, this.#host.now);
-    this.#deadlines.set(job, job.deadline);
+    const recheckAt = job.session.keepsLocks ? this.#host.now + recheckMs : Infinity;
+    // A partition that has failed stays out of this fetch, and is tried again in the next.
+    if (job.parts.some(({ code }) => code !== ErrorCode.NONE))
+      job.deadline = Math.min(job.deadline, recheckAt);
+    this.#deadlines.set(job, Math.min(job.deadline, recheckAt));
   }
 
   /**

@@ -64,8 +64,7 @@ export function planSave(
   if (isOlder(save, stored)) return ErrorCode.FENCED_LEADER_EPOCH;
   if ((save.state === null && !save.isLast) || save.request === stored.request)
     return ErrorCode.NONE;
-  const bootId = save.isLast ? 0 : stored.bootId;
-  const value = { ...stored, ...save.state, request: save.request, bootId };
+  const value = { ...stored, ...save.state, request: save.request, bootId: save.bootId };
   return store(groups, operation, key, value, save.pages);
 }
 

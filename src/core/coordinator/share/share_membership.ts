@@ -3,7 +3,7 @@
 
 import type {
   ShareGroupHeartbeatRequest,
-  ShareGroupHeartbeatResponse as Response,
+  ShareGroupHeartbeatResponse,
 } from "../../../../proto/kafka/76_share_group_heartbeat.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { groupJoinEpochMax } from "../../../limits/limits.ts";
@@ -19,7 +19,9 @@ import { updateTarget } from "./target.ts";
 /** The heartbeat interval of a member that waits for the assignor. */
 const waitingIntervalMs = 500;
 
-export interface ShareHeartbeat extends ShareGroupHeartbeatRequest {
+type Response = Omit<ShareGroupHeartbeatResponse, "nodesDigest">;
+
+export interface ShareHeartbeat extends Omit<ShareGroupHeartbeatRequest, "includeNodesDigest"> {
   readonly clientId: string;
   readonly clientHost: string;
 }
