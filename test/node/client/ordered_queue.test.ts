@@ -1,7 +1,7 @@
 // A queue that is ordered by key, through each interface of a real node.
 
 import { expect, test } from "bun:test";
-import { KafkaError } from "../../../src/client/client.ts";
+import { KafkaError, PermanentError } from "../../../src/client/client.ts";
 import { rejectionOf } from "../../harness/rejection.ts";
 import { useNode } from "../defaults/node.ts";
 import { range } from "./handlers_fixture.ts";
@@ -34,6 +34,27 @@ test.each(Object.entries(declarations))(
     expect(jobs.map(({ value }) => value).sort()).toEqual(["a1", "b1"]);
     await node().http("POST", `${route}/accept`, { receipts: jobs.map(({ receipt }) => receipt) });
     expect((await receive()).map(({ value }) => value)).toEqual(["a2"]);
+  },
+  timeoutMs,
+);
+
+test(
+  "ordered queue: a key goes on after its dead letter, which a redrive puts after the key's other jobs",
+  async () => {
+    const topic = node().newName();
+    const queue = node().client.queue<number>(topic);
+    await queue.declare({ orderBy: "key", partitions: 3 });
+    await Promise.all([0, 1, 2].map((job) => queue.send(job, { key: "a" })));
+    const [runs, stop] = [[] as number[], new AbortController()];
+    await queue.work(
+      async ({ value }) => {
+        if (runs.push(value) === 1) throw new PermanentError("broken");
+        if (value === 1) await node().cli(["group", "redrive", topic, "--yes"]);
+        if (runs.length === 4) stop.abort();
+      },
+      { concurrency: 5, signal: stop.signal, onError() {} },
+    );
+    expect(runs).toEqual([0, 1, 2, 0]);
   },
   timeoutMs,
 );

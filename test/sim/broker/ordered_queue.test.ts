@@ -230,6 +230,21 @@ test("ordered queue: a trim frees a key in backoff, keeps running jobs, and coun
   expect(progressOf(cluster)).toMatchObject({ startOffset: 8, lag: 0, deleted: 4 });
 });
 
+test("ordered queue: the default retention stops at the job of a waiting key", () => {
+  const kafka = { "log.retention.check.interval.ms": "100", "log.retention.ms": "1000" };
+  const cluster = startOrdered({ [QueueConfig.backoffMs]: "10000" }, 1, { kafka });
+  for (const name of "abcb") send(cluster, name);
+  const worker = new Worker(cluster, "1");
+  const logStartAfter = (ms: number): number => {
+    cluster.tick(ms, 50);
+    return cluster.image.logStartOf(slotOf(cluster, "t"));
+  };
+  expect([worker.take(), worker.settle(0, 0), worker.settle(2, 2)]).toEqual(["0-2", 0, 0]);
+  expect([worker.settle(1, 1, "release"), logStartAfter(10_500)]).toEqual([0, 1]);
+  expect([worker.take(), worker.settle(1, 1), worker.take()]).toEqual(["1-1#2", 0, "3-3"]);
+  expect([logStartAfter(500), worker.settle(3, 3), logStartAfter(500)]).toEqual([2, 0, 4]);
+});
+
 test("ordered queue: after a compaction, a key goes on with its newest job", () => {
   const cluster = startOrdered({}, 1, { kafka: { "log.cleaner.backoff.ms": "100" } });
   for (const name of "aaba") send(cluster, name);

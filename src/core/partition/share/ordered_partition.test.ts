@@ -157,6 +157,19 @@ test("ordered partition: a repeated acknowledgment succeeds only if it is true",
   expect([repeat(2, accept), repeat(3, accept)]).toEqual([false, false]);
 });
 
+test("ordered partition: the stored form of its keys does not change", () => {
+  const model = new Model();
+  for (const key of [2 ** 52 + 1, -1, 2 ** 52 + 1, 7, 7]) model.log.set(model.end++, key);
+  model.fetch(4, 5, Infinity);
+  model.settle(3, release);
+  const { ordered } = model.state.toStored();
+  const [page] = model.state.backoffs.takeChanges(0, 1);
+  expect([ordered?.keys, page?.bytes].map((each) => Buffer.from(each ?? []).toString("hex"))).toEqual([
+    "91" + "4330000000000001" + "0001020200" + "89" + "010100",
+    "01" + "03021e" + "03080104",
+  ]);
+});
+
 test("ordered partition: a record that keeps crashing its worker is delivered alone", () => {
   const model = new Model();
   for (const key of [1, 2]) model.log.set(model.end++, key);
