@@ -242,7 +242,7 @@ test("ordered queue: the default retention stops at the job of a waiting key", (
   expect([worker.take(), worker.settle(0, 0), worker.settle(2, 2)]).toEqual(["0-2", 0, 0]);
   expect([worker.settle(1, 1, "release"), logStartAfter(10_500)]).toEqual([0, 1]);
   expect([worker.take(), worker.settle(1, 1), worker.take()]).toEqual(["1-1#2", 0, "3-3"]);
-  expect([logStartAfter(500), worker.settle(3, 3), logStartAfter(500)]).toEqual([2, 0, 4]);
+  expect([logStartAfter(500), worker.settle(3, 3), logStartAfter(500)]).toEqual([3, 0, 4]);
 });
 
 test("ordered queue: after a compaction, a key goes on with its newest job", () => {

@@ -1,6 +1,6 @@
 // Reads a page of records for an ordered group, and iterates over their keys.
 
-import { viewOf } from "../../../base/arrays.ts";
+import { freeBuffer, viewOf } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import type { Callbacks } from "../../../base/callbacks.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
@@ -53,7 +53,8 @@ export class RecordPage implements KeyPage {
   offset = 0;
   digest = 0;
   size = 0;
-  readonly #batches: Iterator<PageBatch, undefined>;
+  readonly #batches: readonly PageBatch[];
+  #batchIndex = 0;
   /** Null before the first record and after the last. */
   #current: {
     readonly cursor: RecordCursor;
@@ -64,14 +65,16 @@ export class RecordPage implements KeyPage {
   } | null = null;
   /** The position of the current record in its batch's records. */
   #start = 0;
+  /** Where the previous record of the batch has its key. The length is -1 if there is none. */
+  #keyStart = 0;
+  #keyLength = -1;
 
   constructor(from: number, to: number, batches: readonly PageBatch[]) {
     this.from = from;
     this.to = to;
     this.bytes = batches.reduce((sum, { batch }) => sum + batch.length, 0);
-    this.#batches = batches.values();
-    do this.next();
-    while (this.offset < from);
+    this.#batches = batches;
+    this.next();
   }
 
   next(): void {
@@ -81,19 +84,37 @@ export class RecordPage implements KeyPage {
       if (current?.cursor.next()) {
         const { cursor, base, records, stored } = current;
         this.offset = base + cursor.offsetDelta;
+        if (this.offset < this.from) continue;
         const { hasKey, keyStart, keyEnd } = cursor;
-        this.digest = hasKey ? digestOfKey(records, keyStart, keyEnd) : noKeyDigest;
+        if (!hasKey || !this.#hasSameKey(records, keyStart, keyEnd))
+          this.digest = hasKey ? digestOfKey(records, keyStart, keyEnd) : noKeyDigest;
+        this.#keyStart = keyStart;
+        this.#keyLength = hasKey ? keyEnd - keyStart : -1;
         this.size = stored?.length ?? cursor.end - this.#start;
         return;
       }
-      const { value } = this.#batches.next();
+      const value = this.#batches[this.#batchIndex++];
       if (value === undefined) return void ([this.#current, this.offset] = [null, this.to]);
       const { batch, stored } = value;
       const records = batch.subarray(batchHeaderBytes);
       const cursor = new RecordCursor(batch, records, { skipsHeaders: true });
       const [base, header] = [batchBaseOffset(viewOf(batch), 0), batch.slice(0, batchHeaderBytes)];
       this.#current = { cursor, base, header, records, stored };
+      this.#keyLength = -1;
     }
+  }
+
+  /** A backlog often has one key many times in a row, and a comparison costs much less than a digest. */
+  #hasSameKey(records: Uint8Array, start: number, end: number): boolean {
+    if (end - start !== this.#keyLength) return false;
+    for (let i = end - start - 1; i >= 0; i -= 1)
+      if (records[start + i] !== records[this.#keyStart + i]) return false;
+    return true;
+  }
+
+  /** The page must not be used afterward. Its copies stay valid. */
+  free(): void {
+    for (const { batch } of this.#batches) freeBuffer(batch);
   }
 
   copy(): CachedRecord {

@@ -72,7 +72,7 @@ export class KeyScans {
     state.trim(this.#host.partitions.logStartOf(slot));
     state.takeRetries(count, rules);
     if (scan.page !== null && this.#hasRoom(state)) state.scan(scan.page, count, rules);
-    if (scan.page !== null && scan.page.to <= state.scanOffset) scan.page = null;
+    if (scan.page !== null && scan.page.to <= state.scanOffset) dropPage(scan);
     if (state.isDirty !== wasDirty) loaded.markChanged();
     this.#charge(scan);
     if (!scan.isReading && scan.failure === null && this.#hasRoom(state))
@@ -127,7 +127,7 @@ export class KeyScans {
     for (const other of this.#scans.values()) {
       if (memory.amount <= this.#bytesMax) return;
       if (other === scan || other.bytes === 0) continue;
-      other.page = null;
+      dropPage(other);
       other.state.dropCache();
       update(other);
     }
@@ -185,8 +185,10 @@ export class KeyScans {
     scan.isReading = false;
     loaded.markChanged();
     if (result instanceof RecordPage) {
-      if (isReread) scan.state.reread(result);
-      else scan.page = result;
+      if (isReread) {
+        scan.state.reread(result);
+        result.free();
+      } else scan.page = result;
       return this.#charge(scan);
     }
     // A trim has made the read fail, and the next `fill` moves on.
@@ -194,4 +196,9 @@ export class KeyScans {
     scan.failure = result;
     this.#retries.set(loaded, now + retryMs);
   }
+}
+
+function dropPage(scan: Scan): void {
+  scan.page?.free();
+  scan.page = null;
 }

@@ -211,15 +211,17 @@ export class OrderedPartition implements ShareState {
     const from = this.scanOffset;
     while (page.offset < Math.min(from, page.to)) page.next();
     const grown = new Set<KeyCursor>();
+    let previous: KeyCursor | undefined;
     let takenCount = 0;
     for (; page.offset < page.to && this.#ready.size < readyCount; page.next()) {
       const { offset } = page;
       if (this.#finished.has(offset)) continue;
       const digest = page.digest < 0 ? digestOfOffset(offset) : page.digest;
-      const key = this.#keys.get(digest);
+      const key = previous?.digest === digest ? previous : this.#keys.get(digest);
       if (key !== undefined) {
         this.#extend(key, page);
-        if (key.isWaiting) grown.add(key);
+        if (key.isWaiting && key !== previous) grown.add(key);
+        previous = key;
       } else if (this.isFull(rules) || this.#activeRoom(rules) <= 0) break;
       else this.#add(new KeyCursor(digest, offset), page);
       takenCount += 1;
@@ -273,12 +275,17 @@ export class OrderedPartition implements ShareState {
     const unread = [...this.#unread].filter(({ offset }) => from <= offset && offset < to);
     /** These have no room for one record, so they must not take a later one. */
     const full = new Set<KeyCursor>();
-    for (; page.offset < Math.min(to, this.scanOffset); page.next()) {
+    // A key that has failed caches only its head.
+    const lastWanted = (key: KeyCursor): number => (hasFailed(key) ? key.offset : key.last);
+    const end = unread.reduce((max, key) => Math.max(max, lastWanted(key) + 1), from);
+    let missingCount = unread.length;
+    for (; page.offset < to && (page.offset < end || missingCount > 0); page.next()) {
       const { offset } = page;
       const key = this.#keys.get(page.digest < 0 ? digestOfOffset(offset) : page.digest);
       if (key === undefined || key.readTo < from || offset < key.readTo) continue;
       if (offset > key.last || full.has(key) || this.#finished.has(offset)) continue;
       const isHead = key.isDue && key.cached.length === 0;
+      if (isHead) missingCount -= 1;
       if (isHead || this.#hasRoom(key, page.size)) this.#cache(key, page.copy());
       else full.add(key);
     }
