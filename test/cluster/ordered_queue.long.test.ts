@@ -43,7 +43,9 @@ test("ordered queue: after a recovery, a key still waits, and no finished job ru
   fs.cpSync(server.dataDir, survivor, { recursive: true });
   fs.rmSync(server.dataDir, { recursive: true });
   const settings = ["--set", `server.data_dir=${server.dataDir}`, "--set", "server.node_id=1"];
-  expect(await cli(["recover", "--from", survivor, ...settings, "--yes"])).toMatchObject({ code: 0 });
+  expect(await cli(["recover", "--from", survivor, ...settings, "--yes"])).toMatchObject({
+    code: 0,
+  });
   await server.start();
   expect(await work(server)).toEqual([]);
   expect(await cli(["group", "retry", "hooks", "-b", server.address])).toMatchObject({ code: 0 });
@@ -55,7 +57,14 @@ test("ordered queue: after a promotion, the jobs from the oldest unfinished one 
   const start = async () => stack.adopt(await Server.start(options), (each) => each.dispose());
   const [source, destination] = await Promise.all([start(), start()]);
   await fill(source);
-  const sides = ["--topics", "hooks,dlq.hooks", "--from", source.address, "-b", destination.address];
+  const sides = [
+    "--topics",
+    "hooks,dlq.hooks",
+    "--from",
+    source.address,
+    "-b",
+    destination.address,
+  ];
   const mirror = new RunningCli(["mirror", ...sides]);
   stack.defer(() => mirror.signal("SIGKILL"));
   await until("both topics are mirrored", () =>

@@ -24,7 +24,9 @@ test.each([
     const { address } = stack.adopt(await Server.start(), (each) => each.dispose());
     const folder = stack.adopt(scratchDir("ordered-workers"), removeScratchDir);
     const client = stack.use(new Client({ bootstrap: [address] }));
-    await client.queue("greetings", { group: "workers" }).declare({ orderBy: "key", partitions: 3 });
+    await client
+      .queue("greetings", { group: "workers" })
+      .declare({ orderBy: "key", partitions: 3 });
     // A key's jobs are adjacent, and a response has parts of many compressed batches.
     const producer = client.producer({ compression: "gzip" });
     for (let first = 0; first < jobCount; first += 100)
@@ -53,7 +55,10 @@ test.each([
 
     const runs = () => [...worker.log().matchAll(/^delivery (\d+): (\d+) (\d+)$/gm)];
     await until("all jobs have run", () => runs().length >= jobCount || !worker.running, 60_000);
-    expect(runs().map(([, count]) => count), worker.log().slice(-2000)).toEqual(Array(jobCount).fill("1"));
+    expect(
+      runs().map(([, count]) => count),
+      worker.log().slice(-2000),
+    ).toEqual(Array(jobCount).fill("1"));
     for (const own of Map.groupBy(runs(), ([, , key]) => key).values()) {
       const numbers = own.map((run) => Number(run[3]));
       expect(numbers).toEqual([...new Set(numbers)].sort((a, b) => a - b));

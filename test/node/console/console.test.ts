@@ -226,11 +226,12 @@ test("console: a share group counts its records, and sends its dead letters back
 test("console: a declared queue counts its jobs at once, and its dead letters through a reset", async () => {
   await ui.go("/groups");
   await ui.click("Declare queue");
-  await ui.submit({ Topic: "mails", Attempts: "3" });
+  await ui.submit({ Topic: "mails", Attempts: "3", Order: "By key" });
   await node.call("POST", "/v1/topics/mails/records", { records: [{ value: 1 }, { value: 2 }] });
   await ui.see(/Waiting\s*2/);
   expect(await node.call("PUT", "/v1/queues/mails", {})).toMatchObject({
     attempts: 3,
+    orderBy: "key",
     holdsJobs: true,
   });
   const reject = async () => {

@@ -164,7 +164,9 @@ test("ordered partition: the stored form of its keys does not change", () => {
   model.settle(3, release);
   const { ordered } = model.state.toStored();
   const [page] = model.state.backoffs.takeChanges(0, 1);
-  expect([ordered?.keys, page?.bytes].map((each) => Buffer.from(each ?? []).toString("hex"))).toEqual([
+  expect(
+    [ordered?.keys, page?.bytes].map((each) => Buffer.from(each ?? []).toString("hex")),
+  ).toEqual([
     "91" + "4330000000000001" + "0001020200" + "89" + "010100",
     "01" + "03021e" + "03080104",
   ]);
