@@ -70,11 +70,9 @@ export function loadParser(): void {
 }
 
 const exportOptions = { isExport: true };
-const list = new RecordList();
 
-/** The record's bytes are valid until the next call. @throws CommandError that names the line. */
-export function parseLine(line: Uint8Array, location: string): LineRecord {
-  list.truncate(0, 0);
+/** @throws CommandError that names the line. */
+export function addLine(line: Uint8Array, location: string, list: RecordList): void {
   try {
     parseJsonRecord(line, list, exportOptions);
   } catch (error) {
@@ -85,6 +83,12 @@ export function parseLine(line: Uint8Array, location: string): LineRecord {
       'a line looks like {"key":"k","value":"v"}; see: pyralog export --help',
     );
   }
+}
+
+/** @throws CommandError that names the line. */
+export function parseLine(line: Uint8Array, location: string): LineRecord {
+  const list = new RecordList(line);
+  addLine(line, location, list);
   const { key, value, headers, timestamp } = list.recordAt(0);
   const partition = list.partitions[0] ?? unset;
   return {

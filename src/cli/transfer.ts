@@ -4,7 +4,7 @@
 import { createReadStream, createWriteStream, statSync } from "node:fs";
 import { finished } from "node:stream/promises";
 import { setTimeout as sleep } from "node:timers/promises";
-import { type Client, type OutgoingRecord, type PartitionId, Time } from "../client/client.ts";
+import { type Client, type PartitionId, Time } from "../client/client.ts";
 import {
   describeCounts,
   keepsPartition,
@@ -14,14 +14,8 @@ import { assignmentsOf, checkTopicOf, parseStartPosition } from "./start_positio
 import { deliveryTimeoutMs, type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 import { bytes, count, parseCount, parseDuration } from "./format.ts";
-import {
-  formatExportLine,
-  type LineRecord,
-  loadParser,
-  splitLines,
-  parseLine,
-  utf8Chunks,
-} from "./lines.ts";
+import { formatExportLine, loadParser, splitLines, parseLine, utf8Chunks } from "./lines.ts";
+import { ImportBuffer, type Origin } from "./import_buffer.ts";
 import { parseCompression } from "./produce.ts";
 import { progress } from "./progress.ts";
 import { requirePartition } from "./topic.ts";
@@ -210,7 +204,7 @@ class Partitioner {
   }
 
   /** Whether `scan` must come before `partitionOf`. Older exports and HTTP's lines state no count. */
-  needsScan({ partition, partitionCount }: LineRecord): boolean {
+  needsScan({ partition, partitionCount }: Origin): boolean {
     const isOpen = partition !== null && partitionCount === null && this.#choice === undefined;
     return isOpen && this.#file !== undefined && this.#countInFile === undefined;
   }
@@ -229,7 +223,7 @@ class Partitioner {
   }
 
   /** Null if the record's key decides. */
-  partitionOf({ partition, partitionCount }: LineRecord): number | null {
+  partitionOf({ partition, partitionCount }: Origin): number | null {
     if (partition === null) return null;
     // With one partition on each side, there is nothing to choose.
     const impliedCount = partition === 0 && this.#targetCount === 1 ? 1 : null;
@@ -247,20 +241,6 @@ class Partitioner {
     requirePartition(this.#topic, this.#targetCount, partition);
     return partition;
   }
-}
-
-function outgoingOf(topic: string, record: LineRecord, partition: number | null): OutgoingRecord {
-  const { key, value, headers, timestamp } = record;
-  const outgoing: { -readonly [K in keyof OutgoingRecord]: OutgoingRecord[K] } = {
-    topic,
-    key,
-    value,
-    headers,
-  };
-  // Spreading them in would take longer than parsing the line.
-  if (timestamp !== null) outgoing.timestamp = timestamp;
-  if (partition !== null) outgoing.partition = partition;
-  return outgoing;
 }
 
 export async function importTopic(
@@ -287,14 +267,9 @@ export async function importTopic(
       const bar = progress(source.bytes);
       const startedMs = performance.now();
       let readBytes = 0;
-      let delivered = 0;
       let number = 0;
       let oldestAwaited = Infinity;
-      let failure: Error | null = null;
-      const onDelivery = (error: Error | null): void => {
-        if (error === null) delivered += 1;
-        else failure ??= error;
-      };
+      const buffer = new ImportBuffer(producer, topic);
       try {
         const chunks = utf8Chunks(source.stream, source.name, (more) => {
           readBytes += more;
@@ -303,38 +278,37 @@ export async function importTopic(
           for (const line of lines) {
             number += 1;
             if (afterWhitespace(line, 0) === line.length) continue;
-            let record = parseLine(line, `${source.name}:${number}`);
+            let record = buffer.parse(line, `${source.name}:${number}`);
             if (partitioner.needsScan(record)) {
               await partitioner.scan();
-              record = parseLine(line, `${source.name}:${number}`);
+              record = buffer.parse(line, `${source.name}:${number}`);
             }
-            producer.enqueue(
-              outgoingOf(topic, record, partitioner.partitionOf(record)),
-              onDelivery,
-            );
+            buffer.accept(partitioner.partitionOf(record));
             // If it has expired, no later line may be stored: the user's next attempt would repeat that line.
             if (record.timestamp !== null && record.timestamp < oldestAwaited - ageStepMs) {
               oldestAwaited = record.timestamp;
-              await producer.flush();
+              await buffer.flush();
             }
             if (!producer.hasCapacity) await producer.waitForCapacity();
-            if (failure !== null) break;
+            if (buffer.failure !== null) break;
           }
-          if (failure !== null) break;
+          if (buffer.failure !== null) break;
+          const delivered = buffer.deliveredCount;
           bar.update(
             readBytes,
             `${count(delivered)} records · ${bytes(readBytes)} · ${rate(delivered, startedMs)}`,
           );
         }
       } catch (error) {
-        failure ??= error instanceof Error ? error : new Error(String(error));
+        buffer.failure ??= error instanceof Error ? error : new Error(String(error));
       }
-      await producer.flush();
+      await buffer.flush();
       bar.stop();
+      const delivered = buffer.deliveredCount;
       printMessage(
         `imported ${count(delivered)} records to ${topic} · ${rate(delivered, startedMs)}`,
       );
-      if (failure !== null) throw failure;
+      if (buffer.failure !== null) throw buffer.failure;
     },
     { writes: true },
   );

@@ -5,7 +5,7 @@
 
 import { assert } from "../base/assert.ts";
 import { batchCodec, batchHeaderBytes, stampProducer } from "../wire/batch.ts";
-import { BatchBuilder, type NewRecord, readRecords } from "../wire/records.ts";
+import { BatchBuilder, type BatchOptions, type NewRecord, readRecords } from "../wire/records.ts";
 import { isRejected } from "../wire/rejection.ts";
 import { type Compression, compressBatch, decompressSection } from "./compression.ts";
 import type { OnDelivery } from "./records.ts";
@@ -62,6 +62,12 @@ class OpenBatch {
     this.timestamps.push(record.timestamp);
     this.heapBytes += slotBytes + (callback === null ? 0 : callbackBytes);
   }
+}
+
+/** The records of a batch that has yet to get its sequence. */
+interface UnsealedBatch
+  extends Pick<OpenBatch, "callbacks" | "timestamps" | "since" | "heapBytes"> {
+  readonly builder: { readonly count: number; finish(options: BatchOptions): Uint8Array };
 }
 
 export interface Batch {
@@ -160,17 +166,39 @@ export class PartitionQueue {
     return full;
   }
 
+  /** Adds a whole batch after the open one. It calls `finish` at once. */
+  addBatch(
+    finish: (options: BatchOptions) => Uint8Array,
+    timestamps: number[],
+    callback: OnDelivery,
+    compression: Compression,
+    since: number,
+  ): void {
+    const count = timestamps.length;
+    const callbacks = new Array<OnDelivery>(count).fill(callback);
+    const heapBytes = slotBytes * count + callbackBytes;
+    this.seal(compression);
+    this.#push(
+      { builder: { count, finish }, callbacks, timestamps, since, heapBytes },
+      compression,
+    );
+  }
+
   /** Closes the open batch. */
   seal(compression: Compression): void {
     if (this.#open === null) return;
-    const batch = this.#close(this.#open, this.#nextSequence, compression);
-    this.#nextSequence = sequenceAfter(batch.sequence, batch.count);
-    this.#ready.push(batch);
+    this.#push(this.#open, compression);
     this.#usage.bytes -= this.#open.reserved;
     this.#open = null;
   }
 
-  #close(open: OpenBatch, sequence: number, compression: Compression): Batch {
+  #push(unsealed: UnsealedBatch, compression: Compression): void {
+    const batch = this.#close(unsealed, this.#nextSequence, compression);
+    this.#nextSequence = sequenceAfter(batch.sequence, batch.count);
+    this.#ready.push(batch);
+  }
+
+  #close(open: UnsealedBatch, sequence: number, compression: Compression): Batch {
     const { builder, callbacks, timestamps, since } = open;
     const baseSequence = this.#identity.producerId >= 0 ? sequence : -1;
     const bytes = compressBatch(builder.finish({ ...this.#identity, baseSequence }), compression);

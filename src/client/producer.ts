@@ -2,6 +2,7 @@
 // batch is full or its linger time expires. producer_sender.ts then sends the batch.
 
 import { hasZstd, missingZstd } from "./compression.ts";
+import type { EncodedRecords } from "./encoded_records.ts";
 import { KafkaError, UsageError } from "./errors.ts";
 import type { Network } from "./network.ts";
 import { keyOf } from "./offsets.ts";
@@ -68,6 +69,27 @@ export class Producer {
     if (topic === undefined)
       topics.set(record.topic, (topic = new ProducerTopic(record.topic, this.#sender)));
     topic.add(encoded, record, onDelivery);
+  }
+
+  /** Like `enqueue` for each record, but they skip the linger time and need no objects. @internal */
+  enqueueAll(
+    topic: string,
+    records: EncodedRecords,
+    hasGivenTimestamps: boolean,
+    onDelivery: OnDelivery,
+  ): void {
+    const sender = this.#sender;
+    sender.hasGivenTimestamps ||= hasGivenTimestamps;
+    const isAdded = !this.#closed && sender.topics.get(topic)?.tryAddAll(records, onDelivery);
+    if (isAdded === true) return;
+    const wasGiven = sender.hasGivenTimestamps;
+    for (const [i, partition] of records.partitions.entries()) {
+      const { key, value, timestamp, headers = [] } = records.recordAt(i);
+      const pairs = headers.map((each) => [each.key, each.value] as const);
+      const record = { topic, key, value, timestamp, headers: pairs };
+      this.enqueue(partition < 0 ? record : { ...record, partition }, onDelivery);
+    }
+    sender.hasGivenTimestamps = wasGiven;
   }
 
   /** False while the unacknowledged records take `bufferBytes`. */

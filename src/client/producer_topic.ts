@@ -1,8 +1,9 @@
 // A producer's view of one topic: its metadata, the records that wait for it, and each record's partition.
 
 import { partitionOfKey } from "../wire/murmur2.ts";
-import type { NewRecord } from "../wire/records.ts";
+import type { BatchOptions, NewRecord } from "../wire/records.ts";
 import { activeNow } from "./clock.ts";
+import { type EncodedRecords, planBatches } from "./encoded_records.ts";
 import { UsageError } from "./errors.ts";
 import type { Network, PartitionMetadata, TopicMetadata } from "./network.ts";
 import { callbackBytes, type Identity, PartitionQueue, recordBytes } from "./partition_queue.ts";
@@ -61,11 +62,7 @@ export class ProducerTopic {
   /** `record` is the encoded `source`, and shares the caller's buffers. */
   add(record: NewRecord, source: OutgoingRecord, onDelivery: OnDelivery | null): void {
     const [now, { partition }] = [activeNow(), source];
-    // If this client has seen the topic created again, the old partition count would misplace keys.
-    const cached =
-      this.#topicId === null ? undefined : this.#sender.network.cachedTopic(this.#name);
-    if (cached !== undefined && cached.topicId !== this.#topicId) this.#apply(cached, -Infinity);
-    if (now - this.requestedAt > metadataAgeMs && !this.isLoading) this.reload();
+    this.#refresh(now);
     if ((partition ?? 0) < this.leaders.length)
       return this.#append(record, partition, onDelivery, now);
     const reserved = recordBytes(record) + pendingRecordBytes + callbackBytes;
@@ -73,6 +70,37 @@ export class ProducerTopic {
     const copy = copyRecord(record, source);
     this.#waiting.push({ record: copy, reserved, partition, callbacks: [onDelivery], since: now });
     if (!this.isLoading) this.reload();
+  }
+
+  /** Returns false, and adds nothing, if a record would have to wait for metadata. */
+  tryAddAll(records: EncodedRecords, onDelivery: OnDelivery): boolean {
+    const { batchBytes, compression } = this.#sender.options;
+    const now = activeNow();
+    this.#refresh(now);
+    const count = this.leaders.length;
+    if (count === 0 || this.#waiting.length > 0 || records.partitions.some((each) => each >= count))
+      return false;
+    const pick = (bytes: number): number => this.#sticky.pick(this.#usable, bytes);
+    for (const { partition, indexes, timestamps, size } of planBatches(
+      records,
+      count,
+      batchBytes,
+      pick,
+    )) {
+      const finish = (options: BatchOptions) => records.toBatch(indexes, size, options);
+      this.#queueOf(partition).addBatch(finish, timestamps, onDelivery, compression, now);
+    }
+    this.#sender.buffer.recordCount += records.partitions.length;
+    this.#sender.pump();
+    return true;
+  }
+
+  #refresh(now: number): void {
+    // If this client has seen the topic created again, the old partition count would misplace keys.
+    const cached =
+      this.#topicId === null ? undefined : this.#sender.network.cachedTopic(this.#name);
+    if (cached !== undefined && cached.topicId !== this.#topicId) this.#apply(cached, -Infinity);
+    if (now - this.requestedAt > metadataAgeMs && !this.isLoading) this.reload();
   }
 
   /** Refreshes the metadata in the background, unless a refresh is in flight. */
@@ -130,19 +158,24 @@ export class ProducerTopic {
   }
 
   #append(record: NewRecord, named: number | undefined, onDone: OnDelivery | null, now: number) {
-    const { options, identity, buffer } = this.#sender;
+    const { options } = this.#sender;
     const bytes = recordBytes(record);
     const partition =
       named ??
       (record.key === null
         ? this.#sticky.pick(this.#usable, bytes)
         : partitionOfKey(record.key, this.leaders.length));
+    if (this.#queueOf(partition).add(record, bytes, onDone, options, now)) this.#sender.pump();
+    else this.#sender.wake(now + options.lingerMs);
+  }
+
+  #queueOf(partition: number): PartitionQueue {
     let queue = this.queues.get(partition);
     if (queue === undefined) {
+      const { identity, buffer } = this.#sender;
       queue = new PartitionQueue(this.#name, partition, identity, buffer);
       this.queues.set(partition, queue);
     }
-    if (queue.add(record, bytes, onDone, options, now)) this.#sender.pump();
-    else this.#sender.wake(now + options.lingerMs);
+    return queue;
   }
 }

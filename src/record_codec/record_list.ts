@@ -4,7 +4,7 @@
 
 import { freeBuffer } from "../base/arrays.ts";
 import { assert } from "../base/assert.ts";
-import { writeRecordTable } from "../storage/storage.ts";
+import { nativeCrc32c, writeRecordTable } from "../storage/storage.ts";
 import { batchHeaderBytes, type Checksum } from "../wire/batch.ts";
 import { murmur2 } from "../wire/murmur2.ts";
 import {
@@ -217,6 +217,13 @@ export class RecordList {
       fieldBytes(this.#sizeOf(index, keyColumn)) + fieldBytes(this.#sizeOf(index, valueColumn));
     const size = 1 + deltas + fields + Math.max(1, this.#sizeOf(index, headersColumn));
     return varintBytes(size) + size;
+  }
+
+  /** `size` must cover the batch header and the `sizeInBatch` of each record. */
+  toBatch(indexes: readonly number[], size: number, options: BatchOptions): Uint8Array {
+    const out = new ByteWriter(size);
+    writeBatch(out, [{ records: this, indexes }], options, nativeCrc32c);
+    return out.view();
   }
 
   /** Appends records to a batch that has `totals.count` already, and updates `totals`. */

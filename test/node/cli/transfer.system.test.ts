@@ -1,10 +1,11 @@
 // Export and import preserve everything about a record except its offset.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { readFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { removeScratchDir, scratchDir } from "../../harness/process/child.ts";
 import { Client } from "../../../src/client/client.ts";
+import { partitionOfKey } from "../../../src/wire/murmur2.ts";
 import { cli } from "../../harness/process/cli.ts";
 import { Server } from "../../harness/servers/server.ts";
 import { linesType, startHttp } from "../http/http.ts";
@@ -141,3 +142,31 @@ test("cli: import reads the lines of the HTTP API, and stores what the API would
     await node.dispose();
   }
 });
+
+test("cli: a long import keeps each key in order, and stores every line before an invalid one", async () => {
+  await using client = new Client({ bootstrap: [server.address] });
+  // The leader rejects the first batches, which the producer then splits.
+  const configs = { "max.message.bytes": "50000" };
+  await client.admin.createTopic({ name: "long", partitions, configs });
+  const total = 45_000;
+  const keyOf = (i: number) => (i % 3 === 0 ? null : `key-${i % 100}`);
+  const lines = Array.from({ length: total }, (_, i) =>
+    JSON.stringify({ key: keyOf(i), value: i }),
+  );
+  const file = join(folder, "long.ndjson");
+  writeFileSync(file, [...lines, '{"value":-1,"partition":"a"}', '{"value":-2}'].join("\n"));
+  const { code, err } = await cli(["import", "long", file, "-b", server.address]);
+  expect(code).toBe(1);
+  for (const text of ["imported 45,000 records", "long.ndjson:45001"]) expect(err).toContain(text);
+  const stored = Array.from({ length: partitions }, (): number[] => []);
+  const all = client.consumer([{ topic: "long", from: "earliest" }], { untilEnd: true });
+  for await (const { partition, records } of all)
+    for (const { value } of records) stored[partition]?.push(Number(Buffer.from(value ?? [])));
+  const sorted = (values: number[]) => values.toSorted((a, b) => a - b);
+  expect(sorted(stored.flat())).toEqual([...lines.keys()]);
+  for (const [partition, values] of stored.entries()) {
+    expect(values).toEqual(sorted(values));
+    const keys = new Set(values.flatMap((i) => keyOf(i) ?? []));
+    for (const key of keys) expect(partitionOfKey(Buffer.from(key), partitions)).toBe(partition);
+  }
+}, 60_000);
