@@ -145,7 +145,11 @@ export function NodeTable() {
                 cell: ({ node }) => (
                   <>
                     <a href={href("nodes", `${node}`)}>Node {node}</a>{" "}
-                    {node === health?.controller && <Badge tone="accent">controller</Badge>}
+                    {node === health?.controller && (
+                      <span class="wide-only">
+                        <Badge tone="accent">controller</Badge>
+                      </span>
+                    )}
                   </>
                 ),
               },

@@ -16,14 +16,19 @@ function PlanForm() {
   const waitingFor = preview.data?.plan?.waitingFor;
   const notice = waitingFor && (
     <Notice tone="warn" title="Nothing can move yet">
-      A rebalance first waits for {waitingFor}. It then makes a new plan.
+      A rebalance first waits for {waitingFor}. It plans its moves only then.
     </Notice>
   );
   return (
-    <Form verb="Start" notice={notice} isDisabled={!preview.data?.plan?.moveCount} onSubmit={start}>
+    <Form
+      verb="Start"
+      notice={notice}
+      isDisabled={!waitingFor && !preview.data?.plan?.moveCount}
+      onSubmit={start}
+    >
       <Loaded query={preview}>
         {({ plan }) =>
-          plan && (
+          plan?.waitingFor === null && (
             <>
               <p>
                 {plan.moveCount === 0
@@ -36,14 +41,16 @@ function PlanForm() {
                   rows={plan.nodes}
                   keyOf={(row) => row.node}
                   columns={(column) => [
-                    column.text("Node", (row) => `${row.node}`, 80),
+                    column.text("Node", (row) => `${row.node}`, 64),
                     column.text(
                       "Leaders",
                       ({ before, after }) => `${before.leaders} → ${after.leaders}`,
                     ),
-                    column.text(
-                      "Replicas",
-                      ({ before, after }) => `${before.replicas} → ${after.replicas}`,
+                    column.optional(
+                      column.text(
+                        "Replicas",
+                        ({ before, after }) => `${before.replicas} → ${after.replicas}`,
+                      ),
                     ),
                     column.text(
                       "Size",

@@ -123,8 +123,11 @@ export function ResetForm(props: {
               columns={(column) => [
                 column.text("Partition", (row) => `${row.topic}/${row.partition}`),
                 column.optional(column.number("Current", (row) => row.before, 150)),
-                column.number("New", (row) => row.committed, 150),
-                column.optional(column.text("Effect", effectOf, 180)),
+                column.optional(
+                  column.number("New", (row) => row.committed, 150),
+                  1,
+                ),
+                { ...column.text("Effect", effectOf, 180), narrowWidth: 150 },
               ]}
             />
           )}

@@ -3,6 +3,7 @@
 import { useState } from "preact/hooks";
 import { unknownUserWarning } from "../../text/suggestion.ts";
 import { useList } from "../api/queries.ts";
+import { sentence } from "../api/wording.ts";
 import { plural } from "../ui/format.ts";
 import { Field } from "../ui/forms.tsx";
 import { Notice } from "../ui/layout.tsx";
@@ -14,7 +15,7 @@ export function UserField(props: { isRequired?: boolean; example?: string }) {
   const [user, setUser] = useState("");
   const users = useList("GET /v1/users", {}, 0).data?.map(({ name }) => name) ?? [];
   return (
-    <Field label="User" hint={user && unknownUserWarning(user, users)}>
+    <Field label="User" hint={user && sentence(unknownUserWarning(user, users) ?? "")}>
       <input
         name="user"
         required={props.isRequired}

@@ -4,7 +4,7 @@ import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { useApi, useList, usePolled } from "../api/queries.ts";
 import { type Output, request } from "../api/request.ts";
-import { contains, duration, partitionList, unknown } from "../ui/format.ts";
+import { contains, duration, localTime, partitionList, unknown } from "../ui/format.ts";
 import { Action, Checkbox, Form, SearchBox } from "../ui/forms.tsx";
 import { Card, Empty, Loaded, Page } from "../ui/layout.tsx";
 import { useParams } from "../ui/location.ts";
@@ -68,8 +68,9 @@ function AbortForm({ id }: { readonly id: string }) {
       <Loaded query={seen}>
         {({ partitions }) => (
           <p>
-            It began at {startedAt} and has written to {partitionList(partitions)}. Its records stay
-            hidden from read_committed consumers. Its producer is fenced and must restart.
+            It began at {localTime(startedAt)} and has written to {partitionList(partitions)}. Its
+            records stay hidden from read_committed consumers. Its producer is fenced and must
+            restart.
           </p>
         )}
       </Loaded>
@@ -130,15 +131,18 @@ export function TransactionsPage() {
                   ),
                 }),
                 column.optional(column.number("Producer ID", (row) => row.producerId, 130, String)),
-                {
-                  title: "Age / timeout",
-                  kind: "number",
-                  width: 170,
-                  loadSortKey: async (row, signal) => ageOf(await load(row, signal), Date.now()),
-                  cell: (row) => (
-                    <Detail id={row.transactionalId} cell={(each) => <Age {...each} />} />
-                  ),
-                },
+                column.optional(
+                  {
+                    title: "Age / timeout",
+                    kind: "number",
+                    width: 170,
+                    loadSortKey: async (row, signal) => ageOf(await load(row, signal), Date.now()),
+                    cell: (row) => (
+                      <Detail id={row.transactionalId} cell={(each) => <Age {...each} />} />
+                    ),
+                  },
+                  2,
+                ),
                 column.actions(
                   100,
                   (row) =>

@@ -66,7 +66,7 @@ test("console: a Deny of a prefix denies, and a rule that can never match is rej
   await seeRejection({ Name: "User:carol", Password: "password-of-carol" }, 'use "carol"');
   await seeRejection(
     { Name: "carol", Password: "short" },
-    "The password is invalid. Use at least 8 characters.",
+    "A password needs at least 8 characters.",
   );
   await ui.click("Cancel");
 });
