@@ -30,8 +30,8 @@ export const Time = {
   earliest: -2,
 } as const;
 
-/** Fills in a missing time of day, and the zone. As in Kafka's tools, the default is UTC. */
-function parseTimestamp(text: string): number {
+/** Fills in a missing time of day, and the zone. As in Kafka's tools, the default is UTC. NaN if invalid. */
+export function parseTimestamp(text: string): number {
   const [, date, time = "00:00", seconds = ":00", zone = "Z"] =
     /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d)(:[\d.]+)?(Z|[+-]\d\d:\d\d)?)?$/.exec(text) ?? [];
   const complete = date === undefined ? text : `${date}T${time}${seconds}${zone}`;

@@ -19,8 +19,10 @@ import { requirePartition } from "./topic.ts";
 import { type Format, writeOutput, printMessage, yaml } from "./terminal.ts";
 import { type EncodeOptions, encodeRecords, type KeyValue } from "./schema/serde.ts";
 import { EncodingError } from "../text/decode.ts";
+import { type DelayFlags, parseDelay, withFlagNames } from "./delay_options.ts";
+import { toDelayed } from "../client/internal.ts";
 
-export interface ProduceOptions extends EncodeOptions {
+export interface ProduceOptions extends EncodeOptions, DelayFlags {
   readonly key?: string;
   readonly delimiter?: string;
   readonly header: readonly string[];
@@ -73,6 +75,13 @@ export async function produce(
   const partition = options.partition === undefined ? null : parseCount(options.partition, "-p");
   const timestamp =
     options.timestamp === undefined ? null : parseCount(options.timestamp, "--timestamp");
+  const delay = parseDelay(options);
+  if (delay !== null && timestamp !== null)
+    throw usageError(
+      "a delayed record gets its timestamp when it is delivered",
+      "omit --timestamp",
+    );
+  if (delay?.id !== undefined && values.length > 1) throw severalRecords();
   const splitter = createSplitter(options);
   if (values.length === 0 && process.stdin.isTTY) {
     printMessage("enter one record per line; press Ctrl-D to finish");
@@ -85,7 +94,8 @@ export async function produce(
       acks,
       compression,
       deliveryTimeoutMs,
-      allowAutoTopicCreation: false,
+      // The topic exists, but its delay topic may not.
+      allowAutoTopicCreation: delay !== null,
     });
     const source = new Source(values, options.binary ?? false);
     const report = new DeliveryReport(format, options.quiet ?? false, (error) =>
@@ -107,7 +117,7 @@ export async function produce(
     };
     // A closure inside the loop would keep the input alive until it is acknowledged.
     const onDelivery =
-      (size: number, sentMs: number): OnDelivery =>
+      (size: number, sentMs: number, delayed: Waiting | null): OnDelivery =>
       (error, delivered) => {
         completed += 1;
         if (completed === read) notice.pause();
@@ -115,7 +125,7 @@ export async function produce(
         // Later records would probably fail too, so stop instead of reading a long input to its
         // end.
         if (error !== null) source.stop(error);
-        if (delivered !== null) report.add(delivered, size, performance.now() - sentMs);
+        if (delivered !== null) report.add(delivered, size, performance.now() - sentMs, delayed);
       };
     process.on("SIGINT", interrupt);
     process.on("SIGTERM", interrupt);
@@ -125,16 +135,21 @@ export async function produce(
       for await (const [key, value] of isEncoded ? encodeRecords(target, options, input) : input) {
         read += 1;
         if (completed === read - 1) notice.restart();
+        if (delay?.id !== undefined && read > 1) throw severalRecords();
+        const record = {
+          topic,
+          key,
+          value,
+          headers: isEncoded || !isUtf8(value) ? headers : [...headers, ...headersOfText(value)],
+          ...(partition === null ? {} : { partition }),
+          ...(timestamp === null ? {} : { timestamp }),
+        };
+        const delayed = delay === null ? null : toDelayed(record, delay);
+        if (typeof delayed === "string") throw usageError(withFlagNames(delayed));
+        const waiting = delayed && { topic, id: delayed.id, deliverAt: delayed.deliverAt };
         producer.enqueue(
-          {
-            topic,
-            key,
-            value,
-            headers: isEncoded || !isUtf8(value) ? headers : [...headers, ...headersOfText(value)],
-            ...(partition === null ? {} : { partition }),
-            ...(timestamp === null ? {} : { timestamp }),
-          },
-          onDelivery(value.length, performance.now()),
+          delayed?.record ?? record,
+          onDelivery(value.length, performance.now(), waiting),
         );
         await producer.waitForCapacity();
         await report.flush();
@@ -151,6 +166,17 @@ export async function produce(
     throw source.failure;
   };
   await withClient(target, use, { writes: true });
+}
+
+function severalRecords(): CommandError {
+  return usageError("--id names one record, but the input has several", "omit --id");
+}
+
+/** `deliverAt` is null for a schedule whose first time the node computes. */
+interface Waiting {
+  readonly topic: string;
+  readonly id: string;
+  readonly deliverAt: number | null;
 }
 
 const encoder = new TextEncoder();
@@ -246,16 +272,19 @@ class DeliveryReport {
     this.#onFailure = onFailure;
   }
 
-  add(delivered: Delivered, size: number, ms: number): void {
+  add(delivered: Delivered, size: number, ms: number, waiting: Waiting | null): void {
     this.records += 1;
     this.#partitions.add(delivered.partition);
     this.#bytes += size;
     if (this.#quiet) return;
     const { topic, partition, offset } = delivered;
-    if (this.#format === "json") this.#print(`${JSON.stringify(delivered)}\n`);
-    else if (this.#format === "yaml") this.#print(`---\n${yaml(delivered)}\n`);
+    if (this.#format === "json") this.#print(`${JSON.stringify(waiting ?? delivered)}\n`);
+    else if (this.#format === "yaml") this.#print(`---\n${yaml(waiting ?? delivered)}\n`);
     else if (this.records <= shownMax) {
-      this.#print(`${topic}/${partition} @ ${offset}   ${bytes(size)}   ${milliseconds(ms)} ms\n`);
+      const time = waiting?.deliverAt ? ` until ${new Date(waiting.deliverAt).toISOString()}` : "";
+      const place =
+        waiting === null ? `${topic}/${partition} @ ${offset}` : `${waiting.id} waits${time}`;
+      this.#print(`${place}   ${bytes(size)}   ${milliseconds(ms)} ms\n`);
     }
   }
 

@@ -65,6 +65,14 @@ const time: Rule = [
 export const delayRules = { id: text, delayMs: numberFrom(0), deliverAt: time };
 export const scheduleRules = { ...delayRules, everyMs: integerFrom(1), cron: text, timeZone: text };
 
+/** Returns the record for the delay topic that makes `record` wait, or what is wrong. */
+export function toDelayed(record: OutgoingRecord, options: DelayOptions) {
+  const { topic, partition } = record;
+  const delayed = toDelayedRecord(newRecord(record), { ...options, partition }, Date.now());
+  if (typeof delayed === "string") return delayed;
+  return { ...delayed, record: { topic: delayTopicOf(topic), partition: 0, ...delayed.record } };
+}
+
 /** `given` has the fields of a record and the options. Calls `send` at once, so that sends keep their order. */
 export async function sendDelayed(
   call: "send" | "schedule",
@@ -77,12 +85,11 @@ export async function sendDelayed(
   if (call === "schedule" && everyMs === undefined && cron === undefined)
     throw new UsageError("schedule: give everyMs or cron");
   const deliverAt = at instanceof Date ? at.getTime() : at;
-  const options = { id, delayMs, deliverAt, everyMs, cron, timeZone, partition: fields.partition };
-  const delayed = toDelayedRecord(newRecord(fields), options, Date.now());
+  const delayed = toDelayed(fields, { id, delayMs, deliverAt, everyMs, cron, timeZone });
   if (typeof delayed === "string") throw new UsageError(`${call}: ${delayed}`);
-  const topic = delayTopicOf(fields.topic);
+  const { topic } = delayed.record;
   try {
-    await send({ topic, partition: 0, ...delayed.record });
+    await send(delayed.record);
   } catch (error) {
     throw error instanceof KafkaError && error.subject === `topic ${topic}`
       ? explainCreation(error, fields.topic)

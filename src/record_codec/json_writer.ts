@@ -151,6 +151,11 @@ export class JsonWriter extends ByteWriter {
     decodedValue: Decoded = null,
   ): void {
     this.writeOpenMetadata(partition, this.#offset, this.#timestamp);
+    this.writeContents(formats, decodedKey, decodedValue);
+  }
+
+  /** Writes the key, value and headers of the selected record, each after a comma. */
+  writeContents(formats: Formats, decodedKey: Decoded = null, decodedValue: Decoded = null): void {
     if (this.#headers.length > 0 && this.#headers !== stringHeaders)
       this.#headers = jsonHeadersOf(this.#headers);
     this.#isBinary = null;

@@ -163,6 +163,20 @@ groups:
         annotations:
           summary: "share group {{ $labels.group }} has {{ $value }} unfinished records in {{ $labels.topic }} and finishes none"
           runbook: docs/operations/runbook.md#pyralogqueuestalled
+      - alert: PyralogDelayedRecordsLate
+        expr: max by (namespace, job, topic) (pyralog_delayed_lateness_seconds) > 60
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "delayed records of {{ $labels.topic }} are {{ $value | humanizeDuration }} late"
+          runbook: docs/operations/runbook.md#pyralogdelayedrecordslate
+      - alert: PyralogDelayedRecordsNearLimit
+        expr: max by (namespace, job, topic) (pyralog_delayed_bytes_ratio) > 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "delayed records of {{ $labels.topic }} take {{ $value | humanizePercentage }} of their limit"
+          runbook: docs/operations/runbook.md#pyralogdelayedrecordsnearlimit
       - alert: PyralogNewDeadLetters
         # A topic's series begins with its first records, which `increase` would miss.
         expr: >-

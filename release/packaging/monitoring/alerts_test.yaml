@@ -239,6 +239,19 @@ tests:
         exp_samples: [{ labels: '{alertname="PyralogQueueStalled"}', value: 1 }]
   - interval: 1m
     input_series:
+      - series: 'pyralog_delayed_lateness_seconds{job="a",instance="n",topic="t"}'
+        values: 0x10 90 0x19 60+60x90
+      - series: 'pyralog_delayed_bytes_ratio{job="a",instance="n",topic="t"}'
+        values: 0.5x30 0.9x90
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 29m }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 45m
+        exp_samples:
+          - { labels: '{alertname="PyralogDelayedRecordsLate"}', value: 1 }
+          - { labels: '{alertname="PyralogDelayedRecordsNearLimit"}', value: 1 }
+  - interval: 1m
+    input_series:
       - series: 'pyralog_dead_letters_total{namespace="prod",job="a",instance="n",topic="dlq.g"}'
         values: _x30 1x90
     promql_expr_test:

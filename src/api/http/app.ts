@@ -47,6 +47,7 @@ import { userRoutes } from "./routes/users.ts";
 import type { SaslOptions } from "../../server/access/auth/sasl_session.ts";
 import { authentication } from "./authentication.ts";
 import type { Monitoring } from "../../server/listeners/api_contract.ts";
+import { delayRoutes } from "./routes/delays.ts";
 
 export type { NodeDescription } from "./routes/cluster.ts";
 export type { UpgradeStatus } from "./routes/upgrade.ts";
@@ -104,6 +105,7 @@ export function createApi(
         .use(groupRoutes(gateway))
         .use(groupPollRoutes(gateway))
         .use(queueRoutes(gateway))
+        .use(delayRoutes(gateway))
         .use(linkRoutes(gateway, links))
         .use(linkReadRoutes(gateway, links, sasl !== null)),
     )

@@ -58,6 +58,10 @@ export const routeRules = {
 
   "POST /v1/topics/:topic/records": produce,
   "GET /v1/topics/:topic/records": consume,
+  "GET /v1/topics/:topic/delayed": on("Topic", "Describe"),
+  "GET /v1/topics/:topic/delayed/:id": consume,
+  "DELETE /v1/topics/:topic/delayed/:id": on("Topic", "Write"),
+  "GET /v1/topics/:topic/schedules": on("Topic", "Read"),
   "POST /v1/topics/:topic/search": consume,
   "POST /v1/topics/:topic/links": on("Topic", "Read"),
   "DELETE /v1/links": on("Cluster", "Alter"),

@@ -18,7 +18,7 @@ import type { Message, UnknownEnum } from "@bufbuild/protobuf";
  * Describes the file pyralog/v1/pyralog.proto.
  */
 export const file_pyralog_v1_pyralog: GenFile = /*@__PURE__*/
-  fileDesc("ChhweXJhbG9nL3YxL3B5cmFsb2cucHJvdG8SCnB5cmFsb2cudjEisgEKDlByb2R1Y2VSZXF1ZXN0Eg0KBXRvcGljGAEgASgJEhYKCXBhcnRpdGlvbhgCIAEoBUgAiAEBEiMKB3JlY29yZHMYAyADKAsyEi5weXJhbG9nLnYxLlJlY29yZBIeCgRhY2tzGAQgASgOMhAucHlyYWxvZy52MS5BY2tzEhcKCmlmX3ZlcnNpb24YBSABKAlIAYgBAUIMCgpfcGFydGl0aW9uQg0KC19pZl92ZXJzaW9uIpQBCgZSZWNvcmQSEAoDa2V5GAEgASgMSACIAQESEgoFdmFsdWUYAiABKAxIAYgBARIjCgdoZWFkZXJzGAMgAygLMhIucHlyYWxvZy52MS5IZWFkZXISLQoJdGltZXN0YW1wGAQgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcEIGCgRfa2V5QggKBl92YWx1ZSIzCgZIZWFkZXISCwoDa2V5GAEgASgJEhIKBXZhbHVlGAIgASgMSACIAQFCCAoGX3ZhbHVlIkYKD1Byb2R1Y2VSZXNwb25zZRIiCgZzdG9yZWQYASADKAsyEi5weXJhbG9nLnYxLlN0b3JlZBIPCgd2ZXJzaW9uGAIgASgJIoABCgZTdG9yZWQSEQoJcGFydGl0aW9uGAEgASgFEg4KBm9mZnNldBgCIAEoAxItCgl0aW1lc3RhbXAYAyABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEiQKB3Byb2JsZW0YBCABKAsyEy5weXJhbG9nLnYxLlByb2JsZW0iwQEKDkNvbnN1bWVSZXF1ZXN0Eg0KBXRvcGljGAEgASgJEhYKCXBhcnRpdGlvbhgCIAEoBUgAiAEBEgwKBGZyb20YAyABKAkSDQoFbGltaXQYBCABKAMSEQoJdW50aWxfZW5kGAUgASgIEhYKDnJlYWRfY29tbWl0dGVkGAYgASgIEhAKA2tleRgHIAEoDEgBiAEBEhgKEHJlYWRfdW5jb21taXR0ZWQYCCABKAhCDAoKX3BhcnRpdGlvbkIGCgRfa2V5IlsKD0NvbnN1bWVSZXNwb25zZRIpCgdyZWNvcmRzGAEgAygLMhgucHlyYWxvZy52MS5TdG9yZWRSZWNvcmQSDAoEbmV4dBgCIAEoCRIPCgd2ZXJzaW9uGAMgASgJIr0BCgxTdG9yZWRSZWNvcmQSEQoJcGFydGl0aW9uGAEgASgFEg4KBm9mZnNldBgCIAEoAxItCgl0aW1lc3RhbXAYAyABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEhAKA2tleRgEIAEoDEgAiAEBEhIKBXZhbHVlGAUgASgMSAGIAQESIwoHaGVhZGVycxgGIAMoCzISLnB5cmFsb2cudjEuSGVhZGVyQgYKBF9rZXlCCAoGX3ZhbHVlIiQKEkdldE1ldGFkYXRhUmVxdWVzdBIOCgZ0b3BpY3MYASADKAkigQEKE0dldE1ldGFkYXRhUmVzcG9uc2USEgoKY2x1c3Rlcl9pZBgBIAEoCRISCgpjb250cm9sbGVyGAIgASgFEh8KBW5vZGVzGAMgAygLMhAucHlyYWxvZy52MS5Ob2RlEiEKBnRvcGljcxgEIAMoCzIRLnB5cmFsb2cudjEuVG9waWMiPgoETm9kZRIMCgRub2RlGAEgASgFEgwKBGhvc3QYAiABKAkSDAoEcG9ydBgDIAEoBRIMCgRyYWNrGAQgASgJIkAKBVRvcGljEgwKBG5hbWUYASABKAkSKQoKcGFydGl0aW9ucxgCIAMoCzIVLnB5cmFsb2cudjEuUGFydGl0aW9uImcKCVBhcnRpdGlvbhIRCglwYXJ0aXRpb24YASABKAUSDgoGbGVhZGVyGAIgASgFEhQKDGxlYWRlcl9lcG9jaBgDIAEoBRIQCghyZXBsaWNhcxgEIAMoBRIPCgdpbl9zeW5jGAUgAygFIk4KB1Byb2JsZW0SDAoEdHlwZRgBIAEoCRIOCgZkZXRhaWwYAiABKAkSEgoKa2Fma2FfY29kZRgDIAEoBRIRCglyZXRyeWFibGUYBCABKAgqSgoEQWNrcxIUChBBQ0tTX1VOU1BFQ0lGSUVEEAASDAoIQUNLU19BTEwQARIPCgtBQ0tTX0xFQURFUhACEg0KCUFDS1NfTk9ORRADMuoBCg5QeXJhbG9nU2VydmljZRJCCgdQcm9kdWNlEhoucHlyYWxvZy52MS5Qcm9kdWNlUmVxdWVzdBobLnB5cmFsb2cudjEuUHJvZHVjZVJlc3BvbnNlEkQKB0NvbnN1bWUSGi5weXJhbG9nLnYxLkNvbnN1bWVSZXF1ZXN0GhsucHlyYWxvZy52MS5Db25zdW1lUmVzcG9uc2UwARJOCgtHZXRNZXRhZGF0YRIeLnB5cmFsb2cudjEuR2V0TWV0YWRhdGFSZXF1ZXN0Gh8ucHlyYWxvZy52MS5HZXRNZXRhZGF0YVJlc3BvbnNlYgZwcm90bzM", [file_google_protobuf_timestamp]);
+  fileDesc("ChhweXJhbG9nL3YxL3B5cmFsb2cucHJvdG8SCnB5cmFsb2cudjEi1AEKDlByb2R1Y2VSZXF1ZXN0Eg0KBXRvcGljGAEgASgJEhYKCXBhcnRpdGlvbhgCIAEoBUgAiAEBEiMKB3JlY29yZHMYAyADKAsyEi5weXJhbG9nLnYxLlJlY29yZBIeCgRhY2tzGAQgASgOMhAucHlyYWxvZy52MS5BY2tzEhcKCmlmX3ZlcnNpb24YBSABKAlIAYgBARIgCgVkZWxheRgGIAEoCzIRLnB5cmFsb2cudjEuRGVsYXlCDAoKX3BhcnRpdGlvbkINCgtfaWZfdmVyc2lvbiJzCgVEZWxheRIVCghkZWxheV9tcxgBIAEoA0gAiAEBEi4KCmRlbGl2ZXJfYXQYAiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEg8KAmlkGAMgASgJSAGIAQFCCwoJX2RlbGF5X21zQgUKA19pZCKUAQoGUmVjb3JkEhAKA2tleRgBIAEoDEgAiAEBEhIKBXZhbHVlGAIgASgMSAGIAQESIwoHaGVhZGVycxgDIAMoCzISLnB5cmFsb2cudjEuSGVhZGVyEi0KCXRpbWVzdGFtcBgEIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXBCBgoEX2tleUIICgZfdmFsdWUiMwoGSGVhZGVyEgsKA2tleRgBIAEoCRISCgV2YWx1ZRgCIAEoDEgAiAEBQggKBl92YWx1ZSJsCg9Qcm9kdWNlUmVzcG9uc2USIgoGc3RvcmVkGAEgAygLMhIucHlyYWxvZy52MS5TdG9yZWQSDwoHdmVyc2lvbhgCIAEoCRIkCgdkZWxheWVkGAMgAygLMhMucHlyYWxvZy52MS5EZWxheWVkImsKB0RlbGF5ZWQSCgoCaWQYASABKAkSLgoKZGVsaXZlcl9hdBgCIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASJAoHcHJvYmxlbRgDIAEoCzITLnB5cmFsb2cudjEuUHJvYmxlbSKAAQoGU3RvcmVkEhEKCXBhcnRpdGlvbhgBIAEoBRIOCgZvZmZzZXQYAiABKAMSLQoJdGltZXN0YW1wGAMgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIkCgdwcm9ibGVtGAQgASgLMhMucHlyYWxvZy52MS5Qcm9ibGVtIsEBCg5Db25zdW1lUmVxdWVzdBINCgV0b3BpYxgBIAEoCRIWCglwYXJ0aXRpb24YAiABKAVIAIgBARIMCgRmcm9tGAMgASgJEg0KBWxpbWl0GAQgASgDEhEKCXVudGlsX2VuZBgFIAEoCBIWCg5yZWFkX2NvbW1pdHRlZBgGIAEoCBIQCgNrZXkYByABKAxIAYgBARIYChByZWFkX3VuY29tbWl0dGVkGAggASgIQgwKCl9wYXJ0aXRpb25CBgoEX2tleSJbCg9Db25zdW1lUmVzcG9uc2USKQoHcmVjb3JkcxgBIAMoCzIYLnB5cmFsb2cudjEuU3RvcmVkUmVjb3JkEgwKBG5leHQYAiABKAkSDwoHdmVyc2lvbhgDIAEoCSK9AQoMU3RvcmVkUmVjb3JkEhEKCXBhcnRpdGlvbhgBIAEoBRIOCgZvZmZzZXQYAiABKAMSLQoJdGltZXN0YW1wGAMgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIQCgNrZXkYBCABKAxIAIgBARISCgV2YWx1ZRgFIAEoDEgBiAEBEiMKB2hlYWRlcnMYBiADKAsyEi5weXJhbG9nLnYxLkhlYWRlckIGCgRfa2V5QggKBl92YWx1ZSIkChJHZXRNZXRhZGF0YVJlcXVlc3QSDgoGdG9waWNzGAEgAygJIoEBChNHZXRNZXRhZGF0YVJlc3BvbnNlEhIKCmNsdXN0ZXJfaWQYASABKAkSEgoKY29udHJvbGxlchgCIAEoBRIfCgVub2RlcxgDIAMoCzIQLnB5cmFsb2cudjEuTm9kZRIhCgZ0b3BpY3MYBCADKAsyES5weXJhbG9nLnYxLlRvcGljIj4KBE5vZGUSDAoEbm9kZRgBIAEoBRIMCgRob3N0GAIgASgJEgwKBHBvcnQYAyABKAUSDAoEcmFjaxgEIAEoCSJACgVUb3BpYxIMCgRuYW1lGAEgASgJEikKCnBhcnRpdGlvbnMYAiADKAsyFS5weXJhbG9nLnYxLlBhcnRpdGlvbiJnCglQYXJ0aXRpb24SEQoJcGFydGl0aW9uGAEgASgFEg4KBmxlYWRlchgCIAEoBRIUCgxsZWFkZXJfZXBvY2gYAyABKAUSEAoIcmVwbGljYXMYBCADKAUSDwoHaW5fc3luYxgFIAMoBSJOCgdQcm9ibGVtEgwKBHR5cGUYASABKAkSDgoGZGV0YWlsGAIgASgJEhIKCmthZmthX2NvZGUYAyABKAUSEQoJcmV0cnlhYmxlGAQgASgIKkoKBEFja3MSFAoQQUNLU19VTlNQRUNJRklFRBAAEgwKCEFDS1NfQUxMEAESDwoLQUNLU19MRUFERVIQAhINCglBQ0tTX05PTkUQAzLqAQoOUHlyYWxvZ1NlcnZpY2USQgoHUHJvZHVjZRIaLnB5cmFsb2cudjEuUHJvZHVjZVJlcXVlc3QaGy5weXJhbG9nLnYxLlByb2R1Y2VSZXNwb25zZRJECgdDb25zdW1lEhoucHlyYWxvZy52MS5Db25zdW1lUmVxdWVzdBobLnB5cmFsb2cudjEuQ29uc3VtZVJlc3BvbnNlMAESTgoLR2V0TWV0YWRhdGESHi5weXJhbG9nLnYxLkdldE1ldGFkYXRhUmVxdWVzdBofLnB5cmFsb2cudjEuR2V0TWV0YWRhdGFSZXNwb25zZWIGcHJvdG8z", [file_google_protobuf_timestamp]);
 
 /**
  * @generated from message pyralog.v1.ProduceRequest
@@ -54,6 +54,13 @@ export type ProduceRequest = Message<"pyralog.v1.ProduceRequest"> & {
    * @generated from field: optional string if_version = 5;
    */
   ifVersion?: string | undefined;
+
+  /**
+   * Store the records now, and append them to the topic later.
+   *
+   * @generated from field: pyralog.v1.Delay delay = 6;
+   */
+  delay?: Delay | undefined;
 };
 
 /**
@@ -62,6 +69,37 @@ export type ProduceRequest = Message<"pyralog.v1.ProduceRequest"> & {
  */
 export const ProduceRequestSchema: GenMessage<ProduceRequest> = /*@__PURE__*/
   messageDesc(file_pyralog_v1_pyralog, 0);
+
+/**
+ * Set `delay_ms` or `deliver_at`.
+ *
+ * @generated from message pyralog.v1.Delay
+ */
+export type Delay = Message<"pyralog.v1.Delay"> & {
+  /**
+   * @generated from field: optional int64 delay_ms = 1;
+   */
+  delayMs?: bigint | undefined;
+
+  /**
+   * @generated from field: google.protobuf.Timestamp deliver_at = 2;
+   */
+  deliverAt?: Timestamp | undefined;
+
+  /**
+   * The ID of one record. It replaces a waiting record with that ID.
+   *
+   * @generated from field: optional string id = 3;
+   */
+  id?: string | undefined;
+};
+
+/**
+ * Describes the message pyralog.v1.Delay.
+ * Use `create(DelaySchema)` to create a new message.
+ */
+export const DelaySchema: GenMessage<Delay> = /*@__PURE__*/
+  messageDesc(file_pyralog_v1_pyralog, 1);
 
 /**
  * @generated from message pyralog.v1.Record
@@ -97,7 +135,7 @@ export type Record = Message<"pyralog.v1.Record"> & {
  * Use `create(RecordSchema)` to create a new message.
  */
 export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
-  messageDesc(file_pyralog_v1_pyralog, 1);
+  messageDesc(file_pyralog_v1_pyralog, 2);
 
 /**
  * @generated from message pyralog.v1.Header
@@ -119,7 +157,7 @@ export type Header = Message<"pyralog.v1.Header"> & {
  * Use `create(HeaderSchema)` to create a new message.
  */
 export const HeaderSchema: GenMessage<Header> = /*@__PURE__*/
-  messageDesc(file_pyralog_v1_pyralog, 2);
+  messageDesc(file_pyralog_v1_pyralog, 3);
 
 /**
  * @generated from message pyralog.v1.ProduceResponse
@@ -138,6 +176,13 @@ export type ProduceResponse = Message<"pyralog.v1.ProduceResponse"> & {
    * @generated from field: string version = 2;
    */
   version: string;
+
+  /**
+   * With `delay`, in place of `stored`.
+   *
+   * @generated from field: repeated pyralog.v1.Delayed delayed = 3;
+   */
+  delayed: Delayed[];
 };
 
 /**
@@ -145,7 +190,38 @@ export type ProduceResponse = Message<"pyralog.v1.ProduceResponse"> & {
  * Use `create(ProduceResponseSchema)` to create a new message.
  */
 export const ProduceResponseSchema: GenMessage<ProduceResponse> = /*@__PURE__*/
-  messageDesc(file_pyralog_v1_pyralog, 3);
+  messageDesc(file_pyralog_v1_pyralog, 4);
+
+/**
+ * @generated from message pyralog.v1.Delayed
+ */
+export type Delayed = Message<"pyralog.v1.Delayed"> & {
+  /**
+   * @generated from field: string id = 1;
+   */
+  id: string;
+
+  /**
+   * Absent for `delay_ms` with an idempotency key, because a retry keeps the first attempt's time.
+   *
+   * @generated from field: google.protobuf.Timestamp deliver_at = 2;
+   */
+  deliverAt?: Timestamp | undefined;
+
+  /**
+   * Set if this record failed. If every record fails, the call itself fails.
+   *
+   * @generated from field: pyralog.v1.Problem problem = 3;
+   */
+  problem?: Problem | undefined;
+};
+
+/**
+ * Describes the message pyralog.v1.Delayed.
+ * Use `create(DelayedSchema)` to create a new message.
+ */
+export const DelayedSchema: GenMessage<Delayed> = /*@__PURE__*/
+  messageDesc(file_pyralog_v1_pyralog, 5);
 
 /**
  * @generated from message pyralog.v1.Stored
@@ -179,7 +255,7 @@ export type Stored = Message<"pyralog.v1.Stored"> & {
  * Use `create(StoredSchema)` to create a new message.
  */
 export const StoredSchema: GenMessage<Stored> = /*@__PURE__*/
-  messageDesc(file_pyralog_v1_pyralog, 4);
+  messageDesc(file_pyralog_v1_pyralog, 6);
 
 /**
  * @generated from message pyralog.v1.ConsumeRequest
@@ -248,7 +324,7 @@ export type ConsumeRequest = Message<"pyralog.v1.ConsumeRequest"> & {
  * Use `create(ConsumeRequestSchema)` to create a new message.
  */
 export const ConsumeRequestSchema: GenMessage<ConsumeRequest> = /*@__PURE__*/
-  messageDesc(file_pyralog_v1_pyralog, 5);
+  messageDesc(file_pyralog_v1_pyralog, 7);
 
 /**
  * @generated from message pyralog.v1.ConsumeResponse
@@ -283,7 +359,7 @@ export type ConsumeResponse = Message<"pyralog.v1.ConsumeResponse"> & {
  * Use `create(ConsumeResponseSchema)` to create a new message.
  */
 export const ConsumeResponseSchema: GenMessage<ConsumeResponse> = /*@__PURE__*/
-  messageDesc(file_pyralog_v1_pyralog, 6);
+  messageDesc(file_pyralog_v1_pyralog, 8);
 
 /**
  * @generated from message pyralog.v1.StoredRecord
@@ -325,7 +401,7 @@ export type StoredRecord = Message<"pyralog.v1.StoredRecord"> & {
  * Use `create(StoredRecordSchema)` to create a new message.
  */
 export const StoredRecordSchema: GenMessage<StoredRecord> = /*@__PURE__*/
-  messageDesc(file_pyralog_v1_pyralog, 7);
+  messageDesc(file_pyralog_v1_pyralog, 9);
 
 /**
  * @generated from message pyralog.v1.GetMetadataRequest
@@ -344,7 +420,7 @@ export type GetMetadataRequest = Message<"pyralog.v1.GetMetadataRequest"> & {
  * Use `create(GetMetadataRequestSchema)` to create a new message.
  */
 export const GetMetadataRequestSchema: GenMessage<GetMetadataRequest> = /*@__PURE__*/
-  messageDesc(file_pyralog_v1_pyralog, 8);
+  messageDesc(file_pyralog_v1_pyralog, 10);
 
 /**
  * @generated from message pyralog.v1.GetMetadataResponse
@@ -378,7 +454,7 @@ export type GetMetadataResponse = Message<"pyralog.v1.GetMetadataResponse"> & {
  * Use `create(GetMetadataResponseSchema)` to create a new message.
  */
 export const GetMetadataResponseSchema: GenMessage<GetMetadataResponse> = /*@__PURE__*/
-  messageDesc(file_pyralog_v1_pyralog, 9);
+  messageDesc(file_pyralog_v1_pyralog, 11);
 
 /**
  * @generated from message pyralog.v1.Node
@@ -412,7 +488,7 @@ export type Node = Message<"pyralog.v1.Node"> & {
  * Use `create(NodeSchema)` to create a new message.
  */
 export const NodeSchema: GenMessage<Node> = /*@__PURE__*/
-  messageDesc(file_pyralog_v1_pyralog, 10);
+  messageDesc(file_pyralog_v1_pyralog, 12);
 
 /**
  * @generated from message pyralog.v1.Topic
@@ -434,7 +510,7 @@ export type Topic = Message<"pyralog.v1.Topic"> & {
  * Use `create(TopicSchema)` to create a new message.
  */
 export const TopicSchema: GenMessage<Topic> = /*@__PURE__*/
-  messageDesc(file_pyralog_v1_pyralog, 11);
+  messageDesc(file_pyralog_v1_pyralog, 13);
 
 /**
  * @generated from message pyralog.v1.Partition
@@ -473,7 +549,7 @@ export type Partition = Message<"pyralog.v1.Partition"> & {
  * Use `create(PartitionSchema)` to create a new message.
  */
 export const PartitionSchema: GenMessage<Partition> = /*@__PURE__*/
-  messageDesc(file_pyralog_v1_pyralog, 12);
+  messageDesc(file_pyralog_v1_pyralog, 14);
 
 /**
  * @generated from message pyralog.v1.Problem
@@ -513,7 +589,7 @@ export type Problem = Message<"pyralog.v1.Problem"> & {
  * Use `create(ProblemSchema)` to create a new message.
  */
 export const ProblemSchema: GenMessage<Problem> = /*@__PURE__*/
-  messageDesc(file_pyralog_v1_pyralog, 13);
+  messageDesc(file_pyralog_v1_pyralog, 15);
 
 /**
  * @generated from enum pyralog.v1.Acks

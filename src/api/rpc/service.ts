@@ -43,6 +43,8 @@ import {
 import { versionReaderOf } from "../gateway/versions.ts";
 import { writeRecords } from "../gateway/writes.ts";
 import { type DecodedProduce, encodeResults } from "./produce_messages.ts";
+import { writeDelayed } from "../gateway/delayed_writes.ts";
+import { delayedResponseOf, delayOptionsOf } from "./delay_messages.ts";
 
 /** Maximum bytes of stored batches per streamed response. */
 const responseBytesMax = 1024 * 1024;
@@ -143,17 +145,17 @@ async function produce(call: RpcCall, context: HandlerContext): Promise<ProduceR
   const { partition, ifVersion } = request;
   if (ifVersion !== undefined && request.acks === Acks.NONE)
     throw new Problem("validation", "if_version does not apply to ACKS_NONE. Wait for the result.");
+  const options = { acks: isAcksAll ? -1 : 1, partition, ifVersion, ...conditions };
+  if (request.delay !== undefined)
+    return delayedResponseOf(
+      await writeDelayed(session, request.topic, records, delayOptionsOf(request.delay), options),
+    );
   const topic =
     session.findTopic(request.topic) ??
     (ifVersion === undefined
       ? await session.createTopicForWrite(request.topic)
       : session.topic(request.topic));
-  const pending = writeRecords(session, topic, records, {
-    acks: isAcksAll ? -1 : 1,
-    partition,
-    ifVersion,
-    ...conditions,
-  });
+  const pending = writeRecords(session, topic, records, options);
   if (request.acks === Acks.NONE) return create(ProduceResponseSchema);
   const results = await pending;
   const first = results.problems.get(0);

@@ -15,6 +15,12 @@ export function addProduce(program: Command): void {
     .addOption(repeatable("-H, --header <name=value>", "add a header to all records (repeatable)"))
     .option("-p, --partition <number>", "target partition (default: chosen by key)")
     .option("--timestamp <ms>", "timestamp in epoch milliseconds (default: now)")
+    .option("--delay <duration>", "append the records after this time, such as 10m or 3d")
+    .option("--at <time>", "append the records at this time, in UTC unless it has a zone")
+    .option("--id <id>", "ID of one delayed record, which replaces a waiting one with that ID")
+    .option("--every <duration>", "repeat the record with this interval")
+    .option("--cron <expression>", "repeat the record by this cron expression")
+    .option("--time-zone <zone>", "IANA time zone of --cron (default: UTC)")
     .option("--acks <level>", "all, leader or none", "all")
     .option("-z, --compression <codec>", "none, gzip or zstd", "none")
     .option("--binary", "store each line of standard input byte for byte (default: as UTF-8 text)")
@@ -32,6 +38,35 @@ export function addProduce(program: Command): void {
     "echo '{\"id\":1}' | pyralog produce orders -k c-42",
     "pyralog produce orders hello world",
     "pyralog produce orders -K : < lines-of-key:value",
+  );
+}
+
+export function addDelayed(program: Command): void {
+  const parent = program.command("delayed").description("inspect and cancel delayed records");
+  examples(
+    parent,
+    "pyralog produce reminders call-back --delay 3d --id call-7",
+    "pyralog delayed describe reminders",
+    "pyralog delayed cancel reminders call-7",
+  );
+  const load = () => import("../delayed.ts");
+  const add = (name: string, description: string) =>
+    parent.command(name).description(description).argument("<topic>");
+  const describe = add("describe", "show how many records wait, the next time and the lateness");
+  describe.action(async (topic: string) =>
+    (await load()).describe(globals(describe), format(describe), topic),
+  );
+  const get = add("get", "show a waiting record or a schedule").argument("<id>");
+  get.action(async (topic: string, id: string) =>
+    (await load()).get(globals(get), format(get), topic, id),
+  );
+  const cancel = add("cancel", "cancel a waiting record or a schedule").argument("<id>");
+  cancel.action(async (topic: string, id: string) =>
+    (await load()).cancel(globals(cancel), topic, id),
+  );
+  const schedules = add("schedules", "list the schedules");
+  schedules.action(async (topic: string) =>
+    (await load()).schedules(globals(schedules), format(schedules), topic),
   );
 }
 

@@ -26,6 +26,7 @@ import { mirrorMetrics } from "./mirror_metrics.ts";
 import { shareMetrics } from "./share_metrics.ts";
 import { processMetrics } from "./process_metrics.ts";
 import { stateRejectionCounts } from "./state_rejections.ts";
+import { delayMetrics } from "./delay_metrics.ts";
 
 export function createRegistry(sources: MetricSources): Registry {
   const registry = new Registry();
@@ -47,6 +48,7 @@ export function createRegistry(sources: MetricSources): Registry {
     searchMetrics,
     consumerLagMetrics,
     mirrorMetrics,
+    delayMetrics,
     shareMetrics,
     processMetrics,
   ])

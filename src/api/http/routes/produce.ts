@@ -53,6 +53,8 @@ import { summarizeBatch } from "../../../storage/storage.ts";
 import type { WriteOptions } from "../../gateway/record_write.ts";
 import { type WriteResults, writeRecords } from "../../gateway/writes.ts";
 import { recordListSchema, recordSchema } from "../record_schemas.ts";
+import { delayedResultSchema, delayOf, delayQuery, renderDelayed } from "../delay_query.ts";
+import { writeDelayed } from "../../gateway/delayed_writes.ts";
 
 const { json, ndjson, binary, text, msgpack, msgpackAlias, batch } = MediaType;
 const mediaTypes = [json, ndjson, binary, text, msgpack, msgpackAlias, batch];
@@ -98,6 +100,7 @@ const produceQuery = strictObject({
   timestamp: Type.Optional(
     Type.String({ description: "The RFC 3339 timestamp, if the body is a raw value." }),
   ),
+  ...delayQuery.properties,
 });
 const produceHeaders = {
   [keyHeader]: Type.Optional(
@@ -131,6 +134,7 @@ const resultSchema = model(
   "ProduceResponse",
   {
     offsets: Type.Optional(Type.Array(recordResult)),
+    delayed: Type.Optional(Type.Array(delayedResultSchema)),
     version: Type.Optional(
       Type.String({ description: "With ifVersion: the version for the next write." }),
     ),
@@ -141,7 +145,10 @@ const resultSchema = model(
       Type.Array(model("LineProblem", { line: Type.Integer(), problem: problemSchema })),
     ),
   },
-  { description: "Has `offsets`, or for an NDJSON upload the other fields." },
+  {
+    description:
+      "Has `offsets`, for delayed records `delayed`, or for an NDJSON upload the other fields.",
+  },
 );
 const jsonBody: object = {
   ...strictModel("ProduceRequest", {
@@ -198,6 +205,7 @@ export function produceRoutes(gateway: Gateway) {
       const acks = kafkaAcks[query.acks ?? "all"];
       const produce = { session, request, name, query, mediaType, acks };
       const isRaw = mediaType === binary || mediaType === text;
+      const isUpload = mediaType === ndjson || mediaType === batch;
       if ((query.keySubject ?? query.valueSubject) !== undefined && mediaType !== json)
         throw new Problem(
           "validation",
@@ -208,15 +216,17 @@ export function produceRoutes(gateway: Gateway) {
           "validation",
           "the key and timestamp parameters apply only to a raw value. Set them in the record instead.",
         );
-      if (
-        query.ifVersion !== undefined &&
-        (query.acks === "none" || mediaType === ndjson || mediaType === batch)
-      )
+      if (query.ifVersion !== undefined && (query.acks === "none" || isUpload))
         throw new Problem(
           "validation",
           `ifVersion does not apply to acks=none, NDJSON or a record batch. Send ${json}, and wait for the result.`,
         );
-      if (mediaType !== ndjson && mediaType !== batch) return await produceRecords(produce, isRaw);
+      if (delayOf(query) !== null && (query.acks === "none" || isUpload))
+        throw new Problem(
+          "validation",
+          `a delay does not apply to acks=none, NDJSON or a record batch. Send ${json}, and wait for the result.`,
+        );
+      if (!isUpload) return await produceRecords(produce, isRaw);
       rejectConditions(request, `${mediaType} bodies`);
       if (mediaType === batch) return await produceBatch(produce);
       disableTimeout();
@@ -238,7 +248,7 @@ export function produceRoutes(gateway: Gateway) {
         },
       },
       parse: "none",
-      transform: parseIntegers("partition"),
+      transform: parseIntegers("partition", "delayMs", "everyMs"),
       query: produceQuery,
       response: {
         200: responseSchema(resultSchema, "All records were stored.", [json, ndjson]),
@@ -266,18 +276,26 @@ async function produceRecords(produce: Produce, isRaw: boolean): Promise<Respons
     await parseWithSchemas(produce, body, records);
     variant = [query.keySubject ?? "", query.valueSubject ?? ""];
   }
+  const delay = delayOf(query);
   const conditions = conditionsOf(session.caller, request, () => [
     ...[mediaType, query.key, query.partition, query.timestamp].map((each) => String(each ?? "")),
     body,
     ...variant,
     ...(query.partitions === "by-key" ? [query.partitions] : []),
     ...(query.ifVersion === undefined ? [] : [query.ifVersion]),
+    ...(delay === null ? [] : [JSON.stringify(delay)]),
   ]);
   if (isCopied) freeBuffer(body);
+  const options = { ...optionsOf(produce), ...conditions };
+  if (delay !== null) {
+    const results = await writeDelayed(session, name, records, delay, options);
+    const status = results.some((each) => "problem" in each) ? 207 : 200;
+    return respond(session, renderDelayed(results), { status, headers: jsonHeaders });
+  }
   const topic =
     session.findTopic(name) ??
     (query.ifVersion === undefined ? await session.createTopicForWrite(name) : session.topic(name));
-  const pending = writeRecords(session, topic, records, { ...optionsOf(produce), ...conditions });
+  const pending = writeRecords(session, topic, records, options);
   if (query.acks === "none") return respondAccepted(session);
   // For a deduplicated retry the original timestamp is unknown, and both responses must be equal.
   return respondWithOffsets(produce, await pending, conditions.idempotency === undefined);

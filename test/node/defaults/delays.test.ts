@@ -1,0 +1,145 @@
+// Gives the same delayed records to every interface. test/node/console drives the console's form.
+
+import { expect, test } from "bun:test";
+import { timestampFromMs } from "@bufbuild/protobuf/wkt";
+import { until } from "../../harness/until.ts";
+import { useNode } from "./node.ts";
+import { rule, type Table } from "./rules.ts";
+
+const node = useNode();
+const day = 86_400_000;
+
+interface Options {
+  readonly id?: string;
+  readonly delayMs?: number;
+  readonly deliverAt?: number;
+}
+
+const isoOf = (ms: number): string => new Date(ms).toISOString();
+const pathOf = (topic: string, rest: string): string => `/v1/topics/${topic}/${rest}`;
+
+/** Sends the value `{"n":n}` with the key "k". Resolves to the record's ID, or rejects with the reason. */
+const send: Table<(topic: string, n: number, options: Options) => Promise<string>> = {
+  console: null,
+  async client(topic, n, options) {
+    const given = { key: "k", ...options } as { delayMs: number };
+    return (await node().client.topic(topic).send({ n }, given)).id;
+  },
+  async http(topic, n, { deliverAt, ...options }) {
+    const query = { ...options, ...(deliverAt && { deliverAt: isoOf(deliverAt) }) };
+    const path = pathOf(topic, `records?${new URLSearchParams(query as never).toString()}`);
+    const { body } = await node().http("POST", path, { key: "k", value: { n } });
+    if (body.delayed === undefined) throw new Error(body.detail);
+    return body.delayed[0].id;
+  },
+  async grpc(topic, n, { id, delayMs, deliverAt }) {
+    const { delayed } = await node().rpc.produce({
+      topic,
+      records: [{ key: Buffer.from("k"), value: Buffer.from(JSON.stringify({ n })) }],
+      delay: {
+        ...(id && { id }),
+        ...(delayMs && { delayMs: BigInt(delayMs) }),
+        ...(deliverAt && { deliverAt: timestampFromMs(deliverAt) }),
+      },
+    });
+    return delayed[0]?.id ?? "";
+  },
+  async cli(topic, n, { id, delayMs, deliverAt }) {
+    const flags = { id, delay: delayMs && `${delayMs}ms`, at: deliverAt && isoOf(deliverAt) };
+    const { code, out, err } = await node().cli([
+      ...["produce", topic, JSON.stringify({ n }), "-k", "k", "-o", "json"],
+      ...Object.entries(flags).flatMap(([name, value]) => (value ? `--${name}=${value}` : [])),
+    ]);
+    if (code !== 0) throw new Error(err);
+    return JSON.parse(out).id;
+  },
+};
+
+async function stored(topic: string) {
+  const { body } = await node().http("GET", pathOf(topic, "records?from=earliest"));
+  return body.records as { key: string; value: { n: number }; timestamp: string }[];
+}
+
+rule("a delayed record waits, can be replaced, and is not early", send, async (sendTo) => {
+  const topic = await node().newTopic({ partitions: 3 });
+  const deliverAt = Date.now() + day;
+  const id = await sendTo(topic, 1, { deliverAt });
+  const found = await node().client.topic(topic).lookUp({ id });
+  expect(found).toMatchObject({ deliverAt, key: "k", value: { n: 1 } });
+  const sentAt = Date.now();
+  expect(await sendTo(topic, 2, { id, delayMs: 150 })).toBe(id);
+  await until("the delivery", async () => (await stored(topic)).length > 0);
+  const records = await stored(topic);
+  expect(records).toMatchObject([{ key: "k", value: { n: 2 } }]);
+  expect(Date.parse(records[0]?.timestamp ?? "")).toBeGreaterThanOrEqual(sentAt + 150);
+  expect(await sendTo(topic, 3, { id }).catch(String)).toContain("names a waiting record");
+  expect(await sendTo(topic, 3, { deliverAt: 1_800_000_000 }).catch(String)).toContain("seconds");
+  expect((await node().client.topic(topic).delays()).count).toBe(0);
+});
+
+interface Inspector {
+  valueOf(topic: string, id: string): Promise<unknown>;
+  cancel(topic: string, id: string): Promise<boolean>;
+  count(topic: string): Promise<number>;
+  schedules(topic: string): Promise<unknown>;
+}
+
+const delayedCli = (...args: string[]) => node().cli(["delayed", ...args, "-o", "json"]);
+const delayedHttp = async (method: string, topic: string, id: string) =>
+  (await node().http(method, pathOf(topic, `delayed/${encodeURIComponent(id)}`))).body;
+
+const inspect: Table<Inspector> = {
+  grpc: null,
+  console: null,
+  client: {
+    valueOf: async (topic, id) => (await node().client.topic(topic).lookUp({ id }))?.value,
+    cancel: (topic, id) => node().client.topic(topic).cancel({ id }),
+    count: async (topic) => (await node().client.topic(topic).delays()).count,
+    schedules: (topic) => node().client.topic(topic).schedules(),
+  },
+  http: {
+    valueOf: async (topic, id) => (await delayedHttp("GET", topic, id)).value,
+    cancel: async (topic, id) => (await delayedHttp("DELETE", topic, id)).canceled,
+    count: async (topic) => (await node().http("GET", pathOf(topic, "delayed"))).body.count,
+    schedules: async (topic) => (await node().http("GET", pathOf(topic, "schedules"))).body.items,
+  },
+  cli: {
+    async valueOf(topic, id) {
+      const { out } = await delayedCli("get", topic, id);
+      return out === "" ? undefined : JSON.parse(out).value;
+    },
+    cancel: async (topic, id) => (await delayedCli("cancel", topic, id)).code === 0,
+    count: async (topic) => JSON.parse((await delayedCli("describe", topic)).out).count,
+    schedules: async (topic) => JSON.parse((await delayedCli("schedules", topic)).out),
+  },
+};
+
+rule("a waiting record is counted, looked up and canceled once", inspect, async (via) => {
+  const [topic, id] = [await node().newTopic(), "invoice/ü 7?"];
+  await node().client.topic(topic).send("123", { id, delayMs: day });
+  const query = "records?id=daily&cron=0+9+*+*+*&timeZone=Europe/Berlin";
+  expect((await node().http("POST", pathOf(topic, query), { value: 1 })).status).toBe(200);
+  expect(await via.count(topic)).toBe(2);
+  expect(await via.schedules(topic)).toMatchObject([{ id: "daily", timeZone: "Europe/Berlin" }]);
+  expect(await via.valueOf(topic, id)).toMatch(/^"?123"?$/);
+  expect([await via.cancel(topic, id), await via.cancel(topic, id)]).toEqual([true, false]);
+  expect(await via.valueOf(topic, id)).toBeUndefined();
+});
+
+test("defaults: a retry over HTTP keeps a delayed record's ID, and a cancel's result", async () => {
+  const topic = await node().newTopic();
+  const headers = { "content-type": "application/json", "idempotency-key": "once" };
+  const records = [{ value: 1 }, { value: 2 }];
+  const post = (query: string) =>
+    node().http("POST", pathOf(topic, `records?${query}`), { records }, headers);
+  const { body } = await post(`delayMs=${day}`);
+  expect((await post(`delayMs=${day}`)).body).toEqual(body);
+  expect((await node().client.topic(topic).delays()).count).toBe(2);
+  expect((await post("delayMs=5&id=one")).body.detail).toContain("several");
+  const path = pathOf(topic, `delayed/${body.delayed[1].id}`);
+  for (let attempt = 0; attempt < 2; attempt += 1)
+    expect((await node().http("DELETE", path, undefined, headers)).body.canceled).toBe(true);
+  const metrics = await (await fetch(`${node().base}/metrics`)).text();
+  expect(metrics).toContain(`pyralog_delayed_records{topic="${topic}"} 1`);
+  expect(metrics).toContain(`pyralog_delayed_lateness_seconds{topic="${topic}"} 0`);
+});
