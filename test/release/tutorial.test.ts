@@ -44,7 +44,7 @@ test(
   "tutorial: the project type-checks, and passes its own tests",
   async () => {
     await output(["npm", "run", "check"], { cwd: project });
-    expect(await output(["npm", "test"], { cwd: project })).toMatch(/ pass 2\n/);
+    expect(await output(["npm", "test"], { cwd: project })).toMatch(/ pass 3\n/);
   },
   timeoutMs,
 );
@@ -195,6 +195,7 @@ test(
     const undeliverable = ids().filter((i) => i % 10 === 6);
     await until("the dead letters arrive", () => deadLetters.size >= undeliverable.length);
     expect(deadLetters).toEqual(new Set(undeliverable));
+    expect((await client.queue("reminders").delays()).count).toBe(idsWith("declined").length);
     const billed = new Set(updates.filter((line) => !line.endsWith("receipt sent")));
     const billedIds = Array.from(billed, (line) => Number(/\d+/.exec(line)));
     const byCustomer = (a: number, b: number) => (a % customerCount) - (b % customerCount);

@@ -2,6 +2,7 @@ import { readFileSync } from "node:fs";
 import { Client } from "pyralog-client";
 import { billOrders } from "./billing.ts";
 import { sendReceipts } from "./receipts.ts";
+import { sendReminders } from "./reminders.ts";
 import { openShop } from "./shop.ts";
 import { createApp } from "./web.ts";
 
@@ -25,7 +26,7 @@ for (const name of ["SIGINT", "SIGTERM"]) process.once(name, () => client.close(
 const server = createApp(shop, PUBLIC_LINKS_URL).listen(Number(PORT));
 server.on("listening", () => console.log(`listening on port ${PORT}`));
 try {
-  await Promise.all([billOrders(shop), sendReceipts(shop)]);
+  await Promise.all([billOrders(shop), sendReceipts(shop), sendReminders(shop)]);
 } finally {
   await client.close();
   server.close();

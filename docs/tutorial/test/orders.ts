@@ -4,6 +4,7 @@ import { start } from "pyralog";
 import { Client, PermanentError, type Received, type Topic } from "pyralog-client";
 import { billOrders } from "../src/billing.ts";
 import { sendReceipts } from "../src/receipts.ts";
+import { remindLater, sendReminders } from "../src/reminders.ts";
 import { openShop } from "../src/shop.ts";
 
 const order = { id: "1", customer: "ada", email: "ada@example.com", cents: 1250 };
@@ -38,6 +39,25 @@ test("an order is paid although the bank fails once", { timeout: 60_000 }, async
   const statuses = (await read(shop.updates, 2)).map(({ value }) => value.status);
   assert.deepEqual(statuses, ["paid", "receipt sent"]);
   assert.equal(charge.mock.callCount(), 2);
+});
+
+test("only an order that stays unpaid gets a reminder", { timeout: 60_000 }, async (t) => {
+  const { shop } = await setUp(t);
+  const unpaid = { ...order, id: "2" };
+  for (const each of [order, unpaid, order]) await shop.orders.send(each, { key: "ada" });
+  const charge = t.mock.fn(async (): Promise<"paid" | "declined"> => "declined");
+  charge.mock.mockImplementationOnce(async () => "paid", 2);
+
+  void billOrders(shop, charge);
+  void sendReminders(shop);
+
+  await read(shop.updates, 3);
+  assert.equal((await shop.reminders.delays()).count, 1);
+  // A reminder with the same ID replaces the waiting one, so the test need not wait for days.
+  await remindLater(shop, unpaid, 0);
+  const [update] = await read(shop.updates, 1);
+  assert.deepEqual(update.value, { orderId: "2", status: "please pay" });
+  assert.equal((await shop.reminders.delays()).count, 0);
 });
 
 test("a receipt that cannot be sent becomes a dead letter", { timeout: 60_000 }, async (t) => {
