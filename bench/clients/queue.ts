@@ -3,19 +3,10 @@
 
 import { join } from "node:path";
 import { Command } from "commander";
-import { bundleForNode } from "../../release/archive/node_bundle.ts";
-import {
-  Child,
-  exitOnSignals,
-  freePort,
-  output,
-  scratchDir,
-} from "../../test/harness/process/child.ts";
+import { exitOnSignals } from "../../test/harness/process/child.ts";
 import { treeCpuSeconds } from "../../test/harness/process/proc.ts";
-import { Server } from "../../test/harness/servers/server.ts";
-import { cached, needNode, needTool, npmInstall, root } from "../../test/harness/tools/tools.ts";
-import { until } from "../../test/harness/until.ts";
 import { median } from "../harness/stats.ts";
+import { startQueueSystems } from "./queue_systems.ts";
 
 const { rounds, idle, ordered, scale } = new Command("bun run bench:queue")
   .option("--rounds <count>", "runs of each system, of which the median counts", Number, 3)
@@ -51,51 +42,16 @@ const loads: readonly Load[] = idle
         { title: "0 ms", ...plain, jobs: 50_000 * scale },
         { title: "50 ms", ...plain, handlerMs: 50, jobs: 20_000 * scale },
       ];
-const packages = { bullmq: "6.9.0", ioredis: "5.8.2" };
 
 exitOnSignals();
-const [node, folder] = [needNode("24.24.0"), scratchDir("bench-queue")];
-const bundle = join(folder, "client.mjs");
-await bundleForNode(join(root, "src/client/client.ts"), bundle);
-const home = cached(
-  `bullmq-${packages.bullmq}`,
-  (scratch) => (npmInstall(scratch, packages), scratch),
-);
-const port = freePort();
-const redis = new Child({
-  command: [
-    ...[needTool("redis-server", "redis-server"), "--bind", "127.0.0.1", "--port", `${port}`],
-    ...["--dir", folder, "--save", "", "--appendonly", "yes", "--appendfsync", "always"],
-  ],
-  logPath: join(folder, "redis.log"),
-});
-const server = await Server.start();
-const systems = [
-  { system: "pyralog", entry: bundle, address: server.address, pid: server.pid },
-  {
-    system: "bullmq",
-    entry: Bun.resolveSync("bullmq", home),
-    address: `127.0.0.1:${port}`,
-    pid: redis.pid,
-  },
-];
+await using peers = await startQueueSystems(join(import.meta.dir, "queue.mjs"));
 const figures = new Map<string, number[][]>();
-try {
-  await until("Redis is ready", () => redis.log().includes("Ready to accept"));
   for (let round = 0; round < rounds; round += 1)
     for (const [index, load] of loads.entries())
-      for (const { pid, ...target } of systems) {
+      for (const target of peers.systems) {
         if (load.stuckJobs !== undefined && target.system === "bullmq") continue;
         const name = `jobs-${round}-${index}`;
-        const run = (mode: string) =>
-          output(
-            [
-              node,
-              join(import.meta.dir, "queue.mjs"),
-              JSON.stringify({ ...target, ...load, name, mode, pid }),
-            ],
-            { timeoutMs: 300_000 },
-          );
+        const run = (mode: string) => peers.run(target, { ...load, name, mode });
         await run("fill");
         if (idle) {
           const [own, workers] = (await run("idle"))
@@ -106,17 +62,14 @@ try {
           );
           continue;
         }
-        const before = treeCpuSeconds(pid);
+        const before = treeCpuSeconds(target.pid);
         const [seconds = 0, workerCpu = 0] = (await run("work")).split(" ").map(Number);
-        const cpu = [workerCpu, treeCpuSeconds(pid) - before].map(
+        const cpu = [workerCpu, treeCpuSeconds(target.pid) - before].map(
           (each) => (1e6 * each) / load.jobs,
         );
         const key = `${load.title}, ${target.system}`;
         figures.set(key, [...(figures.get(key) ?? []), [load.jobs / seconds, ...cpu]]);
       }
-} finally {
-  await Promise.all([redis.stop(), server.dispose()]);
-}
 for (const [key, runs] of figures) {
   const columns = ["jobs/s", "µs of the worker per job", "µs of the server per job"].map(
     (unit, i) => {

@@ -215,6 +215,12 @@ export const presets: Readonly<Record<string, Preset>> = {
     ...{ calmMs: [1000, 3000], volumeSize: "1G", isInMemory: true, waitsForHealth: true },
     full: { faults: "application=2,leader=2,kill,roll", minutes: 5 },
   },
+  delays: {
+    description: "delayed records and schedules through kills, a rolling restart and a restore",
+    ...{ workloads: "delays", faults: "leader,roll", calmMs: [1000, 2000] },
+    ...{ volumeSize: "1G", isInMemory: true },
+    full: { faults: "leader=4,kill=2,roll,power,pause", sizes: { records: 100_000 } },
+  },
   queue: {
     description: "a share group whose workers, coordinator and leaders are killed",
     ...{ workloads: "workers", faults: "leader=2", isPerStrategy: true, recoveryMsMax: 240_000 },

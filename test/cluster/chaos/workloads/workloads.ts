@@ -37,6 +37,7 @@ import { Tiered, tieredSettings } from "./tiered.ts";
 import { startTransactions } from "./transactions.ts";
 import { webhooks } from "./webhooks.ts";
 import { startWorkers } from "./workers.ts";
+import { startDelays } from "./delays.ts";
 
 const needKcat = () => needTool("kcat", "kcat");
 
@@ -70,6 +71,11 @@ export const workloadKinds: Readonly<Record<string, WorkloadKind>> = {
     start: startWorkers,
     needs: ["plaintext"],
     settings: () => ({ "kafka.offsets_topic_num_partitions": 1 }),
+  },
+  delays: {
+    start: startDelays,
+    needs: ["plaintext", "bucket"],
+    settings: () => ({ "storage.remote.upload_interval_ms": 1000 }),
   },
   handlers,
   webhooks,

@@ -1,0 +1,44 @@
+// Starts one Pyralog node, and one Redis for BullMQ. Both sync every write to disk.
+
+import { join } from "node:path";
+import { bundleForNode } from "../../release/archive/node_bundle.ts";
+import { Child, freePort, output, scratchDir } from "../../test/harness/process/child.ts";
+import { Server } from "../../test/harness/servers/server.ts";
+import { cached, needNode, needTool, npmInstall, root } from "../../test/harness/tools/tools.ts";
+import { until } from "../../test/harness/until.ts";
+
+const packages = { bullmq: "6.9.0", ioredis: "5.8.2" };
+
+/** `run` starts `script` on Node with a system and further options as JSON, and returns its output. */
+export async function startQueueSystems(script: string) {
+  const [node, folder] = [needNode("24.24.0"), scratchDir("bench-queue")];
+  const bundle = join(folder, "client.mjs");
+  await bundleForNode(join(root, "src/client/client.ts"), bundle);
+  const home = cached(
+    `bullmq-${packages.bullmq}`,
+    (scratch) => (npmInstall(scratch, packages), scratch),
+  );
+  const port = freePort();
+  const redis = new Child({
+    command: [
+      ...[needTool("redis-server", "redis-server"), "--bind", "127.0.0.1", "--port", `${port}`],
+      ...["--dir", folder, "--save", "", "--appendonly", "yes", "--appendfsync", "always"],
+    ],
+    logPath: join(folder, "redis.log"),
+  });
+  const server = await Server.start();
+  await until("Redis is ready", () => redis.log().includes("Ready to accept"));
+  const bullmq = Bun.resolveSync("bullmq", home);
+  const systems = [
+    { system: "pyralog", entry: bundle, address: server.address, pid: server.pid },
+    { system: "bullmq", entry: bullmq, address: `127.0.0.1:${port}`, pid: redis.pid },
+  ];
+  return {
+    systems,
+    run: (target: (typeof systems)[number], options: object): Promise<string> =>
+      output([node, script, JSON.stringify({ ...target, ...options })], { timeoutMs: 900_000 }),
+    async [Symbol.asyncDispose](): Promise<void> {
+      await Promise.all([redis.stop(), server.dispose()]);
+    },
+  };
+}
