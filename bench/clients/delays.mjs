@@ -64,12 +64,11 @@ const modes = {
   /** The p99 in ms, with one job due in each millisecond. */
   async lateness() {
     const done = workOff();
-    const [startedAt, adds] = [Date.now() + 1000, []];
+    const startedAt = Date.now() + 1000;
     for (let i = 0; i < jobs; i += 1) {
       if (Date.now() < startedAt + i) await sleep(startedAt + i - Date.now());
-      adds.push(queue.add(1, startedAt + i + 2000));
+      void queue.add(1, startedAt + i + 2000);
     }
-    await Promise.all(adds);
     const sorted = (await done).sort((a, b) => a - b);
     if (sorted[0] < 0) throw new Error(`a job ran ${-sorted[0]} ms early`);
     return sorted[Math.floor(0.99 * jobs)];

@@ -59,7 +59,9 @@ async function measureMemory(): Promise<void> {
     await using client = new Client({ bootstrap: [server.address] });
     const { count } = await (await fill(client, 10 * jobs)).delays();
     const peak = (peakRssBytes(server.pid) / 1e6).toFixed(0);
-    console.log(`${count} waiting jobs on a node with a limit of 1 GB: at most ${peak} MB resident`);
+    console.log(
+      `${count} waiting jobs on a node with a limit of 1 GB: at most ${peak} MB resident`,
+    );
   } finally {
     await server.dispose();
   }

@@ -46,30 +46,30 @@ const loads: readonly Load[] = idle
 exitOnSignals();
 await using peers = await startQueueSystems(join(import.meta.dir, "queue.mjs"));
 const figures = new Map<string, number[][]>();
-  for (let round = 0; round < rounds; round += 1)
-    for (const [index, load] of loads.entries())
-      for (const target of peers.systems) {
-        if (load.stuckJobs !== undefined && target.system === "bullmq") continue;
-        const name = `jobs-${round}-${index}`;
-        const run = (mode: string) => peers.run(target, { ...load, name, mode });
-        await run("fill");
-        if (idle) {
-          const [own, workers] = (await run("idle"))
-            .split(" ")
-            .map((each) => (100 * Number(each)).toFixed(1));
-          console.log(
-            `${target.system}: the server uses ${own}% of a core, and the workers ${workers}%`,
-          );
-          continue;
-        }
-        const before = treeCpuSeconds(target.pid);
-        const [seconds = 0, workerCpu = 0] = (await run("work")).split(" ").map(Number);
-        const cpu = [workerCpu, treeCpuSeconds(target.pid) - before].map(
-          (each) => (1e6 * each) / load.jobs,
+for (let round = 0; round < rounds; round += 1)
+  for (const [index, load] of loads.entries())
+    for (const target of peers.systems) {
+      if (load.stuckJobs !== undefined && target.system === "bullmq") continue;
+      const name = `jobs-${round}-${index}`;
+      const run = (mode: string) => peers.run(target, { ...load, name, mode });
+      await run("fill");
+      if (idle) {
+        const [own, workers] = (await run("idle"))
+          .split(" ")
+          .map((each) => (100 * Number(each)).toFixed(1));
+        console.log(
+          `${target.system}: the server uses ${own}% of a core, and the workers ${workers}%`,
         );
-        const key = `${load.title}, ${target.system}`;
-        figures.set(key, [...(figures.get(key) ?? []), [load.jobs / seconds, ...cpu]]);
+        continue;
       }
+      const before = treeCpuSeconds(target.pid);
+      const [seconds = 0, workerCpu = 0] = (await run("work")).split(" ").map(Number);
+      const cpu = [workerCpu, treeCpuSeconds(target.pid) - before].map(
+        (each) => (1e6 * each) / load.jobs,
+      );
+      const key = `${load.title}, ${target.system}`;
+      figures.set(key, [...(figures.get(key) ?? []), [load.jobs / seconds, ...cpu]]);
+    }
 for (const [key, runs] of figures) {
   const columns = ["jobs/s", "µs of the worker per job", "µs of the server per job"].map(
     (unit, i) => {

@@ -177,7 +177,9 @@ export async function listSchedules(
 
 export async function describeDelays(leader: Endpoint, topic: string): Promise<DelayCounts> {
   const response = await leader.call("DescribeDelays", { topic });
-  const { errorCode: _code, ...counts } = checkResult(leader, response, `topic ${topic}`);
-  const nextDeliverAt = counts.nextDeliverAt < 0 ? null : counts.nextDeliverAt;
-  return { ...counts, nextDeliverAt, problem: counts.problem || null };
+  const found = checkResult(leader, response, `topic ${topic}`);
+  const { count, bytes, bytesMax, scheduleCount, latenessMs } = found;
+  const nextDeliverAt = found.nextDeliverAt < 0 ? null : found.nextDeliverAt;
+  const problem = found.problem || null;
+  return { count, bytes, bytesMax, scheduleCount, nextDeliverAt, latenessMs, problem };
 }

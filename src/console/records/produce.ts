@@ -4,6 +4,7 @@ import { decodeText } from "../../text/decode.ts";
 import { request } from "../api/request.ts";
 import { count, plural } from "../ui/format.ts";
 import { type Fields, parsePairs } from "../ui/forms.tsx";
+import { msOf } from "../../text/units.ts";
 
 export const subjectPrefix = "subject:";
 
@@ -27,6 +28,14 @@ function member(name: "key" | "value", field: Fields): string {
   }
   if (format.startsWith(subjectPrefix)) return `"${name}":${text}`;
   return name === "key" ? asString : `${asString},"valueEncoding":"text"`;
+}
+
+function delayOf(field: Fields) {
+  const [delay, id] = [field("delay").trim(), field("id")];
+  if (delay === "" && id === "") return {};
+  const delayMs = msOf(delay);
+  if (delayMs === null) throw new Error("Give the delay with its unit, such as 30s, 10m or 3d.");
+  return { delayMs, ...(id !== "" && { id }) };
 }
 
 /** The API encodes only a JSON list with a schema. */
@@ -53,6 +62,7 @@ export async function produce(
   const isChoice = partition === "keep" || partition === "by-key";
   const query = {
     createTopic: false,
+    ...delayOf(field),
     ...(isChoice
       ? ({ partitions: partition } as const)
       : partition !== "" && { partition: Number(partition) }),
@@ -73,6 +83,8 @@ export async function produce(
     null,
     body.type === "application/json" ? { "idempotency-key": idempotencyKey } : {},
   );
+  if (result.delayed !== undefined)
+    return `Delayed the record with the ID ${result.delayed[0]?.id}`;
   if (result.offsets !== undefined) {
     const failures = result.offsets.filter((each) => "problem" in each);
     if (file)

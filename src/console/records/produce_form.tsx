@@ -113,6 +113,14 @@ export function ProduceForm(props: {
           <Field label="Headers" hint="One name=value pair per line.">
             <textarea name="headers" rows={2} spellcheck={false} />
           </Field>
+          <div class="columns">
+            <Field label="Delay" hint="Such as 30s, 10m or 3d. Empty for none.">
+              <input name="delay" />
+            </Field>
+            <Field label="ID" hint="Replaces the delayed record with this ID.">
+              <input name="id" class="mono" />
+            </Field>
+          </div>
         </>
       )}
     </Form>

@@ -19,6 +19,7 @@ import { MirrorNotice } from "./mirrors.tsx";
 import { PartitionsTab } from "./partitions_tab.tsx";
 import { IncompleteNote, TopicFigure, TopicStatus } from "./stats.tsx";
 import { strategyLabel } from "./strategies.ts";
+import { DelaysNotice } from "./delays_notice.tsx";
 
 const tabs = ["Records", "Traffic", "Partitions", "Placement", "Consumers", "Configuration"];
 
@@ -131,6 +132,7 @@ export function TopicPage({ topic, tab = "records" }: { topic: string; tab?: str
         </Notice>
       )}
       <MirrorNotice topic={topic} />
+      {!summary.internal && <DelaysNotice topic={topic} />}
       <Tabs base={href("topics", topic)} names={tabs} current={tab} />
       {tab === "records" && <RecordsTab {...shared} revision={revision} />}
       {tab === "traffic" && <TopicTrafficCharts topic={topic} />}

@@ -225,3 +225,15 @@ test("http: a decoded value is written again only with a subject, and an undecod
   const { body } = await send(`${base}/v1/topics/avro/records`, "POST", decoded);
   expect(body.detail).toContain("Encode it with valueSubject");
 });
+
+test("console: the form delays a record, and the topic shows that it waits", async () => {
+  await create("later");
+  await ui.go("/topics/later");
+  await ui.click("Produce");
+  await ui.submit({ Value: "call back", Delay: "3d", ID: "call-7" });
+  await ui.see("1 delayed record");
+  const { body } = await get(`${base}/v1/topics/later/delayed/call-7`);
+  expect(body.value).toBe("call back");
+  expect(Date.parse(body.deliverAt) - Date.now()).toBeGreaterThan(71 * 3_600_000);
+  expect(await storedIn("later")).toEqual([]);
+});

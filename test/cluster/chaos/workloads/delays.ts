@@ -21,7 +21,8 @@ async function readDeliveries(client: Client) {
   const found = new Map<string, { dueAt: number; timestamp: number }[]>();
   for await (const { records } of client.consumer([{ topic }], { untilEnd: true }))
     for (const { headers, timestamp } of records) {
-      const header = (name: string) => textOf(headers.find(({ key }) => key === name)?.value ?? null);
+      const header = (name: string) =>
+        textOf(headers.find(({ key }) => key === name)?.value ?? null);
       const dueAt = Number(header("pyralog-deliver-at"));
       found.getOrInsert(header("pyralog-id"), []).push({ dueAt, timestamp });
     }
@@ -64,7 +65,7 @@ export async function startDelays(fixture: Fixture): Promise<Workload> {
     tasks.repeat("an instance that declares the schedules", 700, declareSchedules),
   ];
   let deliveredCount = 0;
-  const watcher = cleanup.use(client.consumer([{ topic }]));
+  const watcher = client.consumer([{ topic }]);
   tasks.spawn("the reader", async () => {
     for await (const { records } of watcher) deliveredCount += records.length;
   });
@@ -77,14 +78,15 @@ export async function startDelays(fixture: Fixture): Promise<Workload> {
 
   return {
     topics: [delayTopicOf(topic), topic],
-    waitForProgress: () => waitForGrowth("records are delivered", () => [sent.size, deliveredCount]),
+    waitForProgress: () =>
+      waitForGrowth("records are delivered", () => [sent.size, deliveredCount]),
     async finish() {
       await Promise.all(stops.map((stop) => stop()));
       await waitFor("only the long delays and the schedules wait", async () => {
         const { count } = await reminders.delays();
         return count === waitingCount + scheduleCount || count;
       });
-      await watcher.close();
+      watcher.close();
       const found = await readDeliveries(client);
       for (const [id, deliveries] of found) {
         ok(!id.startsWith("long-"), `${id} was delivered a year early`);
@@ -122,7 +124,10 @@ export async function startDelays(fixture: Fixture): Promise<Workload> {
       await restored.admin.waitForTopic(delayTopicOf(topic));
       const again = restored.topic(topic);
       strictEqual((await again.delays()).count, waitingCount + scheduleCount);
-      strictEqual((await again.lookUp({ id: `long-${waitingCount - 1}` }))?.value, waitingCount - 1);
+      strictEqual(
+        (await again.lookUp({ id: `long-${waitingCount - 1}` }))?.value,
+        waitingCount - 1,
+      );
       await restored.admin.configure({ topic }, { "pyralog.delay.paused": false });
       const fired = scheduleCountsOf(before);
       await waitFor("every schedule fires again", async () =>
