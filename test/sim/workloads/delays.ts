@@ -12,7 +12,7 @@ import { Attribute } from "../../../src/contracts/log/batch_summary.ts";
 import { DelayHeader, delayTopicOf } from "../../../src/contracts/log/delays.ts";
 import { batchesOf } from "../../../src/wire/batch.ts";
 import { textHeader, textOf, unwrap } from "../../../src/wire/delayed_records.ts";
-import { buildBatch, type NewRecord, readBatch } from "../../../src/wire/records.ts";
+import { buildBatch, type NewRecord, readBatch, readPayload } from "../../../src/wire/records.ts";
 import { isRejected } from "../../../src/wire/rejection.ts";
 import { TopicModel } from "../checkers/topic_model.ts";
 import { Client, isOk } from "../client.ts";
@@ -204,6 +204,7 @@ class Sender {
       if (random.chance(400) && !usesTransactions) continue;
       yield* scenario.think();
       const first = random.pick(jobs);
+      yield* this.#lookUp(random.pick([first, ...distant]));
       const second = (): Job => this.#newJob(textOf(first.record.key), random.below(500));
       if (usesTransactions) yield* this.#replaceInTransaction(first, second());
       else if (random.chance(500)) yield* this.#cancel(first);
@@ -292,6 +293,15 @@ class Sender {
       if (isOk(result, ErrorCode.CONCURRENT_TRANSACTIONS, ...fullStateErrorsOf(scenario)))
         return true;
     }
+  }
+
+  *#lookUp({ value, record }: Job): Task {
+    const client = this.#client;
+    const request = { topic: name, id: record.key ?? fail("no ID") };
+    const response = yield* client.request(client.guessLeader(delayTopic, 0), "LookUpDelayed", 0, request);
+    if (!isOk(response) || !response?.payload) return;
+    this.#scenario.count("delayLookups");
+    if (textOf(readPayload(response.payload).value) !== value) fail(`a lookup of ${value} found another record`);
   }
 
   *#cancel(job: Job): Task {

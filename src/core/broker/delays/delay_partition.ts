@@ -284,7 +284,9 @@ export class DelayPartition {
       if (at < 0) return null;
       const payload = this.state.window.payloadAt(at);
       if (payload !== undefined) return { payload };
-      const [batch] = batchesOf((yield* this.#read(at, at + 1, 1)).records);
+      // The limit of a read must be the end of a batch.
+      const limit = this.#host.partitions.endOf(this.slot);
+      const [batch] = batchesOf((yield* this.#read(at, limit, 1)).records);
       // It may have been replaced, and then compacted away.
       if (this.state.ids.select(id) !== at) continue;
       if (batch === undefined) return null;

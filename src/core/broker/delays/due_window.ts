@@ -59,6 +59,11 @@ export class DueWindow {
   #recordBytes = 0;
   /** A binary heap. It lacks the records that were taken, and may have some that have left. */
   #heap: DueRecord[] = [];
+  /** The due time at which the last refill started, and whether the window has overflowed since. */
+  #refillFrom = Infinity;
+  #hasEvicted = false;
+  /** No record in the window is after this place. */
+  #latest: Place = { due: -1, offset: -1 };
 
   constructor(pageBytes: number) {
     this.#pageBytes = pageBytes;
@@ -129,6 +134,7 @@ export class DueWindow {
     const record = { due, offset, payload };
     assert(!this.#records.has(offset), "a record is in the window once");
     this.#records.set(offset, record);
+    if (!isBefore(due, offset, this.#latest)) this.#latest = record;
     this.#recordBytes += payload.length + recordOverheadBytes;
     this.#push(record);
   }
@@ -166,6 +172,7 @@ export class DueWindow {
   /** Evicts down to three quarters of the budget, if it is exceeded. At least one record stays. */
   trim(bytesMax: number): void {
     if (this.#recordBytes <= bytesMax) return;
+    this.#hasEvicted = true;
     this.reorder();
     let keptCount = 0;
     for (let bytes = 0; bytes < 0.75 * bytesMax; keptCount += 1)
@@ -177,6 +184,7 @@ export class DueWindow {
       if (isBefore(due, offset, page.mark)) this.setMark(page, { due, offset });
       this.#unload(record);
     }
+    this.#latest = elementAt(this.#heap, keptCount - 1);
   }
 
   /** Returns the page to read next, if any. It may start a refill. */
@@ -184,8 +192,25 @@ export class DueWindow {
     const page = this.#lowestPage;
     if (page === undefined) return undefined;
     const { due, offset } = page.mark;
-    if (!isBefore(due, offset, this.cutoff) && this.#recordBytes < bytesMax / 2) this.cutoff = last;
+    // If the records were sent in order, another page would only be evicted again.
+    const isFull = this.#recordBytes >= 0.75 * bytesMax;
+    if (isFull && compare(this.#latest, page.mark) < 0 && isBefore(due, offset, this.cutoff))
+      this.cutoff = page.mark;
+    if (!isBefore(due, offset, this.cutoff) && this.#recordBytes < bytesMax / 2) this.#startRefill(due);
     return isBefore(due, offset, this.cutoff) ? page : undefined;
+  }
+
+  /**
+   * Expects about as many records per millisecond as the last refill found. Without a first cutoff, a
+   * refill would load and evict several windows of records.
+   */
+  #startRefill(due: number): void {
+    const spanMs = this.cutoff.due - this.#refillFrom;
+    const nextSpanMs = this.#hasEvicted ? 1.2 * spanMs : 2 * spanMs + 1;
+    const isKnown = due < Infinity && nextSpanMs >= 0;
+    this.cutoff = isKnown ? { due: due + nextSpanMs, offset: Infinity } : last;
+    this.#refillFrom = due;
+    this.#hasEvicted = false;
   }
 
   payloadAt(offset: number): Uint8Array | undefined {
