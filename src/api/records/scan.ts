@@ -36,6 +36,8 @@ import { TextFinder } from "./text_finder.ts";
 /** A record matches if it meets every condition that is present. */
 export interface Filter {
   readonly key?: Uint8Array | undefined;
+  /** A key that has a schema also meets `key` if it decodes to one of these JSON texts. */
+  readonly decodedKeys?: readonly string[] | undefined;
   readonly text?: string | undefined;
   readonly headers?: readonly { readonly key: string; readonly value?: string }[] | undefined;
   readonly expression?: string | undefined;
@@ -126,7 +128,10 @@ class Scan {
     this.#schemas = new SchemaDecoder(task.schemas);
     this.#decodedParts = bothParts.filter(
       (part) =>
-        text !== undefined || predicate !== null || task.formats[`${part}Format`] === "schema",
+        text !== undefined ||
+        predicate !== null ||
+        task.formats[`${part}Format`] === "schema" ||
+        (part === "key" && task.filter.decodedKeys !== undefined),
     );
     this.#next = task.start;
   }
@@ -204,6 +209,13 @@ class Scan {
     return !cursor.isMalformed || this.#fail("it is in a malformed batch");
   }
 
+  #mayDecodeToKey(cursor: RecordCursor, records: Uint8Array): boolean {
+    const { keyStart, keyEnd, valueEnd, end, headerCount } = cursor;
+    if (this.#task.filter.decodedKeys === undefined) return false;
+    if (idAt(records, keyStart, keyEnd) !== noSchemaId) return true;
+    return headerCount > 0 && this.#hasHeader(valueEnd, end, keySchemaHeader);
+  }
+
   #fail(reason: string): true {
     if (this.#schemas.missing.size > 0) return true;
     this.#failed += 1;
@@ -211,11 +223,12 @@ class Scan {
     return true;
   }
 
-  /** Decides the key and the headers, and rules out most records for the text. */
+  /** Decides the headers, and rules out most records for the key and the text. */
   #mayMatch(cursor: RecordCursor, records: Uint8Array): boolean {
     const { key } = this.#task.filter;
     const { keyStart, keyEnd, end } = cursor;
-    if (key !== undefined && !cursor.isKey(key)) return false;
+    if (key !== undefined && !cursor.isKey(key) && !this.#mayDecodeToKey(cursor, records))
+      return false;
     if (this.#text === null && this.#headers.length === 0) return true;
     const fields = this.#fields;
     fields.position = keyEnd;
@@ -262,6 +275,7 @@ class Scan {
     if (this.#schemas.missing.size > 0) return;
     const decoded: Partial<Record<RecordPart, Decoded>> = {};
     const decode = (part: RecordPart) => (decoded[part] ??= this.#schemas.decode(record, part));
+    if (!hasKey(this.#task.filter, record, decode)) return;
     if (this.#text !== null && !hasText(this.#text, record, decode)) return;
     const outcome = attempt(() => this.#predicate?.(partition, record, decode) ?? true);
     if (outcome.kind === "error") return void this.#fail(firstLine(outcome.message));
@@ -285,6 +299,14 @@ function decodeRecord(batch: Uint8Array, records: Uint8Array, cursor: RecordCurs
   const only = new RecordCursor(packed, section);
   assert(only.next(), "a packed record is well formed");
   return recordAt(only, section);
+}
+
+function hasKey(filter: Filter, record: StoredRecord, decode: (part: RecordPart) => Decoded) {
+  const { key, decodedKeys } = filter;
+  if (key === undefined || decodedKeys === undefined) return true;
+  if (record.key !== null && hasBytesAt(record.key, 0, record.key.length, key)) return true;
+  const decoded = decode("key");
+  return decoded !== null && "json" in decoded && decodedKeys.includes(decoded.json);
 }
 
 function firstLine(message: string): string {

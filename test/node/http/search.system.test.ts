@@ -141,6 +141,34 @@ test("search: text and expressions see decoded Avro among bytes that only look f
   expect(body.records[0].valueBase64 ?? body.records[0].value).not.toEqual({ id: 7001 });
 });
 
+test("search: a key is found as the registry decodes it, and with its spaces", async () => {
+  const fields = [
+    { name: "id", type: "long" },
+    { name: "name", type: "string" },
+  ];
+  const schemas = { "record-keys": { type: "record", name: "K", fields }, "text-keys": "string" };
+  const keys = {
+    "record-keys": (id: number) => ({ id, name: "a b" }),
+    "text-keys": (id: number) => ` c${id}`,
+  };
+  for (const name of ["record-keys", "text-keys"] as const) {
+    await post(`/registry/subjects/${name}-key/versions`, {
+      schema: JSON.stringify(schemas[name]),
+    });
+    await post("/v1/topics", { name, partitions: 16 });
+    const records = Array.from({ length: 40 }, (_, id) => ({ key: keys[name](id), value: { id } }));
+    await post(`/v1/topics/${name}/records?keySubject=${name}-key`, { records });
+  }
+  await post("/v1/topics/text-keys/records", { key: " c7", value: { id: 70 } });
+  const idsOf = async (key: string, topic: string) => (await search({ key }, topic)).ids;
+  for (const id of [1, 2, 3, 4])
+    expect(await idsOf(`{ "id": ${id}, "name": "a b" }`, "record-keys")).toEqual([id]);
+  expect(await idsOf('{"id":1,"name":"ab"}', "record-keys")).toEqual([]);
+  expect(new Set(await idsOf(" c7", "text-keys"))).toEqual(new Set([7, 70]));
+  expect(await idsOf('" c7"', "text-keys")).toEqual([7]);
+  expect(await idsOf("c7", "text-keys")).toEqual([]);
+});
+
 test("search: text is found behind JSON escapes", async () => {
   await post("/v1/topics", { name: "escapes", partitions: 1 });
   const notes = [

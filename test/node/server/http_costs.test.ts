@@ -5,8 +5,10 @@ import { gzipSync } from "node:zlib";
 import { LeaseAction } from "../../../proto/records/lease_partitions.ts";
 import { recordBytesOf } from "../../../src/server/access/quotas/record_bytes.ts";
 import { Session } from "../../../src/api/gateway/session.ts";
+import { SessionThrottle } from "../../../src/api/gateway/session_throttle.ts";
 import { Dispatcher } from "../../../src/server/requests/dispatcher.ts";
 import type { ApiRequest } from "../../../src/server/requests/request.ts";
+import { elementAt } from "../../../src/base/arrays.ts";
 import { partitionIndex } from "../../../src/base/ids.ts";
 import { Codec } from "../../../src/contracts/log/batch_summary.ts";
 import { recordStats } from "../../../src/server/observability/record_stats.ts";
@@ -120,6 +122,25 @@ test("http: a live stream of 500 partitions does not fetch for each record", asy
   await events.values(40);
   // A slower machine is allowed more fetches.
   expect(fetch.mock.calls.length).toBeLessThanOrEqual(3 + (performance.now() - start) / 20);
+});
+
+test("http: a read of one key gets only its records, and is charged for all", async () => {
+  node.createTopic("keys", 1);
+  const records = Array.from({ length: 1000 }, (_, i) => ({
+    ...recordOf(100),
+    key: Buffer.from(`${i}`),
+  }));
+  const batch = buildBatch(records);
+  await writer.produce(writer.topic("keys"), partitionIndex(0), batch, -1);
+  using fetch = spyOn(Session.prototype, "fetch");
+  using charge = spyOn(SessionThrottle.prototype, "charge");
+  const page = await pageOf(handle("/v1/topics/keys/records?key=7"));
+  expect(page).toMatchObject({ records: [{ offset: 7 }], atEnd: true });
+  expect(fetch).toHaveBeenCalledTimes(1);
+  const { value } = elementAt(fetch.mock.results, 0);
+  const { responses } = await (value as ReturnType<Session["fetch"]>);
+  expect(recordBytesOf(responses)).toBeLessThan(200);
+  expect(charge).toHaveBeenCalledWith("consumer_byte_rate", batch.length);
 });
 
 test("http: a page is full even if its records are larger than earlier ones", async () => {

@@ -24,6 +24,7 @@ import {
 import { partitionOf, Problem } from "../../gateway/problems.ts";
 import type { Session } from "../../gateway/session.ts";
 import { formatPositions } from "../../../record_codec/record_codec.ts";
+import { decodedFormsOf, hasKeySchema } from "../../records/decoded_key.ts";
 import { partitionsFor, Search } from "../../records/search.ts";
 import { jsonParser } from "../json.ts";
 import { MediaType } from "../media_types.ts";
@@ -64,9 +65,12 @@ const partitionerSchema = Type.Union(
 );
 
 const searchRequest = strictModel("SearchRequest", {
-  key: optionalText("The exact key. Only the partitions that `partitioner` selects are read.", {
-    maxLength: 65_536,
-  }),
+  key: optionalText(
+    "The exact key, or what a key that has a schema decodes to. Only the partitions that `partitioner` selects are read, unless the subject TOPIC-key exists.",
+    {
+      maxLength: 65_536,
+    },
+  ),
   keyBase64: optionalText("A binary key.", {
     maxLength: 65_536,
     pattern: "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$",
@@ -166,6 +170,24 @@ function keyOf({ key, keyBase64 }: SearchRequest): Uint8Array | undefined {
   throw new Problem("validation", "key and keyBase64 exclude each other. Send one of them.");
 }
 
+/** `keyed` has the only partitions that a search for `key` reads, or none if it reads all. */
+async function planLookup(
+  session: Session,
+  topic: Topic,
+  key: Uint8Array | undefined,
+  { key: text, keyFormat, partition, partitioner = "common" }: SearchRequest,
+) {
+  const hasSchema = text !== undefined && (await hasKeySchema(session, topic));
+  const isDecoded = text !== undefined && (hasSchema || keyFormat === "schema");
+  // A producer hashes the encoded key, which the text does not determine.
+  const readsAll = partitioner === "any" || (hasSchema && partitioner === "common");
+  const isLookup = key !== undefined && partition === undefined && !readsAll;
+  return {
+    keyed: isLookup ? partitionsFor(key, partitioner, topic) : [],
+    decodedKeys: isDecoded ? decodedFormsOf(text) : undefined,
+  };
+}
+
 async function resolveRanges(
   session: Session,
   topic: Topic,
@@ -199,10 +221,7 @@ async function search(session: Session, name: string, body: SearchRequest, signa
   const { text, headers, expression, keyFormat, valueFormat, isolation } = body;
   const topic = session.topic(name);
   const key = keyOf(body);
-  const keyed =
-    key === undefined || partitioner === "any" || body.partition !== undefined
-      ? []
-      : partitionsFor(key, partitioner, topic);
+  const { keyed, decodedKeys } = await planLookup(session, topic, key, body);
   const [first, ...otherPartitions] = keyed;
   const { ranges, blocked } =
     body.ranges === undefined
@@ -229,7 +248,7 @@ async function search(session: Session, name: string, body: SearchRequest, signa
       pointer: "/ranges",
     });
   const result = new Search(session, topic, ranges, {
-    filter: { key, text, headers, expression },
+    filter: { key, decodedKeys, text, headers, expression },
     formats: { keyFormat, valueFormat },
     ...{ isolation, order, limit },
   });
