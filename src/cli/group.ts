@@ -10,7 +10,7 @@ import {
   type LagReport,
   totalLag,
 } from "../client/client.ts";
-import { parseResetTarget, resetTargetForms } from "../admin/admin.ts";
+import { parseResetTarget, resetTargetForms, withoutRedriveGroups } from "../admin/admin.ts";
 import { type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import type { RedriveResult } from "../api/http/app.ts";
@@ -29,7 +29,7 @@ export async function list(target: Target, format: Format): Promise<void> {
   await withClient(target, async (client) => {
     const { groups } = client.admin;
     try {
-      const all = await groups.list();
+      const all = withoutRedriveGroups(await groups.list());
       const lags = await groups.lags(all.map(({ group }) => group));
       const rows = all.map((each) => ({ ...each, lag: totalLag(lags.get(each.group) ?? []) }));
       await showGroups(format, rows);

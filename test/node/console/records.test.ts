@@ -214,6 +214,25 @@ test("console: records of Confluent's serializers are decoded, and every export 
   await ui.see("message Order");
 }, 600_000);
 
+test("console: an Avro key is found as the table shows it", async () => {
+  const schema = { type: "record", name: "Key", fields: [{ name: "id", type: "long" }] };
+  await create("keyed", 8);
+  await send(`${base}/registry/subjects/keyed-key/versions`, "POST", {
+    schema: JSON.stringify(schema),
+  });
+  await write(
+    "keyed",
+    [1, 2].map((id) => ({ key: { id }, value: `order ${id}` })),
+    "?keySubject=keyed-key",
+  );
+  await ui.go("/topics/keyed");
+  await ui.see('{"id":2}');
+  await ui.fill({ Match: "key", Filter: '{"id":2}' });
+  await ui.page.keyboard.press("Enter");
+  await ui.see("1 record ·");
+  await ui.see("order 2", topRow());
+});
+
 test("http: a decoded value is written again only with a subject, and an undecoded one as it is", async () => {
   const read = async (topic: string, offset: number) =>
     (await get(`${base}/v1/topics/${topic}/partitions/0/records/${offset}?valueFormat=schema`))
