@@ -6,7 +6,7 @@ import { roughDuration } from "../text/units.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 import { type Target, withClient } from "./connect.ts";
 import { bytes, count } from "./format.ts";
-import { toDisplayText } from "./lines.ts";
+import { toDisplayText } from "./record_printer.ts";
 import { escapeControls, type Format, printMessage, show, showOne } from "./terminal.ts";
 
 const timeOf = (ms: number): string => new Date(ms).toISOString();

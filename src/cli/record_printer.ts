@@ -57,12 +57,17 @@ function recordPrinter(format: Format, options: PrintOptions): PrintOne {
   };
 }
 
-/** Writes text, or hexadecimal digits for binary data. */
+/** Returns the text, or hexadecimal digits for binary data. */
+export function toDisplayText(bytes: Uint8Array | null): string {
+  if (bytes === null) return "";
+  return isUtf8(bytes) ? Buffer.from(bytes).toString() : `0x${bytes.toHex()}`;
+}
+
+/** Writes `toDisplayText`, without decoding text that no terminal will show. */
 function writeField(out: JsonWriter, bytes: Uint8Array | null): void {
   if (bytes === null) return;
-  if (!isUtf8(bytes)) out.writeText(`0x${bytes.toHex()}`);
-  else if (process.stdout.isTTY) out.writeText(escapeControls(Buffer.from(bytes).toString()));
-  else out.writeBytes(bytes);
+  if (!process.stdout.isTTY && isUtf8(bytes)) out.writeBytes(bytes);
+  else out.writeText(escapeControls(toDisplayText(bytes)));
 }
 
 function writeHeaders(out: JsonWriter, { headers }: ConsumedRecord): void {

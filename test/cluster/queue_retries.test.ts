@@ -63,7 +63,7 @@ async function startLoad(name: string, settings: { orderBy?: "key" }) {
   const workers = [1, 2].map(() =>
     queue.work(handle, { ...options, onError: ({ message }) => errors.push(message) }),
   );
-  const sent = [..."defghi"].map((key) => `slow-${key}`);
+  const sent = ["d", "e", "f", "g", "h", "i"].map((key) => `slow-${key}`);
   await Promise.all(sent.map((value) => queue.send(value, { key: value })));
   await until("the slow jobs run", () => runs.length >= 6);
   let isSending = true;

@@ -42,7 +42,7 @@ export const DelayHeader = {
   id: "pyralog-id",
 } as const;
 
-export const delayIdBytesMax = 256;
+const delayIdBytesMax = 256;
 /** The last millisecond of the year 9999. */
 export const deliverAtMax = 253_402_300_799_999;
 /** A shorter interval would keep a node busy with one schedule. */

@@ -142,7 +142,6 @@ export type { GroupSettings, SubscribedTopics } from "./group/state.ts";
 export { Operation, Waiter } from "./group/operation.ts";
 export { planShareHeartbeat } from "./share/share_membership.ts";
 export { planReset } from "./share/partitions.ts";
-export type { StoredPartition } from "./share/records.ts";
 export { shardOf } from "./runtime/runtime.ts";
 
 export class Shard {

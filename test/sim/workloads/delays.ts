@@ -298,10 +298,16 @@ class Sender {
   *#lookUp({ value, record }: Job): Task {
     const client = this.#client;
     const request = { topic: name, id: record.key ?? fail("no ID") };
-    const response = yield* client.request(client.guessLeader(delayTopic, 0), "LookUpDelayed", 0, request);
+    const response = yield* client.request(
+      client.guessLeader(delayTopic, 0),
+      "LookUpDelayed",
+      0,
+      request,
+    );
     if (!isOk(response) || !response?.payload) return;
     this.#scenario.count("delayLookups");
-    if (textOf(readPayload(response.payload).value) !== value) fail(`a lookup of ${value} found another record`);
+    if (textOf(readPayload(response.payload).value) !== value)
+      fail(`a lookup of ${value} found another record`);
   }
 
   *#cancel(job: Job): Task {

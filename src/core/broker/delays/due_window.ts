@@ -196,7 +196,8 @@ export class DueWindow {
     const isFull = this.#recordBytes >= 0.75 * bytesMax;
     if (isFull && compare(this.#latest, page.mark) < 0 && isBefore(due, offset, this.cutoff))
       this.cutoff = page.mark;
-    if (!isBefore(due, offset, this.cutoff) && this.#recordBytes < bytesMax / 2) this.#startRefill(due);
+    if (!isBefore(due, offset, this.cutoff) && this.#recordBytes < bytesMax / 2)
+      this.#startRefill(due);
     return isBefore(due, offset, this.cutoff) ? page : undefined;
   }
 
