@@ -26,18 +26,13 @@ export function formatRanges(ranges: readonly OffsetRange[]): string {
 }
 
 /** Returns the first `countMax` ranges. */
-export function parseRanges(text: string, countMax = Infinity): OffsetRange[] {
-  return Array.from(
-    text
-      .replace(/@.*/, "")
-      .matchAll(/\b(\d+):(\d+)-(\d+)/g)
-      .take(countMax),
-    ([, partition, start, end]) => ({
-      partition: Number(partition),
-      start: Number(start),
-      end: Number(end),
-    }),
-  );
+export function parseRanges(text: string, countMax?: number): OffsetRange[] {
+  const ranges = text.replace(/@.*/, "").split(",", countMax);
+  return ranges.flatMap((range) => {
+    const [, partition, start, end] = /^(\d+):(\d+)-(\d+)$/.exec(range) ?? [];
+    if (partition === undefined) return [];
+    return { partition: Number(partition), start: Number(start), end: Number(end) };
+  });
 }
 
 export function offsetCountOf(ranges: readonly OffsetRange[]): number {
