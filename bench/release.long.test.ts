@@ -13,8 +13,8 @@ test(
   "bench: release measures every figure of the pages",
   async () => {
     await bench("release");
-    for (const page of ["performance", "capacity"]) {
-      const text = await Bun.file(join(cacheDir, `release/quick/docs/${page}.md`)).text();
+    for (const page of ["docs/performance", "docs/capacity", "bench/targets"]) {
+      const text = await Bun.file(join(cacheDir, `release/quick/${page}.md`)).text();
       expect(text).not.toMatch(/NaN|undefined/);
     }
   },

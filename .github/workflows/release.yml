@@ -122,7 +122,7 @@ jobs:
           check() {
             for secret in "${@:2}"; do
               [ -z "${!secret}" ] || continue
-              echo "::notice::Skipped publishing to $1, because $secret is not set. See docs/development/releasing.md."
+              echo "::notice::Skipped publishing to $1, because $secret is not set. See release/README.md."
               return
             done
             names+=("$1")

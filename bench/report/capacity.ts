@@ -2,16 +2,7 @@
 
 import { format, summarize, table } from "./markdown.ts";
 import type { Measurements } from "./results.ts";
-import {
-  ceilingOf,
-  costOf,
-  designTargets,
-  large,
-  loads,
-  medium,
-  shared,
-  single,
-} from "./targets.ts";
+import { ceilingOf, costOf, large, loads, medium, shared, single } from "./targets.ts";
 
 function ceilingTable(measured: Measurements): string {
   const shapes = [
@@ -21,11 +12,11 @@ function ceilingTable(measured: Measurements): string {
     ["1 MB", large],
   ] as const;
   return table(
-    ["Batch", "Records/s", "MB/s", "Cores in use", "Version"],
+    ["Batch", "Records/s", "MB/s", "Cores in use"],
     shapes.map(([name, key]) => {
       const cost = costOf(measured, key);
       const values = [ceilingOf(cost), 1000 / cost, measured.median(key, "cpu_s_per_gb") / cost];
-      return [name, ...values.map((value) => format(value, 2)), measured.versionOf(key)];
+      return [name, ...values.map((value) => format(value, 2))];
     }),
   );
 }
@@ -40,11 +31,10 @@ function ioModeTable(measured: Measurements): string {
     ["Seconds per GB that sorting takes on that volume later", "sustained/1", "later_s_per_gb"],
   ] as const;
   return table(
-    ["", "Default", "`direct`", "Version"],
+    ["", "Default", "`direct`"],
     figures.map(([name, key, figure]) => [
       name,
       ...["pyralog", "direct"].map((side) => summarize(measured.samples(key, figure, side))),
-      measured.versionOf(key),
     ]),
   );
 }
@@ -82,7 +72,7 @@ Each consumer of a backlog adds ${format(costOf(measured, "consume/1") * 100, 2)
 
 The loads use \`acks=all\`, fsync, and uncompressed batches without idempotence or TLS. The [method](performance.md#method) names the machine and commits.
 
-These are the rates of warm nodes. A node compiles its code while it runs, so it is slower for the first several million records after a start. With one 16 KiB batch per request, three new nodes of version ${measured.versionOf("first-load/3")} took ${format(measured.median("first-load/3", "records_per_s"))} records/s. Leave room for that during a rolling restart.
+These are the rates of warm nodes. A node compiles its code while it runs, so it is slower for the first several million records after a start. With one 16 KiB batch per request, three new nodes took ${format(measured.median("first-load/3", "records_per_s"))} records/s. Leave room for that during a rolling restart.
 
 ## Buffered or direct I/O
 
@@ -92,7 +82,7 @@ A write through the page cache of the operating system costs a copy of every byt
 
 ${ioModeTable(measured)}
 
-The last two rows are for one node, and the others for three. Before version 0.9.0, the default was always buffered.
+The last two rows are for one node, and the others for three.
 
 **Choose \`direct\`** if small batches use most of the nodes' CPU, the disks are fast and local, and consumers keep up with the producers. [Sorting](concepts/storage.md#size-its-throughput) then reads from the disk, and every write waits for the disk, even without fsync.
 
@@ -124,8 +114,10 @@ On a real cluster, run for a minute or more, pass \`-b\` or \`--profile\` with t
 
 Meanwhile, watch \`rate(pyralog_thread_cpu_seconds_total{thread="pyralog"}[1m])\` on each Linux node. This is the data thread, which has the name of the executable. At 1, the node has reached its ceiling.
 
-## Design targets
+## Large clusters
 
-${designTargets(measured)}
+A node's work per record hardly depends on the size of its cluster. In the simulator, which runs the production code, the busiest of 50 nodes does at most 10% more work per record than the busiest of 10, if load and partitions grow with the cluster. We have not run more than ten real nodes.
+
+Two costs do grow. Every node keeps the metadata of every partition in [memory](operations/memory.md#what-fits), and the controller sends each change of that metadata to every node. The [scaling test](../test/sim/scaling/README.md) has the counts and their method, and lists the smaller costs. The benchmarks also check Pyralog's [design targets](../bench/targets.md).
 `;
 }

@@ -40,7 +40,7 @@ test.each([
 test("pages: the README gets its figures, and each target a verdict", () => {
   const pages = pagesOf(measurements([2e6], [4e6]));
   expect(pages["README.md"]).toContain("[2,000,000 JSON records per second]");
-  expect<unknown>(pages["docs/capacity.md"]?.match(/(?<=\| \*\*)\w+/g)).toEqual([
+  expect<unknown>(pages["bench/targets.md"]?.match(/(?<=\| \*\*)\w+/g)).toEqual([
     ...["met", "missed", "missed", "missed", "met"],
     ...["missed", "met", "missed"],
     ...["met", "met", "missed"],
@@ -60,7 +60,7 @@ test("pages: a target that only some loads reach names them", () => {
     if (key.includes("large-batches")) return 1e6;
     return key.includes("16k-shared") && side === "direct" ? 1e6 : 999_999;
   };
-  expect(pagesOf({ ...measurementsOf(results), median })["docs/capacity.md"]).toContain(
+  expect(pagesOf({ ...measurementsOf(results), median })["bench/targets.md"]).toContain(
     "| **met** with eight 16 KiB batches per request under direct I/O and with 1 MB batches |",
   );
 });

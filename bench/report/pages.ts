@@ -8,6 +8,7 @@ import { format, table } from "./markdown.ts";
 import { performanceChart, performancePage } from "./performance.ts";
 import { type Measurements, measurementsOf, readResults, resultsPath } from "./results.ts";
 import { rowOf } from "./rows.ts";
+import { targetsPage } from "./targets.ts";
 
 const readmeRows = [
   ["Time from start to the first acknowledged write", "startup/1", "startup_ms"],
@@ -54,6 +55,7 @@ export function pagesOf(measured: Measurements): Record<string, string> {
     "docs/performance.md": performancePage(measured),
     "docs/performance/kafka.svg": performanceChart(measured),
     "docs/capacity.md": capacityPage(measured),
+    "bench/targets.md": targetsPage(measured),
   };
 }
 

@@ -1,4 +1,4 @@
-// Generates the design targets of docs/capacity.md.
+// Generates bench/targets.md.
 
 import { diskBytesPerSecond } from "../cases/coordinator.ts";
 import { crashWorkloads } from "../cases/crash.ts";
@@ -66,7 +66,7 @@ function millionWrites(measured: Measurements): Target {
       ["over HTTP", rate(http) >= 1e6],
       ["with single records", rate(single) >= 1e6],
     ]),
-    `Warm nodes take these Kafka records of 100 B per second: ${listOf(rates)}. [Direct I/O](#buffered-or-direct-io) has its own rates. Over HTTP, they take ${summarize(measured.samples(http, "records_per_s"))} JSON records of 250 B, at 1,000 per request. With one Kafka record per request, version ${measured.versionOf(single)} took ${format(rate(single))}.`,
+    `Warm nodes take these Kafka records of 100 B per second: ${listOf(rates)}. [Direct I/O](../docs/capacity.md#buffered-or-direct-io) has its own rates. Over HTTP, they take ${summarize(measured.samples(http, "records_per_s"))} JSON records of 250 B, at 1,000 per request. With one Kafka record per request, version ${measured.versionOf(single)} took ${format(rate(single))}.`,
     medium,
   ];
 }
@@ -152,7 +152,7 @@ function coordinatorTargets(measured: Measurements): Target[] {
     [
       "100 to 500 partitions per coordinator-only node ‡",
       metIf(dedicated("coordinator") >= 100),
-      `A [dedicated coordinator](concepts/copyset_strategies.md#dedicate-nodes-to-leading) led ${format(dedicated("coordinator"))} busy partitions, limited by ${dedicated("storage_nodes")} storage nodes with disks of ${diskBytesPerSecond / 1e6} MB/s.`,
+      `A [dedicated coordinator](striping/README.md#a-dedicated-coordinator-leads-many-partitions) led ${format(dedicated("coordinator"))} busy partitions, limited by ${dedicated("storage_nodes")} storage nodes with disks of ${diskBytesPerSecond / 1e6} MB/s.`,
       "coordinator/9",
     ],
     [
@@ -182,7 +182,7 @@ function reliabilityTargets(measured: Measurements): Target[] {
     [
       "No loss with three replicas and a write quorum of two",
       metIf(true),
-      "Simulated and real clusters are checked for lost records after crashes, power cuts and network partitions. Two lost disks [can lose records](concepts/durability.md).",
+      "Simulated and real clusters are checked for lost records after crashes, power cuts and network partitions. Two lost disks [can lose records](../docs/concepts/durability.md).",
     ],
     [
       `Failover under ${failoverMsMax} ms`,
@@ -207,18 +207,18 @@ function scalingTargets(measured: Measurements): Target[] {
     [
       "Linear scaling to 10 `per_partition` nodes ‡",
       light <= linearCostMax ? `${modeledIf(true)} at a light load` : missed,
-      `With both clusters running side by side at a light load, a record costs ten data threads ${format(light)} times what it costs three. We accept ${linearCostMax}. Saturated clusters of both sizes have not been compared in one run, and [some costs grow](scaling.md#what-still-grows).`,
+      `With both clusters running side by side at a light load, a record costs ten data threads ${format(light)} times what it costs three. We accept ${linearCostMax}. Saturated clusters of both sizes have not been compared in one run, and [some costs grow](../test/sim/scaling/README.md#what-still-grows).`,
       "same-load/10",
     ],
     [
       "Linear scaling to 50 coordinator-only nodes",
       missed,
-      "Clusters of more than ten nodes are [only simulated](scaling.md).",
+      "Clusters of more than ten nodes are [only simulated](../test/sim/scaling/README.md).",
     ],
   ];
 }
 
-export function designTargets(measured: Measurements): string {
+export function targetsPage(measured: Measurements): string {
   const rows = [speedTargets, coordinatorTargets, reliabilityTargets, scalingTargets].flatMap(
     (targets) => targets(measured),
   );
@@ -228,9 +228,12 @@ export function designTargets(measured: Measurements): string {
     evidence,
     listOf([...new Set(keys.map((key) => measured.versionOf(key)))]),
   ]);
-  return `Pyralog was designed for the targets below, which name no batch size or machine. A target is **met** if the median of all rounds on real processes reached it. If only some loads reached it, the status names those loads. A target is **missed** if no load reached it, and **modeled** if it rests on an extrapolation to more cores.
+  return `# Design targets
 
-Settings are the defaults unless noted, and ‡ marks runs with longer Raft timeouts and no automatic rebalancing. All nodes and clients share one machine, whose speed can vary by a factor of two or more. Parentheses give the lowest and the highest round, and the last column names the version that was [measured](performance.md#method).
+Pyralog was designed for the targets below, which name no batch size or machine. A target is **met** if the median of all rounds on real processes reached it. If only some loads reached it, the status names those loads. A target is **missed** if no load reached it, and **modeled** if it rests on an extrapolation to more cores.
 
-${table(["Target", "Status", "Evidence", "Version"], cells)}`;
+Settings are the defaults unless noted, and ‡ marks runs with longer Raft timeouts and no automatic rebalancing. All nodes and clients share one machine, whose speed can vary by a factor of two or more. Parentheses give the lowest and the highest round, and the last column names the version that was [measured](../docs/performance.md#method).
+
+${table(["Target", "Status", "Evidence", "Version"], cells)}
+`;
 }

@@ -21,7 +21,7 @@ const scenarios: Readonly<Record<string, () => Promise<Outcome>>> = {
 
 const program = new Command("bun run striping")
   .addArgument(new Argument("<scenarios...>").choices(Object.keys(scenarios)))
-  .option("--save", "put the figures in docs/concepts/copyset_strategies.md")
+  .option("--save", "put the figures in bench/striping/README.md")
   .parse();
 
 exitOnSignals();

@@ -1,4 +1,5 @@
-// Generates the figures and charts of docs/concepts/copyset_strategies.md.
+// Generates the figures and charts of bench/striping/README.md, and the chance of a loss in
+// docs/concepts/copyset_strategies.md.
 
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -158,7 +159,7 @@ ${table(header, rows)}
 
 The disks limit both strategies, so the ratio between the two is about the number of storage nodes. The last column divides that ratio by the number of all nodes, including the coordinator. It is below 1, so the cluster as a whole handles no more partitions than it would with \`per_partition\`. Our two-core machine gave no reliable figure for 24 or more storage nodes.
 
-![The ratio falls as disks get faster](../performance/striping_coordinator.svg)
+![The ratio falls as disks get faster](coordinator.svg)
 
 The dashed line in the chart is a model, not a measurement. It assumes that you add storage nodes until the coordinator's data thread, which handles all its requests, uses a whole core. Going by the coordinator's CPU time in the table's last row, that happens at ${format(ceiling)} partitions. That limit does not depend on the disks, while a default node leads more partitions the faster its disk is. So even with any number of storage nodes, a coordinator reaches our design target of 20 times a default node's partitions only if the disks are slower than ${format(bandwidthAt20 / 1e6)} MB/s. The model ignores the network.`;
 }
@@ -232,7 +233,7 @@ function sections(): Record<string, string> {
 No old record moved. Each old node stored about ${format(of("growth", "stored_bytes") / 1e6)} MB, and the cluster copied ${megabytes(of("growth", "copied_to_grow"))} MB while the nodes joined and ${megabytes(of("growth", "copied_to_rebalance"))} MB during a rebalance. Draining a node copied ${exact("growth", "copied_per_stored")} times as many bytes as that node stored.`,
     skew: `In coordinator-only mode, the busiest of seven disks wrote ${exact("skew", `${striped}.1`)} times as much as the average disk. With \`per_partition\`, it wrote ${exact("skew", "per_partition.1")} times the average. ${kafka} Without striping, the figure depends on which busy partitions happen to share a node.
 
-![The load of each disk](../performance/striping_skew.svg)`,
+![The load of each disk](skew.svg)`,
     faults: table(
       ["The node is", "Writes avoid it after", "Replicas of each new record on healthy nodes"],
       ["dead", "slow", "full"].map((name) => [
@@ -254,17 +255,20 @@ No old record moved. Each old node stored about ${format(of("growth", "stored_by
 }
 
 export function writeStripingPage(): void {
-  const page = "docs/concepts/copyset_strategies.md";
   const replace = (text: string, [name, body]: [string, string]): string =>
     text.replace(
       new RegExp(`(?<=<!-- generated: ${name} -->\n).*?(?=<!-- end -->)`, "s"),
       () => `\n${body}\n\n`,
     );
+  const generated = Object.entries(sections());
+  const pages = ["bench/striping/README.md", "docs/concepts/copyset_strategies.md"].map(
+    (path) => [path, generated.reduce(replace, readFileSync(join(root, path), "utf8"))] as const,
+  );
   const files = {
-    [page]: Object.entries(sections()).reduce(replace, readFileSync(join(root, page), "utf8")),
+    ...Object.fromEntries(pages),
     "docs/performance/striping_loss.svg": lossChart(),
-    "docs/performance/striping_skew.svg": skewChart(),
-    "docs/performance/striping_coordinator.svg": coordinatorChart(),
+    "bench/striping/skew.svg": skewChart(),
+    "bench/striping/coordinator.svg": coordinatorChart(),
   };
   for (const [path, text] of Object.entries(files)) writeFileSync(join(root, path), text);
 }

@@ -42,11 +42,10 @@ function nodeConfiguration(): string {
 }
 
 const documents = ["README.md", "LICENSE", "CHANGELOG.md", "SECURITY.md", "docs", "proto/pyralog"];
-const contributorDocuments = ["docs/adr", "docs/development"].map((path) => join(root, path));
 
 /** Copies the user documentation. A link to a file that the archive omits keeps only its text. */
 function copyDocuments(folder: string): void {
-  const filter = (source: string) => !contributorDocuments.includes(source);
+  const filter = (source: string) => source !== join(root, "docs/adr");
   for (const path of documents)
     cpSync(join(root, path), join(folder, path), { recursive: true, filter });
   for (const path of new Bun.Glob("**/*.md").scanSync({ cwd: folder, absolute: true })) {

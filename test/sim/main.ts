@@ -1,4 +1,4 @@
-// The simulator's command line: `bun run sim --help`. See docs/development/simulator.md.
+// The simulator's command line: `bun run sim --help`. See test/sim/README.md.
 
 import { availableParallelism } from "node:os";
 import { Command, InvalidArgumentError, Option } from "commander";

@@ -1,5 +1,5 @@
 // The liveness mode: after the random faults, some nodes fail and stay faulty until the workloads have
-// finished on the others. The rule that it checks is in docs/development/simulator.md.
+// finished on the others. The rule that it checks is in test/sim/README.md.
 //
 // What must keep working follows from the run's parameters and the location of each node, never from
 // the cluster's own status. A copyset that the cluster could have placed better is a violation.
@@ -164,7 +164,7 @@ export function runOutage(scenario: Scenario): void {
  * A node that is cut off from the controller holds a request for up to `proposalWaitMs`
  * (docs/reference/known_limits.md), which extends the bound while a client waits there. A task that
  * gets further in a finite job extends only its own, because liveness promises no speed
- * (docs/development/simulator.md).
+ * (test/sim/README.md).
  */
 function awaitTasks(scenario: Scenario, isPromised: (task: string) => boolean): void {
   const { clock } = scenario.cluster;

@@ -1,5 +1,5 @@
 // What one replica has yet to compare with its peers, and how metadata and the leader change that.
-// `Repair` runs the task. docs/concepts/replication_protocol.md describes the states.
+// `Repair` runs the task. src/core/replication/README.md describes the states.
 //
 // Invariants: every offset below `plannedTo` is committed; each of this node's batches below it is
 // stored here or in `own`; each batch that a reassignment adds in a sealed epoch is stored here, or in

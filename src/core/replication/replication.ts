@@ -1,4 +1,4 @@
-// The replication protocol (docs/concepts/replication_protocol.md).
+// The replication protocol (src/core/replication/README.md).
 //
 // A node's `Replicator` consumes metadata, disk progress, peer
 // messages and ticks, and runs five state machines:

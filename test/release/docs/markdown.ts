@@ -1,12 +1,10 @@
-// Turns the code blocks and directives of a page into steps. docs/development/documentation.md
+// Turns the code blocks and directives of a page into steps. test/release/docs/README.md
 // describes the notation.
 
 import { files } from "../../runner/tidy/tree.ts";
 
-/** The README and the guides. Pages for contributors describe how to run the tests themselves. */
-export const guides = files.list.filter((path) =>
-  /^(README|docs\/(?!adr\/|development\/).*)\.md$/.test(path),
-);
+/** The README and the pages of the manual. */
+export const guides = files.list.filter((path) => /^(README|docs\/(?!adr\/).*)\.md$/.test(path));
 
 const flags = ["keeps-running", "retry", "numbers-vary", "install"] as const;
 /** Comments that enclose the generated parts of a page. */

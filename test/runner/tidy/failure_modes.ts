@@ -1,9 +1,9 @@
-// Checks that every row of docs/development/failure_modes.md cites a planted bug or a test, and that it exists.
+// Checks that every row of test/failure_modes.md cites a planted bug or a test, and that it exists.
 
 import { posix } from "node:path";
 import type { Tree } from "./documents.ts";
 
-export const failureModesPath = "docs/development/failure_modes.md";
+export const failureModesPath = "test/failure_modes.md";
 
 /** Matches a table row (failure, rule, evidence), but not the header row. */
 const row = /^\| (.+) \| .+ \| (.+) \|$(?!\n\|:)/gm;

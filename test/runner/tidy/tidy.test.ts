@@ -91,7 +91,7 @@ test("tidy: Markdown has one title and no dead links, and ADRs have all sections
   expect(documents.flatMap((path) => checkDocument(path, files))).toEqual([]);
 });
 
-test("tidy: every test and planted bug that docs/development/failure_modes.md cites exists", () => {
+test("tidy: every test and planted bug that test/failure_modes.md cites exists", () => {
   const named = [...plantedBugs, ...scriptedBugs].map(({ name }) => name);
   expect(checkFailureModes(files, new Set(named))).toEqual([]);
 });

@@ -1,5 +1,5 @@
 // Planted bugs for the replication component simulation. Many occurred in other systems.
-// I1 to I20 are the invariants of docs/concepts/replication_protocol.md.
+// I1 to I20 are the invariants of src/core/replication/README.md.
 
 import type { PlantedBug, ScriptedBug } from "./plant.ts";
 

@@ -1,4 +1,4 @@
-// `bun run scaling`: counts each node's work in simulated clusters. See docs/scaling.md.
+// `bun run scaling`: counts each node's work in simulated clusters. See test/sim/scaling/README.md.
 
 import { join } from "node:path";
 import { Command } from "commander";
@@ -9,7 +9,7 @@ const program = new Command("bun run scaling")
   .description("Counts messages, bytes and statements per node in simulated clusters.")
   .option("--nodes <counts...>", "cluster sizes", ["3", "10", "25", "50"])
   .option("--json", "print JSON instead of tables")
-  .option("--write", "also update docs/scaling.md")
+  .option("--write", "also update test/sim/scaling/README.md")
   .parse();
 const options = program.opts<{ nodes: string[]; json?: true; write?: true }>();
 const sizes = options.nodes.map(Number);
@@ -33,7 +33,7 @@ const results = copysetStrategies.flatMap((strategy) =>
 );
 console.log(options.json ? JSON.stringify(results) : formatTables(results));
 if (options.write) {
-  const page = Bun.file(join(import.meta.dir, "../../../docs/scaling.md"));
+  const page = Bun.file(join(import.meta.dir, "README.md"));
   const section = /(?<=\n## Results\n\n).*?(?=\n## )/s;
   await page.write((await page.text()).replace(section, formatTables(results)));
 }

@@ -1,4 +1,4 @@
-// Formats measurements as the Markdown tables of docs/scaling.md.
+// Formats measurements as the Markdown tables of test/sim/scaling/README.md.
 
 import type { Measurement, Work } from "./measure.ts";
 

@@ -19,7 +19,7 @@ import { Violation } from "../../violation.ts";
 import type { Metadata } from "./metadata.ts";
 import { type ModelStore, keyOf, type StoredBatch } from "./store.ts";
 
-/** `code` is the invariant's number in docs/concepts/replication_protocol.md. */
+/** `code` is the invariant's number in src/core/replication/README.md. */
 function fail(code: string, message: string): never {
   throw new Violation(`${code}: ${message}`);
 }
