@@ -7,6 +7,7 @@ import { Budget } from "../../../limits/budget.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId } from "../../../base/ids.ts";
 import { AcknowledgeType, putBackType } from "../../../contracts/log/share.ts";
+import { executeTask, type PageTask } from "../../../server/validation/batch_tasks.ts";
 import { library, resolveLibrary } from "../../../storage/storage.ts";
 import { buildBatch } from "../../../wire/records.ts";
 import { Receive } from "./receive.ts";
@@ -26,7 +27,7 @@ function sessionOf(responses: Budget, partitions: object[], nextSlice: () => Pro
       leaderOf: () => 1,
     },
     nextSlice,
-    checkAfter: (work: unknown) => work,
+    cutPage: (_topic: unknown, _partition: number, task: PageTask) => executeTask(task, Infinity),
     throttle: { pause() {}, charge() {}, fetchBytesMax: Infinity },
     readBytesMax: Infinity,
     newestVersion: () => 2,
