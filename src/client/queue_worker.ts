@@ -76,7 +76,7 @@ const waitMsMax = 1000;
  * other jobs, and may have no room when the fetch returns; and if it has none.
  */
 const [pollMsHolding, pollMsBusy, pollMsIdle] = [100, 500, 5000];
-/** Replaces `pollMsIdle` in a cluster that reports waits and failed nodes (ADR 219). */
+/** Replaces `pollMsIdle` in a cluster that reports waits and failed nodes (ADR 176). */
 const pollMsLong = 30_000;
 /** Outcomes that no fetch carries are sent at most this often, so that they share requests. An ordered queue's cannot wait. */
 const outcomeIntervalMs = 20;

@@ -1,4 +1,4 @@
-// Continues the application's OpenTelemetry traces through record headers (ADR 177). Every 1.x copy of
+// Continues the application's OpenTelemetry traces through record headers (ADR 160). Every 1.x copy of
 // @opentelemetry/api keeps the registered SDK under one global symbol, so the client needs no copy itself.
 // Source: OpenTelemetry's semantic conventions for messaging spans and for Kafka.
 

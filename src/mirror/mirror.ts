@@ -1,5 +1,5 @@
 // Copies topics from a Kafka or Pyralog cluster so that every committed record keeps its offset
-// (ADRs 89 and 90). It runs in its own process, and the source sees an ordinary consumer.
+// (ADR 89). It runs in its own process, and the source sees an ordinary consumer.
 //
 //   topics    every 5 s   creates topics and partitions, and copies their configs
 //   records   always      copier.ts, with the state of each partition in partition_copy.ts

@@ -1,4 +1,4 @@
-// What is promoted belongs to the destination, and the source has no say in it (ADR 128).
+// What is promoted belongs to the destination, and the source has no say in it (ADR 119).
 //
 // A topic's config records its promotion, but is deleted with the topic. So `promotionsTopic` has a
 // copy of each, keyed by name. Where the two differ, the config is right.

@@ -161,7 +161,7 @@ export function hasSameAttributes(a: Schema, b: Schema): boolean {
 
 const derivedGuids = new WeakMap<Schema, string>();
 
-/** The first 128 bits of a SHA-256 hash, so every node and every cluster computes the same one (ADR 77). */
+/** The first 128 bits of a SHA-256 hash, so every node and every cluster computes the same one (ADR 48). */
 export function deriveGuid(schema: Schema): string {
   const guid =
     derivedGuids.get(schema) ??

@@ -1,4 +1,4 @@
-// The reserved header that keeps the JSON type of a value whose bytes do not show it (ADR 202). Kafka's
+// The reserved header that keeps the JSON type of a value whose bytes do not show it (ADR 158). Kafka's
 // clients get the same bytes with or without it.
 
 import { isJson } from "./json_scanner.ts";

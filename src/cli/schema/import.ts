@@ -185,7 +185,7 @@ async function copyLevels(
 const topicOf = (subject: string): string => subject.replace(/-(key|value)$/, "");
 
 /**
- * Returns what the source may still change after a promotion (ADR 128): everything in the subjects of
+ * Returns what the source may still change after a promotion (ADR 119): everything in the subjects of
  * mirrored topics, and nothing in those of promoted ones. Applications on both sides may use any other
  * subject, or a referenced version, so there it may only add.
  */

@@ -1,4 +1,4 @@
-// The session tokens of a user that have logged out (ADR 231). A token is identified by its expiry, and
+// The session tokens of a user that have logged out (ADR 52). A token is identified by its expiry, and
 // the list is in ascending order. It is bounded: once it is full, its first entry also ends all older tokens.
 
 /** An older node would go on accepting the token. */

@@ -42,6 +42,6 @@ export type DisasterRecoveryResult =
   /** `previous` is where the old contents of `server.data_dir` now are. */
   | { readonly kind: "recovered"; readonly clusterId: string; readonly previous: string | null };
 
-/** The broker config that a recovery and a restore set (ADR 227). */
+/** The broker config that a recovery and a restore set (ADR 45). */
 export const retentionPausedConfig = "pyralog.retention.paused";
 export const resumeRetentionCommand = `pyralog cluster config --unset ${retentionPausedConfig}`;

@@ -1,5 +1,5 @@
 // The names under which an HTTP listener may be addressed. A listener without TLS and logins has no other
-// defense against a web page whose DNS name leads to it (ADR 185).
+// defense against a web page whose DNS name leads to it (ADR 155).
 
 import { hostname } from "node:os";
 import { isLoopback, parseAddress } from "../../base/address.ts";

@@ -20,7 +20,7 @@ const failoverMs = 1000;
 const failoverIntervalMs = 10_000;
 let nextHoldAt = 0;
 
-/** Raises this thread's JIT thresholds for the duration of a large failover (ADR 153). */
+/** Raises this thread's JIT thresholds for the duration of a large failover (ADR 150). */
 export function holdJit(): void {
   const now = performance.now();
   if (now < nextHoldAt) return;

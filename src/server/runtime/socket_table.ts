@@ -4,7 +4,7 @@
 // listeners pause until a scan has closed the excess. On platforms other than Linux it finds nothing.
 //
 // A proxy sends the calls of many users over one HTTP/2 connection. So the state of one user does not
-// close a connection on which another user has an open call (ADR 224).
+// close a connection on which another user has an open call (ADR 79).
 //
 // A request shows only the local port and the client's address and port, which form an entry's key. A
 // client can repeat a key, and even get the same descriptor, so the kernel's cookie identifies a socket.

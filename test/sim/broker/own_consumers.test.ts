@@ -1,4 +1,4 @@
-// What the coordinator does for Pyralog's own consumers only (ADRs 205 and 213): where a new group starts,
+// What the coordinator does for Pyralog's own consumers only (ADR 205): where a new group starts,
 // how long its offsets last, and when it takes a member for crashed. The topic "t" has two partitions.
 
 import { expect, setDefaultTimeout, test } from "bun:test";

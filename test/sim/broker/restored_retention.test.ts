@@ -1,4 +1,4 @@
-// What retention may delete after a restore (ADR 227).
+// What retention may delete after a restore (ADR 45).
 
 import { expect, test } from "bun:test";
 import { retentionPausedConfig } from "../../../src/contracts/operations/disaster_recovery.ts";

@@ -190,7 +190,7 @@ function canReport({ image }: Cluster, { process }: SimNode): boolean {
 
 /**
  * A leader reports the gaps in its own batches. For those of earlier leaders, a replica in the ISR
- * reports its own gap. A replica that is offline or has restarted is not in the ISR (ADR 151).
+ * reports its own gap. A replica that is offline or has restarted is not in the ISR (ADR 150).
  */
 function* findUnreported(cluster: Cluster): Iterable<MissingBatch> {
   const { image, nodes } = cluster;
@@ -231,7 +231,7 @@ function isInIsr(cluster: Cluster, slot: Slot, node: SimNode): boolean {
 
 /**
  * Returns the parts of a check that a node is unfenced only with a gap for each batch that it lacks of
- * the epochs that were sealed meanwhile. A controller does not know the seals of a snapshot (ADR 151).
+ * the epochs that were sealed meanwhile. A controller does not know the seals of a snapshot (ADR 150).
  */
 function watchUnfences(scenario: Scenario) {
   const { cluster } = scenario;

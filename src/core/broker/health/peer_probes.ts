@@ -3,7 +3,7 @@
 // that have not responded yet. A new miss makes it ping all peers.
 //
 // It also counts the rounds in which the control thread has had no connection to a peer. A pong lists
-// the peers that its sender misses on either port, so every node knows all missing links (ADR 126).
+// the peers that its sender misses on either port, so every node knows all missing links (ADR 18).
 //
 // Counting rounds instead of time leaves out the pauses of this thread.
 

@@ -1,4 +1,4 @@
-// Leaves out of a share fetch's response the records that it has not acquired (ADR 218). Otherwise a worker
+// Leaves out of a share fetch's response the records that it has not acquired (ADR 176). Otherwise a worker
 // that takes one job at a time would get a batch of thousands for each. A trimmed batch keeps its offsets,
 // like a compacted one, so every client can read it.
 

@@ -1,4 +1,4 @@
-// Keeps a recovery or a restore from deleting what it has brought back (ADR 227). The new cluster takes
+// Keeps a recovery or a restore from deleting what it has brought back (ADR 45). The new cluster takes
 // over the old one's retention, and deletes no recovered record for its age until the operator resumes.
 
 import type { MetadataRecordOf } from "../../../../proto/records/metadata.ts";

@@ -60,7 +60,7 @@ export class Topic {
   slots: Int32Array;
   /**
    * Each time that partitions were added, oldest first: the count before, and the time in Unix ms. Their
-   * number is the topic's generation, which decides where a write with an idempotency key goes (ADR 201).
+   * number is the topic's generation, which decides where a write with an idempotency key goes (ADR 163).
    */
   growths: readonly { readonly fromCount: number; readonly wall: number }[] = [];
   /**
@@ -195,7 +195,7 @@ export class Topic {
   get retentionMs(): number {
     return this.isMirrored ? -1 : this.retentionMsUnder(this.configs);
   }
-  /** Negative while deletion by age spares this topic (ADR 227). */
+  /** Negative while deletion by age spares this topic (ADR 45). */
   retentionMsUnder({ isRetentionPaused, retentionMs }: TopicConfigs): number {
     return this.isRecovered && isRetentionPaused ? -1 : retentionMs;
   }

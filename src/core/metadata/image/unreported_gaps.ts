@@ -1,6 +1,6 @@
 // The gaps that new leaders have yet to report for offline replicas. A new leader reports them only after
 // its failover, and may fail before that. So every image notes the seals as it applies them, and the
-// controller records the gaps that remain before it unfences their node (ADR 151).
+// controller records the gaps that remain before it unfences their node (ADR 150).
 //
 // Only planning reads this state, and snapshots omit it.
 

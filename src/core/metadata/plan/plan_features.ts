@@ -2,7 +2,7 @@
 // A new executable writes nothing new until an operator raises the level, so it can be rolled back.
 //
 // Level N has the formats and messages of release 0.N.0. A node reads the data of every level, but runs only
-// at `featureLevelMin` or above. The first node to register in an older cluster raises its level (ADR 226).
+// at `featureLevelMin` or above. The first node to register in an older cluster raises its level (ADR 46).
 //
 // Invariants: the level never decreases, and every running node supports it.
 

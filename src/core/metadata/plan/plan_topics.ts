@@ -429,7 +429,7 @@ export function planDeleteTopics(
   return { records, outcome: { kind: "delete-topics", topics } };
 }
 
-/** An older node would not fence the batches of an earlier generation (ADR 201). */
+/** An older node would not fence the batches of an earlier generation (ADR 163). */
 const growthsLevel = 9;
 /** A batch carries its generation as a producer epoch, which is an int16. */
 const growthsMax = 2 ** 15 - 1;

@@ -1,7 +1,7 @@
 // The frame that carries one turn's `store`, `stored` and `release` messages to a node, for all
 // partitions. As a message of its own, each would need a header checksum and a step of the
 // receiver's core. The frame also carries each `seal`, and each `sealed` that
-// has no batch to list and no reservation (ADR 151). All numbers are little-endian.
+// has no batch to list and no reservation (ADR 150). All numbers are little-endian.
 //
 //   0 type u8    4 row count u32    8 rows    then a CRC-32C of all that, and the batches in row order
 //

@@ -1,5 +1,5 @@
 // Converts between JSON numbers and Avro's logical types `decimal` and `big-decimal`, without rounding
-// (ADR 225). Both store an unscaled integer in big-endian two's complement.
+// (ADR 76). Both store an unscaled integer in big-endian two's complement.
 // Source: "Logical Types" in the Avro 1.12 specification.
 
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";

@@ -1,4 +1,4 @@
-// Maps a verified client certificate to a principal (ADR 223).
+// Maps a verified client certificate to a principal (ADR 50).
 //
 // Stored ACLs can spell a subject in another way than its principal does: in OpenSSL's, which Pyralog
 // used up to 0.8.0, or with characters that Java has lost. Such an ACL matches no client. A Deny must
