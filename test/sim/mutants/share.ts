@@ -118,7 +118,7 @@ export const shareBugs: readonly PlantedBug[] = [
     name: "ordered-cache-out-of-order",
     description: "a key's cached jobs overtake each other",
     edits: [[orderedState, "key.cached.push(record);", "key.cached.splice(1, 0, record);"]],
-    violation: /Q6: .* of its key/,
+    violation: /Q8: .* of its key/,
     overrides: calmOrder,
   },
   {
@@ -131,14 +131,14 @@ export const shareBugs: readonly PlantedBug[] = [
         "if (key.isInherited) key.until = now;",
       ],
     ],
-    violation: /Q7/,
+    violation: /Q9/,
     overrides: crashingOrder,
   },
   {
     name: "ordered-backlog-forgotten",
     description: "a key whose cache is empty counts as finished, although it has further jobs",
     edits: [[orderedState, "const isRead = key.readTo > key.last;", "const isRead = true;"]],
-    violation: /Q8/,
+    violation: /Q10/,
     overrides: calmOrder,
   },
 ];

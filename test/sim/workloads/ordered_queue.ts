@@ -4,9 +4,9 @@
 // A lock is live for its worker from the response until a lock duration after the request, unless the
 // worker has sent an outcome.
 //
-//   Q6  A job is never delivered after a later job of its key, or after its accept was confirmed.
-//   Q7  A job is never delivered while a job of its key has a live lock.
-//   Q8  The lag reaches 0, and every acknowledged job was then accepted, has a dead letter, or was deleted.
+//   Q8   A job is never delivered after a later job of its key, or after its accept was confirmed.
+//   Q9   A job is never delivered while a job of its key has a live lock.
+//   Q10  The lag reaches 0, and every acknowledged job was then accepted, has a dead letter, or was deleted.
 
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import {
@@ -195,7 +195,7 @@ class OrderedQueue {
     if (!this.#isLive(lock)) return;
     scenario.checkDurable(
       !this.#confirmed.has(offset),
-      () => `Q6: offset ${offset} was delivered after its accept`,
+      () => `Q8: offset ${offset} was delivered after its accept`,
     );
     if (key === null) return;
     const before = this.#locks.get(key);
@@ -204,11 +204,11 @@ class OrderedQueue {
     scenario.checkDurable(
       !this.#isLive(before),
       () =>
-        `Q7: offset ${offset} was delivered while offset ${before.offset} of its key was locked`,
+        `Q9: offset ${offset} was delivered while offset ${before.offset} of its key was locked`,
     );
     scenario.checkDurable(
       offset >= before.offset,
-      () => `Q6: offset ${offset} was delivered after offset ${before.offset} of its key`,
+      () => `Q8: offset ${offset} was delivered after offset ${before.offset} of its key`,
     );
   }
 
@@ -294,7 +294,7 @@ class OrderedQueue {
     for (const offset of this.#produced)
       scenario.checkDurable(
         offset < this.#requestedLogStart || this.#accepted.has(offset) || dead.has(offset),
-        () => `Q8: offset ${offset} was finished without an accept or a dead letter`,
+        () => `Q10: offset ${offset} was finished without an accept or a dead letter`,
       );
   }
 }
