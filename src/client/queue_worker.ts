@@ -435,7 +435,7 @@ export class QueueWorker {
       this.#runningCount += 1;
       void (this.#runner.run(attempt) ?? Promise.resolve()).then(
         () => this.#onOutcome(job, null, startedAt),
-        (reason: unknown) => this.#onOutcome(job, this.#runner.errorOf(attempt, reason), startedAt),
+        (reason: unknown) => this.#onFailure(job, attempt, reason, startedAt),
       );
       latest = performance.now();
       if (latest - now >= sliceMs) return this.#schedule();
@@ -457,6 +457,15 @@ export class QueueWorker {
     return true;
   }
 
+  #onFailure(job: Job, attempt: Attempt, reason: unknown, startedAt: number): void {
+    const error = this.#runner.errorOf(attempt, reason);
+    if (!job.isLost) this.#runner.report(error);
+    const end = (): void => this.#onOutcome(job, error, startedAt);
+    // A handler that ignores its timeout keeps its lock, so that no job of its key overlaps with it.
+    if (job.isOrdered && error.kind === "timed-out") void this.#runner.endOf(attempt).then(end);
+    else end();
+  }
+
   #onOutcome(job: Job, error: RecordError | null, startedAt: number): void {
     const now = performance.now();
     const ms = now - startedAt;
@@ -464,10 +473,9 @@ export class QueueWorker {
     this.#runningCount -= 1;
     if (this.#isolated?.job === job) this.#isolated = null;
     if (error === null) finish(job, AcknowledgeType.accept);
-    else if (!job.isLost) {
+    else {
       const type = canRetry(error) ? AcknowledgeType.release : AcknowledgeType.reject;
       finish(job, type, describeCause(error.cause), retryDelayOf(error));
-      this.#runner.report(error);
     }
     this.#schedule();
     // After a handler that has blocked the event loop, the locks must be checked first.

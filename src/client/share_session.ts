@@ -43,6 +43,8 @@ export interface Job {
   readonly deliveryCount: number;
   /** Its previous delivery ended without an outcome. Only Pyralog reports that. */
   readonly wasAbandoned: boolean;
+  /** The next job of its key waits for its outcome. */
+  readonly isOrdered: boolean;
   /** Undefined if the offset has no record. */
   readonly record: ConsumedRecord | undefined;
   /** Of the last batch that was fetched with it. */
@@ -402,6 +404,7 @@ export class ShareSession {
           offset,
           deliveryCount,
           wasAbandoned,
+          isOrdered: this.isOrdered,
           record,
           leaderEpoch,
           receivedAt,

@@ -92,6 +92,39 @@ test(
   timeoutMs,
 );
 
+test("ordered queue: a handler that ignores its timeout is not overtaken", async () => {
+  const queue = node().client.queue<string>(node().newName());
+  await queue.declare({ orderBy: "key", partitions: 1, backoffMs: 0 });
+  await Promise.all(["slow", "next"].map((job) => queue.send(job, { key: "a" })));
+  const [events, stop, slow] = [[] as string[], new AbortController(), Promise.withResolvers()];
+  await queue.work(
+    async ({ value, attempt }) => {
+      events.push(`${value}#${attempt}`);
+      if (value === "slow" && attempt === 1) await slow.promise.then(() => events.push("ended"));
+      // A release at the timeout would have reached the leader before this job was delivered.
+      if (value === "other") slow.resolve();
+      if (value === "next") stop.abort();
+    },
+    {
+      ...{ concurrency: 5, timeoutMs: 50, signal: stop.signal },
+      onError: () => queue.send("other", { key: "b" }),
+    },
+  );
+  expect(events).toEqual(["slow#1", "other#1", "ended", "slow#2", "next#1"]);
+});
+
+test("ordered queue: untilEmpty runs the jobs after a dead letter", async () => {
+  const queue = node().client.queue<number>(node().newName());
+  await queue.declare({ orderBy: "key", partitions: 1 });
+  await Promise.all(range(6).map((job) => queue.send(job, { key: "a" })));
+  const runs: number[] = [];
+  const handle = ({ value }: { value: number }): void => {
+    if (runs.push(value) % 2 === 1) throw new PermanentError("broken");
+  };
+  await queue.work(handle, { untilEmpty: true, onError() {} });
+  expect(runs).toEqual(range(6));
+});
+
 test("ordered queue: a worker fails on a topic whose keys can be in any partition", async () => {
   const { client } = node();
   const topic = await node().newTopic();

@@ -301,7 +301,9 @@ test("ordered queue: the order starts after the running jobs, repeats no job, an
   expect(declareOrder(cluster, { [QueueConfig.order]: "none" }).isOrdered).toBe(false);
   const next = new Worker(cluster, "1");
   expect([next.take(), next.settle(0, 0), next.take()]).toEqual(["", 0, "4-4"]);
-  next.settle(4, 5);
+  // A worker that took the queue for unordered would delay the outcomes that its keys wait for.
+  const isOrdered = () => next.fetch({ includeAbandoned: true }).isOrdered;
+  expect([isOrdered(), next.settle(4, 5), isOrdered()]).toEqual([true, 0, false]);
   send(cluster, "aa");
   expect(next.take()).toBe("6-7");
 });

@@ -184,6 +184,9 @@ function responseOf(
   for (const result of acknowledged.values()) add(result);
   const responses = Array.from(byTopic, ([topicId, partitions]) => ({ topicId, partitions }));
   const rules = broker.shares.rulesOf(call.request.groupId ?? "");
+  // After the order is turned off, a partition keeps it until its keys have no backlog.
+  const isOrdered =
+    rules.isOrdered || fetched.some(({ source }) => source.loaded?.state?.isOrdered);
   return {
     throttleTimeMs: 0,
     errorCode: ErrorCode.NONE,
@@ -191,7 +194,7 @@ function responseOf(
     acquisitionLockTimeoutMs: rules.lockMs,
     responses,
     nodeEndpoints: endpointsOf(broker, call, hintsIn(responses)),
-    isOrdered: call.request.includeAbandoned && rules.isOrdered,
+    isOrdered: call.request.includeAbandoned && isOrdered,
   };
 }
 

@@ -28,7 +28,7 @@ import { batchBaseOffset } from "../../../wire/batch.ts";
 import { Delivery } from "../../partition/partition.ts";
 import { oversizedErrorCode } from "../oversized_batches.ts";
 import { acquireRead, type PlannedRead } from "./acquisition.ts";
-import type { PageReads } from "./key_page.ts";
+import type { DeadLetters } from "./dead_letters.ts";
 import { KeyScans } from "./key_scan.ts";
 import type { LoadedPartition } from "./loaded_partition.ts";
 import { type LoadedPartitions, removeFrom } from "./loaded_partitions.ts";
@@ -71,6 +71,7 @@ export class ShareFetches {
   readonly #scans: KeyScans;
   readonly #host: ShareHost;
   readonly #loaded: LoadedPartitions;
+  readonly #deadLetters: DeadLetters;
   readonly #deadlines = new Deadlines<PendingFetch>();
   readonly #handOvers = new Deadlines<LoadedPartition>();
   readonly #waiters = new Map<LoadedPartition, Set<PendingFetch>>();
@@ -86,10 +87,11 @@ export class ShareFetches {
   readonly #bytesPerOffset = new WeakMap<LoadedPartition, number>();
   readonly #bytesMax: number;
 
-  constructor(host: ShareHost, loaded: LoadedPartitions, pages: PageReads) {
+  constructor(host: ShareHost, loaded: LoadedPartitions, deadLetters: DeadLetters) {
     this.#host = host;
     this.#loaded = loaded;
-    this.#scans = new KeyScans(host, pages);
+    this.#deadLetters = deadLetters;
+    this.#scans = new KeyScans(host, deadLetters.pages);
     this.#bytesMax = Math.min(fetchBytesMax, host.image.configs.brokerNumber("fetch.max.bytes"));
   }
 
@@ -276,8 +278,8 @@ export class ShareFetches {
         if (readyCount > 0) ordered.push(part);
         else if (wanted > 0 && source.confirmation === "none" && !this.#canTrust(job, loaded))
           this.#confirm(job, source, loaded);
-        const isScanning = this.#scans.isReading(loaded) && this.#host.now < job.roomDeadline;
-        isPending ||= isScanning || source.confirmation === "pending";
+        const mayGetKeys = this.#mayGetKeys(loaded) && this.#host.now < job.roomDeadline;
+        isPending ||= mayGetKeys || source.confirmation === "pending";
         continue;
       }
       const isBusy = this.#reading.has(loaded);
@@ -295,6 +297,15 @@ export class ShareFetches {
       if (source.confirmation === "done") reads.push({ ...planned, part, loaded });
     }
     return { reads, ordered, isPending };
+  }
+
+  /** Whether a read or the write of a dead letter is about to make further keys ready. */
+  #mayGetKeys(loaded: LoadedPartition): boolean {
+    const { state } = loaded;
+    const isArchiving = state?.isOrdered === true && state.archivingCount > 0;
+    return (
+      this.#scans.isReading(loaded) || (isArchiving && !this.#deadLetters.failures.has(loaded))
+    );
   }
 
   /** Returns how many records of an ordered partition can be locked now. */

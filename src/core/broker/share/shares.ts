@@ -83,7 +83,7 @@ export class Shares implements PartitionFeature {
     this.loaded = new LoadedPartitions(host);
     this.sessions = new ShareSessions(host, (sessions) => this.#releaseAll(sessions));
     this.deadLetters = new DeadLetters(host);
-    this.fetches = new ShareFetches(host, this.loaded, this.deadLetters.pages);
+    this.fetches = new ShareFetches(host, this.loaded, this.deadLetters);
     this.declarations = new Declarations(host);
     host.partitions.holds.findHolder = (group, slot) => findHolder(host, group, slot);
   }
