@@ -50,15 +50,16 @@ test(
 );
 
 test(
-  "tutorial: the README's worker runs its job",
+  "tutorial: the README's worker runs a key's jobs in order, and the delayed one last",
   async () => {
     const server = await Server.start();
     cleanup.defer(() => server.dispose());
     const source = blockOf("README.md", "import").replace("127.0.0.1:9092", server.address);
     writeFileSync(join(project, "readme.js"), source);
     const worker = startNode("readme", ["readme.js"]);
-    await until("the job has run", () => worker.log() !== "");
-    expect([await worker.stop(), worker.log()]).toEqual([0, "ada@example.com\n"]);
+    await until("the delayed job has run", () => worker.log().includes("rate us"));
+    const lines = "ada: order received\nada: order shipped\nada: please rate us\n";
+    expect([await worker.stop(), worker.log()]).toEqual([0, lines]);
   },
   timeoutMs,
 );
