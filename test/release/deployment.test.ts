@@ -166,8 +166,8 @@ test(
     await machines.run(1, `${write}; pyralog user create admin`);
 
     const [listUsers = "", init = "", copy = "", settings = "", check = "", grant = ""] = blocksOf(
-      "docs/operations/secure_running_cluster.md",
-    );
+      "docs/operations/securing.md",
+    ).slice(2);
     expect(await machines.run(operator, listUsers)).toContain("admin");
     await machines.run(operator, `pyralog user delete admin --yes -b 10.0.0.1:9092\n${init}`);
     expect(await machines.run(1, check)).toContain("open to its network");
