@@ -125,7 +125,12 @@ export const suites: readonly Suite[] = [
   plain.command("rpc", "generated RPC code is current", "bun run rpc --check"),
 
   plain.files("broker", "scripted scenarios on simulated nodes", "test/sim/broker", inProcess),
-  plain.files("sim", "simulators", "test/sim/*.test.ts test/sim/{component,workloads}", inProcess),
+  plain.files(
+    "sim",
+    "simulators",
+    "test/sim/*.test.ts test/sim/{component,transcripts,workloads}",
+    inProcess,
+  ),
   plain.files("explore", "exhaustive searches of small clusters", "test/sim/explore", cpuBound),
   plain.files("core", "tests next to the code without I/O", `proto ${pureModules}`, inProcess),
   plain.files("planted", "planted bugs", "test/sim/mutants", cpuBound),

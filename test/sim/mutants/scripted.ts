@@ -24,6 +24,7 @@ import { scriptedDelayBugs } from "./delays.ts";
 
 const coordinatorTests = "test/sim/broker/transaction_coordinator.test.ts";
 const ringTests = "test/sim/scaling/failure_detection.test.ts";
+const transcriptTests = "test/sim/transcripts/transcripts.test.ts";
 const order = "src/core/coordinator/transaction/message_order.ts";
 
 /** A simulator's bug that is too harmful to depend on a seed. */
@@ -65,6 +66,11 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     "test/sim/broker/compaction_faults.system.test.ts",
     "a drain waits",
   ),
+  alsoScripted("commit-with-all", transcriptTests, "1_write"),
+  alsoScripted("keep-orphans", transcriptTests, "2_seal"),
+  alsoScripted("truncate-at-high-watermark", transcriptTests, "3_recovery"),
+  alsoScripted("repair-skips-first-batch", transcriptTests, "4_repair"),
+  alsoScripted("trust-a-lossy-restart", transcriptTests, "5_lost_disk"),
   alsoScripted("barrier-without-quorum", "test/sim/controller.test.ts", "a barrier"),
   {
     name: "snapshot-of-uncommitted-metadata",
