@@ -1,5 +1,5 @@
-// `bun run bench:clients [NAME...]`: the CPU time that JavaScript clients take per record, for the table
-// in docs/clients/typescript.md. Each consumer reads what its own client has produced.
+// `bun run bench:clients [NAME...]`: the CPU time that JavaScript clients take per record.
+// Each consumer reads what its own client has produced.
 
 import { join } from "node:path";
 import { Command } from "commander";

@@ -92,7 +92,9 @@ Direct I/O needs Linux. The default uses it only on ext4 and XFS. With \`direct\
 
 ## Check your own cluster
 
-One \`pyralog bench\` process is limited to about one core. To load a cluster, run several with the same topic and start time, on machines with synchronized clocks. This example runs two on one machine:
+\`pyralog bench\` writes to a temporary topic, and prints the rate and the latency from send to acknowledgment. Run it without \`--rate\` to measure throughput, and with a limit such as \`--rate 1000\` to measure latency.
+
+One such process is limited to about one core. To load a cluster, run several with the same topic and start time, on machines with synchronized clocks. This example runs two on one machine:
 
 <!-- setup: start_node -->
 \`\`\`sh

@@ -7,11 +7,13 @@ import { brokerConfigByName, documentationOf } from "../../src/core/metadata/met
 import { describeDefault, listenerLimits, kafkaPaths } from "../../src/server/config/config.ts";
 import { documentedKeys } from "../../src/server/config/config_keys.ts";
 import { replacedKafkaConfigs } from "../../src/server/config/kafka_properties.ts";
+import { ignoredReason } from "../../src/contracts/operations/ineffective_configs.ts";
 import { problemTypes } from "../../src/api/gateway/problems.ts";
 import { apis } from "../../src/wire/apis.ts";
 import {
   compatibilityDocument,
   compatibilityPath,
+  differentialDocument,
 } from "../../test/compat/differential/document.ts";
 import { root, logLine } from "../build/progress.ts";
 
@@ -64,7 +66,7 @@ function sectionTables(): string {
 
 function kafkaTable(): string {
   const rows = [...kafkaPaths]
-    .filter(([, name]) => !replacedKafkaConfigs.has(name))
+    .filter(([, name]) => !replacedKafkaConfigs.has(name) && ignoredReason(name) === null)
     .map(([path, name]) => {
       const spec = brokerConfigByName.get(name);
       const value = spec?.default ?? null;
@@ -91,7 +93,7 @@ SIGHUP reloads the configuration. Keys marked ↻ take effect immediately, and t
 ${sectionTables()}
 ## [kafka]
 
-Kafka's broker configs, with \`_\` in place of \`.\` and with Kafka's defaults. DescribeConfigs reports them under their Kafka names.
+Kafka's broker configs, with \`_\` in place of \`.\` and with Kafka's defaults. DescribeConfigs reports them under their Kafka names. The section also accepts some [configs that have no effect](kafka_compatibility.md#configs-without-effect).
 
 ${kafkaTable()}`;
 }
@@ -118,6 +120,7 @@ export const generatedDocuments: ReadonlyMap<string, () => string> = new Map([
   ["docs/reference/configuration.md", configurationDocument],
   ["docs/reference/http_errors.md", problemsDocument],
   [compatibilityPath, compatibilityDocument],
+  ["test/compat/differential/README.md", differentialDocument],
 ]);
 
 if (import.meta.main) {

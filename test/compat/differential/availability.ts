@@ -1,6 +1,6 @@
 // Compares the availability of Pyralog and Apache Kafka after one failure. For each replication
-// factor, a cluster with one more node than that has a topic for every min.insync.replicas. Prints the
-// table of docs/concepts/replication.md, and exits with 1 if Kafka serves where Pyralog does not.
+// factor, a cluster with one more node than that has a topic for every min.insync.replicas. Prints a
+// table, and exits with 1 if Kafka serves where Pyralog does not.
 //
 // Usage: bun test/compat/differential/availability.ts [replication factor...]
 

@@ -17,7 +17,7 @@ export interface Command {
 
 export interface Family {
   readonly name: string;
-  /** What the family covers, for docs/reference/kafka_compatibility.md. */
+  /** What the family covers, for the README of this folder. */
   readonly description: string;
   /** Its relative share of the sequences of a run. */
   readonly weight: number;

@@ -253,7 +253,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "0",
     atLeast(0),
     ["log.cleaner.min.compaction.lag.ms"],
-    "Minimum time before a record becomes eligible for compaction. It also bounds how long a removed value stays in files.",
+    "Minimum time before a record becomes eligible for compaction.",
   ),
   setting(
     "min.insync.replicas",
