@@ -1,12 +1,14 @@
 // Every intended difference from Apache Kafka. The differential test fails on any other difference,
-// and `bun run docs` publishes this list as docs/reference/kafka_compatibility.md. Fix a difference rather than
-// list it, and keep each matcher as narrow as its description.
+// and `bun run docs` publishes this list in docs/reference/kafka_compatibility.md and this folder's
+// README. Fix a difference rather than list it, and keep each matcher as narrow as its description.
 
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import type { Difference } from "./compare.ts";
 
 export interface IntendedDifference {
   readonly title: string;
+  /** An application or an operator can notice it. The others matter only to authors of clients. */
+  readonly isInManual?: true;
   /** What each server does, in Markdown. */
   readonly behavior: string;
   readonly reason: string;
@@ -32,6 +34,7 @@ const isAlterBroker = (d: Difference): boolean => d.command.startsWith("Alter(4)
 export const intendedDifferences: readonly IntendedDifference[] = [
   {
     title: "min.insync.replicas above the replication factor",
+    isInManual: true,
     behavior:
       "If a topic overrides `min.insync.replicas` with more than its replication factor, `acks=all` fails with NOT_ENOUGH_REPLICAS. Kafka lowers the minimum to the replication factor. Both lower a broker-level default.",
     reason: "A write is never acknowledged with fewer replicas than its topic explicitly requires.",
@@ -151,6 +154,7 @@ export const intendedDifferences: readonly IntendedDifference[] = [
   },
   {
     title: "MAX_TIMESTAMP ignores deleted records",
+    isInManual: true,
     behavior:
       "After DeleteRecords, ListOffsets returns the highest timestamp among the remaining records. Kafka can return a deleted record until its segment is removed.",
     reason: "The offset of a deleted record cannot be fetched.",
@@ -164,6 +168,7 @@ export const intendedDifferences: readonly IntendedDifference[] = [
   },
   {
     title: "Leader epochs start at 1",
+    isInManual: true,
     behavior:
       "A new partition has leader epoch 1. In Kafka it has 0. The first transaction in a partition, a change of its copysets and the return of a lagging replica also raise its epoch.",
     reason:
@@ -175,6 +180,7 @@ export const intendedDifferences: readonly IntendedDifference[] = [
   },
   {
     title: "Config and logger names",
+    isInManual: true,
     behavior:
       "DescribeConfigs adds the `pyralog.*` and `confluent.*.schema.validation` configs. It omits Kafka's listener and security configs, which cannot be altered dynamically, and the read-only broker configs that Pyralog does not have. The loggers are `root`, `kafka.controller` and `kafka.request.logger`.",
     reason:
@@ -188,6 +194,7 @@ export const intendedDifferences: readonly IntendedDifference[] = [
   },
   {
     title: "Validation of dynamic broker configs",
+    isInManual: true,
     behavior:
       "Kafka rejects a thread count that is less than half or more than double the current one, a per-broker `min.insync.replicas`, and deletion of the cluster-wide one. Pyralog accepts these. It rejects `max.connections=0`, and treats a read-only Kafka config that it does not have as an unknown name, which both servers accept.",
     reason:
@@ -201,6 +208,7 @@ export const intendedDifferences: readonly IntendedDifference[] = [
   },
   {
     title: "Unused groups are dropped immediately",
+    isInManual: true,
     behavior:
       "A group that never had a member and has no offsets does not exist, for example after its first JoinGroup was rejected or its last offset was deleted. Kafka shows it as Empty until the next offset retention check.",
     reason: "Such a group holds no state, and rejected requests should not consume memory.",
@@ -242,6 +250,7 @@ export const intendedDifferences: readonly IntendedDifference[] = [
   },
   {
     title: "A commit after the transaction's timeout",
+    isInManual: true,
     behavior:
       "With transaction version 2, a commit of a transaction that has already been aborted fails with PRODUCER_FENCED. Kafka 4.4 returns INVALID_TXN_STATE, and has since made the same change (KAFKA-20785).",
     reason: "INVALID_TXN_STATE ends a Kafka Streams application, which recovers from being fenced.",
