@@ -1,5 +1,6 @@
 import { expect, test } from "bun:test";
-import { renderRecord } from "./json_writer.ts";
+import fc from "fast-check";
+import { decodeUtf8, JsonWriter, renderRecord } from "./json_writer.ts";
 import embedded from "#native" with { type: "file" };
 import { library } from "../storage/storage.ts";
 
@@ -48,4 +49,21 @@ test("http: a key is a string unless it is a JSON object or array", () => {
   const strings = ["42", "1.10", "-0", "true", "null", '"a"', "{", "[1,]", ""];
   expect(strings.map(keyOf)).toEqual(strings);
   expect(['{"id":\r\n1}', " [1]"].map(keyOf)).toEqual([{ id: 1 }, [1]]);
+});
+
+test("http: text and header names are escaped as by JSON.stringify, whatever came before", () => {
+  const text = fc.oneof(fc.constantFrom("a", "b"), fc.string({ unit: "binary-ascii" }));
+  const headers = fc.array(fc.tuple(text, text), { minLength: 1, maxLength: 4 });
+  fc.assert(
+    fc.property(headers, fc.constantFrom("key", "name"), (pairs, label) => {
+      const out = new JsonWriter(0);
+      out.writeHeaders(
+        pairs.map(([key, value]) => ({ key, value: Buffer.from(`${value}é`) })),
+        label,
+      );
+      const expected = pairs.map(([key, value]) => ({ [label]: key, value: `${value}é` }));
+      expect(decodeUtf8(out.view())).toBe(`,"headers":${JSON.stringify(expected)}`);
+    }),
+    { seed: 1, numRuns: 300 },
+  );
 });

@@ -15,7 +15,7 @@ import {
 import { afterWhitespace } from "../text/json_scanner.ts";
 import type { RecordCursor } from "../wire/batch.ts";
 import { encodeHeaders, packedHeaderKey } from "../wire/packed_headers.ts";
-import { type RecordHeader, recordAt, type StoredRecord } from "../wire/records.ts";
+import { headersAt, type RecordHeader, type StoredRecord } from "../wire/records.ts";
 import { ByteWriter, putAscii } from "./byte_writer.ts";
 import { isoTime } from "./iso_time.ts";
 import { encodedValueTypes, isExact, isNumberStart } from "./value_types.ts";
@@ -43,6 +43,9 @@ const [space, quote, backslash] = [0x20, 0x22, 0x5c];
 const escapes = Array.from({ length: backslash + 1 }, (_, code) =>
   JSON.stringify(String.fromCharCode(code)).slice(1, -1),
 );
+const needsEscape = Uint8Array.from({ length: 256 }, (_, code) =>
+  Number((escapes[code]?.length ?? 0) > 1),
+);
 const noHeaders: readonly RecordHeader[] = [];
 const stringHeaders: readonly RecordHeader[] = [valueTypeHeaders.string];
 const labelOf = (part: RecordPart): string => (part === "key" ? ',"key":' : ',"value":');
@@ -59,6 +62,36 @@ function putInteger(bytes: Uint8Array, at: number, value: number): number {
   for (let i = end - 1, rest = value | 0; i >= at; i -= 1, rest = (rest / 10) | 0)
     bytes[i] = 0x30 + (rest % 10);
   return end;
+}
+
+/** Like `putAscii`, for `source[start..end)` as the content of a JSON string. */
+function putEscaped(bytes: Uint8Array, at: number, source: Uint8Array, start: number, end: number) {
+  let next = at;
+  for (let i = start; i < end; i += 1) {
+    const byte = source[i] ?? 0;
+    if (needsEscape[byte] === 0) bytes[next++] = byte;
+    else if (byte < space) next = putAscii(bytes, next, escapes[byte] ?? "");
+    else {
+      bytes[next++] = backslash;
+      bytes[next++] = byte;
+    }
+  }
+  return next;
+}
+
+/** By a header's place: the JSON that last began one there. Records tend to repeat their header names. */
+const headerStarts: ({ label: string; key: string; json: Uint8Array } | undefined)[] = [];
+const headerStartsMax = { count: 32, chars: 64 } as const;
+
+function headerStartOf(index: number, label: string, key: string): Uint8Array {
+  const known = headerStarts[index];
+  if (known?.key === key && known.label === label) return known.json;
+  const json = Buffer.from(
+    `${index === 0 ? ',"headers":[' : "},"}{"${label}":${JSON.stringify(key)}`,
+  );
+  if (index < headerStartsMax.count && key.length <= headerStartsMax.chars)
+    headerStarts[index] = { label, key, json };
+  return json;
 }
 
 /** A key or value, which is `bytes[start..end)`. */
@@ -123,7 +156,7 @@ export class JsonWriter extends ByteWriter {
     this.#value.set(cursor.hasValue ? records : null, cursor.valueStart, cursor.valueEnd);
     if (cursor.headerCount === 0) this.#selectHeaders(noHeaders, null);
     else if (isPlainString(cursor, records)) this.#selectHeaders(stringHeaders, "string");
-    else this.#selectHeaders(recordAt(cursor, records).headers);
+    else this.#selectHeaders(headersAt(cursor, records));
     this.#offset = cursor.offset;
     this.#timestamp = cursor.timestamp;
     return this;
@@ -213,11 +246,12 @@ export class JsonWriter extends ByteWriter {
   /** Writes `,"headers":[...]`, in which `label` names the field that has a header's key. */
   writeHeaders(headers: readonly RecordHeader[], label: string): void {
     const field = new Field();
-    for (const [i, { key, value }] of headers.entries()) {
-      this.writeText(`${i === 0 ? ',"headers":[' : ","}{"${label}":${JSON.stringify(key)}`);
+    let index = 0;
+    for (const { key, value } of headers) {
+      this.writeBytes(headerStartOf(index++, label, key));
       this.#writeField("value", field.set(value));
-      this.writeAscii(i === headers.length - 1 ? "}]" : "}");
     }
+    if (index > 0) this.writeAscii("}]");
   }
 
   /** Writes a comma and a field with the bytes as a string, or as base64 if they are not UTF-8. */
@@ -231,31 +265,25 @@ export class JsonWriter extends ByteWriter {
     let bits = 0;
     let escapeCount = 0;
     let controlCount = 0;
-    for (let at = start; at < end; at += 1) {
-      const byte = bytes?.[at] ?? 0;
-      bits |= byte;
-      if (byte >= space && byte !== quote && byte !== backslash) continue;
-      escapeCount += 1;
-      if (isControl(byte)) controlCount += 1;
-    }
+    if (bytes !== null)
+      for (let at = start; at < end; at += 1) {
+        const byte = bytes[at] ?? 0;
+        bits |= byte;
+        if (needsEscape[byte] === 0) continue;
+        escapeCount += 1;
+        if (isControl(byte)) controlCount += 1;
+      }
     const isText = bytes !== null && (bits < 0x80 || isUtf8(bytes.subarray(start, end)));
     if (!isText || (controlCount > 0 && (this.#isBinary ??= this.#hasManyControls()))) {
       this.#writeBase64(part, field);
       return false;
     }
-    this.writeAscii(labelOf(part));
-    this.writeByte(quote);
-    this.reserve(end - start + escapeCount + 4 * controlCount);
-    let from = start;
-    for (let at = start; escapeCount > 0; at += 1) {
-      const byte = bytes[at] ?? 0;
-      if (byte >= space && byte !== quote && byte !== backslash) continue;
-      this.writeBytes(bytes, from, at);
-      this.writeAscii(escapes[byte] ?? "");
-      from = at + 1;
-      escapeCount -= 1;
+    this.writeAscii(part === "key" ? ',"key":"' : ',"value":"');
+    if (escapeCount === 0) this.writeBytes(bytes, start, end);
+    else {
+      const target = this.reserve(end - start + escapeCount + 4 * controlCount);
+      this.position = putEscaped(target, this.position, bytes, start, end);
     }
-    this.writeBytes(bytes, from, end);
     this.writeByte(quote);
     return true;
   }

@@ -241,14 +241,18 @@ export function readRecords(
 
 /** Decodes the record at the cursor, which iterates over `records` and has checked every length. */
 export function recordAt(cursor: RecordCursor, records: Uint8Array): StoredRecord {
-  const hasHeaders = cursor.headerCount > 0 && !cursor.skipsHeaders;
   return {
     offset: cursor.offset,
     timestamp: cursor.timestamp,
     key: cursor.hasKey ? records.subarray(cursor.keyStart, cursor.keyEnd) : null,
     value: cursor.hasValue ? records.subarray(cursor.valueStart, cursor.valueEnd) : null,
-    headers: hasHeaders ? readHeaders(fieldsAt(records, cursor.valueEnd), cursor.end) : [],
+    headers: headersAt(cursor, records),
   };
+}
+
+export function headersAt(cursor: RecordCursor, records: Uint8Array): RecordHeader[] {
+  const hasHeaders = cursor.headerCount > 0 && !cursor.skipsHeaders;
+  return hasHeaders ? readHeaders(fieldsAt(records, cursor.valueEnd), cursor.end) : [];
 }
 
 /** Decodes the key, value and headers of a valid record. */
