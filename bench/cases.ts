@@ -3,7 +3,7 @@
 import { elementAt } from "../src/base/arrays.ts";
 import { benchCold, coldWorkloads } from "./cases/cold.ts";
 import { benchConditional } from "./cases/conditional.ts";
-import { benchConsume, benchDistant } from "./cases/consume.ts";
+import { benchBehind, benchConsume, benchDistant } from "./cases/consume.ts";
 import { benchCoordinator } from "./cases/coordinator.ts";
 import { benchCrash, crashWorkloads } from "./cases/crash.ts";
 import { benchEngine } from "./cases/engine.ts";
@@ -101,6 +101,11 @@ export const cases: Readonly<Record<string, Case>> = {
   distant: {
     description: "MB/s of that consumer with a round trip of 50 ms",
     runOn: benchDistant,
+    vs: brokers,
+  },
+  behind: {
+    description: "MB/s of that consumer after a burst of 1 MB batches",
+    runOn: benchBehind,
     vs: brokers,
   },
   replay: {

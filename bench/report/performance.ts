@@ -3,6 +3,7 @@
 import { cloudLimits } from "../../test/harness/disks/throttled_device.ts";
 import { kafkaVersion } from "../../test/harness/tools/kafka_jars.ts";
 import { partitionCount } from "../cases/partitions.ts";
+import { singleWriteWorkloads } from "../cases/saturation.ts";
 import { connectionCount, loads } from "../http/loads.ts";
 import { drawChart } from "./chart.ts";
 import { format, rangeOf, summarize, table } from "./markdown.ts";
@@ -49,6 +50,64 @@ const volumeComparisons = [
   ["Replay all partitions right after those writes", "sustained/1", "replay_mb_per_s"],
 ] as const;
 
+const syncedComparisons = [
+  ["Produce latency: p50", "same-durability/latency/1", "p50_us"],
+  ["Produce latency: p99", "same-durability/latency/1", "p99_us"],
+  ["1 MB batches: records", "same-durability/large-batches/1", "records_per_s"],
+] as const;
+
+const otherLogs = { etcd: "etcd", nats: "NATS", "nats-fsync": "NATS with fsync" } as const;
+
+function tableOf(rows: readonly Row[]): string {
+  return table(
+    ["", "Pyralog", "Kafka", "Ratio", "Version"],
+    rows.map(({ cells, ours, theirs, version }) => [
+      ...cells.map(
+        (cell, i) => cell + (i === 1 || i === 2 ? rangeOf(i === 1 ? ours : theirs) : ""),
+      ),
+      version,
+    ]),
+  );
+}
+
+function sameDurability(measured: Measurements): string {
+  if (!syncedComparisons.every(([, key]) => measured.has(key))) return "";
+  const rows = syncedComparisons.map((each) => rowOf(measured, ...each, "kafka-fsync"));
+  return `## With the same durability
+
+With \`flush.messages=1\`, Kafka also syncs every batch before it acknowledges it. These rows repeat two workloads on one node, with that setting.
+
+${tableOf(rows)}
+
+`;
+}
+
+function singleWrites(measured: Measurements): string {
+  const keyOf = (workload: string) => `single-writes/${workload}/3`;
+  if (
+    !Object.keys(singleWriteWorkloads)
+      .map(keyOf)
+      .every((key) => measured.has(key))
+  )
+    return "";
+  const rows = Object.entries(singleWriteWorkloads).map(([workload, { partitions, inFlight }]) => {
+    const key = keyOf(workload);
+    const others = Object.keys(otherLogs).map((side) => {
+      const { cells, theirs } = rowOf(measured, "", key, "records_per_s", side);
+      return `${summarize(theirs)}, ratio ${cells.at(-1)}`;
+    });
+    const ours = summarize(measured.samples(key, "records_per_s"));
+    return [format(partitions), format(inFlight ?? 0), ours, ...others, measured.versionOf(key)];
+  });
+  return `## Beside etcd and NATS
+
+This table shows the records per second of three nodes with three replicas, when each request has one record of 100 bytes. Every system gets the same number of requests in flight. NATS JetStream has one stream for each partition, and etcd has one log in every row. Pyralog and etcd sync each write. NATS does so only with \`sync_interval: always\`, which is not its default. A ratio is Pyralog's rate divided by the other system's, and is **bold** where that system wins.
+
+${table(["Partitions", "In flight", "Pyralog", ...Object.values(otherLogs), "Version"], rows)}
+
+`;
+}
+
 export function performanceChart(measured: Measurements): string {
   const panel = (title: string, figure: string) => ({
     title,
@@ -68,16 +127,6 @@ export function performancePage(measured: Measurements): string {
   const onVolumes = rowsOf(volumeComparisons);
   const sortingSeconds = measured.median("sustained/1", "later_s_per_gb");
   const rows = [...local, ...onVolumes];
-  const tableOf = (list: readonly Row[]) =>
-    table(
-      ["", "Pyralog", "Kafka", "Ratio", "Version"],
-      list.map(({ cells, ours, theirs, version }) => [
-        ...cells.map(
-          (cell, i) => cell + (i === 1 || i === 2 ? rangeOf(i === 1 ? ours : theirs) : ""),
-        ),
-        version,
-      ]),
-    );
   const losses = rows.filter(({ isLoss }) => isLoss).length;
   const of = (key: string, figure: string, side?: string) =>
     format(measured.median(key, figure, side));
@@ -124,7 +173,7 @@ This page compares Pyralog with Apache Kafka ${kafkaVersion}. Both run with thei
 
 ## On a local disk
 
-Each figure is the median of all rounds, with the lowest and the highest in parentheses. The last column names the version of Pyralog that was measured. The versions ran on [different processors](#method), so two rows do not show how they differ. The ratio is Pyralog's figure divided by Kafka's. It is **bold** where Kafka wins, which is in ${losses} of the ${rows.length} rows on this page. The sign ≈ means that the difference is within the variation between runs. The sign † marks a server that was still warming up. Each system has one node, unless the row says otherwise.
+Each figure is the median of all rounds, with the lowest and the highest in parentheses. The last column names the version of Pyralog that was measured. The versions ran on [different processors](#method), so two rows do not show how they differ. The ratio is Pyralog's figure divided by Kafka's. It is **bold** where Kafka wins, which is in ${losses} of the ${rows.length} rows of the first two tables. The sign ≈ means that the difference is within the variation between runs. The sign † marks a server that was still warming up. Each system has one node, unless the row says otherwise.
 
 ${tableOf(local)}
 
@@ -144,7 +193,7 @@ ${tableOf(onVolumes)}
 - **Crash, rejoin and rebuild** use three nodes. Each node holds 3 GB of records in 1,000 partitions, and none of those records are cached in memory. The node that fails is not the controller. Kafka's pause includes \`broker.session.timeout.ms\`, which you can lower from 9 s. Rejoin and rebuild ran once, while producers wrote up to 10 MB/s.
 - **Replay and sustained writes** use one node, which stores batches of 8 KB in 120 partitions. A replay reads records that are not cached. Pyralog has sorted the records of the first two replays, but not those of the last. The write rate is what the node acknowledges while producers saturate its volume with about 500 MB. Kafka acknowledges before it writes, so the benchmark starts Kafka's writes every second, and waits for the last of them.
 
-## Where Pyralog loses
+${sameDurability(measured)}${singleWrites(measured)}## Where Pyralog loses
 
 - **A write waits for the disk.** On this machine, even a minimal server that only writes, syncs and responds has a p50 of ${diskMs("p50_us")} ms and a p99 of ${diskMs("p99_us")} ms. A topic can [skip the fsync](concepts/durability.md).
 - **Small batches are written twice.** Pyralog first appends the batches of all partitions to one file, and later [sorts](concepts/storage.md#size-its-throughput) them by partition so that replays are fast. Sorting waits while the volume is busy, so it does not lower the write rate. Afterward, it kept the throttled volume busy for ${format(sortingSeconds, 2)} s per GB. Until then, a replay of only a few partitions [is slow](concepts/storage.md#replay-unsorted-records).

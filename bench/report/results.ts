@@ -46,8 +46,8 @@ export interface Measurements {
   readonly source: string;
   /** The release of Pyralog that was measured. */
   versionOf(key: string): string;
-  /** Throws if the figure was not measured. */
   has(key: string): boolean;
+  /** Throws if the figure was not measured. */
   samples(key: string, figure: string, side?: string): readonly number[];
   median(key: string, figure: string, side?: string): number;
   /** Whether JIT compilation still took much of the side's CPU. */

@@ -1,4 +1,4 @@
-// One comparison with Kafka, as a row of a table or a chart.
+// One comparison with another system, as a row of a table or a chart.
 
 import { median, rounded } from "../harness/stats.ts";
 import { format } from "./markdown.ts";
@@ -12,7 +12,7 @@ export interface Row {
   /** One sample per round. */
   readonly ours: readonly number[];
   readonly theirs: readonly number[];
-  /** Pyralog's printed figure divided by Kafka's. */
+  /** Pyralog's printed figure divided by the other system's. */
   readonly ratio: number;
   readonly isLoss: boolean;
   /** Whether the ranges of the two systems' samples overlap. */
@@ -32,7 +32,13 @@ const units: readonly (readonly [name: RegExp, unit: string, factor?: number])[]
   [/^cores$/, " cores"],
 ];
 
-export function rowOf(measured: Measurements, label: string, key: string, figure: string): Row {
+export function rowOf(
+  measured: Measurements,
+  label: string,
+  key: string,
+  figure: string,
+  other = "kafka",
+): Row {
   const [, unit = "", factor = 1] = units.find(([name]) => name.test(figure)) ?? [];
   const sideOf = (side: string) => {
     const samples = measured.samples(key, figure, side).map((value) => value * factor);
@@ -40,7 +46,7 @@ export function rowOf(measured: Measurements, label: string, key: string, figure
     const cell = format(value) + unit + (measured.isCold(key, side) ? " †" : "");
     return { samples, value, cell, low: Math.min(...samples), high: Math.max(...samples) };
   };
-  const [ours, theirs] = [sideOf("pyralog"), sideOf("kafka")];
+  const [ours, theirs] = [sideOf("pyralog"), sideOf(other)];
   const ratio = ours.value / theirs.value;
   const isLoss = figure.endsWith("_per_s") ? ratio < 1 : ratio > 1;
   const isClose = ours.low <= theirs.high && theirs.low <= ours.high;

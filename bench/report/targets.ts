@@ -93,8 +93,10 @@ function consensusPerRecord(measured: Measurements): Target {
   const rates = (load: string, side?: string) =>
     measured.samples(besideEtcd(load), "records_per_s", side);
   const ratios = (load: string) => pairRatios(rates(load), rates(load, "etcd"));
-  const all = [["one record per request", single], ...loads] as const;
-  const etcd = summarize(all.flatMap(([, load]) => rates(load, "etcd")));
+  const all = [["one record per request", "single-writes/100x60/3"] as const, ...loads].filter(
+    ([, load]) => measured.has(besideEtcd(load)),
+  );
+  const etcd = summarize(loads.flatMap(([, load]) => rates(load, "etcd")));
   const factors = all.map(([words, load]) => `${summarize(ratios(load))} with ${words}`);
   return [
     "100 times the throughput of consensus per record",
