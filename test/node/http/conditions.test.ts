@@ -161,3 +161,21 @@ test("http: with return=minimal, a write lists offsets only if a record has fail
   expect(await partial.json()).toMatchObject({ offsets: [{ offset: 5 }, { problem: {} }] });
   expect((await write("return=minimal", { value: "no key" })).status).toBe(422);
 });
+
+test("http: with return=minimal, a conditional write still returns the next version", async () => {
+  const config = { "pyralog.key.partitioner": "murmur2" };
+  await send(`${base}/v1/topics`, "POST", { name: "versions", partitions: 1, config });
+  const url = `${base}/v1/topics/versions/records`;
+  const versionOf = async (response: Response) =>
+    ((await response.json()) as { version: string }).version;
+  let version = await versionOf(await fetch(`${url}?key=k`));
+  for (const value of ["first", "second"]) {
+    const response = await fetch(`${url}?ifVersion=${version}`, {
+      method: "POST",
+      headers: { ...jsonType, prefer: "return=minimal" },
+      body: JSON.stringify({ key: "k", value }),
+    });
+    version = await versionOf(response);
+  }
+  expect(await values("versions")).toEqual(["first", "second"]);
+});

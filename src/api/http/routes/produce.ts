@@ -62,7 +62,6 @@ const jsonHeaders = { "content-type": `${json};charset=utf-8` };
 /** RFC 7240. A preference is not a demand, so any other is ignored. */
 const minimalPreference = /(?:^|,)\s*return\s*=\s*("?)minimal\1\s*(?:[,;]|$)/i;
 const minimalHeaders = { ...jsonHeaders, "preference-applied": "return=minimal" };
-const noOffsets = '{"offsets":[]}';
 const recordHeaderPrefix = "x-record-header-";
 /** With `none`, the broker still responds to us; we just do not wait for it. */
 const kafkaAcks = { all: -1, leader: 1, none: 1 } as const;
@@ -357,7 +356,7 @@ function createTopicForBatch(session: Session, name: string, batch: Uint8Array) 
 }
 
 function respondAccepted(session: Session): Response {
-  return respond(session, noOffsets, { status: 202, headers: jsonHeaders });
+  return respond(session, '{"offsets":[]}', { status: 202, headers: jsonHeaders });
 }
 
 function respondWithOffsets(
@@ -367,8 +366,9 @@ function respondWithOffsets(
 ): Response {
   const first = failed.get(0);
   if (first !== undefined && failed.size === offsets.length) throw first;
+  const end = version === undefined ? "]}" : `],"version":"${version}"}`;
   if (failed.size === 0 && minimalPreference.test(request.headers.get("prefer") ?? ""))
-    return new Response(noOffsets, { headers: minimalHeaders });
+    return new Response(`{"offsets":[${end}`, { headers: minimalHeaders });
   const out = new JsonWriter(32 + resultBytes * offsets.length);
   for (let i = 0; i < offsets.length; i += 1) {
     out.writeAscii(i === 0 ? '{"offsets":[' : "},");
@@ -377,7 +377,7 @@ function respondWithOffsets(
     if (problem !== undefined) out.writeText(`{"problem":${JSON.stringify(problem.body())}`);
     else out.writeOpenMetadata(numberAt(partitions, i), numberAt(offsets, i), timestamp);
   }
-  out.writeAscii(version === undefined ? "}]}" : `}],"version":"${version}"}`);
+  out.writeAscii(`}${end}`);
   const init = { status: failed.size > 0 ? 207 : 200, headers: jsonHeaders };
   return respondFast(session, out.view(), init, true);
 }
