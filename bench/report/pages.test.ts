@@ -65,17 +65,6 @@ test("pages: a target that only some loads reach names them", () => {
   );
 });
 
-test("pages: the source names each commit, and marks uncommitted changes", () => {
-  const results = readResults(join(root, resultsPath)).map((result) => ({
-    ...result,
-    version: "1.2.3",
-    commit: result.case === "http" || result.workload === "os" ? "bbbbbbbbbbbb+" : "aaaaaaaaaaaa",
-  }));
-  expect(measurementsOf(results).source).toContain(
-    "commit aaaaaaaa of 1.2.3 (`latency/os`, `http` at bbbbbbbb+ of 1.2.3),",
-  );
-});
-
 test("results: a repeated run adds its rounds, and only a run of other code replaces them", () => {
   const [first] = readResults(join(root, resultsPath));
   const runOf = (commit: string, at: string, ...rates: number[]) =>

@@ -225,7 +225,7 @@ Most of the cost of a small request is the request itself, so send records in li
 
 ## Method
 
-${measured.source} [The results](../${resultsPath}) have every round.
+${measured.source} [The results](../${resultsPath}) have every round, and the commit that it measured.
 
 The systems take turns, and a run has at least three rounds unless noted. If the same code ran more than once, the figure covers the rounds of all its runs. Before the rounds, each system runs the workload until it has compiled its code and its rate has stopped rising, or until a time limit. Producers use \`acks=all\`. Three nodes keep three replicas, with \`min.insync.replicas=2\`. Kafka runs in combined KRaft mode, with the JVM flags and the 1 GB heap of its start script. CPU time excludes JIT compilation and the kernel's writeback. The disk is virtual, and a benchmark cannot verify that it honors fsync.
 `;

@@ -42,7 +42,7 @@ export function samplesOf(result: Result, side: string, figure: string): readonl
 
 /** What the pages are generated from. */
 export interface Measurements {
-  /** Names the commits and the machine. */
+  /** Names the machine. */
   readonly source: string;
   /** The release of Pyralog that was measured. */
   versionOf(key: string): string;
@@ -52,23 +52,6 @@ export interface Measurements {
   median(key: string, figure: string, side?: string): number;
   /** Whether JIT compilation still took much of the side's CPU. */
   isCold(key: string, side: string): boolean;
-}
-
-/** Names the commit of the first result, and the cases that were measured at each other commit. */
-function commitsOf(results: readonly Result[]): string {
-  const byCommit = Map.groupBy(results, ({ commit }) => commit.replace(/(?<=^\w{8})\w+/, ""));
-  const [first, ...others] = Array.from(byCommit, ([commit, own], index) => {
-    const names = own.map((result) => {
-      const rest = results.filter((each) => each.case === result.case && !own.includes(each));
-      if (rest.some(({ workload }) => workload === result.workload)) return `\`${keyOf(result)}\``;
-      // The other commits name the exceptions.
-      const isMost = own.filter((each) => each.case === result.case).length > rest.length;
-      return `\`${isMost ? result.case : `${result.case}/${result.workload}`}\``;
-    });
-    const source = `${commit} of ${elementAt(own, 0).version}`;
-    return index === 0 ? source : `${[...new Set(names)].join(", ")} at ${source}`;
-  });
-  return `commit ${first}${others.length > 0 ? ` (${others.join("; ")})` : ""}`;
 }
 
 export function measurementsOf(results: readonly Result[]): Measurements {
@@ -87,7 +70,7 @@ export function measurementsOf(results: readonly Result[]): Measurements {
   const rounds = sum(results.map((result) => result.rounds));
   const disturbed = rounds - sum(results.map((result) => result.quiet_rounds));
   return {
-    source: `The steps of \`bun run bench release\` ran at ${commitsOf(results)}, on ${cpus} cores (${cpu}) with ${memory_gb} GB of memory and ${fs}. Other processes disturbed ${disturbed} of ${rounds} rounds.`,
+    source: `The steps of \`bun run bench release\` ran on ${cpus} cores (${cpu}) with ${memory_gb} GB of memory and ${fs}. Other processes disturbed ${disturbed} of ${rounds} rounds.`,
     versionOf: (key) => elementAt(byKey.get(key) ?? [], 0).version,
     has: (key) => byKey.has(key),
     samples,
