@@ -25,7 +25,7 @@ const tombstoneOverheadBytes = 16;
 
 export function checkSubjectName(state: RegistryState, subject: string | null): void {
   if (subject === null) return;
-  // HTTP clients remove these segments from a path. Earlier versions accepted them.
+  // HTTP clients remove these segments from a path. A stored subject may still have such a name.
   const isDots = subject === "." || subject === "..";
   if (
     isDots &&

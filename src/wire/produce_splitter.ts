@@ -1,5 +1,5 @@
 // Decodes a Produce request that is too large to hold in memory, as a series of smaller ones (ADR 157).
-// The compiled decoders need a whole message, so this one follows proto/kafka/00_produce.ts by hand.
+// The compiled decoders need a whole message, so this one repeats the layout of proto/kafka/00_produce.ts.
 
 import type { ProduceRequest } from "../../proto/kafka/00_produce.ts";
 import { noTopicId, type PartitionIndex, type TopicId } from "../base/ids.ts";

@@ -1,5 +1,5 @@
 // What one HTTP or RPC request may use, and for how long: its memory, its time on the data thread, and
-// its permissions. Code that waits needs no rule of its own:
+// its permissions. Two rules hold for all code that waits:
 // - The listener ends the scope, which returns its memory and stops its readers.
 // - `nextSlice` checks the login and the ACLs again, and so do every response to a read and every page
 //   of a stream.

@@ -1,4 +1,4 @@
-// MessagePack bodies. The hex literals are encoded by hand from the specification.
+// MessagePack bodies. The hex literals follow the specification, and no library has encoded them.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Packr } from "msgpackr/index-no-eval";

@@ -478,7 +478,7 @@ test("registry: an import continues after a subject that fails, and restores the
     const references = [{ name: "New", subject: "a", version: 1 }];
     await register(from, "b", avro("Referrer"), { references });
     await register(from, "c", avro("Other"));
-    // An earlier version accepted this name.
+    // The registry rejects this name, but a stored subject may have it.
     await writer.producer().send({
       topic: "_schemas",
       key: '{"keytype":"SCHEMA","subject":"..","version":1,"magic":1}',

@@ -1,8 +1,8 @@
 // Maps a verified client certificate to a principal (ADR 50).
 //
-// Stored ACLs can spell a subject in another way than its principal does: in OpenSSL's, which Pyralog
-// used up to 0.8.0, or with characters that Java has lost. Such an ACL matches no client. A Deny must
-// not lapse unnoticed, so the certificate cannot log in until that Deny also exists for its principal.
+// Stored ACLs can spell a subject in another way than its principal does: in OpenSSL's, or with
+// characters that Java has lost. Such an ACL matches no client. A Deny must not lapse unnoticed, so the
+// certificate cannot log in until that Deny also exists for its principal.
 
 import type { X509Certificate } from "node:crypto";
 import type { Acl } from "../../../contracts/access/acls.ts";

@@ -221,7 +221,7 @@ export class RecordFilter {
     if (fields.count === cursor.count) return { batch, isReadable: true };
     const survivors = records.subarray(0, size);
     const { section, codec } = this.#compress(survivors, batchCodec(batch));
-    // Only a batch that an earlier version accepted can have so many survivors.
+    // Only a stored batch that exceeds today's limits can have so many survivors.
     if (batchHeaderBytes + section.length > batchBytesMax)
       throw new ChunkFailure(
         "failed",
