@@ -32,7 +32,7 @@ const steps: readonly (readonly [args: string, sizes?: string])[] = [
   ["typical --nodes 1 --workload lz4", "--warm-up 30"],
   ["typical --nodes 1 --workload transactions", "--warm-up 50"],
   ["latency --nodes 1 --workload default", "--pairs 5 --warm-up 8"],
-  ["saturation --nodes 1 --workload large-batches"],
+  ["saturation --nodes 1 --workload large-batches", "--warm-up 60"],
   ["consume --vs kafka,direct"],
   ["distant"],
   ["saturation --nodes 3 --workload 16k-shared --vs kafka,direct", "--warm-up 120"],
