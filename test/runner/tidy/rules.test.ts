@@ -240,11 +240,11 @@ test("tidy: each failure mode must cite an existing planted bug or test", () => 
     const tree: Tree = { paths: new Set(Object.keys(texts)), read: (path) => texts[path] ?? "" };
     return checkFailureModes(tree, new Set(["planted"])).join();
   };
-  expect(check('`planted`; [a](../../test/a.test.ts) "a: sentence"')).toBe("");
+  expect(check('`planted`; [a](a.test.ts) "a: sentence"')).toBe("");
   expect(check("nothing")).toContain("Neither a bug nor a test");
   expect(check("`seeded`")).toContain("No bug is named seeded");
-  expect(check('[a](../../test/a.test.ts) "a: comment"')).toContain('no test "a: comment"');
-  expect(check('[b](../../test/b.test.ts) "a: sentence"')).toContain("test/b.test.ts has no test");
+  expect(check('[a](a.test.ts) "a: comment"')).toContain('no test "a: comment"');
+  expect(check('[b](b.test.ts) "a: sentence"')).toContain("test/b.test.ts has no test");
 });
 
 describe("tidy: documents", () => {
