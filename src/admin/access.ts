@@ -191,12 +191,20 @@ export async function listUsers(node: Endpoint, name?: string): Promise<User[]> 
   }));
 }
 
-/** Fails with INVALID_REQUEST for a new user whose name would keep it from logging in. */
+/** Fails with INVALID_REQUEST for a short password, and like `setTestPassword`. */
 export async function setPassword(node: Endpoint, name: string, password: string): Promise<void> {
-  const problem = findUserNameProblem(name);
-  if (problem !== null && !(await userNames(node)).includes(name)) rejectProblem(node, problem);
   if (Array.from(password).length < passwordCharsMin)
     rejectProblem(node, `a password needs at least ${passwordCharsMin} characters`);
+  await setTestPassword(node, name, password);
+}
+
+/**
+ * Accepts a password of any length, for the users of a development or test cluster. Fails with
+ * INVALID_REQUEST for a new user whose name would keep it from logging in.
+ */
+export async function setTestPassword(node: Endpoint, name: string, password: string) {
+  const problem = findUserNameProblem(name);
+  if (problem !== null && !(await userNames(node)).includes(name)) rejectProblem(node, problem);
   const upsertions = scramMechanisms.map(async (mechanism) => ({
     name,
     ...(await newUpsertion(mechanism, password)),

@@ -81,7 +81,7 @@ async function setUp(
   for (const { name, configs } of groups)
     await admin.alterConfigs(session, { group: name }, configs).catch(naming(`group ${name}`));
   for (const { name, password } of users)
-    await admin.setPassword(session, name, password).catch(naming(`user ${name}`));
+    await admin.setTestPassword(session, name, password).catch(naming(`user ${name}`));
   if (acls.length > 0) await admin.createAcls(session, acls).catch(naming("ACLs"));
 }
 
