@@ -102,10 +102,50 @@ export async function storeAcls(node: Endpoint, acls: readonly Acl[]): Promise<v
   for (const result of results) checkResult(node, result);
 }
 
+/** For a deletion that could leave the cluster without an administrator. */
+interface Deleter {
+  /** The name of the user that sends the request, if it is known. */
+  readonly caller: string | null;
+  readonly force?: boolean | undefined;
+}
+
+const forceAdvice = "or use the force option of the CLI or the API";
+
+/** Whether the filters select every ACL that lets a user change ACLs, and one is the caller's. */
+async function isLockout(
+  node: Endpoint,
+  filters: readonly Partial<AclFilter>[],
+  caller: string | null,
+): Promise<boolean> {
+  const ofCluster = { resourceType: "Cluster" } as const;
+  const relevant = filters.filter(({ resourceType }) => (resourceType ?? "Cluster") === "Cluster");
+  if (relevant.length === 0) return false;
+  const grants = (await listAcls(node, { ...ofCluster, permission: "Allow" })).filter(
+    ({ operation }) => operation === "Alter" || operation === "All",
+  );
+  const principals = ["User:*", `User:${caller ?? "*"}`];
+  if (!grants.some(({ principal }) => principals.includes(principal))) return false;
+  const selected = new Set<string>();
+  for (const filter of relevant)
+    for (const acl of await listAcls(node, { ...filter, ...ofCluster }))
+      selected.add(JSON.stringify(acl));
+  return grants.every((acl) => selected.has(JSON.stringify(acl)));
+}
+
+/**
+ * Returns the deleted ACLs. Unless it is forced, fails with INVALID_REQUEST if only the super users,
+ * which a client cannot list, could change ACLs afterward.
+ */
 export async function deleteAcls(
   node: Endpoint,
   filters: readonly Partial<AclFilter>[],
+  { caller, force = false }: Deleter,
 ): Promise<Acl[]> {
+  if (!force && (await isLockout(node, filters, caller)))
+    rejectProblem(
+      node,
+      `this deletes the last ACL that allows Alter on the cluster, and only a super user could create it again; allow another user first, ${forceAdvice}`,
+    );
   const response = await node.call("DeleteAcls", {
     filters: filters.flatMap(filtersOf).map(encodeFilter),
   });
@@ -219,15 +259,12 @@ export async function setTestPassword(node: Endpoint, name: string, password: st
 export async function deleteUser(
   node: Endpoint,
   name: string,
-  {
-    caller,
-    force = false,
-  }: { readonly caller: string | null; readonly force?: boolean | undefined },
+  { caller, force = false }: Deleter,
 ): Promise<void> {
   if (name === caller && !force)
     rejectProblem(
       node,
-      `you are logged in as "${name}", which may be the last administrator; log in as another administrator to delete it, or use the force option of the CLI or the API`,
+      `you are logged in as "${name}", which may be the last administrator; log in as another administrator to delete it, ${forceAdvice}`,
     );
   const names = (await listUsers(node, name))[0]?.mechanisms.map((each) => each.mechanism) ?? [];
   const deletions = scramMechanisms

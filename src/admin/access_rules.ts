@@ -84,8 +84,9 @@ export function findUserNameProblem(name: string): string | null {
 }
 
 function findResourceProblem({ resourceType, resourceName: name, patternType }: Acl) {
+  // A prefix may end between two words.
   if (resourceType !== "Topic")
-    return patternType === "Literal" ? findInvisibleText("the name", name) : null;
+    return findInvisibleText("the name", patternType === "Literal" ? name : name.trimEnd());
   if (name === "*" && patternType === "Literal") return null;
   // A subject has the ACLs of the topic with its name, and an imported Protobuf file is a subject.
   const isPath = name.endsWith(patternType === "Literal" ? ".proto" : "/");

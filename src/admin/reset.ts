@@ -78,6 +78,11 @@ async function selectPartitions(host: ResetHost, names: Iterable<string>): Promi
   return selected.values();
 }
 
+function findConflict(offsets: readonly PlannedOffset[]): PartitionId | undefined {
+  const last = PartitionMap.of(offsets);
+  return offsets.find((each) => last.get(each)?.offset !== each.offset);
+}
+
 /** Plans a reset, and commits it unless it is a dry run. It changes nothing if the plan fails. */
 export async function resetGroup(
   host: ResetHost,
@@ -96,6 +101,12 @@ export async function resetGroup(
     typeof parsed === "object" && "group" in parsed
       ? { listed: await offsetsOf(parsed.group) }
       : parsed;
+  const conflict = typeof to === "string" ? undefined : findConflict(to);
+  if (conflict !== undefined)
+    throw fail(
+      ErrorCode.INVALID_REQUEST,
+      `${keyOf(conflict)} is listed with different offsets; keep one of them`,
+    );
   const current = PartitionMap.of(await offsetsOf(group));
   const isSelected = (id: PartitionId): boolean =>
     topics === undefined || topics.includes(id.topic) || topics.includes(keyOf(id));

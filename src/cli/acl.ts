@@ -26,6 +26,7 @@ interface Options {
   readonly host?: string;
   readonly deny?: boolean;
   readonly yes?: boolean;
+  readonly force?: boolean;
 }
 
 type Pattern = { readonly resourceType: GuardedType; readonly resourceName: string };
@@ -204,6 +205,7 @@ export async function remove(
     );
   await showAcls(format, acls);
   await confirm("Delete these ACLs?", options.yes === true);
-  const { length } = await withClient(target, ({ admin }) => admin.acls.delete(acls));
+  const { force = false } = options;
+  const { length } = await withClient(target, ({ admin }) => admin.acls.delete(acls, { force }));
   printMessage(`deleted ${length} ${length === 1 ? "ACL" : "ACLs"}`);
 }

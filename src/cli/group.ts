@@ -284,8 +284,10 @@ export async function reset(
   await withClient(target, async (client) => {
     const { groups } = client.admin;
     const known = (await groups.list()).some(({ group }) => group === name);
-    if (known || (allTopics && !isListed)) requireEmpty(await groups.describe(name));
-    else printMessage(`group ${name} does not exist yet; it will start at these offsets`);
+    const found = known || (allTopics && !isListed) ? await groups.describe(name) : null;
+    if (found === null)
+      printMessage(`group ${name} does not exist yet; it will start at these offsets`);
+    else if (!dryRun) requireEmpty(found);
     const request = { to: source, topics: topics.length > 0 ? topics : undefined, dryRun };
     const { offsets, warnings } = await groups.reset(name, request);
     for (const warning of warnings) printMessage(warning);

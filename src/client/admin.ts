@@ -14,6 +14,8 @@ import {
   checkNewTopic,
   checkQuotaChange,
 } from "./admin_arguments.ts";
+import { checkOptions, flag } from "./arguments.ts";
+import type { AclFilter } from "../contracts/access/acls.ts";
 import { check, checkTopic, firstEntry, tolerateRepeat } from "./responses.ts";
 import { copysetCount, type CopysetList } from "../contracts/log/copyset.ts";
 import { tablesOf } from "./copysets.ts";
@@ -55,6 +57,10 @@ export interface Reassignment extends PartitionId {
   readonly from: readonly number[];
 }
 
+interface Forceable {
+  readonly force?: boolean;
+}
+
 const propagationMsMax = 10_000;
 
 /**
@@ -74,8 +80,15 @@ export class Admin {
      * @throws KafkaError INVALID_REQUEST if one can never match. None is created then.
      */
     create: this.#atController(admin.createAcls, checkAcls),
-    /** Deletes and returns the ACLs that match any of the filters. */
-    delete: this.#atController(admin.deleteAcls, checkAclFilters),
+    /**
+     * Deletes and returns the ACLs that match any of the filters. Only with `force` does a client delete
+     * the last ACL that allows Alter on the cluster, if that is its own.
+     */
+    delete: this.#atController(
+      (node, filters: readonly Partial<AclFilter>[], options: Forceable = {}) =>
+        admin.deleteAcls(node, filters, this.#deleterOf("acls.delete", options)),
+      checkAclFilters,
+    ),
   };
   readonly quotas = {
     list: this.#atController(admin.listQuotas),
@@ -93,11 +106,9 @@ export class Admin {
      * Only with `force` does a client delete its own user, which may be the last administrator.
      * @throws KafkaError RESOURCE_NOT_FOUND if there is no such user.
      */
-    delete: this.#atController((node, name: string, options: { readonly force?: boolean } = {}) => {
-      const { sasl } = this.#network.options;
-      const caller = sasl && "username" in sasl ? sasl.username : null;
-      return admin.deleteUser(node, name, { caller, force: options.force });
-    }),
+    delete: this.#atController((node, name: string, options: Forceable = {}) =>
+      admin.deleteUser(node, name, this.#deleterOf("users.delete", options)),
+    ),
   };
   /** Changes the given configs of a topic or of brokers, and leaves the rest. */
   readonly configure = this.#atController(admin.alterConfigs, checkConfigChange);
@@ -385,6 +396,12 @@ export class Admin {
       validate?.(...args);
       return this.#network.atController((node) => operation(node, ...args));
     };
+  }
+
+  #deleterOf(method: string, options: Forceable) {
+    checkOptions(method, options, { force: flag });
+    const { sasl } = this.#network.options;
+    return { caller: sasl && "username" in sasl ? sasl.username : null, force: options.force };
   }
 
   get #timeoutMs(): number {

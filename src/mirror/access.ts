@@ -28,7 +28,7 @@ export const acls: Kind<Acl> = {
   keyOf: (acl) => JSON.stringify(acl),
   isGrant: ({ permission }) => permission === "Allow",
   add: ({ network }, entries) => network.atController((node) => storeAcls(node, entries)),
-  remove: ({ admin }, entries) => admin.acls.delete(entries),
+  remove: ({ admin }, entries) => admin.acls.delete(entries, { force: true }),
 };
 
 export const quotas: Kind<{ entity: QuotaEntity; key: string; value: number }> = {

@@ -4,6 +4,7 @@
 import { Type } from "@sinclair/typebox";
 import { Value } from "@sinclair/typebox/value";
 import { elementAt } from "../../base/arrays.ts";
+import { decodeText } from "../../text/decode.ts";
 import { CommandError, CommandExit, usageError } from "../command_error.ts";
 import { type Format, printMessage } from "../terminal.ts";
 import { Latencies } from "./histogram.ts";
@@ -61,7 +62,7 @@ async function readResult(path: string, latencies: Latencies) {
   const file = Bun.file(path);
   if (!(await file.exists()))
     throw new CommandError(CommandExit.notFound, `file ${path} does not exist`);
-  const text = await file.text();
+  const text = decodeText(await file.bytes(), path);
   try {
     const result = Value.Decode(savedResult, JSON.parse(text));
     latencies.addEncoded(result.histogram);

@@ -57,7 +57,7 @@ export function format(command: Command): Format {
 
 export const http = [
   "--http <url>",
-  "HTTP address of any node (PYRALOG_HTTP; default: port 8080 of the bootstrap host)",
+  "HTTP address of any node (PYRALOG_HTTP; default: one that the nodes advertise)",
 ] as const;
 export const yes = ["-y, --yes", "skip the confirmation prompt"] as const;
 export const positionHelp =

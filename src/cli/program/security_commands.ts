@@ -85,6 +85,7 @@ export function addAcl(program: Command): void {
   );
   const remove = subcommand("delete", "[user]", "delete the ACLs of a user or a resource")
     .alias("rm")
+    .option("--force", "also if no ACL would allow Alter on the cluster afterward")
     .option(...yes);
   remove.action(async (user?: string) =>
     (await import("../acl.ts")).remove(globals(remove), format(remove), user, remove.opts()),

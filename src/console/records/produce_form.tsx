@@ -1,6 +1,7 @@
 // Produces one record, or imports a file of records.
 
 import { useRef, useState } from "preact/hooks";
+import { Utf8Stream } from "../../text/decode.ts";
 import { useApi } from "../api/queries.ts";
 import { ApiError } from "../api/request.ts";
 import { Field, type Fields, Form, Select } from "../ui/forms.tsx";
@@ -9,7 +10,9 @@ import { partitionOptions } from "./controls.tsx";
 
 /** Whether the file has records as they were stored, which must not be encoded again. */
 async function isExport(file: File | undefined): Promise<boolean> {
-  const start = (await file?.slice(0, 65_536).text()) ?? "";
+  if (file === undefined) return false;
+  const bytes = new Uint8Array(await file.slice(0, 65_536).arrayBuffer());
+  const start = new TextDecoder().decode(new Utf8Stream(file.name).convert(bytes));
   return /^\{.*"offset":\d/.test(start) && !/"(key|value)SchemaId":/.test(start);
 }
 
@@ -99,7 +102,12 @@ export function ProduceForm(props: {
           <input
             type="file"
             required
-            onChange={(event) => void isExport(event.currentTarget.files?.[0]).then(setHasExport)}
+            onChange={(event) =>
+              // The import reports a file that cannot be decoded.
+              void isExport(event.currentTarget.files?.[0]).then(setHasExport, () =>
+                setHasExport(false),
+              )
+            }
           />
         </Field>
       ) : (

@@ -305,6 +305,17 @@ test("[system] cli: group describe shows a member's assignment, and unknown lag 
       "pyralog: cannot reset offsets: group joiners has an active member\n" +
         "  next: stop its members first: pyralog group describe joiners\n",
     ]);
+    const preview = [
+      "group",
+      "reset",
+      "joiners",
+      "--topic",
+      "joined",
+      "--to",
+      "latest",
+      "--dry-run",
+    ];
+    expect((await runCli(preview)).code).toBe(0);
     const rejected = await runCli(["group", "delete", "joiners", "--yes"]);
     expect(rejected.code).toBe(4);
     expect(rejected.err).toContain("NON_EMPTY_GROUP");

@@ -186,6 +186,18 @@ test("console: with one node down, every page says so and marks what it lacks", 
   expect(await readPeaks()).toEqual(peaks);
 });
 
+test("console: an offline partition does not block the reset of another one", async () => {
+  const { items } = (await get(`${base}/v1/groups/app-48/lag`)).body;
+  const { partition } = items.find(({ end }: { end: number | null }) => end !== null);
+  await ui.go("/groups/app-48");
+  await ui.click("Reset offsets");
+  await ui.see(/Partition \d of "single" is unavailable/);
+  await ui.fill({ Topic: "single", Partition: `${partition}` });
+  await ui.see("Replays 9");
+  await ui.submit();
+  expect((await get(`${base}/v1/groups/app-48/lag`)).body.items[partition].committed).toBe(0);
+});
+
 test("console: a rebalance and a drain say why they cannot finish", async () => {
   await ui.go("/nodes");
   await ui.click("Rebalance");

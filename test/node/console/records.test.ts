@@ -201,7 +201,10 @@ test("console: records of Confluent's serializers are decoded, and every export 
     const file = await save("Export NDJSON");
     await ui.click("Produce");
     await ui.fill({ Source: "file" });
-    await ui.scope.locator("[type=file]").setInputFiles(file);
+    // PowerShell saves text as UTF-16.
+    const text = `\ufeff${await Bun.file(file).text()}`;
+    const copy = { name: "copy", mimeType: "", buffer: Buffer.from(text, "utf16le") };
+    await ui.scope.locator("[type=file]").setInputFiles(topic === "json" ? copy : file);
     await ui.scope.locator("[name=valueFormat]:has([value=auto]:checked)").waitFor();
     await ui.submit();
     if (topic === "protobuf") await cli(["import", topic, file, "-b", node.server.address]);

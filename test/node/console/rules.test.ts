@@ -2,14 +2,11 @@
 
 import { afterAll, afterEach, beforeAll, expect, test } from "bun:test";
 import type { Browser } from "playwright-core";
-import { storeAcls, storeQuotas } from "../../../src/admin/admin.ts";
-import { Network, networkOptionsOf } from "../../../src/client/internal.ts";
 import { cli } from "../../harness/process/cli.ts";
 import { admin, basic, createUser } from "../../harness/servers/secured.ts";
 import { send } from "../http/http.ts";
 import { ConsolePage, launch } from "./browser.ts";
 import { startSecured } from "./secured.ts";
-import { leaveTransactionHanging } from "../../harness/kafka/hanging_transaction.ts";
 
 const env = { PYRALOG_USER: admin.username, PYRALOG_PASSWORD: admin.password };
 let browser: Browser;
@@ -72,14 +69,8 @@ test("console: a Deny of a prefix denies, and a rule that can never match is rej
 });
 
 test("console: stored rules that can never match are pointed out, also by doctor, and deleted", async () => {
-  const sasl = { mechanism: "SCRAM-SHA-256", ...admin } as const;
-  const network = new Network(networkOptionsOf({ bootstrap: [node.server.address], sasl }));
   const [deny] = (await node.call("GET", "/v1/acls?permission=Deny")).items;
-  await network.atController(async (endpoint) => {
-    await storeAcls(endpoint, [{ ...deny, resourceName: "sec*", patternType: "Literal" }]);
-    await storeQuotas(endpoint, { user: "*" }, { consumer_byte_rate: 2048 });
-  });
-  await network.close();
+  await node.storeIneffectiveRules();
   const doctor = await cli(["doctor", "-b", node.server.address], { env });
   expect(doctor.out).toMatch(/ACL Deny User:alice to Read +bad +no topic matches "sec\*"/);
   expect(doctor.out).toMatch(/quota user="\*" +warn/);
@@ -136,10 +127,7 @@ test("console: an abort spares the producer's next transaction", async () => {
 });
 
 test("console: a transaction that no coordinator knows is listed", async () => {
-  const sasl = { mechanism: "SCRAM-SHA-256", ...admin } as const;
-  const network = new Network(networkOptionsOf({ bootstrap: [node.server.address], sasl }));
-  await leaveTransactionHanging(network, "secret");
-  await network.close();
+  await node.leaveTransactionHanging("secret");
   await ui.go("/transactions");
   await ui.page.getByRole("row", { name: "secret/0" }).waitFor();
   const stranger = basic(await createUser(node.server, "stranger"));
@@ -156,6 +144,14 @@ test("console: an administrator does not delete itself, and neither does the CLI
     env,
   });
   expect(err).toContain("may be the last administrator");
+  const acl = { operation: "Alter", resourceType: "Cluster", resourceName: "kafka-cluster" };
+  await node.call("POST", "/v1/acls", { acls: [{ ...acl, principal: "admin" }] });
+  await ui.go("/security/acls");
+  await ui.click("Delete", ui.page.getByRole("row", { name: "User:admin" }));
+  await seeRejection({}, "the last ACL that allows Alter on the cluster");
+  await ui.click("Cancel");
+  const deletion = await cli(["acl", "delete", "admin", "-y", "-b", node.server.address], { env });
+  expect(deletion.err).toContain("the last ACL");
 });
 
 test("console: min.insync.replicas above the replication factor is confirmed, and is not healthy", async () => {

@@ -1,4 +1,4 @@
-// Visits every page in both themes at three widths, also while nodes are down. Fails on a serious
+// Visits every page in both themes at four sizes, also while nodes are down. Fails on a serious
 // axe-core finding or clipped content, and saves screenshots in .cache/console. Arguments select the
 // parts `secured`, `healthy` and `failing`. `--docs` also updates docs/console.
 
@@ -33,23 +33,27 @@ function report(label: string, findings: readonly string[]): void {
 
 async function capture(ui: ConsolePage, name: string, text: string): Promise<void> {
   await ui.see(text);
+  const subject = ui.scope.getByText(text).filter({ visible: true }).first();
   // Contrast depends on the theme and structure on the width, so two audits cover both.
   const variants = [
-    [390, "light", true],
-    [800, "light", false],
-    [800, "dark", false],
-    [1280, "dark", true],
-    [1280, "light", false],
+    [390, 660, "light", true],
+    [800, 860, "light", false],
+    [1366, 650, "light", false],
+    [1280, 860, "dark", true],
+    [1280, 860, "light", false],
   ] as const;
-  for (const [width, colorScheme, isAudited] of variants) {
+  for (const [width, height, colorScheme, isAudited] of variants) {
     const label = `${name}-${width}-${colorScheme}`;
-    await ui.page.setViewportSize({ width, height: 860 });
+    await ui.page.setViewportSize({ width, height });
     await ui.page.emulateMedia({ colorScheme });
     await ui.page.locator(`[data-theme=${colorScheme}]`).waitFor();
     // On a phone, a table may scroll sideways.
     const clipped = (await ui.findClipped()).filter((each) => width > 390 || /^HTML/.test(each));
     const found = [...clipped, ...(isAudited ? await ui.audit() : [])];
     report(label, found);
+    // A narrow table may have hidden the text.
+    if (height < 860 && (await subject.count()) > 0) await subject.scrollIntoViewIfNeeded();
+    else await ui.page.evaluate(() => scrollTo(0, 0));
     await ui.page.screenshot({ path: join(folder, `${label}.png`), caret: "initial" });
   }
   report(name, ui.errors.splice(0));
@@ -70,11 +74,16 @@ async function visit(ui: ConsolePage, visits: readonly Visit[]): Promise<void> {
   await using browser = await launch();
   if (isWanted("secured")) {
     const provider = await startProvider();
-    await using node = await startSecured(provider.settings);
+    await using node = await startSecured({
+      ...provider.settings,
+      "kafka.transaction_partition_verification_enable": "false",
+    });
     provider.register(node.base);
     const ui = await ConsolePage.open(browser, node.base);
-    await node.call("POST", "/v1/topics", { name: "orders" });
+    for (const name of ["orders", "reminders"]) await node.call("POST", "/v1/topics", { name });
     await node.leaveTransactionOpen("checkout-1", "orders");
+    await node.leaveTransactionHanging("orders");
+    await node.call("POST", "/v1/topics/reminders/records?delayMs=3600000", { value: "call back" });
     await node.createQueue("workers", "jobs");
     await node.call("PATCH", "/v1/quotas", {
       entity: { user: "alice" },
@@ -84,6 +93,7 @@ async function visit(ui: ConsolePage, visits: readonly Visit[]): Promise<void> {
     await node.call("POST", "/v1/acls", {
       acls: [{ ...acl, resourceType: "Topic", resourceName: "orders", patternType: "Literal" }],
     });
+    await node.storeIneffectiveRules();
     await capture(ui, "login", "Log in with single sign-on");
     await ui.logIn(admin);
     await visit(ui, [
@@ -91,7 +101,15 @@ async function visit(ui: ConsolePage, visits: readonly Visit[]): Promise<void> {
       ["acls", "/security/acls", "User:alice"],
       ["quotas", "/security/quotas", "1 MiB"],
       ["transactions", "/transactions", "10 min"],
-      ["queue", "/groups/workers", "unknown codec"],
+      ["hanging", "/transactions", "orders/0"],
+      ["create-acl", "/security/acls", "Resource name", "Create ACL"],
+      ["set-quota", "/security/quotas", "Client ID", "Set quota"],
+      ["queue", "/groups/workers", "Deleted unfinished"],
+      ["dead-letters", "/groups/workers", "unknown codec"],
+      ["redrive", "/groups/workers", "Topics", "Send dead letters back"],
+      ["declare", "/groups", "Attempts", "Declare queue"],
+      ["delayed", "/topics/reminders", "1 delayed record"],
+      ["delay", "/topics/orders", "Replaces the delayed record", "Produce"],
       ["create", "/topics", "Other configs", "Create topic"],
       ["produce", "/topics/orders", "Headers", "Produce"],
       ["config", "/topics/orders/configuration", "cleanup.policy"],

@@ -1,6 +1,9 @@
 // Starts a node that requires a login, for the console's tests and screenshots.
 
 import { Kafka, logLevel, Partitioners } from "kafkajs";
+import { storeAcls, storeQuotas } from "../../../src/admin/admin.ts";
+import { Network, networkOptionsOf } from "../../../src/client/internal.ts";
+import { leaveTransactionHanging } from "../../harness/kafka/hanging_transaction.ts";
 import { admin, basic, saslSettings } from "../../harness/servers/secured.ts";
 import { jsonType, send, startHttp } from "../http/http.ts";
 
@@ -11,6 +14,11 @@ export async function startSecured(settings: Readonly<Record<string, string>> = 
   });
   const { server } = started;
   const base = started.base();
+  const withNetwork = async (use: (network: Network) => Promise<unknown>) => {
+    const sasl = { mechanism: "SCRAM-SHA-256", ...admin } as const;
+    const network = new Network(networkOptionsOf({ bootstrap: [server.address], sasl }));
+    await use(network).finally(() => network.close());
+  };
   return {
     server,
     base,
@@ -54,6 +62,25 @@ export async function startSecured(settings: Readonly<Record<string, string>> = 
       await (await producer.transaction()).send({ topic, messages: [{ value: "uncommitted" }] });
       await producer.disconnect();
     },
+    /** Needs `kafka.transaction_partition_verification_enable = false`. */
+    leaveTransactionHanging: (topic: string) =>
+      withNetwork((network) => leaveTransactionHanging(network, topic)),
+    /** Stores an ACL and a quota that can never match, as Kafka's tools can. */
+    storeIneffectiveRules: () =>
+      withNetwork((network) =>
+        network.atController(async (endpoint) => {
+          const deny = {
+            principal: "User:alice",
+            host: "*",
+            permission: "Deny",
+            operation: "Read",
+          } as const;
+          await storeAcls(endpoint, [
+            { ...deny, resourceType: "Topic", resourceName: "sec*", patternType: "Literal" },
+          ]);
+          await storeQuotas(endpoint, { user: "*" }, { consumer_byte_rate: 2048 });
+        }),
+      ),
     [Symbol.asyncDispose]: () => server.dispose(),
   };
 }

@@ -14,7 +14,7 @@ const node = useNode({
 /** Resolves to the error's text, or to null. */
 type Operation<A extends unknown[]> = (...args: A) => Promise<string | null>;
 
-async function viaHttp(method: string, path: string, body: object): Promise<string | null> {
+async function viaHttp(method: string, path: string, body?: object): Promise<string | null> {
   const reply = await node().http(method, path, body);
   if (reply.status < 300) return null;
   expect(reply.status).toBe(422);
@@ -60,6 +60,7 @@ rule("an ACL has one meaning, or is rejected if it can never match", addAcl, asy
     [{ resourceName: "shop/money.proto" }, { patternType: "Literal" }],
     [{ resourceName: "secret " }, 'cannot contain " "'],
     [{ resourceName: "*.secret" }, 'cannot contain "*"'],
+    [{ resourceType: "Group", resourceName: " app*" }, "a space at one end"],
     [{ host: "localhost" }, "matches no client"],
     [{ principal: "ada " }, "a space at one end"],
     [{ principal: "ad*" }, "is not a pattern"],
@@ -75,6 +76,31 @@ rule("an ACL has one meaning, or is rejected if it can never match", addAcl, asy
     expect(stored).toMatchObject(typeof expected === "string" ? [] : [expected]);
     expect(await acls.list()).toEqual([]);
   }
+});
+
+const deleteAclsOf: Table<Operation<[principal: string, force: boolean]>> = {
+  ...others,
+  http: (principal, force) => viaHttp("DELETE", `/v1/acls?principal=${principal}&force=${force}`),
+  client: (principal, force) =>
+    viaClient(node().client.admin.acls.delete([{ principal }], { force })),
+  cli: (principal, force) =>
+    viaCli("acl", "delete", principal, "--yes", ...(force ? ["--force"] : [])),
+};
+
+rule("the last ACL that can change ACLs is deleted only by force", deleteAclsOf, async (remove) => {
+  const { acls } = node().client.admin;
+  const grant = (principal: string, operation: NewAcl["operation"]) =>
+    acls.create([{ principal, operation, resourceType: "Cluster", resourceName: "kafka-cluster" }]);
+  await grant("*", "All");
+  await grant("ops", "Describe");
+  expect(await remove("*", false)).toContain("the last ACL that allows Alter on the cluster");
+  expect(await acls.list()).toHaveLength(2);
+  expect(await remove("*", true)).toBeNull();
+  await grant("*", "All");
+  await grant("ops", "Alter");
+  // Another user can still change ACLs, and the caller evidently needs none.
+  expect([await remove("*", false), await remove("ops", false)]).toEqual([null, null]);
+  expect(await acls.list()).toEqual([]);
 });
 
 const rate = { producer_byte_rate: 1e9 };
@@ -113,6 +139,23 @@ rule("a quota has one meaning, or is rejected if it can never match", setQuota, 
 });
 
 const password = "a-long-password";
+const warningOfQuota: Table<(user: string) => Promise<string>> = {
+  ...others,
+  http: async (user) =>
+    (await node().http("PATCH", "/v1/quotas", { entity: { user }, values: rate })).body.warnings[0],
+  client: async (user) => (await node().client.admin.quotas.alter({ user }, rate)).warnings.join(),
+  cli: async (user) => (await node().cli(["quota", "set", `user=${user}`, "--produce", "1GB"])).err,
+};
+
+rule("a quota of an unknown user is stored with a warning", warningOfQuota, async (set) => {
+  const { users, quotas } = node().client.admin;
+  await users.setPassword("alice", password);
+  expect(await set("alcie")).toContain('did you mean "alice"');
+  expect(await quotas.list()).toEqual([{ entity: { user: "alcie" }, values: rate }]);
+  await quotas.alter({ user: "alcie" }, { producer_byte_rate: null });
+  await users.delete("alice");
+});
+
 const createUser: Table<Operation<[string]>> = {
   ...others,
   http: (name) => viaHttp("PUT", `/v1/users/${encodeURIComponent(name)}`, { password }),
@@ -183,6 +226,8 @@ const applyPlan: Table<Operation<[group: string, offsets: Plan]>> = {
 rule("a plan applies only to the offsets that it was made for", applyPlan, async (apply) => {
   const topic = await newTopic();
   const planned = { topic, partition: 0, before: null };
+  const twice = [1, 2].map((offset) => ({ ...planned, offset }));
+  expect(await apply(topic, twice)).toContain("listed with different offsets");
   expect(await apply(topic, [{ ...planned, offset: 1000 }])).toBeNull();
   expect(await apply(topic, [{ ...planned, offset: 0 }])).toContain(
     "has changed since the preview",

@@ -95,13 +95,14 @@ export function aclRoutes(gateway: Gateway) {
     )
     .delete(
       "/v1/acls",
-      async ({ session, query }) => {
+      async ({ session, query: { force, ...query } }) => {
         if (Object.keys(query).length === 0)
           throw new Problem(
             "validation",
             "the filter is empty. To delete every ACL, use patternType=Match.",
           );
-        return { items: await deleteAcls(session, [query]) };
+        const caller = session.identity.principal.slice("User:".length);
+        return { items: await deleteAcls(session, [query], { caller, force }) };
       },
       {
         detail: {
@@ -110,7 +111,15 @@ export function aclRoutes(gateway: Gateway) {
           description:
             "Deletes every ACL that matches the query parameters. List the ACLs with the same parameters first, to see which ones match.",
         },
-        query: filter,
+        query: strictObject({
+          ...filter.properties,
+          force: Type.Optional(
+            Type.Boolean({
+              description:
+                "Needed to delete the last ACL that allows Alter on the cluster, if that is the caller's.",
+            }),
+          ),
+        }),
         response: { 200: responseSchema(aclList, "The deleted ACLs."), ...problems(409, 504) },
       },
     );

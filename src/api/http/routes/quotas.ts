@@ -54,8 +54,8 @@ export function quotaRoutes(gateway: Gateway) {
     .patch(
       "/v1/quotas",
       async ({ session, body, status }) => {
-        await alterQuotas(session, body.entity, body.values);
-        return status(204, undefined);
+        const { warnings } = await alterQuotas(session, body.entity, body.values);
+        return warnings.length === 0 ? status(204, undefined) : { warnings };
       },
       {
         detail: {
@@ -74,6 +74,10 @@ export function quotaRoutes(gateway: Gateway) {
           ),
         }),
         response: {
+          200: responseSchema(
+            model("QuotaWarnings", { warnings: Type.Array(Type.String()) }),
+            "The quotas were changed, but the user has no password in the cluster.",
+          ),
           204: emptyResponse("The quotas were changed."),
           ...problems(...bodyErrors, 504),
         },
