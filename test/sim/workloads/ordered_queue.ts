@@ -1,5 +1,6 @@
 // A queue that is ordered by key (ADR 232). Its workers accept, release, reject, renew and abandon jobs,
-// and take their locks to the next leader. The jobs of one key always fail, and the log is trimmed.
+// and take their locks to the next leader. The jobs of one key always fail, and the log is trimmed. In a
+// fifth of the runs, an operator keeps turning the order off and on, and only Q10 applies from then on.
 //
 // A lock is live for its worker from the response until a lock duration after the request, unless the
 // worker has sent an outcome.
@@ -62,6 +63,7 @@ function* start(scenario: Scenario): Task {
   if (!(yield* queue.configure())) return;
   for (let i = 2 + scenario.random.below(3); i > 0; i -= 1)
     scenario.spawn("ordered queue worker", queue.work());
+  if (scenario.random.chance(200)) scenario.spawn("ordered queue operator", queue.switchOrder());
   yield* queue.verify();
 }
 
@@ -77,6 +79,7 @@ class OrderedQueue {
   #requestedLogStart = 0;
   #isProducing = true;
   #isDrained = false;
+  #hasSwitched = false;
 
   constructor(scenario: Scenario, topic: Topic) {
     this.#scenario = scenario;
@@ -113,6 +116,18 @@ class OrderedQueue {
       yield* scenario.think();
     } while (scenario.isActive);
     return false;
+  }
+
+  *switchOrder(): Task {
+    const scenario = this.#scenario;
+    const client = new Client(scenario);
+    for (yield* scenario.think(5); scenario.areOperatorsActive; yield* scenario.think(5)) {
+      const configs = [{ name: QueueConfig.order, value: scenario.random.pick(["key", "none"]) }];
+      const resources = [{ resourceType: ConfigResource.group, resourceName: groupId, configs }];
+      this.#hasSwitched = true;
+      yield* client.request(client.anyNode(), "IncrementalAlterConfigs", 1, { resources });
+      scenario.count("orderSwitches");
+    }
   }
 
   *produce(): Task {
@@ -169,7 +184,9 @@ class OrderedQueue {
       const offsets = result.acquiredRecords.flatMap(({ firstOffset, lastOffset }) =>
         Array.from({ length: lastOffset + 1 - firstOffset }, (_, i) => firstOffset + i),
       );
-      const records = recordsOf(result.records);
+      const records = recordsOf(result.records).filter(
+        ({ offset }) => !this.#hasSwitched || offsets.includes(offset),
+      );
       if (records.map(({ offset }) => offset).join() !== offsets.join())
         fail(`offsets ${offsets.join()} were acquired, but others were returned`);
       const locks = records.map(({ offset, key }) => {
@@ -192,7 +209,7 @@ class OrderedQueue {
     const scenario = this.#scenario;
     const { offset, key } = lock;
     scenario.count("orderedDeliveries");
-    if (!this.#isLive(lock)) return;
+    if (!this.#isLive(lock) || this.#hasSwitched) return;
     scenario.checkDurable(
       !this.#confirmed.has(offset),
       () => `Q8: offset ${offset} was delivered after its accept`,
