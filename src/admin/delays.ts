@@ -6,6 +6,7 @@ import { topicId } from "../base/ids.ts";
 import {
   DelayHeader,
   deliverAtMax,
+  deliverAtMin,
   everyMsMin,
   type ScheduleRule,
   validateDelayId,
@@ -90,12 +91,11 @@ function validateOptions(options: DelayOptions): string | null {
   if (timeZone !== undefined && cron === undefined) return "timeZone applies only to cron";
   if (isSchedule && id === undefined) return "a schedule needs an id, by which it can be canceled";
   if (!isSchedule && delayMs === undefined && deliverAt === undefined)
-    return "an id names a waiting record, so it needs delayMs or deliverAt";
+    return `${id === undefined ? "a delay" : "an id names a waiting record, so it"} needs delayMs or deliverAt`;
   if (delayMs !== undefined && !(delayMs >= 0)) return "delayMs must not be negative";
   if (everyMs !== undefined && !(Number.isSafeInteger(everyMs) && everyMs >= everyMsMin))
     return `everyMs must be a whole number of at least ${everyMsMin}`;
-  // Such a time is in 1973. The record would be delivered at once, so early.
-  if (deliverAt !== undefined && !(deliverAt >= 1e11))
+  if (deliverAt !== undefined && !(deliverAt >= deliverAtMin))
     return "deliverAt must be in milliseconds since 1970, not in seconds";
   return id === undefined ? null : validateId(id);
 }

@@ -40,6 +40,8 @@ export type TopicId = Branded<string, "TopicId">;
  * the lower ones.
  */
 export const keyedProducerIdMin = 2 ** 52;
+/** The outbox of a delay topic takes its producer ids from here up to `keyedProducerIdMin` (ADR 239). */
+export const outboxProducerIdMin = 2 ** 51;
 /** The sequence of such a batch if added partitions cannot move it, so that no leader fences it (ADR 163). */
 export const fixedPartitionSequence = 0;
 /** A client that chose such an id could block the key of another principal. */

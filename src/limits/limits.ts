@@ -47,6 +47,8 @@ export const topicNameMax = 249;
 export const producersPerPartitionMax = 400_000;
 /** Batches remembered per producer and partition (Kafka keeps 5). */
 export const batchesPerProducerMax = 5;
+/** Outbox producers per partition that never expire. Each leadership of the delay topic adds one. */
+export const outboxProducersKeptMax = 16;
 /** Rejected batches that a node remembers, so that their producers' later ones wait for the retry. */
 export const rejectedBatchesMax = 65_536;
 /** Aborted transactions that a leader indexes per partition. Older ones are read from the log. */

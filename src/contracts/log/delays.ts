@@ -43,6 +43,8 @@ export const DelayHeader = {
 } as const;
 
 const delayIdBytesMax = 256;
+/** In 1973. A lower number is a time in seconds, whose record would be delivered at once, so early. */
+export const deliverAtMin = 1e11;
 /** The last millisecond of the year 9999. */
 export const deliverAtMax = 253_402_300_799_999;
 /** A shorter interval would keep a node busy with one schedule. */

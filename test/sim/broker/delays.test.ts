@@ -83,6 +83,27 @@ test("delays: a step is delivered only after it has committed", () => {
   expect(delivered(cluster)).toEqual([due]);
 });
 
+test("delays: an outbox record is recognized after an outage of days", () => {
+  const cluster = start();
+  const due = cluster.wall + 100;
+  send(cluster, DelayHeader.deliverAt, due);
+  // Only the next tick would write the outbox record's tombstone.
+  while (delivered(cluster).length === 0) cluster.tick(1);
+  cluster.kill(1);
+  cluster.tick(3 * 86_400_000, 86_400_000);
+  failOver(cluster);
+  expect(delivered(cluster)).toEqual([due]);
+});
+
+test("delays: a due time in seconds is rejected", () => {
+  const cluster = start();
+  const batch = batchWith(DelayHeader.deliverAt, Math.floor(cluster.wall / 1000) + 3600);
+  expect(produceBatch(cluster.node(1), batch, { name })).toMatchObject({
+    errorCode: ErrorCode.INVALID_RECORD,
+    errorMessage: expect.stringContaining("not in seconds"),
+  });
+});
+
 test("delays: a leader that is cut off confirms no cancel", () => {
   const cluster = start();
   const due = cluster.wall + 500;

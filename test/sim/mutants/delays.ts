@@ -74,6 +74,13 @@ export const scriptedDelayBugs: readonly ScriptedBug[] = [
     test: [tests, "a step is delivered only after it has committed"],
   },
   {
+    name: "delay-outbox-producer-expires",
+    description: "a target forgets the outbox's producer during a long outage",
+    edits: [["src/core/partition/producers/producers.ts", " || outboxes.includes(row)", ""]],
+    violation: /toEqual/,
+    test: [tests, "an outbox record is recognized after an outage of days"],
+  },
+  {
     name: "delay-cancel-confirmed-before-commit",
     description: "a cancel returns before its tombstone has committed",
     edits: [

@@ -8,6 +8,7 @@ import { Attribute, type BatchRejection, Codec } from "../../../contracts/log/ba
 import {
   DelayHeader,
   deliverAtMax,
+  deliverAtMin,
   type ScheduleRule,
   validateDelayId,
 } from "../../../contracts/log/delays.ts";
@@ -97,6 +98,8 @@ function validateRecord(target: Topic, record: Unwrapped, hasValue: boolean): st
       : "a delayed record needs a value, because a null value cancels its ID";
   if (deliverAt === null ? schedule === null : !(deliverAt <= deliverAtMax))
     return `the header ${DelayHeader.deliverAt} must have the due time as decimal text, in milliseconds since 1970`;
+  if (deliverAt !== null && deliverAt < deliverAtMin)
+    return `the header ${DelayHeader.deliverAt} must be in milliseconds since 1970, not in seconds`;
   if (key === null && target.compacts)
     return `topic ${target.name} is compacted, so a record needs a key, in the header ${DelayHeader.key}`;
   if (partition === null) return null;

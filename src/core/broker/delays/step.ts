@@ -2,6 +2,7 @@
 // a tombstone for each of them, or its next occurrence if it is a schedule, and an outbox record for each
 // target partition. A batch commits whole, so a record is always either waiting or in the outbox.
 
+import { outboxProducerIdMin } from "../../../base/ids.ts";
 import type { Random } from "../../../base/random.ts";
 import type { Effects } from "../../../contracts/host/node_contract.ts";
 import { DelayHeader } from "../../../contracts/log/delays.ts";
@@ -118,7 +119,7 @@ export class StepBuilder {
   #producerOf(partition: number): { readonly id: number; sequence: number } {
     const known = this.#producers.get(partition);
     if (known !== undefined && known.sequence < sequenceMax) return known;
-    const id = 2 ** 51 + this.#random.below(2 ** 19) * 2 ** 32 + this.#random.uint32();
+    const id = outboxProducerIdMin + this.#random.below(2 ** 19) * 2 ** 32 + this.#random.uint32();
     const producer = { id, sequence: 0 };
     this.#producers.set(partition, producer);
     return producer;

@@ -68,12 +68,13 @@ export class ProducerRows {
 
   /** Returns the producer's cell, or `noCell`. */
   find(id: number): number {
-    const position = this.#positionOf(id);
+    const position = this.positionOf(id);
     const row = position < this.count ? this.rowAt(position) : noCell;
     return row !== noCell && this.wide(row, Wide.id) === id ? row : noCell;
   }
 
-  #positionOf(id: number): number {
+  /** Of the first producer with this id or a higher one. */
+  positionOf(id: number): number {
     let low = 0;
     let high = this.count;
     while (low < high) {
@@ -91,7 +92,7 @@ export class ProducerRows {
       index.set(this.#index);
       this.#index = index;
     }
-    const position = this.#positionOf(id);
+    const position = this.positionOf(id);
     const row = this.allocate();
     this.setWide(row, Wide.id, id);
     this.#index.copyWithin(position + 1, position, this.count);
@@ -103,7 +104,7 @@ export class ProducerRows {
 
   /** Removes a producer whose batches have been freed. */
   remove(row: number): void {
-    const position = this.#positionOf(this.wide(row, Wide.id));
+    const position = this.positionOf(this.wide(row, Wide.id));
     this.#index.copyWithin(position, position + 1, this.count);
     this.count -= 1;
     this.movedCount += this.count - position;

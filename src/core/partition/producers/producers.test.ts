@@ -1,10 +1,11 @@
 import { describe, expect, spyOn, test } from "bun:test";
 import fc from "fast-check";
-import { keyedProducerIdMin } from "../../../base/ids.ts";
+import { keyedProducerIdMin, outboxProducerIdMin } from "../../../base/ids.ts";
 import {
   batchBytesMax,
   keyedProducersPerPartitionMax,
   batchesPerProducerMax,
+  outboxProducersKeptMax,
 } from "../../../limits/limits.ts";
 import { run, Signal } from "../../../base/steps.ts";
 import { cellBytes, ProducerRows, rowBytes } from "./producer_rows.ts";
@@ -120,6 +121,16 @@ describe("partition: idempotent producers", () => {
     expect([table.evictKey(Infinity), table.evictKey(Infinity)]).toEqual([true, false]);
     add(3);
     expect([table.evictKey(Infinity), table.count]).toEqual([true, 0]);
+  });
+
+  test("only the newest outbox producers outlast the expiry", () => {
+    const table = new ProducerTable();
+    const ids = Array.from({ length: 20 }, (_, i) => outboxProducerIdMin + ((7 * i) % 20));
+    for (const [offset, id] of [...ids, 1, keyedProducerIdMin].entries())
+      table.recordBatch(id, 0, 0, 1, offset, 0, 100);
+    table.expire(200);
+    expect(table.count).toBe(outboxProducersKeptMax);
+    expect(ids.filter((id) => table.has(id))).toEqual(ids.slice(-outboxProducersKeptMax));
   });
 
   test("idle producers expire", () => {

@@ -21,13 +21,14 @@
 
 import { elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
-import { keyedProducerIdMin } from "../../../base/ids.ts";
+import { keyedProducerIdMin, outboxProducerIdMin } from "../../../base/ids.ts";
 import {
   abortedPerPartitionMax,
   stagingBytes,
   idempotencyKeyMsMin,
   keyedProducersPerPartitionMax,
   batchesPerProducerMax,
+  outboxProducersKeptMax,
   producersPerPartitionMax,
   producerSnapshotIntervalRatio,
 } from "../../../limits/limits.ts";
@@ -501,17 +502,29 @@ export class ProducerTable {
   expire(wall: number): void {
     const rows = this.#rows;
     const kept: number[] = [];
+    const outboxes = this.#newestOutboxRows();
     if (this.#skipped !== null && this.#skipped.wall < wall) this.#skipped = null;
     this.#oldest = null;
     for (let position = 0; position < rows.count; position += 1) {
       const row = rows.rowAt(position);
-      const isActive = rows.wide(row, Wide.lastSeen) >= wall;
+      const isActive = rows.wide(row, Wide.lastSeen) >= wall || outboxes.includes(row);
       if (isActive || this.isInTransaction(rows.wide(row, Wide.id))) kept.push(row);
       else this.#release(row);
     }
     // Evicted keys and the batches of older epochs leave free cells, which no owner is charged for.
     if (kept.length < rows.count || rows.isSparse(rows.count + this.#batchCount))
       this.#rows = rows.copy(kept);
+  }
+
+  /** A client gives up on a batch within minutes, but an outbox resends it after an outage of any length. */
+  #newestOutboxRows(): number[] {
+    const rows = this.#rows;
+    const found: number[] = [];
+    const end = rows.positionOf(keyedProducerIdMin);
+    for (let position = rows.positionOf(outboxProducerIdMin); position < end; position += 1)
+      if (rows.linkOf(rows.rowAt(position)) !== noCell) found.push(rows.rowAt(position));
+    const offsetOf = (row: number) => rows.wide(rows.linkOf(row), Wide.baseOffset);
+    return found.sort((a, b) => offsetOf(b) - offsetOf(a)).slice(0, outboxProducersKeptMax);
   }
 
   get snapshotBytesMax(): number {
