@@ -142,4 +142,12 @@ test("defaults: a retry over HTTP keeps a delayed record's ID, and a cancel's re
   const metrics = await (await fetch(`${node().base}/metrics`)).text();
   expect(metrics).toContain(`pyralog_delayed_records{topic="${topic}"} 1`);
   expect(metrics).toContain(`pyralog_delayed_lateness_seconds{topic="${topic}"} 0`);
+  // With another ID, the same key is not a retry.
+  const other = pathOf(topic, `delayed/${body.delayed[0].id}`);
+  expect((await node().http("DELETE", other, undefined, headers)).body.canceled).toBe(true);
+  expect((await node().client.topic(topic).delays()).count).toBe(0);
+  const listed = async (query: string) =>
+    JSON.stringify((await node().http("GET", `/v1/topics${query}`)).body);
+  expect(await listed("")).not.toContain("__delayed.");
+  expect(await listed("?internal=true")).toContain(`__delayed.${topic}`);
 });

@@ -87,6 +87,16 @@ test("consumer groups: a regex follows created and deleted topics, over several 
   ]);
 });
 
+test("consumer groups: a regex matches no delay topic", () => {
+  const node = start();
+  create(node, [{ name: "__delayed.t", numPartitions: 1 }]);
+  heartbeat(node, "a", { subscribedTopicNames: [], subscribedTopicRegex: ".*t" });
+  for (let tick = 0; tick < 20; tick += 1) node.tick(10);
+  const assigned = heartbeat(node, "a").assignment?.topicPartitions.map(({ topicId }) => topicId);
+  expect(assigned).toEqual([idOf(node, "t")]);
+  expect(node.image.topicByName("__delayed.t")).toBeDefined();
+});
+
 test("consumer groups: offsets stay while subscribed, then expire with the group", () => {
   const node = start({
     "offsets.retention.minutes": "1",

@@ -100,7 +100,7 @@ async function cancel(session: Session, params: Params, idempotencyKey: string |
     idempotencyKey === null
       ? undefined
       : new Bun.CryptoHasher("sha256")
-          .update(JSON.stringify([session.caller.principal, idempotencyKey]))
+          .update(JSON.stringify([session.caller.principal, params.id, idempotencyKey]))
           .digest()
           .toString("base64url", 0, 16);
   const [canceled = false] = await cancelDelayed(session, params.topic, [params.id], token);

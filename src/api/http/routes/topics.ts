@@ -260,7 +260,7 @@ function toListing(topic: Topic): Static<typeof topicListing> {
     name: topic.name,
     id: topic.id,
     partitions: topic.slots.length,
-    internal: topic.internal,
+    internal: topic.isUnlisted,
   };
 }
 
@@ -358,7 +358,7 @@ export function topicRoutes(gateway: Gateway) {
     .get(
       "/v1/topics",
       async ({ session, query }) => {
-        const isWanted = (topic: Topic): boolean => query.internal === true || !topic.internal;
+        const isWanted = (topic: Topic): boolean => query.internal === true || !topic.isUnlisted;
         const topics = await listTopics(session, { limit: httpPageMax, ...query, isWanted });
         const page = paginate(topics, (topic) => topic.name, query);
         const statsOf = await topicStatsOf(session, page.items, query);

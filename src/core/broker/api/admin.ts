@@ -149,9 +149,7 @@ export function describeTopic(
   topicAuthorizedOperations: number,
   slots = topic.slots,
 ) {
-  const { name, id: topicId } = topic;
-  // Clients leave internal topics out of listings and of subscriptions by pattern.
-  const isInternal = topic.internal || topic.delayTarget !== null;
+  const { name, id: topicId, isUnlisted: isInternal } = topic;
   const partitions = Array.from(slots, (slot) => describePartition(image, statuses, slot as Slot)); // proof: the image stores only valid slots
   const errorCode = ErrorCode.NONE;
   return { errorCode, name, topicId, isInternal, partitions, topicAuthorizedOperations };

@@ -2,6 +2,7 @@
 // a large cluster nor an expensive pattern holds up the data thread.
 
 import { assert } from "../../../base/assert.ts";
+import { targetOf } from "../../../contracts/log/delays.ts";
 import { FairQueue } from "../../../limits/fair_queue.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
 import { filterByRegex } from "../../../text/regex.ts";
@@ -105,7 +106,9 @@ export class RegexResolver {
     const names = this.#cluster.topicNames();
     const matches = yield* filterByRegex(regex, names);
     // A version with other limits may have accepted the regex.
-    return typeof matches === "string" ? [] : names.filter((name) => matches.has(name));
+    if (typeof matches === "string") return [];
+    // The group would read the records of a delay topic before they are due.
+    return names.filter((name) => matches.has(name) && targetOf(name) === null);
   }
 }
 

@@ -152,6 +152,10 @@ export class Topic {
     };
   }
   /** Whether each key has one partition, and the partition count is fixed (ADR 236). */
+  /** Whether clients are told that it is internal, so that they leave it out of their listings. */
+  get isUnlisted(): boolean {
+    return this.internal || this.delayTarget !== null;
+  }
   get isKeyed(): boolean {
     return this.configs.isKeyed;
   }
