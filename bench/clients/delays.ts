@@ -1,10 +1,10 @@
 // `bun run bench:delays`: delayed jobs of about 100 bytes from a process on Node, on one Pyralog node and
-// on BullMQ with one Redis. Both sync every write to disk. `--limits` measures only Pyralog: the memory
-// for ten times as many waiting jobs, and the pause after a crash in a cluster of three.
+// on BullMQ with one Redis. Both sync every write to disk. `--memory` and `--crash` measure only Pyralog.
 
+import { strictEqual } from "node:assert";
 import { join } from "node:path";
 import { Command } from "commander";
-import { Client } from "../../src/client/client.ts";
+import { Client, type Queue } from "../../src/client/client.ts";
 import { delayTopicOf } from "../../src/contracts/log/delays.ts";
 import { exitOnSignals } from "../../test/harness/process/child.ts";
 import { peakRssBytes } from "../../test/harness/process/proc.ts";
@@ -14,13 +14,15 @@ import { until } from "../../test/harness/until.ts";
 import { median } from "../harness/stats.ts";
 import { startQueueSystems } from "./queue_systems.ts";
 
-const { rounds, jobs, limits } = new Command("bun run bench:delays")
+const { rounds, jobs, memory, crash } = new Command("bun run bench:delays")
   .option("--rounds <count>", "runs of each system, of which the median counts", Number, 3)
   .option("--jobs <count>", "jobs that are due at once", Number, 1_000_000)
-  .option("--limits", "measure the memory and a crash instead")
+  .option("--memory", "instead, fill a node with 1 GB until it rejects jobs, and restart it")
+  .option("--crash", "instead, measure the pause after a crash in a cluster of three")
   .parse()
-  .opts<{ rounds: number; jobs: number; limits?: true }>();
+  .opts<{ rounds: number; jobs: number; memory?: true; crash?: true }>();
 const dayMs = 86_400_000;
+const megabytesOf = (pid: number): number => Math.round(peakRssBytes(pid) / 1e6);
 
 async function compare(): Promise<void> {
   await using peers = await startQueueSystems(join(import.meta.dir, "delays.mjs"));
@@ -31,40 +33,61 @@ async function compare(): Promise<void> {
         Number(await peers.run(target, { name: `${name}-${round}`, mode, jobs: count, dueAt }));
       const note = (title: string, figure: number) =>
         figures.getOrInsert(`${title}, ${target.system}`, []).push(figure);
-      note("p99 of lateness at 1,000 jobs/s, in ms", await run("steady", "lateness", 8000));
+      note(
+        "p99 of lateness at 1,000 jobs/s, in ms",
+        await run("steady", "lateness", Math.ceil(jobs / 50)),
+      );
       // A trial tells how far away the due time must be for all jobs to be added before it.
       const trialRate = await run("trial", "add", Math.ceil(jobs / 20), Date.now() + dayMs);
-      const dueAt = Math.ceil(Date.now() + (1300 * jobs) / trialRate + 2000);
+      const dueAt = Math.ceil(Date.now() + (1500 * jobs) / trialRate + 2000);
       note("jobs added per second", await run("burst", "add", jobs, dueAt));
+      note("peak memory of the server, in MB", megabytesOf(target.pid));
       note("due jobs run per second", await run("burst", "work", jobs, dueAt));
     }
   for (const [title, all] of [...figures].sort(([a], [b]) => a.localeCompare(b)))
     console.log(`${title}: ${median(all).toFixed(0)} (${all.map(Math.round).join(", ")})`);
 }
 
-async function fill(client: Client, count: number) {
-  const queue = client.queue<{ text: string }>("waiting");
-  await queue.declare();
-  const value = { text: "x".repeat(89) };
-  for (let sent = 0; sent < count; sent += 10_000)
+/** Sends up to `count` jobs for tomorrow. Returns how many were accepted, and the first rejection. */
+async function fill(queue: Queue<string>, count: number) {
+  const value = "x".repeat(98);
+  let accepted = 0;
+  let rejection = null as Error | null;
+  while (accepted < count && rejection === null)
     await Promise.all(
-      Array.from({ length: 10_000 }, (_, i) => queue.send(value, { delayMs: dayMs + sent + i })),
+      Array.from({ length: Math.min(10_000, count - accepted) }, (_, i) =>
+        queue.send(value, { delayMs: dayMs + i }).then(
+          () => (accepted += 1),
+          (error: Error) => (rejection ??= error),
+        ),
+      ),
     );
-  return queue;
+  return { accepted, rejection };
 }
 
 async function measureMemory(): Promise<void> {
-  const server = await Server.start({ node: { "server.memory_limit": "1GB" } });
-  try {
-    await using client = new Client({ bootstrap: [server.address] });
-    const { count } = await (await fill(client, 10 * jobs)).delays();
-    const peak = (peakRssBytes(server.pid) / 1e6).toFixed(0);
-    console.log(
-      `${count} waiting jobs on a node with a limit of 1 GB: at most ${peak} MB resident`,
-    );
-  } finally {
-    await server.dispose();
+  await using cleanup = new AsyncDisposableStack();
+  const started = await Server.start({ node: { "server.memory_limit": "1GB" } });
+  const server = cleanup.adopt(started, (each) => each.dispose());
+  const client = cleanup.use(new Client({ bootstrap: [server.address], retryMs: 120_000 }));
+  const queue = client.queue<string>("waiting");
+  await queue.declare();
+  let accepted = 0;
+  const report = async (title: string) => {
+    const { count } = await queue.delays();
+    strictEqual(count, accepted, "the waiting jobs are those that were accepted");
+    console.log(`${title}: ${count} waiting jobs, at most ${megabytesOf(server.pid)} MB resident`);
+  };
+  for (const count of [10_000_000, Infinity]) {
+    const { accepted: added, rejection } = await fill(queue, count);
+    accepted += added;
+    await report(rejection === null ? "a node with a limit of 1 GB" : rejection.message);
   }
+  await server.kill9();
+  const killedAt = performance.now();
+  await server.start();
+  await queue.delays();
+  await report(`${((performance.now() - killedAt) / 1000).toFixed(1)} s after a kill`);
 }
 
 async function measureCrash(): Promise<void> {
@@ -74,8 +97,10 @@ async function measureCrash(): Promise<void> {
   );
   const bootstrap = Array.from(cluster.servers.values(), ({ address }) => address);
   const client = cleanup.use(new Client({ bootstrap }));
-  const queue = await fill(client, jobs);
-  await queue.schedule({ text: "tick" }, { id: "tick", everyMs: 100 });
+  const queue = client.queue<string>("waiting");
+  await queue.declare();
+  strictEqual((await fill(queue, jobs)).rejection, null);
+  await queue.schedule("tick", { id: "tick", everyMs: 100 });
   let times: number[] = [];
   void queue.work(() => void times.push(performance.now()));
   const pauses = [];
@@ -95,5 +120,6 @@ async function measureCrash(): Promise<void> {
 }
 
 exitOnSignals();
-if (limits) await measureMemory().then(measureCrash);
-else await compare();
+if (memory) await measureMemory();
+if (crash) await measureCrash();
+if (!memory && !crash) await compare();
