@@ -48,6 +48,8 @@ export interface SharedDelays {
 /** Steps are pipelined, so that a record which becomes due does not wait for the previous commit. */
 const stepsInFlightMax = 4;
 const readRetryMs = 250;
+/** Deliveries wait for the load, which a full window would make twice as slow. A refill follows it. */
+const loadWindowBytesMax = 4 * 1024 * 1024;
 
 export class DelayPartition {
   readonly slot: Slot;
@@ -132,7 +134,8 @@ export class DelayPartition {
   }
 
   #account(): void {
-    this.state.window.trim(this.#shared.windowBytes);
+    const { windowBytes } = this.#shared;
+    this.state.window.trim(this.isLoaded ? windowBytes : Math.min(windowBytes, loadWindowBytesMax));
     this.#memory.resize(this.state.memoryBytes);
   }
 
