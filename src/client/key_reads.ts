@@ -27,7 +27,7 @@ export async function readKey<T>(
   { key: given, signal }: ReadOptions,
 ): Promise<KeyHistory<T>> {
   const bytes = Buffer.from(given);
-  const { records: found, next, ...log } = await scanKey(network, topic, bytes, { signal });
+  const { records: found, next, ...log } = await scanKey(network, topic, bytes, signal);
   const records: KeyHistory<T>["records"] = [];
   for (const { partition, record: raw } of found) {
     const attempt = new Attempt({ topic, partition }, raw, 1);

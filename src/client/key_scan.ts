@@ -5,7 +5,7 @@ import { ErrorCode } from "../base/error_code.ts";
 import { type TopicId, topicId as asTopicId } from "../base/ids.ts";
 import { apis } from "../wire/apis.ts";
 import { buildFetchRequest } from "../wire/fetch_request.ts";
-import { BatchFilter, defaultIsolation, type Isolation } from "../wire/markers.ts";
+import { BatchFilter } from "../wire/markers.ts";
 import { partitionOfKey } from "../wire/murmur2.ts";
 import type { Connection } from "./connection.ts";
 import { KafkaError } from "./errors.ts";
@@ -13,17 +13,8 @@ import { recordsOf } from "./fetched_batch.ts";
 import { FetchedPartition } from "./fetched_partition.ts";
 import type { Network } from "./network.ts";
 import { atLeader } from "./offsets.ts";
-import type { ConsumedRecord } from "./records.ts";
+import { type ConsumedRecord, copyBytes, copyHeaders } from "./records.ts";
 import { check } from "./responses.ts";
-
-export interface KeyScanOptions {
-  /** An offset of the key's partition. Only that partition is then read. */
-  readonly from?: number | undefined;
-  readonly isolation?: Isolation | undefined;
-  /** The scan of a partition ends with this many records. */
-  readonly limit?: number | undefined;
-  readonly signal?: AbortSignal | undefined;
-}
 
 export interface ScannedKey {
   /** In offset order. Those that other partitions got before the topic was keyed come first. */
@@ -32,8 +23,6 @@ export interface ScannedKey {
   readonly partition: number;
   /** The offset of that partition up to which it was read. */
   readonly next: number;
-  /** Of that partition. If it is above `from`, retention may have deleted records of the key. */
-  readonly logStart: number;
   readonly topicId: TopicId;
   /** Of the last batch that was read from that partition, or -1. */
   readonly leaderEpoch: number;
@@ -45,24 +34,24 @@ const scanBytes = 8 * 1024 * 1024;
 /** The topic has grown, or its name belongs to another topic by now. */
 class TopicReplaced extends Error {}
 
-/** @throws KafkaError OFFSET_OUT_OF_RANGE if `from` is beyond the end of the log. */
+/** Returns the committed records of the key. */
 export async function scanKey(
   network: Network,
   name: string,
   key: Uint8Array,
-  options: KeyScanOptions = {},
+  signal?: AbortSignal,
 ): Promise<ScannedKey> {
   const { partitions, ...topic } = await network.topic(name);
   const topicId = asTopicId(topic.topicId);
   const scan = async (partition: number): Promise<PartitionScan> => {
     const id = { topic: name, topicId, partition };
-    return new PartitionScan(network, new FetchedPartition(id, "earliest", 0), key, options).run();
+    return new PartitionScan(network, new FetchedPartition(id, "earliest", 0), key).run(signal);
   };
   try {
     const partition = partitionOfKey(key, partitions.length);
     const own = await scan(partition);
     const others: PartitionScan[] = [];
-    if (options.from === undefined && !own.wasAlwaysKeyed) {
+    if (!own.wasAlwaysKeyed) {
       // Cached metadata could lack partitions that have the key.
       const [current] = (await network.cluster([name])).topics;
       if (current?.partitions.length !== partitions.length) {
@@ -72,11 +61,11 @@ export async function scanKey(
       for (const other of partitions.keys())
         if (other !== partition) others.push(await scan(other));
     }
-    const { position: next, logStart } = own.source;
+    const next = own.source.position;
     const records = [...others, own].flatMap((each) => each.records);
-    return { records, partition, next, logStart, topicId, leaderEpoch: own.leaderEpoch };
+    return { records, partition, next, topicId, leaderEpoch: own.leaderEpoch };
   } catch (error) {
-    if (error instanceof TopicReplaced) return scanKey(network, name, key, options);
+    if (error instanceof TopicReplaced) return scanKey(network, name, key, signal);
     throw error;
   }
 }
@@ -89,35 +78,23 @@ class PartitionScan {
   leaderEpoch = -1;
   readonly #network: Network;
   readonly #key: Uint8Array;
-  readonly #options: KeyScanOptions;
 
-  constructor(
-    network: Network,
-    source: FetchedPartition,
-    key: Uint8Array,
-    options: KeyScanOptions,
-  ) {
+  constructor(network: Network, source: FetchedPartition, key: Uint8Array) {
     this.#network = network;
     this.source = source;
     this.#key = key;
-    this.#options = options;
-    source.position = options.from ?? 0;
+    source.position = 0;
   }
 
   /** Reads up to the end that the partition has at the first response. */
-  async run(): Promise<this> {
+  async run(signal: AbortSignal | undefined): Promise<this> {
     const { source, records } = this;
-    const { limit = Infinity, signal } = this.#options;
     while (!source.hasEnded) {
       signal?.throwIfAborted();
       await atLeader(this.#network, source, (leader) => this.#fetch(leader), "fetch");
-      for (const batch of source.batches.splice(0)) {
-        for (const record of recordsOf(batch, this.#key)) {
-          if (records.push({ partition: source.partition, record }) < limit) continue;
-          source.position = record.offset + 1;
-          return this;
-        }
-      }
+      for (const batch of source.batches.splice(0))
+        for (const record of recordsOf(batch, this.#key))
+          records.push({ partition: source.partition, record: detach(record) });
     }
     return this;
   }
@@ -125,26 +102,25 @@ class PartitionScan {
   async #fetch(leader: Connection): Promise<void> {
     const { source } = this;
     const { topic: name, position, key: subject } = source;
-    const { isolation = defaultIsolation } = this.#options;
     const id = asTopicId((await this.#network.topic(name)).topicId);
     if (id !== source.topicId) throw new TopicReplaced();
     const request = buildFetchRequest([{ name, id, partitions: [source] }], {
-      ...{ maxWaitMs: 0, maxBytes: scanBytes },
-      ...{ isolation, key: this.#key },
+      maxWaitMs: 0,
+      maxBytes: scanBytes,
+      isolation: "read_committed",
+      key: this.#key,
     });
     const response = await leader.request(apis.Fetch, leader.versionOf(apis.Fetch, 13), request);
     check(response.errorCode, subject);
     const result = response.responses[0]?.partitions[0];
     const { errorCode = ErrorCode.NONE, logStartOffset = -1 } = result ?? {};
-    source.logStart = logStartOffset;
     if (errorCode === ErrorCode.OFFSET_OUT_OF_RANGE && position < logStartOffset)
       return void (source.position = logStartOffset);
     if (errorCode === ErrorCode.CORRUPT_MESSAGE)
       throw new KafkaError(errorCode, subject, `offset ${position} cannot be read`, false);
     check(errorCode, subject);
-    const end = result?.[isolation === "read_committed" ? "lastStableOffset" : "highWatermark"];
-    if (result !== undefined && end !== undefined && end >= 0) {
-      source.end ??= end;
+    if (result !== undefined && result.lastStableOffset >= 0) {
+      source.end ??= result.lastStableOffset;
       this.wasAlwaysKeyed = response.wasAlwaysKeyed;
       const filter = new BatchFilter(result.abortedTransactions);
       if (result.records !== null)
@@ -154,4 +130,15 @@ class PartitionScan {
     if (source.position === position && !source.hasEnded)
       throw new KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE, subject);
   }
+}
+
+/** A decoded record is a view of its whole batch, so a key's records would keep much of its partition in memory. */
+function detach({ offset, timestamp, key, value, headers }: ConsumedRecord): ConsumedRecord {
+  return {
+    offset,
+    timestamp,
+    key: copyBytes(key),
+    value: copyBytes(value),
+    headers: copyHeaders(headers),
+  };
 }

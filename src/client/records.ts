@@ -119,10 +119,17 @@ export function headersOf(headers: NonNullable<OutgoingRecord["headers"]>): Reco
 
 /** Returns `record`, which is `newRecord(source)`, without references to the caller's buffers. */
 export function copyRecord(record: NewRecord, source: OutgoingRecord): NewRecord {
-  const copy = (bytes: Uint8Array | null) => bytes && new Uint8Array(bytes);
-  const key = typeof source.key === "string" ? record.key : copy(record.key);
-  const value = typeof source.value === "string" ? record.value : copy(record.value);
+  const key = typeof source.key === "string" ? record.key : copyBytes(record.key);
+  const value = typeof source.value === "string" ? record.value : copyBytes(record.value);
   const { timestamp } = record;
-  const headers = record.headers?.map((each) => ({ key: each.key, value: copy(each.value) }));
+  const headers = record.headers && copyHeaders(record.headers);
   return headers === undefined ? { key, value, timestamp } : { key, value, timestamp, headers };
+}
+
+export function copyBytes(bytes: Uint8Array | null): Uint8Array | null {
+  return bytes && new Uint8Array(bytes);
+}
+
+export function copyHeaders(headers: readonly RecordHeader[]): RecordHeader[] {
+  return headers.map(({ key, value }) => ({ key, value: copyBytes(value) }));
 }

@@ -228,7 +228,7 @@ abstract class Destination<T, Input> {
    */
   async read(options: ReadOptions): Promise<KeyHistory<T>> {
     checkOptions("read", options, { key: keyRule, signal: workerRules.signal }, ["key"]);
-    return readKey(this.host.network, this.name, this.codec, options);
+    return readKey(this.host.network, this.name, this.codec, options).catch(explainUnknownTopic);
   }
 
   /**
@@ -249,15 +249,14 @@ abstract class Destination<T, Input> {
         ? producer.send(record)
         : conditional.send(record, ifVersion));
     } catch (error) {
-      if (!(error instanceof KafkaError && isUnknownTopic(error))) throw error;
-      throw new KafkaError(
-        error.code,
-        error.subject,
-        "does not exist; call declare() first",
-        false,
-      );
+      return explainUnknownTopic(error);
     }
   }
+}
+
+function explainUnknownTopic(error: unknown): never {
+  if (!(error instanceof KafkaError && isUnknownTopic(error))) throw error;
+  throw new KafkaError(error.code, error.subject, "does not exist; call declare() first", false);
 }
 
 /**

@@ -59,9 +59,9 @@ export class Gateway {
   readonly version: string;
   readonly authorizer: Authorizer;
   readonly clusterId: () => string;
-  /** Only for choosing the node that a request goes to. */
   /** -1 if the topic has been deleted. */
   readonly leaderEpochOf: (topic: Topic, partition: number) => number;
+  /** Only for choosing the node that a request goes to. */
   readonly leaderOf: (slot: Slot) => NodeId;
   readonly nodeId: NodeId;
   readonly audit: AuditLog;
