@@ -48,8 +48,8 @@ async function readOverHttp(name: string, query = "") {
   return { ...body, values: body.records.map(({ value }: { value: unknown }) => value) };
 }
 
-async function readWithClient(name: string, options = {}) {
-  const found = await scanKey(network, name, key, options);
+async function readWithClient(name: string) {
+  const found = await scanKey(network, name, key);
   const values = found.records.map(({ record }) => Number(Buffer.from(record.value ?? [])));
   return { ...found, values };
 }
@@ -76,10 +76,16 @@ test.each(["none", "gzip"] as const)(
     const rest = await readOverHttp(topic, `&from=${first.next}`);
     expect([...first.values, ...rest.values]).toEqual(page.values);
 
-    expect(await readWithClient(topic)).toMatchObject({ values, partition, next, logStart: 0 });
-    const head = await readWithClient(topic, { limit: 20 });
-    const tail = await readWithClient(topic, { from: head.next });
-    expect([head.values, tail.values]).toEqual([values.slice(0, 20), values.slice(20)]);
+    const found = await readWithClient(topic);
+    expect(found).toMatchObject({ values, partition, next });
+    // The records must not keep their batches in memory.
+    expect(found.records.map(({ record }) => record.value?.buffer.byteLength)).toEqual(
+      values.map(() => 4000),
+    );
+
+    const { body } = await send(`${node.base()}/v1/topics/${topic}/search`, "POST", { key: "k7" });
+    expect(body.lookup).toEqual({ partitioner: "murmur2", partition, otherPartitions: [] });
+    expect(body.records).toHaveLength(values.length);
   },
 );
 
@@ -129,11 +135,10 @@ test("key reads: the client starts at the log start, and follows a topic that wa
   await create("again", 1, keyed);
   for (const value of [1, 2]) await write("again", value);
   await client.admin.deleteRecords("again", 0, 1);
-  expect(await readWithClient("again")).toMatchObject({ values: [2], next: 2, logStart: 1 });
-  expect(await rejectionOf(readWithClient("again", { from: 3 }))).toMatchObject({
-    codeName: "OFFSET_OUT_OF_RANGE",
-  });
+  expect(await readWithClient("again")).toMatchObject({ values: [2], next: 2 });
   await client.admin.deleteTopic("again");
+  const missing = await rejectionOf(client.topic("again").read({ key }));
+  expect(String(missing)).toContain("call declare() first");
   await create("again", 7, keyed);
   await write("again", 3);
   expect((await readWithClient("again")).values).toEqual([3]);

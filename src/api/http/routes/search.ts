@@ -179,11 +179,13 @@ async function planLookup(
 ) {
   const hasSchema = text !== undefined && (await hasKeySchema(session, topic));
   const isDecoded = text !== undefined && (hasSchema || keyFormat === "schema");
+  const used = partitioner === "common" && topic.wasAlwaysKeyed ? "murmur2" : partitioner;
   // A producer hashes the encoded key, which the text does not determine.
-  const readsAll = partitioner === "any" || (hasSchema && partitioner === "common");
+  const readsAll = used === "any" || (hasSchema && partitioner === "common");
   const isLookup = key !== undefined && partition === undefined && !readsAll;
   return {
-    keyed: isLookup ? partitionsFor(key, partitioner, topic) : [],
+    partitioner: used,
+    keyed: isLookup ? partitionsFor(key, used, topic) : [],
     decodedKeys: isDecoded ? decodedFormsOf(text) : undefined,
   };
 }
@@ -217,11 +219,11 @@ async function resolveRanges(
 }
 
 async function search(session: Session, name: string, body: SearchRequest, signal: AbortSignal) {
-  const { partitioner = "common", order = "any", limit = 100, timeoutMs = 10_000 } = body;
+  const { order = "any", limit = 100, timeoutMs = 10_000 } = body;
   const { text, headers, expression, keyFormat, valueFormat, isolation } = body;
   const topic = session.topic(name);
   const key = keyOf(body);
-  const { keyed, decodedKeys } = await planLookup(session, topic, key, body);
+  const { partitioner, keyed, decodedKeys } = await planLookup(session, topic, key, body);
   const [first, ...otherPartitions] = keyed;
   const { ranges, blocked } =
     body.ranges === undefined
