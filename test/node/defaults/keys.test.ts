@@ -3,6 +3,7 @@
 import { expect, test } from "bun:test";
 import { ConflictError, PermanentError, UsageError } from "../../../src/client/client.ts";
 import { partitionOfKey } from "../../../src/wire/murmur2.ts";
+import { openNetwork, TransactionalProducer } from "../../harness/kafka/transactional_producer.ts";
 import { rejectionOf } from "../../harness/rejection.ts";
 import { until } from "../../harness/until.ts";
 import { useNode } from "./node.ts";
@@ -144,6 +145,40 @@ test("keys: the records of consumers and workers have versions", async () => {
   for (const { version } of ofA)
     outcomes.push(await versions.client.write(ledger.name, "a", version));
   expect(outcomes).toEqual([null, expect.any(String)]);
+});
+
+test("keys: a read leaves out aborted records, and gives a version that covers them", async () => {
+  const ledger = await newLedger(1);
+  const write = (key: string, version = "") => versions.client.write(ledger.name, key, version);
+  const [a, b] = await Promise.all(["a", "b"].map((key) => ledger.send(1, { key })));
+  const network = openNetwork([node().address]);
+  const producer = new TransactionalProducer(network, ledger.name);
+  await producer.init();
+  const record = { key: Buffer.from("a"), value: Buffer.from("2"), timestamp: Date.now() };
+  await producer.writeRecords(ledger.name, () => [record]);
+  expect([await write("a", a?.version), await write("b", b?.version)]).toEqual([
+    null,
+    expect.any(String),
+  ]);
+  await producer.end("abort");
+  await network.close();
+  await until("the marker", async () => (await ledger.read({ key: "b" })).records.length === 2);
+  for (const [i, { read }] of [versions.client, versions.http, versions.grpc].entries()) {
+    const { count, version } = await read(ledger.name, "a");
+    expect([count, await write("a", version)]).toEqual([1 + i, expect.any(String)]);
+  }
+});
+
+test("keys: a delayed record changes its key when it is appended", async () => {
+  const ledger = await newLedger();
+  const write = (version = "") => versions.client.write(ledger.name, "a", version);
+  const { version } = await ledger.read({ key: "a" });
+  await ledger.send(2, { key: "a", id: "reminder", delayMs: 3_600_000 });
+  const next = await write(version);
+  expect(next).not.toBeNull();
+  await ledger.send(2, { key: "a", id: "reminder", delayMs: 0 });
+  await until("the reminder", async () => (await ledger.read({ key: "a" })).records.length === 2);
+  expect(await write(next ?? "")).toBeNull();
 });
 
 test("keys: the client refuses a condition that would have no effect", async () => {
