@@ -24,7 +24,12 @@ export function copyCheckout(name: string): string {
   copySources(folder);
   for (const tools of ["node_modules", ".zig"].filter((each) => existsSync(join(root, each))))
     run(["cp", "--archive", "--link", tools, folder], root);
+  commitAll(folder);
+  return folder;
+}
+
+/** Makes the folder a repository if it is none, and commits its files. */
+export function commitAll(folder: string): void {
   const commit = "git -c user.name=test -c user.email=test@example.com commit -qm copy";
   run(["sh", "-c", `git init -q && git add -A && ${commit}`], folder);
-  return folder;
 }

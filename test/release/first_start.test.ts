@@ -1,8 +1,8 @@
 // The first start on a machine without Python, with a local index in place of PyPI.
 
 import { afterAll, expect, test } from "bun:test";
-import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, symlinkSync } from "node:fs";
-import { basename, join } from "node:path";
+import { existsSync, readFileSync, statSync } from "node:fs";
+import { join } from "node:path";
 import { zipSync } from "fflate";
 import {
   Child,
@@ -12,28 +12,12 @@ import {
   scratchDir,
   waitUntil,
 } from "../harness/process/child.ts";
-import { cached, needTool, root, run } from "../harness/tools/tools.ts";
+import { root } from "../harness/tools/tools.ts";
+import { bareMachine, serveIndex } from "./bare_machine.ts";
 import { copySources } from "./checkout.ts";
 
 const folder = scratchDir("first-start");
 afterAll(() => removeScratchDir(folder), 120_000);
-
-/** Serves wheels by file name, as a simple index (PEP 503) that needs a login. */
-function serveIndex(wheels: Readonly<Record<string, Blob>>) {
-  const links = Object.keys(wheels).map((name) => `<a href="../../files/${name}#sha256=0">a</a>`);
-  const server = Bun.serve({
-    hostname: "127.0.0.1",
-    port: 0,
-    fetch({ url, headers }) {
-      if (headers.get("authorization") !== `Basic ${btoa("user:secret")}`)
-        return new Response(null, { status: 401 });
-      return new Response(
-        url.endsWith("/simple/ziglang/") ? links.join("") : wheels[basename(url)],
-      );
-    },
-  });
-  return Object.assign(server, { index: `http://user:secret@${server.url.host}/simple` });
-}
 
 test("release: a wheel is unpacked only if it has a pinned hash", async () => {
   const wheel = zipSync({ "ziglang/zig": Buffer.from("compiler") });
@@ -58,26 +42,17 @@ test("release: a wheel is unpacked only if it has a pinned hash", async () => {
 });
 
 test("[long] release: the README's start command needs only Node", async () => {
-  const wheels = cached("zig-wheel", (scratch) => {
-    const pip = [needTool("python3", "python3-pip"), "-m", "pip", "download", "--no-deps"];
-    run([...pip, "--dest", scratch, "-r", "release/zig.txt"], root);
-    return scratch;
-  });
-  const [wheel = ""] = readdirSync(wheels);
-  using server = serveIndex({ [wheel]: Bun.file(join(wheels, wheel)) });
-  const [clone, PATH] = [join(folder, "a clone"), join(folder, "programs")];
+  using machine = bareMachine(join(folder, "programs"));
+  const clone = join(folder, "a clone");
   copySources(clone);
-  mkdirSync(PATH);
-  for (const program of ["node", "npm", "npx", "sh"])
-    symlinkSync(Bun.which(program) ?? "", join(PATH, program));
   const [kafka, http] = freePorts(2);
   const command = /^npx .* start$/m.exec(readFileSync(join(root, "README.md"), "utf8"))?.[0] ?? "";
   const child = new Child({
-    command: [join(PATH, "npx"), ...command.split(" ").slice(1)],
+    command: [join(machine.env.PATH, "npx"), ...command.split(" ").slice(1)],
     logPath: join(folder, "start.log"),
     cwd: clone,
     env: {
-      ...{ PATH, PYRALOG_ZIG: "", PIP_INDEX_URL: server.index },
+      ...machine.env,
       PYRALOG_SERVER_BIND_ADDR: `127.0.0.1:${kafka}`,
       PYRALOG_SERVER_HTTP_ADDR: `127.0.0.1:${http}`,
     },

@@ -4,7 +4,7 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
-import { dependencies, version } from "../../package.json" with { type: "json" };
+import { version } from "../../package.json" with { type: "json" };
 import { output, removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import { needTool, root, run } from "../harness/tools/tools.ts";
 import { needLinters } from "./linters.ts";
@@ -149,7 +149,10 @@ test("release: the SBOM and NOTICE list the executable's components", () => {
   } = JSON.parse(readFileSync(join(release, `pyralog-v${version}.cdx.json`), "utf8"));
   const notice = readFileSync(join(unpacked, "NOTICE"), "utf8");
   const names = sbom.components.map(({ name }) => name);
-  expect(names).toEqual(expect.arrayContaining(["bun", "zig", ...Object.keys(dependencies)]));
+  // The server, a worker and the console are bundled separately, and the fonts are not code.
+  const bundled = ["elysia", "@aws-sdk/client-s3", "ajv", "preact", "swagger-ui-dist"];
+  const fonts = ["@fontsource-variable/inter", "@fontsource/jetbrains-mono"];
+  expect(names).toEqual(expect.arrayContaining(["bun", "zig", ...bundled, ...fonts]));
   expect(names).not.toContain("kafkajs");
   for (const { name, version: componentVersion } of sbom.components)
     expect(notice).toContain(`${name} ${componentVersion} (`);

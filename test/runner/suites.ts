@@ -88,7 +88,7 @@ const chaosPresets = Object.entries(presets).flatMap(([name, { description, isPe
 
 export const suites: readonly Suite[] = [
   setup.command("library", "the native library", `${prepare} library`),
-  setup.command("build", "dist/pyralog", "bun release/build/build.ts", library),
+  setup.command("build", "dist/pyralog", "bun build.ts", library),
   setup.command("zig-build", "Zig's build runner", "zig build --list-steps", background),
   setup.command("kafka-jars", "Apache Kafka", `${prepare} kafka`),
   setup.command("confluent", "Confluent's Node add-on", `${prepare} confluent`, background),

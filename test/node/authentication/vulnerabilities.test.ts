@@ -4,7 +4,7 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { dependencies, engines } from "../../../package.json" with { type: "json" };
+import { devDependencies, engines } from "../../../package.json" with { type: "json" };
 import { Client, type TlsOptions } from "../../../src/client/client.ts";
 import { runExchange } from "../../../src/client/sasl.ts";
 import { rejectionOf } from "../../harness/rejection.ts";
@@ -89,7 +89,7 @@ test("security: a MessagePack value that refers to itself is rejected (CVE-2023-
 });
 
 test("security: dependencies have their fixes (CVE-2025-66457, CVE-2026-24910)", () => {
-  expect(Bun.semver.satisfies(dependencies.elysia, ">=1.4.30")).toBe(true);
+  expect(Bun.semver.satisfies(devDependencies.elysia, ">=1.4.30")).toBe(true);
   expect(Bun.semver.satisfies(engines.bun, ">=1.4.5")).toBe(true);
 });
 

@@ -1,11 +1,14 @@
 // `bun run build` writes dist/pyralog, an executable for this machine with the native library
 // embedded.
+//
+// Bun finds this file by its name. package.json must have no script called "build", because npm then
+// prepares an install from a Git URL with an install of its own, which leaves a broken link under `-g`.
 
 import { mkdirSync, statSync } from "node:fs";
 import { join } from "node:path";
-import { compile } from "./executable.ts";
-import { root, logLine, seconds } from "./progress.ts";
-import { runMain, setUp } from "./toolchain.ts";
+import { compile } from "./release/build/executable.ts";
+import { root, logLine, seconds } from "./release/build/progress.ts";
+import { runMain, setUp } from "./release/build/toolchain.ts";
 
 await runMain(async () => {
   const { bun } = await setUp();
