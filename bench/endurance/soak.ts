@@ -9,9 +9,6 @@
 // One topic has time-based retention, a producer and a consumer group. The other has size-based
 // retention and an idempotent producer. The group matters because its committed offsets outlive the
 // expired records stored alongside them.
-//
-// rdkafka_performance busy-waits at rates above 1,000 records per second. On a shared machine, use
-// fewer, larger records.
 
 import { readdirSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
@@ -19,7 +16,7 @@ import { coordinatorSegmentMsMax } from "../../src/limits/limits.ts";
 import { Child, exitOnSignals } from "../../test/harness/process/child.ts";
 import { KafkaClient } from "../../test/harness/kafka/client.ts";
 import { earliest, latest } from "../../test/harness/kafka/apis.ts";
-import { produceArguments, rdkafkaPerformance } from "../load/rdkafka.ts";
+import { kcatCommand } from "../../test/harness/tools/kcat.ts";
 import { describeMachine } from "../../test/harness/process/machine.ts";
 import { start as startKafka } from "../systems/kafka.ts";
 import type { System } from "../systems/system.ts";
@@ -39,11 +36,9 @@ const retentionSeconds = 60;
 const driftMax = { disk: 0.01, rss: 0.05 };
 /** Retention and a merge may each hold one more file at the moment of a sample. */
 const descriptorGrowthMax = 2;
-/**
- * A node that stores nothing is flat too, so a run must reach this fraction of its target rate. On a
- * busy machine the producers themselves reach only about 85% of it, even against a mock broker.
- */
-const rateFractionMin = 0.75;
+/** A node that stores nothing is flat too, so a run must reach this fraction of its target rate. */
+const rateFractionMin = 0.9;
+const feedIntervalMs = 10;
 
 /** The default five-minute check interval would delay the steady state. */
 const soakSettings = ["kafka.log_retention_check_interval_ms=10000"];
@@ -146,31 +141,45 @@ async function createTopics(client: KafkaClient, options: Options): Promise<void
   });
 }
 
-function startLoad(address: string, folder: string, options: Options): readonly Child[] {
-  const { recordBytes } = options;
-  const rate = Math.round((options.megabytesPerSecond / 2) * (1e6 / recordBytes));
-  // Allow an extra minute so that the producers outlast the test.
-  const count = Math.ceil(rate * (options.minutes * 60 + 60));
-  const load = {
-    address,
-    sizeBytes: recordBytes,
-    count,
-    rate,
-    lingerMs: 5,
-    batchRecords: 10_000,
-    batchBytes: 16_384,
-  };
-  const program = rdkafkaPerformance();
-  const consumer = ["-G", "soak", "-t", byTime, "-b", address, "-q", "-o", "end"];
-  const commands = [
-    produceArguments({ ...load, topic: byTime }),
-    produceArguments({ ...load, topic: bySize, idempotent: true }),
-    ...Array.from({ length: options.consumers }, () => consumer),
-  ];
-  return commands.map(
-    (args, index) =>
-      new Child({ command: [program, ...args], logPath: join(folder, `load-${index}.log`) }),
+/**
+ * Yields lines at a rate that follows the clock, so it makes up for delays. A producer that pauses after
+ * each record falls short on a busy machine, and the disk use of the topic then follows its rate.
+ */
+async function* pacedLines(lineBytes: number, bytesPerSecond: number): AsyncGenerator<Uint8Array> {
+  const line = `${"x".repeat(lineBytes)}\n`;
+  const startMs = performance.now();
+  for (let sentCount = 0; ; await Bun.sleep(feedIntervalMs)) {
+    const dueCount = Math.floor(
+      ((performance.now() - startMs) * bytesPerSecond) / 1000 / lineBytes,
+    );
+    // After a stall, one chunk holds at most a second of records.
+    const count = Math.min(dueCount - sentCount, Math.ceil(bytesPerSecond / lineBytes));
+    sentCount += count;
+    if (count > 0) yield Buffer.alloc(count * line.length, line);
+  }
+}
+
+export function startLoad(
+  address: string,
+  folder: string,
+  options: Pick<Options, "megabytesPerSecond" | "recordBytes" | "consumers">,
+): readonly Child[] {
+  const kcat = kcatCommand(address, ["-q"]);
+  const producers = [byTime, bySize].map((topic) => {
+    const settings = ["batch.size=16384", `enable.idempotence=${topic === bySize}`];
+    const lines = pacedLines(options.recordBytes, (options.megabytesPerSecond / 2) * 1e6);
+    return new Child({
+      command: [...kcat, "-P", "-t", topic, ...settings.flatMap((setting) => ["-X", setting])],
+      input: new Response(lines).body ?? undefined,
+      logPath: join(folder, `${topic}.log`),
+    });
+  });
+  const command = [...kcat, "-G", "soak", "-o", "end", "-f", "", byTime];
+  const consumers = Array.from(
+    { length: options.consumers },
+    (_, index) => new Child({ command, logPath: join(folder, `consumer-${index}.log`) }),
   );
+  return [...producers, ...consumers];
 }
 
 /** Opens a new connection each time, because a stalled machine could hit the idle timeout. */
@@ -347,7 +356,6 @@ function evaluate({ samples, newFiles, files }: Observations, options: Options) 
 async function main(): Promise<number> {
   const args = process.argv.slice(2);
   const options = parse(args);
-  rdkafkaPerformance();
   const { port, setting } = metricsPort();
   const system =
     options.subject === "kafka"

@@ -339,7 +339,7 @@ export const suites: readonly Suite[] = [
     "bun test/cluster/load/large_metadata.ts",
     machine,
   ),
-  // With small records the producers busy-wait, so other jobs make their rate uneven.
+  // Large records leave the CPU to the other jobs.
   long.command(
     "long-soak",
     "46 minutes of steady load",

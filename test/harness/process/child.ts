@@ -15,6 +15,8 @@ export interface ChildOptions {
   readonly logPath: string;
   readonly env?: Readonly<Record<string, string>>;
   readonly cwd?: string;
+  /** The standard input. It is empty by default. */
+  readonly input?: ReadableStream<Uint8Array>;
   /** Set to false to skip the `setpriv --pdeathsig` wrapper, which adds to the startup time. */
   readonly guarded?: boolean;
   /** Opens an IPC channel, and receives its messages. */
@@ -33,7 +35,7 @@ export class Child {
     const guard = setpriv === null ? [] : [setpriv, "--pdeathsig", "KILL", "--"];
     try {
       this.#process = Bun.spawn([...guard, ...options.command], {
-        stdin: "ignore",
+        stdin: options.input ?? "ignore",
         stdout: log,
         stderr: log,
         env: { ...process.env, ...options.env },
