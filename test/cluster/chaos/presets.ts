@@ -22,6 +22,8 @@ interface Sizes {
   /** The longest allowed time between two transactions. */
   readonly pauseMsMax?: number;
   readonly outageMs?: number;
+  /** How long a job of the queue stays locked. */
+  readonly lockMs?: number;
   /** 1 holds a fault until its alert fires. */
   readonly firingAlerts?: number;
 }
@@ -289,7 +291,8 @@ export const presets: Readonly<Record<string, Preset>> = {
     workloads: "archive,transactions,table,retention,queue",
     faults: "upgrade,finalize,shutdown,wipe,restore,rotate,add,decommission",
     ...{ isSecure: true, isThrottled: true, waitsForHealth: true, recoveryMsMax: 300_000 },
-    sizes: { restMs: 1000, keys: 500, clients: 0 },
+    // Every timeout has its default. Only background work runs more often.
+    sizes: { restMs: 1000, keys: 500, clients: 0, lockMs: 30_000 },
     settings: {
       "kafka.log_cleaner_backoff_ms": 5000,
       "kafka.log_retention_check_interval_ms": 5000,

@@ -74,7 +74,7 @@ export class Queue implements Workload {
       {
         "share.auto.offset.reset": "earliest",
         "pyralog.share.retry.backoff.ms": "0",
-        "share.record.lock.duration.ms": "15000",
+        "share.record.lock.duration.ms": `${fixture.plan.sizes.lockMs ?? 15_000}`,
         "share.delivery.count.limit": "10",
         "errors.deadletterqueue.topic.name": deadLetterTopic,
         "errors.deadletterqueue.copy.record.enable": "true",
