@@ -1,13 +1,10 @@
 // Runs the examples of the README and of every guide with the release archive.
 
-import { afterAll, beforeAll, expect, test } from "bun:test";
-import { join } from "node:path";
-import { version } from "../../../package.json" with { type: "json" };
+import { afterAll, expect, test } from "bun:test";
 import { removeScratchDir, scratchDir } from "../../harness/process/child.ts";
-import { root, run } from "../../harness/tools/tools.ts";
 import { files } from "../../runner/tidy/tree.ts";
 import { guides, stepsOf } from "./markdown.ts";
-import { runPage } from "./page_run.ts";
+import { runPage, unpackRelease } from "./page_run.ts";
 
 const pageMsMax = 600_000;
 /** These pages download or compile a program on a fresh machine, or start several nodes. */
@@ -26,10 +23,7 @@ const longPages = [
   ].map((name) => `docs/operations/${name}.md`),
 ];
 const folder = scratchDir("docs-archive");
-const name = `pyralog-v${version}-linux-${process.arch}`;
-const unpacked = join(folder, name);
-
-beforeAll(() => run(["tar", "xzf", join(root, "dist/release", `${name}.tar.gz`)], folder));
+const unpacked = unpackRelease(folder);
 afterAll(() => removeScratchDir(folder));
 
 for (const path of guides) {

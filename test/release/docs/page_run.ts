@@ -2,12 +2,13 @@
 
 import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
+import { version } from "../../../package.json" with { type: "json" };
 import { output, removeScratchDir, scratchDir } from "../../harness/process/child.ts";
 import { Sandbox, type SandboxProcess } from "../../harness/process/sandbox.ts";
 import { needMinio } from "../../harness/servers/object_stores.ts";
 import { kafkaLibs } from "../../harness/tools/kafka_jars.ts";
 import { needPrometheus } from "../../harness/tools/monitoring.ts";
-import { needTool, root } from "../../harness/tools/tools.ts";
+import { needTool, root, run } from "../../harness/tools/tools.ts";
 import { until } from "../../harness/until.ts";
 import { type CommandStep, isShownOutput, type Step } from "./markdown.ts";
 
@@ -27,6 +28,8 @@ const programs: Readonly<Record<string, () => string>> = {
   prometheus: () => needPrometheus("prometheus"),
   minio: needMinio,
 };
+
+type OutputListener = (step: CommandStep, output: string) => void;
 
 interface Started {
   readonly step: CommandStep;
@@ -76,10 +79,12 @@ function prepareFolder(folder: string, unpacked: string, steps: readonly Step[])
 class PageRun {
   readonly #sandbox: Sandbox;
   readonly #background: Started[] = [];
+  readonly #onOtherOutput: OutputListener | undefined;
   #scriptCount = 0;
 
-  constructor(sandbox: Sandbox) {
+  constructor(sandbox: Sandbox, onOtherOutput?: OutputListener) {
     this.#sandbox = sandbox;
+    this.#onOtherOutput = onOtherOutput;
   }
 
   async run(step: Step): Promise<void> {
@@ -115,8 +120,11 @@ class PageRun {
       const { code } = await started.process.end();
       clearTimeout(timer);
       if (code === 0 && hasShownOutput(started)) return;
-      if (!step.flags.includes("retry") || performance.now() > deadline)
+      if (!step.flags.includes("retry") || performance.now() > deadline) {
+        if (code === 0 && this.#onOtherOutput)
+          return this.#onOtherOutput(step, fullOutput(started));
         throw new Error(`exited with ${code ?? "a timeout"} and printed:\n${fullOutput(started)}`);
+      }
       await Bun.sleep(retryDelayMs);
     }
   }
@@ -158,13 +166,27 @@ async function waitForOutput(
   if (!isExpected(started)) throw new Error(`${step.text} printed:\n${fullOutput(started)}`);
 }
 
-/** Runs the steps with the release in `unpacked`. Throws with the line of the first that fails. */
-export async function runPage(steps: readonly Step[], unpacked: string): Promise<void> {
+/** Unpacks the archive in dist/release into the folder, and returns the path of its contents. */
+export function unpackRelease(folder: string): string {
+  const name = `pyralog-v${version}-linux-${process.arch}`;
+  run(["tar", "xzf", join(root, "dist/release", `${name}.tar.gz`)], folder);
+  return join(folder, name);
+}
+
+/**
+ * Runs the steps with the release in `unpacked`. Throws with the line of the first that fails. With
+ * `onOtherOutput`, a command that succeeds may print something else than the page shows.
+ */
+export async function runPage(
+  steps: readonly Step[],
+  unpacked: string,
+  onOtherOutput?: OutputListener,
+): Promise<void> {
   const folder = scratchDir("docs");
   prepareFolder(folder, unpacked, steps);
   const sandbox = await Sandbox.open(folder);
   try {
-    const page = new PageRun(sandbox);
+    const page = new PageRun(sandbox, onOtherOutput);
     for (const step of steps) {
       await page.run(step).catch((error: unknown) => {
         const logs = [...new Bun.Glob("logs/*").scanSync(folder)].map(
