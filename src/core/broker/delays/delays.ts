@@ -106,7 +106,7 @@ export class Delays implements PartitionFeature, SharedDelays {
   }
 
   tick(): void {
-    this.clock.tick();
+    this.clock.tick(this.led.size > 0);
     this.ticked.notify();
     this.isBusy = false;
     for (const partition of this.led.values()) {

@@ -34,7 +34,8 @@ export class DueClock {
     this.#arrived.set(node, wall);
   }
 
-  tick(): void {
+  /** While the clock is not in use, it keeps only each peer's last reading, which then counts as new. */
+  tick(isInUse: boolean): void {
     const { now, wall } = this.#env;
     const monotonicMs = now - this.#now;
     const wallMs = wall - this.#wall;
@@ -42,7 +43,8 @@ export class DueClock {
     this.#now = now;
     this.#wall = wall;
     this.#time = null;
-    if (this.#arrived.size === 0) return;
+    if (!isInUse && this.#differences.size > 0) this.#differences.clear();
+    if (!isInUse || this.#arrived.size === 0) return;
     for (const [node, reading] of this.#arrived) {
       const recent = this.#differences.get(node)?.slice(1 - readingsMax) ?? [];
       this.#differences.set(node, [...recent, reading - this.#elapsedMs]);
