@@ -52,17 +52,17 @@ async function compare(): Promise<void> {
 async function fill(queue: Queue<string>, count: number) {
   const value = "x".repeat(98);
   let accepted = 0;
-  let rejection = null as Error | null;
-  while (accepted < count && rejection === null)
+  const rejections: Error[] = [];
+  while (accepted < count && rejections.length === 0)
     await Promise.all(
       Array.from({ length: Math.min(10_000, count - accepted) }, (_, i) =>
         queue.send(value, { delayMs: dayMs + i }).then(
           () => (accepted += 1),
-          (error: Error) => (rejection ??= error),
+          (error: Error) => rejections.push(error),
         ),
       ),
     );
-  return { accepted, rejection };
+  return { accepted, rejection: rejections[0] ?? null };
 }
 
 async function measureMemory(): Promise<void> {

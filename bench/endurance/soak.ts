@@ -145,21 +145,25 @@ async function createTopics(client: KafkaClient, options: Options): Promise<void
  * Yields lines at a rate that follows the clock, so it makes up for delays. A producer that pauses after
  * each record falls short on a busy machine, and the disk use of the topic then follows its rate.
  */
-async function* pacedLines(lineBytes: number, bytesPerSecond: number): AsyncGenerator<Uint8Array> {
+function pacedLines(lineBytes: number, bytesPerSecond: number): ReadableStream<Uint8Array> {
   const line = `${"x".repeat(lineBytes)}\n`;
   const startMs = performance.now();
-  for (let sentCount = 0; ; await Bun.sleep(feedIntervalMs)) {
-    const dueCount = Math.floor(
-      ((performance.now() - startMs) * bytesPerSecond) / 1000 / lineBytes,
-    );
-    // After a stall, one chunk holds at most a second of records.
-    const count = Math.min(dueCount - sentCount, Math.ceil(bytesPerSecond / lineBytes));
-    sentCount += count;
-    if (count > 0) yield Buffer.alloc(count * line.length, line);
-  }
+  let sentCount = 0;
+  return new ReadableStream({
+    async pull(controller) {
+      await Bun.sleep(feedIntervalMs);
+      const dueCount = Math.ceil(
+        ((performance.now() - startMs) * bytesPerSecond) / 1000 / lineBytes,
+      );
+      // After a stall, one chunk holds at most a second of records.
+      const count = Math.min(dueCount - sentCount, Math.ceil(bytesPerSecond / lineBytes));
+      sentCount += count;
+      controller.enqueue(Buffer.alloc(count * line.length, line));
+    },
+  });
 }
 
-export function startLoad(
+function startLoad(
   address: string,
   folder: string,
   options: Pick<Options, "megabytesPerSecond" | "recordBytes" | "consumers">,
@@ -170,7 +174,7 @@ export function startLoad(
     const lines = pacedLines(options.recordBytes, (options.megabytesPerSecond / 2) * 1e6);
     return new Child({
       command: [...kcat, "-P", "-t", topic, ...settings.flatMap((setting) => ["-X", setting])],
-      input: new Response(lines).body ?? undefined,
+      input: lines,
       logPath: join(folder, `${topic}.log`),
     });
   });

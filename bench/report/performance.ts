@@ -72,7 +72,9 @@ function tableOf(rows: readonly Row[]): string {
 
 function sameDurability(measured: Measurements): string {
   if (!syncedComparisons.every(([, key]) => measured.has(key))) return "";
-  const rows = syncedComparisons.map((each) => rowOf(measured, ...each, "kafka-fsync"));
+  const rows = syncedComparisons.map(([label, key, figure]) =>
+    rowOf(measured, label, key, figure, "kafka-fsync"),
+  );
   return `## With the same durability
 
 With \`flush.messages=1\`, Kafka also syncs every batch before it acknowledges it. These rows repeat two workloads on one node, with that setting.

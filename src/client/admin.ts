@@ -15,7 +15,7 @@ import {
   checkQuotaChange,
 } from "./admin_arguments.ts";
 import { checkOptions, flag } from "./arguments.ts";
-import type { AclFilter } from "../contracts/access/acls.ts";
+import type { Acl, AclFilter } from "../contracts/access/acls.ts";
 import { check, checkTopic, firstEntry, tolerateRepeat } from "./responses.ts";
 import { copysetCount, type CopysetList } from "../contracts/log/copyset.ts";
 import { tablesOf } from "./copysets.ts";
@@ -84,10 +84,13 @@ export class Admin {
      * Deletes and returns the ACLs that match any of the filters. Only with `force` does a client delete
      * the last ACL that allows Alter on the cluster, if that is its own.
      */
-    delete: this.#atController(
-      (node, filters: readonly Partial<AclFilter>[], options: Forceable = {}) =>
+    delete: this.#atController<
+      [filters: readonly Partial<AclFilter>[], options?: Forceable],
+      Acl[]
+    >(
+      (node, filters, options = {}) =>
         admin.deleteAcls(node, filters, this.#deleterOf("acls.delete", options)),
-      checkAclFilters,
+      (...[filters]) => checkAclFilters(filters),
     ),
   };
   readonly quotas = {

@@ -53,7 +53,7 @@ export function checkAclFilter(filter: object = {}): void {
   checkOptions("acls.list", filter, filterRules);
 }
 
-export function checkAclFilters(filters: readonly object[], _options?: object): void {
+export function checkAclFilters(filters: readonly object[]): void {
   checkArgument("acls.delete", "the filters", filters, listOf(object));
   for (const filter of filters) checkOptions("acls.delete", filter, filterRules);
 }

@@ -228,7 +228,7 @@ abstract class Destination<T, Input> {
    */
   async read(options: ReadOptions): Promise<KeyHistory<T>> {
     checkOptions("read", options, { key: keyRule, signal: workerRules.signal }, ["key"]);
-    return readKey(this.host.network, this.name, this.codec, options).catch(explainUnknownTopic);
+    return readKey<T>(this.host.network, this.name, this.codec, options).catch(explainUnknownTopic);
   }
 
   /**

@@ -38,7 +38,10 @@ const listTree = (path: string) => output(["find", path, "-printf", "%p %C@\n"])
 async function runCommand(command: readonly string[], cwd: string, env: Environment, input = "") {
   const options = { cwd, env: { ...process.env, ...env }, stdin: Buffer.from(input) };
   const child = Bun.spawn([...command], { ...options, stderr: "pipe" });
-  const [stdout, stderr] = await Promise.all([child.stdout.text(), child.stderr.text()]);
+  const [stdout, stderr] = await Promise.all([
+    new Response(child.stdout).text(),
+    new Response(child.stderr).text(),
+  ]);
   return { code: await child.exited, stdout, stderr };
 }
 

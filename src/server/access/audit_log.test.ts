@@ -105,6 +105,7 @@ test("audit: every admin API that takes a list of changes is recorded change by 
     "UnregisterBroker",
     "ShutdownNode",
     "DeclareQueue",
+    "RetryShareRecords",
     "CancelDelayed",
   ]);
 });

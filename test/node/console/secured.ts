@@ -17,7 +17,11 @@ export async function startSecured(settings: Readonly<Record<string, string>> = 
   const withNetwork = async (use: (network: Network) => Promise<unknown>) => {
     const sasl = { mechanism: "SCRAM-SHA-256", ...admin } as const;
     const network = new Network(networkOptionsOf({ bootstrap: [server.address], sasl }));
-    await use(network).finally(() => network.close());
+    try {
+      await use(network);
+    } finally {
+      await network.close();
+    }
   };
   return {
     server,

@@ -163,8 +163,8 @@ test("keys: a read leaves out aborted records, and gives a version that covers t
   await producer.end("abort");
   await network.close();
   await until("the marker", async () => (await ledger.read({ key: "b" })).records.length === 2);
-  for (const [i, { read }] of [versions.client, versions.http, versions.grpc].entries()) {
-    const { count, version } = await read(ledger.name, "a");
+  for (const [i, each] of [versions.client, versions.http, versions.grpc].entries()) {
+    const { count, version } = await each.read(ledger.name, "a");
     expect([count, await write("a", version)]).toEqual([1 + i, expect.any(String)]);
   }
 });

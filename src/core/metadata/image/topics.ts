@@ -151,11 +151,11 @@ export class Topic {
       bytes: bytes === -2 ? this.retentionBytes : bytes,
     };
   }
-  /** Whether each key has one partition, and the partition count is fixed (ADR 236). */
-  /** Whether clients are told that it is internal, so that they leave it out of their listings. */
+  /** Whether responses report it as internal, so that clients leave it out of their listings. */
   get isUnlisted(): boolean {
     return this.internal || this.delayTarget !== null;
   }
+  /** Whether each key has one partition, and the partition count is fixed (ADR 236). */
   get isKeyed(): boolean {
     return this.configs.isKeyed;
   }
