@@ -161,7 +161,8 @@ export class ShareSession {
   /** Takes over displaced jobs. It renews their locks at once, to learn whether the leader has them. */
   adopt(jobs: readonly Displaced[]): void {
     for (const { job, lockMs } of jobs) {
-      if (this.#epoch === ShareSessionEpoch.open) this.lockMs = lockMs;
+      // This session may still be waiting for its first response. The renewal corrects the duration.
+      this.lockMs = Math.max(this.lockMs, lockMs);
       const source = this.#partitionOf(job.source);
       if (source.held.has(job.offset)) {
         job.isLost = true;
