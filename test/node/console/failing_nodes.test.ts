@@ -191,7 +191,7 @@ test("console: an offline partition does not block the reset of another one", as
   const { partition } = items.find(({ end }: { end: number | null }) => end !== null);
   await ui.go("/groups/app-48");
   await ui.click("Reset offsets");
-  await ui.see(/Partition \d of "single" is unavailable/);
+  await ui.see("The leader is unavailable");
   await ui.fill({ Topic: "single", Partition: `${partition}` });
   await ui.see("Replays 9");
   await ui.submit();
