@@ -10,8 +10,12 @@
 import { activeNow } from "./clock.ts";
 import type { Connection } from "./connection.ts";
 
-/** Why a connection goes to its node. "node" is for requests to any node, or to one chosen by ID. */
-export type Role = "leader" | "coordinator" | "node";
+/**
+ * Why a connection goes to its node. "node" is for requests to any node, or to one chosen by ID. "locks"
+ * is for a queue worker, whose connection stays while its node is alive: closing it because one partition
+ * has moved would release the running jobs of the others.
+ */
+export type Role = "leader" | "coordinator" | "node" | "locks";
 
 export interface FailoverHost {
   connections(): Iterable<{ readonly connection: Connection; readonly role: Role }>;

@@ -583,6 +583,7 @@ export class Network {
 
 function roleOf(purpose: Purpose): Role {
   if (purpose === "admin") return "node";
+  if (purpose.startsWith("share ")) return "locks";
   return purpose === "coordinator" ? purpose : "leader";
 }
 

@@ -11,6 +11,8 @@ let cluster: Cluster;
 let client: Client;
 const timeoutMs = 120_000;
 const dayMs = 86_400_000;
+/** They end the handlers that a failed test has left running, for which `close` would wait. */
+const releases: (() => void)[] = [];
 
 beforeAll(async () => {
   cluster = await Cluster.start(3, {
@@ -21,6 +23,7 @@ beforeAll(async () => {
 }, timeoutMs);
 
 afterAll(async () => {
+  for (const release of releases) release();
   await client.close();
   await cluster.dispose();
 });
@@ -60,6 +63,7 @@ async function startLoad(name: string, settings: { orderBy?: "key" }) {
     await (value.startsWith("slow") ? slow.promise : Bun.sleep(100));
   };
   const options = { concurrency: 10, signal: stopping.signal, onRetry() {} };
+  releases.push(slow.resolve);
   const workers = [1, 2].map(() =>
     queue.work(handle, { ...options, onError: ({ message }) => errors.push(message) }),
   );
