@@ -1,6 +1,7 @@
 // A sandbox with one writable folder and a private loopback network. It proves that a program
 // writes nowhere else, and lets it use its default ports.
 
+import assert from "node:assert";
 import { readdirSync, readlinkSync } from "node:fs";
 import { needRoot } from "../tier.ts";
 import { needTool } from "../tools/tools.ts";
@@ -124,6 +125,8 @@ export class Sandbox {
 export async function killNamespace(initPid: number): Promise<void> {
   // The init process goes last, because the kernel reuses the ID of an empty namespace.
   const namespace = readlinkSync(`/proc/${initPid}/ns/net`);
+  // If the init process has exited, its pid may now belong to a process outside the sandbox.
+  assert(namespace !== readlinkSync("/proc/self/ns/net"), `process ${initPid} is in no sandbox`);
   const killIfInside = (pid: number): boolean => {
     try {
       return readlinkSync(`/proc/${pid}/ns/net`) === namespace && process.kill(pid, "SIGKILL");
