@@ -30,6 +30,8 @@ interface Workload {
   /** Records, topics or groups. */
   readonly count: number;
   readonly fill: Action;
+  /** Runs before each measurement of `feature`. */
+  readonly prepare?: Action;
   readonly feature: Action;
   readonly floor: Action;
 }
@@ -167,6 +169,32 @@ const fillOrders: Action = async (node, count) => {
   await upload(node, count);
 };
 
+let queueCount = 0;
+
+/** Adds jobs to a new queue, and ends each with `outcome`. */
+const runJobs =
+  (outcome: "accept" | "reject"): Action =>
+  async ({ url }, count) => {
+    queueCount += 1;
+    const name = `jobs-${queueCount}`;
+    for (const first of pagesOf(count)) {
+      const jobOf = (_: unknown, i: number) => ({
+        key: `k${first + i}`,
+        value: orderOf(first + i),
+      });
+      await call(`${url}/v1/topics/${name}/records`, {
+        records: Array.from({ length: pageSize }, jobOf),
+      });
+    }
+    const request = { topic: name, maxRecords: 100, waitMs: 1000 };
+    for (let left = count; left > 0; ) {
+      const { records } = JSON.parse(await call(`${url}/v1/groups/${name}/receive`, request));
+      const receipts = records.map(({ receipt }: { receipt: string }) => receipt);
+      if (receipts.length > 0) await call(`${url}/v1/groups/${name}/${outcome}`, { receipts });
+      left -= receipts.length;
+    }
+  };
+
 export const featureWorkloads: Readonly<Record<string, Workload>> = {
   ...Object.fromEntries(schemaWorkloads),
   "topic-list": {
@@ -188,6 +216,20 @@ export const featureWorkloads: Readonly<Record<string, Workload>> = {
     floor: ({ address }) =>
       run(kcatCommand(address, ["-Cqe", "-t", "orders", "-f", "%T  %p@%o  %k  %s\\n"])),
   },
+  redrive: {
+    ...{
+      count: 10_000,
+      fill: async () => {},
+      prepare: runJobs("reject"),
+      floor: runJobs("accept"),
+    },
+    async feature({ url }, count) {
+      for (let left = count; left > 0; ) {
+        const path = `${url}/v1/groups/jobs-${queueCount}/redrive`;
+        left -= JSON.parse(await call(path, { maxRecords: 10_000 })).sent;
+      }
+    },
+  },
   import: {
     ...{ count: 1_000_000, fill: fillOrders, floor: upload },
     feature: (node) => run(node.cli("import", "orders", node.file)),
@@ -197,7 +239,7 @@ export const featureWorkloads: Readonly<Record<string, Workload>> = {
 async function startSides(
   name: SystemName,
   options: Options,
-  { count, fill, feature, floor }: Workload,
+  { count, fill, prepare, feature, floor }: Workload,
   started: AsyncDisposableStack,
 ): Promise<Side[]> {
   const { ports, system } = started.use(await startNodes(name, options, false));
@@ -215,6 +257,7 @@ async function startSides(
   const sideOf = (side: string, action: Action): Side => ({
     name: side,
     async measure() {
+      if (action === feature) await prepare?.(node, count);
       const meter = startCpuMeter(system);
       const commandSeconds = (await action(node, count)) ?? 0;
       return { cpu_us_each: (1e6 * (meter().seconds + commandSeconds)) / count };
@@ -229,8 +272,8 @@ export async function benchFeatures(options: Options): Promise<void> {
     const workload = { ...full, count: options.count ?? (options.quick ? pageSize : full.count) };
     await using started = new AsyncDisposableStack();
     const sides: Side[] = [];
-    // The previous release cannot diagnose a listing.
-    const others = name === "group-sort" ? [] : options.systems;
+    // The previous release cannot diagnose a listing, and keeps no dead letters by default.
+    const others = ["group-sort", "redrive"].includes(name) ? [] : options.systems;
     for (const system of ["pyralog" as const, ...others])
       sides.push(...(await startSides(system, options, workload, started)));
     await warmUp(sides, options.quick ? 0 : 1);

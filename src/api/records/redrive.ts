@@ -1,33 +1,29 @@
 // Sends the dead letters of a share group back to the partitions that they came from, as new records.
-// A `RedriveCursor` records which ones it has examined. Each append has an
-// idempotency key from the original's offset, which covers a failure before the commit, concurrent
-// redrives, and a dead letter that was written twice.
+// A `RedriveCursor` records which ones it has examined, and a `RedriveSender` appends them.
 
 import { describeConfigs, describeShareProgress } from "../../admin/admin.ts";
 import { elementAt } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
-import {
-  fixedPartitionSequence,
-  offset as offsetOf,
-  type PartitionIndex,
-  partitionIndex,
-} from "../../base/ids.ts";
-import { DeadLetterHeader, QueueConfig, isDeadLetterHeader } from "../../contracts/log/share.ts";
+import { partitionIndex } from "../../base/ids.ts";
+import { QueueConfig } from "../../contracts/log/share.ts";
 import type { OffsetRange } from "../../contracts/operations/search.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
-import type { Isolation } from "../../wire/markers.ts";
-import { partitionOfKey } from "../../wire/murmur2.ts";
-import { buildBatch, type StoredRecord } from "../../wire/records.ts";
-import { RedriveCursor } from "./redrive_cursor.ts";
-import { Search } from "./search.ts";
-import { idempotencyOf } from "../gateway/conditions.ts";
+import type { PageRecord } from "../../record_codec/record_codec.ts";
+import { awaitCoordinator } from "../gateway/groups/requests.ts";
 import { Poll } from "../gateway/poll.ts";
 import { startOf } from "../gateway/positions.ts";
-import { partitionOf, Problem, shuttingDown } from "../gateway/problems.ts";
+import { Problem, shuttingDown } from "../gateway/problems.ts";
 import type { Session } from "../gateway/session.ts";
-import { awaitCoordinator } from "../gateway/groups/requests.ts";
-import { gatewayElementBytes } from "../../limits/limits.ts";
-import { type Page, type PageRecord, recordsOf } from "../../record_codec/record_codec.ts";
+import { RedriveCursor } from "./redrive_cursor.ts";
+import {
+  chargedRecordsOf,
+  type Decode,
+  Originals,
+  readRecord,
+  type Source,
+  sourceOf,
+} from "./redrive_originals.ts";
+import { RedriveSender } from "./redrive_sender.ts";
 
 export interface RedriveResult {
   /** Records that were appended to their topic. */
@@ -47,15 +43,8 @@ const pageBytes = 1024 * 1024;
 const pageRecords = 100;
 /** Only a change of leader or remote storage makes a page wait. */
 const pageWaitMs = 10_000;
-/** How often an append to a compacted partition may lose the race against its producers. */
-const attemptsMax = 50;
 /** A failover can write a dead letter twice. Selecting one also selects a repeat this close to it. */
 const repeatDistanceMax = 10_000;
-const decoder = new TextDecoder();
-
-type Source = ReturnType<typeof sourceOf>;
-type Decode = ReturnType<typeof chargedRecordsOf>;
-type Outcome = Exclude<keyof RedriveResult, "remaining">;
 
 export interface RedriveRequest {
   /** The most dead letters to examine. With a selection, only the selected ones count. */
@@ -110,7 +99,7 @@ export async function redrive(
   session.authorize("Read", "Topic", name);
   const cursor = new RedriveCursor(session, group, topic);
   await cursor.load();
-  const [lettersOf, originalsOf] = [chargedRecordsOf(session), chargedRecordsOf(session)];
+  const lettersOf = chargedRecordsOf(session);
   const { ranges, key, matches } = await select(session, group, topic, cursor, request, lettersOf);
   const result = { sent: 0, withoutHeaders: 0, superseded: 0, missing: 0, remaining: 0 };
   const { deadLetter } = request;
@@ -118,21 +107,32 @@ export async function redrive(
     return { ...result, superseded: 1 };
 
   let left = maxRecords;
-  const examine = async (partition: number, letter: StoredRecord): Promise<void> => {
-    const source = sourceOf(letter);
-    const examined = cursor.of(partition);
-    if (examined.has(letter.offset) || matches?.(source) === false) return;
-    if (left === 0) return void (result.remaining += 1);
-    if (signal.aborted) throw shuttingDown();
-    session.checkAccess();
-    if (matches !== null) cursor.checkRoom(partition);
-    if (source.group === group) {
-      const outcome = await sendBack(session, letter, source, sources, originalsOf, signal);
-      result[outcome] += 1;
-      if (outcome === "withoutHeaders") result.sent += 1;
+  const originals = new Originals(session, sources);
+  const sender = new RedriveSender(session, sources, originals, signal);
+  const examine = async (letters: readonly PageRecord[]): Promise<void> => {
+    const wanted = letters
+      .map(([partition, letter]) => ({ partition, letter, source: sourceOf(letter) }))
+      .filter(({ partition, letter }) => !cursor.of(partition).has(letter.offset))
+      .filter(({ source }) => matches?.(source) !== false);
+    const chosen = wanted.slice(0, left);
+    result.remaining += wanted.length - chosen.length;
+    await originals.load(chosen.flatMap(({ source }) => (source.group === group ? source : [])));
+    try {
+      for (const { partition, letter, source } of chosen) {
+        if (matches !== null) {
+          await sender.flush();
+          cursor.checkRoom(partition);
+        }
+        await sender.add(source.group === group ? { letter, source } : null, (outcome) => {
+          if (outcome !== null) result[outcome] += 1;
+          if (outcome === "withoutHeaders") result.sent += 1;
+          cursor.of(partition).add(matches === null ? 0 : letter.offset, letter.offset + 1);
+          left -= 1;
+        });
+      }
+    } finally {
+      await sender.flush();
     }
-    examined.add(matches === null ? 0 : letter.offset, letter.offset + 1);
-    left -= 1;
   };
   const ends = new Map(ranges.map(({ partition, end }) => [partition, end]));
   const positions = new Map(ranges.map((each) => [partitionIndex(each.partition), each.start]));
@@ -150,8 +150,9 @@ export async function redrive(
           retryable: true,
         });
       try {
-        for (const [partition, letter] of letters)
-          if (letter.offset < (ends.get(partition) ?? 0)) await examine(partition, letter);
+        await examine(
+          letters.filter(([partition, { offset }]) => offset < (ends.get(partition) ?? 0)),
+        );
         // Some offsets have no record.
         if (matches === null && result.remaining === 0)
           for (const [partition, at] of positions)
@@ -191,7 +192,7 @@ async function select(
     return { ranges, key: Buffer.from(key), matches: (source) => source.group === group };
   if (deadLetter === undefined) return { ranges, key: undefined, matches: null };
   const { partition, offset } = deadLetter;
-  const letter = await readOriginal(session, topic, deadLetter, decode, "read_committed");
+  const letter = await readRecord(session, topic, deadLetter, decode, "read_committed");
   const own = letter && sourceOf(letter);
   if (letter === null || own?.group !== group)
     throw new Problem(
@@ -207,182 +208,5 @@ async function select(
     ranges: [{ partition, ...near }],
     key: letter.key === null ? undefined : new Uint8Array(letter.key),
     matches: (source) => Bun.deepEquals(source, own),
-  };
-}
-
-function sourceOf({ headers }: StoredRecord) {
-  const text = (name: string): string =>
-    decoder.decode(headers.find(({ key }) => key === name)?.value ?? undefined);
-  const number = (name: string): number =>
-    /^\d{1,15}$/.test(text(name)) ? Number(text(name)) : -1;
-  return {
-    group: text(DeadLetterHeader.group),
-    topic: text(DeadLetterHeader.topic),
-    origin: text(DeadLetterHeader.origin),
-    partition: number(DeadLetterHeader.partition),
-    offset: number(DeadLetterHeader.offset),
-  };
-}
-
-/** Prefers the original, because a dead letter may lack some of it. */
-async function sendBack(
-  session: Session,
-  letter: StoredRecord,
-  source: Source,
-  allowed: ReadonlySet<string>,
-  decode: Decode,
-  signal: AbortSignal,
-): Promise<Outcome> {
-  const topic = session.findTopic(source.topic);
-  if (topic?.slots[source.partition] === undefined || source.offset < 0) return "missing";
-  // A topic that was created again has other records. A mirror has the same ones under another ID.
-  const cluster = `${session.gateway.clusterId()}/`;
-  if (source.origin.startsWith(cluster) && source.origin !== cluster + topic.id) return "missing";
-  // Anyone who can write a dead letter could otherwise name a topic that only the caller may write.
-  if (!allowed.has(topic.name))
-    throw new Problem(
-      "rejected",
-      `the dead letter at offset ${letter.offset} is from "${topic.name}", which is not a topic of this redrive. Add it with "topics" or --topic, or skip the letter with "pyralog group reset ${source.group}.redrive".`,
-    );
-  // In a compacted topic, a record that is gone has a newer value, which the copy would overwrite.
-  const hasHeader = (name: string): boolean => letter.headers.some(({ key }) => key === name);
-  const canUseCopy =
-    !topic.compacts &&
-    (letter.key !== null || letter.value !== null) &&
-    !hasHeader(DeadLetterHeader.uncommitted);
-  const headers = letter.headers.filter((header) => !isDeadLetterHeader(header));
-  const copy = canUseCopy ? { key: letter.key, value: letter.value, headers } : null;
-  const original = await readCommitted(session, topic, source, decode);
-  const record = original === "gone" ? copy : original;
-  if (record === null) return "missing";
-  // A record can be older than the config that gives its key one partition.
-  const partition = partitionOf(
-    topic,
-    topic.isKeyed && !topic.compacts && record.key !== null
-      ? partitionOfKey(record.key, topic.slots.length)
-      : source.partition,
-  );
-  const id =
-    partition === source.partition ? `${source.offset}` : `${source.partition}:${source.offset}`;
-  const { producerId } = idempotencyOf(`redrive ${source.group}`, id, []);
-  const producer = { producerId, producerEpoch: 0, baseSequence: fixedPartitionSequence };
-  const batch = buildBatch([{ ...record, timestamp: Date.now() }], producer);
-  const isNew =
-    topic.compacts && record.key !== null
-      ? await appendIfLatest(
-          session,
-          topic,
-          partition,
-          batch,
-          { key: record.key, offset: source.offset },
-          signal,
-        )
-      : await appendOnce(session, topic, partition, batch);
-  if (!isNew) return "superseded";
-  return record === copy && hasHeader(DeadLetterHeader.headersDropped) ? "withoutHeaders" : "sent";
-}
-
-/** Returns false if the partition already had the batch. */
-async function appendOnce(
-  session: Session,
-  topic: Topic,
-  partition: PartitionIndex,
-  batch: Uint8Array,
-): Promise<boolean> {
-  const endOf = await startOf(session, topic, [partition], "latest", "read_uncommitted");
-  return (await session.produce(topic, partition, batch, -1)).baseOffset >= endOf(partition);
-}
-
-/** Returns false if the original's key has a later record. Appends only where the search for one ended. */
-async function appendIfLatest(
-  session: Session,
-  topic: Topic,
-  partition: PartitionIndex,
-  batch: Uint8Array,
-  original: { readonly key: Uint8Array; readonly offset: number },
-  signal: AbortSignal,
-): Promise<boolean> {
-  const where = `partition ${partition} of the compacted topic "${topic.name}"`;
-  const filter = { key: new Uint8Array(original.key) };
-  const formats = { keyFormat: "base64", valueFormat: "base64" } as const;
-  const options = { filter, formats, isolation: "read_committed", order: "any", limit: 1 } as const;
-  for (let start = original.offset + 1, attempt = 0; attempt < attemptsMax; attempt += 1) {
-    const end = (await startOf(session, topic, [partition], "latest", options.isolation))(
-      partition,
-    );
-    const search = new Search(session, topic, [{ partition, start, end }], options);
-    await search.run(Infinity, signal);
-    if (search.parts.length > 0) return false;
-    if (signal.aborted) throw shuttingDown();
-    if (search.failed > 0)
-      throw new Problem(
-        "rejected",
-        `${where} cannot be searched for newer values: ${search.failure}`,
-      );
-    start = search.ranges[0]?.start ?? end;
-    if (start < end) continue;
-    try {
-      return (await session.produce(topic, partition, batch, -1, offsetOf(end))).baseOffset === end;
-    } catch (error) {
-      if (!(error instanceof Problem && error.slug === "offset-mismatch")) throw error;
-    }
-  }
-  throw new Problem(
-    "rejected",
-    `${where} keeps changing or has an open transaction, so a redrive could overwrite a newer value. Pause its producers and retry.`,
-  );
-}
-
-/** Returns null if the record was aborted. Fails while an open transaction hides the outcome. */
-async function readCommitted(session: Session, topic: Topic, source: Source, decode: Decode) {
-  const read = (isolation: Isolation) => readOriginal(session, topic, source, decode, isolation);
-  const record = await read("read_committed");
-  if (record !== null) return record;
-  if ((await read("read_uncommitted")) === null) return "gone";
-  const { partition, offset } = source;
-  const lastStableOf = await startOf(session, topic, [partition], "latest", "read_committed");
-  if (offset >= lastStableOf(partition))
-    throw new Problem(
-      "rejected",
-      `offset ${offset} of partition ${partition} of "${topic.name}" is in or after an open transaction. Retry when that has ended; see "pyralog txn list".`,
-    );
-  // The transaction may have committed since the first read.
-  return read("read_committed");
-}
-
-async function readOriginal(
-  session: Session,
-  topic: Topic,
-  { partition, offset }: Pick<Source, "partition" | "offset">,
-  decode: Decode,
-  isolation: Isolation,
-) {
-  const poll = new Poll(
-    session,
-    topic,
-    new Map([[partitionOf(topic, partition), offset]]),
-    1,
-    true,
-    isolation,
-  );
-  try {
-    const [[, record] = []] = decode(await poll.next(1, 0));
-    return record?.offset === offset ? record : null;
-  } finally {
-    poll.stop();
-  }
-}
-
-/**
- * Returns a `recordsOf` for a request that keeps the records of one page at a time while it waits. The
- * request is charged for its largest page, and fails like `Session.retain`.
- */
-export function chargedRecordsOf(session: Pick<Session, "retain">): (page: Page) => PageRecord[] {
-  let retainedBytes = 0;
-  return (page) => {
-    const bytes = gatewayElementBytes * (page.count + page.headerCount) + page.size;
-    if (bytes > retainedBytes) session.retain(bytes - retainedBytes);
-    retainedBytes = Math.max(retainedBytes, bytes);
-    return recordsOf({ parts: page.copyParts() });
   };
 }

@@ -208,7 +208,7 @@ export function addGroup(program: Command): void {
     )
     .option("-k, --key <key>", "send only the dead letters with this key")
     .option("--dead-letter <partition:offset>", "send only this record of the dead-letter topic")
-    .option("-n, --number <count>", "examine at most this many dead letters", "10000")
+    .option("-n, --number <count>", "examine at most this many dead letters, up to 10000", "10000")
     .option(...http)
     .option(...yes);
   redrive.action(async (name: string) =>

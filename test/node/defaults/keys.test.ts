@@ -314,6 +314,27 @@ test("keys: selections add up, count what they leave, and stop before their prog
   expect([(await run()).sort((a, b) => a - b), await pending()]).toEqual([range(60), 0]);
 });
 
+test("keys: a redrive of several pages sends each job once, and keeps the order of each key", async () => {
+  const keys = Array.from({ length: 350 }, (_, i) => (i % 10 < 3 ? "busy" : `key-${i % 40}`));
+  const { name, pending } = await failedQueue(keys);
+  const redrive = async (maxRecords: number) =>
+    (await node().http("POST", `/v1/groups/${name}/redrive`, { maxRecords })).body;
+  expect(await redrive(130)).toMatchObject({ sent: 130, remaining: 220 });
+  expect(await redrive(1000)).toMatchObject({ sent: 220, superseded: 0, remaining: 0 });
+  expect(await pending()).toBe(0);
+  const byKey = async (path: string) => {
+    const { records } = (await node().http("GET", `/v1/topics/${path}&limit=1000`)).body;
+    const jobs = (records as { key: string; value: number }[]).map(({ key, value }) => ({
+      key,
+      value,
+    }));
+    return Object.groupBy(jobs, ({ key }) => key);
+  };
+  expect(await byKey(`${name}/records?from=0:350`)).toEqual(
+    await byKey(`dlq.${name}/records?from=earliest`),
+  );
+});
+
 test("keys: a redrive moves a job to its key's partition, if the topic has become keyed", async () => {
   const { name, run } = await failedQueue(["a"]);
   await node().client.topic(name).declare({ partitions: 5, orderBy: "key" });

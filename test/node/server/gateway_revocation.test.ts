@@ -8,6 +8,7 @@ import { clusterResource } from "../../../src/contracts/access/acls.ts";
 import { frameWithSchemaId } from "../../../src/contracts/log/schema_frame.ts";
 import { DeadLetterHeader } from "../../../src/contracts/log/share.ts";
 import { redrive } from "../../../src/api/records/redrive.ts";
+import { Poll } from "../../../src/api/gateway/poll.ts";
 import { Session } from "../../../src/api/gateway/session.ts";
 import { SessionThrottle } from "../../../src/api/gateway/session_throttle.ts";
 import { createApi } from "../../../src/api/http/app.ts";
@@ -220,8 +221,8 @@ test.each([
   await reader?.cancel();
 });
 
-/** Creates a share group with three dead letters in the topic `dlq.GROUP`. */
-async function createQueue(group: string): Promise<void> {
+/** Creates a share group with a dead letter in the topic `dlq.GROUP` for each offset of `source`. */
+async function createQueue(group: string, source = "narrow", offsets = [0, 0, 0]): Promise<void> {
   const topic = `dlq.${group}`;
   node.createTopic(topic, 1);
   await handle(`/v1/groups/${group}/config`, {
@@ -230,13 +231,15 @@ async function createQueue(group: string): Promise<void> {
     body: JSON.stringify({ config: { "errors.deadletterqueue.topic.name": topic } }),
   });
   await post(`/v1/groups/${group}/receive`, { topic: "narrow" });
-  const headers = [
+  const headersOf = (offset: number) => [
     { key: DeadLetterHeader.group, value: Buffer.from(group) },
-    { key: DeadLetterHeader.topic, value: Buffer.from("narrow") },
+    { key: DeadLetterHeader.topic, value: Buffer.from(source) },
     { key: DeadLetterHeader.partition, value: Buffer.from("0") },
-    { key: DeadLetterHeader.offset, value: Buffer.from("0") },
+    { key: DeadLetterHeader.offset, value: Buffer.from(`${offset}`) },
   ];
-  const letters = buildBatch(new Array(3).fill({ ...recordOf(1), headers }));
+  const letters = buildBatch(
+    offsets.map((offset) => ({ ...recordOf(1), headers: headersOf(offset) })),
+  );
   await writer.produce(writer.topic(topic), partitionIndex(0), letters, -1);
 }
 
@@ -258,6 +261,37 @@ test("gateway: a redrive stops when its client disconnects, and the next one con
   await createQueue("left");
   expect(await redriveUntil("left", (client) => client.abort())).toBe(1);
   expect(await redriveUntil("left", () => {})).toBe(2);
+});
+
+test("gateway: a redrive appends keys together, and a failed append is not overtaken", async () => {
+  const keys = ["a", "b", "c", "a"];
+  node.createTopic("failed", 1);
+  const originals = keys.map((key) => ({ ...recordOf(1), key: Buffer.from(key) }));
+  await writer.produce(writer.topic("failed"), partitionIndex(0), buildBatch(originals), -1);
+  await createQueue("lanes", "failed", [0, 1, 2, 3]);
+  const run = async (failing: number) => {
+    const session = new Session(gateway, caller);
+    using read = spyOn(Poll.prototype, "next");
+    let count = 0;
+    using produce = spyOn(session, "produce").mockImplementation(async () => {
+      if ((count += 1) === failing) throw new Problem("busy", "the append failed");
+      return {} as never;
+    });
+    const request = { topics: ["failed"] };
+    const [result] = await Promise.allSettled([
+      redrive(session, "lanes", request, new AbortController().signal),
+    ]);
+    session.release();
+    return {
+      status: result.status,
+      appends: produce.mock.calls.length,
+      pages: read.mock.calls.length,
+    };
+  };
+  // The first "a" fails, so the second is not tried.
+  expect(await run(1)).toMatchObject({ status: "rejected", appends: 3 });
+  // One page has the dead letters, and another all originals.
+  expect(await run(Infinity)).toEqual({ status: "fulfilled", appends: 4, pages: 2 });
 });
 
 test("gateway: the progress of a redrive outlasts the retention of offsets", async () => {
