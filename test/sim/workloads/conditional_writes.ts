@@ -25,7 +25,7 @@ import type { Scenario, Task } from "../scenario.ts";
 import { fail } from "../violation.ts";
 import { awaitMetadata, createTopic } from "./topics.ts";
 
-const name = "ledger";
+const name = "wallet";
 const partition = partitionIndex(0);
 const keys = Array.from({ length: 10 }, (_, i) => `k${i}`);
 const writerCount = 3;
