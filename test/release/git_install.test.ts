@@ -2,7 +2,14 @@
 // others install the same package, but a script replaces the build, which takes minutes.
 
 import { afterAll, beforeAll, describe, expect, setDefaultTimeout, test } from "bun:test";
-import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import {
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import { join, relative, resolve } from "node:path";
 import { engines, optionalDependencies, version } from "../../package.json" with { type: "json" };
 import { targets } from "../../release/archive/targets.ts";
@@ -125,7 +132,10 @@ describe("git install: with a short build", () => {
     const killed = await runCommand([pyralog, "sh", "-c", "kill -9 $$"], cwd, withCache("cache"));
     expect(killed.code).toBe(137);
 
-    const command = ["npx", "--no", "--prefix", prefix, "--", "pyralog", "sh", "-c", trap];
+    // An installation into a project makes this link.
+    mkdirSync(join(cwd, "node_modules/.bin"), { recursive: true });
+    symlinkSync(pyralog, join(cwd, "node_modules/.bin/pyralog"));
+    const command = ["npx", "--no", "--offline", "--", "pyralog", "sh", "-c", trap];
     const npx = start("npx", command, withCache("cache"));
     await awaitLog(npx, "up\n");
     await npx.stop();

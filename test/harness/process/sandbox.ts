@@ -126,7 +126,7 @@ export async function killNamespace(initPid: number): Promise<void> {
   // The init process goes last, because the kernel reuses the ID of an empty namespace.
   const namespace = readlinkSync(`/proc/${initPid}/ns/net`);
   // If the init process has exited, its pid may now belong to a process outside the sandbox.
-  assert(namespace !== readlinkSync("/proc/self/ns/net"), `process ${initPid} is in no sandbox`);
+  assert(namespace !== readlinkSync("/proc/self/ns/net"), "the process is in a sandbox");
   const killIfInside = (pid: number): boolean => {
     try {
       return readlinkSync(`/proc/${pid}/ns/net`) === namespace && process.kill(pid, "SIGKILL");

@@ -15,7 +15,7 @@ import { buildBatch } from "../../../src/wire/records.ts";
 import { rejectionOf } from "../../harness/rejection.ts";
 import { caller, produce, recordOf, startGateway } from "./in_process_gateway.ts";
 import { writeRecords } from "../../../src/api/gateway/writes.ts";
-import { chargedRecordsOf } from "../../../src/api/records/redrive.ts";
+import { chargedRecordsOf } from "../../../src/api/records/redrive_originals.ts";
 import { Dispatcher } from "../../../src/server/requests/dispatcher.ts";
 import type { ProduceRequest } from "../../../proto/kafka/00_produce.ts";
 import { partitionsIn } from "../../../src/api/gateway/routing.ts";
@@ -162,8 +162,8 @@ test("gateway: one turn renders a limited amount, and huge JSON goes to a worker
 
 test("gateway: the positions in a stream's page count toward its size", async () => {
   const page = new Page();
-  const batch = buildBatch(new Array(200).fill({ key: null, value: null, timestamp: 1 }));
-  page.add(0, { batch, count: 200, headerCount: 0 });
+  const batch = buildBatch(new Array(1000).fill({ key: null, value: null, timestamp: 1 }));
+  page.add(0, { batch, count: 1000, headerCount: 0 });
   for (const partitionCount of [1, 500]) {
     const positions = new Map(Array.from({ length: partitionCount }, (_, i) => [i, 0]));
     await new Promise(setImmediate);

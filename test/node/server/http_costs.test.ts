@@ -136,9 +136,12 @@ test("http: a read of one key gets only its records, and is charged for all", as
   using charge = spyOn(SessionThrottle.prototype, "charge");
   const page = await pageOf(handle("/v1/topics/keys/records?key=7"));
   expect(page).toMatchObject({ records: [{ offset: 7 }], atEnd: true });
-  expect(fetch).toHaveBeenCalledTimes(1);
-  const { value } = elementAt(fetch.mock.results, 0);
-  const { responses } = await (value as ReturnType<Session["fetch"]>);
+  // The reader of an earlier test's stream may still be fetching.
+  const results = fetch.mock.results.filter(
+    (_, i) => fetch.mock.calls[i]?.[0].topics[0]?.topic === "keys",
+  );
+  expect(results).toHaveLength(1);
+  const { responses } = await (elementAt(results, 0).value as ReturnType<Session["fetch"]>);
   expect(recordBytesOf(responses)).toBeLessThan(200);
   expect(charge).toHaveBeenCalledWith("consumer_byte_rate", batch.length);
 });
