@@ -138,7 +138,7 @@ test("http: a read of one key gets only its records, and is charged for all", as
   expect(page).toMatchObject({ records: [{ offset: 7 }], atEnd: true });
   // The reader of an earlier test's stream may still be fetching.
   const results = fetch.mock.results.filter(
-    (_, i) => fetch.mock.calls[i]?.[0].topics[0]?.topic === "keys",
+    (_, i) => fetch.mock.calls[i]?.[0].topics[0]?.topicId === writer.topic("keys").id,
   );
   expect(results).toHaveLength(1);
   const { responses } = await (elementAt(results, 0).value as ReturnType<Session["fetch"]>);
