@@ -48,7 +48,7 @@ export interface ResetRequest {
 
 export interface Reset {
   readonly offsets: (Required<PlannedOffset> & { readonly end: number })[];
-  /** One for each offset that was out of range, and was replaced with the nearest valid one. */
+  /** One for each offset that was replaced with the nearest valid one, and each listed topic that was left out. */
   readonly warnings: string[];
 }
 
@@ -123,6 +123,10 @@ export async function resetGroup(
     );
   }
   const reset: Reset = { offsets: [], warnings: [] };
+  const unselected = typeof to === "string" ? [] : to.filter((id) => !isSelected(id));
+  for (const topic of new Set(unselected.map((id) => id.topic)))
+    if (!wanted.some((id) => id.topic === topic))
+      reset.warnings.push(`the list also has offsets of "${topic}", which is not selected`);
   for (const [topic, entries] of Map.groupBy(wanted, (each) => each.topic)) {
     const partitions = entries.map(({ partition }) => partition);
     const offsetsAt = (timestamp: number) => host.offsetsAt(topic, partitions, timestamp);

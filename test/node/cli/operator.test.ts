@@ -80,6 +80,9 @@ test("cli: a group is reset in all of its topics, and its offsets for one topic 
   expect((await run("group reset b --to group:a --topic new")).out).toMatch(
     /LAG\nnew +0 +- +1 +1\n$/,
   );
+  expect((await run(`group reset a --topic new --to file:${folder}/a.csv`)).err).toContain(
+    'the list also has offsets of "old", which is not selected',
+  );
   removeScratchDir(folder);
 
   await using client = new Client({ bootstrap: [node.server.address] });
