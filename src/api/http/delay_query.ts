@@ -2,7 +2,7 @@
 
 import { type Static, Type } from "@sinclair/typebox";
 import type { DelayOptions } from "../../admin/admin.ts";
-import { everyMsMin } from "../../contracts/log/delays.ts";
+import { deliverAtMax, everyMsMin } from "../../contracts/log/delays.ts";
 import type { DelayedResult } from "../gateway/delayed_writes.ts";
 import { timeOf } from "../gateway/positions.ts";
 import { isoTime, model, nullable, problemSchema, timeSchema } from "./schemas.ts";
@@ -11,12 +11,20 @@ const optionalText = (description: string) => Type.Optional(Type.String({ descri
 
 export const delayQuery = Type.Object({
   delayMs: Type.Optional(
-    Type.Integer({ minimum: 0, description: "Append the records after this time." }),
+    Type.Integer({
+      minimum: 0,
+      maximum: deliverAtMax,
+      description: "Append the records after this time.",
+    }),
   ),
   deliverAt: optionalText("Append the records at this RFC 3339 time."),
   id: optionalText("The ID of one delayed record. It replaces a waiting record with that ID."),
   everyMs: Type.Optional(
-    Type.Integer({ minimum: everyMsMin, description: "Repeat the record with this interval." }),
+    Type.Integer({
+      minimum: everyMsMin,
+      maximum: deliverAtMax,
+      description: "Repeat the record with this interval.",
+    }),
   ),
   cron: optionalText("Repeat the record by this cron expression."),
   timeZone: optionalText("The IANA time zone of `cron`. Default UTC."),

@@ -37,6 +37,7 @@ export const bodyExamples: Readonly<Record<string, object>> = {
   releaseRecords: receipts,
   rejectRecords: receipts,
   renewLocks: receipts,
+  retryWaitingJobs: { topic: "orders" },
   redriveDeadLetters: { topics: ["orders"], maxRecords: 100 },
   createAcls: {
     acls: [
@@ -95,7 +96,7 @@ const pathExamples: Readonly<Record<string, string | number>> = {
 
 /** A group is either a consumer group or a share group, and a reset needs one without members. */
 const groups: readonly (readonly [path: RegExp, group: string])[] = [
-  [/\/(config|receive|accept|release|reject|renew|redrive)$/, "workers"],
+  [/\/(config|receive|accept|release|reject|renew|retry|redrive)$/, "workers"],
   [/\/(offsets|reset)$/, "reports"],
 ];
 
