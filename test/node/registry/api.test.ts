@@ -319,13 +319,9 @@ test("registry: a delayed record needs the schemas of the topic that it waits fo
   };
   await client.admin.createTopic({ name: "later", partitions: 1, configs });
   const framed = async (subject: string) =>
-    Uint8Array.of(
-      0,
-      0,
-      0,
-      0,
+    frameWithSchemaId(
       (await register(server, subject, avro(subject.replace("-", "_")))).id,
-      0,
+      Uint8Array.of(0),
     );
   const [key, value] = [await framed("later-key"), await framed("later-value")];
   const topic = client.topic("later", { format: "bytes" });

@@ -67,10 +67,10 @@ const bugs: readonly PlantedBug[] = [
   {
     name: "frees the ring before the bytes are written",
     file: "zig/store/write/writer.zig",
-    original: "try write(store, bytes, durability);",
+    original: "try write(store, bytes, writer.choice.is_direct(shape), durability);",
     replacement:
       "if (BUG) store.ring.written.store(writer.ring_cursor + writer.offset + group.bytes, .release);\n" +
-      "            try write(store, bytes, durability);",
+      "            try write(store, bytes, writer.choice.is_direct(shape), durability);",
   },
   {
     name: "deletes the inputs of a merge before its checkpoint",
