@@ -359,7 +359,9 @@ class Sender {
     const slot = scenario.cluster.image.topicByName(delayTopic)?.slotOf(0) ?? fail("no topic");
     yield* scenario.waitFor(() => {
       const leader = scenario.cluster.node(scenario.cluster.image.leaderOf(slot));
-      const partition = leader.process?.data.node.broker.delays.led.get(slot);
+      const broker = leader.process?.data.node.broker;
+      const ownSlot = broker?.image.topicByName(delayTopic)?.slotOf(0);
+      const partition = ownSlot === undefined ? undefined : broker?.delays.led.get(ownSlot);
       const isSettled = partition?.isLoaded === true && partition.state.transactions.isEmpty;
       return isSettled || scenario.isActive || scenario.mayHaveLostData ? null : "a marker";
     });
