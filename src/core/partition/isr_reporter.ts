@@ -26,6 +26,11 @@ export class IsrReporter {
     return this.#outOfSync;
   }
 
+  /** The gaps that wait for their report. */
+  get unreportedCount(): number {
+    return this.#unreported.size;
+  }
+
   report(slot: Slot, gap: Gap): void {
     const key = `${slot}/${gap.node}`;
     this.#unreported.set(key, { slot, gap: mergeGaps(gap, this.#unreported.get(key)?.gap) });

@@ -8,6 +8,8 @@ import { type RecordedGap, epochContaining } from "../../../src/contracts/log/ep
 import type { NodeId, Slot } from "../../../src/base/ids.ts";
 import { isCaughtUp } from "../../../src/core/metadata/metadata.ts";
 import { placementsHash } from "../../../src/core/replication/verified_offsets.ts";
+import { retryIntervalMs } from "../../../src/limits/limits.ts";
+import { portionOf } from "../../../src/limits/portions.ts";
 import type { Cluster } from "../cluster.ts";
 import type { SimNode } from "../node/node.ts";
 import type { Scenario } from "../scenario.ts";
@@ -40,7 +42,7 @@ export function checkIsr(scenario: Scenario): Checker {
     const before = unreported;
     unreported = new Map();
     for (const { description } of findUnreported(cluster)) {
-      const samples = (before.get(description) ?? 0) + 1;
+      const samples = (before.get(description) ?? -backlogSamplesOf(cluster)) + 1;
       if (samples > unreportedSamplesMax) fail(`ISR: ${description}, but has no recorded gap`);
       unreported.set(description, samples);
     }
@@ -83,6 +85,16 @@ export function checkIsr(scenario: Scenario): Checker {
       );
     },
   };
+}
+
+/** The samples that the longest queue of reports needs, if a run allows only a few gaps in each report. */
+function backlogSamplesOf({ nodes }: Cluster): number {
+  const reportCounts = nodes.map(({ process }) => {
+    if (process === null) return 0;
+    const count = process.data.node.broker.partitions.isr.unreportedCount;
+    return count / portionOf(process.data.settings, "gapsPerReport");
+  });
+  return Math.floor((Math.max(...reportCounts) * retryIntervalMs) / sampleMs);
 }
 
 /** Call after the faults and while the clients still write: each replica must get into the ISR once. */
