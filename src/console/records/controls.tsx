@@ -82,11 +82,13 @@ function FilterControls() {
 
 export function LookupNote({ lookup }: { readonly lookup: NonNullable<ScanProgress["lookup"]> }) {
   const [, update] = useParams(defaults);
+  const partitions = [lookup.partition, ...(lookup.otherPartitions ?? [])].sort((a, b) => a - b);
   return (
     <div class="toolbar compact">
       <span class="muted grow">
-        Searching only partition {[lookup.partition, ...(lookup.otherPartitions ?? [])].join(", ")},
-        assuming the {lookup.partitioner} partitioner ({partitioners[lookup.partitioner]}).
+        Searching only {partitions.length === 1 ? "partition" : "partitions"}{" "}
+        {partitions.join(", ")}, assuming the {lookup.partitioner} partitioner (
+        {partitioners[lookup.partitioner]}).
       </span>
       <button type="button" onClick={() => update({ partitioner: "any" })}>
         Search all partitions

@@ -396,7 +396,7 @@ test("console: a key lookup names its partitioner, and can search all partitions
   await ui.go("/topics/secret");
   await ui.fill({ Match: "key", Filter: "k" });
   await ui.page.keyboard.press("Enter");
-  await ui.see(/Searching only partition [^7]+, assuming the common partitioner/);
+  await ui.see(/Searching only partitions? [^7]+, assuming the common partitioner/);
   await ui.see("No matching records");
   await ui.click("Search all partitions");
   await ui.see("stray");
