@@ -123,10 +123,14 @@ export async function redrive(
           await sender.flush();
           cursor.checkRoom(partition);
         }
-        await sender.add(source.group === group ? { letter, source } : null, (outcome) => {
+        const own = source.group === group ? { letter, source } : null;
+        await sender.add(own, (outcome, followsFailure) => {
           if (outcome !== null) result[outcome] += 1;
           if (outcome === "withoutHeaders") result.sent += 1;
-          cursor.of(partition).add(matches === null ? 0 : letter.offset, letter.offset + 1);
+          const examined = cursor.of(partition);
+          if (!followsFailure)
+            examined.add(matches === null ? 0 : letter.offset, letter.offset + 1);
+          else if (cursor.hasRoom(partition)) examined.add(letter.offset, letter.offset + 1);
           left -= 1;
         });
       }

@@ -37,10 +37,14 @@ export class RedriveCursor {
     await this.#merge();
   }
 
-  /** Throws unless the partition's progress can record one more dead letter out of order. */
-  checkRoom(partition: number): void {
+  /** Whether the partition's progress can record one more dead letter out of order. */
+  hasRoom(partition: number): boolean {
     const charsMax = this.#session.gateway.offsetMetadataCharsMax;
-    if (this.of(partition).metadata.length + entryCharsMax <= charsMax) return;
+    return this.of(partition).metadata.length + entryCharsMax <= charsMax;
+  }
+
+  checkRoom(partition: number): void {
+    if (this.hasRoom(partition)) return;
     throw new Problem(
       "rejected",
       `too many dead letters of ${this.#topic.name}/${partition} were sent back singly. Redrive or trim the older ones first, or raise offset.metadata.max.bytes.`,

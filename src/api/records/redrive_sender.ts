@@ -3,6 +3,7 @@
 // Records with different keys are in flight together. A key's next record waits for the previous one, so a
 // failed append cannot be overtaken.
 
+import { elementAt } from "../../base/arrays.ts";
 import { fixedPartitionSequence, offset as offsetOf, type PartitionIndex } from "../../base/ids.ts";
 import { DeadLetterHeader, isDeadLetterHeader } from "../../contracts/log/share.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
@@ -41,7 +42,7 @@ interface Append {
 
 interface Pending {
   readonly run: () => Promise<Outcome | null>;
-  readonly done: (outcome: Outcome | null) => void;
+  readonly done: (outcome: Outcome | null, followsFailure: boolean) => void;
 }
 
 export class RedriveSender {
@@ -72,7 +73,7 @@ export class RedriveSender {
 
   /**
    * Queues a dead letter, or null for one of another group, whose outcome is also null. The calls of `done`
-   * have the order of the calls of `add`, and end before the first append that fails.
+   * have the order of the calls of `add`. An append that fails gets none.
    */
   async add(letter: DeadLetter | null, done: Pending["done"]): Promise<void> {
     const append = letter && (await prepare(this.#session, letter, this.#allowed, this.#originals));
@@ -95,9 +96,12 @@ export class RedriveSender {
     if (pending.length === 0) return;
     if (this.#signal.aborted) throw shuttingDown();
     this.#session.checkAccess();
-    const started = pending.map(({ run, done }) => ({ outcome: run(), done }));
-    await Promise.allSettled(started.map(({ outcome }) => outcome));
-    for (const { outcome, done } of started) done(await outcome);
+    const results = await Promise.allSettled(pending.map(({ run }) => run()));
+    let failure: PromiseRejectedResult | undefined;
+    for (const [i, result] of results.entries())
+      if (result.status === "rejected") failure ??= result;
+      else elementAt(pending, i).done(result.value, failure !== undefined);
+    if (failure !== undefined) throw failure.reason;
   }
 
   /** Returns false if the partition already had the batch, or a newer value. */

@@ -290,8 +290,8 @@ test("gateway: a redrive appends keys together, and a failed append is not overt
   };
   // The first "a" fails, so the second is not tried.
   expect(await run(1)).toMatchObject({ status: "rejected", appends: 3 });
-  // One page has the dead letters, and another all originals.
-  expect(await run(Infinity)).toEqual({ status: "fulfilled", appends: 4, pages: 2 });
+  // "b" and "c" are not sent again. One page has the dead letters, and another the originals.
+  expect(await run(Infinity)).toEqual({ status: "fulfilled", appends: 2, pages: 2 });
 });
 
 test("gateway: the progress of a redrive outlasts the retention of offsets", async () => {
