@@ -324,7 +324,7 @@ assert(
   "the largest entry fits the uncommitted limit",
 );
 
-/** Timeout for a timestamp lookup across replicas. */
+/** Timeout for a timestamp lookup across replicas, and for a request about a delayed record. */
 export const lookupWaitMsMax = 5_000;
 /** Timestamp lookups, or small reads from chunks and peers, that one owner has in flight on a node. */
 export const lookupsPerOwnerMax = 128;

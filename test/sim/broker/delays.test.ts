@@ -6,6 +6,7 @@ import type { CancelDelayedResponse } from "../../../proto/kafka/1052_cancel_del
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { DelayHeader } from "../../../src/contracts/log/delays.ts";
 import { delayProblems } from "../../../src/core/broker/health/delay_health.ts";
+import { lookupWaitMsMax } from "../../../src/limits/limits.ts";
 import { batchesOf } from "../../../src/wire/batch.ts";
 import { textHeader, textOf } from "../../../src/wire/delayed_records.ts";
 import { buildBatch, readBatch } from "../../../src/wire/records.ts";
@@ -112,6 +113,21 @@ test("delays: a leader that is cut off confirms no cancel", () => {
   expect(cluster.node(1).request("CancelDelayed", 0, cancelRequest)).toBeUndefined();
   failOver(cluster);
   expect(delivered(cluster)).toEqual([due]);
+});
+
+test("delays: a leader that is cut off times its requests out", () => {
+  const cluster = start();
+  send(cluster, DelayHeader.deliverAt, cluster.wall + 60_000);
+  for (const id of [2, 3]) cluster.partition(1, id);
+  const node = cluster.node(1);
+  const calls = [
+    node.send("CancelDelayed", 0, cancelRequest, 1),
+    node.send("LookUpDelayed", 0, { topic: "t", id: bytesOf("a") }, 2),
+    node.send("ListSchedules", 0, { topic: "t", after: "" }, 3),
+  ];
+  cluster.tick(lookupWaitMsMax + 200, 100);
+  for (const call of calls)
+    expect(node.responseTo(call)).toMatchObject({ errorCode: ErrorCode.REQUEST_TIMED_OUT });
 });
 
 test("delays: the next leader gives the retry of a cancel the same result", () => {

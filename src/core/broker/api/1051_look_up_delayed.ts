@@ -1,7 +1,7 @@
 // LookUpDelayed (1051), v0, a Pyralog extension: returns the waiting record of an ID.
 // The leader of the topic's delay partition serves it, or any node if there is none.
 //
-// Errors: UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER (also during a load).
+// Errors: UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER (also during a load), REQUEST_TIMED_OUT.
 
 import type {
   LookUpDelayedRequest as Request,

@@ -2,7 +2,7 @@
 // The leader of the topic's delay partition serves it, or any node if there is none.
 //
 // Errors: UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER (also during a load), INVALID_REQUEST (a
-// malformed ID, or too many), POLICY_VIOLATION (a mirror), and those of an append.
+// malformed ID, or too many), POLICY_VIOLATION (a mirror), REQUEST_TIMED_OUT, and those of an append.
 
 import type {
   CancelDelayedRequest as Request,

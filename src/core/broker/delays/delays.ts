@@ -12,6 +12,7 @@
 // time; a committed record that is neither replaced nor canceled is appended exactly once; a record whose
 // cancel has returned true is never appended.
 
+import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { offset, type Slot } from "../../../base/ids.ts";
 import { Signal } from "../../../base/steps.ts";
@@ -57,6 +58,8 @@ const warningIntervalMs = 10_000;
 /** An idle node ticks every 100 ms, so a record that is due within this time counts as work. */
 const soonMs = 250;
 
+const timeOut = (done: (code: number) => void): void => done(ErrorCode.REQUEST_TIMED_OUT);
+
 export class Delays implements PartitionFeature, SharedDelays {
   readonly messages: MessageHandlers = {
     pong: (from, { wall }) => this.clock.onReading(from, wall),
@@ -69,6 +72,8 @@ export class Delays implements PartitionFeature, SharedDelays {
   readonly ticked = new Signal();
   /** The delay partitions that are open on this node. */
   readonly led = new Map<Slot, DelayPartition>();
+  /** The requests that wait for a read or a commit. Each takes an error code. */
+  readonly timeouts = new Deadlines<(code: number) => void>();
   /** Whether a record is due soon, as of the last tick. */
   isBusy = false;
   readonly #host: DelayHost;
@@ -108,6 +113,7 @@ export class Delays implements PartitionFeature, SharedDelays {
   tick(): void {
     this.clock.tick(this.led.size > 0);
     this.ticked.notify();
+    this.timeouts.advance(this.#host.now, timeOut);
     this.isBusy = false;
     for (const partition of this.led.values()) {
       partition.advance(true);

@@ -2,6 +2,7 @@
 
 import { ErrorCode } from "../../../base/error_code.ts";
 import { delayTopicOf } from "../../../contracts/log/delays.ts";
+import { lookupWaitMsMax } from "../../../limits/limits.ts";
 import { type DelayHost, whenEndCommitted } from "./delay_host.ts";
 import type { DelayPartition } from "./delay_partition.ts";
 import type { Delays } from "./delays.ts";
@@ -20,8 +21,15 @@ export function serveDelays<T extends object | null>(
   respond: (errorCode: number, result: T) => void,
 ): void {
   const { image } = host;
-  const done: Done<T> = (result) =>
-    typeof result === "number" ? respond(result, empty) : respond(ErrorCode.NONE, result);
+  const { timeouts } = host.delays;
+  let isAnswered = false;
+  const done: Done<T> = (result) => {
+    if (isAnswered) return;
+    isAnswered = true;
+    timeouts.cancel(done);
+    if (typeof result === "number") respond(result, empty);
+    else respond(ErrorCode.NONE, result);
+  };
   const slotOf = () => image.topicByName(delayTopicOf(topic))?.slotOf(0);
   const slot = slotOf();
   if (slot === undefined)
@@ -30,8 +38,11 @@ export function serveDelays<T extends object | null>(
       done(image.topicByName(topic) === undefined ? ErrorCode.UNKNOWN_TOPIC_OR_PARTITION : empty);
     });
   const partition = host.delays.led.get(slot);
-  if (partition?.isLoaded === true && partition.isCurrent) work(partition, done);
-  else done(ErrorCode.NOT_LEADER_OR_FOLLOWER);
+  if (partition?.isLoaded !== true || !partition.isCurrent)
+    return done(ErrorCode.NOT_LEADER_OR_FOLLOWER);
+  // A leader that is cut off commits nothing, and does not learn that it has been replaced.
+  timeouts.set(done, host.now + lookupWaitMsMax);
+  work(partition, done);
 }
 
 /** Passes on what was read from the state, once that is committed and no later leader can have changed it. */
