@@ -82,6 +82,36 @@ async function expectQueueToContinue(cluster: GoldenCluster): Promise<void> {
   expect(await letters()).toEqual(["job-1", "job-2", "job-5"]);
 }
 
+/** The backoff of job 0 has survived, and in the ordered queue it holds up job 2. */
+async function expectBackoffsToContinue(cluster: GoldenCluster): Promise<void> {
+  const runJob = async (topic: string) => {
+    const jobs: { readonly offset: number; readonly attempt: number }[] = [];
+    const stop = new AbortController();
+    const handle = ({ offset, attempt }: (typeof jobs)[number]): void => {
+      jobs.push({ offset, attempt });
+      stop.abort();
+    };
+    await cluster.client.queue(topic).work(handle, { concurrency: 1, signal: stop.signal });
+    return jobs;
+  };
+  const [retried, fresh] = [[{ offset: 0, attempt: 2 }], [{ offset: 2, attempt: 1 }]];
+  expect(await runJob("unordered")).toEqual(fresh);
+  for (const topic of ["unordered", "ordered"]) {
+    expect(await cluster.http("POST", `/v1/groups/${topic}/retry`, {})).toEqual({ retried: 1 });
+    expect(await runJob(topic)).toEqual(retried);
+  }
+  expect(await runJob("ordered")).toEqual(fresh);
+}
+
+async function expectRecordsToWait({ client }: GoldenCluster): Promise<void> {
+  const topic = client.topic("later");
+  expect(await topic.delays()).toMatchObject({ count: 2 });
+  expect(await topic.lookUp({ id: "waiting" })).toMatchObject({ key: "k", value: "waiting" });
+  expect(await topic.lookUp({ id: "canceled" })).toBeNull();
+  expect(await topic.schedules()).toMatchObject([{ cron: "0 9 1 7 *", timeZone: "Europe/Berlin" }]);
+  expect(await topic.cancel({ id: "waiting" })).toBe(true);
+}
+
 async function expectMirrorToFailOver(cluster: GoldenCluster): Promise<void> {
   expect(await cluster.http("GET", "/v1/mirrors")).toMatchObject({
     items: expect.arrayContaining([expect.objectContaining({ topic: "mirrored", progress: 1 })]),
@@ -152,11 +182,16 @@ test.each(archives)(
     expect(await cluster.describe()).toMatchObject(expected.state);
     await expectLogins(cluster);
     await expectOpenTransactionToCommit(cluster);
+    if (levelOf(archive) >= 9) {
+      await expectBackoffsToContinue(cluster);
+      await expectRecordsToWait(cluster);
+    }
     if (levelOf(archive) >= 3) {
       await expectQueueToContinue(cluster);
       await expectMirrorToFailOver(cluster);
       await expectPlacements(cluster);
-      await expectSingleReplicaToBeReported(cluster);
+      // From level 9, the metadata says that the single replica was requested.
+      if (levelOf(archive) < 9) await expectSingleReplicaToBeReported(cluster);
       const imported = await cluster.http("GET", "/registry/schemas/ids/100");
       expect(imported).toMatchObject({ guid: importedGuid });
     }
@@ -204,6 +239,7 @@ test.each(archives)(
     const { clusterId: _id, nodes: _nodes, groups: _groups, transactions: _open, ...kept } = state;
     expect(actual).toMatchObject(kept);
     expect(offsetsOf(actual)).toMatchObject(offsetsOf(state));
+    if (levelOf(archive) >= 9) await expectRecordsToWait(cluster);
     await expectLogins(cluster);
   },
   testMsMax,

@@ -37,6 +37,8 @@ export interface Job {
   readonly receipt: string;
 }
 
+const groupOf = (topic: string): string => (topic === "jobs" ? "workers" : topic);
+
 export function digestOf(records: readonly string[]): string {
   return `${records.length} records, SHA-256 ${Bun.SHA256.hash(records.join("\n"), "hex")}`;
 }
@@ -105,16 +107,20 @@ export class GoldenCluster implements AsyncDisposable {
     });
   }
 
-  /** Locks records of the topic `jobs` for the share group `workers`. */
-  async receiveJobs(maxRecords: number): Promise<readonly Job[]> {
-    const body = { topic: "jobs", maxRecords, waitMs: 30_000 };
-    const response = await this.http("POST", "/v1/groups/workers/receive", body);
+  /** Locks records of a topic for its share group. */
+  async receiveJobs(maxRecords: number, topic = "jobs"): Promise<readonly Job[]> {
+    const body = { topic, maxRecords, waitMs: 30_000 };
+    const response = await this.http("POST", `/v1/groups/${groupOf(topic)}/receive`, body);
     return (response as { records: Job[] }).records;
   }
 
-  async settleJobs(outcome: "accept" | "release" | "reject", jobs: readonly Job[]): Promise<void> {
+  async settleJobs(
+    outcome: "accept" | "release" | "reject",
+    jobs: readonly Job[],
+    topic = "jobs",
+  ): Promise<void> {
     const receipts = jobs.map(({ receipt }) => receipt);
-    await this.http("POST", `/v1/groups/workers/${outcome}`, { receipts });
+    await this.http("POST", `/v1/groups/${groupOf(topic)}/${outcome}`, { receipts });
   }
 
   /** Includes stopped nodes. */

@@ -59,6 +59,8 @@ async function writeCluster(folder: string): Promise<Expected> {
   await workload.writeRecords(cluster);
   await workload.joinGroups(cluster);
   await workload.useQueue(cluster);
+  await workload.useDeclaredQueues(cluster);
+  await workload.delayRecords(cluster);
   await workload.openTransaction(cluster);
   await cluster.produceOverHttp();
   const snapshots = list("bucket/snapshots");

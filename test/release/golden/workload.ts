@@ -316,6 +316,33 @@ export async function useQueue(cluster: GoldenCluster): Promise<void> {
   });
 }
 
+/** Leaves an ordered and an unordered queue. In each, job 0 is in backoff, 1 is finished, and 2 has the key of 0. */
+export async function useDeclaredQueues(cluster: GoldenCluster): Promise<void> {
+  for (const [topic, order] of [
+    ["ordered", { orderBy: "key" }],
+    ["unordered", {}],
+  ] as const) {
+    const queue = cluster.client.queue(topic);
+    await queue.declare({ ...order, partitions: 1, backoffMs: 3_600_000 });
+    for (const key of ["a", "b"]) await queue.send("job", { key });
+    for (const outcome of ["release", "accept"] as const)
+      await cluster.settleJobs(outcome, await cluster.receiveJobs(1, topic), topic);
+    await queue.send("job", { key: "a" });
+  }
+}
+
+/** Leaves a delivered, a canceled and a waiting record, and a schedule. */
+export async function delayRecords(cluster: GoldenCluster): Promise<void> {
+  const topic = cluster.client.topic("later");
+  await topic.declare({ partitions: 1 });
+  await topic.send("delivered", { id: "delivered", delayMs: 100 });
+  for (const id of ["canceled", "waiting"])
+    await topic.send(id, { id, key: "k", delayMs: 86_400_000 });
+  await topic.cancel({ id: "canceled" });
+  await topic.schedule("yearly", { id: "yearly", cron: "0 9 1 7 *", timeZone: "Europe/Berlin" });
+  await until("a record is delivered", async () => (await topic.delays()).count === 2);
+}
+
 /** Leaves a classic and a KIP-848 group, each with a member and a committed offset. */
 export async function joinGroups({ client, network }: GoldenCluster): Promise<void> {
   for (const group of ["classic", "consumer"])
