@@ -125,7 +125,9 @@ test("delays: a leader that is cut off times its requests out", () => {
     node.send("LookUpDelayed", 0, { topic: "t", id: bytesOf("a") }, 2),
     node.send("ListSchedules", 0, { topic: "t", after: "" }, 3),
   ];
-  cluster.tick(lookupWaitMsMax + 200, 100);
+  cluster.runUntilIdle();
+  // In a single tick, because metadata still flows here, and the leader would resign first.
+  cluster.tick(2 * lookupWaitMsMax, 2 * lookupWaitMsMax);
   for (const call of calls)
     expect(node.responseTo(call)).toMatchObject({ errorCode: ErrorCode.REQUEST_TIMED_OUT });
 });
