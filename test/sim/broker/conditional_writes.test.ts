@@ -135,6 +135,14 @@ test("conditional writes: one scan of the log serves every old version, however 
   expect(budgets.state.used).toBe(usedBefore);
 });
 
+test("conditional writes: a batch with old versions is decided while the state pool is full", () => {
+  const table = new Table(uncompacted);
+  const keys = Array.from({ length: 20 }, (_, i) => `k${i}`);
+  table.write(keys.map((key) => `${key}=1`).join(" "));
+  using _full = spyOn(table.leader.node.broker.budgets.state, "canCharge").mockReturnValue(false);
+  expect(write(table.cluster, Object.fromEntries(keys.map((key, i) => [key, i + 1])))).toBe(0);
+});
+
 test("conditional writes: retention makes only the versions that it has passed a conflict", () => {
   const table = new Table(uncompacted);
   for (const entries of ["a=1", "b=1", "c=1"]) table.write(entries);

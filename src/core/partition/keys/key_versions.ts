@@ -45,6 +45,8 @@ interface Tracked {
   readonly memory: Holding;
   /** The memory of the scan's read. */
   read: Reservation | null;
+  /** What the node's count includes. */
+  lookupCount: number;
   isScanning: boolean;
   /** Monotonic ms. */
   usedAt: number;
@@ -73,6 +75,7 @@ export class KeyVersions implements PartitionFeature {
   readonly #tracked = new Map<Slot, Tracked>();
   readonly #decompressions = new Callbacks<KeyDigests | null>();
   #tableBytes = 0;
+  #lookupCount = 0;
   #sweepAt = 0;
 
   constructor(env: Environment, logs: Logs) {
@@ -128,6 +131,7 @@ export class KeyVersions implements PartitionFeature {
     if (tracked === undefined) return;
     this.#tracked.delete(slot);
     this.#tableBytes -= tracked.keys.table.bytes;
+    this.#lookupCount -= tracked.lookupCount;
     tracked.memory.resize(0);
     tracked.read?.release();
     this.#env.work.cancel(tracked);
@@ -194,6 +198,7 @@ export class KeyVersions implements PartitionFeature {
       owner,
       memory: budgets.state.hold(owner),
       read: null,
+      lookupCount: 0,
       isScanning: false,
       usedAt: now,
       scanRetryAt: 0,
@@ -204,14 +209,23 @@ export class KeyVersions implements PartitionFeature {
     return tracked;
   }
 
-  #charge({ keys, memory }: Tracked): void {
-    memory.resize(keys.table.bytes + lookupBytes * keys.lookups.size);
+  #charge(tracked: Tracked): void {
+    const { table, lookups } = tracked.keys;
+    tracked.memory.resize(table.bytes + lookupBytes * lookups.size);
+    this.#lookupCount += lookups.size - tracked.lookupCount;
+    tracked.lookupCount = lookups.size;
   }
 
-  /** Without room, the condition gets its lookup once another one has finished. */
+  /**
+   * Without room, the condition gets its lookup once another one has finished. A batch needs all of its
+   * lookups at once, so the node may have one partition's maximum even if the pool is exhausted.
+   */
   #makeRoomForLookup(slot: Slot, { keys, owner }: Tracked): boolean {
     const { lookups } = keys;
-    const hasMemory = lookups.size === 0 || this.#env.budgets.state.canCharge(owner, lookupBytes);
+    const hasMemory =
+      lookups.size === 0 ||
+      this.#lookupCount < keyLookupsMax ||
+      this.#env.budgets.state.canCharge(owner, lookupBytes);
     if (hasMemory && lookups.size < keyLookupsMax) return true;
     // Unfinished lookups move to the end as they take turns.
     const [digest, oldest] = lookups.entries().next().value ?? [];
