@@ -357,7 +357,10 @@ export class Connection implements Endpoint {
     // The socket retains the bytes, so each request needs its own writer.
     const writer = new Writer(256);
     const { clientId } = this.#options;
+    // With holes, the writer grows once, and each batch is copied once.
+    writer.holes = [];
     encodeRequestFrame(api, version, this.#correlationId, clientId, writer, value);
+    writer.fillHoles();
     this.#sentAt = activeNow();
     this.#unwrittenCount += 1;
     this.#socket?.write(writer.written(), (error) => {
