@@ -3,7 +3,7 @@
 
 import type { Producer } from "../client/client.ts";
 import { RecordList, unset } from "../record_codec/record_codec.ts";
-import { addLine, type LineRecord } from "./lines.ts";
+import { addLine, type LineRecord, type Location } from "./lines.ts";
 
 /** Large enough for batches of several kilobytes in each of 1,000 partitions. */
 const bytesMax = 4 * 1024 * 1024;
@@ -30,7 +30,7 @@ export class ImportBuffer {
   }
 
   /** The record is sent only if `accept` follows in the same turn. @throws CommandError */
-  parse(line: Uint8Array, location: string): Origin {
+  parse(line: Uint8Array, location: Location): Origin {
     const [records, index] = [this.#records, this.#count];
     if (records.count > index) records.truncate(index, this.#bytes);
     addLine(line, location, records);

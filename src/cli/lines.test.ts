@@ -30,7 +30,7 @@ describe("cli: lines", () => {
           const pairs = headers.map(([name, content]) => ({ key: name, value: content }));
           const line = formatLine("t", 3, { offset: 7, timestamp, key, value, headers: pairs });
           expect(line).not.toContain("\n");
-          const back = parseLine(encoded(line), "here");
+          const back = parseLine(encoded(line), { name: "here", line: 1 });
           expect(back.partition).toBe(3);
           expect(back.timestamp).toBe(timestamp);
           expect(asBytes(back.key)).toEqual(key);
@@ -69,7 +69,7 @@ describe("cli: lines", () => {
 
   test("cli: a line from the HTTP API parses to the record that the API would store", () => {
     const read = (line: string) => {
-      const { key, value, ...rest } = parseLine(encoded(line), "here");
+      const { key, value, ...rest } = parseLine(encoded(line), { name: "here", line: 1 });
       const text = (bytes: Bytes) => (bytes === null ? null : Buffer.from(bytes).toString());
       return { key: text(key), value: text(value), ...rest };
     };
@@ -116,7 +116,7 @@ describe("cli: lines", () => {
     test(`cli: an invalid line is rejected with its file and line number (${line})`, () => {
       let error: unknown;
       try {
-        parseLine(encoded(line), "file:9");
+        parseLine(encoded(line), { name: "file", line: 9 });
       } catch (caught) {
         error = caught;
       }

@@ -71,22 +71,28 @@ export function loadParser(): void {
 
 const exportOptions = { isExport: true };
 
+/** Counts the lines of a file, so that only an error has to format a line's number. */
+export interface Location {
+  readonly name: string;
+  line: number;
+}
+
 /** @throws CommandError that names the line. */
-export function addLine(line: Uint8Array, location: string, list: RecordList): void {
+export function addLine(line: Uint8Array, location: Location, list: RecordList): void {
   try {
     parseJsonRecord(line, list, exportOptions);
   } catch (error) {
     if (!(error instanceof RecordError)) throw error;
     throw new CommandError(
       CommandExit.failed,
-      `${location}: ${error.message}`,
+      `${location.name}:${location.line}: ${error.message}`,
       'a line looks like {"key":"k","value":"v"}; see: pyralog export --help',
     );
   }
 }
 
 /** @throws CommandError that names the line. */
-export function parseLine(line: Uint8Array, location: string): LineRecord {
+export function parseLine(line: Uint8Array, location: Location): LineRecord {
   const list = new RecordList(line);
   addLine(line, location, list);
   const { key, value, headers, timestamp } = list.recordAt(0);

@@ -211,13 +211,14 @@ class Partitioner {
 
   /** Takes the count from the highest partition in the file. */
   async scan(): Promise<void> {
-    let [number, highest] = [0, 0];
+    let highest = 0;
     const { name, stream } = openSource(this.#file);
+    const location = { name, line: 0 };
     for await (const lines of splitLines(utf8Chunks(stream, name)))
       for (const line of lines) {
-        number += 1;
+        location.line += 1;
         if (afterWhitespace(line, 0) < line.length)
-          highest = Math.max(highest, parseLine(line, `${name}:${number}`).partition ?? 0);
+          highest = Math.max(highest, parseLine(line, location).partition ?? 0);
       }
     this.#countInFile = highest + 1;
   }
@@ -267,7 +268,7 @@ export async function importTopic(
       const bar = progress(source.bytes);
       const startedMs = performance.now();
       let readBytes = 0;
-      let number = 0;
+      const location = { name: source.name, line: 0 };
       let oldestAwaited = Infinity;
       const buffer = new ImportBuffer(producer, topic);
       try {
@@ -276,12 +277,12 @@ export async function importTopic(
         });
         for await (const lines of splitLines(chunks)) {
           for (const line of lines) {
-            number += 1;
+            location.line += 1;
             if (afterWhitespace(line, 0) === line.length) continue;
-            let record = buffer.parse(line, `${source.name}:${number}`);
+            let record = buffer.parse(line, location);
             if (partitioner.needsScan(record)) {
               await partitioner.scan();
-              record = buffer.parse(line, `${source.name}:${number}`);
+              record = buffer.parse(line, location);
             }
             buffer.accept(partitioner.partitionOf(record));
             // If it has expired, no later line may be stored: the user's next attempt would repeat that line.
