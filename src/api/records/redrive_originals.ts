@@ -51,9 +51,20 @@ export class Originals {
     this.#charge = chargerOf(session);
   }
 
-  /** Reads each run of nearby originals with one fetch, so that `get` needs none for them. */
+  /**
+   * Reads each run of nearby originals with one fetch, so that `get` needs none for them. It leaves an
+   * error to `get`, so that the dead letters before the one at fault are still sent.
+   */
   async load(sources: readonly Source[]): Promise<void> {
     this.#loaded.clear();
+    try {
+      await this.#loadRuns(sources);
+    } catch (error) {
+      if (!(error instanceof Problem)) throw error;
+    }
+  }
+
+  async #loadRuns(sources: readonly Source[]): Promise<void> {
     let bytes = 0;
     for (const { source, count } of runsOf(sources)) {
       const topic = this.#session.findTopic(source.topic);

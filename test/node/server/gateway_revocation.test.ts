@@ -294,6 +294,18 @@ test("gateway: a redrive appends keys together, and a failed append is not overt
   expect(await run(Infinity)).toEqual({ status: "fulfilled", appends: 2, pages: 2 });
 });
 
+test("gateway: a redrive sends the dead letters before one whose original is unreadable", async () => {
+  await createQueue("unread", "narrow", [0, 100, 101]);
+  const next = Reflect.get(Poll.prototype, "next");
+  let count = 0;
+  // The reads are of the dead letters, of offsets 100 and 101 together, of 0, and of 100.
+  using _read = spyOn(Poll.prototype, "next").mockImplementation(function (this: Poll, ...args) {
+    if ((count += 1) % 2 === 0) throw new Problem("busy", "the read failed");
+    return next.apply(this, args);
+  });
+  expect(await redriveUntil("unread", () => {})).toBe(1);
+});
+
 test("gateway: the progress of a redrive outlasts the retention of offsets", async () => {
   await createQueue("kept");
   await redriveUntil("kept", () => {});
