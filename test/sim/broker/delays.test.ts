@@ -1,10 +1,13 @@
 // Delayed records in exact sequences of events.
 
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import type { DescribeDelaysResponse } from "../../../proto/kafka/1050_describe_delays.ts";
 import type { CancelDelayedResponse } from "../../../proto/kafka/1052_cancel_delayed.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
+import { offset } from "../../../src/base/ids.ts";
 import { DelayHeader } from "../../../src/contracts/log/delays.ts";
+import { Delays } from "../../../src/core/broker/delays/delays.ts";
+import { DueWindow } from "../../../src/core/broker/delays/due_window.ts";
 import { delayProblems } from "../../../src/core/broker/health/delay_health.ts";
 import { lookupWaitMsMax } from "../../../src/limits/limits.ts";
 import { batchesOf } from "../../../src/wire/batch.ts";
@@ -130,6 +133,23 @@ test("delays: a leader that is cut off times its requests out", () => {
   cluster.tick(2 * lookupWaitMsMax, 2 * lookupWaitMsMax);
   for (const call of calls)
     expect(node.responseTo(call)).toMatchObject({ errorCode: ErrorCode.REQUEST_TIMED_OUT });
+});
+
+test("delays: a lookup of an unreadable record stops reading when it has timed out", () => {
+  const cluster = start();
+  send(cluster, DelayHeader.deliverAt, cluster.wall + 60_000);
+  using _uncached = spyOn(DueWindow.prototype, "payloadAt").mockReturnValue(undefined);
+  using read = spyOn(Delays.prototype, "read").mockImplementation((_slot, from, _to, _max, done) =>
+    done({ status: "failed", records: new Uint8Array(0), nextOffset: offset(from) }),
+  );
+  const node = cluster.node(1);
+  const call = node.send("LookUpDelayed", 0, { topic: "t", id: bytesOf("a") }, 1);
+  cluster.tick(lookupWaitMsMax + 200, 100);
+  expect(node.responseTo(call)).toMatchObject({ errorCode: ErrorCode.REQUEST_TIMED_OUT });
+  expect(read).toHaveBeenCalled();
+  read.mockClear();
+  cluster.tick(2000, 100);
+  expect(read).not.toHaveBeenCalled();
 });
 
 test("delays: the next leader gives the retry of a cancel the same result", () => {

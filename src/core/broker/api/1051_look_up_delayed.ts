@@ -16,9 +16,11 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
   serveDelays<Uint8Array | null>(
     broker,
     { topic: call.request.topic, empty: null },
-    (partition, done) =>
-      partition.run(partition.find(id), (found) =>
-        confirm(broker, partition, found?.payload ?? null, done),
+    (partition, done, isPending) =>
+      partition.run(
+        partition.find(id),
+        (found) => confirm(broker, partition, found?.payload ?? null, done),
+        isPending,
       ),
     (errorCode, payload) => broker.reply(call, { errorCode, payload }),
   );

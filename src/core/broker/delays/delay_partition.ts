@@ -122,9 +122,9 @@ export class DelayPartition {
     this.#host.partitions.cleaner.paused.delete(this.slot);
   }
 
-  /** `done` gets null if the partition is dropped first. */
-  run<T>(steps: Steps<T>, done: (result: T | null) => void): void {
-    run<T | null>(steps, done, () => (this.isCurrent ? undefined : null));
+  /** `done` gets null if the partition is dropped first, or once the result is not needed. */
+  run<T>(steps: Steps<T>, done: (result: T | null) => void, isNeeded = () => true): void {
+    run<T | null>(steps, done, () => (this.isCurrent && isNeeded() ? undefined : null));
   }
 
   onAppend(batch: Uint8Array, base: number): void {

@@ -17,7 +17,7 @@ type Done<T> = (result: T | number) => void;
 export function serveDelays<T extends object | null>(
   host: DelayHost & { readonly delays: Delays },
   { topic, empty }: { readonly topic: string; readonly empty: T },
-  work: (partition: DelayPartition, done: Done<T>) => void,
+  work: (partition: DelayPartition, done: Done<T>, isPending: () => boolean) => void,
   respond: (errorCode: number, result: T) => void,
 ): void {
   const { image } = host;
@@ -42,7 +42,7 @@ export function serveDelays<T extends object | null>(
     return done(ErrorCode.NOT_LEADER_OR_FOLLOWER);
   // A leader that is cut off commits nothing, and does not learn that it has been replaced.
   timeouts.set(done, host.now + lookupWaitMsMax);
-  work(partition, done);
+  work(partition, done, () => !isAnswered);
 }
 
 /** Passes on what was read from the state, once that is committed and no later leader can have changed it. */
