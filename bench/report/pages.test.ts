@@ -19,7 +19,6 @@ function measurements(ours: readonly number[], theirs: readonly number[]): Measu
   const samples = (_: string, __: string, side = "pyralog") => (side === "pyralog" ? ours : theirs);
   return {
     source: "",
-    versionOf: () => "1.2.3",
     has: () => true,
     samples,
     median: (key, figure, side) => median(samples(key, figure, side)),

@@ -60,18 +60,14 @@ const otherLogs = { etcd: "etcd", nats: "NATS", "nats-fsync": "NATS with fsync" 
 
 function tableOf(rows: readonly Row[]): string {
   return table(
-    ["", "Pyralog", "Kafka", "Ratio", "Version"],
-    rows.map(({ cells, ours, theirs, version }) => [
-      ...cells.map(
-        (cell, i) => cell + (i === 1 || i === 2 ? rangeOf(i === 1 ? ours : theirs) : ""),
-      ),
-      version,
-    ]),
+    ["", "Pyralog", "Kafka", "Ratio"],
+    rows.map(({ cells, ours, theirs }) =>
+      cells.map((cell, i) => cell + (i === 1 || i === 2 ? rangeOf(i === 1 ? ours : theirs) : "")),
+    ),
   );
 }
 
 function sameDurability(measured: Measurements): string {
-  if (!syncedComparisons.every(([, key]) => measured.has(key))) return "";
   const rows = syncedComparisons.map(([label, key, figure]) =>
     rowOf(measured, label, key, figure, "kafka-fsync"),
   );
@@ -85,27 +81,20 @@ ${tableOf(rows)}
 }
 
 function singleWrites(measured: Measurements): string {
-  const keyOf = (workload: string) => `single-writes/${workload}/3`;
-  if (
-    !Object.keys(singleWriteWorkloads)
-      .map(keyOf)
-      .every((key) => measured.has(key))
-  )
-    return "";
   const rows = Object.entries(singleWriteWorkloads).map(([workload, { partitions, inFlight }]) => {
-    const key = keyOf(workload);
+    const key = `single-writes/${workload}/3`;
     const others = Object.keys(otherLogs).map((side) => {
       const { cells, theirs } = rowOf(measured, "", key, "records_per_s", side);
       return `${summarize(theirs)}, ratio ${cells.at(-1)}`;
     });
     const ours = summarize(measured.samples(key, "records_per_s"));
-    return [format(partitions), format(inFlight ?? 0), ours, ...others, measured.versionOf(key)];
+    return [format(partitions), format(inFlight ?? 0), ours, ...others];
   });
   return `## Beside etcd and NATS
 
 This table shows the records per second of three nodes with three replicas, when each request has one record of 100 bytes. Every system gets the same number of requests in flight. NATS JetStream has one stream for each partition, and etcd has one log in every row. Pyralog and etcd sync each write. NATS does so only with \`sync_interval: always\`, which is not its default. A ratio is Pyralog's rate divided by the other system's, and is **bold** where that system wins.
 
-${table(["Partitions", "In flight", "Pyralog", ...Object.values(otherLogs), "Version"], rows)}
+${table(["Partitions", "In flight", "Pyralog", ...Object.values(otherLogs)], rows)}
 
 `;
 }
@@ -175,7 +164,7 @@ This page compares Pyralog with Apache Kafka ${kafkaVersion}. Both run with thei
 
 ## On a local disk
 
-Each figure is the median of all rounds, with the lowest and the highest in parentheses. The last column names the version of Pyralog that was measured. The versions ran on [different processors](#method), so two rows do not show how they differ. The ratio is Pyralog's figure divided by Kafka's. It is **bold** where Kafka wins, which is in ${losses} of the ${rows.length} rows of the first two tables. The sign ≈ means that the difference is within the variation between runs. The sign † marks a server that was still warming up. Each system has one node, unless the row says otherwise.
+Each figure is the median of all rounds, with the lowest and the highest in parentheses. The ratio is Pyralog's figure divided by Kafka's. It is **bold** where Kafka wins, which is in ${losses} of the ${rows.length} rows of the first two tables. The sign ≈ means that the difference is within the variation between runs. The sign † marks a server that was still warming up. Each system has one node, unless the row says otherwise.
 
 ${tableOf(local)}
 
@@ -206,7 +195,7 @@ The rows with three nodes favor Pyralog, because three JVMs and their clients co
 
 ## Failover
 
-When a node fails, the partitions that it led cannot take writes until another node has taken them over. This table shows that pause in a nearly empty cluster of three nodes of version ${measured.versionOf("failover/kill-leader/3")}. With 1,000 partitions, a client that retries every 10 ms waits ${of("crash/1000/3", "pause_ms")} ms after a crash.
+When a node fails, the partitions that it led cannot take writes until another node has taken them over. This table shows that pause in a nearly empty cluster of three nodes. The [crash on throttled volumes](#on-throttled-volumes) has the pause with 1,000 partitions.
 
 ${failovers}
 
@@ -214,7 +203,7 @@ A frozen process is given \`raft.pause_grace_ms\` to continue, so that a short p
 
 ## HTTP and gRPC
 
-In this table, up to ${connectionCount} clients send requests to one node of version ${measured.versionOf("http/write-1/1")}, as fast as it responds. In the last two rows, the clients use all three nodes of a cluster with three replicas, and the CPU is that of all nodes. A record is a JSON object of about 250 bytes with a key, and every write is synced to disk. The last column shows what the libraries alone cost. It is measured on a server whose Elysia route or Connect handler receives the same requests and returns a prepared response.
+In this table, up to ${connectionCount} clients send requests to one node, as fast as it responds. In the last two rows, the clients use all three nodes of a cluster with three replicas, and the CPU is that of all nodes. A record is a JSON object of about 250 bytes with a key, and every write is synced to disk. The last column shows what the libraries alone cost. It is measured on a server whose Elysia route or Connect handler receives the same requests and returns a prepared response.
 
 ${httpLoads}
 
@@ -222,7 +211,7 @@ Most of the cost of a small request is the request itself, so send records in li
 
 ## Other figures
 
-- **Memory.** An idle node of version ${measured.versionOf("startup/1")} uses ${of("startup/1", "rss_mb")} MB. With ${format(partitionCount)} partitions and a memory limit of 4 GiB, a node of version ${measured.versionOf("partitions/1")} uses ${of("partitions/1", "rss_mb")} MB, and it restarts after \`kill -9\` in ${of("partitions/1", "restart_ms")} ms.
+- **Memory.** An idle node uses ${of("startup/1", "rss_mb")} MB. With ${format(partitionCount)} partitions and a memory limit of 4 GiB, a node uses ${of("partitions/1", "rss_mb")} MB, and it restarts after \`kill -9\` in ${of("partitions/1", "restart_ms")} ms.
 - **Tests.** In a [test](getting_started/testing.md), a consumer group gets its first record ${of("test-start/1", "first_record_ms")} ms after the call to \`start()\`.
 
 ## Method

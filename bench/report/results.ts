@@ -42,10 +42,8 @@ export function samplesOf(result: Result, side: string, figure: string): readonl
 
 /** What the pages are generated from. */
 export interface Measurements {
-  /** Names the machine. */
+  /** Names the release and the machine. */
   readonly source: string;
-  /** The release of Pyralog that was measured. */
-  versionOf(key: string): string;
   has(key: string): boolean;
   /** Throws if the figure was not measured. */
   samples(key: string, figure: string, side?: string): readonly number[];
@@ -66,12 +64,12 @@ export function measurementsOf(results: readonly Result[]): Measurements {
     return found;
   };
   const { cpus, memory_gb, fs } = elementAt(results, 0);
-  const cpu = [...new Set(results.map((result) => result.cpu))].join(" or ");
+  const valuesOf = (field: "cpu" | "version") =>
+    [...new Set(results.map((result) => result[field]))].join(" or ");
   const rounds = sum(results.map((result) => result.rounds));
   const disturbed = rounds - sum(results.map((result) => result.quiet_rounds));
   return {
-    source: `The steps of \`bun run bench release\` ran on ${cpus} cores (${cpu}) with ${memory_gb} GB of memory and ${fs}. Other processes disturbed ${disturbed} of ${rounds} rounds.`,
-    versionOf: (key) => elementAt(byKey.get(key) ?? [], 0).version,
+    source: `The steps of \`bun run bench release\` measured version ${valuesOf("version")} on ${cpus} cores (${valuesOf("cpu")}) with ${memory_gb} GB of memory and ${fs}. Other processes disturbed ${disturbed} of ${rounds} rounds.`,
     has: (key) => byKey.has(key),
     samples,
     median: (key, figure, side) => median(samples(key, figure, side)),

@@ -7,8 +7,6 @@ import type { Measurements } from "./results.ts";
 export interface Row {
   readonly label: string;
   readonly unit: string;
-  /** Of Pyralog. */
-  readonly version: string;
   /** One sample per round. */
   readonly ours: readonly number[];
   readonly theirs: readonly number[];
@@ -52,15 +50,5 @@ export function rowOf(
   const isClose = ours.low <= theirs.high && theirs.low <= ours.high;
   const text = (isClose ? "≈" : "") + format(ratio, 2);
   const cells = [label, ours.cell, theirs.cell, isLoss ? `**${text}**` : text];
-  const samples = { ours: ours.samples, theirs: theirs.samples };
-  return {
-    label,
-    unit,
-    version: measured.versionOf(key),
-    ...samples,
-    ratio,
-    isLoss,
-    isClose,
-    cells,
-  };
+  return { label, unit, ours: ours.samples, theirs: theirs.samples, ratio, isLoss, isClose, cells };
 }

@@ -7,8 +7,7 @@ import { median, pairRatios } from "../harness/stats.ts";
 import { format, summarize, table } from "./markdown.ts";
 import type { Measurements } from "./results.ts";
 
-/** `keys` name the measurements whose versions the evidence is about. */
-type Target = readonly [name: string, status: string, evidence: string, ...keys: string[]];
+type Target = readonly [name: string, status: string, evidence: string];
 /** A load, as words that can follow "met", and whether it reached the target. */
 type Condition = readonly [words: string, isReached: boolean];
 
@@ -66,8 +65,7 @@ function millionWrites(measured: Measurements): Target {
       ["over HTTP", rate(http) >= 1e6],
       ["with single records", rate(single) >= 1e6],
     ]),
-    `Warm nodes take these Kafka records of 100 B per second: ${listOf(rates)}. [Direct I/O](../docs/capacity.md#buffered-or-direct-io) has its own rates. Over HTTP, they take ${summarize(measured.samples(http, "records_per_s"))} JSON records of 250 B, at 1,000 per request. With one Kafka record per request, version ${measured.versionOf(single)} took ${format(rate(single))}.`,
-    medium,
+    `Warm nodes take these Kafka records of 100 B per second: ${listOf(rates)}. [Direct I/O](../docs/capacity.md#buffered-or-direct-io) has its own rates. Over HTTP, they take ${summarize(measured.samples(http, "records_per_s"))} JSON records of 250 B, at 1,000 per request. With one Kafka record per request, they take ${format(rate(single))}.`,
   ];
 }
 
@@ -84,7 +82,6 @@ function writeLatency(measured: Measurements): Target {
       ["with `os` durability on three nodes", p99Ms("os/3") < 1],
     ]),
     `The p99 is ${ms("1")} on one node and ${ms("3")} on three. With \`os\` durability and a flush every 100 ms, it is ${ms("os/1")} and ${ms("os/3")}. Three minimal servers, which only forward and write each request, have ${ms("3", "minimal")} with fsync and ${ms("os/3", "minimal")} without.`,
-    ...["1", "3", "os/1", "os/3"].map((key) => `latency/${key}`),
   ];
 }
 
@@ -93,16 +90,13 @@ function consensusPerRecord(measured: Measurements): Target {
   const rates = (load: string, side?: string) =>
     measured.samples(besideEtcd(load), "records_per_s", side);
   const ratios = (load: string) => pairRatios(rates(load), rates(load, "etcd"));
-  const all = [["one record per request", "single-writes/100x60/3"] as const, ...loads].filter(
-    ([, load]) => measured.has(besideEtcd(load)),
-  );
+  const all = [["one record per request", "single-writes/100x60/3"] as const, ...loads];
   const etcd = summarize(loads.flatMap(([, load]) => rates(load, "etcd")));
   const factors = all.map(([words, load]) => `${summarize(ratios(load))} with ${words}`);
   return [
     "100 times the throughput of consensus per record",
     statusOf(all.map(([words, load]) => [`with ${words}`, median(ratios(load)) >= 100])),
     `Three etcd nodes take ${etcd} writes of 100 B per second, with one Put in each request. In the same rounds, the rate of three Pyralog nodes divided by that of etcd is ${listOf(factors)}.`,
-    besideEtcd(medium),
   ];
 }
 
@@ -118,7 +112,6 @@ function speedTargets(measured: Measurements): Target[] {
       "5 million writes/s on 10 coordinator-only nodes ‡",
       metIf(Math.max(rate(tenMedium), rate(tenLarge)) >= 5e6),
       `Ten nodes that share the machine take ${format(rate(tenMedium))} records/s in 16 KiB batches, and ${format(rate(tenLarge))} in 1 MB batches. By extrapolation, a core for each data thread would allow ${format(tenCores(tenMedium))} and ${format(tenCores(tenLarge))}.`,
-      tenLarge,
     ],
     writeLatency(measured),
     consensusPerRecord(measured),
@@ -126,7 +119,6 @@ function speedTargets(measured: Measurements): Target[] {
       "Storage engine on one thread: 100,000 writes/s and 1 million reads/s of 1 KB",
       metIf(engine("append_1") >= 1e5 && engine("read") >= 1e6),
       `${format(engine("append_1"))} appends, which a background thread writes without awaiting fsync, and ${format(engine("read"))} random reads from the write cache.`,
-      "engine/1",
     ],
   ];
 }
@@ -149,19 +141,16 @@ function coordinatorTargets(measured: Measurements): Target[] {
       "99% less disk I/O on a coordinator-only leader",
       metIf(leaderMb <= 0.01 * replicaMb),
       `In one run, its disk wrote ${format(leaderMb)} MB instead of ${format(replicaMb)} MB. All disks together wrote ${format(clusterMb)} instead of ${format(defaultMb)} MB.`,
-      "leader-disk/4",
     ],
     [
       "100 to 500 partitions per coordinator-only node ‡",
       metIf(dedicated("coordinator") >= 100),
       `A [dedicated coordinator](striping/README.md#a-dedicated-coordinator-leads-many-partitions) led ${format(dedicated("coordinator"))} busy partitions, limited by ${dedicated("storage_nodes")} storage nodes with disks of ${diskBytesPerSecond / 1e6} MB/s.`,
-      "coordinator/9",
     ],
     [
       "20 to 50 times the partitions per coordinator-only node ‡",
       metIf(perNode >= 20),
       `That is ${format(ratio, 2)} times what a default node led, or ${format(perNode, 2)} times counting the storage nodes.`,
-      "coordinator/9",
     ],
   ];
 }
@@ -197,7 +186,6 @@ function reliabilityTargets(measured: Measurements): Target[] {
         ["for a frozen process", worst("freeze") < failoverMsMax],
       ]),
       `After a crash, librdkafka waits ${format(worst("kill"))} ms with 3 partitions. A client that retries every 10 ms waits ${listOf(pauses)}. With 1,000 partitions of uncached records on throttled volumes, it waits ${format(measured.median("cold/crash/3", "pause_ms"))} ms. With 3 partitions, dropped packets take ${format(gap("drop-leader"))} ms (${format(gap("drop-controller"))} for the controller), and a frozen process ${format(worst("freeze"))} ms.`,
-      "failover/kill-leader/3",
     ],
   ];
 }
@@ -210,7 +198,6 @@ function scalingTargets(measured: Measurements): Target[] {
       "Linear scaling to 10 `per_partition` nodes ‡",
       light <= linearCostMax ? `${modeledIf(true)} at a light load` : missed,
       `With both clusters running side by side at a light load, a record costs ten data threads ${format(light)} times what it costs three. We accept ${linearCostMax}. Saturated clusters of both sizes have not been compared in one run, and [some costs grow](../test/sim/scaling/README.md#what-still-grows).`,
-      "same-load/10",
     ],
     [
       "Linear scaling to 50 coordinator-only nodes",
@@ -224,18 +211,12 @@ export function targetsPage(measured: Measurements): string {
   const rows = [speedTargets, coordinatorTargets, reliabilityTargets, scalingTargets].flatMap(
     (targets) => targets(measured),
   );
-  const cells = rows.map(([name, status, evidence, ...keys]) => [
-    name,
-    status,
-    evidence,
-    listOf([...new Set(keys.map((key) => measured.versionOf(key)))]),
-  ]);
   return `# Design targets
 
 Pyralog was designed for the targets below, which name no batch size or machine. A target is **met** if the median of all rounds on real processes reached it. If only some loads reached it, the status names those loads. A target is **missed** if no load reached it, and **modeled** if it rests on an extrapolation to more cores.
 
-Settings are the defaults unless noted, and ‡ marks runs with longer Raft timeouts and no automatic rebalancing. All nodes and clients share one machine, whose speed can vary by a factor of two or more. Parentheses give the lowest and the highest round, and the last column names the version that was [measured](../docs/performance.md#method).
+Settings are the defaults unless noted, and ‡ marks runs with longer Raft timeouts and no automatic rebalancing. All nodes and clients share one machine, whose speed can vary by a factor of two or more. Parentheses give the lowest and the highest round. The [method](../docs/performance.md#method) names the version and the machine.
 
-${table(["Target", "Status", "Evidence", "Version"], cells)}
+${table(["Target", "Status", "Evidence"], rows)}
 `;
 }
