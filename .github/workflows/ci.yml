@@ -20,7 +20,7 @@ jobs:
     timeout-minutes: 90
     # The system tests install Debian packages, create namespaces and mount loop devices.
     container:
-      image: node:20-bookworm
+      image: node:26-bookworm
       options: --privileged --init
       volumes:
         - /dev:/dev
@@ -38,9 +38,16 @@ jobs:
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache: false
       - run: .ci/run
       - uses: actions/upload-artifact@v6

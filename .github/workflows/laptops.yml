@@ -62,7 +62,7 @@ jobs:
       - uses: actions/setup-java@v5
         with:
           distribution: temurin
-          java-version: 17
+          java-version: 25
       - run: bun run release darwin-x64 darwin-arm64 windows-x64 && bun run packages
       - uses: actions/upload-artifact@v6
         with:
@@ -101,10 +101,10 @@ jobs:
       - uses: actions/setup-java@v5
         with:
           distribution: temurin
-          java-version: 17
+          java-version: 25
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache: false
       - run: bun install --frozen-lockfile && bun test ./test/release/packages.long.test.ts
 
@@ -128,7 +128,7 @@ jobs:
       - uses: actions/setup-java@v5
         with:
           distribution: temurin
-          java-version: 17
+          java-version: 25
       - name: Install the archive and the packages
         run: |
           mkdir project && cd project

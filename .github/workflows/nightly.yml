@@ -31,7 +31,7 @@ jobs:
         shard: [1, 2, 3, 4, 5, 6]
     # The tests install Debian packages, create namespaces and cgroups, and mount loop devices.
     container:
-      image: node:20-bookworm
+      image: node:26-bookworm
       options: --privileged --init --cgroupns=host
       volumes:
         - /dev:/dev
@@ -51,9 +51,16 @@ jobs:
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache: false
       - uses: oven-sh/setup-bun@v2
         with:

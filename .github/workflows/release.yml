@@ -31,10 +31,10 @@ jobs:
       - uses: actions/setup-java@v5
         with:
           distribution: temurin
-          java-version: 17
+          java-version: 25
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache: false
       - run: bun install --frozen-lockfile && bun test ./test/release/packages.long.test.ts
 
@@ -159,12 +159,12 @@ jobs:
           bun-version-file: package.json
       - uses: actions/setup-node@v6
         with:
-          node-version: 24
+          node-version: 26
           registry-url: https://registry.npmjs.org
       - uses: actions/setup-java@v5
         with:
           distribution: temurin
-          java-version: 17
+          java-version: 25
       - run: bun install --frozen-lockfile && bun run packages
       # The main package goes last, so that its dependencies exist once it can be installed. A repeated
       # job leaves out the packages that the registry already has.

@@ -30,7 +30,7 @@ interface Contender {
 }
 
 exitOnSignals();
-const node = needNode("24.24.0");
+const node = needNode("26.15.1");
 const bundle = join(scratchDir("bench-clients"), "client.mjs");
 await bundleForNode(join(root, "src/client/client.ts"), bundle);
 const kinds: Readonly<Record<string, () => Contender>> = {

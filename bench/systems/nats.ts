@@ -6,8 +6,7 @@ import { freePort, scratchDir } from "../../test/harness/process/child.ts";
 import { cached, needTool, run } from "../../test/harness/tools/tools.ts";
 import type { LaunchConfig, NodeConfig } from "./system.ts";
 
-/** The last release that builds with Go 1.26. */
-const version = "2.14.10";
+const version = "2.15.4";
 
 function needServer(): string {
   return cached(`nats-server-${version}`, (scratch) => {

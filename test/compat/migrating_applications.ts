@@ -6,7 +6,7 @@ import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { Client, ConsumedRecord } from "../../src/client/client.ts";
 import { Child, waitUntil } from "../harness/process/child.ts";
-import { pipInstall } from "../harness/tools/tools.ts";
+import { olderPython } from "../harness/tools/tools.ts";
 import { applications } from "./exactly_once/applications.ts";
 
 /** A cluster, and the login of its user "admin". */
@@ -77,8 +77,8 @@ export class Applications {
       "ssl.ca.location": site.ca,
     });
     const script = join(import.meta.dir, "exactly_once/apps/quix_app.py");
-    const path = `PYTHONPATH=${pipInstall(["quixstreams==3.28.1"])}`;
-    await this.#run(site, ["env", path, "python3", script, config], "numbers", "sums");
+    const python = olderPython("3.14", ["quixstreams==3.28.2"]);
+    await this.#run(site, [...python, script, config], "numbers", "sums");
   }
 
   deleteState(name: "streams" | "quix"): void {

@@ -12,10 +12,11 @@ import { dirname, extname, join } from "node:path";
 import { needSystemTier } from "../tier.ts";
 import { cached, installPackages, needTool, npmInstall, pipInstall, run } from "./tools.ts";
 
-const confluentVersion = "1.10.1";
-/** The version whose sources are in the npm package. */
-const librdkafkaVersion = "2.15.1";
-const nodeGypVersion = "11.5.0";
+/** A release of the npm package, and the version whose sources it has. */
+const addon = { npm: "1.11.1", librdkafka: "2.16.0" };
+/** test/compat/librdkafka lists which tests of this version Apache Kafka passes. */
+const suite = { npm: "1.10.1", librdkafka: "2.15.1" };
+const nodeGypVersion = "13.2.0";
 
 export interface ConfluentPackage {
   /** Folder from which Node resolves `@confluentinc/kafka-javascript`. */
@@ -34,15 +35,20 @@ export function confluentPackage(optimizedFor?: string): ConfluentPackage {
   needSystemTier("a C compiler");
   const [level, variant] =
     optimizedFor === undefined ? ["-O0", ""] : ["-O2", `-${Bun.hash(optimizedFor).toString(36)}`];
-  const home = cached(`confluent-addon-${confluentVersion}${variant}`, (scratch) => {
-    console.error(`building Confluent's Node add-on ${confluentVersion}`);
+  const home = cached(`confluent-addon-${addon.npm}${variant}`, (scratch) => {
+    console.error(`building Confluent's Node add-on ${addon.npm}`);
     needCompiler();
     npmInstall(scratch, {
-      "@confluentinc/kafka-javascript": confluentVersion,
+      "@confluentinc/kafka-javascript": addon.npm,
       "node-gyp": nodeGypVersion,
     });
     const paths = layout(scratch);
-    const wheel = pipInstall(["--no-deps", `confluent-kafka==${librdkafkaVersion}`]);
+    // Python never loads this wheel, so it can be one for another version.
+    const wheel = pipInstall([
+      "--no-deps",
+      "--python-version=3.14",
+      `confluent-kafka==${addon.librdkafka}`,
+    ]);
     const libraries = join(wheel, "confluent_kafka.libs");
     const [source, cpp] = [join(paths.librdkafka, "src"), join(paths.librdkafka, "src-cpp")];
     for (const name of readdirSync(libraries)) {
@@ -62,15 +68,15 @@ export function confluentPackage(optimizedFor?: string): ConfluentPackage {
 /** Builds librdkafka and its `tests/test-runner`. The first call takes two CPU-minutes. */
 export function librdkafkaTests(): ConfluentPackage {
   needSystemTier("a C compiler");
-  const home = cached(`librdkafka-suite-${librdkafkaVersion}`, (scratch) => {
-    console.error(`building the tests of librdkafka ${librdkafkaVersion}: minutes`);
+  const home = cached(`librdkafka-suite-${suite.librdkafka}`, (scratch) => {
+    console.error(`building the tests of librdkafka ${suite.librdkafka}: minutes`);
     needCompiler();
     // Without the last two the build succeeds and silently leaves zstd and JSON tests out.
     needHeader("openssl/ssl.h", "libssl-dev");
     needHeader("zlib.h", "zlib1g-dev");
     needHeader("zstd.h", "libzstd-dev");
     needHeader("rapidjson/document.h", "rapidjson-dev");
-    npmInstall(scratch, { "@confluentinc/kafka-javascript": confluentVersion });
+    npmInstall(scratch, { "@confluentinc/kafka-javascript": suite.npm });
     const paths = layout(scratch);
     allowOneBroker(join(paths.librdkafka, "tests"));
     orderJoins(join(paths.librdkafka, "tests/0118-commit_rebalance.c"));
@@ -196,8 +202,8 @@ function buildAddon(paths: ConfluentPackage, node: string, level: string): void 
     `LDFLAGS=-L${join(librdkafka, "src")} -L${join(librdkafka, "src-cpp")}`,
   ];
   const gyp = join(paths.home, "node_modules/node-gyp/bin/node-gyp.js");
-  const addon = join(paths.home, "node_modules/@confluentinc/kafka-javascript");
+  const folder = join(paths.home, "node_modules/@confluentinc/kafka-javascript");
   // It specializes templates that the other files use.
-  mergeSourcesInto(join(addon, "src/common.cc"));
-  run(["env", ...environment, node, gyp, "rebuild", "-j", "2", ...headers], addon);
+  mergeSourcesInto(join(folder, "src/common.cc"));
+  run(["env", ...environment, node, gyp, "rebuild", "-j", "2", ...headers], folder);
 }

@@ -124,6 +124,17 @@ export function pipInstall(requirements: readonly string[]): string {
   });
 }
 
+/** Returns the command of an older Python, for packages that have no wheel for the current one. */
+export function olderPython(version: string, requirements: readonly string[]): string[] {
+  const prefix = cached(`conda/python-${version}`, (scratch) => {
+    const create = ["micromamba", "create", "-qy", "-p", "./env", "-c", "conda-forge"];
+    run([...create, `python=${version}`], scratch);
+    return join(scratch, "env");
+  });
+  const path = pipInstall([`--python-version=${version}`, ...requirements]);
+  return ["env", `PYTHONPATH=${path}`, join(prefix, "bin/python3")];
+}
+
 /** Transpiles one file for Node versions without TypeScript support, and returns the new path. */
 export function transpileForNode(path: string): string {
   const source = readFileSync(path, "utf8");

@@ -15,7 +15,7 @@ import { type SecuredNode, startSecuredNode } from "../authentication/node.ts";
 
 const folder = scratchDir("client-package");
 const installed = join(folder, "node_modules/pyralog-client");
-const [oldestNode, recentNode] = [needNode("20.0.0"), needNode("24.24.0")];
+const [oldestNode, recentNode] = [needNode("20.0.0"), needNode("26.15.1")];
 const timeoutMs = 120_000;
 const complete = "1000 committed, 1000 accepted\n";
 let secured: SecuredNode;
@@ -51,7 +51,7 @@ const storedAs = (codec: string) => ({ configs: { "compression.type": codec } })
 
 describe.each([
   ["Node 20", oldestNode],
-  ["Node 24", recentNode],
+  ["Node 26", recentNode],
   ["Bun", process.execPath],
 ])("client: the package on %s", (_, runtime) => {
   test(

@@ -14,7 +14,7 @@ import {
 import { startHttp } from "./http.ts";
 
 const version = "7.27.0";
-const pythonPackages = ["pydantic==2.11.7", "python-dateutil==2.9.0.post0", "urllib3==2.5.0"];
+const pythonPackages = ["pydantic==2.14.4", "python-dateutil==2.9.0.post0", "urllib3==2.8.1"];
 const javaArtifacts = [
   ["com.google.code.findbugs", "jsr305", "3.0.2"],
   ["com.squareup.okhttp3", "logging-interceptor", "4.12.0"],

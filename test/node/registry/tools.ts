@@ -7,7 +7,7 @@ import { cached, needTool, npmInstall, pipInstall, run } from "../../harness/too
 const pythonPackages = [
   "confluent-kafka[schemaregistry,avro,json,protobuf]==2.16.2",
   "grpcio==1.86.1",
-  "grpcio-tools==1.86.0",
+  "grpcio-tools==1.86.1",
   "jsonschema==4.26.0",
   "jsonsubschema==0.0.8",
 ];

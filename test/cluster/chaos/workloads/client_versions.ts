@@ -9,7 +9,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { compileJava } from "../../../compat/clients/java_driver.ts";
 import { jvm, libsOf } from "../../../compat/exactly_once/applications.ts";
-import { cached, cacheDir, needTool, pipInstall, root, run } from "../../../harness/tools/tools.ts";
+import { cacheDir, needTool, olderPython, root, run } from "../../../harness/tools/tools.ts";
 import { waitFor } from "../tasks.ts";
 import type { Fixture, Workload } from "../workload.ts";
 import { Application } from "./application.ts";
@@ -23,26 +23,9 @@ const [strictClient, lateClient] = ["confluent-kafka-2.5.3", "confluent-kafka-2.
 /** Returns the command of each client. */
 export async function installClientVersions(): Promise<Record<string, string[]>> {
   const commands: Record<string, string[]> = {};
-  const python = cached(`conda/python-${pythonVersion}`, (scratch) => {
-    run(
-      [
-        "micromamba",
-        "create",
-        "-qy",
-        "-p",
-        "./env",
-        "-c",
-        "conda-forge",
-        `python=${pythonVersion}`,
-      ],
-      scratch,
-    );
-    return join(scratch, "env");
-  });
   for (const version of ["1.9.2", "2.2.0", "2.5.3", "2.16.2"]) {
-    const path = pipInstall([`--python-version=${pythonVersion}`, `confluent-kafka==${version}`]);
-    const program = [join(python, "bin/python3"), join(import.meta.dir, "round_trip.py")];
-    commands[`confluent-kafka-${version}`] = ["env", `PYTHONPATH=${path}`, ...program];
+    const python = olderPython(pythonVersion, [`confluent-kafka==${version}`]);
+    commands[`confluent-kafka-${version}`] = [...python, join(import.meta.dir, "round_trip.py")];
   }
   for (const version of ["2.8.2", "3.9.1"]) {
     const libs = libsOf(["org.apache.kafka", "kafka-clients", version]);
