@@ -75,7 +75,7 @@ class ColdCluster {
     while (this.producer.writtenBytes < bytes) await this.producer.write(recordBytes);
     console.error("waiting for its background writes ...");
     // The volumes also look idle while the disk under their images is behind.
-    for (let isBusy = true; isBusy; ) {
+    for (let isBusy = true; isBusy;) {
       await output(["sync"]);
       const syncedMs = performance.now();
       const busyMs = await Promise.all(this.#volumes.map(waitForWrites));

@@ -149,7 +149,7 @@ const fillGroups: Action = async (node, count) => {
 const listing =
   (path: string): Action =>
   async ({ url }) => {
-    for (let cursor: string | null = ""; cursor !== null; )
+    for (let cursor: string | null = ""; cursor !== null;)
       cursor = JSON.parse(
         await call(`${url}/v1/${path}${cursor && `&cursor=${cursor}`}`),
       ).nextCursor;
@@ -187,7 +187,7 @@ const runJobs =
       });
     }
     const request = { topic: name, maxRecords: 100, waitMs: 1000 };
-    for (let left = count; left > 0; ) {
+    for (let left = count; left > 0;) {
       const { records } = JSON.parse(await call(`${url}/v1/groups/${name}/receive`, request));
       const receipts = records.map(({ receipt }: { receipt: string }) => receipt);
       if (receipts.length > 0) await call(`${url}/v1/groups/${name}/${outcome}`, { receipts });
@@ -224,7 +224,7 @@ export const featureWorkloads: Readonly<Record<string, Workload>> = {
       floor: runJobs("accept"),
     },
     async feature({ url }, count) {
-      for (let left = count; left > 0; ) {
+      for (let left = count; left > 0;) {
         const path = `${url}/v1/groups/jobs-${queueCount}/redrive`;
         left -= JSON.parse(await call(path, { maxRecords: 10_000 })).sent;
       }

@@ -68,7 +68,7 @@ class Topic {
 
   /** Throws unless the newest `count` batches are still readable. */
   async verify(count = this.#batches.length): Promise<void> {
-    for (let offset = Math.max(0, this.#batches.length - count); offset < this.#batches.length; ) {
+    for (let offset = Math.max(0, this.#batches.length - count); offset < this.#batches.length;) {
       const { bytes } = await fetchPartition(this.#connection, this.#name, 0, offset);
       const batches = readBatches(bytes);
       if (batches.length === 0 || batches.some((batch, at) => batch.baseOffset !== offset + at)) {

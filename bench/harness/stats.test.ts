@@ -1,5 +1,5 @@
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { median, pairRatios, rounded, slope } from "./stats.ts";
 
 const positive = fc.double({ min: 0.001, max: 1e6, noNaN: true });
@@ -11,8 +11,8 @@ describe("stats", () => {
     expect(median([])).toBeNaN();
   });
 
-  test("stats: at most half of the values are on either side of the median", () => {
-    fc.assert(
+  test("stats: at most half of the values are on either side of the median", async () => {
+    await fc.assert(
       fc.property(fc.array(positive, { minLength: 1, maxLength: 40 }), (values) => {
         const middle = median(values);
         const below = values.filter((value) => value < middle).length;

@@ -75,7 +75,7 @@ export class EveryPartitionProducer implements Disposable {
   }
 
   async #deliver(pending: Set<number>, batch: Uint8Array): Promise<void> {
-    for (const deadline = performance.now() + writeMsMax; performance.now() < deadline; ) {
+    for (const deadline = performance.now() + writeMsMax; performance.now() < deadline;) {
       const byLeader = [...Map.groupBy(pending, (index) => this.#leaders[index] ?? -1)];
       const written = await Promise.all(byLeader.map((each) => this.#send(...each, batch)));
       for (const partition of written.flat()) pending.delete(partition);

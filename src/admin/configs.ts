@@ -8,9 +8,7 @@ import { type Cluster, checkResult, type Endpoint } from "./endpoint.ts";
 
 /** A null node stands for the defaults of all brokers. */
 export type ConfigOwner =
-  | { readonly topic: string }
-  | { readonly group: string }
-  | { readonly node: number | null };
+  { readonly topic: string } | { readonly group: string } | { readonly node: number | null };
 /** Null resets a config to its default. */
 export type ConfigChanges = Readonly<Record<string, string | number | boolean | null>>;
 

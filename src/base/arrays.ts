@@ -41,7 +41,7 @@ export function elementAt<T>(array: ArrayLike<T>, index: number): T {
  */
 export function countLeading(length: number, isLeading: (index: number) => boolean): number {
   let low = 0;
-  for (let high = length; low < high; ) {
+  for (let high = length; low < high;) {
     const middle = (low + high) >>> 1;
     if (isLeading(middle)) low = middle + 1;
     else high = middle;

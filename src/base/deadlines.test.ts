@@ -1,14 +1,14 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { Deadlines } from "./deadlines.ts";
 
-test("deadlines: an entry expires once, at its latest deadline, unless it is canceled", () => {
+test("deadlines: an entry expires once, at its latest deadline, unless it is canceled", async () => {
   const operation = fc.record({
     kind: fc.constantFrom("set", "cancel", "advance"),
     entry: fc.nat(8),
     ms: fc.oneof(fc.nat(40), fc.nat(20_000)),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(operation, { maxLength: 200, size: "max" }), (operations) => {
       const deadlines = new Deadlines<number>();
       const model = new Map<number, number>();

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Bytes } from "../client/client.ts";
 import { CommandError } from "./command_error.ts";
 import { formatLine, loadParser, splitLines, parseLine } from "./lines.ts";
@@ -19,8 +19,8 @@ async function* chunksOf(text: Uint8Array, size: number): AsyncGenerator<Uint8Ar
 }
 
 describe("cli: lines", () => {
-  test("cli: any record survives a round trip through NDJSON", () => {
-    fc.assert(
+  test("cli: any record survives a round trip through NDJSON", async () => {
+    await fc.assert(
       fc.property(
         bytes,
         bytes,

@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { decodeUtf8 } from "../record_codec/record_codec.ts";
 import { localTime } from "./format.ts";
 import { printer } from "./record_printer.ts";
@@ -22,7 +22,7 @@ const record = fc.record({
 const shown = (bytes: Uint8Array | null): string =>
   bytes === null ? "" : escapeControls(decodeUtf8(bytes) ?? `0x${bytes.toHex()}`);
 
-test("consume: every format shows text as it is, and binary data in hexadecimal", () => {
+test("consume: every format shows text as it is, and binary data in hexadecimal", async () => {
   const [wide, template] = [
     printer("wide", {}),
     printer("table", { format: "ü%t/%p@%o %T %k%s%%%h\\n" }),
@@ -50,7 +50,7 @@ test("consume: every format shows text as it is, and binary data in hexadecimal"
       expect(Buffer.from(template(topic, partition, records)).toString()).toBe(formatted);
     },
   );
-  fc.assert(property, { seed: 1, numRuns: 100 });
+  await fc.assert(property, { seed: 1, numRuns: 100 });
 });
 
 test("consume: a time has its own milliseconds, whichever time came before it", () => {

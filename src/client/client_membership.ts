@@ -130,7 +130,7 @@ export class Membership {
   }
 
   async #run(): Promise<void> {
-    for (let since = performance.now(); !this.#isLeaving; ) {
+    for (let since = performance.now(); !this.#isLeaving;) {
       try {
         const intervalMs = await (this.#inFlight = this.#heartbeat());
         if (this.#isAcknowledged && this.#disconnectedAt === Infinity)

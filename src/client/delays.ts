@@ -82,7 +82,7 @@ export class Delays {
   async schedules(topic: string): Promise<Schedule[]> {
     checkArgument("schedules", "the topic", topic, topicName);
     const all: Schedule[] = [];
-    for (let next: string | null = ""; next !== null; ) {
+    for (let next: string | null = ""; next !== null;) {
       const after: string = next;
       const page = await this.#atLeader(topic, (node) => listSchedules(node, topic, after));
       all.push(...page.schedules);

@@ -10,8 +10,7 @@ export type Bytes = string | Uint8Array | null;
 
 /** An object such as `{ source: "web" }`, [name, value] pairs, or the headers of a consumed record. */
 export type OutgoingHeaders =
-  | Readonly<Record<string, Bytes>>
-  | Iterable<readonly [name: string, value: Bytes] | RecordHeader>;
+  Readonly<Record<string, Bytes>> | Iterable<readonly [name: string, value: Bytes] | RecordHeader>;
 
 /** A record to produce. To send a consumed record again, pass `{ ...record, topic }`. */
 export interface OutgoingRecord {

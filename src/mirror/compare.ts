@@ -131,7 +131,7 @@ function findDifference(
   isCompacted: boolean,
   onRecord?: OnRecord,
 ): string | null {
-  for (let [i, j] = [0, 0]; i < originals.length || j < copies.length; ) {
+  for (let [i, j] = [0, 0]; i < originals.length || j < copies.length;) {
     const offset = Math.min(originals[i]?.offset ?? Infinity, copies[j]?.offset ?? Infinity);
     const original = originals[i]?.offset === offset ? originals[i++] : undefined;
     const copy = copies[j]?.offset === offset ? copies[j++] : undefined;

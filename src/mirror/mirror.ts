@@ -151,7 +151,7 @@ export class Mirror {
 
   /** Logs the first of consecutive failures, and the recovery. */
   async #repeat(what: string, intervalMs: number, task: () => Promise<unknown>): Promise<void> {
-    for (let isFailing = false; !this.#signal.aborted; ) {
+    for (let isFailing = false; !this.#signal.aborted;) {
       const error = await task().then(() => null, messageOf);
       if (this.#signal.aborted) return;
       if (isFailing !== (error !== null))

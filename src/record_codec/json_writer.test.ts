@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { decodeUtf8, JsonWriter, renderRecord } from "./json_writer.ts";
 import embedded from "#native" with { type: "file" };
 import { library } from "../storage/storage.ts";
@@ -51,7 +51,7 @@ test("http: a key is a string unless it is a JSON object or array", () => {
   expect(['{"id":\r\n1}', " [1]"].map(keyOf)).toEqual([{ id: 1 }, [1]]);
 });
 
-test("http: text and header names are escaped as by JSON.stringify, whatever came before", () => {
+test("http: text and header names are escaped as by JSON.stringify, whatever came before", async () => {
   const text = fc.oneof(fc.constantFrom("a", "b"), fc.string({ unit: "binary-ascii" }));
   const headers = fc.array(fc.tuple(text, text), { minLength: 1, maxLength: 4 });
   const property = fc.property(headers, fc.constantFrom("key", "name"), (pairs, label) => {
@@ -63,5 +63,5 @@ test("http: text and header names are escaped as by JSON.stringify, whatever cam
     const expected = pairs.map(([key, value]) => ({ [label]: key, value: `${value}é` }));
     expect(decodeUtf8(out.view())).toBe(`,"headers":${JSON.stringify(expected)}`);
   });
-  fc.assert(property, { seed: 1, numRuns: 300 });
+  await fc.assert(property, { seed: 1, numRuns: 300 });
 });

@@ -25,8 +25,7 @@ type Format = "auto" | "text" | "base64" | "schema";
 
 /** A key or value that was decoded with its schema, or why that failed. Null if it has no schema ID. */
 export type Decoded =
-  | ({ readonly id?: number | undefined } & ({ json: string } | { error: string }))
-  | null;
+  ({ readonly id?: number | undefined } & ({ json: string } | { error: string })) | null;
 
 export interface Formats {
   readonly keyFormat?: Format | undefined;

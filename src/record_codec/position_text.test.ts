@@ -1,10 +1,10 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { ByteWriter } from "./byte_writer.ts";
 import { formatPositions } from "./page.ts";
 import { PositionText } from "./position_text.ts";
 
-test("position text: every step equals the formatted position", () => {
+test("position text: every step equals the formatted position", async () => {
   const partitions = [11, 1, 0, 110, 10];
   const offset = fc.oneof(fc.nat(11), fc.nat(), fc.maxSafeNat());
   const steps = fc.array(fc.tuple(fc.constantFrom(...partitions), offset), { maxLength: 30 });
@@ -19,5 +19,5 @@ test("position text: every step equals the formatted position", () => {
       expect(Buffer.from(writer.view()).toString()).toBe(expected);
     }
   });
-  fc.assert(check, { seed: 1 });
+  await fc.assert(check, { seed: 1 });
 });

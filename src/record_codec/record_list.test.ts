@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import embedded from "#native" with { type: "file" };
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { library, nativeCrc32c } from "../storage/storage.ts";
 import { valueTypeHeaders } from "../text/value_type.ts";
 import { batchHeaderBytes } from "../wire/batch.ts";
@@ -85,7 +85,7 @@ function batchOf(...lists: RecordList[]): Uint8Array {
   return out.bytes;
 }
 
-test("codec: a list, lines and objects give the batch that a Kafka producer would build", () => {
+test("codec: a list, lines and objects give the batch that a Kafka producer would build", async () => {
   const property = fc.property(fc.array(record, { minLength: 1 }), fc.boolean(), (all, hasNext) => {
     // With a further field, the parser starts over after the last record.
     const tail = hasNext ? ',"next":"0:1"' : "";
@@ -105,7 +105,7 @@ test("codec: a list, lines and objects give the batch that a Kafka producer woul
     for (const [i, { key }] of stored.entries())
       expect(list.partitionOfKey(i, 1000, -1)).toBe(key === null ? -1 : partitionOfKey(key, 1000));
   });
-  fc.assert(property, { seed: 1, numRuns: 150 });
+  await fc.assert(property, { seed: 1, numRuns: 150 });
 });
 
 test("codec: the records of a long list stay in the body until they are in their batch", () => {

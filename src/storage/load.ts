@@ -63,7 +63,7 @@ function copyToMemory(path: string): string {
   const fd = memfdCreate();
   if (fd < 0) throw new Error("memfd_create failed");
   const bytes = readFileSync(path);
-  for (let at = 0; at < bytes.length; ) at += writeSync(fd, bytes, at);
+  for (let at = 0; at < bytes.length;) at += writeSync(fd, bytes, at);
   return `/proc/self/fd/${fd}`;
 }
 

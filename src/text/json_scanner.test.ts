@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { jsonDepthMax } from "../limits/limits.ts";
 import { countJsonValues, isJson, JsonScanner } from "./json_scanner.ts";
 
@@ -12,7 +12,7 @@ function depthOf(value: unknown): number {
   return 1 + Math.max(0, ...Object.values(value).map(depthOf));
 }
 
-test("json scanner: finds the same fields as JSON.parse (any spacing, escaped and duplicate names)", () => {
+test("json scanner: finds the same fields as JSON.parse (any spacing, escaped and duplicate names)", async () => {
   const name = fc.oneof(
     fc.constantFrom(
       '"key"',
@@ -24,7 +24,7 @@ test("json scanner: finds the same fields as JSON.parse (any spacing, escaped an
     ),
     fc.string().map((text) => JSON.stringify(text)),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.array(fc.tuple(name, fc.jsonValue())),
       fc.constantFrom("", " ", "\n\t"),
@@ -43,8 +43,8 @@ test("json scanner: finds the same fields as JSON.parse (any spacing, escaped an
   );
 });
 
-test("json scanner: measures the nesting depth of any value", () => {
-  fc.assert(
+test("json scanner: measures the nesting depth of any value", async () => {
+  await fc.assert(
     fc.property(fc.json(), (text) => {
       expect(scan(text).measureDepth()).toBe(depthOf(JSON.parse(text)));
     }),
@@ -56,8 +56,8 @@ test("json scanner: returns array elements in order", () => {
   expect(elements.map(decode)).toEqual(["1", '"a,]"', '{"b":[2]}', "[]"]);
 });
 
-test("json scanner: terminates without throwing on malformed input", () => {
-  fc.assert(
+test("json scanner: terminates without throwing on malformed input", async () => {
+  await fc.assert(
     fc.property(
       fc.string({ unit: fc.constantFrom(...'{}[]",:\\ uk1é'.split("")), maxLength: 60 }),
       (text) => {
@@ -75,7 +75,7 @@ test("json scanner: values are counted without parsing", () => {
   expect(texts.map((text) => countJsonValues(Buffer.from(text), 6))).toEqual([1, 1, 3, 5, 7]);
 });
 
-test("json scanner: isJson accepts the same texts as JSON.parse", () => {
+test("json scanner: isJson accepts the same texts as JSON.parse", async () => {
   const tokens = [
     ...'{}[]",:\\/ \t\n\r\f\0\x1f\x7f\ufeff-+.019eEuaFgbé'.split(""),
     ...["true", "false", "null", "nul", '"a"', '"a":', "\\u00e9", "\\ud800", "\\u12", "1.5"],
@@ -89,7 +89,7 @@ test("json scanner: isJson accepts the same texts as JSON.parse", () => {
     });
   const number = fc.string({ unit: fc.constantFrom(..."-+.01eE".split("")), maxLength: 6 });
   const string = noise(4).map((text) => `"${text}"`);
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof(mutated, noise(6), number, string), (text) => {
       let isValid = true;
       try {

@@ -62,7 +62,7 @@ export function isJson(bytes: Uint8Array): boolean {
 /** Skips leading whitespace, and a value that is nested at most `depthMax` (<= `jsonDepthMax`) deep. */
 function afterValue(bytes: Uint8Array, start: number, depthMax: number): number {
   let depth = 0;
-  for (let at = start; at >= 0; ) {
+  for (let at = start; at >= 0;) {
     at = afterWhitespace(bytes, at);
     const byte = bytes[at];
     if (byte === openBrace || byte === openBracket) {

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   Attribute,
   BatchSummary,
@@ -240,7 +240,7 @@ describe("wire: the batch check", () => {
     }
   });
 
-  test("wire: corrupt batches never throw (20000 batches, with and without a valid CRC)", () => {
+  test("wire: corrupt batches never throw (20000 batches, with and without a valid CRC)", async () => {
     const property = fc.property(
       fc.integer({ min: 1, max: 4 }),
       fc.array(fc.tuple(fc.nat(500), fc.nat(255)), { maxLength: 6 }),
@@ -262,7 +262,7 @@ describe("wire: the batch check", () => {
           expect(isRejected(records)).toBe(batchAttributes(view, 0) % 8 > 0);
       },
     );
-    fc.assert(property, { seed: 5, numRuns: 20_000 });
+    await fc.assert(property, { seed: 5, numRuns: 20_000 });
   });
 });
 
@@ -289,7 +289,7 @@ const record: fc.Arbitrary<Required<NewRecord>> = fc.record({
 });
 
 describe("wire: building batches", () => {
-  test("wire: a built batch is valid and round-trips", () => {
+  test("wire: a built batch is valid and round-trips", async () => {
     const records = fc.array(record, { minLength: 1, maxLength: 20 });
     const property = fc.property(records, fc.nat(2 ** 31), (input, baseOffset) => {
       const bytes = buildBatch(input, { baseOffset });
@@ -297,7 +297,7 @@ describe("wire: building batches", () => {
       const expected: StoredRecord[] = input.map((one, i) => ({ ...one, offset: baseOffset + i }));
       expect(readBatch(bytes)).toEqual(expected);
     });
-    fc.assert(property, { seed: 6, numRuns: 300 });
+    await fc.assert(property, { seed: 6, numRuns: 300 });
   });
 
   test("wire: setting base offset and leader epoch keeps the CRC valid", () => {
@@ -369,7 +369,7 @@ describe("wire: timestamp lookup within a batch", () => {
     timestamp: fc.nat(9).map((t) => now + t),
   });
 
-  test("wire: findRecord agrees with a scan of the decoded records", () => {
+  test("wire: findRecord agrees with a scan of the decoded records", async () => {
     const property = fc.property(
       fc.array(timed, { minLength: 1, maxLength: 12 }),
       fc.nat(10),
@@ -394,7 +394,7 @@ describe("wire: timestamp lookup within a batch", () => {
         );
       },
     );
-    fc.assert(property, { seed: 8, numRuns: 2000 });
+    await fc.assert(property, { seed: 8, numRuns: 2000 });
   });
 
   test("wire: missing records and out-of-range offset deltas are rejected", () => {

@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { crc32c } from "./crc32c.ts";
 
 /** Bit-by-bit reference implementation. */
@@ -22,7 +22,7 @@ test("wire: CRC-32C of the vectors in RFC 3720 appendix B.4", () => {
   expect(crc32c(new Uint8Array(0))).toBe(0);
 });
 
-test("wire: CRC-32C equals its definition (any bytes, any range, in one piece or two)", () => {
+test("wire: CRC-32C equals its definition (any bytes, any range, in one piece or two)", async () => {
   const property = fc.property(
     fc.uint8Array({ maxLength: 100 }),
     fc.nat(100),
@@ -35,5 +35,5 @@ test("wire: CRC-32C equals its definition (any bytes, any range, in one piece or
       expect(crc32c(bytes, middle, bytes.length, head)).toBe(bitwise(bytes.subarray(start)));
     },
   );
-  fc.assert(property, { seed: 3, numRuns: 500 });
+  await fc.assert(property, { seed: 3, numRuns: 500 });
 });

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { messageBytesMax, requestBytesMax } from "../limits/limits.ts";
 import { type AnyApi, apis } from "./apis.ts";
 import { decodeResponse } from "./codec.ts";
@@ -71,12 +71,12 @@ describe("wire: request headers", () => {
     expect(headerOf([0, 0, 0xff, 0xff, 0, 0, 0, 5, 0, 0])).toMatchObject({ versionKnown: false });
   });
 
-  test("wire: decoding arbitrary bytes as a header never throws", () => {
+  test("wire: decoding arbitrary bytes as a header never throws", async () => {
     const property = fc.property(fc.uint8Array({ maxLength: 40 }), (bytes) => {
       const header = decodeRequestHeader(bytes, 0, bytes.length);
       if (!isRejected(header)) expect(header.bodyStart).toBeLessThanOrEqual(bytes.length);
     });
-    fc.assert(property, { seed: 8, numRuns: 5000 });
+    await fc.assert(property, { seed: 8, numRuns: 5000 });
   });
 });
 

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   leaderEpoch,
   memberId,
@@ -421,9 +421,9 @@ describe("wire: metadata records", () => {
     expect(read(buildBatch([{ key: null, value: null, timestamp: 0 }])).reason).toBe("null");
   });
 
-  test("corrupt bytes with a valid CRC never throw", () => {
+  test("corrupt bytes with a valid CRC never throw", async () => {
     const original = encodeMetadata(samples, 1, 0);
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(fc.tuple(fc.nat(original.length - 1), fc.nat(255)), {
           minLength: 1,

@@ -41,7 +41,7 @@ export function readMetadata(
 export function* slicesOf(batches: Uint8Array, sliceBytes: number): Generator<Uint8Array> {
   const view = viewOf(batches);
   let start = 0;
-  for (let end = 0; end + batchHeaderBytes <= batches.length; ) {
+  for (let end = 0; end + batchHeaderBytes <= batches.length;) {
     if (end - start >= sliceBytes) {
       yield batches.subarray(start, end);
       start = end;

@@ -356,7 +356,7 @@ export function readValues(
   onValue: (value: Uint8Array, offset: number) => DecodeRejection | null,
 ): DecodeRejection | null {
   const view = new DataView(batches.buffer, batches.byteOffset, batches.byteLength);
-  for (let start = 0; start < batches.length; ) {
+  for (let start = 0; start < batches.length;) {
     if (batches.length - start < batchHeaderBytes) return rejection("truncated");
     const end = start + batchBytes(view, start);
     if (end > batches.length || end - start < batchHeaderBytes) return rejection("truncated");

@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { Varints } from "./varints.ts";
 
 function zigzag(value: bigint): number[] {
@@ -16,7 +16,7 @@ function readerOf(bytes: readonly number[]): Varints {
   return varints;
 }
 
-test("wire: a 32-bit varint round-trips", () => {
+test("wire: a 32-bit varint round-trips", async () => {
   const property = fc.property(fc.integer(), (value) => {
     const bytes = zigzag(BigInt(value));
     const varints = readerOf([...bytes, 0x55]);
@@ -24,10 +24,13 @@ test("wire: a 32-bit varint round-trips", () => {
     expect([varints.failed, varints.position]).toEqual([false, bytes.length]);
     expect([readerOf(bytes).int32(bytes.length - 1)]).toEqual([0]);
   });
-  fc.assert(property, { seed: 1, examples: [[0], [-1], [63], [64], [2147483647], [-2147483648]] });
+  await fc.assert(property, {
+    seed: 1,
+    examples: [[0], [-1], [63], [64], [2147483647], [-2147483648]],
+  });
 });
 
-test("wire: a 64-bit varint round-trips as two halves", () => {
+test("wire: a 64-bit varint round-trips as two halves", async () => {
   const edges = [0n, -1n, 2n ** 63n - 1n, -(2n ** 63n), 2n ** 32n, -(2n ** 32n), 2n ** 31n];
   const property = fc.property(fc.bigInt(-(2n ** 63n), 2n ** 63n - 1n), (value) => {
     const bytes = zigzag(value);
@@ -42,7 +45,7 @@ test("wire: a 64-bit varint round-trips as two halves", () => {
       expect(truncated.failed).toBe(true);
     }
   });
-  fc.assert(property, { seed: 2, examples: edges.map((edge) => [edge]) });
+  await fc.assert(property, { seed: 2, examples: edges.map((edge) => [edge]) });
 });
 
 test("wire: an overflowing varint is rejected and a padded one is accepted", () => {

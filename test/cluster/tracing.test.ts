@@ -101,7 +101,7 @@ async function produce(...contexts: string[]): Promise<void> {
 function fieldsAt(message: Uint8Array, [number, ...rest]: readonly number[]): Buffer[] {
   if (number === undefined) return [Buffer.from(message)];
   const found: Buffer[] = [];
-  for (const reader = new BinaryReader(message); reader.pos < reader.len; ) {
+  for (const reader = new BinaryReader(message); reader.pos < reader.len;) {
     const [field, type] = reader.tag();
     if (field === number && type === WireType.LengthDelimited)
       found.push(...fieldsAt(reader.bytes(), rest));

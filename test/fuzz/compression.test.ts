@@ -3,7 +3,7 @@
 
 import { expect, test } from "bun:test";
 import { compressionsAlgorithms } from "@platformatic/kafka";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import embedded from "#native" with { type: "file" };
 import { Codec } from "../../src/contracts/log/batch_summary.ts";
 import { library, nativeCompress, nativeDecompress } from "../../src/storage/storage.ts";
@@ -35,7 +35,7 @@ for (const name of ["lz4", "snappy"] as const) {
   const decompress = (source: Uint8Array, size: number) =>
     nativeDecompress(Codec[name], source, new Uint8Array(size));
 
-  test(`zig: ${name} interoperates with an independent implementation in both directions`, () => {
+  test(`zig: ${name} interoperates with an independent implementation in both directions`, async () => {
     const inputs = fc.array(piece, { minLength: 1, maxLength: 30 }).map(assemble);
     const property = fc.property(inputs, fc.constantFrom(9, 9, 1, 17), (bytes, level) => {
       if (bytes.length === 0) return;
@@ -45,6 +45,6 @@ for (const name of ["lz4", "snappy"] as const) {
       expect(decompress(compressed, bytes.length)).toEqual(bytes);
       expect(decompress(compressed, bytes.length - 1)).toBe("too-large");
     });
-    fc.assert(property, { seed: 71, numRuns: 400 });
+    await fc.assert(property, { seed: 71, numRuns: 400 });
   }, 60_000);
 }

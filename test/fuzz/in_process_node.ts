@@ -180,7 +180,7 @@ export class InProcessNode {
 
   /** Syncs both disks and runs callbacks until the node is idle. */
   runUntilIdle(): void {
-    for (let steps = -1; steps !== this.host.counters.steps || this.#soon.length > 0; ) {
+    for (let steps = -1; steps !== this.host.counters.steps || this.#soon.length > 0;) {
       steps = this.host.counters.steps;
       this.#node.runUntilIdle();
       this.host.flush();

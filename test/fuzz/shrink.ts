@@ -48,7 +48,7 @@ export function shrink(
     size >= 1 && tries < triesMax;
     size = Math.floor(size / 2)
   ) {
-    for (let at = 0; at < minimal.length && minimal.length > 1 && tries < triesMax; ) {
+    for (let at = 0; at < minimal.length && minimal.length > 1 && tries < triesMax;) {
       const fewer = [...minimal.slice(0, at), ...minimal.slice(at + size)];
       if (fewer.length > 0 && failsTheSameWay(fewer)) minimal = fewer;
       else at += size;
@@ -79,7 +79,7 @@ function shrinkBytes(
   if (!isFrame(bytes) || !failsTheSameWay(put(bytes))) return minimal;
   minimal = put(bytes);
   for (let size = bytes.length >> 1; size >= 1; size >>= 1) {
-    for (let at = 4; at + size <= bytes.length; ) {
+    for (let at = 4; at + size <= bytes.length;) {
       const fewer = new Uint8Array(reframed(without(bytes, at, size)));
       if (fewer.length > 4 && failsTheSameWay(put(fewer))) {
         bytes = fewer;

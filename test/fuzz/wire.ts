@@ -9,7 +9,7 @@
 // - No input takes longer than 100 ms; a slow input is repeated before it counts.
 
 import { isDeepStrictEqual } from "node:util";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { summaryStride } from "../../src/contracts/log/batch_summary.ts";
 import { batchHeaderBytes, checkBatch, stampCrc } from "../../src/wire/batch.ts";
 import { decodeMessage, encodeMessage } from "../../src/wire/codec.ts";
@@ -49,10 +49,10 @@ function mulberry32(seed: number): () => number {
   };
 }
 
-function targets(seed: number): readonly Target[] {
+function targets(seed: number): Promise<readonly Target[]> {
   const writer = new Writer();
-  return allVersions.map(([message, version]) => {
-    const values = fc.sample(valuesOf(message.root.spec, version), {
+  const pending = allVersions.map(async ([message, version]) => {
+    const values = await fc.sample(valuesOf(message.root.spec, version), {
       seed,
       numRuns: samplesPerPair,
     });
@@ -63,6 +63,7 @@ function targets(seed: number): readonly Target[] {
     });
     return { message, version, corpus };
   });
+  return Promise.all(pending);
 }
 
 /** A violated invariant, with the input that triggers it. */
@@ -121,9 +122,13 @@ function checkBatchBytes(bytes: Uint8Array): void {
  * Runs `rounds` rounds, or until `until` returns true. Timing is checked only if `until` is given,
  * so that a busy machine cannot fail a test. Throws the first finding.
  */
-export function fuzzWire(seed: number, rounds: number, until?: () => boolean): FuzzReport {
+export async function fuzzWire(
+  seed: number,
+  rounds: number,
+  until?: () => boolean,
+): Promise<FuzzReport> {
   const next = mulberry32(seed);
-  const all = targets(seed);
+  const all = await targets(seed);
   const records = Array.from({ length: 3 }, (_, i) => ({
     key: i === 1 ? null : new Uint8Array(i * 40),
     value: new Uint8Array(i),
@@ -163,6 +168,6 @@ if (import.meta.main) {
   const seed = Number(process.argv[2] ?? Math.floor(Math.random() * 2 ** 31));
   const stop = performance.now() + Number(process.argv[3] ?? 60) * 1000;
   console.error(`seed ${seed}`);
-  const report = fuzzWire(seed, Number.POSITIVE_INFINITY, () => performance.now() > stop);
+  const report = await fuzzWire(seed, Number.POSITIVE_INFINITY, () => performance.now() > stop);
   console.log(JSON.stringify({ fuzz: "wire", ...report }));
 }

@@ -208,7 +208,7 @@ for (const copysetStrategy of copysetStrategies)
       const cluster = new ObservedCluster(nodes, { copysetStrategy, ...settings });
       inject(cluster);
       const lastWrittenAt = indexes.map(() => cluster.clock.now);
-      for (const endMs = cluster.clock.now + reportMsMax + 500; cluster.clock.now < endMs; )
+      for (const endMs = cluster.clock.now + reportMsMax + 500; cluster.clock.now < endMs;)
         for (const index of cluster.write()) lastWrittenAt[index] = cluster.clock.now;
       const failing = indexes
         .filter((index) => cluster.clock.now - (lastWrittenAt[index] ?? 0) >= reportMsMax)

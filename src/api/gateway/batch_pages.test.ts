@@ -1,6 +1,6 @@
 import { expect, test } from "bun:test";
 import { gzipSync } from "node:zlib";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import embedded from "#native" with { type: "file" };
 import { Codec } from "../../contracts/log/batch_summary.ts";
 import { Budget } from "../../limits/budget.ts";
@@ -36,7 +36,7 @@ test("batch pages: kept records never change a page, and stay within their memor
     key: fc.constantFrom(undefined, Uint8Array.of(1)),
   });
   const capacities = fc.constantFrom(80_000, 1e6);
-  const property = fc.asyncProperty(fc.array(read), capacities, async (reads, capacity) => {
+  const property = fc.property(fc.array(read), capacities, async (reads, capacity) => {
     const budget = new Budget(capacity);
     const pages = new BatchPages(budget);
     for (const bounds of reads) {

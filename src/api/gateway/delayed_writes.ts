@@ -11,8 +11,7 @@ import { writeRecords } from "./writes.ts";
 
 /** `deliverAt` is Unix ms. It is null where a retry or a repeated schedule may keep an earlier time. */
 export type DelayedResult =
-  | { readonly id: string; readonly deliverAt: number | null }
-  | { readonly problem: Problem };
+  { readonly id: string; readonly deliverAt: number | null } | { readonly problem: Problem };
 
 function invalid(reason: string): Problem {
   return new Problem("validation", `${reason}. Correct the request and send it again.`);

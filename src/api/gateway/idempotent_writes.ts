@@ -43,7 +43,7 @@ export async function writeOnce(
     // The batches of the next generation depend on the outcome of every batch of this one.
     const failure = write.batchProblem;
     if (failure !== null) return write.failPending(failure);
-    for (const backoff = new Backoff(); generation === topic.growths.length; ) {
+    for (const backoff = new Backoff(); generation === topic.growths.length;) {
       if (backoff.isExhausted) return write.failPending(staleMetadata());
       await Bun.sleep(backoff.nextDelayMs());
     }

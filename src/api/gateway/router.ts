@@ -85,7 +85,7 @@ export class Router {
     canRetry = true,
   ): Promise<ResponseBody<N>> {
     const route = routes[request.api];
-    for (let backoff: Backoff | undefined; ; ) {
+    for (let backoff: Backoff | undefined; ;) {
       const attempts = await Promise.all(this.#scatter(request));
       const finished = attempts.filter(({ isRetriable }) => !isRetriable);
       const isSufficient = finished.some((each) => route?.isSufficient?.(unwrap(request, each)));

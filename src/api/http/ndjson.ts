@@ -244,7 +244,7 @@ class ProduceStream implements Stream {
   async #readBody(): Promise<void> {
     const { gateway, owner } = this.#session;
     const text = new Utf8Stream("the body");
-    for (let isLast = false; !isLast && this.#outcome === null; ) {
+    for (let isLast = false; !isLast && this.#outcome === null;) {
       this.#charge(0);
       const received = await this.#body.read();
       this.#lastActive = gateway.now();

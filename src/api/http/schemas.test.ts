@@ -4,7 +4,7 @@ import { paginate } from "./schemas.ts";
 test("paginate: long names give short cursors, and each is listed once", () => {
   const names = ["a", "z", ...["1", "2", "3"].map((end) => "😀".repeat(8000) + end)];
   const listed: string[] = [];
-  for (let cursor: string | null = ""; cursor !== null; ) {
+  for (let cursor: string | null = ""; cursor !== null;) {
     expect(encodeURIComponent(cursor).length).toBeLessThan(2500);
     const query: { limit: number; cursor: string } = { limit: 1, cursor };
     const { items, nextCursor } = paginate(names, (name) => name, query);

@@ -177,7 +177,7 @@ export class Subscription {
     const { gateway, throttle } = this.#session;
     const remainingMs = (): number => Math.max(0, Math.ceil(demand.deadline - performance.now()));
     if (gateway.quotas.isActive) await throttle.pause("consumer_byte_rate", this);
-    for (let [hasReadAlone, hasWaited] = [false, false]; ; ) {
+    for (let [hasReadAlone, hasWaited] = [false, false]; ;) {
       if (this.aborted || gateway.isDraining) throw shuttingDown();
       const current = SharedReader.find(gateway, this.#readerId);
       const taken = current ? this.#takeFrom(current, demand, hasWaited) : null;

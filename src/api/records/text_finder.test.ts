@@ -1,10 +1,10 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { TextFinder } from "./text_finder.ts";
 
-test("search: text is found where a search of lowercase strings finds it", () => {
+test("search: text is found where a search of lowercase strings finds it", async () => {
   const unit = fc.constantFrom("111", ...Array.from("aAb1éÉрРЀ😀"));
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.string({ unit, maxLength: 40, size: "max" }),
       fc.string({ unit, minLength: 1, maxLength: 3 }),

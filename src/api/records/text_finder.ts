@@ -53,7 +53,7 @@ export class TextFinder {
   find(bytes: Uint8Array, from = 0): number {
     if (this.#anchor.length > 0) return this.#findByAnchor(bytes, from);
     const shifts = this.#shifts;
-    for (let last = from + this.#size - 1; last < bytes.length; ) {
+    for (let last = from + this.#size - 1; last < bytes.length;) {
       const shift = shifts[bytes[last] ?? 0] ?? 0;
       if (shift === 0 && this.#isAt(bytes, last + 1 - this.#size)) return last + 1 - this.#size;
       last += shift || 1;

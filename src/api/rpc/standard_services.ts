@@ -58,7 +58,7 @@ export function standardHandlers(isReady: () => boolean): ReadonlyMap<string, Un
       ),
     }),
     async *watch({ service }, { signal }) {
-      for (let sent: Status | null = null; ; ) {
+      for (let sent: Status | null = null; ;) {
         const status = statusOf(service);
         if (status !== sent) yield { status };
         sent = status;

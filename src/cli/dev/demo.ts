@@ -115,7 +115,7 @@ class Demo {
   async produce(client: Client, stream: Stream): Promise<void> {
     await ensureTopic(client, stream);
     const producer = client.producer({ compression: "zstd", allowAutoTopicCreation: false });
-    for (let id = 1; !this.#signal.aborted; ) {
+    for (let id = 1; !this.#signal.aborted;) {
       const rate = stream.recordsPerSecond * (1 + 0.25 * Math.sin(Date.now() / 5000));
       const sends = Array.from({ length: Math.round((rate * tickMs) / 1000) }, () => {
         const [key, value] = stream.generate(id++);

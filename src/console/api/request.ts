@@ -113,7 +113,7 @@ export async function requestAll<R extends string>(
 ): Promise<ItemOf<R>[]> {
   type Page = { items: ItemOf<R>[]; nextCursor: string | null };
   const all: ItemOf<R>[] = [];
-  for (let cursor: string | null = ""; cursor !== null; ) {
+  for (let cursor: string | null = ""; cursor !== null;) {
     const query = Object.assign({ limit: httpPageMax }, cursor && { cursor }, input.query);
     const page: unknown = await request(route, { ...input, query }, signal);
     const { items, nextCursor } = page as Page; // proof: all listings share `pageSchema`

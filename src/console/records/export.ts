@@ -37,7 +37,7 @@ export async function exportLines(topic: string, records: readonly LogRecord[]):
     records.some((each) => each[part].schemaId !== undefined) ? "base64" : "text";
   const formats = { keyFormat: formatOf("key"), valueFormat: formatOf("value") } as const;
   for (const list of rangeListsOf(records))
-    for (let ranges: string | null = formatRanges(list); ranges !== null; ) {
+    for (let ranges: string | null = formatRanges(list); ranges !== null;) {
       const body = {
         ...formats,
         ranges,

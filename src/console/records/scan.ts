@@ -112,7 +112,7 @@ export class Scan {
     const report = () => void (signal.aborted || onProgress({ ...progress }));
     progress.isDone = false;
     try {
-      for (let limit = this.#end === undefined ? search.limit : httpRecordsMax; ; ) {
+      for (let limit = this.#end === undefined ? search.limit : httpRecordsMax; ;) {
         await this.#runRound({ limit, signal, report, matches: [], foundCount: 0, abandoned: [] });
         if (!isLive) break;
         limit = Math.max(search.limit, this.#earlier.length);
@@ -130,7 +130,7 @@ export class Scan {
     const progress = this.#progress;
     const { from = "earliest", order } = this.#request.search;
     let end: string | undefined;
-    for (let ranges: OffsetRange[] | null = null; ranges?.length !== 0; ) {
+    for (let ranges: OffsetRange[] | null = null; ranges?.length !== 0;) {
       const position = ranges ? { ranges: formatRanges(ranges) } : { from: this.#end ?? from };
       const page = await this.#searchOnce(round, position);
       const rest = parseRanges(page.next ?? "");

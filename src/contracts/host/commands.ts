@@ -497,8 +497,7 @@ export type Outcome =
   | { readonly kind: "rejected"; readonly result: CommandResult };
 
 export type OutcomeOf<C extends Command> =
-  | Extract<Outcome, { kind: C["kind"] }>
-  | Extract<Outcome, { kind: "rejected" }>;
+  Extract<Outcome, { kind: C["kind"] }> | Extract<Outcome, { kind: "rejected" }>;
 
 export const noRebalance: RebalanceStatus = {
   id: 0,

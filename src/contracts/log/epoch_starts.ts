@@ -72,7 +72,7 @@ export class EpochStarts {
     // Repair and reads call this for each batch.
     const { words, firstRow } = this;
     let low = 0;
-    for (let high = this.count; low < high; ) {
+    for (let high = this.count; low < high;) {
       const middle = (low + high) >>> 1;
       if (elementAt(words, (firstRow + middle) * rowWords + 2) <= at) low = middle + 1;
       else high = middle;

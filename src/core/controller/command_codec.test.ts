@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { type Command, noRebalance, type Outcome } from "../../contracts/host/commands.ts";
 import { leaderEpoch, memberId, nodeId, offset, partitionIndex, topicId } from "../../base/ids.ts";
 import { decodeCommand, decodeOutcome, encodeCommand, encodeOutcome } from "./command_codec.ts";
@@ -329,14 +329,14 @@ for (const outcome of listOf<Outcome>(outcomes))
     expect(decodeOutcome(encodeOutcome(outcome))).toEqual(outcome);
   });
 
-test("controller: decoding a corrupt command or outcome never throws", () => {
+test("controller: decoding a corrupt command or outcome never throws", async () => {
   const all = [
     ...listOf<Command>(commands).map(encodeCommand),
     ...listOf<Outcome>(outcomes).map(encodeOutcome),
   ].map((each) => new Uint8Array(each));
   expect(decodeCommand(new Uint8Array(0))).toMatchObject({ kind: "rejected" });
   expect(all.length).toBe(Object.keys(commands).length + Object.keys(outcomes).length);
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.constantFrom(...all),
       fc.nat(),

@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { memberId } from "../../base/ids.ts";
 import type { Entry, Message } from "../raft/raft.ts";
 import { isRejected } from "../../wire/rejection.ts";
@@ -107,8 +107,8 @@ const raftMessage: fc.Arbitrary<Message> = fc.oneof(
   repairReply,
 );
 
-test("controller: every Raft message survives encoding and decoding", () => {
-  fc.assert(
+test("controller: every Raft message survives encoding and decoding", async () => {
+  await fc.assert(
     fc.property(raftMessage, (sent) => {
       expect(decodeControl(encodeControl(sent))).toEqual(sent);
     }),
@@ -116,9 +116,9 @@ test("controller: every Raft message survives encoding and decoding", () => {
   );
 });
 
-test("controller: a corrupt control message is rejected or decodes consistently", () => {
+test("controller: a corrupt control message is rejected or decodes consistently", async () => {
   const flips = fc.array(fc.tuple(fc.nat(), fc.nat(255)), { minLength: 1, maxLength: 4 });
-  fc.assert(
+  await fc.assert(
     fc.property(raftMessage, flips, fc.nat(), (sent, changes, length) => {
       const mutated = new Uint8Array(encodeControl(sent));
       for (const [at, byte] of changes) mutated[at % mutated.byteLength] = byte;

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Command, Outcome, TopicToCreate } from "../../contracts/host/commands.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import {
@@ -190,7 +190,7 @@ class ControllerFixture {
   }
   /** Syncs until no more writes follow. The vote must be durable before the leader appends. */
   syncAll(): void {
-    for (let tail = -1; tail < this.#tail; ) {
+    for (let tail = -1; tail < this.#tail;) {
       tail = this.#tail;
       this.progress();
     }
@@ -688,7 +688,7 @@ describe("controller", () => {
     expect(restarted.fatals).toEqual(["snapshot-truncated"]);
   });
 
-  test("metadata and outcomes are delivered in log order under any disk schedule", () => {
+  test("metadata and outcomes are delivered in log order under any disk schedule", async () => {
     const action = fc.oneof(
       fc.record({ kind: fc.constant("propose" as const), name: fc.constantFrom("a", "b", "c") }),
       fc.record({
@@ -697,7 +697,7 @@ describe("controller", () => {
         credit: fc.nat(2000),
       }),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(action, { maxLength: 60 }), (actions) => {
         const fixture = new ControllerFixture().start();
         let durable = fixture.tail;

@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { type MemberId, memberId, nodeId } from "../../base/ids.ts";
 import { chooseMembers } from "./voters.ts";
 
@@ -85,13 +85,13 @@ test.each([
   expect(racksOf(settle(layout, during))).toContain("c");
 });
 
-test("voters: a majority survives the loss of any of three or more racks", () => {
+test("voters: a majority survives the loss of any of three or more racks", async () => {
   const layouts = fc.string({
     unit: fc.constantFrom(..."aaabbcd-".split("")),
     minLength: 3,
     maxLength: 12,
   });
-  fc.assert(
+  await fc.assert(
     fc.property(layouts, (layout) => {
       const voters = settle(layout, firstVoters(layout));
       const racks = racksOf(voters);
@@ -105,9 +105,9 @@ test("voters: a majority survives the loss of any of three or more racks", () =>
   );
 });
 
-test("voters: their number follows the machines, and no two share one if there are three", () => {
+test("voters: their number follows the machines, and no two share one if there are three", async () => {
   const layouts = fc.string({ unit: fc.constantFrom(..."aaabbcdef".split("")), minLength: 3 });
-  fc.assert(
+  await fc.assert(
     fc.property(layouts, (layout) => {
       const nodes = Array.from(layout, (letter, i) => ({
         ...{ member: memberId(letter + String(i)), rack: null, isAlive: true, isGone: false },

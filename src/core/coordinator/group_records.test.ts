@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   type LeaderEpoch,
   type None,
@@ -244,7 +244,7 @@ test("coordinator: subscribed topics are decoded from any version, and garbage y
   }
 });
 
-test("coordinator: random group records survive an encode and decode", () => {
+test("coordinator: random group records survive an encode and decode", async () => {
   const int64 = fc.maxSafeNat();
   const bytes = fc.uint8Array({ maxLength: 40 });
   const text = fc.string({ unit: "grapheme", maxLength: 30 });
@@ -288,7 +288,7 @@ test("coordinator: random group records survive an encode and decode", () => {
       .map(([id, each]): GroupRecord => ({ kind: "group-metadata", group: id, value: each })),
     text.map((id): GroupRecord => ({ kind: "group-tombstone", group: id })),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(record, (each) => {
       const { key, value: body } = encodeGroupRecord(each, 1);
       expect(decodeGroupRecord({ key, value: body, timestamp: 1, offset: 0, headers: [] })).toEqual(
@@ -299,7 +299,7 @@ test("coordinator: random group records survive an encode and decode", () => {
   );
 });
 
-test("coordinator: random bytes never make the decoder throw", () => {
+test("coordinator: random bytes never make the decoder throw", async () => {
   const mutated = fc
     .tuple(
       fc.constantFrom(offsetKey, groupKey, vectors.group, vectors.groupV4, vectors.offset),
@@ -312,7 +312,7 @@ test("coordinator: random bytes never make the decoder throw", () => {
       return bytes;
     });
   const any = fc.oneof(fc.uint8Array({ maxLength: 60 }), mutated);
-  fc.assert(
+  await fc.assert(
     fc.property(any, any, (key, value) => {
       decodeGroupRecord({ key, value, timestamp: 0, offset: 0, headers: [] });
       subscribedTopics(value);

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { nodesetOf } from "../../contracts/log/copyset.ts";
 import {
   epochContaining,
@@ -84,8 +84,8 @@ const action = fc.oneof(
 );
 
 describe("metadata: epochs of a partition", () => {
-  test("epochs match a reference model for any history", () => {
-    fc.assert(
+  test("epochs match a reference model for any history", async () => {
+    await fc.assert(
       fc.property(fc.array(action, { maxLength: 40 }), (actions) => {
         const fixture = new MetadataFixture(replicated, 4);
         const { image } = fixture;

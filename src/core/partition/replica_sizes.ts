@@ -64,7 +64,7 @@ export class ReplicaSizes implements PartitionFeature {
   *#scan(node: NodeId, { partitions, frozen }: Sizes): Steps<number | null> {
     const { image } = this.#env;
     const anySlot = (): Slot | undefined => Iterator.from(image.topics()).next().value?.slotOf(0);
-    for (let cursor = 0; ; ) {
+    for (let cursor = 0; ;) {
       yield* this.#ticked.wait();
       const first = anySlot();
       if (first === undefined) return 0;

@@ -30,7 +30,7 @@ export function* sampleSize(
   if (limit <= from) return { kind: "empty" };
   const stride = Math.ceil((limit - from) / sampleCount);
   let [bytes, firstTimestamp] = [0, -1];
-  for (let next = from; next < limit; ) {
+  for (let next = from; next < limit;) {
     const part = { slot, offset: offset(next), limit, bytesMax: sampleBytes };
     const { status, records, nextOffset } = yield* reads.readOne(part, client);
     if (status !== "ok")

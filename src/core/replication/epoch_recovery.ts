@@ -225,7 +225,7 @@ export class EpochRecovery {
   }
 
   /** If the shortened tail has enough replicas already, the next retry ends the round. */
-  private releaseOffsets(): void {
+  releaseOffsets(): void {
     const countMax = this.limits.repairsInFlightMax;
     const { placement } = this.target;
     for (const [node, response] of this.responses)
@@ -397,7 +397,7 @@ export class EpochRecovery {
   private findEnd(from: number): Decision {
     const { placement } = this.target;
     const { abandoned } = this;
-    for (let at = from; ; ) {
+    for (let at = from; ;) {
       const copyset = copysetIndex(placement, at);
       let records = 0;
       let absent = 0;
@@ -460,7 +460,7 @@ export class EpochRecovery {
     const { placement } = this.target;
     const previous = new Map(this.tail.map((batch) => [batch.base, batch]));
     const tail: TailBatch[] = [];
-    for (let at = from; at < end; ) {
+    for (let at = from; at < end;) {
       const copyset = copysetIndex(placement, at);
       const base = offset(at);
       const storedOn = new Set(previous.get(base)?.storedOn);

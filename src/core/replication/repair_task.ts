@@ -116,7 +116,7 @@ export class RepairTask {
     let at = 0;
     for (const range of epochs.ranges) {
       if (range.end < 0) break;
-      for (let from: number = range.start; from < range.end; ) {
+      for (let from: number = range.start; from < range.end;) {
         while (endOf(before.ranges[at]) <= from) at += 1;
         const old = from < this.plannedTo ? before.ranges[at] : undefined;
         const to = old === undefined ? range.end : Math.min(range.end, endOf(old), this.plannedTo);

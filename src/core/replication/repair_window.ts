@@ -167,7 +167,7 @@ export class RepairWindow {
       this.digests,
       ([node, { digest }]) => [node, new DigestCursor(digest)] as const,
     );
-    for (let base = this.from; base < this.to; ) {
+    for (let base = this.from; base < this.to;) {
       const isStored = local.seek(base);
       const sources: NodeId[] = [];
       let end = isStored ? local.end : local.base;

@@ -35,8 +35,7 @@ export interface Format<Parsed> {
 }
 
 export type Outcome<T> =
-  | { readonly kind: "ok"; readonly value: T }
-  | { readonly kind: "error"; readonly message: string };
+  { readonly kind: "ok"; readonly value: T } | { readonly kind: "error"; readonly message: string };
 
 /** Errors quote the invalid input. */
 const messageCharsMax = 500;

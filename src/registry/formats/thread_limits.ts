@@ -38,7 +38,7 @@ export function limitThread(memoryLimit: number): void {
   );
   function join(this: ArrayLike<{ toString(): string } | null>, separator = ","): string {
     const texts: string[] = [];
-    for (let chars = 0; texts.length < this.length; ) {
+    for (let chars = 0; texts.length < this.length;) {
       const text = String(this[texts.length] ?? "");
       chars += text.length + separator.length;
       // A single string is not copied.

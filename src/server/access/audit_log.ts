@@ -249,7 +249,7 @@ function* linesOf(changes: readonly Change[]): Iterable<Fields> {
 
 function* partsOf(text: string): Iterable<Fields> {
   const parts: string[] = [];
-  for (let at = 0; at < text.length; ) {
+  for (let at = 0; at < text.length;) {
     // One more character shows whether a surrogate pair would be split.
     const part = prefixWithin(text.slice(at, at + requestBytesMax + 1), requestBytesMax);
     parts.push(part);

@@ -52,7 +52,7 @@ export class OfflineStore {
   /** Yields runs of consecutive batches in offset order, skipping gaps and corrupt ranges. */
   async *pages({ stream, logStart, end }: StreamEntry, from: number): AsyncGenerator<Uint8Array> {
     const store = this.#store;
-    for (let at = offset(Math.max(from, logStart)); at < end; ) {
+    for (let at = offset(Math.max(from, logStart)); at < end;) {
       let read = await this.#read(() =>
         store.readAsync(request, stream, at, offset(end), pageBytes, true),
       );

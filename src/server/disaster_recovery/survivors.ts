@@ -49,7 +49,7 @@ export class SurvivingChunk {
   }
 
   *batches(start: number): Generator<Uint8Array> {
-    for (let from = start; ; ) {
+    for (let from = start; ;) {
       const page = this.reader.batches(from, pageBytes);
       if (page.byteLength === 0) return;
       for (const batch of batchesOf(page)) {

@@ -98,7 +98,7 @@ function quote(text: string): string {
 /** Waits for a slow reader, and gives up at any other error. */
 function writeAtExit(texts: readonly string[]): void {
   for (const text of texts) {
-    for (let rest = Buffer.from(text); rest.length > 0; ) {
+    for (let rest = Buffer.from(text); rest.length > 0;) {
       try {
         rest = rest.subarray(writeSync(2, rest));
       } catch (error) {

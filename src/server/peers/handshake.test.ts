@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { nodeId } from "../../base/ids.ts";
 import { peerHelloBytesMax } from "../../limits/limits.ts";
 import {
@@ -54,9 +54,9 @@ test("server: a welcome signed with the wrong secret is rejected", () => {
   expect(client.receive(welcome)).toMatchObject({ kind: "rejected", reason: "secret" });
 });
 
-test("server: arbitrary bytes never authenticate and never throw", () => {
+test("server: arbitrary bytes never authenticate and never throw", async () => {
   const hello = new ClientHandshake(one, keys("s"), "control").hello;
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.array(fc.uint8Array({ minLength: 1, maxLength: peerHelloBytesMax }), { maxLength: 3 }),
       fc.nat(hello.byteLength - 1),

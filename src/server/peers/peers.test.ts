@@ -611,7 +611,7 @@ test("server: maximum-size frames survive partial writes", async () => {
   local.peers.setPeers([peer.address]);
   await until("up", () => local.events.length === 1);
   const frame = new Uint8Array(peerFrameBytesMax);
-  for (let sent = 0; sent < 2; ) {
+  for (let sent = 0; sent < 2;) {
     if (local.peers.send(two, [frame])) sent += 1;
     local.peers.flush();
     await Bun.sleep(0);

@@ -91,8 +91,7 @@ export const failureReasons = [
 export type FailureReason = (typeof failureReasons)[number];
 
 export type RequestResult<N extends RequestName = RequestName> =
-  | { readonly kind: "response"; readonly body: ResponseBody<N> }
-  | { readonly kind: FailureReason };
+  { readonly kind: "response"; readonly body: ResponseBody<N> } | { readonly kind: FailureReason };
 
 /** Executes requests. The promise never rejects, and the result owns its bytes. */
 export interface RequestHandler {

@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { AssemblyPool, FrameDecoder, type FrameSink } from "./frame_decoder.ts";
 
 function framed(bodies: readonly Uint8Array[]): Uint8Array {
@@ -29,8 +29,8 @@ class Collector implements FrameSink {
   }
 }
 
-test("frame decoder: frames are complete and in order, for any chunking and backpressure", () => {
-  fc.assert(
+test("frame decoder: frames are complete and in order, for any chunking and backpressure", async () => {
+  await fc.assert(
     fc.property(
       fc.array(fc.uint8Array({ minLength: 1, maxLength: 300 }), { minLength: 1, maxLength: 20 }),
       fc.array(fc.integer({ min: 1, max: 200 }), { minLength: 1, maxLength: 200 }),

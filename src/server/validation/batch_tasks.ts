@@ -93,8 +93,7 @@ interface Outputs {
 }
 
 export type TaskResult<T extends BatchTask = BatchTask> =
-  | (Outputs[T["kind"]] & { readonly decompressedBytes: number })
-  | DecompressError;
+  (Outputs[T["kind"]] & { readonly decompressedBytes: number }) | DecompressError;
 
 /** Runs a task on the calling thread, unless its records exceed `bytesMax` when decompressed. */
 export function executeTask<T extends BatchTask>(task: T, bytesMax: number): TaskResult<T>;

@@ -180,7 +180,7 @@ function decompressNatively(
   bytesMax: number,
 ): Uint8Array | DecompressError {
   scratch ??= new Uint8Array(inlineBatchBytesMax);
-  for (let target = scratch.subarray(0, bytesMax); ; ) {
+  for (let target = scratch.subarray(0, bytesMax); ;) {
     const records = nativeDecompress(codec, source, target);
     if (records !== "too-large" || target.length === bytesMax) return records;
     target = new Uint8Array(Math.min(bytesMax, target.length * expectedRatio));
@@ -270,7 +270,7 @@ function countZstdBlocks(source: Uint8Array): number | null {
     const dictionaryIdBytes = (1 << (descriptor & 3)) >> 1;
     const contentSizeBytes = descriptor < 0x40 ? 1 - windowBytes : 1 << (descriptor >> 6);
     at += 5 + windowBytes + dictionaryIdBytes + contentSizeBytes;
-    for (let isLast = false; !isLast; ) {
+    for (let isLast = false; !isLast;) {
       if (at + 3 > bytes.length) return null;
       const block = bytes.readUIntLE(at, 3);
       const isRunLength = (block & 6) === 2;

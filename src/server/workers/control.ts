@@ -347,7 +347,7 @@ class ControlServer implements ControlEffects, PeerSink {
 
   #poll(): void {
     if (this.#hasFailed) return;
-    for (let more = true; more; ) {
+    for (let more = true; more;) {
       const progress = this.#store.poll();
       more = progress.more;
       if (progress.failure !== 0) {

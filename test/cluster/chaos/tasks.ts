@@ -54,7 +54,7 @@ export async function waitFor(
   timeoutMs = deadlineMs,
 ): Promise<void> {
   const start = performance.now();
-  for (let reportCount = 1; ; ) {
+  for (let reportCount = 1; ;) {
     const state = await probe();
     if (state === true) return;
     const elapsedMs = performance.now() - start;

@@ -52,7 +52,7 @@ async function consume(address: string, { partitions, start, end }: Share): Prom
   const client = await KafkaClient.connect(address);
   const offsets = new Map(partitions.map((partition) => [partition, start]));
   let bytes = 0;
-  for (const deadline = performance.now() + timeoutMs; offsets.size > 0 && start < end; ) {
+  for (const deadline = performance.now() + timeoutMs; offsets.size > 0 && start < end;) {
     ok(performance.now() < deadline, "the replay does not finish");
     const results = await fetchPartitions(client.connection, "history", offsets, fetchOptions);
     for (const [partition, result] of results) {

@@ -115,7 +115,7 @@ test("compaction: the TypeScript client reads to the end from every offset", asy
 test("compaction: HTTP pages to the end from every offset, and a removed record is a 404", async () => {
   const found: string[] = [];
   for (const start of starts) {
-    for (let from = `${start}:${start}`; !from.startsWith(`${start}:${end}@`); ) {
+    for (let from = `${start}:${start}`; !from.startsWith(`${start}:${end}@`);) {
       const { body } = await get(
         `${http.base()}/v1/topics/${topic}/records?partition=${start}&from=${from}&limit=1`,
       );

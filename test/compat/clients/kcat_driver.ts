@@ -78,7 +78,7 @@ const format = "%p %o %T %K %S %k%s%h\\n";
 /** Parses `format`. Keys and values are delimited by their sizes. */
 function parse(output: Buffer): ConsumedRecord[] {
   const found: ConsumedRecord[] = [];
-  for (let start = 0; start < output.length; ) {
+  for (let start = 0; start < output.length;) {
     const numbers: number[] = [];
     for (let field = 0; field < 5; field += 1) {
       const end = output.indexOf(" ", start);

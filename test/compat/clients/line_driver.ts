@@ -68,7 +68,7 @@ export function lineSession(
     await child.stdin.flush();
     const timer = setTimeout(killAtExit, responseTimeoutMs);
     try {
-      for (const found: string[] = []; ; ) {
+      for (const found: string[] = []; ;) {
         const { value: line, done } = await lines.next();
         if (done) throw new Error(`${command[0]} ended or took more than ${responseTimeoutMs} ms`);
         if (line === "ok") return found;

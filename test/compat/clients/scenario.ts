@@ -225,7 +225,7 @@ class LogInspector {
   async codecs(topic: string): Promise<Set<Codec>> {
     const found = new Set<Codec>();
     for (let partition = 0; partition < partitions; partition += 1) {
-      for (let offset = 0; ; ) {
+      for (let offset = 0; ;) {
         const { bytes } = await fetchPartition(this.#connection, topic, partition, offset);
         const batches = readBatches(bytes);
         for (const batch of batches) found.add(batch.codec);

@@ -8,7 +8,7 @@ import {
   snappyCompress,
   snappyDecompress,
 } from "@platformatic/wasm-utils";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   type Codec,
   codecs,

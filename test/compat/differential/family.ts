@@ -1,7 +1,7 @@
 // What a command family consists of. To cover another API, add commands to a family in families/,
 // or write a new family and list it in families.ts.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { type ApiName, apis } from "../../../src/wire/apis.ts";
 import type { Session } from "./session.ts";
 

@@ -1,7 +1,7 @@
 // Generates command sequences, runs each against Apache Kafka and Pyralog, and shrinks the ones that
 // show a difference. Sequences use their own topics and groups, so many share one pair of servers.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { freePorts } from "../../harness/process/child.ts";
 import { broker } from "../../harness/servers/apache_kafka.ts";
 import { node } from "../../harness/servers/pyralog.ts";
@@ -188,17 +188,15 @@ async function check(
   passes: (sequence: Command[]) => Promise<boolean>,
 ): Promise<void> {
   const commands = fc.array(family.commands, { minLength: 1, maxLength: 40, size: "max" });
-  const property = fc.asyncProperty(commands, family.setup, (rest, setup) =>
-    passes([setup, ...rest]),
-  );
-  await fc.check(property, {
-    seed: Bun.hash.crc32(String(seed)) | 0,
-    numRuns: 1,
-    unbiased: true,
-    ...(shrinkSeconds === 0
-      ? { endOnFailure: true }
-      : { skipAllAfterTimeLimit: shrinkSeconds * 1000 }),
+  const endMs = performance.now() + 1000 * shrinkSeconds;
+  const endOnFailure = shrinkSeconds === 0;
+  const property = fc.property(commands, family.setup, (rest, setup) => {
+    fc.pre(endOnFailure || performance.now() < endMs);
+    return passes([setup, ...rest]);
   });
+  const options = { seed: Bun.hash.crc32(String(seed)) | 0, numRuns: 1, endOnFailure };
+  // `passes` has recorded the failure that rejects this promise.
+  await Promise.allSettled([fc.assert(property, { ...options, plugins: [fc.unbiased()] })]);
 }
 
 async function runJobs<J extends Job>(

@@ -58,7 +58,7 @@ for (const format of ["Avro", "Json", "Protobuf"]) {
     );
   consumer.assign([{ topic, partition: 0, offset: 0 }]);
   const deserializer = new serdes[`${format}Deserializer`](connect(2), serdes.SerdeType.VALUE, {});
-  for (let left = settings.count; left > 0; ) {
+  for (let left = settings.count; left > 0;) {
     for (const { value } of await promisify(consumer.consume).call(consumer, left)) {
       const { customer, note } = await deserializer.deserialize(topic, value);
       console.log(topic, customer.name, note || "-");

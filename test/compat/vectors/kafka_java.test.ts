@@ -4,7 +4,7 @@
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { kafkaLibs } from "../../harness/tools/kafka_jars.ts";
 import { cached, needJava, needTool, run, shortRunJavaFlags } from "../../harness/tools/tools.ts";
 import { extensionTag, type FieldSpec } from "../../../proto/schema.ts";
@@ -166,7 +166,7 @@ describe("wire: Kafka's own message classes", () => {
     test(`wire: Kafka reads and writes the same bytes (${message.name} v${version})`, async () => {
       const spec = message.root.spec;
       const theirs = isKey(message) ? 0 : version;
-      for (const value of fc.sample(valuesOf(spec, version), { seed, numRuns: runs })) {
+      for (const value of await fc.sample(valuesOf(spec, version), { seed, numRuns: runs })) {
         writer.reset();
         encodeMessage(message, version, writer, value);
         const hex = writer.written().toHex();

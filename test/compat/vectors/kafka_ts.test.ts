@@ -186,8 +186,8 @@ describe("wire: kafka-ts", () => {
       expect(their.responseHeaderVersion).toBe(flexible && api.key !== 18 ? 1 : 0);
     });
 
-    test(`wire: decodes what kafka-ts encodes (${request.name} v${version})`, () => {
-      for (const value of samples(request, version, requests, 20)) {
+    test(`wire: decodes what kafka-ts encodes (${request.name} v${version})`, async () => {
+      for (const value of await samples(request, version, requests, 20)) {
         const data = toTheirs(request.root.spec, value, version, request.name, forms);
         const shaped = requestShapes[api.name]?.(data as Members, version) ?? data; // proof: a struct
         const bytes = their.request(new utils.Encoder(), shaped).value();
@@ -196,7 +196,7 @@ describe("wire: kafka-ts", () => {
     });
 
     test(`wire: kafka-ts reads what we write (${response.name} v${version})`, async () => {
-      for (const value of samples(response, version, responses, 20)) {
+      for (const value of await samples(response, version, responses, 20)) {
         const bytes = encoded(response, version, value);
         const decoder = new utils.Decoder(bytes);
         const read = (await their.response(decoder)) as Members; // proof: responses are structs

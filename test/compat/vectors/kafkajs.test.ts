@@ -186,7 +186,7 @@ describe("wire: kafkajs", () => {
     if (make === null) continue;
     const { request } = api;
     test(`wire: decodes what kafkajs encodes (${request.name} v${version})`, async () => {
-      for (const value of samples(request, version, limits, 20)) {
+      for (const value of await samples(request, version, limits, 20)) {
         const data = toTheirs(request.root.spec, value, version, request.name, forms) as Members; // proof: a struct
         const their = make(shapes[api.name]?.(data, version) ?? data);
         expect([their.apiKey, their.apiVersion]).toEqual([api.key, version]);

@@ -2,7 +2,7 @@
 // representation and compares its results.
 
 import { expect } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { FieldSpec } from "../../../proto/schema.ts";
 import { type AnyApi, apis } from "../../../src/wire/apis.ts";
 import { decodeMessage, encodeMessage } from "../../../src/wire/codec.ts";
@@ -42,13 +42,16 @@ export interface Limits {
 }
 
 /** Random values of a message that fit the limits; error codes are 0, since clients throw on them. */
-export function samples(
+export async function samples(
   message: AnyMessage,
   version: number,
   limits: Limits,
   count: number,
-): readonly Members[] {
-  const generated = fc.sample(valuesOf(message.root.spec, version), { seed: 7, numRuns: count });
+): Promise<readonly Members[]> {
+  const generated = await fc.sample(valuesOf(message.root.spec, version), {
+    seed: 7,
+    numRuns: count,
+  });
   return generated.map(
     (value) => restrict(message.root.spec, value, version, message.name, limits) as Members,
   ); // proof: a root is a struct

@@ -263,8 +263,8 @@ describe("wire: @platformatic/kafka", () => {
     if (their === undefined) continue;
     const { request, response } = api;
 
-    test(`wire: decodes what platformatic encodes (${request.name} v${version})`, () => {
-      for (const value of samples(request, version, requestLimits(api.name, version), 20)) {
+    test(`wire: decodes what platformatic encodes (${request.name} v${version})`, async () => {
+      for (const value of await samples(request, version, requestLimits(api.name, version), 20)) {
         const data = toTheirs(request.root.spec, value, version, request.name, forms) as Members; // proof: a struct
         const shaped = requestShapes[api.name]?.(data, version) ?? data;
         const bytes = their.createRequest(
@@ -280,8 +280,8 @@ describe("wire: @platformatic/kafka", () => {
       }
     });
 
-    test(`wire: platformatic reads what we write (${response.name} v${version})`, () => {
-      for (const value of samples(response, version, responses, 20)) {
+    test(`wire: platformatic reads what we write (${response.name} v${version})`, async () => {
+      for (const value of await samples(response, version, responses, 20)) {
         const bytes = encoded(response, version, value);
         const reader = platformatic.Reader.from(bytes);
         const read = their.parseResponse(1, api.key, version, reader);

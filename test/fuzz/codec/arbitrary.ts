@@ -1,7 +1,7 @@
 // fast-check generators for any message version, derived from its schema. Used by the property
 // tests, the differential tests and the fuzzer.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { apis } from "../../../src/wire/apis.ts";
 import { readUuid } from "../../../src/wire/text.ts";
 import {

@@ -2,7 +2,7 @@
 // must produce the same summary for any input.
 
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import embedded from "#native" with { type: "file" };
 import {
   Attribute,
@@ -55,17 +55,17 @@ const options = fc.record({
   attributes: fc.nat(0x1ff).map((bits) => bits << 3),
 });
 
-test("wire: the Zig and TypeScript batch checks agree on valid batches", () => {
+test("wire: the Zig and TypeScript batch checks agree on valid batches", async () => {
   const property = fc.property(records, options, (input, of) => {
     const bytes = buildBatch(input, of);
     const summary = portable(bytes, 0, bytes.length);
     expect(summary).toEqual(native(bytes, 0, bytes.length));
     expect((summary[BatchSummary.errors] ?? -1) & ~BatchError.unsafeInt64).toBe(0);
   });
-  fc.assert(property, { seed: 61, numRuns: 500 });
+  await fc.assert(property, { seed: 61, numRuns: 500 });
 });
 
-test("wire: the Zig and TypeScript batch checks agree on corrupt batches", () => {
+test("wire: the Zig and TypeScript batch checks agree on corrupt batches", async () => {
   const seen = new Set<number>();
   const mutations = fc.array(fc.nat(0xffffff), { maxLength: 8 });
   const property = fc.property(records, mutations, fc.nat(3), (input, choices, reseal) => {
@@ -85,13 +85,13 @@ test("wire: the Zig and TypeScript batch checks agree on corrupt batches", () =>
     expect(summary).toEqual(native(bytes, 3, end));
     seen.add(summary[BatchSummary.errors] ?? -1);
   });
-  fc.assert(property, { seed: 62, numRuns: 8000 });
+  await fc.assert(property, { seed: 62, numRuns: 8000 });
   for (const error of Object.values(BatchError)) {
     expect([error, [...seen].some((errors) => (errors & error) !== 0)]).toEqual([error, true]);
   }
 }, 60_000);
 
-test("wire: both checksums are the same (any bytes, in one piece or two)", () => {
+test("wire: both checksums are the same (any bytes, in one piece or two)", async () => {
   const property = fc.property(
     fc.uint8Array({ maxLength: 3000 }),
     fc.nat(3000),
@@ -102,5 +102,5 @@ test("wire: both checksums are the same (any bytes, in one piece or two)", () =>
       expect(crc32c(bytes)).toBe(lib.pyralog_crc32c(seed, bytes, bytes, at, 4000) >>> 0);
     },
   );
-  fc.assert(property, { seed: 63, numRuns: 300 });
+  await fc.assert(property, { seed: 63, numRuns: 300 });
 });

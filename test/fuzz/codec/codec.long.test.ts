@@ -2,7 +2,7 @@
 // valid and malformed input.
 
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { Reader } from "../../../src/wire/reader.ts";
 import { decodeMessage, encodeMessage } from "../../../src/wire/codec.ts";
 import { interpretDecode, interpretEncode } from "./interpreter.ts";
@@ -24,7 +24,7 @@ function encoded(...of: Parameters<typeof encodeMessage>): Uint8Array {
 describe("wire: every message in every version", () => {
   const writer = new Writer(16);
   for (const [message, version] of allVersions) {
-    test(`wire: compiled and interpreted codec agree (${message.name} v${version})`, () => {
+    test(`wire: compiled and interpreted codec agree (${message.name} v${version})`, async () => {
       const values = valuesOf(message.root.spec, version);
       const property = fc.property(values, (value) => {
         const bytes = encoded(message, version, writer, value);
@@ -34,7 +34,7 @@ describe("wire: every message in every version", () => {
         expect(interpretDecode(message, version, bytes)).toEqual(value);
         expect(Object.keys(decoded)).toEqual(Object.keys(message.root.spec.fields ?? {}));
       });
-      fc.assert(property, { seed, numRuns: runs });
+      await fc.assert(property, { seed, numRuns: runs });
     });
   }
 });
@@ -42,7 +42,7 @@ describe("wire: every message in every version", () => {
 describe("wire: malformed messages", () => {
   const writer = new Writer();
   for (const [message, version] of allVersions) {
-    test(`wire: both codecs accept and reject the same input (${message.name} v${version})`, () => {
+    test(`wire: both codecs accept and reject the same input (${message.name} v${version})`, async () => {
       const values = valuesOf(message.root.spec, version);
       const mutations = fc.array(fc.nat(0xffffff), { minLength: 2, maxLength: 8 });
       const property = fc.property(values, mutations, (value, choices) => {
@@ -57,11 +57,11 @@ describe("wire: malformed messages", () => {
         }
         expect(decoded).toEqual(reference as typeof decoded); // proof: compared, not used
       });
-      fc.assert(property, { seed, numRuns: runs * 2 });
+      await fc.assert(property, { seed, numRuns: runs * 2 });
     });
 
-    test(`wire: every truncation is rejected (${message.name} v${version})`, () => {
-      const [value] = fc.sample(valuesOf(message.root.spec, version), { seed, numRuns: 1 });
+    test(`wire: every truncation is rejected (${message.name} v${version})`, async () => {
+      const [value] = await fc.sample(valuesOf(message.root.spec, version), { seed, numRuns: 1 });
       if (value === undefined) throw new Error("fast-check returned no sample");
       const bytes = encoded(message, version, writer, value);
       for (let end = 0; end < bytes.length; end += 1) {

@@ -189,7 +189,7 @@ export class StoreFixture {
     end: number,
     corrupt: StoredBatch[],
   ): Promise<string | null> {
-    for (let i = 0; i < written.length; ) {
+    for (let i = 0; i < written.length;) {
       const batch = written[i];
       if (batch === undefined) break;
       const result = await this.#readWithRetry(opened, batch, end);

@@ -142,7 +142,7 @@ export class Image {
     const slot = bytes.readUInt32LE(48);
     const generation = bytes.readUInt32LE(52);
     const first = Number(bytes.readBigUInt64LE(56));
-    for (let at = segmentHeaderBytes; at + headerBytes <= bytes.length; ) {
+    for (let at = segmentHeaderBytes; at + headerBytes <= bytes.length;) {
       if (bytes.readUInt32LE(at + 16) !== generation || bytes.readUInt32LE(at + 20) !== at) break;
       const length = bytes.readUInt32LE(at + 44);
       const kind = bytes.readUInt8(at + 2);

@@ -127,7 +127,7 @@ export interface Batch {
 /** Decodes the complete batches in `bytes`. Like a real client, ignores a truncated last batch. */
 export function readBatches(bytes: Buffer): Batch[] {
   const found: Batch[] = [];
-  for (let start = 0; start + headerBytes <= bytes.length; ) {
+  for (let start = 0; start + headerBytes <= bytes.length;) {
     const end = start + 12 + bytes.readInt32BE(start + 8);
     if (end > bytes.length) break;
     if (end < start + headerBytes) throw new Error(`invalid batch size ${end - start}`);

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { BatchSummary, summaryStride } from "../../../src/contracts/log/batch_summary.ts";
 import { checkBatch } from "../../../src/wire/batch.ts";
 import { crc32c as productCrc32c } from "../../../src/wire/crc32c.ts";
@@ -9,17 +9,17 @@ import { readBatches, singleRecordBatch } from "./batch.ts";
 import { BodyWriter, Reader } from "./connection.ts";
 
 describe("kafka client", () => {
-  test("kafka client: CRC-32C matches the check value and src/wire", () => {
+  test("kafka client: CRC-32C matches the check value and src/wire", async () => {
     expect(crc32c(Buffer.from("123456789")) >>> 0).toBe(0xe3069283);
-    fc.assert(
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 300 }), (bytes) => {
         expect(crc32c(Buffer.from(bytes)) >>> 0).toBe(productCrc32c(bytes));
       }),
     );
   });
 
-  test("kafka client: primitives round-trip", () => {
-    fc.assert(
+  test("kafka client: primitives round-trip", async () => {
+    await fc.assert(
       fc.property(fc.maxSafeInteger(), fc.string({ maxLength: 2000 }), (number, text) => {
         const body = new BodyWriter().int64(number).string(text).string(null).int8(-1).done();
         const reader = new Reader(body);
@@ -31,8 +31,8 @@ describe("kafka client", () => {
     );
   });
 
-  test("kafka client: src/wire accepts and decodes its batches", () => {
-    fc.assert(
+  test("kafka client: src/wire accepts and decodes its batches", async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 9000 }), (value) => {
         const batch = singleRecordBatch(value, 1_700_000_000_000);
         const summaries = new Float64Array(summaryStride);

@@ -194,7 +194,7 @@ export class TestBucket {
   async list(prefix: string): Promise<ObjectEntry[]> {
     const store = await this.open();
     const all: ObjectEntry[] = [];
-    for (let cursor: string | null = null; ; ) {
+    for (let cursor: string | null = null; ;) {
       const page = await store.list(prefix, cursor, AbortSignal.timeout(60_000));
       all.push(...page.objects);
       if (page.cursor === null) return all;

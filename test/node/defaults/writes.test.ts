@@ -2,7 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { join } from "node:path";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { produce } from "../../../src/console/records/produce.ts";
 import { produce as produceBatch } from "../../harness/kafka/apis.ts";
 import { singleRecordBatch } from "../../harness/kafka/batch.ts";
@@ -88,7 +88,10 @@ rule("every other interface reads a JSON value as it was written", writers, asyn
   const topic = await node().newTopic();
   const random = fc.jsonValue({ stringUnit: "binary", maxDepth: 3 });
   // A string can look like any JSON text. JSON.stringify writes -0 as 0.
-  const samples = fc.sample(fc.oneof(random, fc.json({ maxDepth: 1 })), { numRuns: 300, seed: 1 });
+  const samples = await fc.sample(fc.oneof(random, fc.json({ maxDepth: 1 })), {
+    numRuns: 300,
+    seed: 1,
+  });
   const values: unknown[] = JSON.parse(JSON.stringify([...awkwardValues, ...samples]));
   await write(
     node(),

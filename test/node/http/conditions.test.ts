@@ -39,7 +39,7 @@ function produce(
 
 async function values(name: string): Promise<readonly string[]> {
   const all: string[] = [];
-  for (let from = "earliest"; ; ) {
+  for (let from = "earliest"; ;) {
     const response = await fetch(`${base}/v1/topics/${name}/records?from=${from}&valueFormat=text`);
     const { records, next } = (await response.json()) as Page;
     if (records.length === 0) return all;

@@ -297,7 +297,7 @@ test("http: a page says whether it has reached the end of every partition", asyn
   const records = [0, 0, 1].map((partition) => ({ partition, value: 1 }));
   await send(url, "POST", { records });
   const ends: boolean[] = [];
-  for (let from = "earliest"; ends.length < 4; ) {
+  for (let from = "earliest"; ends.length < 4;) {
     const { body } = await get(`${url}?limit=1&wait=10ms&from=${from}`);
     ends.push(body.atEnd);
     from = body.next;

@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { Packr } from "msgpackr/index-no-eval";
 import { parseMsgpackBody } from "../../../src/api/http/msgpack.ts";
 import { RecordList } from "../../../src/record_codec/record_codec.ts";
@@ -20,7 +20,7 @@ test("msgpack: extensions and keys that are not strings are rejected before deco
     expect(parse(hex)).toThrow("malformed");
 });
 
-test("msgpack: well-formed values reach validation", () => {
+test("msgpack: well-formed values reach validation", async () => {
   const scalar = fc.oneof(
     fc.double(),
     fc.integer(),
@@ -29,7 +29,7 @@ test("msgpack: well-formed values reach validation", () => {
     fc.constantFrom(0, 31, 32, 256, 65_536).map((length) => "x".repeat(length)),
     fc.constantFrom(0, 256, 65_536).map((length) => Buffer.alloc(length)),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(scalar, { maxLength: 20, size: "max" }), (value) => {
       expect(() => countRecords(packr.pack({ value }))).toThrow("Use bin or nil");
     }),

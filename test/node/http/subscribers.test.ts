@@ -94,7 +94,7 @@ test("subscribers: clients that join, resume and lag during writes get each reco
   });
   const resume = async (query: string, total: number): Promise<unknown[]> => {
     const values: unknown[] = [];
-    for (let id = "earliest"; values.length < total; ) {
+    for (let id = "earliest"; values.length < total;) {
       using events = await openEvents(`${url}?${query}`, { "last-event-id": id });
       for (let left = 200 * Math.random(); left > 0 && values.length < total; left -= 1) {
         const event = await events.nextOf("record");

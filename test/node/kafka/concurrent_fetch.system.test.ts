@@ -95,7 +95,7 @@ async function follow(
 ): Promise<string[]> {
   const connection = await Connection.open(server.address);
   const errors: string[] = [];
-  for (let position = 0; errors.length < 5; ) {
+  for (let position = 0; errors.length < 5;) {
     const wasDone = writers.isDone;
     const response = await fetchPartition(connection, topic, partition, position, {
       maxWaitMs: 50,

@@ -43,7 +43,7 @@ function makeLines(size: number, first: number): { text: Buffer; starts: Uint32A
   const random = new Random(first + 1);
   const lines: string[] = [];
   const starts = [0];
-  for (let total = 0; total < size; ) {
+  for (let total = 0; total < size;) {
     const parts = [String(first + lines.length)];
     for (let count = random.below(24); count > 0; count -= 1) {
       const word = words[random.below(words.length)] ?? "";

@@ -1,7 +1,7 @@
 // A Produce request that a node cannot hold gets the same result as on a node that can (ADR 157).
 
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { ProduceResponse } from "../../../proto/kafka/00_produce.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { noTopicId, partitionIndex } from "../../../src/base/ids.ts";
@@ -78,13 +78,13 @@ const offsetsOf = (response: ProduceResponse) =>
   resultsOf(response).map((each) => +each.baseOffset);
 const each = (value: number) => Array<number>(partitionCount).fill(value);
 
-test("split produce: the response is that of the whole request, in every version", () => {
+test("split produce: the response is that of the whole request, in every version", async () => {
   const [whole, split] = [start(), start()];
   const size = fc.oneof(fc.nat(200), fc.nat(batchBytesMax), fc.constantFrom(null, 500_000));
   const sizes = fc.array(size, { maxLength: partitionCount + 1, size: "max" });
   const [first, last] = apis.Produce.versions;
   for (let version = first; version <= last; version += 1)
-    fc.assert(
+    await fc.assert(
       fc.property(
         sizes,
         sizes,

@@ -1,7 +1,7 @@
 // Avro's decimals as JSON numbers. The expected bytes are those of Java's BigInteger.toByteArray.
 
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Outcome } from "../../../src/registry/formats/tasks.ts";
 import { tasks } from "../../../src/registry/formats/tasks.ts";
 import { encode as encodeValue, record, source } from "./sources.ts";
@@ -73,10 +73,10 @@ test("registry: Avro shows a stored decimal as other readers see it, within a bo
   expect(() => encode(decimal(1e9), "1e999999")).toThrow("1000 digits");
 });
 
-test("registry: an Avro decimal of 38 digits keeps each of them", () => {
+test("registry: an Avro decimal of 38 digits keeps each of them", async () => {
   const numbers = fc.stringMatching(/^-?[1-9][0-9]{0,19}\.[0-9]{18}$/);
   const types = [decimal(38, 18), { ...fixed, precision: 38, scale: 18, size: 16 }, big];
   const keepsDigits = (json: string) =>
     types.every((type) => decode(type, encode(type, json)) === json);
-  fc.assert(fc.property(numbers, keepsDigits), { seed: 1 });
+  await fc.assert(fc.property(numbers, keepsDigits), { seed: 1 });
 });

@@ -2,7 +2,7 @@
 
 import { expect, test } from "bun:test";
 import avsc from "avsc";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { TextFinder } from "../../../src/api/records/text_finder.ts";
 import type { Source } from "../../../src/registry/contract.ts";
 import { parseJson, parseVerbatim } from "../../../src/registry/formats/json.ts";
@@ -43,7 +43,7 @@ const avroValues = fc.record({
   labels: mapOf(bytes.map((each) => each.toString("latin1"))),
 });
 
-test("registry: Avro has the bytes of avsc, with wrapped and with bare unions", () => {
+test("registry: Avro has the bytes of avsc, with wrapped and with bare unions", async () => {
   const schema = source("AVRO", avroOrder);
   const type = avsc.Type.forSchema(JSON.parse(schema.text), { wrapUnions: true });
   const property = fc.property(avroValues, (value) => {
@@ -55,7 +55,7 @@ test("registry: Avro has the bytes of avsc, with wrapped and with bare unions", 
     expect([...ends]).toEqual([expected.length, 2 * expected.length]);
     expect(decoderOf(schema)(expected)).toBe(json);
   });
-  fc.assert(property, { seed: 1, numRuns: 200 });
+  await fc.assert(property, { seed: 1, numRuns: 200 });
 });
 
 test("registry: a long of any size keeps its digits", () => {
@@ -69,7 +69,7 @@ test("registry: a long of any size keeps its digits", () => {
   expect(() => encode(proto, '{"a":1e400}')).toThrow("1e400 is out of range");
 });
 
-test("registry: a number is written as it was read, whether or not its source is needed", () => {
+test("registry: a number is written as it was read, whether or not its source is needed", async () => {
   const number = fc.stringMatching(/^-?(0|[1-9]\d{0,17})(\.0{0,7}\d{1,9})?([eE][-+]?\d)?$/);
   const around = fc.constantFrom("#", "[#]", "[1,#,1]", '{"a":#}', '{"a":\t#\n}');
   const property = fc.property(number, around, (each, template) => {
@@ -78,7 +78,7 @@ test("registry: a number is written as it was read, whether or not its source is
     expect(JSON.stringify(parseVerbatim(json))).toBe(JSON.stringify(exact));
   });
   const examples = ["-0", "-0.0", "1.50", "0.0000001"].map((each): [string, string] => [each, "#"]);
-  fc.assert(property, { seed: 1, numRuns: 2000, examples });
+  await fc.assert(property, { seed: 1, numRuns: 2000, examples });
 });
 
 const protoOrder = (imports: string, fields: string) =>
@@ -121,7 +121,7 @@ test.each<[string, Source, fc.Arbitrary<unknown>]>([
   ],
 ])(
   "registry: search decodes %s if its bytes could lack a part of its JSON",
-  (_, schema, values) => {
+  async (_, schema, values) => {
     const cuts = fc.array(fc.tuple(fc.nat(), fc.integer({ min: 1, max: 8 })), { minLength: 20 });
     const property = fc.property(values, cuts, (value, all) => {
       const payload = encode(schema, JSON.stringify(value));
@@ -138,7 +138,7 @@ test.each<[string, Source, fc.Arbitrary<unknown>]>([
           expect([part, canDecodingAdd(schema, part, isIn)]).toEqual([part, true]);
       }
     });
-    fc.assert(property, { seed: 1, numRuns: 60 });
+    await fc.assert(property, { seed: 1, numRuns: 60 });
   },
 );
 

@@ -83,7 +83,7 @@ function openProxy(protocol: Protocol) {
     let text = "";
     stream.on("error", () => {}).on("data", (chunk) => (text += chunk));
     await once(stream, "data");
-    for (gateway.sockets.scanSoon(); gateway.sockets.tick(0); );
+    for (gateway.sockets.scanSoon(); gateway.sockets.tick(0););
     const expectDelivery = async (): Promise<void> => {
       const value = crypto.randomUUID();
       await write(topic, value);

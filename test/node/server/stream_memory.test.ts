@@ -47,7 +47,7 @@ test("http: an event stream is charged for its events in place of the page", asy
   const reader = (
     await handle("/v1/topics/narrow/records?from=0:2", { headers })
   ).body?.getReader();
-  for (let bytes = 0; bytes < 1000; ) bytes += (await reader?.read())?.value?.length ?? Infinity;
+  for (let bytes = 0; bytes < 1000;) bytes += (await reader?.read())?.value?.length ?? Infinity;
   const copies = chargedCopies();
   await reader?.cancel();
   expect(copies).toBe(1);

@@ -88,7 +88,7 @@ export function codeOf(text: string): string {
   /** The brace depth of each open template substitution, innermost last. */
   const holes: number[] = [];
   let inTemplate = false;
-  for (let at = 0; at < text.length; ) {
+  for (let at = 0; at < text.length;) {
     const char = text[at] ?? "";
     if (inTemplate) {
       const opens = char === "$" && text[at + 1] === "{";

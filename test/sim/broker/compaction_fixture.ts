@@ -78,7 +78,7 @@ export class Table {
   /** Reads the whole log as "offset:key" pairs. */
   read(node = this.leader): string {
     const pairs: string[] = [];
-    for (let next = this.logStart; ; ) {
+    for (let next = this.logStart; ;) {
       const response = fetchPartition(node, next, { rackId: "elsewhere" });
       expect(response?.errorCode).toBe(ErrorCode.NONE);
       const batches = [...batchesOf(response?.records ?? new Uint8Array(0))];

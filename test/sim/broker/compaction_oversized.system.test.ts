@@ -47,7 +47,7 @@ function errorOf(table: Table) {
 /** What a consumer that reads from the start ends up with. */
 function replay(table: Table): Map<string, string> {
   const values = new Map<string, string>();
-  for (let next = table.logStart; ; ) {
+  for (let next = table.logStart; ;) {
     const batches = batchesOf(fetchPartition(table.leader, next)?.records ?? new Uint8Array(0));
     const records = [...batches].flatMap((batch) => readBatch(batch) as StoredRecord[]);
     if (records.length === 0) return values;

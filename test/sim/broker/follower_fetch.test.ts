@@ -75,7 +75,7 @@ describe("follower fetch", () => {
       }
       cluster.tick(50);
       const found: number[] = [];
-      for (let at = 0; at < 20 * 4096; ) {
+      for (let at = 0; at < 20 * 4096;) {
         const some = baseOffsets(
           poll({ cluster, leader, follower, rackId }, follower, at, rackId, 50)?.records,
         );

@@ -3,7 +3,7 @@
 // assertion, and every response must be encodable in the request's version.
 
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { FieldSpec } from "../../../proto/schema.ts";
 import { noTopicId } from "../../../src/base/ids.ts";
 import { type AnyApi, type ApiName, apis } from "../../../src/wire/apis.ts";
@@ -317,10 +317,10 @@ class World {
 
 test(
   "groups: random requests in every version never crash the node",
-  () => {
+  async () => {
     let responseCount = 0;
     let members = 0;
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { minLength: 30, maxLength: 150, size: "max" }), (steps) => {
         const world = new World();
         for (const each of steps) world.run(each);

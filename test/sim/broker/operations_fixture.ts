@@ -31,7 +31,7 @@ export class OperatedCluster extends ScriptedCluster {
   /** The number of batches that a consumer gets from each partition. */
   readAll(): number[] {
     return Array.from(this.topic.slots, (_, index) => {
-      for (let count = 0; ; ) {
+      for (let count = 0; ;) {
         const { length } = baseOffsets(
           fetchPartition(this.leader(index), count, { index })?.records,
         );

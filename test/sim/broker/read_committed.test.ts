@@ -38,7 +38,7 @@ function beginFetch(
 /** The offsets that a consumer delivers if it fetches one batch at a time. */
 function readCommitted(node: ScriptedNode, from = 0): number[] {
   const delivered: number[] = [];
-  for (let next = from; ; ) {
+  for (let next = from; ;) {
     const { errorCode, records, abortedTransactions } = beginFetch(node, next, { maxBytes: 1 })();
     expect(errorCode).toBe(ErrorCode.NONE);
     if (!records?.byteLength) return delivered;

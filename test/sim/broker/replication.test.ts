@@ -45,7 +45,7 @@ function others(cluster: ScriptedCluster, node: ScriptedNode): ScriptedNode[] {
 /** Everything that a consumer reads from the start, as base offsets. */
 function readAll(cluster: ScriptedCluster): number[] {
   const found: number[] = [];
-  for (let at = 0; ; ) {
+  for (let at = 0; ;) {
     const response = fetchPartition(leaderOf(cluster), at, { maxWaitMs: 0 });
     cluster.tick(200);
     expect(response?.errorCode).toBe(ErrorCode.NONE);

@@ -105,7 +105,7 @@ export function* probePartition(
   const { image } = scenario.cluster;
   const slot = image.topicByName(partition.topic.name)?.slotOf(partition.index);
   const logStart = () => (slot === undefined ? 0 : image.logStartOf(slot));
-  for (let next = start; next < end; )
+  for (let next = start; next < end;)
     next = yield* retry(() => fetch(client, leader(), partition, Math.max(next, logStart())));
   return { start, end };
 }

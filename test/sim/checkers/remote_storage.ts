@@ -254,7 +254,7 @@ function* verifyRange(scenario: Scenario, model: PartitionModel, start: number, 
   const client = new Client(scenario);
   const log = transactionalLogs.get(model);
   const [offsets, delivered] = [new Set<number>(), new Set<string>()];
-  for (let next = start; next < end; ) {
+  for (let next = start; next < end;) {
     const partitions = [{ partition: model.index, fetchOffset: next, partitionMaxBytes: 1 << 20 }];
     const response = yield* client.request(client.anyNode(), "Fetch", 12, {
       isolationLevel: IsolationLevel.read_committed,

@@ -33,7 +33,7 @@ export function search<State extends SearchState>(first: State, space: Space<Sta
     (waiting[sent.toString(2).replaceAll("0", "").length] ??= []).push({ key, state });
   };
   const counts = { states: 0 };
-  for (visit(space.keyOf(first), first); waiting.length > 0; ) {
+  for (visit(space.keyOf(first), first); waiting.length > 0;) {
     const entry = waiting.at(-1)?.pop();
     if (entry === undefined) {
       waiting.pop();

@@ -112,7 +112,7 @@ export class Member {
   *run(isDone: () => boolean): Task {
     while (!isDone()) {
       const coordinator = yield* this.#client.findCoordinator(this.#group.groupId);
-      for (let isHealthy = true; isHealthy && !isDone(); ) {
+      for (let isHealthy = true; isHealthy && !isDone();) {
         if (this.#misbehaves(40)) yield* this.#leave(coordinator);
         if (this.#misbehaves(15)) yield* this.#scenario.sleep(2 * timeoutMs);
         yield* this.#commit(coordinator);

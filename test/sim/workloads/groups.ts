@@ -56,7 +56,7 @@ class Member {
     while (!isDone()) {
       const coordinator = yield* this.#client.findCoordinator(groupId);
       // A member keeps its generation across a coordinator failover.
-      for (let isHealthy = true; isHealthy && !isDone(); ) {
+      for (let isHealthy = true; isHealthy && !isDone();) {
         isHealthy = yield* this.generationId < 0
           ? this.#join(coordinator)
           : this.#poll(coordinator);

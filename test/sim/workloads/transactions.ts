@@ -109,7 +109,7 @@ function* readAll(scenario: Scenario, log: TransactionalLog): Task {
   const client = new Client(scenario);
   const delivered = new Set<string>();
   yield* awaitSettled(scenario, client, log);
-  for (let next = 0; next < log.partition.highWatermark; ) {
+  for (let next = 0; next < log.partition.highWatermark;) {
     if (scenario.faultyNodes.size > 0) widenScans(scenario, log);
     const from = Math.max(next, image.logStartOf(log.slot));
     const scannedBytes = scansOf(scenario, log)?.readBytes;

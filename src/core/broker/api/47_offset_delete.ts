@@ -61,7 +61,7 @@ function handle(broker: Broker, call: DeleteCall): void {
     groupId,
     step(shard, operation, countMax) {
       const taken: typeof existing = [];
-      for (let room = countMax; room > 0 && next < existing.length; ) {
+      for (let room = countMax; room > 0 && next < existing.length;) {
         const { name, partitions } = elementAt(existing, next);
         taken.push({ name, partitions: partitions.slice(0, room) });
         room -= partitions.splice(0, room).length;

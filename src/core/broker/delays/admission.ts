@@ -63,7 +63,7 @@ export function admitBatch(scope: AdmissionScope, batch: Uint8Array): Admitted |
   /** By the index of the record. */
   const scheduleTimes = new Map<number, number>();
   let addedBytes = 0;
-  for (const cursor = new RecordCursor(batch, records); cursor.next(); ) {
+  for (const cursor = new RecordCursor(batch, records); cursor.next();) {
     const { index } = cursor;
     const id = records.subarray(cursor.keyStart, cursor.keyEnd);
     const record = unwrap(recordAt(cursor, records));

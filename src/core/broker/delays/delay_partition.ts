@@ -141,7 +141,7 @@ export class DelayPartition {
 
   *#load(end: number): Steps {
     const { image, partitions, now } = this.#host;
-    for (let at: number = image.logStartOf(this.slot); at < end; ) {
+    for (let at: number = image.logStartOf(this.slot); at < end;) {
       const tailStart = image.tailStartOf(this.slot);
       const isCompacted = at < tailStart;
       const read = yield* this.#read(at, isCompacted ? Math.min(end, tailStart) : end);
@@ -178,7 +178,7 @@ export class DelayPartition {
       const hasFailed = read.nextOffset <= start;
       this.failure = hasFailed ? `offset ${start} of ${this.topic.name} cannot be read` : null;
       if (!hasFailed) return read;
-      for (const retryAt = this.#host.now + readRetryMs; this.#host.now < retryAt; )
+      for (const retryAt = this.#host.now + readRetryMs; this.#host.now < retryAt;)
         yield* this.#shared.ticked.wait();
     }
   }
@@ -186,7 +186,7 @@ export class DelayPartition {
   *#fill(page: Page): Steps {
     this.state.window.close(page);
     const runs: Uint8Array[] = [];
-    for (let at = page.start; at < page.end; ) {
+    for (let at = page.start; at < page.end;) {
       const read = yield* this.#read(at, page.end);
       at = read.nextOffset;
       runs.push(at < page.end ? new Uint8Array(read.records) : read.records);
@@ -294,7 +294,7 @@ export class DelayPartition {
       if (this.state.ids.select(id) !== at) continue;
       if (batch === undefined) return null;
       const records = batch.subarray(batchHeaderBytes);
-      for (const cursor = new RecordCursor(batch, records); cursor.next(); )
+      for (const cursor = new RecordCursor(batch, records); cursor.next();)
         if (cursor.offset === at)
           return { payload: new Uint8Array(records.subarray(cursor.payloadStart, cursor.end)) };
       return null;

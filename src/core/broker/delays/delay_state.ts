@@ -76,7 +76,7 @@ export class DelayState {
       return this.#addOpen(new Uint8Array(batch), base);
     const records = batch.subarray(batchHeaderBytes);
     const cursor = new RecordCursor(batch, records);
-    for (let previous = base - 1; cursor.next(); ) {
+    for (let previous = base - 1; cursor.next();) {
       const offset = base + cursor.offsetDelta;
       if (offset <= previous || offset >= end) return;
       previous = offset;
@@ -87,7 +87,7 @@ export class DelayState {
   #addOpen(batch: Uint8Array, base: number): void {
     const records = batch.subarray(batchHeaderBytes);
     const ids: [string, number][] = [];
-    for (const cursor = new RecordCursor(batch, records); cursor.next(); )
+    for (const cursor = new RecordCursor(batch, records); cursor.next();)
       ids.push([idText(records, cursor.keyStart, cursor.keyEnd), base + cursor.offsetDelta]);
     this.window.retain(base);
     this.transactions.add(batchProducerId(viewOf(batch), 0), { base, batch, ids });
@@ -98,7 +98,7 @@ export class DelayState {
     if (marker === null) return;
     this.transactions.end(marker.producerId, ({ base, batch }) => {
       const records = batch.subarray(batchHeaderBytes);
-      for (const cursor = new RecordCursor(batch, records); marker.isCommit && cursor.next(); ) {
+      for (const cursor = new RecordCursor(batch, records); marker.isCommit && cursor.next();) {
         const offset = base + cursor.offsetDelta;
         if (this.transactions.isCurrent(idText(records, cursor.keyStart, cursor.keyEnd), offset))
           this.#applyRecord(cursor, records, offset);

@@ -159,7 +159,7 @@ export function* readKeyPage(
     if (!isDeliverable(view, 0, aborted)) continue;
     const isCompressed = batchCodec(stored) !== Codec.none;
     const end = batchEndOffset(view, 0);
-    for (let at = Math.max(from, batchBaseOffset(view, 0)); at < end; ) {
+    for (let at = Math.max(from, batchBaseOffset(view, 0)); at < end;) {
       if (expandedBytes >= pageBytesTarget) return new RecordPage(from, at, batches);
       const batch = isCompressed ? yield* decompress(host, pages, stored, at, owner) : stored;
       const last = batch === null ? null : lastOffsetIn(batch);

@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { TopicId } from "../../../base/ids.ts";
 import { Assignment, type TopicPartitions } from "./assignment.ts";
 
@@ -34,8 +34,8 @@ function expectEqual(actual: Assignment, entries: Iterable<[string, number]>): v
       expect(actual.epochOf(id, partition)).toBe(model.get(keyOf(id, partition)));
 }
 
-test("assignment: the set operations agree with a map, for unsorted lists with duplicates", () => {
-  fc.assert(
+test("assignment: the set operations agree with a map, for unsorted lists with duplicates", async () => {
+  await fc.assert(
     fc.property(listed, listed, (first, second) => {
       const [a, b] = [new Assignment(first, 9), new Assignment(second, 9)];
       const [left, right] = [[...new Map(modelOf(first))], new Map(modelOf(second))];

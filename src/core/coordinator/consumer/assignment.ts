@@ -161,7 +161,7 @@ function keep(topic: AssignedTopic, isKept: (partition: number) => boolean): Ass
 
 function merge(first: AssignedTopic, second: AssignedTopic): AssignedTopic {
   const [partitions, assignmentEpochs]: [number[], number[]] = [[], []];
-  for (let a = 0, b = 0; a < first.partitions.length || b < second.partitions.length; ) {
+  for (let a = 0, b = 0; a < first.partitions.length || b < second.partitions.length;) {
     const [left, right] = [first.partitions[a] ?? Infinity, second.partitions[b] ?? Infinity];
     partitions.push(Math.min(left, right));
     assignmentEpochs.push(

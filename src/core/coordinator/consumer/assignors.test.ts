@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { TopicId } from "../../../base/ids.ts";
 import { Assignment } from "./assignment.ts";
 import * as assignors from "./assignors.ts";
@@ -8,7 +8,7 @@ import type { Subscriber } from "./assignors.ts";
 const toCompletion =
   (assign: typeof assignors.assignRanges) =>
   (...args: Parameters<typeof assign>) => {
-    for (const job = assign(...args); ; ) {
+    for (const job = assign(...args); ;) {
       const step = job.next();
       if (step.done) return step.value;
     }
@@ -29,11 +29,11 @@ test.each([
   ["uniform", assignUniformly],
 ])(
   "assignors: every partition goes to one subscriber, whatever the previous target (%s)",
-  (_, assign) => {
+  async (_, assign) => {
     const previous = fc.array(
       fc.record({ topicId: fc.constantFrom(...topics), partitions: fc.array(fc.nat(25)) }),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(sizes, fc.array(fc.tuple(fc.subarray(topics), previous)), (counts, others) => {
         const members = [
           subscriber(-1),
@@ -57,8 +57,8 @@ test.each([
   },
 );
 
-test("assignors: uniform stays balanced and moves the fewest partitions as the group resizes", () => {
-  fc.assert(
+test("assignors: uniform stays balanced and moves the fewest partitions as the group resizes", async () => {
+  await fc.assert(
     fc.property(sizes, fc.array(fc.integer({ min: 1, max: 12 })), (counts, groupSizes) => {
       const total = counts.reduce((a, b) => a + b);
       let result = new Map<string, Assignment>();

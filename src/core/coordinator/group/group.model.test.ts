@@ -2,7 +2,7 @@
 // passes, and power failures lose any suffix of the uncommitted records.
 
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { none, noTopicId, offset, partitionIndex } from "../../../base/ids.ts";
 import type { GroupRecord, JoinResult, SyncResult } from "../coordinator.ts";
 import { type PendingResult, subscription, textOf, ShardFixture } from "./fixture.ts";
@@ -281,10 +281,10 @@ function byKey(records: readonly GroupRecord[]): [string, GroupRecord][] {
 
 test(
   "coordinator: partitions have one owner, and commits are never lost or accepted from old generations",
-  () => {
+  async () => {
     let stable = 0;
     let commits = 0;
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { minLength: 20, maxLength: 220, size: "max" }), (steps) => {
         const world = new World();
         for (const each of steps) {
@@ -308,8 +308,8 @@ test(
 
 test(
   "coordinator: the same steps give the same records (random histories, twice)",
-  () => {
-    fc.assert(
+  async () => {
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 100 }), (steps) => {
         const [one, two] = [new World(), new World()];
         for (const each of steps) {

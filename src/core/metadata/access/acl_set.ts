@@ -178,7 +178,7 @@ function countUpTo(sorted: readonly string[], last: string, end = sorted.length)
  */
 function prefixesOf(name: string, sorted: readonly string[]): string[] {
   const prefixes: string[] = [];
-  for (let count = countUpTo(sorted, name); count > 0; ) {
+  for (let count = countUpTo(sorted, name); count > 0;) {
     const entry = elementAt(sorted, count - 1);
     let shared = 0;
     while (shared < entry.length && entry.charCodeAt(shared) === name.charCodeAt(shared))

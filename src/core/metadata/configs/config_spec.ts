@@ -6,15 +6,7 @@ import { ignoredReason } from "../../../contracts/operations/ineffective_configs
 import { fitsInString, stringBytesMax } from "../../../limits/limits.ts";
 
 export type ConfigType =
-  | "boolean"
-  | "string"
-  | "int"
-  | "short"
-  | "long"
-  | "double"
-  | "list"
-  | "class"
-  | "password";
+  "boolean" | "string" | "int" | "short" | "long" | "double" | "list" | "class" | "password";
 
 /** The `config_type` codes of DescribeConfigs v3+. */
 export const configTypeCodes = {

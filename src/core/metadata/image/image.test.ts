@@ -1,6 +1,6 @@
 import { describe, expect, test } from "bun:test";
 import { metadataWeightsOf } from "../plan/metadata_space.ts";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { PlannedCommand } from "../../../contracts/host/commands.ts";
 import { copysetStrategies } from "../../../contracts/log/copyset.ts";
 import { type PartitionEpochs, listEpochs } from "../../../contracts/log/epochs.ts";
@@ -271,8 +271,8 @@ interface ModelTopic {
 }
 
 describe("metadata: image", () => {
-  test("topics match a reference model for any history", () => {
-    fc.assert(
+  test("topics match a reference model for any history", async () => {
+    await fc.assert(
       fc.property(fc.array(action, { maxLength: 40 }), (actions) => {
         const fixture = new MetadataFixture();
         const model = new Map<string, ModelTopic>();
@@ -312,12 +312,12 @@ describe("metadata: image", () => {
     );
   });
 
-  test("a snapshot plus the rest of the log builds the same image as the whole log", () => {
+  test("a snapshot plus the rest of the log builds the same image as the whole log", async () => {
     const striped = {
       "default.replication.factor": "2",
       "pyralog.copyset.strategy": "per_record_coordinator",
     };
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(action, { maxLength: 40 }), fc.nat(40), (actions, splitAt) => {
         const fixture = new MetadataFixture(splitAt % 2 === 0 ? striped : {}, 1 + (splitAt % 4));
         let snapshot: MetadataRecord[] = [];
@@ -349,8 +349,8 @@ describe("metadata: image", () => {
     { kind: "create", name: "c.d", count: 1 },
   ];
 
-  test("a newer snapshot updates a non-empty image and reports the deletions", () => {
-    fc.assert(
+  test("a newer snapshot updates a non-empty image and reports the deletions", async () => {
+    await fc.assert(
       fc.property(
         fc.array(action, { minLength: 2, maxLength: 40 }),
         fc.nat(40),

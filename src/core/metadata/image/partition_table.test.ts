@@ -1,5 +1,5 @@
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { type NodeId, nodeId, offset, type Slot } from "../../../base/ids.ts";
 import { PartitionTable } from "./partition_table.ts";
 
@@ -143,12 +143,12 @@ describe("metadata: partition table", () => {
     expect([a, b, table.topicOf(a)]).toEqual([0, 1, -1] as never);
   });
 
-  test("the chain matches a reference model for any history", () => {
+  test("the chain matches a reference model for any history", async () => {
     const action = fc.oneof(
       fc.record({ kind: fc.constant("restart" as const), end: fc.nat(40), opens: fc.boolean() }),
       fc.record({ kind: fc.constant("trim" as const), to: fc.nat(60) }),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(action, { maxLength: 30 }), (actions) => {
         const table = new PartitionTable();
         const at = table.add(0, 0, one, 0);

@@ -96,7 +96,7 @@ function* snapshotTopic(
     configs: [...pairs(image.configs.of(ConfigResource.topic, topic.name))],
   });
   const rowsMax = portionOf(image.settings, "rowsPerSnapshotRecord", topic.slots.length);
-  for (let from = 0; from < topic.slots.length; ) {
+  for (let from = 0; from < topic.slots.length;) {
     const states = image.statesOf(topic, partitionIndex(from), rowsMax);
     const slots = [...topic.slots.subarray(from, from + states.partitions.length)];
     const elections = slots.flatMap((slot, i) => {

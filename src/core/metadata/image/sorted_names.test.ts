@@ -1,10 +1,10 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { SortedNames } from "./sorted_names.ts";
 
-test("sorted names: merging any changes gives the same as sorting", () => {
+test("sorted names: merging any changes gives the same as sorting", async () => {
   const name = fc.stringMatching(/^[a-d]{1,2}$/);
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.tuple(fc.array(name), name)), (rounds) => {
       const map = new Map<string, null>();
       const names = new SortedNames(map);

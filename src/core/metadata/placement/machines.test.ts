@@ -1,5 +1,5 @@
 import { expect, setDefaultTimeout, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, nodeId, none, slot as slotOf } from "../../../base/ids.ts";
 import { type CopysetStrategy, copysetStrategies } from "../../../contracts/log/copyset.ts";
@@ -39,12 +39,12 @@ class MachineFixture extends MetadataFixture {
 
 test.each([...copysetStrategies])(
   "machines: a copyset spans as many machines and then racks as it can (%s)",
-  (strategy) => {
+  async (strategy) => {
     const machines = fc.array(fc.tuple(fc.constantFrom("a", "b", "c"), fc.nat(2)), {
       minLength: 1,
       maxLength: 5,
     });
-    fc.assert(
+    await fc.assert(
       fc.property(machines, fc.integer({ min: 1, max: 5 }), fc.nat(20), (all, width, variant) => {
         const candidates = all.flatMap(([rack, extra], machine) =>
           Array.from({ length: 1 + extra }, (_, i) => ({

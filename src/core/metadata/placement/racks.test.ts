@@ -1,5 +1,5 @@
 import { expect, setDefaultTimeout, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { type CopysetStrategy, copysetStrategies } from "../../../contracts/log/copyset.ts";
 import { nodeId, offset, slot as slotOf } from "../../../base/ids.ts";
 import { reassignmentNodes } from "../../../contracts/log/epochs.ts";
@@ -137,31 +137,34 @@ class RackFixture extends MetadataFixture {
   }
 }
 
-test.each([...copysetStrategies])("racks: every generated copyset is spread (%s)", (strategy) => {
-  fc.assert(
-    fc.property(layouts, fc.integer({ min: 1, max: 5 }), fc.nat(50), (layout, width, variant) => {
-      fc.pre(width <= layout.length);
-      const candidates = Array.from(layout, (rack, i) => ({
-        node: nodeId(i + 1),
-        machine: nodeId(i + 1),
-        rack,
-      }));
-      const best = bestSharesOf(
-        layout,
-        candidates.map(({ node }) => node),
-        width,
-      );
-      for (const { node: leader } of candidates) {
-        const request = { strategy, width, leader, candidates, variant };
-        for (const copyset of copysetsOf(generateTable(request))) {
-          expect(new Set(copyset).size).toBe(width);
-          expect<unknown>(sharesOf(layout, copyset)).toBe(best);
-          if (strategy !== "per_record_coordinator") expect(copyset[0]).toBe(leader);
+test.each([...copysetStrategies])(
+  "racks: every generated copyset is spread (%s)",
+  async (strategy) => {
+    await fc.assert(
+      fc.property(layouts, fc.integer({ min: 1, max: 5 }), fc.nat(50), (layout, width, variant) => {
+        fc.pre(width <= layout.length);
+        const candidates = Array.from(layout, (rack, i) => ({
+          node: nodeId(i + 1),
+          machine: nodeId(i + 1),
+          rack,
+        }));
+        const best = bestSharesOf(
+          layout,
+          candidates.map(({ node }) => node),
+          width,
+        );
+        for (const { node: leader } of candidates) {
+          const request = { strategy, width, leader, candidates, variant };
+          for (const copyset of copysetsOf(generateTable(request))) {
+            expect(new Set(copyset).size).toBe(width);
+            expect<unknown>(sharesOf(layout, copyset)).toBe(best);
+            if (strategy !== "per_record_coordinator") expect(copyset[0]).toBe(leader);
+          }
         }
-      }
-    }),
-  );
-});
+      }),
+    );
+  },
+);
 
 test.each([
   ["per_record_hybrid", "aabbcc", "6 0 3 3 3 3"],
@@ -184,8 +187,8 @@ test.each([
 
 test.each([...copysetStrategies])(
   "racks: every epoch is spread after growth, a drain, a lost rack and its return (%s)",
-  (strategy) => {
-    fc.assert(
+  async (strategy) => {
+    await fc.assert(
       fc.property(layouts, fc.constantFrom(2, 3, 5), fc.nat(), (layout, width, pick) => {
         fc.pre(width < layout.length);
         const fixture = new RackFixture(layout, strategy, width, width);

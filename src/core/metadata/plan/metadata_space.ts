@@ -22,14 +22,7 @@ const smallChunksFraction = 1 / 8;
 const rangesFraction = 1 / 8;
 
 type MetadataKind =
-  | "topics"
-  | "epochs"
-  | "chunks"
-  | "ranges"
-  | "configs"
-  | "acls"
-  | "quotas"
-  | "users";
+  "topics" | "epochs" | "chunks" | "ranges" | "configs" | "acls" | "quotas" | "users";
 
 /** The weight of each kind of metadata, in bytes. `topics` includes their partitions. */
 export function metadataWeightsOf(image: ClusterImage): Record<MetadataKind, number> {

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { copysetStrategies, nodesetOf } from "../../../contracts/log/copyset.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { leaderEpoch, nodeId, noTopicId, partitionIndex } from "../../../base/ids.ts";
@@ -238,12 +238,12 @@ describe("metadata: node membership", () => {
   });
 
   for (const strategy of copysetStrategies)
-    test(`assignments stay valid for any sequence of node events (${strategy})`, () => {
+    test(`assignments stay valid for any sequence of node events (${strategy})`, async () => {
       const event = fc.record({
         kind: fc.constantFrom("fence", "unfence", "start", "drain", "undrain", "unregister"),
         node: fc.integer({ min: 1, max: 7 }),
       });
-      fc.assert(
+      await fc.assert(
         fc.property(fc.array(event, { maxLength: 30 }), (events) => {
           const fixture = new MetadataFixture(
             { ...replicated, "pyralog.copyset.strategy": strategy },

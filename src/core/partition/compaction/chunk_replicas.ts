@@ -455,7 +455,7 @@ export class ChunkReplicas implements PartitionFeature {
 
   *#copy(slot: Slot, chunk: ChunkName, size: number, source: NodeId): Steps<ChunkRead["status"]> {
     const { nodeId } = this.#env.settings;
-    for (let position = 0; position < size; ) {
+    for (let position = 0; position < size;) {
       const throttle = this.#canBeCommitted(slot, chunk)
         ? undefined
         : this.#host.replication?.repair.throttle.of(this.#isMovingTo(nodeId, slot, chunk));
@@ -551,7 +551,7 @@ export class ChunkReplicas implements PartitionFeature {
   }
 
   *#sleep(ms: number): Steps {
-    for (const end = this.#env.now + ms; this.#env.now < end; ) yield* this.#ticked.wait();
+    for (const end = this.#env.now + ms; this.#env.now < end;) yield* this.#ticked.wait();
   }
 
   /**

@@ -349,7 +349,7 @@ export class Pass {
     const { expired, erasesFirst } = this.plan;
     const hasKeys = this.#mappedTo > this.#mappedFrom;
     const { cleanedTo } = this.#draft;
-    for (let from = 0; ; ) {
+    for (let from = 0; ;) {
       const start = Math.max(from, this.#logStart);
       const rest = this.#draft.chunks.filter(({ end }) => end > start && end <= filteredFrom);
       if (rest.length === 0) return null;
@@ -382,7 +382,7 @@ export class Pass {
 
   /** Returns whether [from, to) loses a record, or an error message. */
   *#scan(from: number, to: number): Steps<boolean | string> {
-    for (let next = from; Math.max(next, this.#logStart) < to; ) {
+    for (let next = from; Math.max(next, this.#logStart) < to;) {
       const read = yield* this.#read(next, to);
       if (typeof read === "string") return read;
       next = read.nextOffset;
@@ -405,7 +405,7 @@ export class Pass {
     let error = yield* this.#awaitSpace(totalBytes(replaced) + this.#mappedBytes);
     const written: Chunk[] = [];
     let pendingBytes = 0;
-    for (let next = from; next < to && error === null; ) {
+    for (let next = from; next < to && error === null;) {
       const read = yield* this.#readToFilter(next, to);
       if (typeof read === "string") return read;
       next = read.nextOffset;
@@ -485,14 +485,14 @@ export class Pass {
   *#awaitSpace(bytes: number): Steps<JobError> {
     const { env, chunks, limits, ticked } = this.#host;
     const task = { kind: "check-space", bytes: Math.min(bytes, this.#stepBytes) } as const;
-    for (const deadline = env.now + spaceTimeoutFactor * limits.replicaTimeoutMs; ; ) {
+    for (const deadline = env.now + spaceTimeoutFactor * limits.replicaTimeoutMs; ;) {
       const result = yield* chunks.io.run(task);
       if (result.kind !== "error") return null;
       if (env.now >= deadline) return result.message;
       // The commit frees the chunks that the draft has replaced.
       const error = this.#draft.chunks === this.#parent.chunks ? null : yield* this.#commitStep();
       if (error !== null) return error;
-      for (const retryAt = env.now + retryIntervalMs; env.now < retryAt; ) yield* ticked.wait();
+      for (const retryAt = env.now + retryIntervalMs; env.now < retryAt;) yield* ticked.wait();
     }
   }
 

@@ -59,7 +59,7 @@ export class PrefixReads {
    */
   *readBatches(part: ReadPart, options: ReadOptions = {}): Steps<Search> {
     const { slot, offset, limit, bytesMax, skipsAborted } = part;
-    for (let from: number = offset; ; ) {
+    for (let from: number = offset; ;) {
       const chunk = this.#chunkAt(slot, from);
       if (chunk === undefined && this.overlaps(slot, from))
         return { ...failedRead, searchedTo: from };
@@ -90,7 +90,7 @@ export class PrefixReads {
   ): Steps<Search> {
     let best = noBytes;
     let minimum = by === "timestamp" ? value : 0;
-    for (let from = start; ; ) {
+    for (let from = start; ;) {
       const chunk = this.#chunkAt(slot, from);
       if (chunk === undefined && this.overlaps(slot, from))
         return { ...failedRead, searchedTo: from };

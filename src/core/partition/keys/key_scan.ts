@@ -60,7 +60,7 @@ function* readWindow(
 ): Steps<KeyWindow | "too-large" | "failed"> {
   const digests: number[] = [];
   const offsets: number[] = [];
-  for (let at = start; at < end; ) {
+  for (let at = start; at < end;) {
     yield* host.admitRead(readBytes);
     // A limit must be a batch boundary, which `end` need not be.
     const limit = offset(host.highWatermarkOf(slot));

@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { leaderEpoch, offset, slot as slotOf } from "../../../base/ids.ts";
 import {
   type AnyMessage,
@@ -207,9 +207,9 @@ test("peer messages: every kind survives an encode and decode", () => {
   for (const message of examples) expect(decodeMessage(encoded(message), slot)).toEqual(message);
 });
 
-test("peer messages: corrupt or truncated bytes never make the decoder throw", () => {
+test("peer messages: corrupt or truncated bytes never make the decoder throw", async () => {
   const messages = fc.constantFrom(...examples);
-  fc.assert(
+  await fc.assert(
     fc.property(messages, fc.nat(), fc.nat({ max: 255 }), (message, position, value) => {
       const frame = encoded(message).slice();
       frame[position % frame.byteLength] = value;

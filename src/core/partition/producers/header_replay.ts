@@ -213,7 +213,7 @@ export function* replayRuns(
   let valid = runs;
   let headersLeft = headersPerStepMax;
   for (const [index, { byteLength }] of runs.entries()) {
-    for (let at = 0; at < byteLength; ) {
+    for (let at = 0; at < byteLength;) {
       if (headersLeft <= 0) {
         if (valid === runs) valid = runs.map((records) => new Uint8Array(records));
         yield* ticked.wait();

@@ -398,7 +398,7 @@ export class ProducerStates implements PartitionFeature {
       this.#expiring = this.#tables.entries();
       this.#rejected.expire(this.#env.wall - this.#expirationMs);
     }
-    for (let visited = 0; visited < expiriesPerTick; ) {
+    for (let visited = 0; visited < expiriesPerTick;) {
       const next = this.#expiring.next();
       if (next.done === true) {
         this.#expiring = null;

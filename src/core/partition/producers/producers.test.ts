@@ -1,5 +1,5 @@
 import { describe, expect, spyOn, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { keyedProducerIdMin, outboxProducerIdMin } from "../../../base/ids.ts";
 import {
   batchBytesMax,
@@ -162,7 +162,7 @@ describe("partition: idempotent producers", () => {
     expect(table.snapshot()).toEqual(state);
   });
 
-  test("a random table survives a snapshot and restore", () => {
+  test("a random table survives a snapshot and restore", async () => {
     const batch = fc.record({
       id: fc.integer({ min: 0, max: 6 }),
       epoch: fc.integer({ min: 0, max: 2 }),
@@ -193,7 +193,7 @@ describe("partition: idempotent producers", () => {
       table.expire(Infinity);
       expect(bytes).toBe(0);
     };
-    fc.assert(fc.property(fc.array(batch, { maxLength: 60 }), run));
+    await fc.assert(fc.property(fc.array(batch, { maxLength: 60 }), run));
   });
 
   test("a malformed or truncated snapshot is rejected", () => {

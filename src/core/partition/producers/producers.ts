@@ -598,7 +598,7 @@ export class ProducerTable {
    * version.
    */
   static fromSnapshot(state: Uint8Array, end: number): ProducerTable | null {
-    for (const slices = ProducerTable.#decode(state, end); ; ) {
+    for (const slices = ProducerTable.#decode(state, end); ;) {
       const slice = slices.next();
       if (slice.done === true) return slice.value;
     }

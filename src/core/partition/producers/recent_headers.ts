@@ -95,7 +95,7 @@ export class RecentHeaders implements PartitionFeature {
     const view = this.#view;
     const found: { at: number; base: number }[] = [];
     const overwrittenTo = Math.max(0, this.#count - this.limits.ring);
-    for (let entry = f64At(this.#newest, slot); entry > overwrittenTo; ) {
+    for (let entry = f64At(this.#newest, slot); entry > overwrittenTo;) {
       const at = this.#positionOf(entry);
       const base = batchBaseOffset(view, at);
       if (base >= from && base < limit) found.push({ at, base });

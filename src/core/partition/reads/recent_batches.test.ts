@@ -1,6 +1,6 @@
 import { heapStats } from "bun:jsc";
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Slot } from "../../../base/ids.ts";
 import { RecentBatches } from "./recent_batches.ts";
 import { Budget } from "../../../limits/budget.ts";
@@ -12,14 +12,14 @@ function keyOf(slot: number, at: number): number {
 }
 
 describe("partition: recent batches", () => {
-  test("reads return the added batches until they are evicted", () => {
+  test("reads return the added batches until they are evicted", async () => {
     const added = fc.record({
       slot: fc.integer({ min: 0, max: 3 }),
       count: fc.integer({ min: 1, max: 5 }),
       size: fc.integer({ min: 1, max: 40 }),
       isDropped: fc.integer({ min: 0, max: 9 }).map((n) => n === 0),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(added, { maxLength: 60 }), fc.nat(), (steps, pick) => {
         const recent = cacheOf(bytesMax);
         const ends = [0, 0, 0, 0];

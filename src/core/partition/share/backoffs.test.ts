@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { Backoffs } from "./backoffs.ts";
 
 const steps = fc.array(
@@ -10,7 +10,7 @@ const steps = fc.array(
   { maxLength: 40, size: "max" },
 );
 
-test("backoffs: agree with a map of due times, also after a load of the saved pages", () => {
+test("backoffs: agree with a map of due times, also after a load of the saved pages", async () => {
   const property = fc.property(steps, (all) => {
     let [backoffs, now] = [Backoffs.load([], 0, 0, 0, 0), 0];
     const model = new Map<number, number>();
@@ -64,5 +64,5 @@ test("backoffs: agree with a map of due times, also after a load of the saved pa
       expect(stored.size).toBeLessThanOrEqual(2 + model.size / 32);
     }
   });
-  fc.assert(property, { seed: 235, numRuns: 20 });
+  await fc.assert(property, { seed: 235, numRuns: 20 });
 });

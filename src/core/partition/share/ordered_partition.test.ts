@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { AcknowledgeType, putBackType } from "../../../contracts/log/share.ts";
 import { Backoffs } from "./backoffs.ts";
@@ -81,7 +81,7 @@ const steps = fc.array(fc.tuple(fc.constantFrom(...kinds), fc.nat(1000)), {
   ...{ minLength: 50, maxLength: 250 },
 });
 
-test("ordered partition: each key's records finish in order, whatever is cached, stored or deleted", () => {
+test("ordered partition: each key's records finish in order, whatever is cached, stored or deleted", async () => {
   const property = fc.property(steps, fc.boolean(), (history, isLossy) => {
     const model = new Model();
     /** By key: the lock that the worker holds, and the last offset that was delivered. */
@@ -138,7 +138,7 @@ test("ordered partition: each key's records finish in order, whatever is cached,
     expect(unaccepted.length).toBeLessThanOrEqual(model.state.toStored().deadCount);
     expect([model.state.cachedBytes, model.state.inFlightCount]).toEqual([0, 0]);
   });
-  fc.assert(property, { seed: 1, numRuns: 300 });
+  await fc.assert(property, { seed: 1, numRuns: 300 });
 });
 
 test("ordered partition: a repeated acknowledgment succeeds only if it is true", () => {

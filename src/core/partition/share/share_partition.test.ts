@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { shareBackoffsMax, shareLocksMax } from "../../../limits/limits.ts";
 import {
@@ -169,7 +169,7 @@ const steps = fc.array(
   { maxLength: 120, size: "max" },
 );
 
-test("share partition: agrees with a model that keeps one state per offset", () => {
+test("share partition: agrees with a model that keeps one state per offset", async () => {
   const { available, acquired, finished, rejected, exhausted } = RecordState;
   const property = fc.property(steps, fc.boolean(), (all, hasTopic) => {
     const rules = {
@@ -289,7 +289,7 @@ test("share partition: agrees with a model that keeps one state per offset", () 
       ]);
     }
   });
-  fc.assert(property, { seed: 39, numRuns: 150 });
+  await fc.assert(property, { seed: 39, numRuns: 150 });
 });
 
 test("share partition: an accept can be repeated, but never succeeds for a dead record", () => {

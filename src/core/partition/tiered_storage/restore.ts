@@ -121,7 +121,7 @@ export class Restore {
       !topic.internal || (topic.name !== "__consumer_offsets" && replaced.includes(topic));
     if (![...image.topics()].some(isChecked)) return null;
     const remedy = 'check "pyralog cluster" and run the restore again';
-    for (const deadline = this.#env.now + confirmationTimeoutMs; ; ) {
+    for (const deadline = this.#env.now + confirmationTimeoutMs; ;) {
       const usage =
         [...image.nodes()].find(({ state }) => state !== "active")?.node ??
         (yield* this.#sizes.collect());

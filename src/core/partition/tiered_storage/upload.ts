@@ -147,7 +147,7 @@ export class Upload {
     // Only the last chunk stores it, but an unreadable one must fail the upload before the first.
     const producers = yield* this.#readSnapshot(isReplaced);
     if (typeof producers === "string") return producers;
-    for (let next = 0; next < end; ) {
+    for (let next = 0; next < end;) {
       const read = yield* this.#read(Math.max(next, env.image.logStartOf(slot)), end);
       if (isReplaced()) return interrupted;
       if (typeof read === "string") return read;

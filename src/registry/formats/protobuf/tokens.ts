@@ -50,7 +50,7 @@ export class Tokens {
 
   #skipComments(): number {
     const text = this.#text;
-    for (let at = this.#position; ; ) {
+    for (let at = this.#position; ;) {
       spacePattern.lastIndex = at;
       at += spacePattern.exec(text)?.[0].length ?? 0;
       if (!text.startsWith("//", at) && !text.startsWith("/*", at)) return at;

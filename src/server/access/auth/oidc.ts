@@ -16,8 +16,7 @@ import { isTrustedUrl, type OidcConfig } from "../../config/security.ts";
 import type { LoginFailure } from "./identity.ts";
 
 export type VerifiedToken =
-  | { readonly kind: "verified"; readonly user: string; readonly expiresAt: number }
-  | LoginFailure;
+  { readonly kind: "verified"; readonly user: string; readonly expiresAt: number } | LoginFailure;
 
 const requestTimeoutMs = 5000;
 /** Clients cannot make the node contact the issuer more often than this. */

@@ -91,7 +91,7 @@ export class ChunkDirectory implements ChunkFiles {
   write(name: string, position: number, bytes: Uint8Array): void {
     this.checkSpace(bytes.length);
     withFile(join(this.#path, name), position === 0 ? "w" : "r+", (file) => {
-      for (let at = 0; at < bytes.length; ) {
+      for (let at = 0; at < bytes.length;) {
         at += writeSync(file, bytes, at, bytes.length - at, position + at);
       }
       if ((position % syncIntervalBytes) + bytes.length >= syncIntervalBytes) fdatasyncSync(file);

@@ -4,7 +4,7 @@ import { mkdtempSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSy
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { constants, zstdCompressSync } from "node:zlib";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { elementAt, noBytes, u8At, viewOf } from "../../../base/arrays.ts";
 import { Attribute, Codec } from "../../../contracts/log/batch_summary.ts";
 import type { ChunkQuery, ChunkResult, ChunkTask } from "../../../contracts/host/chunk_tasks.ts";
@@ -116,7 +116,7 @@ const anyLog = fc.array(fc.tuple(fc.nat(4), fc.array(anyRecord, { minLength: 1 }
   minLength: 1,
 });
 
-test("cleaner: keeps exactly the latest record of each key, in every codec and with any map size", () => {
+test("cleaner: keeps exactly the latest record of each key, in every codec and with any map size", async () => {
   const first = 2 ** 40;
   const property = fc.property(anyLog, fc.nat(1500), fc.nat(100), (shape, mapBytesMax, expired) => {
     const log = shape.map(([codec, records], i) => {
@@ -167,7 +167,7 @@ test("cleaner: keeps exactly the latest record of each key, in every codec and w
       );
     }
   });
-  fc.assert(property, { numRuns: 60 });
+  await fc.assert(property, { numRuns: 60 });
 });
 
 test("cleaner: the key map takes 30 bytes per key, and a full map ends the pass", () => {

@@ -44,7 +44,7 @@ export class ChunkTasks {
 
   /** Returns I/O errors and corruption as results. Throws only because of a bug. */
   run(task: ChunkTask): ChunkResult {
-    for (const steps = this.steps(task); ; ) {
+    for (const steps = this.steps(task); ;) {
       const step = steps.next();
       if (step.done === true) return step.value;
     }

@@ -160,7 +160,7 @@ export class ObjectReads {
 
   /** Corruption may have happened in transit. It is fatal for a consumer, so it must be certain. */
   *#verified<T>(owner: string, admittedBytes: number, read: (held: Hold) => Steps<T>): Steps<T> {
-    for (let retries = 2, neededBytes = 0; ; ) {
+    for (let retries = 2, neededBytes = 0; ;) {
       const held: Hold = {
         owner,
         ranges: [],
@@ -292,7 +292,7 @@ export class ObjectReads {
 
   #copy(held: Hold, range: ByteRange, reusesBuffer = false): Uint8Array {
     const parts: Uint8Array[] = [];
-    for (let at = range.start; at < range.end; ) {
+    for (let at = range.start; at < range.end;) {
       const cached = held.ranges.find(({ start, end }) => start <= at && at < end);
       if (!(cached?.result instanceof Uint8Array)) throw new RangeMiss({ ...range, start: at });
       parts.push(cached.result.subarray(at - cached.start, range.end - cached.start));

@@ -65,7 +65,7 @@ export class ReadAhead {
     let limit = position + window;
     for (const [i, object] of objects.entries()) {
       const key = objectKey(object);
-      for (let start = i === 0 ? position : 0; ; ) {
+      for (let start = i === 0 ? position : 0; ;) {
         start = this.#cache.keepFrom(key, start);
         if (start >= object.bytes) break;
         const end = Math.min(object.bytes, start + requestBytes);

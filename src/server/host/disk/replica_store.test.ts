@@ -318,7 +318,7 @@ test("replica store: known corruption is a gap in the ranges, and voids the veri
 test("replica store: a digest that spans several pages is complete", async () => {
   const count = 50_000;
   const batch = batchOf("x", 1);
-  for (let base = 0; base < count; ) {
+  for (let base = 0; base < count;) {
     const at = offset(base);
     const position = replicas.append(slot, e1, at, 1, at, true, batch);
     if (position !== null) base += 1;

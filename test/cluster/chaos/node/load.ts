@@ -267,7 +267,7 @@ export class Load {
     const positions = topic.partitions.map((each) => this.#workload.startOf(each));
     try {
       if (topic === this.#workload.topics[0]) await this.#join(connection);
-      for (let turn = 0; ; ) {
+      for (let turn = 0; ;) {
         for (const [index, partition] of topic.partitions.entries()) {
           if (!this.#isActive(connection) || this.#powerLosses > 0) return;
           const position = positions[index] ?? 0;

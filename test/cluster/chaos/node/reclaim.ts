@@ -98,7 +98,7 @@ class TopicModel {
 
   async #read(connection: Connection): Promise<Entry[]> {
     const stored: Entry[] = [];
-    for (let next = 0; next < this.sent.length; ) {
+    for (let next = 0; next < this.sent.length;) {
       const { error, bytes } = await fetchPartition(connection, this.name, 0, next);
       const batches = readBatches(bytes);
       if (batches.length === 0) throw new Error(`${this.name}@${next}: no data, error ${error}`);

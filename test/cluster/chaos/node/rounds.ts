@@ -129,7 +129,7 @@ async function readPartition(
   const { topic, partition: index } = partition.source;
   const logStart = (await listOffset(connection, topic, index, earliest)).offset;
   const records: StoredRecord[] = [];
-  for (let position = logStart; ; ) {
+  for (let position = logStart; ;) {
     const found = await fetchPartition(connection, topic, index, position);
     const batches = readBatches(found.bytes);
     const last = batches.at(-1);

@@ -199,7 +199,7 @@ export class HttpService implements Workload {
       signal: this.#stopped.signal,
     }).catch(() => null);
     const stream = response?.body?.getReader();
-    for (let text = ""; ; ) {
+    for (let text = ""; ;) {
       const chunk = await stream?.read().catch(() => null);
       if (chunk?.value === undefined) return;
       const events = (text + Buffer.from(chunk.value).toString()).split("\n\n");

@@ -2,7 +2,7 @@
 // sends a request of each API under them.
 
 import { pbkdf2Sync } from "node:crypto";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { type Acl, aclOperations } from "../../../../src/contracts/access/acls.ts";
 import { componentsOf, entityOf, quotaKeys } from "../../../../src/contracts/access/quotas.ts";
 import { deletedAcls, describedAcls, encodeAcl, encodeFilter } from "../../../../src/wire/acls.ts";

@@ -1,7 +1,7 @@
 // Describing and altering configs. Names come from Pyralog's tables. A config that is missing there
 // shows up when all configs of a resource are described.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   brokerConfigs,
   ConfigResource,

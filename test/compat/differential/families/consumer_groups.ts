@@ -3,7 +3,7 @@
 // A single classic member never waits for another one, so no outcome depends on timing. The range
 // assignor orders members by ID, and "~" sorts after any ID that a server generates.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { ErrorCode } from "../../../../src/base/error_code.ts";
 import { command, type Family, mostly, versionOf, weighted } from "../family.ts";
 import { awaitMetadata } from "../metadata_barrier.ts";

@@ -4,7 +4,7 @@
 // its join phase, by letting the other member rejoin. And there are only two members, because Kafka
 // picks the successor of a leader by the hash of a random member ID.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { ErrorCode } from "../../../../src/base/error_code.ts";
 import { command, type Family, mostly, versionOf, weighted } from "../family.ts";
 import { poll, type Request, type Session } from "../session.ts";

@@ -1,6 +1,6 @@
 // The APIs of features that neither server has here: several log directories and delegation tokens.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { command, type Family, mostly, versionOf } from "../family.ts";
 import type { Request, Session } from "../session.ts";
 import { aliceOf } from "./access.ts";

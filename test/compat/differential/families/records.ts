@@ -1,6 +1,6 @@
 // Producing, fetching, looking up and deleting the records of one topic with two partitions.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { readBatches } from "../../../harness/kafka/batch.ts";
 import { batchSpecs, buildBatch, resolveTimestamp, timestamps } from "../batches.ts";
 import { command, type Family, mostly, versionOf, weighted } from "../family.ts";

@@ -1,7 +1,7 @@
 // One share group with two members that fetch from one partition. Acquired records are compared by
 // offset, because servers may divide them into ranges and batches differently.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { ErrorCode } from "../../../../src/base/error_code.ts";
 import { AcknowledgeType } from "../../../../src/contracts/log/share.ts";
 import { encodeBatch } from "../../../harness/kafka/batch.ts";

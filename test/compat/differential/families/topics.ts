@@ -1,6 +1,6 @@
 // Topic administration and metadata, and the topic helpers that other families share.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { command, type Family, mostly, versionOf, weighted } from "../family.ts";
 import { awaitMetadata } from "../metadata_barrier.ts";
 import type { Session } from "../session.ts";

@@ -3,7 +3,7 @@
 // Markers are written after the response, so a command that ends a transaction also waits until the
 // coordinator has completed it.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { Attribute } from "../../../../src/contracts/log/batch_summary.ts";
 import { ErrorCode } from "../../../../src/base/error_code.ts";
 import { buildBatch } from "../../../../src/wire/records.ts";

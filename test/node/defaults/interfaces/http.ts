@@ -10,7 +10,7 @@ export const httpAdapter: Adapter = {
 
   async read(node, topic) {
     const records: ReadRecord[] = [];
-    for (let query = ""; ; ) {
+    for (let query = ""; ;) {
       const { status, body } = await node.http("GET", `/v1/topics/${topic}/records${query}`);
       if (status !== 200) throw new Error(JSON.stringify(body));
       records.push(...body.records.map(readRecordOf));

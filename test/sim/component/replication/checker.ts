@@ -244,7 +244,7 @@ export class Checker {
           `slot ${slot} epoch ${epoch}: offset ${acked.base} was acknowledged, end is ${end}`,
         );
     }
-    for (let at = Math.max(start, partition.logStart); at < end; ) {
+    for (let at = Math.max(start, partition.logStart); at < end;) {
       const value = model.values.get(keyOf(epoch, at));
       if (value === undefined)
         fail("I6", `slot ${slot} epoch ${epoch}: a hole at ${at} below ${end}`);
@@ -263,7 +263,7 @@ export class Checker {
     const model = this.#of(slot);
     // A cluster-wide power failure may have destroyed every replica of a batch.
     if (this.clusterPowerCuts > 0 && this.#metadata().rules.durability === "os") return;
-    for (let at = Math.max(start, partition.logStart); at < end; ) {
+    for (let at = Math.max(start, partition.logStart); at < end;) {
       const value = model.values.get(keyOf(epoch, at));
       if (value === undefined) fail("I6", `slot ${slot} epoch ${epoch}: a hole at ${at}`);
       const replicas = this.#countReplicas(slot, record, at, this.#metadata().log.length);

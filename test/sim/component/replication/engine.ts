@@ -216,7 +216,7 @@ export class EngineStore extends ModelStore {
     const stream = this.#streamOf(slot);
     const found: number[] = [];
     let isConclusive = stream !== null;
-    for (let at = from; at < to && stream !== null; ) {
+    for (let at = from; at < to && stream !== null;) {
       const status = this.#query(stream, epoch, at, to, level === "os" ? 1 : 0);
       const [next = 0, bytes = 0] = out;
       if (status !== Status.ok || next <= at) fail(`failed to compute a digest: status ${status}`);
