@@ -40,7 +40,7 @@ export async function openAzure(name: string, options: StoreOptions): Promise<Ob
     },
     async list(prefix, cursor, abortSignal) {
       const pages = container
-        .listBlobsFlat({ prefix, abortSignal })
+        .listBlobsFlat({ prefix, includeMetadata: true, abortSignal })
         .byPage(cursor === null ? {} : { continuationToken: cursor });
       const page = await pages.next().catch(translate);
       if (page.done === true) return { objects: [], cursor: null };
@@ -54,12 +54,9 @@ export async function openAzure(name: string, options: StoreOptions): Promise<Ob
   };
 }
 
-/**
- * An account with a hierarchical namespace also lists its directories. The SDK passes the element that
- * marks them on without declaring it. Source: List Blobs, `ResourceType`, from version 2020-10-02.
- */
-function isFile({ properties }: BlobItem): boolean {
-  return !("ResourceType" in properties && properties.ResourceType === "directory");
+/** An account with a hierarchical namespace also lists its directories, and marks them in their metadata. */
+function isFile({ metadata }: BlobItem): boolean {
+  return metadata?.["hdi_isfolder"] !== "true";
 }
 
 async function connect(container: string, { endpoint }: StoreOptions): Promise<ContainerClient> {
