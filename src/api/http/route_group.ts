@@ -3,6 +3,7 @@
 import { type Context, type DocumentDecoration, Elysia, ElysiaCustomStatusResponse } from "elysia";
 import type { Gateway } from "../gateway/gateway.ts";
 import { Problem } from "../gateway/problems.ts";
+import { decodeSlashes } from "./path_parameters.ts";
 import { checkRoute, readsOwnBody } from "./route_rules.ts";
 import { findSession, sessionOf } from "./authentication.ts";
 import { checkResponseRoom, respond } from "./responses.ts";
@@ -24,9 +25,10 @@ export function routeGroup(
       disableTimeout: (): void => server?.timeout(request, 0),
     }))
     .mapResponse(({ request, responseValue, set }) => serialize(request, responseValue, set))
-    .onTransform(({ session, request, route, params }) =>
-      checkRoute(session, request.method, ruleNameOf(route), params),
-    )
+    .onTransform(({ session, request, route, params }) => {
+      decodeSlashes(request, route, params);
+      checkRoute(session, request.method, ruleNameOf(route), params);
+    })
     .onBeforeHandle(async ({ session, request, route }) => {
       // A request with a body is admitted by the code that reads it.
       if (!readsOwnBody(request.method, route) && !request.bodyUsed) {

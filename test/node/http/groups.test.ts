@@ -30,6 +30,20 @@ test("http: an unknown group or topic is 404, even before any group exists", asy
   expect([reply.status, slugOf(reply)]).toEqual([404, "unknown-topic"]);
 });
 
+test("http: a slash in a name differs from its escape", async () => {
+  const names = ["a/b", "a%2Fb", "a%2fb/ü", "/"];
+  const urlOf = (name: string) => `${base}/v1/groups/${encodeURIComponent(name)}`;
+  const offsets = [{ topic: "t", partition: 0, offset: 0 }];
+  for (const name of names) await send(`${urlOf(name)}/offsets`, "PUT", { offsets });
+  // With a trailing slash, Elysia routes the request instead of Bun.
+  for (const end of ["", "/"])
+    for (const name of names)
+      expect((await get(urlOf(name) + end)).body).toMatchObject({ group: name });
+  expect((await get(`${base}/v1/groups/a%2fb`)).body).toMatchObject({ group: "a/b" });
+  expect((await get(`${base}/v1/groups/a%2F%ff`)).status).toBe(404);
+  for (const name of names) await send(urlOf(name), "DELETE", undefined);
+});
+
 test("[system] http: a Kafka consumer's group can be listed, described, reset and deleted", async () => {
   await kcat(node.server.address, ["-P", "-t", "t", "-p", "1"], "a\nb\nc\n");
   const args = ["-u", "-G", "readers", "-X", "auto.offset.reset=earliest", "t"];

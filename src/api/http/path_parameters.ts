@@ -1,0 +1,32 @@
+import { Problem } from "../gateway/problems.ts";
+
+const encodedSlash = /%2f/i;
+
+/**
+ * Decodes the slashes of `params` in place. Elysia leaves them encoded, so it has the same value for the
+ * names "a/b" and "a%2Fb". Only the URL can tell the two apart.
+ */
+export function decodeSlashes(
+  request: Request,
+  route: string,
+  params: Record<string, unknown> = {},
+): void {
+  for (const name in params) {
+    const value = params[name];
+    if (typeof value !== "string" || !encodedSlash.test(value)) continue;
+    const index = route.split("/").indexOf(`:${name}`);
+    const parts = new URL(request.url).pathname.split("/")[index]?.split(encodedSlash) ?? [];
+    const decoded = decode(parts);
+    if (decoded?.join("%2F").toLowerCase() !== value.toLowerCase())
+      throw new Problem("not-found", "the path is invalid. Percent-encode each name as UTF-8.");
+    params[name] = decoded.join("/");
+  }
+}
+
+function decode(parts: readonly string[]): string[] | undefined {
+  try {
+    return parts.map(decodeURIComponent);
+  } catch {
+    return undefined;
+  }
+}
