@@ -149,6 +149,23 @@ const args: Readonly<Record<string, readonly string[]>> = {
   Produce: ["acks", "timeoutMs", "topicData", "options"],
   SaslAuthenticate: ["authBytes"],
   SaslHandshake: ["mechanism"],
+  ShareAcknowledge: ["groupId", "memberId", "shareSessionEpoch", "isRenewAck", "topics"],
+  ShareFetch: [
+    "groupId",
+    "memberId",
+    "shareSessionEpoch",
+    "maxWaitMs",
+    "minBytes",
+    "maxBytes",
+    "maxRecords",
+    "batchSize",
+    "shareAcquireMode",
+    "isRenewAck",
+    "topics",
+    "forgottenTopicsData",
+  ],
+  ShareGroupDescribe: ["groupIds", "includeAuthorizedOperations"],
+  ShareGroupHeartbeat: ["groupId", "memberId", "memberEpoch", "rackId", "subscribedTopicNames"],
   SyncGroup: [
     "groupId",
     "generationId",
@@ -171,6 +188,9 @@ const args: Readonly<Record<string, readonly string[]>> = {
   UnregisterBroker: ["brokerId"],
   UpdateFeatures: ["timeoutMs", "featureUpdates", "validateOnly"],
 };
+
+/** The client's functions for version 1 lack these parameters. */
+const sinceShareV2 = ["shareAcquireMode", "isRenewAck"];
 
 /** This client writes epoch 0 and sequence 0 for a non-idempotent batch. */
 const batch = buildBatch([{ key: Uint8Array.of(1), value: null, timestamp: 1_700_000_000_000 }], {
@@ -267,9 +287,10 @@ describe("wire: @platformatic/kafka", () => {
       for (const value of await samples(request, version, requestLimits(api.name, version), 20)) {
         const data = toTheirs(request.root.spec, value, version, request.name, forms) as Members; // proof: a struct
         const shaped = requestShapes[api.name]?.(data, version) ?? data;
-        const bytes = their.createRequest(
-          ...(args[api.name] ?? []).map((name) => shaped[name]),
-        ).buffer;
+        const names = (args[api.name] ?? []).filter(
+          (name) => version > 1 || !sinceShareV2.includes(name),
+        );
+        const bytes = their.createRequest(...names.map((name) => shaped[name])).buffer;
         expectRead(
           request,
           version,
