@@ -40,10 +40,12 @@ const subjects = [
     `CN=${encoded(0x0c, '  a=b#<c>;"+\\ \n\0 \r')}`,
     'CN=\\ \\ a\\=b\\#\\<c\\>\\;\\"\\+\\\\ \n\\00\\ \\\r',
   ],
-  [`CN=${encoded(0x1e, "\0a\0b")}`, "CN=\\00a\\00b"],
+  [`CN=${encoded(0x1e, "\0a\0b")}`, "CN=ab"],
+  [`CN=${encoded(0x14, "ü")}`, "CN=Ã¼"],
   [`CN=${encoded(0x1c, "\0\0\0a")}`, "CN=#1c0400000061"],
   [`CN=${"n".repeat(300)}`, `CN=${"n".repeat(300)}`],
 ] as const;
+/** Java 17 loses characters of these. */
 const lossy = [
   [`CN=${encoded(0x14, "Müller", "latin1")}`, "CN=Müller"],
   [`CN=${encoded(0x1e, "\0M\0ö", "latin1")}`, "CN=Mö"],
@@ -81,10 +83,10 @@ test("[system] auth: Java gives each subject the same name", async () => {
   const all = await Promise.all([...subjects, ...lossy].map(([subject]) => issue(subject)));
   for (const [i, { raw }] of all.entries()) writeFileSync(join(cwd, `${i}`), raw);
   writeFileSync(join(cwd, "Names.java"), javaSource);
-  const command = [needJava(17), ...shortRunJavaFlags, "Names.java", ...Object.keys(all)];
+  const command = [needJava(25), ...shortRunJavaFlags, "Names.java", ...Object.keys(all)];
   const lines = Bun.spawnSync(command, { cwd }).stdout.toString().trim().split("\n");
   removeScratchDir(cwd);
-  expect(all.map(({ raw }) => subjectNamesOf(raw).javaName)).toEqual(
+  expect(all.map(({ raw }) => subjectNamesOf(raw).name)).toEqual(
     lines.map((line) => Buffer.from(line, "hex").toString()),
   );
 }, 120_000);

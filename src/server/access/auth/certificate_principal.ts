@@ -88,8 +88,8 @@ function principalsOf({ raw, subject }: Certificate, source: PrincipalSource): s
   // OpenSSL writes one escaped attribute per line, in the reverse of RFC 2253's order.
   const attributes = subject.split("\n");
   if (source === "subject") {
-    const { name, javaName } = subjectNamesOf(raw);
-    const names = new Set([name, javaName, attributes.toReversed().join()]);
+    const { name, java17Name } = subjectNamesOf(raw);
+    const names = new Set([name, java17Name, attributes.toReversed().join()]);
     return Array.from(names, (each) => `User:${each}`);
   }
   const [name, second] = attributes.filter((each) => each.startsWith("CN="));

@@ -1,10 +1,11 @@
-// Formats a certificate's subject as Kafka does, with Java 17's `X500Principal.getName()`. That is
+// Formats a certificate's subject as Kafka does, with Java 25's `X500Principal.getName()`. That is
 // RFC 2253, whose nine keywords are the only ones. Any other attribute appears as its OID and its
 // encoded value, so the text that OpenSSL makes of a subject is not enough.
 //
 // The certificate has passed the TLS handshake, so its DER is well formed. This runs inside the
 // handshake's callback, which cannot wait for an ASN.1 library to load.
 
+import { isUtf8 } from "node:buffer";
 import { elementAt } from "../../../base/arrays.ts";
 
 const keywords: ReadonlyMap<string, string> = new Map([
@@ -19,9 +20,9 @@ const keywords: ReadonlyMap<string, string> = new Map([
   ["0.9.2342.19200300.100.1.25", "DC"],
 ]);
 
-const Tag = { version: 0xa0, bmpString: 0x1e } as const;
+const Tag = { version: 0xa0, teletexString: 0x14, bmpString: 0x1e } as const;
 /** UTF8String, PrintableString, TeletexString, IA5String, GeneralString and BMPString. */
-const stringTags: readonly number[] = [0x0c, 0x13, 0x14, 0x16, 0x1b, Tag.bmpString];
+const stringTags: readonly number[] = [0x0c, 0x13, Tag.teletexString, 0x16, 0x1b, Tag.bmpString];
 
 /** Source: X.690, section 8.1. */
 interface Element {
@@ -69,17 +70,15 @@ function escapeValue(text: string): string {
     .replace(/^[ \r]+|[ \r]+$/g, (spaces) => spaces.replace(/[ \r]/g, "\\$&"));
 }
 
-/** Java reads every type of string as UTF-8, and so gives "Müller" and "Möller" one name in some. */
-function javaText({ content }: Element): string {
+/** Java 17 reads every type of string as UTF-8, and so gives "Müller" and "Möller" one name in some. */
+function java17Text({ content }: Element): string {
   return content.toString();
 }
 
-function losslessText(value: Element): string {
-  const { tag, content } = value;
-  const text = javaText(value);
-  if (content.equals(Buffer.from(text))) return text;
-  if (tag !== Tag.bmpString) return content.toString("latin1");
-  return Buffer.from(content).swap16().toString("utf16le");
+/** Unlike Java, it also keeps the bytes of a malformed string apart. */
+function losslessText({ tag, content }: Element): string {
+  if (tag === Tag.bmpString) return Buffer.from(content).swap16().toString("utf16le");
+  return content.toString(tag !== Tag.teletexString && isUtf8(content) ? "utf8" : "latin1");
 }
 
 function formatAttribute(attribute: Element, textOf: (value: Element) => string): string {
@@ -92,15 +91,15 @@ function formatAttribute(attribute: Element, textOf: (value: Element) => string)
 }
 
 /**
- * Returns the subject of a DER certificate, or "" if it has none. `name` equals `javaName`, unless Java
- * loses characters of the subject. Source: RFC 5280, section 4.1.
+ * Returns the subject of a DER certificate, or "" if it has none. The ACLs of a Kafka that runs on Java
+ * 17 have `java17Name`. Source: RFC 5280, section 4.1.
  */
-export function subjectNamesOf(certificate: Buffer): { name: string; javaName: string } {
+export function subjectNamesOf(certificate: Buffer): { name: string; java17Name: string } {
   const signed = elementAt(childrenOf(elementAt(elementsOf(certificate), 0)), 0);
   const fields = childrenOf(signed).filter(({ tag }) => tag !== Tag.version);
   // The serial number, the algorithm, the issuer and the validity come first.
   const sets = childrenOf(elementAt(fields, 4)).map(childrenOf).reverse();
   const format = (textOf: (value: Element) => string): string =>
     sets.map((set) => set.map((each) => formatAttribute(each, textOf)).join("+")).join();
-  return { name: format(losslessText), javaName: format(javaText) };
+  return { name: format(losslessText), java17Name: format(java17Text) };
 }
