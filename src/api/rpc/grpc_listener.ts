@@ -17,6 +17,7 @@ import {
 import { Code, ConnectError } from "@connectrpc/connect";
 import type { UniversalHandler, UniversalServerRequest } from "@connectrpc/connect/protocol";
 import {
+  rejectInvalidNodeRequest,
   universalRequestFromNodeRequest,
   universalResponseToNodeResponse,
 } from "@connectrpc/connect-node";
@@ -365,6 +366,7 @@ function limitDataFrames(stream: ServerHttp2Stream, onExceeded: () => void): voi
 
 /** Null if the authority, the path or a header is invalid. */
 function callOf(request: Http2ServerRequest, response: Http2ServerResponse) {
+  if (rejectInvalidNodeRequest(request) !== undefined) return null;
   try {
     return universalRequestFromNodeRequest(request, response, undefined, undefined);
   } catch {
