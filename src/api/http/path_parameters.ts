@@ -1,3 +1,5 @@
+// The names in the path of a request.
+
 import { Problem } from "../gateway/problems.ts";
 
 const encodedSlash = /%2f/i;
