@@ -15,7 +15,14 @@ import { runPage, unpackRelease } from "./page_run.ts";
 /** An edit of an old example, and the words of the changelog that tell users to make it. */
 type UpgradeStep = readonly [page: string, before: string, after: string, changelog: string];
 
-const upgradeSteps: readonly UpgradeStep[] = [];
+const upgradeSteps: readonly UpgradeStep[] = [
+  [
+    "docs/operations/disaster_recovery.md",
+    "cp etc/cluster-3/1.toml node.toml",
+    'sed "s|\\.\\./\\.\\.|$PWD|" etc/cluster-3/1.toml > node.toml',
+    "make `data_dir` and the paths of certificates and secrets absolute",
+  ],
+];
 
 const pageMsMax = 600_000;
 const folder = scratchDir("previous-docs");

@@ -39,8 +39,8 @@ function findReferenceDefect(texts: Texts): string | null {
 }
 
 function checkRecords(writer: Texts, records: readonly string[], differences: Differences): void {
-  // Java's generator fills a decimal with random bytes, which exceed its precision.
-  const schema = sourceOf(writer.map((text) => text.replaceAll('"decimal"', '"opaque"')));
+  // Java's generator fills a decimal with random bytes, which exceed its precision or are malformed.
+  const schema = sourceOf(writer.map((text) => text.replaceAll(/"(big-)?decimal"/g, '"opaque"')));
   for (const base64 of records) {
     const [json] = tasks.decode(schema, [Uint8Array.fromBase64(base64)], 1e7);
     const bytes = json?.kind === "ok" ? tasks.encode(schema, [json.value], null) : undefined;
