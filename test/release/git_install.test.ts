@@ -190,7 +190,8 @@ describe("git install: with a short build", () => {
 });
 
 test("[long] git install: the guide's commands run a node with only Node and Git", async () => {
-  using machine = bareMachine(join(folder, "programs"), "git");
+  // Git's own scripts call the other three.
+  using machine = bareMachine(join(folder, "programs"), "git", "sed", "basename", "uname");
   const [repository, cwd] = [join(folder, "repository"), createFolder("shop")];
   copySources(repository);
   commitAll(repository);

@@ -194,7 +194,8 @@ test("packages: Spring Boot 3.3, and tests written for @EmbeddedKafka and Testco
   for (const name of javaTests) await Bun.write(join(cwd, name), files.get(name) ?? "");
   await addJHipster(cwd, "6.3.1", "embedded");
   await addJHipster(cwd, "7.0.1", "testcontainers");
-  await output([needTool("mvn", "maven"), "-B", "-q", "test", "-Dtest=*Test,*IT"], { cwd, env });
+  const properties = ["-Dtest=*Test,*IT", "-Dkafka.version=3.9.1"];
+  await output([needTool("mvn", "maven"), "-B", "-q", "test", ...properties], { cwd, env });
   expect(countJavaTests(cwd)).toBe(10);
 }, 900_000);
 
