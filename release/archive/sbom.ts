@@ -111,11 +111,13 @@ function bundled(metafile: unknown): readonly Component[] {
     (path) => /^.*node_modules\/(?:@[^/]+\/)?[^/]+/.exec(path)?.[0] ?? "",
   );
   files.delete("");
-  return [...files].sort().map(([folder, bundledFiles]) => {
+  const packages = [...files].sort().map(([folder, bundledFiles]) => {
     const locked = lock.get(folder.replaceAll("node_modules/", ""));
     if (locked === undefined) throw new SetupError(`${folder} is not in bun.lock`);
     return packageOf(folder, locked, bundledFiles);
   });
+  // One version of a package can be installed in several folders.
+  return [...new Map(packages.map((each) => [each.purl, each])).values()];
 }
 
 /** Bun links many libraries. The bun-types package includes the page that lists their licenses. */
