@@ -193,6 +193,12 @@ export const intendedDifferences: readonly IntendedDifference[] = [
       (d.command.startsWith("Describe(4)") && Object(d.kafka).readOnly === true),
   },
   {
+    title: "The most attempts of a share group",
+    behavior: "`group.share.max.delivery.count.limit` defaults to 25. In Kafka it defaults to 10.",
+    reason: "A queue needs that many attempts to retry a job for days.",
+    matches: (d) => d.path.includes("/configs/group.share.max.delivery.count.limit/"),
+  },
+  {
     title: "Validation of dynamic broker configs",
     isInManual: true,
     behavior:
