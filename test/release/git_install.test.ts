@@ -224,10 +224,11 @@ test("[long] git install: the guide's commands run a node with only Node and Git
 
   const before = await listTree(join(cwd, "node_modules"));
   const command = [join(cwd, "node_modules/.bin/pyralog")];
+  const write = "pyralog topic create tea; pyralog produce tea green";
   const node = new Child({ command, cwd, env, logPath: join(folder, "node.log") });
   try {
     await waitUntil("it is ready", node, 60_000, () => /ready in/.test(node.log()) || undefined);
-    expect(await runCommand(["pyralog", "produce", "tea"], cwd, env, "green\n")).toMatchObject({
+    expect(await runCommand(["sh", "-ec", write], cwd, env)).toMatchObject({
       code: 0,
     });
     const get = async (path: string) => await fetch(`http://127.0.0.1:${http}${path}`);
