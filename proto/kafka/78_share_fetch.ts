@@ -48,6 +48,8 @@ export const ShareFetch = api("ShareFetch", {
     includeAbandoned: bool.tag(extensionTag),
     /** A Pyralog extension: after a change of leader, the member acknowledges its records at the new one. */
     keepsLocks: bool.tag(extensionTag + 1),
+    /** A Pyralog extension: the member renews a record that is `isProvisional` before it starts on it. */
+    confirmsStarts: bool.tag(extensionTag + 2),
   },
   response: {
     throttleTimeMs: int32,
@@ -72,6 +74,8 @@ export const ShareFetch = api("ShareFetch", {
           deliveryCount: int16,
           /** A Pyralog extension: the previous holder lost its connection or let the lock expire. */
           wasAbandoned: bool.tag(extensionTag),
+          /** A Pyralog extension: if the member abandons it before a renewal, this delivery does not count. */
+          isProvisional: bool.tag(extensionTag + 1),
         }),
       }),
     }),

@@ -81,8 +81,6 @@ const pollMsLong = 30_000;
 /** Outcomes that no fetch carries are sent at most this often, so that they share requests. An ordered queue's cannot wait. */
 const outcomeIntervalMs = 20;
 const tickMs = 100;
-/** An abandoned job with this many deliveries may be the one that crashes the process. */
-const suspectDeliveries = 3;
 const isolationMsMax = 5000;
 /** How long a stop waits for the cluster after the last handler. */
 const closeTimeoutMs = 20_000;
@@ -105,7 +103,7 @@ export class QueueWorker {
   #runningCount = 0;
   /** The moving average of a handler's duration. Infinite while it is unknown. */
   #handlerMs = Infinity;
-  /** A suspect job that is running. The worker takes no other job until it ends, or until `until`. */
+  /** A suspect job whose turn has come. The worker takes no other job until it is done, or until `until`. */
   #isolated: { readonly job: Job; readonly until: number } | null = null;
   #timer: NodeJS.Timeout | undefined;
   /** When the next `#pump` was scheduled. Infinite if none is. */
@@ -245,6 +243,11 @@ export class QueueWorker {
     return this.#runningCount === 0 && this.#waiting.length === 0;
   }
 
+  /** Valid after `#putBack`, which leaves a suspect as the only waiting job. */
+  get #hasSuspect(): boolean {
+    return this.#isolated !== null || this.#waiting[0]?.isSuspect === true;
+  }
+
   /** Takes the displaced jobs to the leaders of their partitions. */
   #relocate(now: number): void {
     for (const id of this.#displaced.nextLeaders(now, this.#isStopped)) {
@@ -272,15 +275,17 @@ export class QueueWorker {
     const isOutdated =
       this.#isStopped || mayHaveFailed || idlePoll !== window.partitions || session.heldCount > 0;
     const isTooLong = isOutdated || (!this.#isIdle && now - requestedAt >= pollMsBusy);
-    if (!(idlePoll !== null && isTooLong) && !(session.isOrdered && session.hasOutcomes)) return;
+    const isAwaited = (session.isOrdered && session.hasOutcomes) || this.#hasSuspect;
+    if (!(idlePoll !== null && isTooLong) && !isAwaited) return;
     [leader.isPolling, leader.idlePoll] = [false, null];
     session.interrupt();
   }
 
   /** Gives back the waiting jobs that cannot start soon. Apache Kafka would count that as a delivery. */
   #putBack(now: number): void {
-    if (this.#isolated !== null && now >= this.#isolated.until) this.#isolated = null;
-    const suspect = this.#isolated?.job ?? this.#waiting.find(isSuspect);
+    if (this.#isolated !== null && (now >= this.#isolated.until || isDone(this.#isolated.job)))
+      this.#isolated = null;
+    const suspect = this.#isolated?.job ?? this.#waiting.find(({ isSuspect }) => isSuspect);
     const isFull = this.#runningCount >= this.#concurrency;
     this.#waiting = this.#waiting.filter((job) => {
       if (job.isLost || job.type !== null) return false;
@@ -294,7 +299,7 @@ export class QueueWorker {
   }
 
   #fetch(now: number): void {
-    if (this.#isStopped || this.#isolated !== null || this.#waiting.some(isSuspect)) return;
+    if (this.#isStopped || this.#hasSuspect) return;
     const leaders = [...this.#leaders.values()];
     const prefetch = Math.floor(
       Math.min(prefetchMax, (this.#concurrency * prefetchMs) / this.#handlerMs),
@@ -373,7 +378,8 @@ export class QueueWorker {
       const isAborted = this.#isStopped && this.#displaced.size === 0;
       if (isUnused && (isAborted || !leader.isBusy)) this.#remove(leader);
     } else if (session.hasOutcomes) {
-      if (isUnused || session.isOrdered || now - leader.requestedAt >= outcomeIntervalMs)
+      const isUrgent = session.isOrdered || this.#hasSuspect;
+      if (isUnused || isUrgent || now - leader.requestedAt >= outcomeIntervalMs)
         this.#request(leader, () => session.acknowledge());
     } else if (isUnused && session.heldCount === 0)
       this.#request(leader, () => session.close().finally(() => this.#endSession(leader, null)));
@@ -426,7 +432,7 @@ export class QueueWorker {
     let latest = now;
     while (this.#runningCount < this.#concurrency && !this.#isStopped) {
       const [job] = this.#waiting;
-      if (job === undefined || (isSuspect(job) && !this.#isolate(job, now))) return;
+      if (job === undefined || (job.isSuspect && !this.#isolate(job, now))) return;
       this.#waiting.shift();
       if (job.isLost || job.type !== null || job.record === undefined) continue;
       const startedAt = latest;
@@ -446,15 +452,20 @@ export class QueueWorker {
    * A crash costs every job that the worker holds a delivery, and would make dead letters of the jobs that
    * keep arriving with the one at fault. So a suspect starts only once all waiting jobs are back with
    * their leaders. Running jobs continue: they become suspects before they run out of deliveries.
+   * Returns whether the job may start.
    */
   #isolate(job: Job, now: number): boolean {
+    if (this.#isolated?.job === job) return !job.isProvisional;
     const isQuiet = [...this.#leaders.values()].every(
       ({ isBusy, session }) => !isBusy && !session?.hasOutcomes,
     );
     if (this.#isolated !== null || this.#waiting.length > 1) return false;
     if (!isQuiet && now - job.receivedAt < waitMsMax) return false;
     this.#isolated = { job, until: now + isolationMsMax };
-    return true;
+    if (!job.isProvisional) return true;
+    job.session?.requestRenewal();
+    this.#schedule();
+    return false;
   }
 
   #onFailure(job: Job, attempt: Attempt, reason: unknown, startedAt: number): void {
@@ -471,7 +482,6 @@ export class QueueWorker {
     const ms = now - startedAt;
     this.#handlerMs = this.#handlerMs === Infinity ? ms : 0.9 * this.#handlerMs + 0.1 * ms;
     this.#runningCount -= 1;
-    if (this.#isolated?.job === job) this.#isolated = null;
     if (error === null) finish(job, AcknowledgeType.accept);
     else {
       const type = canRetry(error) ? AcknowledgeType.release : AcknowledgeType.reject;
@@ -483,8 +493,9 @@ export class QueueWorker {
   }
 }
 
-function isSuspect({ wasAbandoned, deliveryCount }: Job): boolean {
-  return wasAbandoned && deliveryCount >= suspectDeliveries;
+/** Until the leader has a job's outcome, a crash still costs the job its attempt. */
+function isDone({ isLost, type, source, offset }: Job): boolean {
+  return isLost || (type !== null && !source.held.has(offset));
 }
 
 /** A change of leader is routine, and Kafka's name for it means nothing to most applications. */

@@ -15,6 +15,7 @@ import {
   AcquireMode,
   putBackType,
   ShareSessionEpoch,
+  suspectDeliveries,
 } from "../contracts/log/share.ts";
 import { apis } from "../wire/apis.ts";
 import { batchAttributes, batchesOf, batchLeaderEpoch } from "../wire/batch.ts";
@@ -41,8 +42,10 @@ export interface Job {
   source: SessionPartition;
   readonly offset: number;
   readonly deliveryCount: number;
-  /** Its previous delivery ended without an outcome. Only Pyralog reports that. */
-  readonly wasAbandoned: boolean;
+  /** It may be what has crashed its previous workers. Only Pyralog reports that. */
+  readonly isSuspect: boolean;
+  /** It must not start before a renewal, because the leader would not count a crash against it. */
+  isProvisional: boolean;
   /** The next job of its key waits for its outcome. */
   readonly isOrdered: boolean;
   /** Undefined if the offset has no record. */
@@ -131,7 +134,7 @@ export class ShareSession {
   #finished: Job[] = [];
   /** No lock needs a renewal before this time. */
   #renewAt = Infinity;
-  /** It has adopted running jobs, and does not know whether the leader has their locks. */
+  /** A provisional job is about to start, or the leader may lack the locks of adopted jobs. */
   #mustRenew = false;
   #epoch: number = ShareSessionEpoch.open;
 
@@ -176,6 +179,10 @@ export class ShareSession {
       if (job.type === null) this.#mustRenew = true;
       else this.#finished.push(job);
     }
+  }
+
+  requestRenewal(): void {
+    this.#mustRenew = true;
   }
 
   /** Gives up the locks that have expired, and returns whether any other needs a renewal. */
@@ -254,11 +261,12 @@ export class ShareSession {
   }
 
   #fetchRequest(maxRecords: number, maxWaitMs: number) {
+    const { isPyralog } = this;
     return {
       ...this.#next(),
       ...{ maxWaitMs, minBytes: 1, maxBytes: fetchBytes, maxRecords, batchSize: maxRecords },
       ...{ shareAcquireMode: AcquireMode.recordLimit, isRenewAck: false },
-      ...{ includeAbandoned: this.isPyralog, keepsLocks: this.isPyralog },
+      ...{ includeAbandoned: isPyralog, keepsLocks: isPyralog, confirmsStarts: isPyralog },
       ...{ topics: [], forgottenTopicsData: [] },
     };
   }
@@ -278,7 +286,7 @@ export class ShareSession {
     for (const [source, jobs] of sent)
       if (this.#isStored(source, jobs, results.get(source)))
         for (const job of jobs) {
-          [job.lockedAt, job.isDoubtful] = [sentAt, false];
+          [job.lockedAt, job.isDoubtful, job.isProvisional] = [sentAt, false, false];
           [job.displacedAt, job.searchCount] = [Infinity, 0];
         }
       else this.#mustRenew ||= jobs.some((job) => job.session === this && !job.isLost);
@@ -387,8 +395,9 @@ export class ShareSession {
     const { records, leaderEpoch } = recordsIn(source, result);
     const receivedAt = performance.now();
     this.#noteLock(lockedAt);
-    for (const { firstOffset, lastOffset, deliveryCount, wasAbandoned } of result.acquiredRecords)
-      for (let offset = firstOffset; offset <= lastOffset; offset += 1) {
+    for (const range of result.acquiredRecords)
+      for (let offset = range.firstOffset; offset <= range.lastOffset; offset += 1) {
+        const { deliveryCount, wasAbandoned, isProvisional } = range;
         const known = source.held.get(offset);
         if (known !== undefined && isBack(known, deliveryCount)) {
           known.isLost = true;
@@ -396,6 +405,7 @@ export class ShareSession {
         } else if (known !== undefined) {
           // The leader had dropped the lock. The job need not run again.
           known.lockedAt = lockedAt;
+          this.#mustRenew ||= isProvisional;
           continue;
         }
         const record = records.get(offset);
@@ -404,7 +414,8 @@ export class ShareSession {
           source,
           offset,
           deliveryCount,
-          wasAbandoned,
+          isSuspect: isProvisional || (wasAbandoned && deliveryCount >= suspectDeliveries),
+          isProvisional,
           isOrdered: this.isOrdered,
           record,
           leaderEpoch,

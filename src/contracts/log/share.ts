@@ -8,6 +8,9 @@ export const AcknowledgeType = { gap: 0, accept: 1, release: 2, reject: 3, renew
 /** A Pyralog extension: releases a record that no worker has seen, without counting the delivery. */
 export const putBackType = -1;
 
+/** From this delivery on, a record that its last holder abandoned may be what crashes the workers. */
+export const suspectDeliveries = 3;
+
 export const AcquireMode = { batchOptimized: 0, recordLimit: 1 } as const;
 
 export const ShareSessionEpoch = {

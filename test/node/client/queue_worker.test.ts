@@ -315,6 +315,28 @@ test(
 );
 
 test(
+  "queue: a job that blocks its worker uses up its attempts, and the jobs that wait behind it do not",
+  async () => {
+    const queue = await fill("blocking", 4, { attempts: 2 }, 1000);
+    const runs: string[] = [];
+    const worker = start((signal) =>
+      queue.work(
+        ({ value, attempt }) => {
+          runs.push(`${value}#${attempt}`);
+          if (value === 0) Bun.sleepSync(1700);
+        },
+        { signal, concurrency: 4, onError() {} },
+      ),
+    );
+    await until("every job has run", () => runs.length >= 5);
+    expect((await lettersOf("blocking", 1)).map(({ value }) => value)).toEqual(["0"]);
+    await worker.stop();
+    expect(runs).toEqual(["0#1", "0#2", "1#2", "2#2", "3#2"]);
+  },
+  timeoutMs,
+);
+
+test(
   "queue: declare can be repeated and raced, updates the settings, and starts at the oldest job",
   async () => {
     const { client } = node;

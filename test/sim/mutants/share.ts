@@ -7,6 +7,7 @@ const loadedPartition = "src/core/broker/share/loaded_partition.ts";
 const storedState = "src/core/coordinator/share/partitions.ts";
 const stateTests = "test/sim/broker/share_state.system.test.ts";
 const retryTests = "test/sim/broker/share_retries.test.ts";
+const crashTests = "test/sim/broker/share_crashes.test.ts";
 const backoffs = "src/core/partition/share/backoffs.ts";
 const backoffPage = "src/core/partition/share/backoff_page.ts";
 const moving = { nodes: 3, faults: "", workloads: "share,admin", partitions: 1 };
@@ -144,6 +145,22 @@ export const shareBugs: readonly PlantedBug[] = [
 ];
 
 export const scriptedShareBugs: readonly ScriptedBug[] = [
+  {
+    name: "share-counts-provisional-delivery",
+    description: "crashes use up the attempts of a record that has never started",
+    edits: [[stateMachine, "report === null && isProvisional", "false"]],
+    test: [crashTests, "has started"],
+    violation: /1 2 3\? 4\? 5\?/,
+  },
+  {
+    name: "ordered-renewal-stays-provisional",
+    description: "a job that crashes its workers never becomes a dead letter",
+    edits: [
+      [orderedState, "key.isInherited = key.isProvisional = false", "key.isInherited = false"],
+    ],
+    test: [crashTests, "has started"],
+    violation: /"3\? 3\? 3\?"/,
+  },
   {
     name: "ordered-delivers-before-save",
     description: "a job of an ordered group is sent before its lock is stored",

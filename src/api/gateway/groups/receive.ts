@@ -250,6 +250,7 @@ export class Receive {
       isRenewAck: false,
       includeAbandoned: false,
       keepsLocks: true,
+      confirmsStarts: false,
       topics: [
         {
           topicId: topic.id,

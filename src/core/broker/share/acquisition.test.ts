@@ -70,7 +70,13 @@ test("acquisition: a run of aborted batches is finished in one change", () => {
     0,
   );
   expect(ranges).toEqual([
-    { firstOffset: 50, lastOffset: 50, deliveryCount: 1, wasAbandoned: false },
+    {
+      firstOffset: 50,
+      lastOffset: 50,
+      deliveryCount: 1,
+      wasAbandoned: false,
+      isProvisional: false,
+    },
   ]);
   expect(skips.mock.calls).toEqual([
     [0, 50],

@@ -16,13 +16,12 @@ import type { ClusterImage, Topic } from "../../metadata/metadata.ts";
 import {
   type AcquiredRange,
   type CachedRecord,
-  Delivery,
   type LockedRecord,
   type OrderedPartition,
 } from "../../partition/partition.ts";
 import type { Acquisition } from "./acquisition.ts";
 import type { LoadedPartition } from "./loaded_partition.ts";
-import type { FetchedPartition, PendingFetch } from "./pending_fetch.ts";
+import { deliveryOf, type FetchedPartition, type PendingFetch } from "./pending_fetch.ts";
 import { locate, type ShareHost } from "./share_host.ts";
 
 interface Locked {
@@ -57,7 +56,7 @@ export class OrderedDelivery {
   constructor(host: ShareHost, job: PendingFetch, parts: readonly FetchedPartition[]) {
     this.#host = host;
     this.#job = job;
-    const delivery = new Delivery(job.session.member, job.call.request.maxRecords, true);
+    const delivery = deliveryOf(host, job, true);
     for (const part of parts) {
       const { loaded } = part.source;
       const state = loaded?.state;
@@ -120,12 +119,19 @@ export class OrderedDelivery {
 function acquisitionOf(locked: readonly LockedRecord[]): Acquisition {
   const ranges: AcquiredRange[] = [];
   const groups: CachedRecord[][] = [];
-  for (const { record, deliveryCount, wasAbandoned } of locked) {
+  for (const { record, deliveryCount, wasAbandoned, isProvisional } of locked) {
     const { offset } = record;
     const last = ranges.at(-1);
     const isLikeLast = last?.deliveryCount === deliveryCount && last.wasAbandoned === wasAbandoned;
     if (isLikeLast && last.lastOffset === offset - 1) last.lastOffset = offset;
-    else ranges.push({ firstOffset: offset, lastOffset: offset, deliveryCount, wasAbandoned });
+    else
+      ranges.push({
+        firstOffset: offset,
+        lastOffset: offset,
+        deliveryCount,
+        wasAbandoned,
+        isProvisional,
+      });
     const group = groups.at(-1);
     if (group?.[0]?.baseOffset === record.baseOffset) group.push(record);
     else groups.push([record]);

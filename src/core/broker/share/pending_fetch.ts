@@ -5,6 +5,7 @@ import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { fetchWaitMsMax } from "../../../limits/limits.ts";
+import { Delivery } from "../../partition/partition.ts";
 import type { Acquisition } from "./acquisition.ts";
 import type { LoadedPartition } from "./loaded_partition.ts";
 import type { ShareHost } from "./share_host.ts";
@@ -142,4 +143,14 @@ export class PendingFetch {
     this.enter("completed");
     done?.(this.parts, this.#hasWaited);
   }
+}
+
+export function deliveryOf(
+  { image }: ShareHost,
+  { call, session }: PendingFetch,
+  isExact: boolean,
+) {
+  const { maxRecords, confirmsStarts } = call.request;
+  const canConfirm = confirmsStarts && image.configs.shareRules(session.group).canRenew;
+  return new Delivery(session.member, maxRecords, isExact, canConfirm);
 }

@@ -25,7 +25,6 @@ import type { Call, ReadOutcome } from "../../../contracts/host/node_contract.ts
 import { AcquireMode } from "../../../contracts/log/share.ts";
 import type { ShareFetchRequest } from "../../../../proto/kafka/78_share_fetch.ts";
 import { batchBaseOffset } from "../../../wire/batch.ts";
-import { Delivery } from "../../partition/partition.ts";
 import { oversizedErrorCode } from "../oversized_batches.ts";
 import { acquireRead, type PlannedRead } from "./acquisition.ts";
 import type { DeadLetters } from "./dead_letters.ts";
@@ -33,7 +32,12 @@ import { KeyScans } from "./key_scan.ts";
 import type { LoadedPartition } from "./loaded_partition.ts";
 import { type LoadedPartitions, removeFrom } from "./loaded_partitions.ts";
 import { checkOrder, OrderedDelivery } from "./ordered_delivery.ts";
-import { type FetchDone, type FetchedPartition, PendingFetch } from "./pending_fetch.ts";
+import {
+  deliveryOf,
+  type FetchDone,
+  type FetchedPartition,
+  PendingFetch,
+} from "./pending_fetch.ts";
 import { locate, type ShareHost } from "./share_host.ts";
 import type { SessionPartition, ShareSession } from "./share_sessions.ts";
 
@@ -488,7 +492,7 @@ export class ShareFetches {
 
   #onRead(job: PendingFetch, reads: readonly Read[], outcomes: readonly ReadOutcome[]): void {
     const { now, partitions } = this.#host;
-    const { minBytes, maxRecords, shareAcquireMode } = job.call.request;
+    const { minBytes, shareAcquireMode } = job.call.request;
     const total = outcomes.reduce((sum, { records }) => sum + records.byteLength, 0);
     const isAll = reads.every(({ end }, i) => elementAt(outcomes, i).nextOffset >= end);
     if (isAll && total < Math.min(minBytes, job.bytesMax) && now < job.deadline) {
@@ -499,7 +503,7 @@ export class ShareFetches {
     const isExact =
       shareAcquireMode === AcquireMode.recordLimit ||
       reads.some(({ loaded }) => loaded.rules.isExact);
-    const delivery = new Delivery(job.session.member, maxRecords, isExact);
+    const delivery = deliveryOf(this.#host, job, isExact);
     let room = job.bytesMax;
     for (const [i, planned] of reads.entries()) {
       const { part, loaded, read } = planned;

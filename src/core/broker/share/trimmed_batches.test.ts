@@ -21,7 +21,7 @@ function batchAt(baseOffset: number, count: number, valueBytes = 100): Uint8Arra
 }
 
 function trim(records: Uint8Array, ...ranges: (readonly [number, number])[]): Uint8Array {
-  const rest = { deliveryCount: 1, wasAbandoned: false };
+  const rest = { deliveryCount: 1, wasAbandoned: false, isProvisional: false };
   return withoutUnacquired(
     records,
     ranges.map(([firstOffset, lastOffset]) => ({ firstOffset, lastOffset, ...rest })),

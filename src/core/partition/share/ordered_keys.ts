@@ -43,6 +43,8 @@ export class KeyCursor {
   wasAbandoned = false;
   /** The lock comes from a stored state, and its holder has not renewed it since. */
   isInherited = false;
+  /** The holder renews the head before it starts on it, and has not done so yet. Not stored. */
+  isProvisional = false;
   /** What the holder reported, while the head waits for its dead letter. Not stored. */
   failure = "";
 

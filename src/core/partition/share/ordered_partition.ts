@@ -67,6 +67,7 @@ export interface LockedRecord {
   readonly record: CachedRecord;
   readonly deliveryCount: number;
   readonly wasAbandoned: boolean;
+  readonly isProvisional: boolean;
   /** When the lock ends. */
   readonly until: number;
 }
@@ -356,8 +357,10 @@ export class OrderedPartition implements ShareState {
       key.wasAcquired = true;
       key.holder = delivery.holder;
       key.until = now + rules.lockMs;
+      key.isProvisional = wasAbandoned && delivery.isProvisional(key.deliveries, rules);
       this.#enter(key);
-      locked.push({ record, deliveryCount: key.deliveries, wasAbandoned, until: key.until });
+      const { deliveries: deliveryCount, isProvisional, until } = key;
+      locked.push({ record, deliveryCount, wasAbandoned, isProvisional, until });
       delivery.room = isAlone ? 0 : delivery.room - 1;
       delivery.count += 1;
     }
@@ -469,7 +472,7 @@ export class OrderedPartition implements ShareState {
   /** A renewal is stored, because only a committed save proves that no other leader has loaded the lock. */
   #renew(key: KeyCursor, { lockMs }: DeliveryRules, now: number): void {
     key.until = now + lockMs;
-    key.isInherited = false;
+    key.isInherited = key.isProvisional = false;
     this.isDirty = true;
     this.#enter(key);
   }
@@ -487,6 +490,7 @@ export class OrderedPartition implements ShareState {
     failure: string | null,
     chosenMs?: number,
   ): void {
+    if (failure === null && key.isProvisional) return this.#putBack(key);
     if (key.deliveries >= rules.deliveryLimit)
       return this.#giveUp(key, RecordState.exhausted, rules, failure ?? "");
     key.wasAbandoned = failure === null;

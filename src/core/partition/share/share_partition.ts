@@ -4,7 +4,7 @@
 //   available -> acquired              a fetch; raises the delivery count
 //   acquired  -> finished              accept or gap
 //   acquired  -> available             release, lock expiry or a closed session, below the limit
-//   acquired  -> available             put back; takes the delivery back too
+//   acquired  -> available             put back, or abandoned while provisional; takes the delivery back too
 //   acquired  -> rejected | exhausted  reject, or one of the above at the limit
 //   rejected | exhausted -> finished   the dead letter is committed; at once without a dead-letter topic
 //   available -> finished              there is nothing to deliver: a marker, aborted, compacted, trimmed
@@ -28,6 +28,7 @@ import {
   putBackType,
   RecordState,
   type StoredLock,
+  suspectDeliveries,
 } from "../../../contracts/log/share.ts";
 import { noKey } from "./backoff_page.ts";
 import { backoffMsOf, Backoffs } from "./backoffs.ts";
@@ -56,6 +57,8 @@ interface Status {
   readonly until: number;
   /** The last delivery ended without an outcome, so the record may have crashed its holder. Not stored. */
   readonly wasAbandoned: boolean;
+  /** The holder renews the records before it starts on them, and has not done so yet. Not stored. */
+  readonly isProvisional: boolean;
   /** What the holder reported, while the records wait for their dead letters. Not stored. */
   readonly failure: string;
 }
@@ -89,6 +92,7 @@ export interface AcquiredRange {
   lastOffset: number;
   readonly deliveryCount: number;
   readonly wasAbandoned: boolean;
+  readonly isProvisional: boolean;
 }
 
 /** The records that one response acquires, over all of its partitions. */
@@ -101,11 +105,24 @@ export class Delivery {
   count = 0;
   /** It consists of records that have failed repeatedly. */
   isThrottled = false;
+  readonly #confirmsStarts: boolean;
 
-  constructor(holder: string, recordsMax: number, isExact: boolean) {
+  constructor(holder: string, recordsMax: number, isExact: boolean, confirmsStarts = false) {
     this.holder = holder;
     this.room = recordsMax;
     this.isExact = isExact;
+    this.#confirmsStarts = confirmsStarts;
+  }
+
+  /**
+   * Whether delivery number `count` of an abandoned record counts only once the holder has renewed it.
+   * Otherwise, crashes would use up the attempts of a record that never ran (ADR 176):
+   *
+   * 1. A worker fetches from two leaders, and the first returns a record that kills the process.
+   * 2. The second leader has acquired another record meanwhile, and sees only a closed connection.
+   */
+  isProvisional(count: number, { deliveryLimit }: DeliveryRules): boolean {
+    return this.#confirmsStarts && count >= Math.min(suspectDeliveries, deliveryLimit);
   }
 }
 
@@ -264,15 +281,18 @@ export class SharePartition {
       if (length <= 0) return false;
       const count = range.status.count + 1;
       const { wasAbandoned } = range.status;
-      const status = { ...locked(delivery.holder, count, rules, now), wasAbandoned };
-      this.#set(first, first + length, status);
+      const flags = {
+        wasAbandoned,
+        isProvisional: wasAbandoned && delivery.isProvisional(count, rules),
+      };
+      this.#set(first, first + length, { ...locked(delivery.holder, count, rules, now), ...flags });
       delivery.room -= length;
       delivery.count += length;
       const last = acquired.at(-1);
       const isLikeLast = last?.deliveryCount === count && last.wasAbandoned === wasAbandoned;
       const lastOffset = first + length - 1;
       if (isLikeLast && last.lastOffset === first - 1) last.lastOffset = lastOffset;
-      else acquired.push({ firstOffset: first, lastOffset, deliveryCount: count, wasAbandoned });
+      else acquired.push({ firstOffset: first, lastOffset, deliveryCount: count, ...flags });
       if (length < available) return false;
     }
     return delivery.room > 0;
@@ -386,12 +406,8 @@ export class SharePartition {
       if (state === RecordState.finished) continue;
       const part = { ...range, from: Math.max(from, range.from), to: Math.min(to, range.to) };
       if (type === AcknowledgeType.renew)
-        this.#set(part.from, part.to, locked(holder, count, rules, now));
-      else if (type === putBackType)
-        this.#set(part.from, part.to, {
-          ...unowned(RecordState.available, count - 1),
-          wasAbandoned,
-        });
+        this.#set(part.from, part.to, { ...locked(holder, count, rules, now), wasAbandoned });
+      else if (type === putBackType) this.#putBack(part);
       else if (type === AcknowledgeType.release) this.#release(part, rules, now, report);
       else if (type === AcknowledgeType.reject)
         this.#giveUp(part, RecordState.rejected, rules, report.failure);
@@ -439,9 +455,14 @@ export class SharePartition {
     this.#finishDead(offset, offset + 1);
   }
 
+  #putBack({ from, to, status: { count, wasAbandoned } }: Range): void {
+    this.#set(from, to, { ...unowned(RecordState.available, count - 1), wasAbandoned });
+  }
+
   /** `report` is null if the holder has reported no outcome. */
   #release(range: Range, rules: DeliveryRules, now: number, report: Report | null): void {
-    const { count } = range.status;
+    const { count, isProvisional } = range.status;
+    if (report === null && isProvisional) return this.#putBack(range);
     if (count >= rules.deliveryLimit)
       return this.#giveUp(range, RecordState.exhausted, rules, report?.failure ?? "");
     const status = { ...unowned(RecordState.available, count), wasAbandoned: report === null };
@@ -520,7 +541,15 @@ export class SharePartition {
 }
 
 function unowned(state: number, count: number): Status {
-  return { state, count, holder: "", until: Infinity, wasAbandoned: false, failure: "" };
+  return {
+    state,
+    count,
+    holder: "",
+    until: Infinity,
+    wasAbandoned: false,
+    isProvisional: false,
+    failure: "",
+  };
 }
 
 function locked(holder: string, count: number, { lockMs }: DeliveryRules, now: number): Status {
@@ -546,6 +575,7 @@ function isSame(a: Status, b: Status): boolean {
     a.holder === b.holder &&
     a.until === b.until &&
     a.wasAbandoned === b.wasAbandoned &&
+    a.isProvisional === b.isProvisional &&
     a.failure === b.failure
   );
 }
