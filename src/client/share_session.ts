@@ -22,7 +22,7 @@ import { batchAttributes, batchesOf, batchLeaderEpoch } from "../wire/batch.ts";
 import type { Connection } from "./connection.ts";
 import { checkBatch, decodeBatch } from "./fetched_batch.ts";
 import { isTransient, KafkaError } from "./errors.ts";
-import type { Attempt } from "./attempt.ts";
+import { type Attempt, describeCause } from "./attempt.ts";
 import { keyOf, type PartitionId } from "./offsets.ts";
 import type { ConsumedRecord } from "./records.ts";
 import { check } from "./responses.ts";
@@ -246,8 +246,15 @@ export class ShareSession {
     const jobs: Job[] = [];
     let error: KafkaError | null = null;
     for (const [source, result] of results) {
-      if (result.errorCode === ErrorCode.NONE) this.#acquire(source, result, lockedAt, jobs);
-      else error = new KafkaError(result.errorCode, keyOf(source), result.errorMessage);
+      if (result.errorCode !== ErrorCode.NONE)
+        error = new KafkaError(result.errorCode, keyOf(source), result.errorMessage);
+      else
+        try {
+          this.#acquire(source, result, lockedAt, jobs);
+        } catch (cause) {
+          await this.#releaseUnreadable(source, result, cause);
+          throw cause;
+        }
       if (result.errorCode === ErrorCode.NOT_LEADER_OR_FOLLOWER) this.#displace(source, error);
     }
     return { jobs, error };
@@ -414,7 +421,7 @@ export class ShareSession {
           source,
           offset,
           deliveryCount,
-          isSuspect: isProvisional || (wasAbandoned && deliveryCount >= suspectDeliveries),
+          isSuspect: wasAbandoned && deliveryCount >= suspectDeliveries,
           isProvisional,
           isOrdered: this.isOrdered,
           record,
@@ -436,6 +443,20 @@ export class ShareSession {
         if (record === undefined) finish(job, AcknowledgeType.gap);
         else jobs.push(job);
       }
+  }
+
+  /** Ending the session would not count a provisional delivery, so the records would return forever. */
+  async #releaseUnreadable(
+    { topicId, partition }: SessionPartition,
+    { acquiredRecords }: FetchedPartition,
+    cause: unknown,
+  ): Promise<void> {
+    const acknowledgementBatches = acquiredRecords.map(({ firstOffset, lastOffset }) => ({
+      ...{ firstOffset, lastOffset, acknowledgeTypes: [AcknowledgeType.release] },
+      ...{ failure: describeCause(cause), delayMs: -1 },
+    }));
+    const partitions = [{ partitionIndex: partitionIndex(partition), acknowledgementBatches }];
+    await this.#acknowledge([{ topicId, partitions }], false);
   }
 
   #noteLock(lockedAt: number): void {

@@ -4,6 +4,7 @@ import { expect, spyOn, test } from "bun:test";
 import { once } from "node:events";
 import {
   Client,
+  CorruptBatchError,
   PermanentError,
   type Received,
   type RecordError,
@@ -14,6 +15,8 @@ import type { ShareFetchRequest, ShareFetchResponse } from "../../../proto/kafka
 import { Connection } from "../../../src/client/connection.ts";
 import { networkOptionsOf } from "../../../src/client/network.ts";
 import { ShareSession } from "../../../src/client/share_session.ts";
+import { DeadLetterHeader } from "../../../src/contracts/log/share.ts";
+import { apis } from "../../../src/wire/apis.ts";
 import { topicId } from "../../../src/base/ids.ts";
 import { rejectionOf } from "../../harness/rejection.ts";
 import { until } from "../../harness/until.ts";
@@ -317,7 +320,7 @@ test(
 test(
   "queue: a job that blocks its worker uses up its attempts, and the jobs that wait behind it do not",
   async () => {
-    const queue = await fill("blocking", 4, { attempts: 2 }, 1000);
+    const queue = await fill("blocking", 4, { attempts: 3 }, 1000);
     const runs: string[] = [];
     const worker = start((signal) =>
       queue.work(
@@ -328,10 +331,30 @@ test(
         { signal, concurrency: 4, onError() {} },
       ),
     );
-    await until("every job has run", () => runs.length >= 5);
+    await until("every job has run", () => runs.length >= 6);
     expect((await lettersOf("blocking", 1)).map(({ value }) => value)).toEqual(["0"]);
     await worker.stop();
-    expect(runs).toEqual(["0#1", "0#2", "1#2", "2#2", "3#2"]);
+    expect(runs).toEqual(["0#1", "0#2", "0#3", "1#3", "2#3", "3#3"]);
+  },
+  timeoutMs,
+);
+
+test(
+  "queue: a job that no worker can decode becomes a dead letter that names the error",
+  async () => {
+    const queue = await fill("undecodable", 1, { attempts: 4 });
+    const { request } = Connection.prototype;
+    using requests = spyOn(Connection.prototype, "request");
+    requests.mockImplementation(async function (this: Connection, ...args) {
+      const response: Partial<ShareFetchResponse> = await request.apply(this, args);
+      for (const { partitions } of args[0] === apis.ShareFetch ? (response.responses ?? []) : [])
+        for (const { records } of partitions) records?.fill(1, -1);
+      return response;
+    } as typeof request);
+    for (const _ of range(4))
+      expect(await rejectionOf(queue.work(() => {}))).toBeInstanceOf(CorruptBatchError);
+    const [letter] = await lettersOf("undecodable", 1);
+    expect(letter?.headers[DeadLetterHeader.message]).toContain("failed its CRC check");
   },
   timeoutMs,
 );

@@ -16,14 +16,14 @@ for (const order of ["none", "key"]) {
     expect(declare(cluster, { groupConfigs }).errorCode).toBe(ErrorCode.NONE);
     enqueue(cluster, buildBatch([record("job", undefined, null)]));
     let workerCount = 0;
-    /** Returns the delivery count, followed by "?" if the delivery was provisional. */
+    /** Returns the delivery count, with "?" if the delivery was provisional, or "-" if there was none. */
     const crash = ({ hasStarted = false, confirmsStarts = true } = {}) => {
       const worker = new Worker(cluster, `worker-${workerCount++}`);
       const { responses } = worker.fetch({ includeAbandoned: true, confirmsStarts });
       const range = responses[0]?.partitions[0]?.acquiredRecords[0];
       if (hasStarted) expect(worker.settle(0, 0, "renew")).toBe(ErrorCode.NONE);
       cluster.tick(31_000, 500);
-      return range && `${range.deliveryCount}${range.isProvisional ? "?" : ""}`;
+      return range ? `${range.deliveryCount}${range.isProvisional ? "?" : ""}` : "-";
     };
     const crashes = (count: number, options?: Parameters<typeof crash>[0]) =>
       Array.from({ length: count }, () => crash(options)).join(" ");
@@ -38,8 +38,9 @@ for (const order of ["none", "key"]) {
     expect(deadCount()).toBe(1);
   });
 
-  test(`crashes: the last of two attempts is provisional (order ${order})`, () => {
-    expect(start({ [QueueConfig.attempts]: "2" }).crashes(3)).toBe("1 2? 2?");
+  test(`crashes: a delivery that does not count is followed by a backoff (order ${order})`, () => {
+    const { crashes } = start({ [QueueConfig.backoffMs]: "10000" });
+    expect(crashes(8)).toBe("1 - 2 - 3? - 3? -");
   });
 
   test(`crashes: every delivery counts if the worker cannot confirm a start (order ${order})`, () => {

@@ -148,7 +148,7 @@ export const scriptedShareBugs: readonly ScriptedBug[] = [
   {
     name: "share-counts-provisional-delivery",
     description: "crashes use up the attempts of a record that has never started",
-    edits: [[stateMachine, "report === null && isProvisional", "false"]],
+    edits: [[stateMachine, "report === null && range.status.isProvisional", "false"]],
     test: [crashTests, "has started"],
     violation: /1 2 3\? 4\? 5\?/,
   },

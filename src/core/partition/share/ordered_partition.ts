@@ -357,7 +357,7 @@ export class OrderedPartition implements ShareState {
       key.wasAcquired = true;
       key.holder = delivery.holder;
       key.until = now + rules.lockMs;
-      key.isProvisional = wasAbandoned && delivery.isProvisional(key.deliveries, rules);
+      key.isProvisional = wasAbandoned && delivery.isProvisional(key.deliveries);
       this.#enter(key);
       const { deliveries: deliveryCount, isProvisional, until } = key;
       locked.push({ record, deliveryCount, wasAbandoned, isProvisional, until });
@@ -490,7 +490,7 @@ export class OrderedPartition implements ShareState {
     failure: string | null,
     chosenMs?: number,
   ): void {
-    if (failure === null && key.isProvisional) return this.#putBack(key);
+    if (failure === null && key.isProvisional) key.deliveries -= 1;
     if (key.deliveries >= rules.deliveryLimit)
       return this.#giveUp(key, RecordState.exhausted, rules, failure ?? "");
     key.wasAbandoned = failure === null;

@@ -4,10 +4,12 @@
 //   available -> acquired              a fetch; raises the delivery count
 //   acquired  -> finished              accept or gap
 //   acquired  -> available             release, lock expiry or a closed session, below the limit
-//   acquired  -> available             put back, or abandoned while provisional; takes the delivery back too
+//   acquired  -> available             put back; takes the delivery back too
 //   acquired  -> rejected | exhausted  reject, or one of the above at the limit
 //   rejected | exhausted -> finished   the dead letter is committed; at once without a dead-letter topic
 //   available -> finished              there is nothing to deliver: a marker, aborted, compacted, trimmed
+//
+// A provisional delivery does not count if its lock expires or its session closes (`Delivery`).
 //
 // A record in backoff is in `backoffs`, and the ranges treat it as finished. Once it is due, it returns to
 // the ranges as they have room. So their number does not grow with the records in backoff (ADR 235).
@@ -121,8 +123,8 @@ export class Delivery {
    * 1. A worker fetches from two leaders, and the first returns a record that kills the process.
    * 2. The second leader has acquired another record meanwhile, and sees only a closed connection.
    */
-  isProvisional(count: number, { deliveryLimit }: DeliveryRules): boolean {
-    return this.#confirmsStarts && count >= Math.min(suspectDeliveries, deliveryLimit);
+  isProvisional(count: number): boolean {
+    return this.#confirmsStarts && count >= suspectDeliveries;
   }
 }
 
@@ -281,10 +283,7 @@ export class SharePartition {
       if (length <= 0) return false;
       const count = range.status.count + 1;
       const { wasAbandoned } = range.status;
-      const flags = {
-        wasAbandoned,
-        isProvisional: wasAbandoned && delivery.isProvisional(count, rules),
-      };
+      const flags = { wasAbandoned, isProvisional: wasAbandoned && delivery.isProvisional(count) };
       this.#set(first, first + length, { ...locked(delivery.holder, count, rules, now), ...flags });
       delivery.room -= length;
       delivery.count += length;
@@ -407,7 +406,11 @@ export class SharePartition {
       const part = { ...range, from: Math.max(from, range.from), to: Math.min(to, range.to) };
       if (type === AcknowledgeType.renew)
         this.#set(part.from, part.to, { ...locked(holder, count, rules, now), wasAbandoned });
-      else if (type === putBackType) this.#putBack(part);
+      else if (type === putBackType)
+        this.#set(part.from, part.to, {
+          ...unowned(RecordState.available, count - 1),
+          wasAbandoned,
+        });
       else if (type === AcknowledgeType.release) this.#release(part, rules, now, report);
       else if (type === AcknowledgeType.reject)
         this.#giveUp(part, RecordState.rejected, rules, report.failure);
@@ -455,14 +458,9 @@ export class SharePartition {
     this.#finishDead(offset, offset + 1);
   }
 
-  #putBack({ from, to, status: { count, wasAbandoned } }: Range): void {
-    this.#set(from, to, { ...unowned(RecordState.available, count - 1), wasAbandoned });
-  }
-
   /** `report` is null if the holder has reported no outcome. */
   #release(range: Range, rules: DeliveryRules, now: number, report: Report | null): void {
-    const { count, isProvisional } = range.status;
-    if (report === null && isProvisional) return this.#putBack(range);
+    const count = range.status.count - Number(report === null && range.status.isProvisional);
     if (count >= rules.deliveryLimit)
       return this.#giveUp(range, RecordState.exhausted, rules, report?.failure ?? "");
     const status = { ...unowned(RecordState.available, count), wasAbandoned: report === null };
