@@ -70,7 +70,7 @@ function filesIn(folder: string, prefix = ""): Files {
 
 /** Runs javac or javadoc on the sources, and returns what it has written. */
 async function runJdk(tool: string, scratch: string, ...flags: string[]): Promise<Files> {
-  const program = needTool(tool, "openjdk-17-jdk-headless");
+  const program = needTool(tool, "openjdk-25-jdk-headless");
   const libs = mavenLibs(`junit-${junit[2]}-spring-${springVersion}`, [junit, ...spring]);
   const sources = new Glob("*.java").scanSync({ cwd: sourceFolder, absolute: true });
   const folder = join(scratch, tool);
@@ -93,7 +93,7 @@ export async function buildMaven(
   ];
   await writeArtifact(output, {
     "-sources": filesIn(sourceFolder, "io/pyralog/"),
-    "-javadoc": await runJdk("javadoc", scratch, "-notimestamp", "-Xdoclint:none"),
+    "-javadoc": await runJdk("javadoc", scratch, "-notimestamp", "-Xdoclint:none", "--no-fonts"),
     "": {
       "META-INF/spring.factories":
         "org.springframework.test.context.ContextCustomizerFactory=io.pyralog.SpringCustomizerFactory\n",
