@@ -68,8 +68,8 @@ export const shareBugs: readonly PlantedBug[] = [
     edits: [
       [
         stateMachine,
-        "part.to, locked(holder, count, rules, now)",
-        "part.to, locked(holder, count, rules, now - rules.lockMs)",
+        "...locked(holder, count, rules, now)",
+        "...locked(holder, count, rules, now - rules.lockMs)",
       ],
     ],
     violation: /Q2/,
