@@ -157,7 +157,7 @@ function coordinatorSection(): string {
 
 ${table(header, rows)}
 
-The disks limit both strategies, so the ratio between the two is about the number of storage nodes. The last column divides that ratio by the number of all nodes, including the coordinator. It is below 1, so the cluster as a whole handles no more partitions than it would with \`per_partition\`. Our two-core machine gave no reliable figure for 24 or more storage nodes.
+Where the disks limit both strategies, the ratio between the two approaches the number of storage nodes. The last column divides that ratio by the number of all nodes, including the coordinator. It is below 1, so the cluster as a whole handles no more partitions than it would with \`per_partition\`. Our two-core machine gave no reliable figure for 24 or more storage nodes.
 
 ![The ratio falls as disks get faster](coordinator.svg)
 
@@ -230,7 +230,7 @@ function sections(): Record<string, string> {
 **Speed.** On seven nodes whose disks write ${megabytes(of("rate", "disk_bytes_per_s"))} MB/s each, a striped partition accepted ${megabytes(of("rate", striped))} MB/s, and a \`per_partition\` partition accepted ${megabytes(of("rate", "per_partition"))} MB/s. Over five pairs of runs, striping was ${exact("rate", "ratio_min")} to ${exact("rate", "ratio_max")} times as fast, with a median of ${exact("rate", "ratio")}. This cluster cannot be more than twice as fast: the leader stores nothing, and the other six disks write each record three times.`,
     growth: `We grew a cluster from five to seven nodes under load. Between 5 and 10 s after their processes started, the two new nodes got ${exact("growth", "share_of_node_6")} and ${exact("growth", "share_of_node_7")} times an even share of the writes. They got more than an even share because they did not lead any partition yet, and so could store blocks of every partition.
 
-No old record moved. Each old node stored about ${format(of("growth", "stored_bytes") / 1e6)} MB, and the cluster copied ${megabytes(of("growth", "copied_to_grow"))} MB while the nodes joined and ${megabytes(of("growth", "copied_to_rebalance"))} MB during a rebalance. Draining a node copied ${exact("growth", "copied_per_stored")} times as many bytes as that node stored.`,
+No old record moved. Each old node stored about ${format(of("growth", "stored_bytes") / 1e6)} MB, and the cluster copied ${megabytes(of("growth", "copied_to_grow"))} MB while the nodes joined and ${megabytes(of("growth", "copied_to_rebalance"))} MB during a rebalance, to repair the writes that were in flight. Draining a node copied ${exact("growth", "copied_per_stored")} times as many bytes as that node stored.`,
     skew: `In coordinator-only mode, the busiest of seven disks wrote ${exact("skew", `${striped}.1`)} times as much as the average disk. With \`per_partition\`, it wrote ${exact("skew", "per_partition.1")} times the average. ${kafka} Without striping, the figure depends on which busy partitions happen to share a node.
 
 ![The load of each disk](skew.svg)`,

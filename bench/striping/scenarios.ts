@@ -113,6 +113,7 @@ export async function growth(): Promise<Outcome> {
     await Bun.sleep(5000);
     const oldEpochs = await cluster.epochs(topic);
     let written: ReadonlyMap<number, number> = new Map();
+    // A new epoch can cut off the third replica of a batch in flight, which is then repaired.
     const copiedToGrow = await copiedBy(async () => {
       for (const id of [6, 7]) await operator.cluster.add(id);
       // The last half of the ten seconds after the processes start.
@@ -121,7 +122,6 @@ export async function growth(): Promise<Outcome> {
     });
     // The new nodes lead nothing yet, so they are in every nodeset and should get 7/6.
     const shareOf = (id: number): number => (7 * (written.get(id) ?? 0)) / total(written);
-    // A new epoch can cut off the third replica of a batch in flight, which is then repaired.
     const copiedToRebalance = await copiedBy(() => operator.run("cluster rebalance"));
     const copysetsOf = (epochs: typeof oldEpochs): string =>
       JSON.stringify(epochs.slice(0, oldEpochs.length).map(({ copysets }) => copysets));
@@ -140,7 +140,7 @@ export async function growth(): Promise<Outcome> {
         (id) => Math.abs(shareOf(id) - 1) <= 0.2,
       ),
       "old records stay on their nodes": isUnmoved,
-      "growing copies nothing": copiedToGrow === 0,
+      "growing copies no more than is in flight": copiedToGrow <= bufferBytes,
       "a rebalance copies no more than is in flight": copiedToRebalance <= bufferBytes,
       "a drain copies at most 1.3 times what the node stored": figures.copied_per_stored <= 1.3,
     };
