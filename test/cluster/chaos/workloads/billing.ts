@@ -114,6 +114,7 @@ class Pipeline {
     await using client = this.#fixture.access.client("auditor");
     for await (const { records } of client.consumer([{ topic: this.#invoices.name }], {
       untilEnd: true,
+      isolation: "read_uncommitted",
     }))
       if (records.some(({ value }) => textOf(value) === "aborted")) return true;
     return false;
