@@ -3,13 +3,14 @@
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { LeaseAction } from "../../../proto/records/lease_partitions.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
-import { partitionIndex } from "../../../src/base/ids.ts";
+import { noTopicId, partitionIndex } from "../../../src/base/ids.ts";
 import { anonymous } from "../../../src/base/principals.ts";
 import type { LeaseRequest, LeaseResponse } from "../../../src/core/coordinator/coordinator.ts";
 import type { ScriptedNode } from "../scripted.ts";
 import { heartbeat, memberIds, start } from "./consumer_group_requests.ts";
 import { deleteTopic } from "./coordinator_faults.ts";
 import { idOf, longMs, roundTrip } from "./group_requests.ts";
+import { ask, declare, startQueue } from "./share_requests.ts";
 import { startCluster, TestProducer } from "./transaction_requests.ts";
 
 setDefaultTimeout(longMs);
@@ -116,6 +117,29 @@ test("leases: the lease of a deleted user ends", () => {
   expect(send(node, LeaseAction.lease, { token: second, partitions: both }).isApplied).toBe(true);
 });
 
+test("leases: a group skips to the end only once, and not in a topic that it has waited for", () => {
+  const node = start();
+  const skips = (topic: string, partition: number) => {
+    const fields = { topic, topicId: idOf(node, topic), isStart: true };
+    return send(node, LeaseAction.skip, { ...fields, partitions: [range(partition, -1)] })
+      .isApplied;
+  };
+  expect([skips("t", 0), skips("t", 1)]).toEqual([true, false]);
+  const awaited = { topic: "later", topicId: noTopicId };
+  expect(send(node, LeaseAction.awaitTopic, awaited).errorCode).toBe(ErrorCode.NONE);
+  node.cluster.createTopic("later", 1);
+  expect(skips("later", 0)).toBe(false);
+});
+
+test("leases: waiting for a topic stores no offset under the name of a share group", () => {
+  const cluster = startQueue();
+  expect(declare(cluster).errorCode).toBe(ErrorCode.NONE);
+  const node = cluster.node(1);
+  const awaited = { topic: "later", topicId: noTopicId };
+  expect(send(node, LeaseAction.awaitTopic, awaited).errorCode).toBe(ErrorCode.NONE);
+  expect(ask(node, "ListGroups", {}).groups).toMatchObject([{ groupId: "g", groupType: "share" }]);
+});
+
 test("leases: the member leaves when its topic is deleted", () => {
   const node = startLeased();
   const topicId = idOf(node, "t");
@@ -173,4 +197,15 @@ test("leases: a partition that has moved to a Kafka consumer is no longer listed
   node.cluster.tick(1000, 500);
   const [moved = -1] = assignedTo(node, "kafka");
   expect(free(node)).toEqual([`${1 - moved}@-1`]);
+});
+
+test("leases: a pending offset outlasts the deletion of another topic", () => {
+  const cluster = startCluster();
+  cluster.createTopic("other", 1);
+  const producer = new TestProducer(cluster, 2);
+  expect(producer.commitOffset(3)).toBe(ErrorCode.NONE);
+  deleteTopic(cluster, "other");
+  cluster.tick(500, 50);
+  producer.end("commit");
+  expect(free(cluster.node(1))).toEqual(["0@3", "1@-1", "2@-1"]);
 });

@@ -99,6 +99,18 @@ test("holds: a held backlog is not searched again", () => {
   expect([jobs.wait(), open.mock.calls]).toEqual([0, []]);
 });
 
+test("holds: retention goes on after a trim has removed the held backlog", () => {
+  const jobs = new Jobs();
+  declare(jobs.cluster);
+  jobs.send([1, 1]);
+  expect(jobs.wait()).toBe(0);
+  const topics = [{ name: "t", partitions: [{ partitionIndex: jobs.partition, offset: 2 }] }];
+  ask(jobs.leader, "DeleteRecords", { topics, timeoutMs: 1000 });
+  jobs.send([1, 1]);
+  jobs.finish(2, 2);
+  expect(jobs.wait()).toBe(3);
+});
+
 test("holds: nothing expires without the coordinator, and its successor knows the start offset", () => {
   const jobs = new Jobs(3);
   declare(jobs.cluster);

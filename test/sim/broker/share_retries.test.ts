@@ -1,9 +1,10 @@
 // Locks and backoffs of a queue through a change of leader, and the retries that an operator asks for.
 
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { partitionIndex } from "../../../src/base/ids.ts";
 import { AcknowledgeType, ShareSessionEpoch } from "../../../src/contracts/log/share.ts";
+import { ShareGroups } from "../../../src/core/coordinator/share/share_groups.ts";
 import type { ScriptedCluster, ScriptedNode, ScriptedOptions } from "../scripted.ts";
 import { deleteTopic, failOver } from "./coordinator_faults.ts";
 import { idOf, offsetsTopic } from "./group_requests.ts";
@@ -265,6 +266,22 @@ test("backoffs: a trim, a reset and the deletion of the topic remove their pages
   deleteTopic(cluster);
   cluster.tick(500, 50);
   expect(pageCount(cluster)).toBe(0);
+});
+
+test("backoffs: a deletion that takes several steps removes the pages last", () => {
+  const { cluster, settle } = start();
+  settle(0, 9, release, dayMs);
+  const { deleteTopic: deleteSome } = ShareGroups.prototype;
+  const pagesAfterSteps: number[] = [];
+  using steps = spyOn(ShareGroups.prototype, "deleteTopic");
+  steps.mockImplementation(function (this: ShareGroups, operation, group, topicId) {
+    const isDone = deleteSome.call(this, operation, group, topicId, 1);
+    pagesAfterSteps.push(pageCount(cluster));
+    return isDone;
+  });
+  deleteTopic(cluster);
+  cluster.tick(500, 50);
+  expect(pagesAfterSteps).toEqual([1, 0]);
 });
 
 test("backoffs: below feature level 9, nothing new is stored, and a new leader starts them again", () => {
