@@ -165,6 +165,14 @@ test("disk faults: nothing moves while all disks are equally slow", () => {
   cluster.createTopic("new", 1);
   const { leaders } = cluster;
   expect(cluster.produceFor(7000)).toBeLessThan(3500);
+  // A leader offers to resign if its probes also wait for the disks, behind a full staging ring.
+  const { image } = cluster;
+  const topic = image.topicByName("t") ?? fail("the topic exists");
+  const resigns = Array.from(topic.partitionSlots(), (slot) => ({
+    ...{ topic: topic.id, partition: image.slotPartition(slot), epoch: image.epochOf(slot) },
+  }));
+  cluster.commit({ kind: "resigns", resigns });
+  cluster.runFor(3000);
   expect(cluster.count("node-disk-impaired") + cluster.count("raft-leader")).toBe(0);
   expect(cluster.controller?.id).toBe(controller?.id);
   expect(cluster.leaders).toEqual(leaders);

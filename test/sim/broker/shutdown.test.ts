@@ -118,6 +118,18 @@ test.each([0, 200])(
   },
 );
 
+test("shutdown: a node that has failed to hand over a partition starts no further request", () => {
+  const cluster = new LoadedCluster();
+  // Node 1 leads some of these, and their other replica is on node 2, which is stopping too.
+  cluster.createTopic("pairs", 12, 2);
+  cluster.startProducers([cluster.node(1)]);
+  for (const id of [1, 2]) stopCleanly(cluster.node(id));
+  cluster.runUntil("the handover", () => cluster.leaders.every((id) => id === 3));
+  cluster.errors.clear();
+  cluster.runUntil("the exit", () => cluster.node(1).process === null);
+  expect([...cluster.errors]).toEqual([]);
+});
+
 test("shutdown: a node that stops alone redirects its producers, and waits for no other node", () => {
   const cluster = new LoadedCluster();
   const node = cluster.node(1);

@@ -2,6 +2,7 @@
 
 import type { PlantedBug, ScriptedBug } from "./plant.ts";
 
+const shutdown = "src/server/process/shutdown.ts";
 const handover = "src/core/broker/rebalance/handover.ts";
 const plan = "src/core/metadata/plan";
 const shutdownTests = "test/sim/broker/shutdown.test.ts";
@@ -65,10 +66,13 @@ export const leavingBugs: readonly ScriptedBug[] = [
   },
   {
     name: "reopen-while-leading",
-    description: "a stopping node takes writes for the partitions that it has just received",
-    edits: [[handover, "!image.isOnlyOn(slot, settings.nodeId)", "this.#inFlight.has(slot)"]],
-    test: [shutdownTests, "before the upgrade is finalized"],
-    violation: /L2: /,
+    description: "a stopping node takes writes for the partitions that it could not hand over",
+    edits: [
+      [shutdown, "server.hasProducers() && !handover.isLeading", "server.hasProducers()"],
+      [shutdown, "!server.hasProducers() || handover.isLeading", "!server.hasProducers()"],
+    ],
+    test: [shutdownTests, "has failed to hand over"],
+    violation: /error: expect\(received\)\.toEqual/,
   },
   {
     name: "exit-before-peers-finish",

@@ -51,8 +51,8 @@ export class SteadyCluster extends Cluster {
   }
 
   /** Returns the leader of each partition. */
-  createTopic(name: string, partitions: number) {
-    const defaults = { replicationFactor: -1, assignments: [], configs: [], internal: false };
+  createTopic(name: string, partitions: number, replicationFactor = -1) {
+    const defaults = { replicationFactor, assignments: [], configs: [], internal: false };
     this.commit({
       kind: "create-topics",
       topics: [{ name, partitions, ...defaults }],
