@@ -428,7 +428,11 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     description:
       "a node ends the rollback of an older cluster although the operator has not agreed",
     edits: [
-      ["src/core/metadata/plan/plan_features.ts", "upgradeToLevel === featureLevelMin", "true"],
+      [
+        "src/core/metadata/plan/plan_features.ts",
+        "mayRaiseOldLevel({ upgradeToLevel }: Settings)",
+        "mayRaiseOldLevel({ featureLevelMin: upgradeToLevel }: Settings)",
+      ],
     ],
     test: ["test/sim/controller.test.ts", "keeps its level"],
     violation: /error: expect\(received\)/,
