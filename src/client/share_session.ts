@@ -452,8 +452,11 @@ export class ShareSession {
     cause: unknown,
   ): Promise<void> {
     const acknowledgementBatches = acquiredRecords.map(({ firstOffset, lastOffset }) => ({
-      ...{ firstOffset, lastOffset, acknowledgeTypes: [AcknowledgeType.release] },
-      ...{ failure: describeCause(cause), delayMs: -1 },
+      firstOffset: offsetOf(firstOffset),
+      lastOffset: offsetOf(lastOffset),
+      acknowledgeTypes: [AcknowledgeType.release],
+      failure: describeCause(cause),
+      delayMs: -1,
     }));
     const partitions = [{ partitionIndex: partitionIndex(partition), acknowledgementBatches }];
     await this.#acknowledge([{ topicId, partitions }], false);

@@ -343,7 +343,7 @@ test(
   "queue: a job that no worker can decode becomes a dead letter that names the error",
   async () => {
     const queue = await fill("undecodable", 1, { attempts: 4 });
-    const { request } = Connection.prototype;
+    const request = Reflect.get(Connection.prototype, "request");
     using requests = spyOn(Connection.prototype, "request");
     requests.mockImplementation(async function (this: Connection, ...args) {
       const response: Partial<ShareFetchResponse> = await request.apply(this, args);

@@ -1,10 +1,10 @@
 // Locks and backoffs of a queue through a change of leader, and the retries that an operator asks for.
 
 import { expect, spyOn, test } from "bun:test";
+import { elementAt } from "../../../src/base/arrays.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { partitionIndex } from "../../../src/base/ids.ts";
 import { AcknowledgeType, ShareSessionEpoch } from "../../../src/contracts/log/share.ts";
-import { ShareGroups } from "../../../src/core/coordinator/share/share_groups.ts";
 import type { ScriptedCluster, ScriptedNode, ScriptedOptions } from "../scripted.ts";
 import { deleteTopic, failOver } from "./coordinator_faults.ts";
 import { idOf, offsetsTopic } from "./group_requests.ts";
@@ -271,11 +271,12 @@ test("backoffs: a trim, a reset and the deletion of the topic remove their pages
 test("backoffs: a deletion that takes several steps removes the pages last", () => {
   const { cluster, settle } = start();
   settle(0, 9, release, dayMs);
-  const { deleteTopic: deleteSome } = ShareGroups.prototype;
+  const { shares } = elementAt([...coordinatorOf(cluster).node.broker.groups.loadedShards], 0);
+  const deleteSome = shares.deleteTopic.bind(shares);
   const pagesAfterSteps: number[] = [];
-  using steps = spyOn(ShareGroups.prototype, "deleteTopic");
-  steps.mockImplementation(function (this: ShareGroups, operation, group, topicId) {
-    const isDone = deleteSome.call(this, operation, group, topicId, 1);
+  using steps = spyOn(shares, "deleteTopic");
+  steps.mockImplementation((operation, group, topicId) => {
+    const isDone = deleteSome(operation, group, topicId, 1);
     pagesAfterSteps.push(pageCount(cluster));
     return isDone;
   });
