@@ -252,7 +252,8 @@ export class ShareSession {
         try {
           this.#acquire(source, result, lockedAt, jobs);
         } catch (cause) {
-          await this.#releaseUnreadable(source, result, cause);
+          // The session ends in any case, and `cause` is what the application has to see.
+          await this.#releaseUnreadable(source, result, cause).catch(() => {});
           throw cause;
         }
       if (result.errorCode === ErrorCode.NOT_LEADER_OR_FOLLOWER) this.#displace(source, error);
