@@ -84,7 +84,8 @@ export function librdkafkaTests(): ConfluentPackage {
     const without = ["curl", "gssapi", "optimization", "debug-symbols"].map(
       (name) => `--disable-${name}`,
     );
-    run(["./configure", ...without], paths.librdkafka);
+    // GCC rejects an unused template of RapidJSON 1.1.0, and the JSON tests would then be left out.
+    run(["./configure", ...without, "--CXXFLAGS=-Wno-template-body"], paths.librdkafka);
     shortenBuild(paths.librdkafka);
     run(["make", "-j2", "libs"], paths.librdkafka);
     run(["make", "-j2", "-C", "tests", "build"], paths.librdkafka);
