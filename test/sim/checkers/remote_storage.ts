@@ -100,22 +100,26 @@ export function checkRemoteStorage(scenario: Scenario): Checker {
 }
 
 /**
- * Each compaction pass over a backlog replaces the uploaded prefix, which makes new garbage. And a
- * cleanup is slow, because it walks a partition's manifests again for each scaled-down window of keys.
- * The first cleanup that starts after a pass may rely on an older snapshot, so two count as progress.
+ * A backlog is uploaded in scaled-down chunks, and each compaction pass over it replaces the uploaded
+ * prefix. Both make new garbage. And a cleanup is slow, because it walks a partition's manifests again
+ * for each scaled-down window of keys. The first cleanup that starts after such a step may rely on an
+ * older snapshot, so two count as progress.
  */
 function watchProgress(scenario: Scenario): void {
   const { image, bucket, observers } = scenario.cluster;
-  const reached = new Map<Slot, number>();
+  const [compacted, uploaded] = [new Map<Slot, number>(), new Map<Slot, number>()];
   let cleanupCount = 0;
+  const advance = (reached: Map<Slot, number>, slot: Slot, end: number): void => {
+    if (end <= (reached.get(slot) ?? 0)) return;
+    reached.set(slot, end);
+    cleanupCount = 0;
+    scenario.onProgress("remote storage");
+  };
   observers.push({
     onCommitted() {
       for (const slot of slotsOf(scenario)) {
-        const { end } = image.prefixOf(slot);
-        if (image.slotTopic(slot)?.compacts !== true || end <= (reached.get(slot) ?? 0)) continue;
-        reached.set(slot, end);
-        cleanupCount = 0;
-        scenario.onProgress("remote storage");
+        if (image.slotTopic(slot)?.compacts) advance(compacted, slot, image.prefixOf(slot).end);
+        advance(uploaded, slot, image.remoteEndOf(slot));
       }
     },
   });
