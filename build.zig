@@ -5,8 +5,8 @@ const std = @import("std");
 const builtin = @import("builtin");
 
 comptime {
-    if (!std.mem.eql(u8, builtin.zig_version_string, "0.17.0")) {
-        @compileError("Pyralog needs Zig 0.17.0, this is " ++ builtin.zig_version_string ++
+    if (!std.mem.eql(u8, builtin.zig_version_string, "0.17.1")) {
+        @compileError("Pyralog needs Zig 0.17.1, this is " ++ builtin.zig_version_string ++
             "; `bun run build` downloads it to .zig/ziglang/zig");
     }
 }

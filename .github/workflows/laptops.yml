@@ -31,7 +31,7 @@ jobs:
         id: start
         run: |
           set -m
-          npx -y bun@1.4.5 start > start.log 2>&1 &
+          npx -y bun@1.5.0 start > start.log 2>&1 &
           node=$!
           trap 'cat start.log; kill -INT -- "-$node" || true' EXIT
           until grep -q ready start.log; do
@@ -40,8 +40,8 @@ jobs:
           done
           curl --fail --json '{"value":{"amount":12.5}}' localhost:8080/v1/topics/payments/records
           curl --fail localhost:8080/v1/topics/payments/records | grep amount
-      - run: npx -y bun@1.4.5 run build && dist/pyralog --version
-      - run: npx -y bun@1.4.5 run test
+      - run: npx -y bun@1.5.0 run build && dist/pyralog --version
+      - run: npx -y bun@1.5.0 run test
       - uses: actions/upload-artifact@v6
         if: failure()
         with:

@@ -11,7 +11,7 @@ import { hostTarget } from "../archive/targets.ts";
 import { buildLibrary } from "./library.ts";
 import { runStep, root, run, SetupError, logLine, seconds } from "./progress.ts";
 
-export const zigVersion = "0.17.0";
+export const zigVersion = "0.17.1";
 
 /** Runs a script's main function and exits. A `SetupError` prints without a stack trace. */
 export async function runMain(body: () => Promise<number>): Promise<never> {
