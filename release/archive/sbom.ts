@@ -102,7 +102,7 @@ function bundled(metafile: unknown): readonly Component[] {
   if (!isJsonObject(inputs)) throw new Error("the bundler's metafile names no inputs");
   const lock = readLock();
   const files = Map.groupBy(
-    // The metafile omits what a macro embeds (src/client/wasm_binary.ts and the console).
+    // The metafile omits what a macro embeds (src/client/records/wasm_binary.ts and the console).
     [
       ...Object.keys(inputs),
       ...bundleInChild("inputs"),

@@ -4,25 +4,25 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { Admin } from "./admin.ts";
+import { Admin } from "./admin/admin.ts";
 import type { ClientOptions } from "./client_options.ts";
-import { ConditionalWrites } from "./conditional_writes.ts";
-import { Consumer } from "./consumer.ts";
-import type { Assignment, ConsumerOptions } from "./consumer_options.ts";
+import { ConditionalWrites } from "./keys/conditional_writes.ts";
+import { Consumer } from "./consumer/consumer.ts";
+import type { Assignment, ConsumerOptions } from "./consumer/consumer_options.ts";
 import type { KafkaError } from "./errors.ts";
-import type { Position } from "./fetched_partition.ts";
-import { GroupWorker } from "./group_worker.ts";
-import { type Handler, HandlerRunner } from "./attempt.ts";
+import type { Position } from "./consumer/fetched_partition.ts";
+import { GroupWorker } from "./group/group_worker.ts";
+import { type Handler, HandlerRunner } from "./consumer/attempt.ts";
 import { LinkRequests } from "./links.ts";
-import { Network, networkOptionsOf } from "./network.ts";
-import type { ConsumeOptions } from "./partition_worker.ts";
-import { Producer } from "./producer.ts";
-import type { ProducerOptions } from "./producer_options.ts";
-import { QueueWorker, type WorkOptions } from "./queue_worker.ts";
+import { Network, networkOptionsOf } from "./network/network.ts";
+import type { ConsumeOptions } from "./group/partition_worker.ts";
+import { Producer } from "./producer/producer.ts";
+import type { ProducerOptions } from "./producer/producer_options.ts";
+import { QueueWorker, type WorkOptions } from "./queue/queue_worker.ts";
 import { Queue, type QueueOptions, Topic, type TopicHost, type Worker } from "./topic.ts";
-import { type Schema, ValueCodec, type ValueOptions } from "./values.ts";
+import { type Schema, ValueCodec, type ValueOptions } from "./records/values.ts";
 
-export type { HealthReport } from "./health.ts";
+export type { HealthReport } from "./admin/health.ts";
 export type { CompactionStatus, TopicStorage } from "../admin/admin.ts";
 export type {
   CommittedOffset,
@@ -44,12 +44,12 @@ export type {
   User,
 } from "../admin/admin.ts";
 export { totalLag } from "../admin/admin.ts";
-export type { Admin, Reassignment, PartitionSize } from "./admin.ts";
-export { type Compression, compressions, CorruptBatchError } from "./compression.ts";
-export type { Versioned } from "./conditional_writes.ts";
-export type { ConsumedBatch, Consumer } from "./consumer.ts";
-export type { Assignment, ConsumerOptions, StartAt } from "./consumer_options.ts";
-export type { Position } from "./fetched_partition.ts";
+export type { Admin, Reassignment, PartitionSize } from "./admin/admin.ts";
+export { type Compression, compressions, CorruptBatchError } from "./records/compression.ts";
+export type { Versioned } from "./keys/conditional_writes.ts";
+export type { ConsumedBatch, Consumer } from "./consumer/consumer.ts";
+export type { Assignment, ConsumerOptions, StartAt } from "./consumer/consumer_options.ts";
+export type { Position } from "./consumer/fetched_partition.ts";
 export {
   codeName,
   ConflictError,
@@ -64,43 +64,54 @@ export {
 export {
   type Groups,
   IncompleteListError,
-} from "./groups.ts";
+} from "./admin/groups.ts";
 export type {
   ClusterMetadata,
   NodeAddress,
   PartitionMetadata,
   TopicMetadata,
-} from "./network.ts";
+} from "./network/network.ts";
 export {
   type FoundOffset,
   type PartitionId,
   type PartitionOffset,
   Time,
   type TimeQuery,
-} from "./offsets.ts";
+} from "./consumer/offsets.ts";
 export type { DeclaredQueue, QueueSettings, TopicSettings } from "./declare.ts";
-export type { ConsumeOptions } from "./partition_worker.ts";
-export type { KeyHistory, ReadOptions } from "./key_reads.ts";
-export { type Handler, PermanentError, type Received, RecordError, RetryAfter } from "./attempt.ts";
+export type { ConsumeOptions } from "./group/partition_worker.ts";
+export type { KeyHistory, ReadOptions } from "./keys/key_reads.ts";
+export {
+  type Handler,
+  PermanentError,
+  type Received,
+  RecordError,
+  RetryAfter,
+} from "./consumer/attempt.ts";
 export type { Link, LinkOptions } from "./links.ts";
-export type { WorkOptions } from "./queue_worker.ts";
+export type { WorkOptions } from "./queue/queue_worker.ts";
 export type { Queue, QueueOptions, SendOptions, Topic } from "./topic.ts";
 export type { DelayCounts, Schedule, WaitingRecord } from "../admin/admin.ts";
-export type { Delayed, DelayedSendOptions, ScheduleOptions, Waiting } from "./delayed_sends.ts";
-export type { Delays } from "./delays.ts";
-export type { Schema } from "./values.ts";
+export type {
+  Delayed,
+  DelayedSendOptions,
+  ScheduleOptions,
+  Waiting,
+} from "./delays/delayed_sends.ts";
+export type { Delays } from "./delays/delays.ts";
+export type { Schema } from "./records/values.ts";
 export type { Acl, AclFilter, NewAcl } from "../contracts/access/acls.ts";
 export type { QuotaEntity } from "../contracts/access/quotas.ts";
 export { murmur2, partitionOfKey } from "../wire/murmur2.ts";
-export type { Producer } from "./producer.ts";
-export type { ProducerOptions } from "./producer_options.ts";
+export type { Producer } from "./producer/producer.ts";
+export type { ProducerOptions } from "./producer/producer_options.ts";
 export type {
   OpenTransaction,
   Transactions,
-} from "./transactions.ts";
+} from "./admin/transactions.ts";
 export type { ClientOptions } from "./client_options.ts";
-export type { TlsOptions } from "./connection.ts";
-export type { SaslOptions } from "./sasl.ts";
+export type { TlsOptions } from "./network/connection.ts";
+export type { SaslOptions } from "./network/sasl.ts";
 export type { Isolation } from "../wire/markers.ts";
 export type {
   Bytes,
@@ -109,7 +120,7 @@ export type {
   OnDelivery,
   OutgoingHeaders,
   OutgoingRecord,
-} from "./records.ts";
+} from "./records/records.ts";
 
 /** An awaited send should not linger. Concurrent sends still share batches. */
 const topicProducer: ProducerOptions = { lingerMs: 0 };

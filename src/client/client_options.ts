@@ -13,10 +13,10 @@ import {
   type Rule,
   secret,
   text,
-} from "./arguments.ts";
-import { parseAddress, type TlsOptions } from "./connection.ts";
+} from "./arguments/arguments.ts";
+import { parseAddress, type TlsOptions } from "./network/connection.ts";
 import { UsageError } from "./errors.ts";
-import type { SaslOptions } from "./sasl.ts";
+import type { SaslOptions } from "./network/sasl.ts";
 
 export interface ClientOptions {
   /** Bootstrap servers as `host:port`, with an IPv6 host in brackets. */

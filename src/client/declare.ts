@@ -7,7 +7,7 @@ import {
 } from "../admin/admin.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { keyPartitionerConfig } from "../contracts/operations/keys.ts";
-import type { Admin } from "./admin.ts";
+import type { Admin } from "./admin/admin.ts";
 import {
   integerFrom,
   millisecondsFrom,
@@ -16,10 +16,10 @@ import {
   orNull,
   type Rule,
   topicName,
-} from "./arguments.ts";
-import type { Connection } from "./connection.ts";
+} from "./arguments/arguments.ts";
+import type { Connection } from "./network/connection.ts";
 import { KafkaError, UsageError } from "./errors.ts";
-import type { Network } from "./network.ts";
+import type { Network } from "./network/network.ts";
 
 export type { DeclaredQueue, QueueSettings };
 export interface TopicSettings extends Pick<QueueSettings, "partitions" | "replicas" | "configs"> {

@@ -5,10 +5,10 @@ import type { IncomingMessage } from "node:http";
 import type { RequestOptions } from "node:https";
 import { text } from "node:stream/consumers";
 import { ErrorCode } from "../base/error_code.ts";
-import { fieldOf } from "./arguments.ts";
+import { fieldOf } from "./arguments/arguments.ts";
 import { KafkaError, UnreachableError, UsageError } from "./errors.ts";
-import type { Network } from "./network.ts";
-import { advertisedHttpUrls } from "./http_urls.ts";
+import type { Network } from "./network/network.ts";
+import { advertisedHttpUrls } from "./network/http_urls.ts";
 
 export type LinkOptions = ({ readonly key: string } | { readonly allKeys: true }) & {
   /** From one second to seven days. Default one hour. */

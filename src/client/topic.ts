@@ -1,7 +1,7 @@
 // Topics and queues with typed values: what a service sends to, and runs its handlers on (ADR 175).
 
 import type { DelayCounts, Schedule } from "../admin/admin.ts";
-import type { Admin } from "./admin.ts";
+import type { Admin } from "./admin/admin.ts";
 import {
   callback,
   checkArgument,
@@ -16,9 +16,9 @@ import {
   type Rule,
   text,
   topicName,
-} from "./arguments.ts";
-import type { ConditionalWrites, Versioned } from "./conditional_writes.ts";
-import { consumerRules, startAt } from "./consumer_options.ts";
+} from "./arguments/arguments.ts";
+import type { ConditionalWrites, Versioned } from "./keys/conditional_writes.ts";
+import { consumerRules, startAt } from "./consumer/consumer_options.ts";
 import {
   type DeclaredQueue,
   declareQueue,
@@ -38,18 +38,18 @@ import {
   scheduleRules,
   sendDelayed,
   type Waiting,
-} from "./delayed_sends.ts";
+} from "./delays/delayed_sends.ts";
 import { isUnknownTopic, KafkaError, UsageError } from "./errors.ts";
-import { GroupWorker } from "./group_worker.ts";
-import { type Handler, HandlerRunner, type Received, workerRules } from "./attempt.ts";
-import { type KeyHistory, readKey, type ReadOptions } from "./key_reads.ts";
+import { GroupWorker } from "./group/group_worker.ts";
+import { type Handler, HandlerRunner, type Received, workerRules } from "./consumer/attempt.ts";
+import { type KeyHistory, readKey, type ReadOptions } from "./keys/key_reads.ts";
 import type { Link, LinkOptions, LinkRequests } from "./links.ts";
-import type { Network } from "./network.ts";
-import type { ConsumeOptions } from "./partition_worker.ts";
-import type { Producer } from "./producer.ts";
-import { QueueWorker, type WorkOptions } from "./queue_worker.ts";
-import type { Delivered, OutgoingRecord } from "./records.ts";
-import { ValueCodec, type ValueOptions, valueRules } from "./values.ts";
+import type { Network } from "./network/network.ts";
+import type { ConsumeOptions } from "./group/partition_worker.ts";
+import type { Producer } from "./producer/producer.ts";
+import { QueueWorker, type WorkOptions } from "./queue/queue_worker.ts";
+import type { Delivered, OutgoingRecord } from "./records/records.ts";
+import { ValueCodec, type ValueOptions, valueRules } from "./records/values.ts";
 
 export interface SendOptions extends Omit<OutgoingRecord, "topic" | "value"> {
   /** Stores the record only if its key has got no record since this version. */

@@ -3,7 +3,7 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import type { Api, Fields, Struct } from "../../proto/schema.ts";
 import { Client } from "../../src/client/client.ts";
-import { Connection } from "../../src/client/connection.ts";
+import { Connection } from "../../src/client/network/connection.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { nodeId, type PartitionIndex } from "../../src/base/ids.ts";
 import { apis } from "../../src/wire/apis.ts";

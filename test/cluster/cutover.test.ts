@@ -4,7 +4,7 @@
 import { afterAll, beforeAll, expect, spyOn, test } from "bun:test";
 import { randomBytes } from "node:crypto";
 import { Client } from "../../src/client/client.ts";
-import { Connection } from "../../src/client/connection.ts";
+import { Connection } from "../../src/client/network/connection.ts";
 import type { Acl } from "../../src/contracts/access/acls.ts";
 import { mirrorSourceConfig } from "../../src/contracts/operations/mirror.ts";
 import {

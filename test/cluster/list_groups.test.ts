@@ -1,6 +1,6 @@
 import { expect, spyOn, test } from "bun:test";
 import { Client } from "../../src/client/client.ts";
-import { Connection } from "../../src/client/connection.ts";
+import { Connection } from "../../src/client/network/connection.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
 import { until } from "../harness/until.ts";

@@ -6,8 +6,8 @@ import { randomBytes } from "node:crypto";
 import { cpSync, rmSync } from "node:fs";
 import { viewOf } from "../../src/base/arrays.ts";
 import { Client } from "../../src/client/client.ts";
-import { compressBatch } from "../../src/client/compression.ts";
-import { commitOffsets } from "../../src/client/group_offsets.ts";
+import { compressBatch } from "../../src/client/records/compression.ts";
+import { commitOffsets } from "../../src/client/group/group_offsets.ts";
 import { Codec } from "../../src/contracts/log/batch_summary.ts";
 import {
   mirrorGroup,

@@ -7,7 +7,7 @@ import { Kafka, logLevel, type Producer, type Transaction } from "kafkajs";
 import { Attribute } from "../../src/contracts/log/batch_summary.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import { Client } from "../../src/client/client.ts";
-import { Connection } from "../../src/client/connection.ts";
+import { Connection } from "../../src/client/network/connection.ts";
 import { PyralogService } from "../../src/api/rpc/pyralog.gen.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { batchOf, produceRequest } from "../sim/broker/data_requests.ts";

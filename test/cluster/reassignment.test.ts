@@ -2,7 +2,7 @@
 // tests inspect the data files of real processes.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { Connection } from "../../src/client/connection.ts";
+import { Connection } from "../../src/client/network/connection.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
 import type { PartitionIndex } from "../../src/base/ids.ts";
 import { apis } from "../../src/wire/apis.ts";

@@ -7,7 +7,7 @@ import { createGrpcTransport } from "@connectrpc/connect-node";
 import { ErrorCode } from "../../src/base/error_code.ts";
 import { partitionIndex } from "../../src/base/ids.ts";
 import { Client } from "../../src/client/client.ts";
-import { Connection } from "../../src/client/connection.ts";
+import { Connection } from "../../src/client/network/connection.ts";
 import { PyralogService } from "../../src/api/rpc/pyralog.gen.ts";
 import { apis } from "../../src/wire/apis.ts";
 import { freePort, removeScratchDir, scratchDir } from "../harness/process/child.ts";

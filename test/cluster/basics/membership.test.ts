@@ -1,7 +1,7 @@
 // Membership changes: nodes crash, freeze, restart, lose their disk and join.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { Network, networkOptionsOf } from "../../../src/client/network.ts";
+import { Network, networkOptionsOf } from "../../../src/client/network/network.ts";
 import { apis } from "../../../src/wire/apis.ts";
 import { createTopic, metadata } from "../../harness/kafka/apis.ts";
 import { Cluster } from "../../harness/servers/cluster.ts";

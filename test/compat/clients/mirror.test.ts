@@ -5,7 +5,7 @@ import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { join } from "node:path";
 import { Kafka, logLevel } from "kafkajs";
 import { viewOf } from "../../../src/base/arrays.ts";
-import { compressBatch } from "../../../src/client/compression.ts";
+import { compressBatch } from "../../../src/client/records/compression.ts";
 import { mirrorSourceConfig } from "../../../src/contracts/operations/mirror.ts";
 import { appendBatches, Cluster } from "../../../src/mirror/cluster.ts";
 import { stampBatch } from "../../../src/wire/batch.ts";

@@ -1,7 +1,7 @@
 // Writes a transaction that no coordinator knows.
 
 import { noTopicId, partitionIndex, producerId } from "../../../src/base/ids.ts";
-import type { Network } from "../../../src/client/network.ts";
+import type { Network } from "../../../src/client/network/network.ts";
 import { Attribute } from "../../../src/contracts/log/batch_summary.ts";
 import { apis } from "../../../src/wire/apis.ts";
 import { buildBatch } from "../../../src/wire/records.ts";

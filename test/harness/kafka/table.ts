@@ -1,7 +1,7 @@
 // A large table that transactions update, and a model of it. The model keeps one version per key, from
 // which the value follows, so it takes four bytes per key.
 
-import type { Network } from "../../../src/client/network.ts";
+import type { Network } from "../../../src/client/network/network.ts";
 import type { NewRecord } from "../../../src/wire/records.ts";
 import { TransactionalProducer } from "./transactional_producer.ts";
 

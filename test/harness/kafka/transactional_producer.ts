@@ -10,8 +10,8 @@ import {
   partitionIndex,
   type ProducerId,
 } from "../../../src/base/ids.ts";
-import { Network } from "../../../src/client/network.ts";
-import { check } from "../../../src/client/responses.ts";
+import { Network } from "../../../src/client/network/network.ts";
+import { check } from "../../../src/client/network/responses.ts";
 import { apis } from "../../../src/wire/apis.ts";
 import { buildBatch, type NewRecord } from "../../../src/wire/records.ts";
 

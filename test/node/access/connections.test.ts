@@ -5,7 +5,7 @@ import { once } from "node:events";
 import { connect as connectHttp2 } from "node:http2";
 import { requestBytesMax } from "../../../src/limits/limits.ts";
 import { planMemory } from "../../../src/limits/memory_plan.ts";
-import { Connection } from "../../../src/client/connection.ts";
+import { Connection } from "../../../src/client/network/connection.ts";
 import { quotaChangeOf } from "../../../src/contracts/access/quotas.ts";
 import { createBudgets } from "../../../src/limits/memory_plan.ts";
 import { anonymous } from "../../../src/base/principals.ts";

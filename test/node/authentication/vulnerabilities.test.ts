@@ -6,7 +6,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { devDependencies, engines } from "../../../package.json" with { type: "json" };
 import { Client, type TlsOptions } from "../../../src/client/client.ts";
-import { runExchange } from "../../../src/client/sasl.ts";
+import { runExchange } from "../../../src/client/network/sasl.ts";
 import { rejectionOf } from "../../harness/rejection.ts";
 import { createAuthority, issueCertificate } from "../../harness/servers/pki.ts";
 import { root } from "../../harness/tools/tools.ts";

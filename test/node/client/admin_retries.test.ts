@@ -2,8 +2,8 @@
 
 import { expect, spyOn, test } from "bun:test";
 import { UnreachableError } from "../../../src/client/client.ts";
-import type { Network } from "../../../src/client/network.ts";
-import { Admin } from "../../../src/client/admin.ts";
+import type { Network } from "../../../src/client/network/network.ts";
+import { Admin } from "../../../src/client/admin/admin.ts";
 import { openNetwork } from "../../harness/kafka/transactional_producer.ts";
 import { Server } from "../../harness/servers/server.ts";
 

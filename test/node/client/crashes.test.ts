@@ -3,7 +3,7 @@
 import { expect, setDefaultTimeout, spyOn, test } from "bun:test";
 import { join } from "node:path";
 import { Client, type ConsumeOptions } from "../../../src/client/client.ts";
-import { Connection } from "../../../src/client/connection.ts";
+import { Connection } from "../../../src/client/network/connection.ts";
 import { cli } from "../../harness/process/cli.ts";
 import { Server } from "../../harness/servers/server.ts";
 import { until } from "../../harness/until.ts";

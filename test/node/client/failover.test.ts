@@ -4,7 +4,7 @@
 import { expect, test } from "bun:test";
 import { elementAt } from "../../../src/base/arrays.ts";
 import { Client } from "../../../src/client/client.ts";
-import { Network, networkOptionsOf } from "../../../src/client/network.ts";
+import { Network, networkOptionsOf } from "../../../src/client/network/network.ts";
 import { apis } from "../../../src/wire/apis.ts";
 import { FakeCluster } from "../../harness/servers/fake_cluster.ts";
 import { until } from "../../harness/until.ts";

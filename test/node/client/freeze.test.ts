@@ -3,7 +3,7 @@
 import { afterAll, beforeAll, expect, spyOn, test } from "bun:test";
 import { Socket } from "node:net";
 import { Client } from "../../../src/client/client.ts";
-import { Connection } from "../../../src/client/connection.ts";
+import { Connection } from "../../../src/client/network/connection.ts";
 import { Server } from "../../harness/servers/server.ts";
 
 let server: Server;

@@ -1,7 +1,7 @@
 // Aborting a live transaction in one partition would tear it, so it must never be reported as hanging.
 
 import { expect, test } from "bun:test";
-import { Transactions } from "../../../src/client/transactions.ts";
+import { Transactions } from "../../../src/client/admin/transactions.ts";
 import { openNetwork, TransactionalProducer } from "../../harness/kafka/transactional_producer.ts";
 import { send, startHttp } from "../http/http.ts";
 

@@ -2,7 +2,7 @@
 
 import { afterAll, expect, spyOn, test } from "bun:test";
 import { Client } from "../../../src/client/client.ts";
-import { Connection } from "../../../src/client/connection.ts";
+import { Connection } from "../../../src/client/network/connection.ts";
 import { cli } from "../../harness/process/cli.ts";
 import { until } from "../../harness/until.ts";
 import { get, send, startHttp } from "../http/http.ts";

@@ -12,9 +12,9 @@ import {
   UsageError,
 } from "../../../src/client/client.ts";
 import type { ShareFetchRequest, ShareFetchResponse } from "../../../proto/kafka/78_share_fetch.ts";
-import { Connection } from "../../../src/client/connection.ts";
-import { networkOptionsOf } from "../../../src/client/network.ts";
-import { ShareSession } from "../../../src/client/share_session.ts";
+import { Connection } from "../../../src/client/network/connection.ts";
+import { networkOptionsOf } from "../../../src/client/network/network.ts";
+import { ShareSession } from "../../../src/client/queue/share_session.ts";
 import { DeadLetterHeader } from "../../../src/contracts/log/share.ts";
 import { apis } from "../../../src/wire/apis.ts";
 import { topicId } from "../../../src/base/ids.ts";

@@ -5,7 +5,7 @@ import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { connect, type Socket } from "node:net";
 import { toCommandError } from "../../../src/cli/error_advice.ts";
-import { Connection as ClientConnection } from "../../../src/client/connection.ts";
+import { Connection as ClientConnection } from "../../../src/client/network/connection.ts";
 import { createTopic, produce } from "../../harness/kafka/apis.ts";
 import { encodeBatch } from "../../harness/kafka/batch.ts";
 import { Connection } from "../../harness/kafka/connection.ts";

@@ -2,8 +2,8 @@
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Client } from "../../../src/client/client.ts";
-import { scanKey } from "../../../src/client/key_scan.ts";
-import { Network, networkOptionsOf } from "../../../src/client/network.ts";
+import { scanKey } from "../../../src/client/keys/key_scan.ts";
+import { Network, networkOptionsOf } from "../../../src/client/network/network.ts";
 import { keyPartitionerConfig } from "../../../src/contracts/operations/keys.ts";
 import { keyScanMax } from "../../../src/limits/limits.ts";
 import { partitionOfKey } from "../../../src/wire/murmur2.ts";

@@ -13,7 +13,7 @@ import { listen } from "../../../src/api/http/listen.ts";
 import { GrpcListener } from "../../../src/api/rpc/grpc_listener.ts";
 import { parseAddress } from "../../../src/base/address.ts";
 import { partitionIndex } from "../../../src/base/ids.ts";
-import { compressBatch } from "../../../src/client/compression.ts";
+import { compressBatch } from "../../../src/client/records/compression.ts";
 import { receiveTimeoutMs } from "../../../src/limits/limits.ts";
 import { nodeOwner } from "../../../src/limits/memory_plan.ts";
 import { Links } from "../../../src/server/access/auth/links.ts";

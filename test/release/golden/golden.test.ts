@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { version } from "../../../package.json" with { type: "json" };
 import { producerId } from "../../../src/base/ids.ts";
 import { Client } from "../../../src/client/client.ts";
-import { check } from "../../../src/client/responses.ts";
+import { check } from "../../../src/client/network/responses.ts";
 import {
   featureLevelMax,
   featureLevelMin,

@@ -2,12 +2,12 @@
 
 import { join } from "node:path";
 import { Client, type Isolation } from "../../../src/client/client.ts";
-import type { Network } from "../../../src/client/network.ts";
-import { leaderOf } from "../../../src/client/offsets.ts";
-import { check } from "../../../src/client/responses.ts";
+import type { Network } from "../../../src/client/network/network.ts";
+import { leaderOf } from "../../../src/client/consumer/offsets.ts";
+import { check } from "../../../src/client/network/responses.ts";
 // Its macro runs the event loop. If the first LZ4 or Snappy read loaded it, a concurrent read would
 // find the module empty.
-import "../../../src/client/wasm_codecs.ts";
+import "../../../src/client/records/wasm_codecs.ts";
 import type { NodeDescription } from "../../../src/api/http/routes/cluster.ts";
 import { produce } from "../../harness/kafka/apis.ts";
 import { encodeBatch } from "../../harness/kafka/batch.ts";

@@ -4,7 +4,7 @@ import { copysetStrategies } from "../../../src/contracts/log/copyset.ts";
 import { assert } from "../../../src/base/assert.ts";
 import { blockShift } from "../../../src/limits/limits.ts";
 import { type Acl, Client } from "../../../src/client/client.ts";
-import { check } from "../../../src/client/responses.ts";
+import { check } from "../../../src/client/network/responses.ts";
 import { apis } from "../../../src/wire/apis.ts";
 import { initProducerId } from "../../harness/kafka/apis.ts";
 import { Connection } from "../../harness/kafka/connection.ts";

@@ -94,7 +94,7 @@ class Ledger {
     }
   }
 
-  /** Follows the rules of client/conditional_writes.ts. */
+  /** Follows the rules of client/keys/conditional_writes.ts. */
   *write(): Task {
     const scenario = this.#scenario;
     const { random } = scenario;

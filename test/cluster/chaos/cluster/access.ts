@@ -5,7 +5,7 @@ import { equal, ok } from "node:assert/strict";
 import type { ClusterHealth } from "../../../../src/admin/health.ts";
 import { elementAt } from "../../../../src/base/arrays.ts";
 import { type Acl, Client, type ClientOptions } from "../../../../src/client/client.ts";
-import { Network, networkOptionsOf } from "../../../../src/client/network.ts";
+import { Network, networkOptionsOf } from "../../../../src/client/network/network.ts";
 import type { NodeDescription } from "../../../../src/api/http/app.ts";
 import { BodyWriter, Connection } from "../../../harness/kafka/connection.ts";
 import { cli, type CliRun } from "../../../harness/process/cli.ts";

@@ -7,7 +7,7 @@
 import { ok } from "node:assert/strict";
 import { elementAt } from "../../../../src/base/arrays.ts";
 import { KafkaError, UnreachableError } from "../../../../src/client/client.ts";
-import type { Network } from "../../../../src/client/network.ts";
+import type { Network } from "../../../../src/client/network/network.ts";
 import { copysetStrategies } from "../../../../src/contracts/log/copyset.ts";
 import { TransactionalProducer } from "../../../harness/kafka/transactional_producer.ts";
 import { Random } from "../payload.ts";

@@ -1,0 +1,63 @@
+// Collects the health reports of all nodes. Kafka brokers do not support this.
+
+import { apis } from "../../wire/apis.ts";
+import { collectHealth } from "../../admin/admin.ts";
+import { oversizedBatchCode } from "../../contracts/operations/batch_limits.ts";
+import type { Connection } from "../network/connection.ts";
+import { KafkaError, UnreachableError } from "../errors.ts";
+import type { Network } from "../network/network.ts";
+import { check } from "../network/responses.ts";
+
+export type HealthReport = Awaited<ReturnType<typeof describeHealth>>;
+
+/**
+ * Returns why the node cannot serve `offset` of `partition` ("orders/3"), because a Fetch error has no
+ * message. Null if its health report does not say, or the user may not describe the cluster.
+ */
+export async function describeOversizedBatch(
+  network: Network,
+  node: number,
+  partition: string,
+  offset: number,
+): Promise<string | null> {
+  try {
+    const [connection, api] = [await network.node(node), apis.DescribeHealth];
+    const body = { includeCluster: false };
+    const { reasons } = await connection.request(api, connection.versionOf(api), body);
+    const batches = reasons.flatMap(({ code, message }) => {
+      const [, name, base, reason] =
+        /(\S+) at offset (\d+) cannot be served: (.*)/.exec(message) ?? [];
+      const isMatch = code === oversizedBatchCode && name === partition && Number(base) <= offset;
+      return isMatch ? [{ base: Number(base), reason }] : [];
+    });
+    return batches.sort((a, b) => b.base - a.base)[0]?.reason ?? null;
+  } catch (error) {
+    if (error instanceof KafkaError || error instanceof UnreachableError) return null;
+    throw error;
+  }
+}
+
+/** Null if the node is of a release that cannot check its bucket. */
+export async function checkBucket(network: Network, node: number, timeoutMs: number) {
+  const [connection, api] = [await network.node(node), apis.CheckBucket];
+  if (connection.newestVersion("CheckBucket") < 0) return null;
+  const { errorCode, hasBucket, problem } = await connection.request(api, 0, {}, timeoutMs);
+  check(errorCode, `the bucket of node ${node}`);
+  return { hasBucket, problem };
+}
+
+export async function describeHealth(network: Network, timeoutMs: number) {
+  const request = async (connection: Connection, includeCluster: boolean) => {
+    const api = apis.DescribeHealth;
+    const body = { includeCluster };
+    const response = await connection.request(api, connection.versionOf(api), body, timeoutMs);
+    check(response.errorCode, "cluster health");
+    return response;
+  };
+  await network.cluster([], timeoutMs);
+  const first = await network.withRetries(async () => request(await network.any(), true));
+  const { cluster } = first;
+  if (cluster === null) throw new KafkaError(-1, "cluster health", "the response is incomplete");
+  const atNode = async (node: number) => request(await network.node(node), false);
+  return { ...(await collectHealth(first, cluster, atNode)), names: cluster.names };
+}

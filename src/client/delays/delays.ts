@@ -1,0 +1,121 @@
+// Looks up, cancels and counts the records that wait for a topic.
+
+import {
+  cancelDelayed,
+  type DelayCounts,
+  describeDelays,
+  listSchedules,
+  lookUpDelayed,
+  newCancelToken,
+  type Schedule,
+  validateId,
+  type WaitingRecord,
+} from "../../admin/admin.ts";
+import { cancelsPerRequestMax, delayTopicOf } from "../../contracts/log/delays.ts";
+import { checkArgument, text, topicName } from "../arguments/arguments.ts";
+import type { Connection } from "../network/connection.ts";
+import { isUnknownTopic, UsageError } from "../errors.ts";
+import type { Network } from "../network/network.ts";
+
+interface Cancel {
+  readonly id: string;
+  resolve(wasWaiting: boolean): void;
+  reject(error: unknown): void;
+}
+
+function checkId(call: string, topic: string, id: string): void {
+  checkArgument(call, "the topic", topic, topicName);
+  checkArgument(call, "id", id, text);
+  const error = validateId(id);
+  if (error !== null) throw new UsageError(`${call}: ${error}`);
+}
+
+/**
+ * The delayed records and schedules of any topic, as bytes.
+ * @example
+ * const { count, latenessMs } = await client.admin.delays.describe("reminders");
+ */
+export class Delays {
+  readonly #network: Network;
+  /** By topic, the cancels that wait for the request in flight. */
+  readonly #cancels = new Map<string, Cancel[]>();
+
+  /** @internal */
+  constructor(network: Network) {
+    this.#network = network;
+  }
+
+  /** Returns the waiting record or schedule with this ID, or null. */
+  async lookUp(topic: string, id: string): Promise<WaitingRecord | null> {
+    checkId("lookUp", topic, id);
+    return this.#atLeader(topic, (node) => lookUpDelayed(node, topic, id));
+  }
+
+  /** Returns whether a record or schedule with this ID was waiting. Concurrent calls share requests. */
+  cancel(topic: string, id: string): Promise<boolean> {
+    return new Promise((resolve, reject) => {
+      checkId("cancel", topic, id);
+      const queue = this.#cancels.get(topic) ?? [];
+      queue.push({ id, resolve, reject });
+      if (!this.#cancels.has(topic)) void this.#sendCancels(topic, queue);
+    });
+  }
+
+  async #sendCancels(topic: string, queue: Cancel[]): Promise<void> {
+    this.#cancels.set(topic, queue);
+    while (queue.length > 0) {
+      const cancels = queue.splice(0, cancelsPerRequestMax);
+      const [ids, token] = [cancels.map(({ id }) => id), newCancelToken()];
+      await this.#atLeader(topic, (node) => cancelDelayed(node, topic, ids, token)).then(
+        (results) => {
+          for (const [i, each] of cancels.entries()) each.resolve(results[i] === true);
+        },
+        (error: unknown) => {
+          for (const each of cancels) each.reject(error);
+        },
+      );
+    }
+    this.#cancels.delete(topic);
+  }
+
+  /** Returns all schedules of the topic, by ID. */
+  async schedules(topic: string): Promise<Schedule[]> {
+    checkArgument("schedules", "the topic", topic, topicName);
+    const all: Schedule[] = [];
+    for (let next: string | null = ""; next !== null;) {
+      const after: string = next;
+      const page = await this.#atLeader(topic, (node) => listSchedules(node, topic, after));
+      all.push(...page.schedules);
+      next = page.next;
+    }
+    return all;
+  }
+
+  async describe(topic: string): Promise<DelayCounts> {
+    checkArgument("describe", "the topic", topic, topicName);
+    return this.#atLeader(topic, (node) => describeDelays(node, topic));
+  }
+
+  async #atLeader<T>(topic: string, use: (node: Connection) => Promise<T>): Promise<T> {
+    const network = this.#network;
+    const name = delayTopicOf(topic);
+    await network.topic(topic);
+    return network.withRetries(async () => {
+      try {
+        const found = await network.topic(name).catch((error: unknown) => {
+          if (!isUnknownTopic(error)) throw error;
+        });
+        const leader = found?.partitions[0]?.leader ?? -1;
+        const node = await (leader < 0 ? network.any() : network.node(leader));
+        if (node.newestVersion("DescribeDelays") < 0)
+          throw new UsageError(
+            `${node.address} has no delayed records; use Pyralog 0.9.0 or later`,
+          );
+        return await use(node);
+      } catch (error) {
+        network.invalidate(name);
+        throw error;
+      }
+    });
+  }
+}

@@ -1,0 +1,431 @@
+// Sends a producer's batches and handles the responses. A batch stays open until it can be sent, so a slow
+// leader gets larger batches instead of a backlog of small ones. Batches for the same leader share a
+// request. `pump` sends whatever is ready and runs after every state change.
+
+import { setTimeout as sleep } from "node:timers/promises";
+import { ErrorCode } from "../../base/error_code.ts";
+import { noTopicId, none, partitionIndex } from "../../base/ids.ts";
+import type { ResponseOf } from "../../../proto/schema.ts";
+import { Codec } from "../../contracts/log/batch_summary.ts";
+import { batchResendsMax } from "../../limits/limits.ts";
+import { apis } from "../../wire/apis.ts";
+import { batchCodec } from "../../wire/batch.ts";
+import { requestOwnRules } from "../../wire/record_validation.ts";
+import { activeNow } from "../network/clock.ts";
+import { compressBatch, hasZstd, missingZstd } from "../records/compression.ts";
+import type { Connection } from "../network/connection.ts";
+import {
+  codeName,
+  isRetriable,
+  isStale,
+  KafkaError,
+  mayBeAppended,
+  UnreachableError,
+} from "../errors.ts";
+import { backoffMs, type Network } from "../network/network.ts";
+import { keyOf } from "../consumer/offsets.ts";
+import { type Batch, type Identity, noIdentity, type PartitionQueue } from "./partition_queue.ts";
+import type { ProducerOptions } from "./producer_options.ts";
+import { ProducerBuffer, type Stored } from "./producer_buffer.ts";
+import type { ProducerTopic } from "./producer_topic.ts";
+
+const requestsPerLeaderMax = 5;
+const requestBytesMax = 8 * 1024 * 1024;
+const initBackoffMs = 250;
+const unacknowledged: Stored = { baseOffset: -1, logAppendTimeMs: -1, keyedLog: null };
+const acksOf = { all: -1, leader: 1, none: 0 } as const;
+
+type PartitionResponse = ResponseOf<typeof apis.Produce>["topics"][number]["partitions"][number];
+type Batches = readonly (readonly [PartitionQueue, Batch])[];
+
+interface Leader {
+  connection: Connection | null;
+  opening: boolean;
+  inFlight: number;
+  failures: number;
+  notBefore: number;
+}
+
+export class ProducerSender {
+  readonly network: Network;
+  readonly options: Required<ProducerOptions>;
+  readonly buffer: ProducerBuffer;
+  readonly topics = new Map<string, ProducerTopic>();
+  identity: Identity = noIdentity;
+  /** While a flush is waiting, no batch lingers. */
+  flushCount = 0;
+  /** Whether the user has set a timestamp. Only then can a record have expired before it is sent. */
+  hasGivenTimestamps = false;
+  readonly #leaders = new Map<number, Leader>();
+  /** InitProducerId is in flight. Nothing is sent until it completes. */
+  #isInitializing = false;
+  #needsIdentity: boolean;
+  #timer: NodeJS.Timeout | undefined;
+  #wakeAt = Infinity;
+
+  constructor(network: Network, options: Required<ProducerOptions>) {
+    this.network = network;
+    this.options = options;
+    this.buffer = new ProducerBuffer(options.bufferBytes);
+    this.#needsIdentity = options.acks === "all";
+  }
+
+  get queues(): PartitionQueue[] {
+    return [...this.topics.values()].flatMap(({ queues }) => [...queues.values()]);
+  }
+
+  /** Schedules `pump` for `at`, unless it is already scheduled earlier. */
+  wake(at: number): void {
+    if (at >= this.#wakeAt) return;
+    clearTimeout(this.#timer);
+    this.#wakeAt = at;
+    this.#timer = setTimeout(() => this.pump(), Math.max(0, at - activeNow()));
+  }
+
+  /** Sends ready batches, expires old ones and schedules the next run, if any record is left. */
+  pump(): void {
+    clearTimeout(this.#timer);
+    this.#wakeAt = Infinity;
+    const now = activeNow();
+    let next = Infinity;
+    const byLeader = new Map<number, PartitionQueue[]>();
+    for (const topic of this.topics.values()) {
+      for (const queue of topic.queues.values()) {
+        const oldest = queue.oldest;
+        if (oldest === null) continue;
+        if (queue.partition >= topic.leaders.length) this.#failRemoved(queue, topic.leaders.length);
+        else this.#expire(queue, now - this.options.deliveryTimeoutMs);
+        if (queue.isEmpty) continue;
+        next = Math.min(next, Math.max(now + 100, oldest + this.options.deliveryTimeoutMs + 1));
+        const dueAt = this.#dueAt(queue);
+        if (dueAt > now) next = Math.min(next, dueAt);
+        if (dueAt > now && !queue.hasReady) continue;
+        if (queue.notBefore > now) next = Math.min(next, queue.notBefore);
+        const leader = topic.leaders[queue.partition]?.leader ?? -1;
+        if (leader >= 0) {
+          const queues = byLeader.get(leader);
+          if (queues === undefined) byLeader.set(leader, [queue]);
+          else queues.push(queue);
+        } else if (topic.isLoading) continue;
+        else if (now - topic.requestedAt > 100) topic.reload();
+        else next = Math.min(next, topic.requestedAt + 101);
+      }
+    }
+    if (this.#needsIdentity) this.#initProducerId();
+    else
+      for (const [id, queues] of byLeader)
+        next = Math.min(next, this.#sendToLeader(id, queues, now));
+    this.wake(next);
+  }
+
+  /** When the open batch has lingered for long enough. Infinite if there is none. */
+  #dueAt(queue: PartitionQueue): number {
+    return queue.openUntil(this.flushCount > 0 ? 0 : this.options.lingerMs) ?? Infinity;
+  }
+
+  /** Sends batches to one leader and returns the time of the next attempt. */
+  #sendToLeader(id: number, queues: PartitionQueue[], now: number): number {
+    let leader = this.#leaders.get(id);
+    if (leader === undefined) {
+      leader = { connection: null, opening: false, inFlight: 0, failures: 0, notBefore: 0 };
+      this.#leaders.set(id, leader);
+    }
+    if (leader.connection === null || leader.connection.isClosed) {
+      if (leader.opening) return Infinity;
+      if (leader.notBefore > now) return leader.notBefore;
+      this.#open(id, leader);
+      return Infinity;
+    }
+    while (leader.inFlight < requestsPerLeaderMax) {
+      const batches: (readonly [PartitionQueue, Batch])[] = [];
+      let bytes = 0;
+      // A request may not have room for every partition, so the longest wait goes first.
+      if (this.buffer.bytes > requestBytesMax) queues.sort((a, b) => a.unsentSince - b.unsentSince);
+      for (const queue of queues) {
+        if (bytes >= requestBytesMax) break;
+        if (!queue.hasReady && this.#dueAt(queue) <= now && queue.canSend(id, now))
+          queue.seal(this.options.compression);
+        const batch = queue.take(id, now);
+        if (batch === null) continue;
+        batches.push([queue, batch]);
+        bytes += batch.bytes.length;
+      }
+      if (batches.length === 0) break;
+      this.#send(leader, leader.connection, batches);
+    }
+    return Infinity;
+  }
+
+  #open(id: number, leader: Leader): void {
+    leader.opening = true;
+    this.network
+      .node(id, "produce")
+      .then((connection) => {
+        leader.connection = connection;
+        leader.failures = 0;
+      })
+      .catch(() => {
+        // The node's partitions may have new leaders.
+        leader.notBefore = activeNow() + backoffMs(leader.failures);
+        leader.failures += 1;
+        for (const topic of this.topics.values())
+          if (topic.leaders.some((each) => each.leader === id)) topic.reload();
+      })
+      .finally(() => {
+        leader.opening = false;
+        this.pump();
+      });
+  }
+
+  #send(leader: Leader, connection: Connection, batches: Batches): void {
+    leader.inFlight += 1;
+    this.#request(connection, batches)
+      .then((responses) => {
+        // All batches of a request get the same jitter, so that they share a request again.
+        const jitter = Math.random();
+        for (const [i, [queue, batch]] of batches.entries()) {
+          const response = responses[i];
+          if (response === undefined) this.#deliver(queue, batch, unacknowledged);
+          else this.#handleResponse(queue, batch, response, retryAt(batch, jitter));
+        }
+      })
+      .catch((error: unknown) => this.#handleFailure(batches, error))
+      .finally(() => {
+        leader.inFlight -= 1;
+        this.pump();
+      });
+  }
+
+  /** Returns the response for each batch, or none for acks=0. */
+  async #request(connection: Connection, batches: Batches): Promise<PartitionResponse[]> {
+    // Without a response, the valid records of a rejected batch could not be sent again.
+    if (this.hasGivenTimestamps && this.options.acks !== "none")
+      for (const [, batch] of batches) requestOwnRules(batch.bytes);
+    const request = {
+      transactionalId: null,
+      acks: acksOf[this.options.acks],
+      // The leader waits this long for its replicas. Its error names the cause, so it should come first.
+      timeoutMs: Math.ceil(connection.timeoutMs / 2),
+      topics: [...Map.groupBy(batches, ([queue]) => queue.topic)].map(([name, each]) => ({
+        name,
+        topicId: noTopicId,
+        partitions: each.map(([queue, batch]) => ({
+          index: partitionIndex(queue.partition),
+          records: batch.bytes,
+        })),
+      })),
+      conditions: [],
+    };
+    const version = connection.versionOf(apis.Produce, 12);
+    if (request.acks === 0)
+      return connection.sendWithoutResponse(apis.Produce, version, request).then(() => []);
+    const response = await connection.request(apis.Produce, version, request);
+    const byKey = new Map<string, PartitionResponse>();
+    for (const { name: topic, partitions } of response.topics)
+      for (const each of partitions) byKey.set(keyOf({ topic, partition: each.index }), each);
+    return batches.map(([queue]) => {
+      const found = byKey.get(keyOf(queue));
+      if (found !== undefined) return found;
+      throw new UnreachableError(connection.address, "omitted a partition from its response");
+    });
+  }
+
+  #handleResponse(
+    queue: PartitionQueue,
+    batch: Batch,
+    response: PartitionResponse,
+    notBefore: number,
+  ): void {
+    const { errorCode: code, errorMessage, recordErrors } = response;
+    if (code === ErrorCode.NONE || code === ErrorCode.DUPLICATE_SEQUENCE_NUMBER) {
+      this.#deliver(queue, batch, response);
+      return;
+    }
+    batch.lastError = code;
+    if (code === ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER && this.options.acks === "all") {
+      if (queue.isExpected(batch)) this.#needsIdentity = true;
+      queue.retry(batch, false, notBefore);
+    } else if (
+      code === ErrorCode.INVALID_PRODUCER_EPOCH ||
+      code === ErrorCode.UNKNOWN_PRODUCER_ID
+    ) {
+      this.#needsIdentity = true;
+      queue.retry(batch, false, notBefore);
+    } else if (isRetriable(code)) {
+      if (isStale(code)) this.topics.get(queue.topic)?.reload();
+      const isRedirected = this.#followHint(queue, batch, response);
+      queue.retry(batch, mayBeAppended(code), isRedirected ? 0 : notBefore);
+    } else if (code === ErrorCode.MESSAGE_TOO_LARGE && batch.count > 1 && !batch.isInDoubt) {
+      queue.split(batch, this.options.compression);
+    } else if (
+      code === ErrorCode.MESSAGE_TOO_LARGE &&
+      this.options.compressesOversized &&
+      !hasZstd
+    ) {
+      this.#reject(queue, batch, missingZstd("a record above max.message.bytes needs zstd"));
+    } else if (code === ErrorCode.MESSAGE_TOO_LARGE && this.#compress(batch)) {
+      queue.retry(batch, false, 0);
+    } else if (recordErrors.length > 0 && !batch.isInDoubt && batch.attempts <= batchResendsMax) {
+      this.#rejectRecords(queue, batch, response);
+    } else {
+      const message = errorMessage ?? recordErrors[0]?.message ?? null;
+      this.#reject(queue, batch, new KafkaError(code, keyOf(queue), message));
+    }
+  }
+
+  /**
+   * Adopts the leader that the response names (KIP-951), and returns whether to retry at once. A batch
+   * does so once per epoch, because stale metadata can send it back to the old leader.
+   */
+  #followHint(
+    { topic, partition }: PartitionQueue,
+    batch: Batch,
+    response: PartitionResponse,
+  ): boolean {
+    const { leaderId: leader, leaderEpoch } = response.currentLeader;
+    const leaders = this.topics.get(topic)?.leaders ?? [];
+    const known = leaders[partition];
+    if (known === undefined || leader < 0 || leaderEpoch < known.leaderEpoch) return false;
+    leaders[partition] = { leader, leaderEpoch };
+    if (leaderEpoch <= batch.hintedEpoch) return false;
+    batch.hintedEpoch = leaderEpoch;
+    return true;
+  }
+
+  /** Returns whether the batch has become smaller. */
+  #compress(batch: Batch): boolean {
+    const { bytes } = batch;
+    if (this.options.compressesOversized && batchCodec(bytes) === Codec.none)
+      batch.bytes = compressBatch(bytes, "zstd");
+    return batch.bytes !== bytes;
+  }
+
+  #handleFailure(batches: Batches, error: unknown): void {
+    const jitter = Math.random();
+    for (const [queue, batch] of batches) {
+      if (error instanceof UnreachableError) {
+        this.topics.get(queue.topic)?.reload();
+        queue.retry(batch, true, retryAt(batch, jitter));
+      } else this.#reject(queue, batch, error);
+    }
+  }
+
+  #deliver(queue: PartitionQueue, batch: Batch, stored: Stored): void {
+    queue.complete(batch);
+    this.buffer.deliver(queue, batch, stored);
+  }
+
+  #reject(queue: PartitionQueue, batch: Batch, error: unknown): void {
+    queue.drop(batch);
+    this.#abandon(batch);
+    this.buffer.fail(batch, error);
+  }
+
+  /** Fails the records that the leader has named, and sends the others again. */
+  #rejectRecords(queue: PartitionQueue, batch: Batch, response: PartitionResponse): void {
+    const { errorCode, errorMessage, recordErrors } = response;
+    const messages = new Map(recordErrors.map((each) => [each.batchIndex, each.message]));
+    const invalid = [...batch.callbacks.keys()].filter((i) => messages.has(i));
+    if (invalid.length === batch.count) queue.drop(batch);
+    else queue.exclude(batch, new Set(invalid), this.options.compression);
+    this.buffer.bytes -= batch.reserved;
+    for (const [message, indexes] of Map.groupBy(invalid, (i) => messages.get(i) ?? errorMessage)) {
+      const callbacks = indexes.map((i) => batch.callbacks[i] ?? null);
+      this.buffer.fail(
+        { reserved: 0, callbacks },
+        new KafkaError(errorCode, keyOf(queue), message),
+      );
+    }
+  }
+
+  /**
+   * Later batches reuse the sequences of a dropped batch. If that batch may have been appended, the
+   * leader would acknowledge them as duplicates without storing them, so they need a new producer
+   * ID.
+   */
+  #abandon(batch: Batch): void {
+    if (batch.isInDoubt) this.#needsIdentity ||= this.options.acks === "all";
+  }
+
+  /** Fails the batches that were created before `before`, and are not in flight. */
+  #expire(queue: PartitionQueue, before: number, error?: KafkaError): void {
+    if ((queue.openUntil(0) ?? Infinity) < before) queue.seal(this.options.compression);
+    const expired = queue.expire(before);
+    for (const batch of expired) this.#abandon(batch);
+    for (const batch of expired) {
+      const cause = `${batch.count} records not delivered in time`;
+      this.buffer.fail(batch, error ?? undelivered(queue, batch, cause));
+    }
+  }
+
+  /** Moving the records to other partitions could put them after later records with their keys. */
+  #failRemoved(queue: PartitionQueue, count: number): void {
+    const message = `the topic was created again with ${count} partitions; send the record again`;
+    this.#expire(
+      queue,
+      Infinity,
+      new KafkaError(ErrorCode.UNKNOWN_TOPIC_ID, keyOf(queue), message),
+    );
+  }
+
+  /**
+   * Requests a new producer ID once no batch is in flight. Batches that may have been appended
+   * under the old ID fail, because resending them could create duplicates.
+   */
+  #initProducerId(): void {
+    if (this.#isInitializing || this.queues.some(({ inFlight }) => inFlight > 0)) return;
+    if (this.queues.every(({ isEmpty }) => isEmpty)) return;
+    this.#isInitializing = true;
+    newIdentity(this.network)
+      .then((identity) => {
+        this.identity = identity;
+        for (const queue of this.queues) {
+          for (const batch of queue.takeInDoubt())
+            this.buffer.fail(batch, undelivered(queue, batch, "the producer ID was reset"));
+          queue.setIdentity(identity);
+        }
+        // Cleared last, because a callback above may flush.
+        this.#needsIdentity = false;
+      })
+      .catch((error: unknown) => {
+        if (!(error instanceof KafkaError) || error.retriable) return sleep(initBackoffMs);
+        // The error is not retriable, so fail all queued records.
+        for (const queue of this.queues) this.#expire(queue, Infinity, error);
+        return null;
+      })
+      .finally(() => {
+        this.#isInitializing = false;
+        this.pump();
+      });
+  }
+}
+
+export async function newIdentity(network: Network): Promise<Identity> {
+  const connection = await network.withRetries(() => network.any());
+  const { errorCode, producerId, producerEpoch } = await connection.call("InitProducerId", {
+    transactionalId: null,
+    transactionTimeoutMs: 60_000,
+    producerId: none,
+    producerEpoch: -1,
+  });
+  if (errorCode !== ErrorCode.NONE) throw new KafkaError(errorCode, "InitProducerId");
+  return { producerId, producerEpoch };
+}
+
+/** The time before which a failed batch is not retried. */
+function retryAt({ attempts }: Batch, jitter: number): number {
+  return activeNow() + backoffMs(attempts - 1, jitter);
+}
+
+function undelivered(queue: PartitionQueue, batch: Batch, cause: string): UnreachableError {
+  const fate = batch.isInDoubt ? "whether they were appended is unknown" : "they were not appended";
+  const lastError = batch.lastError === 0 ? null : codeName(batch.lastError);
+  const suffix = lastError === null ? sizeHintOf(batch) : `; the last error was ${lastError}`;
+  return new UnreachableError(keyOf(queue), `${cause}; ${fate}${suffix}`, lastError);
+}
+
+/** A broker sends no error for a request above its limit, but closes the connection. */
+function sizeHintOf({ isInDoubt, bytes }: Batch): string {
+  if (!isInDoubt || bytes.length <= requestBytesMax) return "";
+  return `; the batch has ${bytes.length} bytes, so if the leader logs request-too-large, send smaller records or raise the setting that it names`;
+}
