@@ -168,7 +168,7 @@ test(
     const topic = await declare("full", { "pyralog.delay.max.bytes": 2500 });
     const send = (id: string) => topic.send("x".repeat(1000), { id, delayMs: day });
     await Promise.all([send("a"), send("b")]);
-    expect(send("c")).rejects.toThrow("raise its config pyralog.delay.max.bytes");
+    await expect(send("c")).rejects.toThrow("raise its config pyralog.delay.max.bytes");
     expect(await topic.cancel({ id: "a" })).toBe(true);
     await send("c");
     expect(await topic.delays()).toMatchObject({ count: 2, bytesMax: 2500 });
@@ -186,10 +186,10 @@ test(
     await until("the larger limit", () =>
       topic.send("x".repeat(2_000_000), { delayMs: day }).then(Boolean, () => false),
     );
-    expect(client.admin.configure(delays, { "cleanup.policy": "delete" })).rejects.toThrow(
+    await expect(client.admin.configure(delays, { "cleanup.policy": "delete" })).rejects.toThrow(
       "needs cleanup.policy=compact",
     );
-    expect(client.admin.addPartitions(delays.topic, 2)).rejects.toThrow("cannot change");
+    await expect(client.admin.addPartitions(delays.topic, 2)).rejects.toThrow("cannot change");
     await client.admin.deleteTopic("gone");
     await declare("gone");
     expect(await topic.lookUp({ id: "a" })).toBeNull();
@@ -221,7 +221,7 @@ test(
     await producer.disconnect();
     await until("the commit marker", async () => (await delivered("kafka")).length > 0);
     expect(await delivered("kafka")).toMatchObject([{ key: "k", value: "commit" }]);
-    expect(client.producer().send({ topic, key: "a", value: "1" })).rejects.toThrow(
+    await expect(client.producer().send({ topic, key: "a", value: "1" })).rejects.toThrow(
       "the header pyralog-deliver-at must have the due time",
     );
   },

@@ -25,7 +25,7 @@ afterAll(async () => {
 });
 
 interface HelmResult {
-  readonly code: number;
+  readonly code: number | null;
   readonly text: string;
 }
 

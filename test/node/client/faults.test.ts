@@ -199,7 +199,7 @@ describe("client: an idempotent producer", () => {
       await producer.send({ topic: "t", value: "first" });
       cluster.faults = { ...noFaults, loseLeadership: 1 };
       const expired = producer.send({ topic: "t", value: "expired" });
-      expect(expired).rejects.toThrow("whether they were appended is unknown");
+      await expect(expired).rejects.toThrow("whether they were appended is unknown");
       await expired.catch(() => {});
       cluster.faults = noFaults;
       const offsets = [];

@@ -150,9 +150,9 @@ test("registry: an import takes any schema, and keeps its ID and GUID", async ()
       id: request.id,
     });
   for (const fields of [{ id: 6 }, { id: 8, guid }])
-    expect(registry.register(requestOf("d", source("AVRO", '"int"'), fields))).rejects.toThrow(
-      "already belongs",
-    );
+    await expect(
+      registry.register(requestOf("d", source("AVRO", '"int"'), fields)),
+    ).rejects.toThrow("already belongs");
   await registry.register(requestOf("shared", hyphenated, { id: 5 }));
   await registry.setMode(null, "READWRITE");
   await registry.deleteSubject("a", false);
@@ -165,10 +165,12 @@ test("registry: an import takes any schema, and keeps its ID and GUID", async ()
     { kind: "ok", value: '{"a\\"b":1}' },
   ]);
   expect(await registry.lookUp(requestOf("shared", hyphenated), false)).toMatchObject({ id: 5 });
-  expect(registry.register(requestOf("new", hyphenated))).rejects.toThrow('invalid name "shop-db"');
-  expect(registry.register(requestOf("b", source("PROTOBUF", "message M {}")))).rejects.toThrow(
-    "version 1 cannot be parsed",
+  await expect(registry.register(requestOf("new", hyphenated))).rejects.toThrow(
+    'invalid name "shop-db"',
   );
+  await expect(
+    registry.register(requestOf("b", source("PROTOBUF", "message M {}"))),
+  ).rejects.toThrow("version 1 cannot be parsed");
 });
 
 test("registry: the GUID of a schema never changes, because records hold it", async () => {

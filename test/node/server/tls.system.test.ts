@@ -117,7 +117,7 @@ async function metrics(): Promise<string> {
 }
 
 /** Exit code of `openssl s_client` with these arguments. */
-function handshake(args: readonly string[], address = node.server.address): number {
+function handshake(args: readonly string[], address = node.server.address): number | null {
   const command = [needTool("openssl", "openssl"), "s_client", "-verify_return_error"];
   const at = ["-connect", address, "-CAfile", first.cert];
   return Bun.spawnSync([...command, ...at, ...args], { stdin: "ignore" }).exitCode;
