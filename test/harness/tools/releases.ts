@@ -12,7 +12,7 @@ export function buildRelease(commit: string): string {
   });
 }
 
-export const previousRelease = { version: "0.8.0", commit: "0a8abe1a", featureLevel: 8 };
+export const previousRelease = { version: "0.9.0", commit: "ce057028", featureLevel: 9 };
 
 /** PYRALOG_PREVIOUS_BIN saves the build. */
 export function previousExecutable(): string {
