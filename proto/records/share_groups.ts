@@ -96,7 +96,7 @@ export const shareRecordTypes = {
       bootId: int64.tag(10),
     },
   ),
-  /** One page of a partition's backoffs. See src/core/partition/share/backoff_page.ts. Needs feature level 9. */
+  /** One page of a partition's backoffs. See src/core/queue/store/backoff_page.ts. Needs feature level 9. */
   "share-backoffs": recordType(
     "Backoffs",
     1003,

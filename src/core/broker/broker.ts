@@ -20,6 +20,7 @@ import { ClusterImage, type MetadataChange } from "../metadata/metadata.ts";
 import {
   ClientLookups,
   type Environment,
+  OversizedBatches,
   type PartitionListener,
   Partitions,
 } from "../partition/partition.ts";
@@ -37,11 +38,9 @@ import { MetadataBarrier } from "./metadata_barrier.ts";
 import { ProducerIds } from "./producer_ids.ts";
 import { Handover } from "./rebalance/handover.ts";
 import { Rebalancer } from "./rebalance/rebalancer.ts";
-import { Shares } from "./share/shares.ts";
-import { OversizedBatches } from "./oversized_batches.ts";
+import { Delays, Shares } from "../queue/queue.ts";
 import { TopicCounts } from "./topic_counts.ts";
 import { TransactionalBatches } from "./produce/transactional_batches.ts";
-import { Delays } from "./delays/delays.ts";
 
 /** The handler of one Kafka API. ApiVersions advertises those registered in `apis.ts`. */
 export interface ApiHandler {

@@ -101,18 +101,7 @@ export type { PeerChannel } from "./peers/peer_channel.ts";
 export { type PeerRequest, PeerRequests } from "./peers/peer_requests.ts";
 export type { SealWaiter } from "./deposed_appends.ts";
 export { ProducerTable } from "./producers/producers.ts";
-export {
-  type Acknowledgment,
-  type AcquiredRange,
-  Delivery,
-  type DeliveryRules,
-  SharePartition,
-} from "./share/share_partition.ts";
-export { Backoffs } from "./share/backoffs.ts";
-export type { CachedRecord } from "./share/ordered_keys.ts";
-export type { KeyPage, LockedRecord, OrderedPartition } from "./share/ordered_partition.ts";
-export { type AnyShareState, canSwitch, createShareState } from "./share/state_kinds.ts";
-export type { ShareState } from "./share/share_state.ts";
+export { OversizedBatches, oversizedErrorCode } from "./reads/oversized_batches.ts";
 export { sampleSize } from "./sample_size.ts";
 export type { StableRange } from "./transactions/transaction_index.ts";
 

@@ -6,8 +6,8 @@ import type { CancelDelayedResponse } from "../../../proto/kafka/1052_cancel_del
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { offset } from "../../../src/base/ids.ts";
 import { DelayHeader } from "../../../src/contracts/log/delays.ts";
-import { Delays } from "../../../src/core/broker/delays/delays.ts";
-import { DueWindow } from "../../../src/core/broker/delays/due_window.ts";
+import { Delays } from "../../../src/core/queue/delays/delays.ts";
+import { DueWindow } from "../../../src/core/queue/delays/due_window.ts";
 import { delayProblems } from "../../../src/core/broker/health/delay_health.ts";
 import { lookupWaitMsMax } from "../../../src/limits/limits.ts";
 import { batchesOf } from "../../../src/wire/batch.ts";

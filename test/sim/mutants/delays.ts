@@ -2,7 +2,7 @@
 
 import type { PlantedBug, ScriptedBug } from "./plant.ts";
 
-const folder = "src/core/broker/delays";
+const folder = "src/core/queue/delays";
 const tests = "test/sim/broker/delays.test.ts";
 const calm = { nodes: 3, replicationFactor: 3, faults: "", workloads: "", delays: 1 };
 const failing = { ...calm, faults: "crash", durationMs: 4000, faultIntervalMs: 250 };

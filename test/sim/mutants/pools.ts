@@ -38,14 +38,16 @@ export const poolBugs: readonly PlantedBug[] = [
   {
     name: "waiting-join-keeps-memory",
     description: "a JoinGroup request keeps the memory that the other members need to rejoin",
-    edits: [["src/core/broker/parked_requests.ts", "call.reservation?.release();", ""]],
+    edits: [["src/contracts/host/parked_requests.ts", "call.reservation?.release();", ""]],
     overrides,
     violation: /O3: .* UNKNOWN_MEMBER_ID/,
   },
   {
     name: "long-poll-keeps-memory",
     description: "a long poll keeps the memory that the producers of its records need",
-    edits: [["src/core/broker/parked_requests.ts", "call.reservation?.park() === false", "false"]],
+    edits: [
+      ["src/contracts/host/parked_requests.ts", "call.reservation?.park() === false", "false"],
+    ],
     overrides,
     violation: /liveness: stuck: long poll/,
   },

@@ -16,7 +16,7 @@ export const retentionBugs: readonly PlantedBug[] = [
     description: "a leader decides from the share state in its memory, which a new leader lacks",
     edits: [
       [
-        "src/core/broker/share/shares.ts",
+        "src/core/queue/shares.ts",
         "(group, slot) => findHolder(host, group, slot)",
         `((loaded) => function* (group, slot) {
           const unloaded = host.image.leaderSinceOf(slot) > 1 ? Infinity : 0;

@@ -2,17 +2,17 @@
 
 import type { PlantedBug, ScriptedBug } from "./plant.ts";
 
-const stateMachine = "src/core/partition/share/share_partition.ts";
-const loadedPartition = "src/core/broker/share/loaded_partition.ts";
+const stateMachine = "src/core/queue/select/share_partition.ts";
+const loadedPartition = "src/core/queue/store/loaded_partition.ts";
 const storedState = "src/core/coordinator/share/partitions.ts";
 const stateTests = "test/sim/broker/share_state.system.test.ts";
 const retryTests = "test/sim/broker/share_retries.test.ts";
 const crashTests = "test/sim/broker/share_crashes.test.ts";
-const backoffs = "src/core/partition/share/backoffs.ts";
-const backoffPage = "src/core/partition/share/backoff_page.ts";
+const backoffs = "src/core/queue/store/backoffs.ts";
+const backoffPage = "src/core/queue/store/backoff_page.ts";
 const moving = { nodes: 3, faults: "", workloads: "share,admin", partitions: 1 };
 const calm = { nodes: 1, faults: "", workloads: "share" };
-const orderedState = "src/core/partition/share/ordered_partition.ts";
+const orderedState = "src/core/queue/select/ordered_partition.ts";
 const orderedTests = "test/sim/broker/ordered_queue.test.ts";
 const calmOrder = { nodes: 1, faults: "", workloads: "", orderedQueue: 1 };
 const crashingOrder = {
@@ -54,7 +54,7 @@ export const shareBugs: readonly PlantedBug[] = [
     description: "an accept is confirmed before the coordinator has stored it",
     edits: [
       [
-        "src/core/broker/share/shares.ts",
+        "src/core/queue/shares.ts",
         "loaded.sync(done);",
         "loaded.markChanged();\n    done(outcome);",
       ],
@@ -89,7 +89,7 @@ export const shareBugs: readonly PlantedBug[] = [
     description: "a record is archived although its dead-letter topic is unusable",
     edits: [
       [
-        "src/core/broker/share/dead_letters.ts",
+        "src/core/queue/dead_letters.ts",
         'if (name !== "") {',
         "if (this.#host.image.topicByName(name) !== undefined) {",
       ],
@@ -109,9 +109,7 @@ export const shareBugs: readonly PlantedBug[] = [
   {
     name: "share-dead-letter-of-other-record",
     description: "a dead letter copies the first record of its page",
-    edits: [
-      ["src/core/broker/share/dead_letters.ts", "record.offset === at", "record.offset <= at"],
-    ],
+    edits: [["src/core/queue/dead_letters.ts", "record.offset === at", "record.offset <= at"]],
     violation: /Q4/,
     overrides: calm,
   },
@@ -166,7 +164,7 @@ export const scriptedShareBugs: readonly ScriptedBug[] = [
     description: "a job of an ordered group is sent before its lock is stored",
     edits: [
       [
-        "src/core/broker/share/ordered_delivery.ts",
+        "src/core/queue/select/ordered_delivery.ts",
         "const finishOne = countdown(this.#locked.length, done);",
         "for (const { loaded } of this.#locked) loaded.markChanged();\n    if (this.bytes >= 0) return done();\n    const finishOne = done;",
       ],

@@ -23,7 +23,7 @@ import {
   validateTopicName,
 } from "../../metadata/metadata.ts";
 import { warnedResourcesMax } from "../../../limits/limits.ts";
-import { auditAutoCreation } from "../access/auto_creation.ts";
+import { auditAutoCreation } from "../../../contracts/access/auto_creation.ts";
 import {
   addressOf,
   operationsNotRequested,

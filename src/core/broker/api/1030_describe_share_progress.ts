@@ -10,8 +10,11 @@ import type {
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
-import { validateDeadLetterTopic } from "../share/dead_letters.ts";
-import { describeProgress, type PartitionProgress } from "../share/progress.ts";
+import {
+  describeProgress,
+  type PartitionProgress,
+  validateDeadLetterTopic,
+} from "../../queue/queue.ts";
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
   const { groupId, deadLetterTopic } = call.request;

@@ -14,7 +14,7 @@ import type { Call } from "../../../contracts/host/node_contract.ts";
 import { countRecords, durableRetriesLevel } from "../../../contracts/log/share.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
 import { type Broker, defineHandler } from "../broker.ts";
-import { retryPartitions } from "../share/early_retries.ts";
+import { retryPartitions } from "../../queue/queue.ts";
 import { checkGroupId, groupErrorOf } from "./share_requests.ts";
 
 function handle(broker: Broker, call: Call<Request, Response>): void {

@@ -9,7 +9,7 @@ import type {
 } from "../../../../proto/kafka/1050_describe_delays.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
-import { serveDelays } from "../delays/requests.ts";
+import { serveDelays } from "../../queue/queue.ts";
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
   const { topic } = call.request;

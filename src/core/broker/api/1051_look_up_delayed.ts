@@ -9,7 +9,7 @@ import type {
 } from "../../../../proto/kafka/1051_look_up_delayed.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
-import { confirm, serveDelays } from "../delays/requests.ts";
+import { confirm, serveDelays } from "../../queue/queue.ts";
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
   const id = new Uint8Array(call.request.id);

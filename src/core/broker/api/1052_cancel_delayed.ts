@@ -13,7 +13,7 @@ import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { cancelsPerRequestMax, validateDelayId } from "../../../contracts/log/delays.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
-import { serveDelays } from "../delays/requests.ts";
+import { serveDelays } from "../../queue/queue.ts";
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
   const { topic, token, records } = call.request;

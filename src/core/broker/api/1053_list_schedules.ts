@@ -9,8 +9,7 @@ import type {
 } from "../../../../proto/kafka/1053_list_schedules.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
-import type { Schedule } from "../delays/delay_state.ts";
-import { confirm, serveDelays } from "../delays/requests.ts";
+import { confirm, type Schedule, serveDelays } from "../../queue/queue.ts";
 
 const pageSize = 1000;
 

@@ -17,7 +17,7 @@ import {
   Waiter,
 } from "../../coordinator/coordinator.ts";
 import { type Broker, defineHandler } from "../broker.ts";
-import { parkGroupRequest } from "../parked_requests.ts";
+import { parkGroupRequest } from "../../../contracts/host/parked_requests.ts";
 import { truncateReason } from "../../coordinator/groups.ts";
 
 const rebalanceTimeoutSince = 1;

@@ -10,7 +10,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type SyncResult, type SyncRequest, Waiter } from "../../coordinator/coordinator.ts";
 import { type Broker, defineHandler } from "../broker.ts";
-import { parkGroupRequest } from "../parked_requests.ts";
+import { parkGroupRequest } from "../../../contracts/host/parked_requests.ts";
 
 const protocolSince = 5;
 const noBytes = new Uint8Array(0);

@@ -20,10 +20,14 @@ import type { Call } from "../../../contracts/host/node_contract.ts";
 import { AcquireMode, ShareSessionEpoch } from "../../../contracts/log/share.ts";
 import type { ApiError } from "../access/access.ts";
 import { type Broker, defineHandler } from "../broker.ts";
-import type { FetchDone, FetchedPartition } from "../share/pending_fetch.ts";
-import { timeoutMs } from "../share/share_host.ts";
-import { partitionKey, type ShareSession } from "../share/share_sessions.ts";
-import type { Acknowledged } from "../share/shares.ts";
+import {
+  type Acknowledged,
+  type FetchDone,
+  type FetchedPartition,
+  partitionKey,
+  type ShareSession,
+  timeoutMs,
+} from "../../queue/queue.ts";
 import { endpointsOf } from "./leader_hints.ts";
 import { hasTooManyPartitions } from "./session_requests.ts";
 import { enterSession, hintsIn, leaderOf } from "./share_requests.ts";

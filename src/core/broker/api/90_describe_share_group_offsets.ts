@@ -15,7 +15,7 @@ import { ownerOf } from "../../../limits/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { countdown } from "../../coordinator/groups.ts";
 import { type Broker, defineHandler } from "../broker.ts";
-import { describeProgress, type PartitionProgress } from "../share/progress.ts";
+import { describeProgress, type PartitionProgress } from "../../queue/queue.ts";
 import { checkGroupId, groupErrorOf } from "./share_requests.ts";
 
 type Group = Response["groups"][number];

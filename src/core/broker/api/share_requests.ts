@@ -7,7 +7,7 @@ import { ShareSessionEpoch } from "../../../contracts/log/share.ts";
 import { truncateGroupId } from "../../coordinator/groups.ts";
 import type { ApiError } from "../access/access.ts";
 import type { Broker } from "../broker.ts";
-import type { ShareSession } from "../share/share_sessions.ts";
+import type { ShareSession } from "../../queue/queue.ts";
 import { hintOf, type LeaderHint, noHint } from "./leader_hints.ts";
 
 interface Member {

@@ -10,7 +10,7 @@ import { partitionCost, type WorkQueue } from "../../../limits/work_queue.ts";
 import { elementAt, viewOf } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { parkLongPoll } from "../parked_requests.ts";
+import { parkLongPoll } from "../../../contracts/host/parked_requests.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import {
   none,
@@ -32,9 +32,14 @@ import { ownerOf } from "../../../limits/memory_plan.ts";
 import type { ReadOutcome, ReadPart } from "../../../contracts/host/node_contract.ts";
 import type { FetchResponse } from "../../../../proto/kafka/01_fetch.ts";
 import type { Random } from "../../../base/random.ts";
-import type { Environment, Partitions, StableRange } from "../../partition/partition.ts";
+import {
+  type Environment,
+  type OversizedBatches,
+  oversizedErrorCode,
+  type Partitions,
+  type StableRange,
+} from "../../partition/partition.ts";
 import type { Access } from "../access/access.ts";
-import { type OversizedBatches, oversizedErrorCode } from "../oversized_batches.ts";
 import type { TopicCounts } from "../topic_counts.ts";
 import { endpointsOf } from "../api/leader_hints.ts";
 import type { MetadataChange } from "../../metadata/metadata.ts";

@@ -12,20 +12,18 @@ import type { NodeId, Slot } from "../../../base/ids.ts";
 import { plural, pluralWithExample } from "../../../text/plural.ts";
 import { totalBytes } from "../../../contracts/log/prefix.ts";
 import { abbreviate } from "../../../text/abbreviate.ts";
-import type { Environment, Partitions } from "../../partition/partition.ts";
+import type { Environment, OversizedBatches, Partitions } from "../../partition/partition.ts";
 import {
   type LocalFaults,
   metadataWeightMaxOf,
   totalMetadataWeightOf,
 } from "../../metadata/metadata.ts";
 import { type Availability, sampleMs, stallSamples } from "./availability.ts";
-import type { OversizedBatches } from "../oversized_batches.ts";
-import type { Shares } from "../share/shares.ts";
+import type { Delays, Shares } from "../../queue/queue.ts";
 import { type ClusterHealth, nameOf } from "./cluster_health.ts";
 import type { PeerProbes } from "./peer_probes.ts";
 import { queueProblems } from "./queue_health.ts";
 import { delayProblems } from "./delay_health.ts";
-import type { Delays } from "../delays/delays.ts";
 
 /** A failed read or lookup is forgotten if no client has repeated it for this long. */
 const readFailureMs = 15_000;

@@ -4,7 +4,7 @@ import type { Slot } from "../../../base/ids.ts";
 import type { HealthReason } from "../../../contracts/operations/health.ts";
 import { truncateGroupId } from "../../coordinator/groups.ts";
 import type { Environment, Partitions } from "../../partition/partition.ts";
-import type { Shares } from "../share/shares.ts";
+import type { Shares } from "../../queue/queue.ts";
 import { sampleMs, stallSamples } from "./availability.ts";
 import { nameOf } from "./cluster_health.ts";
 

@@ -1,8 +1,8 @@
 // Records the automatic creation of a topic in the audit log.
 
-import { ErrorCode, errorNameOf } from "../../../base/error_code.ts";
-import type { CommandResult } from "../../../contracts/host/commands.ts";
-import type { Caller, Effects } from "../../../contracts/host/node_contract.ts";
+import { ErrorCode, errorNameOf } from "../../base/error_code.ts";
+import type { CommandResult } from "../host/commands.ts";
+import type { Caller, Effects } from "../host/node_contract.ts";
 
 /** A Metadata response has no error message, so only this line says why a creation failed. */
 export function auditAutoCreation(

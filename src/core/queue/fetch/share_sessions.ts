@@ -9,9 +9,9 @@ import { partKey } from "../../../base/part_key.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { ShareSessionEpoch } from "../../../contracts/log/share.ts";
-import type { LoadedPartition } from "./loaded_partition.ts";
-import { removeFrom } from "./loaded_partitions.ts";
-import type { ShareHost } from "./share_host.ts";
+import type { LoadedPartition } from "../store/loaded_partition.ts";
+import { removeFrom } from "../store/loaded_partitions.ts";
+import type { ShareHost } from "../share_host.ts";
 
 const epochMax = 0x7fffffff;
 /** Estimates of the heap that a session and each of its partitions take. */

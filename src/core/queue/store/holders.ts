@@ -7,7 +7,7 @@ import type { NodeId, Slot } from "../../../base/ids.ts";
 import { type Steps, waitFor } from "../../../base/steps.ts";
 import { shareEnvelope } from "../../coordinator/groups.ts";
 import type { Holder } from "../../partition/partition.ts";
-import { resendMs, type ShareHost, timeoutMs } from "./share_host.ts";
+import { resendMs, type ShareHost, timeoutMs } from "../share_host.ts";
 
 type Response = ShareMessage<"share-holder">;
 

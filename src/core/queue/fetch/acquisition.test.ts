@@ -3,7 +3,7 @@ import { offset, slot } from "../../../base/ids.ts";
 import { shareLocksMax } from "../../../limits/limits.ts";
 import { RecordState } from "../../../contracts/log/share.ts";
 import { buildBatch } from "../../../wire/records.ts";
-import { Delivery, SharePartition } from "../../partition/partition.ts";
+import { Delivery, SharePartition } from "../select/share_partition.ts";
 import { acquireRead } from "./acquisition.ts";
 
 const rules = {

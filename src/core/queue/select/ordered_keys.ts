@@ -3,7 +3,7 @@
 
 import { elementAt, u8At, viewOf } from "../../../base/arrays.ts";
 import { RecordState } from "../../../contracts/log/share.ts";
-import type { Backoff } from "./backoff_page.ts";
+import type { Backoff } from "../store/backoff_page.ts";
 
 /** A copy of one record, from which a response can be built without a read. */
 export interface CachedRecord {

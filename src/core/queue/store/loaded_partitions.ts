@@ -7,7 +7,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
 import { anyStateId } from "../../../contracts/log/share.ts";
 import { LoadedPartition } from "./loaded_partition.ts";
-import type { ShareHost } from "./share_host.ts";
+import type { ShareHost } from "../share_host.ts";
 
 /** State without locks or requests is dropped after this long. */
 const idleMs = 5 * 60_000;

@@ -16,11 +16,12 @@ import {
   RecordCursor,
 } from "../../../wire/batch.ts";
 import { digestOfKey, noKeyDigest } from "../../../wire/record_keys.ts";
-import type { CachedRecord, KeyPage, StableRange } from "../../partition/partition.ts";
-import { oversizedErrorCode } from "../oversized_batches.ts";
-import { abortedByProducer, isDeliverable } from "./acquisition.ts";
-import type { LoadedPartition } from "./loaded_partition.ts";
-import type { ShareHost } from "./share_host.ts";
+import type { CachedRecord } from "./ordered_keys.ts";
+import type { KeyPage } from "./ordered_partition.ts";
+import { oversizedErrorCode, type StableRange } from "../../partition/partition.ts";
+import { abortedByProducer, isDeliverable } from "../fetch/acquisition.ts";
+import type { LoadedPartition } from "../store/loaded_partition.ts";
+import type { ShareHost } from "../share_host.ts";
 
 export interface ScanFailure {
   readonly offset: number;

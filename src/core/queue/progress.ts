@@ -1,8 +1,8 @@
 // Counts a share group's unfinished records. The coordinator has the stored state, and surveys the
 // partition leaders for their end offsets and for the records that are acquired.
 
-import type { ShareMessage } from "../../../../proto/records/share_messages.ts";
-import { elementAt } from "../../../base/arrays.ts";
+import type { ShareMessage } from "../../../proto/records/share_messages.ts";
+import { elementAt } from "../../base/arrays.ts";
 import {
   type NodeId,
   type PartitionIndex,
@@ -10,13 +10,13 @@ import {
   type Slot,
   slot as slotOf,
   type TopicId,
-} from "../../../base/ids.ts";
-import type { Call } from "../../../contracts/host/node_contract.ts";
-import { countRecords, type StoredState } from "../../../contracts/log/share.ts";
-import { countdown, shareEnvelope } from "../../coordinator/groups.ts";
-import { isOnline } from "../../partition/partition.ts";
+} from "../../base/ids.ts";
+import type { Call } from "../../contracts/host/node_contract.ts";
+import { countRecords, type StoredState } from "../../contracts/log/share.ts";
+import { countdown, shareEnvelope } from "../coordinator/groups.ts";
+import { isOnline } from "../partition/partition.ts";
 import type { DeadLetters } from "./dead_letters.ts";
-import type { LoadedPartitions } from "./loaded_partitions.ts";
+import type { LoadedPartitions } from "./store/loaded_partitions.ts";
 import type { ShareHost } from "./share_host.ts";
 
 /** See DescribeShareProgress for the counts. */

@@ -15,32 +15,33 @@
 // Invariants: an acknowledgment succeeds only after the coordinator has committed it; a record has one
 // holder at a time; a leader never delivers a record whose accept it or an earlier leader confirmed.
 
-import type { ShareAcknowledgeRequest } from "../../../../proto/kafka/79_share_acknowledge.ts";
-import { elementAt } from "../../../base/arrays.ts";
-import { ErrorCode } from "../../../base/error_code.ts";
-import type { NodeId, PartitionIndex, Slot, TopicId } from "../../../base/ids.ts";
-import type { Call } from "../../../contracts/host/node_contract.ts";
+import type { ShareAcknowledgeRequest } from "../../../proto/kafka/79_share_acknowledge.ts";
+import { elementAt } from "../../base/arrays.ts";
+import { ErrorCode } from "../../base/error_code.ts";
+import type { NodeId, PartitionIndex, Slot, TopicId } from "../../base/ids.ts";
+import type { Call } from "../../contracts/host/node_contract.ts";
 import {
   AcknowledgeType,
   durableRetriesLevel,
   putBackType,
   ShareSessionEpoch,
-} from "../../../contracts/log/share.ts";
-import { ownerOf } from "../../../limits/memory_plan.ts";
-import { isRejected } from "../../../wire/rejection.ts";
-import { countdown, shareCodec } from "../../coordinator/groups.ts";
-import type { ShareRules } from "../../metadata/metadata.ts";
-import type { Acknowledgment, PartitionFeature } from "../../partition/partition.ts";
+} from "../../contracts/log/share.ts";
+import { ownerOf } from "../../limits/memory_plan.ts";
+import { isRejected } from "../../wire/rejection.ts";
+import { countdown, shareCodec } from "../coordinator/groups.ts";
+import type { ShareRules } from "../metadata/metadata.ts";
+import type { Acknowledgment } from "./select/share_partition.ts";
+import type { PartitionFeature } from "../partition/partition.ts";
 import { DeadLetters } from "./dead_letters.ts";
 import { Declarations } from "./declarations.ts";
 import { onRetry } from "./early_retries.ts";
-import { findHolder, onFindHolder } from "./holders.ts";
-import type { LoadedPartition } from "./loaded_partition.ts";
-import { LoadedPartitions } from "./loaded_partitions.ts";
+import { findHolder, onFindHolder } from "./store/holders.ts";
+import type { LoadedPartition } from "./store/loaded_partition.ts";
+import { LoadedPartitions } from "./store/loaded_partitions.ts";
 import { onSurvey } from "./progress.ts";
-import { ShareFetches } from "./share_fetches.ts";
+import { ShareFetches } from "./fetch/share_fetches.ts";
 import { locate, type ShareHost } from "./share_host.ts";
-import { partitionKey, type ShareSession, ShareSessions } from "./share_sessions.ts";
+import { partitionKey, type ShareSession, ShareSessions } from "./fetch/share_sessions.ts";
 
 type AcknowledgeFields = Pick<
   ShareAcknowledgeRequest,

@@ -19,8 +19,8 @@ import type {
   Delivery,
   DeliveryRules,
   SharePartition,
-  StableRange,
-} from "../../partition/partition.ts";
+} from "../select/share_partition.ts";
+import type { StableRange } from "../../partition/partition.ts";
 
 export interface PlannedRead {
   readonly read: ReadPart;

@@ -32,8 +32,8 @@ import {
   type StoredLock,
   suspectDeliveries,
 } from "../../../contracts/log/share.ts";
-import { noKey } from "./backoff_page.ts";
-import { backoffMsOf, Backoffs } from "./backoffs.ts";
+import { noKey } from "../store/backoff_page.ts";
+import { backoffMsOf, Backoffs } from "../store/backoffs.ts";
 import { DeadRanges } from "./dead_ranges.ts";
 
 /** From the group's configs. */

@@ -5,19 +5,19 @@
 // A first use needs only Read. It sets the group's defaults for any worker, but creates or changes a
 // topic only if the worker may do that itself.
 
-import type { DeclareQueueRequest } from "../../../../proto/kafka/1031_declare_queue.ts";
-import type { UseQueueRequest } from "../../../../proto/kafka/1032_use_queue.ts";
-import { elementAt } from "../../../base/arrays.ts";
-import { ErrorCode, errorNameOf } from "../../../base/error_code.ts";
-import type { TopicId } from "../../../base/ids.ts";
-import { run, type Steps, waitFor } from "../../../base/steps.ts";
-import type { Action } from "../../../contracts/access/acls.ts";
-import type { CommandResult, ConfigChange } from "../../../contracts/host/commands.ts";
-import type { Call } from "../../../contracts/host/node_contract.ts";
-import { canDeclareQueues, QueueConfig } from "../../../contracts/log/share.ts";
-import { keyPartitionerConfig } from "../../../contracts/operations/keys.ts";
-import { ownerOf } from "../../../limits/memory_plan.ts";
-import { truncateGroupId } from "../../coordinator/groups.ts";
+import type { DeclareQueueRequest } from "../../../proto/kafka/1031_declare_queue.ts";
+import type { UseQueueRequest } from "../../../proto/kafka/1032_use_queue.ts";
+import { elementAt } from "../../base/arrays.ts";
+import { ErrorCode, errorNameOf } from "../../base/error_code.ts";
+import type { TopicId } from "../../base/ids.ts";
+import { run, type Steps, waitFor } from "../../base/steps.ts";
+import type { Action } from "../../contracts/access/acls.ts";
+import type { CommandResult, ConfigChange } from "../../contracts/host/commands.ts";
+import type { Call } from "../../contracts/host/node_contract.ts";
+import { canDeclareQueues, QueueConfig } from "../../contracts/log/share.ts";
+import { keyPartitionerConfig } from "../../contracts/operations/keys.ts";
+import { ownerOf } from "../../limits/memory_plan.ts";
+import { truncateGroupId } from "../coordinator/groups.ts";
 import {
   type BulkCommand,
   ConfigResource,
@@ -27,9 +27,9 @@ import {
   loggedOut,
   validateConfigLevels,
   validateTopicName,
-} from "../../metadata/metadata.ts";
+} from "../metadata/metadata.ts";
 import { validateDeadLetterName, validateDeadLetterTopic } from "./dead_letters.ts";
-import { checkOrderedTopic } from "./ordered_delivery.ts";
+import { checkOrderedTopic } from "./select/ordered_delivery.ts";
 import {
   deadLetterDefaults,
   defaultDeadLetterTopic,

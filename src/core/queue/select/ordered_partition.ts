@@ -34,7 +34,7 @@ import {
   shareLocksMax,
 } from "../../../limits/limits.ts";
 import { abbreviate } from "../../../text/abbreviate.ts";
-import { type Backoffs, backoffMsOf } from "./backoffs.ts";
+import { type Backoffs, backoffMsOf } from "../store/backoffs.ts";
 import { DeadRanges } from "./dead_ranges.ts";
 import { FinishedRanges } from "./finished_ranges.ts";
 import {

@@ -3,7 +3,7 @@
 // Neither does I/O, and times are monotonic ms.
 
 import type { DeliveryState, StoredLock } from "../../../contracts/log/share.ts";
-import type { Backoffs } from "./backoffs.ts";
+import type { Backoffs } from "../store/backoffs.ts";
 import type { Acknowledgment, DeliveryRules } from "./share_partition.ts";
 
 export interface ShareState {

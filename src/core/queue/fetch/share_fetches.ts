@@ -15,7 +15,7 @@
 
 import { partitionCost } from "../../../limits/work_queue.ts";
 import { elementAt, noBytes, viewOf } from "../../../base/arrays.ts";
-import { parkLongPoll } from "../parked_requests.ts";
+import { parkLongPoll } from "../../../contracts/host/parked_requests.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { offset, type Slot } from "../../../base/ids.ts";
@@ -25,20 +25,20 @@ import type { Call, ReadOutcome } from "../../../contracts/host/node_contract.ts
 import { AcquireMode } from "../../../contracts/log/share.ts";
 import type { ShareFetchRequest } from "../../../../proto/kafka/78_share_fetch.ts";
 import { batchBaseOffset } from "../../../wire/batch.ts";
-import { oversizedErrorCode } from "../oversized_batches.ts";
+import { oversizedErrorCode } from "../../partition/partition.ts";
 import { acquireRead, type PlannedRead } from "./acquisition.ts";
-import type { DeadLetters } from "./dead_letters.ts";
-import { KeyScans } from "./key_scan.ts";
-import type { LoadedPartition } from "./loaded_partition.ts";
-import { type LoadedPartitions, removeFrom } from "./loaded_partitions.ts";
-import { checkOrder, OrderedDelivery } from "./ordered_delivery.ts";
+import type { DeadLetters } from "../dead_letters.ts";
+import { KeyScans } from "../select/key_scan.ts";
+import type { LoadedPartition } from "../store/loaded_partition.ts";
+import { type LoadedPartitions, removeFrom } from "../store/loaded_partitions.ts";
+import { checkOrder, OrderedDelivery } from "../select/ordered_delivery.ts";
 import {
   deliveryOf,
   type FetchDone,
   type FetchedPartition,
   PendingFetch,
 } from "./pending_fetch.ts";
-import { locate, type ShareHost } from "./share_host.ts";
+import { locate, type ShareHost } from "../share_host.ts";
 import type { SessionPartition, ShareSession } from "./share_sessions.ts";
 
 interface Plan extends PlannedRead {

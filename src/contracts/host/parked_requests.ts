@@ -4,7 +4,7 @@
 // 2. Producers of the same user fill the pool, and their next requests wait for that reservation.
 // 3. The JoinGroup request of the last member waits after theirs, until the member is expelled.
 
-import type { Call } from "../../contracts/host/node_contract.ts";
+import type { Call } from "./node_contract.ts";
 import { retryIntervalMs } from "../../limits/limits.ts";
 
 /**

@@ -4,18 +4,18 @@
 // A read returns a whole batch, which leaves no room for the other partitions of its fetch. So the node
 // remembers where such a batch is, and later fetches fail for that partition without a read.
 
-import { viewOf } from "../../base/arrays.ts";
-import { ErrorCode } from "../../base/error_code.ts";
-import type { Slot } from "../../base/ids.ts";
-import { servedBytesMaxOf } from "../../limits/memory_plan.ts";
+import { viewOf } from "../../../base/arrays.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import type { Slot } from "../../../base/ids.ts";
+import { servedBytesMaxOf } from "../../../limits/memory_plan.ts";
 import {
   describeLimitToServe,
   isNodeLimit,
   oversizedBatchCode,
-} from "../../contracts/operations/batch_limits.ts";
-import { batchBaseOffset, batchBytes, batchEndOffset } from "../../wire/batch.ts";
-import type { Topic } from "../metadata/metadata.ts";
-import { type Environment, logPartition } from "../partition/partition.ts";
+} from "../../../contracts/operations/batch_limits.ts";
+import { batchBaseOffset, batchBytes, batchEndOffset } from "../../../wire/batch.ts";
+import type { Topic } from "../../metadata/metadata.ts";
+import { type Environment, logPartition } from "../environment.ts";
 
 /**
  * The error of a partition whose next batch is too large. The Java consumer logs it and retries. On

@@ -13,16 +13,13 @@ import { keyPartitionerConfig } from "../../../contracts/operations/keys.ts";
 import { replaceRecords } from "../../../wire/batch.ts";
 import { countdown, truncateGroupId } from "../../coordinator/groups.ts";
 import type { ClusterImage, Topic } from "../../metadata/metadata.ts";
-import {
-  type AcquiredRange,
-  type CachedRecord,
-  type LockedRecord,
-  type OrderedPartition,
-} from "../../partition/partition.ts";
-import type { Acquisition } from "./acquisition.ts";
-import type { LoadedPartition } from "./loaded_partition.ts";
-import { deliveryOf, type FetchedPartition, type PendingFetch } from "./pending_fetch.ts";
-import { locate, type ShareHost } from "./share_host.ts";
+import type { AcquiredRange } from "./share_partition.ts";
+import type { CachedRecord } from "./ordered_keys.ts";
+import type { LockedRecord, OrderedPartition } from "./ordered_partition.ts";
+import type { Acquisition } from "../fetch/acquisition.ts";
+import type { LoadedPartition } from "../store/loaded_partition.ts";
+import { deliveryOf, type FetchedPartition, type PendingFetch } from "../fetch/pending_fetch.ts";
+import { locate, type ShareHost } from "../share_host.ts";
 
 interface Locked {
   readonly part: FetchedPartition;

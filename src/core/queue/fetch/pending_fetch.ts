@@ -5,10 +5,10 @@ import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { fetchWaitMsMax } from "../../../limits/limits.ts";
-import { Delivery } from "../../partition/partition.ts";
+import { Delivery } from "../select/share_partition.ts";
 import type { Acquisition } from "./acquisition.ts";
-import type { LoadedPartition } from "./loaded_partition.ts";
-import type { ShareHost } from "./share_host.ts";
+import type { LoadedPartition } from "../store/loaded_partition.ts";
+import type { ShareHost } from "../share_host.ts";
 import type { SessionPartition, ShareSession } from "./share_sessions.ts";
 
 /** The outcome for one partition of the session. */

@@ -9,10 +9,10 @@ import { Deadlines } from "../../../base/deadlines.ts";
 import { run } from "../../../base/steps.ts";
 import type { Holding } from "../../../limits/budget.ts";
 import { nodeOwner } from "../../../limits/memory_plan.ts";
-import type { OrderedPartition } from "../../partition/partition.ts";
+import type { OrderedPartition } from "./ordered_partition.ts";
 import { type PageReads, readKeyPage, RecordPage, type ScanFailure } from "./key_page.ts";
-import type { LoadedPartition } from "./loaded_partition.ts";
-import type { ShareHost } from "./share_host.ts";
+import type { LoadedPartition } from "../store/loaded_partition.ts";
+import type { ShareHost } from "../share_host.ts";
 
 interface Scan {
   readonly state: OrderedPartition;

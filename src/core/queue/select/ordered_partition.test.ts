@@ -2,7 +2,7 @@ import { expect, test } from "bun:test";
 import * as fc from "fast-check";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { AcknowledgeType, putBackType } from "../../../contracts/log/share.ts";
-import { Backoffs } from "./backoffs.ts";
+import { Backoffs } from "../store/backoffs.ts";
 import { type KeyPage, type LockedRecord, OrderedPartition } from "./ordered_partition.ts";
 import { Delivery, type DeliveryRules } from "./share_partition.ts";
 

@@ -1,13 +1,13 @@
 // Ends the backoffs of a share group at an operator's request. The coordinator knows which partitions have
 // any, and their leaders end them and save that.
 
-import type { ShareMessage } from "../../../../proto/records/share_messages.ts";
-import { ErrorCode } from "../../../base/error_code.ts";
-import type { NodeId, Slot } from "../../../base/ids.ts";
-import { type Steps, waitFor } from "../../../base/steps.ts";
-import { countdown, shareEnvelope } from "../../coordinator/groups.ts";
-import type { LoadedPartition } from "./loaded_partition.ts";
-import type { LoadedPartitions } from "./loaded_partitions.ts";
+import type { ShareMessage } from "../../../proto/records/share_messages.ts";
+import { ErrorCode } from "../../base/error_code.ts";
+import type { NodeId, Slot } from "../../base/ids.ts";
+import { type Steps, waitFor } from "../../base/steps.ts";
+import { countdown, shareEnvelope } from "../coordinator/groups.ts";
+import type { LoadedPartition } from "./store/loaded_partition.ts";
+import type { LoadedPartitions } from "./store/loaded_partitions.ts";
 import { resendMs, type ShareHost, timeoutMs } from "./share_host.ts";
 
 /** The coordinator's side. `done` gets the number of records, and that of the partitions that failed. */

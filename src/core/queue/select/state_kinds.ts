@@ -2,7 +2,7 @@
 // the group's config, a partition keeps its kind until the other one can take over (ADR 232).
 
 import { type DeliveryState, isArchiving } from "../../../contracts/log/share.ts";
-import type { Backoffs } from "./backoffs.ts";
+import type { Backoffs } from "../store/backoffs.ts";
 import { OrderedPartition } from "./ordered_partition.ts";
 import { type DeliveryRules, SharePartition } from "./share_partition.ts";
 

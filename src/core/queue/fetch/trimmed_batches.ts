@@ -14,7 +14,7 @@ import {
   RecordCursor,
   replaceRecords,
 } from "../../../wire/batch.ts";
-import type { AcquiredRange } from "../../partition/partition.ts";
+import type { AcquiredRange } from "../select/share_partition.ts";
 
 /** Smaller responses cost less to send than to trim. */
 const trimBytesMin = 8 * 1024;

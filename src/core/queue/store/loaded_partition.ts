@@ -29,15 +29,11 @@ import { findRecord } from "../../../wire/records.ts";
 import { isRejected } from "../../../wire/rejection.ts";
 import { shareEnvelope } from "../../coordinator/groups.ts";
 import type { ShareRules } from "../../metadata/metadata.ts";
-import {
-  Backoffs,
-  logPartition,
-  type AnyShareState,
-  canSwitch,
-  createShareState,
-  type ShareState,
-} from "../../partition/partition.ts";
-import { resendMs, type ShareHost, timeoutMs } from "./share_host.ts";
+import { Backoffs } from "./backoffs.ts";
+import { logPartition } from "../../partition/partition.ts";
+import { type AnyShareState, canSwitch, createShareState } from "../select/state_kinds.ts";
+import type { ShareState } from "../select/share_state.ts";
+import { resendMs, type ShareHost, timeoutMs } from "../share_host.ts";
 
 type Response = Omit<ShareMessage<"share-state">, "kind" | "request" | "configsIndex">;
 /** The fields that loads and saves have in common. */

@@ -2,34 +2,35 @@
 // sends their dead letters to the leader of the dead-letter partition, and finishes the records once those
 // are committed. It retries until then, so a failure can repeat a dead letter but never lose one.
 
-import type { Reservation } from "../../../limits/budget.ts";
-import type { ShareMessage } from "../../../../proto/records/share_messages.ts";
-import { viewOf } from "../../../base/arrays.ts";
-import { Callbacks } from "../../../base/callbacks.ts";
-import { Deadlines } from "../../../base/deadlines.ts";
-import { elementAt } from "../../../base/arrays.ts";
-import { ErrorCode, errorNameOf } from "../../../base/error_code.ts";
-import type { CommandResult } from "../../../contracts/host/commands.ts";
-import { auditAutoCreation } from "../access/auto_creation.ts";
-import { type NodeId, none, offset, type Slot } from "../../../base/ids.ts";
-import { deadLettersPerBatchMax, jsonHeadersMax } from "../../../limits/limits.ts";
-import { run, type Steps, waitFor } from "../../../base/steps.ts";
-import { internalCaller } from "../../../contracts/host/node_contract.ts";
-import { DeadLetterHeader, isDeadLetterHeader, QueueConfig } from "../../../contracts/log/share.ts";
+import type { Reservation } from "../../limits/budget.ts";
+import type { ShareMessage } from "../../../proto/records/share_messages.ts";
+import { viewOf } from "../../base/arrays.ts";
+import { Callbacks } from "../../base/callbacks.ts";
+import { Deadlines } from "../../base/deadlines.ts";
+import { elementAt } from "../../base/arrays.ts";
+import { ErrorCode, errorNameOf } from "../../base/error_code.ts";
+import type { CommandResult } from "../../contracts/host/commands.ts";
+import { auditAutoCreation } from "../../contracts/access/auto_creation.ts";
+import { type NodeId, none, offset, type Slot } from "../../base/ids.ts";
+import { deadLettersPerBatchMax, jsonHeadersMax } from "../../limits/limits.ts";
+import { run, type Steps, waitFor } from "../../base/steps.ts";
+import { internalCaller } from "../../contracts/host/node_contract.ts";
+import { DeadLetterHeader, isDeadLetterHeader, QueueConfig } from "../../contracts/log/share.ts";
 import {
   batchAttributes,
   batchBaseOffset,
   batchBytes,
   batchEndOffset,
   batchRecordsCount,
-} from "../../../wire/batch.ts";
-import { Attribute } from "../../../contracts/log/batch_summary.ts";
-import { buildBatch, type NewRecord, readBatch, type StoredRecord } from "../../../wire/records.ts";
-import { isRejected } from "../../../wire/rejection.ts";
-import { shareEnvelope } from "../../coordinator/groups.ts";
-import { schemasTopic, type Topic, validateTopicName } from "../../metadata/metadata.ts";
-import { isOnline, logPartition, type ShareState } from "../../partition/partition.ts";
-import type { LoadedPartition } from "./loaded_partition.ts";
+} from "../../wire/batch.ts";
+import { Attribute } from "../../contracts/log/batch_summary.ts";
+import { buildBatch, type NewRecord, readBatch, type StoredRecord } from "../../wire/records.ts";
+import { isRejected } from "../../wire/rejection.ts";
+import { shareEnvelope } from "../coordinator/groups.ts";
+import { schemasTopic, type Topic, validateTopicName } from "../metadata/metadata.ts";
+import { isOnline, logPartition } from "../partition/partition.ts";
+import type { ShareState } from "./select/share_state.ts";
+import type { LoadedPartition } from "./store/loaded_partition.ts";
 import { resendMs, type ShareHost, timeoutMs } from "./share_host.ts";
 
 type Archiving = ReturnType<ShareState["archiving"]>;

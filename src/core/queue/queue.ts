@@ -1,0 +1,13 @@
+// Queues on a partition's leader: the delivery of share groups, their dead letters and declarations,
+// and delayed records. The broker's handlers call this module, which sees the broker as `ShareHost`.
+
+export { validateDeadLetterTopic } from "./dead_letters.ts";
+export type { Schedule } from "./delays/delay_state.ts";
+export { Delays } from "./delays/delays.ts";
+export { confirm, serveDelays } from "./delays/requests.ts";
+export { retryPartitions } from "./early_retries.ts";
+export type { FetchDone, FetchedPartition } from "./fetch/pending_fetch.ts";
+export { partitionKey, type ShareSession } from "./fetch/share_sessions.ts";
+export { describeProgress, type PartitionProgress } from "./progress.ts";
+export { timeoutMs } from "./share_host.ts";
+export { type Acknowledged, Shares } from "./shares.ts";
