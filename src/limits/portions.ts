@@ -53,6 +53,8 @@ export const portionSizes = {
   chunkVisitsPerTick: 64,
   unownedVisitsPerTick: 256,
 
+  /** Reads in flight for the tables that leaders derive from their logs. Each holds up to a batch. */
+  scanReads: 32,
   /** The size of a leader's table of one partition's keys, a power of two. An entry takes 16 bytes. */
   keyTableEntries: 2 ** 19,
   /** The keys that a scan of the log adds to that table in one step. */

@@ -268,9 +268,8 @@ export class Broker implements Environment, PartitionListener {
     this.effects.propose(request, command);
   }
 
-  onAppend(slot: Slot, records: number, batch: Uint8Array, base: number): void {
-    this.topicCounts.addProduced(slot, records, batch.byteLength);
-    this.delays.onAppend(slot, batch, base);
+  onAppend(slot: Slot, records: number, bytes: number): void {
+    this.topicCounts.addProduced(slot, records, bytes);
   }
 
   #tick(now: number, wall: number, intervalMs: number | undefined): void {

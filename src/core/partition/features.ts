@@ -3,12 +3,18 @@
 // `Partitions` called each feature by name, a new one would have to find every tick, message and
 // change of leadership.
 //
+// The append hooks run only where a feature has attached itself to the partition, or for a batch with
+// `AppendExtras`. Any other append costs one lookup, however many features there are.
+//
 // Features are called in the order of their registration. A job can therefore resume before its
 // feature hears that leadership is lost, so the scheduler checks that itself (scheduler.ts).
 
 import { assert } from "../../base/assert.ts";
-import type { NodeId, Slot } from "../../base/ids.ts";
+import type { NodeId, Offset, Slot } from "../../base/ids.ts";
 import type { OpenedPartition, PartitionInput } from "../../contracts/host/node_contract.ts";
+import type { BatchRejection } from "../../contracts/log/batch_summary.ts";
+import type { KeyVersion } from "../../contracts/operations/keys.ts";
+import type { Topic } from "../metadata/metadata.ts";
 import type { AnyMessage, MessageOf } from "./peers/peer_messages.ts";
 
 export type MessageHandlers = {
@@ -19,6 +25,32 @@ type InputOf<Kind> = Extract<PartitionInput, { kind: Kind }>;
 export type InputHandlers = {
   readonly [Kind in PartitionInput["kind"]]?: (input: InputOf<Kind>) => void;
 };
+
+/** What a Produce request has for one batch, besides its bytes. Most batches have nothing. */
+export interface AppendExtras {
+  /** `batchIndex` is the index of the record that depends on the version. */
+  readonly conditions: readonly { readonly batchIndex: number; readonly version: KeyVersion }[];
+  /** Of a compressed batch for a keyed topic, which its validation has decompressed. */
+  readonly keyDigests: Float64Array | undefined;
+}
+
+/** A client's valid batch for an open partition. It is not a duplicate. */
+export interface ClientAppend {
+  readonly slot: Slot;
+  readonly topic: Topic;
+  readonly batch: Uint8Array;
+  readonly owner: string;
+  readonly extras: AppendExtras | null;
+}
+
+export interface AppendRejection extends Omit<BatchRejection, "recordErrors"> {
+  readonly recordErrors?: readonly {
+    readonly batchIndex: number;
+    readonly message: string | null;
+  }[];
+  /** Whether another leader could decide otherwise, and so could have stored an earlier attempt. */
+  readonly needsLeadership?: boolean;
+}
 
 export interface PartitionFeature {
   /** Peer messages by kind. Responses to `PeerRequests` need no handler. */
@@ -36,6 +68,19 @@ export interface PartitionFeature {
   onChange?(slot: Slot): void;
   /** The partition is open. Its first append follows this call. */
   onLeadershipGained?(slot: Slot): void;
+  /**
+   * Append hook: returns the batch to append, or a replacement with as many records. The append follows
+   * in the same step, but a later check can still reject it.
+   */
+  checkAppend?(append: ClientAppend): Uint8Array | AppendRejection;
+  /** Append hook: any batch gets the offsets [base, end). Its header does not have them yet. */
+  onAppend?(
+    slot: Slot,
+    batch: Uint8Array,
+    base: Offset,
+    end: Offset,
+    extras: AppendExtras | null,
+  ): void;
   /** An open partition has committed one batch. This is the hot path. */
   onCommitted?(slot: Slot, bytes: number): void;
   /** The partition is no longer open. Waiting requests should fail with `code`. */
@@ -55,6 +100,8 @@ export class Features {
   /** By kind. Each takes only messages or inputs of its kind. */
   readonly #messages = new Map<string, ((from: NodeId, message: never) => void)[]>();
   readonly #inputs = new Map<string, (input: never) => void>();
+  /** In the order of their registration. No list is empty. */
+  readonly #attached = new Map<Slot, readonly PartitionFeature[]>();
 
   register<Feature extends PartitionFeature>(feature: Feature): Feature {
     this.all.push(feature);
@@ -65,6 +112,50 @@ export class Features {
     for (const [kind, handler] of Object.entries(feature.inputs ?? {}))
       this.#inputs.set(kind, handler);
     return feature;
+  }
+
+  /** Makes the partition's appends call the feature's hooks, until it detaches. */
+  attach(slot: Slot, feature: PartitionFeature): void {
+    const others = this.#attached.get(slot) ?? [];
+    this.#attached.set(
+      slot,
+      this.all.filter((each) => each === feature || others.includes(each)),
+    );
+  }
+
+  detach(slot: Slot, feature: PartitionFeature): void {
+    const others = this.#attached.get(slot)?.filter((each) => each !== feature) ?? [];
+    if (others.length > 0) this.#attached.set(slot, others);
+    else this.#attached.delete(slot);
+  }
+
+  checkAppend(
+    slot: Slot,
+    topic: Topic,
+    batch: Uint8Array,
+    owner: string,
+    extras: AppendExtras | null,
+  ): Uint8Array | AppendRejection {
+    const features = extras === null ? this.#attached.get(slot) : this.all;
+    if (features === undefined) return batch;
+    for (const feature of features) {
+      const checked = feature.checkAppend?.({ slot, topic, batch, owner, extras }) ?? batch;
+      if (!(checked instanceof Uint8Array)) return checked;
+      batch = checked;
+    }
+    return batch;
+  }
+
+  onAppend(
+    slot: Slot,
+    batch: Uint8Array,
+    base: Offset,
+    end: Offset,
+    extras: AppendExtras | null,
+  ): void {
+    const features = this.#attached.get(slot);
+    if (features !== undefined)
+      for (const feature of features) feature.onAppend?.(slot, batch, base, end, extras);
   }
 
   receive(from: NodeId, message: AnyMessage): void {

@@ -47,7 +47,7 @@ import { DeposedAppends } from "./deposed_appends.ts";
 import { DiskCredit } from "./disk_credit.ts";
 import { DiskWatch } from "./disk_watch.ts";
 import type { Environment } from "./environment.ts";
-import { Features } from "./features.ts";
+import { type AppendExtras, Features } from "./features.ts";
 import { type FetchWaiters, FollowerFetch } from "./reads/follower_fetch.ts";
 import { nodeOwner } from "../../limits/memory_plan.ts";
 import { IsrReporter } from "./isr_reporter.ts";
@@ -68,6 +68,7 @@ import type { RecentHeaders } from "./producers/recent_headers.ts";
 import { SnapshotPulls } from "./producers/snapshot_pulls.ts";
 import { TrimBarrier } from "./producers/trim_barrier.ts";
 import { Reads } from "./reads/reads.ts";
+import { RecordScans } from "./record_scan.ts";
 import { ReplicaSizes } from "./replica_sizes.ts";
 import { ReplicationHost } from "./replication_host.ts";
 import { type PendingRequests, SlotRecycler } from "./slot_recycler.ts";
@@ -95,7 +96,13 @@ export { ClientLookups, lookupWeightMax } from "./reads/client_lookups.ts";
 export type { Holder } from "./retention/holds.ts";
 export type { CommitWaiter } from "./commit_waiters.ts";
 export { type Environment, isOnline, logPartition } from "./environment.ts";
-export type { MessageHandlers, PartitionFeature } from "./features.ts";
+export type {
+  AppendExtras,
+  AppendRejection,
+  ClientAppend,
+  MessageHandlers,
+  PartitionFeature,
+} from "./features.ts";
 export type { MessageOf } from "./peers/peer_messages.ts";
 export type { PeerChannel } from "./peers/peer_channel.ts";
 export { type PeerRequest, PeerRequests } from "./peers/peer_requests.ts";
@@ -108,8 +115,7 @@ export type { StableRange } from "./transactions/transaction_index.ts";
 /** The parts of the broker that every append and commit reaches. */
 export interface PartitionListener {
   readonly fetches: FetchWaiters;
-  /** `batch` does not have its base offset yet. */
-  onAppend(slot: Slot, records: number, batch: Uint8Array, base: Offset): void;
+  onAppend(slot: Slot, records: number, bytes: number): void;
 }
 
 export class Partitions {
@@ -138,7 +144,7 @@ export class Partitions {
   readonly blocks: BlockSizes;
   readonly spans: SpanReads;
   readonly clock: ClusterClock;
-  readonly keys: KeyVersions;
+  readonly scans: RecordScans;
   /** Whether this boot has handled a peer's message or is registered, which clients wait for. */
   hasServed = false;
   readonly #env: Environment;
@@ -207,7 +213,8 @@ export class Partitions {
     this.holds = features.register(new RetentionHolds(env, this, this.#trims));
     this.#retention = features.register(new Retention(env, this));
     this.#conflicts = features.register(new Conflicts(env, this.#host));
-    this.keys = features.register(new KeyVersions(env, this));
+    this.scans = features.register(new RecordScans(env, this));
+    features.register(new KeyVersions(env, this));
     features.register(new FullnessReporter(env, this.disk));
     features.register(new SlotRecycler(env, this));
     const [offsets, buffers, conflicts] = [this.#offsets, this.buffers, this.#conflicts];
@@ -346,7 +353,6 @@ export class Partitions {
   /**
    * Appends one validated batch of `count` offsets and returns its base offset. Requires `checkAppend`.
    * `batch` is neither modified nor retained. `logAppendTime` is Unix ms, or -1 to keep CreateTime.
-   * Without the `keyDigests` of a compressed batch, conditional writes must read the log again.
    */
   append(
     slot: Slot,
@@ -356,15 +362,15 @@ export class Partitions {
     waiter: CommitWaiter,
     recordCount = count,
     owner = nodeOwner,
-    keyDigests?: Float64Array,
+    extras: AppendExtras | null = null,
   ): Offset {
     const replicator = this.roles.started;
     this.roles.applyConfigs(slot);
     const partition = this.roles.leadershipOf(slot);
     const base = this.#offsets.assign(slot, count);
     const [end, bytes] = [offset(base + count), batch.byteLength];
-    this.keys.onAppend(slot, batch, base, count, keyDigests);
-    this.#listener.onAppend(slot, recordCount, batch, base);
+    this.features.onAppend(slot, batch, base, end, extras);
+    this.#listener.onAppend(slot, recordCount, bytes);
     this.producers.schedule.onChange(slot, bytes, this.#env.now);
     const pending = new PendingAppend(this.#appends, partition, base, end, bytes, waiter, owner);
     if (logAppendTime !== -1) pending.copy = this.#withAppendTime(batch, logAppendTime);

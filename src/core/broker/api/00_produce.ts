@@ -20,6 +20,7 @@ import {
 } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import type { Topic } from "../../metadata/metadata.ts";
+import type { AppendExtras } from "../../partition/partition.ts";
 import {
   batchOverheadBytes,
   partitionEndMax,
@@ -44,7 +45,7 @@ import {
   validateBatch,
   revalidateBatch,
 } from "../produce/batch_checks.ts";
-import { type BatchKeys, checkConditions } from "../produce/key_conditions.ts";
+import { extrasBytes, extrasReaderOf } from "../produce/append_extras.ts";
 import { validateMirroredBatch } from "../produce/mirrored_checks.ts";
 import { isGracePeriodOver } from "../produce/quorum_check.ts";
 import { isMirroredBatch } from "../../../wire/mirrored_batches.ts";
@@ -66,8 +67,7 @@ function handle(broker: Broker, call: Call<ProduceRequest, ProduceResponse>): vo
     transactionalId !== null && producerCount > 0
       ? broker.access.check(call, "TransactionalId", transactionalId)
       : null;
-  const conditions =
-    request.conditions.length === 0 ? null : Map.groupBy(request.conditions, ({ entry }) => entry);
+  const extrasOf = extrasReaderOf(call);
   let [at, entry] = [0, -1];
   for (const requestTopic of request.topics) {
     const topic = byId
@@ -96,13 +96,7 @@ function handle(broker: Broker, call: Call<ProduceRequest, ProduceResponse>): vo
       else if (topic === undefined || slot === none)
         reject(result, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, null);
       else {
-        const keys =
-          conditions === null && !topic.isKeyed
-            ? null
-            : {
-                conditions: conditions?.get(entry) ?? [],
-                digests: call.keyDigests?.get(summaryAt),
-              };
+        const extras = extrasOf?.(entry, summaryAt) ?? null;
         planPartition(
           broker,
           pending,
@@ -112,7 +106,7 @@ function handle(broker: Broker, call: Call<ProduceRequest, ProduceResponse>): vo
           records,
           call.summaries,
           summaryAt,
-          keys,
+          extras,
         );
       }
       if (records !== null) pending.reserveIfRetried(slot, result, call.summaries, summaryAt);
@@ -165,7 +159,7 @@ function planPartition(
   records: Uint8Array | null,
   summaries: Float64Array,
   at: number,
-  keys: BatchKeys | null,
+  extras: AppendExtras | null,
 ): void {
   const replicationFactor = broker.image.placementOf(slot).table.width;
   const isValid =
@@ -194,14 +188,13 @@ function planPartition(
       ? broker.partitions.isOpen(slot) && broker.partitions.producers.isReady(slot, producerId >= 0)
       : broker.transactionalBatches.canAppend(slot, transactionalId, producerId, producerEpoch);
   if (isReady) {
-    return appendBatch(broker, pending, topic, slot, result, records, summaries, at, keys);
+    return appendBatch(broker, pending, topic, slot, result, records, summaries, at, extras);
   }
   // A partition that becomes ready on its own sends the ID in a verification of its own.
   const idBytes = 3 * (transactionalId?.length ?? 0);
   const requestBytes = pending.hasWaited ? 0 : waitingRequestBytes;
-  const keyBytes =
-    (keys?.digests?.byteLength ?? 0) + requestElementBytes * (keys?.conditions.length ?? 0);
-  const copyBytes = records.byteLength + requestElementBytes + idBytes + requestBytes + keyBytes;
+  const copyBytes =
+    records.byteLength + requestElementBytes + idBytes + requestBytes + extrasBytes(extras);
   if (isGracePeriodOver(broker, slot))
     return reject(result, ErrorCode.NOT_ENOUGH_REPLICAS, quorumOfflineMessage);
   pending.memory.charge(copyBytes);
@@ -220,7 +213,7 @@ function planPartition(
     if (!pending.isComplete) {
       result.errorCode = ErrorCode.NONE;
       if (code === ErrorCode.NONE)
-        appendBatch(broker, pending, topic, slot, result, batch, summary, 0, keys);
+        appendBatch(broker, pending, topic, slot, result, batch, summary, 0, extras);
       else if (code === ErrorCode.NOT_LEADER_OR_FOLLOWER)
         rejectNotLeader(broker, pending, slot, result);
       else reject(result, ...admissionError(broker, code, pending.version));
@@ -285,10 +278,10 @@ function appendBatch(
   batch: Uint8Array,
   summaries: Float64Array,
   at: number,
-  keys: BatchKeys | null,
+  extras: AppendExtras | null,
 ): void {
   if (!revalidateBatch(topic, result, summaries, at)) return;
-  if (keys !== null)
+  if (topic.isKeyed)
     result.keyedLog = { topicId: topic.id, leaderEpoch: broker.partitions.epochOf(slot) };
   // Only a mirrored batch can have more offsets than records.
   const count = f64At(summaries, at + BatchSummary.lastOffsetDelta) + 1;
@@ -363,22 +356,15 @@ function appendBatch(
     );
   }
   // This follows the check for a duplicate, because a retry would conflict with its own record.
-  const failure = keys && checkConditions(broker, topic, slot, keys, pending.owner);
-  if (failure !== null) {
-    const { code, message, recordErrors, needsLeadership } = failure;
-    if (needsLeadership)
+  const checked = broker.partitions.features.checkAppend(slot, topic, batch, pending.owner, extras);
+  if (!(checked instanceof Uint8Array)) {
+    const { code, message, recordErrors = noRecordErrors, needsLeadership } = checked;
+    if (needsLeadership === true)
       return rejectIfStillLeader(broker, pending, slot, result, code, message, recordErrors);
     result.recordErrors = recordErrors;
     return reject(result, code, message);
   }
-  if (topic.delayTarget !== null) {
-    const admitted = broker.delays.admit(slot, batch, pending.owner);
-    if (!(admitted instanceof Uint8Array)) {
-      result.recordErrors = admitted.recordErrors ?? noRecordErrors;
-      return reject(result, admitted.code, admitted.message);
-    }
-    batch = admitted;
-  }
+  batch = checked;
   if (!validateCapacity(broker, slot, result, batch, count)) return;
   const overLimit =
     producerId < 0 ? null : broker.partitions.producers.admit(slot, producerId, pending.owner);
@@ -399,7 +385,7 @@ function appendBatch(
     waiter,
     recordCount,
     pending.owner,
-    keys?.digests,
+    extras,
   );
   if (producerId >= 0) {
     const table = broker.partitions.producers.tableOf(slot);
@@ -455,8 +441,7 @@ function rejectIfStillLeader(
   pending.hasWaiter = true;
   pending.memory.charge(waiterBytes);
   const epoch = broker.partitions.epochOf(slot);
-  const isKeyed = () => broker.image.slotTopic(slot)?.isKeyed;
-  const wasKeyed = isKeyed();
+  const configs = broker.image.slotTopic(slot)?.configs;
   pending.addBatch();
   result.errorCode = ErrorCode.REQUEST_TIMED_OUT;
   broker.metadataBarrier.wait((isCurrent) => {
@@ -464,8 +449,8 @@ function rejectIfStillLeader(
     if (pending.isComplete) return;
     const { partitions } = broker;
     const isLeader = isCurrent && partitions.isOpen(slot) && partitions.epochOf(slot) === epoch;
-    // The topic may have been declared through another node just before a conditional write.
-    if (isLeader && isKeyed() === wasKeyed) {
+    // The client may have changed the topic's configs through another node just before its write.
+    if (isLeader && broker.image.slotTopic(slot)?.configs === configs) {
       result.recordErrors = recordErrors;
       reject(result, code, message);
     } else rejectNotLeader(broker, pending, slot, result);

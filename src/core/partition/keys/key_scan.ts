@@ -1,30 +1,20 @@
 // Reads a partition's log backward, a window at a time, for the keys that conditions wait for. The
 // newest records come first because most versions are recent, and a key's last record ends its lookup.
 
-import { f64At, viewOf } from "../../../base/arrays.ts";
-import type { Callbacks } from "../../../base/callbacks.ts";
-import { offset, type Slot } from "../../../base/ids.ts";
-import { type Steps, waitFor } from "../../../base/steps.ts";
-import { Codec, type KeyDigests } from "../../../contracts/log/batch_summary.ts";
+import type { Slot } from "../../../base/ids.ts";
+import type { Steps } from "../../../base/steps.ts";
 import { portionOf } from "../../../limits/portions.ts";
-import { batchBaseOffset, batchCodec, batchesOf } from "../../../wire/batch.ts";
-import { keyDigestsOf, noKeyDigest } from "../../../wire/record_keys.ts";
 import type { Environment } from "../environment.ts";
-import type { Reads } from "../reads/reads.ts";
+import type { RecordScan } from "../record_scan.ts";
 import type { KeyWindow, LogBounds, RecentKeys } from "./recent_keys.ts";
 
 export interface ScanHost {
   readonly env: Environment;
-  readonly reads: Reads;
-  /** Completed by the `keys-read` input. */
-  readonly decompressions: Callbacks<KeyDigests | null>;
+  readonly scan: RecordScan;
   boundsOf(slot: Slot): LogBounds;
   highWatermarkOf(slot: Slot): number;
-  /** Waits until the node has time and memory for a read. The memory is held until the next call. */
-  admitRead(bytes: number): Steps;
 }
 
-const readBytes = 256 * 1024;
 /** A window with this many times the intended keys is read again in smaller ones. */
 const overflowFactor = 4;
 
@@ -38,7 +28,7 @@ export function* scanKeys(host: ScanHost, slot: Slot, keys: RecentKeys): Steps<"
     if (range === null || range.end > host.highWatermarkOf(slot)) return "done";
     const start = Math.max(range.start, range.end - span);
     const prefix = image.prefixOf(slot);
-    const window = yield* readWindow(host, slot, start, range.end, overflowFactor * countTarget);
+    const window = yield* readWindow(host.scan, start, range.end, overflowFactor * countTarget);
     const log = host.boundsOf(slot);
     if (window === "failed" && start >= log.start) return "failed";
     if (window === "too-large") span = Math.ceil(span / overflowFactor);
@@ -52,8 +42,7 @@ export function* scanKeys(host: ScanHost, slot: Slot, keys: RecentKeys): Steps<"
 }
 
 function* readWindow(
-  host: ScanHost,
-  slot: Slot,
+  scan: RecordScan,
   start: number,
   end: number,
   countMax: number,
@@ -61,30 +50,14 @@ function* readWindow(
   const digests: number[] = [];
   const offsets: number[] = [];
   for (let at = start; at < end;) {
-    yield* host.admitRead(readBytes);
-    // A limit must be a batch boundary, which `end` need not be.
-    const limit = offset(host.highWatermarkOf(slot));
-    const part = { slot, offset: offset(at), limit, bytesMax: readBytes };
-    const { status, records, nextOffset } = yield* host.reads.readOne(part);
-    if (status !== "ok" || nextOffset <= at) return "failed";
-    // The records must outlive the waits for decompression.
-    for (const batch of batchesOf(new Uint8Array(records))) {
-      if (batchBaseOffset(viewOf(batch), 0) >= end) break;
-      const keys = yield* keysOf(host, batch);
-      if (keys === null) return "failed";
-      for (let i = 0; i < keys.digests.length; i += 1) {
-        const [digest, recordOffset] = [f64At(keys.digests, i), f64At(keys.offsets, i)];
-        if (digest === noKeyDigest || recordOffset < at || recordOffset >= end) continue;
-        if (digests.push(digest) > countMax) return "too-large";
-        offsets.push(recordOffset);
-      }
-    }
-    at = nextOffset;
+    const next = yield* scan.readKeys(at, end, (digest, offset) => {
+      if (digests.length > countMax) return;
+      digests.push(digest);
+      offsets.push(offset);
+    });
+    if (next === null) return "failed";
+    if (digests.length > countMax) return "too-large";
+    at = next;
   }
   return { start, end, digests, offsets };
-}
-
-function* keysOf({ env, decompressions }: ScanHost, batch: Uint8Array): Steps<KeyDigests | null> {
-  if (batchCodec(batch) === Codec.none) return keyDigestsOf(batch);
-  return yield* waitFor((done) => env.effects.readKeys(decompressions.add(done), batch));
 }

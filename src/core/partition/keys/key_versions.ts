@@ -3,35 +3,34 @@
 // A leader tracks a partition's keys from its first condition on, and until it has had none for a while.
 // It never waits: if it must read the log or see a batch commit first, the writer sends its batch again.
 
-import { Callbacks } from "../../../base/callbacks.ts";
+import { assert } from "../../../base/assert.ts";
 import type { Offset, Slot } from "../../../base/ids.ts";
 import { Random } from "../../../base/random.ts";
-import { run, type Steps } from "../../../base/steps.ts";
-import { Codec, type KeyDigests } from "../../../contracts/log/batch_summary.ts";
+import { run } from "../../../base/steps.ts";
+import { Codec } from "../../../contracts/log/batch_summary.ts";
 import type { KeyVersion } from "../../../contracts/operations/keys.ts";
-import type { Holding, Reservation } from "../../../limits/budget.ts";
+import type { Holding } from "../../../limits/budget.ts";
 import { keyLookupsMax } from "../../../limits/limits.ts";
 import { portionOf } from "../../../limits/portions.ts";
 import { batchCodec } from "../../../wire/batch.ts";
 import { keyDigestsOf } from "../../../wire/record_keys.ts";
 import { type Environment, logPartition } from "../environment.ts";
-import type { InputHandlers, PartitionFeature } from "../features.ts";
-import type { Reads } from "../reads/reads.ts";
+import type {
+  AppendExtras,
+  AppendRejection,
+  ClientAppend,
+  Features,
+  PartitionFeature,
+} from "../features.ts";
+import type { RecordScan, RecordScans } from "../record_scan.ts";
+import { checkConditions, type Verdict } from "./conditions.ts";
 import { scanKeys } from "./key_scan.ts";
 import { KeyTable } from "./key_table.ts";
 import { type LogBounds, RecentKeys } from "./recent_keys.ts";
 
-export type Verdict =
-  | { readonly kind: "unchanged" }
-  /** The leader cannot tell yet. */
-  | { readonly kind: "undecided" }
-  /** The key has a committed record that the version does not cover. Every later leader agrees. */
-  | { readonly kind: "changed"; readonly offset: number }
-  /** The log cannot tell. */
-  | { readonly kind: "lost"; readonly reason: string };
-
 interface Logs {
-  readonly reads: Reads;
+  readonly features: Features;
+  readonly scans: RecordScans;
   isOpen(slot: Slot): boolean;
   logStartOf(slot: Slot): number;
   highWatermarkOf(slot: Slot): number;
@@ -43,8 +42,7 @@ interface Tracked {
   /** Of the first condition. It is charged for the table and the scans. */
   readonly owner: string;
   readonly memory: Holding;
-  /** The memory of the scan's read. */
-  read: Reservation | null;
+  readonly scan: RecordScan;
   /** What the node's count includes. */
   lookupCount: number;
   isScanning: boolean;
@@ -63,17 +61,11 @@ const tableIdleMs = 10 * 60_000;
 /** A writer retries at least once a second. */
 const lookupIdleMs = 10_000;
 const sweepIntervalMs = 1000;
-/** In the units of `WorkQueue`. */
-const costPerByte = 1 / 8;
 
 export class KeyVersions implements PartitionFeature {
-  readonly inputs: InputHandlers = {
-    "keys-read": ({ request, keys }) => this.#decompressions.complete(request, keys),
-  };
   readonly #env: Environment;
   readonly #logs: Logs;
   readonly #tracked = new Map<Slot, Tracked>();
-  readonly #decompressions = new Callbacks<KeyDigests | null>();
   #tableBytes = 0;
   #lookupCount = 0;
   #sweepAt = 0;
@@ -83,8 +75,13 @@ export class KeyVersions implements PartitionFeature {
     this.#logs = logs;
   }
 
-  /** The partition must be open. The verdict holds until the next append. */
-  check(slot: Slot, version: KeyVersion, owner: string): Verdict {
+  checkAppend(append: ClientAppend): Uint8Array | AppendRejection {
+    const { slot, owner, batch } = append;
+    return checkConditions(append, (version) => this.#check(slot, version, owner)) ?? batch;
+  }
+
+  /** The verdict holds until the next append. */
+  #check(slot: Slot, version: KeyVersion, owner: string): Verdict {
     const reason = this.#whyForeign(slot, version);
     if (reason !== null) return { kind: "lost", reason };
     const { now } = this.#env;
@@ -111,18 +108,18 @@ export class KeyVersions implements PartitionFeature {
     return undecided;
   }
 
-  /** Every append calls this. `digests` are those of a compressed batch, if the caller has them. */
   onAppend(
     slot: Slot,
     batch: Uint8Array,
     base: number,
-    count: number,
-    digests?: Float64Array,
+    end: number,
+    extras: AppendExtras | null,
   ): void {
-    const keys = this.#tracked.size === 0 ? undefined : this.#tracked.get(slot)?.keys;
-    if (keys === undefined) return;
-    const known = batchCodec(batch) === Codec.none ? keyDigestsOf(batch)?.digests : digests;
-    if (known === undefined) keys.onOpaqueAppend(base + count);
+    const keys = this.#tracked.get(slot)?.keys;
+    assert(keys !== undefined, "only a tracked partition has the hook");
+    const known =
+      batchCodec(batch) === Codec.none ? keyDigestsOf(batch)?.digests : extras?.keyDigests;
+    if (known === undefined) keys.onOpaqueAppend(end);
     else keys.onAppend(base, known);
   }
 
@@ -133,8 +130,7 @@ export class KeyVersions implements PartitionFeature {
     this.#tableBytes -= tracked.keys.table.bytes;
     this.#lookupCount -= tracked.lookupCount;
     tracked.memory.resize(0);
-    tracked.read?.release();
-    this.#env.work.cancel(tracked);
+    this.#logs.features.detach(slot, this);
   }
 
   tick(): void {
@@ -197,7 +193,7 @@ export class KeyVersions implements PartitionFeature {
       keys: new RecentKeys(table, this.#logs.endOf(slot), tryGrow),
       owner,
       memory: budgets.state.hold(owner),
-      read: null,
+      scan: this.#logs.scans.open(slot, owner, () => this.#tracked.get(slot) === tracked),
       lookupCount: 0,
       isScanning: false,
       usedAt: now,
@@ -206,6 +202,7 @@ export class KeyVersions implements PartitionFeature {
     this.#tableBytes += table.bytes;
     this.#charge(tracked);
     this.#tracked.set(slot, tracked);
+    this.#logs.features.attach(slot, this);
     return tracked;
   }
 
@@ -240,19 +237,15 @@ export class KeyVersions implements PartitionFeature {
     const logs = this.#logs;
     const host = {
       env: this.#env,
-      reads: logs.reads,
-      decompressions: this.#decompressions,
+      scan: tracked.scan,
       boundsOf: () => this.#boundsOf(slot),
       highWatermarkOf: () => logs.highWatermarkOf(slot),
-      admitRead: (bytes: number) => this.#admitRead(tracked, bytes),
     };
     tracked.isScanning = true;
     run(
       scanKeys(host, slot, tracked.keys),
       (outcome) => {
         tracked.isScanning = false;
-        tracked.read?.release();
-        tracked.read = null;
         if (outcome === "done") return;
         tracked.scanRetryAt = this.#env.now + sweepIntervalMs;
         logPartition(this.#env, slot, "warn", "key-scan-failed", {
@@ -261,17 +254,5 @@ export class KeyVersions implements PartitionFeature {
       },
       () => (this.#tracked.get(slot) === tracked && logs.isOpen(slot) ? undefined : "done"),
     );
-  }
-
-  *#admitRead(tracked: Tracked, bytes: number): Steps {
-    const { budgets, work } = this.#env;
-    const [owner, cost] = [tracked.owner, bytes * costPerByte];
-    tracked.read?.release();
-    yield (done) => {
-      tracked.read = budgets.responses.reserve(owner, bytes, () =>
-        work.defer(owner, tracked, cost, done),
-      );
-      if (tracked.read.isGranted) work.run(owner, tracked, cost, done);
-    };
   }
 }

@@ -20,7 +20,7 @@ import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import type { BatchRejection } from "../../../contracts/log/batch_summary.ts";
 import { delayBytesMaxConfig, delayPausedConfig } from "../../../contracts/log/delays.ts";
 import { elementAt } from "../../../base/arrays.ts";
-import type { MessageHandlers, PartitionFeature } from "../../partition/partition.ts";
+import type { ClientAppend, MessageHandlers, PartitionFeature } from "../../partition/partition.ts";
 import { admitBatch } from "./admission.ts";
 import type { DelayHost } from "./delay_host.ts";
 import { DelayPartition, type SharedDelays } from "./delay_partition.ts";
@@ -97,17 +97,18 @@ export class Delays implements PartitionFeature, SharedDelays {
     if (topic === undefined || topic.delayTarget === null) return;
     const partition = new DelayPartition(this.#host, this, slot, topic, topic.delayTarget);
     this.led.set(slot, partition);
+    this.#host.partitions.features.attach(slot, this);
     partition.start();
   }
 
   onLeadershipLost(slot: Slot): void {
     this.led.get(slot)?.drop();
     this.led.delete(slot);
+    this.#host.partitions.features.detach(slot, this);
   }
 
-  /** Call for every append to any partition, in offset order. */
   onAppend(slot: Slot, batch: Uint8Array, base: number): void {
-    if (this.led.size > 0) this.led.get(slot)?.onAppend(batch, base);
+    this.led.get(slot)?.onAppend(batch, base);
   }
 
   tick(): void {
@@ -149,11 +150,9 @@ export class Delays implements PartitionFeature, SharedDelays {
       this.#queuedReads.shift()?.();
   }
 
-  /**
-   * Checks a client's batch for an open delay partition, right before its append. Returns the batch to
-   * append. A mirror's batch is accepted as it is.
-   */
-  admit(slot: Slot, batch: Uint8Array, owner: string): Uint8Array | BatchRejection {
+  /** A mirror's batch is accepted as it is. */
+  checkAppend({ slot, topic, batch, owner }: ClientAppend): Uint8Array | BatchRejection {
+    if (topic.delayTarget === null) return batch;
     const partition = this.led.get(slot);
     const { time } = this.clock;
     if (partition?.isLoaded !== true || time === 0)

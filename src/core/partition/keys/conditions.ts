@@ -1,27 +1,17 @@
 // The conditions of a produced batch: it is appended only if none of their keys has changed (ADR 237).
 
-import type { ProduceRequest } from "../../../../proto/kafka/00_produce.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import type { Slot } from "../../../base/ids.ts";
-import { describeUnkeyed } from "../../../contracts/operations/keys.ts";
-import type { Topic } from "../../metadata/metadata.ts";
-import type { Broker } from "../broker.ts";
-import type { PartitionResult } from "./pending_produce.ts";
+import { describeUnkeyed, type KeyVersion } from "../../../contracts/operations/keys.ts";
+import type { AppendRejection, ClientAppend } from "../features.ts";
 
-/** What a batch for a keyed topic, or with conditions, carries to its append. */
-export interface BatchKeys {
-  readonly conditions: ProduceRequest["conditions"];
-  /** Of a compressed batch. */
-  readonly digests: Float64Array | undefined;
-}
-
-interface Failure {
-  readonly code: number;
-  readonly message: string;
-  readonly recordErrors: PartitionResult["recordErrors"];
-  /** Whether another leader could decide otherwise, and so could have stored an earlier attempt. */
-  readonly needsLeadership: boolean;
-}
+export type Verdict =
+  | { readonly kind: "unchanged" }
+  /** The leader cannot tell yet. */
+  | { readonly kind: "undecided" }
+  /** The key has a committed record that the version does not cover. Every later leader agrees. */
+  | { readonly kind: "changed"; readonly offset: number }
+  /** The log cannot tell. */
+  | { readonly kind: "lost"; readonly reason: string };
 
 const undecidedMessage = "the leader is still checking the version of the key";
 
@@ -30,12 +20,10 @@ const undecidedMessage = "the leader is still checking the version of the key";
  * OFFSET_OUT_OF_RANGE, or if there are none, the undecided conditions, with OFFSET_NOT_AVAILABLE.
  */
 export function checkConditions(
-  { partitions }: Broker,
-  topic: Topic,
-  slot: Slot,
-  { conditions }: BatchKeys,
-  owner: string,
-): Failure | null {
+  { topic, extras }: ClientAppend,
+  check: (version: KeyVersion) => Verdict,
+): AppendRejection | null {
+  const conditions = extras?.conditions ?? [];
   if (conditions.length === 0) return null;
   if (!topic.isKeyed) {
     const message = describeUnkeyed(topic.name);
@@ -45,7 +33,7 @@ export function checkConditions(
   const undecided: { batchIndex: number; message: null }[] = [];
   let needsLeadership = false;
   for (const { batchIndex, version } of conditions) {
-    const verdict = partitions.keys.check(slot, version, owner);
+    const verdict = check(version);
     if (verdict.kind === "undecided") undecided.push({ batchIndex, message: null });
     else if (verdict.kind === "changed")
       conflicts.push({
