@@ -159,7 +159,6 @@ async function checkBuckets(client: Client, nodes: readonly number[]): Promise<r
       const remedy = "look for remote-storage-failed in the node's log";
       return { hasBucket: true, problem: { message: failure.message, remedy } };
     });
-    if (result === null) return unchecked(check, "the node is of an older release", "upgrade it");
     if (result.problem !== null) return bad(check, result.problem.message, result.problem.remedy);
     if (result.hasBucket) return ok(check, "wrote, read, listed and deleted an object");
     const finding = unchecked(check, "storage.remote.url is not set", "set it on every node");

@@ -3,7 +3,6 @@
 import { assert } from "../../base/assert.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import type { NodeId, Slot } from "../../base/ids.ts";
-import { canDeclareQueues } from "../../contracts/log/share.ts";
 import { type ClusterImage, type Topic } from "../../core/metadata/metadata.ts";
 import type { RequestBody, RequestName, ResponseBody } from "../../server/requests/request.ts";
 import { delayTopicOf } from "../../contracts/log/delays.ts";
@@ -108,16 +107,6 @@ function byGroupId<Q extends { readonly groupId: string }>() {
   };
 }
 
-function byQueue<Q extends { readonly groupId: string }>() {
-  return {
-    ...byGroupId<Q>(),
-    split(topology: Topology, body: Q): Parts<Q> {
-      const node = leaderOf(topology, topology.groupSlot(body.groupId));
-      return [[canDeclareQueues(topology.image.nodeOf(node)) ? node : topology.self, body]];
-    },
-  };
-}
-
 function byDelayTopic<Q extends { readonly topic: string }>() {
   return {
     split(topology: Topology, body: Q): Parts<Q> {
@@ -200,8 +189,8 @@ export const routes: { readonly [N in RequestName]?: Route<N> } = {
   DeleteShareGroupOffsets: byGroupId(),
   DescribeShareProgress: byGroupId(),
   RetryShareRecords: byGroupId(),
-  DeclareQueue: byQueue(),
-  UseQueue: byQueue(),
+  DeclareQueue: byGroupId(),
+  UseQueue: byGroupId(),
   DescribeDelays: byDelayTopic(),
   LookUpDelayed: byDelayTopic(),
   CancelDelayed: byDelayTopic(),

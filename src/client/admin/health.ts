@@ -37,11 +37,14 @@ export async function describeOversizedBatch(
   }
 }
 
-/** Null if the node is of a release that cannot check its bucket. */
 export async function checkBucket(network: Network, node: number, timeoutMs: number) {
   const [connection, api] = [await network.node(node), apis.CheckBucket];
-  if (connection.newestVersion("CheckBucket") < 0) return null;
-  const { errorCode, hasBucket, problem } = await connection.request(api, 0, {}, timeoutMs);
+  const { errorCode, hasBucket, problem } = await connection.request(
+    api,
+    connection.versionOf(api),
+    {},
+    timeoutMs,
+  );
   check(errorCode, `the bucket of node ${node}`);
   return { hasBucket, problem };
 }

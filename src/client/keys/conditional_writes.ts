@@ -13,6 +13,7 @@ import { elementAt } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { noTopicId, partitionIndex } from "../../base/ids.ts";
 import { formatVersion, type KeyVersion, parseVersion } from "../../contracts/operations/keys.ts";
+import { extensionsLevel } from "../../contracts/operations/features.ts";
 import { apis } from "../../wire/apis.ts";
 import { partitionOfKey } from "../../wire/murmur2.ts";
 import { digestOfKey } from "../../wire/record_keys.ts";
@@ -255,7 +256,7 @@ class Lane {
     if (this.#identity === null) [this.#identity, this.#sequence] = [await newIdentity(network), 0];
     const connection = await network.node(await leaderOf(network, this.#id), "produce");
     // Any other broker would skip the conditions, and store the records.
-    if (connection.newestVersion("DeclareQueue") < 0)
+    if (!connection.supportsLevel(extensionsLevel))
       throw new UsageError(
         `send: ${connection.address} ignores ifVersion; use Pyralog 0.9.0 or later`,
       );

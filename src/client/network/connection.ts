@@ -6,6 +6,7 @@ import { type ConnectionOptions as TlsConnectOptions, connect as connectTls } fr
 import { version as softwareVersion } from "../../../package.json" with { type: "json" };
 import { assert } from "../../base/assert.ts";
 import { ErrorCode } from "../../base/error_code.ts";
+import { featureName } from "../../contracts/operations/features.ts";
 import { responseBytesMax } from "../../limits/limits.ts";
 import type { Api, Fields, Struct } from "../../../proto/schema.ts";
 import { type AnyApi, type ApiName, apis } from "../../wire/apis.ts";
@@ -114,6 +115,7 @@ export class Connection implements Endpoint {
   /** Requests that the kernel has not accepted in full. */
   #unwrittenCount = 0;
   #versions: ReadonlyMap<number, readonly [min: number, max: number]> = new Map();
+  #supportedLevel = 0;
   #correlationId = 0;
   /** A broker that throttles this client does not read its requests, so they must not time out. */
   #throttledUntil = -Infinity;
@@ -195,6 +197,14 @@ export class Connection implements Endpoint {
     this.close(
       new UnreachableError(this.address, "stopped responding, and the cluster has failed over"),
     );
+  }
+
+  /**
+   * Whether the node is Pyralog, of a release that supports this feature level. The node itself rejects
+   * what the cluster's finalized level does not allow yet.
+   */
+  supportsLevel(level: number): boolean {
+    return this.#supportedLevel >= level;
   }
 
   supports(api: AnyApi): boolean {
@@ -431,6 +441,8 @@ export class Connection implements Endpoint {
     if (response.errorCode !== ErrorCode.NONE) {
       throw new KafkaError(response.errorCode, `ApiVersions at ${this.address}`);
     }
+    this.#supportedLevel =
+      response.supportedFeatures.find(({ name }) => name === featureName)?.maxVersion ?? 0;
     this.#versions = new Map(
       response.apiKeys.map(({ apiKey, minVersion, maxVersion }) => [
         apiKey,

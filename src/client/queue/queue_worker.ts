@@ -364,8 +364,7 @@ export class QueueWorker {
     if (hasBacklog || (heldCount === 0 && this.#options.untilEmpty)) return 0;
     const emptyMs = this.#isIdle && isPyralog ? pollMsIdle : pollMsBusy;
     // The worker counts a lock's time from its request, or from `pollMsIdle` before the response.
-    const canWaitLong =
-      session.reportsWaits && this.#membership.nodesDigest !== 0 && lockMs >= 3 * pollMsIdle;
+    const canWaitLong = isPyralog && this.#membership.nodesDigest !== 0 && lockMs >= 3 * pollMsIdle;
     if (heldCount === 0 && this.#isIdle && canWaitLong) return pollMsLong;
     return Math.min(heldCount > 0 ? pollMsHolding : emptyMs, lockMs / 6);
   }

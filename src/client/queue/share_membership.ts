@@ -3,6 +3,7 @@
 import { type Endpoint, useQueue } from "../../admin/admin.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import type { TopicId } from "../../base/ids.ts";
+import { extensionsLevel } from "../../contracts/operations/features.ts";
 import { apis } from "../../wire/apis.ts";
 import { isUnknownTopic, KafkaError, UsageError } from "../errors.ts";
 import type { Network } from "../network/network.ts";
@@ -134,7 +135,7 @@ export class ShareMembership {
           );
         // With the subscription, the response has the assignment even if that has not changed.
         const subscribedTopicNames = this.#isInSync && memberEpoch !== 0 ? null : this.#topics;
-        const includeNodesDigest = connection.newestVersion("RetryShareRecords") >= 0;
+        const includeNodesDigest = connection.supportsLevel(extensionsLevel);
         const request = {
           ...this.member,
           memberEpoch,

@@ -17,6 +17,7 @@ import {
   ShareSessionEpoch,
   suspectDeliveries,
 } from "../../contracts/log/share.ts";
+import { extensionsLevel } from "../../contracts/operations/features.ts";
 import { apis } from "../../wire/apis.ts";
 import { batchAttributes, batchesOf, batchLeaderEpoch } from "../../wire/batch.ts";
 import type { Connection } from "../network/connection.ts";
@@ -149,12 +150,7 @@ export class ShareSession {
 
   /** Apache Kafka counts every delivery, and reads no request while a fetch waits. */
   get isPyralog(): boolean {
-    return this.connection.newestVersion("DescribeShareProgress") >= 0;
-  }
-
-  /** The leader says how long a fetch has waited, so the wait need not count as time of its locks. */
-  get reportsWaits(): boolean {
-    return this.connection.newestVersion("RetryShareRecords") >= 0;
+    return this.connection.supportsLevel(extensionsLevel);
   }
 
   onFinished(job: Job): void {

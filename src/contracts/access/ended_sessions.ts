@@ -1,9 +1,6 @@
 // The session tokens of a user that have logged out (ADR 52). A token is identified by its expiry, and
 // the list is in ascending order. It is bounded: once it is full, its first entry also ends all older tokens.
 
-/** An older node would go on accepting the token. */
-export const endedSessionsLevel = 9;
-
 /** Only more logouts than this within a token's lifetime end another session of the user. */
 const endedSessionsMax = 32;
 

@@ -1,9 +1,6 @@
 // The public format of delayed records (ADR 239). A record that waits for topic T is stored in the only
 // partition of the compacted topic `__delayed.T`. Its key there is its ID, and a tombstone cancels it.
 
-/** An older node would neither deliver the records nor apply the target's ACLs to them. */
-export const delaysLevel = 9;
-
 const prefix = "__delayed.";
 
 export function delayTopicOf(target: string): string {

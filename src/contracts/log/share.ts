@@ -35,16 +35,6 @@ export const QueueConfig = {
   acceptsDeadLetters: "errors.deadletterqueue.group.enable",
 } as const;
 
-/** Of the configs `order` and `acquireMode`, and of the stored state of an ordered group. */
-export const orderLevel = 9;
-
-const declarationsLevel = 9;
-
-/** During an upgrade, a group's coordinator may not know DeclareQueue and UseQueue. Any node then serves them. */
-export function canDeclareQueues(node: { readonly featureLevelMax: number } | undefined): boolean {
-  return node === undefined || node.featureLevelMax >= declarationsLevel;
-}
-
 /** A `rejected` or `exhausted` record is waiting for its dead letter. Kafka calls both Archiving. */
 export const RecordState = {
   available: 0,
@@ -57,9 +47,6 @@ export const RecordState = {
 export function isArchiving({ state }: { readonly state: number }): boolean {
   return state === RecordState.rejected || state === RecordState.exhausted;
 }
-
-/** From this feature level on, backoffs are stored with their times, and a leader hands over its locks. */
-export const durableRetriesLevel = 9;
 
 /** The longest delay that a worker can choose for a retry: almost 25 days. */
 export const retryDelayMsMax = 0x7fffffff;

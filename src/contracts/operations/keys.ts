@@ -3,7 +3,6 @@
 import type { TopicId } from "../../base/ids.ts";
 
 export const keyPartitionerConfig = "pyralog.key.partitioner";
-export const keyPartitionerLevel = 9;
 
 /** States that its holder knows every record of one key below `position`. */
 export interface KeyVersion {

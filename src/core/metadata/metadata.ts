@@ -28,7 +28,7 @@ export {
 } from "./configs/config_spec.ts";
 export { type Authorizer, needsOwnAcl } from "./access/authorizer.ts";
 export type { Quota } from "./access/quota_table.ts";
-export { digestOf, holdOperations, holdsLevel } from "./configs/queue_holds.ts";
+export { digestOf, holdOperations } from "./configs/queue_holds.ts";
 export type { ShareRules } from "./configs/share_rules.ts";
 export { brokerConfigByName, brokerConfigs } from "./configs/broker_configs.ts";
 export {
@@ -85,7 +85,6 @@ export {
   featureLevelMax,
   featureLevelMin,
   mayRaiseOldLevel,
-  featureName,
 } from "./plan/plan_features.ts";
 export {
   findDiskConflict,
@@ -124,4 +123,4 @@ export {
 export { hasOtherCredentials, loggedOut, requesterOf } from "./plan/requester.ts";
 export { inheritedRetention, pauseRetention } from "./configs/recovered_retention.ts";
 export { singleReplicaConfig } from "./configs/broker_configs.ts";
-export { isAwaitingReplicas, singleReplicaLevel } from "./image/single_replicas.ts";
+export { isAwaitingReplicas } from "./image/single_replicas.ts";

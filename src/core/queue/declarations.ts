@@ -14,7 +14,7 @@ import { run, type Steps, waitFor } from "../../base/steps.ts";
 import type { Action } from "../../contracts/access/acls.ts";
 import type { CommandResult, ConfigChange } from "../../contracts/host/commands.ts";
 import type { Call } from "../../contracts/host/node_contract.ts";
-import { canDeclareQueues, QueueConfig } from "../../contracts/log/share.ts";
+import { QueueConfig } from "../../contracts/log/share.ts";
 import { keyPartitionerConfig } from "../../contracts/operations/keys.ts";
 import { ownerOf } from "../../limits/memory_plan.ts";
 import { truncateGroupId } from "../coordinator/groups.ts";
@@ -22,7 +22,6 @@ import {
   type BulkCommand,
   ConfigResource,
   holdOperations,
-  holdsLevel,
   isInternalTopic,
   loggedOut,
   validateConfigLevels,
@@ -182,9 +181,6 @@ class Declaration {
     const { group } = this;
     const created = yield* waitFor<number>((done) => groups.whenTopicExists(done));
     if (created !== ErrorCode.NONE) return { code: created, message: null };
-    const shard = groups.slotOf(group);
-    if (shard !== undefined && !canDeclareQueues(image.nodeOf(image.leaderOf(shard))))
-      return { hasTopic: false, wasHeld: false, topicIds: [] };
     const topic = image.topicByName(this.#topic);
     const outcome = yield* waitFor<Known | number>((done) =>
       groups.execute(
@@ -219,10 +215,7 @@ class Declaration {
     if (denial !== null) return denial;
     const given = valuesOf(request.groupConfigs);
     const own = this.#groupConfigs;
-    const changes = new Map([
-      ...groupDefaults(image, own, this.#defaultDeadLetterTopic, true),
-      ...given,
-    ]);
+    const changes = new Map([...groupDefaults(own, this.#defaultDeadLetterTopic, true), ...given]);
     const [first, longest] = [given.get(QueueConfig.backoffMs), QueueConfig.backoffMsMax];
     const longestMs = given.get(longest) ?? image.configs.shareRules(this.group).backoffMsMax;
     if (first !== undefined && Number(first) > Number(longestMs)) {
@@ -231,7 +224,7 @@ class Declaration {
       changes.set(longest, first);
     }
     const name = changes.get(QueueConfig.deadLetterTopic)?.trim() ?? "";
-    // Turning off what no node has turned on needs no feature level.
+    // A queue that was never ordered stores no config for it.
     if (changes.get(QueueConfig.order) === "none" && !own.has(QueueConfig.order))
       changes.delete(QueueConfig.order);
     const partitioner = valuesOf(request.topicConfigs).get(keyPartitionerConfig)?.trim();
@@ -314,7 +307,7 @@ class Declaration {
   *use({ hasTopic, wasHeld, topicIds }: Known): Steps<Failure> {
     const { image } = this.#host;
     const name = this.#defaultDeadLetterTopic;
-    const changes = new Map(groupDefaults(image, this.#groupConfigs, name, !hasTopic));
+    const changes = new Map(groupDefaults(this.#groupConfigs, name, !hasTopic));
     // The config applies to all topics of the group, and the worker may be able to read the copies.
     if (changes.has(QueueConfig.copiesRecords) && !topicIds.every((id) => this.#canRead(id)))
       changes.delete(QueueConfig.copiesRecords);
@@ -381,7 +374,7 @@ class Declaration {
     const [group, name] = [this.group, this.#topic];
     const held = image.topicByName(name)?.holds.get(group);
     const kind = this.#isExplicit ? "declared" : "first-use";
-    if (held === "declared" || held === kind || image.featureLevel < holdsLevel) return null;
+    if (held === "declared" || held === kind) return null;
     if (!this.#isAllowed(["AlterConfigs", "Topic", name])) return null;
     // A hold lapses unless its group has a time of last use.
     const code = yield* waitFor<number>((done) =>

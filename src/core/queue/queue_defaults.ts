@@ -2,7 +2,7 @@
 // default applies only to a config that is not set, so each can be turned off explicitly. The exception is
 // the size limit of a dead-letter topic, which grows with that of the queue's topic.
 
-import { orderLevel, QueueConfig } from "../../contracts/log/share.ts";
+import { QueueConfig } from "../../contracts/log/share.ts";
 import { deadLetterRoomBytes, topicNameMax } from "../../limits/limits.ts";
 import { type ClusterImage, ConfigResource } from "../metadata/metadata.ts";
 
@@ -22,12 +22,7 @@ export function defaultDeadLetterTopic(
  * The changes for a group that has the configs `own`. A group that already reads the topic may be a Kafka
  * client's, so without `isComplete` it gets only what keeps a failed job from being dropped.
  */
-export function groupDefaults(
-  { featureLevel }: ClusterImage,
-  own: Values,
-  deadLetterTopic: string,
-  isComplete: boolean,
-): Values {
+export function groupDefaults(own: Values, deadLetterTopic: string, isComplete: boolean): Values {
   if (!isComplete && own.has(QueueConfig.deadLetterTopic)) return new Map();
   return unsetIn(own, {
     [QueueConfig.deadLetterTopic]: deadLetterTopic,
@@ -36,7 +31,7 @@ export function groupDefaults(
       [QueueConfig.offsetReset]: "earliest",
       [QueueConfig.isolation]: "read_committed",
       [QueueConfig.backoffMs]: "1000",
-      ...(featureLevel >= orderLevel && { [QueueConfig.acquireMode]: "record_limit" }),
+      [QueueConfig.acquireMode]: "record_limit",
     }),
   });
 }

@@ -20,12 +20,7 @@ import { elementAt } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import type { NodeId, PartitionIndex, Slot, TopicId } from "../../base/ids.ts";
 import type { Call } from "../../contracts/host/node_contract.ts";
-import {
-  AcknowledgeType,
-  durableRetriesLevel,
-  putBackType,
-  ShareSessionEpoch,
-} from "../../contracts/log/share.ts";
+import { AcknowledgeType, putBackType, ShareSessionEpoch } from "../../contracts/log/share.ts";
 import { ownerOf } from "../../limits/memory_plan.ts";
 import { isRejected } from "../../wire/rejection.ts";
 import { countdown, shareCodec } from "../coordinator/groups.ts";
@@ -157,8 +152,7 @@ export class Shares implements PartitionFeature {
     if (found?.state) return this.#apply(found, session, target, done);
     // The previous leader may have handed over the member's locks.
     const mayInherit = session.isTemporary || session.keepsLocks || rules.isOrdered;
-    if (!mayInherit || this.#host.image.featureLevel < durableRetriesLevel)
-      return this.#apply(null, session, target, done);
+    if (!mayInherit) return this.#apply(null, session, target, done);
     this.loaded.whenLoaded(group, slot, ownerOf(call), (loaded) => {
       if (loaded === ErrorCode.NOT_LEADER_OR_FOLLOWER) done(loaded);
       else this.#apply(typeof loaded === "number" ? null : loaded, session, target, done);

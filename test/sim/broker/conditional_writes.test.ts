@@ -73,13 +73,6 @@ test("keyed topic: it rejects a misplaced key and more partitions", () => {
   expect(grow(4)).toBe(ErrorCode.NONE);
 });
 
-test("keyed topic: the config waits for feature level 9", () => {
-  const cluster = startQueue({}, 1, { featureLevel: 8 });
-  expect(configure(cluster, keyed, 2, "t")).toBe(ErrorCode.INVALID_CONFIG);
-  expect(configure(cluster, { [keyPartitionerConfig]: "any" }, 2, "t")).toBe(ErrorCode.NONE);
-  expect(cluster.image.configs.of(2, "t").size).toBe(0);
-});
-
 test("keyed topic: the config stays while an ordered queue needs it", () => {
   const cluster = startQueue({});
   const topicConfigs = [{ name: keyPartitionerConfig, value: "murmur2" }];

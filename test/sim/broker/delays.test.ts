@@ -255,14 +255,9 @@ test("delays: only the ACLs of the target count, and Write creates the delay top
   ]);
 });
 
-test("delays: a delay topic needs its target, and a finalized upgrade", () => {
+test("delays: a delay topic needs its target", () => {
   expect(create(new ScriptedCluster(1), name, [1])).toMatchObject({
     topics: [{ code: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION }],
-  });
-  const old = new ScriptedCluster(1, { featureLevel: 8 });
-  create(old, "t", [1]);
-  expect(create(old, name, [1])).toMatchObject({
-    topics: [{ message: expect.stringContaining("pyralog cluster upgrade finalize") }],
   });
 });
 

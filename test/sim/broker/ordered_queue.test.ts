@@ -308,7 +308,7 @@ test("ordered queue: the order starts after the running jobs, repeats no job, an
   expect(next.take()).toBe("6-7");
 });
 
-test("ordered queue: it refuses a topic whose keys can be anywhere, and needs feature level 9", () => {
+test("ordered queue: it refuses a topic whose keys can be anywhere", () => {
   const cluster = startQueue({ ...earliest, [QueueConfig.order]: "key" });
   send(cluster, "a");
   const [result] = new Worker(cluster, "1").fetch().responses[0]?.partitions ?? [];
@@ -319,11 +319,6 @@ test("ordered queue: it refuses a topic whose keys can be anywhere, and needs fe
   expect(other.errorMessage).toContain("also reads a topic without");
   expect(declare(cluster, { partitions: 4 })).toMatchObject({ partitions: 4, isOrdered: true });
   expect(declare(cluster, { partitions: 5 }).errorMessage).toContain("partition count is fixed");
-
-  const old = startQueue({}, 1, { featureLevel: 8 });
-  expect(declareOrder(old).errorMessage).toContain("needs feature level 9");
-  expect(declareOrder(old, { [QueueConfig.order]: "none" }).errorCode).toBe(ErrorCode.NONE);
-  expect(configure(old, { [QueueConfig.order]: "key" })).toBe(ErrorCode.INVALID_CONFIG);
 });
 
 test("[system] ordered queue: at its bound of keys, the lag report and health say so", () => {

@@ -8,7 +8,6 @@ import type { ScriptedCluster } from "../scripted.ts";
 import {
   acquiredIn,
   ask,
-  configure,
   coordinatorOf,
   declare,
   enqueue,
@@ -109,14 +108,4 @@ test("declarations: the name of a consumer group, a missing topic and an odd gro
     partitions: 4,
     isHeld: true,
   });
-});
-
-test("declarations: below feature level 9, a queue gets no hold, and its config is rejected", () => {
-  const cluster = startQueue({}, 1, { featureLevel: 8 });
-  expect(declare(cluster)).toMatchObject({ errorCode: 0, deadLetterTopic: "dlq.g", isHeld: false });
-  const topicConfigs = [{ name: "pyralog.queue.holds", value: "g" }];
-  for (const topic of ["t", "new"])
-    expect(declare(cluster, { topic, topicConfigs }).errorMessage).toContain("feature level 9");
-  expect(configure(cluster, { "pyralog.queue.holds": "" }, 2, "t")).toBe(ErrorCode.NONE);
-  expect(cluster.image.configs.of(ConfigResource.topic, "t").size).toBe(0);
 });

@@ -284,17 +284,3 @@ test("backoffs: a deletion that takes several steps removes the pages last", () 
   cluster.tick(500, 50);
   expect(pagesAfterSteps).toEqual([1, 0]);
 });
-
-test("backoffs: below feature level 9, nothing new is stored, and a new leader starts them again", () => {
-  const backoff = { "pyralog.share.retry.backoff.ms": "5000" };
-  const { cluster, index, settle, take, move } = start(backoff, { featureLevel: 8 });
-  expect([settle(2, 3, release, dayMs), settle(4, 7, accept), pageCount(cluster)]).toEqual([
-    0, 0, 0,
-  ]);
-  expect(progressOf(cluster, index)).toMatchObject({ lag: 6, retried: 2 });
-  expect(retry(cluster).errorMessage).toContain("Finalize");
-  move();
-  expect([settle(0, 0, accept), take()]).toEqual([INVALID_RECORD_STATE, "0-1 8-9"]);
-  cluster.tick(5100, 100);
-  expect(take()).toBe("2-3#2");
-});

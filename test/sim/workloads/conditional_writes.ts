@@ -8,10 +8,7 @@
 
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { partitionIndex, type TopicId } from "../../../src/base/ids.ts";
-import {
-  keyPartitionerConfig,
-  keyPartitionerLevel,
-} from "../../../src/contracts/operations/keys.ts";
+import { keyPartitionerConfig } from "../../../src/contracts/operations/keys.ts";
 import { viewOf } from "../../../src/base/arrays.ts";
 import { batchEndOffset, batchesOf, batchLeaderEpoch } from "../../../src/wire/batch.ts";
 import { digestOfKey } from "../../../src/wire/record_keys.ts";
@@ -51,10 +48,6 @@ export function conditionalWrites(scenario: Scenario): void {
 
 function* start(scenario: Scenario): Task {
   const { image } = scenario.cluster;
-  while (image.featureLevel < keyPartitionerLevel) {
-    if (!scenario.isActive) return;
-    yield* scenario.think();
-  }
   yield* awaitMetadata(scenario);
   yield* createTopic(scenario, new TopicModel(scenario, name, 1), {
     [keyPartitionerConfig]: "murmur2",

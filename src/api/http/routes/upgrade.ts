@@ -2,7 +2,7 @@
 
 import { type Static, Type } from "@sinclair/typebox";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { featureName } from "../../../core/metadata/metadata.ts";
+import { featureName } from "../../../contracts/operations/features.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { problemOf } from "../../gateway/problems.ts";
 import type { Session } from "../../gateway/session.ts";

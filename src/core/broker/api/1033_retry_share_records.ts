@@ -1,8 +1,8 @@
 // RetryShareRecords (1033), v0, a Pyralog extension: ends the backoffs of a share group. The group's
-// coordinator serves it, and share/early_retries.ts forwards it to the leaders.
+// coordinator serves it, and queue/early_retries.ts forwards it to the leaders.
 //
 // Errors: coordinator errors, INVALID_GROUP_ID, GROUP_ID_NOT_FOUND (also for a group of another type),
-// UNKNOWN_TOPIC_OR_PARTITION, TOPIC_AUTHORIZATION_FAILED, INVALID_REQUEST (below feature level 9),
+// UNKNOWN_TOPIC_OR_PARTITION, TOPIC_AUTHORIZATION_FAILED,
 // LEADER_NOT_AVAILABLE (the other partitions have been retried).
 
 import type {
@@ -11,7 +11,7 @@ import type {
 } from "../../../../proto/kafka/1033_retry_share_records.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
-import { countRecords, durableRetriesLevel } from "../../../contracts/log/share.ts";
+import { countRecords } from "../../../contracts/log/share.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { retryPartitions } from "../../queue/queue.ts";
@@ -24,8 +24,6 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
     broker.reply(call, { errorCode, errorMessage, count: 0 });
   const invalid = checkGroupId(groupId);
   if (invalid !== ErrorCode.NONE) return fail(invalid);
-  if (image.featureLevel < durableRetriesLevel)
-    return fail(ErrorCode.INVALID_REQUEST, "Finalize the cluster's upgrade first.");
   const denial = only === null ? null : access.check(call, "Topic", only);
   if (denial !== null) return fail(denial.code);
   if (only !== null && image.topicByName(only) === undefined)

@@ -11,7 +11,8 @@ import type {
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
-import { featureLevelMax, featureName } from "../../metadata/metadata.ts";
+import { featureName } from "../../../contracts/operations/features.ts";
+import { featureLevelMax } from "../../metadata/metadata.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 /** Valid client software names and versions (KIP-511). */

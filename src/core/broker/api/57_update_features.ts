@@ -9,7 +9,7 @@ import type {
 } from "../../../../proto/kafka/57_update_features.ts";
 import { ErrorCode, truncateMessage } from "../../../base/error_code.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
-import { featureName } from "../../metadata/metadata.ts";
+import { featureName } from "../../../contracts/operations/features.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { fixedFeatures } from "./18_api_versions.ts";
 

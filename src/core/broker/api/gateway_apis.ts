@@ -38,7 +38,6 @@ import {
 import { copysetAt } from "../../../contracts/log/copyset.ts";
 import { isOnline } from "../../partition/partition.ts";
 import type { RestartCheck } from "../health/cluster_health.ts";
-import { endedSessionsLevel } from "../../../contracts/access/ended_sessions.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { LeaseRequest, LeaseResponse } from "../../coordinator/coordinator.ts";
 import { leasePartitions } from "./lease_partitions.ts";
@@ -286,10 +285,6 @@ const handlers: {
   },
   LeasePartitions: leasePartitions,
   EndSession(broker, call) {
-    if (broker.image.featureLevel < endedSessionsLevel) {
-      const message = 'a logout needs feature level 9; run "pyralog cluster upgrade finalize"';
-      return broker.reply(call, { code: ErrorCode.INVALID_REQUEST, message });
-    }
     const user = call.principal.slice("User:".length);
     const command = { kind: "end-session", user, expiresAt: call.request.expiresAt } as const;
     broker.clientProposals.propose(call, command, ({ result }) => broker.reply(call, result));

@@ -6,7 +6,6 @@ import { pluralWithExample } from "../../../text/plural.ts";
 import {
   type ClusterImage,
   singleReplicaConfig,
-  singleReplicaLevel,
   storageNodes,
   type Topic,
 } from "../../metadata/metadata.ts";
@@ -19,9 +18,6 @@ export function* singleReplicas(
   const [first] = topics;
   const factor = image.configs.brokerNumber("default.replication.factor");
   if (first === undefined || storageNodes(image.nodes()).length < factor) return;
-  // A rolling upgrade that waits for a healthy cluster must be able to finish.
-  if ([...image.nodes()].some(({ featureLevelMax }) => featureLevelMax < singleReplicaLevel))
-    return;
   yield {
     code: "single-replica",
     severity: "degraded",

@@ -214,7 +214,6 @@ class LeaseTable {
     const owned = group.isReconciled(member)
       ? null
       : [{ topicId: this.#topic.id, partitions: this.leased() }];
-    // A coordinator that does not support feature level 9 stores the member without the flag.
     updateMember(this.#writer, member.id, { ...member.metadata, isOwnClient: true }, owned);
     // The member lives as long as its coordinator, so it has no session that could expire.
     state.memberTimers.cancel(member.sessionTimer);

@@ -5,7 +5,6 @@ import type { ConfigChange } from "../../../contracts/host/commands.ts";
 import { listOf } from "./config_spec.ts";
 
 export const holdsConfig = "pyralog.queue.holds";
-export const holdsLevel = 9;
 
 type HoldKind = "declared" | "first-use";
 /** By group. */

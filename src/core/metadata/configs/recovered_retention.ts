@@ -7,9 +7,6 @@ import { retentionPausedConfig } from "../../../contracts/operations/disaster_re
 import { ConfigResource, type Configs } from "./configs.ts";
 import { deletingConfigs, safestOf } from "./deleting_defaults.ts";
 
-/** From this level, a topic record can say that the topic was recovered. */
-export const recoveredTopicLevel = 9;
-
 const noOverrides: ReadonlyMap<string, string> = new Map();
 
 /**

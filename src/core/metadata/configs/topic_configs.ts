@@ -3,8 +3,8 @@
 // topic and write them back.
 
 import { copysetStrategies } from "../../../contracts/log/copyset.ts";
-import { orderLevel, QueueConfig } from "../../../contracts/log/share.ts";
-import { keyPartitionerConfig, keyPartitionerLevel } from "../../../contracts/operations/keys.ts";
+import { QueueConfig } from "../../../contracts/log/share.ts";
+import { keyPartitionerConfig } from "../../../contracts/operations/keys.ts";
 import { mirrorPromotionConfig, mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
 import {
   any,
@@ -17,12 +17,8 @@ import {
   type Synonym,
   type ValueRule,
 } from "./config_spec.ts";
-import { holdsConfig, holdsLevel, holdsPattern } from "./queue_holds.ts";
-import {
-  delayBytesMaxConfig,
-  delayPausedConfig,
-  delaysLevel,
-} from "../../../contracts/log/delays.ts";
+import { holdsConfig, holdsPattern } from "./queue_holds.ts";
+import { delayBytesMaxConfig, delayPausedConfig } from "../../../contracts/log/delays.ts";
 
 function setting(
   name: string,
@@ -450,16 +446,16 @@ export const topicConfigByName: ReadonlyMap<string, ConfigSpec> = new Map(
 );
 
 /**
- * The configs that turn on a feature, with the feature level that each needs. They survive a request
- * that replaces all configs of a topic or group, because the tool that sends it does not know them.
+ * The configs that turn on a feature, with the feature level that each needs, or 0. They survive a
+ * request that replaces all configs of a topic or group, because the tool that sends it does not know them.
  */
 export const featureConfigs: ReadonlyMap<string, number> = new Map([
-  [QueueConfig.acquireMode, orderLevel],
-  [QueueConfig.order, orderLevel],
-  [holdsConfig, holdsLevel],
-  [delayBytesMaxConfig, delaysLevel],
-  [delayPausedConfig, delaysLevel],
-  [keyPartitionerConfig, keyPartitionerLevel],
+  [QueueConfig.acquireMode, 0],
+  [QueueConfig.order, 0],
+  [holdsConfig, 0],
+  [delayBytesMaxConfig, 0],
+  [delayPausedConfig, 0],
+  [keyPartitionerConfig, 0],
 ]);
 
 /** Returns an error message if these configs need a higher feature level, otherwise null. */

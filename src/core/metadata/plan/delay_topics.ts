@@ -7,12 +7,7 @@ import type {
   TopicToCreate,
 } from "../../../contracts/host/commands.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import {
-  delaysLevel,
-  delayTopicOf,
-  fixedDelayConfigs,
-  targetOf,
-} from "../../../contracts/log/delays.ts";
+import { delayTopicOf, fixedDelayConfigs, targetOf } from "../../../contracts/log/delays.ts";
 import { ConfigResource } from "../configs/configs.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { schemasTopic } from "../image/topic_names.ts";
@@ -73,10 +68,6 @@ export function validateNewDelayTopic(
   const name = targetOf(topic.name);
   if (name === null) return null;
   const refuse = (message: string) => ({ code: ErrorCode.POLICY_VIOLATION, message });
-  if (image.featureLevel < delaysLevel)
-    return refuse(
-      `Delayed records need feature level ${delaysLevel}; run "pyralog cluster upgrade finalize"`,
-    );
   const target = image.topicByName(name);
   if (target === undefined) {
     const message = `Topic ${topic.name} would hold the delayed records of topic ${name}, which does not exist`;

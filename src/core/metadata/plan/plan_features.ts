@@ -7,13 +7,13 @@
 // Invariants: the level never decreases, and every running node supports it.
 
 import type { Command } from "../../../contracts/host/commands.ts";
+import { featureName } from "../../../contracts/operations/features.ts";
 import type { Settings } from "../../../contracts/host/settings.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { MetadataView } from "../image/metadata_view.ts";
 import { errorResult, type Plan, success } from "./plan_result.ts";
 
 /** The name of the level in ApiVersions and UpdateFeatures. */
-export const featureName = "pyralog.version";
 /** The highest feature level that this version can read and write. */
 export const featureLevelMax = 10;
 /** The lowest level at which this version runs, which is that of the previous release. */

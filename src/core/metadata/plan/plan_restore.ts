@@ -16,7 +16,7 @@ import { restoredPrefix } from "../../../contracts/log/prefix.ts";
 import type { Random } from "../../../base/random.ts";
 import { inheritRemoteLog, remoteChangesOf } from "../../../contracts/log/remote_log.ts";
 import { ConfigResource } from "../configs/configs.ts";
-import { pauseRetention, recoveredTopicLevel } from "../configs/recovered_retention.ts";
+import { pauseRetention } from "../configs/recovered_retention.ts";
 import type { ClusterImage } from "../image/image.ts";
 import type { PartitionState } from "../image/partition_table.ts";
 import { snapshotRecords } from "../image/snapshot.ts";
@@ -78,7 +78,7 @@ export function validateRestore(
   target: ClusterImage,
   replicasMax: number,
 ): string | null {
-  const level = Math.max(source.featureLevel, recoveredTopicLevel);
+  const level = source.featureLevel;
   if (level > target.featureLevel)
     return `the restore needs feature level ${level}, but this cluster is at level ${target.featureLevel}; upgrade all nodes and run "pyralog cluster upgrade finalize"`;
   const storageCount = storageNodes(target.nodes()).length;

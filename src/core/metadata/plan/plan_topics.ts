@@ -45,7 +45,6 @@ import {
   schemasTopic,
   validateTopicName,
 } from "../image/topic_names.ts";
-import { singleReplicaLevel } from "../image/single_replicas.ts";
 import { type PlacementRules, rulesOf, singleReplicaOrigins } from "../image/topics.ts";
 import { EntrySize } from "../placement/placement_table.ts";
 import { success, type Plan, tooLargePlan } from "./plan_result.ts";
@@ -355,7 +354,7 @@ function topicRecord(
   const configs = image.configs.topicConfigs(values);
   const rules = rulesOf({ configs, internal: isInternalTopic(topic.name), replicationFactor });
   const assignments = sorted.length === 0 ? null : sorted.map(({ nodes }) => nodes);
-  const isRecorded = replicationFactor === 1 && image.featureLevel >= singleReplicaLevel;
+  const isRecorded = replicationFactor === 1;
   const origin =
     assignments === null && topic.replicationFactor === defaultCount ? "default" : "chosen";
   return {
@@ -429,8 +428,6 @@ export function planDeleteTopics(
   return { records, outcome: { kind: "delete-topics", topics } };
 }
 
-/** An older node would not fence the batches of an earlier generation (ADR 163). */
-const growthsLevel = 9;
 /** A batch carries its generation as a producer epoch, which is an int16. */
 const growthsMax = 2 ** 15 - 1;
 
@@ -467,7 +464,7 @@ export function planCreatePartitions(
     );
     for (const table of assignments.tables) size.addTable(table);
     if (size.isTooLarge) return tooLargePlan;
-    const isRecorded = image.featureLevel >= growthsLevel && topic.growths.length < growthsMax;
+    const isRecorded = topic.growths.length < growthsMax;
     const growth = {
       topicId: topic.id,
       count: increase.count,

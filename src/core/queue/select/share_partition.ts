@@ -207,19 +207,9 @@ export class SharePartition {
       else if (to > at) runs.push({ length: to - at, state, count });
       at = to;
     };
-    const unpaged = this.backoffs.isPaged ? [] : [...this.backoffs].reverse();
-    const finishTo = (to: number): void => {
-      while ((unpaged.at(-1)?.offset ?? Infinity) < to) {
-        const { offset, count } = elementAt(unpaged, unpaged.length - 1);
-        unpaged.pop();
-        extendTo(offset, RecordState.finished, 0);
-        extendTo(offset + 1, RecordState.available, count);
-      }
-      extendTo(to, RecordState.finished, 0);
-    };
     for (const { from, to, status } of this.#ranges) {
       if (status.state === RecordState.finished) continue;
-      if (at < from) finishTo(from);
+      if (at < from) extendTo(from, RecordState.finished, 0);
       const isAcquired = status.state === RecordState.acquired;
       const state = isAcquired ? RecordState.available : status.state;
       extendTo(to, state, isAcquired ? status.count - 1 : status.count);

@@ -19,8 +19,6 @@ interface Page {
 }
 
 const pageEntriesMax = 128;
-/** Below feature level 9, each record in backoff can add two runs to every save. */
-const unpagedBackoffsMax = 20_000;
 
 /** The delay after the failure of delivery number `count`. `delayMs` is the worker's choice, or negative. */
 export function backoffMsOf(
@@ -36,8 +34,6 @@ export class Backoffs {
   size = 0;
   /** No further entry becomes due before this time. */
   nextDeadline = Infinity;
-  /** False below feature level 9. The state must then store the entries itself, without their times. */
-  isPaged = true;
   readonly #pages: Page[] = [];
   /** By ID, since the last save. Null if the page was removed. */
   readonly #changed = new Map<number, Page | null>();
@@ -86,7 +82,7 @@ export class Backoffs {
 
   /** How many of the entries count as locks, and so keep new records from being delivered. */
   excess(isMemoryShort: boolean): number {
-    const exemptMax = isMemoryShort ? 0 : this.isPaged ? shareBackoffsMax : unpagedBackoffsMax;
+    const exemptMax = isMemoryShort ? 0 : shareBackoffsMax;
     return Math.max(0, this.size - exemptMax);
   }
 

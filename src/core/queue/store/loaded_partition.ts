@@ -17,7 +17,6 @@ import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import {
   anyStateId,
   coveredEnd,
-  durableRetriesLevel,
   packRuns,
   runsOf,
   type StoredLock,
@@ -110,15 +109,6 @@ export class LoadedPartition {
     return this.dropCode !== ErrorCode.NONE;
   }
 
-  get #isDurable(): boolean {
-    return this.#host.image.featureLevel >= durableRetriesLevel;
-  }
-
-  /** Tells the coordinator that this process will send a last save. */
-  get #bootId(): number {
-    return this.#isDurable ? this.#host.settings.bootId : 0;
-  }
-
   get rules(): ShareRules {
     const { index, configs } = this.#host.image;
     if (this.#rules?.index !== index)
@@ -181,7 +171,7 @@ export class LoadedPartition {
     if (state === null || this.#saving !== null) return;
     if (!state.isDirty && !this.#needsSync) return;
     this.#savingChanges = state.isDirty ? this.#encode(state, []) : noChanges;
-    const bootId = this.#bootId;
+    const { bootId } = this.#host.settings;
     const save = { kind: "share-save", ...this.#savingChanges, isLast: false, bootId } as const;
     state.isDirty = false;
     const saving = this.#waiting;
@@ -200,17 +190,16 @@ export class LoadedPartition {
   #encode(state: ShareState, locks: readonly StoredLock[]): Changes {
     const { now, partitions } = this.#host;
     const { backoffs } = state;
-    const isPaged = (backoffs.isPaged = this.#isDurable);
     const stored = {
       ordered: null,
       ...state.toStored(),
       logEpoch: partitions.epochOf(this.slot),
       locks,
     };
-    const summary = isPaged ? { count: backoffs.size, end: backoffs.endOffset } : null;
+    const summary = { count: backoffs.size, end: backoffs.endOffset };
     return {
       state: { ...stored, runs: [], packedRuns: packRuns(stored.runs), backoffs: summary },
-      pages: isPaged ? backoffs.takeChanges(now, partitions.clock.stamp) : [],
+      pages: backoffs.takeChanges(now, partitions.clock.stamp),
     };
   }
 
@@ -220,7 +209,7 @@ export class LoadedPartition {
    */
   retire(isKept: (holder: string) => boolean, done: () => void): void {
     const { state } = this;
-    if (this.#leaderEpoch < 0 || !this.#isDurable) {
+    if (this.#leaderEpoch < 0) {
       this.drop(ErrorCode.NOT_LEADER_OR_FOLLOWER);
       return done();
     }
@@ -272,11 +261,10 @@ export class LoadedPartition {
     if (opened !== ErrorCode.NONE) return opened;
     this.#leaderEpoch = partitions.epochOf(slot);
     yield* waitFor<number>((done) => groups.whenTopicExists(done));
-    const bootId = this.#bootId;
+    const { bootId } = this.#host.settings;
     const { code, stateId, state, pages } = yield* waitFor<Response>((done) =>
       this.#request((header) => {
-        const awaitsLastSave =
-          bootId !== 0 && this.#host.now < this.#awaitingSince + lastSaveWaitMs;
+        const awaitsLastSave = this.#host.now < this.#awaitingSince + lastSaveWaitMs;
         return { ...header, kind: "share-load", bootId, awaitsLastSave };
       }, done),
     );
@@ -295,7 +283,6 @@ export class LoadedPartition {
     const { now } = this.#host;
     const [from, to] = [initial.startOffset, coveredEnd(initial)];
     const backoffs = Backoffs.load(copies, from, to, now, partitions.clock.time);
-    backoffs.isPaged = this.#isDurable;
     this.state = createShareState(initial, this.rules, now, backoffs);
     this.state.isDirty = state.logEpoch !== partitions.epochOf(slot);
     return ErrorCode.NONE;

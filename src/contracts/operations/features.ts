@@ -1,0 +1,7 @@
+// How a node tells clients which release it is (KIP-584, ADR 46).
+
+/** In ApiVersions, this feature has the highest level that the node supports, and the cluster's level. */
+export const featureName = "pyralog.version";
+
+/** The client treats a node below this level like any other Kafka broker. */
+export const extensionsLevel = 9;
