@@ -1,6 +1,7 @@
 // The spellings of a start position, which every interface accepts, and the offsets that they mean.
 
-import { isRfc3339, msOf } from "../text/units.ts";
+import { parseTime } from "../text/time.ts";
+import { msOf } from "../text/units.ts";
 
 /** The start position: log start, log end, an offset, a timestamp, or the last n records. */
 export type StartAt =
@@ -30,14 +31,6 @@ export const Time = {
   earliest: -2,
 } as const;
 
-/** Fills in a missing time of day, and the zone. As in Kafka's tools, the default is UTC. NaN if invalid. */
-export function parseTimestamp(text: string): number {
-  const [, date, time = "00:00", seconds = ":00", zone = "Z"] =
-    /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d)(:[\d.]+)?(Z|[+-]\d\d:\d\d)?)?$/.exec(text) ?? [];
-  const complete = date === undefined ? text : `${date}T${time}${seconds}${zone}`;
-  return isRfc3339(complete) ? Date.parse(complete) : Number.NaN;
-}
-
 function parsePositions(text: string, countMax: number): Positions | null {
   const [list = "", topicIdPrefix, extra] = text.split("@", 3);
   const pairs = list.split(",", countMax + 1);
@@ -61,8 +54,9 @@ export function parseStartPosition(text: string, countMax = 100_000): StartPosit
   const agoMs = text.startsWith("-") ? msOf(text.slice(1)) : null;
   // A negative timestamp has a special meaning in ListOffsets.
   if (agoMs !== null) return { timestamp: Math.max(0, Date.now() - agoMs) };
-  const timestamp = parseTimestamp(text.replace(/^time:/, ""));
-  return timestamp >= 0 ? { timestamp } : null;
+  // As in Kafka's tools, a position without a zone is in UTC.
+  const timestamp = parseTime(text.replace(/^time:/, ""), "Z");
+  return typeof timestamp === "number" ? { timestamp } : null;
 }
 
 /** Returns, by partition, the first offset at or after a timestamp or a `Time`, or -1 if there is none. */

@@ -1,8 +1,7 @@
 // The options of `pyralog produce` that delay or repeat its records.
 
-import { type DelayOptions, parseTimestamp } from "../admin/admin.ts";
-import { usageError } from "./command_error.ts";
-import { parseDuration } from "./format.ts";
+import type { DelayOptions } from "../admin/admin.ts";
+import { parseDuration, parseInstant } from "./format.ts";
 
 export interface DelayFlags {
   readonly delay?: string;
@@ -23,9 +22,7 @@ const flagsByOption: Readonly<Record<string, string>> = {
 /** Null unless the records are delayed. */
 export function parseDelay({ delay, at, id, every, cron, timeZone }: DelayFlags) {
   if ((delay ?? at ?? id ?? every ?? cron ?? timeZone) === undefined) return null;
-  const deliverAt = at === undefined ? undefined : parseTimestamp(at);
-  if (Number.isNaN(deliverAt))
-    throw usageError(`invalid time "${at}"`, "use a value like 2027-01-31T10:00:00Z");
+  const deliverAt = at === undefined ? undefined : parseInstant(at, "--at");
   const [delayMs, everyMs] = [delay, every].map((each) =>
     each === undefined ? undefined : parseDuration(each),
   );

@@ -36,7 +36,7 @@ describe("cli: numbers", () => {
       expect(() => parseSize(text)).toThrow(CommandError);
       expect(() => parseCount(text, "-n")).toThrow(CommandError);
     }
-    for (const text of ["10", "s", "1w"]) expect(() => parseDuration(text)).toThrow(CommandError);
+    for (const text of ["10", "s", "1y"]) expect(() => parseDuration(text)).toThrow(CommandError);
     expect(() => parseCount("0", "-n", 1)).toThrow("at least 1");
     expect(() => parsePair("=b", "-c")).toThrow('has no "="');
   });

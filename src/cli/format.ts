@@ -1,5 +1,6 @@
 // Formats and parses human-readable sizes, counts and durations.
 
+import { parseTime } from "../text/time.ts";
 import { bytesOf, msOf } from "../text/units.ts";
 import { usageError } from "./command_error.ts";
 
@@ -54,7 +55,14 @@ export function parseSize(text: string): number {
 export function parseDuration(text: string): number {
   const ms = msOf(text);
   if (ms !== null) return ms;
-  throw usageError(`invalid duration "${text}"`, "use a value like 500ms, 10s, 5m, 2h or 1d");
+  throw usageError(`invalid duration "${text}"`, "use a value like 500ms, 10s, 5m, 1h30m or 1d");
+}
+
+/** A time with a zone, in Unix ms. */
+export function parseInstant(text: string, option: string): number {
+  const ms = parseTime(text);
+  if (typeof ms === "number") return ms;
+  throw usageError(`${option} "${text}" ${ms}`);
 }
 
 export function parseCount(text: string, what: string, least = 0): number {

@@ -40,7 +40,7 @@ test("cli: a negative duration is relative to now", () => {
 });
 
 test.each([
-  ...["latest:10", "tail:3", "last-10", "yesterday 1", "offset:", "offset:-1", "last:x", "-5w"],
+  ...["latest:10", "tail:3", "last-10", "yesterday 1", "offset:", "offset:-1", "last:x", "-5y"],
   ...["2026-01", "2026-13-01", "Jan 31 2026", "2026-01-31T10 1 Z", "time:5", ""],
 ])("cli: an invalid start position is rejected, never misread as a date (%s)", (text) => {
   let thrown: unknown = null;

@@ -1,7 +1,7 @@
 // Times as the HTTP API shows them.
 
-import { isRfc3339 } from "../text/units.ts";
 import { spells } from "../text/json_scanner.ts";
+import { parseTime } from "../text/time.ts";
 
 /** The largest time that a Date can represent. */
 export const timeMsMax = 8.64e15;
@@ -15,14 +15,6 @@ export function isoTime(ms: number): string | null {
   const second = Math.floor(ms / 1000);
   if (second !== last.second) last = { second, text: new Date(ms).toISOString().slice(0, -4) };
   return `${last.text}${String(Math.floor(ms) % 1000).padStart(3, "0")}Z`;
-}
-
-/** A fraction of a second could have any number of digits. */
-const timeCharsMax = 64;
-
-/** Parses RFC 3339 into epoch milliseconds. NaN if the text is invalid. */
-export function parseTime(text: string): number {
-  return text.length <= timeCharsMax && isRfc3339(text) ? Date.parse(text) : Number.NaN;
 }
 
 /** The last time that `parseTimeAt` was given in the form of `isoTime`, up to its minute. */
@@ -43,8 +35,7 @@ export function parseTimeAt(bytes: Uint8Array, start: number, end: number, decod
   if (lastMinute.text !== "" && spells(bytes, start, lastMinute.text)) return lastMinute.ms + ms;
   const text = decode();
   const time = parseTime(text);
-  // This excludes 24:00, whose minute has no other time.
-  if (text === isoTime(time))
+  if (typeof time === "number" && text === isoTime(time))
     Object.assign(lastMinute, { text: text.slice(0, minuteChars), ms: time - ms });
   return time;
 }

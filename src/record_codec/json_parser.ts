@@ -467,9 +467,7 @@ class Parser {
       );
     const [start, end] = [ofRecord.start(timestamp), ofRecord.end(timestamp)];
     const ms = parseTimeAt(this.#json, start + 1, end - 1, () => this.#stringAt(start, end));
-    if (ms >= 0) return ms;
-    const remedy = "Use the format 2026-01-02T03:04:05.678Z";
-    return this.#fail(timestamp, `is not a timestamp in or after 1970. ${remedy}`);
+    return typeof ms === "number" ? ms : this.#fail(timestamp, ms);
   }
 
   #integerOf(field: number, min: number, max: number): number {

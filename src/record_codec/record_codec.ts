@@ -5,7 +5,7 @@
 
 export { ByteWriter } from "./byte_writer.ts";
 export { describeCounts, keepsPartition, type PartitionChoice } from "./copies.ts";
-export { isoTime, parseTime, timeMsMax } from "./iso_time.ts";
+export { isoTime, timeMsMax } from "./iso_time.ts";
 export {
   parseJson,
   parseJsonBody,

@@ -1,10 +1,11 @@
 import { expect, test } from "bun:test";
-import { isRfc3339, roughDuration, withoutUnit } from "./units.ts";
+import { msOf, roughDuration, withoutUnit } from "./units.ts";
 
 test.each([
   ["retention.ms", "7d", "604800000"],
   ["retention.ms", "7 d", "604800000"],
   ["retention.ms", "7days", "604800000"],
+  ["retention.ms", "1 day 00:00:01", "86401000"],
   ["retention.ms", "1.5min", "90000"],
   ["kafka.log_retention_hours", "3d", "72"],
   ["retention.bytes", "10GiB", "10737418240"],
@@ -14,11 +15,21 @@ test.each([
   ["kafka.leader_replication_throttled_rate", "1Mi", "1048576"],
 ])("text: %s=%s is %s", (name, text, expected) => expect(withoutUnit(name, text)).toBe(expected));
 
-test("text: a time must exist in the calendar", () => {
-  const isValid = (date: string) => isRfc3339(`${date}T00:00:00Z`);
-  expect(["2024-02-29", "2026-12-31", "+012026-01-31"].every(isValid)).toBe(true);
-  expect(["2026-02-29", "2100-02-29", "2026-04-31", "2026"].some(isValid)).toBe(false);
-});
+test.each([
+  ["1h30m", 5_400_000],
+  ["1h30m0s", 5_400_000],
+  ["1h 30min", 5_400_000],
+  ["1w", 604_800_000],
+  ["2 weeks, 1 day", 1_296_000_000],
+  ["1.5ms", 2],
+  ["0:00:05.500000", 5500],
+  ["1 day, 2:30:00", 95_400_000],
+  ["3 days 02:30:01", 268_201_000],
+  ["100:00:00", 360_000_000],
+  ...["", "90", "1h30", "1:30", "1M", "1 mon", "1y", "1m2d", "1h1h", "-1h", "1h,", "in 1h"].map(
+    (text): [string, null] => [text, null],
+  ),
+])('text: the duration "%s" has %p ms', (text, ms) => expect(msOf(text)).toBe(ms));
 
 test.each([
   ["retention.ms", "9223372036854775807"],

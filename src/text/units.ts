@@ -1,16 +1,22 @@
-// Times, and durations and sizes with units, such as "7d" and "10GiB".
+// Durations and sizes with units, such as "7d" and "10GiB".
 
 const msPerUnit: ReadonlyMap<string, number> = new Map([
+  ["ns", 1e-6],
+  ["us", 1e-3],
+  ["µs", 1e-3],
   ["ms", 1],
   ["s", 1000],
   ["m", 60_000],
   ["min", 60_000],
   ["h", 3_600_000],
   ["d", 86_400_000],
+  ["w", 604_800_000],
+  ["sec", 1000],
   ["second", 1000],
   ["minute", 60_000],
   ["hour", 3_600_000],
   ["day", 86_400_000],
+  ["week", 604_800_000],
 ]);
 
 const bytesPerUnit: ReadonlyMap<string, number> = new Map([
@@ -24,33 +30,33 @@ const bytesPerUnit: ReadonlyMap<string, number> = new Map([
   ]),
 ]);
 
-function parse(text: string, unitOf: (name: string) => number | undefined): number | null {
-  const [, digits, name = ""] =
-    /^(\d{1,20}(?:\.\d{1,20})?) ?([a-z]{0,7})$/i.exec(text.trim()) ?? [];
-  const unit = unitOf(name);
-  return digits === undefined || unit === undefined ? null : Math.round(Number(digits) * unit);
-}
+/** A number with a unit, or hours, minutes and seconds as on a clock, which come last. */
+const durationTerm =
+  /(\d{1,20}(?:\.\d{1,20})?) ?([a-zµ]{1,7})(?:,? (?!$))?|(\d{1,9}):([0-5]\d):([0-5]\d(?:\.\d{1,9})?)$/gy;
 
-/** Returns the ms of "500ms", "10s", "5m", "2h", "7d" or "7 days", or null. "1M" could mean a month. */
+/**
+ * Returns the ms of "500ms", "1h30m", "1w", "7 days", or of Python's "1 day, 2:30:00" and PostgreSQL's
+ * "1 day 02:30:00". Returns null for anything else, such as a month or a year, whose length varies.
+ */
 export function msOf(text: string): number | null {
-  return parse(text, (name) => msPerUnit.get(name.replace(/(?<=.{3})s$/, "")));
+  const trimmed = text.trim();
+  let [ms, end, previousUnit] = [0, 0, Infinity];
+  for (const [term, digits, name, hours, minutes, seconds] of trimmed.matchAll(durationTerm)) {
+    const unit = msPerUnit.get(name?.replace(/(?<=.{3})s$/, "") ?? "h");
+    // In "1m2d", the first unit would mean a month.
+    if (unit === undefined || unit >= previousUnit) return null;
+    ms += unit * Number(digits ?? Number(hours) + Number(minutes) / 60 + Number(seconds) / 3600);
+    [end, previousUnit] = [end + term.length, unit];
+  }
+  return end > 0 && end === trimmed.length ? Math.round(ms) : null;
 }
 
 /** Returns the bytes of "100", "64k", "1Gi", "10GiB" or "2GB", or null. */
 export function bytesOf(text: string): number | null {
-  return parse(text, (name) => bytesPerUnit.get(name.toLowerCase()));
-}
-
-/** Also accepts years after 9999, which the HTTP API can return. */
-const rfc3339 =
-  /^(?:\+\d{2})?\d{4}-(?!02-3|(?:0[469]|11)-31)\d{2}-(?:[0-2]\d|3[01])T\d{2}:\d{2}:\d{2}(?:\.\d+)?(?:Z|[+-]\d{2}:\d{2})$/i;
-
-/** Check this before parsing a time, because JavaScript accepts other formats and February 31. */
-export function isRfc3339(text: string): boolean {
-  if (!rfc3339.test(text)) return false;
-  if (!text.includes("-02-29")) return true;
-  const year = Number.parseInt(text, 10);
-  return year % 4 === 0 && (year % 100 !== 0 || year % 400 === 0);
+  const [, digits, name = ""] =
+    /^(\d{1,20}(?:\.\d{1,20})?) ?([a-z]{0,3})$/i.exec(text.trim()) ?? [];
+  const unit = bytesPerUnit.get(name.toLowerCase());
+  return digits === undefined || unit === undefined ? null : Math.round(Number(digits) * unit);
 }
 
 /** By the last word of a config's name. */
@@ -66,7 +72,7 @@ const msPerConfigUnit: Readonly<Record<string, number>> = {
  * Returns any other value unchanged, so that the config's own validation reports it.
  */
 export function withoutUnit(name: string, text: string): string {
-  if (!/[a-z]\s*$/i.test(text)) return text;
+  if (!/[a-z:]/i.test(text)) return text;
   const [, timeUnit = ""] = /[._](ms|seconds|minutes|hours)$/.exec(name) ?? [];
   const isSize = /[._](bytes|size|(throttled|repair)[._]rate)$|[._]bytes[._]/.test(name);
   const isMemberCount = /group[._]/.test(name) && /max[._]size$/.test(name);

@@ -13,7 +13,7 @@ import { partitionOf, Problem, problemOf } from "./problems.ts";
 import { partitionsIn } from "./routing.ts";
 import { defaultIsolation, type Isolation, IsolationLevel } from "../../wire/markers.ts";
 import { partitionOfKey } from "../../wire/murmur2.ts";
-import { parseTime } from "../../record_codec/record_codec.ts";
+import { parseTime } from "../../text/time.ts";
 
 export const { earliest, latest } = Time;
 const listOffsetsTimeoutMs = 30_000;
@@ -193,13 +193,9 @@ export async function offsetsAt(
   return offsets;
 }
 
-/** Parses an RFC 3339 timestamp into Unix ms. `field` names the value in the error message. */
+/** Parses a time with a zone into Unix ms. `field` names the value in the error message. */
 export function timeOf(text: string, field: string): number {
   const ms = parseTime(text);
-  if (ms >= 0) return ms;
-  throw new Problem(
-    "validation",
-    `${field}: "${text}" is not a timestamp in or after 1970. Use the format 2026-01-02T03:04:05.678Z.`,
-    { pointer: "/timestamp" },
-  );
+  if (typeof ms === "number") return ms;
+  throw new Problem("validation", `${field}: "${text}" ${ms}.`, { pointer: "/timestamp" });
 }

@@ -3,11 +3,18 @@
 import { type Client, KafkaError } from "../../client/client.ts";
 import { deliveryTimeoutMs, type Target, withClient } from "../connect.ts";
 import { CommandError, CommandExit, usageError } from "../command_error.ts";
-import { bytes, count, milliseconds, parseCount, parseDuration, parseSize } from "../format.ts";
+import {
+  bytes,
+  count,
+  milliseconds,
+  parseCount,
+  parseDuration,
+  parseInstant,
+  parseSize,
+} from "../format.ts";
 import { Latencies } from "./histogram.ts";
 import { createPayloads } from "./payloads.ts";
 import { type BenchResult, report } from "./result.ts";
-import { parseTime } from "../../record_codec/record_codec.ts";
 import { parseAcks, parseCompression } from "../produce.ts";
 import { progress } from "../progress.ts";
 import { type Format, printMessage } from "../terminal.ts";
@@ -42,11 +49,8 @@ export async function bench(
   const rate = options.rate === undefined ? null : parseCount(options.rate, "--rate", 1);
   parseAcks(options.acks);
   parseCompression(options.compression);
-  const startAtMs = options.startAt === undefined ? null : parseTime(options.startAt);
-  if (Number.isNaN(startAtMs))
-    throw usageError(
-      `--start-at needs a time such as 2030-01-31T12:00:00Z, got "${options.startAt}"`,
-    );
+  const startAtMs =
+    options.startAt === undefined ? null : parseInstant(options.startAt, "--start-at");
   // Other processes with the same start time may still be writing to a named topic.
   const isKept = options.keep === true || (startAtMs !== null && topicName !== undefined);
   await withClient(target, async (client, notice) => {

@@ -16,7 +16,7 @@ export function addProduce(program: Command): void {
     .option("-p, --partition <number>", "target partition (default: chosen by key)")
     .option("--timestamp <ms>", "timestamp in epoch milliseconds (default: now)")
     .option("--delay <duration>", "append the records after this time, such as 10m or 3d")
-    .option("--at <time>", "append the records at this time, in UTC unless it has a zone")
+    .option("--at <time>", "append the records at this time, such as 2030-01-31T10:00:00Z")
     .option("--id <id>", "ID of one delayed record, which replaces a waiting one with that ID")
     .option("--every <duration>", "repeat the record with this interval")
     .option("--cron <expression>", "repeat the record by this cron expression")

@@ -89,7 +89,7 @@ test.each([
   ["--merge missing", 3, "missing does not exist"],
   ["--merge good --rate 5", 2, "cannot be used with"],
   ["clicks --merge good", 2, "takes no topic"],
-  ["--start-at noon", 2, "--start-at needs a time"],
+  ["--start-at noon", 2, '--start-at "noon" is not a timestamp'],
 ])("cli: bench rejects %s", async (args, code, message) => {
   saveResult("good", 1, 1);
   saveResult("larger", 1, 1, { recordBytes: 20 });

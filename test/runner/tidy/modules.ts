@@ -251,7 +251,7 @@ function checkPurity(module: string, text: string): string | null {
 const interfaces = new Set(["api", "cli", "client", "console"]);
 /** What a second copy of a rule of src/admin would need, or what would bypass the rule. */
 const adminInternals =
-  /access\/ip_bits\.ts|wire\/acls\.ts|\b(storeAcls|storeQuotas|isRfc3339)\b|(call|request)\("(CreateAcls|DeleteAcls|AlterClientQuotas|AlterUserScramCredentials)"/;
+  /access\/ip_bits\.ts|wire\/acls\.ts|\b(storeAcls|storeQuotas)\b|(call|request)\("(CreateAcls|DeleteAcls|AlterClientQuotas|AlterUserScramCredentials)"/;
 
 function checkInterface(text: string): string | null {
   const [token] = adminInternals.exec(text) ?? [];
