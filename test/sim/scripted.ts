@@ -158,7 +158,7 @@ export class ScriptedNode extends DataThread {
   }
 
   override start(): void {
-    this.step(this.cluster.currentTick);
+    this.step(this.cluster.currentTickOf(this.machine.id));
     this.step(this.store.progress);
   }
 
@@ -166,8 +166,7 @@ export class ScriptedNode extends DataThread {
   override step(input: Input): void {
     if (input.kind === "tick")
       for (const { node } of this.image.nodes())
-        for (const { clock } of [this.node.broker.partitions, this.node.broker.delays])
-          clock.onReading(node, this.cluster.wall);
+        this.node.broker.partitions.clock.onReading(node, this.cluster.wallOf(node));
     super.step(input);
   }
 
@@ -262,8 +261,13 @@ export class ScriptedCluster {
     return wallClockStartMs + this.#elapsedMs;
   }
 
-  get currentTick(): Input {
-    return { kind: "tick", now: 1000 + this.#elapsedMs, wall: this.wall };
+  /** The node's own clock, which a test makes wrong with `machine.wallSkewMs`. */
+  wallOf(id: number): number {
+    return this.wall + this.#cluster.node(id).wallSkewMs;
+  }
+
+  currentTickOf(id: number): Input {
+    return { kind: "tick", now: 1000 + this.#elapsedMs, wall: this.wallOf(id) };
   }
 
   get #running(): ScriptedNode[] {
@@ -405,7 +409,7 @@ export class ScriptedCluster {
       this.#elapsedMs = Math.min(endMs, this.#elapsedMs + stepMs);
       for (const node of this.#running) {
         if (!node.machine.isDiskStalled) node.store.write();
-        node.post(this.currentTick);
+        node.post(this.currentTickOf(node.machine.id));
         node.loop.schedule(0, () => node.step(node.store.progress));
       }
       this.runUntilIdle();

@@ -228,9 +228,9 @@ export class Gateway {
     return this.#host.node.broker.image.configs.brokerNumber("message.max.bytes");
   }
 
-  /** How long a partition remembers an idempotency key at most. */
-  get producerExpirationMs(): number {
-    return this.#host.node.broker.image.configs.brokerNumber("producer.id.expiration.ms");
+  /** Partitions have forgotten the idempotency keys from before this Unix ms. */
+  get producersExpiredBefore(): number {
+    return this.#host.node.broker.partitions.producers.expiredBefore;
   }
 
   get offsetMetadataCharsMax(): number {
@@ -328,7 +328,7 @@ export class Gateway {
     return this.#host.now();
   }
 
-  /** Unix ms at the last tick. */
+  /** The cluster's time at the last tick, in Unix ms. */
   wallMs(): number {
     return this.#host.node.broker.wall;
   }

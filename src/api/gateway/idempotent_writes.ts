@@ -29,7 +29,7 @@ export async function writeOnce(
   send: (parts: readonly RecordPart[]) => Promise<void>,
 ): Promise<void> {
   const { topic } = write;
-  const forgottenBefore = gateway.wallMs() - gateway.producerExpirationMs;
+  const forgottenBefore = gateway.producersExpiredBefore;
   const first = topic.growths.findLastIndex(({ wall }) => wall < forgottenBefore) + 1;
   for (let generation = first; ; generation += 1) {
     const withProducer = (part: RecordPart) => ({

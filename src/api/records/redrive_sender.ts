@@ -156,7 +156,7 @@ async function prepare(
     partition === source.partition ? `${source.offset}` : `${source.partition}:${source.offset}`;
   const { producerId } = idempotencyOf(`redrive ${source.group}`, id, []);
   const producer = { producerId, producerEpoch: 0, baseSequence: fixedPartitionSequence };
-  const batch = buildBatch([{ ...record, timestamp: Date.now() }], producer);
+  const batch = buildBatch([{ ...record, timestamp: session.gateway.wallMs() }], producer);
   const key = record.key && Buffer.from(record.key);
   // The appends to a compacted partition each expect its end, so they would conflict.
   const within = topic.compacts ? "" : (key?.toBase64() ?? `@${id}`);

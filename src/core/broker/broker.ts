@@ -93,7 +93,7 @@ export class Broker implements Environment, PartitionListener {
     })),
   );
   readonly peerProbes: PeerProbes = this.partitions.features.register(
-    new PeerProbes(this, this.partitions.peers),
+    new PeerProbes(this, this.partitions),
   );
   readonly availability: Availability = new Availability(this);
   readonly oversized: OversizedBatches = new OversizedBatches(this);
@@ -107,7 +107,7 @@ export class Broker implements Environment, PartitionListener {
   readonly random: Random;
   readonly ranges: readonly ApiRange[];
   now = 0;
-  wall = 0;
+  ownWall = 0;
   /** The host sets it. */
   http: HttpEndpoint | null = null;
 
@@ -160,6 +160,10 @@ export class Broker implements Environment, PartitionListener {
   /** The controller id for clients. Every node forwards admin requests, so each reports itself. */
   get controller(): NodeId | typeof none {
     return this.hasController ? this.settings.nodeId : none;
+  }
+
+  get wall(): number {
+    return this.partitions.clock.stamp;
   }
 
   get effects(): Effects {
@@ -275,7 +279,8 @@ export class Broker implements Environment, PartitionListener {
   #tick(now: number, wall: number, intervalMs: number | undefined): void {
     assert(now >= this.now, "monotonic time never decreases");
     this.now = now;
-    this.wall = wall;
+    this.ownWall = wall;
+    this.partitions.clock.advance();
     for (const pool of this.#pools) pool.grantWaiting();
     this.work.tick();
     this.partitions.tick(intervalMs);

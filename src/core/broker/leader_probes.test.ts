@@ -10,7 +10,7 @@ const report = { deletedStreamCount: 0, unreachable: new Float64Array(0) };
 
 class Fixture {
   readonly pings: [NodeId, number][] = [];
-  readonly env = { now: 0, wall: 0, settings: { bootId: 0 } };
+  readonly env = { now: 0, ownWall: 0, settings: { bootId: 0 } };
   readonly send: PeerChannel["send"] = (to, message) =>
     void this.pings.push([to, "request" in message ? message.request : 0]);
   readonly requests = new PeerRequests(this.env as Environment, this.send);

@@ -25,12 +25,12 @@ type Report = () => { readonly deletedStreamCount: number; readonly unreachable:
 export class LeaderProbes implements PartitionFeature {
   readonly messages: MessageHandlers = {
     ping: (from, ping) => {
-      const wall = Math.floor(this.#env.wall);
+      const wall = Math.floor(this.#env.ownWall);
       this.#peers.send(from, { ...ping, kind: "pong", ...this.#report(), wall });
     },
     pong: (from) => void this.#unreachable.delete(from),
   };
-  readonly #env: Pick<Environment, "now" | "wall">;
+  readonly #env: Pick<Environment, "now" | "ownWall">;
   readonly #peers: Peers;
   readonly #report: Report;
   /** One function for each waiting response, which checks its leaders again. */
@@ -39,7 +39,7 @@ export class LeaderProbes implements PartitionFeature {
   readonly #byConnection = new Map<number, Set<() => void>>();
   readonly #unreachable = new Set<NodeId>();
 
-  constructor(env: Pick<Environment, "now" | "wall">, peers: Peers, report: Report) {
+  constructor(env: Pick<Environment, "now" | "ownWall">, peers: Peers, report: Report) {
     this.#env = env;
     this.#peers = peers;
     this.#report = report;

@@ -26,8 +26,10 @@ export interface Environment {
   readonly effects: Effects;
   /** Monotonic time of the last tick, in milliseconds. */
   readonly now: number;
-  /** Unix time of the last tick, in milliseconds. */
+  /** The cluster's time at the last tick, in Unix ms: `ClusterClock.stamp`. Expiry needs its `time`. */
   readonly wall: number;
+  /** This machine's clock at the last tick, in Unix ms. It may be wrong. */
+  readonly ownWall: number;
   /** `then` gets true once all metadata committed before the call is applied, or false on failure. */
   readonly metadataBarrier: { wait(then: (isCurrent: boolean) => void): void };
   /** The commands whose `done` has not run yet. */

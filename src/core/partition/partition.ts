@@ -93,6 +93,7 @@ import { type OnReady, Roles } from "./roles.ts";
 import { WriteWindow } from "./write_window.ts";
 
 export { ClientLookups, lookupWeightMax } from "./reads/client_lookups.ts";
+export { clockToleranceMs } from "./retention/cluster_clock.ts";
 export type { Holder } from "./retention/holds.ts";
 export type { CommitWaiter } from "./commit_waiters.ts";
 export { type Environment, isOnline, logPartition } from "./environment.ts";

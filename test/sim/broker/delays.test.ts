@@ -268,3 +268,22 @@ test("delays: the delay topic follows a change of its target's replication facto
   cluster.commit({ kind: "set-replication-factor", topic: target.id, replicationFactor: 2 });
   expect([target.replicationFactor, delays?.replicationFactor]).toEqual([2, 2]);
 });
+
+test("delays: lateness and health show a clock that holds delivery back", () => {
+  const cluster = start([1, 2, 3]);
+  cluster.kill(3);
+  cluster.fence(3);
+  cluster.node(2).machine.wallSkewMs = -3 * 3_600_000;
+  cluster.tick(100);
+  const due = cluster.wall + 1000;
+  send(cluster, DelayHeader.deliverAt, due);
+  cluster.tick(32_000, 1000);
+  expect(cluster.node(1).request("DescribeDelays", 0, { topic: "t" })).toMatchObject({
+    latenessMs: 31_000,
+    problem: expect.stringContaining("clocks of the online machines differ by 10800 s"),
+  });
+  expect(delayProblems(cluster.node(1).node.broker)).toMatchObject([{ code: "delays-late" }]);
+  cluster.restart(3);
+  cluster.tick(100);
+  expect(delivered(cluster)).toEqual([due]);
+});

@@ -61,7 +61,7 @@ test("metadata: on a busy node, a large response waits for a tick, and a disconn
   const narrow = sendAs(node, "other", "Metadata", { topics: [] }, 8);
   expect([wide, narrow].map((each) => node.responseTo(each) !== undefined)).toEqual([false, true]);
   node.disconnect(5);
-  node.step(node.cluster.currentTick);
+  node.step(node.cluster.currentTickOf(node.machine.id));
   expect(node.responseTo(wide)).toBeDefined();
   expect(node.responseTo(dropped)).toBeUndefined();
 });

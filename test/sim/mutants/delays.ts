@@ -3,6 +3,7 @@
 import type { PlantedBug, ScriptedBug } from "./plant.ts";
 
 const folder = "src/core/queue/delays";
+const clock = "src/core/partition/retention/cluster_clock.ts";
 const tests = "test/sim/broker/delays.test.ts";
 const calm = { nodes: 3, replicationFactor: 3, faults: "", workloads: "", delays: 1 };
 const failing = { ...calm, faults: "crash", durationMs: 4000, faultIntervalMs: 250 };
@@ -11,13 +12,7 @@ export const delayBugs: readonly PlantedBug[] = [
   {
     name: "delay-trusts-own-clock",
     description: "a record is due by its leader's clock alone",
-    edits: [
-      [
-        `${folder}/due_clock.ts`,
-        "this.#time ??= this.#findTime();",
-        "this.#time = this.#env.wall;",
-      ],
-    ],
+    edits: [[clock, "this.time = lower;", "this.time = own;"]],
     violation: /D1:/,
     overrides: { ...calm, faults: "clockJump" },
   },

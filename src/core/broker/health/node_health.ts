@@ -12,7 +12,12 @@ import type { NodeId, Slot } from "../../../base/ids.ts";
 import { plural, pluralWithExample } from "../../../text/plural.ts";
 import { totalBytes } from "../../../contracts/log/prefix.ts";
 import { abbreviate } from "../../../text/abbreviate.ts";
-import type { Environment, OversizedBatches, Partitions } from "../../partition/partition.ts";
+import {
+  clockToleranceMs,
+  type Environment,
+  type OversizedBatches,
+  type Partitions,
+} from "../../partition/partition.ts";
 import {
   type LocalFaults,
   metadataWeightMaxOf,
@@ -27,8 +32,6 @@ import { delayProblems } from "./delay_health.ts";
 
 /** A failed read or lookup is forgotten if no client has repeated it for this long. */
 const readFailureMs = 15_000;
-/** Well above the delay of a pong, and of a tick after a pause. */
-const clockToleranceMs = 60_000;
 /** The disk is low if less than both of these is free. */
 const lowDisk = { ratio: 0.05, bytes: 2 * 1024 ** 3 };
 
@@ -228,7 +231,7 @@ export class NodeHealth {
         `no working connection to online ${unreachable.length === 1 ? "node" : "nodes"} ${unreachable.join(", ")}`,
         "check DNS, the firewall for both peer ports, and the peer- events in the logs of these nodes; do not stop another node",
       );
-    if (this.#host.wall > this.certificatesExpireAt)
+    if (this.#host.ownWall > this.certificatesExpireAt)
       yield reason(
         "certificate-expired",
         "unavailable",
@@ -241,7 +244,7 @@ export class NodeHealth {
         "clock-skew",
         "degraded",
         `its clock is ${Math.round(Math.abs(skewMs) / 1000)} s ${skewMs > 0 ? "ahead of" : "behind"} the other nodes'`,
-        "synchronize the clocks, for example with NTP; retention follows the majority",
+        "synchronize the clocks, for example with NTP; retention and delays follow the majority",
       );
     const freeSpace = "delete topics or records, reduce retention, or add disk space";
     // An impaired node has handed over every partition that can do without its disk.

@@ -5,6 +5,9 @@
 // It also counts the rounds in which the control thread has had no connection to a peer. A pong lists
 // the peers that its sender misses on either port, so every node knows all missing links (ADR 18).
 //
+// A pong also has its sender's clock. While the cluster's time is uncertain, the peers whose clocks are
+// unknown are pinged between the rounds.
+//
 // Counting rounds instead of time leaves out the pauses of this thread.
 
 import { elementAt } from "../../../base/arrays.ts";
@@ -16,8 +19,11 @@ import type {
   Environment,
   MessageHandlers,
   PartitionFeature,
+  Partitions,
   PeerChannel,
 } from "../../partition/partition.ts";
+
+const clockProbeIntervalMs = 50;
 
 export class PeerProbes implements PartitionFeature {
   /** `LeaderProbes` responds to pings. A late pong counts too, because a busy link is not blocked. */
@@ -34,6 +40,7 @@ export class PeerProbes implements PartitionFeature {
   silentPeerCount = 0;
   readonly #env: Environment;
   readonly #peers: Pick<PeerChannel, "send">;
+  readonly #clock: Partitions["clock"];
   /** The missed rounds of each peer that owes a pong. */
   readonly #misses = new Map<NodeId, number>();
   /** From the last pong of each peer. */
@@ -43,9 +50,11 @@ export class PeerProbes implements PartitionFeature {
   #controlMisses = new Map<NodeId, number>();
   #round = 0;
   #nextRoundAt = 0;
+  #nextClockProbeAt = 0;
 
-  constructor(env: Environment, peers: Pick<PeerChannel, "send">) {
+  constructor(env: Environment, { peers, clock }: Pick<Partitions, "peers" | "clock">) {
     this.#env = env;
+    this.#clock = clock;
     this.#peers = peers;
   }
 
@@ -82,8 +91,20 @@ export class PeerProbes implements PartitionFeature {
       .filter((ends) => ends.every((node) => this.#isOnline(node)));
   }
 
+  #probeClocks(): void {
+    const { image, now, settings } = this.#env;
+    this.#nextClockProbeAt = now + clockProbeIntervalMs;
+    const [topic] = image.topics();
+    const slot = topic?.slotOf(0);
+    if (slot === undefined) return;
+    for (const { node } of image.nodes())
+      if (node !== settings.nodeId && this.#isOnline(node) && !this.#clock.hasReadingOf(node))
+        this.#peers.send(node, { kind: "ping", slot, request: 0 });
+  }
+
   tick(): void {
     const { image, now, settings } = this.#env;
+    if (this.#clock.isUncertain && now >= this.#nextClockProbeAt) this.#probeClocks();
     if (now < this.#nextRoundAt) return;
     this.#nextRoundAt = now + peerProbeIntervalMs;
     this.#round += 1;

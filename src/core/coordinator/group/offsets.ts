@@ -278,7 +278,7 @@ export function expireOffsets(
         committed.expireTimestamp === -1
           ? start + periods * state.settings.offsetsRetentionMs
           : committed.expireTimestamp;
-      if (!isNeeded && operation.wall >= end)
+      if (!isNeeded && operation.time >= end)
         operation.records.push(tombstone(group, topic, partition));
       else hasRemaining = true;
     }

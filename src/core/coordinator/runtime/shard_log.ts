@@ -312,7 +312,8 @@ export class ShardLog<S extends StateMachine<R, E>, R, E extends ShardEvent> {
       shard === this.#shard && this.#state === "loaded",
       "only the loaded shard runs operations",
     );
-    const operation = new ShardOperation<R, E>(this.#host.now, this.#host.wall);
+    const { now, wall, partitions } = this.#host;
+    const operation = new ShardOperation<R, E>(now, wall, partitions.clock.time);
     operation.owner = owner;
     plan(shard, operation);
     const events: readonly ShardEvent[] = operation.events;

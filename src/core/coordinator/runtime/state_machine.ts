@@ -67,8 +67,10 @@ export interface ShardEvent {
 export class ShardOperation<R, E extends ShardEvent> {
   /** Monotonic ms, for timeouts. */
   readonly now: number;
-  /** Unix ms, for record timestamps and retention. */
+  /** Unix ms, for the times that are stored. */
   readonly wall: number;
+  /** Unix ms, for deciding that a stored time has expired: `ClusterClock.time`. */
+  readonly time: number;
   readonly records: R[] = [];
   readonly replies: Reply[] = [];
   readonly events: E[] = [];
@@ -81,9 +83,10 @@ export class ShardOperation<R, E extends ShardEvent> {
   /** Who is charged for the memory that the operation adds. Null for the coordinator itself. */
   owner: string | null = null;
 
-  constructor(now: number, wall: number) {
+  constructor(now: number, wall: number, time = wall) {
     this.now = now;
     this.wall = wall;
+    this.time = time;
   }
 
   reply<T>(waiter: Waiter<T>, result: T): void {

@@ -16,7 +16,7 @@ test("transactions: a rejected partition costs no visit to the others, and an ad
   const producer = { transactionalId: "id", producerId: 1, producerEpoch: 0 } as never;
   const ongoing = { state: "Ongoing", partitions, startedAt: 0, timeoutMs: 1 } as const;
   const value = { ...(producer as Transaction), ...ongoing };
-  const operation = { records: [], events: [], wall: 0, now: 0 } as unknown as Operation;
+  const operation = { records: [], events: [], wall: 0, time: 0, now: 0 } as unknown as Operation;
   shard.apply({ id: "id", value });
   shard.finishLoading(operation);
   const added = ["t0", "new", "new"].flatMap((topic) =>

@@ -150,8 +150,8 @@ export class TransactionShard {
     for (const [id, transaction] of this.#transactions) {
       if (isPrepared(transaction)) this.#writeMarkers(operation, id, transaction);
       if (transaction.state !== "Ongoing") continue;
-      // The previous coordinator's clock may have been ahead of ours.
-      const elapsedMs = Math.max(0, operation.wall - transaction.startedAt);
+      // The start can be ahead of `time`, which is 0 until another machine has reported its clock.
+      const elapsedMs = Math.max(0, operation.time - transaction.startedAt);
       this.#timeouts.set(id, operation.now + transaction.timeoutMs - elapsedMs);
     }
   }
@@ -344,7 +344,7 @@ export class TransactionShard {
       }
       const [id, transaction] = next.value;
       const isIdle = transaction.state !== "Ongoing" && !isPrepared(transaction);
-      if (isIdle && operation.wall - transaction.updatedAt >= expirationMs)
+      if (isIdle && operation.time - transaction.updatedAt >= expirationMs)
         operation.records.push({ id, value: null });
     }
   }

@@ -66,7 +66,10 @@ export interface PassHost {
   readonly reads: Reads;
   readonly clock: ClusterClock;
   readonly chunks: ChunkReplicas;
-  readonly producers: Pick<ProducerStates, "isLoaded" | "tableOf" | "pruneReplayed">;
+  readonly producers: Pick<
+    ProducerStates,
+    "isLoaded" | "tableOf" | "pruneReplayed" | "expiredBefore"
+  >;
   readonly disk: Readonly<DiskCredit>;
   readonly throttle: Throttle;
   readonly ticked: Signal;
@@ -526,10 +529,10 @@ export class Pass {
 
   /** The log does not say when a producer was last active, but the leader's own table does. */
   #expireProducers(): void {
-    const { env, producers } = this.#host;
+    const { producers } = this.#host;
     const { slot } = this.plan;
     if (producers.isLoaded(slot)) this.#producers.limitActivity(producers.tableOf(slot));
-    this.#producers.expire(env.wall - env.image.configs.brokerNumber("producer.id.expiration.ms"));
+    this.#producers.expire(producers.expiredBefore);
   }
 
   /** Returns at least one batch, valid until the next wait, or an error message. */

@@ -43,6 +43,7 @@ import { copysetAt } from "../../../contracts/log/copyset.ts";
 
 interface PartitionLogs {
   readonly peers: PeerChannel;
+  readonly clock: { timeBefore(periodMs: number): number };
   readonly transactions: { onChange(slot: Slot): void };
   hasActiveProducers(slot: Slot): boolean;
   isStored(slot: Slot): boolean;
@@ -203,7 +204,7 @@ export class ProducerStates implements PartitionFeature {
     const own = this.#tableOf(slot);
     if (table.count <= 2 * own.count + replayedProducersMin) return;
     table.limitActivity(own);
-    table.expire(this.#env.wall - this.#expirationMs);
+    table.expire(this.expiredBefore);
   }
 
   #tableOf(slot: Slot): ProducerTable {
@@ -383,6 +384,11 @@ export class ProducerStates implements PartitionFeature {
     if (code === ErrorCode.UNKNOWN_TOPIC_OR_PARTITION) this.#rejected.clear(slot);
   }
 
+  /** The producers that were last active before this Unix ms have expired. */
+  get expiredBefore(): number {
+    return this.#logs.clock.timeBefore(this.#expirationMs);
+  }
+
   get #expirationMs(): number {
     return this.#env.image.configs.brokerNumber("producer.id.expiration.ms");
   }
@@ -396,7 +402,7 @@ export class ProducerStates implements PartitionFeature {
       const intervalMs = Math.max(1000, this.#expirationMs * expiryIntervalRatio);
       this.#expireAt = now + Math.min(intervalMs, expiryIntervalMsMax);
       this.#expiring = this.#tables.entries();
-      this.#rejected.expire(this.#env.wall - this.#expirationMs);
+      this.#rejected.expire(this.expiredBefore);
     }
     for (let visited = 0; visited < expiriesPerTick;) {
       const next = this.#expiring.next();
@@ -413,7 +419,7 @@ export class ProducerStates implements PartitionFeature {
 
   #expire(slot: Slot, table: ProducerTable): void {
     table.pruneAborted(this.#env.image.tailStartOf(slot), this.abortedMax);
-    table.expire(this.#env.wall - this.#expirationMs);
+    table.expire(this.expiredBefore);
   }
 
   /** Returns the partition's load, which it queues if there is none. */

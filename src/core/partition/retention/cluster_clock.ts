@@ -1,68 +1,170 @@
-// The time by which records expire (ADR 115). Every pong carries its sender's wall clock, and the
-// cluster's time is the latest that a majority of the reporting machines has reached. A reading is
-// never extrapolated, so the result lags by the age of the pongs, and is never early.
+// The cluster's time (ADR 270). Every pong carries its sender's wall clock, which this node advances by
+// the time since it arrived. That is never ahead of the sender's clock, because a reading is already old
+// when it arrives, and a jump of one of this node's two clocks does not count.
+//
+// The time is an interval from the lower to the upper median of the machines' clocks. Its ends differ
+// only if half of the clocks disagree with the other half.
+//
+// Invariant: while at most one of three or more machines has a wrong clock, `time` is not ahead of the
+// right clocks. Once a second machine has reported, `stamp` is not behind them.
 
 import { elementAt } from "../../../base/arrays.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { type Environment, isOnline } from "../environment.ts";
 import type { MessageHandlers, PartitionFeature } from "../features.ts";
 
+/** A clock that differs by more is reported, and a larger step of the time counts as a jump. */
+export const clockToleranceMs = 60_000;
+/** Clocks agree within this time, which covers the age of a reading. */
+const agreementMs = 1000;
+/** Of this many readings, the one that was delayed least counts. */
+const readingsMax = 4;
+/** The wall clock has whole milliseconds. */
+const roundingMs = 2;
+
+interface Peer {
+  /** Its recent readings minus `#elapsedMs`, oldest first. */
+  readonly differences: number[];
+  /** A reading since the last tick, or -Infinity. Only the next tick's time is after its arrival. */
+  arrived: number;
+}
+
 export class ClusterClock implements PartitionFeature {
   readonly messages: MessageHandlers = { pong: (from, { wall }) => this.onReading(from, wall) };
+  /**
+   * Unix ms, for deciding that a stored time is due or has expired. It is 0 while this node's clock needs
+   * a second opinion, and no peer has given one.
+   */
+  time = 0;
+  /** Unix ms, for storing with new data, and as the start of a delay. It is never below `time`. */
+  stamp = 0;
+  /** How far this node's clock is at least ahead of (positive) or behind most other machines', in ms. */
+  skewMs = 0;
   readonly #env: Environment;
-  /** The last reading of each peer, and this node's clock when it arrived, in Unix ms. */
-  readonly #readings = new Map<NodeId, { readonly wall: number; readonly ownWall: number }>();
-  /** `time`, until the next tick. */
-  #time: number | null = null;
+  readonly #peers = new Map<NodeId, Peer>();
+  /** By machine: how far its clock was ahead when a majority last agreed on another time. */
+  readonly #errors = new Map<NodeId, number>();
+  /** The time that both of this node's clocks have seen pass, and their values at the last tick. */
+  #elapsedMs = 0;
+  #now = 0;
+  #ownWall = 0;
+  /** The last forward jump of `stamp`. `at` is monotonic ms. */
+  #jump = { at: -Infinity, ms: 0 };
 
   constructor(env: Environment) {
     this.#env = env;
   }
 
+  /** Whether the time is known too vaguely to deliver on time, or not at all. */
+  get isUncertain(): boolean {
+    return this.stamp - this.time > 2 * agreementMs;
+  }
+
+  hasReadingOf(node: NodeId): boolean {
+    return this.#peers.has(node);
+  }
+
+  /**
+   * What was stamped before the returned time is at least `periodMs` old. A recent jump does not count:
+   * a node that starts with a clock that is behind may have stamped data before its first pong.
+   */
+  timeBefore(periodMs: number): number {
+    const { at, ms } = this.#jump;
+    return this.time - periodMs - (this.#now < at + periodMs ? ms : 0);
+  }
+
   onReading(node: NodeId, wall: number): void {
-    this.#readings.set(node, { wall, ownWall: this.#env.wall });
+    const peer = this.#peers.get(node);
+    if (peer !== undefined) return void (peer.arrived = wall);
+    this.#peers.set(node, { differences: [], arrived: wall });
+    this.#update(0);
   }
 
-  tick(): void {
-    this.#time = null;
+  /** Call at the start of each tick. */
+  advance(): void {
+    const { now, ownWall } = this.#env;
+    const monotonicMs = now - this.#now;
+    const wallMs = ownWall - this.#ownWall;
+    this.#elapsedMs += monotonicMs < wallMs + roundingMs ? monotonicMs : Math.max(0, wallMs);
+    this.#now = now;
+    this.#ownWall = ownWall;
+    for (const peer of this.#peers.values()) {
+      if (peer.arrived === -Infinity) continue;
+      if (peer.differences.push(peer.arrived - this.#elapsedMs) > readingsMax)
+        peer.differences.shift();
+      peer.arrived = -Infinity;
+    }
+    this.#update(monotonicMs);
   }
 
-  /** Unix ms. On three or more machines, it is 0 until a second one has reported. */
-  get time(): number {
-    this.#time ??= this.#findTime();
-    return this.#time;
+  #update(passedMs: number): void {
+    const own = Math.floor(this.#ownWall);
+    let [lower, upper] = [own, own];
+    this.skewMs = 0;
+    const clocks = this.#peers.size === 0 ? null : this.#otherMachines();
+    if (clocks !== null && clocks.size > 0) {
+      const skews = Array.from(clocks.values(), (clock) => own - clock);
+      this.skewMs = mediansOf(skews, (a, b) => Math.abs(a) - Math.abs(b))[0];
+      [lower, upper] = this.#vote(clocks.set(this.#ownMachine, own));
+    } else if (this.#needsSecondOpinion) lower = 0;
+    // A peer's reading lags a little, so this node's own clock is the better one if it agrees.
+    if (own > upper && own <= upper + agreementMs) upper = own;
+    const jumpMs = upper - this.stamp - passedMs;
+    if (jumpMs > clockToleranceMs && this.stamp > 0) this.#jump = { at: this.#now, ms: jumpMs };
+    this.time = lower;
+    // The varying age of the readings must not make timestamps go backward.
+    if (upper > this.stamp || upper < this.stamp - agreementMs) this.stamp = upper;
   }
 
-  /** The time to store with new data. A clock that is behind would make that expire early. */
-  get stamp(): number {
-    return Math.max(Math.floor(this.#env.wall), this.time);
+  /**
+   * Returns the interval. A clock that was outvoted stays usable while a machine is down:
+   *
+   * 1. The clock of machine 3 is a day ahead of those of machines 1 and 2.
+   * 2. Machine 2 restarts. Machines 1 and 3 cannot outvote each other.
+   * 3. Without its known error, the clock of machine 3 still agrees with that of machine 1.
+   */
+  #vote(clocks: ReadonlyMap<NodeId, number>): [lower: number, upper: number] {
+    const [lower, upper] = mediansOf([...clocks.values()]);
+    const errors = this.#errors;
+    if (upper - lower > agreementMs)
+      return mediansOf(Array.from(clocks, ([machine, time]) => time - (errors.get(machine) ?? 0)));
+    for (const [machine, time] of clocks)
+      if (Math.abs(time - lower) > agreementMs) errors.set(machine, time - lower);
+      else errors.delete(machine);
+    return [lower, upper];
   }
 
-  /** How far this node's clock is at least ahead of (positive) or behind most other machines', in ms. */
-  get skewMs(): number {
-    const skews = this.#otherMachines().map(({ wall, ownWall }) => ownWall - wall);
-    skews.sort((a, b) => Math.abs(a) - Math.abs(b));
-    return skews.length === 0 ? 0 : lowerMedianOf(skews);
+  get #ownMachine(): NodeId {
+    return this.#env.image.machineOf(this.#env.settings.nodeId);
   }
 
-  #findTime(): number {
-    const { image } = this.#env;
-    const clocks = [Math.floor(this.#env.wall), ...this.#otherMachines().map(({ wall }) => wall)];
-    if (clocks.length === 1 && new Set([...image.nodes()].map(({ machine }) => machine)).size >= 3)
-      return 0;
-    return lowerMedianOf(clocks.sort((a, b) => a - b));
+  /** One clock for each, because the nodes of a machine share it. */
+  #otherMachines(): Map<NodeId, number> {
+    const clocks = new Map<NodeId, number>();
+    for (const [node, { differences, arrived }] of this.#peers) {
+      const time = Math.floor(Math.max(arrived, this.#elapsedMs + Math.max(...differences)));
+      if (isOnline(this.#env, node)) clocks.set(this.#env.image.machineOf(node), time);
+      else this.#peers.delete(node);
+    }
+    clocks.delete(this.#ownMachine);
+    return clocks;
   }
 
-  /** One reading for each, because the nodes of a machine share its clock. */
-  #otherMachines() {
-    const { image, settings } = this.#env;
-    const online = [...this.#readings].filter(([node]) => isOnline(this.#env, node));
-    const byMachine = new Map(online.map(([node, each]) => [image.nodeOf(node)?.machine, each]));
-    byMachine.delete(image.nodeOf(settings.nodeId)?.machine);
-    return [...byMachine.values()];
+  /** Only a single machine trusts its own clock, and one of two while the other is offline. */
+  get #needsSecondOpinion(): boolean {
+    const own = this.#ownMachine;
+    let other: NodeId | null = null;
+    for (const { node, machine } of this.#env.image.nodes()) {
+      if (machine === own) continue;
+      if (isOnline(this.#env, node) || (other !== null && other !== machine)) return true;
+      other = machine;
+    }
+    return false;
   }
 }
 
-function lowerMedianOf(sorted: readonly number[]): number {
-  return elementAt(sorted, Math.floor((sorted.length - 1) / 2));
+/** Sorts `values`, and returns the lower and the upper median. */
+function mediansOf(values: number[], compare = (a: number, b: number) => a - b): [number, number] {
+  values.sort(compare);
+  return [elementAt(values, (values.length - 1) >> 1), elementAt(values, values.length >> 1)];
 }

@@ -92,7 +92,7 @@ export class Claims {
       node: settings.nodeId,
       bootId: settings.bootId,
       starts: [],
-      wall: Math.floor(this.#env.wall),
+      wall: Math.floor(this.#env.ownWall),
       snapshotRetentionMs: remote.snapshotRetentionMs,
       retiredClusters: remote.retiredClusters,
     };

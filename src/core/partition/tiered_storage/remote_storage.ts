@@ -168,7 +168,9 @@ export class RemoteStorage implements PartitionFeature {
     if (error !== null) this.#claims.onProbeFailed();
     if (kind === "probe" || error !== null) return error;
     if (kind === "claim") return yield* this.#claims.renew(settings);
-    const result = yield* this.io.run({ kind, wall: Math.floor(this.#env.wall) });
+    // A cleanup compares this machine's clock with that of the claim's node, so they must be independent.
+    const wall = Math.floor(kind === "cleanup" ? this.#env.ownWall : this.#env.wall);
+    const result = yield* this.io.run({ kind, wall });
     if (result.kind === "cleanup") this.uncovered = result.uncovered;
     return result.kind === "error" ? result.message : null;
   }

@@ -38,7 +38,7 @@ export interface UploadHost {
   readonly io: RemoteIo;
   readonly logs: {
     readonly chunks: ChunkReplicas;
-    readonly producers: Pick<ProducerStates, "pruneReplayed">;
+    readonly producers: Pick<ProducerStates, "pruneReplayed" | "expiredBefore">;
     readonly reads: Reads;
     readonly clock: ClusterClock;
     readonly transactions: PartitionTransactions;
@@ -128,7 +128,7 @@ export class Upload {
       if (error !== null) return error;
       yield* this.memory.resize("producers", producers.snapshotBytesMax, this.#host.ticked);
     }
-    producers.expire(env.wall - env.image.configs.brokerNumber("producer.id.expiration.ms"));
+    producers.expire(this.#host.logs.producers.expiredBefore);
     return yield* this.#put(next, producers.snapshot());
   }
 

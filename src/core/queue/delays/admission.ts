@@ -43,8 +43,9 @@ export interface AdmissionScope {
   readonly target: Topic;
   /** The lower max.message.bytes of the two topics. */
   readonly batchBytesMax: number;
-  /** Unix ms. */
+  /** Unix ms: the two ends of the cluster's time. A delay starts at `stamp`. */
   readonly time: number;
+  readonly stamp: number;
 }
 
 function rejection(code: number, message: string, batchIndex: number): BatchRejection {

@@ -30,7 +30,6 @@ import { StepBuilder } from "./step.ts";
 
 /** What the delay partitions of a node share. */
 export interface SharedDelays {
-  readonly clock: { readonly time: number };
   readonly limits: { readonly pageBytes: number; readonly stepBytes: number };
   readonly ticked: Signal;
   /** The budget of each partition's window, and again of its outbox. */
@@ -217,7 +216,7 @@ export class DelayPartition {
   #appendSteps(target: Topic, isTick: boolean): void {
     const { partitions } = this.#host;
     const { state, slot } = this;
-    const { time } = this.#shared.clock;
+    const { time } = partitions.clock;
     const { delivered } = this.deliveries;
     while (time > 0 && this.#stepsInFlight < stepsInFlightMax) {
       // A pause lets the outbox drain, so that a mirror finds every record in exactly one topic.

@@ -20,12 +20,16 @@ import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import type { BatchRejection } from "../../../contracts/log/batch_summary.ts";
 import { delayBytesMaxConfig, delayPausedConfig } from "../../../contracts/log/delays.ts";
 import { elementAt } from "../../../base/arrays.ts";
-import type { ClientAppend, MessageHandlers, PartitionFeature } from "../../partition/partition.ts";
+import type {
+  ClientAppend,
+  MessageHandlers,
+  PartitionFeature,
+  Partitions,
+} from "../../partition/partition.ts";
 import { admitBatch } from "./admission.ts";
 import type { DelayHost } from "./delay_host.ts";
 import { DelayPartition, type SharedDelays } from "./delay_partition.ts";
 import { appendDue } from "./deliveries.ts";
-import { DueClock } from "./due_clock.ts";
 import { plural } from "../../../text/plural.ts";
 
 export interface DelayStatus {
@@ -60,15 +64,19 @@ const soonMs = 250;
 
 const timeOut = (done: (code: number) => void): void => done(ErrorCode.REQUEST_TIMED_OUT);
 
+function clockProblemOf({ time, stamp, isUncertain }: Partitions["clock"]): string {
+  if (time === 0) return "no other machine has reported its time";
+  if (!isUncertain) return "";
+  return `the clocks of the online machines differ by ${Math.round((stamp - time) / 1000)} s, and no majority tells which is right`;
+}
+
 export class Delays implements PartitionFeature, SharedDelays {
   readonly messages: MessageHandlers = {
-    pong: (from, { wall }) => this.clock.onReading(from, wall),
     "due-batches": (from, message) =>
       this.#host.partitions.peers.requests.serve(from, message, appendDue(this.#host, message)),
   };
   /** The size of a read and of a step, and a bound for `windowBytes`. Simulations lower them. */
   limits = { pageBytes: 1024 * 1024, stepBytes: 1024 * 1024, windowBytes: Infinity };
-  readonly clock: DueClock;
   readonly ticked = new Signal();
   /** The delay partitions that are open on this node. */
   readonly led = new Map<Slot, DelayPartition>();
@@ -84,7 +92,6 @@ export class Delays implements PartitionFeature, SharedDelays {
 
   constructor(host: DelayHost) {
     this.#host = host;
-    this.clock = new DueClock(host);
   }
 
   get windowBytes(): number {
@@ -112,13 +119,12 @@ export class Delays implements PartitionFeature, SharedDelays {
   }
 
   tick(): void {
-    this.clock.tick(this.led.size > 0);
     this.ticked.notify();
     this.timeouts.advance(this.#host.now, timeOut);
     this.isBusy = false;
     for (const partition of this.led.values()) {
       partition.advance(true);
-      const waitMs = partition.state.window.nextDue - this.clock.time;
+      const waitMs = partition.state.window.nextDue - this.#host.partitions.clock.time;
       this.isBusy ||= waitMs < soonMs && partition.writableTarget?.configs.isDelayPaused === false;
     }
   }
@@ -154,7 +160,7 @@ export class Delays implements PartitionFeature, SharedDelays {
   checkAppend({ slot, topic, batch, owner }: ClientAppend): Uint8Array | BatchRejection {
     if (topic.delayTarget === null) return batch;
     const partition = this.led.get(slot);
-    const { time } = this.clock;
+    const { time, stamp } = this.#host.partitions.clock;
     if (partition?.isLoaded !== true || time === 0)
       return { code: ErrorCode.NOT_LEADER_OR_FOLLOWER, message: "the waiting records are loading" };
     if (partition.topic.isMirrored) return batch;
@@ -164,7 +170,7 @@ export class Delays implements PartitionFeature, SharedDelays {
     if (target.isMirrored) return refuse(`topic ${name} is a read-only mirror`);
     const { effects, budgets } = this.#host;
     const batchBytesMax = partition.batchBytesMaxFor(target);
-    const admitted = admitBatch({ effects, state, target, batchBytesMax, time }, batch);
+    const admitted = admitBatch({ effects, state, target, batchBytesMax, time, stamp }, batch);
     if ("code" in admitted) return admitted;
     if (admitted.addedBytes === 0) return admitted.batch;
     const { delayBytesMax } = target.configs;
@@ -195,14 +201,15 @@ export class Delays implements PartitionFeature, SharedDelays {
     const due = Math.min(window.nextDue, outbox.earliestDue);
     const isMirror = partition.topic.isMirrored || target?.isMirrored === true;
     const isPaused = target?.configs.isDelayPaused === true;
-    // A node without a second opinion on the time delivers nothing, which must show as lateness.
-    const time = this.clock.time || Math.floor(this.#host.wall);
+    const { clock } = this.#host.partitions;
+    // A record waits until every time in the clock's interval has passed, which must show as lateness.
+    const time = clock.isUncertain ? clock.stamp : clock.time;
     const problem =
       partition.failure ??
       deliveries.problemOf(targetName) ??
       (target === undefined ? `topic ${targetName} does not exist` : null) ??
       (isPaused ? `its config ${delayPausedConfig} is true` : null) ??
-      (this.clock.time === 0 ? "no other machine has reported its time" : "");
+      clockProblemOf(clock);
     return {
       topic: targetName,
       isLoaded,
