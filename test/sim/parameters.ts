@@ -156,11 +156,11 @@ export function drawParameters(
     slowReads: everyFourth("slowReads", 1),
     /** 1: some faults outlast the longest waits of the protocol. */
     longFaults: Number(overrides["longFaults"] ?? (isUnfixed && seed % 10 === 7)),
-    /** 1: the workload in workloads/held_queue.ts runs too. */
+    /** 1: the workload in workloads/queues/held_queue.ts runs too. */
     heldQueue: Number(overrides["heldQueue"] ?? (isUnfixed && seed % 5 === 0)),
     /** 1: the workload in workloads/conditional_writes.ts runs too. */
     conditionalWrites: Number(overrides["conditionalWrites"] ?? (isUnfixed && seed % 7 === 2)),
-    /** 1: the workload in workloads/ordered_queue.ts runs too. */
+    /** 1: the workload in workloads/queues/ordered_queue.ts runs too. */
     orderedQueue: Number(overrides["orderedQueue"] ?? (isUnfixed && seed % 5 === 2)),
     /** 1: the workload in workloads/delays.ts runs too. */
     delays: Number(overrides["delays"] ?? (isUnfixed && seed % 5 === 2)),

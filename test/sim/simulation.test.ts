@@ -91,6 +91,7 @@ test("[long] cluster: at least 10 seeds pass, and cover every strategy, durabili
       "followerAborts",
       "abortScanBytes",
       "shareRedeliveries",
+      "provisionalDeliveries",
       "deadLetters",
       "adminOperations",
       "snapshotsRestored",

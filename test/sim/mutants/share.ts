@@ -59,7 +59,7 @@ export const shareBugs: readonly PlantedBug[] = [
         "loaded.markChanged();\n    done(outcome);",
       ],
     ],
-    violation: /Q1/,
+    violation: /Q1:|Q11/,
     overrides: { ...calm, faults: "powerCut", durability: "fsync", diskMsMax: 20 },
   },
   {
@@ -114,6 +114,49 @@ export const shareBugs: readonly PlantedBug[] = [
     overrides: calm,
   },
   {
+    name: "share-first-delivery-uses-all-attempts",
+    description: "a record's first delivery counts as its last",
+    edits: [
+      [stateMachine, "const count = range.status.count + 1;", "const count = rules.deliveryLimit;"],
+    ],
+    violation: /Q4: .* attempts/,
+    overrides: calm,
+  },
+  {
+    name: "share-put-back-counts",
+    description: "a record that is put back has used an attempt",
+    edits: [
+      [
+        stateMachine,
+        "unowned(RecordState.available, count - 1)",
+        "unowned(RecordState.available, count)",
+      ],
+    ],
+    violation: /Q4: .* attempts|Q10/,
+    overrides: calm,
+  },
+  {
+    name: "ordered-first-failure-is-last",
+    description: "a job's first failure makes it a dead letter",
+    edits: [[orderedState, "key.deliveries >= rules.deliveryLimit", "key.deliveries >= 0"]],
+    violation: /Q4: .* attempts/,
+    overrides: calmOrder,
+  },
+  {
+    name: "ordered-counts-provisional-delivery",
+    description: "crashes use up the attempts of a job that has never started",
+    edits: [[orderedState, "failure === null && key.isProvisional", "false"]],
+    violation: /Q4: .* attempts|Q10/,
+    overrides: calmOrder,
+  },
+  {
+    name: "ordered-crash-never-counts",
+    description: "a job that crashes its workers is delivered forever",
+    edits: [[orderedState, "failure === null && key.isProvisional", "failure === null"]],
+    violation: /Q11/,
+    overrides: calmOrder,
+  },
+  {
     name: "ordered-cache-out-of-order",
     description: "a key's cached jobs overtake each other",
     edits: [[orderedState, "key.cached.push(record);", "key.cached.splice(1, 0, record);"]],
@@ -137,7 +180,7 @@ export const shareBugs: readonly PlantedBug[] = [
     name: "ordered-backlog-forgotten",
     description: "a key whose cache is empty counts as finished, although it has further jobs",
     edits: [[orderedState, "const isRead = key.readTo > key.last;", "const isRead = true;"]],
-    violation: /Q10/,
+    violation: /Q3/,
     overrides: calmOrder,
   },
 ];
