@@ -103,7 +103,7 @@ function describeBound({
     case ValueErrorType.Integer:
       return "Use an integer";
     default:
-      return message;
+      return schema["type"] === "boolean" ? "Use true or false" : message;
   }
 }
 

@@ -61,7 +61,13 @@ test.each([
 });
 
 test("http: a boolean parameter is converted", async () => {
-  expect(await (await createApp().post("a?dryRun=true", "{}")).json()).toEqual({ dryRun: true });
+  const echo = async (query: string) => (await createApp().post(`a?${query}`, "{}")).json();
+  expect(await echo("dryRun=true")).toEqual({ dryRun: true });
+  expect(await echo("dryRun=false")).toEqual({ dryRun: false });
+  expect(await echo("")).toEqual({});
+  expect(await echo("dryRun=yes")).toMatchObject({
+    detail: '"dryRun" in the query is invalid. Use true or false.',
+  });
 });
 
 test("http: a response that violates its schema is sent, and logged once per route", async () => {

@@ -46,7 +46,9 @@ function requestChecks(schemas: RouteHooks): Hook[] {
   add("params", (check) => ({ params }) => {
     check(params);
   });
+  const flags = flagsOf(schemas.query);
   add("query", (check) => ({ query }) => {
+    parseFlags(flags, query);
     check(query);
     copyValues(query);
   });
@@ -54,6 +56,18 @@ function requestChecks(schemas: RouteHooks): Hook[] {
     check(body);
   });
   return hooks;
+}
+
+function flagsOf(schema: TSchema | undefined): readonly string[] {
+  const fields = Object.entries<TSchema>(schema?.["properties"] ?? {});
+  return fields.filter(([, field]) => field["type"] === "boolean").map(([name]) => name);
+}
+
+function parseFlags(flags: readonly string[], query: Record<string, unknown>): void {
+  for (const name of flags) {
+    const text = query[name];
+    if (text === "true" || text === "false") query[name] = text === "true";
+  }
 }
 
 /** A substring keeps its whole URL alive, and a cache that stores it counts only its own length. */

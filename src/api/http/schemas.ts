@@ -2,21 +2,34 @@
 // (schema_checks.ts), and the OpenAPI document is generated from them.
 
 import {
+  Kind,
+  KindGuard,
   type ObjectOptions,
   type Static,
   type TLiteral,
   type TProperties,
   type TSchema,
   Type,
+  TypeRegistry,
 } from "@sinclair/typebox";
 import { httpPageMax } from "../../limits/limits.ts";
 import { MediaType } from "./media_types.ts";
 
 export { isoTime } from "../../record_codec/record_codec.ts";
 
-/** An object schema that rejects unknown fields. */
+/**
+ * Our own kind for a boolean. Elysia replaces a `Type.Boolean` in a query with a schema that has a default
+ * and a transform, and then walks the whole schema for every request. That adds a third to a small write.
+ */
+const flagKind = "Flag";
+TypeRegistry.Set(flagKind, (_, value) => typeof value === "boolean");
+
+/** An object schema that rejects unknown fields. Use it for every query that has a boolean. */
 export function strictObject<P extends TProperties>(properties: P) {
-  return Type.Object(properties, { additionalProperties: false });
+  const fields: TProperties = {};
+  for (const [name, field] of Object.entries(properties))
+    fields[name] = KindGuard.IsBoolean(field) ? { ...field, [Kind]: flagKind } : field;
+  return Type.Object(fields as P, { additionalProperties: false }); // proof: a flag is a boolean
 }
 
 /** An object schema whose `title` is the name of its type in a generated client. */
