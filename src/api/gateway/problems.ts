@@ -35,6 +35,7 @@ export const problems = {
   "transaction-not-ongoing": [409, "The transaction is not ongoing"],
   "restart-unsafe": [409, "The node is not safe to stop"],
   "topic-recreated": [410, "The position belongs to a deleted topic"],
+  "precondition-unsupported": [412, "The request cannot have this precondition"],
   "body-too-large": [413, "The body is too large"],
   "record-too-large": [413, "The record is too large"],
   "unsupported-media-type": [415, "Unsupported media type"],

@@ -5,6 +5,7 @@ import { jsonBytesMax, jsonValuesMax } from "../../limits/limits.ts";
 import type { Elysia } from "elysia";
 import type { Gateway } from "../gateway/gateway.ts";
 import { sessionOf } from "./authentication.ts";
+import { decodeSlashes } from "./path_parameters.ts";
 import { checkRoute } from "./route_rules.ts";
 import { Problem } from "../gateway/problems.ts";
 import { readTextBody } from "../gateway/body_reader.ts";
@@ -30,7 +31,10 @@ export function jsonParser(
 ) {
   return async ({ request, server, route, params }: ParseContext): Promise<unknown> => {
     const session = sessionOf(gateway, request, server);
-    checkRoute(session, request.method, ruleNameOf(route), params);
+    // `routeGroup` decodes the parameters themselves, after this hook.
+    const names = { ...params };
+    decodeSlashes(request, route, names);
+    checkRoute(session, request.method, ruleNameOf(route), names);
     requireContentType(request, mediaTypes);
     const bytes = await readTextBody(session, request, bytesMax);
     if (countJsonValues(bytes, jsonValuesMax) <= jsonValuesMax) return parseJson(bytes);

@@ -5,6 +5,20 @@ import { Problem } from "../gateway/problems.ts";
 const encodedSlash = /%2f/i;
 
 /**
+ * For a route that has another one below it. A client resolves the name at the end of that route's path
+ * before it sends the request, so `/topics/a/delayed/..` arrives as `/topics/a/`, and `/config/.` or
+ * an empty name as `/config/`. Only the final slash is left of the name.
+ */
+export function rejectFinalSlash({ url }: Request): void {
+  const queryIndex = url.indexOf("?");
+  if (url.at(queryIndex < 0 ? -1 : queryIndex - 1) !== "/") return;
+  throw new Problem(
+    "bad-parameter",
+    'the path ends with a slash, which is also what a URL makes of the names "", "." and "..". Remove the slash. For such a name, use the CLI or the TypeScript client.',
+  );
+}
+
+/**
  * Decodes the slashes of `params` in place. Elysia leaves them encoded, so it has the same value for the
  * names "a/b" and "a%2Fb". Only the URL can tell the two apart.
  */

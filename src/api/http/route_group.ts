@@ -4,7 +4,7 @@ import { type Context, type DocumentDecoration, Elysia, ElysiaCustomStatusRespon
 import type { Gateway } from "../gateway/gateway.ts";
 import { Problem } from "../gateway/problems.ts";
 import { decodeSlashes } from "./path_parameters.ts";
-import { checkRoute, readsOwnBody } from "./route_rules.ts";
+import { checkRequest, checkRoute, readsOwnBody } from "./route_rules.ts";
 import { findSession, sessionOf } from "./authentication.ts";
 import { checkResponseRoom, respond } from "./responses.ts";
 import { bufferedBytesOf } from "../gateway/bodies.ts";
@@ -27,7 +27,9 @@ export function routeGroup(
     .mapResponse(({ request, responseValue, set }) => serialize(request, responseValue, set))
     .onTransform(({ session, request, route, params }) => {
       decodeSlashes(request, route, params);
-      checkRoute(session, request.method, ruleNameOf(route), params);
+      const path = ruleNameOf(route);
+      checkRoute(session, request.method, path, params);
+      checkRequest(request, path);
     })
     .onBeforeHandle(async ({ session, request, route }) => {
       // A request with a body is admitted by the code that reads it.

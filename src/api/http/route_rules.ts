@@ -7,6 +7,8 @@ import { assert } from "../../base/assert.ts";
 import type { QuotaKey } from "../../contracts/access/quotas.ts";
 import { Problem } from "../gateway/problems.ts";
 import type { Session } from "../gateway/session.ts";
+import { rejectFinalSlash } from "./path_parameters.ts";
+import { checkConditions, kindOfRoute, type RouteWithKind } from "./route_conditions.ts";
 import { copyValues } from "./schema_checks.ts";
 
 export interface RouteRule {
@@ -208,15 +210,41 @@ export const routeRules = {
 } satisfies Record<string, RouteRule>;
 
 /** By path and method, so that a request does not build and hash a key. */
-const rules = new Map<string, Record<string, RouteRule>>();
+const routes = new Map<string, Record<string, ReturnType<typeof describeRoute>>>();
 for (const [name, rule] of Object.entries(routeRules)) {
   const [method = "", path = ""] = name.split(" ");
-  rules.set(path, { ...rules.get(path), [method]: rule });
+  routes.set(path, { ...routes.get(path), [method]: describeRoute(name, rule) });
+}
+
+function describeRoute(name: string, rule: RouteRule) {
+  const kind = kindOfRoute(name);
+  // Clients of the registry and the REST Proxy API may end any read with a slash, as Confluent allows.
+  const isLoose = kind === "read" && !name.includes(" /v1/");
+  const hasNameBelow = Object.keys(routeRules).some(
+    (other) => other.startsWith(`${name}/`) && /\/:\w+$/.test(other),
+  );
+  return { rule, kind, rejectsFinalSlash: hasNameBelow && !isLoose };
+}
+
+function routeOf(method: string, path: string) {
+  const route = routes.get(path)?.[method === "HEAD" ? "GET" : method];
+  assert(route !== undefined, "every route has an access rule");
+  return route;
 }
 
 /** Whether the handler reads the body, and charges it as it arrives. */
 export function readsOwnBody(method: string, path: string): boolean {
-  return rules.get(path)?.[method] === produce || path.startsWith("/pyralog.v1.");
+  return routes.get(path)?.[method]?.rule === produce || path.startsWith("/pyralog.v1.");
+}
+
+/**
+ * Throws a problem if the route would do something else than the request says (ADR 285). `path` is the
+ * route's pattern.
+ */
+export function checkRequest(request: Request, path: string): void {
+  const { kind, rejectsFinalSlash } = routeOf(request.method, path);
+  if (rejectsFinalSlash) rejectFinalSlash(request);
+  checkConditions(kind, request.headers);
 }
 
 /**
@@ -229,8 +257,7 @@ export function checkRoute(
   path: string,
   params: Record<string, unknown> = {},
 ): void {
-  const rule = rules.get(path)?.[method === "HEAD" ? "GET" : method];
-  assert(rule !== undefined, "every route has an access rule");
+  const { rule } = routeOf(method, path);
   // Elysia routes what Bun does not, such as a trailing slash, and decodes an invalid escape to null.
   if (Object.values(params).includes(null))
     throw new Problem("not-found", "the path has an invalid escape. Percent-encode it as UTF-8.");
@@ -259,4 +286,8 @@ type RouteNames<Tree, Path extends string = ""> = {
 export type EveryRouteHasRule<Tree> = Record<
   Exclude<RouteNames<Tree>, keyof typeof routeRules>,
   "add this route to route_rules.ts"
->;
+> &
+  Record<
+    Exclude<Extract<RouteNames<Tree>, `POST ${string}`>, RouteWithKind>,
+    "add this route to route_conditions.ts"
+  >;

@@ -1,7 +1,7 @@
 // Checks requests and responses against the schemas of their routes. Elysia must never find a
 // violation itself: its `ValidationError` pretty-prints the value many times before any hook runs.
 
-import type { TSchema } from "@sinclair/typebox";
+import { KindGuard, type TSchema } from "@sinclair/typebox";
 import { type Context, type Elysia, getSchemaValidator } from "elysia";
 import { abbreviate } from "../../text/abbreviate.ts";
 import { Problem } from "../gateway/problems.ts";
@@ -59,7 +59,7 @@ function requestChecks(schemas: RouteHooks): Hook[] {
 }
 
 function flagsOf(schema: TSchema | undefined): readonly string[] {
-  const fields = Object.entries<TSchema>(schema?.["properties"] ?? {});
+  const fields = KindGuard.IsObject(schema) ? Object.entries(schema.properties) : [];
   return fields.filter(([, field]) => field["type"] === "boolean").map(([name]) => name);
 }
 

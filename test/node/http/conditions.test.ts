@@ -179,3 +179,41 @@ test("http: with return=minimal, a conditional write still returns the next vers
   }
   expect(await values("versions")).toEqual(["first", "second"]);
 });
+
+test("http: the REST Proxy routes honor both headers, and reject other conditions", async () => {
+  await topic("proxied");
+  const write = (value: string, headers: Record<string, string>, rest = "") =>
+    send(
+      `${base}/topics/proxied${rest}`,
+      "POST",
+      { records: [{ value }] },
+      { "content-type": "application/vnd.kafka.json.v2+json", ...headers },
+    );
+  const key = { "idempotency-key": "payment-17" };
+  const first = await write("a", key);
+  expect(first.body.offsets).toMatchObject([{ offset: 0, error: null }]);
+  expect((await write("a", key)).body).toEqual(first.body);
+  const responses = [
+    await write("other", key),
+    await write("b", { "pyralog-expected-offset": "5" }, "/partitions/0"),
+    await write("c", { "if-match": '"1"' }),
+    await write("d", {}, "?ifVersion=1"),
+    await write("e", { "pyralog-expected-offset": "1" }),
+  ];
+  expect(responses.map(({ status }) => status)).toEqual([422, 409, 412, 422, 200]);
+  expect(await values("proxied")).toEqual(['"a"', '"e"']);
+});
+
+test("http: a change with a precondition, or with a name that its URL has lost, changes nothing", async () => {
+  await topic("kept");
+  const url = `${base}/v1/topics/kept`;
+  const responses = [
+    await send(`${url}/records`, "POST", { value: 1 }, { ...jsonType, "if-none-match": "*" }),
+    await send(url, "DELETE", undefined, { "if-match": '"1"' }),
+    await send(`${url}/delayed/${encodeURIComponent("..")}`, "DELETE"),
+  ];
+  expect(responses.map(slugOf)).toEqual([
+    ...["precondition-unsupported", "precondition-unsupported", "bad-parameter"],
+  ]);
+  expect(await values("kept")).toEqual([]);
+});

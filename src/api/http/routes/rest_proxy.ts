@@ -5,6 +5,7 @@
 // follow Confluent (one entry per record). Fetch follows Redpanda, because Confluent has no such route.
 
 import { httpRecordsMax, jsonBytesMax } from "../../../limits/limits.ts";
+import { conditionsOf } from "../../gateway/conditions.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { Poll } from "../../gateway/poll.ts";
 import { offsetRanges } from "../../gateway/positions.ts";
@@ -18,6 +19,7 @@ import { toProblem } from "../errors.ts";
 import { negotiate, requireContentType } from "../media_types.ts";
 import { respond } from "../responses.ts";
 import { routeGroup } from "../route_group.ts";
+import { noQuery } from "../schemas.ts";
 import { describeCluster } from "./cluster.ts";
 import { fetchPage } from "./consume.ts";
 import { describeConfigs, fetchMetadata } from "./topics.ts";
@@ -100,11 +102,25 @@ function parseRecords(body: Uint8Array, mediaType: string): RecordList {
 
 async function produce(session: Session, request: Request, name: string, partition?: number) {
   const mediaType = requireContentType(request, [binary, json]);
-  const records = parseRecords(await readTextBody(session, request, jsonBytesMax), mediaType);
+  const body = await readTextBody(session, request, jsonBytesMax);
+  const conditions = conditionsOf(session.caller, request, () => [
+    mediaType,
+    String(partition ?? ""),
+    body,
+  ]);
+  const records = parseRecords(body, mediaType);
   // The partition in the path overrides that of a record.
   if (partition !== undefined) records.partitions.fill(unset);
   const topic = session.findTopic(name) ?? (await session.createTopicForWrite(name));
-  const results = await writeRecords(session, topic, records, { acks: -1, partition });
+  const results = await writeRecords(session, topic, records, {
+    acks: -1,
+    partition,
+    ...conditions,
+  });
+  // A client that sets a condition expects its status. Confluent reports other failures by record.
+  const first = results.problems.get(0);
+  if (first !== undefined && results.problems.size === results.offsets.length)
+    if (first.slug === "offset-mismatch" || first.slug === "idempotency-reused") throw first;
   const offsets = results.offsets.map((offset, i) => {
     const problem = results.problems.get(i);
     const code = problem?.extra["retryable"] === true ? codes.retriable : codes.kafkaError;
@@ -193,12 +209,12 @@ export function restProxyRoutes(gateway: Gateway) {
     .post(
       "/topics/:topic",
       async ({ session, request, params }) => produce(session, request, params.topic),
-      { parse: "none" },
+      { parse: "none", query: noQuery },
     )
     .post(
       "/topics/:topic/partitions/:partition",
       async ({ session, request, params }) =>
         produce(session, request, params.topic, resolvePartition(session, params).partition),
-      { parse: "none" },
+      { parse: "none", query: noQuery },
     );
 }

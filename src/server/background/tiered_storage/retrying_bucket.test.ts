@@ -12,7 +12,8 @@ function stalledBucket() {
   const requests: Promise<unknown>[] = [];
   let isStalled = true;
   const transfer = async (signal: AbortSignal, onProgress: () => void): Promise<void> => {
-    if (isStalled) await new Promise<void>((finish) => attempts.push({ signal, onProgress, finish }));
+    if (isStalled)
+      await new Promise<void>((finish) => attempts.push({ signal, onProgress, finish }));
   };
   const store = {
     put: (_key: string, _bytes: Uint8Array, ...rest: [AbortSignal, () => void]) =>
