@@ -1,4 +1,4 @@
-# Audits the dependencies and runs the long tier. That tier is divided, because a job may take only six hours.
+# Audits the dependencies, and runs the jobs of the long tier that passed least recently.
 name: Nightly
 
 on:
@@ -25,10 +25,6 @@ jobs:
   long:
     runs-on: ubuntu-24.04
     timeout-minutes: 360
-    strategy:
-      fail-fast: false
-      matrix:
-        shard: [1, 2, 3, 4, 5, 6]
     # The tests install Debian packages, create namespaces and cgroups, and mount loop devices.
     container:
       image: node:26-bookworm
@@ -65,13 +61,19 @@ jobs:
       - uses: oven-sh/setup-bun@v2
         with:
           bun-version-file: package.json
+      # Each night continues with the jobs that the previous night did not reach.
+      - uses: actions/cache@v5
+        with:
+          path: test/runner/passes.json
+          key: soak-${{ github.run_id }}
+          restore-keys: soak-
       # This runner has cgroup v2. The skipped suites need v1, or have only ever run with it.
       - run: >-
-          bun run test:long --shard ${{ matrix.shard }}/${{ strategy.job-total }}
+          bun run soak --minutes 270
           --skip long-cpu-quota --skip kubernetes --skip bench
       - uses: actions/upload-artifact@v6
         if: failure()
         with:
-          name: test-logs-${{ matrix.shard }}
+          name: test-logs
           path: .cache/test
           include-hidden-files: true

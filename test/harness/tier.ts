@@ -1,11 +1,11 @@
 // Test tiers. `plain` (`bun run test`) needs only Node. `system` (`test:system`) may use
-// root and system packages, and has the tests that are too slow for a first run. `long` (`test:long`)
-// is too slow for CI.
+// root and system packages, and has the tests that are too slow for a first run. `long`
+// (`test:release` and `soak`) is too slow for CI.
 
 export const tiers = ["plain", "system", "long"] as const;
 export type Tier = (typeof tiers)[number];
 
-/** In the long tier, the runner derives this from the source, so that each commit gets new seeds. */
+/** In the long tier, the runner chooses this at random, and writes it to the log of the job. */
 export const firstSeed = Number(process.env["TEST_SEED"] ?? 1);
 
 /** The only programs on the PATH of a plain test: what a machine that cloned this repository has. */

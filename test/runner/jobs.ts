@@ -101,16 +101,14 @@ function shareProcesses(jobs: readonly Job[]): readonly Job[] {
 }
 
 /**
- * Returns the jobs of `tiers` and the setup steps they need, in table order. `filters` are suite
- * names, files or folders; an empty list selects everything. A file or a system command that is named
- * explicitly runs in its own tier too. Throws if a filter matches no job. `isWanted` sees each
- * match once, in order, and can leave it out.
+ * Returns the jobs of `tiers` that `filters` select, in table order. `filters` are suite names, files or
+ * folders; an empty list selects everything. A file or a system command that is named explicitly runs in
+ * its own tier too. Throws if a filter matches no job.
  */
-export function selectJobs(
+function matchJobs(
   suites: readonly Suite[],
   tiers: readonly string[],
   filters: readonly string[],
-  isWanted: (job: Job) => boolean = () => true,
 ): readonly Job[] {
   const all = suites.flatMap(jobsOf);
   const selected = new Set(all.filter(({ tier }) => filters.length === 0 && tiers.includes(tier)));
@@ -128,13 +126,30 @@ export function selectJobs(
     }
     for (const job of matches) selected.add(job);
   }
-  for (const job of selected) if (!isWanted(job)) selected.delete(job);
-  // Iterating a Set also visits what is added meanwhile, which picks up transitive needs.
-  for (const { suite } of selected) {
-    for (const job of all) if (suite.needs?.includes(job.suite.name)) selected.add(job);
-  }
-  return suites.flatMap((suite) => {
-    const jobs = all.filter((job) => job.suite === suite && selected.has(job));
-    return [...Map.groupBy(jobs, ({ tier }) => tier).values()].flatMap(shareProcesses);
-  });
+  return all.filter((job) => selected.has(job));
+}
+
+/** Returns the setup steps that `jobs` need, followed by `jobs`. */
+export function withSetup(suites: readonly Suite[], jobs: readonly Job[]): readonly Job[] {
+  const needed = new Set(jobs.flatMap(({ suite }) => suite.needs ?? []));
+  // A suite needs only earlier ones, so one pass from the end finds the transitive needs.
+  for (const { name, needs = [] } of suites.toReversed())
+    if (needed.has(name)) for (const need of needs) needed.add(need);
+  return [...suites.filter(({ name }) => needed.has(name)).flatMap(jobsOf), ...jobs];
+}
+
+/** Returns the jobs that `matchJobs` selects, merged where they can share a process, with their setup. */
+export function selectJobs(
+  suites: readonly Suite[],
+  tiers: readonly string[],
+  filters: readonly string[],
+): readonly Job[] {
+  const matches = matchJobs(suites, tiers, filters);
+  const groups = Map.groupBy(matches, ({ suite, tier }) => `${suite.name} ${tier}`);
+  return withSetup(suites, [...groups.values()].flatMap(shareProcesses));
+}
+
+/** Returns the jobs of the long tier without their setup. None is merged, so each keeps its target. */
+export function longJobs(suites: readonly Suite[], filters: readonly string[] = []): readonly Job[] {
+  return matchJobs(suites, ["long"], filters).filter(({ tier }) => tier === "long");
 }

@@ -1,12 +1,12 @@
 // Executes jobs and prints one line for each. Full output goes to .cache/test/.
 
+import { randomInt } from "node:crypto";
 import { existsSync, mkdtempSync, readFileSync, rmSync, symlinkSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { heartbeat, root, run, logLine, seconds } from "../../release/build/progress.ts";
-import type { Toolchain } from "../../release/build/toolchain.ts";
+import { heartbeat, root, run, logLine, seconds, SetupError } from "../../release/build/progress.ts";
+import { findTools, type Toolchain } from "../../release/build/toolchain.ts";
 import { plainPrograms } from "../harness/tier.ts";
-import type { Checkpoint } from "./checkpoint.ts";
 import { commandCounts, type Counts, junitCounts, junitNames, zigCounts } from "./counts.ts";
 import { isTagged, type Job, linuxTag, namePatternOf } from "./jobs.ts";
 import { schedule } from "./scheduler.ts";
@@ -137,7 +137,7 @@ export async function runJob(
     },
     limitMs: (tier === "long" ? 240 : 30) * minuteMs,
   });
-  const output = `$ ${command.join(" ")}\n${result.text}`;
+  const output = `$ TEST_SEED=${seed} ${command.join(" ")}\n${result.text}`;
   if (suite.kind === "command") {
     const count = suite.command.startsWith("zig test") ? zigCounts : commandCounts;
     const skipped = isLinux ? [] : [...result.text.matchAll(/^\d+\/\d+ (.*)\.\.\.SKIP$/gm)];
@@ -156,30 +156,38 @@ function notRun(blocker: Job): JobResult {
   return { passed: 0, failed: 1, note, output: "", cpuMs: 0 };
 }
 
-/**
- * Runs all jobs, continuing after failures, and returns the totals. `checkpoint` gives each long job its
- * seed, and saves its number of failures.
- */
-export async function runJobs(
+export interface RunHooks {
+  /** Called when it is the job's turn. If it returns false, the job is left out. */
+  mayStart?(job: Job): boolean;
+  onPassed?(job: Job, seconds: number): void;
+  /** Returns lines to print before the totals. */
+  summarize?(): readonly string[];
+}
+
+/** Runs all jobs, continuing after failures, and returns the totals. */
+async function runJobs(
   jobs: readonly Job[],
   tools: Toolchain,
   width: number,
-  checkpoint: Checkpoint | null = null,
+  hooks: RunHooks,
 ): Promise<Counts> {
   const plainPath = mkdtempSync(join(tmpdir(), "pyralog-path-"));
   process.on("exit", () => rmSync(plainPath, { recursive: true }));
   linkPlainPrograms(plainPath);
   const total = { passed: 0, failed: 0 };
   let totalCpuMs = 0;
+  let jobCount = 0;
   const failures = new Map<Job, string>();
   const allLeftOut: string[] = [];
   const running = new Set<Job>();
   const stopHeartbeat = heartbeat(() => `running ${[...running].map(labelOf).join(", ")}`);
   await schedule(jobs, width, async (job, lane) => {
+    if (hooks.mayStart?.(job) === false) return;
+    jobCount += 1;
     const startMs = performance.now();
     const blocker = [...failures.keys()].find(({ suite }) => job.suite.needs?.includes(suite.name));
     running.add(job);
-    const seed = job.tier === "long" && checkpoint !== null ? checkpoint.seedOf(job.target) : 1;
+    const seed = job.tier === "long" ? randomInt(1, 2 ** 30) : 1;
     const {
       passed,
       failed,
@@ -190,7 +198,7 @@ export async function runJobs(
     } = blocker === undefined
       ? await runJob(job, tools, { lane, lanes: 2 * width, plainPath, seed })
       : notRun(blocker);
-    if (job.tier === "long") checkpoint?.save(job.target, failed);
+    if (failed === 0) hooks.onPassed?.(job, (performance.now() - startMs) / 1000);
     totalCpuMs += cpuMs;
     allLeftOut.push(...leftOut);
     running.delete(job);
@@ -214,6 +222,28 @@ export async function runJobs(
     logLine(["", heading, ...allLeftOut.sort().map((name) => `  ${name}`)].join("\n"));
   }
   if (failures.size > 0) logLine(["", "Failures:", ...failures.values()].join("\n"));
-  logLine(`${jobs.length} jobs used ${(totalCpuMs / 1000).toFixed(0)} s of CPU`);
+  logLine(`${jobCount} jobs used ${(totalCpuMs / 1000).toFixed(0)} s of CPU`);
   return total;
+}
+
+/**
+ * Runs the jobs that `select` returns on `width` cores, and returns the exit code. The last line of the
+ * output is `N passed, N failed`, even if the jobs cannot be selected or the tools cannot be installed.
+ */
+export async function runAndReport(
+  select: () => readonly Job[],
+  width: number,
+  hooks: RunHooks = {},
+): Promise<number> {
+  const startMs = performance.now();
+  let total: Counts = { passed: 0, failed: 1 };
+  try {
+    total = await runJobs(select(), await findTools(), width, hooks);
+    for (const line of hooks.summarize?.() ?? []) logLine(line);
+    logLine(`finished in ${seconds(startMs)}`);
+  } catch (error) {
+    console.error(error instanceof SetupError ? `error: ${error.message}` : error);
+  }
+  console.log(`${total.passed} passed, ${total.failed} failed`);
+  return total.failed === 0 ? 0 : 1;
 }

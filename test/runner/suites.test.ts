@@ -3,7 +3,9 @@ import { existsSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { scripts } from "../../package.json" with { type: "json" };
 import { tiers } from "../harness/tier.ts";
-import { filesOf, type Job, selectJobs } from "./jobs.ts";
+import { filesOf, type Job, longJobs, selectJobs } from "./jobs.ts";
+import passes from "./passes.json" with { type: "json" };
+import { ciBudget, releaseBudgets, setupBudget } from "./release_budgets.ts";
 import { schedule } from "./scheduler.ts";
 import { suites } from "./suites.ts";
 
@@ -15,7 +17,7 @@ test("runner: every test file belongs to exactly one suite", () => {
 });
 
 /** Commands that run the tests, or that print or record something and check nothing. */
-const tools = ["test", "golden", "scaling", "wire:show"] as const;
+const tools = ["test", "test:release", "soak", "golden", "scaling", "wire:show"] as const;
 const runByGuides = "test/release/docs/open_transaction.ts";
 
 test("runner: every test script is run by a suite, directly or through another file", () => {
@@ -49,9 +51,24 @@ test("runner: the static checks of the system tier run when they are named", () 
   expect(selectJobs(suites, ["plain"], names).map(({ target }) => target)).toEqual(names);
 });
 
-test("runner: a job that is left out needs no setup", () => {
-  const jobs = selectJobs(suites, ["long"], ["counts", "abi"], ({ target }) => target === "abi");
-  expect(jobs.map(({ target }) => target)).toEqual(["zig-build", "abi"]);
+test("runner: the README's test command checks types", () => {
+  expect(selectJobs(suites, ["plain"], []).map(({ target }) => target)).toContain("types");
+});
+
+test("runner: the budgets of CI and of the release's jobs add up to at most an hour", () => {
+  const perCore = releaseBudgets.map((core) => Object.values(core).reduce((a, b) => a + b));
+  expect(ciBudget + setupBudget + Math.max(...perCore)).toBeLessThanOrEqual(3600);
+});
+
+test("runner: each job of the release exists, and is on the core where the scheduler runs it", () => {
+  const cores = new Map(longJobs(suites).map((job) => [job.target, job.suite.background ? 0 : 1]));
+  for (const [index, core] of releaseBudgets.entries())
+    for (const target of Object.keys(core)) expect(cores.get(target), target).toBe(index);
+});
+
+test("runner: the record of passes names only jobs that exist", () => {
+  const targets = longJobs(suites).map(({ target }) => target);
+  expect(Object.keys(passes).filter((target) => !targets.includes(target))).toEqual([]);
 });
 
 test("runner: a pattern or filter that matches nothing is an error", () => {

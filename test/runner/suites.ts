@@ -4,6 +4,7 @@
 import { targetFlags } from "../../release/build/library.ts";
 import { presets } from "../cluster/chaos/presets.ts";
 import type { Tier } from "../harness/tier.ts";
+import { previousRelease } from "../harness/tools/releases.ts";
 
 interface SuiteOptions {
   readonly name: string;
@@ -44,7 +45,7 @@ function suitesOf(tier: Suite["tier"]) {
         .map((path) => (path.endsWith(".ts") ? path : `${path}/**/*.test.ts`));
       return { kind: "files", tier, name, description, patterns, ...options };
     },
-    /** Runs one `bun` or `zig` command, split at spaces. In the long tier, `$SEED` is new for each commit. */
+    /** Runs one `bun` or `zig` command, split at spaces. In the long tier, `$SEED` is new in each run. */
     command: (name: string, description: string, command: string, options?: Options): Suite => {
       return { kind: "command", tier, name, description, command, ...options };
     },
@@ -77,14 +78,29 @@ const otherModules =
 /** `zig build test` prints stack traces, but first compiles its build runner. */
 const zigTests = `zig test zig/tests.zig -lc -fllvm -fstrip ${targetFlags().join(" ")}`;
 const prepare = "bun test/runner/prepare.ts";
-const chaosPresets = Object.entries(presets).flatMap(([name, { description, isPerStrategy }]) => {
+const chaosPresets = Object.entries(presets).flatMap(([name, preset]) => {
+  const { description, full, isPerStrategy } = preset;
   const row = (suffix: string, flags: string) =>
     long.command(`chaos-${name}${suffix}`, description, `bun run chaos ${name}${flags}`, machine);
   const striped = (isPerStrategy ? ["hybrid", "coordinator"] : []).map((each) =>
-    row(`-${each}`, ` --set replication.copyset_strategy=per_record_${each}`),
+    row(`-${each}`, ` --small --set replication.copyset_strategy=per_record_${each}`),
   );
-  return [row("-small", " --small"), row("", ""), ...striped];
+  return [row("-small", " --small"), ...(full === undefined ? [] : [row("", "")]), ...striped];
 });
+/** Each row runs new seeds of the cluster simulator for five minutes, with these options. */
+const seedRuns = Object.entries({
+  machines: "--set machines=3",
+  delays: "--set delays=1",
+  "ordered-queue": "--set workloads= --set orderedQueue=1",
+  share: "--set workloads=share,deleteRecords,admin",
+}).map(([name, options]) =>
+  long.command(
+    `seeds-${name}`,
+    `new simulator seeds with ${options}`,
+    `bun run sim --seed $SEED --minutes 5 --keep-going ${options}`,
+    cpuBound,
+  ),
+);
 
 export const suites: readonly Suite[] = [
   setup.command("library", "the native library", `${prepare} library`),
@@ -107,7 +123,7 @@ export const suites: readonly Suite[] = [
     "bun node_modules/oxlint/bin/oxlint --type-aware --quiet",
     typeChecker,
   ),
-  system.command("types", "tsc", "bun node_modules/typescript/bin/tsc --checkers 1", typeChecker),
+  plain.command("types", "tsc", "bun node_modules/typescript/bin/tsc --checkers 1", typeChecker),
   system.command(
     "knip",
     "unused files, exports and packages",
@@ -210,13 +226,30 @@ export const suites: readonly Suite[] = [
   plain.files("access", "ACLs, quotas and the audit log", "test/node/access", executable),
   plain.files("hostile", "hostile clients on each listener", "test/node/hostile", executable),
 
-  ...[1, 2, 3, 4, 5, 6, 7, 8].map((part) =>
-    long.command(
-      `long-sim-${part}`,
-      "250 simulator seeds",
-      "bun run sim --seed $SEED --seeds 250 --keep-going --require-limits",
-      cpuBound,
-    ),
+  long.command(
+    "seeds",
+    "new simulator seeds",
+    "bun run sim --seed $SEED --minutes 6 --keep-going",
+    cpuBound,
+  ),
+  long.command(
+    "seeds-limits",
+    "at least 250 new seeds, which must reach every limit",
+    "bun run sim --seed $SEED --seeds 250 --keep-going --require-limits",
+    cpuBound,
+  ),
+  ...seedRuns,
+  long.command(
+    "planted-changed",
+    "the planted bugs in files that have changed since the previous release",
+    "bun test ./test/sim/mutants/mutants.test.ts",
+    { ...cpuBound, env: { PLANTED_SINCE: previousRelease.commit } },
+  ),
+  long.command(
+    "coverage-strict",
+    "every line of the strict modules is covered",
+    "bun run coverage --strict --jobs 1",
+    cpuBound,
   ),
   long.command(
     "long-footprint",
@@ -257,7 +290,7 @@ export const suites: readonly Suite[] = [
       needs: ["build", "kafka-jars"],
     },
   ),
-  long.command("long-differential", "2,000 request sequences", "bun run differential", {
+  long.command("long-differential", "200 new request sequences", "bun run differential --sequences 200", {
     needs: ["build", "kafka-jars"],
   }),
   long.command(
@@ -284,14 +317,14 @@ export const suites: readonly Suite[] = [
   ),
   long.command(
     "long-powercut",
-    "40 power losses, with mixed I/O modes",
-    "bun run powercut",
+    "ten power losses, with mixed I/O modes",
+    "bun run powercut --rounds 10",
     machine,
   ),
-  long.command("long-powercut-xfs", "the same on XFS", "bun run powercut --fs xfs", machine),
+  long.command("long-powercut-xfs", "40 power losses on XFS", "bun run powercut --fs xfs", machine),
   long.command(
     "long-powercut-direct",
-    "the same with direct I/O",
+    "40 power losses with direct I/O",
     "bun run powercut --io direct",
     machine,
   ),
@@ -341,7 +374,7 @@ export const suites: readonly Suite[] = [
   ),
   // Large records leave the CPU to the other jobs.
   long.command(
-    "long-soak",
+    "long-steady-load",
     "46 minutes of steady load",
     "bun bench/endurance/soak.ts --record-bytes 16000",
     machine,

@@ -2,8 +2,8 @@
 
 import { availableParallelism } from "node:os";
 import { Command, InvalidArgumentError, Option } from "commander";
-import { Checkpoint } from "../runner/checkpoint.ts";
 import { plantedBugs, recordSeed } from "./mutants/catalog.ts";
+import { Checkpoint } from "./mutants/checkpoint.ts";
 import { BugNotFound, findBug } from "./mutants/find.ts";
 import { limitNames } from "./portions.ts";
 import { commandOf, type Overrides, type SimulatorName, simulators } from "./simulators.ts";

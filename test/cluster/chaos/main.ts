@@ -45,7 +45,7 @@ const command: Command = new Command("bun run chaos")
 const { small, seed = Date.now() % 1e6, set, size, ...flags } = command.parse().opts();
 const [name] = command.processedArgs;
 const preset = presets[name] ?? command.error(`there is no preset "${name}"; see --help`);
-const full = small ? {} : preset.full;
+const full = (small ? undefined : preset.full) ?? {};
 const plan: Plan = {
   ...{ ...defaults, ...preset, ...full, ...flags },
   ...("faults" in flags && { middleFaults: undefined }),

@@ -1,4 +1,5 @@
-// The named runs of `bun run chaos`. A row is its small size, and `full` has what differs at full size.
+// The named runs of `bun run chaos`. A row is its small size. A row has a `full` size only if that tests
+// something else: to run any row for longer, pass `--minutes`.
 // The long tier runs every row. The test runner loads this file, so it imports only types.
 
 import type { Backend } from "../../harness/servers/object_stores.ts";
@@ -55,7 +56,7 @@ export interface Plan extends Layout {
 interface Preset extends Partial<Plan> {
   readonly description: string;
   readonly faults: string;
-  readonly full: Partial<Plan>;
+  readonly full?: Partial<Plan>;
   /** The long tier runs it once for each default copyset strategy. */
   readonly isPerStrategy?: true;
 }
@@ -76,10 +77,6 @@ function tiered(backend: Backend, strategy: string): Preset {
     // Striping needs more nodes than replicas.
     machines: strategy === "per_partition" ? 3 : 4,
     settings: { "replication.copyset_strategy": strategy },
-    full: {
-      faults: "leader=2",
-      sizes: { megabytes: 100, localMegabytes: 16, megabytesPerSecond: 10 },
-    },
   };
 }
 
@@ -90,12 +87,10 @@ export const presets: Readonly<Record<string, Preset>> = {
     ...{ faults: "kill,pause,network,power,blackout", machines: 4, faultMs: [0, 3000] },
     ...{ sizes: { restMs: 1000, keys: 500 }, volumeSize: "1G", isInMemory: true },
     settings: { "storage.remote.upload_interval_ms": 4000 },
-    full: { minutes: 10, faultMs: [0, 6000] },
   },
   cluster: {
     description: "an unpaced producer under each basic fault",
     ...{ faults: basicFaults, sizes: { restMs: 1 } },
-    full: { faults: `${basicFaults},${basicFaults}` },
   },
   secure: {
     description: "TLS, logins, ACLs and quotas, with certificates rotated between faults",
@@ -109,7 +104,6 @@ export const presets: Readonly<Record<string, Preset>> = {
   split: {
     description: "the majority side of a network partition stays available",
     ...{ faults: "split", machines: 5, recoveryMsMax: 30_000, waitsForHealth: true },
-    full: { faults: "split=3", sizes: { restMs: 1 } },
   },
   disks: {
     description: "restored, missing, cloned and replaced disks",
@@ -119,13 +113,11 @@ export const presets: Readonly<Record<string, Preset>> = {
     },
     faults: "restore,blackout-restore,unmounted,clone=2,wipe",
     ...{ volumeSize: "1G", isInMemory: true },
-    full: { minutes: 10 },
   },
   extents: {
     description: "zeroed, unreadable, truncated and deleted files on one machine at a time",
     ...{ workloads: "records,table", faults: "extents=2", volumeSize: "1G", isInMemory: true },
     settings: { "storage.scrub_interval_ms": 2000, "storage.scrub_rate": 200e6 },
-    full: { minutes: 10 },
   },
   transactions: {
     description: "power cuts of the whole cluster tear no transaction",
@@ -165,18 +157,15 @@ export const presets: Readonly<Record<string, Preset>> = {
   retention: {
     description: "retention configs change while nodes are paused, drained and replaced",
     ...{ workloads: "retention", faults: "pause,drain,pause,wipe", machines: 5 },
-    full: { minutes: 10, faultMs: [0, 8000], calmMs: [4000, 4000] },
   },
   producers: {
     description: "idempotent librdkafka and Java producers, on topics that lose their quorum",
     ...{ workloads: "producers", faults: "kill,stop,pause,network", faultMs: [300, 6000] },
-    full: { minutes: 10 },
   },
   consumers: {
     description: "librdkafka, Java and franz-go consumers follow moving leaders",
     ...{ workloads: "consumers", faults: "pause,cancel-drain,pause,reassign", machines: 5 },
     ...{ settings: noRebalance, faultMs: [1000, 3500], calmMs: [1000, 1000] },
-    full: { minutes: 6 },
   },
   "client-versions": {
     description:
@@ -232,13 +221,11 @@ export const presets: Readonly<Record<string, Preset>> = {
   http: {
     description: "writes, a group, a queue and events through nginx, under kills and restarts",
     ...{ workloads: "http", faults: "kill,roll,leader", calmMs: [1000, 5000] },
-    full: { minutes: 10 },
   },
   "http-retries": {
     description: "HTTP writes are repeated while partitions are added and nodes fail",
     ...{ workloads: "http-retries", faults: "kill,pause,network,leader", calmMs: [1000, 3000] },
     ...{ volumeSize: "1G", isInMemory: true },
-    full: { minutes: 5 },
   },
   mirror: {
     description: "a mirror from Apache Kafka, while it and the leaders of both sides are killed",

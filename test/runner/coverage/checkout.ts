@@ -55,8 +55,6 @@ export async function copyCheckout(folder: string, files: readonly SourceFile[])
     if (linked.includes(path)) symlinkSync(join(root, path), join(folder, path));
     else cpSync(join(root, path), join(folder, path), { preserveTimestamps: true });
   }
-  // The long tier lists its source with Git.
-  await $`git init`.cwd(folder).quiet();
   for (const { path, code, hitFile } of files) {
     const declaration = declareHits(hitFile, isStrict(path) ? deterministicTests : null);
     writeFileSync(join(folder, path), declaration + code.replace(/^#!.*/, ""));

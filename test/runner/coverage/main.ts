@@ -11,13 +11,14 @@ import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { root, SetupError } from "../../../release/build/progress.ts";
 import { runMain, setUp } from "../../../release/build/toolchain.ts";
-import { findViolations, formatLcov, formatTable, linesOf, uncoveredLines } from "./report.ts";
-import { defaultRuns } from "./selection.ts";
+import { findViolations, formatLcov, formatTable, isStrict, linesOf, uncoveredLines } from "./report.ts";
+import { defaultRuns, strictRun } from "./selection.ts";
 
 const usage = `usage: bun run coverage [options] [SUITE | FILE | FOLDER]...
   --keep       add to the results of earlier runs; an edited source file starts again
   --report     report the results of earlier runs without running tests
   --show PATH  report only this folder or file of src/, and print its uncovered lines
+  --strict     run and report only what the modules with the rule of full coverage need
   --tier NAME  passed to the test runner
   --jobs N     passed to the test runner`;
 
@@ -28,6 +29,7 @@ function parseOptions() {
       options: {
         keep: { type: "boolean" },
         report: { type: "boolean" },
+        strict: { type: "boolean" },
         show: { type: "string", multiple: true },
         tier: { type: "string", multiple: true, default: [] },
         jobs: { type: "string" },
@@ -78,7 +80,8 @@ await runMain(async () => {
     await copyCheckout(checkout, sources);
     const flags = options.tier.map((tier) => `--tier=${tier}`);
     if (options.jobs !== undefined) flags.push(`--jobs=${options.jobs}`);
-    for (const args of filters.length > 0 ? [filters] : defaultRuns) {
+    const runs = options.strict ? [strictRun] : defaultRuns;
+    for (const args of filters.length > 0 ? [filters] : runs) {
       if (!(await runTests(checkout, zig, [...flags, ...args])))
         failures.push("tests failed; see above");
     }
@@ -90,7 +93,9 @@ await runMain(async () => {
   }));
   await Bun.write(join(output, "lcov.info"), formatLcov(files));
   const shown = files.filter(
-    ({ path }) => options.show?.some((prefix) => path.startsWith(prefix)) ?? true,
+    ({ path }) =>
+      (!options.strict || isStrict(path)) &&
+      (options.show?.some((prefix) => path.startsWith(prefix)) ?? true),
   );
   for (const file of options.show === undefined ? [] : shown) {
     const text = file.source.split("\n");

@@ -20,7 +20,6 @@ export const defaultRuns: readonly (readonly string[])[] = [
   [
     "--tier=system",
     "--tier=long",
-    "--again",
     "console",
     ...filesIn("cluster", "object_stores tracing"),
     ...["chaos-catch-up-small", "chaos-resize-small", "chaos-tiered-outage-small"],
@@ -41,3 +40,6 @@ export const defaultRuns: readonly (readonly string[])[] = [
     ...filesIn("node/server", "registry_requests.system rpc_memory.system"),
   ],
 ];
+
+/** The arguments that run every deterministic test of the strict modules. */
+export const strictRun: readonly string[] = ["--tier=system", "broker", "src/core", "explore"];

@@ -1,16 +1,28 @@
 // Tests the simulators and explorers themselves: they must find every planted bug. To run all tiers:
-// `bun run test --tier system --tier long planted`.
+// `bun run test --tier system --tier long planted`. If PLANTED_SINCE names a commit, only the bugs in
+// files that have changed since that commit are planted.
 
+import { $ } from "bun";
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { join } from "node:path";
 import { removeScratchDir, scratchDir } from "../../harness/process/child.ts";
 import { replay } from "../component/replication/run.ts";
 import type { SavedRun } from "../component/replication/shrink.ts";
-import { type CatalogEntry, plantedBugs } from "./catalog.ts";
+import { bugNamed, type CatalogEntry, plantedBugs } from "./catalog.ts";
 import { findBug, runWithBug, searchTimeoutMs } from "./find.ts";
+import { type PlantedBug, root } from "./plant.ts";
 import { scriptedBugs } from "./scripted.ts";
 
 setDefaultTimeout(searchTimeoutMs);
+
+const since = process.env["PLANTED_SINCE"];
+// A file that was only moved counts as unchanged.
+const changed =
+  since && (await $`git diff --name-only -M100% --diff-filter=AM ${since}`.cwd(root).text());
+
+function isSelected({ edits }: PlantedBug): boolean {
+  return changed === undefined || edits.some(([file]) => changed.split("\n").includes(file));
+}
 
 /**
  * Any change to the core can alter the schedule of a recorded seed, and the search then starts again.
@@ -26,13 +38,13 @@ function tierTagOf(bug: CatalogEntry): string {
     : "[long] ";
 }
 
-for (const bug of plantedBugs)
+for (const bug of plantedBugs.filter(isSelected))
   test(`${tierTagOf(bug)}${bug.simulator} simulator: finds ${bug.name} (${bug.description})`, async () => {
     expect((await findBug(bug)).violation).toMatch(bug.violation);
   });
 
 // Each bug takes a process that loads and warms up the core, so CI runs only the first.
-for (const [i, bug] of scriptedBugs.entries())
+for (const [i, bug] of scriptedBugs.filter(isSelected).entries())
   test(`${i === 0 ? "[system]" : "[long]"} scripted cluster: finds ${bug.name} (${bug.description})`, async () => {
     const [file, name] = bug.test;
     const { stderr } = await runWithBug(bug.name, ["test", `./${file}`, "-t", name]);
@@ -66,7 +78,7 @@ const exploredBugs = [
 ] as const;
 
 for (const [command, violation, names] of exploredBugs)
-  for (const [i, name] of names.split(" ").entries())
+  for (const [i, name] of names.split(" ").filter((each) => isSelected(bugNamed(each))).entries())
     test(`${i === 0 ? "[system]" : "[long]"} explorer: finds ${name} and prints a trace (${command})`, async () => {
       const { stderr } = await runWithBug(name, `test/sim/explore/${command}`.split(" "));
       expect(

@@ -1,4 +1,4 @@
-// A few rounds of each single-node fault. `bun run test:long` runs many more.
+// A few rounds of each single-node fault. The long tier runs many more.
 
 import { expect, test } from "bun:test";
 import { testsKafka } from "../../../harness/servers/server.ts";

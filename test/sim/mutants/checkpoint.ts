@@ -2,7 +2,7 @@
 
 import { existsSync, mkdirSync, readFileSync, renameSync, statSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { root, SetupError } from "../../release/build/progress.ts";
+import { root, SetupError } from "../../../release/build/progress.ts";
 
 export class Checkpoint {
   readonly #folder: string;
@@ -16,11 +16,6 @@ export class Checkpoint {
     this.#pathspecs = pathspecs;
     this.#hash = this.#hashSource();
     this.#path = join(folder, `.cache/checkpoints/${name}-${this.#hash}.json`);
-  }
-
-  /** A number below 2^30 that depends only on the source and `key`. */
-  seedOf(key: string): number {
-    return Bun.hash.crc32(this.#hash + key) >>> 2;
   }
 
   read(): Readonly<Record<string, number>> {

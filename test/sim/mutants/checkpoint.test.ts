@@ -1,13 +1,13 @@
 import { afterAll, expect, test } from "bun:test";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
+import { removeScratchDir, scratchDir } from "../../harness/process/child.ts";
 import { Checkpoint } from "./checkpoint.ts";
 
 const folder = scratchDir("checkpoint");
 afterAll(() => removeScratchDir(folder));
 
-test("checkpoint: results and the seed belong to one version of the source", () => {
+test("checkpoint: results belong to one version of the source", () => {
   const open = (source: string) => {
     writeFileSync(join(folder, "a.ts"), source);
     return new Checkpoint("test", ["*.ts"], folder);
@@ -19,6 +19,5 @@ test("checkpoint: results and the seed belong to one version of the source", () 
   const second = open("second");
   first.save("during the change", 1);
   expect([second.read(), open("first").read()]).toEqual([{}, { before: 1 }]);
-  expect(open("first").seedOf("a")).toBe(first.seedOf("a"));
-  expect([second.seedOf("a"), first.seedOf("b")]).not.toContain(first.seedOf("a"));
+
 });
