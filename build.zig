@@ -5,8 +5,9 @@ const std = @import("std");
 const builtin = @import("builtin");
 
 comptime {
-    if (!std.mem.eql(u8, builtin.zig_version_string, "0.17.1")) {
-        @compileError("Pyralog needs Zig 0.17.1, this is " ++ builtin.zig_version_string ++
+    const version = @import("build.zig.zon").minimum_zig_version;
+    if (!std.mem.eql(u8, builtin.zig_version_string, version)) {
+        @compileError("Pyralog needs Zig " ++ version ++ ", this is " ++ builtin.zig_version_string ++
             "; `bun run build` downloads it to .zig/ziglang/zig");
     }
 }

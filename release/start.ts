@@ -1,4 +1,4 @@
-// `npx -y bun@1.5.0 start [arguments]` installs the toolchain and runs a node in the foreground. It
+// `bun run start [arguments]` installs the toolchain and runs a node in the foreground. It
 // forwards arguments and signals to the node and exits with the node's exit code.
 
 import { readFileSync } from "node:fs";

@@ -41,7 +41,7 @@ class JavaClients implements AsyncDisposable {
   readonly #lines: AsyncIterator<string>;
 
   constructor(address: string, topic: string, args: readonly string[]) {
-    const java = [needJava(17), "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"];
+    const java = [needJava(), "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"];
     const program = [exportsFlag, "-cp", classPath(), "Typical"];
     this.#process = Bun.spawn([...java, ...program, address, topic, ...args], {
       stdio: ["pipe", "pipe", "inherit"],

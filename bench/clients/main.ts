@@ -8,7 +8,7 @@ import { Client } from "../../src/client/client.ts";
 import { exitOnSignals, output, scratchDir } from "../../test/harness/process/child.ts";
 import { Server } from "../../test/harness/servers/server.ts";
 import { confluentPackage } from "../../test/harness/tools/confluent.ts";
-import { needNode, root } from "../../test/harness/tools/tools.ts";
+import { needTool, root } from "../../test/harness/tools/tools.ts";
 import { median } from "../harness/stats.ts";
 
 const program = new Command("bun run bench:clients")
@@ -30,7 +30,7 @@ interface Contender {
 }
 
 exitOnSignals();
-const node = needNode("26.15.1");
+const node = needTool("node", "nodejs");
 const bundle = join(scratchDir("bench-clients"), "client.mjs");
 await bundleForNode(join(root, "src/client/client.ts"), bundle);
 const kinds: Readonly<Record<string, () => Contender>> = {

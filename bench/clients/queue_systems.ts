@@ -4,14 +4,14 @@ import { join } from "node:path";
 import { bundleForNode } from "../../release/archive/node_bundle.ts";
 import { Child, freePort, output, scratchDir } from "../../test/harness/process/child.ts";
 import { Server } from "../../test/harness/servers/server.ts";
-import { cached, needNode, needTool, npmInstall, root } from "../../test/harness/tools/tools.ts";
+import { cached, needTool, npmInstall, root } from "../../test/harness/tools/tools.ts";
 import { until } from "../../test/harness/until.ts";
 
 const packages = { bullmq: "6.9.14", ioredis: "5.8.2" };
 
 /** `run` starts `script` on Node with a system and further options as JSON, and returns its output. */
 export async function startQueueSystems(script: string) {
-  const [node, folder] = [needNode("26.15.1"), scratchDir("bench-queue")];
+  const [node, folder] = [needTool("node", "nodejs"), scratchDir("bench-queue")];
   const bundle = join(folder, "client.mjs");
   await bundleForNode(join(root, "src/client/client.ts"), bundle);
   const home = cached(

@@ -84,7 +84,7 @@ function properties(options: KafkaOptions, dataDir: string, port: number): strin
 /** Formats a data directory and returns the command that starts Kafka on it. */
 export function prepare(options: KafkaOptions = {}): LaunchConfig {
   const libs = kafkaLibs();
-  const java = needJava(17);
+  const java = needJava();
   const folder = scratchDir("kafka", options.parent);
   const dataDir = join(folder, "log");
   mkdirSync(dataDir);

@@ -5,8 +5,8 @@ import { version, license, engines } from "../../package.json" with { type: "jso
 import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { runStep, root, logLine } from "../build/progress.ts";
-import { runMain } from "../build/toolchain.ts";
-import { bundleForNode, nodeLibs } from "./node_bundle.ts";
+import { installPackages, runMain } from "../build/toolchain.ts";
+import { bundleForNode } from "./node_bundle.ts";
 import { npmLinks, repositoryUrl } from "./repository.ts";
 
 const name = "pyralog-client";
@@ -15,7 +15,7 @@ const types = `./types/${source.replace(".ts", ".d.ts")}`;
 
 const readme = `# ${name}
 
-A Kafka client for Node 20 or newer and Bun, with typed topics, work queues and administration.
+A Kafka client for Node 26 or newer and Bun, with typed topics, work queues and administration.
 
     npm install ${repositoryUrl === null ? `./${name}-${version}.tgz` : name}
 
@@ -32,7 +32,7 @@ A Kafka client for Node 20 or newer and Bun, with typed topics, work queues and 
 See \`examples/\` for sample programs. The type declarations document every method.
 `;
 
-/** Also fails if the client uses an API of Bun, or a part of JavaScript that Node 20 lacks. */
+/** Also fails if the client uses an API of Bun. */
 async function emitDeclarations(folder: string): Promise<void> {
   const project = join(folder, "tsconfig.json");
   writeFileSync(
@@ -44,7 +44,6 @@ async function emitDeclarations(folder: string): Promise<void> {
         declaration: true,
         emitDeclarationOnly: true,
         stripInternal: true,
-        lib: nodeLibs,
         types: ["node"],
         rootDir: root,
         outDir: join(folder, "types"),
@@ -73,6 +72,7 @@ function copyExamples(folder: string): void {
 }
 
 await runMain(async () => {
+  await installPackages();
   const dist = join(root, "dist");
   const folder = join(dist, `.client-${process.pid}`);
   mkdirSync(folder, { recursive: true });
@@ -95,7 +95,7 @@ await runMain(async () => {
           license,
           ...npmLinks,
           type: "module",
-          engines: { node: ">=20", bun: `>=${engines.bun}` },
+          engines: { node: ">=26", bun: `>=${engines.bun}` },
           main: "./client.cjs",
           types,
           exports: { ".": { types, require: "./client.cjs", default: "./client.js" } },

@@ -11,7 +11,8 @@ import { hostTarget } from "../archive/targets.ts";
 import { buildLibrary } from "./library.ts";
 import { runStep, root, run, SetupError, logLine, seconds } from "./progress.ts";
 
-export const zigVersion = "0.17.1";
+const requirements = join(root, "release", "zig.txt");
+export const zigVersion = /^ziglang==(\S+)/m.exec(readFileSync(requirements, "utf8"))?.[1] ?? "";
 
 /** Runs a script's main function and exits. A `SetupError` prints without a stack trace. */
 export async function runMain(body: () => Promise<number>): Promise<never> {
@@ -50,7 +51,8 @@ function checkBun(): void {
  * Installs the locked packages without running install scripts. Bun's own script is then run
  * explicitly: without it, `node_modules/.bin/bun` is a stub that fails every `bun run`.
  */
-async function installPackages(): Promise<void> {
+export async function installPackages(): Promise<void> {
+  checkBun();
   const stamp = join(root, "node_modules", ".pyralog-installed");
   const lock = readFileSync(join(root, "bun.lock"), "utf8");
   const expected = Bun.hash(lock + readFileSync(join(root, "package.json"), "utf8")).toString(16);
@@ -93,7 +95,6 @@ async function fetchZig(packages: Promise<void>): Promise<string> {
   const target = join(root, ".zig");
   const temporary = `${target}.${process.pid}`;
   rmSync(temporary, { recursive: true, force: true });
-  const requirements = join(root, "release", "zig.txt");
   const pip = await findPip();
   if (pip === null) await packages;
   const options = ["--quiet", "--disable-pip-version-check", "--no-deps", "--require-hashes"];
@@ -144,7 +145,6 @@ export interface Toolchain {
 
 /** Installs the packages and the Zig compiler, without building the library. */
 export async function findTools(): Promise<Toolchain> {
-  checkBun();
   if (hostTarget() === null) {
     throw new SetupError(
       "Pyralog builds on Linux and macOS, for x86-64 and arm64. On Windows, build it in WSL 2.",

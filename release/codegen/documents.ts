@@ -16,6 +16,7 @@ import {
   differentialDocument,
 } from "../../test/compat/differential/document.ts";
 import { root, logLine } from "../build/progress.ts";
+import { filesWithToolVersions } from "./tool_versions.ts";
 
 /**
  * Some APIs advertise versions they do not support, because clients infer features from the range.
@@ -121,6 +122,7 @@ export const generatedDocuments: ReadonlyMap<string, () => string> = new Map([
   ["docs/reference/http_errors.md", problemsDocument],
   [compatibilityPath, compatibilityDocument],
   ["test/compat/differential/README.md", differentialDocument],
+  ...filesWithToolVersions,
 ]);
 
 if (import.meta.main) {

@@ -74,7 +74,7 @@ async function runJdk(tool: string, scratch: string, ...flags: string[]): Promis
   const libs = mavenLibs(`junit-${junit[2]}-spring-${springVersion}`, [junit, ...spring]);
   const sources = new Glob("*.java").scanSync({ cwd: sourceFolder, absolute: true });
   const folder = join(scratch, tool);
-  const options = ["--release", "11", "-cp", `${libs}/*`, "-d", folder, ...flags];
+  const options = ["--release", "25", "-cp", `${libs}/*`, "-d", folder, ...flags];
   await runStep([program, ...options, ...sources], `running ${tool} on the JUnit extension`);
   return filesIn(folder);
 }

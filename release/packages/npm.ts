@@ -33,7 +33,7 @@ const apiFields = {
   main: "index.js",
   types: "index.d.ts",
   bin: { pyralog: "cli.js" },
-  engines: { node: ">=18" },
+  engines: { node: ">=26" },
 };
 
 function apiFiles(): Files {

@@ -21,7 +21,7 @@ Name: pyralog
 Version: ${version}
 Summary: ${summary}
 License: ${license}
-Requires-Python: >=3.9
+Requires-Python: >=3.15
 Classifier: Framework :: Pytest
 `;
 

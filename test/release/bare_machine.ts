@@ -2,7 +2,8 @@
 
 import { mkdirSync, readdirSync, symlinkSync } from "node:fs";
 import { basename, join } from "node:path";
-import { cached, needTool, root, run } from "../harness/tools/tools.ts";
+import { zigVersion } from "../../release/build/toolchain.ts";
+import { cached, needLatestNpm, needTool, root, run } from "../harness/tools/tools.ts";
 
 /** Serves wheels by file name, as a simple index (PEP 503) that needs a login. */
 export function serveIndex(wheels: Readonly<Record<string, Blob>>) {
@@ -21,9 +22,9 @@ export function serveIndex(wheels: Readonly<Record<string, Blob>>) {
   return Object.assign(server, { index: `http://user:secret@${server.url.host}/simple` });
 }
 
-/** Creates the folder `PATH` with Node, a shell and the `others`. */
+/** Creates the folder `PATH` with Node, the latest npm, a shell and the `others`. */
 export function bareMachine(PATH: string, ...others: string[]) {
-  const wheels = cached("zig-wheel", (scratch) => {
+  const wheels = cached(`zig-wheel-${zigVersion}`, (scratch) => {
     const pip = [needTool("python3", "python3-pip"), "-m", "pip", "download", "--no-deps"];
     run([...pip, "--dest", scratch, "-r", "release/zig.txt"], root);
     return scratch;
@@ -32,6 +33,9 @@ export function bareMachine(PATH: string, ...others: string[]) {
   const server = serveIndex({ [wheel]: Bun.file(join(wheels, wheel)) });
   mkdirSync(PATH);
   for (const program of ["node", "npm", "npx", "sh", ...others])
-    symlinkSync(Bun.which(program) ?? "", join(PATH, program));
+    symlinkSync(
+      Bun.which(program, { PATH: `${needLatestNpm()}:${process.env["PATH"]}` }) ?? "",
+      join(PATH, program),
+    );
   return Object.assign(server, { env: { PATH, PYRALOG_ZIG: "", PIP_INDEX_URL: server.index } });
 }

@@ -21,7 +21,7 @@ import {
   scratchDir,
   waitUntil,
 } from "../harness/process/child.ts";
-import { root } from "../harness/tools/tools.ts";
+import { needLatestNpm, root } from "../harness/tools/tools.ts";
 import { until } from "../harness/until.ts";
 import { files } from "../runner/tidy/tree.ts";
 import { bareMachine } from "./bare_machine.ts";
@@ -69,8 +69,10 @@ describe("git install: with a short build", () => {
       writeFileSync("dist/pyralog", ${JSON.stringify(program)}, { mode: 0o755 });`;
     writeFileSync(join(repository, "build.ts"), build);
     commitAll(repository);
-    const flags = ["--global", "--prefix", prefix, "--ignore-scripts", "--prefer-offline"];
-    await output(["npm", "install", ...flags, `git+file://${repository}`], { cwd });
+    const flags = ["--global", "--prefix", prefix, "--allow-git=root", "--prefer-offline"];
+    await output([join(needLatestNpm(), "npm"), "install", ...flags, `git+file://${repository}`], {
+      cwd,
+    });
   }
 
   function start(name: string, command: readonly string[], env: Environment): Child {
@@ -204,7 +206,6 @@ test("[long] git install: the guide's commands run a node with only Node and Git
     XDG_CACHE_HOME: join(folder, "real cache"),
     npm_config_prefix: prefix,
     npm_config_cache: join(folder, "npm"),
-    npm_config_ignore_scripts: "true",
     PYRALOG_SERVER_BIND_ADDR: `127.0.0.1:${kafka}`,
     PYRALOG_SERVER_HTTP_ADDR: `127.0.0.1:${http}`,
     PYRALOG_BOOTSTRAP: `127.0.0.1:${kafka}`,

@@ -150,6 +150,9 @@ export function selectJobs(
 }
 
 /** Returns the jobs of the long tier without their setup. None is merged, so each keeps its target. */
-export function longJobs(suites: readonly Suite[], filters: readonly string[] = []): readonly Job[] {
+export function longJobs(
+  suites: readonly Suite[],
+  filters: readonly string[] = [],
+): readonly Job[] {
   return matchJobs(suites, ["long"], filters).filter(({ tier }) => tier === "long");
 }

@@ -12,7 +12,11 @@ await runMain(async () => {
   const all = longJobs(suites);
   const record = new PassRecord();
   const overruns: string[] = [];
-  const select = () => withSetup(suites, all.filter(({ target }) => budgets.has(target)));
+  const select = () =>
+    withSetup(
+      suites,
+      all.filter(({ target }) => budgets.has(target)),
+    );
   // A width of 1 runs one CPU-bound job and one other job at a time.
   return await runAndReport(select, 1, {
     onPassed(job, seconds) {

@@ -4,7 +4,14 @@ import { randomInt } from "node:crypto";
 import { existsSync, mkdtempSync, readFileSync, rmSync, symlinkSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { heartbeat, root, run, logLine, seconds, SetupError } from "../../release/build/progress.ts";
+import {
+  heartbeat,
+  root,
+  run,
+  logLine,
+  seconds,
+  SetupError,
+} from "../../release/build/progress.ts";
 import { findTools, type Toolchain } from "../../release/build/toolchain.ts";
 import { plainPrograms } from "../harness/tier.ts";
 import { commandCounts, type Counts, junitCounts, junitNames, zigCounts } from "./counts.ts";

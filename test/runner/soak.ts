@@ -10,7 +10,7 @@ import { runAndReport } from "./runner.ts";
 import { suites } from "./suites.ts";
 
 const usage = `usage: bun run soak --minutes N [--skip SUITE]... [SUITE | FILE | FOLDER]...
-  --minutes N   start no job that would end later, to judge by its last pass
+  --minutes N   start no job that would end later if it took as long as last time
   --skip SUITE  leave this suite out
   --list        only list the jobs that have not passed on this source, with their last pass`;
 

@@ -290,9 +290,14 @@ export const suites: readonly Suite[] = [
       needs: ["build", "kafka-jars"],
     },
   ),
-  long.command("long-differential", "200 new request sequences", "bun run differential --sequences 200", {
-    needs: ["build", "kafka-jars"],
-  }),
+  long.command(
+    "long-differential",
+    "200 new request sequences",
+    "bun run differential --sequences 200",
+    {
+      needs: ["build", "kafka-jars"],
+    },
+  ),
   long.command(
     "long-exactly-once",
     "transactional applications under kills",

@@ -7,6 +7,7 @@ import java.io.IOException;
 import java.io.InputStream;
 import java.io.OutputStream;
 import java.math.BigInteger;
+import java.net.URI;
 import java.net.URL;
 import java.net.URLConnection;
 import java.nio.file.Files;
@@ -58,7 +59,7 @@ final class Executable {
     // A folder is no relative URL: it can start with a drive letter, or contain "#" and "%".
     URL archive =
         source.matches("(?i)(https?|file):.*")
-            ? new URL(source + "/" + folder + ".tar.gz")
+            ? URI.create(source + "/" + folder + ".tar.gz").toURL()
             : Path.of(source, folder + ".tar.gz").toUri().toURL();
     // Several JVMs may do this at once, and the rename is atomic.
     Path partial = Files.createTempFile(Files.createDirectories(path.getParent()), "partial", "");

@@ -247,15 +247,13 @@ export class Attempt implements Received<unknown> {
   }
 }
 
-const newResource = (): AsyncResource => new AsyncResource("pyralog-client");
-
 export class HandlerRunner {
   readonly #group: string;
   readonly #codec: ValueCodec;
   readonly #handler: Handler<unknown>;
   readonly #options: WorkerOptions;
   /** The async context of the call that started the worker. */
-  readonly #origin = newResource();
+  readonly #origin = new AsyncResource("pyralog-client");
   readonly #overdue = new WeakMap<Attempt, Promise<void>>();
 
   constructor(group: string, codec: ValueCodec, handler: Handler<never>, options: WorkerOptions) {
@@ -265,12 +263,9 @@ export class HandlerRunner {
     this.#options = options;
   }
 
-  /**
-   * Calls the application in a copy of the worker's original async context. It needs a copy because, before
-   * Node 24, `AsyncLocalStorage.enterWith` writes to the resource that is running.
-   */
+  /** Calls the application in the worker's original async context. */
   inContext<T>(call: () => T): T {
-    return this.#origin.runInAsyncScope(newResource).runInAsyncScope(call);
+    return this.#origin.runInAsyncScope(call);
   }
 
   /**

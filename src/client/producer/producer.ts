@@ -1,7 +1,6 @@
 // The idempotent producer. producer_topic.ts gives each record a partition, whose queue holds it until its
 // batch is full or its linger time expires. producer_sender.ts then sends the batch.
 
-import { hasZstd, missingZstd } from "../records/compression.ts";
 import type { EncodedRecords } from "../records/encoded_records.ts";
 import { KafkaError, UsageError } from "../errors.ts";
 import type { Network } from "../network/network.ts";
@@ -64,9 +63,7 @@ export class Producer {
    */
   enqueue(record: OutgoingRecord, onDelivery: OnDelivery | null = null): void {
     if (this.#closed) throw new UsageError("the producer is closed");
-    const { buffer, options, topics } = this.#sender;
-    if (!hasZstd && options.compression === "zstd")
-      throw missingZstd("the producer compresses with zstd");
+    const { buffer, topics } = this.#sender;
     const encoded = withTraceHeaders(newRecord(record));
     this.#sender.hasGivenTimestamps ||= record.timestamp !== undefined;
     buffer.recordCount += 1;

@@ -14,7 +14,7 @@ import { UsageError } from "../errors.ts";
 export interface ProducerOptions {
   /** Kafka's acks=all, 1 or 0. Only "all" is idempotent. Default "all". */
   readonly acks?: "all" | "leader" | "none";
-  /** On Node, zstd needs 22.15 or newer. Default none. */
+  /** Default none. */
   readonly compression?: Compression;
   /** Retries an uncompressed record with zstd if it exceeds max.message.bytes. Default false. */
   readonly compressesOversized?: boolean;

@@ -12,7 +12,7 @@ import { apis } from "../../wire/apis.ts";
 import { batchCodec } from "../../wire/batch.ts";
 import { requestOwnRules } from "../../wire/record_validation.ts";
 import { activeNow } from "../network/clock.ts";
-import { compressBatch, hasZstd, missingZstd } from "../records/compression.ts";
+import { compressBatch } from "../records/compression.ts";
 import type { Connection } from "../network/connection.ts";
 import {
   codeName,
@@ -257,12 +257,6 @@ export class ProducerSender {
       queue.retry(batch, mayBeAppended(code), isRedirected ? 0 : notBefore);
     } else if (code === ErrorCode.MESSAGE_TOO_LARGE && batch.count > 1 && !batch.isInDoubt) {
       queue.split(batch, this.options.compression);
-    } else if (
-      code === ErrorCode.MESSAGE_TOO_LARGE &&
-      this.options.compressesOversized &&
-      !hasZstd
-    ) {
-      this.#reject(queue, batch, missingZstd("a record above max.message.bytes needs zstd"));
     } else if (code === ErrorCode.MESSAGE_TOO_LARGE && this.#compress(batch)) {
       queue.retry(batch, false, 0);
     } else if (recordErrors.length > 0 && !batch.isInDoubt && batch.attempts <= batchResendsMax) {

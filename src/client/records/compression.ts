@@ -1,26 +1,15 @@
 // Compression of a batch's records section. The client writes gzip and zstd and reads all four of
 // Kafka's codecs. LZ4 and Snappy are WebAssembly, so they work on every target without a native addon.
 
-// A named import of zstd would be a SyntaxError on a Node version without it.
 import * as zlib from "node:zlib";
 import type * as WasmCodecs from "./wasm_codecs.ts";
 import { Codec } from "../../contracts/log/batch_summary.ts";
 import { decompressedBatchBytesMax } from "../../limits/limits.ts";
 import { batchHeaderBytes, replaceRecords } from "../../wire/batch.ts";
-import { shareAcrossCopies, UsageError } from "../errors.ts";
+import { shareAcrossCopies } from "../errors.ts";
 
 export type Compression = "none" | "gzip" | "zstd";
 export const compressions: readonly Compression[] = ["none", "gzip", "zstd"];
-
-/** Check this before compressing or decompressing with zstd. */
-export const hasZstd = "zstdCompressSync" in zlib;
-
-/** `need` says what requires zstd. */
-export function missingZstd(need: string): UsageError {
-  return new UsageError(
-    `${need}, which Node ${process.versions.node} lacks; use Node 22.15, 24 or newer, or another codec`,
-  );
-}
 
 /** Returns the compressed batch, or `batch` itself if compression would not make it smaller. */
 export function compressBatch(batch: Uint8Array, compression: Compression): Uint8Array {

@@ -2,7 +2,7 @@
 // needed, because a small response can decompress to gigabytes.
 
 import { viewOf } from "../../base/arrays.ts";
-import { Attribute, Codec } from "../../contracts/log/batch_summary.ts";
+import { Attribute } from "../../contracts/log/batch_summary.ts";
 import {
   batchAttributes,
   batchBaseOffset,
@@ -15,7 +15,7 @@ import {
 import { crc32c } from "../../wire/crc32c.ts";
 import { readRecords } from "../../wire/records.ts";
 import { DecodeRejection } from "../../wire/rejection.ts";
-import { CorruptBatchError, decompressSection, hasZstd, missingZstd } from "./compression.ts";
+import { CorruptBatchError, decompressSection } from "./compression.ts";
 import { keyOf } from "../consumer/offsets.ts";
 import type { ConsumedRecord } from "./records.ts";
 
@@ -71,7 +71,6 @@ export function decodeBatch(
 }
 
 function decompressAt(location: string, section: Uint8Array, codec: number): Uint8Array {
-  if (codec === Codec.zstd && !hasZstd) throw missingZstd(`${location} is compressed with zstd`);
   try {
     return decompressSection(section, codec);
   } catch (error) {

@@ -13,7 +13,7 @@ test("tools: kafka-acls.sh and kafka-configs.sh manage ACLs, quotas and credenti
     { node: { "security.authorization": "on", "security.super_users": "User:ANONYMOUS" } },
     node,
   );
-  const java = [needJava(17), ...shortRunJavaFlags, "-cp", `${kafkaLibs()}/*`];
+  const java = [needJava(), ...shortRunJavaFlags, "-cp", `${kafkaLibs()}/*`];
   const tool = (main: string) => (args: string) =>
     output([...java, main, "--bootstrap-server", server.address, ...args.split(" ")], {
       timeoutMs: 120_000,

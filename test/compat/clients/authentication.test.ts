@@ -62,7 +62,7 @@ async function java(...args: readonly string[]): Promise<string> {
     kafkaLibs(),
   );
   return output([
-    ...[needJava(17), ...shortRunJavaFlags],
+    ...[needJava(), ...shortRunJavaFlags],
     "-Dorg.slf4j.simpleLogger.defaultLogLevel=off",
     `-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls=${node.issuer.url}/token`,
     ...["-cp", `${classes}:${kafkaLibs()}/*`, ...args],

@@ -1,7 +1,7 @@
 // @confluentinc/kafka-javascript: the newest librdkafka, as a Node add-on.
 
 import { join } from "node:path";
-import { needTool, transpileForNode } from "../../harness/tools/tools.ts";
+import { needTool } from "../../harness/tools/tools.ts";
 import { confluentPackage } from "../../harness/tools/confluent.ts";
 import { lineSession } from "./line_driver.ts";
 import { roundTrips, type PartitionRecord } from "./scenario.ts";
@@ -31,7 +31,7 @@ roundTrips({
     const { home, libraryPath } = confluentPackage();
     const command = [
       needTool("node", "nodejs"),
-      transpileForNode(join(import.meta.dir, "confluent_driver.ts")),
+      join(import.meta.dir, "confluent_driver.ts"),
       home,
       address,
     ];

@@ -42,7 +42,7 @@ test("group migration: Java and librdkafka read each record once through an upgr
     return cleanup.adopt(child, () => child.kill("SIGKILL"));
   };
   const java = [
-    needJava(17),
+    needJava(),
     ...shortRunJavaFlags,
     "-Dorg.slf4j.simpleLogger.defaultLogLevel=error",
     "-cp",

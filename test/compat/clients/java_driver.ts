@@ -38,7 +38,7 @@ export async function javaSession(
   const classes = await compileJava(join(import.meta.dir, "ClientDriver.java"), libs);
   const classPath = `${classes}:${libs}/*`;
   const driver = [
-    needJava(17),
+    needJava(),
     ...shortRunJavaFlags,
     "-Xmx256M",
     quiet,

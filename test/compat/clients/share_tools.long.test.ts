@@ -28,7 +28,7 @@ test("share groups: Kafka's tools consume, reject, describe, reset and delete", 
   });
   const start = (name: string, args: string): Child => {
     const command = [
-      needJava(17),
+      needJava(),
       ...shortRunJavaFlags,
       "-Dorg.slf4j.simpleLogger.defaultLogLevel=error",
       "-cp",

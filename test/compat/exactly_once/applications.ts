@@ -9,13 +9,7 @@ import {
   mavenLibs,
   mirrorMakerLibs,
 } from "../../harness/tools/kafka_jars.ts";
-import {
-  needJava,
-  needTool,
-  root,
-  shortRunJavaFlags,
-  transpileForNode,
-} from "../../harness/tools/tools.ts";
+import { needJava, needTool, root, shortRunJavaFlags } from "../../harness/tools/tools.ts";
 import { compileJava } from "../clients/java_driver.ts";
 
 export interface Application {
@@ -59,16 +53,11 @@ export function jvm(classPath: string, mainClass: string): string[] {
     "-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS",
     "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
   ];
-  return [needJava(17), ...flags, "-cp", classPath, mainClass];
+  return [needJava(), ...flags, "-cp", classPath, mainClass];
 }
 
 function node(home: string, name: string): string[] {
-  return [
-    needTool("node", "nodejs"),
-    transpileForNode(join(import.meta.dir, "apps/copy.ts")),
-    home,
-    name,
-  ];
+  return [needTool("node", "nodejs"), join(import.meta.dir, "apps/copy.ts"), home, name];
 }
 
 export const applications = {

@@ -132,7 +132,7 @@ function kafkaInstallation(tests: string): string {
     }
     return scratch;
   });
-  needJava(17);
+  needJava();
   needTool("javac", "openjdk-17-jdk-headless");
   if (!existsSync(join(tests, "java", "IncrementalRebalanceCli.class"))) {
     run(["make", "-C", join(tests, "java"), `KAFKA_PATH=${home}`], tests);

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { Client } from "../../../src/client/client.ts";
 import { Cluster } from "../../harness/servers/cluster.ts";
 import { confluentPackage } from "../../harness/tools/confluent.ts";
-import { needTool, transpileForNode } from "../../harness/tools/tools.ts";
+import { needTool } from "../../harness/tools/tools.ts";
 import { get, send } from "../../node/http/http.ts";
 import { buf, compileWithBuf } from "../../node/registry/buf.ts";
 import { baseOf, call, register } from "../../node/registry/http.ts";
@@ -72,12 +72,7 @@ test("registry: Confluent's Python and JavaScript clients evolve all formats wit
     );
   }
   const { home, libraryPath } = confluentPackage();
-  const command = [
-    needTool("node", "nodejs"),
-    transpileForNode(join(folder, "client.ts")),
-    home,
-    javaScriptClient(),
-  ];
+  const command = [needTool("node", "nodejs"), join(folder, "client.ts"), home, javaScriptClient()];
   expect(await runLines(command, input(6), { LD_LIBRARY_PATH: libraryPath })).toEqual(expected(6));
   for (const format of formats) {
     const { body } = await get(`${baseOf(node(2))}/v1/topics/${format}/records?valueFormat=schema`);

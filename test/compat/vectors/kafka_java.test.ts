@@ -70,7 +70,7 @@ class Oracle {
     const quiet = "-Dorg.slf4j.simpleLogger.defaultLogLevel=error";
     const classPath = `${classes(libs)}:${libs}/*`;
     this.#child = Bun.spawn(
-      [needJava(17), ...shortRunJavaFlags, "-Xmx256M", quiet, "-cp", classPath, "KafkaCodec"],
+      [needJava(), ...shortRunJavaFlags, "-Xmx256M", quiet, "-cp", classPath, "KafkaCodec"],
       {
         stdin: "pipe",
         stdout: "pipe",

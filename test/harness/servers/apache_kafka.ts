@@ -60,7 +60,7 @@ export const broker: ServerKind = {
   name: "kafka",
   async prepare(options: ServerOptions, folder: string, dataDir: string): Promise<Launcher> {
     const libs = kafkaLibs();
-    const java = needJava(17);
+    const java = needJava();
     const config = join(folder, "server.properties");
     const { id = 1, controllerPort = freePort() } = options.kafkaNode ?? {};
     const firstPort = freePort();

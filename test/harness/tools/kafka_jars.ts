@@ -39,7 +39,7 @@ export type Artifact = readonly [
 /** Folder with the jars of the artifacts and their dependencies, cached under `name`. */
 export function mavenLibs(name: string, artifacts: readonly Artifact[]): string {
   return cached(`${name}/libs`, (scratch) => {
-    needJava(17);
+    needJava();
     const maven = needTool("mvn", "maven");
     console.error(`fetching ${name} from Maven Central ...`);
     const dependencies = artifacts.map(

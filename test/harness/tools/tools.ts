@@ -1,7 +1,7 @@
 // External programs for tests and benchmarks. A missing program is installed with apt-get when the
 // process runs as root; otherwise the error gives the install command.
 
-import { existsSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { needSystemTier, plainPrograms } from "../tier.ts";
 
@@ -33,14 +33,13 @@ export function needTool(program: string, debianPackages: string): string {
   return path;
 }
 
-/** Returns the path of Java `major` or newer. Kafka 4 brokers require Java 17. */
-export function needJava(major: number): string {
-  const java = needTool("java", `openjdk-${major}-jre-headless`);
+/** Returns the path of Java 25 or newer. */
+export function needJava(): string {
+  const java = needTool("java", "openjdk-25-jre-headless");
   const banner = Bun.spawnSync([java, "-version"]).stderr.toString();
   const found = Number(/version "(\d+)/.exec(banner)?.[1] ?? 0);
-  if (found >= major) return java;
-  const install = `apt-get install -y --no-install-recommends openjdk-${major}-jre-headless`;
-  throw new Error(`java ${major} or newer is needed, ${java} is ${found}; get it with: ${install}`);
+  if (found >= 25) return java;
+  throw new Error(`the tests need Java 25 or newer, and ${java} is Java ${found}`);
 }
 
 /** A test does not run long enough to repay the optimizing compiler or a concurrent collector. */
@@ -100,15 +99,15 @@ export function npmInstall(folder: string, packages: Readonly<Record<string, str
   run([process.execPath, "install", "--ignore-scripts", "--backend=copyfile"], folder);
 }
 
-/** Returns the path of exactly this version of Node. */
-export function needNode(version: string): string {
-  needSystemTier(`Node ${version}`);
-  const name = `node-${process.platform}-${process.arch}`;
-  const prefix = cached(`node-${version}`, (scratch) => {
-    npmInstall(scratch, { [name]: version });
-    return join(scratch, "node_modules", name);
+/** Returns the folder of `npm` and `npx` of the latest release, which is newer than the one in Node. */
+export function needLatestNpm(): string {
+  needSystemTier("the latest npm");
+  const version = "12.2.3";
+  const prefix = cached(`npm-${version}`, (scratch) => {
+    npmInstall(scratch, { npm: version });
+    return scratch;
   });
-  return join(prefix, "bin/node");
+  return join(prefix, "node_modules/.bin");
 }
 
 /**
@@ -133,14 +132,4 @@ export function olderPython(version: string, requirements: readonly string[]): s
   });
   const path = pipInstall([`--python-version=${version}`, ...requirements]);
   return ["env", `PYTHONPATH=${path}`, join(prefix, "bin/python3")];
-}
-
-/** Transpiles one file for Node versions without TypeScript support, and returns the new path. */
-export function transpileForNode(path: string): string {
-  const source = readFileSync(path, "utf8");
-  return cached(`node-script-${Bun.hash(source).toString(36)}.mjs`, (scratch) => {
-    const script = join(scratch, "script.mjs");
-    writeFileSync(script, new Bun.Transpiler({ loader: "ts" }).transformSync(source));
-    return script;
-  });
 }

@@ -83,7 +83,7 @@ test("[system] auth: Java gives each subject the same name", async () => {
   const all = await Promise.all([...subjects, ...lossy].map(([subject]) => issue(subject)));
   for (const [i, { raw }] of all.entries()) writeFileSync(join(cwd, `${i}`), raw);
   writeFileSync(join(cwd, "Names.java"), javaSource);
-  const command = [needJava(25), ...shortRunJavaFlags, "Names.java", ...Object.keys(all)];
+  const command = [needJava(), ...shortRunJavaFlags, "Names.java", ...Object.keys(all)];
   const lines = Bun.spawnSync(command, { cwd }).stdout.toString().trim().split("\n");
   removeScratchDir(cwd);
   expect(all.map(({ raw }) => subjectNamesOf(raw).name)).toEqual(

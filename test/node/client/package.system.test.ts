@@ -1,5 +1,5 @@
-// Installs the client's tarball into an empty project with npm, runs programs that use it on the
-// oldest supported Node, a recent Node and Bun, and type-checks its declarations.
+// Installs the client's tarball into an empty project with npm, runs programs that use it on
+// Node and Bun, and type-checks its declarations.
 
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { copyFileSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
@@ -10,12 +10,12 @@ import { output, removeScratchDir, scratchDir } from "../../harness/process/chil
 import { broker } from "../../harness/servers/apache_kafka.ts";
 import { admin } from "../../harness/servers/secured.ts";
 import { Server } from "../../harness/servers/server.ts";
-import { needNode, root } from "../../harness/tools/tools.ts";
+import { needTool, root } from "../../harness/tools/tools.ts";
 import { type SecuredNode, startSecuredNode } from "../authentication/node.ts";
 
 const folder = scratchDir("client-package");
 const installed = join(folder, "node_modules/pyralog-client");
-const [oldestNode, recentNode] = [needNode("20.0.0"), needNode("26.15.1")];
+const node = needTool("node", "nodejs");
 const timeoutMs = 120_000;
 const complete = "1000 committed, 1000 accepted\n";
 let secured: SecuredNode;
@@ -50,8 +50,7 @@ function roundTrip(runtime: string, options: object, connection?: ClientOptions)
 const storedAs = (codec: string) => ({ configs: { "compression.type": codec } });
 
 describe.each([
-  ["Node 20", oldestNode],
-  ["Node 26", recentNode],
+  ["Node", node],
   ["Bun", process.execPath],
 ])("client: the package on %s", (_, runtime) => {
   test(
@@ -94,20 +93,15 @@ describe.each([
   );
 
   test(
-    "records round-trip with TLS, SCRAM and each codec that the runtime has",
+    "records round-trip with TLS, SCRAM and each codec",
     async () => {
       const cases = [
         ...["none", "gzip", "zstd"].map((compression) => ({ compression })),
         ...["lz4", "snappy", "zstd"].map(storedAs),
       ];
-      const zstd = (need: string) =>
-        runtime === oldestNode
-          ? expect.stringMatching(new RegExp(`^UsageError: .*${need}.* use Node 22.15`))
-          : complete;
-      expect(await Promise.all(cases.map((each) => roundTrip(runtime, each)))).toEqual([
-        ...[complete, complete, zstd("the producer")],
-        ...[complete, complete, zstd("/0 at offset 0")],
-      ]);
+      expect(await Promise.all(cases.map((each) => roundTrip(runtime, each)))).toEqual(
+        cases.map(() => complete),
+      );
     },
     timeoutMs,
   );
@@ -141,20 +135,20 @@ test("[long] client: the package on Node round-trips records through Apache Kafk
   const kafka = await Server.start({}, broker);
   try {
     const connection = { bootstrap: [kafka.address] };
-    expect(await roundTrip(oldestNode, { compression: "gzip" }, connection)).toBe(complete);
+    expect(await roundTrip(node, { compression: "gzip" }, connection)).toBe(complete);
   } finally {
     await kafka.dispose();
   }
 }, 300_000);
 
 test(
-  "client: the package loads with require on the oldest Node",
+  "client: the package loads with require",
   async () => {
     const program = `const client = new (require("pyralog-client").Client)({ bootstrap: [process.argv[1]] });
     client.topic("required").send(1).then(({ offset }) => console.log(offset)).finally(() => client.close());`;
     const server = await Server.start();
     try {
-      const command = [oldestNode, "--input-type=commonjs", "-e", program, server.address];
+      const command = [node, "--input-type=commonjs", "-e", program, server.address];
       expect(await output(command, { cwd: folder })).toBe("0\n");
     } finally {
       await server.dispose();

@@ -33,7 +33,7 @@ async function generate(language: string, url: string, cwd: string): Promise<voi
   await output(
     [
       ...[
-        needJava(17),
+        needJava(),
         ...shortRunJavaFlags,
         "-jar",
         join(libs, `openapi-generator-cli-${version}.jar`),
@@ -64,7 +64,7 @@ const examples = {
       [...compiler, "-cp", classPath, "-sourcepath", "src/main/java", "-d", "classes", source],
       { cwd },
     );
-    return output([needJava(17), ...shortRunJavaFlags, "-cp", classPath, "Example", url], { cwd });
+    return output([needJava(), ...shortRunJavaFlags, "-cp", classPath, "Example", url], { cwd });
   },
   go: (url: string, cwd: string) =>
     output(

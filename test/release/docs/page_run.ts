@@ -8,7 +8,7 @@ import { Sandbox, type SandboxProcess } from "../../harness/process/sandbox.ts";
 import { needMinio } from "../../harness/servers/object_stores.ts";
 import { kafkaLibs } from "../../harness/tools/kafka_jars.ts";
 import { needPrometheus } from "../../harness/tools/monitoring.ts";
-import { needTool, root, run } from "../../harness/tools/tools.ts";
+import { needLatestNpm, needTool, root, run } from "../../harness/tools/tools.ts";
 import { until } from "../../harness/until.ts";
 import { type CommandStep, isShownOutput, type Step } from "./markdown.ts";
 
@@ -66,9 +66,13 @@ function prepareFolder(folder: string, unpacked: string, steps: readonly Step[])
     .map(([, install]) => dirname(install()));
   const variables = Object.entries({
     PAGE: folder,
-    PATH: [unpacked, join(root, "node_modules/.bin"), process.env["PATH"], ...toolFolders].join(
-      ":",
-    ),
+    PATH: [
+      unpacked,
+      join(root, "node_modules/.bin"),
+      needLatestNpm(),
+      process.env["PATH"],
+      ...toolFolders,
+    ].join(":"),
     KAFKA_LIBS: /kafka-\S+\.sh/.test(script) ? kafkaLibs() : "",
     // No other command may need a temporary directory.
     ...(script.includes("pyralog recover") && { TMPDIR: folder }),

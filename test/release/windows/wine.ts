@@ -24,7 +24,7 @@ function wineRoot(): string {
 function runtimes(): string {
   return cached("windows-runtimes", (scratch) => {
     const create = ["micromamba", "create", "-qy", "-p", "./env", "-c", "conda-forge"];
-    const packages = ["--platform=win-64", "nodejs=22", "python=3.12", "openjdk=17"];
+    const packages = ["--platform=win-64", "nodejs=26", "python=3.15", "openjdk=25"];
     run(["env", "CONDA_OVERRIDE_WIN=10", ...create, ...packages], scratch);
     return join(scratch, "env");
   });

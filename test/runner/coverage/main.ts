@@ -11,7 +11,14 @@ import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { root, SetupError } from "../../../release/build/progress.ts";
 import { runMain, setUp } from "../../../release/build/toolchain.ts";
-import { findViolations, formatLcov, formatTable, isStrict, linesOf, uncoveredLines } from "./report.ts";
+import {
+  findViolations,
+  formatLcov,
+  formatTable,
+  isStrict,
+  linesOf,
+  uncoveredLines,
+} from "./report.ts";
 import { defaultRuns, strictRun } from "./selection.ts";
 
 const usage = `usage: bun run coverage [options] [SUITE | FILE | FOLDER]...

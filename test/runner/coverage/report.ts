@@ -11,7 +11,9 @@ const exemptModule = "src/platform";
 
 /** In these modules, every line must be covered or be an assertion. */
 export function isStrict(path: string): boolean {
-  return /^src\/core\/(raft|replication|coordinator|queue|partition\/(producers|retention|keys))\//.test(path);
+  return /^src\/core\/(raft|replication|coordinator|queue|partition\/(producers|retention|keys))\//.test(
+    path,
+  );
 }
 
 export interface Line {

@@ -19,5 +19,4 @@ test("checkpoint: results belong to one version of the source", () => {
   const second = open("second");
   first.save("during the change", 1);
   expect([second.read(), open("first").read()]).toEqual([{}, { before: 1 }]);
-
 });

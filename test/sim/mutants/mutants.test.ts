@@ -78,7 +78,10 @@ const exploredBugs = [
 ] as const;
 
 for (const [command, violation, names] of exploredBugs)
-  for (const [i, name] of names.split(" ").filter((each) => isSelected(bugNamed(each))).entries())
+  for (const [i, name] of names
+    .split(" ")
+    .filter((each) => isSelected(bugNamed(each)))
+    .entries())
     test(`${i === 0 ? "[system]" : "[long]"} explorer: finds ${name} and prints a trace (${command})`, async () => {
       const { stderr } = await runWithBug(name, `test/sim/explore/${command}`.split(" "));
       expect(

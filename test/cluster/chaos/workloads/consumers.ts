@@ -33,7 +33,7 @@ export async function installConsumers(): Promise<Record<string, string[]>> {
   );
   const libs = kafkaLibs();
   const classes = await compileJava(join(import.meta.dir, "Follow.java"), libs);
-  const java = [needJava(17), ...shortRunJavaFlags, "-cp", `${classes}:${libs}/*`, "Follow"];
+  const java = [needJava(), ...shortRunJavaFlags, "-cp", `${classes}:${libs}/*`, "Follow"];
   const python = ["env", `PYTHONPATH=${pythonPath()}`, needTool("python3", "python3")];
   return { librdkafka: [...python, join(import.meta.dir, "follow.py")], java, franz: [franzGo] };
 }

@@ -35,7 +35,7 @@ export async function installProducers(): Promise<Record<string, string[]>> {
   const python = ["env", `PYTHONPATH=${pythonPath()}`, needTool("python3", "python3")];
   return {
     librdkafka: [...python, join(import.meta.dir, "count.py")],
-    java: [needJava(17), ...shortRunJavaFlags, "-cp", `${classes}:${libs}/*`, "Count"],
+    java: [needJava(), ...shortRunJavaFlags, "-cp", `${classes}:${libs}/*`, "Count"],
   };
 }
 
