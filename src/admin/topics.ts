@@ -1,6 +1,8 @@
 // Topics and their partitions.
 
+import { ErrorCode } from "../base/error_code.ts";
 import { none, offset, partitionIndex } from "../base/ids.ts";
+import { lossOfDeleting } from "../contracts/log/internal_topics.ts";
 import { configValuesOf } from "./configs.ts";
 import { checkResult, type Endpoint, keyOf, type PartitionId } from "./endpoint.ts";
 
@@ -41,7 +43,17 @@ export async function createTopic(node: Endpoint, topic: NewTopic): Promise<Crea
   return { name, topicId, partitions: numPartitions, replicas: replicationFactor };
 }
 
-export async function deleteTopic(node: Endpoint, name: string): Promise<void> {
+/** Returns why deleting this topic needs force, or null. */
+export function findDeletionProblem(name: string): string | null {
+  const loss = lossOfDeleting(name);
+  return loss && `topic ${name} is internal, and deleting it ${loss}`;
+}
+
+/** Unless it is forced, fails with INVALID_REQUEST for a topic that Pyralog depends on. */
+export async function deleteTopic(node: Endpoint, name: string, force = false): Promise<void> {
+  const problem = force ? null : findDeletionProblem(name);
+  if (problem !== null)
+    throw node.errorOf(ErrorCode.INVALID_REQUEST, "", `${problem}; to accept that, use the force option`);
   const request = { topics: [], topicNames: [name], timeoutMs: node.timeoutMs };
   checkResult(node, (await node.call("DeleteTopics", request, 5)).responses[0], `topic ${name}`);
 }

@@ -1,5 +1,6 @@
 // `pyralog topic ...`: list, create, describe, add-partitions, move, trim, delete.
 
+import { findDeletionProblem } from "../admin/admin.ts";
 import {
   type Client,
   KafkaError,
@@ -513,11 +514,11 @@ export async function move(
   });
 }
 
-/** A topic name cannot contain "*" or "?". A pattern never matches an internal topic or `_schemas`. */
+/** A topic name cannot contain "*" or "?". A pattern never matches an internal topic. */
 async function expandPatterns(client: Client, patterns: readonly string[], allowsNone: boolean) {
   const isPattern = (text: string): boolean => /[*?]/.test(text);
   const { topics } = patterns.some(isPattern) ? await client.admin.cluster() : { topics: [] };
-  const all = topics.flatMap(({ name, internal }) => (internal || name === "_schemas" ? [] : name));
+  const all = topics.flatMap(({ name, internal }) => (internal ? [] : name));
   const names = patterns.flatMap((pattern) => {
     if (!isPattern(pattern)) return pattern;
     const glob = new Bun.Glob(pattern.replace(/[^\w.*?-]/g, "\\$&"));
@@ -531,22 +532,27 @@ async function expandPatterns(client: Client, patterns: readonly string[], allow
 
 export interface RemoveOptions {
   readonly ifExists?: boolean;
+  readonly force?: boolean;
   readonly yes?: boolean;
 }
 
 export async function remove(
   target: Target,
   patterns: readonly string[],
-  { ifExists = false, yes = false }: RemoveOptions,
+  { ifExists = false, force = false, yes = false }: RemoveOptions,
 ): Promise<void> {
   await withClient(target, async (client) => {
     const names = await expandPatterns(client, patterns, ifExists);
     if (names.length === 0) return printMessage("no topic matches");
     if (!ifExists) for (const name of names) await client.admin.topic(name);
+    for (const problem of names.flatMap((name) => findDeletionProblem(name) ?? [])) {
+      if (!force) throw new CommandError(CommandExit.rejected, problem, "to accept that, add --force");
+      printMessage(`pyralog: warning: ${problem}`);
+    }
     await confirm(`Delete ${names.join(", ")} and all records?`, yes);
     for (const name of names) {
       try {
-        await client.admin.deleteTopic(name);
+        await client.admin.deleteTopic(name, { force });
         printMessage(`deleted topic ${name}`);
       } catch (error) {
         const isUnknown =

@@ -65,9 +65,6 @@ export interface TopicReport {
   readonly report: MirrorReport;
 }
 
-/** In a destination, it keeps the promotions of deleted topics. See ownership.ts. */
-export const promotionsTopic = "__pyralog_promotions";
-
 /** Even the longest reports then stay below the 4 MiB of one OffsetCommit. */
 const reportsPerCommit = 256;
 
@@ -84,10 +81,7 @@ export class Cluster implements AsyncDisposable {
   async topics(selects: Selector) {
     const { clusterId, topics } = await this.admin.cluster();
     const selected = topics.filter(
-      ({ name, internal }) =>
-        (!internal || targetOf(name) !== null) &&
-        !["_schemas", promotionsTopic].includes(name) &&
-        selects(name),
+({ name, internal }) => (!internal || targetOf(name) !== null) && selects(name),
     );
     return { id: clusterId ?? "", topics: new Map(selected.map((each) => [each.name, each])) };
   }

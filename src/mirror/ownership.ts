@@ -7,13 +7,14 @@ import { describeConfigsOfTopics } from "../admin/admin.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import type { TopicMetadata } from "../client/client.ts";
 import { Producer, recordsOf } from "../client/internal.ts";
+import { promotionsTopic } from "../contracts/log/internal_topics.ts";
 import {
   mirrorPromotionConfig,
   mirrorSourceConfig,
   parsePromotion,
   type Promotion,
 } from "../contracts/operations/mirror.ts";
-import { type Cluster, type Clusters, ignoring, messageOf, promotionsTopic } from "./cluster.ts";
+import { type Cluster, type Clusters, ignoring, messageOf } from "./cluster.ts";
 import { valueOf } from "./configs.ts";
 import type { Log } from "./partition_copy.ts";
 

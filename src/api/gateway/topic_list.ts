@@ -1,6 +1,7 @@
 // Lists topics a slice per turn of the event loop, so that their number does not stall the data thread.
 
 import { setImmediate } from "node:timers/promises";
+import { isInternal } from "../../contracts/log/internal_topics.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import type { Session } from "./session.ts";
 
@@ -11,6 +12,11 @@ interface TopicQuery {
   /** The listing stops once it has more topics than this. */
   readonly limit?: number;
   readonly isWanted?: (topic: Topic) => boolean;
+}
+
+/** Whether listings include the topic by default. */
+export function isUserTopic({ name, isUnlisted }: Topic): boolean {
+  return !isInternal(name, isUnlisted);
 }
 
 /** Returns the topics that the caller may describe, ordered by name. */

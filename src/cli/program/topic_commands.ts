@@ -127,6 +127,7 @@ function addTopicDataCommands(parent: Command): void {
     .description("delete topics and their records")
     .argument("<topics...>", "names, or quoted patterns such as 'test-*'")
     .option("--if-exists", "skip topics that do not exist")
+    .option("--force", "also delete an internal topic, such as _schemas")
     .option(...yes);
   remove.action(async (names: readonly string[]) =>
     (await import("../topic.ts")).remove(globals(remove), names, remove.opts()),

@@ -216,9 +216,13 @@ export class Admin {
     return { name, topicId: topic.topicId, partitions, replicas };
   }
 
-  /** Deletes the topic and its records. */
-  async deleteTopic(name: string): Promise<void> {
-    const request = (node: Endpoint) => admin.deleteTopic(node, name);
+  /**
+   * Deletes the topic with its records, its waiting records and its schedules.
+   * @throws KafkaError INVALID_REQUEST for an internal topic such as `_schemas`, unless `force` is set.
+   */
+  async deleteTopic(name: string, options: Forceable = {}): Promise<void> {
+    checkOptions("deleteTopic", options, { force: flag });
+    const request = (node: Endpoint) => admin.deleteTopic(node, name, options.force);
     await this.#network
       .atController(tolerateRepeat(request, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, () => {}))
       .finally(() => this.#network.invalidate(name));

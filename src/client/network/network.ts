@@ -6,6 +6,7 @@ import { formatAddress } from "../../base/address.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { noTopicId } from "../../base/ids.ts";
 import type { RequestOf, ResponseOf } from "../../../proto/schema.ts";
+import { isInternal } from "../../contracts/log/internal_topics.ts";
 import { apis } from "../../wire/apis.ts";
 import { checkClientOptions, type ClientOptions } from "../client_options.ts";
 import { activeNow } from "./clock.ts";
@@ -66,6 +67,7 @@ export interface TopicMetadata {
   readonly name: string;
   /** 22 characters of base64url. */
   readonly topicId: string;
+  /** Whether the cluster itself depends on the topic, as on `__consumer_offsets` and `_schemas`. */
   readonly internal: boolean;
   /** Indexed by partition number. */
   readonly partitions: readonly PartitionMetadata[];
@@ -628,11 +630,11 @@ function hasNewerEpoch(before: TopicMetadata, found: TopicMetadata): boolean {
   );
 }
 
-function topicOf({ name, topicId, isInternal, partitions }: TopicResponse): TopicMetadata {
+function topicOf({ name, topicId, isInternal: isMarked, partitions }: TopicResponse): TopicMetadata {
   return {
     name: name ?? "",
     topicId,
-    internal: isInternal,
+    internal: isInternal(name ?? "", isMarked),
     partitions: partitions
       .map((each) => ({
         partition: each.partitionIndex,

@@ -1,20 +1,20 @@
 // One topic: its summary, actions and tabs.
 
 import { Send } from "lucide-preact";
-import { useLocation } from "preact-iso/router";
 import { useState } from "preact/hooks";
 import { useApi, useList } from "../api/queries.ts";
-import { hasStatus, request } from "../api/request.ts";
+import { hasStatus } from "../api/request.ts";
 import { TopicTrafficCharts } from "../cluster/traffic_charts.tsx";
 import { PlacementTab } from "../placement/placement_tab.tsx";
 import { ProduceForm } from "../records/produce_form.tsx";
 import { RecordsTab } from "../records/records_tab.tsx";
 import { count, plural } from "../ui/format.ts";
-import { Action, Confirm } from "../ui/forms.tsx";
+import { Action } from "../ui/forms.tsx";
 import { Card, Empty, Loaded, Notice, Page, Stats, Tabs } from "../ui/layout.tsx";
 import { href } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
 import { ConfigTab } from "./config_tab.tsx";
+import { DeleteTopic } from "./delete_topic.tsx";
 import { MirrorNotice } from "./mirrors.tsx";
 import { PartitionsTab } from "./partitions_tab.tsx";
 import { IncompleteNote, TopicFigure, TopicStatus } from "./stats.tsx";
@@ -60,7 +60,6 @@ function Problems({ topic }: { readonly topic: string }) {
 }
 
 export function TopicPage({ topic, tab = "records" }: { topic: string; tab?: string }) {
-  const router = useLocation();
   const params = { topic };
   // Unlike the topic's own route, the listing does not need the DescribeConfigs permission.
   const listing = useApi(
@@ -86,23 +85,19 @@ export function TopicPage({ topic, tab = "records" }: { topic: string; tab?: str
       </Page>
     );
   }
-  const remove = async () => {
-    await request("DELETE /v1/topics/:topic", { params });
-    router.route(href("topics"));
-    return `Deleted topic ${topic}`;
-  };
   const shared = { topic, partitionCount: summary.partitions };
-  const actions = !summary.internal && (
+  const actions = (
     <>
-      <Confirm verb="Delete" subject={`topic ${topic}`} name={topic} onSubmit={remove}>
-        This permanently deletes the topic and all its records, including those in remote storage.
-      </Confirm>
-      <Action label="Produce" title={`Produce to ${topic}`} icon={<Send />} class="primary">
-        <ProduceForm {...shared} onProduced={() => setRevision((last) => last + 1)} />
-      </Action>
+      <DeleteTopic topic={topic} isInternal={summary.internal} />
+      {!summary.internal && (
+        <Action label="Produce" title={`Produce to ${topic}`} icon={<Send />} class="primary">
+          <ProduceForm {...shared} onProduced={() => setRevision((last) => last + 1)} />
+        </Action>
+      )}
     </>
   );
   const note = [
+    ...(summary.internal ? ["internal"] : []),
     plural(summary.partitions, "partition"),
     `replication factor ${count(summary.replicationFactor)}`,
     `${strategyLabel(summary.strategy).toLowerCase()} strategy`,

@@ -12,7 +12,7 @@ import { offsetRanges } from "../../gateway/positions.ts";
 import { abbreviate } from "../../../text/abbreviate.ts";
 import { partitionOf, errorResponse, type Problem } from "../../gateway/problems.ts";
 import type { Session } from "../../gateway/session.ts";
-import { listTopics } from "../../gateway/topic_list.ts";
+import { isUserTopic, listTopics } from "../../gateway/topic_list.ts";
 import { renderPage } from "../../records/record_workers.ts";
 import { readTextBody } from "../../gateway/body_reader.ts";
 import { toProblem } from "../errors.ts";
@@ -183,7 +183,7 @@ export function restProxyRoutes(gateway: Gateway) {
       const { brokers } = await describeCluster(session);
       return { brokers: brokers.map(({ brokerId }) => brokerId) };
     })
-    .get("/topics", async ({ session }) => (await listTopics(session)).map(({ name }) => name))
+    .get("/topics", async ({ session }) => (await listTopics(session, { isWanted: isUserTopic })).map(({ name }) => name))
     .get("/topics/:topic", async ({ session, params }) => {
       const entries = await describeConfigs(session, params.topic);
       const configs = Object.fromEntries(entries.map(({ name, value }) => [name, value]));

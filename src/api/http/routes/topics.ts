@@ -10,11 +10,12 @@ import {
   partitionsPerCommandMax,
 } from "../../../limits/limits.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
+import { isInternal } from "../../../contracts/log/internal_topics.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { latest, offsetRanges, offsetsAt } from "../../gateway/positions.ts";
 import { partitionOf, Problem } from "../../gateway/problems.ts";
 import type { Session } from "../../gateway/session.ts";
-import { listTopics } from "../../gateway/topic_list.ts";
+import { isUserTopic, listTopics } from "../../gateway/topic_list.ts";
 import { jsonParser } from "../json.ts";
 import {
   strategyConfig,
@@ -260,7 +261,7 @@ function toListing(topic: Topic): Static<typeof topicListing> {
     name: topic.name,
     id: topic.id,
     partitions: topic.slots.length,
-    internal: topic.isUnlisted,
+    internal: !isUserTopic(topic),
   };
 }
 
@@ -293,7 +294,7 @@ async function createTopic(session: Session, topic: Static<typeof newTopic>, dry
   });
   const { name, topicId, partitions } = created;
   const warnings = await warningsOf(session, configs ?? {}, created.replicas);
-  return { name, id: topicId, partitions, internal: false, ...warnings };
+  return { name, id: topicId, partitions, internal: isInternal(name, false), ...warnings };
 }
 
 async function describePartitions(session: Session, name: string) {
@@ -358,7 +359,7 @@ export function topicRoutes(gateway: Gateway) {
     .get(
       "/v1/topics",
       async ({ session, query }) => {
-        const isWanted = (topic: Topic): boolean => query.internal === true || !topic.isUnlisted;
+        const isWanted = (topic: Topic): boolean => query.internal === true || isUserTopic(topic);
         const topics = await listTopics(session, { limit: httpPageMax, ...query, isWanted });
         const page = paginate(topics, (topic) => topic.name, query);
         const statsOf = await topicStatsOf(session, page.items, query);
@@ -372,7 +373,7 @@ export function topicRoutes(gateway: Gateway) {
           operationId: "listTopics",
           summary: "List topics",
           description:
-            "Returns the topics that the caller may describe, sorted by name. Internal topics are listed only on request.",
+            "Returns the topics that the caller may describe, sorted by name. Internal topics, such as _schemas, are listed only on request.",
         },
         query: strictObject({
           ...pageQuery.properties,
@@ -439,8 +440,8 @@ export function topicRoutes(gateway: Gateway) {
     )
     .delete(
       "/v1/topics/:topic",
-      async ({ session, params, status }) => {
-        await admin.deleteTopic(session, session.topic(params.topic).name);
+      async ({ session, params, query, status }) => {
+        await admin.deleteTopic(session, session.topic(params.topic).name, query.force);
         return status(204, undefined);
       },
       {
@@ -448,9 +449,13 @@ export function topicRoutes(gateway: Gateway) {
           operationId: "deleteTopic",
           summary: "Delete a topic and its records",
           description:
-            "This cannot be undone. If auto.create.topics.enable is set, the next write creates an empty topic with the same name.",
+            "Also deletes the topic's waiting records and schedules. This cannot be undone. If auto.create.topics.enable is set, the next write creates an empty topic with the same name.",
         },
-        query: noQuery,
+        query: strictObject({
+          force: Type.Optional(
+            Type.Boolean({ description: "Needed to delete an internal topic, such as _schemas." }),
+          ),
+        }),
         response: { 204: emptyResponse("The topic was deleted."), ...problems(404, 504) },
       },
     )

@@ -1,5 +1,6 @@
 // Kafka's rules for topic names.
 
+import { schemasTopic } from "../../../contracts/log/internal_topics.ts";
 import { topicNameMax } from "../../../limits/limits.ts";
 
 const legal = /^[a-zA-Z0-9._-]+$/;
@@ -37,8 +38,7 @@ export function isInternalTopic(name: string): boolean {
   return internalTopics.has(name);
 }
 
-/** The schema registry's log. As in Confluent Platform, clients can create, read and write it. */
-export const schemasTopic = "_schemas";
+export { schemasTopic };
 
 /** The topic of the brokers or the registry that could no longer be created if this one existed. */
 export function reservedCollisionOf(name: string): string | undefined {

@@ -202,7 +202,7 @@ export async function startMirror(fixture: Fixture): Promise<Workload> {
     // A running mirror would record the promotion again.
     strictEqual(await mirror.stop(), 0);
     // Without the records of the promotion, verify compares the later offsets too.
-    await destination.admin.deleteTopic("__pyralog_promotions");
+    await destination.admin.deleteTopic("__pyralog_promotions", { force: true });
     for (const topic of ["events", "table"])
       await destination.admin.configureTopic(topic, { "pyralog.mirror.promotion": null });
     match(

@@ -1,0 +1,35 @@
+// The topics that Pyralog itself depends on. Our interfaces list them only on request, and delete them only
+// by force. The Kafka protocol treats `_schemas` and the promotions as ordinary topics, as Kafka does.
+
+import { targetOf } from "./delays.ts";
+
+/** The schema registry's log. As in Confluent Platform, Kafka clients can create, read and write it. */
+export const schemasTopic = "_schemas";
+/** In a mirror's destination, it keeps the promotions of deleted topics. See mirror/ownership.ts. */
+export const promotionsTopic = "__pyralog_promotions";
+
+const losses: ReadonlyMap<string, string> = new Map([
+  [
+    schemasTopic,
+    "deletes every schema of the registry, so records that were written with a schema can no longer be decoded, and new schemas get the old IDs",
+  ],
+  [
+    promotionsTopic,
+    "deletes the list of promoted topics, so a running mirror would copy again those that you have deleted",
+  ],
+]);
+
+/**
+ * Completes the sentence "Deleting this topic ...". Returns null for a user's topic, and for the topics of
+ * the coordinators, which no client can delete.
+ */
+export function lossOfDeleting(name: string): string | null {
+  const target = targetOf(name);
+  if (target !== null) return `cancels all waiting records and schedules of topic ${target}`;
+  return losses.get(name) ?? null;
+}
+
+/** `isMarked` is whether the Kafka protocol reports the topic as internal. */
+export function isInternal(name: string, isMarked: boolean): boolean {
+  return isMarked || lossOfDeleting(name) !== null;
+}
