@@ -5,6 +5,8 @@ import {
   type ResponseOf,
   api,
   array,
+  bool,
+  extensionTag,
   int8,
   int16,
   int32,
@@ -29,7 +31,11 @@ export const DescribeAcls = api("DescribeAcls", {
   key: 29,
   versions: [1, 3],
   flexible: 2,
-  request: aclFilter,
+  request: {
+    ...aclFilter,
+    /** A Pyralog extension. */
+    includeSuperUsers: bool.since(2).tag(extensionTag).ignorable(),
+  },
   response: {
     /** How long the request was throttled by a quota. */
     throttleTimeMs: int32,
@@ -41,6 +47,8 @@ export const DescribeAcls = api("DescribeAcls", {
       patternType: int8,
       acls: array(aclEntry),
     }),
+    /** With `includeSuperUsers`: the principals to which no ACL applies. */
+    superUsers: array(string).since(2).tag(extensionTag).ignorable(),
   },
 });
 export type DescribeAclsRequest = RequestOf<typeof DescribeAcls>;

@@ -47,6 +47,14 @@ function userNames(node: Endpoint): Promise<string[]> {
   );
 }
 
+/** Only a Deny needs them. Apache Kafka names none, and neither does a node that denies the request. */
+async function superUsersFor(node: Endpoint, acls: readonly Acl[]): Promise<readonly string[]> {
+  const deny = acls.find(({ permission }) => permission === "Deny");
+  if (deny === undefined) return [];
+  const request = { ...encodeFilter(deny), includeSuperUsers: true };
+  return (await node.call("DescribeAcls", request)).superUsers;
+}
+
 function rejectProblem(node: Endpoint, problem: string | null | undefined): void {
   if (typeof problem === "string") throw node.errorOf(ErrorCode.INVALID_REQUEST, "", problem);
 }
@@ -61,10 +69,10 @@ function warningsFor(principals: readonly string[], users: readonly string[]): s
 
 export async function listAcls(node: Endpoint, filter: Partial<AclFilter> = {}): Promise<Acl[]> {
   const lists: Acl[][] = [];
-  for (const each of filtersOf(filter))
-    lists.push(
-      describedAcls(checkResult(node, await node.call("DescribeAcls", encodeFilter(each)))),
-    );
+  for (const each of filtersOf(filter)) {
+    const request = { ...encodeFilter(each), includeSuperUsers: false };
+    lists.push(describedAcls(checkResult(node, await node.call("DescribeAcls", request))));
+  }
   if (lists.length === 1) return lists.flat();
   return [...new Map(lists.flat().map((acl) => [JSON.stringify(acl), acl])).values()];
 }
@@ -75,8 +83,9 @@ export async function reviewAcls(
   filter: Partial<AclFilter> = {},
 ): Promise<Reviewed<Acl>[]> {
   const acls = await listAcls(node, filter);
-  if (findAclProblems(acls, []).every((each) => each === null)) return acls;
-  const problems = findAclProblems(acls, await userNames(node));
+  const superUsers = await superUsersFor(node, acls);
+  if (findAclProblems(acls, { users: [], superUsers }).every((each) => each === null)) return acls;
+  const problems = findAclProblems(acls, { users: await userNames(node), superUsers });
   return acls.map((acl, i) => reviewed(acl, problems[i]));
 }
 
@@ -90,7 +99,8 @@ export async function createAcls(
 ): Promise<{ acls: Acl[]; warnings: string[] }> {
   const acls = given.map(aclOf);
   const users = await userNames(node);
-  for (const problem of findAclProblems(acls, users)) rejectProblem(node, problem);
+  const superUsers = await superUsersFor(node, acls);
+  for (const problem of findAclProblems(acls, { users, superUsers })) rejectProblem(node, problem);
   await storeAcls(node, acls);
   const principals = acls.map(({ principal }) => principal);
   return { acls, warnings: warningsFor(principals, users) };
@@ -133,8 +143,8 @@ async function isLockout(
 }
 
 /**
- * Returns the deleted ACLs. Unless it is forced, fails with INVALID_REQUEST if only the super users,
- * which a client cannot list, could change ACLs afterward.
+ * Returns the deleted ACLs. Unless it is forced, fails with INVALID_REQUEST if only the super users
+ * could change ACLs afterward.
  */
 export async function deleteAcls(
   node: Endpoint,

@@ -9,6 +9,7 @@ import {
 } from "../contracts/access/acls.ts";
 import { rangeBits } from "../contracts/access/ip_bits.ts";
 import type { QuotaEntity } from "../contracts/access/quotas.ts";
+import { delayTopicOf, targetOf } from "../contracts/log/delays.ts";
 
 const userType = "User:";
 
@@ -65,36 +66,62 @@ function findInvisibleText(what: string, name: string): string | null {
   return `${what} ${JSON.stringify(name)} has a space at one end or an invisible character; remove it`;
 }
 
-/** `users` have a password, so a rule can match them whatever their names. */
-function findUserProblem(name: string, users: readonly string[]): string | null {
-  if (users.includes(name)) return null;
+function findNameProblem(name: string): string | null {
   if (name === "") return "the user name is empty";
   if (name.startsWith(userType))
     return `no user is named "${name}"; use "${name.slice(userType.length)}"`;
-  if (name.endsWith("*")) return `user "${name}" is not a pattern; name one user, or "*" for all`;
   return findInvisibleText("user", name);
+}
+
+/** `users` have a password, so a rule can match them whatever their names. */
+function findUserProblem(name: string, users: readonly string[]): string | null {
+  if (users.includes(name)) return null;
+  // The subject of a certificate can have a wildcard, as in CN=*.example.com.
+  if (name.endsWith("*") || (name.includes("*") && !name.includes("=")))
+    return `user "${name}" is not a pattern; name one user, or "*" for all`;
+  return findNameProblem(name);
 }
 
 /** Returns why a new user with this name could not log in with a password on every listener. */
 export function findUserNameProblem(name: string): string | null {
   if (name.endsWith("*")) return `a user name cannot end in "*", which ACLs and quotas use for all`;
-  const problem = findUserProblem(name, []);
+  const problem = findNameProblem(name);
   if (problem !== null || !name.includes(":")) return problem;
   return `user "${name}" could not log in over HTTP, where a colon ends the name; remove it`;
 }
 
-function findResourceProblem({ resourceType, resourceName: name, patternType }: Acl) {
-  // A prefix may end between two words.
-  if (resourceType !== "Topic")
-    return findInvisibleText("the name", patternType === "Literal" ? name : name.trimEnd());
+const prefixRemedy = 'for a prefix, put "*" only at the end and omit the pattern type';
+
+function findResourceProblem(acl: Acl): string | null {
+  const { resourceType, resourceName: name, patternType } = acl;
   if (name === "*" && patternType === "Literal") return null;
+  if (resourceType === "Topic") return findTopicProblem(acl) ?? findDelayTopicProblem(acl);
+  if (name.includes("*"))
+    return `${resourceType} ${JSON.stringify(name)} is not a pattern, because its "*" would match only a "*"; ${prefixRemedy}`;
+  // A prefix may end between two words.
+  return findInvisibleText("the name", patternType === "Literal" ? name : name.trimEnd());
+}
+
+/** A shorter prefix of the delay topics may be meant for other topics, such as `__debezium-heartbeat`. */
+const delayPrefixMin = "__delay";
+
+function findDelayTopicProblem({ resourceName: name, patternType }: Acl): string | null {
+  const isPrefix = patternType === "Prefixed";
+  const coversAll = isPrefix && name.startsWith(delayPrefixMin) && delayTopicOf("").startsWith(name);
+  const target = coversAll ? "" : targetOf(name);
+  if (target === null) return null;
+  const end = isPrefix ? "*" : "";
+  return `no ACL applies to "${name}${end}", because a delay topic has the ACLs of its topic; name "${target}${end}" instead`;
+}
+
+function findTopicProblem({ resourceName: name, patternType }: Acl): string | null {
   // A subject has the ACLs of the topic with its name, and an imported Protobuf file is a subject.
   const isPath = name.endsWith(patternType === "Literal" ? ".proto" : "/");
   const [illegal] = (isPath ? /[^\w./-]/u : /[^\w.-]/u).exec(name) ?? [];
   if (illegal === undefined) return null;
   const remedy =
     illegal === "*"
-      ? 'for a prefix, put "*" only at the end and omit the pattern type'
+      ? prefixRemedy
       : 'use only ASCII letters, digits, ".", "_" and "-"';
   return `no topic matches ${JSON.stringify(name)}, because a topic name cannot contain ${JSON.stringify(illegal)}; ${remedy}`;
 }
@@ -106,21 +133,33 @@ function findPrincipalProblem(principal: string, users: readonly string[]): stri
     : `no login has the principal "${principal}"; use NAME or User:NAME`;
 }
 
+interface Principals {
+  /** The names of the users that have a password. */
+  readonly users: readonly string[];
+  /** With their type, as in `User:admin`. */
+  readonly superUsers: readonly string[];
+}
+
+/** A listener binds to these to accept any client, but no client has them as its address. */
+const unspecifiedAddresses = ["0.0.0.0", "::"];
+
 /** Returns, for each ACL, why it can never match, or null. */
-export function findAclProblems(acls: readonly Acl[], users: readonly string[]): (string | null)[] {
+export function findAclProblems(acls: readonly Acl[], { users, superUsers }: Principals): (string | null)[] {
   const operationsOf = new Map<string, readonly string[]>(Object.entries(operationsByType));
   const applies = ({ resourceType, operation }: Acl): boolean =>
     operationsOf.get(resourceType)?.includes(operation) ?? true;
   // `--operation read,write --topic t --group g` is fine, although nothing writes to a group.
-  const targetOf = (acl: Acl): string =>
+  const subjectOf = (acl: Acl): string =>
     JSON.stringify([acl.permission, acl.principal, acl.resourceType, acl.resourceName]);
-  const effective = new Set(acls.filter(applies).map(targetOf));
+  const effective = new Set(acls.filter(applies).map(subjectOf));
   return acls.map((acl) => {
     const { host, operation, permission, resourceType } = acl;
-    if (host !== "*" && rangeBits(host) === null)
+    if (host !== "*" && (rangeBits(host) === null || unspecifiedAddresses.includes(host)))
       return `host ${JSON.stringify(host)} matches no client; use an IP address, a CIDR range or "*"`;
-    if (permission === "Deny" && !effective.has(targetOf(acl)))
+    if (permission === "Deny" && !effective.has(subjectOf(acl)))
       return `no request needs ${operation} on a ${resourceType}; deny one of ${operationsOf.get(resourceType)?.join(", ")}`;
+    if (permission === "Deny" && superUsers.includes(acl.principal))
+      return `${acl.principal} is a super user, to which no Deny applies; first remove it from security.super_users on every node`;
     return findPrincipalProblem(acl.principal, users) ?? findResourceProblem(acl);
   });
 }
@@ -151,7 +190,7 @@ export function findQuotaProblem(
       return `"${name}" was stored as a name, not as the default; delete the quota and set it again`;
   const problem = typeof user === "string" ? findUserProblem(user, users) : null;
   if (problem !== null || typeof clientId !== "string") return problem;
-  return clientId.endsWith("*")
+  return clientId.includes("*")
     ? `client ID "${clientId}" is not a pattern; name one client ID, or "*" for the default`
     : findInvisibleText("client ID", clientId);
 }

@@ -74,7 +74,9 @@ export function decodeAcl(wire: WireAcl): Acl | null {
   return { resourceType, resourceName, patternType, principal, host, operation, permission };
 }
 
-export function encodeFilter(filter: Partial<AclFilter>): DescribeAclsRequest {
+type WireFilter = Omit<DescribeAclsRequest, "includeSuperUsers">;
+
+export function encodeFilter(filter: Partial<AclFilter>): WireFilter {
   return {
     resourceTypeFilter: codeOf(resourceTypes, filter.resourceType),
     resourceNameFilter: filter.resourceName ?? null,
@@ -87,7 +89,7 @@ export function encodeFilter(filter: Partial<AclFilter>): DescribeAclsRequest {
 }
 
 /** Returns null if a code is unknown. */
-export function decodeFilter(wire: DescribeAclsRequest): AclFilter | null {
+export function decodeFilter(wire: WireFilter): AclFilter | null {
   const { resourceNameFilter: resourceName, principalFilter: principal, hostFilter: host } = wire;
   const resourceType = nameOf(resourceTypes, wire.resourceTypeFilter);
   const patternType = nameOf(patternTypes, wire.patternTypeFilter);
@@ -98,7 +100,7 @@ export function decodeFilter(wire: DescribeAclsRequest): AclFilter | null {
   return { resourceType, resourceName, patternType, principal, host, operation, permission };
 }
 
-export function describedAcls({ resources }: DescribeAclsResponse): Acl[] {
+export function describedAcls({ resources }: Pick<DescribeAclsResponse, "resources">): Acl[] {
   return resources.flatMap((resource) =>
     resource.acls.flatMap(
       (entry) =>

@@ -1,8 +1,10 @@
 // Gives the same good and bad admin inputs to the CLI, HTTP and the client, and expects the same result.
 
-import { expect } from "bun:test";
+import { expect, test } from "bun:test";
+import { storeAcls } from "../../../src/admin/admin.ts";
 import { type NewAcl, type QuotaEntity, totalLag } from "../../../src/client/client.ts";
 import { componentsOf } from "../../../src/contracts/access/quotas.ts";
+import { openNetwork } from "../../harness/kafka/transactional_producer.ts";
 import { useNode } from "./node.ts";
 import { rule, type Table } from "./rules.ts";
 
@@ -65,6 +67,14 @@ rule("an ACL has one meaning, or is rejected if it can never match", addAcl, asy
     [{ principal: "ada " }, "a space at one end"],
     [{ principal: "ad*" }, "is not a pattern"],
     [{ principal: "Group:ops" }, "no login has the principal"],
+    [{ principal: "*-svc" }, "is not a pattern"],
+    [{ principal: "CN=*.example.com" }, { principal: "User:CN=*.example.com" }],
+    [{ principal: "ANONYMOUS" }, "is a super user"],
+    [{ host: "0.0.0.0" }, "matches no client"],
+    [{ resourceType: "Group", resourceName: "*-prod" }, "is not a pattern"],
+    [{ resourceType: "Group", resourceName: "app-*-eu*" }, "is not a pattern"],
+    [{ resourceName: "__delayed.prices" }, 'name "prices" instead'],
+    [{ resourceName: "__delayed*" }, 'name "*" instead'],
     [{ resourceType: "Group", operation: "Write" }, "no request needs Write on a Group"],
   ];
   for (const [fields, expected] of cases) {
@@ -101,6 +111,72 @@ rule("the last ACL that can change ACLs is deleted only by force", deleteAclsOf,
   // Another user can still change ACLs, and the caller evidently needs none.
   expect([await remove("*", false), await remove("ops", false)]).toEqual([null, null]);
   expect(await acls.list()).toEqual([]);
+});
+
+test("defaults: doctor names the Denies that Kafka's tools have stored, and that deny nothing", async () => {
+  const network = openNetwork([node().address]);
+  const deny = { permission: "Deny", operation: "All", host: "*", patternType: "Literal" } as const;
+  const ofAda = { ...deny, principal: "User:ada" };
+  await network.atController((endpoint) =>
+    storeAcls(endpoint, [
+      { ...deny, principal: "User:ANONYMOUS", resourceType: "Topic", resourceName: "prices" },
+      { ...ofAda, resourceType: "Topic", resourceName: "__delayed.prices" },
+      { ...ofAda, resourceType: "TransactionalId", resourceName: "*-prod" },
+      { ...ofAda, resourceType: "Topic", resourceName: "prices" },
+    ]),
+  );
+  await network.close();
+  const { out } = await node().cli(["doctor"]);
+  expect(out.match(/^ACL .*/gm)?.toSorted()).toEqual([
+    expect.stringContaining("User:ANONYMOUS is a super user"),
+    expect.stringContaining('TransactionalId "*-prod" is not a pattern'),
+    expect.stringContaining('no ACL applies to "__delayed.prices"'),
+  ]);
+  await node().client.admin.acls.delete([{ permission: "Deny" }]);
+});
+
+interface Topics {
+  list(): Promise<string[]>;
+  remove: Operation<[name: string, force: boolean]>;
+}
+
+const namesOf = (topics: readonly { readonly name: string }[]) => topics.map(({ name }) => name);
+const overHttp: Topics = {
+  list: async () => namesOf((await node().http("GET", "/v1/topics")).body.items),
+  remove: (name, force) => viaHttp("DELETE", `/v1/topics/${name}?force=${force}`),
+};
+const topicsOf: Table<Topics> = {
+  ...others,
+  http: overHttp,
+  "http REST Proxy": { ...overHttp, list: async () => (await node().http("GET", "/topics")).body },
+  client: {
+    list: async () =>
+      namesOf((await node().client.admin.cluster()).topics.filter(({ internal }) => !internal)),
+    remove: (name, force) => viaClient(node().client.admin.deleteTopic(name, { force })),
+  },
+  cli: {
+    list: async () => namesOf(JSON.parse((await node().cli(["topic", "list", "-o", "json"])).out)),
+    remove: (name, force) => viaCli("topic", "delete", name, "--yes", ...(force ? ["--force"] : [])),
+  },
+};
+
+rule("an internal topic is hidden, and deleted only by force", topicsOf, async (topics) => {
+  const { admin } = node().client;
+  const topic = await node().newTopic();
+  const losses = {
+    _schemas: "every schema of the registry",
+    __pyralog_promotions: "the list of promoted topics",
+    [`__delayed.${topic}`]: `all waiting records and schedules of topic ${topic}`,
+  };
+  for (const name of Object.keys(losses)) await admin.createTopic({ name });
+  const listed = await topics.list();
+  expect([listed.includes(topic), listed.filter((name) => name.startsWith("_"))]).toEqual([true, []]);
+  for (const [name, loss] of Object.entries(losses)) {
+    expect(await topics.remove(name, false)).toContain(loss);
+    expect((await admin.topic(name)).internal).toBe(true);
+    expect(await topics.remove(name, true)).toBeNull();
+    expect((await admin.cluster([name])).topics).toEqual([]);
+  }
 });
 
 const rate = { producer_byte_rate: 1e9 };

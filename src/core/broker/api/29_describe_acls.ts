@@ -22,6 +22,7 @@ function handle(broker: Broker, call: Call<DescribeAclsRequest, DescribeAclsResp
       errorCode: code,
       errorMessage: message,
       resources: [],
+      superUsers: [],
     });
   if (!authorizer.isEnabled) return reject(securityDisabled);
   const filter = decodeFilter(call.request);
@@ -39,6 +40,7 @@ function handle(broker: Broker, call: Call<DescribeAclsRequest, DescribeAclsResp
     errorCode: ErrorCode.NONE,
     errorMessage: null,
     resources,
+    superUsers: call.request.includeSuperUsers ? authorizer.configuredSuperUsers : [],
   });
 }
 

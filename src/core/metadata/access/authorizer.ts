@@ -41,6 +41,7 @@ export class Authorizer {
   acls: AclSet;
   /** Increases when the ACLs change. Local to this image. */
   version = 0;
+  readonly configuredSuperUsers: readonly string[];
   readonly #superUsers: ReadonlySet<string>;
   readonly #allowsUnprotected: boolean;
   /** The ACLs of a snapshot that is loading. Half of them could hold an Allow without its Deny. */
@@ -56,7 +57,8 @@ export class Authorizer {
     this.acls = new AclSet(this.#memoryLimit);
     const mode = authorization?.mode ?? "auto";
     this.isEnabled = mode === "auto" ? isAuthenticationEnabled === true : mode === "on";
-    this.#superUsers = new Set([internalCaller.principal, ...(authorization?.superUsers ?? [])]);
+    this.configuredSuperUsers = authorization?.superUsers ?? [];
+    this.#superUsers = new Set([internalCaller.principal, ...this.configuredSuperUsers]);
     this.#allowsUnprotected = authorization?.allowsUnprotected ?? false;
   }
 
