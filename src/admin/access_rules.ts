@@ -107,7 +107,8 @@ const delayPrefixMin = "__delay";
 
 function findDelayTopicProblem({ resourceName: name, patternType }: Acl): string | null {
   const isPrefix = patternType === "Prefixed";
-  const coversAll = isPrefix && name.startsWith(delayPrefixMin) && delayTopicOf("").startsWith(name);
+  const coversAll =
+    isPrefix && name.startsWith(delayPrefixMin) && delayTopicOf("").startsWith(name);
   const target = coversAll ? "" : targetOf(name);
   if (target === null) return null;
   const end = isPrefix ? "*" : "";
@@ -120,9 +121,7 @@ function findTopicProblem({ resourceName: name, patternType }: Acl): string | nu
   const [illegal] = (isPath ? /[^\w./-]/u : /[^\w.-]/u).exec(name) ?? [];
   if (illegal === undefined) return null;
   const remedy =
-    illegal === "*"
-      ? prefixRemedy
-      : 'use only ASCII letters, digits, ".", "_" and "-"';
+    illegal === "*" ? prefixRemedy : 'use only ASCII letters, digits, ".", "_" and "-"';
   return `no topic matches ${JSON.stringify(name)}, because a topic name cannot contain ${JSON.stringify(illegal)}; ${remedy}`;
 }
 
@@ -144,7 +143,10 @@ interface Principals {
 const unspecifiedAddresses = ["0.0.0.0", "::"];
 
 /** Returns, for each ACL, why it can never match, or null. */
-export function findAclProblems(acls: readonly Acl[], { users, superUsers }: Principals): (string | null)[] {
+export function findAclProblems(
+  acls: readonly Acl[],
+  { users, superUsers }: Principals,
+): (string | null)[] {
   const operationsOf = new Map<string, readonly string[]>(Object.entries(operationsByType));
   const applies = ({ resourceType, operation }: Acl): boolean =>
     operationsOf.get(resourceType)?.includes(operation) ?? true;

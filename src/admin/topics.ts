@@ -53,7 +53,11 @@ export function findDeletionProblem(name: string): string | null {
 export async function deleteTopic(node: Endpoint, name: string, force = false): Promise<void> {
   const problem = force ? null : findDeletionProblem(name);
   if (problem !== null)
-    throw node.errorOf(ErrorCode.INVALID_REQUEST, "", `${problem}; to accept that, use the force option`);
+    throw node.errorOf(
+      ErrorCode.INVALID_REQUEST,
+      "",
+      `${problem}; to accept that, use the force option`,
+    );
   const request = { topics: [], topicNames: [name], timeoutMs: node.timeoutMs };
   checkResult(node, (await node.call("DeleteTopics", request, 5)).responses[0], `topic ${name}`);
 }

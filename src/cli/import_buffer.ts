@@ -1,9 +1,12 @@
 // Collects the lines of an import, and hands them to the producer together. They then go from their list
 // into their batches without an object for each.
 
-import type { Producer } from "../client/client.ts";
-import { RecordList, unset } from "../record_codec/record_codec.ts";
-import { addLine, type LineRecord, type Location } from "./lines.ts";
+import { restoreWaiting } from "../admin/admin.ts";
+import { assert } from "../base/assert.ts";
+import type { Client, Producer, ProducerOptions } from "../client/client.ts";
+import { delayTopicOf } from "../contracts/log/delays.ts";
+import { numberAt, RecordList, unset } from "../record_codec/record_codec.ts";
+import { addLine, type Location } from "./lines.ts";
 
 /** Large enough for batches of several kilobytes in each of 1,000 partitions. */
 const bytesMax = 4 * 1024 * 1024;
@@ -11,69 +14,99 @@ const countMax = 20_000;
 /** How long the lines of a slow input wait for more. */
 const lingerMs = 50;
 
-export type Origin = Pick<LineRecord, "partition" | "partitionCount" | "timestamp">;
-
 export class ImportBuffer {
-  deliveredCount = 0;
+  /** The stored records, and the restored waiting records and schedules. */
+  recordCount = 0;
+  waitingCount = 0;
   failure: Error | null = null;
   readonly #producer: Producer;
+  /** Unlike the other one, it may create its topic. */
+  readonly #delayProducer: Producer;
   readonly #topic: string;
   readonly #records = new RecordList();
-  /** The records before these are accepted. At most one follows. */
-  #count = 0;
-  #bytes = 0;
+  /** They wait for the records before them, which one that is due would otherwise overtake. */
+  #waiting: Parameters<Producer["enqueue"]>[0][] = [];
+  #waitingBytes = 0;
   #timer: Timer | undefined;
 
-  constructor(producer: Producer, topic: string) {
-    this.#producer = producer;
+  constructor(client: Client, topic: string, options: ProducerOptions) {
+    this.#producer = client.producer({
+      ...options,
+      allowAutoTopicCreation: false,
+      compressesOversized: true,
+    });
+    this.#delayProducer = client.producer(options);
     this.#topic = topic;
   }
 
-  /** The record is sent only if `accept` follows in the same turn. @throws CommandError */
-  parse(line: Uint8Array, location: Location): Origin {
-    const [records, index] = [this.#records, this.#count];
-    if (records.count > index) records.truncate(index, this.#bytes);
+  get hasCapacity(): boolean {
+    return this.#producer.hasCapacity && this.#waitingBytes < bytesMax;
+  }
+
+  waitForCapacity(): Promise<void> {
+    return this.#waitingBytes < bytesMax ? this.#producer.waitForCapacity() : this.flush();
+  }
+
+  /** The line has been checked. Returns its timestamp, or `unset`. */
+  add(line: Uint8Array, location: Location, isByKey: boolean): number {
+    const records = this.#records;
+    const [index, sideBytes] = [records.count, records.side.position];
     addLine(line, location, records);
-    const partition = records.partitions[index] ?? unset;
-    const timestamp = records.timestamps[index] ?? unset;
-    return {
-      partition: partition === unset ? null : partition,
-      partitionCount: records.sourceCounts[index] ?? null,
-      timestamp: timestamp === unset ? null : timestamp,
-    };
-  }
-
-  /** With null, the record's key decides. */
-  accept(partition: number | null): void {
-    this.#records.partitions[this.#count] = partition ?? unset;
-    this.#count += 1;
-    this.#bytes = this.#records.side.position;
-    if (this.#bytes >= bytesMax || this.#count >= countMax) this.#send();
+    if (isByKey) records.partitions[index] = unset;
+    const timestamp = numberAt(records.timestamps, index);
+    const delayed = records.delays[index];
+    if (delayed !== undefined) {
+      this.#addWaiting(index, delayed);
+      this.#waitingBytes += line.length;
+      records.truncate(index, sideBytes);
+    } else if (records.side.position >= bytesMax || records.count >= countMax) this.#send();
     else this.#timer ??= setTimeout(() => this.#send(), lingerMs);
+    return timestamp;
   }
 
-  /** Resolves when each accepted record has succeeded or failed. */
-  flush(): Promise<void> {
+  #addWaiting(index: number, delayed: object): void {
+    const own = numberAt(this.#records.partitions, index);
+    const view = this.#records.recordAt(index);
+    const record = {
+      ...view,
+      key: view.key?.slice() ?? null,
+      value: view.value?.slice() ?? null,
+      headers: view.headers.map(({ key, value }) => ({ key, value: value?.slice() ?? null })),
+    };
+    const restored = restoreWaiting(record, delayed, own === unset ? undefined : own, Date.now());
+    assert(typeof restored !== "string", "the line has been checked");
+    this.#waiting.push({ topic: delayTopicOf(this.#topic), partition: 0, ...restored.record });
+  }
+
+  /** Resolves when each added record has succeeded or failed. */
+  async flush(): Promise<void> {
     this.#send();
-    return this.#producer.flush();
+    await this.#producer.flush();
+    const waiting = this.#waiting;
+    [this.#waiting, this.#waitingBytes] = [[], 0];
+    for (const record of waiting) this.#delayProducer.enqueue(record, this.#onRestored);
+    await this.#delayProducer.flush();
   }
 
   #send(): void {
     clearTimeout(this.#timer);
     this.#timer = undefined;
     const records = this.#records;
-    records.truncate(this.#count, this.#bytes);
     const { timestamps } = records;
     const hasTimestamps = timestamps.some((each) => each !== unset);
     const now = Date.now();
     for (let i = 0; i < timestamps.length; i += 1) if (timestamps[i] === unset) timestamps[i] = now;
     this.#producer.enqueueAll(this.#topic, records, hasTimestamps, this.#onDelivery);
     records.truncate(0, 0);
-    this.#count = this.#bytes = 0;
   }
 
   readonly #onDelivery = (error: Error | null): void => {
-    if (error === null) this.deliveredCount += 1;
+    if (error === null) this.recordCount += 1;
+    else this.failure ??= error;
+  };
+
+  readonly #onRestored = (error: Error | null): void => {
+    if (error === null) this.waitingCount += 1;
     else this.failure ??= error;
   };
 }

@@ -1,8 +1,10 @@
 import { describe, expect, test } from "bun:test";
 import * as fc from "fast-check";
 import type { Bytes } from "../client/client.ts";
+import { RecordList, unset } from "../record_codec/record_codec.ts";
+import { lineBytesMaxOf } from "../text/export_line.ts";
 import { CommandError } from "./command_error.ts";
-import { formatLine, loadParser, splitLines, parseLine } from "./lines.ts";
+import { addLine, formatLine, loadParser, type Location, splitLines } from "./lines.ts";
 import { table } from "./table.ts";
 import { escapeControls } from "./terminal.ts";
 
@@ -13,6 +15,18 @@ const asBytes = (value: Bytes): Uint8Array | null =>
   typeof value === "string" ? new TextEncoder().encode(value) : value && Uint8Array.from(value);
 
 const encoded = (text: string): Uint8Array => new TextEncoder().encode(text);
+
+function parseLine(line: Uint8Array, location: Location) {
+  const list = new RecordList(line);
+  addLine(line, location, list);
+  const { key, value, headers, timestamp } = list.recordAt(0);
+  return {
+    ...{ key, value, timestamp },
+    headers: headers.map((each) => [each.key, each.value] as const),
+    partition: list.partitions[0],
+    partitionCount: list.sourceCounts[0] ?? null,
+  };
+}
 
 async function* chunksOf(text: Uint8Array, size: number): AsyncGenerator<Uint8Array> {
   for (let at = 0; at < text.length; at += size) yield text.subarray(at, at + size);
@@ -39,6 +53,17 @@ describe("cli: lines", () => {
         },
       ),
     );
+  });
+
+  test("cli: the line of a record stays within the limit of an upload, whatever its bytes", () => {
+    const size = 1024 * 1024;
+    for (const pattern of ["\0", '"', "a\0\0\0", "€\0", "\xff"]) {
+      const value = new Uint8Array(Buffer.alloc(size, pattern));
+      const record = { offset: 0, timestamp: 0, key: null, value, headers: [] };
+      const line = encoded(formatLine("t", 0, record));
+      expect(line.length).toBeLessThanOrEqual(lineBytesMaxOf(size));
+      expect(parseLine(line, { name: "", line: 1 }).value).toEqual(value);
+    }
   });
 
   test("cli: line splitting preserves bytes for every chunk size", async () => {
@@ -89,7 +114,7 @@ describe("cli: lines", () => {
     expect(read('{"key":null,"value":false,"timestamp":null}')).toMatchObject({
       key: null,
       value: "false",
-      timestamp: null,
+      timestamp: unset,
     });
   });
 

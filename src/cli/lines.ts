@@ -1,64 +1,53 @@
-// Lossless conversion between records and NDJSON. UTF-8 keys and values are strings (`key`,
-// `value`), and others are base64 (`keyBase64`, `valueBase64`). The HTTP API's lines, which embed
-// JSON values directly, are accepted too.
+// The lines that the CLI reads and writes: records as NDJSON (text/export_line.ts), and plain text.
 
 import { setImmediate } from "node:timers/promises";
-import type { Bytes, ConsumedRecord } from "../client/client.ts";
+import type { ConsumedRecord } from "../client/client.ts";
 import { withoutValueType } from "../text/value_type.ts";
-import { isJson } from "../text/json_scanner.ts";
+import { afterWhitespace, isJson } from "../text/json_scanner.ts";
 import {
-  decodeUtf8,
-  JsonWriter,
   library,
   parseJsonRecord,
   RecordError,
-  RecordList,
+  type RecordList,
   resolveLibrary,
-  unset,
 } from "../record_codec/record_codec.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
+import { count } from "./format.ts";
+import { formatExportLine } from "../text/export_line.ts";
 import { tmpdir } from "node:os";
 import { Utf8Stream } from "../text/decode.ts";
 
 /** A line to look at. It leaves out a header that only says that text which is not JSON is a string. */
 export function formatLine(topic: string, partition: number, record: ConsumedRecord): string {
-  const { value, headers } = record;
+  const { offset, timestamp, value, headers } = record;
   const isObvious = headers.length > 0 && value !== null && !isJson(value);
   const shown = isObvious ? { ...record, headers: withoutValueType(headers) } : record;
-  return formatExportLine({ topic, partition }, shown);
+  return formatExportLine({ topic, partition, offset, timestamp }, shown);
 }
 
-/** A line from which `parseLine` restores the whole record. */
-export function formatExportLine(
-  source: { readonly topic: string; readonly partition: number; readonly partitionCount?: number },
-  { offset, timestamp, key, value, headers }: ConsumedRecord,
+export function isBlank(line: Uint8Array): boolean {
+  return afterWhitespace(line, 0) === line.length;
+}
+
+export function formatRate(recordCount: number, startedMs: number): string {
+  return `${count((recordCount / Math.max(1, performance.now() - startedMs)) * 1000)}/s`;
+}
+
+/** For the last message of an export or an import. */
+export function describeTransfer(
+  { recordCount, waitingCount }: Readonly<Record<"recordCount" | "waitingCount", number>>,
+  place: string,
+  startedMs: number,
 ): string {
-  const { topic, partition, partitionCount } = source;
-  const out = new JsonWriter(256 + (value?.length ?? 0));
-  out.writeText(
-    JSON.stringify({ topic, partition, partitionCount, offset, timestamp }).slice(0, -1),
-  );
-  out.writeField("key", key);
-  out.writeField("value", value);
-  out.writeHeaders(headers, "name");
-  return `${decodeUtf8(out.view())}}`;
-}
-
-export interface LineRecord {
-  readonly key: Bytes;
-  readonly value: Bytes;
-  readonly headers: readonly (readonly [name: string, value: Bytes])[];
-  readonly partition: number | null;
-  /** That of the exported topic. */
-  readonly partitionCount: number | null;
-  readonly timestamp: number | null;
+  const waiting = waitingCount === 0 ? "" : ` and ${count(waitingCount)} waiting records`;
+  return `${count(recordCount)} records${waiting} ${place} · ${formatRate(recordCount + waitingCount, startedMs)}`;
 }
 
 export function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
   return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
-/** Call before `parseLine`, which needs the native library. */
+/** Call before `addLine`, which needs the native library. */
 export function loadParser(): void {
   const resolved = resolveLibrary(tmpdir());
   if (resolved.kind === "found") return void library(resolved.path);
@@ -69,7 +58,7 @@ export function loadParser(): void {
   );
 }
 
-const exportOptions = { isExport: true };
+const exportOptions = { isExport: true, allowsDelayed: true };
 
 /** Counts the lines of a file, so that only an error has to format a line's number. */
 export interface Location {
@@ -91,27 +80,11 @@ export function addLine(line: Uint8Array, location: Location, list: RecordList):
   }
 }
 
-/** @throws CommandError that names the line. */
-export function parseLine(line: Uint8Array, location: Location): LineRecord {
-  const list = new RecordList(line);
-  addLine(line, location, list);
-  const { key, value, headers, timestamp } = list.recordAt(0);
-  const partition = list.partitions[0] ?? unset;
-  return {
-    key,
-    value,
-    headers: headers.map((each) => [each.key, each.value]),
-    partition: partition === unset ? null : partition,
-    partitionCount: list.sourceCounts[0] ?? null,
-    timestamp: timestamp === unset ? null : timestamp,
-  };
-}
-
 /** Yields the input as UTF-8 without a byte order mark. `onBytes` counts the input. */
 export async function* utf8Chunks(
   stream: AsyncIterable<Uint8Array>,
   source: string,
-  onBytes: (count: number) => void = () => {},
+  onBytes: (size: number) => void = () => {},
 ): AsyncGenerator<Uint8Array> {
   const text = new Utf8Stream(source);
   for await (const chunk of stream) {

@@ -13,7 +13,7 @@ import { headersOfText } from "../text/value_type.ts";
 import { deliveryTimeoutMs, type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { bytes, count, milliseconds, parseCount, parsePair } from "./format.ts";
-import { splitLines, utf8Chunks } from "./lines.ts";
+import { isBlank, splitLines, utf8Chunks } from "./lines.ts";
 import type { WaitNotice } from "./wait_notice.ts";
 import { requirePartition } from "./topic.ts";
 import { type Format, writeOutput, printMessage, yaml } from "./terminal.ts";
@@ -162,7 +162,7 @@ export async function produce(
     await report.flush();
     report.close();
     if (source.failure === null) return;
-    printMessage(`${count(report.records)} of ${count(source.lineCount)} records were stored`);
+    printMessage(`${count(report.records)} of ${count(source.recordCount)} records were stored`);
     throw source.failure;
   };
   await withClient(target, use, { writes: true });
@@ -188,7 +188,7 @@ class Source {
   readonly #reader: ReadableStreamDefaultReader<Uint8Array> | null;
   /** The first reason for stopping. */
   failure: Error | null = null;
-  lineCount = 0;
+  recordCount = 0;
 
   /** Reads standard input if `values` is empty. */
   constructor(values: readonly string[], isBinary: boolean) {
@@ -211,11 +211,15 @@ class Source {
       chunks === null
         ? [this.#values.map((each) => encoder.encode(each))]
         : splitLines(isText ? utf8Chunks(chunks, "standard input") : chunks);
+    let number = 0;
     for await (const lines of all)
       for (const line of lines) {
         if (this.failure !== null) return;
-        this.lineCount += 1;
-        yield split(isText ? textOf(line, this.lineCount) : line, this.lineCount);
+        number += 1;
+        const record = split(isText ? textOf(line, number) : line, number);
+        if (record === null) continue;
+        this.recordCount += 1;
+        yield record;
       }
   }
 
@@ -237,14 +241,18 @@ function textOf(line: Uint8Array, number: number): Uint8Array {
   );
 }
 
-type Splitter = (line: Uint8Array, number: number) => KeyValue;
+/** Returns null for a line that is no record. */
+type Splitter = (line: Uint8Array, number: number) => KeyValue | null;
 
-function createSplitter({ key, delimiter }: ProduceOptions): Splitter {
-  if (delimiter === undefined) return (line) => [key ?? null, line];
+/** A blank line is a record only where it can be one: without a delimiter, and without a schema. */
+function createSplitter({ key, delimiter, schema }: ProduceOptions): Splitter {
+  if (delimiter === undefined)
+    return (line) => (schema !== undefined && isBlank(line) ? null : [key ?? null, line]);
   const separator = encoder.encode(delimiter);
   return (line, number) => {
     const at = Buffer.from(line.buffer, line.byteOffset, line.length).indexOf(separator);
     if (at >= 0) return [line.subarray(0, at), line.subarray(at + separator.length)];
+    if (isBlank(line)) return null;
     throw new CommandError(
       CommandExit.failed,
       `line ${number} has no "${delimiter}" between key and value`,

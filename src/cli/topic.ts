@@ -546,7 +546,8 @@ export async function remove(
     if (names.length === 0) return printMessage("no topic matches");
     if (!ifExists) for (const name of names) await client.admin.topic(name);
     for (const problem of names.flatMap((name) => findDeletionProblem(name) ?? [])) {
-      if (!force) throw new CommandError(CommandExit.rejected, problem, "to accept that, add --force");
+      if (!force)
+        throw new CommandError(CommandExit.rejected, problem, "to accept that, add --force");
       printMessage(`pyralog: warning: ${problem}`);
     }
     await confirm(`Delete ${names.join(", ")} and all records?`, yes);

@@ -458,7 +458,7 @@ export const gatewayRequestBytes = 4 * 1024;
 export const streamBytes = 16 * 1024;
 /** Characters of the `delimiter` that follows each value in an HTTP response. */
 export const delimiterCharsMax = 64;
-/** One JSON body, and one line of NDJSON. */
+/** One JSON body. */
 export const jsonBytesMax = 1024 * 1024;
 /** JSON values in the body of an admin request. */
 export const jsonValuesMax = 50_000;

@@ -81,7 +81,7 @@ export class Cluster implements AsyncDisposable {
   async topics(selects: Selector) {
     const { clusterId, topics } = await this.admin.cluster();
     const selected = topics.filter(
-({ name, internal }) => (!internal || targetOf(name) !== null) && selects(name),
+      ({ name, internal }) => (!internal || targetOf(name) !== null) && selects(name),
     );
     return { id: clusterId ?? "", topics: new Map(selected.map((each) => [each.name, each])) };
   }

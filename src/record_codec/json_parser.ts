@@ -19,6 +19,7 @@ import {
   fieldOf,
   Fields,
   headerFields,
+  importFields,
   listFields,
   names,
   proxyListFields,
@@ -64,6 +65,8 @@ export interface JsonOptions {
   readonly isRestProxy?: boolean;
   /** An export has whatever Kafka clients have stored: any number of headers, and any timestamp. */
   readonly isExport?: boolean;
+  /** Whether a record may have the field `delayed`, which the caller finds in `RecordList.delays`. */
+  readonly allowsDelayed?: boolean;
 }
 
 const value = fieldOf("value");
@@ -85,6 +88,7 @@ const records = fieldOf("records");
 const next = fieldOf("next");
 const atEnd = fieldOf("atEnd");
 const name = fieldOf("name");
+const delayed = fieldOf("delayed");
 
 const [quote, comma, colon, lowerN] = [0x22, 0x2c, 0x3a, 0x6e];
 const [openBracket, closeBracket, openBrace, closeBrace] = [0x5b, 0x5d, 0x7b, 0x7d];
@@ -281,10 +285,10 @@ class Parser {
 
   #addRecord(start: number): void {
     const fields = ofRecord;
-    const { isRestProxy = false } = this.#options;
+    const { isRestProxy = false, allowsDelayed = false } = this.#options;
     // A generated client has one type for both forms, and may send the fields of the other as null.
     if (isRestProxy) this.#checkObject(fields, start, proxyRecordFields, 0);
-    else this.#checkObject(fields, start, recordFields, listFields);
+    else this.#checkObject(fields, start, allowsDelayed ? importFields : recordFields, listFields);
     const hasValue = (fields.present & (1 << value)) !== 0 || isRestProxy;
     if (fields.has(valueBase64) ? fields.has(value) : !hasValue) {
       const detail = `${this.#subject} needs exactly one of value and valueBase64. Send "value": null for a tombstone.`;
@@ -309,6 +313,12 @@ class Parser {
     const sourceCount = this.#integerOf(partitionCount, 1, partitionMax);
     this.#out.endRecord(this.#integerOf(partition, 0, partitionMax), this.#timestampOf());
     if (sourceCount !== unset) this.#out.setSourceCount(sourceCount);
+    if (!fields.has(delayed)) return;
+    if (this.#json[fields.start(delayed)] !== openBrace)
+      this.#fail(delayed, "is invalid. Expected object");
+    if (fields.has(timestamp))
+      this.#fail(timestamp, "does not apply to a waiting record. Remove it");
+    this.#out.delays[this.#out.count - 1] = JSON.parse(this.#textOf(fields, delayed)) as object; // proof: it starts with a brace
   }
 
   /** Storing the JSON of a decoded key or value would stop the consumers that expect its schema. */
@@ -322,10 +332,11 @@ class Parser {
   /** Undefined unless the route or the record says which bytes the value stands for. */
   #statedEncoding(): FieldEncoding | undefined {
     const fields = ofRecord;
+    // A line of an export has a record's bytes as a string, and all of its headers.
+    const isExported = fields.has(topic) && (fields.has(offset) || fields.has(delayed));
+    if (isExported && !fields.has(valueEncoding)) return "text";
     if (this.#options.value !== undefined) return this.#options.value;
-    // A line of `pyralog export` has a record's bytes as a string, and all of its headers.
-    if (!fields.has(valueEncoding))
-      return fields.has(topic) && fields.has(offset) ? "text" : undefined;
+    if (!fields.has(valueEncoding)) return undefined;
     this.#checkString(fields, valueEncoding);
     const stated = this.#stringAt(fields.start(valueEncoding), fields.end(valueEncoding));
     if (stated === "text" || stated === "json") return stated;

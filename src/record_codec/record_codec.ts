@@ -4,9 +4,10 @@
 // the native library, except for `JsonWriter.writeField`.
 
 export { ByteWriter } from "./byte_writer.ts";
-export { describeCounts, keepsPartition, type PartitionChoice } from "./copies.ts";
+export { describeUnregistered, ImportCheck, type ImportTarget } from "./import_check.ts";
 export { isoTime, timeMsMax } from "./iso_time.ts";
 export {
+  type JsonOptions,
   parseJson,
   parseJsonBody,
   parseJsonRecord,

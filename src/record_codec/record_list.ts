@@ -54,6 +54,8 @@ export class RecordList {
   readonly timestamps: number[] = [];
   /** For the records of an export: the partition count of their topic. Empty, or with holes, for others. */
   readonly sourceCounts: (number | undefined)[] = [];
+  /** For the waiting records of an export: their field `delayed`. Like `sourceCounts`, it has holes. */
+  readonly delays: (object | undefined)[] = [];
   readonly side = new ByteWriter(0);
   readonly #source: Uint8Array;
   /** Has a row for the next record too. A start beyond the source is in `side`. A size of -1 is null. */
@@ -158,6 +160,7 @@ export class RecordList {
   truncate(count: number, sideBytes: number): void {
     this.partitions.length = this.timestamps.length = count;
     this.sourceCounts.splice(count);
+    if (this.delays.length > count) this.delays.length = count;
     this.side.position = sideBytes;
     this.#clearNext();
   }

@@ -5,16 +5,14 @@
 
 import { ErrorCode } from "../../base/error_code.ts";
 import type { BatchRejection } from "../../contracts/log/batch_summary.ts";
-import type { KeyVersion } from "../../contracts/operations/keys.ts";
-import type { Topic } from "../../core/metadata/metadata.ts";
 import {
   describeCounts,
   keepsPartition,
-  numberAt,
   type PartitionChoice,
-  type RecordList,
-  unset,
-} from "../../record_codec/record_codec.ts";
+} from "../../contracts/operations/copies.ts";
+import type { KeyVersion } from "../../contracts/operations/keys.ts";
+import type { Topic } from "../../core/metadata/metadata.ts";
+import { numberAt, type RecordList, unset } from "../../record_codec/record_codec.ts";
 import { batchResendsMax } from "../../limits/limits.ts";
 import { batchHeaderBytes } from "../../wire/batch.ts";
 import { ownRulesOf, recordErrorOf } from "../../wire/record_validation.ts";
@@ -246,7 +244,7 @@ function sizeIn({ content, baseTimestamp }: RecordPart, index: number): number {
 }
 
 /** Throws, because one such record shows that all of its export needs the choice. */
-function checkSourceCounts(topic: Topic, records: RecordList, options: WriteOptions): void {
+export function checkSourceCounts(topic: Topic, records: RecordList, options: WriteOptions): void {
   const targetCount = topic.slots.length;
   for (const count of records.sourceCounts) {
     if (count === undefined) continue;

@@ -3,11 +3,7 @@
 // next one. Reading pauses while too much waits, which includes acknowledgments that the client has not read.
 
 import { afterWhitespace } from "../../text/json_scanner.ts";
-import {
-  jsonBytesMax,
-  streamBytesInFlightMax,
-  streamLinesInFlightMax,
-} from "../../limits/limits.ts";
+import { streamBytesInFlightMax, streamLinesInFlightMax } from "../../limits/limits.ts";
 import type { Gateway, Stream } from "../gateway/gateway.ts";
 import { loginEnded, noMemory, Problem, shuttingDown } from "../gateway/problems.ts";
 import type { Holding, Reservation } from "../../limits/budget.ts";
@@ -17,11 +13,9 @@ import { BodyReader } from "../gateway/body_reader.ts";
 import { toProblem } from "./errors.ts";
 import { MediaType, negotiate } from "./media_types.ts";
 import { respond, respondStream } from "./responses.ts";
-import { parseJsonRecord, RecordList } from "../../record_codec/record_codec.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
-import type { WriteOptions } from "../gateway/record_write.ts";
-import { type WriteResults, writeRecords } from "../gateway/writes.ts";
-import { elementAt } from "../../base/arrays.ts";
+import { lineBytesMaxOf } from "../../text/export_line.ts";
+import { LineGroup, renderAcks, Upload, type UploadOptions } from "./upload_lines.ts";
 import { Utf8Stream } from "../../text/decode.ts";
 
 const newline = 0x0a;
@@ -36,33 +30,31 @@ const linesPerProblem = 32;
 /** Bun allocates this much for a body that is read as a stream, even before its first byte. */
 const readerBytes = 256 * 1024;
 
-class LineGroup {
-  readonly records = new RecordList();
-  /** The 1-based number of the line of each record. */
-  readonly lines: number[] = [];
-  /** By line number. */
-  readonly problems = new Map<number, Problem>();
+class Group extends LineGroup {
   /** The memory of the chunks that end in this group. */
   readonly reservations: Reservation[] = [];
-  /** By record. Set, like the problems of the records, when the group has been written. */
-  results: Pick<WriteResults, "partitions" | "offsets"> = { partitions: [], offsets: [] };
   /** Its lines, and what they count toward `streamLinesInFlightMax`. */
   count = 0;
   weight = 0;
 }
 
-/** Splits chunks into lines, buffering at most `jsonBytesMax` of an incomplete one. */
+/** Splits chunks into lines, buffering at most `bytesMax` of an incomplete one. */
 class LineSplitter {
+  readonly bytesMax: number;
   #buffer = new Uint8Array(0);
   /** Length of the incomplete line, including any part that was too long to buffer. */
   #length = 0;
+
+  constructor(bytesMax: number) {
+    this.bytesMax = bytesMax;
+  }
 
   get bufferedBytes(): number {
     return this.#buffer.length;
   }
 
   get incompleteBytes(): number {
-    return Math.min(this.#length, jsonBytesMax);
+    return Math.min(this.#length, this.bytesMax);
   }
 
   /** Yields each completed line, valid until the next one, or null for a line that is too long. */
@@ -78,7 +70,7 @@ class LineSplitter {
         line = this.#buffer.subarray(0, length);
         this.#length = 0;
       }
-      yield length > jsonBytesMax ? null : line;
+      yield length > this.bytesMax ? null : line;
       start = end + 1;
     }
     this.#append(chunk.subarray(start));
@@ -86,9 +78,9 @@ class LineSplitter {
 
   #append(part: Uint8Array): void {
     this.#length += part.length;
-    if (this.#length > jsonBytesMax) return;
+    if (this.#length > this.bytesMax) return;
     if (this.#length > this.#buffer.length) {
-      const larger = new Uint8Array(Math.min(jsonBytesMax, this.#length * 2));
+      const larger = new Uint8Array(Math.min(this.bytesMax, this.#length * 2));
       larger.set(this.#buffer);
       this.#buffer = larger;
     }
@@ -103,11 +95,13 @@ class ProduceStream implements Stream {
   /** Undefined until the first valid line has created it. */
   #topic: Topic | undefined;
   readonly #body: BodyReader;
-  readonly #options: WriteOptions;
-  readonly #splitter = new LineSplitter();
-  #group = new LineGroup();
+  readonly #upload: Upload;
+  readonly #splitter: LineSplitter;
+  /** Why a whole group has failed. The lines after it must not be stored either. */
+  #failure: Problem | null = null;
+  #group = new Group();
   /** Groups that have been written but not yet acknowledged to the client, oldest first. */
-  readonly #written: LineGroup[] = [];
+  readonly #written: Group[] = [];
   #lineNumber = 0;
   #linesInFlight = 0;
   readonly #counts = { lines: 0, failed: 0 };
@@ -126,14 +120,16 @@ class ProduceStream implements Stream {
   readonly #ended = new AbortController();
   readonly #closeStream: () => void;
 
-  constructor(session: Session, request: Request, name: string, options: WriteOptions) {
+  constructor(session: Session, request: Request, name: string, options: UploadOptions) {
     const { gateway } = session;
     this.#session = session;
     this.#gateway = gateway;
     this.#memory = gateway.readAhead.hold(session.owner);
     this.#name = name;
     this.#topic = session.findTopic(name);
-    this.#options = { ...options, isPerRecord: true };
+    this.#upload = new Upload(session, options);
+    const batchBytesMax = this.#topic?.maxMessageBytes ?? gateway.defaultMessageBytesMax;
+    this.#splitter = new LineSplitter(lineBytesMaxOf(batchBytesMax));
     this.#body = new BodyReader(session.owner, request);
     this.#lastActive = gateway.now();
     this.#closeStream = session.openStream(this);
@@ -232,7 +228,8 @@ class ProduceStream implements Stream {
   }
 
   #totals(): object {
-    if (!(this.#outcome instanceof Problem)) return { done: true, ...this.#counts };
+    if (!(this.#outcome instanceof Problem))
+      return { done: true, ...this.#counts, ...this.#upload.findings };
     return { done: false, ...this.#counts, problem: this.#outcome.body() };
   }
 
@@ -267,7 +264,7 @@ class ProduceStream implements Stream {
   async #addChunk(chunk: Uint8Array): Promise<void> {
     const session = this.#session;
     await session.nextSlice();
-    this.#group.records.side.reserve(chunk.length);
+    this.#group.plain.records.side.reserve(chunk.length);
     for (const line of this.#splitter.split(chunk)) {
       if (this.#outcome !== null) return;
       this.#addLine(line);
@@ -286,11 +283,11 @@ class ProduceStream implements Stream {
     let weight = 1;
     try {
       if (line === null) {
-        const detail = `the line exceeds ${jsonBytesMax} bytes. Send the record as application/octet-stream.`;
-        throw new Problem("body-too-large", detail, { bytesMax: jsonBytesMax });
+        const { bytesMax } = this.#splitter;
+        const detail = `the line exceeds ${bytesMax} bytes. Raise the topic's max.message.bytes, or send a smaller record.`;
+        throw new Problem("body-too-large", detail, { bytesMax });
       }
-      parseJsonRecord(line, group.records);
-      group.lines.push(this.#lineNumber);
+      group.add(line, this.#lineNumber, this.#upload.jsonOptions);
     } catch (error) {
       group.problems.set(this.#lineNumber, toProblem(error, this.#gateway.log));
       weight += linesPerProblem;
@@ -304,7 +301,7 @@ class ProduceStream implements Stream {
   #flush(): void {
     const group = this.#group;
     if (this.#isWriting || group.count + group.reservations.length === 0) return;
-    this.#group = new LineGroup();
+    this.#group = new Group();
     this.#isWriting = true;
     this.#wakeReader();
     void this.#write(group).then(() => {
@@ -318,19 +315,18 @@ class ProduceStream implements Stream {
   }
 
   /** Never rejects. */
-  async #write(group: LineGroup): Promise<void> {
-    const { records, lines, problems } = group;
-    if (records.count === 0) return;
+  async #write(group: Group): Promise<void> {
+    if (group.parts.length === 0) return;
     try {
       // Like a Kafka producer, an upload continues in a topic that has been created again.
       this.#topic = this.#session.findTopic(this.#name) ?? this.#topic;
       this.#topic ??= await this.#session.createTopicForWrite(this.#name);
-      const results = await writeRecords(this.#session, this.#topic, records, this.#options);
-      group.results = results;
-      for (const [i, problem] of results.problems) problems.set(elementAt(lines, i), problem);
+      if (this.#failure !== null) throw this.#failure;
+      await this.#upload.process(this.#topic, group);
     } catch (error) {
       const problem = toProblem(error, this.#gateway.log);
-      for (const line of lines) problems.set(line, problem);
+      group.failRest(problem);
+      this.#failure = problem;
       // The body may be complete already.
       this.#outcome = problem;
       this.end(problem);
@@ -342,7 +338,7 @@ class ProduceStream implements Stream {
     while (
       this.#outcome === null &&
       (this.#linesInFlight > streamLinesInFlightMax ||
-        this.#group.records.side.position > streamBytesInFlightMax / 2)
+        this.#group.bytes > streamBytesInFlightMax / 2)
     )
       await new Promise<void>((resolve) => (this.#wakeReader = resolve));
   }
@@ -352,7 +348,7 @@ class ProduceStream implements Stream {
   }
 
   /** Waits for the results of the oldest group. Returns null after the last one. */
-  async #nextCompleted(): Promise<LineGroup | null> {
+  async #nextCompleted(): Promise<Group | null> {
     while (this.#written.length === 0 && !this.#isFinished)
       await new Promise<void>((resolve) => (this.#wakeWriter = resolve));
     const group = this.#written.shift();
@@ -369,30 +365,12 @@ class ProduceStream implements Stream {
   }
 }
 
-function renderAcks({ results: { partitions, offsets }, lines, problems }: LineGroup): string {
-  const failed = [...problems].sort(([a], [b]) => b - a);
-  let text = "";
-  const addProblemsUpTo = (last: number): void => {
-    for (let next = failed.at(-1); next !== undefined && next[0] <= last; next = failed.at(-1)) {
-      text += `${JSON.stringify({ line: next[0], problem: next[1].body() })}\n`;
-      failed.pop();
-    }
-  };
-  for (const [i, line] of lines.entries()) {
-    addProblemsUpTo(line);
-    if (!problems.has(line))
-      text += `{"line":${line},"partition":${partitions[i]},"offset":${offsets[i]}}\n`;
-  }
-  addProblemsUpTo(Infinity);
-  return text;
-}
-
 /** Acknowledges each line if the client prefers NDJSON, and otherwise responds with a JSON summary. */
 export async function produceNdjson(
   session: Session,
   request: Request,
   name: string,
-  options: WriteOptions,
+  options: UploadOptions,
 ): Promise<Response> {
   const mediaType = negotiate(request, [MediaType.json, MediaType.ndjson]);
   const stream = new ProduceStream(session, request, name, options);

@@ -148,7 +148,7 @@ export function addTransfer(program: Command): void {
     .option("--file <path>", "output file (default: standard output)")
     .option("--wait <duration>", "how long to wait for open transactions before failing", "2m");
   exportCommand.action(async (name: string) => {
-    const { exportTopic } = await import("../transfer.ts");
+    const { exportTopic } = await import("../export.ts");
     await exportTopic(globals(exportCommand), name, exportCommand.opts());
   });
   examples(
@@ -165,7 +165,7 @@ export function addTransfer(program: Command): void {
     .option("--keep-partitions", "keep each record's partition even if the counts differ")
     .addOption(new Option("--by-key", "partition the records by key").conflicts("keepPartitions"));
   importCommand.action(async (name: string, file: string | undefined) => {
-    const { importTopic } = await import("../transfer.ts");
+    const { importTopic } = await import("../import.ts");
     await importTopic(globals(importCommand), name, file, importCommand.opts());
   });
   examples(

@@ -630,7 +630,12 @@ function hasNewerEpoch(before: TopicMetadata, found: TopicMetadata): boolean {
   );
 }
 
-function topicOf({ name, topicId, isInternal: isMarked, partitions }: TopicResponse): TopicMetadata {
+function topicOf({
+  name,
+  topicId,
+  isInternal: isMarked,
+  partitions,
+}: TopicResponse): TopicMetadata {
   return {
     name: name ?? "",
     topicId,

@@ -1,9 +1,10 @@
-// Exports records as NDJSON that an import turns into the same bytes. What the table shows cannot do
-// that: a decoded value has lost its encoding, and embedded JSON its line breaks.
+// Exports records as the lines of `pyralog export`. What the table shows is not enough for them: a decoded
+// value has lost its encoding, and embedded JSON its line breaks.
 
 import { formatRanges, type OffsetRange } from "../../contracts/operations/search.ts";
 import { httpRecordsMax } from "../../limits/limits.ts";
-import type { LogRecord, Payload } from "./record.ts";
+import { formatExportLine } from "../../text/export_line.ts";
+import { bytesOf, type LogRecord, type Payload } from "./record.ts";
 import { searchPage } from "./scan.ts";
 
 const idOf = ({ partition, offset }: LogRecord) => `${partition}:${offset}`;
@@ -23,39 +24,37 @@ function rangeListsOf(records: readonly LogRecord[]): OffsetRange[][] {
   return lists;
 }
 
-/** Whether what is shown is the stored text. */
-function isVerbatim(shown: Payload, stored: Payload): boolean {
-  return (
-    shown.schemaId === undefined && shown.schemaError === undefined && shown.text === stored.text
-  );
-}
-
 /** Reads the records again, without decoding. Omits those that have been deleted meanwhile. */
-export async function exportLines(topic: string, records: readonly LogRecord[]): Promise<string[]> {
-  const stored = new Map<string, LogRecord>();
-  const formatOf = (part: "key" | "value") =>
-    records.some((each) => each[part].schemaId !== undefined) ? "base64" : "text";
-  const formats = { keyFormat: formatOf("key"), valueFormat: formatOf("value") } as const;
+export async function exportLines(
+  topic: string,
+  partitionCount: number,
+  records: readonly LogRecord[],
+): Promise<string[]> {
+  const lines = new Map<string, string>();
   for (const list of rangeListsOf(records))
     for (let ranges: string | null = formatRanges(list); ranges !== null;) {
       const body = {
-        ...formats,
+        keyFormat: "base64",
+        valueFormat: "base64",
         ranges,
         limit: httpRecordsMax,
-        isolation: "read_uncommitted" as const,
-      };
+        isolation: "read_uncommitted",
+      } as const;
       const { page, records: found } = await searchPage(topic, body, null);
-      for (const record of found) stored.set(idOf(record), record);
+      for (const record of found) lines.set(idOf(record), lineOf(topic, partitionCount, record));
       ranges = page.next;
     }
-  return records.flatMap((shown) => {
-    const exact = stored.get(idOf(shown));
-    if (exact === undefined) return [];
-    // Embedded JSON is easier to read than the same text in a string.
-    const isSame =
-      shown.value.kind === "json" &&
-      isVerbatim(shown.key, exact.key) &&
-      isVerbatim(shown.value, exact.value);
-    return `${(isSame ? shown : exact).line}\n`;
-  });
+  return records.flatMap((shown) => lines.get(idOf(shown)) ?? []);
+}
+
+function lineOf(topic: string, partitionCount: number, record: LogRecord): string {
+  const { partition, offset } = record;
+  const timestamp = record.timestamp === null ? -1 : Date.parse(record.timestamp);
+  const stored = (payload: Payload) => (payload.kind === "null" ? null : bytesOf(payload));
+  const contents = {
+    key: stored(record.key),
+    value: stored(record.value),
+    headers: record.headers.map(({ key, value }) => ({ key, value: stored(value) })),
+  };
+  return `${formatExportLine({ topic, partition, partitionCount, offset, timestamp }, contents)}\n`;
 }

@@ -1,9 +1,8 @@
 // Turns the fields of the produce form into a write.
 
-import { decodeText } from "../../text/decode.ts";
 import { request } from "../api/request.ts";
-import { count, plural } from "../ui/format.ts";
 import { type Fields, parsePairs } from "../ui/forms.tsx";
+import { importFile } from "./import.ts";
 import { msOf } from "../../text/units.ts";
 
 export const subjectPrefix = "subject:";
@@ -38,17 +37,9 @@ function delayOf(field: Fields) {
   return { delayMs, ...(id !== "" && { id }) };
 }
 
-/** The API encodes only a JSON list with a schema. */
-async function importBody(file: File, hasSubject: boolean): Promise<Blob> {
-  if (!hasSubject) return new Blob([file], { type: "application/x-ndjson" });
-  const text = decodeText(new Uint8Array(await file.arrayBuffer()), file.name);
-  const lines = text.split("\n").filter((line) => line.trim() !== "");
-  return new Blob([`{"records":[${lines.join(",")}]}`], { type: "application/json" });
-}
-
 /**
  * Returns what to tell the user. Rejects if any record has failed. A repeat with the same
- * `idempotencyKey` stores nothing, except for a file without a subject, which is streamed.
+ * `idempotencyKey` stores nothing, except for a file, which is streamed.
  */
 export async function produce(
   topic: string,
@@ -69,40 +60,20 @@ export async function produce(
     ...(keySubject !== "" && { keySubject }),
     ...(valueSubject !== "" && { valueSubject }),
   };
+  if (file) return importFile(topic, file, query);
   const headers = JSON.stringify(
     parsePairs(field("headers")).map(([key, value]) => ({ key, value })),
   );
-  const body = file
-    ? await importBody(file, keySubject !== "" || valueSubject !== "")
-    : new Blob([`{${member("key", field)},${member("value", field)},"headers":${headers}}`], {
-        type: "application/json",
-      });
+  const text = `{${member("key", field)},${member("value", field)},"headers":${headers}}`;
   const result = await request(
     "POST /v1/topics/:topic/records",
-    { params: { topic }, query, body },
+    { params: { topic }, query, body: new Blob([text], { type: "application/json" }) },
     null,
-    body.type === "application/json" ? { "idempotency-key": idempotencyKey } : {},
+    { "idempotency-key": idempotencyKey },
   );
   if (result.delayed !== undefined)
     return `Delayed the record with the ID ${result.delayed[0]?.id}`;
-  if (result.offsets !== undefined) {
-    const failures = result.offsets.filter((each) => "problem" in each);
-    if (file)
-      return summarize(result.offsets.length, failures.length, failures[0]?.problem?.detail);
-    const [first] = result.offsets;
-    if (first === undefined || "problem" in first) throw new Error(first?.problem?.detail);
-    return `Produced to partition ${first.partition} at offset ${first.offset}`;
-  }
-  const [failure] = result.problems ?? [];
-  return summarize(
-    result.lines ?? 0,
-    result.failed ?? 0,
-    `Line ${failure?.line}: ${failure?.problem.detail}`,
-  );
-}
-
-function summarize(total: number, failed: number, reason = ""): string {
-  const imported = `Imported ${plural(total - failed, "record")}`;
-  if (failed === 0) return imported;
-  throw new Error(`${imported}, but ${count(failed)} failed. ${reason}`);
+  const [first] = result.offsets ?? [];
+  if (first === undefined || "problem" in first) throw new Error(first?.problem?.detail);
+  return `Produced to partition ${first.partition} at offset ${first.offset}`;
 }

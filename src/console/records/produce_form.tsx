@@ -3,8 +3,8 @@
 import { useRef, useState } from "preact/hooks";
 import { Utf8Stream } from "../../text/decode.ts";
 import { useApi } from "../api/queries.ts";
-import { ApiError } from "../api/request.ts";
 import { Field, type Fields, Form, Select } from "../ui/forms.tsx";
+import { PartialImportError } from "./import.ts";
 import { newKey, produce, subjectPrefix } from "./produce.ts";
 import { partitionOptions } from "./controls.tsx";
 
@@ -13,7 +13,9 @@ async function isExport(file: File | undefined): Promise<boolean> {
   if (file === undefined) return false;
   const bytes = new Uint8Array(await file.slice(0, 65_536).arrayBuffer());
   const start = new TextDecoder().decode(new Utf8Stream(file.name).convert(bytes));
-  return /^\{.*"offset":\d/.test(start) && !/"(key|value)SchemaId":/.test(start);
+  return (
+    /^\s*\{.*"(offset":\s*\d|delayed":\s*\{)/.test(start) && !/"(key|value)SchemaId":/.test(start)
+  );
 }
 
 export function ProduceForm(props: {
@@ -37,7 +39,11 @@ export function ProduceForm(props: {
   ];
   const partitioning =
     source === "file"
-      ? { "": "As in the file", keep: "Keep, even if the counts differ", "by-key": "By key" }
+      ? {
+          "": "Keep, if the counts match",
+          keep: "Keep, even if the counts differ",
+          "by-key": "By key",
+        }
       : { "": "By key" };
   // A record without the topic's schema would stop its consumers.
   const defaultFormat = (part: string) =>
@@ -49,14 +55,9 @@ export function ProduceForm(props: {
     try {
       return await produce(props.topic, field, input?.files?.[0], idempotencyKey.current);
     } catch (error) {
-      const isRejected = error instanceof ApiError && error.status >= 400 && error.status < 500;
-      if (input === null || isRejected) throw error;
       // One more click must not import the stored part of the file again.
-      input.value = "";
-      if (!(error instanceof ApiError)) throw error;
-      const advice =
-        "Some records may be stored. Check the topic before you import the file again.";
-      throw new ApiError(error.status, error.title, `${error.message} ${advice}`);
+      if (input !== null && error instanceof PartialImportError) input.value = "";
+      throw error;
     } finally {
       props.onProduced();
     }

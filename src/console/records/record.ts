@@ -41,8 +41,7 @@ function payloadOf(
   if (typeof value !== "string" || isJson) return { kind: "json", text: decoder.decode(source) };
   // Binary data with only small bytes, such as a big-endian integer, is also valid UTF-8.
   if (!/[\0-\x08\x0e-\x1a]/.test(value)) return { kind: "text", text: value };
-  const binary = Array.from(encoder.encode(value), (byte) => String.fromCharCode(byte));
-  return { kind: "binary", text: btoa(binary.join("")) };
+  return { kind: "binary", text: encoder.encode(value).toBase64() };
 }
 
 export function parseRecord(line: string): LogRecord {
@@ -72,7 +71,7 @@ export function parseRecord(line: string): LogRecord {
 
 export function bytesOf({ kind, text }: Payload): Uint8Array<ArrayBuffer> {
   if (kind !== "binary") return encoder.encode(text);
-  return Uint8Array.from(atob(text), (char) => char.charCodeAt(0));
+  return Uint8Array.fromBase64(text);
 }
 
 export function hex(bytes: Uint8Array): string {

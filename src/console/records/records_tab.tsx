@@ -205,7 +205,7 @@ export function RecordsTab(props: { topic: string; partitionCount: number; revis
           </button>
         )}
         {exportButton("NDJSON", async (name) => {
-          const lines = await exportLines(topic, oldestFirst());
+          const lines = await exportLines(topic, props.partitionCount, oldestFirst());
           download(name, lines);
           const goneCount = records.length - lines.length;
           return goneCount === 0

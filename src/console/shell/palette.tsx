@@ -29,7 +29,9 @@ export function Palette(props: {
   const entry = (kind: string, label: string) => ({ kind, label, url: href(`${kind}s`, label) });
   const all = [
     ...props.pages.map((page) => ({ ...page, kind: "page" })),
-    ...topics.flatMap(({ name, internal }) => (internal && name !== search ? [] : entry("topic", name))),
+    ...topics.flatMap(({ name, internal }) =>
+      internal && name !== search ? [] : entry("topic", name),
+    ),
     ...groups.map(({ group }) => entry("group", group)),
     ...subjects.map((subject) => entry("schema", subject)),
   ];

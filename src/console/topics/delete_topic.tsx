@@ -17,7 +17,12 @@ export function DeleteTopic({ topic, isInternal }: { topic: string; isInternal: 
   };
   if (isInternal)
     return (
-      <Confirm verb="Force delete" subject={`internal topic ${topic}`} name={topic} onSubmit={remove}>
+      <Confirm
+        verb="Force delete"
+        subject={`internal topic ${topic}`}
+        name={topic}
+        onSubmit={remove}
+      >
         Pyralog depends on this topic. Deleting it {loss}. This cannot be undone.
       </Confirm>
     );

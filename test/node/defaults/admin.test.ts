@@ -156,7 +156,8 @@ const topicsOf: Table<Topics> = {
   },
   cli: {
     list: async () => namesOf(JSON.parse((await node().cli(["topic", "list", "-o", "json"])).out)),
-    remove: (name, force) => viaCli("topic", "delete", name, "--yes", ...(force ? ["--force"] : [])),
+    remove: (name, force) =>
+      viaCli("topic", "delete", name, "--yes", ...(force ? ["--force"] : [])),
   },
 };
 
@@ -170,7 +171,10 @@ rule("an internal topic is hidden, and deleted only by force", topicsOf, async (
   };
   for (const name of Object.keys(losses)) await admin.createTopic({ name });
   const listed = await topics.list();
-  expect([listed.includes(topic), listed.filter((name) => name.startsWith("_"))]).toEqual([true, []]);
+  expect([listed.includes(topic), listed.filter((name) => name.startsWith("_"))]).toEqual([
+    true,
+    [],
+  ]);
   for (const [name, loss] of Object.entries(losses)) {
     expect(await topics.remove(name, false)).toContain(loss);
     expect((await admin.topic(name)).internal).toBe(true);

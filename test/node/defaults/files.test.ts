@@ -39,7 +39,7 @@ const run = async (args: string[], input: Buffer<ArrayBuffer>) => {
 
 /** Each resolves to the error's text, which is empty after a success. */
 const writers: Record<string, (topic: string, save: typeof latin1) => Promise<string>> = {
-  produce: (topic, save) => run(["produce", topic, "-K", ":"], save("zoë:paid\nbob:\n")),
+  produce: (topic, save) => run(["produce", topic, "-K", ":"], save("zoë:paid\n \nbob:\n\n")),
   import: (topic, save) => run(["import", topic], save(lines)),
   "an NDJSON upload": (topic, save) => upload(topic, save(lines), "application/x-ndjson"),
   "a JSON upload": (topic, save) => upload(topic, save(list), "application/json"),

@@ -1,6 +1,7 @@
 // With the defaults, a write through any of our interfaces is stored as it was sent, or is rejected.
 
 import { expect, test } from "bun:test";
+import { randomBytes } from "node:crypto";
 import { join } from "node:path";
 import * as fc from "fast-check";
 import { produce } from "../../../src/console/records/produce.ts";
@@ -182,7 +183,10 @@ test("defaults: a byte order mark at the start of a key or a header stays", asyn
   expect(handled).toEqual([["\ufeffkey", { "\ufeffname": "\ufeffvalue" }]]);
 });
 
-rule("an invalid record fails alone", writers, async ({ write }) => {
+/** The CLI and the console write these records as a file, which they import whole or not at all. */
+const recordWriters = { ...writers, cli: null, console: null };
+
+rule("an invalid record fails alone", recordWriters, async ({ write }) => {
   const topic = await node().newTopic({ config: { "cleanup.policy": "compact" } });
   const records = Array.from({ length: 1000 }, (_, value) =>
     value % 500 === 499 ? { value } : { key: `k${value}`, value },
@@ -233,8 +237,9 @@ rule("a record that has already expired is rejected", writers, async ({ write })
   const timestamps = [Date.now() - 6 * dayMs, Date.now() - 8 * dayMs, inSeconds];
   const records = timestamps.map((timestamp, value) => ({ key: "k", value, timestamp }));
   expect(await messageOf(write(node(), topic, records))).toContain("retention.ms");
-  await until("the other is stored", async () => (await valuesOf(topic)).length > 0);
-  expect(await valuesOf(topic)).toEqual([0]);
+  const isImport = [writers.cli.write, writers.console.write].includes(write);
+  await until("the other is stored", async () => isImport || (await valuesOf(topic)).length > 0);
+  expect(await valuesOf(topic)).toEqual(isImport ? [] : [0]);
   for (const config of [
     { "retention.ms": "-1" },
     { "cleanup.policy": "compact" },
@@ -246,7 +251,7 @@ rule("a record that has already expired is rejected", writers, async ({ write })
   }
 });
 
-test("defaults: an import stops at its oldest record if that has expired, and can be repeated", async () => {
+test("defaults: an import stores nothing if its oldest record has expired, and can be repeated", async () => {
   const topic = await node().newTopic();
   const input = jsonLines(
     [8, 7.5, 6, 0].map((days, value) => ({ value, timestamp: Date.now() - days * dayMs })),
@@ -328,6 +333,53 @@ rule("an import keeps partitions, or makes the user choose", importers, async (r
   expect([places.length, new Set(places).size]).toEqual([42, 21]);
 });
 
+/** An upload stores each line that it can, unless its client makes a dry run first. */
+const fileImporters = { ...importers, http: null };
+
+rule("an import stores nothing if the topic would reject one line", fileImporters, async (run) => {
+  const register = async (subject: string): Promise<number> =>
+    (await node().http("POST", `/registry/subjects/${subject}/versions`, { schema: '"int"' })).body
+      .id;
+  const frame = Uint8Array.of(0, 0, 0, 0, await register("numbers"), 0);
+  const good = { key: "a", valueBase64: frame.toBase64() };
+  const cases: [config: Record<string, string>, last: object | string, reason: string][] = [
+    [{}, '{"value":', "malformed JSON"],
+    [{}, { ...good, partition: 2, partitionCount: 2 }, "has partitions 0 to 1, not 2"],
+    [{}, { ...good, timestamp: 1 }, "retention.ms"],
+    [{}, { ...good, delayed: { id: "a" } }, "needs the fields id and deliverAt"],
+    [{ "cleanup.policy": "compact" }, { value: 1 }, "requires a key"],
+    [{ "max.message.bytes": "1000" }, { valueBase64: randomBytes(1000).toBase64() }, "is 1000"],
+    [{ "pyralog.key.partitioner": "murmur2" }, { ...good, partition: 1 }, "belongs in partition 0"],
+    [{ "confluent.value.schema.validation": "true" }, { value: "text" }, "no schema ID"],
+    [{ "confluent.value.schema.validation": "true" }, { valueBase64: "AAAAAGMA" }, "schema ID 99"],
+  ];
+  for (const [config, last, reason] of cases) {
+    const topic = await node().newTopic({ partitions: 2, config });
+    if (reason.includes("schema")) await register(`${topic}-value`);
+    const lines = [good, last].map((each) =>
+      typeof each === "string" ? each : JSON.stringify(each),
+    );
+    const message = await messageOf(run(topic, lines.join("\n")));
+    expect([reason, message]).toEqual([reason, expect.stringMatching(/(:|Line )2: /)]);
+    expect(message).toContain(reason);
+    expect(await storedIn(topic)).toEqual([]);
+  }
+});
+
+rule("an import restores a record of the largest size", importers, async (run) => {
+  const [source, copy] = [await node().newTopic(), await node().newTopic()];
+  // With the header of its batch and its own fields, it has exactly max.message.bytes.
+  const size = 1_048_588 - 61 - 11;
+  for (const value of [randomBytes(size), Buffer.alloc(size, '"'), Buffer.alloc(size, 1)]) {
+    const type = { "content-type": "application/octet-stream" };
+    expect((await node().http("POST", pathOf(source), value, type)).status).toBe(200);
+  }
+  const linesOf = async (topic: string) => (await node().cli(["export", topic])).out;
+  const lines = await linesOf(source);
+  await run(copy, lines);
+  expect(Bun.hash((await linesOf(copy)).replaceAll(copy, source))).toBe(Bun.hash(lines));
+});
+
 test("defaults: an export without its partition count is imported by the highest partition in its file", async () => {
   const { topic, lines } = await exported();
   const input = lines.replaceAll('"partitionCount":4,', "");
@@ -339,7 +391,9 @@ test("defaults: an export without its partition count is imported by the highest
     await node().newTopic({ partitions: 4 }),
   ];
   expect(await node().cli(["import", four, file])).toMatchObject({ code: 2 });
-  expect((await node().cli(["import", three], { input })).err).toContain("does not say how many");
+  for (const run of [importers.cli, importers.console].filter((each) => each !== null))
+    expect(await messageOf(run(four, input))).toMatch(/count is 3, but that of "\S+" is 4/);
+  expect(await storedIn(four)).toEqual([]);
   expect(await node().cli(["import", three, file])).toMatchObject({ code: 0 });
   removeScratchDir(folder);
   expect(await storedIn(three)).toEqual(await storedIn(topic));

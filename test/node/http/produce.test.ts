@@ -245,15 +245,15 @@ test("[system] http: lines with and without headers keep their order", async () 
 
 test("http: a line may span chunks, and one over the size limit fails alone", async () => {
   const url = await topic("long", { "max.message.bytes": 2_000_000 });
-  const long = `{"value":"${"y".repeat(600_000)}"}`;
-  const tooLong = `{"value":"${"z".repeat(1_100_000)}"}`;
+  const long = `{"value":"${"y".repeat(1_900_000)}"}`;
+  const tooLong = `{"value":"${"z".repeat(5_100_000)}"}`;
   const reply = await send(url, "POST", `${long}\n${tooLong}\n{"value":1}\n`, linesType);
   const lines = reply.body
     .trim()
     .split("\n")
     .map((line: string) => JSON.parse(line));
   expect(lines[0].offset).toBe(0);
-  expect(lines[1].problem.status).toBe(413);
+  expect(lines[1].problem).toMatchObject({ status: 413, bytesMax: 5_048_576 });
   expect(lines[2]).toEqual({ line: 3, partition: 0, offset: 1 });
 });
 

@@ -253,7 +253,7 @@ test("registry: each transport applies a schema parameter or rejects it", async 
   const url = `${baseOf(server)}/v1/topics/cdc/records`;
   const rejections = [
     await send(`${url}?valueSubject=cdc-value`, "POST", '{"value":1}', {
-      "content-type": "application/x-ndjson",
+      "content-type": "text/plain",
     }),
     await get(`${url}?valueFormat=schema`, { accept: "application/msgpack" }),
     await get(`${url}?valueFormat=schema`, { accept: "application/octet-stream" }),

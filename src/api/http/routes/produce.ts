@@ -99,6 +99,11 @@ const produceQuery = strictObject({
   timestamp: Type.Optional(
     Type.String({ description: "The RFC 3339 timestamp, if the body is a raw value." }),
   ),
+  dryRun: Type.Optional(
+    Type.Boolean({
+      description: "For NDJSON: report the lines that the topic would reject, and store nothing.",
+    }),
+  ),
   ...delayQuery.properties,
 });
 const produceHeaders = {
@@ -140,6 +145,12 @@ const resultSchema = model(
     done: Type.Optional(Type.Boolean()),
     lines: Type.Optional(Type.Integer()),
     failed: Type.Optional(Type.Integer()),
+    partitionCount: Type.Optional(
+      nullable(
+        Type.Integer(),
+        "After a dry run: the partition count that the lines state, or else their highest partition plus one.",
+      ),
+    ),
     problems: Type.Optional(
       Type.Array(model("LineProblem", { line: Type.Integer(), problem: problemSchema })),
     ),
@@ -200,16 +211,22 @@ export function produceRoutes(gateway: Gateway) {
     "/v1/topics/:topic/records",
     async ({ session, request, params: { topic: name }, query, disableTimeout }) => {
       const mediaType = requireContentType(request, mediaTypes);
-      if (query.createTopic === false) session.topic(name);
+      if (query.createTopic === false || query.dryRun === true) session.topic(name);
       const acks = kafkaAcks[query.acks ?? "all"];
       const produce = { session, request, name, query, mediaType, acks };
       const isRaw = mediaType === binary || mediaType === text;
       const isUpload = mediaType === ndjson || mediaType === batch;
-      if ((query.keySubject ?? query.valueSubject) !== undefined && mediaType !== json)
+      if (
+        (query.keySubject ?? query.valueSubject) !== undefined &&
+        mediaType !== json &&
+        mediaType !== ndjson
+      )
         throw new Problem(
           "validation",
           `keySubject and valueSubject do not apply to ${mediaType}. Send ${json}.`,
         );
+      if (query.dryRun === true && mediaType !== ndjson)
+        throw new Problem("validation", `dryRun does not apply to ${mediaType}. Send ${ndjson}.`);
       if (!isRaw && (query.key !== undefined || query.timestamp !== undefined))
         throw new Problem(
           "validation",
@@ -229,7 +246,11 @@ export function produceRoutes(gateway: Gateway) {
       rejectConditions(request, `${mediaType} bodies`);
       if (mediaType === batch) return await produceBatch(produce);
       disableTimeout();
-      return await produceNdjson(session, request, name, optionsOf(produce));
+      return await produceNdjson(session, request, name, {
+        ...optionsOf(produce),
+        subjects: { key: query.keySubject, value: query.valueSubject },
+        isDryRun: query.dryRun === true,
+      });
     },
     {
       detail: {

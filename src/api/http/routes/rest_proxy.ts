@@ -183,7 +183,9 @@ export function restProxyRoutes(gateway: Gateway) {
       const { brokers } = await describeCluster(session);
       return { brokers: brokers.map(({ brokerId }) => brokerId) };
     })
-    .get("/topics", async ({ session }) => (await listTopics(session, { isWanted: isUserTopic })).map(({ name }) => name))
+    .get("/topics", async ({ session }) =>
+      (await listTopics(session, { isWanted: isUserTopic })).map(({ name }) => name),
+    )
     .get("/topics/:topic", async ({ session, params }) => {
       const entries = await describeConfigs(session, params.topic);
       const configs = Object.fromEntries(entries.map(({ name, value }) => [name, value]));

@@ -1,0 +1,60 @@
+// What an import needs from a topic's configs, and how it restores a waiting record (ADR 290).
+
+import { keyPartitionerConfig } from "../contracts/operations/keys.ts";
+import { ownRulesOf } from "../wire/record_validation.ts";
+import type { NewRecord } from "../wire/records.ts";
+import type { ConfigEntry } from "./configs.ts";
+import { type DelayedRecord, type DelayOptions, toDelayedRecord } from "./delays.ts";
+
+/** A config that is missing, as for a user who may not read the configs, sets no limit. */
+export function importRulesOf(configs: readonly ConfigEntry[]) {
+  const values = new Map(configs.map(({ name, value }) => [name, value]));
+  const limitOf = (name: string) => Number(values.get(name) ?? Infinity);
+  const policy = values.get("cleanup.policy") ?? "";
+  const rules = {
+    compacts: policy.includes("compact"),
+    logAppendTime: values.get("message.timestamp.type") === "LogAppendTime",
+    timestampBeforeMaxMs: limitOf("message.timestamp.before.max.ms"),
+    timestampAfterMaxMs: limitOf("message.timestamp.after.max.ms"),
+    maxDecompressedBytes: Infinity,
+  };
+  const retentionMs = limitOf("retention.ms");
+  return {
+    rules: ownRulesOf({ configs: rules, deletes: policy.includes("delete"), retentionMs }),
+    batchBytesMax: limitOf("max.message.bytes"),
+    isKeyed: values.get(keyPartitionerConfig) === "murmur2",
+    validatedParts: (["key", "value"] as const).filter(
+      (part) => values.get(`confluent.${part}.schema.validation`) === "true",
+    ),
+  };
+}
+
+const delayedFields: ReadonlyMap<string, string> = new Map([
+  ["id", "string"],
+  ["deliverAt", "number"],
+  ["everyMs", "number"],
+  ["cron", "string"],
+  ["timeZone", "string"],
+]);
+
+/**
+ * Returns the record for the delay topic, or what is wrong. `delayed` is that field of an export's line.
+ * `now` is Unix ms.
+ */
+export function restoreWaiting(
+  record: NewRecord,
+  delayed: object,
+  partition: number | undefined,
+  now: number,
+): DelayedRecord | string {
+  const given = Object.entries(delayed).filter(([, value]) => value !== null);
+  for (const [name, value] of given) {
+    const type = delayedFields.get(name);
+    if (type === undefined) return `unknown field "delayed.${name}"`;
+    if (typeof value !== type) return `"delayed.${name}" must be a ${type}`;
+  }
+  const options: DelayOptions = Object.fromEntries(given);
+  if (options.id === undefined || options.deliverAt === undefined)
+    return '"delayed" needs the fields id and deliverAt';
+  return toDelayedRecord(record, { ...options, partition }, now);
+}
