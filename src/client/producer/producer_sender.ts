@@ -62,6 +62,9 @@ export class ProducerSender {
   #needsIdentity: boolean;
   #timer: NodeJS.Timeout | undefined;
   #wakeAt = Infinity;
+  #immediate: NodeJS.Immediate | undefined;
+  /** The Produce requests in flight, to all leaders. */
+  #requestCount = 0;
 
   constructor(network: Network, options: Required<ProducerOptions>) {
     this.network = network;
@@ -74,8 +77,19 @@ export class ProducerSender {
     return [...this.topics.values()].flatMap(({ queues }) => [...queues.values()]);
   }
 
+  /**
+   * Schedules `pump` for a record that was added at `now`. A timer takes at least a millisecond, which is
+   * longer than a write. So a record that must not linger leaves at the end of this turn, unless a request
+   * is in flight. In that case, the response sends it, along with the records that follow meanwhile.
+   */
+  onRecordAdded(now: number): void {
+    const { lingerMs } = this.options;
+    if (lingerMs > 0 || this.#requestCount > 0) return this.#wake(now + lingerMs);
+    this.#immediate ??= setImmediate(() => this.pump());
+  }
+
   /** Schedules `pump` for `at`, unless it is already scheduled earlier. */
-  wake(at: number): void {
+  #wake(at: number): void {
     if (at >= this.#wakeAt) return;
     clearTimeout(this.#timer);
     this.#wakeAt = at;
@@ -85,6 +99,8 @@ export class ProducerSender {
   /** Sends ready batches, expires old ones and schedules the next run, if any record is left. */
   pump(): void {
     clearTimeout(this.#timer);
+    clearImmediate(this.#immediate);
+    this.#immediate = undefined;
     this.#wakeAt = Infinity;
     const now = activeNow();
     let next = Infinity;
@@ -115,7 +131,7 @@ export class ProducerSender {
     else
       for (const [id, queues] of byLeader)
         next = Math.min(next, this.#sendToLeader(id, queues, now));
-    this.wake(next);
+    this.#wake(next);
   }
 
   /** When the open batch has lingered for long enough. Infinite if there is none. */
@@ -179,6 +195,7 @@ export class ProducerSender {
 
   #send(leader: Leader, connection: Connection, batches: Batches): void {
     leader.inFlight += 1;
+    this.#requestCount += 1;
     this.#request(connection, batches)
       .then((responses) => {
         // All batches of a request get the same jitter, so that they share a request again.
@@ -192,6 +209,7 @@ export class ProducerSender {
       .catch((error: unknown) => this.#handleFailure(batches, error))
       .finally(() => {
         leader.inFlight -= 1;
+        this.#requestCount -= 1;
         this.pump();
       });
   }

@@ -25,7 +25,7 @@ interface Sender {
   readonly topics: Map<string, ProducerTopic>;
   readonly identity: Identity;
   pump(): void;
-  wake(at: number): void;
+  onRecordAdded(now: number): void;
 }
 
 interface PendingRecord {
@@ -166,7 +166,7 @@ export class ProducerTopic {
         ? this.#sticky.pick(this.#usable, bytes)
         : partitionOfKey(record.key, this.leaders.length));
     if (this.#queueOf(partition).add(record, bytes, onDone, options, now)) this.#sender.pump();
-    else this.#sender.wake(now + options.lingerMs);
+    else this.#sender.onRecordAdded(now);
   }
 
   #queueOf(partition: number): PartitionQueue {
