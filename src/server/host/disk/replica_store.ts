@@ -28,6 +28,7 @@ import { batchBaseOffset, batchCrc, batchHeaderBytes } from "../../../wire/batch
 import type { Input } from "../../../contracts/host/node_contract.ts";
 import { GroupStarter } from "./group_starter.ts";
 import type { Streams } from "./streams.ts";
+import { TransactionWindow } from "./transaction_window.ts";
 
 /** When a batch counts as stored: once synced, or once in the page cache. */
 export type Durability = "fsync" | "os";
@@ -80,6 +81,7 @@ interface Truncation {
 
 export class ReplicaStore {
   readonly groups: GroupStarter;
+  readonly #transactions: TransactionWindow;
   readonly #store: Store;
   readonly #streams: Streams;
   readonly #input: (input: Input) => void;
@@ -98,6 +100,7 @@ export class ReplicaStore {
     this.#input = input;
     this.#store = store;
     this.groups = new GroupStarter(store);
+    this.#transactions = new TransactionWindow(() => store.startWrite());
     this.#streams = streams;
   }
 
@@ -116,7 +119,7 @@ export class ReplicaStore {
   ): LogPosition | null {
     if (this.hasPendingTruncation(slot)) return null;
     const stream = this.#streams.of(slot);
-    const mayWait = this.groups.onAppend();
+    const mayWait = this.#transactions.onAppend(batch) || this.groups.onAppend();
     return this.#store.append(stream, epoch, base, count, highWatermark, sync, batch, mayWait);
   }
 
