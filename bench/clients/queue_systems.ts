@@ -7,7 +7,7 @@ import { Server } from "../../test/harness/servers/server.ts";
 import { cached, needTool, npmInstall, root } from "../../test/harness/tools/tools.ts";
 import { until } from "../../test/harness/until.ts";
 
-const packages = { bullmq: "6.9.14", ioredis: "5.8.2" };
+const packages = { bullmq: "6.9.14", ioredis: "6.2.0" };
 
 /** `run` starts `script` on Node with a system and further options as JSON, and returns its output. */
 export async function startQueueSystems(script: string) {

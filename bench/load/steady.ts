@@ -11,7 +11,7 @@ import {
 import { cached, needTool, run } from "../../test/harness/tools/tools.ts";
 
 const steadyRate = 1000;
-const confluentVersion = "2.16.2";
+const confluentVersion = "2.17.0";
 const runningMsMax = 60_000;
 const recoveredMsMax = 60_000;
 

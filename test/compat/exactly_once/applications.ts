@@ -23,7 +23,7 @@ export interface Application {
   readonly mustStayUp?: true;
 }
 
-const flinkVersion = "2.2.0";
+const flinkVersion = "2.3.1";
 
 export function libsOf(...artifacts: [Artifact, ...Artifact[]]): string {
   const [[, name, version]] = artifacts;
@@ -34,7 +34,7 @@ export function flinkLibs(): string {
   return libsOf(
     ["org.apache.flink", "flink-clients", flinkVersion],
     ["org.apache.flink", "flink-connector-base", flinkVersion],
-    ["org.apache.flink", "flink-connector-kafka", "5.0.0-2.2"],
+    ["org.apache.flink", "flink-connector-kafka", "5.1.0-2.3"],
   );
 }
 

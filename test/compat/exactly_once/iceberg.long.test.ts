@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { Client } from "../../../src/client/client.ts";
 import { Child, removeScratchDir, scratchDir, waitUntil } from "../../harness/process/child.ts";
 import { Cluster } from "../../harness/servers/cluster.ts";
-import { connectVersion, mavenLibs } from "../../harness/tools/kafka_jars.ts";
+import { kafkaVersion, mavenLibs } from "../../harness/tools/kafka_jars.ts";
 import { root } from "../../harness/tools/tools.ts";
 import { java } from "./applications.ts";
 
@@ -27,9 +27,9 @@ test("iceberg: the sink's table has each of 100,000 records once after node kill
     ["org.apache.iceberg", "iceberg-kafka-connect", icebergVersion],
     ["org.apache.iceberg", "iceberg-parquet", icebergVersion],
     ["org.apache.iceberg", "iceberg-orc", icebergVersion],
-    ["org.apache.hadoop", "hadoop-client-runtime", "3.4.3"],
-    ["org.apache.kafka", "connect-runtime", connectVersion],
-    ["org.slf4j", "slf4j-simple", "2.0.17"],
+    ["org.apache.hadoop", "hadoop-client-runtime", "3.5.0"],
+    ["org.apache.kafka", "connect-runtime", kafkaVersion],
+    ["org.slf4j", "slf4j-simple", "2.0.20"],
   ]);
   const command = await java("IcebergApp", libs);
   await using stack = new AsyncDisposableStack();

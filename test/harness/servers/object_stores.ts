@@ -82,9 +82,9 @@ const launchers: Readonly<Record<Exclude<Backend, "file">, Launch>> = {
     };
   },
   az(_, port) {
-    const prefix = cached("azurite-3.37.0", (scratch) => {
+    const prefix = cached("azurite-3.38.0", (scratch) => {
       writeFileSync(join(scratch, "package.json"), "{}");
-      run([process.execPath, "add", "azurite@3.37.0"], scratch);
+      run([process.execPath, "add", "azurite@3.38.0"], scratch);
       return scratch;
     });
     const flags = `--blobHost 127.0.0.1 --blobPort ${port} --disableTelemetry --skipApiVersionCheck --silent`;

@@ -5,8 +5,6 @@ import { join } from "node:path";
 import { cached, needJava, needTool, run, shortRunJavaFlags } from "./tools.ts";
 
 export const kafkaVersion = "4.4.0";
-/** connect-mirror is not published for 4.4.0. */
-export const connectVersion = "4.3.1";
 
 /** kafka-tools provides the command line tools. The logging backend matches Kafka's slf4j 1.7. */
 const kafkaArtifacts = [
@@ -22,9 +20,9 @@ export function kafkaLibs(): string {
 
 /** Folder with the jars of Kafka Connect and MirrorMaker 2. */
 export function mirrorMakerLibs(): string {
-  return mavenLibs(`connect-mirror-${connectVersion}`, [
-    ["org.apache.kafka", "connect-mirror", connectVersion],
-    ["org.apache.kafka", "connect-runtime", connectVersion],
+  return mavenLibs(`connect-mirror-${kafkaVersion}`, [
+    ["org.apache.kafka", "connect-mirror", kafkaVersion],
+    ["org.apache.kafka", "connect-runtime", kafkaVersion],
     ["org.slf4j", "slf4j-simple", "1.7.36"],
   ]);
 }

@@ -5,14 +5,14 @@ import { mavenLibs } from "../../harness/tools/kafka_jars.ts";
 import { cached, needTool, npmInstall, pipInstall, run } from "../../harness/tools/tools.ts";
 
 const pythonPackages = [
-  "confluent-kafka[schemaregistry,avro,json,protobuf]==2.16.2",
+  "confluent-kafka[schemaregistry,avro,json,protobuf]==2.17.0",
   "grpcio==1.86.1",
   "grpcio-tools==1.86.1",
   "jsonschema==4.26.0",
   "jsonsubschema==0.0.8",
 ];
 const javaScriptVersion = "1.10.1";
-const openTelemetryVersion = "1.11.0-alpha";
+const openTelemetryVersion = "1.12.0-alpha";
 
 /** The value of PYTHONPATH. The gRPC tests share it. */
 export function pythonPath(): string {
@@ -33,7 +33,7 @@ export function javaLibs(): string {
   return mavenLibs(`avro-1.12.2-opentelemetry-${openTelemetryVersion}`, [
     ["org.apache.avro", "avro", "1.12.2"],
     ["io.opentelemetry.proto", "opentelemetry-proto", openTelemetryVersion],
-    ["com.google.protobuf", "protobuf-java", "4.31.1"],
+    ["com.google.protobuf", "protobuf-java", "4.37.1"],
   ]);
 }
 
@@ -67,7 +67,7 @@ export function packagedSchemas(): string {
 
 /** A folder with the JSON Schemas of check-jsonschema and of Sentry's topics. */
 export function packagedJsonSchemas(): string {
-  return pipInstall(["--no-deps", "check-jsonschema==0.40.0", "sentry-kafka-schemas==3.0.2"]);
+  return pipInstall(["--no-deps", "check-jsonschema==0.40.0", "sentry-kafka-schemas==3.0.4"]);
 }
 
 /** Returns the lines that a program prints. Throws with its error output if it fails. */

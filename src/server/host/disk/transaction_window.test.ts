@@ -41,7 +41,11 @@ test("transaction window: the batches of a producer that does not wait share the
     await started;
   }
   const started = nextStart();
-  expect([open, marker, batchOf(0)].map((batch) => window.onAppend(batch))).toEqual([true, false, false]);
+  expect([open, marker, batchOf(0)].map((batch) => window.onAppend(batch))).toEqual([
+    true,
+    false,
+    false,
+  ]);
   await started;
 });
 

@@ -4,14 +4,14 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { compileJava } from "../../../compat/clients/java_driver.ts";
 import { jvm, libsOf } from "../../../compat/exactly_once/applications.ts";
-import { connectVersion } from "../../../harness/tools/kafka_jars.ts";
+import { kafkaVersion } from "../../../harness/tools/kafka_jars.ts";
 import { Child } from "../../../harness/process/child.ts";
 import type { Fixture } from "../workload.ts";
 
 function installLibs(): string {
   return libsOf(
-    ["io.debezium", "debezium-connector-postgres", "3.7.1.Final"],
-    ["org.apache.kafka", "connect-runtime", connectVersion],
+    ["io.debezium", "debezium-connector-postgres", "3.8.0.Final"],
+    ["org.apache.kafka", "connect-runtime", kafkaVersion],
   );
 }
 

@@ -23,7 +23,7 @@ const [strictClient, lateClient] = ["confluent-kafka-2.5.3", "confluent-kafka-2.
 /** Returns the command of each client. */
 export async function installClientVersions(): Promise<Record<string, string[]>> {
   const commands: Record<string, string[]> = {};
-  for (const version of ["1.9.2", "2.2.0", "2.5.3", "2.16.2"]) {
+  for (const version of ["1.9.2", "2.2.0", "2.5.3", "2.17.0"]) {
     const python = olderPython(pythonVersion, [`confluent-kafka==${version}`]);
     commands[`confluent-kafka-${version}`] = [...python, join(import.meta.dir, "round_trip.py")];
   }
