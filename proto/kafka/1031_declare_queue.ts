@@ -28,6 +28,8 @@ export const DeclareQueue = api("DeclareQueue", {
     /** Configs that are not listed keep their values. */
     topicConfigs: configs,
     groupConfigs: configs,
+    /** Succeed although the queue has no hold, and the caller may not set one. */
+    allowsExpiry: bool.tag(0),
   },
   response: {
     errorCode: int16,
@@ -41,6 +43,7 @@ export const DeclareQueue = api("DeclareQueue", {
     /** Whether the cluster's default retention leaves the queue's unfinished jobs alone. */
     isHeld: bool,
     isOrdered: bool,
+    allowsCompaction: bool.tag(0),
   },
 });
 export type DeclareQueueRequest = RequestOf<typeof DeclareQueue>;

@@ -65,6 +65,8 @@ export const shareRecordTypes = {
       epoch: int32,
       /** About when it last had a worker, in Unix ms. 0 unless it has had a hold, which needs feature level 9. */
       usedAt: int64.tag(0),
+      /** In Unix ms. 0 in a record that lacks it, and 1 once `OldQueues` has examined such a group. */
+      createdAt: int64.tag(1),
     },
   ),
   "share-member": recordType(

@@ -88,6 +88,7 @@ export const shareTables = {
     startOffset: int64,
     logEpoch: int32,
     isAbandoned: bool,
+    isTrial: bool.tag(0),
   }),
   /** From the coordinator to a leader: end the backoffs of this state. Needs feature level 9. */
   "share-retry": table(10, "ShareRetry", { request: int64, group: string, owner: string }),

@@ -27,6 +27,13 @@ export interface QueueSettings {
   readonly deadLetterTopic?: string | null | undefined;
   /** With "key", the jobs of each key run one at a time and in order, and the partition count is fixed. Default "none". */
   readonly orderBy?: "key" | "none" | undefined;
+  /** Lets the topic be compacted, which deletes an unfinished job once its key has a newer one. Default false. */
+  readonly allowCompaction?: boolean | undefined;
+  /**
+   * Lets this call succeed although retention may delete unfinished jobs. That is the case if the topic
+   * exists without the queue's hold, and the caller lacks AlterConfigs on it. It is not stored.
+   */
+  readonly allowExpiry?: boolean | undefined;
 }
 
 /** The settings that a queue has after a declaration. */
@@ -37,10 +44,8 @@ export interface DeclaredQueue extends QueueId {
   readonly maxBackoffMs: number;
   readonly deadLetterTopic: string | null;
   readonly orderBy: "key" | "none";
-  /**
-   * Whether the cluster's default retention leaves unfinished jobs alone. That needs AlterConfigs on the
-   * topic, and a cluster whose upgrade to 0.9.0 is finalized.
-   */
+  readonly allowCompaction: boolean;
+  /** Whether the queue has a hold, which keeps the cluster's default retention from its unfinished jobs. */
   readonly holdsJobs: boolean;
 }
 
@@ -55,12 +60,14 @@ export async function declareQueue(
     topic,
     partitions: settings.partitions ?? -1,
     replicationFactor: settings.replicas ?? -1,
+    allowsExpiry: settings.allowExpiry ?? false,
     topicConfigs: listOf(settings.configs ?? {}),
     groupConfigs: listOf({
       [QueueConfig.attempts]: settings.attempts,
       [QueueConfig.backoffMs]: settings.backoffMs,
       [QueueConfig.backoffMsMax]: settings.maxBackoffMs,
       [QueueConfig.order]: settings.orderBy,
+      [QueueConfig.allowsCompaction]: settings.allowCompaction,
       [QueueConfig.deadLetterTopic]:
         settings.deadLetterTopic === null ? "" : settings.deadLetterTopic,
     }),
@@ -72,7 +79,8 @@ export async function declareQueue(
   );
   const retries = { attempts, backoffMs, maxBackoffMs, deadLetterTopic: deadLetterTopic || null };
   const orderBy = response.isOrdered ? "key" : "none";
-  return { topic, group, partitions, ...retries, orderBy, holdsJobs: isHeld };
+  const safety = { allowCompaction: response.allowsCompaction, holdsJobs: isHeld };
+  return { topic, group, partitions, ...retries, orderBy, ...safety };
 }
 
 /** Call before a worker's first fetch from the topic. Apache Kafka keeps its own defaults. */

@@ -17,6 +17,8 @@ export interface DeclareOptions {
   readonly deadLetterTopic?: string;
   readonly dropFailed?: boolean;
   readonly orderBy?: "key" | "none";
+  readonly allowCompaction?: boolean;
+  readonly allowExpiry?: boolean;
 }
 
 export async function retry(
@@ -54,6 +56,8 @@ export async function declare(
     maxBackoffMs: duration(options.maxBackoff),
     deadLetterTopic: dropFailed ? null : deadLetterTopic,
     orderBy: options.orderBy,
+    allowCompaction: options.allowCompaction,
+    allowExpiry: options.allowExpiry,
   };
   await withClient(target, async (client) => {
     const queue = await client.queue(topic, { group }).declare(settings);
@@ -69,7 +73,7 @@ export async function declare(
         "Unfinished jobs",
         queue.holdsJobs
           ? "kept beyond the default retention"
-          : "expire; to keep them, declare the queue with AlterConfigs on the topic, in a finalized cluster",
+          : "expire; to keep them, declare the queue with AlterConfigs on the topic",
       ],
     ]);
   });

@@ -9,6 +9,7 @@ import { ErrorCode } from "../base/error_code.ts";
 import { keyPartitionerConfig } from "../contracts/operations/keys.ts";
 import type { Admin } from "./admin/admin.ts";
 import {
+  flag,
   integerFrom,
   millisecondsFrom,
   object,
@@ -43,6 +44,8 @@ export const queueRules = {
   maxBackoffMs: millisecondsFrom(0),
   deadLetterTopic: orNull(topicName),
   orderBy: oneOf("key", "none"),
+  allowCompaction: flag,
+  allowExpiry: flag,
 };
 
 function hasCode(error: unknown, code: number): error is KafkaError {

@@ -85,6 +85,8 @@ async function createQueue(name: string, config: Record<string, string | number>
   };
 }
 
+const compactable = { "pyralog.share.allow.compaction": "true" };
+
 test(
   "queues: an HTTP worker receives, releases, renews, rejects and accepts through any node",
   async () => {
@@ -201,7 +203,7 @@ test(
 test(
   "queues: a receive counts no delivery for records that do not fit, and passes compacted offsets",
   async () => {
-    const { post, receive } = await createQueue("large");
+    const { post, receive } = await createQueue("large", compactable);
     const write = async (count: number, record: { key: string; value: string }) => {
       const producer = client.producer({ compression: "zstd", batchBytes: 1 << 24 });
       await Promise.all(
@@ -381,7 +383,7 @@ test(
 test(
   "queues: a redrive to a compacted topic sends only the latest value of a key",
   async () => {
-    const { post, receive } = await createQueue("table");
+    const { post, receive } = await createQueue("table", compactable);
     const configs = { "cleanup.policy": "compact" };
     await client.admin.createTopic({ name: "prices", partitions: 1, replicas: 3, configs });
     await until("the topic", async () => (await get(http(1, "/topics/prices"))).status === 200);

@@ -5,8 +5,10 @@
 
 import { elementAt } from "../../base/arrays.ts";
 import { fixedPartitionSequence, offset as offsetOf, type PartitionIndex } from "../../base/ids.ts";
+import { compressedWhole } from "../../contracts/host/node_contract.ts";
 import { DeadLetterHeader, isDeadLetterHeader } from "../../contracts/log/share.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
+import { runOnWorker } from "../../server/validation/task_scheduler.ts";
 import { partitionOfKey } from "../../wire/murmur2.ts";
 import { buildBatch, type StoredRecord } from "../../wire/records.ts";
 import { idempotencyOf } from "../gateway/conditions.ts";
@@ -156,7 +158,8 @@ async function prepare(
     partition === source.partition ? `${source.offset}` : `${source.partition}:${source.offset}`;
   const { producerId } = idempotencyOf(`redrive ${source.group}`, id, []);
   const producer = { producerId, producerEpoch: 0, baseSequence: fixedPartitionSequence };
-  const batch = buildBatch([{ ...record, timestamp: session.gateway.wallMs() }], producer);
+  const plain = buildBatch([{ ...record, timestamp: session.gateway.wallMs() }], producer);
+  const batch = await fit(session, topic, plain);
   const key = record.key && Buffer.from(record.key);
   // The appends to a compacted partition each expect its end, so they would conflict.
   const within = topic.compacts ? "" : (key?.toBase64() ?? `@${id}`);
@@ -166,6 +169,14 @@ async function prepare(
     outcome:
       record === copy && hasHeader(DeadLetterHeader.headersDropped) ? "withoutHeaders" : "sent",
   };
+}
+
+/** A job can be larger than its topic's limit if its producer has compressed it. */
+async function fit(session: Session, topic: Topic, batch: Uint8Array): Promise<Uint8Array> {
+  if (batch.length <= topic.maxMessageBytes) return batch;
+  const page = await runOnWorker({ kind: "page", batch, ...compressedWhole }, session.owner);
+  // The append then fails with the topic's limit.
+  return typeof page === "string" ? batch : page.batch;
 }
 
 /** Returns false if the original's key has a later record. Appends only where the search for one ended. */

@@ -241,6 +241,8 @@ export function addQueue(program: Command): void {
     .option("--max-backoff <duration>", "longest delay (default: 15m, or --backoff if longer)")
     .option("--dead-letter-topic <topic>", "gets a job after its last attempt (default: dlq.GROUP)")
     .option("--drop-failed", "drop a job after its last attempt")
+    .option("--allow-compaction", "accept that compaction deletes a job whose key has a newer one")
+    .option("--allow-expiry", "succeed even if this user cannot keep retention from deleting jobs")
     .addOption(
       new Option(
         "--order-by <order>",

@@ -314,7 +314,7 @@ export type PartitionInput =
   | { readonly kind: "chunk-task-done"; readonly request: number; readonly result: ChunkResult }
   | { readonly kind: "remote-task-done"; readonly request: number; readonly result: RemoteResult }
   | { readonly kind: "digest-read"; readonly request: number; readonly outcome: DigestOutcome }
-  /** An uncompressed batch, which the node may keep. Null if the records cannot be decoded. */
+  /** A batch of the page, which the node may keep. Null if the records cannot be decoded. */
   | { readonly kind: "page-read"; readonly request: number; readonly batch: Uint8Array | null }
   | { readonly kind: "keys-read"; readonly request: number; readonly keys: KeyDigests | null }
   | { readonly kind: "batch-read"; readonly request: number; readonly outcome: BatchOutcome };
@@ -326,7 +326,15 @@ export interface PageBounds {
   readonly bytesMax: number;
   /** The records stay as they are, however many headers they have, because they will not be decoded. */
   readonly keepsHeaders?: boolean;
+  /** The page is compressed with zstd. */
+  readonly compresses?: boolean;
 }
+
+/** A page of all records of a batch that is too large without compression. */
+export const compressedWhole: PageBounds = {
+  ...{ from: 0, countMax: Infinity, bytesMax: Infinity },
+  ...{ keepsHeaders: true, compresses: true },
+};
 
 /** Selects the batches with base offsets in [start, end) whose copysets lack this node. */
 export interface UnownedRule {

@@ -20,7 +20,7 @@ export const ShareSessionEpoch = {
   sessionless: -0x80000000,
 } as const;
 
-/** The configs of a queue's group, and the one with which a topic accepts dead letters. */
+/** The configs of a queue's group, and the last two of its dead-letter topic. */
 export const QueueConfig = {
   attempts: "share.delivery.count.limit",
   backoffMs: "pyralog.share.retry.backoff.ms",
@@ -32,8 +32,13 @@ export const QueueConfig = {
   offsetReset: "share.auto.offset.reset",
   order: "pyralog.share.order",
   acquireMode: "pyralog.share.acquire.mode",
+  allowsCompaction: "pyralog.share.allow.compaction",
   acceptsDeadLetters: "errors.deadletterqueue.group.enable",
+  deadLetterSources: "pyralog.dead.letter.sources",
 } as const;
+
+/** The feature level of the configs `allowsCompaction` and `deadLetterSources`. */
+export const queueGuardsLevel = 10;
 
 /** A `rejected` or `exhausted` record is waiting for its dead letter. Kafka calls both Archiving. */
 export const RecordState = {

@@ -137,12 +137,8 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
     const group = shares.byId.get(id);
     if (group === undefined || (group.usedAt === 0 && !getsHold)) return;
     const usedAt = this.#host.partitions.clock.stamp;
-    if (usedAt < group.usedAt + this.#usePeriods.intervalMs) return;
-    shares.write(operation, {
-      kind: "share-group",
-      group: id,
-      value: { epoch: group.epoch, usedAt },
-    });
+    if (usedAt >= group.usedAt + this.#usePeriods.intervalMs)
+      shares.update(operation, group, { usedAt });
   }
 
   isAbandoned(group: ShareGroup | undefined): boolean {

@@ -1,21 +1,21 @@
 // Dead-letter topics (KIP-1191). The leader of the consumed partition stores that records are archiving,
 // sends their dead letters to the leader of the dead-letter partition, and finishes the records once those
 // are committed. It retries until then, so a failure can repeat a dead letter but never lose one.
+//
+// A dead letter keeps its job. One that is too large for its topic is compressed, as its job was, and
+// otherwise the job stays unfinished.
 
 import type { Reservation } from "../../limits/budget.ts";
 import type { ShareMessage } from "../../../proto/records/share_messages.ts";
 import { viewOf } from "../../base/arrays.ts";
 import { Callbacks } from "../../base/callbacks.ts";
 import { Deadlines } from "../../base/deadlines.ts";
-import { elementAt } from "../../base/arrays.ts";
-import { ErrorCode, errorNameOf } from "../../base/error_code.ts";
-import type { CommandResult } from "../../contracts/host/commands.ts";
-import { auditAutoCreation } from "../../contracts/access/auto_creation.ts";
+import { ErrorCode } from "../../base/error_code.ts";
 import { type NodeId, none, offset, type Slot } from "../../base/ids.ts";
 import { deadLettersPerBatchMax, jsonHeadersMax } from "../../limits/limits.ts";
 import { run, type Steps, waitFor } from "../../base/steps.ts";
-import { internalCaller } from "../../contracts/host/node_contract.ts";
-import { DeadLetterHeader, isDeadLetterHeader, QueueConfig } from "../../contracts/log/share.ts";
+import { compressedWhole } from "../../contracts/host/node_contract.ts";
+import { DeadLetterHeader, isDeadLetterHeader } from "../../contracts/log/share.ts";
 import {
   batchAttributes,
   batchBaseOffset,
@@ -27,10 +27,11 @@ import { Attribute } from "../../contracts/log/batch_summary.ts";
 import { buildBatch, type NewRecord, readBatch, type StoredRecord } from "../../wire/records.ts";
 import { isRejected } from "../../wire/rejection.ts";
 import { shareEnvelope } from "../coordinator/groups.ts";
-import { schemasTopic, type Topic, validateTopicName } from "../metadata/metadata.ts";
+import type { Topic } from "../metadata/metadata.ts";
 import { isOnline, logPartition } from "../partition/partition.ts";
 import type { ShareState } from "./select/share_state.ts";
 import type { LoadedPartition } from "./store/loaded_partition.ts";
+import { openDeadLetterTopic } from "./dead_letter_topic.ts";
 import { resendMs, type ShareHost, timeoutMs } from "./share_host.ts";
 
 type Archiving = ReturnType<ShareState["archiving"]>;
@@ -41,7 +42,6 @@ type Page = {
   readonly isTransactional?: boolean;
 };
 
-const enableConfig = QueueConfig.acceptsDeadLetters;
 const retryMs = 1000;
 const warningIntervalMs = 1000;
 /** A write holds a page of records and a batch of letters, besides the batch that it copies from. */
@@ -149,10 +149,11 @@ export class DeadLetters {
     let pending = state.archiving(deadLettersPerBatchMax);
     yield* waitFor<number>((done) => loaded.sync(done));
     const name = loaded.rules.deadLetterTopic;
-    if (name !== "") {
-      const topic = yield* this.#findTopic(name, loaded);
+    const { image } = this.#host;
+    const source = image.slotTopic(loaded.slot);
+    if (name !== "" && source !== undefined) {
+      const topic = yield* openDeadLetterTopic(this.#host, name, source, loaded);
       if (typeof topic === "string") return topic;
-      const { image } = this.#host;
       const index = image.slotPartition(loaded.slot) % topic.slots.length;
       const target = topic.slotOf(index);
       // Waiting for the timeout would hold memory that other writes need.
@@ -160,10 +161,17 @@ export class DeadLetters {
         return `the leader of ${name}/${index} is offline; check "pyralog health"`;
       if (target !== undefined && image.epochStateOf(target) === "recovering")
         return `${name}/${index} is recovering after a change of leader; check "pyralog health"`;
-      const letters = yield* this.#compose(loaded, pending, topic.configs.maxMessageBytes);
-      if (typeof letters === "string") return letters;
+      const bytesMax = topic.configs.maxMessageBytes;
+      const composed = yield* this.#compose(loaded, pending, bytesMax);
+      if (typeof composed === "string") return composed;
+      const { letters, hasCopy } = composed;
+      const plain = buildBatch(letters);
+      const isTooLarge = hasCopy && plain.length > bytesMax;
+      const batch = isTooLarge ? yield* this.#compress(plain, loaded.owner) : plain;
+      if (batch === null || (isTooLarge && batch.length > bytesMax))
+        return `the job at offset ${pending[0]?.offset} needs ${(batch ?? plain).length} bytes as a dead letter; raise max.message.bytes of topic ${name}`;
       const code = yield* waitFor<number>((done) =>
-        this.#send(topic, index, { owner: loaded.owner, batch: buildBatch(letters) }, done),
+        this.#send(topic, index, { owner: loaded.owner, batch }, done),
       );
       if (code !== ErrorCode.NONE)
         return `${name}/${index} did not commit them (error ${code}); check "pyralog health"`;
@@ -174,43 +182,15 @@ export class DeadLetters {
     return null;
   }
 
-  /** Returns the topic, or why it cannot be used. */
-  *#findTopic(name: string, { group, owner }: LoadedPartition): Steps<Topic | string> {
-    const { image } = this.#host;
-    const problem = validateDeadLetterTopic(image, name);
-    if (problem !== null) return problem;
-    if (image.topicByName(name) === undefined) {
-      const configs = [{ name: enableConfig, value: "true" }];
-      const layout = { partitions: -1, replicationFactor: -1, assignments: [] };
-      const topics = [{ name, ...layout, configs, internal: false }];
-      const command = { kind: "create-topics", topics, validateOnly: false } as const;
-      // The write ends after the wait if its partition was dropped, but the topic is still created.
-      const { code, message } = yield* waitFor<CommandResult>((done) =>
-        this.#host.clientProposals.proposeFor(owner, command, (outcome) => {
-          const result =
-            outcome.kind === "rejected" ? outcome.result : elementAt(outcome.topics, 0);
-          const fields = { api: "ShareAcknowledge", group, createdTopic: name };
-          auditAutoCreation(this.#host.effects, internalCaller, fields, result);
-          done(result);
-        }),
-      );
-      if (code !== ErrorCode.NONE && image.topicByName(name) === undefined)
-        return `topic ${name} cannot be created: ${message ?? errorNameOf(code)}`;
-    }
-    return (
-      validateDeadLetterTopic(image, name) ?? image.topicByName(name) ?? `topic ${name} was deleted`
-    );
-  }
-
   /**
    * Returns the dead letters for a prefix of `pending`. A letter has no copy if the record is gone from
-   * the log. If the copy does not fit into `bytesMax`, it loses its headers, and then everything.
+   * the log. Together they fit into `bytesMax`, unless there is only one.
    */
   *#compose(
     loaded: LoadedPartition,
     pending: Archiving,
     bytesMax: number,
-  ): Steps<NewRecord[] | string> {
+  ): Steps<{ readonly letters: readonly NewRecord[]; readonly hasCopy: boolean } | string> {
     const { image } = this.#host;
     const { slot, group } = loaded;
     const { name: topic = "", id = "" } = image.slotTopic(slot) ?? {};
@@ -218,7 +198,7 @@ export class DeadLetters {
     const letters: NewRecord[] = [];
     const headerBytes = overheadBytes + topic.length + origin.length + 3 * group.length;
     let page: Page = { records: [], end: loaded.rules.copiesRecords ? 0 : Infinity };
-    let bytes = 0;
+    let [bytes, hasCopy] = [0, false];
     for (const { offset: at, count, isRejected: wasRejected, failure } of pending) {
       if (bytes >= batchBytesTarget) break;
       if (at >= page.end) {
@@ -226,16 +206,12 @@ export class DeadLetters {
         if (typeof read === "string") return read;
         page = read;
       }
-      const found = page.records.find((record) => record.offset === at);
-      const payloadBytes = (found?.key?.byteLength ?? 0) + (found?.value?.byteLength ?? 0);
-      const isCopied = headerBytes + payloadBytes <= bytesMax;
-      const copied = isCopied ? found : undefined;
-      let size = headerBytes + (isCopied ? payloadBytes : 0);
-      const message = size + 3 * failure.length <= bytesMax ? failure : "";
-      size += 3 * message.length;
-      const own = copyHeaders(copied?.headers ?? [], bytesMax - size);
-      bytes += size + (own?.bytes ?? 0);
+      const copied = page.records.find((record) => record.offset === at);
+      const payloadBytes = (copied?.key?.byteLength ?? 0) + (copied?.value?.byteLength ?? 0);
+      const own = copyHeaders(copied?.headers ?? []);
+      bytes += headerBytes + payloadBytes + 3 * failure.length + (own?.bytes ?? 0);
       if (letters.length > 0 && bytes > Math.min(bytesMax, batchBytesTarget)) break;
+      hasCopy ||= copied !== undefined;
       const headers = Object.entries({
         [DeadLetterHeader.topic]: topic,
         [DeadLetterHeader.partition]: image.slotPartition(slot),
@@ -243,7 +219,7 @@ export class DeadLetters {
         [DeadLetterHeader.group]: group,
         [DeadLetterHeader.deliveryCount]: count,
         [DeadLetterHeader.message]:
-          message ||
+          failure ||
           (wasRejected
             ? "The consumer rejected the record."
             : "The record reached share.delivery.count.limit."),
@@ -258,7 +234,14 @@ export class DeadLetters {
       const [key, value] = [copyOf(copied?.key), copyOf(copied?.value)];
       letters.push({ key, value, headers: [...headers, ...(own?.headers ?? [])], timestamp });
     }
-    return letters;
+    return { letters, hasCopy };
+  }
+
+  /** Returns null if the node lacks the memory for that. */
+  #compress(batch: Uint8Array, owner: string): Steps<Uint8Array | null> {
+    return waitFor((done) =>
+      this.#host.effects.readPage(this.pages.add(done), batch, compressedWhole, owner),
+    );
   }
 
   /** Reads records from offset `at` on. Returns the reason for an error that may pass. */
@@ -340,41 +323,14 @@ export class DeadLetters {
   }
 }
 
-/** Returns why no topic of this name can take dead letters, or null. */
-export function validateDeadLetterName(image: ShareHost["image"], name: string): string | null {
-  // Kafka accepts any text as the name. The other reasons repeat it, and are logged and kept.
-  if (validateTopicName(name) !== null)
-    return "errors.deadletterqueue.topic.name is not a valid topic name";
-  if (name === schemasTopic) return `topic ${name} belongs to the schema registry`;
-  const prefix = image.configs.brokerValue("errors.deadletterqueue.topic.name.prefix") ?? "";
-  return name.startsWith(prefix) ? null : `the name of topic ${name} must start with "${prefix}"`;
-}
-
-/** Returns why the topic cannot take dead letters, or null. No ACL applies, so it has to opt in. */
-export function validateDeadLetterTopic(image: ShareHost["image"], name: string): string | null {
-  const misnamed = validateDeadLetterName(image, name);
-  if (misnamed !== null) return misnamed;
-  const creates = image.configs.brokerBoolean("errors.deadletterqueue.auto.create.topics.enable");
-  const topic = image.topicByName(name);
-  if (topic === undefined)
-    return creates
-      ? null
-      : `topic ${name} does not exist; run "pyralog queue declare", or create it with ${enableConfig}=true and retention.ms=-1`;
-  if (!topic.configs.acceptsDeadLetters) return `topic ${name} needs ${enableConfig}=true`;
-  if (topic.isMirrored || topic.compacts || topic.internal)
-    return `topic ${name} must not be compacted, mirrored or internal`;
-  return null;
-}
-
-/** Returns null if the headers do not fit, or are so many that the page may have packed them. */
-function copyHeaders(all: StoredRecord["headers"], bytesMax: number) {
+/** Returns null if the headers are so many that the page may have packed them. */
+function copyHeaders(all: StoredRecord["headers"]) {
   if (all.length >= jsonHeadersMax) return null;
   const own = all.filter((header) => !isDeadLetterHeader(header));
   const bytes = own.reduce(
     (sum, { key, value }) => sum + copiedHeaderBytes + 3 * key.length + (value?.byteLength ?? 0),
     0,
   );
-  if (bytes > bytesMax) return null;
   return { bytes, headers: own.map(({ key, value }) => ({ key, value: copyOf(value) })) };
 }
 

@@ -1,7 +1,7 @@
 // Queues on a partition's leader: the delivery of share groups, their dead letters and declarations,
 // and delayed records. The broker's handlers call this module, which sees the broker as `ShareHost`.
 
-export { validateDeadLetterTopic } from "./dead_letters.ts";
+export { validateDeadLetterTopic } from "./dead_letter_topic.ts";
 export type { Schedule } from "./delays/delay_state.ts";
 export { Delays } from "./delays/delays.ts";
 export { confirm, serveDelays } from "./delays/requests.ts";

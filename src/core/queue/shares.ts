@@ -33,6 +33,7 @@ import { onRetry } from "./early_retries.ts";
 import { findHolder, onFindHolder } from "./store/holders.ts";
 import type { LoadedPartition } from "./store/loaded_partition.ts";
 import { LoadedPartitions } from "./store/loaded_partitions.ts";
+import { OldQueues } from "./old_queues.ts";
 import { onSurvey } from "./progress.ts";
 import { ShareFetches } from "./fetch/share_fetches.ts";
 import { locate, type ShareHost } from "./share_host.ts";
@@ -73,6 +74,7 @@ export class Shares implements PartitionFeature {
   /** Acknowledged records since this node started, indexed by `AcknowledgeType`. */
   readonly acknowledgedCounts = Object.values(AcknowledgeType).map(() => 0);
   readonly #host: ShareHost;
+  readonly #oldQueues: OldQueues;
 
   constructor(host: ShareHost) {
     this.#host = host;
@@ -81,6 +83,7 @@ export class Shares implements PartitionFeature {
     this.deadLetters = new DeadLetters(host);
     this.fetches = new ShareFetches(host, this.loaded, this.deadLetters);
     this.declarations = new Declarations(host);
+    this.#oldQueues = new OldQueues(host);
     host.partitions.holds.findHolder = (group, slot) => findHolder(host, group, slot);
   }
 
@@ -205,6 +208,7 @@ export class Shares implements PartitionFeature {
     this.loaded.tick();
     this.fetches.tick();
     this.deadLetters.tick();
+    this.#oldQueues.tick();
   }
 
   /** Acts on this step's changes. Call it until it returns false. */

@@ -2,7 +2,12 @@
 // the same code runs on the data thread and on a worker, and each returns only what its caller needs.
 
 import { type BatchRejection, Codec, BatchSummary } from "../../contracts/log/batch_summary.ts";
-import { decodedBytesMax, decodedHeadersMax, jsonHeadersMax } from "../../limits/limits.ts";
+import {
+  batchBytesMax,
+  decodedBytesMax,
+  decodedHeadersMax,
+  jsonHeadersMax,
+} from "../../limits/limits.ts";
 import type { LookupBy, PageBounds } from "../../contracts/host/node_contract.ts";
 import { nativeCrc32c, summarizeRecords } from "../../storage/storage.ts";
 import { batchCodec, batchHeaderBytes, RecordCursor, replaceRecords } from "../../wire/batch.ts";
@@ -177,7 +182,11 @@ function readPage(task: PageTask, records: Uint8Array): TaskResult<PageTask> {
   const cut = cutPage(task, records);
   if (cut === "malformed") return cut;
   const { records: section, ...page } = cut;
-  return { ...page, batch: uncompressedBatch(cut.batch, section, cut.count) };
+  if (!task.compresses) return { ...page, batch: uncompressedBatch(cut.batch, section, cut.count) };
+  const packed = convertRecords(section, Codec.zstd, { level: 9, bytesMax: batchBytesMax });
+  if (packed === null) return "too-large";
+  const options = { count: cut.count, checksum: nativeCrc32c };
+  return { ...page, batch: replaceRecords(cut.batch, packed, Codec.zstd, options) };
 }
 
 /**

@@ -59,7 +59,9 @@ test("queue: a worker needs only Read, also for its dead letters, and fails with
     expect((await rejectionOf(worker.queue("new").declare())).message).toContain("AlterConfigs");
     const alter = { ...read, operation: "AlterConfigs", patternType: "Literal" } as const;
     await root.admin.acls.create([{ ...alter, resourceType: "Group", resourceName: "new" }]);
-    expect(await worker.queue("new").declare()).toMatchObject({ holdsJobs: false });
+    expect((await rejectionOf(worker.queue("new").declare())).message).toContain("allowExpiry");
+    const expiring = await worker.queue("new").declare({ allowExpiry: true });
+    expect(expiring).toMatchObject({ holdsJobs: false });
     for (const settings of [{ configs: { "retention.ms": -1 } }, { partitions: 2 }])
       expect((await rejectionOf(worker.queue("new").declare(settings))).message).toContain(
         "TOPIC_AUTHORIZATION_FAILED",
@@ -67,6 +69,23 @@ test("queue: a worker needs only Read, also for its dead letters, and fails with
     expect((await root.admin.cluster(["dlq.new"])).topics).toEqual([]);
     expect(await root.queue("new").declare()).toMatchObject({ holdsJobs: true });
     await until("the dead letter", async () => (await report()).lag === 0);
+
+    // A declaration that creates the topic sets the hold without AlterConfigs, and a repeat finds it.
+    await root.admin.acls.create([
+      { ...alter, resourceType: "Group", resourceName: "own" },
+      { ...alter, resourceType: "Group", resourceName: "own", operation: "Describe" },
+      { ...alter, resourceType: "Topic", resourceName: "own", operation: "Create" },
+      { ...alter, resourceType: "Topic", resourceName: "own", operation: "Describe" },
+    ]);
+    for (const _ of [1, 2]) expect((await worker.queue("own").declare()).holdsJobs).toBe(true);
+
+    // A Deny on a queue's topic covers its dead letters.
+    const letters = { ...alter, resourceType: "Topic", operation: "Read" } as const;
+    const readLetters = () => worker.topic("dlq.new").read({ key: "none" });
+    await root.admin.acls.create([{ ...letters, resourceName: "dlq.new" }]);
+    await readLetters();
+    await root.admin.acls.create([{ ...letters, resourceName: "new", permission: "Deny" }]);
+    expect((await rejectionOf(readLetters())).message).toContain("TOPIC_AUTHORIZATION_FAILED");
 
     // A first use does not make the node copy the records of a topic that the worker may not read.
     const copies = "errors.deadletterqueue.copy.record.enable";

@@ -244,7 +244,7 @@ test("console: a declared queue counts its jobs at once, and its dead letters th
   await ui.page.reload();
   await ui.see(/Dead letters\s*1/);
   await ui.see("Send dead letters back");
-  await node.call("PUT", "/v1/queues/mails", { deadLetterTopic: null });
+  await node.call("PUT", "/v1/queues/mails", { dropFailed: true });
   await reject();
   await ui.see(/Dropped\s*1/);
   expect(await ui.page.getByText("Send dead letters back").count()).toBe(0);

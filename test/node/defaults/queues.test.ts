@@ -1,6 +1,6 @@
 // A queue that no one has configured, or that was declared without options, loses no job.
 
-import { expect } from "bun:test";
+import { expect, test } from "bun:test";
 import { PermanentError } from "../../../src/client/client.ts";
 import { openNetwork, TransactionalProducer } from "../../harness/kafka/transactional_producer.ts";
 import { until } from "../../harness/until.ts";
@@ -186,6 +186,24 @@ rule("the largest job fits into its dead letter", failingWorkers, async (fail) =
   await fail(topic);
   await until("the dead letter", async () => (await valuesIn(`dlq.${topic}`)).length > 0);
   expect(Bun.deepEquals(await valuesIn(`dlq.${topic}`), [[job]])).toBe(true);
+});
+
+test("defaults: a job that fits only compressed is whole as a dead letter, and after a redrive", async () => {
+  const topic = node().newName();
+  const { client } = node();
+  // A generated client sends null for each field that it leaves out.
+  await node().http("PUT", `/v1/queues/${topic}`, {
+    partitions: 1,
+    deadLetterTopic: null,
+    dropFailed: null,
+  });
+  const value = "job ".repeat(700_000);
+  await client.producer({ compression: "gzip" }).send({ topic, value });
+  await httpWorker("reject")(topic);
+  await until("the dead letter", async () => (await valuesIn(`dlq.${topic}`)).length > 0);
+  await client.admin.deleteRecords(topic, 0, 1);
+  expect((await node().http("POST", `/v1/groups/${topic}/redrive`, {})).body.sent).toBe(1);
+  expect((await httpWorker("accept")(topic)).join() === value).toBe(true);
 });
 
 rule("one call declares a queue, and honors a long backoff", declarations, async (declare) => {

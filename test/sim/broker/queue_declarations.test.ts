@@ -8,6 +8,7 @@ import type { ScriptedCluster } from "../scripted.ts";
 import {
   acquiredIn,
   ask,
+  configure,
   coordinatorOf,
   declare,
   enqueue,
@@ -108,4 +109,46 @@ test("declarations: the name of a consumer group, a missing topic and an odd gro
     partitions: 4,
     isHeld: true,
   });
+});
+
+const compact = { name: "cleanup.policy", value: "compact" };
+const consent = { name: QueueConfig.allowsCompaction, value: "true" };
+
+test("declarations: a queue's topic is compacted only if every queue accepts that", () => {
+  const cluster = startQueue({});
+  const compactTopic = () => configure(cluster, { [compact.name]: compact.value }, 2, "t");
+  for (const topic of ["t", "new"])
+    expect(declare(cluster, { topic, topicConfigs: [compact] }).errorMessage).toContain(
+      "--allow-compaction",
+    );
+  expect([use(cluster), compactTopic()]).toEqual([ErrorCode.NONE, ErrorCode.INVALID_CONFIG]);
+  const groupConfigs = [consent, { name: QueueConfig.order, value: "key" }];
+  expect(declare(cluster, { groupConfigs, topicConfigs: [compact] }).errorCode).toBe(0);
+  expect(declare(cluster)).toMatchObject({ errorCode: 0, allowsCompaction: true });
+  expect([use(cluster), use(cluster, "other")]).toEqual([0, ErrorCode.INVALID_CONFIG]);
+  const withdrawn = [{ ...consent, value: "false" }];
+  expect(declare(cluster, { groupConfigs: withdrawn }).errorCode).toBe(ErrorCode.INVALID_CONFIG);
+});
+
+test("declarations: below feature level 10, a queue stores no config that an older node lacks", () => {
+  const cluster = startQueue({}, 1, { featureLevel: 9 });
+  expect(declare(cluster, { topicConfigs: [compact] }).errorCode).toBe(ErrorCode.INVALID_CONFIG);
+  expect(declare(cluster, { topicConfigs: [compact], groupConfigs: [consent] }).errorCode).toBe(0);
+  expect(configsOf(cluster)).not.toHaveProperty([consent.name]);
+  expect(cluster.image.topicByName("dlq.g")?.configs.deadLetterSources).toBe("");
+  expect(configure(cluster, { [consent.name]: "true" })).toBe(ErrorCode.INVALID_CONFIG);
+});
+
+test("declarations: a dead-letter topic lists the topics of its jobs, and cannot forget one", () => {
+  const cluster = startQueue({});
+  const sources = () => cluster.image.topicByName("dlq.g")?.configs.deadLetterSources;
+  declare(cluster, { topic: "first" });
+  expect(sources()).toBe("first");
+  enqueue(cluster, 1);
+  const worker = new Worker(cluster, "w");
+  expect([worker.take(), worker.settle(0, 0, "reject")]).toEqual(["0-0", ErrorCode.NONE]);
+  cluster.tick(200, 50);
+  expect(sources()).toBe("first,t");
+  const forgotten = { [QueueConfig.deadLetterSources]: "first" };
+  expect(configure(cluster, forgotten, 2, "dlq.g")).toBe(ErrorCode.INVALID_CONFIG);
 });

@@ -3,9 +3,11 @@
 import { expect, spyOn, test } from "bun:test";
 import { diskLowMessage, ErrorCode } from "../../../src/base/error_code.ts";
 import { offset, partitionIndex, type Slot } from "../../../src/base/ids.ts";
+import { QueueConfig } from "../../../src/contracts/log/share.ts";
+import { ShareGroups } from "../../../src/core/coordinator/share/share_groups.ts";
 import type { ScriptedCluster } from "../scripted.ts";
 import { settle, steppedTable } from "./compaction_fixture.ts";
-import { batchOf, produceRequest } from "./data_requests.ts";
+import { batchOf, createTopic, produceRequest } from "./data_requests.ts";
 import {
   ask,
   configure,
@@ -168,8 +170,51 @@ test("holds: that of a first use lapses without workers, also across a restart, 
   jobs.cluster.restart(1);
   expect([jobs.wait(2000), jobs.holds]).toEqual([1, { g: "first-use" }]);
   expect([jobs.wait(5000), jobs.holds]).toEqual([2, {}]);
+  expect(jobs.health).toEqual([expect.stringContaining("its hold has lapsed")]);
   use(jobs.cluster);
   expect(jobs.holds).toEqual({ g: "first-use" });
+});
+
+test("holds: that of a first use lasts if the queue was used for a day", () => {
+  const jobs = new Jobs();
+  use(jobs.cluster);
+  jobs.cluster.tick(86_400_000, 3_600_000);
+  jobs.send([1, 1]);
+  jobs.finish(0, 0);
+  expect([jobs.wait(2 * retentionMs), jobs.holds]).toEqual([1, { g: "first-use" }]);
+  expect(jobs.health).toEqual([expect.stringContaining("queue g has had no worker")]);
+});
+
+test("holds: a queue that a client has declared gets one, but only when its group is first examined", () => {
+  const jobs = new Jobs();
+  const { cluster } = jobs;
+  const declared = {
+    ...{ [QueueConfig.offsetReset]: "earliest", [QueueConfig.backoffMs]: "1000" },
+    ...{ [QueueConfig.deadLetterTopic]: "dlq.old", [QueueConfig.copiesRecords]: "true" },
+  };
+  createTopic(jobs.leader, "dlq.old", 1, [{ name: QueueConfig.acceptsDeadLetters, value: "true" }]);
+  for (const group of ["old", "new"]) configure(cluster, declared, 32, group);
+  new Worker(cluster, "w", 0, "new").take();
+  // These two groups are stored without a time of creation.
+  const write = Reflect.get(ShareGroups.prototype, "write");
+  const spy = spyOn(ShareGroups.prototype, "write");
+  spy.mockImplementation(function (this: ShareGroups, operation, record) {
+    if (record.kind === "share-group") Object.assign(record.value ?? {}, { createdAt: 0 });
+    write.call(this, operation, record);
+  });
+  for (const group of ["old", "kafka"]) new Worker(cluster, "w", 0, group).take();
+  spy.mockRestore();
+  const restart = (): void => {
+    jobs.wait();
+    cluster.restart(1);
+    jobs.wait(2500);
+  };
+  restart();
+  expect(jobs.holds).toEqual({ old: "declared" });
+  expect(cluster.image.topicByName("dlq.old")?.configs.deadLetterSources).toBe("t");
+  configure(cluster, declared, 32, "kafka");
+  restart();
+  expect(jobs.holds).toEqual({ old: "declared" });
 });
 
 test("holds: one that is older than its group lasts while workers use the queue", () => {
@@ -235,7 +280,8 @@ test("holds: a nearly full disk rejects new jobs, but workers finish the others"
 
 function declareIn(cluster: ScriptedCluster): void {
   begin(cluster.node(1), "FindCoordinator", 3, {})();
-  expect(declare(cluster).isHeld).toBe(true);
+  const groupConfigs = [{ name: QueueConfig.allowsCompaction, value: "true" }];
+  expect(declare(cluster, { groupConfigs }).isHeld).toBe(true);
 }
 
 test("holds: jobs in the bucket are kept, and still leave the local disk", () => {

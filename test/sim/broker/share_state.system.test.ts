@@ -1,13 +1,15 @@
 // The state that partition leaders store at the group coordinator, and dead letters, under faults.
 
+import { randomBytes } from "node:crypto";
 import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { type Effects, internalCaller } from "../../../src/contracts/host/node_contract.ts";
-import { shareBackoffsMax } from "../../../src/limits/limits.ts";
+import { decodedHeadersMax, shareBackoffsMax } from "../../../src/limits/limits.ts";
 import { AcknowledgeType, ShareSessionEpoch } from "../../../src/contracts/log/share.ts";
 import { clientStreamsMax } from "../../../src/core/broker/client_proposals.ts";
+import { decompressRecords } from "../../../src/server/validation/compression.ts";
 import { batchesOf } from "../../../src/wire/batch.ts";
-import { buildBatch, readBatch, type StoredRecord } from "../../../src/wire/records.ts";
+import { buildBatch, readRecords, type StoredRecord } from "../../../src/wire/records.ts";
 import { planForMetadata } from "../../harness/metadata_limit.ts";
 import type { ScriptedCluster } from "../scripted.ts";
 import { deleteTopic, failOver } from "./coordinator_faults.ts";
@@ -215,7 +217,9 @@ function lettersOf(cluster: ScriptedCluster) {
   )();
   const text = (bytes: Uint8Array | null) => bytes && new TextDecoder().decode(bytes);
   return [...batchesOf(responses[0]?.partitions[0]?.records ?? new Uint8Array(0))]
-    .flatMap((batch) => readBatch(batch) as StoredRecord[])
+    .flatMap(
+      (batch) => readRecords(batch, decompressRecords(batch, 1e8) as never) as StoredRecord[],
+    )
     .map(({ key, value, headers }) => ({
       key: text(key),
       value: text(value),
@@ -426,7 +430,7 @@ test("dead letters: a node limits the warnings of failing partitions", () => {
   expect(node.node.broker.shares.deadLetters.writtenCount).toBe(groupCount);
 });
 
-test("dead letters: copy a record's headers, unless they name a source or do not fit", () => {
+test("dead letters: copy a record's headers, unless they name a source or are too many", () => {
   const cluster = startQueue(copies);
   const recordWith = (...pairs: [string, string][]) => {
     const headers = pairs.map(([key, value]) => ({ key, value: Buffer.from(value) }));
@@ -434,11 +438,11 @@ test("dead letters: copy a record's headers, unless they name a source or do not
   };
   const records = [
     recordWith(["trace", "1"], ["__dlq.errors.offset", "99"], ["__dlq.errors.uncommitted", "x"]),
-    recordWith(["large", "x".repeat(2000)]),
+    recordWith(...Array(decodedHeadersMax + 1).fill(["large", ""])),
   ];
   enqueue(cluster, buildBatch(records));
   const worker = new Worker(cluster, "a");
-  createTopic(worker.node, "dlq.t", 1, [enabled, { name: "max.message.bytes", value: "1500" }]);
+  createTopic(worker.node, "dlq.t", 1, [enabled]);
   worker.take();
   worker.settle(0, 1, "reject");
   cluster.tick(1500, 250);
@@ -492,9 +496,10 @@ test("share state: a fetch can ask which records their last holder abandoned", (
   expect(flagsOf(true)).toEqual([false, true]);
 });
 
-test("dead letters: have only headers for a record that is deleted or too large", () => {
+test("dead letters: lack only a deleted job, and a job that does not fit stays unfinished", () => {
   const cluster = startQueue(copies);
-  enqueue(cluster, batchOf(["deleted", "x".repeat(2000), "y".repeat(400), "z".repeat(400)]));
+  const random = randomBytes(2000).toString("base64");
+  enqueue(cluster, batchOf(["deleted", "x".repeat(20_000), "y".repeat(400), random]));
   const worker = new Worker(cluster, "a");
   worker.take();
   worker.settle(0, 3, "reject");
@@ -503,17 +508,21 @@ test("dead letters: have only headers for a record that is deleted or too large"
     timeoutMs: 1000,
   });
   createTopic(worker.node, "dlq.t", 1, [enabled, { name: "max.message.bytes", value: "1000" }]);
-  cluster.tick(1500, 250);
-  expect(lettersOf(cluster).map(({ value }) => value?.length)).toEqual([
-    undefined,
-    undefined,
-    400,
-    400,
-  ]);
+  const lengths = () => {
+    cluster.tick(1500, 250);
+    return lettersOf(cluster).map(({ value }) => value?.length);
+  };
+  expect(lengths()).toEqual([undefined, 20_000, 400]);
+  expect(progressOf(cluster)).toMatchObject({
+    startOffset: 3,
+    deadLetterFailure: expect.stringContaining("raise max.message.bytes of topic dlq.t"),
+  });
+  configure(cluster, { "max.message.bytes": "10000" }, 2, "dlq.t");
+  expect(lengths()).toEqual([undefined, 20_000, 400, random.length]);
 });
 
-test("dead letters: are written even if the topic allows no bytes", () => {
-  const cluster = startQueue(copies);
+test("dead letters: without copies, are written even if the topic allows no bytes", () => {
+  const cluster = startQueue({ ...copies, "errors.deadletterqueue.copy.record.enable": "false" });
   enqueue(cluster, 2);
   const worker = new Worker(cluster, "a");
   createTopic(worker.node, "dlq.t", 1, [enabled, { name: "max.message.bytes", value: "0" }]);

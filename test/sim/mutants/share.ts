@@ -90,8 +90,8 @@ export const shareBugs: readonly PlantedBug[] = [
     edits: [
       [
         "src/core/queue/dead_letters.ts",
-        'if (name !== "") {',
-        "if (this.#host.image.topicByName(name) !== undefined) {",
+        'if (name !== "" && source !== undefined) {',
+        "if (image.topicByName(name) !== undefined && source !== undefined) {",
       ],
     ],
     violation: /Q3/,

@@ -13,6 +13,7 @@ import { AcknowledgeType } from "../../../contracts/log/share.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { acknowledgeReceipts, receiptPattern } from "../../gateway/groups/receipt.ts";
 import { Receive } from "../../gateway/groups/receive.ts";
+import { Problem } from "../../gateway/problems.ts";
 import { redrive } from "../../records/redrive.ts";
 import type { Session } from "../../gateway/session.ts";
 import { renderPage } from "../../records/record_workers.ts";
@@ -44,6 +45,7 @@ export type { RedriveResult } from "../../records/redrive.ts";
 const { partitions, replicationFactor, config } = newTopic.properties;
 const delay = (description: string) =>
   Type.Optional(Type.Integer({ minimum: 0, maximum: 0x7fffffff, description }));
+const option = (description: string) => Type.Optional(Type.Boolean({ description }));
 const orderBy = Type.Union([Type.Literal("key"), Type.Literal("none")], {
   description:
     "With key, the jobs of each key run one at a time and in order, and the topic's partition count is fixed. A new queue has none.",
@@ -71,11 +73,19 @@ const declareBody = strictModel("DeclareQueueRequest", {
     "The delay before the second attempt. It doubles for each further one. Default 1000.",
   ),
   maxBackoffMs: delay("The longest delay. Default 15 minutes, or backoffMs if that is longer."),
-  deadLetterTopic: Type.Optional(
-    nullable(
-      topicNameSchema,
-      'Gets a job after its last attempt. With null, the job is dropped. Default: "dlq." and the group.',
-    ),
+  deadLetterTopic: Type.Optional({
+    ...topicNameSchema,
+    examples: ["dlq.jobs"],
+    description: 'Gets a job after its last attempt. Default: "dlq." and the group.',
+  }),
+  dropFailed: option(
+    "With true, a job is dropped after its last attempt, until a declaration gives a deadLetterTopic.",
+  ),
+  allowCompaction: option(
+    "Lets the topic be compacted, which deletes an unfinished job once its key has a newer one.",
+  ),
+  allowExpiry: option(
+    "Lets this request succeed although retention may delete unfinished jobs. That is the case if the topic exists without the queue's hold, and the caller lacks AlterConfigs on it.",
   ),
 });
 const declared = model("Queue", {
@@ -87,9 +97,10 @@ const declared = model("Queue", {
   backoffMs: Type.Integer(),
   maxBackoffMs: Type.Integer(),
   deadLetterTopic: nullable(Type.String(), "Null if the queue drops failed jobs."),
+  allowCompaction: Type.Boolean(),
   holdsJobs: Type.Boolean({
     description:
-      "Whether the cluster's default retention leaves unfinished jobs alone. That needs AlterConfigs on the topic.",
+      "Whether the queue has a hold, which keeps the cluster's default retention from its unfinished jobs.",
   }),
 });
 const receiveBody = strictModel("ReceiveRequest", {
@@ -205,7 +216,14 @@ export function queueRoutes(gateway: Gateway) {
       "/v1/queues/:topic",
       async ({ session, params: { topic }, body }) => {
         const { group = topic, replicationFactor: replicas, config: configs, ...rest } = body;
-        return declareQueue(session, { topic, group }, { ...rest, replicas, configs });
+        if (body.dropFailed && body.deadLetterTopic !== undefined)
+          throw new Problem(
+            "validation",
+            "dropFailed and deadLetterTopic exclude each other. Send one of them.",
+          );
+        const deadLetterTopic = body.dropFailed ? null : body.deadLetterTopic;
+        const settings = { ...rest, replicas, configs, deadLetterTopic };
+        return declareQueue(session, { topic, group }, settings);
       },
       {
         detail: {

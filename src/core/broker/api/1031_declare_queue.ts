@@ -1,5 +1,5 @@
 // DeclareQueue (1031), v0, a Pyralog extension: creates or updates a queue, and returns its settings. The
-// group's coordinator serves it, and share/declarations.ts has the rules.
+// group's coordinator serves it, and core/queue/declaration.ts has the rules.
 //
 // Errors: coordinator errors, INVALID_GROUP_ID, INVALID_REQUEST (a group of another type), and those of
 // CreateTopics, CreatePartitions and IncrementalAlterConfigs.
@@ -17,7 +17,7 @@ import { checkGroupId, groupErrorOf } from "./share_requests.ts";
 
 const noSettings = {
   ...{ partitions: 0, attempts: 0, backoffMs: 0, maxBackoffMs: 0 },
-  ...{ deadLetterTopic: "", isHeld: false, isOrdered: false },
+  ...{ deadLetterTopic: "", isHeld: false, isOrdered: false, allowsCompaction: false },
 };
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
@@ -53,6 +53,7 @@ function settingsOf({ image }: Broker, { groupId, topic: name }: Request): typeo
     deadLetterTopic: rules.deadLetterTopic,
     isHeld: topic?.holds.has(groupId) === true,
     isOrdered: rules.isOrdered,
+    allowsCompaction: rules.allowsCompaction,
   };
 }
 

@@ -56,12 +56,20 @@ export function* queueProblems({
       message: `queue ${group} has had no worker for a retention period, and its unfinished jobs keep ${nameOf(image, slot)} from expiring`,
       remedy: 'start a worker, or give up the jobs with "pyralog group delete"',
     };
-  for (const { group, slot } of oneForEachGroup(holds.losses()))
+  const losses = Object.groupBy(holds.losses(), ({ cause }) => cause);
+  for (const { group, slot } of oneForEachGroup(losses.lapse ?? []))
+    yield {
+      code: "jobs-deleted",
+      message: `queue ${group} was never declared and was used for less than a day, so its hold has lapsed, and retention has deleted its unfinished jobs in ${nameOf(image, slot)} within the last hour`,
+      remedy:
+        'to keep the remaining jobs, run "pyralog queue declare"; "pyralog queue describe" counts the deleted ones',
+    };
+  for (const { group, slot } of oneForEachGroup(losses.retention ?? []))
     yield {
       code: "jobs-deleted",
       message: `the topic's own retention has deleted unfinished jobs of queue ${group} in ${nameOf(image, slot)} within the last hour`,
       remedy:
-        'unset the topic\'s retention.ms and retention.bytes, or add workers; "pyralog group describe" counts the deleted jobs',
+        'unset the topic\'s retention.ms and retention.bytes, or add workers; "pyralog queue describe" counts the deleted jobs',
     };
 }
 

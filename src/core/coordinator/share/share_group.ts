@@ -26,8 +26,9 @@ export class ShareGroup {
   readonly id: string;
   /** Raised when the members, their subscriptions or the subscribed topics change. */
   epoch = 0;
-  /** See the group's record. */
+  /** See the group's record for these two. */
   usedAt = 0;
+  createdAt = 0;
   readonly members = new Map<string, ShareMember>();
   /** No topic is empty. */
   readonly partitions = new Map<TopicId, Map<PartitionIndex, StoredPartition>>();
@@ -57,6 +58,7 @@ export class ShareGroup {
       case "share-group":
         this.epoch = record.value?.epoch ?? 0;
         this.usedAt = record.value?.usedAt ?? 0;
+        this.createdAt = record.value?.createdAt ?? 0;
         return;
       case "share-member":
         this.bytes += put(this.members, record.memberId, record.value, (member) =>

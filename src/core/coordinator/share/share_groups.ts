@@ -98,8 +98,19 @@ export class ShareGroups {
     if (groups.has(id) || pendingOffsets.hasGroup(id)) return ErrorCode.GROUP_ID_NOT_FOUND;
     const hasRoom = canGrow(this.state, operation, id, bytes + groupBytes(id));
     if (!hasRoom) return ErrorCode.COORDINATOR_NOT_AVAILABLE;
-    this.write(operation, { kind: "share-group", group: id, value: { epoch: 1, usedAt: 0 } });
+    const value = { epoch: 1, usedAt: 0, createdAt: Math.max(1, Math.floor(operation.wall)) };
+    this.write(operation, { kind: "share-group", group: id, value });
     return this.open(operation, id, 0);
+  }
+
+  /** Changes fields of the group's own record. */
+  update(
+    operation: Operation,
+    { id, epoch, usedAt, createdAt }: ShareGroup,
+    changes: Partial<Pick<ShareGroup, "epoch" | "usedAt" | "createdAt">>,
+  ): void {
+    const value = { epoch, usedAt, createdAt, ...changes };
+    this.write(operation, { kind: "share-group", group: id, value });
   }
 
   /** Charges the group for state that has no record, or releases that. */
@@ -114,8 +125,7 @@ export class ShareGroups {
   }
 
   bumpEpoch(operation: Operation, group: ShareGroup, reason: string): void {
-    const value = { epoch: Math.min(group.epoch + 1, groupEpochMax), usedAt: group.usedAt };
-    this.write(operation, { kind: "share-group", group: group.id, value });
+    this.update(operation, group, { epoch: Math.min(group.epoch + 1, groupEpochMax) });
     this.log(operation, "group-rebalance", group, reason);
   }
 

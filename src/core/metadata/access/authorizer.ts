@@ -6,6 +6,7 @@ import { makerOf } from "../../../base/principals.ts";
 import type { Acl, AclOperation, GuardedType } from "../../../contracts/access/acls.ts";
 import { type Caller, internalCaller } from "../../../contracts/host/node_contract.ts";
 import type { Settings } from "../../../contracts/host/settings.ts";
+import { listOf } from "../configs/config_spec.ts";
 import { schemasTopic } from "../image/topic_names.ts";
 import { AclSet } from "./acl_set.ts";
 import { targetOf } from "../../../contracts/log/delays.ts";
@@ -47,12 +48,18 @@ export class Authorizer {
   /** The ACLs of a snapshot that is loading. Half of them could hold an Allow without its Deny. */
   #loading: AclSet | null = null;
   readonly #memoryLimit: number;
+  readonly #sourcesOf: (topic: string) => string;
 
-  constructor({
-    authorization,
-    isAuthenticationEnabled,
-    memory,
-  }: Pick<Settings, "authorization" | "isAuthenticationEnabled" | "memory">) {
+  /** `sourcesOf` returns the list of the topics whose dead letters a topic may hold. */
+  constructor(
+    {
+      authorization,
+      isAuthenticationEnabled,
+      memory,
+    }: Pick<Settings, "authorization" | "isAuthenticationEnabled" | "memory">,
+    sourcesOf: (topic: string) => string = () => "",
+  ) {
+    this.#sourcesOf = sourcesOf;
     this.#memoryLimit = memory?.limit ?? Infinity;
     this.acls = new AclSet(this.#memoryLimit);
     const mode = authorization?.mode ?? "auto";
@@ -95,9 +102,23 @@ export class Authorizer {
       const isRead = type === "Topic" && (operation === "Read" || operation === "Describe");
       return isRead && this.isAllowed({ ...caller, principal: maker }, operation, type, name);
     }
+    // A dead letter is a copy of a job, so it must not get around a Deny on the job's topic (ADR 266).
+    const sources = type === "Topic" ? this.#sourcesOf(name) : "";
+    const isDenied = (source: string) => this.#decide(caller, operation, type, source) === "Deny";
+    if (sources !== "" && listOf(sources).some(isDenied)) return false;
+    return this.#decide(caller, operation, type, name) === "Allow";
+  }
+
+  /** Returns null if nothing allows or denies the operation. */
+  #decide(
+    caller: Caller,
+    operation: AclOperation,
+    type: GuardedType | "User",
+    name: string,
+  ): Acl["permission"] | null {
     const patterns = this.acls.patternsOf(type, name);
     const isReserved = needsOwnAcl(operation, type, name);
-    if (patterns.length === 0) return this.#allowsUnprotected && !isReserved;
+    if (patterns.length === 0) return this.#allowsUnprotected && !isReserved ? "Allow" : null;
     const ranges = this.acls.rangesOf(caller.clientAddress);
     let isAllowed = false;
     for (const pattern of patterns)
@@ -108,12 +129,12 @@ export class Authorizer {
         for (const range of ranges ?? byRange.keys())
           for (const acl of byRange.get(range) ?? noAcls) {
             if (!coversOperation(acl, operation)) continue;
-            if (acl.permission === "Deny") return false;
+            if (acl.permission === "Deny") return "Deny";
             if (ranges === null && acl.host !== "*") continue;
             if (!isReserved || acl.resourceName === name) isAllowed = true;
           }
       }
-    return isAllowed;
+    return isAllowed ? "Allow" : null;
   }
 
   /** Whether there is any name for which the operation is allowed (KIP-679). */

@@ -37,6 +37,7 @@ import {
   groupConfigs,
 } from "./group_configs.ts";
 import { deletingConfigs, safestOf } from "./deleting_defaults.ts";
+import { QueueConfig } from "../../../contracts/log/share.ts";
 import { holdsConfig } from "./queue_holds.ts";
 import { parseShareRules, type ShareRules } from "./share_rules.ts";
 import { topicConfigByName, topicConfigs } from "./topic_configs.ts";
@@ -77,6 +78,8 @@ export interface TopicConfigs {
   readonly lz4Level: number;
   readonly zstdLevel: number;
   readonly copysetStrategy: CopysetStrategy;
+  /** A list of topics. Not parsed, like `holds`. */
+  readonly deadLetterSources: string;
   readonly delayBytesMax: number;
   readonly isDelayPaused: boolean;
   readonly deleteRetentionMs: number;
@@ -168,6 +171,7 @@ const parsers: ReadonlyMap<string, (draft: Draft, text: string) => void> = new M
     "pyralog.durability",
     (draft, text) => (draft.durability = text.trim() === "os" ? "os" : "fsync"),
   ],
+  [QueueConfig.deadLetterSources, (draft, text) => (draft.deadLetterSources = text)],
   [delayBytesMaxConfig, (draft, text) => (draft.delayBytesMax = numberOf(text))],
   [
     delayPausedConfig,
@@ -220,6 +224,7 @@ const blank: TopicConfigs = {
   copysetStrategy: "per_partition",
   deleteRetentionMs: 0,
   durability: "fsync",
+  deadLetterSources: "",
   holds: "",
   delayBytesMax: 0,
   isDelayPaused: false,

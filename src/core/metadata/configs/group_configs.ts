@@ -23,6 +23,7 @@ const withoutSynonym: ReadonlySet<string> = new Set([
   "match",
   "metrics",
   "pyralog.share.acquire.mode",
+  "pyralog.share.allow.compaction",
   "pyralog.share.order",
   "pyralog.share.retry.backoff.max.ms",
   "pyralog.share.retry.backoff.ms",
@@ -98,6 +99,13 @@ export const groupConfigs: readonly ConfigSpec[] = [
     "client",
     oneOf("client", "record_limit"),
     "With 'record_limit', a share consumer never gets more records than it requested, even to complete a batch.",
+  ),
+  define(
+    "pyralog.share.allow.compaction",
+    "boolean",
+    "false",
+    any,
+    "Whether the topic of this queue may be compacted, which deletes an unfinished job once its key has a newer one.",
   ),
   define(
     "pyralog.share.order",

@@ -31,10 +31,12 @@ export function holdOperations(
   group: string,
   kinds: readonly HoldKind[],
 ): ConfigChange["operations"] {
-  const encoded = encodeURIComponent(group.toWellFormed());
-  return [
-    { name: holdsConfig, operation, value: kinds.map((each) => encoded + suffixes[each]).join() },
-  ];
+  const value = kinds.map((kind) => formatHold(group, kind)).join();
+  return [{ name: holdsConfig, operation, value }];
+}
+
+export function formatHold(group: string, kind: HoldKind): string {
+  return encodeURIComponent(group.toWellFormed()) + suffixes[kind];
 }
 
 /** Identifies the groups in a trim. It is 0 only if there are none. */

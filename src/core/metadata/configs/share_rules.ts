@@ -18,6 +18,7 @@ export function parseShareRules(text: (name: string) => string, bounded: (name: 
     backoffMsMax: Number(text(QueueConfig.backoffMsMax)),
     deadLetterTopic: copyOf(abbreviate(text(QueueConfig.deadLetterTopic), topicNameMax)),
     copiesRecords: text(QueueConfig.copiesRecords).toLowerCase() === "true",
+    allowsCompaction: text(QueueConfig.allowsCompaction).toLowerCase() === "true",
     isReadCommitted: text(QueueConfig.isolation) === "read_committed",
     isOrdered: text(QueueConfig.order) === "key",
     isExact: text(QueueConfig.acquireMode) === "record_limit",

@@ -3,7 +3,7 @@
 // topic and write them back.
 
 import { copysetStrategies } from "../../../contracts/log/copyset.ts";
-import { QueueConfig } from "../../../contracts/log/share.ts";
+import { QueueConfig, queueGuardsLevel } from "../../../contracts/log/share.ts";
 import { keyPartitionerConfig } from "../../../contracts/operations/keys.ts";
 import { mirrorPromotionConfig, mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
 import {
@@ -276,6 +276,14 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "How the replicas of a record are chosen. Internal topics always use per_partition.",
   ),
   setting(
+    QueueConfig.deadLetterSources,
+    "list",
+    "",
+    any,
+    [],
+    "The topics whose jobs this dead-letter topic may hold. A Deny ACL on one of them also applies to this topic. The node adds them, and none can be removed.",
+  ),
+  setting(
     delayBytesMaxConfig,
     "long",
     "4294967296",
@@ -452,6 +460,8 @@ export const topicConfigByName: ReadonlyMap<string, ConfigSpec> = new Map(
 export const featureConfigs: ReadonlyMap<string, number> = new Map([
   [QueueConfig.acquireMode, 0],
   [QueueConfig.order, 0],
+  [QueueConfig.allowsCompaction, queueGuardsLevel],
+  [QueueConfig.deadLetterSources, queueGuardsLevel],
   [holdsConfig, 0],
   [delayBytesMaxConfig, 0],
   [delayPausedConfig, 0],

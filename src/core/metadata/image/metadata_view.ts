@@ -179,7 +179,10 @@ export abstract class MetadataView {
   constructor(settings: Settings) {
     this.settings = settings;
     this.configs = new Configs(settings);
-    this.authorizer = new Authorizer(settings);
+    this.authorizer = new Authorizer(
+      settings,
+      (topic) => this.topicsByName.get(topic)?.configs.deadLetterSources ?? "",
+    );
   }
 
   /** The nodes of a machine, in the order of their registration. */

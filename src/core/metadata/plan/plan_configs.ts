@@ -26,8 +26,6 @@ import {
   excessCharsOf,
   specOf,
 } from "../configs/configs.ts";
-import { keyPartitionerConfig } from "../../../contracts/operations/keys.ts";
-import { parseHolds } from "../configs/queue_holds.ts";
 import { featureConfigs, validateConfigLevels } from "../configs/topic_configs.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { configsWeightOf } from "../metadata_weights.ts";
@@ -39,6 +37,7 @@ import { validateTopicName } from "../image/topic_names.ts";
 import { EntrySize } from "../placement/placement_table.ts";
 import { success, type Plan, tooLargePlan } from "./plan_result.ts";
 import { deleteRemoteData } from "./plan_remote.ts";
+import { validateQueueChange } from "./queue_topics.ts";
 import { inheritedChangeOf, validateDelayConfigs } from "./delay_topics.ts";
 
 type AlterConfigs = Extract<Command, { kind: "alter-configs" }>;
@@ -263,7 +262,7 @@ function validateValues(
           validateConfigLevels(image.featureLevel, after) ??
           validateDelayConfigs(change.name, after) ??
           validateMirrorChange(image, change.name, after) ??
-          validateKeyChange(image, change.name, after) ??
+          validateQueueChange(image, change.name, after) ??
           validateTieringChange(image, change.name, after),
       );
     }
@@ -308,22 +307,6 @@ function validateMirrorChange(
   // Tools read all configs of a topic and write them back.
   if (source === "") return null;
   return `${mirrorSourceConfig} can be set only when the topic is created; "pyralog mirror" does that`;
-}
-
-/** Without one partition for each key, the topic's ordered queues would stop. */
-function validateKeyChange(
-  image: ClusterImage,
-  name: string,
-  after: ReadonlyMap<string, string>,
-): string | null {
-  if (image.topicByName(name)?.isKeyed !== true) return null;
-  const { isKeyed, holds } = image.configs.topicConfigs(after);
-  if (isKeyed) return null;
-  const isOrdered = (group: string): boolean => image.configs.shareRules(group).isOrdered;
-  const group = parseHolds(holds).keys().find(isOrdered);
-  return group === undefined
-    ? null
-    : `The ordered queue ${group} needs ${keyPartitionerConfig}=murmur2; delete its group first`;
 }
 
 /** Source: KIP-950. */

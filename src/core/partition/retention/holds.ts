@@ -21,6 +21,17 @@ export interface Holder {
   readonly startOffset: number;
   /** The queue has had no worker for a retention period. */
   readonly isAbandoned: boolean;
+  /** The queue was used for less than a day. */
+  readonly isTrial: boolean;
+}
+
+/** Unfinished jobs that were deleted, by a limit of the topic itself or because their hold has lapsed. */
+interface Loss {
+  readonly group: string;
+  readonly topic: Topic;
+  readonly cause: "retention" | "lapse";
+  /** The first such offset. */
+  readonly from: number;
 }
 
 interface Logs {
@@ -53,7 +64,7 @@ export class RetentionHolds implements PartitionFeature {
   readonly #trims: TrimProposals;
   readonly #held = new Map<Slot, Held>();
   /** The latest loss in each partition. `at` is in monotonic ms. */
-  readonly #losses = new Map<Slot, { group: string; topic: Topic; from: number; at: number }>();
+  readonly #losses = new Map<Slot, Loss & { readonly at: number }>();
 
   constructor(env: Environment, logs: Logs, trims: TrimProposals) {
     this.#env = env;
@@ -105,13 +116,15 @@ export class RetentionHolds implements PartitionFeature {
       for (const group of this.#current(slot)?.abandoned ?? []) yield { group, slot };
   }
 
-  /** The queues whose unfinished jobs a limit of the topic itself has deleted recently. */
-  *losses(): Iterable<{ group: string; slot: Slot }> {
+  /** The queues whose unfinished jobs were deleted recently. */
+  *losses(): Iterable<Pick<Loss, "group" | "cause"> & { readonly slot: Slot }> {
     const { image, now } = this.#env;
-    for (const [slot, { group, topic, from, at }] of this.#losses)
-      if (now >= at + lossReportMs || image.slotTopic(slot) !== topic || !topic.holds.has(group))
+    for (const [slot, { group, topic, cause, from, at }] of this.#losses) {
+      const isDeleted = cause === "retention" && !topic.holds.has(group);
+      if (now >= at + lossReportMs || image.slotTopic(slot) !== topic || isDeleted)
         this.#losses.delete(slot);
-      else if (image.logStartOf(slot) > from) yield { group, slot };
+      else if (image.logStartOf(slot) > from) yield { group, slot, cause };
+    }
   }
 
   #current(slot: Slot): Held | undefined {
@@ -141,11 +154,14 @@ export class RetentionHolds implements PartitionFeature {
       floor = Math.min(floor, holder?.startOffset ?? 0);
       if (holder === null) continue;
       const { expired, forced } = held;
+      const lossOf = (cause: Loss["cause"], logStart: number): Loss => {
+        return { group, topic, cause, from: Math.max(logStart, holder.startOffset) };
+      };
       if (forced !== null && holder.startOffset < forced.to)
-        this.#recordLoss(slot, topic, group, Math.max(forced.from, holder.startOffset), forced.to);
-      if (!holder.isAbandoned) continue;
-      if (kind === "first-use") this.#lapse(slot, topic, group);
-      else if (holder.startOffset < (expired?.to ?? 0)) abandoned.push(group);
+        this.#recordLoss(slot, lossOf("retention", forced.from), forced.to);
+      if (!holder.isAbandoned || expired === null || holder.startOffset >= expired.to) continue;
+      if (kind === "declared" || !holder.isTrial) abandoned.push(group);
+      else this.#lapse(slot, lossOf("lapse", this.#env.image.logStartOf(slot)), expired.to);
     }
     [held.abandoned, held.forced] = [abandoned, null];
     if (held.expired === null) return;
@@ -164,15 +180,16 @@ export class RetentionHolds implements PartitionFeature {
     return offset(isRead ? Math.min(at, batchBaseOffset(viewOf(records), 0)) : 0);
   }
 
-  #recordLoss(slot: Slot, topic: Topic, group: string, from: number, toOffset: number): void {
-    const fields = { group, fromOffset: from, toOffset };
+  #recordLoss(slot: Slot, loss: Loss, toOffset: number): void {
+    const fields = { group: loss.group, cause: loss.cause, fromOffset: loss.from, toOffset };
     logPartition(this.#env, slot, "warn", "unfinished-jobs-deleted", fields);
-    this.#losses.set(slot, { group, topic, from, at: this.#env.now });
+    this.#losses.set(slot, { ...loss, at: this.#env.now });
   }
 
   /** The next check deletes the records. An explicit declaration in the meantime keeps its own hold. */
-  #lapse(slot: Slot, { name }: Topic, group: string): void {
-    logPartition(this.#env, slot, "warn", "queue-hold-lapsed", { group });
+  #lapse(slot: Slot, loss: Loss, toOffset: number): void {
+    this.#recordLoss(slot, loss, toOffset);
+    const [group, name] = [loss.group, loss.topic.name];
     const operations = holdOperations("subtract", group, ["first-use"]);
     const changes = [{ resource: "topic", name, replace: false, operations } as const];
     this.#env.propose({ kind: "alter-configs", changes, validateOnly: false }, () => {});

@@ -11,6 +11,9 @@ import { resendMs, type ShareHost, timeoutMs } from "../share_host.ts";
 
 type Response = ShareMessage<"share-holder">;
 
+/** A group whose workers came and went within this time was only tried out. */
+const trialMs = 86_400_000;
+
 /** The leader's side. Returns null if the coordinator is unavailable. */
 export function* findHolder(host: ShareHost, group: string, slot: Slot): Steps<Holder | null> {
   const { groups, image, partitions } = host;
@@ -35,10 +38,10 @@ export function* findHolder(host: ShareHost, group: string, slot: Slot): Steps<H
     request.send();
   });
   if (response === null || image.slotTopic(slot) === undefined) return null;
-  const { startOffset, logEpoch, isAbandoned } = response;
+  const { startOffset, logEpoch, isAbandoned, isTrial } = response;
   // If the log has lost records since the state was saved, new jobs have their offsets.
   const { end } = image.epochEnd(slot, logEpoch, partitions.highWatermarkOf(slot));
-  return { startOffset: end < 0 ? startOffset : Math.min(startOffset, end), isAbandoned };
+  return { startOffset: end < 0 ? startOffset : Math.min(startOffset, end), isAbandoned, isTrial };
 }
 
 /** The coordinator's side. A queue that has not read the partition holds all of it. */
@@ -61,10 +64,12 @@ export function onFindHolder(
         startOffset: Math.max(0, startOffset),
         logEpoch,
         isAbandoned: groups.isAbandoned(group),
+        // A recovery can lose a group that was in use for years.
+        isTrial: group !== undefined && group.usedAt < group.createdAt + trialMs,
       };
     },
     (code, holder) => {
-      const fields = holder ?? { startOffset: 0, logEpoch: -1, isAbandoned: false };
+      const fields = holder ?? { startOffset: 0, logEpoch: -1, isAbandoned: false, isTrial: false };
       partitions.peers.send(
         from,
         shareEnvelope(slot, { kind: "share-holder", request, code, ...fields }),
