@@ -155,6 +155,11 @@ export const Fetch = api("Fetch", {
       .since(12)
       .tag(extensionTag + 1)
       .ignorable(),
+    /** With `key`: the topic has pyralog.key.partitioner=murmur2 now. */
+    isKeyed: bool
+      .since(12)
+      .tag(extensionTag + 2)
+      .ignorable(),
   },
 });
 export type FetchRequest = RequestOf<typeof Fetch>;

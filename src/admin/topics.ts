@@ -1,6 +1,7 @@
 // Topics and their partitions.
 
 import { ErrorCode } from "../base/error_code.ts";
+import { keyedTopicConfigs } from "../contracts/operations/keys.ts";
 import { none, offset, partitionIndex } from "../base/ids.ts";
 import { lossOfDeleting } from "../contracts/log/internal_topics.ts";
 import { configValuesOf } from "./configs.ts";
@@ -14,6 +15,8 @@ export interface NewTopic {
   readonly replicas?: number | undefined;
   /** Topic config overrides, by Kafka config name. A value may have a unit, such as "7d". */
   readonly configs?: Readonly<Record<string, string | number | boolean>> | undefined;
+  /** Gives each key one partition, and keeps the records forever unless `configs` has a retention. */
+  readonly orderBy?: "key" | undefined;
   /** Validate the request without creating the topic. */
   readonly dryRun?: boolean | undefined;
 }
@@ -27,7 +30,8 @@ export interface CreatedTopic {
 
 export async function createTopic(node: Endpoint, topic: NewTopic): Promise<CreatedTopic> {
   const { name, partitions = -1, replicas = -1, dryRun = false } = topic;
-  const configs = configValuesOf(topic.configs ?? {});
+  const given = topic.configs ?? {};
+  const configs = configValuesOf(topic.orderBy === "key" ? keyedTopicConfigs(given) : given);
   const { topics } = await node.call("CreateTopics", {
     topics: [
       { name, numPartitions: partitions, replicationFactor: replicas, assignments: [], configs },

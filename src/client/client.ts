@@ -53,6 +53,7 @@ export type { Position } from "./consumer/fetched_partition.ts";
 export {
   codeName,
   ConflictError,
+  PartialHistoryError,
   ConnectionRejectedError,
   KafkaError,
   LoginRequiredError,

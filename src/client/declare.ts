@@ -24,7 +24,10 @@ import type { Network } from "./network/network.ts";
 
 export type { DeclaredQueue, QueueSettings };
 export interface TopicSettings extends Pick<QueueSettings, "partitions" | "replicas" | "configs"> {
-  /** Gives each key one partition, which `ifVersion` requires. The partition count is then fixed. */
+  /**
+   * Gives each key one partition, which `ifVersion` requires. The partition count is then fixed.
+   * A new topic keeps its records forever, unless `configs` has a retention.
+   */
   readonly orderBy?: "key" | undefined;
 }
 
@@ -54,9 +57,9 @@ function hasCode(error: unknown, code: number): error is KafkaError {
 
 /** Returns whether this call has created the topic. */
 async function create(admin: Admin, name: string, settings: TopicSettings): Promise<boolean> {
-  const { partitions, replicas, configs } = settings;
+  const { partitions, replicas, configs, orderBy } = settings;
   try {
-    await admin.createTopic({ name, partitions, replicas, configs });
+    await admin.createTopic({ name, partitions, replicas, configs, orderBy });
     return true;
   } catch (error) {
     if (!hasCode(error, ErrorCode.TOPIC_ALREADY_EXISTS)) throw error;
@@ -70,13 +73,13 @@ export async function declareTopic(
   name: string,
   settings: TopicSettings,
 ): Promise<void> {
-  const keyed = settings.orderBy === undefined ? {} : { [keyPartitionerConfig]: "murmur2" };
   const { partitions = 1, configs = {} } = settings;
-  if (await create(admin, name, { ...settings, configs: { ...configs, ...keyed } })) return;
+  if (await create(admin, name, settings)) return;
   if (Object.keys(configs).length > 0) await admin.configure({ topic: name }, configs);
   await grow(admin, name, partitions);
   // A keyed topic cannot grow, so this comes last.
-  if (settings.orderBy !== undefined) await admin.configure({ topic: name }, keyed);
+  if (settings.orderBy !== undefined)
+    await admin.configure({ topic: name }, { [keyPartitionerConfig]: "murmur2" });
 }
 
 async function grow(admin: Admin, name: string, partitions: number): Promise<void> {

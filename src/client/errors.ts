@@ -238,6 +238,11 @@ export class ConflictError extends Error {
   override readonly name = "ConflictError";
 }
 
+/** A key's history may be incomplete, because its topic has lost its oldest records. */
+export class PartialHistoryError extends Error {
+  override readonly name = "PartialHistoryError";
+}
+
 /**
  * Makes `instanceof` hold between copies of these classes. A process has two copies of the client if one of
  * its modules uses `import` and another `require`. Subclasses that are not listed keep the usual test.
@@ -255,7 +260,7 @@ export function shareAcrossCopies(classes: Record<string, new (...args: never) =
   }
 }
 
-shareAcrossCopies({ KafkaError, UnreachableError, UsageError, ConflictError });
+shareAcrossCopies({ KafkaError, UnreachableError, UsageError, ConflictError, PartialHistoryError });
 shareAcrossCopies({ TlsMismatchError, NotKafkaError, LoginRequiredError, ConnectionRejectedError });
 
 /** An exception in the application's callback must not affect other records, and has no caller to go to. */

@@ -85,6 +85,12 @@ const keyRule: Rule = [
   "a string or a Uint8Array",
   (key) => text[1](key) || key instanceof Uint8Array,
 ];
+const readRules = {
+  key: keyRule,
+  last: integerFrom(1),
+  acceptPartial: flag,
+  signal: workerRules.signal,
+};
 const versionRule: Rule = ["the version of a read, a send or a handler's record", text[1]];
 const { untilEnd, onOutOfRange, isolation, rack } = consumerRules;
 const consumeRules = {
@@ -222,12 +228,13 @@ abstract class Destination<T, Input> {
   /**
    * Returns the committed records of one key, and its version. It scans the key's partition, or every
    * partition unless the topic was created with `orderBy: "key"`.
+   * @throws PartialHistoryError if the topic is keyed, and has lost its oldest records.
    * @throws RecordError if a value cannot be decoded.
    * @example
    * const { records, version } = await ledger.read({ key: "account-7" });
    */
   async read(options: ReadOptions): Promise<KeyHistory<T>> {
-    checkOptions("read", options, { key: keyRule, signal: workerRules.signal }, ["key"]);
+    checkOptions("read", options, readRules, ["key"]);
     return readKey<T>(this.host.network, this.name, this.codec, options).catch(explainUnknownTopic);
   }
 

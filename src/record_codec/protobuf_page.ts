@@ -16,6 +16,7 @@ export function encodeProtobufPage(
   page: readonly PageRecord[],
   next: string,
   version?: string,
+  isPartial = false,
 ): Uint8Array<ArrayBuffer> {
   const writer = new BinaryWriter();
   for (const [partition, { offset, timestamp, key, value, headers }] of page) {
@@ -37,6 +38,7 @@ export function encodeProtobufPage(
   }
   writer.tag(2, LengthDelimited).string(next);
   if (version !== undefined) writer.tag(3, LengthDelimited).string(version);
+  if (isPartial) writer.tag(4, Varint).bool(true);
   return writer.finish();
 }
 
@@ -45,6 +47,7 @@ export function encodeJsonPage(
   page: readonly PageRecord[],
   next: string,
   version?: string,
+  isPartial = false,
 ): string {
   const records = page.map(([partition, { offset, timestamp, key, value, headers }]) => ({
     partition: partition || undefined,
@@ -62,5 +65,10 @@ export function encodeJsonPage(
             value: each.value?.toBase64(),
           })),
   }));
-  return JSON.stringify({ records: page.length === 0 ? undefined : records, next, version });
+  return JSON.stringify({
+    records: page.length === 0 ? undefined : records,
+    next,
+    version,
+    partial: isPartial || undefined,
+  });
 }

@@ -19,6 +19,7 @@ export {
   formatPositions,
   keyTextOf,
   Page,
+  forEachRecord,
   pagesByKey,
   type PagePart,
   type PageRecord,

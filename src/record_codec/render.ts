@@ -42,6 +42,7 @@ export type Layout =
       readonly kind: "rpc";
       readonly next: string;
       readonly version?: string | undefined;
+      readonly isPartial?: boolean | undefined;
       readonly isJson: boolean;
     }
   | { readonly kind: "rest-proxy"; readonly topic: string; readonly isJson: boolean };
@@ -81,12 +82,12 @@ export async function render(
       };
     case "rpc": {
       const { encodeJsonPage, encodeProtobufPage } = await import("./protobuf_page.ts");
-      const { isJson, next, version } = layout;
+      const { isJson, next, version, isPartial } = layout;
       const records = recordsOf(page);
       return {
         body: isJson
-          ? encoder.encode(encodeJsonPage(records, next, version))
-          : encodeProtobufPage(records, next, version),
+          ? encoder.encode(encodeJsonPage(records, next, version, isPartial))
+          : encodeProtobufPage(records, next, version, isPartial),
       };
     }
     case "rest-proxy":

@@ -434,6 +434,7 @@ describe("wire: views and writers", () => {
     nodeEndpoints: [],
     skippedBytes: 0,
     wasAlwaysKeyed: false,
+    isKeyed: false,
   });
 
   test("wire: records are a view of the decoded bytes", () => {

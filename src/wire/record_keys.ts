@@ -7,9 +7,10 @@ import {
   type BatchRejection,
   BatchSummary,
   type KeyDigests,
+  type KeyHashKind,
 } from "../contracts/log/batch_summary.ts";
 import { fixedPartitionSequence, keyedProducerIdMin } from "../base/ids.ts";
-import { keyPartitionerConfig } from "../contracts/operations/keys.ts";
+import { keyPartitionerConfig, partitionerRemedy } from "../contracts/operations/keys.ts";
 import { batchAttributes, batchHeaderBytes, RecordCursor } from "./batch.ts";
 import { KeyHash } from "./key_hash.ts";
 import { partitionOfKey } from "./murmur2.ts";
@@ -27,6 +28,11 @@ export function digestOfKey(bytes: Uint8Array, start = 0, end = bytes.length): n
   return (hash.b >>> 11) * 2 ** 32 + (hash.a >>> 0);
 }
 
+/** Its remainder by a partition count is the key's partition. */
+function murmur2Of(bytes: Uint8Array, start: number, end: number): number {
+  return partitionOfKey(bytes, 2 ** 31, start, end);
+}
+
 export type { KeyDigests };
 
 /**
@@ -36,6 +42,7 @@ export type { KeyDigests };
 export function keyDigestsOf(
   batch: Uint8Array,
   records = batch.subarray(batchHeaderBytes),
+  by: KeyHashKind = "digest",
 ): KeyDigests | null {
   if ((batchAttributes(viewOf(batch), 0) & Attribute.control) !== 0)
     return { digests: new Float64Array(0), offsets: new Float64Array(0) };
@@ -43,9 +50,10 @@ export function keyDigestsOf(
   if (cursor.count < 0 || cursor.count * recordBytesMin > records.length) return null;
   const digests = new Float64Array(cursor.count);
   const offsets = new Float64Array(cursor.count);
+  const hashOf = by === "digest" ? digestOfKey : murmur2Of;
   while (cursor.next()) {
     const { index, hasKey, keyStart, keyEnd } = cursor;
-    digests[index] = hasKey ? digestOfKey(records, keyStart, keyEnd) : noKeyDigest;
+    digests[index] = hasKey ? hashOf(records, keyStart, keyEnd) : noKeyDigest;
     offsets[index] = cursor.offset;
   }
   return cursor.isMalformed ? null : { digests, offsets };
@@ -98,12 +106,14 @@ export function validateKeyPlacement(
     // Only the first has the remedy, so that a small request cannot cause a large response.
     const message =
       recordErrors.length === 0
-        ? `${describeMisplacedKey(home, partition)}. Do not select a partition, and set partitioner=murmur2_random in librdkafka-based clients, or use the murmur2 partitioner of your client`
+        ? `${describeMisplacedKey(home, partition)}. Do not select a partition, and ${partitionerRemedy}`
         : describeMisplacedKey(home, partition);
     recordErrors.push({ batchIndex: cursor.index, message });
   }
   const message = recordErrors[0]?.message;
-  return message === undefined ? null : { code: ErrorCode.INVALID_RECORD, message, recordErrors };
+  return message === undefined
+    ? null
+    : { code: ErrorCode.INVALID_RECORD, message, recordErrors, isMisplaced: true };
 }
 
 function describeMisplacedKey(home: number, partition: number): string {

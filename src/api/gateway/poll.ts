@@ -2,7 +2,7 @@
 // and cuts the batches to a page within a budget.
 
 import { ErrorCode } from "../../base/error_code.ts";
-import type { PartitionIndex } from "../../base/ids.ts";
+import { type PartitionIndex, partitionIndex } from "../../base/ids.ts";
 import {
   decodedBytesMax,
   decodedHeadersMax,
@@ -26,6 +26,8 @@ import {
 } from "../../wire/batch.ts";
 import { buildFetchRequest } from "../../wire/fetch_request.ts";
 import { FetchEstimate } from "./fetch_estimate.ts";
+import { orderByTime } from "./key_order.ts";
+import { partitionOfKey } from "../../wire/murmur2.ts";
 import { FetchMemory, heldBytesOf } from "./fetch_memory.ts";
 import { type DecompressError, decompressReasons } from "../../server/validation/compression.ts";
 import type { Session } from "./session.ts";
@@ -157,15 +159,22 @@ export class Poll {
    * Returns up to `limit` records, and waits up to `waitMs` for the first. Throws
    * `UndecodableRecord` only if the page is empty, so that skipping that record loses no other.
    */
-  async next(limit: number, waitMs: number): Promise<Page> {
+  next(limit: number, waitMs: number): Promise<Page> {
+    const key = this.positions.size > 1 ? this.#key : undefined;
+    return key === undefined ? this.#next(limit, waitMs) : this.#mergeKey(key, limit, waitMs);
+  }
+
+  /** With `only`, it reads no other partition. */
+  async #next(limit: number, waitMs: number, only?: ReadonlySet<number>): Promise<Page> {
     if (this.#unread.length === 0 || this.#abort.signal.aborted) {
-      this.#keep(await this.fetch(waitMs));
+      const positions = this.#rotated().filter(([partition]) => only?.has(partition) ?? true);
+      this.#keep(await this.#fetch(positions, waitMs, this.#bytesMax));
       this.#rotatePast(this.#unread[0]?.partition);
     } else {
       // A slow client can take long to read what one fetch has returned.
       this.#session.checkAccess();
     }
-    return (await this.#cutPage(limit)) ?? this.next(limit, waitMs);
+    return (await this.#cutPage(limit)) ?? this.#next(limit, waitMs, only);
   }
 
   /**
@@ -173,7 +182,8 @@ export class Poll {
    * likely to take, and starts over with a larger fetch if that leaves the page short.
    */
   async readOnce(limit: number, waitMs: number): Promise<Page> {
-    if (this.#key !== undefined) return this.#scanKey(limit, waitMs);
+    if (this.#key !== undefined)
+      return this.positions.size > 1 ? this.next(limit, waitMs) : this.#scanKey(limit, waitMs);
     const session = this.#session;
     const estimate = FetchEstimate.of(this.#topic);
     const starts = this.#rotated();
@@ -202,8 +212,40 @@ export class Poll {
     }
   }
 
+  /**
+   * Returns the key's records in all partitions, oldest first. A record must wait until every other
+   * partition has shown its next record or its end, so the positions can move back to it.
+   */
+  async #mergeKey(key: Uint8Array, limit: number, waitMs: number): Promise<Page> {
+    const deadline = performance.now() + keyScanMax.ms;
+    const found = await this.#scanKey(limit, waitMs);
+    if (found.count === 0) return found;
+    const ends = new Map<number, number>(this.#ends);
+    const hasMore = (partition: number): boolean =>
+      (this.positions.get(partitionIndex(partition)) ?? 0) < (ends.get(partition) ?? Infinity);
+    const unknown = new Set<number>(this.positions.keys().filter(hasMore));
+    for (const { partition } of found.parts) unknown.delete(partition);
+    // At least one further read, so that every request makes progress.
+    while (unknown.size > 0) {
+      this.#unread = [];
+      const page = await this.#scanKey(1, 0, unknown);
+      for (const [partition, end] of this.#ends) ends.set(partition, end);
+      found.append(page);
+      for (const { partition } of page.parts) unknown.delete(partition);
+      for (const partition of unknown) if (!hasMore(partition)) unknown.delete(partition);
+      if (page.count === 0 || performance.now() > deadline) break;
+    }
+    const home = partitionOfKey(key, this.#topic.slots.length);
+    const { page, rest } = orderByTime(found, this.positions.keys(), home, hasMore, limit);
+    for (const [partition, offset] of rest) this.positions.set(partitionIndex(partition), offset);
+    this.#unread = [];
+    this.isAtEnd = !this.positions.keys().some(hasMore);
+    this.#memory.holdPage(found);
+    return page;
+  }
+
   /** Any number of records can come between two of one key, so its page takes many fetches. */
-  async #scanKey(limit: number, waitMs: number): Promise<Page> {
+  async #scanKey(limit: number, waitMs: number, only?: ReadonlySet<number>): Promise<Page> {
     const { gateway, owner, readBytesMax } = this.#session;
     const [found, memory] = [new Page(), gateway.budgets.responses.hold(owner)];
     const scannedMax = this.scannedBytes + keyScanMax.bytes;
@@ -215,7 +257,7 @@ export class Poll {
     try {
       for (let scanned = -1; scanned < this.scannedBytes; waitMs = 0) {
         scanned = this.scannedBytes;
-        const page = await this.next(limit - found.count, waitMs);
+        const page = await this.#next(limit - found.count, waitMs, only);
         page.parts = page.copyParts();
         found.append(page);
         memory.resize(found.size);

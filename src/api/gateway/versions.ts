@@ -8,7 +8,6 @@ import {
 } from "../../contracts/operations/keys.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import type { RecordList } from "../../record_codec/record_codec.ts";
-import { partitionOfKey } from "../../wire/murmur2.ts";
 import { digestOfKey } from "../../wire/record_keys.ts";
 import { Problem } from "./problems.ts";
 import type { Appended } from "./writer.ts";
@@ -35,23 +34,4 @@ export function versionAfter(
   count: number,
 ): string {
   return formatVersion({ ...before, ...keyedLog, position: baseOffset + count });
-}
-
-/** Returns the version that a reader of `key` has at its positions, or null if reads of it have none. */
-export function versionReaderOf(
-  gateway: { readonly leaderEpochOf: (topic: Topic, partition: number) => number },
-  topic: Topic | undefined,
-  {
-    key,
-    partition: selected,
-  }: { readonly key?: Uint8Array | undefined; readonly partition?: number | undefined },
-): ((positions: ReadonlyMap<number, number>) => string) | null {
-  if (key === undefined || topic?.isKeyed !== true) return null;
-  const partition = partitionOfKey(key, topic.slots.length);
-  if ((selected ?? partition) !== partition) return null;
-  const fields = { topicId: topic.id, partition, keyDigest: digestOfKey(key) };
-  return (positions) => {
-    const leaderEpoch = gateway.leaderEpochOf(topic, partition);
-    return formatVersion({ ...fields, leaderEpoch, position: positions.get(partition) ?? 0 });
-  };
 }

@@ -40,7 +40,7 @@ import {
   ProduceResponseSchema,
   type PyralogService,
 } from "./pyralog.gen.ts";
-import { versionReaderOf } from "../gateway/versions.ts";
+import { KeyRead } from "../gateway/key_reads.ts";
 import { writeRecords } from "../gateway/writes.ts";
 import { type DecodedProduce, encodeResults } from "./produce_messages.ts";
 import { writeDelayed } from "../gateway/delayed_writes.ts";
@@ -187,16 +187,26 @@ async function* consume(
       "read_committed and read_uncommitted exclude each other. Set one of them.",
     );
   const isolation = request.readUncommitted ? "read_uncommitted" : undefined;
-  const selection: Selection = { partition, key: request.key, isolation };
-  const positions = await positionsFrom(session, topic, selection, from === "" ? "earliest" : from);
+  const { key, acceptPartial } = request;
+  const selection: Selection = { partition, key, isolation };
+  const keyRead =
+    key === undefined ? null : new KeyRead(session, { ...selection, key }, acceptPartial);
+  const start = from === "" ? "earliest" : from;
+  const positions = await (keyRead?.start(topic, start) ??
+    positionsFrom(session, topic, selection, start));
   context.signal.throwIfAborted();
   const isJson = /json/i.test(context.requestHeader.get("content-type") ?? "");
-  const versionAt = versionReaderOf(session.gateway, topic, selection);
   const subscription = new Subscription(session, topic, positions, {
     ...{ ...selection, bytesMax: responseBytesMax, clamp: false },
     format: {
-      id: versionAt === null ? `rpc ${isJson}` : null,
-      layoutOf: ({ next, end }) => ({ kind: "rpc", next, version: versionAt?.(end), isJson }),
+      id: keyRead === null ? `rpc ${isJson}` : null,
+      layoutOf: ({ next, end }) => ({
+        kind: "rpc",
+        next,
+        version: keyRead?.versionAt(end),
+        isPartial: keyRead?.isPartial,
+        isJson,
+      }),
     },
   });
   // Empty responses act as keep-alives and detect a dead client.

@@ -40,7 +40,7 @@ const filterRules = Object.fromEntries(
 
 export function checkNewTopic(topic: object): void {
   const rules = { name: text, partitions: count, replicas: count, configs: object, dryRun: flag };
-  checkOptions("createTopic", topic, rules, ["name"]);
+  checkOptions("createTopic", topic, { ...rules, orderBy: oneOf("key") }, ["name"]);
 }
 
 export function checkAcls(acls: readonly object[]): void {

@@ -1,14 +1,19 @@
 // Reads the records of one key, with the version that a conditional write can depend on (ADR 237).
 
-import { formatVersion } from "../../contracts/operations/keys.ts";
+import { formatVersion, partialVersionSuffix } from "../../contracts/operations/keys.ts";
 import { digestOfKey } from "../../wire/record_keys.ts";
 import { Attempt, type Received, RecordError } from "../consumer/attempt.ts";
+import { PartialHistoryError } from "../errors.ts";
 import { scanKey } from "./key_scan.ts";
 import type { Network } from "../network/network.ts";
 import type { ValueCodec } from "../records/values.ts";
 
 export interface ReadOptions {
   readonly key: string | Uint8Array;
+  /** Returns only the key's newest records, at most this many. */
+  readonly last?: number | undefined;
+  /** Returns what a keyed topic still has, instead of throwing a `PartialHistoryError`. */
+  readonly acceptPartial?: boolean | undefined;
   readonly signal?: AbortSignal | undefined;
 }
 
@@ -17,19 +22,26 @@ export interface KeyHistory<T> {
   readonly records: Omit<Received<T>, "attempt" | "signal" | "version">[];
   /** For `ifVersion`. A key without records has a version too. */
   readonly version: string;
+  /** Whether `records` may lack older ones, which retention or a trim has deleted. */
+  readonly isPartial: boolean;
 }
 
-/** @throws RecordError if a value cannot be decoded. */
+/** @throws PartialHistoryError, and RecordError if a value cannot be decoded. */
 export async function readKey<T>(
   network: Network,
   topic: string,
   codec: ValueCodec,
-  { key: given, signal }: ReadOptions,
+  { key: given, last = Infinity, acceptPartial = false, signal }: ReadOptions,
 ): Promise<KeyHistory<T>> {
   const bytes = Buffer.from(given);
   const { records: found, next, ...log } = await scanKey(network, topic, bytes, signal);
+  const isPartial = log.isTrimmed && found.length < last;
+  if (isPartial && log.isKeyed && !acceptPartial)
+    throw new PartialHistoryError(
+      `read: topic ${topic} has lost its oldest records, so the key's history may be incomplete; pass acceptPartial: true to read the rest, and set retention.ms=-1 to keep future records`,
+    );
   const records: KeyHistory<T>["records"] = [];
-  for (const { partition, record: raw } of found) {
+  for (const { partition, ...raw } of found.slice(-last)) {
     const attempt = new Attempt({ topic, partition }, raw, 1);
     const { key, headers, offset, timestamp } = attempt;
     try {
@@ -39,8 +51,8 @@ export async function readKey<T>(
       throw new RecordError("undecodable", attempt, cause);
     }
   }
-  return {
-    records,
-    version: formatVersion({ ...log, position: next, keyDigest: digestOfKey(bytes) }),
-  };
+  const version = formatVersion({ ...log, position: next, keyDigest: digestOfKey(bytes) });
+  // The topic can become keyed before the version is used.
+  const suffix = isPartial && !acceptPartial ? partialVersionSuffix : "";
+  return { records, version: version + suffix, isPartial };
 }

@@ -3,6 +3,7 @@
 
 import { ErrorCode } from "../../base/error_code.ts";
 import { type TopicId, topicId as asTopicId } from "../../base/ids.ts";
+import { mergeByTime } from "../../contracts/operations/keys.ts";
 import { apis } from "../../wire/apis.ts";
 import { buildFetchRequest } from "../../wire/fetch_request.ts";
 import { BatchFilter } from "../../wire/markers.ts";
@@ -17,8 +18,8 @@ import { type ConsumedRecord, copyBytes, copyHeaders } from "../records/records.
 import { check } from "../network/responses.ts";
 
 export interface ScannedKey {
-  /** In offset order. Those that other partitions got before the topic was keyed come first. */
-  readonly records: readonly { readonly partition: number; readonly record: ConsumedRecord }[];
+  /** In offset order. Those of several partitions are merged by timestamp. */
+  readonly records: readonly (ConsumedRecord & { readonly partition: number })[];
   /** Where murmur2 puts the key. */
   readonly partition: number;
   /** The offset of that partition up to which it was read. */
@@ -26,6 +27,9 @@ export interface ScannedKey {
   readonly topicId: TopicId;
   /** Of the last batch that was read from that partition, or -1. */
   readonly leaderEpoch: number;
+  /** Whether a partition that can have the key has lost its oldest records. */
+  readonly isTrimmed: boolean;
+  readonly isKeyed: boolean;
 }
 
 /** What one request reads on the node. */
@@ -62,8 +66,11 @@ export async function scanKey(
         if (other !== partition) others.push(await scan(other));
     }
     const next = own.source.position;
-    const records = [...others, own].flatMap((each) => each.records);
-    return { records, partition, next, topicId, leaderEpoch: own.leaderEpoch };
+    const all = [...others, own];
+    const records = mergeByTime(all.map((each) => each.records));
+    const isTrimmed = all.some((each) => each.isTrimmed);
+    const { leaderEpoch, isKeyed } = own;
+    return { records, partition, next, topicId, leaderEpoch, isTrimmed, isKeyed };
   } catch (error) {
     if (error instanceof TopicReplaced) return scanKey(network, name, key, signal);
     throw error;
@@ -75,6 +82,8 @@ class PartitionScan {
   readonly source: FetchedPartition;
   /** Whether the node has said that no other partition can have the key. */
   wasAlwaysKeyed = false;
+  isKeyed = false;
+  isTrimmed = false;
   leaderEpoch = -1;
   readonly #network: Network;
   readonly #key: Uint8Array;
@@ -94,7 +103,7 @@ class PartitionScan {
       await atLeader(this.#network, source, (leader) => this.#fetch(leader), "fetch");
       for (const batch of source.batches.splice(0))
         for (const record of recordsOf(batch, this.#key))
-          records.push({ partition: source.partition, record: detach(record) });
+          records.push({ ...detach(record), partition: source.partition });
     }
     return this;
   }
@@ -115,13 +124,14 @@ class PartitionScan {
     const result = response.responses[0]?.partitions[0];
     const { errorCode = ErrorCode.NONE, logStartOffset = -1 } = result ?? {};
     if (errorCode === ErrorCode.OFFSET_OUT_OF_RANGE && position < logStartOffset)
-      return void (source.position = logStartOffset);
+      return void ([source.position, this.isTrimmed] = [logStartOffset, true]);
     if (errorCode === ErrorCode.CORRUPT_MESSAGE)
       throw new KafkaError(errorCode, subject, `offset ${position} cannot be read`, false);
     check(errorCode, subject);
     if (result !== undefined && result.lastStableOffset >= 0) {
       source.end ??= result.lastStableOffset;
       this.wasAlwaysKeyed = response.wasAlwaysKeyed;
+      this.isKeyed = response.isKeyed || response.wasAlwaysKeyed;
       const filter = new BatchFilter(result.abortedTransactions);
       if (result.records !== null)
         this.leaderEpoch = Math.max(this.leaderEpoch, source.append(result.records, filter));

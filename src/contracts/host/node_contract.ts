@@ -7,7 +7,7 @@
 import { internalPrincipal } from "../../base/principals.ts";
 import type { VerifiedOffset } from "../log/epochs.ts";
 import type { RecentActivity } from "../operations/recent_activity.ts";
-import type { BatchRejection, KeyDigests } from "../log/batch_summary.ts";
+import type { BatchRejection, KeyDigests, KeyHashKind } from "../log/batch_summary.ts";
 import type { ChunkResult, ChunkTask } from "./chunk_tasks.ts";
 import type { Command, Outcome } from "./commands.ts";
 import type { BatchOutcome, ReadPurpose } from "../log/replica_batch.ts";
@@ -462,7 +462,7 @@ export interface Effects {
   /** Decompresses a part of a batch, which the host may keep. Completed by `page-read`. */
   readPage(request: number, batch: Uint8Array, bounds: PageBounds, owner: string): void;
   /** Decompresses a batch for its keys. It must not change until `keys-read` completes the call. */
-  readKeys(request: number, batch: Uint8Array): void;
+  readKeys(request: number, batch: Uint8Array, by: KeyHashKind): void;
   /** Completed by `chunk-task-done`. */
   runChunkTask(request: number, task: ChunkTask): void;
   /** Completed by `remote-task-done`. */

@@ -63,6 +63,8 @@ export const Codec = { none: 0, gzip: 1, snappy: 2, lz4: 3, zstd: 4 } as const;
 
 /** Why a produced batch is rejected, as fields of the Produce response. */
 export interface BatchRejection {
+  /** A key belongs in another partition. */
+  readonly isMisplaced?: boolean;
   readonly code: number;
   readonly message: string;
   readonly recordErrors?: readonly { readonly batchIndex: number; readonly message: string }[];
@@ -77,3 +79,6 @@ export interface KeyDigests {
   /** From the batch's header, so those of a produced batch start at 0. */
   readonly offsets: Float64Array;
 }
+
+/** What `KeyDigests` has for each key: `digestOfKey`, or the hash that selects its partition. */
+export type KeyHashKind = "digest" | "murmur2";

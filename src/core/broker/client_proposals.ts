@@ -11,6 +11,8 @@
 
 import { elementAt } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
+import { run } from "../../base/steps.ts";
+import { keyPartitionerConfig } from "../../contracts/operations/keys.ts";
 import { type Action, clusterResource } from "../../contracts/access/acls.ts";
 import {
   type AccessCommand,
@@ -41,10 +43,11 @@ import {
   requestedPartitions,
   requesterOf,
   splitCommand,
+  type Topic,
   validateAddedPartitions,
   validateResourceSizes,
 } from "../metadata/metadata.ts";
-import type { Environment } from "../partition/partition.ts";
+import type { Environment, Partitions } from "../partition/partition.ts";
 import type { Access } from "./access/access.ts";
 
 const tooManyPending: CommandResult = {
@@ -90,12 +93,13 @@ const strictQuotaSince: ReadonlyMap<number, number> = new Map([
   [apis.CreatePartitions.key, 3],
 ]);
 
+type ProposalHost = Environment & { readonly access: Access; readonly partitions: Partitions };
 type OnOutcome = (outcome: Outcome) => void;
 
 export class ClientProposals {
   /** Set at shutdown, so that split requests end, and are audited, before the node exits. */
   isStopping = false;
-  readonly #env: Environment & { readonly access: Access };
+  readonly #env: ProposalHost;
   /** The number of pending requests. */
   readonly #pending: Budget;
   /** Their size, which the audit log will have to record. */
@@ -106,7 +110,7 @@ export class ClientProposals {
   readonly #deletedStreamCount: () => number;
   #nextLogAt = 0;
 
-  constructor(env: Environment & { readonly access: Access }, deletedStreamCount: () => number) {
+  constructor(env: ProposalHost, deletedStreamCount: () => number) {
     this.#env = env;
     this.#deletedStreamCount = deletedStreamCount;
     this.#pending = new Budget(0, env.budgets.requests.isPrivileged);
@@ -123,7 +127,7 @@ export class ClientProposals {
     const bytes = bytesOf([call.clientId, call.request], new Set());
     const finish = this.#admit(ownerOf(call), call, bytes, respond);
     if (finish === null) return;
-    if (isBulk(command)) this.#submitInParts(call, command, finish);
+    if (isBulk(command)) this.#checkAndSubmit(call, command, finish);
     else if (isAccessCommand(command)) this.#submitAs(call, command, finish);
     else this.#submit(command, finish);
   }
@@ -214,6 +218,29 @@ export class ClientProposals {
     });
   }
 
+  /** Both a topic's and a queue's declaration pass here. Only the leaders can tell how keys are placed. */
+  #checkAndSubmit(call: Call, command: BulkCommand, done: OnOutcome): void {
+    const { access, image, partitions } = this.#env;
+    const topics = newlyKeyedTopics(image, command);
+    if (topics.length === 0) return this.#submitInParts(call, command, done);
+    const isLoggedIn = access.watchLogin(call);
+    const finish: OnOutcome = (outcome) => {
+      if (this.#submitted.delete(finish)) done(outcome);
+    };
+    this.#submitted.add(finish);
+    const checkNext = (): void => {
+      const topic = topics.pop();
+      if (topic !== undefined)
+        return run(partitions.keyPlacement.check(topic), (result) =>
+          result === null ? checkNext() : finish({ kind: "rejected", result }),
+        );
+      const result = isLoggedIn() ? this.#authorize(call, command) : loggedOut;
+      if (result !== null) finish({ kind: "rejected", result });
+      else if (this.#submitted.delete(finish)) this.#submitInParts(call, command, done);
+    };
+    checkNext();
+  }
+
   #submitInParts(call: Call, command: BulkCommand, done: OnOutcome): void {
     const { access, image } = this.#env;
     const parts = splitCommand(image, command);
@@ -269,6 +296,21 @@ export class ClientProposals {
     this.#submitted.add(finish);
     this.#env.propose(command, finish);
   }
+}
+
+/** A mirror's records are those of its source, which has decided. */
+function newlyKeyedTopics(image: ClusterImage, command: BulkCommand): Topic[] {
+  if (command.kind !== "alter-configs") return [];
+  return command.changes.flatMap(({ resource, name, operations }) => {
+    const topic = resource === "topic" ? image.topicByName(name) : undefined;
+    const isSet = operations.some(
+      (each) =>
+        each.name === keyPartitionerConfig &&
+        each.operation === "set" &&
+        each.value?.trim() === "murmur2",
+    );
+    return isSet && topic?.isKeyed === false && !topic.isMirrored ? [topic] : [];
+  });
 }
 
 /** The number of partitions that the command creates or deletes in each of its topics. */

@@ -51,6 +51,7 @@ import { type AppendExtras, Features } from "./features.ts";
 import { type FetchWaiters, FollowerFetch } from "./reads/follower_fetch.ts";
 import { nodeOwner } from "../../limits/memory_plan.ts";
 import { IsrReporter } from "./isr_reporter.ts";
+import { KeyPlacement } from "./keys/key_placement.ts";
 import { KeyVersions } from "./keys/key_versions.ts";
 import { LogOffsets } from "./log_offsets.ts";
 import { type AppendContext, PendingAppend } from "./pending_append.ts";
@@ -146,6 +147,7 @@ export class Partitions {
   readonly spans: SpanReads;
   readonly clock: ClusterClock;
   readonly scans: RecordScans;
+  readonly keyPlacement: KeyPlacement;
   /** Whether this boot has handled a peer's message or is registered, which clients wait for. */
   hasServed = false;
   readonly #env: Environment;
@@ -215,6 +217,7 @@ export class Partitions {
     this.#retention = features.register(new Retention(env, this));
     this.#conflicts = features.register(new Conflicts(env, this.#host));
     this.scans = features.register(new RecordScans(env, this));
+    this.keyPlacement = features.register(new KeyPlacement(env, this));
     features.register(new KeyVersions(env, this));
     features.register(new FullnessReporter(env, this.disk));
     features.register(new SlotRecycler(env, this));

@@ -15,10 +15,10 @@ import { Callbacks } from "../../base/callbacks.ts";
 import { offset, type Slot } from "../../base/ids.ts";
 import { run, Signal, type Steps, waitFor } from "../../base/steps.ts";
 import type { ReadOutcome, ReadPart } from "../../contracts/host/node_contract.ts";
-import { Codec, type KeyDigests } from "../../contracts/log/batch_summary.ts";
+import { Codec, type KeyDigests, type KeyHashKind } from "../../contracts/log/batch_summary.ts";
 import type { Reservation } from "../../limits/budget.ts";
 import { isPortionFull } from "../../limits/portions.ts";
-import { batchBaseOffset, batchCodec, batchesOf } from "../../wire/batch.ts";
+import { batchBaseOffset, batchCodec, batchesOf, batchMaxTimestamp } from "../../wire/batch.ts";
 import { keyDigestsOf, noKeyDigest } from "../../wire/record_keys.ts";
 import type { Environment } from "./environment.ts";
 import type { InputHandlers, PartitionFeature } from "./features.ts";
@@ -37,7 +37,7 @@ export interface RecordScan {
    * Passes each record with a key in one read's part of [from, end) to `visit`, in offset order. `end` is
    * any offset up to the high watermark. Returns where the next read starts, or null after a failure.
    */
-  readKeys(from: number, end: number, visit: KeyVisitor): Steps<number | null>;
+  readKeys(from: number, end: number, visit: KeyVisitor, by?: KeyHashKind): Steps<number | null>;
 }
 
 export interface ScanRange extends Pick<ReadPart, "bytesMax" | "skipsAborted"> {
@@ -45,7 +45,8 @@ export interface ScanRange extends Pick<ReadPart, "bytesMax" | "skipsAborted"> {
   readonly limit: number;
 }
 
-type KeyVisitor = (digest: number, offset: number) => void;
+/** `timestamp` is the highest of the record's batch. */
+type KeyVisitor = (digest: number, offset: number, timestamp: number) => void;
 
 interface Logs {
   readonly reads: Reads;
@@ -95,8 +96,8 @@ export class RecordScans implements PartitionFeature {
     const scan: Scan = { slot, owner, isCurrent, retryAt: 0, unpaidBytes: 0 };
     return {
       read: (range) => this.#budgeted(scan, range.bytesMax, this.#read(scan, range)),
-      readKeys: (from, end, visit) =>
-        this.#budgeted(scan, keyReadBytes, this.#readKeys(scan, from, end, visit)),
+      readKeys: (from, end, visit, by = "digest") =>
+        this.#budgeted(scan, keyReadBytes, this.#readKeys(scan, from, end, visit, by)),
     };
   }
 
@@ -162,7 +163,13 @@ export class RecordScans implements PartitionFeature {
     return outcome;
   }
 
-  *#readKeys(scan: Scan, from: number, end: number, visit: KeyVisitor): Steps<number | null> {
+  *#readKeys(
+    scan: Scan,
+    from: number,
+    end: number,
+    visit: KeyVisitor,
+    by: KeyHashKind,
+  ): Steps<number | null> {
     // A limit must be a batch boundary, which `end` need not be.
     const limit = Math.max(end, scan.isCurrent() ? this.#logs.highWatermarkOf(scan.slot) : 0);
     const read = yield* this.#read(scan, { from, limit, bytesMax: keyReadBytes });
@@ -170,24 +177,25 @@ export class RecordScans implements PartitionFeature {
     // The records must outlive the waits for decompression.
     for (const batch of batchesOf(new Uint8Array(read.records))) {
       if (batchBaseOffset(viewOf(batch), 0) >= end) break;
-      const keys = yield* this.#keysOf(batch);
+      const keys = yield* this.#keysOf(batch, by);
       if (keys === null) {
         this.#delayRetry(scan);
         return null;
       }
+      const timestamp = batchMaxTimestamp(viewOf(batch), 0);
       for (let i = 0; i < keys.digests.length; i += 1) {
         const at = f64At(keys.offsets, i);
         const digest = f64At(keys.digests, i);
-        if (digest !== noKeyDigest && at >= from && at < end) visit(digest, at);
+        if (digest !== noKeyDigest && at >= from && at < end) visit(digest, at, timestamp);
       }
     }
     return Math.min(end, read.nextOffset);
   }
 
-  *#keysOf(batch: Uint8Array): Steps<KeyDigests | null> {
-    if (batchCodec(batch) === Codec.none) return keyDigestsOf(batch);
+  *#keysOf(batch: Uint8Array, by: KeyHashKind): Steps<KeyDigests | null> {
+    if (batchCodec(batch) === Codec.none) return keyDigestsOf(batch, undefined, by);
     const { effects } = this.#env;
-    return yield* waitFor((done) => effects.readKeys(this.#decompressions.add(done), batch));
+    return yield* waitFor((done) => effects.readKeys(this.#decompressions.add(done), batch, by));
   }
 
   #delayRetry(scan: Scan): void {

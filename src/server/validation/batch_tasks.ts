@@ -1,7 +1,12 @@
 // The operations that need the decompressed records of a batch. Tasks and results are plain data, so
 // the same code runs on the data thread and on a worker, and each returns only what its caller needs.
 
-import { type BatchRejection, Codec, BatchSummary } from "../../contracts/log/batch_summary.ts";
+import {
+  type BatchRejection,
+  type KeyHashKind,
+  Codec,
+  BatchSummary,
+} from "../../contracts/log/batch_summary.ts";
 import {
   batchBytesMax,
   decodedBytesMax,
@@ -72,6 +77,7 @@ export interface PageTask extends PageBounds {
 /** Reduces a stored batch to the digests of its keys. */
 interface KeysTask {
   readonly kind: "keys";
+  readonly by: KeyHashKind;
   readonly batch: Uint8Array;
 }
 
@@ -120,7 +126,7 @@ function resultOf(task: BatchTask, records: Uint8Array): TaskResult {
     case "page":
       return readPage(task, records);
     case "keys": {
-      const keys = keyDigestsOf(task.batch, records);
+      const keys = keyDigestsOf(task.batch, records, task.by);
       return keys === null ? "malformed" : { ...keys, decompressedBytes: records.length };
     }
   }

@@ -243,6 +243,7 @@ export class FakeCluster {
           responses,
           skippedBytes: 0,
           wasAlwaysKeyed: false,
+          isKeyed: false,
         });
       }
       default:

@@ -1,7 +1,7 @@
 // Reading one key, over HTTP and with the client.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { Client } from "../../../src/client/client.ts";
+import { Client, PartialHistoryError } from "../../../src/client/client.ts";
 import { scanKey } from "../../../src/client/keys/key_scan.ts";
 import { Network, networkOptionsOf } from "../../../src/client/network/network.ts";
 import { keyPartitionerConfig } from "../../../src/contracts/operations/keys.ts";
@@ -13,6 +13,7 @@ import { get, type HttpServer, send, startHttp } from "./http.ts";
 
 const key = Buffer.from("k7");
 const keyed = { [keyPartitionerConfig]: "murmur2" };
+const twoHoursAgo = Date.now() - 2 * 3_600_000;
 let node: HttpServer;
 let client: Client;
 let network: Network;
@@ -35,8 +36,15 @@ async function create(name: string, partitions: number, configs = {}): Promise<v
   await client.admin.createTopic({ name, partitions, configs });
 }
 
+/** The value is also the timestamp, which is too old for the check of a topic that becomes keyed. */
 async function write(name: string, value: number, partition?: number): Promise<void> {
-  expect((await send(urlOf(name), "POST", { key: "k7", value, partition })).status).toBe(200);
+  const record = {
+    key: "k7",
+    value,
+    partition,
+    timestamp: new Date(twoHoursAgo + value).toISOString(),
+  };
+  expect((await send(urlOf(name), "POST", record)).status).toBe(200);
 }
 
 async function setPartitioner(name: string, value: string): Promise<void> {
@@ -50,7 +58,7 @@ async function readOverHttp(name: string, query = "") {
 
 async function readWithClient(name: string) {
   const found = await scanKey(network, name, key);
-  const values = found.records.map(({ record }) => Number(Buffer.from(record.value ?? [])));
+  const values = found.records.map((record) => Number(Buffer.from(record.value ?? [])));
   return { ...found, values };
 }
 
@@ -79,7 +87,7 @@ test.each(["none", "gzip"] as const)(
     const found = await readWithClient(topic);
     expect(found).toMatchObject({ values, partition, next });
     // The records must not keep their batches in memory.
-    expect(found.records.map(({ record }) => record.value?.buffer.byteLength)).toEqual(
+    expect(found.records.map((record) => record.value?.buffer.byteLength)).toEqual(
       values.map(() => 4000),
     );
 
@@ -112,9 +120,8 @@ test("key reads: records from before a topic grew and became keyed are found", a
   await write("late", 3, (partitionOfKey(key, 5) + 1) % 5);
   await setPartitioner("late", "murmur2");
   await write("late", 4);
-  expect((await readOverHttp("late")).values.toSorted()).toEqual([1, 2, 3, 4]);
-  const { values } = await readWithClient("late");
-  expect([values.toSorted(), values.at(-1)]).toEqual([[1, 2, 3, 4], 4]);
+  expect((await readOverHttp("late")).values).toEqual([1, 2, 3, 4]);
+  expect((await readWithClient("late")).values).toEqual([1, 2, 3, 4]);
 });
 
 test("key reads: a stream and a position cover all partitions once the setting is removed", async () => {
@@ -128,7 +135,7 @@ test("key reads: a stream and a position cover all partitions once the setting i
   await setPartitioner("removed", "murmur2");
   expect((await readOverHttp("removed", `&from=${next}`)).values).toEqual([2]);
   expect(await stream.values(1)).toEqual([2]);
-  expect((await readWithClient("removed")).values).toEqual([2, 1]);
+  expect((await readWithClient("removed")).values).toEqual([1, 2]);
 });
 
 test("key reads: the client starts at the log start, and follows a topic that was created again", async () => {
@@ -142,6 +149,92 @@ test("key reads: the client starts at the log start, and follows a topic that wa
   await create("again", 7, keyed);
   await write("again", 3);
   expect((await readWithClient("again")).values).toEqual([3]);
+});
+
+test("key reads: the records of several partitions are in order across pages", async () => {
+  await create("mixed", 3);
+  const values = Array.from({ length: 12 }, (_, i) => i);
+  const filler = { topic: "mixed", partition: 1, value: new Uint8Array(5000) };
+  for (const value of values) {
+    await write("mixed", value, [1, 1, 0, 2, 0][value % 5]);
+    await client.producer().send(filler);
+  }
+  for (const query of ["&limit=1", "&limit=5", "&limit=2&maxBytes=100"]) {
+    const seen: unknown[] = [];
+    for (let page = { next: "earliest", atEnd: false, values: [] }; !page.atEnd;) {
+      page = await readOverHttp("mixed", `${query}&from=${page.next}`);
+      seen.push(...page.values);
+    }
+    expect(seen).toEqual(values);
+  }
+  using stream = await openEvents(`${urlOf("mixed")}?key=k7&from=earliest`);
+  expect(await stream.values(12)).toEqual(values);
+  for (const query of ["&last=4", "&from=-4"])
+    expect((await readOverHttp("mixed", query)).values).toEqual([8, 9, 10, 11]);
+  const { records } = await client.topic("mixed").read({ key, last: 4 });
+  expect(records.map(({ value }) => value)).toEqual([8, 9, 10, 11]);
+  const search = { key: "k7", from: "last:2", partitioner: "any" };
+  const { body } = await send(`${node.base()}/v1/topics/mixed/search`, "POST", search);
+  expect(body.records.map(({ value }: { value: number }) => value).toSorted()).toEqual([10, 11]);
+  for (const query of ["last=1", "key=k7&last=1&from=0"])
+    expect((await get(`${urlOf("mixed")}?${query}`)).body.detail).toContain("last and ");
+});
+
+test("key reads: a history without its oldest records cannot pass for a complete one", async () => {
+  const ledger = client.topic("ledger");
+  await send(`${node.base()}/v1/topics`, "POST", { name: "ledger", partitions: 1, orderBy: "key" });
+  for (const value of [1, 2]) await write("ledger", value);
+  expect((await readOverHttp("ledger")).partial).toBeUndefined();
+  await client.admin.deleteRecords("ledger", 0, 1);
+  expect(await rejectionOf(ledger.read({ key }))).toBeInstanceOf(PartialHistoryError);
+  expect(await rejectionOf(ledger.read({ key, last: 2 }))).toBeInstanceOf(PartialHistoryError);
+  expect((await ledger.read({ key, last: 1 })).isPartial).toBe(false);
+  expect((await readOverHttp("ledger", "&last=1")).partial).toBeUndefined();
+
+  const writeAt = (version: string) =>
+    send(`${urlOf("ledger")}?ifVersion=${version}`, "POST", { key: "k7", value: 3 });
+  const page = await readOverHttp("ledger");
+  const nextPage = await readOverHttp("ledger", `&from=${page.next}`);
+  expect([page.values, page.partial, nextPage.partial]).toEqual([[2], true, true]);
+  expect((await writeAt(nextPage.version)).body.detail).toContain("partial read");
+  expect(
+    (await writeAt((await readOverHttp("ledger", "&acceptPartial=true")).version)).status,
+  ).toBe(200);
+  const { version, isPartial } = await ledger.read({ key, acceptPartial: true });
+  expect([isPartial, (await ledger.send(4, { key, ifVersion: version })).offset]).toEqual([
+    true,
+    3,
+  ]);
+
+  const events = await fetch(`${urlOf("ledger")}?key=k7&from=earliest`, {
+    headers: { accept: "text/event-stream" },
+  });
+  for await (const bytes of events.body ?? []) {
+    expect(Buffer.from(bytes).toString()).toContain("event: partial");
+    break;
+  }
+});
+
+test("key reads: a new keyed topic keeps its records, and an existing one its retention", async () => {
+  const retentionOf = async (name: string, configs = {}) => {
+    await client.topic(name).declare({ orderBy: "key", configs });
+    return (await client.admin.topicConfigs(name)).find((each) => each.name === "retention.ms")
+      ?.value;
+  };
+  await create("existing", 1);
+  expect(await retentionOf("kept")).toBe("-1");
+  expect(await retentionOf("bounded", { "retention.ms": 5000 })).toBe("5000");
+  expect(await retentionOf("existing")).toBe("604800000");
+});
+
+test("key reads: an ordinary topic has a version, which a write rejects", async () => {
+  await create("ordinary", 2);
+  const { version } = await readOverHttp("ordinary");
+  const { body } = await send(`${urlOf("ordinary")}?ifVersion=${version}`, "POST", {
+    key: "k7",
+    value: 1,
+  });
+  expect(body.detail).toContain(keyPartitionerConfig);
 });
 
 test("http: one offset applies to every partition", async () => {

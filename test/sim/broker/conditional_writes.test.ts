@@ -73,6 +73,40 @@ test("keyed topic: it rejects a misplaced key and more partitions", () => {
   expect(grow(4)).toBe(ErrorCode.NONE);
 });
 
+test("keyed topic: recent misplaced keys fail its declaration, and later ones its health", () => {
+  const cluster = startQueue({}, 3);
+  const home = partitionOfKey(Buffer.from("a"), 3);
+  const wrong = (home + 1) % 3;
+  const produce = (key: string | null) => {
+    const record = {
+      key: key === null ? null : Buffer.from(key),
+      value: null,
+      timestamp: Math.floor(cluster.wall),
+    };
+    const request = produceRequest(buildBatch(new Array(16).fill(record)), { index: wrong });
+    return begin(leaderOf(cluster, "t", wrong), "Produce", 9, request)().topics[0]?.partitions[0]
+      ?.errorCode;
+  };
+  expect(produce("a")).toBe(ErrorCode.NONE);
+  const configs = [{ name: keyPartitionerConfig, configOperation: 0, value: "murmur2" }];
+  const resources = [{ resourceType: 2, resourceName: "t", configs }];
+  for (const id of [1, 2, 3])
+    expect(
+      ask(cluster.node(id), "IncrementalAlterConfigs", { resources }).responses[0]?.errorMessage,
+    ).toContain(`partition ${wrong} have a key`);
+  const groupConfigs = [{ name: "pyralog.share.order", value: "key" }];
+  expect(declare(cluster, { groupConfigs }).errorCode).toBe(ErrorCode.INVALID_CONFIG);
+  expect(produce(null)).toBe(ErrorCode.NONE);
+  expect(declare(cluster, { groupConfigs }).errorCode).toBe(ErrorCode.NONE);
+
+  const { broker } = leaderOf(cluster, "t", wrong).node;
+  const codes = () => [...broker.health.reasons()].map(({ code }) => code);
+  expect(produce("a")).toBe(ErrorCode.INVALID_RECORD);
+  expect(codes()).toContain("keys-misplaced");
+  cluster.tick(5 * 60_000, 1000);
+  expect(codes()).not.toContain("keys-misplaced");
+});
+
 test("keyed topic: the config stays while an ordered queue needs it", () => {
   const cluster = startQueue({});
   const topicConfigs = [{ name: keyPartitionerConfig, value: "murmur2" }];

@@ -3,7 +3,7 @@
 
 import { decompressedBatchBytesMax } from "../../../src/limits/limits.ts";
 import { executeTask } from "../../../src/server/validation/batch_tasks.ts";
-import { summaryStride } from "../../../src/contracts/log/batch_summary.ts";
+import { type KeyHashKind, summaryStride } from "../../../src/contracts/log/batch_summary.ts";
 import type { ChunkTask } from "../../../src/contracts/host/chunk_tasks.ts";
 import type { Command } from "../../../src/contracts/host/commands.ts";
 import {
@@ -393,8 +393,8 @@ export class DataThread implements Effects {
     }));
   }
 
-  readKeys(request: number, batch: Uint8Array): void {
-    const keys = executeTask({ kind: "keys", batch }, decompressedBatchBytesMax);
+  readKeys(request: number, batch: Uint8Array, by: KeyHashKind): void {
+    const keys = executeTask({ kind: "keys", batch, by }, decompressedBatchBytesMax);
     this.readLater(() => ({
       kind: "keys-read",
       request,

@@ -18,13 +18,14 @@ import {
   confirmTopicTag,
   offsetRanges,
   partitionsOf,
+  type Positions,
   positionsFrom,
   startOf,
   invalidPosition,
 } from "../../gateway/positions.ts";
 import { partitionOf, Problem } from "../../gateway/problems.ts";
 import type { Session } from "../../gateway/session.ts";
-import { versionReaderOf } from "../../gateway/versions.ts";
+import { KeyRead } from "../../gateway/key_reads.ts";
 import { MediaType, negotiate } from "../media_types.ts";
 import {
   type Formats,
@@ -77,10 +78,23 @@ export const consumeQuery = strictObject({
         "Only the records with exactly this key. There is no index, so old records are scanned, and a page can be empty before the end. In a topic that was created with pyralog.key.partitioner=murmur2, only the key's partition is scanned.",
     }),
   ),
+  last: Type.Optional(
+    Type.Integer({
+      minimum: 1,
+      description:
+        "With `key`: start at the key's last records, this many. The same as from=last:N.",
+    }),
+  ),
+  acceptPartial: Type.Optional(
+    Type.Boolean({
+      description:
+        "With `key`: return a version that ifVersion accepts, even if the page is `partial`.",
+    }),
+  ),
   from: Type.Optional(
     Type.String({
       description:
-        "Where to start: earliest (default), latest (default for server-sent events), offset:42 (in each partition), a time such as 2026-01-02T03:04:05Z, -5m (five minutes ago), last:10 or -10 (the last 10 records of each partition), or `next` from a previous response.",
+        "Where to start: earliest (default), latest (default for server-sent events), offset:42 (in each partition), a time such as 2026-01-02T03:04:05Z, -5m (five minutes ago), last:10 or -10 (the last 10 records of each partition, or of the key), or `next` from a previous response.",
     }),
   ),
   limit: Type.Optional(
@@ -132,8 +146,13 @@ const recordPageSchema = model("RecordPage", {
   }),
   version: Type.Optional(
     Type.String({
+      description: "With `key`: the key's version after this page, for ifVersion.",
+    }),
+  ),
+  partial: Type.Optional(
+    Type.Boolean({
       description:
-        "With `key`, in a topic with pyralog.key.partitioner=murmur2: the key's version after this page, for ifVersion.",
+        "With `key`: true if the topic has lost its oldest records, so that the key's history may be incomplete. ifVersion then rejects the version, unless the read has acceptPartial=true.",
     }),
   ),
 });
@@ -184,25 +203,40 @@ function checkFormats({ keyFormat, valueFormat }: Formats, mediaType: string): v
   );
 }
 
-function formatOf(
-  mediaType: string,
-  query: ConsumeQuery,
-  versionAt: ReturnType<typeof versionReaderOf>,
-): Format {
+function formatOf(mediaType: string, query: ConsumeQuery, keyRead: KeyRead | null): Format {
   const { keyFormat, valueFormat, delimiter } = query;
   const layoutOf = ({ start, end, next, isAtEnd, tag }: PageRange): Layout => {
     if (mediaType === events) return { kind: "events", positions: start, tag };
     if (mediaType === binary) return { kind: "values", delimiter: delimiter ?? "\n" };
     if (mediaType === ndjson) return { kind: "lines" };
-    const fields = { next, atEnd: isAtEnd, ...(versionAt && { version: versionAt(end) }) };
+    const version = keyRead?.versionAt(end);
+    const fields = {
+      ...{ next, atEnd: isAtEnd },
+      ...(version !== undefined && { version }),
+      ...(keyRead?.isPartial === true && { partial: true }),
+    };
     return { kind: mediaType === json ? "object" : "msgpack", fields };
   };
   return {
-    id: delimiter === undefined && versionAt === null ? mediaType : null,
+    id: delimiter === undefined && (keyRead === null || mediaType === events) ? mediaType : null,
     keyFormat,
     valueFormat,
     layoutOf,
   };
+}
+
+function startParameterOf({ from, key, last, acceptPartial }: ConsumeQuery): string | undefined {
+  if (key === undefined && (last ?? acceptPartial) !== undefined)
+    throw new Problem(
+      "validation",
+      "last and acceptPartial need a key. For the last records of each partition, use from=last:10.",
+    );
+  if (last !== undefined && from !== undefined)
+    throw new Problem(
+      "validation",
+      "last and from exclude each other. To continue a read, send only from.",
+    );
+  return last === undefined ? from : `last:${last}`;
 }
 
 /** A request for a page or a stream, with a login or with a link. */
@@ -219,31 +253,34 @@ export async function readRecords(read: Read, name: string, query: ConsumeQuery)
   const mediaType = negotiate(request, pageMediaTypes);
   checkFormats(query, mediaType);
   const isStream = mediaType === events;
+  const given = startParameterOf(query);
   const from = isStream
-    ? request.headers.get("last-event-id") || (query.from ?? "latest")
-    : (query.from ?? "earliest");
+    ? request.headers.get("last-event-id") || (given ?? "latest")
+    : (given ?? "earliest");
   const key = query.key === undefined ? undefined : Buffer.from(query.key);
-  const versionAt =
-    isStream || key === undefined
+  const keyRead =
+    key === undefined
       ? null
-      : versionReaderOf(session.gateway, session.findTopic(name), { key, partition });
+      : new KeyRead(session, { key, partition, isolation }, query.acceptPartial ?? false);
   const options: ReadOptions = {
     ...{ partition, isolation, clamp: query.clamp ?? false },
     key,
     bytesMax: query.maxBytes ?? maxBytesDefault,
-    format: formatOf(mediaType, query, versionAt),
+    format: formatOf(mediaType, query, keyRead),
   };
+  const resolve = (topic: Topic, start: string) =>
+    keyRead?.start(topic, start) ?? positionsFrom(session, topic, options, start);
   const subscribe = async (start: string): Promise<Subscription> => {
     const topic = session.topic(name);
-    const positions = await positionsFrom(session, topic, options, start);
+    const positions = await resolve(topic, start);
     return new Subscription(session, topic, positions, options);
   };
   await confirmTopicTag(session, name, from);
   const waitMs = Number.parseInt(wait, 10) * (wait.endsWith("ms") ? 1 : 1000);
   if (isStream || waitMs > 0) disableTimeout();
-  if (isStream) return follow(read, name, from, subscribe);
+  if (isStream) return follow(read, name, from, subscribe, keyRead);
   const { body, isShared, next, isAtEnd } = await (waitMs === 0
-    ? readPage(read, session.topic(name), options, { from, limit })
+    ? readPage(read, session.topic(name), options, { from, limit, resolve })
     : subscribe(from).then((subscription) =>
         readUntilAborted(subscription, request.signal, () =>
           subscription.longPoll(Math.min(waitMs, httpWaitMsMax), limit, from),
@@ -254,6 +291,7 @@ export async function readRecords(read: Read, name: string, query: ConsumeQuery)
   const headers = {
     ...(hasHeader && { "pyralog-next": next }),
     "pyralog-at-end": String(isAtEnd),
+    ...(keyRead?.isPartial === true && { "pyralog-partial": "true" }),
     "content-type": mediaType,
     vary: "accept",
   };
@@ -265,10 +303,18 @@ async function readPage(
   { session, request }: Read,
   topic: Topic,
   options: ReadOptions,
-  { from, limit }: { readonly from: string; readonly limit: number },
+  {
+    from,
+    limit,
+    resolve,
+  }: {
+    readonly from: string;
+    readonly limit: number;
+    resolve: (topic: Topic, from: string) => Promise<Positions>;
+  },
 ): Promise<Delivery> {
   const { bytesMax, clamp, isolation, key, format } = options;
-  const start = await positionsFrom(session, topic, options, from);
+  const start = await resolve(topic, from);
   const poll = new Poll(session, topic, new Map(start), bytesMax, clamp, isolation, key);
   poll.resumeRotation(from);
   const page = await readUntilAborted(poll, request.signal, () => poll.readOnce(limit, 0)).catch(
@@ -290,6 +336,7 @@ async function follow(
   name: string,
   from: string,
   subscribe: (from: string) => Promise<Subscription>,
+  keyRead: KeyRead | null,
 ): Promise<Response> {
   // A node with old metadata must not replay a topic from its start.
   const isMissing =
@@ -299,7 +346,9 @@ async function follow(
     firstStart === null
       ? await subscribe(from)
       : { topic: name, from: firstStart, subscribe: () => subscribe(firstStart) };
-  return streamEvents(session, request, start, isLink ? linkScanBytesMax : Infinity);
+  // A stream from "latest" promises no history.
+  const isPartial = from !== "latest" && keyRead?.isPartial === true;
+  return streamEvents(session, request, start, isLink ? linkScanBytesMax : Infinity, isPartial);
 }
 
 /** Where a stream starts once its topic has been created. Null if it cannot wait for that. */
@@ -366,7 +415,7 @@ async function getRecord(
 
 export function consumeRoutes(gateway: Gateway) {
   return routeGroup(gateway, { tags: ["Records"] })
-    .onTransform(parseIntegers("partition", "offset", "limit", "maxBytes"))
+    .onTransform(parseIntegers("partition", "offset", "limit", "last", "maxBytes"))
     .get(
       "/v1/topics/:topic/records",
       async ({ session, request, params, query, disableTimeout }) =>

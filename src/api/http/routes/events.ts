@@ -23,6 +23,8 @@ interface MissingTopic {
 
 const encoder = new TextEncoder();
 const ping = encoder.encode("event: ping\ndata: {}\n\n");
+/** The stream of a key lacks records that the topic has lost. */
+const partialEvent = "event: partial\ndata: {}\n\n";
 const headers = {
   "content-type": MediaType.events,
   "cache-control": "no-store",
@@ -66,8 +68,10 @@ export function streamEvents(
   { signal }: Request,
   start: Subscription | MissingTopic,
   scanBytesMax: number,
+  isPartial = false,
 ): Response {
   const source = new EventStream(session, start, scanBytesMax);
+  source.opening = isPartial ? partialEvent : "";
   // Bun does not cancel a body that it has not started to send.
   if (signal.aborted) source.close();
   else signal.addEventListener("abort", () => source.close());
@@ -77,6 +81,8 @@ export function streamEvents(
 class EventStream implements Source {
   /** No idle timeout: pings detect a disconnected client. */
   readonly lastActive = null;
+  /** Follows the first position. */
+  opening = "";
   readonly #session: Session;
   readonly #scanBytesMax: number;
   readonly #closeStream: () => void;
@@ -124,7 +130,7 @@ class EventStream implements Source {
     try {
       if (!(target instanceof Subscription)) return { value: await this.#waitFor(target) };
       // Lets a client resume even if it disconnects before the first record.
-      if (this.#next === null) return { value: this.#positionEvent(target.next) };
+      if (this.#next === null) return { value: this.#positionEvent(target.next, this.opening) };
       if (target.scannedBytes > this.#scanBytesMax) return this.#finish(target.next);
       const { body, count, next } = await target.nextPage(eventPingMs);
       if (count === 0) return { value: next === this.#next ? ping : this.#positionEvent(next) };

@@ -175,7 +175,7 @@ export function linkReadRoutes(gateway: Gateway, links: Links, requiresLogin: bo
       return { link };
     })
     .use(routeGroup(gateway, {}).as("scoped"))
-    .onTransform(parseIntegers("partition", "limit"))
+    .onTransform(parseIntegers("partition", "limit", "last"))
     .get(
       linkPath,
       async ({ session, request, query, link, disableTimeout }) => {

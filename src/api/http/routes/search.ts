@@ -1,6 +1,7 @@
 // The route that searches a topic. It is a POST, because search terms do not belong in the access
 // logs of proxies, and the ranges of a large topic do not fit in a URL.
 
+import { KeyRead, lastCountOf } from "../../gateway/key_reads.ts";
 import { type Static, Type } from "@sinclair/typebox";
 import { httpRecordsMax, httpWaitMsMax } from "../../../limits/limits.ts";
 import {
@@ -194,14 +195,19 @@ async function resolveRanges(
   session: Session,
   topic: Topic,
   selected: readonly number[],
-  { from = "earliest", to = "latest", isolation, skipOffline }: SearchRequest,
+  { from = "earliest", to = "latest", isolation, skipOffline, partition: only }: SearchRequest,
+  key: Uint8Array | undefined,
 ): Promise<{ ranges: OffsetRange[]; blocked: number }> {
   const all = skipOffline ? await listOnlinePartitions(session, topic) : [...topic.slots.keys()];
   const partitions = selected.length === 0 ? all : selected.map((each) => partitionOf(topic, each));
   const resolve = async (position: string, field: string) => {
     if (position === "earliest") return () => 0;
     if (position === "latest" && field === "to") return () => Number.POSITIVE_INFINITY;
-    return startOf(session, topic, partitions, position, isolation, field);
+    if (key === undefined || field !== "from" || lastCountOf(position) === null)
+      return startOf(session, topic, partitions, position, isolation, field);
+    const read = new KeyRead(session, { key, partition: only, isolation }, true);
+    const starts: ReadonlyMap<number, number> = await read.start(topic, position);
+    return (partition: number) => starts.get(partition) ?? Number.MAX_SAFE_INTEGER;
   };
   const [startAt, endAt] = await Promise.all([resolve(from, "from"), resolve(to, "to")]);
   // Read first, so that records which arrive between the two requests do not count as blocked.
@@ -224,6 +230,8 @@ async function search(session: Session, name: string, body: SearchRequest, signa
   const topic = session.topic(name);
   const key = keyOf(body);
   const { partitioner, keyed, decodedKeys } = await planLookup(session, topic, key, body);
+  // With a schema, the text does not determine the stored bytes.
+  const storedKey = decodedKeys === undefined ? key : undefined;
   const [first, ...otherPartitions] = keyed;
   const { ranges, blocked } =
     body.ranges === undefined
@@ -232,6 +240,7 @@ async function search(session: Session, name: string, body: SearchRequest, signa
           topic,
           body.partition === undefined ? keyed : [body.partition],
           body,
+          storedKey,
         )
       : {
           ranges: parseRanges(checkTopicTag(topic, body.ranges, "ranges"), topic.slots.length + 1),

@@ -75,6 +75,12 @@ export const newTopic = strictModel("CreateTopicRequest", {
     Type.Integer({ minimum: 1, maximum: partitionsPerCommandMax, examples: [3] }),
   ),
   replicationFactor: Type.Optional(Type.Integer({ minimum: 1, maximum: 32_767, examples: [1] })),
+  orderBy: Type.Optional(
+    Type.Literal("key", {
+      description:
+        "Gives each key one partition, which ifVersion requires. The partition count is then fixed, and the topic keeps its records unless `config` has a retention.",
+    }),
+  ),
   config: Type.Optional(Type.Record(Type.String(), configValue, { additionalProperties: false })),
 });
 const topicListing = Type.Object({

@@ -117,6 +117,7 @@ function reject(broker: Broker, call: FetchCall, code: number): void {
     nodeEndpoints: [],
     skippedBytes: 0,
     wasAlwaysKeyed: false,
+    isKeyed: false,
   });
 }
 

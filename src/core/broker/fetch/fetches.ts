@@ -83,8 +83,8 @@ const unchargedAbortedMax = 16;
 /** A fetch of one key examines about this many records, which takes a few milliseconds. */
 const keyFilterRecordsMax = 100_000;
 
-type KeyScan = Pick<FetchResponse, "skippedBytes" | "wasAlwaysKeyed">;
-const noScan: KeyScan = { skippedBytes: 0, wasAlwaysKeyed: false };
+type KeyScan = Pick<FetchResponse, "skippedBytes" | "wasAlwaysKeyed" | "isKeyed">;
+const noScan: KeyScan = { skippedBytes: 0, wasAlwaysKeyed: false, isKeyed: false };
 
 export class Fetches {
   readonly #broker: FetchHost;
@@ -689,10 +689,14 @@ export class Fetches {
   #selectKey({ parts }: FetchJob, key: Uint8Array): KeyScan {
     const filter = new KeyFilter(key, keyFilterRecordsMax);
     for (const part of parts) part.records &&= filter.apply(part.records);
-    const wasAlwaysKeyed = parts.every(
-      (part) => part.code === ErrorCode.NONE && this.#topicOf(part)?.wasAlwaysKeyed === true,
+    const topics = parts.map((part) =>
+      part.code === ErrorCode.NONE ? this.#topicOf(part) : undefined,
     );
-    return { skippedBytes: filter.skippedBytes, wasAlwaysKeyed };
+    return {
+      skippedBytes: filter.skippedBytes,
+      wasAlwaysKeyed: topics.every((topic) => topic?.wasAlwaysKeyed === true),
+      isKeyed: topics.every((topic) => topic?.isKeyed === true),
+    };
   }
 
   #respond(job: FetchJob): void {
@@ -730,6 +734,7 @@ export class Fetches {
       nodeEndpoints: hints.length === 0 ? [] : endpointsOf(this.#broker, job.call, hints),
       skippedBytes: scan.skippedBytes,
       wasAlwaysKeyed: scan.wasAlwaysKeyed,
+      isKeyed: scan.isKeyed,
     };
     this.#broker.effects.reply(job.call, response, job.hasWaited);
   }

@@ -342,6 +342,7 @@ export class NodeHealth {
     for (const { code, message, remedy } of [
       ...queueProblems(this.#host),
       ...delayProblems(this.#host),
+      ...this.#host.partitions.keyPlacement.problems(),
     ])
       yield reason(code, "degraded", message, remedy);
     if (this.#isCatchingUp)

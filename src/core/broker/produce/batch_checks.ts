@@ -180,6 +180,8 @@ export function validateBatch(
         validateKeyPlacement(placementOf(topic, result.index, summaries, at), batch))
       : outcome;
   if (rejection !== null) {
+    if (rejection.isMisplaced === true)
+      broker.partitions.keyPlacement.onRejected(topic, pending.call);
     result.recordErrors = limitRecordErrors(rejection, pending).recordErrors ?? noRecordErrors;
     return fail(result, rejection.code, rejection.message);
   }

@@ -155,6 +155,8 @@ const examples: readonly AnyMessage[] = [
   // Add the examples of new kinds here, after those that have a released encoding.
   { kind: "due-batches", slot, request, batches: Uint8Array.of(1, 2) },
   { kind: "due-appended", slot, request, code: 6 },
+  { kind: "placement-request", slot, request: 7 },
+  { kind: "placement-response", slot, request: 7, isMisplaced: true },
   { kind: "share", slot, body: Uint8Array.of(1, 2) },
   { kind: "stored", slot, epoch, base, lastBase: end, incarnation },
   { kind: "window-probe", slot, mark: 59, incarnation },

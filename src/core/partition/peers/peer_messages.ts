@@ -198,6 +198,11 @@ export const messageTables = {
 
   // Type 42 is a frame of several messages (row_frames.ts).
 
+  // keys/key_placement.ts. They need feature level 10.
+  "placement-request": { type: 80, fields: { request } },
+  /** Whether the partition's recent records have a key that murmur2 puts elsewhere. */
+  "placement-response": { type: 81, fields: { request, isMisplaced: flag } },
+
   /** From the leader of a delay partition to that of its target. They need feature level 9. */
   "due-batches": { type: 60, fields: { request, batches: payload } },
   "due-appended": { type: 61, fields: { request, code: integer(-1) } },
@@ -224,6 +229,8 @@ export const kindsWithoutReplica: ReadonlySet<string> = new Set<keyof Tables>([
     "share",
     "sizes-request",
     "sizes-response",
+    "placement-request",
+    "placement-response",
     "due-batches",
     "due-appended",
   ] as const),

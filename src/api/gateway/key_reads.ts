@@ -1,0 +1,110 @@
+// What a read of one key adds to any other read over HTTP and RPC: where the key's last records start,
+// whether its history is complete, and its version (ADR 280).
+
+import { parseStartPosition } from "../../admin/admin.ts";
+import { formatVersion, partialVersionSuffix } from "../../contracts/operations/keys.ts";
+import type { Topic } from "../../core/metadata/metadata.ts";
+import { httpRecordsMax, keyScanMax } from "../../limits/limits.ts";
+import { recordsOf } from "../../record_codec/record_codec.ts";
+import { partitionOfKey } from "../../wire/murmur2.ts";
+import { digestOfKey } from "../../wire/record_keys.ts";
+import { Poll } from "./poll.ts";
+import { type Positions, positionsFrom, type Selection } from "./positions.ts";
+import { Problem } from "./problems.ts";
+import type { Session } from "./session.ts";
+
+type KeySelection = Selection & { readonly key: Uint8Array };
+
+const fetchBytes = 1024 * 1024;
+/** A search for the last records cannot be continued, so it may take as long as this many pages. */
+const scanPagesMax = 16;
+
+/** Returns N for the position `last:N`, and null for any other. */
+export function lastCountOf(position: string): number | null {
+  const at = parseStartPosition(position, 1);
+  return typeof at === "object" && at !== null && "last" in at ? at.last : null;
+}
+
+export class KeyRead {
+  readonly #session: Session;
+  readonly #selection: KeySelection;
+  readonly #acceptsPartial: boolean;
+  /** Null until `start`. `origin` has offset 0 for each partition whose deleted records matter. */
+  #started: { readonly topic: Topic; readonly origin: Positions } | null = null;
+  /** A leader has reported a log start, which this node's metadata may not have yet. */
+  #hasSeenTrim = false;
+
+  constructor(session: Session, selection: KeySelection, acceptsPartial: boolean) {
+    this.#session = session;
+    this.#selection = selection;
+    this.#acceptsPartial = acceptsPartial;
+  }
+
+  /** Like `positionsFrom`, but `last:10` means the last ten records of the key. */
+  async start(topic: Topic, from: string): Promise<Positions> {
+    const last = lastCountOf(from);
+    const first = last === null ? from : "earliest";
+    const starts = await positionsFrom(this.#session, topic, this.#selection, first);
+    const { positions, count } =
+      last === null ? { positions: starts, count: 0 } : await this.#findLast(topic, starts, last);
+    const needsOldest = count !== last;
+    const partitions = needsOldest ? [...starts.keys()] : [];
+    this.#started = { topic, origin: new Map(partitions.map((partition) => [partition, 0])) };
+    this.#hasSeenTrim =
+      needsOldest && first === "earliest" && starts.values().some((each) => each > 0);
+    return positions;
+  }
+
+  /**
+   * Whether the topic has lost records that the key may have had. A page cannot tell where its reader
+   * began, so this holds for every position.
+   */
+  get isPartial(): boolean {
+    const started = this.#started;
+    if (started === null || this.#hasSeenTrim) return this.#hasSeenTrim;
+    return this.#session.gateway.isTrimmed(started.topic, started.origin);
+  }
+
+  /**
+   * The version of a reader at these positions. Every read has one, or a generated client would leave out
+   * `ifVersion`. The write then fails if the topic is not keyed.
+   */
+  versionAt(positions: ReadonlyMap<number, number>): string | undefined {
+    if (this.#started === null) return undefined;
+    const [{ topic }, { key }] = [this.#started, this.#selection];
+    const partition = partitionOfKey(key, topic.slots.length);
+    const version = formatVersion({
+      ...{ topicId: topic.id, partition, keyDigest: digestOfKey(key) },
+      leaderEpoch: this.#session.gateway.leaderEpochOf(topic, partition),
+      position: positions.get(partition) ?? 0,
+    });
+    return this.isPartial && !this.#acceptsPartial ? version + partialVersionSuffix : version;
+  }
+
+  /** Returns where the key's last `wanted` records start, and how many there are. */
+  async #findLast(topic: Topic, starts: Positions, wanted: number) {
+    const { key, isolation } = this.#selection;
+    const poll = new Poll(this.#session, topic, new Map(starts), fetchBytes, true, isolation, key);
+    const deadline = performance.now() + scanPagesMax * keyScanMax.ms;
+    let found: { readonly partition: number; readonly offset: number }[] = [];
+    try {
+      while (!poll.isAtEnd) {
+        if (performance.now() > deadline || poll.scannedBytes > scanPagesMax * keyScanMax.bytes)
+          throw new Problem(
+            "too-expensive",
+            `"${topic.name}" is too large to scan for the last records of a key. Read the key from "earliest" or from a time.`,
+          );
+        for (const [partition, { offset }] of recordsOf(await poll.readOnce(httpRecordsMax, 0)))
+          found.push({ partition, offset });
+        found = found.slice(Math.max(0, found.length - wanted));
+      }
+    } finally {
+      poll.stop();
+    }
+    const firsts = new Map(found.toReversed().map(({ partition, offset }) => [partition, offset]));
+    const positions: Positions = new Map(
+      poll.positions.entries().map(([partition, end]) => [partition, firsts.get(partition) ?? end]),
+    );
+    return { positions, count: found.length };
+  }
+}
