@@ -1,5 +1,6 @@
 // Performance checks that do not depend on machine load, so CI can run them: storage engine
-// instructions under callgrind, system calls per batch under strace, and the core's work per batch.
+// instructions under callgrind, system calls per batch under strace, and the statements of a batch
+// and of an HTTP request.
 //
 //   bun run bench counts             exits with 1 if a count differs too much from counts.json
 //   bun run bench counts --update    rewrites counts.json; commit it with the change
@@ -31,7 +32,7 @@ export interface Counts {
   readonly instructions: Figures;
   /** System calls per batch, with one request in flight and durability `fsync`. */
   readonly calls: Figures;
-  /** Statements, Map and Set operations, and peer frames on three nodes; see core_counts.ts. */
+  /** Statements, Map and Set operations, and peer frames; see core_counts.ts and http_counts.ts. */
   readonly core: Figures;
 }
 
@@ -82,8 +83,12 @@ async function countCalls(): Promise<Figures> {
 }
 
 export async function countCore(): Promise<Figures> {
-  const text = await output([process.execPath, join(import.meta.dir, "core_counts.ts")]);
-  return JSON.parse(text) as Figures; // proof: that script prints numbers by name
+  const figures = {};
+  for (const script of ["core_counts.ts", "http_counts.ts"]) {
+    const text = await output([process.execPath, join(import.meta.dir, script)]);
+    Object.assign(figures, JSON.parse(text.slice(text.lastIndexOf("{"))));
+  }
+  return figures;
 }
 
 /** Describes each count that is out of tolerance, missing or new. */

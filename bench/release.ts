@@ -28,9 +28,9 @@ import {
  * cluster, because they warm up the JIT compilers for the others.
  */
 const steps: readonly (readonly [args: string, sizes?: string])[] = [
-  ["typical --nodes 1 --workload 1-group", "--warm-up 70"],
+  ["typical --nodes 1 --workload 1-group", "--warm-up 70 --count 300000"],
   ["typical --nodes 1 --workload lz4", "--warm-up 30"],
-  ["typical --nodes 1 --workload transactions", "--warm-up 50"],
+  ["typical --nodes 1 --workload transactions", "--warm-up 70 --count 300000"],
   ["latency --nodes 1 --workload default", "--pairs 5 --warm-up 8"],
   ["saturation --nodes 1 --workload large-batches", "--warm-up 60"],
   ["consume --vs kafka,direct"],
@@ -40,7 +40,7 @@ const steps: readonly (readonly [args: string, sizes?: string])[] = [
   ["saturation --nodes 3 --workload large-batches --vs kafka,direct", "--warm-up 90"],
   ["latency --nodes 3 --workload default --vs kafka,direct", "--pairs 5 --warm-up 8"],
   ["saturation --nodes 3 --workload single-record", "--count 10000 --warm-up 60"],
-  ["typical --nodes 3 --workload 1-group", "--warm-up 50"],
+  ["typical --nodes 3 --workload 1-group", "--warm-up 160 --count 300000"],
   ["latency --workload os --vs none --set storage.cache.flush_interval_ms=100", "--warm-up 15"],
   ["tls", "--warm-up 240"],
   ["scale --workload coordinator-16k", "--warm-up 30"],

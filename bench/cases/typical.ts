@@ -9,7 +9,8 @@ import { kafkaLibs } from "../../test/harness/tools/kafka_jars.ts";
 import { cached, needJava, needTool, run } from "../../test/harness/tools/tools.ts";
 import { startCpuMeter } from "../harness/cpu.ts";
 import type { Options } from "../harness/options.ts";
-import { compare, type Side, warmUpJit } from "../harness/rounds.ts";
+import { idleShareBetween, sampleCpu } from "../harness/quiet_machine.ts";
+import { compare, type Side, warmUpFor, warmUpJit } from "../harness/rounds.ts";
 import { type Server, withTopic } from "../harness/servers.ts";
 
 const partitions = 100;
@@ -28,7 +29,7 @@ const exportsFlag = "--add-exports=java.base/sun.nio.ch=ALL-UNNAMED";
 function classPath(): string {
   const [source, libs] = [join(import.meta.dir, "../load/Typical.java"), `${kafkaLibs()}/*`];
   const classes = cached(`typical-${Bun.hash(readFileSync(source)).toString(36)}`, (scratch) => {
-    const javac = needTool("javac", "openjdk-17-jdk-headless");
+    const javac = needTool("javac", "openjdk-25-jdk-headless");
     run([javac, exportsFlag, "-proc:none", "-cp", libs, "-d", "classes", source], scratch);
     return join(scratch, "classes");
   });
@@ -87,13 +88,18 @@ export async function benchTypical(servers: readonly Server[], options: Options)
             // The warm-up ends when the server is warm, so its runs are long enough for the clients.
             const records = round < 0 ? 2 * count : count;
             const meter = startCpuMeter(system);
+            const start = sampleCpu();
             const latency = await clients.run(rate, records);
             const cpu = meter();
-            return { cores: (cpu.seconds * rate) / records, ...latency, jit_share: cpu.jitShare };
+            const cores = (cpu.seconds * rate) / records;
+            const idle_share = idleShareBetween(start, sampleCpu());
+            return { cores, ...latency, jit_share: cpu.jitShare, idle_share };
           },
         });
       }
-      await warmUpJit(sides, options, 25 * options.nodes);
+      // A server without idle time gets larger batches, so it looks cheap long before it is warm.
+      if (options.warmUpSeconds === undefined) await warmUpJit(sides, options, 25 * options.nodes);
+      else await warmUpFor(sides, options.warmUpSeconds);
       await compare(sides, options, workload);
     });
   }

@@ -4,8 +4,11 @@ import { readdirSync, readFileSync } from "node:fs";
 import { treeOf } from "../../test/harness/process/proc.ts";
 import type { System } from "../systems/system.ts";
 
-/** The compiler threads of HotSpot and JavaScriptCore. */
-const jitThread = /^(C[12] Compiler|JITWorker)/;
+/**
+ * The compiler threads of HotSpot and JavaScriptCore. A `HelperThread` also marks objects for the garbage
+ * collector. An older executable has a `HeapHelper` for that, which must count in the same way.
+ */
+const jitThread = /^(C[12] Compiler|HelperThread|JITWorker|HeapHelper)/;
 
 /** Returns the name and CPU seconds of each running thread of a process, by thread ID. */
 export function threadCpuSeconds(pid: number): Map<number, { name: string; seconds: number }> {

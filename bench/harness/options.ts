@@ -43,7 +43,7 @@ export const optionsUsage = `  --workload A,B     run only these workloads
   --baseline PATH    compare with another Pyralog executable
   --pairs N          rounds, in each of which every system runs once (5)
   --count N          size of a run: records, requests or partitions
-  --warm-up N        longest warm-up per system and workload, in seconds
+  --warm-up N        longest warm-up per system and workload, in seconds; typical uses all of it
   --set KEY=VALUE    a Pyralog setting; may be repeated
   --gate N           checks for a quiet machine before each run (3)
   --quick            a smoke test: one small round`;

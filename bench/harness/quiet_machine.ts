@@ -2,6 +2,7 @@
 // factor of 2.2. Each run therefore waits for low CPU pressure first, and records how much CPU
 // other processes used while it ran.
 
+import { cpus } from "node:os";
 import {
   cpuPressureMicros,
   machineTimes,
@@ -64,4 +65,10 @@ export function contentionBetween(start: CpuSample, end: CpuSample): Contention 
   // Both sides count in ticks of 10 ms, so a short quiet run may come out below zero.
   const foreign = Math.max(0, busy - own) / elapsed;
   return { foreign, steal: (end.stealSeconds - start.stealSeconds) / elapsed };
+}
+
+/** The fraction of all cores' time in which they ran nothing. */
+export function idleShareBetween(start: CpuSample, end: CpuSample): number {
+  const used = end.busySeconds + end.stealSeconds - start.busySeconds - start.stealSeconds;
+  return Math.max(0, 1 - used / (end.wallSeconds - start.wallSeconds) / cpus().length);
 }

@@ -9,7 +9,7 @@ import { sampleCpu, waitForQuiet, contentionBetween, foreignShareMax } from "./q
 import { median, pairRatios, rounded } from "./stats.ts";
 import { describeMachine } from "../../test/harness/process/machine.ts";
 import type { Options } from "./options.ts";
-import { type Result, samplesOf, warmJitShare } from "../report/results.ts";
+import { idleShareMin, type Result, samplesOf, warmJitShare } from "../report/results.ts";
 
 /** The measurements of one run. Each name ends with its unit. */
 export type Figures = Readonly<Record<string, number>>;
@@ -54,7 +54,9 @@ export async function runRounds(
       const contention = contentionBetween(start, sampleCpu());
       const quiet = contention.foreign <= foreignShareMax;
       runs.get(side.name)?.push({ figures, quiet });
-      logRun(`round ${round + 1}${quiet ? "" : " (contended)"}`, side, figures);
+      const isStarved = (figures["idle_share"] ?? 1) < idleShareMin;
+      const marks = `${quiet ? "" : " (contended)"}${isStarved ? " (no idle time)" : ""}`;
+      logRun(`round ${round + 1}${marks}`, side, figures);
     }
   }
   return runs;
@@ -91,6 +93,14 @@ async function warmUpRun(side: Side, run: number): Promise<Figures> {
 /** Performs unmeasured runs. */
 export async function warmUp(sides: readonly Side[], runs: number): Promise<void> {
   for (const side of sides) for (let run = 1; run <= runs; run += 1) await warmUpRun(side, run);
+}
+
+/** Runs each side for the whole time, however warm it looks. */
+export async function warmUpFor(sides: readonly Side[], seconds: number): Promise<void> {
+  for (const side of sides) {
+    const endMs = performance.now() + 1000 * seconds;
+    for (let run = 1; performance.now() < endMs; run += 1) await warmUpRun(side, run);
+  }
 }
 
 /** Whether the last runs were at most 5% faster than as many runs before them. */
@@ -154,7 +164,7 @@ export async function compare(
   for (const other of others) {
     for (const figure of Object.keys(rounds[0]?.figures ?? {})) {
       const [ours, theirs] = [samplesOf(result, first, figure), samplesOf(result, other, figure)];
-      if (theirs.length === 0 || figure === "jit_share") continue;
+      if (theirs.length === 0 || figure.endsWith("_share")) continue;
       const ratio = rounded(median(pairRatios(ours, theirs)));
       const medians = `${first} ${rounded(median(ours))}, ${other} ${rounded(median(theirs))}`;
       console.error(

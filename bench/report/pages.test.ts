@@ -23,15 +23,16 @@ function measurements(ours: readonly number[], theirs: readonly number[]): Measu
     samples,
     median: (key, figure, side) => median(samples(key, figure, side)),
     isCold: (_, side) => side === "kafka",
+    isStarved: (_, side) => side === "kafka",
   };
 }
 
 test.each([
-  ["records_per_s", [4, 6, 8], [2, 2, 3], ["6/s", "2/s †", "3"]],
-  ["mb_per_s", [1, 1, 9], [2, 2, 2], ["1 MB/s", "2 MB/s †", "**≈0.5**"]],
-  ["p99_us", [500, 600, 900], [250, 200, 100], ["0.6 ms", "0.2 ms †", "**3**"]],
+  ["records_per_s", [4, 6, 8], [2, 2, 3], ["6/s", "2/s † ‡", "3"]],
+  ["mb_per_s", [1, 1, 9], [2, 2, 2], ["1 MB/s", "2 MB/s † ‡", "**≈0.5**"]],
+  ["p99_us", [500, 600, 900], [250, 200, 100], ["0.6 ms", "0.2 ms † ‡", "**3**"]],
   // The median of the rounds' ratios is 1.5.
-  ["rss_mb", [3, 1, 9], [2, 5, 4], ["3 MB", "4 MB †", "≈0.75"]],
+  ["rss_mb", [3, 1, 9], [2, 5, 4], ["3 MB", "4 MB † ‡", "≈0.75"]],
 ])("pages: a row of %s divides its columns and marks a loss", (figure, ours, theirs, cells) => {
   expect(rowOf(measurements(ours, theirs), "", "", figure).cells.slice(1)).toEqual(cells);
 });

@@ -19,10 +19,13 @@ const throughputs = [
 
 const comparisons = [
   ["Steady load: CPU", "typical/1-group/1", "cores"],
+  ["Steady load: p50", "typical/1-group/1", "end_to_end_p50_us"],
   ["Steady load: p99", "typical/1-group/1", "end_to_end_p99_us"],
   ["Steady load, three nodes: CPU", "typical/1-group/3", "cores"],
+  ["Steady load, three nodes: p50", "typical/1-group/3", "end_to_end_p50_us"],
   ["Steady load, lz4: CPU", "typical/lz4/1", "cores"],
   ["Steady load, transactions: CPU", "typical/transactions/1", "cores"],
+  ["Steady load, transactions: p50", "typical/transactions/1", "end_to_end_p50_us"],
   ["1 MB batches: records", "saturation/large-batches/1", "records_per_s"],
   ["1 MB batches, three nodes: records", "saturation/large-batches/3", "records_per_s"],
   ["16 KiB batches, three nodes: records", "saturation/16k-batches/3", "records_per_s"],
@@ -164,7 +167,7 @@ This page compares Pyralog with Apache Kafka ${kafkaVersion}. Both run with thei
 
 ## On a local disk
 
-Each figure is the median of all rounds, with the lowest and the highest in parentheses. The ratio is Pyralog's figure divided by Kafka's. It is **bold** where Kafka wins, which is in ${losses} of the ${rows.length} rows of the first two tables. The sign ≈ means that the difference is within the variation between runs. The sign † marks a server that was still warming up. Each system has one node, unless the row says otherwise.
+Each figure is the median of all rounds, with the lowest and the highest in parentheses. The ratio is Pyralog's figure divided by Kafka's. It is **bold** where Kafka wins, which is in ${losses} of the ${rows.length} rows of the first two tables. The sign ≈ means that the difference is within the variation between runs. The sign † marks a server that was still warming up, and ‡ one that ran out of CPU in a round. Each system has one node, unless the row says otherwise.
 
 ${tableOf(local)}
 
@@ -218,6 +221,6 @@ Most of the cost of a small request is the request itself, so send records in li
 
 ${measured.source} [The results](../${resultsPath}) have every round, and the commit that it measured.
 
-The systems take turns, and a run has at least three rounds unless noted. If the same code ran more than once, the figure covers the rounds of all its runs. Before the rounds, each system runs the workload until it has compiled its code and its rate has stopped rising, or until a time limit. Producers use \`acks=all\`. Three nodes keep three replicas, with \`min.insync.replicas=2\`. Kafka runs in combined KRaft mode, with the JVM flags and the 1 GB heap of its start script. CPU time excludes JIT compilation and the kernel's writeback. The disk is virtual, and a benchmark cannot verify that it honors fsync.
+The systems take turns, and a run has at least three rounds unless noted. If the same code ran more than once, the figure covers the rounds of all its runs. Before the rounds, each system runs the workload until it has compiled its code and its rate has stopped rising, or until a time limit. Producers use \`acks=all\`. Three nodes keep three replicas, with \`min.insync.replicas=2\`. Kafka runs in combined KRaft mode, with the JVM flags and the 1 GB heap of its start script. CPU time excludes the kernel's writeback and the threads of the JIT compilers, which on Bun also do a part of the garbage collection. The disk is virtual, and a benchmark cannot verify that it honors fsync.
 `;
 }

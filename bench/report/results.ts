@@ -50,6 +50,8 @@ export interface Measurements {
   median(key: string, figure: string, side?: string): number;
   /** Whether JIT compilation still took much of the side's CPU. */
   isCold(key: string, side: string): boolean;
+  /** Whether the machine had no idle time in one of the side's rounds at a fixed rate. */
+  isStarved(key: string, side: string): boolean;
 }
 
 export function measurementsOf(results: readonly Result[]): Measurements {
@@ -74,6 +76,7 @@ export function measurementsOf(results: readonly Result[]): Measurements {
     samples,
     median: (key, figure, side) => median(samples(key, figure, side)),
     isCold: (key, side) => median(find(key, "jit_share", side) ?? [0]) >= warmJitShare,
+    isStarved: (key, side) => Math.min(...(find(key, "idle_share", side) ?? [1])) < idleShareMin,
   };
 }
 
@@ -93,3 +96,5 @@ export function mergeResults(
 
 /** A server is warm once JIT compilation takes less than this share of its CPU. */
 export const warmJitShare = 0.1;
+/** With less idle time, a server at a fixed rate gets less CPU than it would take. */
+export const idleShareMin = 0.05;

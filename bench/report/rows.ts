@@ -41,7 +41,9 @@ export function rowOf(
   const sideOf = (side: string) => {
     const samples = measured.samples(key, figure, side).map((value) => value * factor);
     const value = rounded(median(samples));
-    const cell = format(value) + unit + (measured.isCold(key, side) ? " †" : "");
+    const marks =
+      (measured.isCold(key, side) ? " †" : "") + (measured.isStarved(key, side) ? " ‡" : "");
+    const cell = format(value) + unit + marks;
     return { samples, value, cell, low: Math.min(...samples), high: Math.max(...samples) };
   };
   const [ours, theirs] = [sideOf("pyralog"), sideOf(other)];

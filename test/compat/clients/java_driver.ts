@@ -10,7 +10,7 @@ import type { Session } from "./scenario.ts";
 export async function compileJava(source: string, libs: string): Promise<string> {
   const key = Bun.hash(await Bun.file(source).bytes()).toString(36);
   return cached(`java-driver-${key}`, (scratch) => {
-    const compiler = needTool("javac", "openjdk-17-jdk-headless");
+    const compiler = needTool("javac", "openjdk-25-jdk-headless");
     run(
       [
         compiler,

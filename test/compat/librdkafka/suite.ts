@@ -133,7 +133,7 @@ function kafkaInstallation(tests: string): string {
     return scratch;
   });
   needJava();
-  needTool("javac", "openjdk-17-jdk-headless");
+  needTool("javac", "openjdk-25-jdk-headless");
   if (!existsSync(join(tests, "java", "IncrementalRebalanceCli.class"))) {
     run(["make", "-C", join(tests, "java"), `KAFKA_PATH=${home}`], tests);
   }

@@ -43,7 +43,7 @@ function classes(libs: string): string {
   const source = join(import.meta.dir, "KafkaCodec.java");
   const key = Bun.hash(readFileSync(source)).toString(36);
   return cached(`java-codec-${key}`, (scratch) => {
-    const compiler = needTool("javac", "openjdk-17-jdk-headless");
+    const compiler = needTool("javac", "openjdk-25-jdk-headless");
     run(
       [
         compiler,

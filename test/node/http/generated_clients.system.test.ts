@@ -56,7 +56,7 @@ const examples = {
   async java(url: string, cwd: string) {
     const classPath = `${mavenLibs(`openapi-client-${version}`, javaArtifacts)}/*:classes`;
     const compiler = [
-      needTool("javac", "openjdk-17-jdk-headless"),
+      needTool("javac", "openjdk-25-jdk-headless"),
       ...shortRunJavaFlags.map((flag) => `-J${flag}`),
     ];
     const source = join(import.meta.dir, "clients/Example.java");

@@ -6,13 +6,13 @@ import { instrument } from "../../runner/coverage/instrument.ts";
 
 export const statements = { count: 0 };
 
-/** Instruments the modules in src/core, src/base and src/contracts that are loaded from now on. */
-export function countStatements(): void {
+/** Instruments the modules that match `filter` and are loaded from now on. */
+export function countStatements(filter = /\/src\/(core|base|contracts)\/.*\.ts$/): void {
   const header = `import { statements as $statements } from ${JSON.stringify(import.meta.path)};`;
   Bun.plugin({
     name: "count-statements",
     setup(build) {
-      build.onLoad({ filter: /\/src\/(core|base|contracts)\/.*\.ts$/ }, ({ path }) => {
+      build.onLoad({ filter }, ({ path }) => {
         const { code } = instrument(path, readFileSync(path, "utf8"), () => "$statements.count++");
         return { contents: header + code, loader: "ts" };
       });

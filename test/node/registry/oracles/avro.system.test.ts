@@ -69,7 +69,7 @@ function explainReadError({ readError = "", isInDefault }: Verdict): string | un
 }
 
 async function compareWithJava(cases: readonly (readonly [reader: Texts, writer: Texts])[]) {
-  needTool("javac", "openjdk-17-jdk-headless");
+  needTool("javac", "openjdk-25-jdk-headless");
   const java = [needJava(), ...shortRunJavaFlags, "-Xss512k"];
   const lines = await runLines(
     [...java, "-cp", `${javaLibs()}/*`, join(import.meta.dir, "AvroOracle.java")],
