@@ -108,6 +108,16 @@ export const Produce = api("Produce", {
           .default(null)
           .tag(extensionTag)
           .ignorable(),
+        /**
+         * A Pyralog extension for a batch with schedules: for each record, the due time of its ID's
+         * schedule in Unix ms, or -1 (ADR 276).
+         */
+        scheduleTimes: array(int64)
+          .since(9)
+          .nullable(9)
+          .default(null)
+          .tag(extensionTag + 1)
+          .ignorable(),
       }),
     }),
     /** How long the request was throttled by a quota. */

@@ -20,8 +20,9 @@ export type { ScheduleRule };
 export interface DelayOptions {
   /** Replaces the waiting record or schedule with this ID. A delayed record gets a UUID by default. */
   readonly id?: string | undefined;
+  /** It counts from when the leader stores the record, by the cluster's time. */
   readonly delayMs?: number | undefined;
-  /** Unix ms. For a schedule, this or `delayMs` gives its first time. */
+  /** Unix ms. A schedule is not due before this time or `delayMs`, and starts over if this time changes. */
   readonly deliverAt?: number | undefined;
   readonly everyMs?: number | undefined;
   readonly cron?: string | undefined;
@@ -33,10 +34,15 @@ export interface DelayOptions {
 
 export interface DelayedRecord {
   readonly id: string;
-  /** Unix ms. Null for a schedule whose first time the node computes. */
-  readonly deliverAt: number | null;
   /** To append to the delay topic. */
   readonly record: Required<NewRecord>;
+}
+
+/** What the leader of a delay topic reports about a record that it has stored. */
+interface StoredTimes {
+  /** Its append time. */
+  readonly timestamp: number;
+  readonly scheduleTime?: number | undefined;
 }
 
 /** A record that has not been appended to its topic yet. */
@@ -100,7 +106,10 @@ function validateOptions(options: DelayOptions): string | null {
   return id === undefined ? null : validateId(id);
 }
 
-/** Returns the record that makes `record` wait, or what is wrong. `now` is Unix ms. */
+/**
+ * Returns the record that makes `record` wait, or what is wrong. `now` is Unix ms, and matters only to a
+ * leader that does not know the header of a relative delay.
+ */
 export function toDelayedRecord(
   record: NewRecord,
   options: DelayOptions,
@@ -117,12 +126,22 @@ export function toDelayedRecord(
   const headers = (record.headers ?? []).filter(({ key }) => !reservedNames.has(key));
   if (record.key !== null) headers.push({ key: DelayHeader.key, value: record.key });
   if (deliverAt !== null) headers.push(textHeader(DelayHeader.deliverAt, deliverAt));
+  if (delayMs !== undefined) headers.push(textHeader(DelayHeader.delayMs, Math.ceil(delayMs)));
+  else if (deliverAt !== null && (everyMs ?? cron) !== undefined)
+    headers.push(textHeader(DelayHeader.startAt, deliverAt));
   if (partition !== undefined) headers.push(textHeader(DelayHeader.partition, partition));
   if (everyMs !== undefined) headers.push(textHeader(DelayHeader.everyMs, everyMs));
   if (cron !== undefined) headers.push(textHeader(DelayHeader.cron, cron));
   if (timeZone !== undefined) headers.push(textHeader(DelayHeader.timeZone, timeZone));
   const key = encoder.encode(id);
-  return { id, deliverAt, record: { key, value: record.value, headers, timestamp: now } };
+  return { id, record: { key, value: record.value, headers, timestamp: now } };
+}
+
+/** Returns the due time in Unix ms, or null if the leader has not reported that of a schedule. */
+export function storedTimeOf(options: DelayOptions, stored: StoredTimes): number | null {
+  const { delayMs = 0, deliverAt, everyMs, cron } = options;
+  if ((everyMs ?? cron) !== undefined) return stored.scheduleTime ?? null;
+  return Math.ceil(deliverAt ?? stored.timestamp + delayMs);
 }
 
 /** Returns null if no record with this ID is waiting. */
@@ -135,8 +154,8 @@ export async function lookUpDelayed(
   const { payload } = checkResult(leader, response, `topic ${topic}`);
   if (payload === null) return null;
   const stored = readPayload(payload);
-  const { deliverAt, isArmed: _isArmed, ...rest } = unwrap(stored);
-  return { id, deliverAt: deliverAt ?? 0, value: stored.value, ...rest };
+  const { deliverAt, key, headers, partition, schedule } = unwrap(stored);
+  return { id, deliverAt: deliverAt ?? 0, key, value: stored.value, headers, partition, schedule };
 }
 
 export function newCancelToken(): string {

@@ -2,6 +2,7 @@
 // record.
 
 import { isUtf8 } from "node:buffer";
+import { storedTimeOf } from "../admin/admin.ts";
 import {
   type Client,
   type Compression,
@@ -117,7 +118,7 @@ export async function produce(
     };
     // A closure inside the loop would keep the input alive until it is acknowledged.
     const onDelivery =
-      (size: number, sentMs: number, delayed: Waiting | null): OnDelivery =>
+      (size: number, sentMs: number, id: string | undefined): OnDelivery =>
       (error, delivered) => {
         completed += 1;
         if (completed === read) notice.pause();
@@ -125,7 +126,10 @@ export async function produce(
         // Later records would probably fail too, so stop instead of reading a long input to its
         // end.
         if (error !== null) source.stop(error);
-        if (delivered !== null) report.add(delivered, size, performance.now() - sentMs, delayed);
+        if (delivered === null) return;
+        const deliverAt = delay && storedTimeOf(delay, delivered);
+        const waiting = id === undefined ? null : { topic, id, deliverAt };
+        report.add(delivered, size, performance.now() - sentMs, waiting);
       };
     process.on("SIGINT", interrupt);
     process.on("SIGTERM", interrupt);
@@ -146,10 +150,9 @@ export async function produce(
         };
         const delayed = delay === null ? null : toDelayed(record, delay);
         if (typeof delayed === "string") throw usageError(withFlagNames(delayed));
-        const waiting = delayed && { topic, id: delayed.id, deliverAt: delayed.deliverAt };
         producer.enqueue(
           delayed?.record ?? record,
-          onDelivery(value.length, performance.now(), waiting),
+          onDelivery(value.length, performance.now(), delayed?.id),
         );
         await producer.waitForCapacity();
         await report.flush();
@@ -172,7 +175,7 @@ function severalRecords(): CommandError {
   return usageError("--id names one record, but the input has several", "omit --id");
 }
 
-/** `deliverAt` is null for a schedule whose first time the node computes. */
+/** `deliverAt` is null if the node has not reported it. */
 interface Waiting {
   readonly topic: string;
   readonly id: string;

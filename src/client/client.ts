@@ -96,6 +96,7 @@ export type { DelayCounts, Schedule, WaitingRecord } from "../admin/admin.ts";
 export type {
   Delayed,
   DelayedSendOptions,
+  Scheduled,
   ScheduleOptions,
   Waiting,
 } from "./delays/delayed_sends.ts";

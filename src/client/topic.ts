@@ -36,6 +36,7 @@ import {
   delayRules,
   type ScheduleOptions,
   scheduleRules,
+  type Scheduled,
   sendDelayed,
   type Waiting,
 } from "./delays/delayed_sends.ts";
@@ -145,7 +146,7 @@ abstract class Destination<T, Input> {
   async send(
     value: Input,
     given: SendOptions & AnyDelayOptions = {},
-  ): Promise<Delivered | Delayed> {
+  ): Promise<Delivered | Scheduled> {
     checkOptions("send", given, sendRules);
     // A version that is undefined by mistake must not turn the check off.
     if ("ifVersion" in given) checkArgument("send", "ifVersion", given.ifVersion, versionRule);
@@ -170,13 +171,13 @@ abstract class Destination<T, Input> {
 
   /**
    * Appends the value again and again, until `cancel`. It is safe to repeat, also from many processes:
-   * a schedule with the same ID and rule gets the new value, and keeps its next time.
+   * a schedule with the same ID, rule and `deliverAt` gets the new value, and keeps its next time.
    * @example
    * await reports.schedule({ kind: "daily" }, { id: "daily", cron: "0 9 * * *", timeZone: "Europe/Berlin" });
    */
-  async schedule(value: Input, options: ScheduleOptions): Promise<void> {
+  async schedule(value: Input, options: ScheduleOptions): Promise<Scheduled> {
     checkOptions("schedule", options, { ...recordRules, ...scheduleRules }, ["id"]);
-    await this.#sendDelayed("schedule", value, options);
+    return this.#sendDelayed("schedule", value, options);
   }
 
   /**

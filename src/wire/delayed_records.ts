@@ -1,7 +1,7 @@
 // Reads the headers of the records in a delay topic (contracts/log/delays.ts).
 
 import { hasBytesAt, u8At } from "../base/arrays.ts";
-import { DelayHeader, type ScheduleRule } from "../contracts/log/delays.ts";
+import { type Arming, DelayHeader, type ScheduleRule } from "../contracts/log/delays.ts";
 import type { RecordCursor } from "./batch.ts";
 import type { NewRecord, RecordHeader } from "./records.ts";
 import { Varints } from "./varints.ts";
@@ -63,20 +63,25 @@ export interface Unwrapped {
   /** The sender's own. */
   readonly headers: RecordHeader[];
   readonly deliverAt: number | null;
+  readonly delayMs: number | null;
+  readonly startAt: number | null;
   readonly partition: number | null;
   readonly schedule: ScheduleRule | null;
-  readonly isArmed: boolean;
+  /** Null unless a node has stored this schedule. */
+  readonly arming: Arming | null;
 }
 
 export function unwrap(record: Pick<NewRecord, "headers">): Unwrapped {
   const headers: RecordHeader[] = [];
   let key: Uint8Array | null = null;
   let deliverAt: number | null = null;
+  let delayMs: number | null = null;
+  let startAt: number | null = null;
   let partition: number | null = null;
   let everyMs: number | null = null;
   let cron: string | null = null;
   let timeZone: string | null = null;
-  let isArmed = false;
+  let arming: Arming | null = null;
   for (const header of record.headers ?? []) {
     const { key: name, value } = header;
     if (!reservedNames.has(name)) headers.push(header);
@@ -86,12 +91,22 @@ export function unwrap(record: Pick<NewRecord, "headers">): Unwrapped {
     else if (name === DelayHeader.everyMs) everyMs = numberOf(value);
     else if (name === DelayHeader.cron) cron = textOf(value);
     else if (name === DelayHeader.timeZone) timeZone = textOf(value);
-    else if (name === DelayHeader.armed) isArmed = true;
+    else if (name === DelayHeader.armed) arming = armingOf(value);
+    else if (name === DelayHeader.delayMs) delayMs = numberOf(value);
+    else if (name === DelayHeader.startAt) startAt = numberOf(value);
   }
   if (cron !== null) timeZone ??= "UTC";
   const isSchedule = everyMs !== null || timeZone !== null;
   const schedule = isSchedule ? { everyMs, cron, timeZone } : null;
-  return { key, headers, deliverAt, partition, schedule, isArmed };
+  return { key, headers, deliverAt, delayMs, startAt, partition, schedule, arming };
+}
+
+function armingOf(value: Uint8Array | null): Arming {
+  const [, start, offset] = /^(\d{1,15})?,(-?\d{1,8})?$/.exec(textOf(value)) ?? [];
+  return {
+    startAt: start === undefined ? null : Number(start),
+    utcOffsetMs: offset === undefined ? null : Number(offset),
+  };
 }
 
 function numberOf(value: Uint8Array | null): number {
@@ -106,9 +121,22 @@ export function textHeader(key: string, value: string | number): RecordHeader {
   return { key, value: encoder.encode(String(value)) };
 }
 
-/** Returns the headers of a schedule that is next due at `time`. */
-export function armedHeaders(headers: readonly RecordHeader[], time: number): RecordHeader[] {
-  const { deliverAt, armed } = DelayHeader;
-  const others = headers.filter(({ key }) => key !== deliverAt && key !== armed);
-  return [...others, textHeader(deliverAt, time), { key: armed, value: null }];
+const timeNames: ReadonlySet<string> = new Set([
+  DelayHeader.deliverAt,
+  DelayHeader.delayMs,
+  DelayHeader.startAt,
+  DelayHeader.armed,
+]);
+
+/** Returns the headers with which a record that is due at `time` is stored. Only a schedule has `arming`. */
+export function armedHeaders(
+  headers: readonly RecordHeader[],
+  time: number,
+  arming: Arming | null,
+): RecordHeader[] {
+  const stored = headers.filter(({ key }) => !timeNames.has(key));
+  stored.push(textHeader(DelayHeader.deliverAt, time));
+  if (arming !== null)
+    stored.push(textHeader(DelayHeader.armed, [arming.startAt, arming.utcOffsetMs].join()));
+  return stored;
 }

@@ -1,6 +1,6 @@
 // Writes the records of an HTTP or gRPC request to their topic's delay topic.
 
-import { type DelayOptions, toDelayedRecord } from "../../admin/admin.ts";
+import { type DelayOptions, storedTimeOf, toDelayedRecord } from "../../admin/admin.ts";
 import { delayTopicOf } from "../../contracts/log/delays.ts";
 import { numberAt, RecordList, unset } from "../../record_codec/record_codec.ts";
 import type { Idempotency } from "./conditions.ts";
@@ -9,7 +9,7 @@ import type { WriteOptions } from "./record_write.ts";
 import type { Session } from "./session.ts";
 import { writeRecords } from "./writes.ts";
 
-/** `deliverAt` is Unix ms. It is null where a retry or a repeated schedule may keep an earlier time. */
+/** `deliverAt` is Unix ms. See `storedTimeOf`. */
 export type DelayedResult =
   { readonly id: string; readonly deliverAt: number | null } | { readonly problem: Problem };
 
@@ -34,11 +34,10 @@ export async function writeDelayed(
     throw invalid("a delayed record cannot have an expected offset or version");
   if (delay.id !== undefined && records.count > 1)
     throw invalid("an id names one record, but the request has several");
-  const now = session.gateway.delayStartMs();
+  const now = session.gateway.wallMs();
   const isSchedule = (delay.everyMs ?? delay.cron) !== undefined;
-  const hasTime = !isSchedule && (idempotency === undefined || delay.delayMs === undefined);
   const wrapped = new RecordList();
-  const results = records.partitions.map((own, i): DelayedResult => {
+  const ids = records.partitions.map((own, i) => {
     if (numberAt(records.timestamps, i) >= 0)
       throw invalid("a delayed record gets its timestamp when it is delivered");
     const id = delay.id ?? (idempotency && !isSchedule ? idOf(idempotency, i) : undefined);
@@ -47,18 +46,21 @@ export async function writeDelayed(
     const delayed = toDelayedRecord(records.recordAt(i), { ...delay, id, partition }, now);
     if (typeof delayed === "string") throw invalid(delayed);
     wrapped.add({ ...delayed.record, timestamp: unset }, 0);
-    return { id: delayed.id, deliverAt: hasTime ? delayed.deliverAt : null };
+    return delayed.id;
   });
   records.free();
   if (session.findTopic(name) === undefined) await session.createTopicForWrite(name);
   const delayTopic = delayTopicOf(name);
   const topic = session.findTopic(delayTopic) ?? (await session.createTopicForWrite(delayTopic));
-  const { problems } = await writeRecords(session, topic, wrapped, {
+  const { problems, timestamps, scheduleTime } = await writeRecords(session, topic, wrapped, {
     acks,
     ...(idempotency && { idempotency }),
   });
   const first = problems.get(0);
-  if (first !== undefined && problems.size === results.length) throw first;
-  for (const [i, problem] of problems) results[i] = { problem };
-  return results;
+  if (first !== undefined && problems.size === ids.length) throw first;
+  return ids.map((id, i) => {
+    const problem = problems.get(i);
+    const stored = { timestamp: numberAt(timestamps, i), scheduleTime };
+    return problem === undefined ? { id, deliverAt: storedTimeOf(delay, stored) } : { problem };
+  });
 }

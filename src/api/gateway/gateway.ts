@@ -333,11 +333,6 @@ export class Gateway {
     return this.#host.node.broker.wall;
   }
 
-  /** Unix ms from which a delay counts. It makes no record early if this node's clock is behind. */
-  delayStartMs(): number {
-    return Math.max(Date.now(), this.#host.node.broker.partitions.clock.stamp);
-  }
-
   get isIdle(): boolean {
     return this.callsInFlight === 0 && this.#streams.size === 0;
   }

@@ -61,6 +61,7 @@ export class RecordWrite {
   /** The first problem of a whole batch. */
   batchProblem: Problem | null = null;
   version: string | undefined;
+  scheduleTime: number | undefined;
   readonly #condition: KeyVersion | undefined;
   /** Whether either all records are stored, or none. */
   readonly #isAtomic: boolean;
@@ -193,6 +194,7 @@ export class RecordWrite {
     }
     if (part.condition !== undefined)
       this.version = versionAfter(part.condition, outcome, indexes.length);
+    if ((outcome.scheduleTime ?? -1) >= 0) this.scheduleTime = outcome.scheduleTime;
     let offset = outcome.baseOffset;
     for (const index of indexes) {
       this.offsets[index] = offset;

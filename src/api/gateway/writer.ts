@@ -47,6 +47,8 @@ export interface Appended {
   /** Unix ms, or -1 if the records keep their own timestamps. */
   readonly logAppendTimeMs: number;
   readonly keyedLog?: KeyedLog | null;
+  /** Unix ms, if the first record has declared a schedule. */
+  readonly scheduleTime?: number | undefined;
 }
 
 /** What one request writes to one topic. */
@@ -349,6 +351,7 @@ export class Writer {
             baseOffset,
             logAppendTimeMs: entry.logAppendTimeMs,
             keyedLog: entry.keyedLog,
+            scheduleTime: entry.scheduleTimes?.[baseOffset - entry.baseOffset],
           });
           baseOffset += countOf(part.content);
         } else if (fault !== undefined && step === "fail")

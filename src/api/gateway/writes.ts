@@ -25,6 +25,8 @@ export type WriteResults = Readonly<
   readonly problems: ReadonlyMap<number, Problem>;
   /** Of the key, after a write with `ifVersion`. */
   readonly version?: string | undefined;
+  /** The due time in Unix ms, after the declaration of a schedule. */
+  readonly scheduleTime?: number | undefined;
 };
 
 /**

@@ -3,6 +3,7 @@
 import {
   type DelayOptions,
   type Schedule,
+  storedTimeOf,
   toDelayedRecord,
   type WaitingRecord,
 } from "../../admin/admin.ts";
@@ -19,19 +20,22 @@ type DueTime =
   | { readonly delayMs: number; readonly deliverAt?: undefined }
   | { readonly deliverAt: number | Date; readonly delayMs?: undefined };
 
-/** `delayMs` counts from now by this machine's clock. `deliverAt` is a Date or Unix ms. */
+/** `delayMs` counts from when the cluster stores the record. `deliverAt` is a Date or Unix ms. */
 export type DelayedSendOptions = RecordOptions &
   DueTime & {
     /** For `cancel` and `lookUp`. The record replaces a waiting one with this ID. Default: a UUID. */
     readonly id?: string | undefined;
   };
 
-/** The first time is one interval from now or the next match of `cron`, unless a due time is given. */
+/**
+ * The first time is one interval from now, or the next match of `cron`. With `delayMs` or `deliverAt`, the
+ * schedule is not due before that time, and an interval counts from it.
+ */
 export type ScheduleOptions = RecordOptions &
   Partial<DueTime> & { readonly id: string } & (
     | { readonly everyMs: number }
     | {
-        /** Minute, hour, day of the month, month and day of the week, such as "0 9 * * MON-FRI". */
+        /** Minute, hour, day of the month, month and day of the week, such as "0 9 * * MON-FRI". Seconds may come first. */
         readonly cron: string;
         /** An IANA name, such as "Europe/Berlin". Default UTC. */
         readonly timeZone?: string | undefined;
@@ -43,6 +47,13 @@ export interface Delayed {
   readonly id: string;
   /** Unix ms. */
   readonly deliverAt: number;
+}
+
+/** A schedule that the cluster has stored. */
+export interface Scheduled {
+  readonly id: string;
+  /** Its next time in Unix ms. Null if the node has not reported it, as before Pyralog 0.10.0. */
+  readonly deliverAt: number | null;
 }
 
 /** A delayed record or a schedule that is waiting for its time. */
@@ -78,24 +89,24 @@ export async function sendDelayed(
   call: "send" | "schedule",
   given: OutgoingRecord & AnyDelayOptions,
   send: (record: OutgoingRecord) => Promise<Delivered>,
-): Promise<Delayed> {
+): Promise<Scheduled> {
   const { id, delayMs, deliverAt: at, everyMs, cron, timeZone, ...fields } = given;
   if (fields.timestamp !== undefined)
     throw new UsageError(`${call}: a delayed record gets its timestamp when it is delivered`);
   if (call === "schedule" && everyMs === undefined && cron === undefined)
     throw new UsageError("schedule: give everyMs or cron");
   const deliverAt = at instanceof Date ? at.getTime() : at;
-  const delayed = toDelayed(fields, { id, delayMs, deliverAt, everyMs, cron, timeZone });
+  const options = { id, delayMs, deliverAt, everyMs, cron, timeZone };
+  const delayed = toDelayed(fields, options);
   if (typeof delayed === "string") throw new UsageError(`${call}: ${delayed}`);
   const { topic } = delayed.record;
   try {
-    await send(delayed.record);
+    return { id: delayed.id, deliverAt: storedTimeOf(options, await send(delayed.record)) };
   } catch (error) {
     throw error instanceof KafkaError && error.subject === `topic ${topic}`
       ? explainCreation(error, fields.topic)
       : error;
   }
-  return { id: delayed.id, deliverAt: delayed.deliverAt ?? 0 };
 }
 
 /** A Metadata response has only the code of a failed creation. */

@@ -12,6 +12,7 @@ export interface Stored {
   readonly baseOffset: number;
   readonly logAppendTimeMs: number;
   readonly keyedLog: KeyedLog | null;
+  readonly scheduleTimes?: readonly number[] | null;
 }
 
 export class ProducerBuffer implements BufferUsage {
@@ -31,7 +32,7 @@ export class ProducerBuffer implements BufferUsage {
   }
 
   deliver({ topic, partition }: PartitionId, batch: Batch, stored: Stored): void {
-    const { baseOffset: base, logAppendTimeMs: appendTime, keyedLog } = stored;
+    const { baseOffset: base, logAppendTimeMs: appendTime, keyedLog, scheduleTimes } = stored;
     let records: ReturnType<typeof recordsOf> | undefined;
     this.#release(batch.reserved, batch.count);
     for (let i = 0; i < batch.count; i += 1) {
@@ -48,7 +49,10 @@ export class ProducerBuffer implements BufferUsage {
           keyDigest: digestOfKey(key),
         };
         notify(onDelivery, null, { ...delivered, version: formatVersion(version) });
-      } else notify(onDelivery, null, delivered);
+      } else {
+        const scheduleTime = scheduleTimes?.[i] ?? -1;
+        notify(onDelivery, null, scheduleTime < 0 ? delivered : { ...delivered, scheduleTime });
+      }
     }
   }
 

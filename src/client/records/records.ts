@@ -35,6 +35,8 @@ export interface Delivered {
   readonly timestamp: number;
   /** For `ifVersion`. Set if the record has a key, and the topic was declared with `orderBy: "key"`. */
   readonly version?: string;
+  /** @internal The due time in Unix ms, if the record has declared a schedule. */
+  readonly scheduleTime?: number;
 }
 
 /**

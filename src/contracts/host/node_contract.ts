@@ -5,6 +5,7 @@
 // performs or queues them, and never calls back into the node during a step.
 
 import { internalPrincipal } from "../../base/principals.ts";
+import type { Calendar } from "../log/delays.ts";
 import type { VerifiedOffset } from "../log/epochs.ts";
 import type { RecentActivity } from "../operations/recent_activity.ts";
 import type { BatchRejection, KeyDigests, KeyHashKind } from "../log/batch_summary.ts";
@@ -444,8 +445,9 @@ export interface Effects {
   crc32c(bytes: Uint8Array, start: number, end: number): number;
   /** Derives the keys that are stored for a password (RFC 5802, section 3). */
   scramKeys(mechanism: ScramMechanism, saltedPassword: Uint8Array): ScramKeys;
-  /** The first Unix ms after `after` that matches the cron expression, or why there is none. */
-  nextCronTime(expression: string, timeZone: string, after: number): number | string;
+  readonly calendar: Calendar;
+  /** How far the core's clocks are behind, because only a tick advances them. */
+  clockLagMs(): number;
   /** Permanently discards batches at or above `from` that belong to `epoch` or an older one. */
   truncate(slot: Slot, epoch: LeaderEpoch, from: Offset): void;
   /** Sends the parts to another node as one frame, best effort. They are not used after the call. */

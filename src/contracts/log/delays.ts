@@ -27,13 +27,20 @@ export const fixedDelayConfigs: ReadonlyMap<string, string> = new Map([
 export const DelayHeader = {
   /** Unix ms. The delivered record has it too. */
   deliverAt: "pyralog-deliver-at",
+  /** The leader replaces it with a due time. It overrides `deliverAt`, which an older leader needs. */
+  delayMs: "pyralog-delay-ms",
+  /** Unix ms. A schedule is not due before it, and starts over when it changes. */
+  startAt: "pyralog-start-at",
   /** The key of the delivered record. */
   key: "pyralog-key",
   partition: "pyralog-partition",
   everyMs: "pyralog-every-ms",
   cron: "pyralog-cron",
   timeZone: "pyralog-time-zone",
-  /** The node adds it to a stored schedule, whose due time then also counts in a cluster that it is copied to. */
+  /**
+   * The node adds it to a stored schedule, whose due time then also counts in a cluster that it is copied
+   * to. Its value is the `Arming`, as two optional numbers with a comma between them.
+   */
   armed: "pyralog-armed",
   /** Only in the delivered record. */
   id: "pyralog-id",
@@ -51,10 +58,30 @@ export const cancelsPerRequestMax = 1000;
 /** Exactly one of `everyMs` and `cron` is set. */
 export interface ScheduleRule {
   readonly everyMs: number | null;
-  /** Five fields: minute, hour, day of the month, month and day of the week. */
+  /** Minute, hour, day of the month, month and day of the week, or six fields with seconds first. */
   readonly cron: string | null;
   /** The IANA name of the zone in which `cron` is read. Null for an interval. */
   readonly timeZone: string | null;
+}
+
+/** What the node stores with a schedule, besides its due time. */
+export interface Arming {
+  /** The start of its declaration, in Unix ms. */
+  readonly startAt: number | null;
+  /** The offset of its time zone at the due time, by the rules with which that time was computed. */
+  readonly utcOffsetMs: number | null;
+}
+
+/** Cron expressions and time zones. Times are Unix ms. */
+export interface Calendar {
+  /** Returns why a new schedule cannot have this expression or zone, or null. */
+  validate(expression: string, timeZone: string): string | null;
+  /** Whether the expression needs no extension of the syntax, so that every release can evaluate it. */
+  isBasic(expression: string, timeZone: string): boolean;
+  /** The first match after `after`, or null. It also evaluates a basic expression that is not valid. */
+  nextTime(expression: string, timeZone: string, after: number): number | null;
+  /** In ms, and 0 for an unknown zone. */
+  utcOffsetAt(timeZone: string, time: number): number;
 }
 
 /** Whether this is the key of a record that a delay topic's leader has written for itself. */

@@ -2,7 +2,7 @@
 // and delayed records. The broker's handlers call this module, which sees the broker as `ShareHost`.
 
 export { validateDeadLetterTopic } from "./dead_letter_topic.ts";
-export type { Schedule } from "./delays/delay_state.ts";
+export type { Schedule } from "./delays/schedules.ts";
 export { Delays } from "./delays/delays.ts";
 export { confirm, serveDelays } from "./delays/requests.ts";
 export { retryPartitions } from "./early_retries.ts";

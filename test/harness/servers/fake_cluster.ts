@@ -211,6 +211,7 @@ export class FakeCluster {
           recordErrors: [],
           errorMessage: null,
           keyedLog: null,
+          scheduleTimes: null,
           currentLeader: this.#hintOf(part.index, part.errorCode),
         }));
         const topics = [{ name: topic, topicId: noTopicId, partitions }];

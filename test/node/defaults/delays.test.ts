@@ -1,7 +1,7 @@
 // Gives the same delayed records to every interface. test/node/console drives the console's form.
 
 import { expect, test } from "bun:test";
-import { timestampFromMs } from "@bufbuild/protobuf/wkt";
+import { timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
 import { until } from "../../harness/until.ts";
 import { useNode } from "./node.ts";
 import { rule, type Table } from "./rules.ts";
@@ -13,24 +13,33 @@ interface Options {
   readonly id?: string;
   readonly delayMs?: number;
   readonly deliverAt?: number;
+  readonly everyMs?: number;
 }
 
 const isoOf = (ms: number): string => new Date(ms).toISOString();
 const pathOf = (topic: string, rest: string): string => `/v1/topics/${topic}/${rest}`;
 
-/** Sends the value `{"n":n}` with the key "k". Resolves to the record's ID, or rejects with the reason. */
-const send: Table<(topic: string, n: number, options: Options) => Promise<string>> = {
+interface Sent {
+  readonly id: string;
+  readonly deliverAt: number | null;
+}
+
+/** Sends the value `{"n":n}` with the key "k". Resolves to what was reported, or rejects with the reason. */
+const send: Table<(topic: string, n: number, options: Options) => Promise<Sent>> = {
   console: null,
   async client(topic, n, options) {
-    const given = { key: "k", ...options } as { delayMs: number };
-    return (await node().client.topic(topic).send({ n }, given)).id;
+    const given = { key: "k", ...options };
+    const target = node().client.topic(topic);
+    return options.everyMs === undefined
+      ? target.send({ n }, given as { delayMs: number })
+      : target.schedule({ n }, given as { id: string; everyMs: number });
   },
   async http(topic, n, { deliverAt, ...options }) {
     const query = { ...options, ...(deliverAt && { deliverAt: isoOf(deliverAt) }) };
     const path = pathOf(topic, `records?${new URLSearchParams(query as never).toString()}`);
     const { body } = await node().http("POST", path, { key: "k", value: { n } });
     if (body.delayed === undefined) throw new Error(body.detail);
-    return body.delayed[0].id;
+    return { id: body.delayed[0].id, deliverAt: Date.parse(body.delayed[0].deliverAt) };
   },
   async grpc(topic, n, { id, delayMs, deliverAt }) {
     const { delayed } = await node().rpc.produce({
@@ -42,16 +51,18 @@ const send: Table<(topic: string, n: number, options: Options) => Promise<string
         ...(deliverAt && { deliverAt: timestampFromMs(deliverAt) }),
       },
     });
-    return delayed[0]?.id ?? "";
+    const time = delayed[0]?.deliverAt;
+    return { id: delayed[0]?.id ?? "", deliverAt: time ? timestampMs(time) : null };
   },
-  async cli(topic, n, { id, delayMs, deliverAt }) {
-    const flags = { id, delay: delayMs && `${delayMs}ms`, at: deliverAt && isoOf(deliverAt) };
+  async cli(topic, n, { id, delayMs, deliverAt, everyMs }) {
+    const [delay, every] = [delayMs, everyMs].map((ms) => ms && `${ms}ms`);
+    const flags = { id, delay, every, at: deliverAt && isoOf(deliverAt) };
     const { code, out, err } = await node().cli([
       ...["produce", topic, JSON.stringify({ n }), "-k", "k", "-o", "json"],
       ...Object.entries(flags).flatMap(([name, value]) => (value ? `--${name}=${value}` : [])),
     ]);
     if (code !== 0) throw new Error(err);
-    return JSON.parse(out).id;
+    return JSON.parse(out);
   },
 };
 
@@ -63,11 +74,14 @@ async function stored(topic: string) {
 rule("a delayed record waits, can be replaced, and is not early", send, async (sendTo) => {
   const topic = await node().newTopic({ partitions: 3 });
   const deliverAt = Date.now() + day;
-  const id = await sendTo(topic, 1, { deliverAt });
+  const { id } = await sendTo(topic, 1, { deliverAt });
   const found = await node().client.topic(topic).lookUp({ id });
   expect(found).toMatchObject({ deliverAt, key: "k", value: { n: 1 } });
+  const later = await sendTo(topic, 1, { id, delayMs: 2 * day });
+  const moved = await node().client.topic(topic).lookUp({ id });
+  expect(later).toMatchObject({ id, deliverAt: moved?.deliverAt });
   const sentAt = Date.now();
-  expect(await sendTo(topic, 2, { id, delayMs: 150 })).toBe(id);
+  await sendTo(topic, 2, { id, delayMs: 150 });
   await until("the delivery", async () => (await stored(topic)).length > 0);
   const records = await stored(topic);
   expect(records).toMatchObject([{ key: "k", value: { n: 2 } }]);
@@ -75,6 +89,34 @@ rule("a delayed record waits, can be replaced, and is not early", send, async (s
   expect(await sendTo(topic, 3, { id }).catch(String)).toContain("names a waiting record");
   expect(await sendTo(topic, 3, { deliverAt: 1_800_000_000 }).catch(String)).toContain("seconds");
   expect((await node().client.topic(topic).delays()).count).toBe(0);
+});
+
+rule("only a new start moves a schedule", { ...send, grpc: null }, async (sendTo) => {
+  const [topic, id, start] = [await node().newTopic(), "backup", Date.UTC(2090, 0, 2, 3)];
+  const declare = async (options: Options) =>
+    (await sendTo(topic, 1, { id, everyMs: day, ...options })).deliverAt;
+  expect(await declare({ deliverAt: start })).toBe(start);
+  expect(await declare({ delayMs: 5000 })).toBe(start);
+  expect(await declare({ deliverAt: start + 7_200_000 })).toBe(start + 7_200_000);
+  expect(await sendTo(topic, 2, { id, delayMs: 100 }).catch(String)).toContain("to a schedule");
+  expect(await node().client.topic(topic).schedules()).toMatchObject([
+    { deliverAt: start + 7_200_000 },
+  ]);
+});
+
+test("defaults: a rejected record does not fail the others of its batch", async () => {
+  const topic = node().client.topic(await node().newTopic());
+  await topic.schedule(1, { id: "report", everyMs: day });
+  const results = await Promise.allSettled([
+    topic.send(2, { id: "other", delayMs: day }),
+    topic.send(3, { id: "report", delayMs: day }),
+    topic.schedule(4, { id: "last", cron: "0 9 L * *", deliverAt: Date.UTC(2090, 1, 1) }),
+  ]);
+  expect(results).toMatchObject([
+    { status: "fulfilled" },
+    { status: "rejected" },
+    { value: { deliverAt: Date.UTC(2090, 1, 28, 9) } },
+  ]);
 });
 
 interface Inspector {
@@ -133,6 +175,7 @@ test("defaults: a retry over HTTP keeps a delayed record's ID, and a cancel's re
   const post = (query: string) =>
     node().http("POST", pathOf(topic, `records?${query}`), { records }, headers);
   const { body } = await post(`delayMs=${day}`);
+  expect(Date.parse(body.delayed[0].deliverAt)).toBeGreaterThan(Date.now() + day / 2);
   expect((await post(`delayMs=${day}`)).body).toEqual(body);
   expect((await node().client.topic(topic).delays()).count).toBe(2);
   expect((await post("delayMs=5&id=one")).body.detail).toContain("several");

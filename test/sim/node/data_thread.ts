@@ -46,7 +46,7 @@ import { Transport } from "./transport.ts";
 import { scramKeys } from "../../../src/server/access/auth/scram.ts";
 import type { RemoteTask, RestoreOptions } from "../../../src/contracts/host/remote_tasks.ts";
 import { RemoteTasks } from "../../../src/server/background/tiered_storage/remote_tasks.ts";
-import { nextCronTime } from "../../../src/server/host/cron.ts";
+import { calendar } from "../../../src/server/host/cron.ts";
 
 /** How often data is synced when no topic asks for it. */
 const backgroundSyncMs = 500;
@@ -68,7 +68,8 @@ export interface ClientConnection {
 
 export class DataThread implements Effects {
   readonly scramKeys = scramKeys;
-  readonly nextCronTime = nextCronTime;
+  readonly calendar = calendar;
+  readonly clockLagMs = () => 0;
   readonly disk = this;
   readonly replicas = this;
   readonly node: DataNode;

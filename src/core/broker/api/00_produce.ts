@@ -147,6 +147,7 @@ function newResult(index: PartitionIndex): PartitionResult {
     errorMessage: null,
     currentLeader: noHint,
     keyedLog: null,
+    scheduleTimes: null,
   };
 }
 
@@ -336,6 +337,7 @@ function appendBatch(
         if (!isCommitted && !awaitOriginal(broker, pending, slot, result, end, waiter)) return;
         result.baseOffset = outcome.baseOffset as Offset; // proof: an assigned offset
         result.logAppendTimeMs = topic.logAppendTime ? outcome.timestamp : -1;
+        if (topic.delayTarget !== null) result.scheduleTimes = broker.delays.timesOf(slot, batch);
         result.logStartOffset = broker.partitions.logStartOf(slot);
         return;
       }
@@ -405,6 +407,7 @@ function appendBatch(
   broker.partitions.producers.onAppended(slot, batch.byteLength);
   result.baseOffset = base;
   result.logAppendTimeMs = logAppendTime;
+  if (topic.delayTarget !== null) result.scheduleTimes = broker.delays.timesOf(slot, batch);
   result.logStartOffset = broker.partitions.logStartOf(slot);
 }
 

@@ -68,8 +68,7 @@ export class Topic {
    * A mirror takes its records unchecked.
    */
   wasAlwaysKeyed = false;
-  /** Replaced when a config changes. Topics without overrides share one object. */
-  configs: TopicConfigs;
+  #configs: TopicConfigs;
   /** Identifies the topic in this image's partition table. */
   readonly number: number;
 
@@ -88,8 +87,21 @@ export class Topic {
     this.delayTarget = targetOf(name);
     this.replicationFactor = replicationFactor;
     this.slots = new Int32Array(0);
-    this.configs = configs;
+    this.#configs = this.#applicable(configs);
     this.number = number;
+  }
+
+  /** Replaced when a config changes. Topics without overrides share one object. */
+  get configs(): TopicConfigs {
+    return this.#configs;
+  }
+  set configs(configs: TopicConfigs) {
+    this.#configs = this.#applicable(configs);
+  }
+
+  /** A delay counts from its record's append time, whatever the sender's clock says (ADR 276). */
+  #applicable(configs: TopicConfigs): TopicConfigs {
+    return this.delayTarget === null ? configs : { ...configs, logAppendTime: true };
   }
 
   setOrigin(record: MetadataRecordOf<"topic">): void {

@@ -48,6 +48,8 @@ export class ClusterClock implements PartitionFeature {
   #elapsedMs = 0;
   #now = 0;
   #ownWall = 0;
+  /** The upper end of the interval at the last tick. */
+  #upper = 0;
   /** The last forward jump of `stamp`. `at` is monotonic ms. */
   #jump = { at: -Infinity, ms: 0 };
 
@@ -78,6 +80,12 @@ export class ClusterClock implements PartitionFeature {
     if (peer !== undefined) return void (peer.arrived = wall);
     this.#peers.set(node, { differences: [], arrived: wall });
     this.#update(0);
+  }
+
+  /** Advances `stamp` between two ticks, and returns it. */
+  catchUp(msSinceTick: number): number {
+    this.stamp = Math.max(this.stamp, this.#upper + Math.ceil(msSinceTick));
+    return this.stamp;
   }
 
   /** Call at the start of each tick. */
@@ -112,6 +120,7 @@ export class ClusterClock implements PartitionFeature {
     const jumpMs = upper - this.stamp - passedMs;
     if (jumpMs > clockToleranceMs && this.stamp > 0) this.#jump = { at: this.#now, ms: jumpMs };
     this.time = lower;
+    this.#upper = upper;
     // The varying age of the readings must not make timestamps go backward.
     if (upper > this.stamp || upper < this.stamp - agreementMs) this.stamp = upper;
   }

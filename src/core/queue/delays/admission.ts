@@ -6,10 +6,10 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { Effects } from "../../../contracts/host/node_contract.ts";
 import { Attribute, type BatchRejection, Codec } from "../../../contracts/log/batch_summary.ts";
 import {
+  type Arming,
   DelayHeader,
   deliverAtMax,
   deliverAtMin,
-  type ScheduleRule,
   validateDelayId,
 } from "../../../contracts/log/delays.ts";
 import {
@@ -21,31 +21,28 @@ import {
   batchProducerId,
   RecordCursor,
 } from "../../../wire/batch.ts";
-import { type Unwrapped, unwrap, armedHeaders } from "../../../wire/delayed_records.ts";
+import { armedHeaders, textOf, type Unwrapped, unwrap } from "../../../wire/delayed_records.ts";
 import { partitionOfKey } from "../../../wire/murmur2.ts";
-import { buildBatch, readRecords, recordAt } from "../../../wire/records.ts";
-import { isRejected } from "../../../wire/rejection.ts";
+import { BatchBuilder, type NewRecord, recordAt } from "../../../wire/records.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import type { DelayState } from "./delay_state.ts";
-import { isSameRule, nextTimeOf } from "./schedules.ts";
+import { idText } from "./open_transactions.ts";
+import { type DeclarationScope, declare, type Schedule } from "./schedules.ts";
 import { stepBytesOf } from "./step.ts";
 
 interface Admitted {
-  /** The client's batch, or a copy in which each schedule has its due time. */
+  /** The client's batch, or a copy in which each record has its due time. */
   readonly batch: Uint8Array;
   /** The size of its records other than tombstones. */
   readonly addedBytes: number;
 }
 
-export interface AdmissionScope {
+export interface AdmissionScope extends DeclarationScope {
   readonly effects: Effects;
   readonly state: DelayState;
   readonly target: Topic;
   /** The lower max.message.bytes of the two topics. */
   readonly batchBytesMax: number;
-  /** Unix ms: the two ends of the cluster's time. A delay starts at `stamp`. */
-  readonly time: number;
-  readonly stamp: number;
 }
 
 function rejection(code: number, message: string, batchIndex: number): BatchRejection {
@@ -61,16 +58,22 @@ export function admitBatch(scope: AdmissionScope, batch: Uint8Array): Admitted |
       0,
     );
   const records = batch.subarray(batchHeaderBytes);
-  /** By the index of the record. */
-  const scheduleTimes = new Map<number, number>();
+  const schedules = new BatchSchedules(scope.state);
+  const stored: NewRecord[] = [];
+  let isChanged = false;
   let addedBytes = 0;
   for (const cursor = new RecordCursor(batch, records); cursor.next();) {
-    const { index } = cursor;
+    const { index, hasValue } = cursor;
     const id = records.subarray(cursor.keyStart, cursor.keyEnd);
-    const record = unwrap(recordAt(cursor, records));
-    const error = validateDelayId(id) ?? validateRecord(scope.target, record, cursor.hasValue);
+    const sent = recordAt(cursor, records);
+    const record = unwrap(sent);
+    const error = validateDelayId(id) ?? validateRecord(scope.target, record, hasValue);
     if (error !== null) return rejection(ErrorCode.INVALID_RECORD, error, index);
-    if (!cursor.hasValue) continue;
+    stored.push(sent);
+    if (!hasValue) {
+      if (schedules.get(id) !== null) schedules.set(id, null);
+      continue;
+    }
     const size = cursor.end - cursor.payloadStart;
     addedBytes += size;
     const { schedule } = record;
@@ -79,28 +82,79 @@ export function admitBatch(scope: AdmissionScope, batch: Uint8Array): Admitted |
       const message = `${part} must be about 500 bytes smaller than max.message.bytes (${scope.batchBytesMax})`;
       return rejection(ErrorCode.MESSAGE_TOO_LARGE, message, index);
     }
-    const time = schedule === null ? null : firstTimeOf(scope, id, schedule, record);
-    if (typeof time === "string") return rejection(ErrorCode.INVALID_RECORD, time, index);
-    if (time !== null) scheduleTimes.set(index, time);
+    const timing = timingOf(scope, schedules, id, record);
+    if (typeof timing === "string") return rejection(ErrorCode.INVALID_RECORD, timing, index);
+    if (timing === null) continue;
+    stored[index] = { ...sent, headers: armedHeaders(sent.headers, timing.due, timing.arming) };
+    isChanged = true;
   }
-  if (scheduleTimes.size === 0) return { batch, addedBytes };
-  const timed = withTimes(batch, scheduleTimes);
+  if (!isChanged) return { batch, addedBytes };
+  const timed = rebuild(scope, batch, stored);
   if (timed.length <= scope.batchBytesMax) return { batch: timed, addedBytes };
-  const message =
-    "with their due times, the schedules exceed max.message.bytes; send smaller batches";
+  const message = "with their due times, the records exceed max.message.bytes; send smaller batches";
   return { code: ErrorCode.MESSAGE_TOO_LARGE, message };
 }
 
+type Declared = Omit<Schedule, "id">;
+
+/** The schedules as they are after the earlier records of a batch. */
+class BatchSchedules {
+  readonly #state: DelayState;
+  readonly #changes = new Map<string, Declared | null>();
+
+  constructor(state: DelayState) {
+    this.#state = state;
+  }
+
+  get(id: Uint8Array): Declared | null {
+    const changed = this.#changes.size === 0 ? undefined : this.#changes.get(idText(id));
+    return changed === undefined ? storedScheduleOf(this.#state, id) : changed;
+  }
+
+  set(id: Uint8Array, schedule: Declared | null): void {
+    this.#changes.set(idText(id), schedule);
+  }
+}
+
+function storedScheduleOf({ schedules, ids }: DelayState, id: Uint8Array): Schedule | null {
+  return schedules.size === 0 ? null : (schedules.get(ids.select(id)) ?? null);
+}
+
+/** Returns the times to store with a valid record, null if it has them already, or why it is rejected. */
+function timingOf(
+  scope: AdmissionScope,
+  schedules: BatchSchedules,
+  id: Uint8Array,
+  record: Unwrapped,
+): { readonly due: number; readonly arming: Arming | null } | null | string {
+  const { schedule: rule, delayMs } = record;
+  const existing = schedules.get(id);
+  if (delayMs !== null && scope.stamp + delayMs > deliverAtMax)
+    return "the due time is after the year 9999";
+  if (rule === null && existing !== null)
+    return `the ID "${textOf(id)}" belongs to a schedule, which a single record cannot replace; use another ID, or cancel the schedule first`;
+  if (rule === null) return delayMs === null ? null : { due: scope.stamp + delayMs, arming: null };
+  const declared = declare(scope, rule, record, existing);
+  if (typeof declared !== "string") schedules.set(id, declared);
+  return declared;
+}
+
 function validateRecord(target: Topic, record: Unwrapped, hasValue: boolean): string | null {
-  const { key, partition, deliverAt, schedule } = record;
+  const { key, partition, deliverAt, delayMs, startAt, schedule } = record;
+  const isTimed = (deliverAt ?? delayMs ?? schedule) !== null;
   if (!hasValue)
-    return deliverAt === null && schedule === null
-      ? null
-      : "a delayed record needs a value, because a null value cancels its ID";
-  if (deliverAt === null ? schedule === null : !(deliverAt <= deliverAtMax))
-    return `the header ${DelayHeader.deliverAt} must have the due time as decimal text, in milliseconds since 1970`;
-  if (deliverAt !== null && deliverAt < deliverAtMin)
-    return `the header ${DelayHeader.deliverAt} must be in milliseconds since 1970, not in seconds`;
+    return isTimed ? "a delayed record needs a value, because a null value cancels its ID" : null;
+  if (!isTimed)
+    return `a delayed record needs the header ${DelayHeader.deliverAt} or ${DelayHeader.delayMs}`;
+  if (Number.isNaN(delayMs))
+    return `the header ${DelayHeader.delayMs} must have a number of milliseconds as decimal text`;
+  if (startAt !== null && (schedule === null || delayMs !== null))
+    return `the header ${DelayHeader.startAt} applies only to a schedule without ${DelayHeader.delayMs}`;
+  // The sender's clock does not matter to a delay, however wrong it is.
+  const timeError =
+    validateTime(DelayHeader.startAt, startAt) ??
+    validateTime(DelayHeader.deliverAt, delayMs === null ? deliverAt : null);
+  if (timeError !== null) return timeError;
   if (key === null && target.compacts)
     return `topic ${target.name} is compacted, so a record needs a key, in the header ${DelayHeader.key}`;
   if (partition === null) return null;
@@ -111,36 +165,37 @@ function validateRecord(target: Topic, record: Unwrapped, hasValue: boolean): st
   return null;
 }
 
-/**
- * Declaring a schedule again keeps its due time. Otherwise a service that declares it at every start
- * would postpone an interval, and skip a time that is due but not delivered yet.
- */
-function firstTimeOf(
-  { effects, state, time }: AdmissionScope,
-  id: Uint8Array,
-  rule: ScheduleRule,
-  { deliverAt, isArmed }: Unwrapped,
-): number | string {
-  const existing = state.schedules.get(state.ids.select(id));
-  if (existing !== undefined && !isArmed && isSameRule(existing.rule, rule)) return existing.due;
-  const isPast = deliverAt !== null && deliverAt <= time;
-  const next = nextTimeOf(effects, rule, isPast ? deliverAt : time, time);
-  return typeof next === "string" ? next : (deliverAt ?? next);
+function validateTime(header: string, time: number | null): string | null {
+  if (time === null || (time >= deliverAtMin && time <= deliverAtMax)) return null;
+  return time < deliverAtMin
+    ? `the header ${header} must be in milliseconds since 1970, not in seconds`
+    : `the header ${header} must have a time as decimal text, in milliseconds since 1970`;
 }
 
-function withTimes(batch: Uint8Array, times: ReadonlyMap<number, number>): Uint8Array {
+function rebuild(
+  { effects, stamp }: AdmissionScope,
+  batch: Uint8Array,
+  records: readonly NewRecord[],
+): Uint8Array {
   const view = viewOf(batch);
-  const decoded = readRecords(batch, batch.subarray(batchHeaderBytes));
-  const records = (isRejected(decoded) ? [] : decoded).map((record, index) => {
-    const time = times.get(index);
-    const timestamp = Math.max(-1, record.timestamp);
-    const headers = time === undefined ? record.headers : armedHeaders(record.headers, time);
-    return { ...record, timestamp, headers };
-  });
-  return buildBatch(records, {
+  const builder = new BatchBuilder();
+  for (const { key, value, headers = [] } of records)
+    builder.add({ key, value, headers, timestamp: stamp });
+  const options = {
     producerId: batchProducerId(view, 0),
     producerEpoch: batchProducerEpoch(view, 0),
     baseSequence: batchBaseSequence(view, 0),
     attributes: batchAttributes(view, 0) & Attribute.transactional,
-  });
+  };
+  return builder.finish(options, effects.crc32c.bind(effects));
+}
+
+/** For each record of a stored batch, the due time of its ID's schedule, or -1. Null if none has one. */
+export function scheduleTimesOf(state: DelayState, batch: Uint8Array): number[] | null {
+  if (state.schedules.size === 0 || batchCodec(batch) !== Codec.none) return null;
+  const records = batch.subarray(batchHeaderBytes);
+  const times: number[] = [];
+  for (const cursor = new RecordCursor(batch, records); cursor.next();)
+    times.push(storedScheduleOf(state, records.subarray(cursor.keyStart, cursor.keyEnd))?.due ?? -1);
+  return times.some((time) => time >= 0) ? times : null;
 }

@@ -7,7 +7,6 @@
 
 import { viewOf } from "../../../base/arrays.ts";
 import { Attribute, Codec } from "../../../contracts/log/batch_summary.ts";
-import type { ScheduleRule } from "../../../contracts/log/delays.ts";
 import {
   batchAttributes,
   batchBaseOffset,
@@ -18,7 +17,7 @@ import {
   batchProducerId,
   RecordCursor,
 } from "../../../wire/batch.ts";
-import { textOf, Timing, unwrap } from "../../../wire/delayed_records.ts";
+import { Timing } from "../../../wire/delayed_records.ts";
 import { readMarker } from "../../../wire/markers.ts";
 import { recordAt } from "../../../wire/records.ts";
 import { CancelResults } from "./cancel_results.ts";
@@ -26,13 +25,7 @@ import { DueWindow, isBefore, last, type Page } from "./due_window.ts";
 import { IdTable, offsetLimit } from "./id_table.ts";
 import { idText, OpenTransactions } from "./open_transactions.ts";
 import { Outbox } from "./outbox.ts";
-
-export interface Schedule {
-  readonly id: string;
-  readonly rule: ScheduleRule;
-  /** Unix ms. */
-  readonly due: number;
-}
+import { type Schedule, scheduleOf } from "./schedules.ts";
 
 const scheduleBytes = 512;
 
@@ -138,9 +131,8 @@ export class DelayState {
     this.ids.set(offset, cursor.end - cursor.bodyStart);
     this.window.add(due, offset, cursor, records);
     if (!timing.isSchedule) return;
-    const record = recordAt(cursor, records);
-    const rule = unwrap(record).schedule;
-    if (rule !== null) this.schedules.set(offset, { id: textOf(record.key), rule, due });
+    const schedule = scheduleOf(recordAt(cursor, records));
+    if (schedule !== null) this.schedules.set(offset, schedule);
   }
 
   /** Moves the page's mark up to the cutoff. `runs` are all of its batches, as they are stored now. */

@@ -26,7 +26,7 @@ import type {
   PartitionFeature,
   Partitions,
 } from "../../partition/partition.ts";
-import { admitBatch } from "./admission.ts";
+import { admitBatch, scheduleTimesOf } from "./admission.ts";
 import type { DelayHost } from "./delay_host.ts";
 import { DelayPartition, type SharedDelays } from "./delay_partition.ts";
 import { appendDue } from "./deliveries.ts";
@@ -160,8 +160,8 @@ export class Delays implements PartitionFeature, SharedDelays {
   checkAppend({ slot, topic, batch, owner }: ClientAppend): Uint8Array | BatchRejection {
     if (topic.delayTarget === null) return batch;
     const partition = this.led.get(slot);
-    const { time, stamp } = this.#host.partitions.clock;
-    if (partition?.isLoaded !== true || time === 0)
+    const { clock } = this.#host.partitions;
+    if (partition?.isLoaded !== true || clock.time === 0)
       return { code: ErrorCode.NOT_LEADER_OR_FOLLOWER, message: "the waiting records are loading" };
     if (partition.topic.isMirrored) return batch;
     const { target, state, targetName: name } = partition;
@@ -170,7 +170,11 @@ export class Delays implements PartitionFeature, SharedDelays {
     if (target.isMirrored) return refuse(`topic ${name} is a read-only mirror`);
     const { effects, budgets } = this.#host;
     const batchBytesMax = partition.batchBytesMaxFor(target);
-    const admitted = admitBatch({ effects, state, target, batchBytesMax, time, stamp }, batch);
+    // A delay that counted from the last tick would end early.
+    const stamp = clock.catchUp(effects.clockLagMs());
+    const { featureLevel } = this.#host.image;
+    const scope = { effects, state, target, batchBytesMax, featureLevel, stamp };
+    const admitted = admitBatch(scope, batch);
     if ("code" in admitted) return admitted;
     if (admitted.addedBytes === 0) return admitted.batch;
     const { delayBytesMax } = target.configs;
@@ -189,6 +193,12 @@ export class Delays implements PartitionFeature, SharedDelays {
     }
     partition.rejection = { at: now, reason: { message, remedy } };
     return refuse(`${message}; ${remedy}`);
+  }
+
+  /** For the response to a Produce request. It does not cover the writes of an open transaction. */
+  timesOf(slot: Slot, batch: Uint8Array): number[] | null {
+    const partition = this.led.get(slot);
+    return partition?.isLoaded === true ? scheduleTimesOf(partition.state, batch) : null;
   }
 
   statuses(): DelayStatus[] {

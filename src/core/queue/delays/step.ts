@@ -6,14 +6,14 @@ import { outboxProducerIdMin } from "../../../base/ids.ts";
 import type { Random } from "../../../base/random.ts";
 import type { Effects } from "../../../contracts/host/node_contract.ts";
 import { DelayHeader } from "../../../contracts/log/delays.ts";
-import { textHeader, unwrap, armedHeaders } from "../../../wire/delayed_records.ts";
+import { textHeader, unwrap } from "../../../wire/delayed_records.ts";
 import { partitionOfKey } from "../../../wire/murmur2.ts";
 import { BatchBuilder, readPayload } from "../../../wire/records.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import type { DelayState } from "./delay_state.ts";
 import { idText } from "./open_transactions.ts";
 import { outboxKey } from "./outbox.ts";
-import { nextTimeOf } from "./schedules.ts";
+import { nextTimeOf, rearmed } from "./schedules.ts";
 
 /** Covers the framing of a step and of an outbox record, and the headers that a delivery adds. */
 const overheadBytes = 320;
@@ -91,8 +91,8 @@ export class StepBuilder {
         continue;
       }
       const again = schedule === null ? null : nextTimeOf(effects, schedule, due, time);
-      if (typeof again !== "number") step.add({ key: id, value: null, timestamp });
-      else step.add({ ...stored, headers: armedHeaders(stored.headers, again), timestamp });
+      if (schedule === null || typeof again !== "number") step.add({ key: id, value: null, timestamp });
+      else step.add({ ...stored, headers: rearmed(effects, stored.headers, schedule, again), timestamp });
       const partition = this.#partitionOf(target, key, chosen, payload.length);
       let lane = lanes.get(partition);
       if (lane === undefined) lanes.set(partition, (lane = { due, builder: new BatchBuilder() }));
