@@ -79,7 +79,7 @@ mkdir bucket
 # A profile of the user must not redirect these commands to another cluster.
 export XDG_CONFIG_HOME="$scratch" PYRALOG_BOOTSTRAP=127.0.0.1:9092 PYRALOG_HTTP=http://127.0.0.1:8080
 
-version=$(pyralog version)
+version=$(pyralog --version)
 case $name in
   "pyralog-v${version#pyralog }"-*) ;;
   *) fail "the executable reports $version" ;;

@@ -74,7 +74,7 @@ cp "$name/pyralog" "$prefix/bin/.pyralog.$$"
 mv "$prefix/bin/.pyralog.$$" "$prefix/bin/pyralog"
 cp "$name/share/man/man1/pyralog.1" "$prefix/share/man/man1/"
 
-installed=$("$prefix/bin/pyralog" version) ||
+installed=$("$prefix/bin/pyralog" --version) ||
   fail "$prefix/bin/pyralog was installed but does not run${libc:+; on Alpine, run: apk add libstdc++}"
 echo "$installed is in $prefix/bin"
 case ":$PATH:" in

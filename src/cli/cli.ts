@@ -1,5 +1,6 @@
 // Entry point of the CLI. `version` is handled here so that it does not load the argument parser.
 
+import { timeZoneRulesVersion } from "../contracts/operations/time_zones.ts";
 import type { CliDependencies } from "./program/options.ts";
 
 export type { CliDependencies } from "./program/options.ts";
@@ -11,6 +12,8 @@ export async function run(argv: readonly string[], dependencies: CliDependencies
   if (versionWords.has(argv[0] ?? "")) {
     // console.log, because initializing process.stdout would take longer than the whole command.
     console.log(`pyralog ${dependencies.version}`);
+    const rules = process.platform === "darwin" ? "of macOS" : timeZoneRulesVersion;
+    if (argv[0] === "version") console.log(`time zone rules ${rules}`);
     return 0;
   }
   const { parse } = await import("./parse.ts");

@@ -83,7 +83,7 @@ export function createProgram(dependencies: CliDependencies): Command {
     .description("print a shell completion script")
     .argument("<shell>", "bash, zsh or fish")
     .action(async (shell: string) => (await import("../completion.ts")).printScript(shell));
-  program.command("version").description("print the version");
+  program.command("version").description("print the version, and that of the time zone rules");
   const help = program.createCommand("help").argument("[command]").helpGroup("Other:");
   program.addHelpCommand(help.description("show help for a command"));
   return program;

@@ -1,4 +1,5 @@
 import { expect, test } from "bun:test";
+import { timeZoneRulesVersion } from "../../contracts/operations/time_zones.ts";
 import { calendar } from "./cron.ts";
 
 /** The next times after `from`, to the second. */
@@ -58,4 +59,9 @@ test("cron: the result does not depend on the previous search", () => {
   const days = [20, 10, 10, 11, 1].map((day) => Date.UTC(2030, 0, day, 9));
   const next = days.map((time) => calendar.nextTime("0 9 * * *", "UTC", time));
   expect(next).toEqual(days.map((time) => time + 86_400_000));
+});
+
+test("cron: the version of the time zone rules is the one in Bun's executable [Linux: ICU]", async () => {
+  const executable = Buffer.from(await Bun.file(process.execPath).arrayBuffer());
+  expect(executable.includes(`\0${timeZoneRulesVersion}\0`, 0, "utf16le")).toBe(true);
 });
