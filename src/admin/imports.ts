@@ -1,5 +1,6 @@
 // What an import needs from a topic's configs, and how it restores a waiting record (ADR 290).
 
+import { DelayHeader } from "../contracts/log/delays.ts";
 import { keyPartitionerConfig } from "../contracts/operations/keys.ts";
 import { ownRulesOf } from "../wire/record_validation.ts";
 import type { NewRecord } from "../wire/records.ts";
@@ -56,5 +57,10 @@ export function restoreWaiting(
   const options: DelayOptions = Object.fromEntries(given);
   if (options.id === undefined || options.deliverAt === undefined)
     return '"delayed" needs the fields id and deliverAt';
-  return toDelayedRecord(record, { ...options, partition }, now);
+  const restored = toDelayedRecord(record, { ...options, partition }, now);
+  if (typeof restored === "string" || (options.everyMs ?? options.cron) === undefined)
+    return restored;
+  // The time is the schedule's next one, and counts even if it has passed. It is not a start.
+  const headers = [...restored.record.headers, { key: DelayHeader.armed, value: null }];
+  return { ...restored, record: { ...restored.record, headers } };
 }

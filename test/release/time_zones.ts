@@ -37,7 +37,9 @@ console.log(`${Object.keys(zones).length} zones: ${timeZoneRulesVersion} against
 const missing = guide.includes(timeZoneRulesVersion) ? [] : [timeZoneRulesVersion];
 for (const [name, offsets] of Object.entries(zones)) {
   const isKnown = calendar.validate("@daily", name) === null;
-  const wrong = days.filter((time, i) => !isKnown || calendar.utcOffsetAt(name, time) !== offsets[i]);
+  const wrong = days.filter(
+    (time, i) => !isKnown || calendar.utcOffsetAt(name, time) !== offsets[i],
+  );
   if (wrong.length === 0) continue;
   const dates = [wrong[0], wrong.at(-1)].map((ms) => new Date(ms ?? 0).toISOString().slice(0, 10));
   console.log(`${name} differs on ${wrong.length} days, from ${dates.join(" to ")}`);

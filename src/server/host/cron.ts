@@ -50,7 +50,8 @@ function explain(error: unknown): string {
 function parse(expression: string, timeZone: string): Parsed | string {
   // Croner keeps a formatter for each spelling of a zone.
   const timezone = zonedAt(timeZone, 0)?.timeZoneId;
-  if (timezone === undefined) return `"${timeZone}" is not an IANA time zone, such as Europe/Berlin`;
+  if (timezone === undefined)
+    return `"${timeZone}" is not an IANA time zone, such as Europe/Berlin`;
   const fields = expression.trim().split(/\s+/);
   const foreign = fields.find((field) => /[=:]/.test(field));
   if (foreign !== undefined) return `"${foreign}" is not a field; give a time zone as timeZone`;

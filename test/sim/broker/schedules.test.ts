@@ -2,6 +2,7 @@
 
 import { expect, test } from "bun:test";
 import type { ListSchedulesResponse } from "../../../proto/kafka/1053_list_schedules.ts";
+import { restoreWaiting } from "../../../src/admin/admin.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { DelayHeader } from "../../../src/contracts/log/delays.ts";
 import { correctedTimeOf } from "../../../src/core/queue/delays/schedules.ts";
@@ -151,10 +152,23 @@ test("schedules: a stored expression that is no longer valid fires, and can be d
   const cluster = start();
   const cron = "*/90 * * * *";
   expect(send(cluster, { cron })).toContain('"*/90" is not a valid minute');
-  expect(send(cluster, { cron, deliverAt: cluster.wall + 100, armed: "" })).toBe(cluster.wall + 100);
+  expect(send(cluster, { cron, deliverAt: cluster.wall + 100, armed: "" })).toBe(
+    cluster.wall + 100,
+  );
   cluster.tick(200);
   expect(delivered(cluster)).toHaveLength(1);
   expect(send(cluster, { cron })).toBe((Math.floor(cluster.wall / hour) + 1) * hour);
+});
+
+test("schedules: an import keeps a next time that has passed", () => {
+  const cluster = start();
+  const delayed = { id: "a", cron: "0 9 1 1 *", deliverAt: cluster.wall - day };
+  const record = { key: null, value: bytesOf("v"), timestamp: -1 };
+  const restored = restoreWaiting(record, delayed, undefined, cluster.wall);
+  if (typeof restored === "string") throw new Error(restored);
+  produceBatch(cluster.node(1), buildBatch([restored.record]), { name });
+  cluster.tick(100);
+  expect(delivered(cluster)).toEqual([["pyralog-id=a", `pyralog-deliver-at=${delayed.deliverAt}`]]);
 });
 
 test("schedules: an expression that an older node would delete needs a finalized upgrade", () => {

@@ -91,7 +91,8 @@ export function admitBatch(scope: AdmissionScope, batch: Uint8Array): Admitted |
   if (!isChanged) return { batch, addedBytes };
   const timed = rebuild(scope, batch, stored);
   if (timed.length <= scope.batchBytesMax) return { batch: timed, addedBytes };
-  const message = "with their due times, the records exceed max.message.bytes; send smaller batches";
+  const message =
+    "with their due times, the records exceed max.message.bytes; send smaller batches";
   return { code: ErrorCode.MESSAGE_TOO_LARGE, message };
 }
 
@@ -196,6 +197,8 @@ export function scheduleTimesOf(state: DelayState, batch: Uint8Array): number[] 
   const records = batch.subarray(batchHeaderBytes);
   const times: number[] = [];
   for (const cursor = new RecordCursor(batch, records); cursor.next();)
-    times.push(storedScheduleOf(state, records.subarray(cursor.keyStart, cursor.keyEnd))?.due ?? -1);
+    times.push(
+      storedScheduleOf(state, records.subarray(cursor.keyStart, cursor.keyEnd))?.due ?? -1,
+    );
   return times.some((time) => time >= 0) ? times : null;
 }

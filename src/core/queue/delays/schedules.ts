@@ -122,7 +122,9 @@ export function declare(
   if (isCopy) return { rule, due: deliverAt, arming };
   const start = startAt ?? (delayMs === null ? deliverAt : stamp + delayMs);
   const due = start === null ? next : firstTimeFrom(effects, rule, start, stamp);
-  return typeof due === "string" ? due : { rule, due, arming: armingOf(effects, rule, due, startAt) };
+  return typeof due === "string"
+    ? due
+    : { rule, due, arming: armingOf(effects, rule, due, startAt) };
 }
 
 /** A start means "not before". It is also the first time of an interval, unless it has passed. */

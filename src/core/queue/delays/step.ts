@@ -91,8 +91,14 @@ export class StepBuilder {
         continue;
       }
       const again = schedule === null ? null : nextTimeOf(effects, schedule, due, time);
-      if (schedule === null || typeof again !== "number") step.add({ key: id, value: null, timestamp });
-      else step.add({ ...stored, headers: rearmed(effects, stored.headers, schedule, again), timestamp });
+      if (schedule === null || typeof again !== "number")
+        step.add({ key: id, value: null, timestamp });
+      else
+        step.add({
+          ...stored,
+          headers: rearmed(effects, stored.headers, schedule, again),
+          timestamp,
+        });
       const partition = this.#partitionOf(target, key, chosen, payload.length);
       let lane = lanes.get(partition);
       if (lane === undefined) lanes.set(partition, (lane = { due, builder: new BatchBuilder() }));
