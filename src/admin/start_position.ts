@@ -7,7 +7,8 @@ import { msOf } from "../text/units.ts";
 export type StartAt =
   | "earliest"
   | "latest"
-  | { readonly offset: number }
+  /** With the `leaderEpoch` of the batch before it, a consumer notices that offsets were reused. */
+  | { readonly offset: number; readonly leaderEpoch?: number }
   | { readonly timestamp: number }
   | { readonly last: number };
 
@@ -32,7 +33,9 @@ export const Time = {
 } as const;
 
 function parsePositions(text: string, countMax: number): Positions | null {
-  const [list = "", topicIdPrefix, extra] = text.split("@", 3);
+  const [list = "", tag, extra] = text.split("@", 3);
+  // The tag of a recovered topic continues after a dot (ADR 164).
+  const topicIdPrefix = tag?.split(".", 1)[0];
   const pairs = list.split(",", countMax + 1);
   if (pairs.length > countMax || extra !== undefined || topicIdPrefix === "") return null;
   const positions = new Map<number, number>();

@@ -8,11 +8,13 @@ import { type Isolation, IsolationLevel } from "./markers.ts";
 interface FetchedTopic {
   readonly name: string;
   readonly id: TopicId;
-  /** `epoch` is the leader epoch that the node must have. Without it, or with -1, any will do. */
   readonly partitions: readonly {
     readonly partition: number;
     readonly position: number;
+    /** The leader epoch that the node must have. Without it, or with -1, any will do. */
     readonly epoch?: number;
+    /** The node reports a divergence if this epoch has ended before `position`. Needs version 12. */
+    readonly lastFetchedEpoch?: number;
   }[];
 }
 
@@ -43,11 +45,11 @@ export function buildFetchRequest(
     topics: topics.map(({ name, id, partitions }) => ({
       topic: name,
       topicId: id,
-      partitions: partitions.map(({ partition, position, epoch = none }) => ({
+      partitions: partitions.map(({ partition, position, epoch = none, lastFetchedEpoch = none }) => ({
         partition: partitionIndex(partition),
         currentLeaderEpoch: epoch < 0 ? none : leaderEpoch(epoch),
         fetchOffset: offset(position),
-        lastFetchedEpoch: none,
+        lastFetchedEpoch: lastFetchedEpoch < 0 ? none : leaderEpoch(lastFetchedEpoch),
         logStartOffset: none,
         partitionMaxBytes,
         replicaDirectoryId: noTopicId,

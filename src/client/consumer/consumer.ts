@@ -1,6 +1,8 @@
 // A consumer with manually assigned partitions and no group: an iteration over the batches of a `Fetcher`.
 
+import { viewOf } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
+import { batchLeaderEpoch } from "../../wire/batch.ts";
 import { checkOptions, int32From, text } from "../arguments/arguments.ts";
 import { activeNow } from "../network/clock.ts";
 import {
@@ -25,6 +27,8 @@ export interface ConsumedBatch {
   readonly topic: string;
   readonly partition: number;
   readonly records: readonly ConsumedRecord[];
+  /** Save it with the next offset, and start at `{ offset, leaderEpoch }` to continue. */
+  readonly leaderEpoch: number;
   /** The partition's high watermark when the batch was fetched. */
   readonly highWatermark: number;
   /** Stored size of the batch, including its header. */
@@ -146,8 +150,9 @@ export class Consumer implements AsyncIterable<ConsumedBatch> {
       } catch (error) {
         this.#fetcher.rejectBatch(fetched, error);
       }
+      const leaderEpoch = batchLeaderEpoch(viewOf(batch), 0);
       if (records.length > 0)
-        yield { topic, partition, records, highWatermark, bytes: batch.length };
+        yield { topic, partition, records, leaderEpoch, highWatermark, bytes: batch.length };
     }
   }
 

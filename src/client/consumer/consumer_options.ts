@@ -36,7 +36,8 @@ export interface ConsumerOptions extends RetryOptions {
   readonly untilEnd?: boolean;
   /**
    * Like Kafka's auto.offset.reset. Default "throw". With either other value, a position beyond the
-   * log end resets to the log end.
+   * log end resets to the log end, and one after records that the cluster has lost resets to the first
+   * of their offsets.
    */
   readonly onOutOfRange?: "earliest" | "latest" | "throw";
   /** Kafka's fetch.max.wait.ms. Default 500 ms. */
@@ -72,7 +73,10 @@ export const startAt: Rule = [
   (value) => {
     if (typeof value !== "object" || value === null)
       return typeof value === "string" && parseStartAt(value) !== null;
-    const [name = "", ...others] = Object.keys(value);
+    const hasEpoch = "offset" in value && integerFrom(0)[1](fieldOf(value, "leaderEpoch"));
+    const [name = "", ...others] = Object.keys(value).filter(
+      (each) => !hasEpoch || each !== "leaderEpoch",
+    );
     const isKnown = ["offset", "timestamp", "last"].includes(name) && others.length === 0;
     return isKnown && integerFrom(name === "timestamp" ? -Infinity : 0)[1](fieldOf(value, name));
   },

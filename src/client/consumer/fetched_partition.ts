@@ -41,6 +41,11 @@ export class FetchedPartition implements PartitionId {
   from: StartAt | null;
   /** The next offset to fetch; -1 if unknown. */
   position: number;
+  /**
+   * A leader epoch in which the log had everything that was read below `position`; -1 if unknown. A
+   * recovery, a restore or an unclean election can end it earlier, and reuse the offsets after that.
+   */
+  positionEpoch: number = none;
   /** Offset at which to stop; null to follow the log, and before the first lookup. */
   end: number | null = null;
   highWatermark = -1;
@@ -76,18 +81,28 @@ export class FetchedPartition implements PartitionId {
     return this.isRemoved || this.error !== null || this.position >= (this.end ?? Infinity);
   }
 
-  /** Sets the position from the log's start and end, and the offset of the timestamp in `from`. */
-  resolveStart(start: number, end: number, atTime: number): void {
+  /**
+   * Sets the position from the log's start, its end in the leader epoch `endEpoch`, and the offset of the
+   * timestamp in `from`.
+   */
+  resolveStart(start: number, end: number, endEpoch: number, atTime: number): void {
     const { from } = this;
     if (from === null) return;
     if (typeof from === "string") this.position = from === "earliest" ? start : end;
     else if ("offset" in from) this.position = from.offset;
     else if ("last" in from) this.position = Math.max(start, end - from.last);
     else this.position = atTime < 0 ? end : atTime;
+    const savedEpoch = typeof from === "object" && "offset" in from ? from.leaderEpoch : undefined;
+    this.positionEpoch = savedEpoch ?? (this.position <= end ? endEpoch : none);
     this.logStart = start;
     this.highWatermark = end;
     this.from = null;
     this.endFailures();
+  }
+
+  /** A follower would take its own lag for the end of the open epoch. */
+  get lastFetchedEpoch(): number {
+    return this.epoch < 0 || this.positionEpoch < this.epoch ? this.positionEpoch : none;
   }
 
   endFailures(): void {
@@ -113,6 +128,7 @@ export class FetchedPartition implements PartitionId {
         this.#appendBatch(bytes.subarray(at, at + size), to);
       this.position = Math.max(this.position, to);
       epoch = batchLeaderEpoch(view, at);
+      this.positionEpoch = Math.max(this.positionEpoch, epoch);
       at += size;
     }
     if (at === 0 && bytes.length > 0)

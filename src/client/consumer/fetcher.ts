@@ -10,7 +10,7 @@
 // polls of other partitions.
 
 import { ErrorCode } from "../../base/error_code.ts";
-import { noTopicId, type TopicId } from "../../base/ids.ts";
+import { none, noTopicId, type TopicId } from "../../base/ids.ts";
 import type { ResponseOf } from "../../../proto/schema.ts";
 import { apis } from "../../wire/apis.ts";
 import { buildFetchRequest } from "../../wire/fetch_request.ts";
@@ -24,8 +24,9 @@ import { FetchedPartition } from "./fetched_partition.ts";
 import { describeOversizedBatch } from "../admin/health.ts";
 import { backoffMs, type Network, type Purpose } from "../network/network.ts";
 import {
-  type FoundOffset,
+  epochEndOf,
   keyOf,
+  type ListedOffset,
   listOffsetsAt,
   type PartitionId,
   Time,
@@ -51,6 +52,8 @@ interface FetchGroup {
 
 type PartitionResponse = ResponseOf<typeof apis.Fetch>["responses"][number]["partitions"][number];
 
+/** The first version of Fetch with `lastFetchedEpoch`. */
+const divergenceVersion = 12;
 const lanesMax = 8;
 /** A long poll of the other partitions delays a full one that gets room again. */
 const pausedWaitMs = 100;
@@ -272,8 +275,10 @@ export class Fetcher {
     for (const partition of partitions) {
       const { key } = partition;
       try {
-        const [start, end] = [offsetIn(starts, key), offsetIn(ends, key)];
-        partition.resolveStart(start, end, byTime?.has(key) ? offsetIn(byTime, key) : -1);
+        const start = resultIn(starts, key).offset;
+        const { offset: end, leaderEpoch } = resultIn(ends, key);
+        const atTime = byTime?.has(key) ? resultIn(byTime, key).offset : -1;
+        partition.resolveStart(start, end, leaderEpoch, atTime);
         if (this.#options.untilEnd) partition.end ??= end;
         if (!partition.isOutOfRange) continue;
         partition.isOutOfRange = false;
@@ -296,6 +301,8 @@ export class Fetcher {
       this.#hasFullPartition ? pausedWaitMs : Infinity,
     );
     const byTopic = inFetchOrder(partitions);
+    const version = connection.versionOf(apis.Fetch, usesIds ? 13 : 12);
+    if (version < divergenceVersion) for (const each of partitions) each.positionEpoch = none;
     const topics = [...byTopic.values()].map((each) => ({
       name: each[0]?.topic ?? "",
       id: each[0]?.topicId ?? noTopicId,
@@ -304,7 +311,7 @@ export class Fetcher {
     const limits = { maxBytes: fetchBytes, partitionMaxBytes: partitionBytes };
     const response = await connection.request(
       apis.Fetch,
-      connection.versionOf(apis.Fetch, usesIds ? 13 : 12),
+      version,
       buildFetchRequest(topics, { ...limits, maxWaitMs, isolation }),
       maxWaitMs + connection.timeoutMs,
     );
@@ -316,8 +323,13 @@ export class Fetcher {
         const partition = byIndex.get(result.partitionIndex);
         if (partition === undefined || partition.hasEnded) continue;
         try {
-          if (result.errorCode === ErrorCode.NONE) this.#read(partition, result);
-          else await this.#handleError(partition, result.errorCode, node);
+          const { errorCode, divergingEpoch } = result;
+          if (errorCode !== ErrorCode.NONE) await this.#handleError(partition, errorCode, node);
+          else if (divergingEpoch.endOffset < 0) this.#read(partition, result);
+          // The log need not list an epoch that has no records.
+          else if (divergingEpoch.endOffset >= partition.position)
+            partition.positionEpoch = divergingEpoch.epoch;
+          else await this.#handleDivergence(partition, node);
         } catch (error) {
           this.#retry([partition], error);
         }
@@ -343,6 +355,25 @@ export class Fetcher {
       this.#bufferedBytes += partition.bytes - bytes;
       if (partition.position > position) partition.servedOrder = ++this.#servedCount;
     }
+  }
+
+  /**
+   * `node` has reported that the log has lost records below the position (KIP-320). The leader must
+   * confirm that, because `node` may have become a follower that lags.
+   * @throws an error, unless `onOutOfRange` lets the partition continue with the records that replace them.
+   */
+  async #handleDivergence(partition: FetchedPartition, node: number): Promise<void> {
+    const { key, position, positionEpoch } = partition;
+    const end = await epochEndOf(this.#network, partition, positionEpoch);
+    if (end < 0 || end >= position) {
+      this.#copysets.avoid(node);
+      throw new KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE, key);
+    }
+    if (this.#options.onOutOfRange === "throw") {
+      const message = `offset ${position} cannot be read: a recovery, a restore or an unclean election has lost the records from offset ${end} on, and new records get their offsets; start again at offset ${end}`;
+      throw new KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE, key, message, false);
+    }
+    partition.position = end;
   }
 
   /** @throws the error, unless `onOutOfRange` says where to continue. */
@@ -422,10 +453,10 @@ function inFetchOrder(partitions: readonly FetchedPartition[]): Map<string, Fetc
 }
 
 /** @throws the partition's error. */
-function offsetIn(results: ReadonlyMap<string, FoundOffset | KafkaError>, key: string): number {
+function resultIn(results: ReadonlyMap<string, ListedOffset | KafkaError>, key: string): ListedOffset {
   const result = results.get(key) ?? new KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE, key);
   if (result instanceof KafkaError) throw result;
-  return result.offset;
+  return result;
 }
 
 function toError(error: unknown): Error {

@@ -1,7 +1,7 @@
-// ListOffsets: one request per leader, retried if a leader moves.
+// Looks up offsets at the leaders: one request per leader, retried if a leader moves.
 
 import { ErrorCode } from "../../base/error_code.ts";
-import { none, partitionIndex } from "../../base/ids.ts";
+import { leaderEpoch as toEpoch, none, partitionIndex } from "../../base/ids.ts";
 import type { Connection } from "../network/connection.ts";
 import { isStale, isTransient, KafkaError, UsageError } from "../errors.ts";
 import type { Network, Purpose, TopicMetadata } from "../network/network.ts";
@@ -26,6 +26,9 @@ export interface FoundOffset {
   /** The record's timestamp; -1 for a special timestamp. */
   readonly timestamp: number;
 }
+
+/** For `Time.latest`, `leaderEpoch` is the leader's current one. It is -1 if the broker has none. */
+export type ListedOffset = FoundOffset & { readonly leaderEpoch: number };
 
 /** Returns the results in query order. */
 export async function listOffsets(
@@ -91,7 +94,7 @@ async function fillOffsets(
         const response = responses.get(keyOf(query));
         if (response === undefined) continue;
         if (response instanceof KafkaError) failed = response;
-        else found[index] = response;
+        else found[index] = { offset: response.offset, timestamp: response.timestamp };
         if (response instanceof KafkaError && isStale(response.code))
           network.invalidate(query.topic);
       }
@@ -148,7 +151,7 @@ export async function listOffsetsAt(
   leader: number,
   queries: readonly TimeQuery[],
   isolation: Isolation,
-): Promise<ReadonlyMap<string, FoundOffset | KafkaError>> {
+): Promise<ReadonlyMap<string, ListedOffset | KafkaError>> {
   const connection = await network.node(leader);
   const byTopic = Map.groupBy(queries, ({ topic }) => topic);
   const response = await connection.call("ListOffsets", {
@@ -164,13 +167,31 @@ export async function listOffsetsAt(
     })),
     timeoutMs: network.options.requestTimeoutMs,
   });
-  const found = new Map<string, FoundOffset | KafkaError>();
+  const found = new Map<string, ListedOffset | KafkaError>();
   for (const { name, partitions } of response.topics) {
-    for (const { partitionIndex: partition, errorCode, offset, timestamp } of partitions) {
+    for (const { partitionIndex: partition, errorCode, offset, timestamp, leaderEpoch } of partitions) {
       const key = keyOf({ topic: name, partition });
       const isError = errorCode !== ErrorCode.NONE;
-      found.set(key, isError ? new KafkaError(errorCode, key) : { offset, timestamp });
+      found.set(key, isError ? new KafkaError(errorCode, key) : { offset, timestamp, leaderEpoch });
     }
   }
   return found;
+}
+
+/**
+ * Returns the offset at which a leader epoch has ended, or -1 if the leader does not know it. Sends one
+ * request. Source: KIP-320.
+ */
+export async function epochEndOf(network: Network, id: PartitionId, epoch: number): Promise<number> {
+  const connection = await network.node(await leaderOf(network, id));
+  const partition = partitionIndex(id.partition);
+  const partitions = [{ partition, currentLeaderEpoch: none, leaderEpoch: toEpoch(epoch) }];
+  const { topics } = await connection.call("OffsetForLeaderEpoch", {
+    replicaId: none,
+    topics: [{ topic: id.topic, partitions }],
+  });
+  const { errorCode = ErrorCode.OFFSET_NOT_AVAILABLE, endOffset = -1 } =
+    topics[0]?.partitions[0] ?? {};
+  if (errorCode !== ErrorCode.NONE) throw new KafkaError(errorCode, keyOf(id));
+  return endOffset;
 }
