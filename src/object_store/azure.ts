@@ -6,17 +6,19 @@ import {
   type BlobItem,
   ContainerClient,
   RestError,
+  StorageOAuthScopes,
   StorageSharedKeyCredential,
 } from "@azure/storage-blob";
 import { md5Of, partsOf } from "./bodies.ts";
-import { type ObjectStore, rejectCredentials, rejection, type StoreOptions } from "./contract.ts";
+import { type ObjectStore, rejection, rejectLogin, type StoreOptions } from "./contract.ts";
 
 /** The caller retries. */
 const pipeline = { retryOptions: { maxTries: 1 } };
 
 export async function openAzure(name: string, options: StoreOptions): Promise<ObjectStore> {
-  const container = await connect(name, options);
+  const { container, logIn } = await connect(name, options);
   return {
+    logIn,
     async put(key, bytes, abortSignal, onProgress) {
       const md5 = await md5Of(bytes);
       const body = () => Readable.from(partsOf(bytes, onProgress), { objectMode: false });
@@ -59,7 +61,10 @@ function isFile({ metadata }: BlobItem): boolean {
   return metadata?.["hdi_isfolder"] !== "true";
 }
 
-async function connect(container: string, { endpoint }: StoreOptions): Promise<ContainerClient> {
+async function connect(
+  name: string,
+  { endpoint }: StoreOptions,
+): Promise<{ container: ContainerClient } & Pick<ObjectStore, "logIn">> {
   const {
     AZURE_STORAGE_CONNECTION_STRING: connection,
     AZURE_STORAGE_ACCOUNT: account,
@@ -71,18 +76,27 @@ async function connect(container: string, { endpoint }: StoreOptions): Promise<C
         "AZURE_STORAGE_CONNECTION_STRING contains an endpoint, so storage.remote.endpoint must be unset",
       );
     try {
-      return new ContainerClient(connection, container, pipeline);
+      return { container: new ContainerClient(connection, name, pipeline) };
     } catch (error) {
-      rejectCredentials(error);
+      rejectLogin(error);
     }
   }
   if (account === undefined && (endpoint === null || key !== undefined))
     throw new Error("AZURE_STORAGE_ACCOUNT is not set");
-  const url = `${endpoint?.replace(/\/$/, "") ?? `https://${account}.blob.core.windows.net`}/${container}`;
-  if (account !== undefined && key !== undefined)
-    return new ContainerClient(url, new StorageSharedKeyCredential(account, key), pipeline);
+  const url = `${endpoint?.replace(/\/$/, "") ?? `https://${account}.blob.core.windows.net`}/${name}`;
+  if (account !== undefined && key !== undefined) {
+    const sharedKey = new StorageSharedKeyCredential(account, key);
+    return { container: new ContainerClient(url, sharedKey, pipeline) };
+  }
   const { DefaultAzureCredential } = await import("@azure/identity");
-  return new ContainerClient(url, new DefaultAzureCredential(), pipeline);
+  const identity = new DefaultAzureCredential();
+  // The client caches its token, and requests the next one within a request to the container.
+  let latest: ReturnType<typeof identity.getToken> | undefined;
+  const getToken: typeof identity.getToken = (...args) => (latest = identity.getToken(...args));
+  return {
+    container: new ContainerClient(url, { getToken }, pipeline),
+    logIn: () => (latest ?? getToken(StorageOAuthScopes)).catch(rejectLogin),
+  };
 }
 
 function translate(error: unknown): never {
@@ -92,7 +106,6 @@ function translate(error: unknown): never {
       error.code ?? "",
       error.code === undefined ? "" : error.message,
     );
-  if (error instanceof Error && /Credential|Authentication/.test(error.name))
-    rejectCredentials(error);
+  if (error instanceof Error && /Credential|Authentication/.test(error.name)) rejectLogin(error);
   throw error;
 }

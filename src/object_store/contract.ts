@@ -20,6 +20,11 @@ export interface ObjectPage {
  * whenever a part of an upload has been sent, and when the response to a read begins.
  */
 export interface ObjectStore {
+  /**
+   * Call before each request. It loads or refreshes the credentials if that is due, and throws a
+   * `LoginError`. It has no timeout, and after one, only a newly opened store tries again.
+   */
+  readonly logIn?: (() => Promise<unknown>) | undefined;
   /** Stores an object atomically and durably. */
   put(key: string, bytes: Uint8Array, signal: AbortSignal, onProgress?: () => void): Promise<void>;
   /** Returns bytes [start, end), which must not be empty. A missing object has status 404. */
@@ -49,8 +54,10 @@ export interface StoreOptions {
 
 /** Its message never contains credentials. */
 export class StoreError extends Error {
-  /** An HTTP status. 401 also stands for credentials that could not be loaded. */
+  /** An HTTP status. */
   readonly status: number;
+  /** Credentials that were rotated since the login may be accepted. */
+  blamesCredentials: boolean;
   /** What to do, if the status alone would suggest something else. */
   readonly remedy: string | undefined;
 
@@ -58,6 +65,7 @@ export class StoreError extends Error {
     super(message);
     this.status = status;
     this.remedy = remedy;
+    this.blamesCredentials = status === 401 || status === 403;
   }
 }
 
@@ -76,10 +84,32 @@ export function rejection(
   return new StoreError(status, `HTTP ${status} ${code}`.trim() + detail, remedy);
 }
 
-/** A library's own message may quote a key file or a token, so only the error's type is kept. */
-export function rejectCredentials(error: unknown): never {
-  throw new StoreError(
-    401,
-    `no credentials could be loaded (${error instanceof Error ? error.name : "Error"})`,
-  );
+/** The credentials could not be obtained, so no request was sent to the bucket. */
+export class LoginError extends Error {
+  /** The token service has not responded, or has failed itself. */
+  readonly isUnavailable: boolean;
+
+  constructor(reason: string, isUnavailable: boolean, cause?: unknown) {
+    super(`the login failed (${reason})`, { cause });
+    this.isUnavailable = isUnavailable;
+  }
+}
+
+/** The fields in which the libraries describe a failure. */
+interface Failure {
+  readonly name?: string;
+  readonly code?: unknown;
+  readonly status?: number;
+  readonly statusCode?: number;
+  readonly $metadata?: { readonly httpStatusCode?: number };
+}
+
+/** A library's own message may quote a key file or a token, so only its type and codes are kept. */
+export function rejectLogin(error: unknown): never {
+  const failure: Failure = error instanceof Error ? error : {};
+  const status = failure.$metadata?.httpStatusCode ?? failure.status ?? failure.statusCode ?? 0;
+  const code = typeof failure.code === "string" ? failure.code : "";
+  const reason = [failure.name ?? "Error", code, status > 0 ? `HTTP ${status}` : ""];
+  const isUnavailable = status === 429 || status >= 500 || /CONN|TIMEDOUT|NOTFOUND/i.test(code);
+  throw new LoginError(reason.filter(Boolean).join(", "), isUnavailable, error);
 }

@@ -39,7 +39,9 @@ export function serveStore(url: string, fetch: (request: Request) => Response | 
 /** Returns the keys of the first page, or the error with its remedy. */
 export async function tryListing(options: StoreOptions): Promise<string[] | string> {
   try {
-    const page = await (await openStore(options)).list("a/", null, AbortSignal.timeout(60_000));
+    const store = await openStore(options);
+    await store.logIn?.();
+    const page = await store.list("a/", null, AbortSignal.timeout(60_000));
     return page.objects.map(({ key }) => key);
   } catch (error) {
     const { cause, remedy } = explainError(options, error);

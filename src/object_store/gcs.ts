@@ -2,7 +2,7 @@
 
 import { GoogleAuth } from "google-auth-library";
 import { md5Of, partsOf, streamOf } from "./bodies.ts";
-import { type ObjectStore, rejectCredentials, rejection, type StoreOptions } from "./contract.ts";
+import { type ObjectStore, rejection, rejectLogin, type StoreOptions } from "./contract.ts";
 
 interface Listing {
   readonly items?: readonly { readonly name: string; readonly size: string }[];
@@ -24,13 +24,15 @@ export function openGcs(bucket: string, options: StoreOptions): ObjectStore {
     projectId: "unused",
   });
 
+  const logIn = async () =>
+    emulator === undefined ? await auth.getRequestHeaders().catch(rejectLogin) : [];
+
   async function send(
     path: string,
     init: RequestInit,
     extra: Record<string, string> = {},
   ): Promise<Response> {
-    const credentials =
-      emulator === undefined ? await auth.getRequestHeaders().catch(rejectCredentials) : [];
+    const credentials = await logIn();
     return fetch(`${endpoint}/${path}`, {
       ...init,
       headers: { ...Object.fromEntries(credentials), ...extra },
@@ -38,6 +40,7 @@ export function openGcs(bucket: string, options: StoreOptions): ObjectStore {
   }
 
   return {
+    logIn,
     async put(key, bytes, signal, onProgress) {
       const path = `upload/${objects}?uploadType=media&name=${encodeURIComponent(key)}`;
       const md5 = (await md5Of(bytes)).toString("base64");

@@ -1,9 +1,10 @@
 // Clients for the object stores of tiered storage. Each backend and its libraries load on first use.
 
 import { fileURLToPath } from "node:url";
-import { type ObjectStore, StoreError, type StoreOptions } from "./contract.ts";
+import { LoginError, type ObjectStore, StoreError, type StoreOptions } from "./contract.ts";
 
 export {
+  LoginError,
   type ObjectEntry,
   type ObjectPage,
   type ObjectStore,
@@ -11,17 +12,22 @@ export {
   type StoreOptions,
 } from "./contract.ts";
 
-/** What to check after a 401 and a 403, by the URL's scheme. */
-const accessAdvice: Readonly<Record<string, { credentials: string; permissions: string }>> = {
+type Advice = Readonly<Record<"tokenService" | "credentials" | "permissions", string>>;
+
+/** What to check after a failed login, a 401 and a 403, by the URL's scheme. */
+const accessAdvice: Readonly<Record<string, Advice>> = {
   "s3:": {
+    tokenService: "AWS STS, or the metadata service of its container or instance",
     credentials: "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, AWS_PROFILE or the IAM role",
     permissions: "s3:GetObject, s3:PutObject, s3:DeleteObject and s3:ListBucket",
   },
   "az:": {
+    tokenService: "Microsoft Entra ID, or the metadata service of its instance",
     credentials: "AZURE_STORAGE_CONNECTION_STRING, AZURE_STORAGE_KEY or the Entra ID identity",
     permissions: "the role Storage Blob Data Contributor",
   },
   "gs:": {
+    tokenService: "Google's token service, or the metadata service of its instance",
     credentials: "GOOGLE_APPLICATION_CREDENTIALS or the attached service account",
     permissions: "the role Storage Object User",
   },
@@ -31,7 +37,8 @@ const accessAdvice: Readonly<Record<string, { credentials: string; permissions: 
 export async function openStore(options: StoreOptions): Promise<ObjectStore> {
   const { protocol, hostname: bucket, pathname } = new URL(options.url);
   const path = decodeURIComponent(pathname).replace(/\/*$/, "/").slice(1);
-  if (protocol === "s3:") return below(path, (await import("./s3.ts")).openS3(bucket, options));
+  if (protocol === "s3:")
+    return below(path, await (await import("./s3.ts")).openS3(bucket, options));
   if (protocol === "az:")
     return below(path, await (await import("./azure.ts")).openAzure(bucket, options));
   if (protocol === "gs:") return below(path, (await import("./gcs.ts")).openGcs(bucket, options));
@@ -55,6 +62,12 @@ export function explainError(
 function remedyFor(url: string, error: unknown): string {
   const access = accessAdvice[new URL(url).protocol];
   if (access === undefined) return "check that the directory exists and is writable";
+  if (isUntrusted(error))
+    return "to trust the CA of the server's certificate, name its PEM file in NODE_EXTRA_CA_CERTS and restart the node";
+  if (error instanceof LoginError)
+    return error.isUnavailable
+      ? `check that the node can reach ${access.tokenService}, and that service's status`
+      : `check ${access.credentials}`;
   const { status = 0, remedy } = error instanceof StoreError ? error : {};
   if (remedy !== undefined) return remedy;
   if (status === 404) return "create the bucket or correct the setting";
@@ -64,8 +77,18 @@ function remedyFor(url: string, error: unknown): string {
   return "check storage.remote.endpoint, storage.remote.region and the network";
 }
 
+/** The codes are those of OpenSSL's X509_verify_cert. */
+function isUntrusted(error: unknown): boolean {
+  if (!(error instanceof Error)) return false;
+  const code = "code" in error ? String(error.code) : "";
+  return (
+    /SELF_SIGNED_CERT|UNABLE_TO_(GET_ISSUER|VERIFY_LEAF)/.test(code) || isUntrusted(error.cause)
+  );
+}
+
 function below(path: string, store: ObjectStore): ObjectStore {
   return {
+    logIn: store.logIn,
     put: (key, ...rest) => store.put(path + key, ...rest),
     get: (key, ...rest) => store.get(path + key, ...rest),
     delete: (key, signal) => store.delete(path + key, signal),

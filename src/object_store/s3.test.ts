@@ -67,7 +67,8 @@ test("s3: a listing leaves out folders, and keys without its prefix", async () =
 test("s3: the region, the endpoint and the addressing select the URL", async () => {
   const folder = mkdtempSync(join(tmpdir(), "pyralog-s3-"));
   using _ = { [Symbol.dispose]: () => rmSync(folder, { recursive: true }) };
-  writeFileSync(join(folder, "config"), "[profile tier]\nregion = eu-north-1\n");
+  const config = "[profile tier]\nregion = eu-north-1\n[default]\nendpoint_url = http://own.test\n";
+  writeFileSync(join(folder, "config"), config);
   const profile = "[tier]\naws_access_key_id = id\naws_secret_access_key = secret\n";
   writeFileSync(join(folder, "credentials"), profile);
   let url = "";
@@ -101,6 +102,7 @@ test("s3: the region, the endpoint and the addressing select the URL", async () 
     ),
     await urlOf({ endpoint }),
     await urlOf({}, { AWS_ENDPOINT_URL: endpoint }),
+    await urlOf({}, { AWS_CONFIG_FILE: join(folder, "config") }),
     await urlOf({ endpoint, addressing: "virtual" }),
   ]).toEqual([
     "https://tier.s3.us-east-1.amazonaws.com/",
@@ -109,6 +111,7 @@ test("s3: the region, the endpoint and the addressing select the URL", async () 
     "https://tier.s3.eu-north-1.amazonaws.com/",
     "http://store.test/tier/",
     "http://store.test/tier/",
+    "http://own.test/tier/",
     "http://tier.store.test/",
   ]);
 });

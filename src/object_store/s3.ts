@@ -13,26 +13,25 @@ import { FetchHttpHandler } from "@smithy/fetch-http-handler";
 import { md5Of, partsOf, streamOf } from "./bodies.ts";
 import {
   type ObjectStore,
-  rejectCredentials,
   rejection,
+  rejectLogin,
   StoreError,
   type StoreOptions,
 } from "./contract.ts";
 
 const ignore = (): void => {};
 
-export function openS3(Bucket: string, options: StoreOptions): ObjectStore {
-  const client = connect(options);
+export async function openS3(Bucket: string, options: StoreOptions): Promise<ObjectStore> {
+  const client = await connect(options);
 
-  async function send<T>(request: () => Promise<T>): Promise<T> {
-    // The client caches them. This call tells a failed login from an error of the bucket.
-    await client.config.credentials().catch(rejectCredentials);
+  function send<T>(request: () => Promise<T>): Promise<T> {
     return request().catch(async (error: unknown) => {
       throw translate(error, await client.config.region());
     });
   }
 
   return {
+    logIn: () => client.config.credentials().catch(rejectLogin),
     async put(Key, bytes, abortSignal, onProgress) {
       const command = new PutObjectCommand({
         Bucket,
@@ -79,10 +78,11 @@ export function openS3(Bucket: string, options: StoreOptions): ObjectStore {
   };
 }
 
-function connect({ endpoint, region, addressing = "auto" }: StoreOptions): S3Client {
-  const { AWS_ENDPOINT_URL_S3, AWS_ENDPOINT_URL } = process.env;
-  const hasEndpoint = Boolean(endpoint ?? AWS_ENDPOINT_URL_S3 ?? AWS_ENDPOINT_URL);
-  return new S3Client({
+async function connect({ endpoint, region, addressing = "auto" }: StoreOptions): Promise<S3Client> {
+  // The client passes this on to its credential providers, which otherwise read a file once per thread.
+  const providerOptions = { ignoreCache: true };
+  const client = new S3Client({
+    ...providerOptions,
     ...(endpoint !== null && { endpoint }),
     // Unlike the SDK's own lookup, this knows the AWS CLI's variable, and has a default.
     region:
@@ -95,7 +95,6 @@ function connect({ endpoint, region, addressing = "auto" }: StoreOptions): S3Cli
         },
         NODE_REGION_CONFIG_FILE_OPTIONS,
       ),
-    forcePathStyle: addressing === "auto" ? hasEndpoint : addressing === "path",
     // Some compatible servers reject the SDK's trailing checksums. Uploads have Content-MD5 instead.
     requestChecksumCalculation: "WHEN_REQUIRED",
     responseChecksumValidation: "WHEN_REQUIRED",
@@ -109,13 +108,18 @@ function connect({ endpoint, region, addressing = "auto" }: StoreOptions): S3Cli
     }),
     expectContinueHeader: false,
   });
+  // The SDK also finds an endpoint in its variables and in the profile.
+  const hasEndpoint = Boolean(endpoint ?? (await client.config.serviceConfiguredEndpoint?.()));
+  client.config.forcePathStyle = addressing === "auto" ? hasEndpoint : addressing === "path";
+  return client;
 }
 
 /** Source: the list of error codes in the Amazon S3 API Reference. */
 const remedies: Readonly<Record<string, string>> = {
   RequestTimeTooSkewed: "synchronize this node's clock, for example with NTP",
-  ExpiredToken: "renew AWS_SESSION_TOKEN, or use an IAM role, whose credentials are refreshed",
-  InvalidToken: "check that AWS_SESSION_TOKEN belongs to AWS_ACCESS_KEY_ID",
+  ExpiredToken:
+    "renew the temporary credentials; the node rereads a credentials file, but AWS_SESSION_TOKEN needs a restart",
+  InvalidToken: "check that the session token belongs to the access key",
   InvalidAccessKeyId: "check AWS_ACCESS_KEY_ID, and that the endpoint is of the key's provider",
   SignatureDoesNotMatch: "check AWS_SECRET_ACCESS_KEY, and that no proxy changes the requests",
   // Only a listing shows this one. The server has taken the second name of the bucket for a key.
@@ -140,5 +144,9 @@ function translate(error: unknown, region: string): unknown {
       : remedies[error.name];
   // The SDK's names for a response without a body.
   const known = (text: string): string => (/^Unknown(Error)?$/.test(text) ? "" : text);
-  return rejection(statusCode, known(error.name), known(error.message), remedy);
+  const rejected = rejection(statusCode, known(error.name), known(error.message), remedy);
+  // S3 rejects a session token with 400. Only this client has learned the offset of a skewed clock.
+  if (statusCode === 400) rejected.blamesCredentials = error.name.includes("Token");
+  if (error.name === "RequestTimeTooSkewed") rejected.blamesCredentials = false;
+  return rejected;
 }

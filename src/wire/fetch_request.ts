@@ -45,16 +45,18 @@ export function buildFetchRequest(
     topics: topics.map(({ name, id, partitions }) => ({
       topic: name,
       topicId: id,
-      partitions: partitions.map(({ partition, position, epoch = none, lastFetchedEpoch = none }) => ({
-        partition: partitionIndex(partition),
-        currentLeaderEpoch: epoch < 0 ? none : leaderEpoch(epoch),
-        fetchOffset: offset(position),
-        lastFetchedEpoch: lastFetchedEpoch < 0 ? none : leaderEpoch(lastFetchedEpoch),
-        logStartOffset: none,
-        partitionMaxBytes,
-        replicaDirectoryId: noTopicId,
-        highWatermark: null,
-      })),
+      partitions: partitions.map(
+        ({ partition, position, epoch = none, lastFetchedEpoch = none }) => ({
+          partition: partitionIndex(partition),
+          currentLeaderEpoch: epoch < 0 ? none : leaderEpoch(epoch),
+          fetchOffset: offset(position),
+          lastFetchedEpoch: lastFetchedEpoch < 0 ? none : leaderEpoch(lastFetchedEpoch),
+          logStartOffset: none,
+          partitionMaxBytes,
+          replicaDirectoryId: noTopicId,
+          highWatermark: null,
+        }),
+      ),
     })),
     forgottenTopicsData: [],
     rackId: "",

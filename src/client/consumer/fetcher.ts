@@ -453,7 +453,10 @@ function inFetchOrder(partitions: readonly FetchedPartition[]): Map<string, Fetc
 }
 
 /** @throws the partition's error. */
-function resultIn(results: ReadonlyMap<string, ListedOffset | KafkaError>, key: string): ListedOffset {
+function resultIn(
+  results: ReadonlyMap<string, ListedOffset | KafkaError>,
+  key: string,
+): ListedOffset {
   const result = results.get(key) ?? new KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE, key);
   if (result instanceof KafkaError) throw result;
   return result;

@@ -169,7 +169,13 @@ export async function listOffsetsAt(
   });
   const found = new Map<string, ListedOffset | KafkaError>();
   for (const { name, partitions } of response.topics) {
-    for (const { partitionIndex: partition, errorCode, offset, timestamp, leaderEpoch } of partitions) {
+    for (const {
+      partitionIndex: partition,
+      errorCode,
+      offset,
+      timestamp,
+      leaderEpoch,
+    } of partitions) {
       const key = keyOf({ topic: name, partition });
       const isError = errorCode !== ErrorCode.NONE;
       found.set(key, isError ? new KafkaError(errorCode, key) : { offset, timestamp, leaderEpoch });
@@ -182,7 +188,11 @@ export async function listOffsetsAt(
  * Returns the offset at which a leader epoch has ended, or -1 if the leader does not know it. Sends one
  * request. Source: KIP-320.
  */
-export async function epochEndOf(network: Network, id: PartitionId, epoch: number): Promise<number> {
+export async function epochEndOf(
+  network: Network,
+  id: PartitionId,
+  epoch: number,
+): Promise<number> {
   const connection = await network.node(await leaderOf(network, id));
   const partition = partitionIndex(id.partition);
   const partitions = [{ partition, currentLeaderEpoch: none, leaderEpoch: toEpoch(epoch) }];

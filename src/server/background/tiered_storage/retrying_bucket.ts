@@ -3,10 +3,14 @@
 // A request times out when it makes no progress (ADR 220). Some progress cannot be seen: a socket's
 // buffers drain, and the body of a read arrives, at the request's share of the link. So the time that
 // a transfer may be silent grows with the transfers that run beside it in the same direction.
+//
+// The libraries keep a login that has failed, hangs or has been revoked. So after any of those, the next
+// attempt opens the store again, which starts the login from its files and variables.
 
 import type { Steps } from "../../../base/steps.ts";
 import {
   explainError,
+  LoginError,
   type ObjectPage,
   type ObjectStore,
   openStore,
@@ -90,12 +94,19 @@ export class RetryingBucket implements Bucket {
 
   async #request<T>(operation: Operation, key: string, size: number, send: Send<T>): Promise<T> {
     for (let attempt = 1; ; attempt += 1) {
+      const opened = (this.#store ??= openStore(this.#options));
       try {
-        const result = await this.#send(operation, size, send);
+        const store = await opened;
+        // A login starts over after a timeout, so a slow one needs more time in its next attempt.
+        if (store.logIn !== undefined) await awaitLogin(store.logIn(), attempt * this.#timeoutMs);
+        const result = await this.#send(store, operation, size, send);
         this.counts[operation].ok += 1;
         return result;
       } catch (error) {
         this.counts[operation].failed += 1;
+        const needsLogin =
+          error instanceof LoginError || (error instanceof StoreError && error.blamesCredentials);
+        if (needsLogin && this.#store === opened) this.#store = null;
         const isNotFound = error instanceof StoreError && error.status === 404;
         if (isNotFound && operation === "get")
           throw new ChunkFailure(
@@ -111,11 +122,15 @@ export class RetryingBucket implements Bucket {
     }
   }
 
-  /** The race also covers libraries that ignore the signal, for example while they fetch a token. */
-  async #send<T>(operation: Operation, size: number, send: Send<T>): Promise<T> {
+  /** The race also covers libraries that ignore the signal. */
+  async #send<T>(
+    store: ObjectStore,
+    operation: Operation,
+    size: number,
+    send: Send<T>,
+  ): Promise<T> {
     const controller = new AbortController();
     const timeout = Promise.withResolvers<never>();
-    const store = await (this.#store ??= openStore(this.#options));
     // A directory reports no progress, and a server may store the whole object before it responds.
     const transfer = { size, hiddenBytes: size };
     const transfers = this.#transfers[operation];
@@ -145,6 +160,15 @@ export class RetryingBucket implements Bucket {
       transfers?.delete(transfer);
     }
   }
+}
+
+async function awaitLogin(login: Promise<unknown>, limitMs: number): Promise<void> {
+  const { promise, reject } = Promise.withResolvers<never>();
+  const timer = setTimeout(
+    () => reject(new LoginError(`no response for ${limitMs} ms`, true)),
+    limitMs,
+  );
+  await Promise.race([login, promise]).finally(() => clearTimeout(timer));
 }
 
 function addTransfer(transfers: Set<Transfer>, added: Transfer): void {
