@@ -93,6 +93,9 @@ export const shareTables = {
   /** From the coordinator to a leader: end the backoffs of this state. Needs feature level 9. */
   "share-retry": table(10, "ShareRetry", { request: int64, group: string, owner: string }),
   "share-retried": table(11, "ShareRetried", { ...response, count: int32 }),
+  /** From a leader to the group's coordinator, for a suspect. It may be repeated. Needs feature level 10. */
+  "share-claim-turn": table(12, "ShareClaimTurn", { group: string, claim: int64, isClaimed: bool }),
+  "share-turn": table(13, "ShareTurn", { group: string, claim: int64, isGranted: bool }),
 };
 
 type Tables = typeof shareTables;

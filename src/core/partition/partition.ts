@@ -111,6 +111,7 @@ export { type PeerRequest, PeerRequests } from "./peers/peer_requests.ts";
 export type { SealWaiter } from "./deposed_appends.ts";
 export { ProducerTable } from "./producers/producers.ts";
 export { OversizedBatches, oversizedErrorCode } from "./reads/oversized_batches.ts";
+export type { RecordScan } from "./record_scan.ts";
 export { sampleSize } from "./sample_size.ts";
 export type { StableRange } from "./transactions/transaction_index.ts";
 

@@ -33,6 +33,8 @@ export interface RecordScan {
    * can repeat it at once, because the scan delays that read.
    */
   read(range: ScanRange): Steps<ReadOutcome>;
+  /** Like `read`, but keeps its place in the budget until `decode` ends. A null result counts as a failure. */
+  readWith<T>(range: ScanRange, decode: (read: ReadOutcome) => Steps<T | null>): Steps<T | null>;
   /**
    * Passes each record with a key in one read's part of [from, end) to `visit`, in offset order. `end` is
    * any offset up to the high watermark. Returns where the next read starts, or null after a failure.
@@ -96,6 +98,8 @@ export class RecordScans implements PartitionFeature {
     const scan: Scan = { slot, owner, isCurrent, retryAt: 0, unpaidBytes: 0 };
     return {
       read: (range) => this.#budgeted(scan, range.bytesMax, this.#read(scan, range)),
+      readWith: (range, decode) =>
+        this.#budgeted(scan, range.bytesMax, this.#readWith(scan, range, decode)),
       readKeys: (from, end, visit, by = "digest") =>
         this.#budgeted(scan, keyReadBytes, this.#readKeys(scan, from, end, visit, by)),
     };
@@ -161,6 +165,16 @@ export class RecordScans implements PartitionFeature {
     // After a trim, the caller continues at the new log start.
     if (outcome.nextOffset <= from && outcome.status !== "out-of-range") this.#delayRetry(scan);
     return outcome;
+  }
+
+  *#readWith<T>(
+    scan: Scan,
+    range: ScanRange,
+    decode: (read: ReadOutcome) => Steps<T | null>,
+  ): Steps<T | null> {
+    const result = yield* decode(yield* this.#read(scan, range));
+    if (result === null) this.#delayRetry(scan);
+    return result;
   }
 
   *#readKeys(

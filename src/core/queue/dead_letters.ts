@@ -29,12 +29,12 @@ import { isRejected } from "../../wire/rejection.ts";
 import { shareEnvelope } from "../coordinator/groups.ts";
 import type { Topic } from "../metadata/metadata.ts";
 import { isOnline, logPartition } from "../partition/partition.ts";
-import type { ShareState } from "./select/share_state.ts";
+import type { Selector } from "./select/selector.ts";
 import type { LoadedPartition } from "./store/loaded_partition.ts";
 import { openDeadLetterTopic } from "./dead_letter_topic.ts";
 import { resendMs, type ShareHost, timeoutMs } from "./share_host.ts";
 
-type Archiving = ReturnType<ShareState["archiving"]>;
+type Archiving = ReturnType<Selector["archiving"]>;
 /** The records of a batch that were read, and the offset up to which there are no others. */
 type Page = {
   readonly records: readonly StoredRecord[];
@@ -98,7 +98,7 @@ export class DeadLetters {
     if (reservation.isGranted) work.run(owner, loaded, writeCost, start);
   }
 
-  #startWrite(loaded: LoadedPartition, state: ShareState): void {
+  #startWrite(loaded: LoadedPartition, state: Selector): void {
     // The partition may have been dropped in this step, before `onChange` has seen that.
     if (loaded.isDropped) return;
     const onDone = (reason: string | null): void => {
@@ -145,7 +145,7 @@ export class DeadLetters {
   }
 
   /** Writes one batch. Returns null, or why it failed. */
-  *#write(loaded: LoadedPartition, state: ShareState): Steps<string | null> {
+  *#write(loaded: LoadedPartition, state: Selector): Steps<string | null> {
     let pending = state.archiving(deadLettersPerBatchMax);
     yield* waitFor<number>((done) => loaded.sync(done));
     const name = loaded.rules.deadLetterTopic;
@@ -178,7 +178,7 @@ export class DeadLetters {
       pending = pending.slice(0, letters.length);
       this.writtenCount += letters.length;
     }
-    for (const each of pending) state.archive(each.offset);
+    for (const each of pending) state.archive(each.offset, loaded.rules, this.#host.now);
     return null;
   }
 

@@ -1,21 +1,11 @@
 // The partition leader's side of share groups (KIP-932, ADR 91). The group coordinator has their members
-// and stores their state.
-//
-//   share_sessions.ts      the partitions that each member fetches
-//   share_fetches.ts       reads and long polls; acquisition.ts turns batches into locks
-//   pending_fetch.ts       the states of one fetch
-//   key_scan.ts            reads ahead for ordered groups; ordered_delivery.ts sends their locked records
-//   loaded_partitions.ts   the state of each group and partition; loaded_partition.ts loads and saves one
-//   dead_letters.ts        writes the dead letters of records that were rejected or failed too often
-//   declarations.ts        declares queues, with the configs of queue_defaults.ts
-//   holders.ts             how far retention may go in a queue's topic
-//   early_retries.ts       ends backoffs at an operator's request
-//   progress.ts            lag and other counts
+// and stores their state. README.md describes the parts that this class connects.
 //
 // Invariants: an acknowledgment succeeds only after the coordinator has committed it; a record has one
 // holder at a time; a leader never delivers a record whose accept it or an earlier leader confirmed.
 
 import type { ShareAcknowledgeRequest } from "../../../proto/kafka/79_share_acknowledge.ts";
+import type { ShareFetchRequest } from "../../../proto/kafka/78_share_fetch.ts";
 import { elementAt } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import type { NodeId, PartitionIndex, Slot, TopicId } from "../../base/ids.ts";
@@ -25,7 +15,10 @@ import { ownerOf } from "../../limits/memory_plan.ts";
 import { isRejected } from "../../wire/rejection.ts";
 import { countdown, shareCodec } from "../coordinator/groups.ts";
 import type { ShareRules } from "../metadata/metadata.ts";
-import type { Acknowledgment } from "./select/share_partition.ts";
+import { RecordCaches } from "./select/record_caches.ts";
+import { type Acknowledgment, selectorKindOf, storesLocks } from "./select/selector.ts";
+import { SuspectTurns } from "./suspect_turns.ts";
+import type { FetchDone } from "./fetch/pending_fetch.ts";
 import type { PartitionFeature } from "../partition/partition.ts";
 import { DeadLetters } from "./dead_letters.ts";
 import { Declarations } from "./declarations.ts";
@@ -53,6 +46,11 @@ export interface Acknowledged {
   message: string | null;
 }
 
+export type OnFetched = (
+  acknowledged: ReadonlyMap<string, Acknowledged>,
+  ...fetched: Parameters<FetchDone>
+) => void;
+
 const stateErrors: Readonly<Record<number, string>> = {
   [ErrorCode.INVALID_RECORD_STATE]:
     "The member does not hold these records. Their lock expired, or the leader changed.",
@@ -75,13 +73,17 @@ export class Shares implements PartitionFeature {
   readonly acknowledgedCounts = Object.values(AcknowledgeType).map(() => 0);
   readonly #host: ShareHost;
   readonly #oldQueues: OldQueues;
+  readonly #turns: SuspectTurns;
 
   constructor(host: ShareHost) {
     this.#host = host;
-    this.loaded = new LoadedPartitions(host);
-    this.sessions = new ShareSessions(host, (sessions) => this.#releaseAll(sessions));
     this.deadLetters = new DeadLetters(host);
-    this.fetches = new ShareFetches(host, this.loaded, this.deadLetters);
+    const { pages, failures: stuck } = this.deadLetters;
+    const caches = new RecordCaches(host.budgets.state);
+    this.loaded = new LoadedPartitions({ host, caches, pages, stuck });
+    this.#turns = new SuspectTurns(host, this.loaded);
+    this.sessions = new ShareSessions(host, (sessions) => this.#releaseAll(sessions));
+    this.fetches = new ShareFetches(host, this.loaded, this.#turns);
     this.declarations = new Declarations(host);
     this.#oldQueues = new OldQueues(host);
     host.partitions.holds.findHolder = (group, slot) => findHolder(host, group, slot);
@@ -90,6 +92,41 @@ export class Shares implements PartitionFeature {
   rulesOf(group: string): ShareRules {
     const [loaded] = this.loaded.inGroup(group);
     return loaded?.rules ?? this.#host.image.configs.shareRules(group);
+  }
+
+  /** Whether other jobs may wait for the outcomes of those that the group delivers from these partitions. */
+  awaitsOutcomes(group: string, fetched: Parameters<FetchDone>[0] = []): boolean {
+    const isSelected = storesLocks(selectorKindOf(this.rulesOf(group)));
+    return isSelected || fetched.some(({ source }) => source.loaded?.storesLocks);
+  }
+
+  /** Applies the request's acknowledgments, and fetches. The records are valid only during `done`. */
+  acknowledgeAndFetch(call: Call<ShareFetchRequest>, session: ShareSession, done: OnFetched): void {
+    const { shareSessionEpoch, isRenewAck } = call.request;
+    const fetches = shareSessionEpoch !== ShareSessionEpoch.close && !isRenewAck;
+    // An accept and the lock of the job that has waited for it share a save.
+    const overlaps = fetches && this.awaitsOutcomes(session.group);
+    let acknowledged: ReadonlyMap<string, Acknowledged> | null = null;
+    let early: Parameters<FetchDone> | null = null;
+    const onFetched: FetchDone = (parts, hasWaited) => {
+      if (acknowledged !== null) return done(acknowledged, parts, hasWaited);
+      // The group may have switched to a selector whose records are views of a read.
+      for (const part of parts)
+        part.acquisition &&= {
+          ...part.acquisition,
+          records: new Uint8Array(part.acquisition.records),
+        };
+      early = [parts, hasWaited];
+    };
+    this.acknowledge(call, session, (results) => {
+      acknowledged = results;
+      if (early !== null) done(results, ...early);
+      else if (overlaps) return;
+      // If the session has moved on, this connection may have closed, and nothing would end the fetch.
+      else if (!fetches || session.connection !== call.connection) done(results, [], false);
+      else this.fetches.start(call, session, onFetched);
+    });
+    if (overlaps) this.fetches.start(call, session, onFetched);
   }
 
   /**
@@ -154,7 +191,8 @@ export class Shares implements PartitionFeature {
     }
     if (found?.state) return this.#apply(found, session, target, done);
     // The previous leader may have handed over the member's locks.
-    const mayInherit = session.isTemporary || session.keepsLocks || rules.isOrdered;
+    const mayInherit =
+      session.isTemporary || session.keepsLocks || storesLocks(selectorKindOf(rules));
     if (!mayInherit) return this.#apply(null, session, target, done);
     this.loaded.whenLoaded(group, slot, ownerOf(call), (loaded) => {
       if (loaded === ErrorCode.NOT_LEADER_OR_FOLLOWER) done(loaded);
@@ -189,8 +227,8 @@ export class Shares implements PartitionFeature {
     for (const { group, member, acquiredIn, hasStopped } of sessions)
       for (const slot of acquiredIn) {
         const loaded = this.loaded.find(group, slot);
-        // A worker that has only lost its connection may still be running a key's job.
-        if (loaded?.state?.inFlightCount && (hasStopped || !loaded.state.isOrdered))
+        // A worker that has only lost its connection may still be running a job that others wait for.
+        if (loaded?.state?.inFlightCount && (hasStopped || !storesLocks(loaded.state.kind)))
           holders.set(loaded, (holders.get(loaded) ?? new Set<string>()).add(member));
       }
     for (const [loaded, members] of holders) {
@@ -201,7 +239,7 @@ export class Shares implements PartitionFeature {
 
   /** The partition has `bytes` more for readers. Returns the fetches visited. This is the hot path. */
   wake(slot: Slot, bytes: number): number {
-    return this.fetches.onCommitted(slot, bytes);
+    return this.fetches.waiters.onCommitted(slot, bytes);
   }
 
   tick(): void {
@@ -209,17 +247,19 @@ export class Shares implements PartitionFeature {
     this.fetches.tick();
     this.deadLetters.tick();
     this.#oldQueues.tick();
+    this.#turns.tick();
   }
 
   /** Acts on this step's changes. Call it until it returns false. */
   flush(): boolean {
     const hasChanged = this.loaded.flush(this.#onChange);
-    this.fetches.endRound();
+    this.fetches.waiters.endRound();
     return hasChanged || this.fetches.flush();
   }
 
   readonly #onChange = (loaded: LoadedPartition): void => {
     this.deadLetters.onChange(loaded);
+    this.#turns.onChange(loaded);
     this.fetches.onChange(loaded);
   };
 
@@ -254,6 +294,10 @@ export class Shares implements PartitionFeature {
         if (this.#host.partitions.isLeader(slot))
           this.loaded.open(message.group, slot, message.owner, message.stateId);
         return;
+      case "share-claim-turn":
+        return this.#turns.onClaim(from, slot, message);
+      case "share-turn":
+        return this.#turns.onResponse(slot, message);
       case "dead-letters":
         return this.deadLetters.onRequest(from, slot, message);
       default:

@@ -7,6 +7,7 @@ import { slot } from "../../../src/base/ids.ts";
 import { AcknowledgeType, AcquireMode } from "../../../src/contracts/log/share.ts";
 import { decodeMessage } from "../../../src/core/partition/peers/peer_messages.ts";
 import { type ApiName, apis } from "../../../src/wire/apis.ts";
+import { partitionOfKey } from "../../../src/wire/murmur2.ts";
 import { complete, type Request, type Response } from "../../compat/differential/session.ts";
 import { ScriptedCluster, type ScriptedNode, type ScriptedOptions } from "../scripted.ts";
 import { batchOf, produceRequest } from "./data_requests.ts";
@@ -204,4 +205,16 @@ export class Worker {
     }
     throw new Error("the request got no response");
   }
+}
+
+/** A key that starts with `name` and belongs in the partition of "t". */
+export function keyIn(index: number, name: string): string {
+  let key = name;
+  while (partitionOfKey(Buffer.from(key), 3) !== index) key += ".";
+  return key;
+}
+
+export function declareWith(cluster: ScriptedCluster, configs: Record<string, string>): void {
+  const groupConfigs = Object.entries(configs).map(([name, value]) => ({ name, value }));
+  expect(declare(cluster, { groupConfigs }).errorCode).toBe(ErrorCode.NONE);
 }

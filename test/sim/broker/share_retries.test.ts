@@ -89,7 +89,7 @@ test("handover: a member finishes its records after changes of the leader and th
   expect([take(), progressOf(cluster, index)?.startOffset]).toEqual(["9-9#2", 9]);
 });
 
-test("handover: a Kafka client's records are available at once, and an inherited lock runs out", () => {
+test("handover: a Kafka client's records are available at once, and an inherited lock runs out uncounted", () => {
   const { cluster, index, take, move } = start();
   enqueue(cluster, 5, index);
   expect(take("java")).toBe("10-14");
@@ -97,7 +97,7 @@ test("handover: a Kafka client's records are available at once, and an inherited
   const next = new Worker(cluster, "b", index);
   expect([next.take(), next.settle(10, 14)]).toEqual(["10-14", NONE]);
   cluster.tick(30_100, 1000);
-  expect(next.take()).toBe("0-9#2");
+  expect(next.take()).toBe("0-9");
 });
 
 test("handover: the end of a session releases the locks that it has inherited", () => {

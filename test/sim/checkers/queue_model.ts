@@ -40,6 +40,8 @@ export interface QueueRules {
   /** Empty if the queue drops failed jobs. */
   readonly deadLetterTopic: string;
   readonly isOrdered: boolean;
+  /** It repeats a last attempt that may have been ended by the crash of another job. */
+  readonly isDeclared: boolean;
 }
 
 /** One partition's part of a request that has got its response. */
@@ -75,8 +77,6 @@ export class Delivery {
   outcome: number | "stopped" | null = null;
   /** It was put back while its lock could not have expired. */
   isTakenBack = false;
-  /** An unordered queue hands a lock to the next leader without the mark that it is provisional. */
-  mayLoseMark = false;
 
   constructor(job: Job, acquired: Acquired, fetch: Exchange, receivedAt: number) {
     this.job = job;
@@ -87,9 +87,7 @@ export class Delivery {
 
   /** Whether the queue is allowed to count it as an attempt. */
   get mayCount(): boolean {
-    return (
-      !this.isTakenBack && (this.isStarted || !this.acquired.isProvisional || this.mayLoseMark)
-    );
+    return !this.isTakenBack && (this.isStarted || !this.acquired.isProvisional);
   }
 
   /** Whether the state that holds its lock has to count it as an attempt. */
@@ -134,9 +132,6 @@ export class QueueModel {
   /** By partition and key, the last delivery whose lock was live on arrival. */
   readonly #lastOfKey = new Map<string, Delivery>();
 
-  /** The fetches during which a lock may have expired unsent, and how often. */
-  readonly #slowFetches: { readonly sentAt: number; readonly count: number }[] = [];
-
   constructor(scenario: Scenario, topic: TopicModel, rules: QueueRules) {
     this.#scenario = scenario;
     this.topic = topic;
@@ -167,8 +162,6 @@ export class QueueModel {
   onDelivery(partition: PartitionModel, acquired: Acquired, fetch: Exchange): Delivery {
     const job = this.#job(partition, acquired.record.offset);
     const delivery = new Delivery(job, acquired, fetch, this.#now);
-    const mayMove = this.#scenario.hasFaults || this.#scenario.cluster.nodes.length > 1;
-    delivery.mayLoseMark = mayMove && acquired.isKept && !this.isOrdered;
     this.#scenario.count(job.deliveries.length > 0 ? "shareRedeliveries" : "shareDeliveries");
     if (acquired.isProvisional) this.#scenario.count("provisionalDeliveries");
     if (fetch.isCurrent) this.#checkConfirmedOutcomes(delivery);
@@ -207,8 +200,11 @@ export class QueueModel {
     }
     const isNext = isSameState && earlier.fetch.state === fetch.state;
     if (!isNext || earlier.receivedAt > fetch.sentAt || this.hasSwitched) return;
+    const mayRepeat =
+      this.rules.isDeclared && earlier.acquired.deliveryCount >= this.rules.attempts;
     job.check(
-      acquired.deliveryCount >= earlier.acquired.deliveryCount + Number(earlier.mustCount),
+      acquired.deliveryCount >=
+        earlier.acquired.deliveryCount + Number(earlier.mustCount && !mayRepeat),
       "Q11",
       () =>
         `has delivery count ${acquired.deliveryCount} after attempt ${earlier.acquired.deliveryCount}`,
@@ -228,13 +224,6 @@ export class QueueModel {
     const other = `offset ${before.job.offset} of its key`;
     job.check(!this.#isLive(before), "Q9", () => `was delivered while ${other} was locked`);
     job.check(job.offset >= before.job.offset, "Q8", () => `was delivered after ${other}`);
-  }
-
-  /** An ordered queue counts a lock that expires while it is being stored, although no worker got it. */
-  onSlowFetch({ sentAt, tickAt }: Exchange): void {
-    const hasJumped = this.#scenario.monotonicJumpAt >= tickAt;
-    const count = Math.floor((this.#now - tickAt) / liveMs) + Number(hasJumped);
-    if (this.rules.isOrdered && count > 0) this.#slowFetches.push({ sentAt, count });
   }
 
   /** The worker is about to send an acknowledgment of this type. */
@@ -267,8 +256,7 @@ export class QueueModel {
     const counted = deliveries.filter(
       (each) => each !== except && each.mayCount && each.fetch.sentAt <= time,
     );
-    const unsent = this.#slowFetches.filter(({ sentAt }) => sentAt <= time);
-    return unsent.reduce((sum, { count }) => sum + count, counted.length);
+    return counted.length;
   }
 
   #mayBeGivenUp(job: Job, time = Infinity): boolean {

@@ -2,7 +2,9 @@
 
 import type { PlantedBug, ScriptedBug } from "./plant.ts";
 
-const stateMachine = "src/core/queue/select/share_partition.ts";
+const stateMachine = "src/core/queue/select/by_offset/offset_selector.ts";
+const attempt = "src/core/queue/attempt.ts";
+const keyCache = "src/core/queue/select/by_key/key_cache.ts";
 const loadedPartition = "src/core/queue/store/loaded_partition.ts";
 const storedState = "src/core/coordinator/share/partitions.ts";
 const stateTests = "test/sim/broker/share_state.system.test.ts";
@@ -12,7 +14,7 @@ const backoffs = "src/core/queue/store/backoffs.ts";
 const backoffPage = "src/core/queue/store/backoff_page.ts";
 const moving = { nodes: 3, faults: "", workloads: "share,admin", partitions: 1 };
 const calm = { nodes: 1, faults: "", workloads: "share" };
-const orderedState = "src/core/queue/select/ordered_partition.ts";
+const orderedState = "src/core/queue/select/by_key/key_selector.ts";
 const orderedTests = "test/sim/broker/ordered_queue.test.ts";
 const calmOrder = { nodes: 1, faults: "", workloads: "", orderedQueue: 1 };
 const crashingOrder = {
@@ -65,13 +67,7 @@ export const shareBugs: readonly PlantedBug[] = [
   {
     name: "share-renewal-frees-record",
     description: "a renewed lock ends at once",
-    edits: [
-      [
-        stateMachine,
-        "...locked(holder, count, rules, now)",
-        "...locked(holder, count, rules, now - rules.lockMs)",
-      ],
-    ],
+    edits: [[attempt, "from.holder, now + rules.lockMs", "from.holder, now"]],
     violation: /Q2/,
     overrides: calm,
   },
@@ -79,7 +75,11 @@ export const shareBugs: readonly PlantedBug[] = [
     name: "share-stores-acquired-as-finished",
     description: "a record that is acquired during a save is stored as finished",
     edits: [
-      [stateMachine, "isAcquired ? RecordState.available :", "isAcquired ? RecordState.finished :"],
+      [
+        stateMachine,
+        "extendTo(to, RecordState.available, attempt.count - 1)",
+        "extendTo(to, RecordState.finished, 0)",
+      ],
     ],
     violation: /Q3/,
     overrides: { nodes: 3, faults: "crash", workloads: "share", durability: "fsync" },
@@ -116,70 +116,62 @@ export const shareBugs: readonly PlantedBug[] = [
   {
     name: "share-first-delivery-uses-all-attempts",
     description: "a record's first delivery counts as its last",
-    edits: [
-      [stateMachine, "const count = range.status.count + 1;", "const count = rules.deliveryLimit;"],
-    ],
+    edits: [[attempt, "const count = from.count + 1;", "const count = rules.deliveryLimit;"]],
     violation: /Q4: .* attempts/,
     overrides: calm,
   },
   {
     name: "share-put-back-counts",
     description: "a record that is put back has used an attempt",
-    edits: [
-      [
-        stateMachine,
-        "unowned(RecordState.available, count - 1)",
-        "unowned(RecordState.available, count)",
-      ],
-    ],
+    edits: [[attempt, "waitFor(0, from.count - 1,", "waitFor(0, from.count,"]],
     violation: /Q4: .* attempts|Q10/,
     overrides: calm,
   },
   {
     name: "ordered-first-failure-is-last",
     description: "a job's first failure makes it a dead letter",
-    edits: [[orderedState, "key.deliveries >= rules.deliveryLimit", "key.deliveries >= 0"]],
+    edits: [[attempt, "if (from.count >= rules.deliveryLimit)", "if (from.count >= 0)"]],
     violation: /Q4: .* attempts/,
     overrides: calmOrder,
   },
   {
     name: "ordered-counts-provisional-delivery",
     description: "crashes use up the attempts of a job that has never started",
-    edits: [[orderedState, "failure === null && key.isProvisional", "false"]],
+    edits: [[attempt, "isExcused = from.isProvisional ||", "isExcused ="]],
     violation: /Q4: .* attempts|Q10/,
     overrides: calmOrder,
   },
   {
     name: "ordered-crash-never-counts",
     description: "a job that crashes its workers is delivered forever",
-    edits: [[orderedState, "failure === null && key.isProvisional", "failure === null"]],
+    edits: [[attempt, "isExcused = from.isProvisional ||", "isExcused = from.count > 0 ||"]],
     violation: /Q11/,
     overrides: calmOrder,
   },
   {
     name: "ordered-cache-out-of-order",
     description: "a key's cached jobs overtake each other",
-    edits: [[orderedState, "key.cached.push(record);", "key.cached.splice(1, 0, record);"]],
-    violation: /Q8: .* of its key/,
+    edits: [[keyCache, "key.cached.push(record);", "key.cached.splice(1, 0, record);"]],
+    violation: /Q8: .* of its key|head only moves forward|only the head/,
     overrides: calmOrder,
   },
   {
     name: "ordered-locks-forgotten",
     description: "a new leader ends the stored locks of an ordered group at once",
-    edits: [
-      [
-        orderedState,
-        "if (key.isInherited) key.until = now + rules.lockMs;",
-        "if (key.isInherited) key.until = now;",
-      ],
-    ],
+    edits: [[orderedState, "startOffset, now + rules.lockMs)", "startOffset, now)"]],
     violation: /Q9/,
     overrides: crashingOrder,
   },
   {
     name: "ordered-backlog-forgotten",
     description: "a key whose cache is empty counts as finished, although it has further jobs",
-    edits: [[orderedState, "const isRead = key.readTo > key.last;", "const isRead = true;"]],
+    edits: [
+      [
+        orderedState,
+        "const isRead = key.readTo > key.last; const countMax",
+        "const isRead = true;\n    const countMax",
+      ],
+    ],
     violation: /Q3/,
     overrides: calmOrder,
   },
@@ -189,7 +181,7 @@ export const scriptedShareBugs: readonly ScriptedBug[] = [
   {
     name: "share-counts-provisional-delivery",
     description: "crashes use up the attempts of a record that has never started",
-    edits: [[stateMachine, "report === null && range.status.isProvisional", "false"]],
+    edits: [[attempt, "isExcused = from.isProvisional ||", "isExcused ="]],
     test: [crashTests, "has started"],
     violation: /1 2 3\? 4\? 5\?/,
   },
@@ -197,19 +189,30 @@ export const scriptedShareBugs: readonly ScriptedBug[] = [
     name: "ordered-renewal-stays-provisional",
     description: "a job that crashes its workers never becomes a dead letter",
     edits: [
-      [orderedState, "key.isInherited = key.isProvisional = false", "key.isInherited = false"],
+      [
+        attempt,
+        "now + rules.lockMs, false, false)",
+        "now + rules.lockMs, from.isProvisional, false)",
+      ],
     ],
     test: [crashTests, "has started"],
     violation: /"3\? 3\? 3\?"/,
+  },
+  {
+    name: "share-grants-every-turn",
+    description: "the last suspects of different partitions run together",
+    edits: [["src/core/queue/suspect_turns.ts", "claimant, key === first)", "claimant, true)"]],
+    test: [crashTests, "kills its process"],
+    violation: /dead/,
   },
   {
     name: "ordered-delivers-before-save",
     description: "a job of an ordered group is sent before its lock is stored",
     edits: [
       [
-        "src/core/queue/select/ordered_delivery.ts",
-        "const finishOne = countdown(this.#locked.length, done);",
-        "for (const { loaded } of this.#locked) loaded.markChanged();\n    if (this.bytes >= 0) return done();\n    const finishOne = done;",
+        "src/core/queue/fetch/unsent_locks.ts",
+        "const finishOne = countdown(this.#entries.size, done);",
+        "for (const { loaded } of this.#entries) loaded.markChanged();\n    if (this.bytes >= 0) return done();\n    const finishOne = done;",
       ],
     ],
     test: [orderedTests, "unless the jobs were not sent yet"],

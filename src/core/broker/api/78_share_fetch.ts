@@ -1,6 +1,6 @@
 // ShareFetch (78), v1-2: applies acknowledgments, then acquires records from the partitions of a share
 // session (KIP-932). It checks neither membership nor assignment, as in Kafka. v2 adds the record limit
-// mode and renewal. share/share_fetches.ts reads and waits.
+// mode and renewal. queue/fetch reads and waits.
 //
 // Errors: INVALID_REQUEST, SHARE_SESSION_NOT_FOUND,
 // INVALID_SHARE_SESSION_EPOCH, SHARE_SESSION_LIMIT_REACHED (after max_wait_ms).
@@ -22,10 +22,9 @@ import type { ApiError } from "../access/access.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import {
   type Acknowledged,
-  type FetchDone,
   type FetchedPartition,
+  type OnFetched,
   partitionKey,
-  type ShareSession,
   timeoutMs,
 } from "../../queue/queue.ts";
 import { endpointsOf } from "./leader_hints.ts";
@@ -33,10 +32,6 @@ import { hasTooManyPartitions } from "./session_requests.ts";
 import { enterSession, hintsIn, leaderOf } from "./share_requests.ts";
 
 type FetchCall = Call<Request, Response>;
-type Reply = (
-  acknowledged: ReadonlyMap<string, Acknowledged>,
-  ...fetched: Parameters<FetchDone>
-) => void;
 
 /** A delayed response outlives its connection, so it cannot wait as long as a fetch. */
 const rejectionDelayMsMax = 2000;
@@ -68,46 +63,13 @@ function handle(broker: Broker, call: FetchCall): void {
       errorMessage: `The node has no room for a share session with ${session.partitions.size} partitions; subscribe to fewer topics or raise server.memory_limit.`,
     });
   const startedAt = broker.now;
-  const reply: Reply = (acknowledged, fetched, hasWaited) => {
-    // The locks of an ordered group begin before their save.
+  const reply: OnFetched = (acknowledged, fetched, hasWaited) => {
+    // Stored locks begin before their save.
     const waitedMs = request.keepsLocks ? Math.max(0, broker.now - startedAt - timeoutMs) : 0;
     broker.reply(call, { ...responseOf(broker, call, acknowledged, fetched), waitedMs }, hasWaited);
     if (session.isTemporary) shares.sessions.close([session]);
   };
-  const fetches = !isClosing && !request.isRenewAck;
-  if (fetches && shares.rulesOf(session.group).isOrdered)
-    return acknowledgeAndFetch(broker, call, session, reply);
-  // Records are valid only during the step that reads them, so the acknowledgments come first.
-  shares.acknowledge(call, session, (acknowledged) => {
-    // If the session has moved on, this connection may have closed, and nothing would end the fetch.
-    if (!fetches || session.connection !== call.connection) reply(acknowledged, [], false);
-    else shares.fetches.start(call, session, (...fetched) => reply(acknowledged, ...fetched));
-  });
-}
-
-/** In an ordered group, the accept of a key's record and the lock of its next one share a save. */
-function acknowledgeAndFetch(
-  { shares }: Broker,
-  call: FetchCall,
-  session: ShareSession,
-  reply: Reply,
-): void {
-  let acknowledged: ReadonlyMap<string, Acknowledged> | null = null;
-  let fetched: Parameters<FetchDone> | null = null;
-  shares.acknowledge(call, session, (results) => {
-    acknowledged = results;
-    if (fetched !== null) reply(results, ...fetched);
-  });
-  shares.fetches.start(call, session, (parts, hasWaited) => {
-    if (acknowledged !== null) return reply(acknowledged, parts, hasWaited);
-    // The group may have become unordered, and its records are then views of a read.
-    for (const part of parts)
-      part.acquisition &&= {
-        ...part.acquisition,
-        records: new Uint8Array(part.acquisition.records),
-      };
-    fetched = [parts, hasWaited];
-  });
+  shares.acknowledgeAndFetch(call, session, reply);
 }
 
 /** Returns the reason why the request is invalid, or null. */
@@ -187,18 +149,15 @@ function responseOf(
     if (part.code !== ErrorCode.NONE || part.acquisition?.ranges.length) add(part.source, part);
   for (const result of acknowledged.values()) add(result);
   const responses = Array.from(byTopic, ([topicId, partitions]) => ({ topicId, partitions }));
-  const rules = broker.shares.rulesOf(call.request.groupId ?? "");
-  // After the order is turned off, a partition keeps it until its keys have no backlog.
-  const isOrdered =
-    rules.isOrdered || fetched.some(({ source }) => source.loaded?.state?.isOrdered);
+  const group = call.request.groupId ?? "";
   return {
     throttleTimeMs: 0,
     errorCode: ErrorCode.NONE,
     errorMessage: null,
-    acquisitionLockTimeoutMs: rules.lockMs,
+    acquisitionLockTimeoutMs: broker.shares.rulesOf(group).lockMs,
     responses,
     nodeEndpoints: endpointsOf(broker, call, hintsIn(responses)),
-    isOrdered: call.request.includeAbandoned && isOrdered,
+    isOrdered: call.request.includeAbandoned && broker.shares.awaitsOutcomes(group, fetched),
   };
 }
 

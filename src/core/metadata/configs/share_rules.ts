@@ -10,6 +10,8 @@ export type ShareRules = Readonly<ReturnType<typeof parseShareRules>>;
 
 /** `text` returns the group's trimmed value of a config, and `bounded` one that the broker bounds. */
 export function parseShareRules(text: (name: string) => string, bounded: (name: string) => number) {
+  const isOrdered = text(QueueConfig.order) === "key";
+  const isExact = text(QueueConfig.acquireMode) === "record_limit";
   return {
     lockMs: bounded("share.record.lock.duration.ms"),
     deliveryLimit: bounded(QueueConfig.attempts),
@@ -20,8 +22,10 @@ export function parseShareRules(text: (name: string) => string, bounded: (name: 
     copiesRecords: text(QueueConfig.copiesRecords).toLowerCase() === "true",
     allowsCompaction: text(QueueConfig.allowsCompaction).toLowerCase() === "true",
     isReadCommitted: text(QueueConfig.isolation) === "read_committed",
-    isOrdered: text(QueueConfig.order) === "key",
-    isExact: text(QueueConfig.acquireMode) === "record_limit",
+    isOrdered,
+    isExact,
+    /** A declaration sets the acquire mode, and Kafka has neither config. */
+    isDeclared: isExact || isOrdered,
     canRenew: text("share.renew.acknowledge.enable").toLowerCase() === "true",
     offsetReset: parseOffsetReset(text(QueueConfig.offsetReset)),
   };

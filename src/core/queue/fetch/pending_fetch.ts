@@ -5,8 +5,8 @@ import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { fetchWaitMsMax } from "../../../limits/limits.ts";
-import { Delivery } from "../select/share_partition.ts";
-import type { Acquisition } from "./acquisition.ts";
+import { ownerOf } from "../../../limits/memory_plan.ts";
+import type { Acquisition, Demand } from "../select/supplier.ts";
 import type { LoadedPartition } from "../store/loaded_partition.ts";
 import type { ShareHost } from "../share_host.ts";
 import type { SessionPartition, ShareSession } from "./share_sessions.ts";
@@ -26,9 +26,9 @@ export interface FetchedPartition {
 export type FetchDone = (parts: readonly FetchedPartition[], hasWaited: boolean) => void;
 
 /**
- *   running            it plans its reads or acquires their records, within one step
+ *   running            it collects offers or locks their records, within one step
  *   reading            its reads are in flight, and no other fetch of the group reads those partitions
- *   saving             it has locked records of an ordered group, and waits until that is stored
+ *   saving             it has locked records, and waits until the locks are stored
  *   awaiting-records   it waits for a change of a partition, a confirmation or its deadline
  *   awaiting-memory    it had no room for the records that it read, and tries again shortly
  *   queued             it has been woken, and waits in the work queue
@@ -57,11 +57,14 @@ const nextStates: Readonly<Record<State, readonly State[]>> = {
 /** A fetch that has no memory for its records completes empty at this age. */
 const roomWaitMs = 5000;
 
-export class PendingFetch {
+export class PendingFetch implements Demand {
   readonly call: Call<ShareFetchRequest>;
   readonly session: ShareSession;
   readonly parts: readonly FetchedPartition[];
+  readonly owner: string;
+  readonly minBytes: number;
   readonly bytesMax: number;
+  readonly canDefer: boolean;
   readonly isLoggedIn: () => boolean;
   /** The partitions whose changes wake it. */
   readonly watched = new Map<LoadedPartition, SessionPartition>();
@@ -75,7 +78,7 @@ export class PendingFetch {
   /** The cost of its reads that found nothing to deliver. */
   skipCost = 0;
   /** The records that it has locked, while it is saving. */
-  delivery: { cancel(): void } | null = null;
+  unsent: { cancel(): void } | null = null;
   /** The session has a later request. */
   isSuperseded = false;
   #state: State = "running";
@@ -90,7 +93,7 @@ export class PendingFetch {
     bytesMax: number,
     done: FetchDone,
   ) {
-    const { maxWaitMs, maxBytes } = call.request;
+    const { maxWaitMs, minBytes, maxBytes } = call.request;
     const parts = Array.from(session.partitions.values(), (source): FetchedPartition => {
       return { source, code: ErrorCode.NONE, isRejected: false, acquisition: null, attempts: 0 };
     });
@@ -100,6 +103,9 @@ export class PendingFetch {
     this.call = call;
     this.session = session;
     this.parts = parts;
+    this.owner = ownerOf(call);
+    this.minBytes = minBytes;
+    this.canDefer = parts.length > 1 && maxWaitMs > 0;
     this.bytesMax = Math.min(maxBytes, bytesMax, call.quotaBytes ?? Infinity);
     this.isLoggedIn = host.access.watchLogin(call);
     this.deadline = host.now + Math.min(Math.max(0, maxWaitMs), fetchWaitMsMax);
@@ -120,9 +126,9 @@ export class PendingFetch {
     return this.call.request.maxRecords <= 0;
   }
 
-  /** Whether it waits for the coordinator to confirm the partition's state. */
-  isConfirming(loaded: LoadedPartition): boolean {
-    return this.watched.get(loaded)?.confirmation === "pending";
+  /** Whether it can lock records of the partition only once the coordinator has confirmed its state. */
+  awaitsConfirmation(loaded: LoadedPartition): boolean {
+    return this.watched.get(loaded)?.confirmation === "pending" && !loaded.storesLocks;
   }
 
   enter(state: State): void {
@@ -132,9 +138,9 @@ export class PendingFetch {
   }
 
   /** Unlocks the records that have not been added to the response. */
-  cancelDelivery(): void {
-    this.delivery?.cancel();
-    this.delivery = null;
+  cancelUnsent(): void {
+    this.unsent?.cancel();
+    this.unsent = null;
   }
 
   respond(): void {
@@ -143,14 +149,4 @@ export class PendingFetch {
     this.enter("completed");
     done?.(this.parts, this.#hasWaited);
   }
-}
-
-export function deliveryOf(
-  { image }: ShareHost,
-  { call, session }: PendingFetch,
-  isExact: boolean,
-) {
-  const { maxRecords, confirmsStarts } = call.request;
-  const canConfirm = confirmsStarts && image.configs.shareRules(session.group).canRenew;
-  return new Delivery(session.member, maxRecords, isExact, canConfirm);
 }

@@ -21,6 +21,8 @@ export interface Backoff {
   readonly dueAt: number;
   /** What an ordered group keeps of the record's key, as safe integers of at least 0. Otherwise empty. */
   readonly key: readonly number[];
+  /** Once it is due, it still waits for its queue's turn. Not stored. */
+  readonly isSuspect?: boolean;
 }
 
 export const noKey: Backoff["key"] = [];

@@ -13,21 +13,12 @@ import { type Backoff, decodePage, encodePage, type StoredPage } from "./backoff
 interface Page {
   readonly id: number;
   entries: Backoff[];
-  /** The earliest due time of the entries, and the earliest that is still ahead. */
+  /** The earliest due time of the entries that are no suspects, and the earliest of all that is still ahead. */
   firstDueAt: number;
   nextDueAt: number;
 }
 
 const pageEntriesMax = 128;
-
-/** The delay after the failure of delivery number `count`. `delayMs` is the worker's choice, or negative. */
-export function backoffMsOf(
-  count: number,
-  rules: { readonly backoffMs: number; readonly backoffMsMax: number },
-  delayMs = -1,
-): number {
-  return delayMs >= 0 ? delayMs : Math.min(rules.backoffMs * 2 ** (count - 1), rules.backoffMsMax);
-}
 
 export class Backoffs {
   /** The entries, including those that are due and have not been taken. */
@@ -44,9 +35,18 @@ export class Backoffs {
   #now = -Infinity;
   /** False only if no entry is due. */
   #mayHaveDue = false;
+  /** The offsets of the suspects that are due, in the order in which they were found. */
+  readonly #dueSuspects = new Set<number>();
 
   /** Keeps the entries in [from, to). `time` is the cluster's time at `now`, in Unix ms, and is not ahead. */
-  static load(stored: readonly StoredPage[], from: number, to: number, now: number, time: number) {
+  static load(
+    stored: readonly StoredPage[],
+    from: number,
+    to: number,
+    now: number,
+    time: number,
+    isSuspect: (entry: Backoff) => boolean = () => false,
+  ) {
     const backoffs = new Backoffs();
     const ids = new Set(stored.map(({ id }) => id));
     for (; ids.size > 0; backoffs.#nextId += 1)
@@ -55,7 +55,9 @@ export class Backoffs {
       const all = decodePage(bytes, now, time);
       const page = newPage(
         id,
-        all.filter(({ offset }) => from <= offset && offset < to),
+        all
+          .filter(({ offset }) => from <= offset && offset < to)
+          .map((entry) => (isSuspect(entry) ? { ...entry, isSuspect: true } : entry)),
       );
       backoffs.size += page.entries.length;
       if (page.entries.length === 0) backoffs.#free(page);
@@ -80,6 +82,10 @@ export class Backoffs {
     return (this.#pages.at(-1)?.entries.at(-1)?.offset ?? -1) + 1;
   }
 
+  get hasDueSuspect(): boolean {
+    return this.#dueSuspects.size > 0;
+  }
+
   /** How many of the entries count as locks, and so keep new records from being delivered. */
   excess(isMemoryShort: boolean): number {
     const exemptMax = isMemoryShort ? 0 : shareBackoffsMax;
@@ -88,6 +94,13 @@ export class Backoffs {
 
   *[Symbol.iterator](): Iterator<Backoff> {
     for (const { entries } of this.#pages) yield* entries;
+  }
+
+  /** The entries that are no suspects, and are due by `time`. */
+  dueBy(time: number): Backoff[] {
+    return this.#pages.flatMap(({ firstDueAt, entries }) =>
+      firstDueAt > time ? [] : entries.filter((entry) => isDue(entry, time)),
+    );
   }
 
   hasAny(from: number, to: number): boolean {
@@ -111,7 +124,7 @@ export class Backoffs {
       this.#onChange(page);
     } else {
       this.#changed.set(page.id, page);
-      this.#noteDueTime(page, entry.dueAt);
+      this.#noteDueTime(page, entry);
     }
   }
 
@@ -146,16 +159,27 @@ export class Backoffs {
     return count;
   }
 
-  /** Removes and returns the due entries with the lowest offsets. */
+  /** Removes and returns the due entries with the lowest offsets, except for suspects. */
   takeDue(countMax: number): Backoff[] {
     const taken: Backoff[] = [];
     if (!this.#mayHaveDue || countMax <= 0) return taken;
     for (const page of this.#pages)
       if (page.firstDueAt <= this.#now && taken.length < countMax)
-        this.#take(page, taken, ({ dueAt }) => dueAt <= this.#now && taken.length < countMax);
+        this.#take(page, taken, (entry) => isDue(entry, this.#now) && taken.length < countMax);
     this.#mayHaveDue = taken.length === countMax;
     this.#joinPages();
     return taken;
+  }
+
+  /** Removes and returns a suspect that is due. */
+  takeSuspect(): Backoff | undefined {
+    const [offset] = this.#dueSuspects;
+    if (offset === undefined) return undefined;
+    const taken: Backoff[] = [];
+    const page = elementAt(this.#pages, this.#pageIndexOf(offset));
+    this.#take(page, taken, (entry) => entry.offset === offset);
+    this.#joinPages();
+    return elementAt(taken, 0);
   }
 
   /** Removes and returns the entries below an offset. */
@@ -180,7 +204,12 @@ export class Backoffs {
 
   #take(page: Page, taken: Backoff[], isTaken: (entry: Backoff) => boolean): void {
     const kept: Backoff[] = [];
-    for (const entry of page.entries) (isTaken(entry) ? taken : kept).push(entry);
+    for (const entry of page.entries)
+      if (!isTaken(entry)) kept.push(entry);
+      else {
+        taken.push(entry);
+        if (entry.isSuspect) this.#dueSuspects.delete(entry.offset);
+      }
     this.size -= page.entries.length - kept.length;
     page.entries = kept;
     this.#onChange(page);
@@ -222,13 +251,14 @@ export class Backoffs {
 
   #findDueTimes(page: Page): void {
     page.firstDueAt = page.nextDueAt = Infinity;
-    for (const { dueAt } of page.entries) this.#noteDueTime(page, dueAt);
+    for (const entry of page.entries) this.#noteDueTime(page, entry);
   }
 
-  #noteDueTime(page: Page, dueAt: number): void {
-    page.firstDueAt = Math.min(page.firstDueAt, dueAt);
-    if (dueAt <= this.#now) this.#mayHaveDue = true;
-    else page.nextDueAt = Math.min(page.nextDueAt, dueAt);
+  #noteDueTime(page: Page, { offset, dueAt, isSuspect }: Backoff): void {
+    if (!isSuspect) page.firstDueAt = Math.min(page.firstDueAt, dueAt);
+    if (dueAt > this.#now) page.nextDueAt = Math.min(page.nextDueAt, dueAt);
+    else if (isSuspect) this.#dueSuspects.add(offset);
+    else this.#mayHaveDue = true;
     this.nextDeadline = Math.min(this.nextDeadline, page.nextDueAt);
   }
 
@@ -243,6 +273,10 @@ export class Backoffs {
     }
     return low;
   }
+}
+
+function isDue({ dueAt, isSuspect }: Backoff, time: number): boolean {
+  return dueAt <= time && !isSuspect;
 }
 
 function newPage(id: number, entries: Backoff[]): Page {

@@ -17,6 +17,7 @@ import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import {
   anyStateId,
   coveredEnd,
+  type DeliveryState,
   packRuns,
   runsOf,
   type StoredLock,
@@ -30,8 +31,10 @@ import { shareEnvelope } from "../../coordinator/groups.ts";
 import type { ShareRules } from "../../metadata/metadata.ts";
 import { Backoffs } from "./backoffs.ts";
 import { logPartition } from "../../partition/partition.ts";
-import { type AnyShareState, canSwitch, createShareState } from "../select/state_kinds.ts";
-import type { ShareState } from "../select/share_state.ts";
+import { isLastSuspect } from "../attempt.ts";
+import { type Selector, selectorKindOf, storesLocks } from "../select/selector.ts";
+import { select } from "../select/selectors.ts";
+import type { Supplier, Supplies } from "../select/supplier.ts";
 import { resendMs, type ShareHost, timeoutMs } from "../share_host.ts";
 
 type Response = Omit<ShareMessage<"share-state">, "kind" | "request" | "configsIndex">;
@@ -62,7 +65,7 @@ export class LoadedPartition {
   /** The client whose request loaded it, which is charged for its memory. */
   readonly owner: string;
   /** Null until it is loaded, and after it is dropped. */
-  state: AnyShareState | null = null;
+  state: Selector | null = null;
   /** The error for clients once it is dropped, and NONE until then. */
   dropCode: number = ErrorCode.NONE;
   /** It was dropped because the coordinator has no such state. */
@@ -72,6 +75,9 @@ export class LoadedPartition {
   /** When a fetch last had the coordinator confirm it, in monotonic ms. */
   confirmingSince = -Infinity;
   readonly #host: ShareHost;
+  readonly #supplies: Supplies;
+  /** Set together with `state`. */
+  #supplier: Supplier | null = null;
   readonly #onChange: (partition: LoadedPartition) => void;
   #rules: { readonly index: number; readonly value: ShareRules } | null = null;
   /** From the load. The epoch stays the same when this node bumps it. */
@@ -92,11 +98,13 @@ export class LoadedPartition {
 
   /** `onChange` must lead to a call of `flush` before the step ends. */
   constructor(
-    host: ShareHost,
+    supplies: Supplies,
     key: { readonly slot: Slot } & Omit<ShareMessage<"share-resume">, "kind">,
     onChange: (partition: LoadedPartition) => void,
   ) {
+    const { host } = supplies;
     this.#host = host;
+    this.#supplies = supplies;
     this.group = key.group;
     this.slot = key.slot;
     this.owner = key.owner;
@@ -123,18 +131,31 @@ export class LoadedPartition {
     return state.nextDeadline === Infinity && state.archivingCount === 0;
   }
 
-  /**
-   * Replaces the state if the group's order has changed and that is safe now. Returns whether records
-   * must not be delivered out of order.
-   */
-  applyOrder(): boolean {
-    const { state, rules } = this;
-    if (state !== null && state.isOrdered !== rules.isOrdered && canSwitch(state)) {
-      this.state = createShareState(state.toStored(), rules, this.#host.now, state.backoffs);
-      this.state.isDirty = true;
+  /** Whether its selector stores locks, or the one that it is about to switch to. */
+  get storesLocks(): boolean {
+    return (
+      storesLocks(selectorKindOf(this.rules)) ||
+      (this.state !== null && storesLocks(this.state.kind))
+    );
+  }
+
+  /** First replaces the selector, if the group's configs select another and that is safe now. */
+  currentSupplier(): Supplier | null {
+    const { state } = this;
+    if (state !== null && state.kind !== selectorKindOf(this.rules) && state.canSwitch) {
+      const selector = this.#select(state.toStored(), state.backoffs);
+      assert(selector.kind !== state.kind, "a stored state can switch if its selector can");
+      selector.isDirty = true;
       this.markChanged();
     }
-    return rules.isOrdered || this.state?.isOrdered === true;
+    return this.#supplier;
+  }
+
+  #select(stored: DeliveryState, backoffs: Backoffs): Selector {
+    this.#supplier?.close();
+    const [selector, supplier] = select(this.#supplies, this, stored, backoffs);
+    [this.state, this.#supplier] = [selector, supplier];
+    return selector;
   }
 
   /** Call after changing `state`. */
@@ -187,7 +208,7 @@ export class LoadedPartition {
     );
   }
 
-  #encode(state: ShareState, locks: readonly StoredLock[]): Changes {
+  #encode(state: Selector, locks: readonly StoredLock[]): Changes {
     const { now, partitions } = this.#host;
     const { backoffs } = state;
     const stored = {
@@ -248,6 +269,8 @@ export class LoadedPartition {
     if (this.isDropped) return;
     const waiting = this.#takeWaiting();
     [this.dropCode, this.state, this.#savingChanges] = [code, null, noChanges];
+    this.#supplier?.close();
+    this.#supplier = null;
     this.#endRequest();
     this.#host.work.cancel(this);
     this.markChanged();
@@ -282,9 +305,10 @@ export class LoadedPartition {
     const initial = truncateState({ ...state, startOffset, runs: runsOf(state) }, end);
     const { now } = this.#host;
     const [from, to] = [initial.startOffset, coveredEnd(initial)];
-    const backoffs = Backoffs.load(copies, from, to, now, partitions.clock.time);
-    this.state = createShareState(initial, this.rules, now, backoffs);
-    this.state.isDirty = state.logEpoch !== partitions.epochOf(slot);
+    const backoffs = Backoffs.load(copies, from, to, now, partitions.clock.time, (entry) =>
+      isLastSuspect(entry, this.rules),
+    );
+    this.#select(initial, backoffs).isDirty = state.logEpoch !== partitions.epochOf(slot);
     return ErrorCode.NONE;
   }
 

@@ -7,6 +7,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
 import { anyStateId } from "../../../contracts/log/share.ts";
 import { LoadedPartition } from "./loaded_partition.ts";
+import type { Supplies } from "../select/supplier.ts";
 import type { ShareHost } from "../share_host.ts";
 
 /** State without locks or requests is dropped after this long. */
@@ -26,14 +27,16 @@ export class LoadedPartitions {
   /** The last saves that are in flight. A node that stops waits for them. */
   retiringCount = 0;
   readonly #host: ShareHost;
+  readonly #supplies: Supplies;
   readonly #bySlot = new Map<Slot, Map<string, LoadedPartition>>();
   readonly #byGroup = new Map<string, Set<LoadedPartition>>();
   readonly #memory = new Map<LoadedPartition, Holding>();
   readonly #timers = new Deadlines<LoadedPartition>();
   #changed = new Set<LoadedPartition>();
 
-  constructor(host: ShareHost) {
-    this.#host = host;
+  constructor(supplies: Supplies) {
+    this.#host = supplies.host;
+    this.#supplies = supplies;
   }
 
   all(): Iterable<LoadedPartition> {
@@ -66,7 +69,7 @@ export class LoadedPartitions {
     const known = this.find(group, slot);
     if (known !== undefined) return known;
     const key = { group, slot, owner, stateId };
-    const partition = new LoadedPartition(this.#host, key, this.#onChange);
+    const partition = new LoadedPartition(this.#supplies, key, this.#onChange);
     this.#bySlot.set(
       slot,
       (this.#bySlot.get(slot) ?? new Map<string, LoadedPartition>()).set(group, partition),

@@ -25,7 +25,13 @@ export function heldQueue(scenario: Scenario): void {
 function* run(scenario: Scenario): Task {
   const { random, cluster, parameters } = scenario;
   const model = new TopicModel(scenario, name, Math.min(2, parameters.partitions));
-  const rules = { groupId, attempts: random.pick([3, 5]), deadLetterTopic: "", isOrdered: false };
+  const rules = {
+    groupId,
+    attempts: random.pick([3, 5]),
+    deadLetterTopic: "",
+    isOrdered: false,
+    isDeclared: true,
+  };
   const queue = new QueueModel(scenario, model, rules);
   const topic = yield* createOwnTopic(scenario, model);
   const deletions = new Deletions(scenario, topic, model);

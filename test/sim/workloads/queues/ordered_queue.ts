@@ -27,7 +27,13 @@ function* run(scenario: Scenario): Task {
   const { random, parameters } = scenario;
   const topic = new TopicModel(scenario, name, parameters.partitions);
   const attempts = random.pick([2, 3, 5]);
-  const rules = { groupId, attempts, deadLetterTopic: "dlq.ordered", isOrdered: true };
+  const rules = {
+    groupId,
+    attempts,
+    deadLetterTopic: "dlq.ordered",
+    isOrdered: true,
+    isDeclared: true,
+  };
   const queue = new QueueModel(scenario, topic, rules);
   yield* createDeadLetterTopic(scenario, queue);
   yield* createOwnTopic(scenario, topic, { [keyPartitionerConfig]: "murmur2" });

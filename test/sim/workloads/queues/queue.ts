@@ -42,6 +42,7 @@ export function groupConfigsOf({ random }: Scenario, { rules }: QueueModel) {
     [QueueConfig.backoffMsMax]: "100",
     [QueueConfig.deadLetterTopic]: rules.deadLetterTopic,
     [QueueConfig.copiesRecords]: "true",
+    ...(rules.isDeclared && { [QueueConfig.acquireMode]: "record_limit" }),
     ...(rules.isOrdered && { [QueueConfig.order]: "key" }),
   }).map(([name, value]) => ({ name, value }));
 }

@@ -13,7 +13,13 @@ export function share(scenario: Scenario): void {
 function* run(scenario: Scenario): Task {
   const { random, topic } = scenario;
   const attempts = random.pick([2, 3, 5]);
-  const rules = { groupId, attempts, deadLetterTopic: "dlq.events", isOrdered: false };
+  const rules = {
+    groupId,
+    attempts,
+    deadLetterTopic: "dlq.events",
+    isOrdered: false,
+    isDeclared: scenario.random.pick([false, true]),
+  };
   const queue = new QueueModel(scenario, topic, rules);
   yield* configureGroup(scenario, queue);
   // The leader may have to create the topic itself.

@@ -180,7 +180,6 @@ export class Worker {
         partitions: [index],
       })),
     });
-    this.#queue.onSlowFetch(finish(this.#home));
     if (!this.#isServed(node, response)) return [];
     const results = response?.responses[0]?.partitions ?? [];
     for (const report of reports) {

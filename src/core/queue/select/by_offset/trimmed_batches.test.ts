@@ -1,15 +1,15 @@
 import { expect, test } from "bun:test";
-import { concatBytes, viewOf } from "../../../base/arrays.ts";
-import { Codec } from "../../../contracts/log/batch_summary.ts";
+import { concatBytes, viewOf } from "../../../../base/arrays.ts";
+import { Codec } from "../../../../contracts/log/batch_summary.ts";
 import {
   batchCrc,
   batchEndOffset,
   batchesOf,
   batchHeaderBytes,
   replaceRecords,
-} from "../../../wire/batch.ts";
-import { crc32c } from "../../../wire/crc32c.ts";
-import { buildBatch, readBatch } from "../../../wire/records.ts";
+} from "../../../../wire/batch.ts";
+import { crc32c } from "../../../../wire/crc32c.ts";
+import { buildBatch, readBatch } from "../../../../wire/records.ts";
 import { withoutUnacquired } from "./trimmed_batches.ts";
 
 function batchAt(baseOffset: number, count: number, valueBytes = 100): Uint8Array {

@@ -1,9 +1,9 @@
 import { expect, spyOn, test } from "bun:test";
-import { offset, slot } from "../../../base/ids.ts";
-import { shareLocksMax } from "../../../limits/limits.ts";
-import { RecordState } from "../../../contracts/log/share.ts";
-import { buildBatch } from "../../../wire/records.ts";
-import { Delivery, SharePartition } from "../select/share_partition.ts";
+import { shareLocksMax } from "../../../../limits/limits.ts";
+import { RecordState } from "../../../../contracts/log/share.ts";
+import { buildBatch } from "../../../../wire/records.ts";
+import { Delivery } from "../selector.ts";
+import { OffsetSelector } from "./offset_selector.ts";
 import { acquireRead } from "./acquisition.ts";
 
 const rules = {
@@ -13,6 +13,7 @@ const rules = {
   backoffMs: 0,
   backoffMsMax: 0,
   deadLetterTopic: "",
+  isDeclared: false,
 };
 
 /** Every second one of the first `count` records has been put back. Returns the acquired ranges. */
@@ -22,17 +23,15 @@ function acquire(count: number, from: number) {
     state: i % 2 === 0 ? RecordState.available : RecordState.finished,
     count: 0,
   }));
-  const state = new SharePartition(
+  const state = new OffsetSelector(
     { startOffset: 0, runs, deadCount: 0, deletedCount: 0 },
     rules,
     0,
   );
   const records = buildBatch([{ key: null, value: null, timestamp: 0 }]);
   new DataView(records.buffer, records.byteOffset).setBigInt64(0, BigInt(from));
-  const read = { slot: slot(0), offset: offset(from), limit: offset(from + 1), bytesMax: 1 };
-  const outcome = { status: "ok", records, nextOffset: read.limit } as const;
-  return acquireRead(state, { read, aborted: [] }, outcome, new Delivery("a", 1, true), rules, 0)
-    .ranges;
+  const read = { records, from, to: Infinity, aborted: [] };
+  return acquireRead(state, read, new Delivery("a", 1, true), rules, 0)?.ranges ?? [];
 }
 
 test("acquisition: a fragmented partition delivers its lowest available records first", () => {
@@ -42,7 +41,7 @@ test("acquisition: a fragmented partition delivers its lowest available records 
 });
 
 test("acquisition: a run of aborted batches is finished in one change", () => {
-  const state = new SharePartition(
+  const state = new OffsetSelector(
     { startOffset: 0, runs: [], deadCount: 0, deletedCount: 0 },
     rules,
     0,
@@ -53,22 +52,10 @@ test("acquisition: a run of aborted batches is finished in one change", () => {
     new DataView(batch.buffer, batch.byteOffset).setBigInt64(0, BigInt(at));
     return batch;
   });
-  const read = { slot: slot(0), offset: offset(0), limit: offset(100), bytesMax: 1 };
   const aborted = [{ producerId: 7, firstOffset: 0, lastOffset: 100 }];
-  const outcome = {
-    status: "ok",
-    records: Buffer.concat(batches),
-    nextOffset: read.limit,
-  } as const;
+  const read = { records: Buffer.concat(batches), from: 0, to: Infinity, aborted };
   const skips = spyOn(state, "skip");
-  const { ranges } = acquireRead(
-    state,
-    { read, aborted },
-    outcome,
-    new Delivery("a", 9, true),
-    rules,
-    0,
-  );
+  const ranges = acquireRead(state, read, new Delivery("a", 9, true), rules, 0)?.ranges;
   expect(ranges).toEqual([
     {
       firstOffset: 50,
@@ -86,7 +73,7 @@ test("acquisition: a run of aborted batches is finished in one change", () => {
 
 test("acquisition: repeated releases halve the batch, not what remains of it", () => {
   const limited = { ...rules, deliveryLimit: 7 };
-  const state = new SharePartition(
+  const state = new OffsetSelector(
     { startOffset: 0, runs: [], deadCount: 0, deletedCount: 0 },
     limited,
     0,
@@ -96,15 +83,9 @@ test("acquisition: repeated releases halve the batch, not what remains of it", (
   );
   const counts = [];
   while (state.startOffset < 16) {
-    const read = {
-      slot: slot(0),
-      offset: offset(state.startOffset),
-      limit: offset(16),
-      bytesMax: 1,
-    };
-    const outcome = { status: "ok", records, nextOffset: read.limit } as const;
+    const read = { records, from: state.startOffset, to: Infinity, aborted: [] };
     const delivery = new Delivery("a", 16, false);
-    acquireRead(state, { read, aborted: [] }, outcome, delivery, limited, 0);
+    acquireRead(state, read, delivery, limited, 0);
     counts.push(delivery.count);
     state.releaseAll(new Set("a"), limited, 0);
   }

@@ -1,20 +1,17 @@
 import { expect, test } from "bun:test";
 import * as fc from "fast-check";
-import { ErrorCode } from "../../../base/error_code.ts";
-import { shareBackoffsMax, shareLocksMax } from "../../../limits/limits.ts";
+import { ErrorCode } from "../../../../base/error_code.ts";
+import { shareBackoffsMax, shareLocksMax } from "../../../../limits/limits.ts";
 import {
   AcknowledgeType,
   packRuns,
   RecordState,
   runsOf,
   truncateState,
-} from "../../../contracts/log/share.ts";
-import {
-  type AcquiredRange,
-  Delivery,
-  type DeliveryRules,
-  SharePartition,
-} from "./share_partition.ts";
+} from "../../../../contracts/log/share.ts";
+import type { DeliveryRules } from "../../attempt.ts";
+import { type AcquiredRange, Delivery } from "../selector.ts";
+import { OffsetSelector } from "./offset_selector.ts";
 
 const { accept, release, reject, renew } = AcknowledgeType;
 const defaults: DeliveryRules = {
@@ -24,12 +21,13 @@ const defaults: DeliveryRules = {
   backoffMs: 0,
   backoffMsMax: 0,
   deadLetterTopic: "",
+  isDeclared: false,
 };
 
 /** A partition whose log is one batch. */
 function start(changes: Partial<DeliveryRules> = {}, end = 1000) {
   const rules = { ...defaults, ...changes };
-  const state = new SharePartition(
+  const state = new OffsetSelector(
     { startOffset: 0, runs: [], deadCount: 0, deletedCount: 0 },
     rules,
     0,
@@ -39,7 +37,7 @@ function start(changes: Partial<DeliveryRules> = {}, end = 1000) {
     state,
     take: (holder: string, count: number, isExact = true, now = 0) => {
       const ranges: AcquiredRange[] = [];
-      const from = state.nextOffset(rules);
+      const from = state.nextOffset(rules, now);
       if (from < end)
         state.acquire(from, end, new Delivery(holder, count, isExact), rules, now, ranges);
       return ranges.map(({ firstOffset, lastOffset, deliveryCount }) => [
@@ -58,7 +56,7 @@ function start(changes: Partial<DeliveryRules> = {}, end = 1000) {
   };
 }
 
-test("share partition: one slow record does not stall the others or add ranges", () => {
+test("offset selector: one slow record does not stall the others or add ranges", () => {
   const { state, take, settle } = start({ locksMax: 100 }, 100_000);
   take("slow", 1);
   for (let first = 1; first < 99_000; first += 99) {
@@ -68,7 +66,7 @@ test("share partition: one slow record does not stall the others or add ranges",
   expect([state.startOffset, state.rangeCount]).toEqual([0, 3]);
 });
 
-test("share partition: a batch may exceed the limits of a fetch, but not the hard limit", () => {
+test("offset selector: a batch may exceed the limits of a fetch, but not the hard limit", () => {
   expect(start({ locksMax: 100 }).take("a", 10, false)).toEqual([[0, 999, 1]]);
   const { take } = start({}, 2 ** 31);
   expect(take("a", 10, false)).toEqual([[0, shareLocksMax - 1, 1]]);
@@ -76,7 +74,7 @@ test("share partition: a batch may exceed the limits of a fetch, but not the har
 });
 
 for (const deliveryLimit of [3, 5, 10])
-  test(`share partition: a record that crashes its consumer dies alone (limit ${deliveryLimit})`, () => {
+  test(`offset selector: a record that crashes its consumer dies alone (limit ${deliveryLimit})`, () => {
     const { state, rules, take, settle } = start({ deliveryLimit, deadLetterTopic: "dlq.t" }, 500);
     for (let ranges = take("a", 500, false); ranges.length > 0; ranges = take("a", 500, false)) {
       if (ranges.some(([first = 0, last = 0]) => first <= 123 && 123 <= last))
@@ -88,7 +86,7 @@ for (const deliveryLimit of [3, 5, 10])
     ]);
   });
 
-test("share partition: the backoff doubles up to its maximum", () => {
+test("offset selector: the backoff doubles up to its maximum", () => {
   const { state, rules, take, settle } = start({ backoffMs: 10, backoffMsMax: 25 }, 1);
   let now = 0;
   for (const delayMs of [10, 20, 25]) {
@@ -102,7 +100,7 @@ test("share partition: the backoff doubles up to its maximum", () => {
   expect(take("a", 1)).toEqual([[0, 0, 4]]);
 });
 
-test("share partition: records in backoff count as locks only beyond their own bound", () => {
+test("offset selector: records in backoff count as locks only beyond their own bound", () => {
   const { state, take, settle } = start({ backoffMs: 10, backoffMsMax: 10, locksMax: 100 }, 1e6);
   for (let first = 0; first <= shareBackoffsMax; first += 100) {
     state.isMemoryShort = true;
@@ -114,13 +112,13 @@ test("share partition: records in backoff count as locks only beyond their own b
   expect(take("a", 500)).toEqual([]);
 });
 
-test("share partition: packed runs keep any length", () => {
+test("offset selector: packed runs keep any length", () => {
   const lengths = [1, 127, 128, 129, 128 ** 2, 2 ** 32, Number.MAX_SAFE_INTEGER];
   const runs = lengths.map((length, i) => ({ length, state: i % 5, count: 25 * (i % 2) }));
   expect(runsOf({ runs: [], packedRuns: [...Int16Array.from(packRuns(runs))] })).toEqual(runs);
 });
 
-test("share partition: offsets that were never acquired are an invalid request", () => {
+test("offset selector: offsets that were never acquired are an invalid request", () => {
   const { take, settle } = start();
   expect(settle("a", 0, 0, accept)).toBe(ErrorCode.INVALID_RECORD_STATE);
   take("a", 5);
@@ -128,7 +126,7 @@ test("share partition: offsets that were never acquired are an invalid request",
   expect(settle("a", 0, Number.MAX_SAFE_INTEGER, accept)).toBe(ErrorCode.INVALID_REQUEST);
 });
 
-test("share partition: truncation keeps the state below the end", () => {
+test("offset selector: truncation keeps the state below the end", () => {
   const run = (length: number, state: number) => ({ length, state, count: 0 });
   const state = {
     startOffset: 10,
@@ -169,7 +167,7 @@ const steps = fc.array(
   { maxLength: 120, size: "max" },
 );
 
-test("share partition: agrees with a model that keeps one state per offset", async () => {
+test("offset selector: agrees with a model that keeps one state per offset", async () => {
   const { available, acquired, finished, rejected, exhausted } = RecordState;
   const property = fc.property(steps, fc.boolean(), (all, hasTopic) => {
     const rules = {
@@ -178,7 +176,7 @@ test("share partition: agrees with a model that keeps one state per offset", asy
       locksMax: 12,
       deadLetterTopic: hasTopic ? "dlq.t" : "",
     };
-    let state = new SharePartition(
+    let state = new OffsetSelector(
       { startOffset: 0, runs: [], deadCount: 0, deletedCount: 0 },
       rules,
       0,
@@ -201,7 +199,7 @@ test("share partition: agrees with a model that keeps one state per offset", asy
     for (const step of all) {
       if (step[0] === "take") {
         const ranges: AcquiredRange[] = [];
-        const from = state.nextOffset(rules);
+        const from = state.nextOffset(rules, now);
         if (from < size)
           state.acquire(from, size, new Delivery(step[1], step[2], true), rules, now, ranges);
         const taken = ranges.flatMap(({ firstOffset, lastOffset, deliveryCount }) =>
@@ -259,13 +257,13 @@ test("share partition: agrees with a model that keeps one state per offset", asy
         if (state.nextDeadline <= now) state.expire(rules, now);
         for (const each of model) if (each.state === acquired && each.until <= now) free(each);
       } else if (step[0] === "archive") {
-        for (const { offset } of state.archiving(2)) state.archive(offset);
+        for (const { offset } of state.archiving(2)) state.archive(offset, rules, now);
         for (const each of model.filter((one) => one.state >= rejected).slice(0, 2)) {
           set(each, finished);
           dead += 1;
         }
       } else {
-        state = new SharePartition(state.toStored(), rules, now);
+        state = new OffsetSelector(state.toStored(), rules, now);
         for (const each of model) if (each.state === acquired) set(each, available).count -= 1;
       }
       const { startOffset, runs, deadCount } = state.toStored();
@@ -292,11 +290,11 @@ test("share partition: agrees with a model that keeps one state per offset", asy
   await fc.assert(property, { seed: 39, numRuns: 150 });
 });
 
-test("share partition: an accept can be repeated, but never succeeds for a dead record", () => {
+test("offset selector: an accept can be repeated, but never succeeds for a dead record", () => {
   const { state, rules, take, settle } = start();
   take("a", 100);
   for (let at = 0; at < 100; at += 1) if (at !== 10) settle("a", at, at, at % 2 ? reject : accept);
-  const accepts = (target: SharePartition, at: number, isRepeatable = true) =>
+  const accepts = (target: OffsetSelector, at: number, isRepeatable = true) =>
     target.acknowledge(
       "a",
       [{ firstOffset: at, lastOffset: at, acknowledgeTypes: [accept] }],
@@ -304,7 +302,7 @@ test("share partition: an accept can be repeated, but never succeeds for a dead 
       0,
       isRepeatable,
     ) === ErrorCode.NONE;
-  const reloaded = new SharePartition(state.toStored(), rules, 0);
+  const reloaded = new OffsetSelector(state.toStored(), rules, 0);
   for (let at = 1; at < 100; at += 2)
     expect([accepts(state, at), accepts(state, at, false), accepts(reloaded, at)]).not.toContain(
       true,

@@ -1,15 +1,17 @@
 import { expect, test } from "bun:test";
 import * as fc from "fast-check";
-import { ErrorCode } from "../../../base/error_code.ts";
-import { AcknowledgeType, putBackType } from "../../../contracts/log/share.ts";
-import { Backoffs } from "../store/backoffs.ts";
-import { type KeyPage, type LockedRecord, OrderedPartition } from "./ordered_partition.ts";
-import { Delivery, type DeliveryRules } from "./share_partition.ts";
+import { ErrorCode } from "../../../../base/error_code.ts";
+import { AcknowledgeType, putBackType } from "../../../../contracts/log/share.ts";
+import { Backoffs } from "../../store/backoffs.ts";
+import { type LockedRecord, KeySelector } from "./key_selector.ts";
+import type { DeliveryRules } from "../../attempt.ts";
+import { Delivery } from "../selector.ts";
+import type { KeyPage } from "./key_cursor.ts";
 
 const { accept, release, reject, renew } = AcknowledgeType;
 const rules: DeliveryRules = {
   ...{ lockMs: 100, deliveryLimit: 4, locksMax: 4 },
-  ...{ backoffMs: 30, backoffMsMax: 30, deadLetterTopic: "" },
+  ...{ backoffMs: 30, backoffMsMax: 30, deadLetterTopic: "", isDeclared: true },
 };
 const bytes = new Uint8Array(10);
 const empty = { startOffset: 0, runs: [], deadCount: 0, deletedCount: 0 };
@@ -19,7 +21,7 @@ class Model {
   /** The key of each record, by offset. Negative keys stand for none. */
   readonly log = new Map<number, number>();
   readonly pages = new Map<number, Uint8Array>();
-  state = new OrderedPartition(empty, rules, 0, new Backoffs());
+  state = new KeySelector(empty, rules, 0, new Backoffs());
   start = 0;
   end = 0;
   now = 0;
@@ -44,10 +46,11 @@ class Model {
 
   fetch(count: number, pageLength: number, cacheBytesMax: number): LockedRecord[] {
     const { state } = this;
-    state.cacheBytesMax = cacheBytesMax;
-    state.trim(this.start);
-    state.takeRetries(count, rules);
-    const unread = state.unreadOffset(count % 2 === 0 ? "lowest" : "oldest");
+    state.cache.bytesMax = cacheBytesMax;
+    state.trim(this.start, rules, this.now);
+    state.takeRetries(count, rules, this.now);
+    state.isolateNext(rules, this.now);
+    const unread = state.rereadOffset(count % 2 === 0 ? "lowest" : "oldest");
     if (unread < Infinity) state.reread(this.page(unread, pageLength));
     state.scan(this.page(state.scanOffset, pageLength), count, rules);
     return state.acquire(new Delivery("w", count, true), Infinity, rules, this.now);
@@ -69,7 +72,7 @@ class Model {
     for (const page of state.backoffs.takeChanges(now, now)) this.pages.set(page.id, page.bytes);
     const pages = Array.from(this.pages, ([id, page]) => ({ id, bytes: page }));
     const backoffs = Backoffs.load(pages, stored.startOffset, state.scanOffset, now, now);
-    this.state = new OrderedPartition(stored, rules, now, backoffs);
+    this.state = new KeySelector(stored, rules, now, backoffs);
   }
 }
 
@@ -81,7 +84,7 @@ const steps = fc.array(fc.tuple(fc.constantFrom(...kinds), fc.nat(1000)), {
   ...{ minLength: 50, maxLength: 250 },
 });
 
-test("ordered partition: each key's records finish in order, whatever is cached, stored or deleted", async () => {
+test("key selector: each key's records finish in order, whatever is cached, stored or deleted", async () => {
   const property = fc.property(steps, fc.boolean(), (history, isLossy) => {
     const model = new Model();
     /** By key: the lock that the worker holds, and the last offset that was delivered. */
@@ -92,7 +95,7 @@ test("ordered partition: each key's records finish in order, whatever is cached,
       const locks = model.fetch(1 + (n % 3), 1 + (n % 7), [0, 800, Infinity][n % 5] ?? 3000);
       for (const { record } of locks) {
         const key = keyAt(record.offset);
-        expect(held.get(key)?.until ?? 0).toBeLessThanOrEqual(model.now);
+        expect(held.get(key)?.lock.until ?? 0).toBeLessThanOrEqual(model.now);
         expect(record.offset).toBeGreaterThanOrEqual(Math.max(last.get(key) ?? 0, model.start));
         expect(accepted.has(record.offset)).toBe(false);
         last.set(key, record.offset);
@@ -106,13 +109,14 @@ test("ordered partition: each key's records finish in order, whatever is cached,
       if (type !== renew) held.delete(key);
     };
     const hold = (locks: readonly LockedRecord[]): void => {
+      expect(model.state.send(locks, rules, model.now)).toBe(true);
       for (const lock of locks) held.set(keyAt(lock.record.offset), lock);
     };
     for (const [kind, n] of history) {
       const lock = [...held][n % Math.max(1, held.size)];
       if (kind === "append") model.log.set(model.end++, keys[keys.push((n % 6) - 1) - 1] ?? 0);
       else if (kind === "fetch") hold(fetch(n));
-      else if (kind === "unlock") model.state.unlock("w", fetch(n));
+      else if (kind === "unlock") model.state.unlock(fetch(n), rules, model.now);
       else if (kind === "accept" && lock) settle(...lock, accept);
       else if (kind === "fail" && lock)
         settle(...lock, [release, release, reject, renew, putBackType][n % 5] ?? release);
@@ -126,7 +130,7 @@ test("ordered partition: each key's records finish in order, whatever is cached,
       if (!isLossy)
         expect((ordered?.unfinished ?? 0) + accepted.size + deadCount).toBe(model.state.scanOffset);
     }
-    for (let i = 0; !model.state.isEmpty || model.state.scanOffset < model.end; i += 1) {
+    for (let i = 0; !model.state.canSwitch || model.state.scanOffset < model.end; i += 1) {
       expect(i).toBeLessThan(5000);
       model.advance(20);
       hold(fetch(i));
@@ -136,12 +140,16 @@ test("ordered partition: each key's records finish in order, whatever is cached,
     expect(retained.filter((offset) => !delivered.has(offset))).toEqual([]);
     const unaccepted = retained.filter((offset) => !accepted.has(offset));
     expect(unaccepted.length).toBeLessThanOrEqual(model.state.toStored().deadCount);
-    expect([model.state.cachedBytes, model.state.inFlightCount]).toEqual([0, 0]);
+    expect([
+      model.state.cache.bytes,
+      model.state.cache.gapCount,
+      model.state.inFlightCount,
+    ]).toEqual([0, 0, 0]);
   });
   await fc.assert(property, { seed: 1, numRuns: 300 });
 });
 
-test("ordered partition: a repeated acknowledgment succeeds only if it is true", () => {
+test("key selector: a repeated acknowledgment succeeds only if it is true", () => {
   const model = new Model();
   for (const key of [1, 2, 3]) model.log.set(model.end++, key);
   model.fetch(3, 3, Infinity);
@@ -157,7 +165,7 @@ test("ordered partition: a repeated acknowledgment succeeds only if it is true",
   expect([repeat(2, accept), repeat(3, accept)]).toEqual([false, false]);
 });
 
-test("ordered partition: the stored form of its keys does not change", () => {
+test("key selector: the stored form of its keys does not change", () => {
   const model = new Model();
   for (const key of [2 ** 52 + 1, -1, 2 ** 52 + 1, 7, 7]) model.log.set(model.end++, key);
   model.fetch(4, 5, Infinity);
@@ -172,13 +180,14 @@ test("ordered partition: the stored form of its keys does not change", () => {
   ]);
 });
 
-test("ordered partition: a record that keeps crashing its worker is delivered alone", () => {
+test("key selector: a record that keeps crashing its worker is delivered alone", () => {
   const model = new Model();
   for (const key of [1, 2]) model.log.set(model.end++, key);
   const counts = [0, 1, 2].map(() => {
-    const { length } = model.fetch(2, 2, Infinity);
+    const locks = model.fetch(2, 2, Infinity);
+    model.state.send(locks, rules, model.now);
     for (const ms of [rules.lockMs, rules.backoffMs]) model.advance(ms);
-    return length;
+    return locks.length;
   });
   expect(counts).toEqual([2, 2, 1]);
 });

@@ -1,8 +1,8 @@
 // The records that a group had finished out of order when it became ordered. Its scans pass over them
 // until the start offset has. They are stored as runs, like those of an unordered group.
 
-import { countLeading, elementAt } from "../../../base/arrays.ts";
-import { type DeliveryState, RecordState } from "../../../contracts/log/share.ts";
+import { countLeading, elementAt } from "../../../../base/arrays.ts";
+import { type DeliveryState, RecordState } from "../../../../contracts/log/share.ts";
 
 export class FinishedRanges {
   /** Ascending, and none touches the next. */

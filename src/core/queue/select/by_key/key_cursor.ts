@@ -1,0 +1,111 @@
+// The keys of an ordered group that have unfinished records: one cursor for each, and a heap of those that
+// are ready.
+
+import { elementAt } from "../../../../base/arrays.ts";
+import { type Attempt, undelivered } from "../../attempt.ts";
+
+/** A copy of one record, from which a response can be built without a read. */
+export interface CachedRecord {
+  readonly offset: number;
+  /** Of its batch. */
+  readonly baseOffset: number;
+  readonly header: Uint8Array;
+  /** The uncompressed record. If `isWhole`, the batch as it is stored, which is much smaller. */
+  readonly bytes: Uint8Array;
+  readonly isWhole: boolean;
+}
+
+/** Iterates over the records to deliver in the offsets [from, to). */
+export interface KeyPage {
+  readonly from: number;
+  readonly to: number;
+  /** Of the current record, or `to` after the last one. */
+  readonly offset: number;
+  /** Negative if the record has no key. */
+  readonly digest: number;
+  readonly size: number;
+  copy(): CachedRecord;
+  next(): void;
+}
+
+/** The key's records from `offset` on are unfinished, and those before it are finished. */
+export class KeyCursor {
+  /** A record without a key has its own cursor, whose digest is `digestOfOffset`. */
+  readonly digest: number;
+  /** The key's first unfinished record, its *head*. Until that has been read, a lower bound. */
+  offset: number;
+  /** The key's last record below the scan offset. */
+  last: number;
+  /** The key's unfinished records below the scan offset. Too high if the log has lost some. */
+  count = 1;
+  /** The log has deleted an unknown number of those. */
+  wasTrimmed = false;
+
+  /** Of the head. */
+  attempt: Attempt = undelivered;
+  /** The head has been acquired, even if it was put back, so a worker may acknowledge it. */
+  wasAcquired = false;
+
+  /** The key's records below `readTo` that wait for a delivery. Only `KeyCache` changes these fields. */
+  cached: CachedRecord[] = [];
+  cachedBytes = 0;
+  readTo: number;
+  /** Ascending pairs of offsets. The key has no record between those of a pair. */
+  gaps: number[] | null = null;
+
+  constructor(digest: number, offset: number) {
+    this.digest = digest;
+    this.offset = this.last = this.readTo = offset;
+  }
+}
+
+/** The digest of the cursor that the page's current record belongs to. */
+export function digestIn(page: KeyPage): number {
+  return page.digest < 0 ? digestOfOffset(page.offset) : page.digest;
+}
+
+export function digestOfOffset(offset: number): number {
+  return -1 - offset;
+}
+
+/** A binary heap. A key's offset must not change while it is in the heap. */
+export class KeysByOffset {
+  readonly #keys: KeyCursor[] = [];
+
+  get size(): number {
+    return this.#keys.length;
+  }
+
+  get first(): KeyCursor | undefined {
+    return this.#keys[0];
+  }
+
+  clear(): void {
+    this.#keys.length = 0;
+  }
+
+  add(key: KeyCursor): void {
+    const keys = this.#keys;
+    let at = keys.length;
+    for (let up = (at - 1) >> 1; at > 0; at = up, up = (at - 1) >> 1) {
+      const parent = elementAt(keys, up);
+      if (parent.offset <= key.offset) break;
+      keys[at] = parent;
+    }
+    keys[at] = key;
+  }
+
+  removeFirst(): void {
+    const keys = this.#keys;
+    const key = keys.pop();
+    if (key === undefined || keys.length === 0) return;
+    let at = 0;
+    for (let down = 1; down < keys.length; at = down, down = 2 * at + 1) {
+      if ((keys[down + 1]?.offset ?? Infinity) < elementAt(keys, down).offset) down += 1;
+      const child = elementAt(keys, down);
+      if (key.offset <= child.offset) break;
+      keys[at] = child;
+    }
+    keys[at] = key;
+  }
+}

@@ -1,0 +1,259 @@
+// The delivery state of one share group in one partition. A selector decides which job goes next and how
+// the state is stored, and `transition` decides what happens to each job. It does no I/O, and times are
+// monotonic ms. selector.test.ts has the tests that every selector must pass.
+
+import { assert } from "../../../base/assert.ts";
+import {
+  AcknowledgeType,
+  type DeliveryState,
+  putBackType,
+  type StoredLock,
+} from "../../../contracts/log/share.ts";
+import { deadLetterMessageCharsMax } from "../../../limits/limits.ts";
+import { abbreviate } from "../../../text/abbreviate.ts";
+import {
+  type Acquired,
+  type Attempt,
+  type DeliveryRules,
+  type Event,
+  type InBackoff,
+  isLastSuspect,
+} from "../attempt.ts";
+import type { Backoff } from "../store/backoff_page.ts";
+import type { Backoffs } from "../store/backoffs.ts";
+
+export type SelectorKind = "by-offset" | "by-key";
+
+/** The kind that the group's configs select. A partition switches to it when `canSwitch` allows that. */
+export function selectorKindOf(rules: { readonly isOrdered: boolean }): SelectorKind {
+  return rules.isOrdered ? "by-key" : "by-offset";
+}
+
+/**
+ * Whether a job is sent only once its lock is stored. Such a lock survives a crash of the leader and a
+ * closed connection, and other jobs may wait for its outcome.
+ */
+export function storesLocks(kind: SelectorKind): boolean {
+  return kind !== "by-offset";
+}
+
+/** Inclusive offsets, with one `AcknowledgeType` for all of them or one for each. */
+export interface Acknowledgment {
+  readonly firstOffset: number;
+  readonly lastOffset: number;
+  readonly acknowledgeTypes: readonly number[];
+  /** Why the records were released or rejected. */
+  readonly failure?: string;
+  /** How long released records wait, in ms. If it is negative, the group's backoff applies. */
+  readonly delayMs?: number;
+}
+
+export interface AcquiredRange {
+  readonly firstOffset: number;
+  lastOffset: number;
+  readonly deliveryCount: number;
+  readonly wasAbandoned: boolean;
+  readonly isProvisional: boolean;
+}
+
+/** Appends the offsets [from, to), or merges them into the last range. */
+export function addAcquired(
+  ranges: AcquiredRange[],
+  from: number,
+  to: number,
+  attempt: Acquired,
+): void {
+  const { count: deliveryCount, wasAbandoned, isProvisional } = attempt;
+  const last = ranges.at(-1);
+  assert(last === undefined || last.lastOffset < from, "a response has ascending offsets");
+  const isLikeLast = last?.deliveryCount === deliveryCount && last.wasAbandoned === wasAbandoned;
+  if (isLikeLast && last.lastOffset === from - 1) last.lastOffset = to - 1;
+  else
+    ranges.push({
+      firstOffset: from,
+      lastOffset: to - 1,
+      deliveryCount,
+      wasAbandoned,
+      isProvisional,
+    });
+}
+
+/** The records that one response acquires, over all of its partitions. */
+export class Delivery {
+  readonly holder: string;
+  /** The holder renews a suspect before it starts on it. */
+  readonly confirmsStarts: boolean;
+  /** How many more records it may take. */
+  room: number;
+  /** If false, it may exceed `room` and the lock limit to finish a batch. */
+  isExact: boolean;
+  count = 0;
+  /** It consists of records that have failed repeatedly. */
+  isThrottled = false;
+
+  constructor(holder: string, recordsMax: number, isExact: boolean, confirmsStarts = false) {
+    this.holder = holder;
+    this.room = recordsMax;
+    this.isExact = isExact;
+    this.confirmsStarts = confirmsStarts;
+  }
+}
+
+export interface ArchivingRecord {
+  readonly offset: number;
+  readonly count: number;
+  readonly isRejected: boolean;
+  readonly failure: string;
+}
+
+const [accept, renew, putBack] = [
+  { kind: "accept" },
+  { kind: "renew" },
+  { kind: "put-back" },
+] as const;
+
+export abstract class Selector {
+  abstract readonly kind: SelectorKind;
+  /** The state has changed in a way that must be stored. The caller clears it. */
+  isDirty = false;
+  /** While the caller sets this, all records in backoff count as locks, and no failure is kept. */
+  isMemoryShort = false;
+  /** Records that are acquired, records that wait for their dead letters, and those with the queue's turn. */
+  inFlightCount = 0;
+  archivingCount = 0;
+  isolatedCount = 0;
+  /** An upper bound on the length of the failures that it keeps, in characters. */
+  failureChars = 0;
+  /** The records in backoff. The caller stores their changes with each save. */
+  readonly backoffs: Backoffs;
+  /** The offsets that the log has deleted before they were finished. */
+  protected deletedCount: number;
+  /** No lock ends before this time. */
+  protected lockDeadline = Infinity;
+
+  constructor({ startOffset, deletedCount }: DeliveryState, backoffs: Backoffs) {
+    assert(startOffset >= 0, "the start offset is resolved");
+    this.backoffs = backoffs;
+    this.deletedCount = deletedCount;
+  }
+
+  /** The entries that it holds, for an estimate of its memory. */
+  abstract readonly rangeCount: number;
+  /** Whether a selector of another kind would run no job twice, and lose no dead letter. */
+  abstract readonly canSwitch: boolean;
+
+  abstract toStored(): DeliveryState;
+  /** The locks that `toStored` leaves out, of the holders that can use them at the next leader. */
+  abstract locksOf(isKept: (holder: string) => boolean): StoredLock[];
+  /** Whether so many records wait for a retry that no new one is delivered. */
+  abstract isFull(rules: DeliveryRules): boolean;
+  /** Finishes and counts the waiting records that the log has deleted. */
+  abstract trim(logStart: number, rules: DeliveryRules, now: number): void;
+  /**
+   * Applies all acknowledgments or none. They must be ascending, with valid types. Returns NONE,
+   * INVALID_RECORD_STATE if the member does not hold a record, or INVALID_REQUEST for an offset after all
+   * that were delivered. With `isRepeatable`, every finished offset is ignored unless it is renewed, and
+   * the only error is INVALID_RECORD_STATE. The accept of a record that may be dead is never ignored.
+   */
+  abstract acknowledge(
+    holder: string,
+    acknowledgments: readonly Acknowledgment[],
+    rules: DeliveryRules,
+    now: number,
+    isRepeatable?: boolean,
+  ): number;
+  /** The first records that wait for a dead letter, in offset order. */
+  abstract archiving(countMax: number): ArchivingRecord[];
+  /** Finishes a record whose dead letter is committed. */
+  abstract archive(offset: number, rules: DeliveryRules, now: number): void;
+  /** Abandons the selected locks. Returns when the first of the others ends. */
+  protected abstract endLocks(
+    isEnded: (lock: Acquired) => boolean,
+    rules: DeliveryRules,
+    now: number,
+  ): number;
+  /** Applies `retry` or `isolate` to a record that was taken from the backoffs. */
+  protected abstract endBackoff(
+    entry: Backoff,
+    event: Event,
+    rules: DeliveryRules,
+    now: number,
+  ): void;
+
+  /** No lock or backoff ends before this time. */
+  get nextDeadline(): number {
+    return Math.min(this.lockDeadline, this.backoffs.nextDeadline);
+  }
+
+  /** Whether a last suspect is due, or has the turn. */
+  get needsTurn(): boolean {
+    return this.isolatedCount > 0 || this.backoffs.hasDueSuspect;
+  }
+
+  /** Makes the next last suspect available, unless one has the turn. The partition must have its queue's turn. */
+  isolateNext(rules: DeliveryRules, now: number): void {
+    const entry = this.isolatedCount === 0 ? this.backoffs.takeSuspect() : undefined;
+    if (entry !== undefined) this.endBackoff(entry, { kind: "isolate" }, rules, now);
+  }
+
+  /** Ends every backoff, and returns their number. */
+  retryNow(now: number): number {
+    const count = this.backoffs.endAll(now);
+    this.isDirty ||= count > 0;
+    return count;
+  }
+
+  /** Abandons everything that the members hold. */
+  releaseAll(holders: ReadonlySet<string>, rules: DeliveryRules, now: number): void {
+    this.lockDeadline = this.endLocks(({ holder }) => holders.has(holder), rules, now);
+    this.backoffs.advance(now);
+  }
+
+  /** Ends the locks and backoffs that are due. Returns the number of records whose lock expired. */
+  expire(rules: DeliveryRules, now: number): number {
+    const before = this.inFlightCount;
+    if (now >= this.lockDeadline)
+      this.lockDeadline = this.endLocks(({ until }) => until <= now, rules, now);
+    this.backoffs.advance(now);
+    return before - this.inFlightCount;
+  }
+
+  protected eventOf(type: number, { failure = "", delayMs = -1 }: Acknowledgment): Event {
+    if (type === AcknowledgeType.accept || type === AcknowledgeType.gap) return accept;
+    if (type === AcknowledgeType.renew) return renew;
+    if (type === putBackType) return putBack;
+    const kept = this.isMemoryShort ? "" : abbreviate(failure, deadLetterMessageCharsMax);
+    if (type === AcknowledgeType.reject) return { kind: "reject", failure: kept };
+    assert(type === AcknowledgeType.release, "the acknowledge type is valid");
+    return { kind: "release", failure: kept, delayMs };
+  }
+
+  protected addBackoff(
+    offset: number,
+    attempt: InBackoff,
+    key: Backoff["key"],
+    rules: DeliveryRules,
+  ): void {
+    const { count, wasAbandoned, dueAt } = attempt;
+    const isSuspect = isLastSuspect(attempt, rules);
+    this.backoffs.add({ offset, count, wasAbandoned, dueAt, key, isSuspect });
+  }
+
+  /** Adds records in this state to the counts, or removes them if `records` is negative. */
+  protected tally(attempt: Attempt, records: number): void {
+    if (attempt.kind === "archiving") {
+      this.archivingCount += records;
+      this.failureChars += records * attempt.failure.length;
+    } else if (attempt.kind === "acquired") {
+      this.inFlightCount += records;
+      if (attempt.isIsolated) this.isolatedCount += records;
+      this.lockDeadline = Math.min(this.lockDeadline, attempt.until);
+    } else if (attempt.kind === "available" && attempt.isIsolated) this.isolatedCount += records;
+    assert(this.inFlightCount >= 0 && this.archivingCount >= 0, "no record is counted twice");
+    assert(this.isolatedCount === 0 || this.isolatedCount === 1, "one suspect has the turn");
+  }
+}
+
+export function attemptOf({ count, wasAbandoned, dueAt }: Backoff): InBackoff {
+  return { kind: "backoff", count, wasAbandoned, dueAt };
+}
