@@ -50,8 +50,8 @@ test("pages: the README gets its figures, and each target a verdict", () => {
 
 test("pages: the README marks a figure as better only if every round was", () => {
   const readmeOf = (theirs: number[]) => pagesOf(measurements([2, 4, 6], theirs))["README.md"];
-  expect(readmeOf([1, 1, 1])).toContain("| **4/s** | 1/s |");
-  expect(readmeOf([1, 1, 3])).toContain("| 4/s | 1/s |");
+  expect(readmeOf([1, 1, 1])).toContain("| **4/s** | 1/s ‡ |");
+  expect(readmeOf([1, 1, 3])).toContain("| 4/s | 1/s ‡ |");
 });
 
 test("pages: a target that only some loads reach names them", () => {
