@@ -1,5 +1,5 @@
-// With TLS, Bun's `end` waits without limit for the other side's close_notify, and `terminate` then has
-// no effect. This closes an accepted socket so that the other side cannot keep its descriptor open.
+// With TLS, Bun's `end` waits without limit for the other side's close_notify. This closes an accepted
+// socket so that the other side cannot keep its descriptor open.
 
 import type { Socket } from "bun";
 
