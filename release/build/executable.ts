@@ -62,9 +62,21 @@ export async function compile(
           `--compile-executable-path=${cross.runtime}`,
           `--metafile=${cross.metafile}`,
         ];
+  // `--trim` removes the parts of Bun that Pyralog never calls, which are a third of the file. It is
+  // experimental, so only the system on which the tests run the executable gets it.
+  const trim = (cross?.target ?? process.platform).startsWith("linux") ? ["--trim"] : [];
   mkdirSync(scratch, { recursive: true });
   try {
-    const command = [bun, "build", ...flags, ...targetFlags, ...entries, "--outfile", temporary];
+    const command = [
+      bun,
+      "build",
+      ...flags,
+      ...trim,
+      ...targetFlags,
+      ...entries,
+      "--outfile",
+      temporary,
+    ];
     await runStep(command, `building the executable${cross ? ` for ${cross.target}` : ""}`);
     if ((cross?.target ?? hostTarget()?.name) === "darwin-x64") removeIntelSignature(temporary);
     renameSync(temporary, output);
