@@ -30,6 +30,8 @@ export const DescribeTopicStats = api("DescribeTopicStats", {
       /** The offsets from the log start offset to the high watermark. */
       offsetCount: int64Saturated,
       remoteBytes: int64,
+      /** The waiting records and schedules, or -1 unless this node serves the topic's delay partition. */
+      waitingCount: int64.default(-1).tag(0),
       /** In the latest sample. */
       ...topicRates,
       /** The unavailable partitions that this node leads. */

@@ -22,10 +22,12 @@ import {
 } from "../contracts/operations/ineffective_configs.ts";
 import { plural } from "../text/plural.ts";
 import { bytesOf } from "../text/units.ts";
+import { describeWaiting } from "../text/waiting.ts";
 import { type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { bytes, formatPartitions, parseCount, parsePair } from "./format.ts";
 import { confirm, type Format, show, printMessage } from "./terminal.ts";
+import { countWaiting } from "./waiting.ts";
 
 interface Summary {
   readonly name: string;
@@ -33,6 +35,8 @@ interface Summary {
   readonly replicas: number;
   /** Null if a partition is unavailable. */
   readonly records: number | null;
+  /** Delayed records and schedules. Null if their leader is unavailable. */
+  readonly waiting: number | null;
   readonly bytes: number;
   /** Total size of all replicas on reachable nodes. */
   readonly totalBytes: number;
@@ -88,11 +92,15 @@ export async function list(
     const chosen = topics
       .filter((each) => internal === true || !each.internal)
       .toSorted((a, b) => (a.name < b.name ? -1 : 1));
-    const [offsets, sizes, factors, widths] = await Promise.all([
+    const [offsets, sizes, factors, widths, waiting] = await Promise.all([
       fetchOffsetRanges(client, chosen),
       unlessDenied("sizes", client.admin.sizes()),
       client.admin.replicationFactors(chosen),
       client.admin.stripeWidths(chosen),
+      countWaiting(
+        client,
+        chosen.map(({ name }) => name),
+      ),
     ]);
     const sizesOf = Map.groupBy(sizes, ({ topic }) => topic);
     const rows = chosen.map(({ name, partitions, topicId, internal: isInternal }, i): Summary => {
@@ -109,6 +117,7 @@ export async function list(
           (sum, range) => (range && sum !== null ? sum + range.end - range.start : null),
           0,
         ),
+        waiting: waiting(name),
         bytes: partitions.reduce(
           (sum, { partition }) =>
             sum + partitionBytes(replicasOf.get(partition), widths[i]?.[partition]),
@@ -125,6 +134,11 @@ export async function list(
       { header: "REPLICAS", value: ({ replicas }) => replicas },
       { header: "RECORDS", value: ({ records }) => records ?? "unknown" },
       { header: "SIZE", value: (row) => (sizes.length === 0 ? "-" : bytes(row.bytes)) },
+      {
+        header: "WAITING",
+        value: (row) => row.waiting ?? "unknown",
+        wide: rows.every((row) => row.waiting === 0),
+      },
       {
         header: "TOTAL SIZE",
         value: (row) => (sizes.length === 0 ? "-" : bytes(row.totalBytes)),
@@ -280,15 +294,17 @@ export async function describe(target: Target, format: Format, name: string): Pr
     // This moves on from a node that is cut off. If the topic is missing, `topic` throws the reason.
     const { topics, nodes } = await client.admin.cluster([name]);
     const topic = topics[0] ?? (await client.admin.topic(name));
-    const [offsets, sizes, configs, moves, storage, [widths], [factor = 0]] = await Promise.all([
-      fetchOffsetRanges(client, [topic]),
-      unlessDenied("sizes", client.admin.sizes(name)),
-      unlessDenied("configs", client.admin.topicConfigs(name)),
-      unlessDenied("reassignments", client.admin.reassignments(topic)),
-      client.admin.storage(name),
-      client.admin.stripeWidths([topic]),
-      client.admin.replicationFactors([topic]),
-    ]);
+    const [offsets, sizes, configs, moves, storage, [widths], [factor = 0], waiting] =
+      await Promise.all([
+        fetchOffsetRanges(client, [topic]),
+        unlessDenied("sizes", client.admin.sizes(name)),
+        unlessDenied("configs", client.admin.topicConfigs(name)),
+        unlessDenied("reassignments", client.admin.reassignments(topic)),
+        client.admin.storage(name),
+        client.admin.stripeWidths([topic]),
+        client.admin.replicationFactors([topic]),
+        countWaiting(client, [name]),
+      ]);
     const sizeOf = Map.groupBy(sizes, key);
     const unknown = { start: null, end: null };
     const partitions = topic.partitions.map((each) => ({
@@ -305,6 +321,7 @@ export async function describe(target: Target, format: Format, name: string): Pr
       id: topic.topicId,
       internal: topic.internal,
       partitions,
+      waiting: waiting(name),
       moves: moves.map(({ partition, from, to }) => ({ partition, from, to })),
       configs: Object.fromEntries(set.map((each) => [each.name, each.value])),
       ...storage,
@@ -313,6 +330,8 @@ export async function describe(target: Target, format: Format, name: string): Pr
       printMessage(`${name} · id ${topic.topicId} · ${plural(partitions.length, "partition")}`);
       for (const each of set) printMessage(`  ${each.name} = ${each.value ?? ""}`);
       for (const each of moves) printMessage(`  ${key(each)} is moving${formatMove(each)}`);
+      if (data.waiting !== 0)
+        printMessage(`  ${describeWaiting(data.waiting)}: pyralog delayed describe ${name}`);
       printStorage(name, storage);
     }
     // Internal topics are never striped.
@@ -550,11 +569,14 @@ export async function remove(
         throw new CommandError(CommandExit.rejected, problem, "to accept that, add --force");
       printMessage(`pyralog: warning: ${problem}`);
     }
-    await confirm(`Delete ${names.join(", ")} and all records?`, yes);
+    const waiting = await countWaiting(client, names);
+    const labelOf = (name: string): string =>
+      waiting(name) === 0 ? name : `${name} (with ${describeWaiting(waiting(name))})`;
+    await confirm(`Delete ${names.map(labelOf).join(", ")} and all records?`, yes);
     for (const name of names) {
       try {
         await client.admin.deleteTopic(name, { force });
-        printMessage(`deleted topic ${name}`);
+        printMessage(`deleted topic ${labelOf(name)}`);
       } catch (error) {
         const isUnknown =
           error instanceof KafkaError && error.codeName === "UNKNOWN_TOPIC_OR_PARTITION";

@@ -7,7 +7,7 @@ import { LocationProvider, Route, Router, useLocation } from "preact-iso/router"
 import { useEffect, useErrorBoundary } from "preact/hooks";
 import { restoreCredentials } from "./api/credentials.ts";
 import { queryClient, useApi } from "./api/queries.ts";
-import { hasStatus } from "./api/request.ts";
+import { describeUnaddressable, hasStatus } from "./api/request.ts";
 import { HealthBanner } from "./cluster/health.tsx";
 import { NodePage } from "./cluster/node_page.tsx";
 import { NodesPage } from "./cluster/nodes_page.tsx";
@@ -23,11 +23,21 @@ import { TopicPage } from "./topics/topic_page.tsx";
 import { TopicsPage } from "./topics/topics_page.tsx";
 import { TransactionsPage } from "./transactions/transactions_page.tsx";
 import { Empty, Loaded, Notice, Page } from "./ui/layout.tsx";
+import { useParams } from "./ui/location.ts";
 
 function NotFound() {
   return (
     <Page title="Not found">
       <Empty title="No such page">Choose one from the menu.</Empty>
+    </Page>
+  );
+}
+
+function Unaddressable() {
+  const [{ name }] = useParams({ name: "" });
+  return (
+    <Page title={name}>
+      <Empty title="The console cannot open this name">{describeUnaddressable(name)}</Empty>
     </Page>
   );
 }
@@ -55,6 +65,7 @@ function Pages() {
       <Route path="/console/schemas" component={SchemasPage} />
       <Route path="/console/schemas/:subject" component={SubjectPage} />
       <Route path="/console/security/:tab?" component={SecurityPage} />
+      <Route path="/console/unaddressable" component={Unaddressable} />
       <Route default component={NotFound} />
     </Router>
   );

@@ -70,6 +70,23 @@ test("console: the palette puts the exact name first", () => {
   expect(rankMatches(names, String, "orders")).toEqual(["orders", "orders-old", "eu.orders.0"]);
 });
 
+test("console: CSV starts with a byte order mark, and marks binary data", () => {
+  const headers = [{ key: "trace", valueBase64: "/w==" }];
+  const line = {
+    partition: 0,
+    offset: 1,
+    timestamp: null,
+    key: "ключ",
+    valueBase64: "/w==",
+    headers,
+  };
+  expect(toCsv([parseRecord(JSON.stringify(line))]).split("\r\n")).toEqual([
+    "\ufeffpartition,offset,timestamp,key,value,headers,keyEncoding,valueEncoding",
+    '0,1,,"ключ","/w==","trace (base64)=/w==",text,base64',
+    "",
+  ]);
+});
+
 test("console: CSV escapes quotes and formulas", () => {
   expect(toCsv([record('"=A(\\"1\\")"'), record("-5")])).toMatch(/"'=A\(""1""\)".*\r\n.*"-5"/);
 });

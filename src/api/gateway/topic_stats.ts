@@ -2,6 +2,7 @@
 
 import type { DescribeTopicStatsResponse } from "../../../proto/kafka/1011_describe_topic_stats.ts";
 import { type NodeId, nodeId } from "../../base/ids.ts";
+import { delayTopicOf } from "../../contracts/log/delays.ts";
 import type { TopicRates } from "../../contracts/operations/recent_activity.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import { gatewayElementBytes } from "../../limits/limits.ts";
@@ -18,7 +19,7 @@ const settleMs = 1000;
 /** Returns the figures by topic name. With `only`, they describe that node's part of each topic. */
 export async function collectTopicStats(session: Session, topics: readonly Topic[], only?: number) {
   const poll = await pollNodes(session);
-  const stats = new Map<string, ReturnType<typeof combine>>();
+  const stats = new Map<string, ReturnType<typeof combine> & { waiting: number | null }>();
   let partitionCount = 0;
   const batches = Map.groupBy(topics, ({ slots }) =>
     Math.floor((partitionCount += slots.length) / partitionsPerRequest),
@@ -26,10 +27,22 @@ export async function collectTopicStats(session: Session, topics: readonly Topic
   for (const batch of batches.values()) {
     session.retain(4 * gatewayElementBytes * batch.length);
     const shares = await requestShares(poll, batch, only);
-    for (const topic of batch)
-      stats.set(topic.name, combine(topic, shares.get(topic.name) ?? [], only));
+    for (const topic of batch) {
+      const own = shares.get(topic.name) ?? [];
+      stats.set(topic.name, {
+        ...combine(topic, own, only),
+        waiting: waitingOf(session, topic, own),
+      });
+    }
   }
   return stats;
+}
+
+/** Null if the topic may have waiting records, but no node has counted them. */
+function waitingOf({ gateway }: Session, { name }: Topic, shares: readonly Share[]): number | null {
+  if (gateway.describeTopic(delayTopicOf(name)) === undefined) return 0;
+  const count = Math.max(-1, ...shares.map(({ waitingCount }) => waitingCount));
+  return count < 0 ? null : count;
 }
 
 async function requestShares(poll: NodePoll, topics: readonly Topic[], only?: number) {

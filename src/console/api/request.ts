@@ -37,11 +37,14 @@ export class ApiError extends Error {
   /** 0 if there was no response. */
   readonly status: number;
   readonly title: string;
+  /** The end of the problem's `type`, such as "not-found". Empty for another kind of error. */
+  readonly slug: string;
 
-  constructor(status: number, title: string, detail: string) {
+  constructor(status: number, title: string, detail: string, slug = "") {
     super(inWordsOfConsole(detail));
     this.status = status;
     this.title = title;
+    this.slug = slug;
   }
 }
 
@@ -70,10 +73,20 @@ export async function send(url: string, init: RequestInit): Promise<Response> {
   // The schema registry reports `message`, and a proxy may not return JSON at all.
   const body = (await response.json().catch(() => ({}))) as Record<string, string>; // proof: RFC 9457
   const detail = body["detail"] ?? body["message"] ?? `HTTP status ${response.status}.`;
-  throw new ApiError(response.status, body["title"] ?? "The request failed", detail);
+  const slug = /[\w-]*$/.exec(body["type"] ?? "")?.[0];
+  throw new ApiError(response.status, body["title"] ?? "The request failed", detail, slug);
 }
 
-export function rawRequest<R extends string>(
+/** A browser resolves these names in a path, so a request would reach another resource. */
+export function isUnaddressable(name: string): boolean {
+  return name === "" || name === "." || name === "..";
+}
+
+export function describeUnaddressable(name: string): string {
+  return `A URL cannot contain the name "${name}". Use the CLI or the TypeScript client for it.`;
+}
+
+export async function rawRequest<R extends string>(
   route: Known<R>,
   input: Input<R>,
   init: RequestInit = {},
@@ -82,6 +95,9 @@ export function rawRequest<R extends string>(
   const texts = (values: unknown) =>
     new URLSearchParams(Object.entries(values ?? {}).map(([name, value]) => [name, String(value)]));
   const params = texts(input.params);
+  const unaddressable = params.values().find(isUnaddressable);
+  if (unaddressable !== undefined)
+    throw new ApiError(400, "Invalid name", describeUnaddressable(unaddressable));
   const path = pattern.replace(/:(\w+)/g, (_, name: string) =>
     encodeURIComponent(params.get(name) ?? ""),
   );

@@ -2,7 +2,7 @@
 
 /** Any other first word may be a name, such as that of a topic, whose case must stay. */
 const firstWords =
-  /^(an?|all|the|th(is|at|ese|ere)|host|no(ne)?|only|some|every|too|invalid|unknown|cannot|authentication|records|dead letters|members?|consumers|replicas|nodes?|machine|partitions?|topic|group|queue|user|schema|subject|offset|retention) /;
+  /^(an?|all|the|th(is|at|ese|ere)|host|line|no(ne)?|only|some|every|too|invalid|unknown|cannot|authentication|records|dead letters|members?|consumers|replicas|nodes?|machine|partitions?|topic|group|queue|user|schema|subject|offset|retention) /;
 
 /** Advice for a program that calls the API. */
 const apiAdvice =

@@ -40,7 +40,7 @@ export function ProduceForm(props: {
   const partitioning =
     source === "file"
       ? {
-          "": "Keep, if the counts match",
+          "": "As in the file",
           keep: "Keep, even if the counts differ",
           "by-key": "By key",
         }

@@ -89,15 +89,22 @@ export function hexDump(bytes: Uint8Array): string {
   return lines.join("\n");
 }
 
-/** RFC 4180. A cell that a spreadsheet would run as a formula gets a leading apostrophe. */
+/**
+ * RFC 4180, with the byte order mark from which a spreadsheet recognizes UTF-8. A cell that it would run as
+ * a formula gets a leading apostrophe.
+ */
 export function toCsv(records: readonly LogRecord[]): string {
   const quote = (text: string) => {
     const isFormula = /^[=+\-@\t\r]/.test(text) && !/^-[\d.]+$/.test(text);
     return `"${isFormula ? "'" : ""}${text.replaceAll('"', '""')}"`;
   };
   const rows = records.map(({ partition, offset, timestamp, key, value, headers }) => {
-    const pairs = headers.map((header) => `${header.key}=${header.value.text}`).join("\n");
-    return `${[partition, offset, timestamp, quote(key.text), quote(value.text), quote(pairs)].join(",")}\r\n`;
+    const pairs = headers.map(
+      (each) => `${each.key}${each.value.kind === "binary" ? " (base64)" : ""}=${each.value.text}`,
+    );
+    const texts = [key.text, value.text, pairs.join("\n")].map(quote);
+    const encodings = [key, value].map(({ kind }) => (kind === "binary" ? "base64" : kind));
+    return `${[partition, offset, timestamp, ...texts, ...encodings].join(",")}\r\n`;
   });
-  return `partition,offset,timestamp,key,value,headers\r\n${rows.join("")}`;
+  return `\ufeffpartition,offset,timestamp,key,value,headers,keyEncoding,valueEncoding\r\n${rows.join("")}`;
 }

@@ -4,12 +4,12 @@ import { Copy, Download } from "lucide-preact";
 import { useMemo } from "preact/hooks";
 import type { RecordPlacement } from "../../api/http/app.ts";
 import { useApi, usePolled } from "../api/queries.ts";
-import { rawRequest } from "../api/request.ts";
+import { hasStatus, type ItemOf, rawRequest } from "../api/request.ts";
 import { Code, highlightJson } from "../ui/code.tsx";
 import { bytes, count, localTime, unknown } from "../ui/format.ts";
 import { Dialog, download } from "../ui/forms.tsx";
 import { indentJson } from "../ui/json_text.ts";
-import { Badge, Card, Loaded, Notice, Stats } from "../ui/layout.tsx";
+import { Badge, Card, Empty, Loaded, Notice, Stats } from "../ui/layout.tsx";
 import { Table } from "../ui/table.tsx";
 import { bytesOf, hex, hexDump, type Payload, parseRecord } from "./record.ts";
 
@@ -88,10 +88,24 @@ function PayloadCard(props: { title: string; payload: Payload; stored: Payload }
   );
 }
 
+export type Partition = ItemOf<"GET /v1/topics/:topic/partitions">;
+
+function explainMissing(offset: number, partition: Partition | undefined, isCommitted: boolean) {
+  const { startOffset = null, endOffset = null } = partition ?? {};
+  if (startOffset !== null && offset < startOffset)
+    return `Retention or a trim has deleted this record. The partition now starts at offset ${count(startOffset)}.`;
+  if (endOffset !== null && offset >= endOffset)
+    return `No record has this offset yet. The next one gets offset ${count(endOffset)}.`;
+  const hidden =
+    " To see a record of an aborted or open transaction, set Isolation to Uncommitted.";
+  return `Compaction may have removed the record, or the offset is that of a transaction marker.${isCommitted ? hidden : ""}`;
+}
+
 /** `id` is `partition:offset`. */
 export function RecordDrawer(props: {
   topic: string;
   id: string;
+  partitions: readonly Partition[];
   format: "schema" | "auto" | "text" | "base64";
   isolation: "read_committed" | "read_uncommitted";
   onClose: () => void;
@@ -110,6 +124,7 @@ export function RecordDrawer(props: {
   };
   const record = usePolled([route, params, format, isolation], load, 0);
   const placement = useApi(`${route}/copies`, { params }, 0).data;
+  const isMissing = hasStatus(record.error, 404) && partition in props.partitions;
   return (
     <Dialog
       title={`${props.topic}/${partition} at offset ${offset}`}
@@ -117,48 +132,56 @@ export function RecordDrawer(props: {
       onClose={props.onClose}
     >
       <div class="stack padded">
-        <Loaded query={record}>
-          {({ timestamp, key, value, headers, stored }) => (
-            <>
-              <Stats
-                values={{
-                  Timestamp: localTime(timestamp),
-                  "Stored on nodes": placement
-                    ? placement.nodes.map((node) => describeReplica(placement, node)).join(", ") ||
-                      "Remote only"
-                    : unknown,
-                  "Leader epoch": count(placement?.epoch),
-                }}
-              />
-              <PayloadCard title="Key" payload={key} stored={stored.key} />
-              <PayloadCard title="Value" payload={value} stored={stored.value} />
-              <Card title="Headers" actions={<Badge>{headers.length}</Badge>}>
-                <Table
-                  label="Headers"
-                  rows={[...headers.entries()]}
-                  keyOf={([index]) => index}
-                  columns={() => [
-                    {
-                      title: "Key",
-                      width: 160,
-                      kind: "wrap",
-                      sortBy: ([, header]) => header.key,
-                      cell: ([, header]) => header.key,
-                    },
-                    {
-                      title: "Value",
-                      kind: "wrap",
-                      sortBy: ([, header]) => header.value.text,
-                      cell: ([, header]) => (
-                        <Preview payload={header.value} length={Number.POSITIVE_INFINITY} />
-                      ),
-                    },
-                  ]}
+        {isMissing && (
+          <Empty title="No record at this offset">
+            {explainMissing(offset, props.partitions[partition], isolation === "read_committed")}
+          </Empty>
+        )}
+        {!isMissing && (
+          <Loaded query={record}>
+            {({ timestamp, key, value, headers, stored }) => (
+              <>
+                <Stats
+                  values={{
+                    Timestamp: localTime(timestamp),
+                    "Stored on nodes": placement
+                      ? placement.nodes
+                          .map((node) => describeReplica(placement, node))
+                          .join(", ") || "Remote only"
+                      : unknown,
+                    "Leader epoch": count(placement?.epoch),
+                  }}
                 />
-              </Card>
-            </>
-          )}
-        </Loaded>
+                <PayloadCard title="Key" payload={key} stored={stored.key} />
+                <PayloadCard title="Value" payload={value} stored={stored.value} />
+                <Card title="Headers" actions={<Badge>{headers.length}</Badge>}>
+                  <Table
+                    label="Headers"
+                    rows={[...headers.entries()]}
+                    keyOf={([index]) => index}
+                    columns={() => [
+                      {
+                        title: "Key",
+                        width: 160,
+                        kind: "wrap",
+                        sortBy: ([, header]) => header.key,
+                        cell: ([, header]) => header.key,
+                      },
+                      {
+                        title: "Value",
+                        kind: "wrap",
+                        sortBy: ([, header]) => header.value.text,
+                        cell: ([, header]) => (
+                          <Preview payload={header.value} length={Number.POSITIVE_INFINITY} />
+                        ),
+                      },
+                    ]}
+                  />
+                </Card>
+              </>
+            )}
+          </Loaded>
+        )}
       </div>
     </Dialog>
   );

@@ -2,7 +2,7 @@
 
 import { Download, Pause, Play, RefreshCw } from "lucide-preact";
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
-import { count, localTime, plural, timeWidth } from "../ui/format.ts";
+import { count, localTime, plural, sum, timeWidth } from "../ui/format.ts";
 import { download, useChange } from "../ui/forms.tsx";
 import { Badge, Card, Empty, Failure, Notice, Spinner } from "../ui/layout.tsx";
 import { useParams } from "../ui/location.ts";
@@ -10,7 +10,7 @@ import { Table } from "../ui/table.tsx";
 import { Controls, LookupNote } from "./controls.tsx";
 import { exportLines } from "./export.ts";
 import { type LogRecord, toCsv } from "./record.ts";
-import { Preview, RecordDrawer } from "./record_drawer.tsx";
+import { type Partition, Preview, RecordDrawer } from "./record_drawer.tsx";
 import { initialProgress, Scan, type ScanProgress, type ScanRequest } from "./scan.ts";
 import { defaults, formatOf, isolationOf, toRequest } from "./view.ts";
 
@@ -51,6 +51,8 @@ function Results({ progress, onOpen }: { progress: ScanProgress; onOpen: (id: st
   const idOf = ({ partition, offset }: LogRecord) => `${partition}:${offset}`;
   const offsetMax = Math.max(0, ...progress.records.map(({ offset }) => offset));
   const empty = () => {
+    if (view.from === "time" && Date.parse(view.until) <= Date.parse(view.at))
+      return <Empty title="The end time is not after the start time">Change one of them.</Empty>;
     if (progress.error !== null) return null;
     if (view.from === "live")
       return <Empty title="Waiting for records">New records appear here.</Empty>;
@@ -61,7 +63,13 @@ function Results({ progress, onOpen }: { progress: ScanProgress; onOpen: (id: st
       return <Empty title="No committed records">An open transaction holds back the rest.</Empty>;
     if (view.filter !== "")
       return <Empty title="No matching records">Change the filter or the start.</Empty>;
-    return <Empty title="No records">Produce a record, or choose an earlier start.</Empty>;
+    if (view.from === "time")
+      return (
+        <Empty title="No records in this period">Choose an earlier start or a later end.</Empty>
+      );
+    if (view.from === "offset")
+      return <Empty title="No records from this offset">Choose a lower one.</Empty>;
+    return <Empty title="No records">Produce a record to see it here.</Empty>;
   };
   return (
     <Table
@@ -120,7 +128,22 @@ function Results({ progress, onOpen }: { progress: ScanProgress; onOpen: (id: st
   );
 }
 
-export function RecordsTab(props: { topic: string; partitionCount: number; revision: number }) {
+/** How many offsets the searched partitions have gained since the search. */
+function countNewer(
+  { ends, blockedCount }: ScanProgress,
+  partitions: readonly Partition[],
+): number {
+  const gainOf = ({ partition, endOffset }: Partition) =>
+    Math.max(0, (endOffset ?? 0) - (ends.get(partition) ?? Infinity));
+  return Math.max(0, sum(partitions, gainOf) - blockedCount);
+}
+
+export function RecordsTab(props: {
+  topic: string;
+  partitionCount: number;
+  partitions: readonly Partition[];
+  revision: number;
+}) {
   const { topic } = props;
   const [view, update] = useParams(defaults);
   const [refreshCount, setRefreshCount] = useState(0);
@@ -134,6 +157,14 @@ export function RecordsTab(props: { topic: string; partitionCount: number; revis
   const isPaused = isLive && isDone && error === null;
   const isBehind = isLive && !isDone && view.filter !== "" && remainingCount > 0;
   const isSearching = !isLive && view.filter !== "" && remainingCount > 0;
+  const isNewest = view.from === "newest" && isDone && error === null && view.filter === "";
+  const newerCount = isNewest ? countNewer(progress, props.partitions) : 0;
+  // A list with room shows what arrives. A full one keeps the rows that the user is reading.
+  const isOutdated =
+    newerCount > 0 && records.length < request.search.limit && !progress.isTruncated;
+  useEffect(() => {
+    if (isOutdated && view.record === "") setRefreshCount((last) => last + 1);
+  }, [sum(props.partitions, ({ endOffset }) => endOffset ?? 0)]);
   const exportButton = (format: string, save: (name: string) => Promise<string | null>) => (
     <button
       type="button"
@@ -157,6 +188,7 @@ export function RecordsTab(props: { topic: string; partitionCount: number; revis
             {plural(progress.blockedCount, "record")} behind an open transaction
           </Badge>
         )}
+        {newerCount > 0 && <Badge tone="accent">{count(newerCount)} newer</Badge>}
         {isPaused && <Badge>Paused</Badge>}
         {progress.skippedCount > 0 && (
           <Badge tone="warn" title="More records arrived at once than the list holds">
@@ -232,6 +264,7 @@ export function RecordsTab(props: { topic: string; partitionCount: number; revis
         <RecordDrawer
           topic={topic}
           id={view.record}
+          partitions={props.partitions}
           format={formatOf(view)}
           isolation={isolationOf(view)}
           onClose={drawer.close}

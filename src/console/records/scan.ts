@@ -35,6 +35,8 @@ export interface ScanProgress {
   remainingCount: number;
   /** Offsets that are not searched because they are in or after an open transaction. */
   blockedCount: number;
+  /** The end offsets by partition, as of the start of the latest round. */
+  ends: ReadonlyMap<number, number>;
   /** In a live tail, how far the end offsets have advanced. */
   arrivedCount: number;
   /** In a live tail, the matches that were never shown, and the offsets that were never searched. */
@@ -56,7 +58,15 @@ export function initialProgress(): ScanProgress {
     failedCount: 0,
   };
   const flags = { isDone: false, isTruncated: false };
-  return { records: [], filterError: "", lookup: undefined, error: null, ...flags, ...counts };
+  return {
+    records: [],
+    ends: new Map(),
+    filterError: "",
+    lookup: undefined,
+    error: null,
+    ...flags,
+    ...counts,
+  };
 }
 
 /** Total length of the retained records, in characters. */
@@ -120,7 +130,7 @@ export class Scan {
       }
     } catch (error) {
       if (signal.aborted) return;
-      progress.error = error instanceof Error ? error : new Error(String(error));
+      progress.error = explain(error);
     }
     progress.isDone = true;
     report();
@@ -188,6 +198,7 @@ export class Scan {
       this.#progress.arrivedCount += offset - (this.#lastEnds.get(partition) ?? offset);
       this.#lastEnds.set(partition, offset);
     }
+    this.#progress.ends = this.#lastEnds;
   }
 
   /** Adds matches to the round. Waits out a quota. A live tail also continues after a failover. */
@@ -233,6 +244,16 @@ export class Scan {
     const out = merged.slice(keptCount === limit ? keptCount - 1 : keptCount);
     return new Set(out.map(({ partition }) => partition));
   }
+}
+
+/** The node's text is about a position, which the user has never seen. */
+function explain(error: unknown): Error {
+  if (!(error instanceof ApiError))
+    return error instanceof Error ? error : new Error(String(error));
+  if (error.slug !== "topic-recreated") return error;
+  const detail =
+    "The topic has been deleted or replaced since this view started. Click Refresh to start over.";
+  return new ApiError(error.status, error.title, detail, error.slug);
 }
 
 async function pause(signal: AbortSignal): Promise<void> {

@@ -5,7 +5,7 @@ import { useApi } from "../api/queries.ts";
 import { request } from "../api/request.ts";
 import { contains, plural, unknown } from "../ui/format.ts";
 import { Action, SearchBox } from "../ui/forms.tsx";
-import { Badge, Card, Empty, Loaded, Page } from "../ui/layout.tsx";
+import { Badge, Card, Empty, Loaded, NoMatches, Page } from "../ui/layout.tsx";
 import { useParams } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
 import { SchemaForm } from "./schema_form.tsx";
@@ -56,10 +56,14 @@ export function SchemasPage() {
               rows={all.filter((subject) => contains(subject, q))}
               keyOf={(subject) => subject}
               empty={
-                <Empty title="No subjects found">
-                  Register a schema, or point your serializer at{" "}
-                  <code>{location.origin}/registry</code>.
-                </Empty>
+                all.length > 0 ? (
+                  <NoMatches noun="subjects" />
+                ) : (
+                  <Empty title="No subjects found">
+                    Register a schema, or point your serializer at{" "}
+                    <code>{location.origin}/registry</code>.
+                  </Empty>
+                )
               }
               columns={(column) => [
                 column.link("Subject", "schemas", (subject) => subject),

@@ -5,11 +5,12 @@ import { useState } from "preact/hooks";
 import { clusterResource, operationsByType } from "../../contracts/access/acls.ts";
 import { useApi } from "../api/queries.ts";
 import { hasStatus, type ItemOf, request } from "../api/request.ts";
-import { contains, plural } from "../ui/format.ts";
+import { plural } from "../ui/format.ts";
 import { Action, Confirm, Field, type Fields, Form, SearchBox, Select } from "../ui/forms.tsx";
-import { Card, Empty, Loaded, State } from "../ui/layout.tsx";
+import { Card, Empty, Loaded, NoMatches, State } from "../ui/layout.tsx";
 import { useParams } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
+import { resourceOf, searchAcls } from "./acl_search.ts";
 import { IneffectiveRules, UserField } from "./rules.tsx";
 
 type Acl = ItemOf<"GET /v1/acls">;
@@ -91,18 +92,24 @@ export function AclsTab() {
       <IneffectiveRules
         noun="ACL"
         rules={acls.data?.items ?? []}
-        nameOf={(acl) => `${acl.permission} ${acl.principal} to ${acl.operation}`}
+        nameOf={(acl) =>
+          `${acl.permission} ${acl.principal} to ${acl.operation} ${resourceOf(acl)}`
+        }
       />
       <Loaded query={acls}>
         {({ items }) => (
           <Table
             label="ACLs"
-            rows={items.filter((acl) => contains(textOf(acl), q))}
+            rows={searchAcls(items, q)}
             keyOf={textOf}
             empty={
-              <Empty title="No ACLs found">
-                Create one to give a user access to topics or groups.
-              </Empty>
+              items.length > 0 ? (
+                <NoMatches noun="ACLs" />
+              ) : (
+                <Empty title="No ACLs found">
+                  Create one to give a user access to topics or groups.
+                </Empty>
+              )
             }
             columns={(column) => [
               column.text("Principal", (row) => row.principal),
@@ -113,13 +120,15 @@ export function AclsTab() {
                 cell: (row) => <State value={row.problem ? "No effect" : row.permission} />,
               },
               { ...column.text("Operation", (row) => row.operation, 140), narrowWidth: 110 },
-              column.text("Resource", (row) => `${row.resourceType} ${row.resourceName}`),
+              column.text("Resource", resourceOf),
               column.text("Pattern", (row) => row.patternType, 84),
               { ...column.text("Host", (row) => row.host, 130), narrowWidth: 72 },
               column.actions(92, (row) => (
                 <Confirm verb="Delete" subject="this ACL" onSubmit={() => remove(row)}>
-                  {row.permission} {row.principal} to {row.operation} {row.resourceType}{" "}
-                  {row.resourceName}. The change also affects connected clients.
+                  {row.permission} {row.principal} to {row.operation} {resourceOf(row)}
+                  {row.patternType === "Prefixed" &&
+                    `, which is every name that starts with "${row.resourceName}"`}
+                  . The change also affects connected clients.
                 </Confirm>
               )),
             ]}

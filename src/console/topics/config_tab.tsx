@@ -6,7 +6,7 @@ import { type Query, useList } from "../api/queries.ts";
 import { type ItemOf, type Output, request } from "../api/request.ts";
 import { bytes, contains, duration, plural } from "../ui/format.ts";
 import { Action, Checkbox, Field, Form, SearchBox, Select } from "../ui/forms.tsx";
-import { Badge, Card, Empty, Loaded, Notice } from "../ui/layout.tsx";
+import { Badge, Card, Loaded, NoMatches, Notice } from "../ui/layout.tsx";
 import { useParams } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
 
@@ -148,7 +148,7 @@ export function ConfigTable(props: {
             label="Configs"
             rows={(all === "true" ? matching : effective).toSorted((a, b) => rank(a) - rank(b))}
             keyOf={(row) => row.name}
-            empty={<Empty title="No matching configs">Try a shorter search.</Empty>}
+            empty={<NoMatches noun="configs" />}
             columns={(column) => [
               {
                 title: "Name",

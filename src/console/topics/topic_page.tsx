@@ -129,7 +129,9 @@ export function TopicPage({ topic, tab = "records" }: { topic: string; tab?: str
       <MirrorNotice topic={topic} />
       {!summary.internal && <DelaysNotice topic={topic} />}
       <Tabs base={href("topics", topic)} names={tabs} current={tab} />
-      {tab === "records" && <RecordsTab {...shared} revision={revision} />}
+      {tab === "records" && (
+        <RecordsTab {...shared} partitions={partitions.data?.items ?? []} revision={revision} />
+      )}
       {tab === "traffic" && <TopicTrafficCharts topic={topic} />}
       {tab === "partitions" && <PartitionsTab {...shared} partitions={partitions} />}
       {tab === "placement" && <PlacementTab {...shared} partitions={partitions} />}

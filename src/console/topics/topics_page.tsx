@@ -15,7 +15,7 @@ import {
   SearchBox,
   Select,
 } from "../ui/forms.tsx";
-import { Card, Empty, Loaded, Page } from "../ui/layout.tsx";
+import { Card, Empty, Loaded, NoMatches, Page } from "../ui/layout.tsx";
 import { href, useParams } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
 import { OutcomeNotice } from "./config_tab.tsx";
@@ -114,8 +114,9 @@ export function TopicsPage() {
     [topics.data, q, internal],
   );
   const isTiered = rows.some(({ stats }) => (stats?.remoteBytes ?? 0) > 0);
+  const hasWaiting = rows.some(({ stats }) => stats !== undefined && stats.waiting !== 0);
   const empty = q ? (
-    <Empty title="No matching topics">Try a shorter search.</Empty>
+    <NoMatches noun="topics" />
   ) : (
     <Empty title="No topics">Create a topic to start producing records.</Empty>
   );
@@ -169,6 +170,14 @@ export function TopicsPage() {
                   1,
                 ),
                 column.optional(figureColumn("Records", "records", 124), 6),
+                ...(hasWaiting
+                  ? [
+                      column.optional(
+                        column.number("Waiting", (row) => row.stats?.waiting, 96),
+                        6,
+                      ),
+                    ]
+                  : []),
                 column.optional(
                   {
                     ...figureColumn("Records/s", "recordsPerSecond", 96),

@@ -3,15 +3,22 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { useApi, useList, usePolled } from "../api/queries.ts";
-import { type Output, request } from "../api/request.ts";
+import { type ItemOf, type Output, request } from "../api/request.ts";
 import { contains, duration, localTime, partitionList, unknown } from "../ui/format.ts";
 import { Action, Checkbox, Form, SearchBox } from "../ui/forms.tsx";
-import { Card, Empty, Loaded, Page } from "../ui/layout.tsx";
+import { Card, Empty, Loaded, NoMatches, Page } from "../ui/layout.tsx";
 import { useParams } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
 import { HangingCard } from "./hanging_card.tsx";
 
 type Transaction = Output<"GET /v1/transactions/:id">;
+
+type Listed = ItemOf<"GET /v1/transactions">;
+
+/** Kafka's state after a producer has started, and also after an abort has fenced it. */
+function labelOf({ state }: Listed): string {
+  return state === "Empty" ? "None open" : state;
+}
 
 function isOpen(state: string): boolean {
   return state === "Ongoing" || state.startsWith("Prepare");
@@ -78,9 +85,31 @@ function AbortForm({ id }: { readonly id: string }) {
   );
 }
 
+/** The IDs of the open transactions that have written to a topic whose name contains `search`. */
+function useTopicMatches(rows: readonly Listed[], search: string): ReadonlySet<string> {
+  const open = rows.filter(({ state }) => isOpen(state));
+  const loadAll = async (signal: AbortSignal) => {
+    // A transaction that has ended meanwhile has no topics to match.
+    const results = await Promise.allSettled(open.map((row) => load(row, signal)));
+    return results.flatMap((each) => (each.status === "fulfilled" ? [each.value] : []));
+  };
+  const { data = [] } = usePolled(
+    ["open transactions"],
+    loadAll,
+    3000,
+    search !== "" && open.length > 0,
+  );
+  const matches = data.filter(({ partitions }) =>
+    partitions.some(({ topic }) => contains(topic, search)),
+  );
+  return new Set(matches.map(({ transactionalId }) => transactionalId));
+}
+
 export function TransactionsPage() {
   const [{ q, all }, update] = useParams({ q: "", all: "false" });
   const transactions = useList("GET /v1/transactions", {}, 3000);
+  const listed = (transactions.data ?? []).filter((row) => all === "true" || isOpen(row.state));
+  const topicMatches = useTopicMatches(listed, q);
   return (
     <Page
       title="Transactions"
@@ -90,7 +119,7 @@ export function TransactionsPage() {
       <Card>
         <div class="toolbar">
           <SearchBox
-            label="Search transactional IDs"
+            label="Search IDs and topics"
             value={q}
             onInput={(text) => update({ q: text })}
           />
@@ -101,24 +130,25 @@ export function TransactionsPage() {
           />
         </div>
         <Loaded query={transactions}>
-          {(rows) => (
+          {() => (
             <Table
               label="Transactions"
-              rows={rows.filter(
-                (row) => (all === "true" || isOpen(row.state)) && contains(row.transactionalId, q),
+              rows={listed.filter(
+                ({ transactionalId: id }) => contains(id, q) || topicMatches.has(id),
               )}
               keyOf={(row) => row.transactionalId}
               empty={
-                <Empty title="No open transactions">
-                  Producers with a transactional.id appear here.
-                </Empty>
+                listed.length > 0 ? (
+                  <NoMatches noun="transactions" />
+                ) : (
+                  <Empty title="No open transactions">
+                    Producers with a transactional.id appear here.
+                  </Empty>
+                )
               }
               columns={(column) => [
                 column.text("Transactional ID", (row) => row.transactionalId),
-                column.optional(
-                  column.state((row) => row.state, 160),
-                  1,
-                ),
+                column.optional(column.state(labelOf, 160), 1),
                 column.optional({
                   title: "Partitions",
                   loadSortKey: async (row, signal) =>
@@ -160,6 +190,12 @@ export function TransactionsPage() {
             />
           )}
         </Loaded>
+        {listed.some(({ state }) => state === "Empty") && (
+          <p class="footnote">
+            <b>None open</b> means that the producer has begun no transaction since it started, or
+            since its last one was aborted here.
+          </p>
+        )}
       </Card>
     </Page>
   );

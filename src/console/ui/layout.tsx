@@ -109,7 +109,7 @@ export function Figure(props: {
 const stateTones: readonly (readonly [RegExp, Tone])[] = [
   [/^(active|running|open|stable|completecommit|completed|allow)$/i, "good"],
   [/^(offline.*|failed|dead|deny)$/i, "bad"],
-  [/^(empty|sealed|stopped|retired|canceled|completeabort)$/i, "neutral"],
+  [/^(empty|none open|sealed|stopped|retired|canceled|completeabort)$/i, "neutral"],
 ];
 
 /** The state of a node, epoch, group or transaction. Transitional states are yellow. */
@@ -130,6 +130,11 @@ export function Empty({ title, children }: Section) {
       <p>{children}</p>
     </div>
   );
+}
+
+/** For a list whose search has no result. */
+export function NoMatches({ noun }: { readonly noun: string }) {
+  return <Empty title={`No matching ${noun}`}>Try a shorter search.</Empty>;
 }
 
 export function Notice({ tone, title, children }: Section & { readonly tone: Tone }) {

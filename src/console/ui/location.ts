@@ -1,8 +1,12 @@
 // Console URLs. View state lives in the query string, so any view can be bookmarked or shared.
 
 import { useLocation } from "preact-iso/router";
+import { isUnaddressable } from "../api/request.ts";
 
+/** A name that no URL can contain leads to a page that says so. */
 export function href(...segments: readonly (string | number)[]): string {
+  const name = segments.map(String).find((each) => each !== "" && isUnaddressable(each));
+  if (name !== undefined) return `/console/unaddressable?name=${name}`;
   return ["/console", ...segments.map(encodeURIComponent)].join("/");
 }
 

@@ -1,6 +1,7 @@
 // The record browser and the produce form neither lose, hide nor change a record.
 
 import { afterAll, afterEach, beforeAll, expect, test } from "bun:test";
+import { randomBytes } from "node:crypto";
 import { join } from "node:path";
 import { Kafka, logLevel, Partitioners } from "kafkajs";
 import type { Browser } from "playwright-core";
@@ -258,4 +259,130 @@ test("console: the form delays a record, and the topic shows that it waits", asy
   expect(body.value).toBe("call back");
   expect(Date.parse(body.deliverAt) - Date.now()).toBeGreaterThan(71 * 3_600_000);
   expect(await storedIn("later")).toEqual([]);
+});
+
+async function importFile(topic: string, file: string | Buffer, fields = {}): Promise<void> {
+  await ui.go(`/topics/${topic}`);
+  await ui.page.getByRole("heading", { name: topic, exact: true }).waitFor();
+  await ui.click("Produce");
+  await ui.fill({ Source: "file" });
+  const input = typeof file === "string" ? file : { name: "a", mimeType: "", buffer: file };
+  await ui.scope.locator("[type=file]").setInputFiles(input);
+  await ui.fill(fields);
+  await ui.page.locator("dialog [type=submit]").click();
+}
+
+const seeToast = (text: string) => ui.see(text, ui.page.locator("#toasts"));
+
+test("console: its export has the lines of the CLI's, and is imported whole or not at all", async () => {
+  await Promise.all([create("twelve", 12), create("one"), create("twenty", 20)]);
+  await write(
+    "twelve",
+    Array.from({ length: 99 }, (_, i) => ({ key: `user-${i}`, value: i % 2 ? { i } : `${i}` })),
+  );
+  const largest = randomBytes(1_048_588 - 61 - 11);
+  await send(`${base}/v1/topics/twelve/records`, "POST", largest, {
+    "content-type": "application/octet-stream",
+  });
+  await ui.go("/topics/twelve");
+  await ui.see(/^100 records$/);
+  const file = await save("Export NDJSON");
+  const sorted = (text: string) =>
+    text
+      .split("\n")
+      .map((line) => Bun.hash(line))
+      .sort();
+  const { out } = await cli(["export", "twelve", "-b", node.server.address]);
+  expect(sorted(await Bun.file(file).text())).toEqual(sorted(out));
+
+  const countIn = async (topic: string): Promise<number> =>
+    (await get(`${base}/v1/topics?prefix=${topic}&limit=1&stats=true`)).body.items[0].stats.records;
+  for (const topic of ["twenty", "one"]) {
+    await importFile(topic, file);
+    await ui.see(
+      "Nothing was imported, because the records come from a topic whose partition count is 12",
+    );
+    if (topic === "twenty") await ui.click("Cancel");
+  }
+  await ui.fill({ Partition: "keep" });
+  await ui.page.locator("dialog [type=submit]").click();
+  await ui.see("has partitions 0 to 0");
+  expect([await countIn("one"), await countIn("twenty")]).toEqual([0, 0]);
+  await ui.submit({ Partition: "by-key" });
+  await seeToast("Imported 100 records");
+  await cli(["import", "twenty", file, "--by-key", "-b", node.server.address]);
+  expect([await countIn("one"), await countIn("twenty")]).toEqual([100, 100]);
+});
+
+test("console: a long file is encoded with the topic's schema, unless one line does not match", async () => {
+  const schema = { type: "record", name: "Sale", fields: [{ name: "id", type: "long" }] };
+  await create("sales");
+  await send(`${base}/registry/subjects/sales-value/versions`, "POST", {
+    schema: JSON.stringify(schema),
+  });
+  const lines = Array.from({ length: 15_000 }, (_, id) => `{"value":{"id":${id}}}\n`).join("");
+  const format = { "Value format": "subject:sales-value" };
+  await importFile("sales", Buffer.from(`${lines}{"value":{"id":"last"}}\n`), format);
+  await ui.see("Line 15001: a record does not match");
+  expect(await storedIn("sales")).toEqual([]);
+  await ui.click("Cancel");
+  await importFile("sales", Buffer.from(lines), format);
+  await seeToast("Imported 15,000 records");
+  await ui.see(/schema \d+\{"id":14999\}/, topRow());
+});
+
+test("console: a view follows arriving records, and says why it has none", async () => {
+  await create("arriving");
+  await ui.go("/topics/arriving?limit=20");
+  await ui.see("No records");
+  await write("arriving", [{ value: "due" }], "?delayMs=0");
+  await ui.see("due", topRow());
+  await write(
+    "arriving",
+    Array.from({ length: 19 }, (_, value) => ({ value })),
+  );
+  await ui.see(/^20 records$/);
+  await write("arriving", [{ value: 1 }, { value: 2 }]);
+  await ui.see("2 newer");
+
+  await send(`${base}/v1/topics/arriving/records?partition=0&before=5`, "DELETE");
+  await ui.go("/topics/arriving?record=0:1");
+  await ui.see("The partition now starts at offset 5");
+  await ui.go("/topics/arriving?from=time&at=2030-01-02T00:00:00Z&until=2030-01-01T00:00:00Z");
+  await ui.see("The end time is not after the start time");
+
+  await ui.go("/topics/arriving?from=live");
+  await ui.see("17 records · 0 arrived");
+  await ui.click("Pause");
+  // The page must not notice that the topic is gone meanwhile.
+  const listing = /\/v1\/topics\?/;
+  await ui.page.route(listing, (route) => route.abort());
+  await send(`${base}/v1/topics/arriving`, "DELETE");
+  await create("arriving");
+  await ui.page.unroute(listing);
+  await ui.click("Resume");
+  await ui.see("deleted or replaced since this view started");
+});
+
+test("console: the list and the deletion count waiting records, and _schemas needs force", async () => {
+  await ui.go("/topics");
+  const waiting = ui.page
+    .getByRole("row", { name: "later" })
+    .getByRole("cell", { name: "1", exact: true });
+  await ui.page.getByRole("columnheader", { name: "Waiting" }).waitFor();
+  await waiting.last().waitFor();
+  expect(await ui.page.getByText("_schemas").count()).toBe(0);
+  await ui.go("/topics/later");
+  await ui.click("Delete");
+  await ui.see("It also deletes 1 waiting record or schedule.");
+  await ui.click("Cancel");
+
+  await ui.go("/topics");
+  await ui.page.getByLabel("Show internal topics").check();
+  await ui.page.getByRole("link", { name: "_schemas" }).click();
+  await ui.click("Force delete");
+  await ui.see("deletes every schema of the registry");
+  expect(await ui.scope.locator("[type=submit]").isDisabled()).toBe(true);
+  await ui.submit({ 'Type "_schemas" to confirm': "_schemas" });
+  expect((await get(`${base}/v1/topics/_schemas`)).status).toBe(404);
 });

@@ -4,6 +4,7 @@ import { afterAll, afterEach, beforeAll, expect, test } from "bun:test";
 import type { Browser } from "playwright-core";
 import { cli } from "../../harness/process/cli.ts";
 import { admin, basic, createUser } from "../../harness/servers/secured.ts";
+import { until } from "../../harness/until.ts";
 import { send } from "../http/http.ts";
 import { ConsolePage, launch } from "./browser.ts";
 import { startSecured } from "./secured.ts";
@@ -50,6 +51,19 @@ test("console: a Deny of a prefix denies, and a rule that can never match is rej
   await seeRejection({ ...deny, Host: "localhost" }, "matches no client");
   await ui.submit({ Host: "*" });
   expect((await read()).status).toBe(403);
+  for (const [search, count] of [
+    ["sec*", 2],
+    ["secrets", 2],
+    ["orders", 1],
+    ["Deny", 1],
+  ] as const) {
+    await ui.fill({ "Search ACLs": search });
+    const rows = ui.page.getByRole("row", { name: "User:alice" });
+    await until(`${count} ACLs are found`, async () => (await rows.count()) === count);
+  }
+  await ui.click("Delete");
+  await ui.see('Topic sec*, which is every name that starts with "sec"');
+  await ui.click("Cancel");
 
   await ui.go("/security/quotas");
   await ui.click("Set quota");
@@ -89,6 +103,13 @@ test("console: stored rules that can never match are pointed out, also by doctor
   expect((await node.call("GET", "/v1/quotas")).items).toMatchObject([{ entity: { user: null } }]);
 });
 
+test("console: a group that no URL can name leads to an explanation, and never to another resource", async () => {
+  await node.call("PUT", "/v1/queues/dots", { group: "..", deadLetterTopic: "dlq.dots" });
+  await ui.go("/groups");
+  await ui.page.getByRole("link", { name: "..", exact: true }).click();
+  await ui.see('A URL cannot contain the name ".."');
+});
+
 test("console: a reset covers the partitions without a commit, and its preview follows the log", async () => {
   const offsets = [{ topic: "secret", partition: 0, offset: 2 }];
   await node.call("PUT", "/v1/groups/slow/offsets", { offsets });
@@ -108,7 +129,9 @@ test("console: a reset covers the partitions without a commit, and its preview f
 
 test("console: an abort spares the producer's next transaction", async () => {
   await node.leaveTransactionOpen("billing", "secret");
-  await ui.go("/transactions");
+  await ui.go("/transactions?q=nothing");
+  await ui.see("No matching transactions");
+  await ui.fill({ "Search IDs and topics": "secret" });
   await ui.click("Abort");
   await ui.see("has written to");
   const seen = await node.call("GET", "/v1/transactions/billing");
@@ -124,6 +147,8 @@ test("console: an abort spares the producer's next transaction", async () => {
   await ui.click("Abort");
   await ui.submit();
   await ui.see("No open transactions");
+  await ui.go("/transactions?all=true");
+  await ui.see("None open", ui.page.getByRole("row", { name: "billing" }));
 });
 
 test("console: a transaction that no coordinator knows is listed", async () => {

@@ -74,7 +74,7 @@ test("http: a topic lists only its own groups", async () => {
 
 test("http: the listings report the size and traffic of topics, and the lag of groups", async () => {
   const { items } = (await get(`${base}/v1/topics?stats=true`)).body;
-  const whole = { leaders: 2, replicas: 2, uncountedPartitions: 0, missingNodes: [] };
+  const whole = { leaders: 2, replicas: 2, uncountedPartitions: 0, missingNodes: [], waiting: 0 };
   expect(items).toMatchObject([
     { name: "other", stats: { ...whole, records: 0, localBytes: 0 } },
     { name: "t", stats: { ...whole, records: 3, unavailablePartitions: 0 } },

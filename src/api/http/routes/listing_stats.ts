@@ -6,7 +6,7 @@ import type { Topic } from "../../../core/metadata/metadata.ts";
 import { collectLagTotals } from "../../gateway/groups/lag_totals.ts";
 import type { Session } from "../../gateway/session.ts";
 import { collectTopicStats } from "../../gateway/topic_stats.ts";
-import { model, nodeSchema } from "../schemas.ts";
+import { model, nodeSchema, nullable } from "../schemas.ts";
 
 const integer = (description: string) => Type.Integer({ description });
 
@@ -41,6 +41,10 @@ export const topicStats = Type.Optional(
       outOfSyncReplicas: integer("Those of `replicas` that are not in sync."),
       records: integer(
         "Retained offsets. They include transaction markers, and records that compaction has removed.",
+      ),
+      waiting: nullable(
+        Type.Integer(),
+        "The delayed records and schedules, which `records` leaves out. null if their leader has not responded.",
       ),
       localBytes: integer("The size of all replicas."),
       remoteBytes: integer("The size in the bucket."),

@@ -9,6 +9,7 @@ import type {
 } from "../../../../proto/kafka/1011_describe_topic_stats.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
+import { delayTopicOf } from "../../../contracts/log/delays.ts";
 import { totalBytes } from "../../../contracts/log/prefix.ts";
 import type { LocalFaults, PartitionStatuses, Topic } from "../../metadata/metadata.ts";
 import { type Broker, defineHandler } from "../broker.ts";
@@ -35,6 +36,7 @@ function handle(broker: Broker, call: StatsCall): void {
       servedCount: 0,
       offsetCount: 0,
       remoteBytes: 0,
+      waitingCount: waitingCountOf(broker, topic),
       ...traffic.ratesOf(topic.id),
       failingCount: led.filter((slot) => statuses.of(slot, faults).problem !== null).length,
       ...(includeReplicas ? describeReplicas(topic, statuses, faults) : noReplicas),
@@ -55,6 +57,12 @@ function handle(broker: Broker, call: StatsCall): void {
     },
     () => broker.reply(call, { topics: described.map(({ stats }) => stats), history }),
   );
+}
+
+function waitingCountOf({ image, delays }: Broker, { name }: Topic): number {
+  const slot = image.topicByName(delayTopicOf(name))?.slotOf(0);
+  const partition = slot === undefined ? undefined : delays.led.get(slot);
+  return partition?.isLoaded === true ? delays.statusOf(partition).count : -1;
 }
 
 function describeReplicas(topic: Topic, statuses: PartitionStatuses, faults: LocalFaults) {
