@@ -3,6 +3,7 @@
 
 export * from "./access.ts";
 export * from "./configs.ts";
+export * from "./delay_listing.ts";
 export * from "./delays.ts";
 export * from "./dead_letters.ts";
 export * from "./redrive_progress.ts";

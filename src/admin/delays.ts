@@ -11,7 +11,7 @@ import {
   type ScheduleRule,
   validateDelayId,
 } from "../contracts/log/delays.ts";
-import { textHeader, unwrap } from "../wire/delayed_records.ts";
+import { textHeader, textOf, unwrap } from "../wire/delayed_records.ts";
 import { type NewRecord, type RecordHeader, readPayload } from "../wire/records.ts";
 import { checkResult, type Endpoint } from "./endpoint.ts";
 
@@ -152,10 +152,15 @@ export async function lookUpDelayed(
 ): Promise<WaitingRecord | null> {
   const response = await leader.call("LookUpDelayed", { topic, id: encoder.encode(id) });
   const { payload } = checkResult(leader, response, `topic ${topic}`);
-  if (payload === null) return null;
+  return payload === null ? null : waitingRecordOf(payload);
+}
+
+/** Decodes a record as its leader returns it. */
+export function waitingRecordOf(payload: Uint8Array): WaitingRecord {
   const stored = readPayload(payload);
   const { deliverAt, key, headers, partition, schedule } = unwrap(stored);
-  return { id, deliverAt: deliverAt ?? 0, key, value: stored.value, headers, partition, schedule };
+  const [id, value] = [textOf(stored.key), stored.value];
+  return { id, deliverAt: deliverAt ?? 0, key, value, headers, partition, schedule };
 }
 
 export function newCancelToken(): string {

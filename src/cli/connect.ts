@@ -5,6 +5,7 @@
 import { existsSync } from "node:fs";
 import { Client, KafkaError } from "../client/client.ts";
 import { nearest } from "../text/suggestion.ts";
+import { cliClientId } from "../contracts/log/delays.ts";
 import type { NodeView } from "../contracts/operations/dev_cluster.ts";
 import { findDevCluster, devDirectory, savedLogin } from "./dev/control_client.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
@@ -126,7 +127,7 @@ export async function withClient<T>(
     bootstrap,
     tls,
     sasl,
-    clientId: "pyralog-cli",
+    clientId: cliClientId,
     connectTimeoutMs,
     retryMs,
   });

@@ -50,7 +50,6 @@ export interface MirrorFlags extends ClusterTarget {
   readonly yes?: boolean;
 }
 
-const clientId = "pyralog-mirror";
 /** A running mirror retries by itself, and must not wait long for one partition. */
 const retryMs = { running: 5000, command: 15_000 };
 const noticeMs = 2000;
@@ -78,7 +77,7 @@ async function probe(cluster: mirror.Cluster, flag: string): Promise<void> {
 
 async function connectDestination(flags: MirrorFlags, ms = retryMs.command) {
   const { bootstrap, tls, sasl } = await resolveEndpoints(flags);
-  const destination = new mirror.Cluster({ bootstrap, tls, sasl, clientId, retryMs: ms });
+  const destination = new mirror.Cluster({ bootstrap, tls, sasl, retryMs: ms });
   await probe(destination, "--bootstrap");
   return destination;
 }
@@ -89,7 +88,6 @@ async function connect(flags: MirrorFlags, ms = retryMs.command) {
   const source = new mirror.Cluster({
     bootstrap: profile?.bootstrap ?? flags.from.split(","),
     ...resolveCredentials({}, profile ?? {}, {}),
-    clientId,
     retryMs: ms,
   });
   await probe(source, flags.to ? "--to" : "--from");

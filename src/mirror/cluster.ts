@@ -39,7 +39,7 @@ import {
   type Promotion,
 } from "../contracts/operations/mirror.ts";
 import { type Isolation, IsolationLevel } from "../wire/markers.ts";
-import { targetOf } from "../contracts/log/delays.ts";
+import { mirrorClientId, targetOf } from "../contracts/log/delays.ts";
 
 export interface Clusters {
   readonly source: Cluster;
@@ -73,7 +73,7 @@ export class Cluster implements AsyncDisposable {
   readonly admin: Admin;
 
   constructor(options: ClientOptions) {
-    this.network = new Network(networkOptionsOf(options));
+    this.network = new Network(networkOptionsOf({ ...options, clientId: mirrorClientId }));
     this.admin = new Admin(this.network);
   }
 

@@ -76,6 +76,8 @@ import { DescribeDelays } from "../../proto/kafka/1050_describe_delays.ts";
 import { LookUpDelayed } from "../../proto/kafka/1051_look_up_delayed.ts";
 import { CancelDelayed } from "../../proto/kafka/1052_cancel_delayed.ts";
 import { ListSchedules } from "../../proto/kafka/1053_list_schedules.ts";
+import { ListDelayed } from "../../proto/kafka/1054_list_delayed.ts";
+import { CancelDelayedByKey } from "../../proto/kafka/1055_cancel_delayed_by_key.ts";
 import { DescribeCopysets } from "../../proto/kafka/1000_describe_copysets.ts";
 import { DescribeTraffic } from "../../proto/kafka/1010_describe_traffic.ts";
 import { DescribeTopicStats } from "../../proto/kafka/1011_describe_topic_stats.ts";
@@ -174,6 +176,8 @@ export const apis = {
   LookUpDelayed,
   CancelDelayed,
   ListSchedules,
+  ListDelayed,
+  CancelDelayedByKey,
 } as const;
 export type ApiName = keyof typeof apis;
 

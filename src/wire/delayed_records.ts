@@ -11,6 +11,8 @@ const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 const deliverAtName = encoder.encode(DelayHeader.deliverAt);
 const everyMsName = encoder.encode(DelayHeader.everyMs);
 const cronName = encoder.encode(DelayHeader.cron);
+const keyName = encoder.encode(DelayHeader.key);
+const orderName = encoder.encode(DelayHeader.order);
 const reservedNames: ReadonlySet<string> = new Set(Object.values(DelayHeader));
 
 /** NaN unless `bytes[start..end)` are 1 to 15 decimal digits. */
@@ -28,15 +30,23 @@ function decimalAt(bytes: Uint8Array, start: number, end: number): number {
 /** What a scan needs of each record. It allocates nothing. */
 export class Timing {
   /** Unix ms. NaN if the header is missing or malformed. */
-  deliverAt = Number.NaN;
+  due = Number.NaN;
+  offset = 0;
+  /** The offset at which the record was sent. */
+  order = 0;
   isSchedule = false;
+  /** Where `records` has the key of the delivered record. The size is -1 without one. */
+  keyStart = 0;
+  keySize = -1;
   readonly #fields = new Varints();
 
   /** `cursor` is at a valid record of `records`. */
-  read(cursor: RecordCursor, records: Uint8Array): void {
+  read(cursor: RecordCursor, records: Uint8Array, offset: number): void {
     const fields = this.#fields;
     const { end } = cursor;
-    this.deliverAt = Number.NaN;
+    this.due = Number.NaN;
+    this.offset = this.order = offset;
+    this.keySize = -1;
     this.isSchedule = false;
     fields.bytes = records;
     fields.position = cursor.valueEnd;
@@ -44,12 +54,18 @@ export class Timing {
       const nameSize = fields.int32(end);
       const name = fields.position;
       fields.position += nameSize;
-      const size = Math.max(0, fields.int32(end));
+      const size = fields.int32(end);
       const value = fields.position;
-      fields.position += size;
+      fields.position += Math.max(0, size);
       if (hasBytesAt(records, name, nameSize, deliverAtName))
-        this.deliverAt = decimalAt(records, value, value + size);
-      else
+        this.due = decimalAt(records, value, value + size);
+      else if (hasBytesAt(records, name, nameSize, keyName)) {
+        this.keyStart = value;
+        this.keySize = size;
+      } else if (hasBytesAt(records, name, nameSize, orderName)) {
+        const order = decimalAt(records, value, value + size);
+        this.order = order < offset ? order : offset;
+      } else
         this.isSchedule ||=
           hasBytesAt(records, name, nameSize, everyMsName) ||
           hasBytesAt(records, name, nameSize, cronName);

@@ -5,7 +5,7 @@ import { ErrorCode } from "../../base/error_code.ts";
 import type { NodeId, Slot } from "../../base/ids.ts";
 import { type ClusterImage, type Topic } from "../../core/metadata/metadata.ts";
 import type { RequestBody, RequestName, ResponseBody } from "../../server/requests/request.ts";
-import { delayTopicOf } from "../../contracts/log/delays.ts";
+import { delayMovesLevel, delayTopicOf } from "../../contracts/log/delays.ts";
 
 /** Used only to choose a node. Nothing read from it is returned to a client. */
 export interface Topology {
@@ -107,9 +107,11 @@ function byGroupId<Q extends { readonly groupId: string }>() {
   };
 }
 
-function byDelayTopic<Q extends { readonly topic: string }>() {
+/** Below `level`, the leader may not know the API, and this node rejects the request. */
+function byDelayTopic<Q extends { readonly topic: string }>(level = 0) {
   return {
     split(topology: Topology, body: Q): Parts<Q> {
+      if (topology.image.featureLevel < level) return [[topology.self, body]];
       const slot = topology.image.topicByName(delayTopicOf(body.topic))?.slotOf(0);
       return [[leaderOf(topology, slot), body]];
     },
@@ -195,6 +197,8 @@ export const routes: { readonly [N in RequestName]?: Route<N> } = {
   LookUpDelayed: byDelayTopic(),
   CancelDelayed: byDelayTopic(),
   ListSchedules: byDelayTopic(),
+  ListDelayed: byDelayTopic(delayMovesLevel),
+  CancelDelayedByKey: byDelayTopic(delayMovesLevel),
   OffsetFetch: {
     split: (topology, body) => toCoordinator(topology, only(body.groups).groupId, body),
     entries: ({ groups }) => groups,

@@ -1,6 +1,9 @@
 // The public format of delayed records (ADR 239). A record that waits for topic T is stored in the only
 // partition of the compacted topic `__delayed.T`. Its key there is its ID, and a tombstone cancels it.
 
+/** An older node cannot be asked for a listing, and would deliver the header of a moved record. */
+export const delayMovesLevel = 10;
+
 const prefix = "__delayed.";
 
 export function delayTopicOf(target: string): string {
@@ -11,6 +14,10 @@ export function delayTopicOf(target: string): string {
 export function targetOf(name: string): string | null {
   return name.startsWith(prefix) ? name.slice(prefix.length) : null;
 }
+
+/** Only for these client IDs does a list of all topics include the delay topics. */
+export const mirrorClientId = "pyralog-mirror";
+export const cliClientId = "pyralog-cli";
 
 /** Configs of the target. */
 export const delayBytesMaxConfig = "pyralog.delay.max.bytes";
@@ -42,6 +49,8 @@ export const DelayHeader = {
    * to. Its value is the `Arming`, as two optional numbers with a comma between them.
    */
   armed: "pyralog-armed",
+  /** The node adds it to a record that it moves within the delay topic: the offset at which it was sent. */
+  order: "pyralog-order",
   /** Only in the delivered record. */
   id: "pyralog-id",
 } as const;
@@ -54,6 +63,7 @@ export const deliverAtMax = 253_402_300_799_999;
 /** A shorter interval would keep a node busy with one schedule. */
 export const everyMsMin = 100;
 export const cancelsPerRequestMax = 1000;
+export const listedRecordsMax = 1000;
 
 /** Exactly one of `everyMs` and `cron` is set. */
 export interface ScheduleRule {

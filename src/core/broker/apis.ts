@@ -78,6 +78,8 @@ import { describeDelays } from "./api/1050_describe_delays.ts";
 import { lookUpDelayed } from "./api/1051_look_up_delayed.ts";
 import { cancelDelayed } from "./api/1052_cancel_delayed.ts";
 import { listSchedules } from "./api/1053_list_schedules.ts";
+import { listDelayed } from "./api/1054_list_delayed.ts";
+import { cancelDelayedByKey } from "./api/1055_cancel_delayed_by_key.ts";
 import { describeCopysets } from "./api/1000_describe_copysets.ts";
 import { describeTraffic } from "./api/1010_describe_traffic.ts";
 import { describeTopicStats } from "./api/1011_describe_topic_stats.ts";
@@ -179,6 +181,8 @@ export const handlers: readonly ApiHandler[] = [
   lookUpDelayed,
   cancelDelayed,
   listSchedules,
+  listDelayed,
+  cancelDelayedByKey,
 ];
 
 /**

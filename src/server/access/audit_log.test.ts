@@ -107,6 +107,7 @@ test("audit: every admin API that takes a list of changes is recorded change by 
     "DeclareQueue",
     "RetryShareRecords",
     "CancelDelayed",
+    "CancelDelayedByKey",
   ]);
 });
 

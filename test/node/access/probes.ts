@@ -325,6 +325,8 @@ export const probes: readonly Probe[] = [
   probe("LookUpDelayed", [topic("Read")], ({ name }) => ({ topic: name })),
   probe("CancelDelayed", [topic("Write")], ({ name }) => ({ topic: name })),
   probe("ListSchedules", [topic("Read")], ({ name }) => ({ topic: name })),
+  probe("ListDelayed", [topic("Read")], ({ name }) => ({ topic: name })),
+  probe("CancelDelayedByKey", [topic("Write")], ({ name }) => ({ topic: name })),
   probe("DescribeCopysets", [topic("Describe")], ({ name }) => ({ topics: [name] })),
   probe("DescribeHealth", [cluster("Describe")], empty),
   probe("DescribeTraffic", [cluster("Describe")], empty),

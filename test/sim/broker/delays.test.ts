@@ -3,10 +3,10 @@
 import { expect, spyOn, test } from "bun:test";
 import type { DescribeDelaysResponse } from "../../../proto/kafka/1050_describe_delays.ts";
 import type { CancelDelayedResponse } from "../../../proto/kafka/1052_cancel_delayed.ts";
+import { noBytes } from "../../../src/base/arrays.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
-import { offset } from "../../../src/base/ids.ts";
 import { DelayHeader } from "../../../src/contracts/log/delays.ts";
-import { Delays } from "../../../src/core/queue/delays/delays.ts";
+import { Reads } from "../../../src/core/partition/reads/reads.ts";
 import { DueWindow } from "../../../src/core/queue/delays/due_window.ts";
 import { delayProblems } from "../../../src/core/broker/health/delay_health.ts";
 import { lookupWaitMsMax } from "../../../src/limits/limits.ts";
@@ -139,12 +139,12 @@ test("delays: a lookup of an unreadable record stops reading when it has timed o
   const cluster = start();
   send(cluster, DelayHeader.deliverAt, cluster.wall + 60_000);
   using _uncached = spyOn(DueWindow.prototype, "payloadAt").mockReturnValue(undefined);
-  using read = spyOn(Delays.prototype, "read").mockImplementation((_slot, from, _to, _max, done) =>
-    done({ status: "failed", records: new Uint8Array(0), nextOffset: offset(from) }),
+  using read = spyOn(Reads.prototype, "read").mockImplementation((parts, _bytesMax, done) =>
+    done(parts.map((part) => ({ status: "failed", records: noBytes, nextOffset: part.offset }))),
   );
   const node = cluster.node(1);
   const call = node.send("LookUpDelayed", 0, { topic: "t", id: bytesOf("a") }, 1);
-  cluster.tick(lookupWaitMsMax + 200, 100);
+  cluster.tick(lookupWaitMsMax + 400, 100);
   expect(node.responseTo(call)).toMatchObject({ errorCode: ErrorCode.REQUEST_TIMED_OUT });
   expect(read).toHaveBeenCalled();
   read.mockClear();

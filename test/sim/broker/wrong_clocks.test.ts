@@ -1,9 +1,11 @@
-// One of three nodes has a wrong clock, and another is down.
+// Nodes whose wall clocks are wrong by days.
 
 import { expect, test } from "bun:test";
+import { cancelDelayed, listSchedules } from "../../../src/admin/admin.ts";
 import { buildBatch } from "../../../src/wire/records.ts";
 import { ScriptedCluster } from "../scripted.ts";
 import { produceBatch } from "./data_requests.ts";
+import { DelayFixture } from "./delay_fixture.ts";
 
 const dayMs = 86_400_000;
 
@@ -35,4 +37,38 @@ test.each([
   cluster.fence(1);
   cluster.tick(1000);
   expect(produceBatch(cluster.node(2), batch())).toMatchObject({ errorCode: 0, baseOffset: 0 });
+});
+
+test("wrong clocks: a schedule continues at its usual times after a single node's clock is corrected", async () => {
+  const fixture = new DelayFixture(1, {});
+  const { cluster } = fixture;
+  const { machine } = cluster.node(1);
+  const start = cluster.wall;
+  fixture.send([
+    { id: "second", everyMs: 1000 },
+    { id: "hour", everyMs: 3_600_000 },
+  ]);
+  machine.wallSkewMs = dayMs;
+  cluster.tick(100);
+  expect(fixture.delivered()).toEqual(["second", "hour"]);
+  machine.wallSkewMs = 0;
+  cluster.tick(4000, 100);
+  const { schedules } = await listSchedules(fixture.endpoint, "t");
+  expect(schedules.map(({ deliverAt }) => deliverAt - start)).toEqual([3_600_000, 5000]);
+  await cancelDelayed(fixture.endpoint, "t", ["second"]);
+  cluster.restart(1);
+  cluster.tick(3_600_000, 20_000);
+  expect(fixture.delivered().slice(-2)).toEqual(["second", "hour"]);
+});
+
+test("wrong clocks: a start with a clock that is far behind makes no monthly schedule fire", () => {
+  const fixture = new DelayFixture(1, {});
+  const { cluster } = fixture;
+  fixture.send([{ id: "bill", everyMs: 30 * dayMs }]);
+  cluster.node(1).machine.wallSkewMs = -400 * dayMs;
+  cluster.restart(1);
+  cluster.tick(3000, 100);
+  cluster.node(1).machine.wallSkewMs = 0;
+  cluster.tick(3000, 100);
+  expect(fixture.delivered()).toEqual([]);
 });

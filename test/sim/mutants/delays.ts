@@ -54,7 +54,7 @@ export const delayBugs: readonly PlantedBug[] = [
   {
     name: "delay-cancel-always-in-time",
     description: "a cancel is confirmed although a step has already taken the record",
-    edits: [[`${folder}/delay_partition.ts`, "this.state.ids.select(id) >= 0", "id.length > 0"]],
+    edits: [[`${folder}/delay_partition.ts`, "this.#isCancelable(id))", "id.length > 0)"]],
     violation: /D4:/,
     overrides: calm,
   },
@@ -81,8 +81,8 @@ export const scriptedDelayBugs: readonly ScriptedBug[] = [
     edits: [
       [
         `${folder}/delay_partition.ts`,
-        "this.#append(batch, owner, () => {});",
-        "this.#append(batch, owner, () => {});\nreturn done(results);",
+        "log.append(batch, owner);",
+        "log.append(batch, owner);\nreturn done(results);",
       ],
     ],
     violation: /toBeUndefined/,

@@ -197,6 +197,8 @@ export const apiRules: Rules = {
   LookUpDelayed: { ...onTopic("Read"), isRepeatable: true },
   CancelDelayed: onTopic("Write"),
   ListSchedules: { ...onTopic("Read"), isRepeatable: true },
+  ListDelayed: { ...onTopic("Read"), isRepeatable: true },
+  CancelDelayedByKey: onTopic("Write"),
   DescribeBacklog: { ...describeTopics, isRepeatable: true },
   PreviewRetention: { each: { Topic: "AlterConfigs", Cluster: "AlterConfigs" } },
   DescribeStorage: { requires: ({ topic }) => [["Describe", "Topic", topic]] },

@@ -3,6 +3,7 @@
 // for the creation. A recovering partition already has a leader, which parks requests until its
 // epoch opens. A repeated topic is returned once, as in Kafka. The listed leaders are pinged before
 // the response is sent. A node that may be cut off disconnects a client that keeps waiting for leaders.
+// A list of all topics omits the delay topics, which a client would match against its subscription's pattern.
 //
 // Errors per topic: UNKNOWN_TOPIC_OR_PARTITION, LEADER_NOT_AVAILABLE (creation timed out or throttled),
 // INVALID_TOPIC_EXCEPTION, INVALID_REQUEST (topic id before v12), UNKNOWN_TOPIC_ID, and those of
@@ -33,7 +34,7 @@ import {
 } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { PairSet } from "./partition_set.ts";
-import { targetOf } from "../../../contracts/log/delays.ts";
+import { cliClientId, mirrorClientId, targetOf } from "../../../contracts/log/delays.ts";
 
 type TopicResponse = MetadataResponse["topics"][number];
 type MetadataCall = Call<MetadataRequest, MetadataResponse>;
@@ -42,6 +43,8 @@ type MetadataCall = Call<MetadataRequest, MetadataResponse>;
 const allIsNullSince = 1;
 const listenerNotFoundSince = 6;
 const topicsByIdSince = 12;
+/** The client IDs of the tools that copy or show delay topics. */
+const delayTopicClients: readonly (string | null)[] = [mirrorClientId, cliClientId];
 
 function handle(broker: Broker, call: MetadataCall): void {
   const denied = new Map<string, number>();
@@ -177,8 +180,9 @@ function respond(broker: Broker, call: MetadataCall, failed: ReadonlyMap<string,
   const statuses = broker.availability.statuses();
   const topics: TopicResponse[] = [];
   if (isForAllTopics(call)) {
+    const listsDelays = delayTopicClients.includes(call.clientId);
     for (const topic of image.topics())
-      if (broker.access.isVisible(call, "Topic", topic.name))
+      if ((listsDelays || topic.delayTarget === null) && broker.access.isVisible(call, "Topic", topic.name))
         topics.push(
           describeTopic(broker.image, topic, statuses, operationsOf(broker, call, topic.name)),
         );

@@ -18,11 +18,7 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
   serveDelays<readonly Schedule[]>(
     broker,
     { topic, empty: [] },
-    (partition, done) => {
-      const rest = [...partition.state.schedules.values()].filter(({ id }) => id > after);
-      rest.sort((a, b) => (a.id < b.id ? -1 : 1));
-      confirm(broker, partition, rest.slice(0, pageSize + 1), done);
-    },
+    (partition, done) => confirm(broker, partition, partition.listSchedules(after, pageSize + 1), done),
     (errorCode, found) =>
       broker.reply(call, {
         errorCode,

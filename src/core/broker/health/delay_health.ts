@@ -17,7 +17,7 @@ export function delayProblems(host: {
   const problems = [];
   for (const partition of host.delays.led.values()) {
     const { topic, latenessMs, problem, isLoaded } = host.delays.statusOf(partition);
-    if (latenessMs >= lateMs || (!isLoaded && partition.failure !== null))
+    if (latenessMs >= lateMs || (!isLoaded && partition.log.failure !== null))
       problems.push({
         code: "delays-late",
         message: `the delayed records of topic ${topic} are not delivered on time: ${problem || "they are due faster than this node appends them"}`,

@@ -40,6 +40,8 @@ export class ClusterClock implements PartitionFeature {
   stamp = 0;
   /** How far this node's clock is at least ahead of (positive) or behind most other machines', in ms. */
   skewMs = 0;
+  /** How often `stamp` has jumped back. */
+  rewindCount = 0;
   readonly #env: Environment;
   readonly #peers = new Map<NodeId, Peer>();
   /** By machine: how far its clock was ahead when a majority last agreed on another time. */
@@ -119,6 +121,7 @@ export class ClusterClock implements PartitionFeature {
     if (own > upper && own <= upper + agreementMs) upper = own;
     const jumpMs = upper - this.stamp - passedMs;
     if (jumpMs > clockToleranceMs && this.stamp > 0) this.#jump = { at: this.#now, ms: jumpMs };
+    if (jumpMs < -clockToleranceMs) this.rewindCount += 1;
     this.time = lower;
     this.#upper = upper;
     // The varying age of the readings must not make timestamps go backward.

@@ -5,42 +5,61 @@
 import { textHeader, textOf } from "../../../wire/delayed_records.ts";
 import type { RecordHeader } from "../../../wire/records.ts";
 import { cancelsPerRequestMax } from "../../../contracts/log/delays.ts";
+import type { Pages } from "./pages.ts";
 
 const headerName = "pyralog-canceled";
 const tokenChars = 22;
 const entryOverheadBytes = 100;
-/** The results of about 8,000 single cancels. Between one and two generations are kept. */
-const generationBytes = 1024 * 1024;
+/** The results of about 12,000 single cancels. */
+const memoryBytesMax = 1536 * 1024;
 
 export function cancelHeader(token: string, results: readonly boolean[]): RecordHeader {
   return textHeader(headerName, token + results.map(Number).join(""));
 }
 
 export class CancelResults {
-  #newer = new Map<string, string>();
-  #older = new Map<string, string>();
-  #newerBytes = 0;
+  memoryBytes = 0;
+  readonly #pages: Pages;
+  /** By token, oldest first. `digits` has a 0 or 1 for each ID. */
+  readonly #entries = new Map<string, { readonly digits: string; readonly offset: number }>();
 
-  get memoryBytes(): number {
-    return this.#newerBytes + (this.#older.size > 0 ? generationBytes : 0);
+  constructor(pages: Pages) {
+    this.#pages = pages;
   }
 
-  /** Takes the headers of a tombstone. */
-  apply(headers: readonly RecordHeader[]): void {
-    const value = headers.find(({ key }) => key === headerName)?.value;
-    if (!value || value.length > tokenChars + cancelsPerRequestMax) return;
-    if (this.#newerBytes >= generationBytes) {
-      this.#older = this.#newer;
-      this.#newer = new Map();
-      this.#newerBytes = 0;
+  /** Takes the headers of the tombstone at `offset`. */
+  apply(headers: readonly RecordHeader[], offset: number): void {
+    for (const { key, value } of headers) {
+      if (key !== headerName || !value || value.length > tokenChars + cancelsPerRequestMax) continue;
+      const text = textOf(value);
+      const [token, digits] = [text.slice(0, tokenChars), text.slice(tokenChars)];
+      this.#pages.retain(offset);
+      this.#delete(token);
+      this.#entries.set(token, { digits, offset });
+      this.memoryBytes += text.length + entryOverheadBytes;
     }
-    const text = textOf(value);
-    this.#newer.set(text.slice(0, tokenChars), text.slice(tokenChars));
-    this.#newerBytes += text.length + entryOverheadBytes;
+    if (this.memoryBytes <= memoryBytesMax) return;
+    for (const token of this.#entries.keys())
+      if (this.memoryBytes > 0.75 * memoryBytesMax) this.#delete(token);
+  }
+
+  #delete(token: string): void {
+    const entry = this.#entries.get(token);
+    if (entry === undefined) return;
+    this.#entries.delete(token);
+    this.#pages.release(entry.offset);
+    this.memoryBytes -= token.length + entry.digits.length + entryOverheadBytes;
   }
 
   of(token: string): boolean[] | undefined {
-    const text = this.#newer.get(token) ?? this.#older.get(token);
-    return text === undefined ? undefined : Array.from(text, (digit) => digit === "1");
+    const digits = this.#entries.get(token)?.digits;
+    return digits === undefined ? undefined : Array.from(digits, (digit) => digit === "1");
+  }
+
+  /** The headers that would store the results from before the offset `end` again, oldest first. */
+  headersBefore(end: number): RecordHeader[] {
+    return [...this.#entries]
+      .filter(([, { offset }]) => offset < end)
+      .map(([token, { digits }]) => textHeader(headerName, token + digits));
   }
 }

@@ -58,10 +58,10 @@ class Log {
   readPage(): boolean {
     const page = this.state.window.pageToRead(this.windowBytes);
     if (page === undefined) return false;
-    this.state.window.close(page);
+    const pages = this.state.pages.takeRun(page, 0, () => false);
     const offsets = Array.from({ length: page.end - page.start }, (_, i) => page.start + i);
     this.state.fill(
-      page,
+      pages,
       offsets.flatMap((at) => this.#batches.get(at) ?? []),
     );
     this.state.window.trim(this.windowBytes);
@@ -103,7 +103,7 @@ test.each([1, 2, 3])(
     expect(log.state.ids.count).toBe(model.size);
     while (model.size > 0) expectNext();
     expect([log.deliver(), log.state.window.nextDue]).toEqual([undefined, Infinity]);
-    expect(log.state.window.memoryBytes).toBeLessThan(500);
+    expect(log.state.window.memoryBytes + log.state.pages.memoryBytes).toBeLessThan(500);
   },
 );
 

@@ -11,7 +11,6 @@ import {
   batchAttributes,
   batchBaseOffset,
   batchCodec,
-  batchesOf,
   batchHeaderBytes,
   batchLastOffsetDelta,
   batchProducerId,
@@ -21,35 +20,38 @@ import { Timing } from "../../../wire/delayed_records.ts";
 import { readMarker } from "../../../wire/markers.ts";
 import { recordAt } from "../../../wire/records.ts";
 import { CancelResults } from "./cancel_results.ts";
-import { DueWindow, isBefore, last, type Page } from "./due_window.ts";
-import { IdTable, offsetLimit } from "./id_table.ts";
+import { type DueRecord, dueRecordOf, DueWindow } from "./due_window.ts";
+import { countedSizeOf, IdTable, offsetLimit } from "./id_table.ts";
 import { idText, OpenTransactions } from "./open_transactions.ts";
 import { Outbox } from "./outbox.ts";
-import { type Schedule, scheduleOf } from "./schedules.ts";
+import { copyOf, isBefore, last, type Page, Pages } from "./pages.ts";
+import { scheduleBytes, ScheduleTable } from "./schedule_table.ts";
+import { scheduleOf } from "./schedules.ts";
 
-const scheduleBytes = 512;
+type Filter = (timing: Timing, records: Uint8Array) => boolean;
 
 export class DelayState {
   readonly ids: IdTable;
+  readonly pages: Pages;
   readonly window: DueWindow;
-  readonly outbox = new Outbox();
+  readonly outbox: Outbox;
   readonly transactions = new OpenTransactions();
-  readonly cancels = new CancelResults();
-  /** The waiting records that repeat, by offset. */
-  readonly schedules = new Map<number, Schedule>();
-  /** A due record was skipped, because an open transaction has written its ID. */
-  hasHeldRecords = false;
+  readonly cancels: CancelResults;
+  readonly schedules = new ScheduleTable();
   readonly #timing = new Timing();
 
   constructor(secret: Int32Array, pageBytes: number) {
     this.ids = new IdTable(secret);
-    this.window = new DueWindow(pageBytes);
+    this.pages = new Pages(pageBytes);
+    this.window = new DueWindow(this.pages);
+    this.outbox = new Outbox(this.pages);
+    this.cancels = new CancelResults(this.pages);
   }
 
   get memoryBytes(): number {
-    const { ids, window, outbox, transactions, cancels } = this;
+    const { ids, pages, window, outbox, transactions, cancels } = this;
     let bytes = this.schedules.size * scheduleBytes;
-    for (const part of [ids, window, outbox, transactions, cancels]) bytes += part.memoryBytes;
+    for (const part of [ids, pages, window, outbox, transactions, cancels]) bytes += part.memoryBytes;
     return bytes;
   }
 
@@ -61,7 +63,7 @@ export class DelayState {
     const view = viewOf(batch);
     const attributes = batchAttributes(view, 0);
     const end = base + batchLastOffsetDelta(view, 0) + 1;
-    this.window.addBatch(base, end, batch.length);
+    this.pages.addBatch(base, end, batch.length);
     if ((attributes & Attribute.control) !== 0) return this.#applyMarker(batch);
     // Produce lets neither happen. A mirror is not validated.
     if (batchCodec(batch) !== Codec.none || end > offsetLimit) return;
@@ -79,10 +81,10 @@ export class DelayState {
 
   #addOpen(batch: Uint8Array, base: number): void {
     const records = batch.subarray(batchHeaderBytes);
-    const ids: [string, number][] = [];
+    const ids: [string, number, boolean][] = [];
     for (const cursor = new RecordCursor(batch, records); cursor.next();)
-      ids.push([idText(records, cursor.keyStart, cursor.keyEnd), base + cursor.offsetDelta]);
-    this.window.retain(base);
+      ids.push([idText(records, cursor.keyStart, cursor.keyEnd), base + cursor.offsetDelta, cursor.hasValue]);
+    this.pages.retain(base);
     this.transactions.add(batchProducerId(viewOf(batch), 0), { base, batch, ids });
   }
 
@@ -96,19 +98,16 @@ export class DelayState {
         if (this.transactions.isCurrent(idText(records, cursor.keyStart, cursor.keyEnd), offset))
           this.#applyRecord(cursor, records, offset);
       }
-      this.window.release(base);
+      this.pages.release(base);
     });
-    this.#releaseHeld();
-  }
-
-  #releaseHeld(): void {
-    if (this.hasHeldRecords) this.window.reorder();
-    this.hasHeldRecords = false;
+    this.window.releaseHeld((id) => this.transactions.has(id));
   }
 
   #applyRecord(cursor: RecordCursor, records: Uint8Array, offset: number): void {
     const { keyStart, keyEnd, hasValue } = cursor;
     if (keyEnd === keyStart) return;
+    if (!hasValue && cursor.headerCount > 0)
+      this.cancels.apply(recordAt(cursor, records).headers, offset);
     if (records[keyStart] === 0) {
       const value = hasValue ? records.subarray(cursor.valueStart, cursor.valueEnd) : null;
       return this.outbox.apply(records.subarray(keyStart, keyEnd), value, offset);
@@ -116,49 +115,89 @@ export class DelayState {
     if (!this.transactions.isEmpty)
       this.transactions.supersede(idText(records, keyStart, keyEnd), offset);
     const replaced = this.ids.select(records, keyStart, keyEnd);
-    if (replaced >= 0) {
-      this.window.remove(replaced);
-      if (this.schedules.size > 0) this.schedules.delete(replaced);
-    }
+    if (replaced >= 0) this.window.remove(replaced);
     const timing = this.#timing;
-    timing.read(cursor, records);
-    const due = timing.deliverAt;
-    if (!hasValue || Number.isNaN(due)) {
-      if (replaced >= 0) this.ids.remove();
-      if (cursor.headerCount > 0) this.cancels.apply(recordAt(cursor, records).headers);
-      return;
-    }
-    this.ids.set(offset, cursor.end - cursor.bodyStart);
-    this.window.add(due, offset, cursor, records);
-    if (!timing.isSchedule) return;
-    const schedule = scheduleOf(recordAt(cursor, records));
-    if (schedule !== null) this.schedules.set(offset, schedule);
+    timing.read(cursor, records, offset);
+    const isWaiting = hasValue && !Number.isNaN(timing.due);
+    if (isWaiting) {
+      this.ids.set(offset, cursor.end - cursor.payloadStart);
+      this.window.add(timing, cursor, records);
+    } else if (replaced >= 0) this.ids.remove();
+    const schedule = isWaiting && timing.isSchedule ? scheduleOf(recordAt(cursor, records)) : null;
+    if (schedule !== null)
+      this.schedules.set(offset, { ...schedule, armedAt: cursor.timestamp }, replaced);
+    else if (replaced >= 0 && this.schedules.size > 0) this.schedules.delete(replaced);
   }
 
-  /** Moves the page's mark up to the cutoff. `runs` are all of its batches, as they are stored now. */
-  fill(page: Page, runs: readonly Uint8Array[]): void {
-    const { window, ids } = this;
+  /** What a client's valid batch would add to `ids.recordBytes`, and whether it needs more memory. */
+  growthBy(batch: Uint8Array): { readonly bytes: number; readonly needsMemory: boolean } {
+    const records = batch.subarray(batchHeaderBytes);
+    const replaced = new Set<number>();
     const timing = this.#timing;
-    let mark = last;
-    for (const batch of runs.flatMap((run) => [...batchesOf(run)])) {
-      if (batchCodec(batch) !== Codec.none) continue;
-      const base = batchBaseOffset(viewOf(batch), 0);
-      if (base < page.start || base >= page.end) continue;
-      const records = batch.subarray(batchHeaderBytes);
-      for (
-        const cursor = new RecordCursor(batch, records, { skipsHeaders: true });
-        cursor.next();
-      ) {
-        if (!cursor.hasValue || cursor.headerCount === 0) continue;
-        timing.read(cursor, records);
-        const due = timing.deliverAt;
-        const offset = base + cursor.offsetDelta;
-        if (isBefore(due, offset, page.mark) || !isBefore(due, offset, mark)) continue;
-        if (ids.select(records, cursor.keyStart, cursor.keyEnd) !== offset) continue;
-        if (isBefore(due, offset, window.cutoff)) window.load(due, offset, cursor, records);
-        else mark = { due, offset };
-      }
+    let bytes = 0;
+    let needsMemory = (batchAttributes(viewOf(batch), 0) & Attribute.transactional) !== 0;
+    for (const cursor = new RecordCursor(batch, records); cursor.next();) {
+      if (!cursor.hasValue) continue;
+      const offset = this.ids.select(records, cursor.keyStart, cursor.keyEnd);
+      timing.read(cursor, records, 0);
+      needsMemory ||= offset < 0 || (timing.isSchedule && !this.schedules.get(offset));
+      bytes += countedSizeOf(cursor.end - cursor.payloadStart);
+      // A batch may have an ID several times. Its records then count too much, but never too little.
+      if (offset >= 0 && !replaced.has(offset)) bytes -= this.ids.selectedSize;
+      replaced.add(offset);
     }
-    window.setMark(page, mark);
+    return { bytes, needsMemory };
+  }
+
+  /** Visits the waiting records of a stored batch that pass the filter, which is the cheaper check. */
+  #scan(
+    batch: Uint8Array,
+    isWanted: Filter,
+    visit: (timing: Timing, cursor: RecordCursor, records: Uint8Array) => void,
+  ): void {
+    if (batchCodec(batch) !== Codec.none) return;
+    const timing = this.#timing;
+    const base = batchBaseOffset(viewOf(batch), 0);
+    const records = batch.subarray(batchHeaderBytes);
+    for (const cursor = new RecordCursor(batch, records, { skipsHeaders: true }); cursor.next();) {
+      if (!cursor.hasValue || cursor.headerCount === 0) continue;
+      timing.read(cursor, records, base + cursor.offsetDelta);
+      if (!isWanted(timing, records)) continue;
+      if (this.ids.select(records, cursor.keyStart, cursor.keyEnd) === timing.offset)
+        visit(timing, cursor, records);
+    }
+  }
+
+  /** Copies the waiting records of stored batches. */
+  waitingIn(batches: readonly Uint8Array[], isWanted: Filter = () => true): DueRecord[] {
+    const found: DueRecord[] = [];
+    for (const batch of batches)
+      this.#scan(batch, isWanted, (...record) => found.push(dueRecordOf(...record)));
+    return found;
+  }
+
+  /**
+   * Moves the marks of adjacent pages up to the cutoff. `batches` are all that they have now. Returns the
+   * size of the records that have entered the window.
+   */
+  fill(pages: readonly Page[], batches: readonly Uint8Array[]): number {
+    const { window } = this;
+    let [loadedBytes, at] = [0, 0];
+    for (const page of pages) {
+      let mark = last;
+      const isWanted: Filter = (timing) => !isBefore(timing, page.mark) && isBefore(timing, mark);
+      for (let batch = batches[at]; batch !== undefined; batch = batches[(at += 1)]) {
+        const base = batchBaseOffset(viewOf(batch), 0);
+        if (base >= page.end) break;
+        if (base < page.start) continue;
+        this.#scan(batch, isWanted, (timing, cursor, records) => {
+          if (!isBefore(timing, window.cutoff)) return void (mark = copyOf(timing));
+          window.load(timing, cursor, records);
+          loadedBytes += cursor.end - cursor.payloadStart;
+        });
+      }
+      this.pages.setMark(page, mark);
+    }
+    return loadedBytes;
   }
 }

@@ -2,11 +2,14 @@
 // format is in contracts/log/delays.ts. Its leader appends them to their target topic when they are due.
 //
 //   admission.ts         checks what clients send
-//   delay_state.ts       the waiting records, as a function of the log: id_table.ts, due_window.ts
+//   delay_state.ts       the waiting records, as a function of the log: id_table.ts, pages.ts, due_window.ts
+//   refill.ts            reads the records that are due next, and has them sorted by moves.ts
+//   checkpoints.ts       bounds what a new leader loads
 //   step.ts              moves due records to the outbox, in one batch of the delay partition
 //   deliveries.ts        appends the outbox to the target, without duplicates
 //   delay_partition.ts   loads a partition, and drives the above
-//   requests.ts          what the Kafka API extensions share
+//   delay_memory.ts      what the partitions of a node may use
+//   requests.ts          what the Kafka API extensions share, with listing.ts
 //
 // Invariants: no record is appended to its target before a majority of the clocks has reached its due
 // time; a committed record that is neither replaced nor canceled is appended exactly once; a record whose
@@ -14,12 +17,12 @@
 
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { offset, type Slot } from "../../../base/ids.ts";
+import type { Slot } from "../../../base/ids.ts";
 import { Signal } from "../../../base/steps.ts";
-import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import type { BatchRejection } from "../../../contracts/log/batch_summary.ts";
 import { delayBytesMaxConfig, delayPausedConfig } from "../../../contracts/log/delays.ts";
-import { elementAt } from "../../../base/arrays.ts";
+import { Budget } from "../../../limits/budget.ts";
+import type { Topic } from "../../metadata/metadata.ts";
 import type {
   ClientAppend,
   MessageHandlers,
@@ -28,7 +31,9 @@ import type {
 } from "../../partition/partition.ts";
 import { admitBatch, scheduleTimesOf } from "./admission.ts";
 import type { DelayHost } from "./delay_host.ts";
-import { DelayPartition, type SharedDelays } from "./delay_partition.ts";
+import { defaultLimits, DelayLog, type SharedDelays } from "./delay_log.ts";
+import { DelayMemory } from "./delay_memory.ts";
+import { DelayPartition } from "./delay_partition.ts";
 import { appendDue } from "./deliveries.ts";
 import { plural } from "../../../text/plural.ts";
 
@@ -52,12 +57,7 @@ export interface DelayStatus {
   readonly deliveredCount: number;
 }
 
-/** All windows of a node share this part of the `state` pool. */
-const windowPoolFraction = 1 / 16;
-const windowBytesMin = 16 * 1024;
-/** Delayed records leave the sender this part of the pool, so that its workers can still join. */
-const reservedPoolFraction = 1 / 64;
-const readsMax = 4;
+const listingsMax = 4;
 const warningIntervalMs = 10_000;
 /** An idle node ticks every 100 ms, so a record that is due within this time counts as work. */
 const soonMs = 250;
@@ -75,8 +75,9 @@ export class Delays implements PartitionFeature, SharedDelays {
     "due-batches": (from, message) =>
       this.#host.partitions.peers.requests.serve(from, message, appendDue(this.#host, message)),
   };
-  /** The size of a read and of a step, and a bound for `windowBytes`. Simulations lower them. */
-  limits = { pageBytes: 1024 * 1024, stepBytes: 1024 * 1024, windowBytes: Infinity };
+  limits = defaultLimits;
+  readonly memory: DelayMemory;
+  readonly listings = new Budget(listingsMax, () => true);
   readonly ticked = new Signal();
   /** The delay partitions that are open on this node. */
   readonly led = new Map<Slot, DelayPartition>();
@@ -85,24 +86,20 @@ export class Delays implements PartitionFeature, SharedDelays {
   /** Whether a record is due soon, as of the last tick. */
   isBusy = false;
   readonly #host: DelayHost;
-  #readCount = 0;
+  /** Monotonic ms. */
+  #maintainAt = 0;
   /** In monotonic ms, when the next warning is allowed. */
   #warnAt = 0;
-  readonly #queuedReads: (() => void)[] = [];
 
   constructor(host: DelayHost) {
     this.#host = host;
-  }
-
-  get windowBytes(): number {
-    const share = (this.#host.budgets.state.capacity * windowPoolFraction) / this.led.size;
-    return Math.min(this.limits.windowBytes, Math.max(windowBytesMin, share));
+    this.memory = new DelayMemory(host, () => this.limits);
   }
 
   onLeadershipGained(slot: Slot): void {
     const topic = this.#host.image.slotTopic(slot);
     if (topic === undefined || topic.delayTarget === null) return;
-    const partition = new DelayPartition(this.#host, this, slot, topic, topic.delayTarget);
+    const partition = new DelayPartition(new DelayLog(this.#host, this, slot, topic, topic.delayTarget));
     this.led.set(slot, partition);
     this.#host.partitions.features.attach(slot, this);
     partition.start();
@@ -119,41 +116,23 @@ export class Delays implements PartitionFeature, SharedDelays {
   }
 
   tick(): void {
+    const { now, partitions } = this.#host;
+    this.listings.grantWaiting();
     this.ticked.notify();
-    this.timeouts.advance(this.#host.now, timeOut);
+    this.timeouts.advance(now, timeOut);
     this.isBusy = false;
-    for (const partition of this.led.values()) {
-      partition.advance(true);
-      const waitMs = partition.state.window.nextDue - this.#host.partitions.clock.time;
-      this.isBusy ||= waitMs < soonMs && partition.writableTarget?.configs.isDelayPaused === false;
+    const isMaintenanceDue = now >= this.#maintainAt;
+    if (isMaintenanceDue) {
+      this.#maintainAt = now + this.limits.maintenanceMs;
+      this.memory.age();
     }
-  }
-
-  read(
-    slot: Slot,
-    from: number,
-    limit: number,
-    bytesMax: number,
-    done: (read: ReadOutcome) => void,
-  ): void {
-    const partition = this.led.get(slot);
-    const part = { slot, offset: offset(from), limit: offset(limit), bytesMax, skipsAborted: true };
-    this.#queuedReads.push(() => {
-      if (partition?.isCurrent !== true)
-        return done({ status: "failed", records: new Uint8Array(0), nextOffset: part.offset });
-      this.#readCount += 1;
-      this.#host.partitions.reads.read([part], bytesMax, (outcomes) => {
-        this.#readCount -= 1;
-        done(elementAt(outcomes, 0));
-        this.#startReads();
-      });
-    });
-    this.#startReads();
-  }
-
-  #startReads(): void {
-    while (this.#readCount < readsMax && this.#queuedReads.length > 0)
-      this.#queuedReads.shift()?.();
+    for (const partition of this.led.values()) {
+      partition.tick();
+      if (isMaintenanceDue) partition.maintain();
+      const waitMs = partition.state.window.nextDue - partitions.clock.time;
+      this.isBusy ||=
+        waitMs < soonMs && partition.log.writableTarget?.configs.isDelayPaused === false;
+    }
   }
 
   /** A mirror's batch is accepted as it is. */
@@ -163,25 +142,38 @@ export class Delays implements PartitionFeature, SharedDelays {
     const { clock } = this.#host.partitions;
     if (partition?.isLoaded !== true || clock.time === 0)
       return { code: ErrorCode.NOT_LEADER_OR_FOLLOWER, message: "the waiting records are loading" };
-    if (partition.topic.isMirrored) return batch;
-    const { target, state, targetName: name } = partition;
+    if (partition.log.topic.isMirrored) return batch;
+    const { state } = partition;
+    const { target, targetName: name, batchBytesMax } = partition.log;
     const refuse = (message: string) => ({ code: ErrorCode.POLICY_VIOLATION, message });
     if (target === undefined) return refuse(`topic ${name} does not exist`);
     if (target.isMirrored) return refuse(`topic ${name} is a read-only mirror`);
-    const { effects, budgets } = this.#host;
-    const batchBytesMax = partition.batchBytesMaxFor(target);
+    const { effects } = this.#host;
     // A delay that counted from the last tick would end early.
     const stamp = clock.catchUp(effects.clockLagMs());
     const { featureLevel } = this.#host.image;
     const scope = { effects, state, target, batchBytesMax, featureLevel, stamp };
     const admitted = admitBatch(scope, batch);
     if ("code" in admitted) return admitted;
-    if (admitted.addedBytes === 0) return admitted.batch;
-    const { delayBytesMax } = target.configs;
-    const { count, recordBytes } = state.ids;
-    const isOverLimit = recordBytes + admitted.addedBytes > delayBytesMax;
-    const reservedBytes = budgets.state.capacity * reservedPoolFraction;
-    if (!isOverLimit && budgets.state.canCharge(owner, reservedBytes)) return admitted.batch;
+    const problem = this.#checkLimits(partition, target, admitted.batch, admitted.addedBytes, owner);
+    return problem === null ? admitted.batch : refuse(problem);
+  }
+
+  /** Returns why the batch must be rejected, or null. A replacement needs room only for what it adds. */
+  #checkLimits(
+    partition: DelayPartition,
+    { name, configs: { delayBytesMax } }: Topic,
+    batch: Uint8Array,
+    addedBytes: number,
+    owner: string,
+  ): string | null {
+    const { effects, budgets } = this.#host;
+    const { count, recordBytes } = partition.state.ids;
+    const hasMemory = this.memory.hasRoomFor(owner);
+    if (addedBytes === 0 || (hasMemory && recordBytes + addedBytes <= delayBytesMax)) return null;
+    const growth = partition.state.growthBy(batch);
+    const isOverLimit = growth.bytes > 0 && recordBytes + growth.bytes > delayBytesMax;
+    if (!isOverLimit && (hasMemory || !growth.needsMemory)) return null;
     if (!isOverLimit) budgets.state.recordRejection(owner);
     const waiting = `topic ${name} has ${plural(count, "waiting record")} with ${recordBytes} bytes`;
     const message = `${waiting}, and ${isOverLimit ? `its limit is ${delayBytesMax} bytes` : "its node has no memory for more"}`;
@@ -192,7 +184,7 @@ export class Delays implements PartitionFeature, SharedDelays {
       effects.log("warn", "delays-full", { topic: name, reason: message, remedy });
     }
     partition.rejection = { at: now, reason: { message, remedy } };
-    return refuse(`${message}; ${remedy}`);
+    return `${message}; ${remedy}`;
   }
 
   /** For the response to a Produce request. It does not cover the writes of an open transaction. */
@@ -206,16 +198,17 @@ export class Delays implements PartitionFeature, SharedDelays {
   }
 
   statusOf(partition: DelayPartition): DelayStatus {
-    const { state, target, targetName, deliveries, isLoaded } = partition;
+    const { state, deliveries, isLoaded } = partition;
+    const { target, targetName } = partition.log;
     const { ids, outbox, window } = state;
     const due = Math.min(window.nextDue, outbox.earliestDue);
-    const isMirror = partition.topic.isMirrored || target?.isMirrored === true;
+    const isMirror = partition.log.topic.isMirrored || target?.isMirrored === true;
     const isPaused = target?.configs.isDelayPaused === true;
     const { clock } = this.#host.partitions;
     // A record waits until every time in the clock's interval has passed, which must show as lateness.
     const time = clock.isUncertain ? clock.stamp : clock.time;
     const problem =
-      partition.failure ??
+      partition.log.failure ??
       deliveries.problemOf(targetName) ??
       (target === undefined ? `topic ${targetName} does not exist` : null) ??
       (isPaused ? `its config ${delayPausedConfig} is true` : null) ??

@@ -32,6 +32,11 @@ function sizeCodeOf(size: number): number {
   return Math.min(255, Math.max(1, code));
 }
 
+/** What a record of this size adds to `recordBytes`. */
+export function countedSizeOf(size: number): number {
+  return elementAt(sizes, sizeCodeOf(size));
+}
+
 /** The position at which probing starts. It rises with the digest, so a resize writes in order. */
 function homeOf(word0: number, word1: number, length: number): number {
   return stride * Math.floor(((word0 * 65_536 + word1) / 2 ** 32) * (length / stride));
@@ -85,6 +90,11 @@ export class IdTable {
     return words[at + 3] === 0 ? -1 : offsetAt(words, at);
   }
 
+  /** What the selected ID's record, which must be present, adds to `recordBytes`. */
+  get selectedSize(): number {
+    return elementAt(sizes, u16At(elementAt(this.#shards, this.#shard), this.#at + 3) & 0xff);
+  }
+
   /** Adds the selected ID, or replaces its record. */
   set(offset: number, size: number): void {
     assert(offset < offsetLimit, "a waiting record's offset has 48 bits");
@@ -101,7 +111,7 @@ export class IdTable {
     const { a, b } = this.#hash;
     const code = sizeCodeOf(size);
     if (words[at + 3] === 0) this.#addCount(1);
-    else this.recordBytes -= elementAt(sizes, u16At(words, at + 3) & 0xff);
+    else this.recordBytes -= this.selectedSize;
     this.recordBytes += elementAt(sizes, code);
     words[at] = a >>> 16;
     words[at + 1] = a;
@@ -119,7 +129,7 @@ export class IdTable {
     const { length } = words;
     let free = this.#at;
     assert(u16At(words, free + 3) !== 0, "only a waiting record is removed");
-    this.recordBytes -= elementAt(sizes, u16At(words, free + 3) & 0xff);
+    this.recordBytes -= this.selectedSize;
     // A later entry moves back if its probing passes the free entry (Knuth, algorithm 6.4R).
     for (let at = (free + stride) % length; words[at + 3] !== 0; at = (at + stride) % length) {
       const home = homeOf(u16At(words, at), u16At(words, at + 1), length);

@@ -13,7 +13,7 @@ const recordOverheadBytes = 200;
 interface OpenBatch {
   readonly base: number;
   readonly batch: Uint8Array;
-  readonly ids: readonly (readonly [id: string, offset: number])[];
+  readonly ids: readonly (readonly [id: string, offset: number, hasValue: boolean])[];
 }
 
 /** One character for each byte, so that different IDs give different strings. */
@@ -27,8 +27,8 @@ export class OpenTransactions {
   memoryBytes = 0;
   /** By producer ID, in offset order. */
   readonly #batches = new Map<number, OpenBatch[]>();
-  /** By `idText`: the records that no committed one has replaced. */
-  readonly #offsets = new Map<string, Set<number>>();
+  /** By `idText` and then offset: the records that no committed one has replaced, and whether each has a value. */
+  readonly #offsets = new Map<string, Map<number, boolean>>();
 
   get isEmpty(): boolean {
     return this.#offsets.size === 0;
@@ -40,12 +40,17 @@ export class OpenTransactions {
     this.#batches.set(producerId, batches);
     batches.push(open);
     this.memoryBytes += open.batch.length + open.ids.length * recordOverheadBytes;
-    for (const [id, offset] of open.ids)
-      this.#offsets.set(id, (this.#offsets.get(id) ?? new Set<number>()).add(offset));
+    for (const [id, offset, hasValue] of open.ids)
+      this.#offsets.set(id, (this.#offsets.get(id) ?? new Map<number, boolean>()).set(offset, hasValue));
   }
 
   has(id: string): boolean {
     return this.#offsets.has(id);
+  }
+
+  /** Whether the last of them would wait after its commit. */
+  hasRecord(id: string): boolean {
+    return [...(this.#offsets.get(id)?.values() ?? [])].at(-1) === true;
   }
 
   isCurrent(id: string, offset: number): boolean {
@@ -54,7 +59,7 @@ export class OpenTransactions {
 
   /** A record of this ID at `offset` has taken effect. */
   supersede(id: string, offset: number): void {
-    for (const each of this.#offsets.get(id) ?? []) if (each < offset) this.#forget(id, each);
+    for (const each of this.#offsets.get(id)?.keys() ?? []) if (each < offset) this.#forget(id, each);
   }
 
   /** Passes each batch of the producer's transaction to `visit`, and then forgets it. */

@@ -8,6 +8,7 @@
 import { viewOf } from "../../../base/arrays.ts";
 import { batchBytes, batchHeaderBytes, batchRecordsCount } from "../../../wire/batch.ts";
 import { idText } from "./open_transactions.ts";
+import type { Pages } from "./pages.ts";
 
 const keyBytes = 25;
 const entryOverheadBytes = 400;
@@ -44,6 +45,11 @@ export class Outbox {
   recordCount = 0;
   /** By target partition, and then by `idText` of the key, in offset order. */
   readonly lanes = new Map<number, Map<string, OutboxEntry>>();
+  readonly #pages: Pages;
+
+  constructor(pages: Pages) {
+    this.#pages = pages;
+  }
 
   /** Applies a record whose key starts with 0. Only a mirror could have written a malformed one. */
   apply(key: Uint8Array, value: Uint8Array | null, offset: number): void {
@@ -56,6 +62,7 @@ export class Outbox {
     const copies = { key: new Uint8Array(key), batch: new Uint8Array(value) };
     const lane = this.lanes.get(partition) ?? new Map<string, OutboxEntry>();
     this.lanes.set(partition, lane.set(idText(key), { ...copies, offset, partition, due, count }));
+    this.#pages.retain(offset);
     this.memoryBytes += value.length + entryOverheadBytes;
     this.recordCount += count;
   }
@@ -66,6 +73,7 @@ export class Outbox {
     const entry = lane?.get(text);
     if (lane === undefined || entry === undefined) return;
     lane.delete(text);
+    this.#pages.release(entry.offset);
     if (lane.size === 0) this.lanes.delete(partition);
     this.memoryBytes -= entry.batch.length + entryOverheadBytes;
     this.recordCount -= entry.count;

@@ -11,6 +11,7 @@ import { partitionOfKey } from "../../../wire/murmur2.ts";
 import { BatchBuilder, readPayload } from "../../../wire/records.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import type { DelayState } from "./delay_state.ts";
+import { withoutOrder } from "./moves.ts";
 import { idText } from "./open_transactions.ts";
 import { outboxKey } from "./outbox.ts";
 import { nextTimeOf, rearmed } from "./schedules.ts";
@@ -37,6 +38,8 @@ export interface StepScope {
 }
 
 export class StepBuilder {
+  /** How many more schedules may fire. The caller renews it. */
+  firingsLeft = 0;
   readonly #state: DelayState;
   readonly #random: Random;
   /** By target partition. They are new in each leadership, so no sequence has to be recovered. */
@@ -84,21 +87,18 @@ export class StepBuilder {
       const { key, headers, partition: chosen, schedule } = unwrap(stored);
       bytes += stepBytesOf(payload.length, id.length, schedule !== null);
       if (bytes > bytesMax && step.count > 0) break;
+      if (schedule !== null && (this.firingsLeft -= 1) < 0) break;
       state.window.take();
       // Our tombstone would have a higher offset than that transaction's record, and would cancel it.
       if (!state.transactions.isEmpty && state.transactions.has(idText(id))) {
-        state.hasHeldRecords = true;
+        state.window.hold(next, idText(id));
         continue;
       }
       const again = schedule === null ? null : nextTimeOf(effects, schedule, due, time);
-      if (schedule === null || typeof again !== "number")
-        step.add({ key: id, value: null, timestamp });
-      else
-        step.add({
-          ...stored,
-          headers: rearmed(effects, stored.headers, schedule, again),
-          timestamp,
-        });
+      if (schedule !== null && typeof again === "number") {
+        const next = rearmed(effects, withoutOrder(stored.headers), schedule, again);
+        step.add({ ...stored, headers: next, timestamp });
+      } else step.add({ key: id, value: null, timestamp });
       const partition = this.#partitionOf(target, key, chosen, payload.length);
       let lane = lanes.get(partition);
       if (lane === undefined) lanes.set(partition, (lane = { due, builder: new BatchBuilder() }));
