@@ -147,6 +147,7 @@ export function drawParameters(
   unused.delete("conditionalWrites");
   unused.delete("orderedQueue");
   unused.delete("delays");
+  unused.delete("wrongClock");
   const parameters = {
     ...drawn,
     ...drawPools(seed, pools),
@@ -164,6 +165,8 @@ export function drawParameters(
     orderedQueue: Number(overrides["orderedQueue"] ?? (isUnfixed && seed % 5 === 2)),
     /** 1: the workload in workloads/delays.ts runs too. */
     delays: Number(overrides["delays"] ?? (isUnfixed && seed % 5 === 2)),
+    /** 1: that workload sets one machine's clock wrong by days. Use it with three machines or more. */
+    wrongClock: Number(overrides["wrongClock"] ?? 0),
     /** 1: the cluster starts at the lowest feature level, and is upgraded during the faults. */
     upgrade: everyFourth("upgrade", 3),
     nodesetSize: drawn.partitions === 1 ? 4 : 9,

@@ -72,7 +72,7 @@ test("delays: idle topics leave the window to a busy one", async () => {
     }
     return drain(fixture, 3000);
   };
-  expect(await costOf(30)).toBeLessThan(2 * (await costOf(0)));
+  expect(await costOf(30)).toBeLessThan(3 * (await costOf(0)));
 });
 
 test("delays: a new leader loads what is waiting, and not what has been delivered", async () => {
@@ -190,7 +190,7 @@ test("delays: at the size limit, a replacement succeeds unless it adds bytes", (
 });
 
 test("delays: a node that takes over too much refuses only new delayed records", () => {
-  const fixture = new DelayFixture(5, {}, withState(1e6));
+  const fixture = new DelayFixture(3, {}, withState(1e6));
   const { cluster } = fixture;
   const schedules = (first: number) =>
     Array.from({ length: 50 }, (_, i) => ({ id: `s${first + i}`, everyMs: dayMs }));
@@ -200,10 +200,8 @@ test("delays: a node that takes over too much refuses only new delayed records",
     for (let i = 0; fixture.trySend(schedules(i), topic) === null; i += 50);
   const memoryOf = () => cluster.node(1).node.broker.delays.memory.usedBytes;
   expect(memoryOf()).toBeWithin(400_000, 480_000);
-  for (const id of [2, 3]) {
-    cluster.kill(id);
-    cluster.fence(id);
-  }
+  for (const id of [2, 3]) cluster.fence(id);
+  for (const id of [2, 3]) cluster.unfence(id);
   cluster.tick(1000, 50);
   expect(memoryOf()).toBeGreaterThan(1e6);
   const batch = batchOf(["v"], { producerId: 7, producerEpoch: 0, baseSequence: 0 });

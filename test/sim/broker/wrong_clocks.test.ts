@@ -47,14 +47,15 @@ test("wrong clocks: a schedule continues at its usual times after a single node'
   fixture.send([
     { id: "second", everyMs: 1000 },
     { id: "hour", everyMs: 3_600_000 },
+    { id: "day", everyMs: dayMs },
   ]);
   machine.wallSkewMs = dayMs;
   cluster.tick(100);
-  expect(fixture.delivered()).toEqual(["second", "hour"]);
+  expect(fixture.delivered()).toEqual(["second", "hour", "day"]);
   machine.wallSkewMs = 0;
   cluster.tick(4000, 100);
   const { schedules } = await listSchedules(fixture.endpoint, "t");
-  expect(schedules.map(({ deliverAt }) => deliverAt - start)).toEqual([3_600_000, 5000]);
+  expect(schedules.map(({ deliverAt }) => deliverAt - start)).toEqual([2 * dayMs, 3_600_000, 5000]);
   await cancelDelayed(fixture.endpoint, "t", ["second"]);
   cluster.restart(1);
   cluster.tick(3_600_000, 20_000);

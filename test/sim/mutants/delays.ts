@@ -7,6 +7,7 @@ const clock = "src/core/partition/retention/cluster_clock.ts";
 const tests = "test/sim/broker/delays.test.ts";
 const calm = { nodes: 3, replicationFactor: 3, faults: "", workloads: "", delays: 1 };
 const failing = { ...calm, faults: "crash", durationMs: 4000, faultIntervalMs: 250 };
+const misled = { ...calm, wrongClock: 1, durationMs: 8000 };
 
 export const delayBugs: readonly PlantedBug[] = [
   {
@@ -15,6 +16,47 @@ export const delayBugs: readonly PlantedBug[] = [
     edits: [[clock, "this.time = lower;", "this.time = own;"]],
     violation: /D1:/,
     overrides: { ...calm, faults: "clockJump" },
+  },
+  {
+    name: "delay-trusts-later-clock",
+    description: "while one of three machines is down, the later of the two other clocks decides",
+    edits: [[clock, "this.time = lower;", "this.time = upper;"]],
+    violation: /D1:/,
+    overrides: misled,
+  },
+  {
+    name: "delay-starts-by-own-clock",
+    description: "a relative delay counts from its leader's own clock",
+    edits: [[clock, "const jumpMs =", "upper = own; const jumpMs ="]],
+    violation: /D[15]:/,
+    overrides: misled,
+  },
+  {
+    name: "producers-expire-by-own-clock",
+    description: "a leader whose clock is ahead forgets its producers",
+    edits: [
+      [
+        "src/core/partition/producers/producer_state.ts",
+        "this.#logs.clock.timeBefore(this.#expirationMs)",
+        "this.#env.ownWall - this.#expirationMs",
+      ],
+    ],
+    violation: /D[35]:/,
+    overrides: misled,
+  },
+  {
+    name: "delay-checkpoint-skips-waiting-records",
+    description: "a checkpoint lets a new leader start at the end of the log",
+    edits: [[`${folder}/checkpoints.ts`, "String(start)", "String(pages.end)"]],
+    violation: /D[24]:/,
+    overrides: failing,
+  },
+  {
+    name: "delay-move-revives-record",
+    description: "a record is moved although it was delivered or canceled after it was read",
+    edits: [[`${folder}/moves.ts`, "|| state.ids.select(key) !== record.offset", ""]],
+    violation: /D[34]:/,
+    overrides: failing,
   },
   {
     name: "delay-outbox-is-not-loaded",

@@ -3,8 +3,9 @@
 //
 //   D1  No record is in its topic before its due time, unless two machines' clocks have been that far ahead.
 //   D2  A committed record that was neither replaced nor canceled is appended.
-//   D3  No record is appended twice, and no time of a schedule fires twice.
+//   D3  No record is appended twice. No time of a schedule fires twice, unless those clocks were set back.
 //   D4  A record is never appended if its cancel has returned true, or its transaction was aborted.
+//   D5  With `wrongClock`, a batch that is sent again is not stored again.
 
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { topicId } from "../../../src/base/ids.ts";
@@ -16,6 +17,7 @@ import { buildBatch, type NewRecord, readBatch, readPayload } from "../../../src
 import { isRejected } from "../../../src/wire/rejection.ts";
 import { TopicModel } from "../checkers/topic_model.ts";
 import { Client, isOk } from "../client.ts";
+import { inject } from "../faults.ts";
 import { wallClockStartMs } from "../node/node.ts";
 import { fullStateErrorsOf } from "../pools.ts";
 import type { Scenario, Task } from "../scenario.ts";
@@ -53,6 +55,7 @@ function* run(scenario: Scenario): Task {
   const target = new Target(scenario);
   const senders = Array.from({ length: 5 }, (_, i) => new Sender(scenario, target, i));
   let running = senders.length;
+  if (scenario.parameters.wrongClock === 1) scenario.spawn("wrong clock", misleadClock(scenario));
   function* send(sender: Sender, index: number): Task {
     yield* index === 0 ? sender.keepSchedule() : sender.keepSending(index === 1);
     running -= 1;
@@ -64,6 +67,31 @@ function* run(scenario: Scenario): Task {
   }
   yield* scenario.waitFor(() => (running === 0 ? null : "delay senders"));
   yield* target.verify();
+}
+
+/** Keeps one machine's clock wrong by hours or days, and changes it before or while another node is down. */
+function* misleadClock(scenario: Scenario): Task {
+  const { random, cluster } = scenario;
+  const machine = cluster.options.machineOf(random.pick(cluster.nodes).id);
+  const wrong = cluster.nodes.filter(({ id }) => cluster.options.machineOf(id) === machine);
+  const others = cluster.nodes.filter((node) => !wrong.includes(node));
+  const setClock = (hours = random.pick([-720, -50, -3, 0, 3, 50, 720])): void => {
+    for (const node of wrong) {
+      node.wallSkewMs = hours * 3_600_000;
+      node.wallSkewMsMax = Math.max(node.wallSkewMsMax, node.wallSkewMs);
+    }
+    scenario.count("wrongClocks");
+  };
+  while (scenario.isActive) {
+    setClock();
+    yield* scenario.sleep(random.below(1500));
+    const repair = inject(random.pick(["crash", "stop"]), random.pick(others), scenario);
+    yield* scenario.sleep(random.below(1000));
+    if (random.chance(500)) setClock();
+    yield* scenario.sleep(random.below(1000));
+    repair?.();
+  }
+  setClock(0);
 }
 
 /** Returns false if the faults end first, because a delay topic has to wait for an upgrade. */
@@ -94,6 +122,8 @@ class Target {
   readonly jobs: Job[] = [];
   /** The latest due time of a record that is not canceled. */
   lastDue = 0;
+  /** By value: the true time before which a record with a relative delay must not be appended. */
+  readonly notBefore = new Map<string, number>();
   readonly #scenario: Scenario;
   readonly #client: Client;
   readonly #positions = Array.from({ length: partitionCount }, () => 0);
@@ -135,10 +165,11 @@ class Target {
     const scenario = this.#scenario;
     const value = textOf(record.value);
     const due = unwrap(record).deliverAt ?? fail("a delivered record has no due time");
-    const earlyMs = due - trueTimeOf(scenario);
+    const earlyMs = (this.notBefore.get(value) ?? due) - trueTimeOf(scenario);
     if (earlyMs > this.#aheadMsMax) fail(`D1: ${value} was appended ${earlyMs} ms early`);
     const identity = value === "tick" ? `tick ${due}` : value;
-    if (this.#seen.has(identity)) fail(`D3: ${identity} was appended twice`);
+    const mayRepeat = value === "tick" && this.#aheadMsMax > 0;
+    if (this.#seen.has(identity) && !mayRepeat) fail(`D3: ${identity} was appended twice`);
     this.#seen.add(identity);
     scenario.count(value === "tick" ? "scheduleTicks" : "delayedRecords");
     scenario.onProgress("delays");
@@ -181,6 +212,8 @@ class Sender {
   readonly #client: Client;
   readonly #producerId: number;
   #sequence = 0;
+  /** Of the last response to a Produce request. */
+  #baseOffset = -1;
 
   constructor(scenario: Scenario, target: Target, index: number) {
     this.#scenario = scenario;
@@ -200,6 +233,8 @@ class Sender {
       );
       if (distant.length < 3)
         distant.push(this.#newJob(`id-${scenario.count("delayIds")}`, 20_000));
+      else if (scenario.parameters.wrongClock === 1 && random.chance(200))
+        distant.push(this.#newRelativeJob());
       yield* this.#send([...jobs, ...distant.filter(({ isExpected }) => isExpected === null)]);
       if (random.chance(400) && !usesTransactions) continue;
       yield* scenario.think();
@@ -252,19 +287,35 @@ class Sender {
     return job;
   }
 
+  /** The leader computes its due time. */
+  #newRelativeJob(): Job {
+    const delayMs = 600_000;
+    const job = this.#newJob(`id-${this.#scenario.count("delayIds")}`, delayMs);
+    this.#target.notBefore.set(job.value, trueTimeOf(this.#scenario) + delayMs);
+    const headers = [textHeader(DelayHeader.delayMs, delayMs)];
+    return Object.assign(job, { record: { ...job.record, headers } });
+  }
+
   *#send(jobs: readonly Job[]): Task {
     const producer = {
       producerId: this.#producerId,
       producerEpoch: 0,
       baseSequence: this.#sequence,
     };
-    yield* this.#produce(
-      buildBatch(
-        jobs.map(({ record }) => record),
-        producer,
-      ),
-      null,
+    const batch = buildBatch(
+      jobs.map(({ record }) => record),
+      producer,
     );
+    yield* this.#produce(batch, null);
+    const { parameters, random } = this.#scenario;
+    if (parameters.wrongClock === 1 && random.chance(300)) {
+      const first = this.#baseOffset;
+      yield* this.#scenario.sleep(random.below(1500));
+      yield* this.#produce(batch, null);
+      this.#scenario.count("delayRetries");
+      const isKnown = this.#baseOffset === first;
+      this.#scenario.checkDurable(isKnown, () => `D5: the batch at offset ${first} was stored again`);
+    }
     this.#sequence += jobs.length;
     for (const job of jobs) job.isExpected = true;
   }
@@ -273,6 +324,7 @@ class Sender {
     const client = this.#client;
     const topics = [{ name: delayTopic, partitions: [{ index: 0, records }] }];
     const request = { transactionalId, acks: -1, timeoutMs: 500, topics };
+    const note = (baseOffset = -1) => (this.#baseOffset = baseOffset);
     return this.#retry(function* () {
       const response = yield* client.request(
         client.guessLeader(delayTopic, 0),
@@ -280,7 +332,9 @@ class Sender {
         12,
         request,
       );
-      return response?.topics[0]?.partitions[0];
+      const result = response?.topics[0]?.partitions[0];
+      note(result?.baseOffset);
+      return result;
     });
   }
 

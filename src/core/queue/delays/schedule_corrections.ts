@@ -35,7 +35,9 @@ export function dueByClock(effects: Effects, schedule: StoredSchedule, stamp: nu
   };
   // A schedule that had a later start keeps the delay until then.
   const from = nextAfter(armedAt) === due ? stamp : due - aheadMs;
-  return nextAfter(Math.max(from, (arming.startAt ?? 0) - 1));
+  const next = nextAfter(Math.max(from, (arming.startAt ?? 0) - 1));
+  // If that is the only time before `due`, the wrong clock has fired it already.
+  return nextAfter(next) === due ? due : next;
 }
 
 export class ScheduleCorrections {
