@@ -1,26 +1,27 @@
 // `bun run bench:delays`: delayed jobs of about 100 bytes from a process on Node, on one Pyralog node and
-// on BullMQ with one Redis. Both sync every write to disk. `--memory` and `--crash` measure only Pyralog.
+// on BullMQ with one Redis. Both sync every write to disk. The other modes measure only Pyralog.
 
 import { strictEqual } from "node:assert";
 import { join } from "node:path";
 import { Command } from "commander";
 import { Client, type Queue } from "../../src/client/client.ts";
-import { delayTopicOf } from "../../src/contracts/log/delays.ts";
+import { delayPausedConfig, delayTopicOf } from "../../src/contracts/log/delays.ts";
 import { exitOnSignals } from "../../test/harness/process/child.ts";
-import { peakRssBytes } from "../../test/harness/process/proc.ts";
+import { cpuSeconds, peakRssBytes } from "../../test/harness/process/proc.ts";
 import { Cluster } from "../../test/harness/servers/cluster.ts";
 import { Server } from "../../test/harness/servers/server.ts";
 import { until } from "../../test/harness/until.ts";
 import { median } from "../harness/stats.ts";
 import { startQueueSystems } from "./queue_systems.ts";
 
-const { rounds, jobs, memory, crash } = new Command("bun run bench:delays")
+const { rounds, jobs, memory, crash, growth } = new Command("bun run bench:delays")
   .option("--rounds <count>", "runs of each system, of which the median counts", Number, 3)
   .option("--jobs <count>", "jobs that are due at once", Number, 1_000_000)
   .option("--memory", "instead, fill a node with 1 GB until it rejects jobs, and restart it")
   .option("--crash", "instead, measure the pause after a crash in a cluster of three")
+  .option("--growth", "instead, measure the CPU time of a delivery with many topics or jobs")
   .parse()
-  .opts<{ rounds: number; jobs: number; memory?: true; crash?: true }>();
+  .opts<{ rounds: number; jobs: number; memory?: true; crash?: true; growth?: true }>();
 const dayMs = 86_400_000;
 const megabytesOf = (pid: number): number => Math.round(peakRssBytes(pid) / 1e6);
 
@@ -119,7 +120,57 @@ async function measureCrash(): Promise<void> {
   console.log(`pause after a crash with ${jobs} waiting jobs, in ms: ${all}`);
 }
 
+/** Returns the µs of CPU time that three nodes spend on each of `count` jobs in random order. */
+async function costOfDelivery(count: number, topicCount: number): Promise<number> {
+  await using cleanup = new AsyncDisposableStack();
+  const cluster = cleanup.adopt(await Cluster.start(3, { hasDefaultTimeouts: true }), (each) =>
+    each.dispose(),
+  );
+  const servers = [...cluster.servers.values()];
+  const client = cleanup.use(new Client({ bootstrap: servers.map(({ address }) => address) }));
+  for (let first = 1; first < topicCount; first += 50)
+    await Promise.all(
+      Array.from({ length: Math.min(50, topicCount - first) }, async (_, i) => {
+        const idle = client.topic(`idle-${first + i}`);
+        await idle.declare({ partitions: 1 });
+        await idle.send("renew", { delayMs: 365 * dayMs });
+      }),
+    );
+  // With a pause and due times in the past, an hour's jobs are delivered at the highest rate.
+  const topic = client.topic("busy");
+  await topic.declare({ partitions: 1, configs: { [delayPausedConfig]: "true" } });
+  const [value, now] = ["x".repeat(98), Date.now()];
+  for (let sent = 0; sent < count; sent += 5000)
+    await Promise.all(
+      Array.from({ length: Math.min(5000, count - sent) }, () =>
+        topic.send(value, { deliverAt: now - Math.floor(Math.random() * 3_600_000) }),
+      ),
+    );
+  const usedSeconds = () => servers.reduce((sum, { pid }) => sum + cpuSeconds(pid), 0);
+  const before = usedSeconds();
+  await client.admin.configureTopic(topic.name, { [delayPausedConfig]: "false" });
+  while ((await topic.delays()).count > 0) await Bun.sleep(50);
+  return (1e6 * (usedSeconds() - before)) / count;
+}
+
+async function measureGrowth(): Promise<void> {
+  const few = Math.ceil(jobs / 10);
+  for (const [count, topicCount] of [
+    [few, 1],
+    [few, Math.ceil(jobs / 1000)],
+    [jobs, 1],
+  ] as const) {
+    const costs = [];
+    for (let round = 0; round < rounds; round += 1)
+      costs.push(await costOfDelivery(count, topicCount));
+    const all = costs.map((each) => each.toFixed(1)).join(", ");
+    const title = `${count} jobs in random order, delay topics: ${topicCount}`;
+    console.log(`${title}: ${median(costs).toFixed(1)} µs of CPU time for each (${all})`);
+  }
+}
+
 exitOnSignals();
 if (memory) await measureMemory();
 if (crash) await measureCrash();
-if (!memory && !crash) await compare();
+if (growth) await measureGrowth();
+if (!memory && !crash && !growth) await compare();

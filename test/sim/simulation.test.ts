@@ -59,6 +59,7 @@ const faultRuns = [
   ...["partition", "powerCut"].map((name) =>
     runOf({ upgrade: 1, faults: name, durationMs: 3000, faultIntervalMs: 600 }, "upgrades", name),
   ),
+  runOf({ faults: "", workloads: "", delays: 1, wrongClock: 1, durationMs: 4000 }, "delayRetries"),
 ];
 
 for (const [i, { overrides, counters }] of faultRuns.entries())
