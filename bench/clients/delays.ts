@@ -7,7 +7,7 @@ import { Command } from "commander";
 import { Client, type Queue } from "../../src/client/client.ts";
 import { delayPausedConfig, delayTopicOf } from "../../src/contracts/log/delays.ts";
 import { exitOnSignals } from "../../test/harness/process/child.ts";
-import { cpuSeconds, peakRssBytes } from "../../test/harness/process/proc.ts";
+import { peakRssBytes, treeCpuSeconds } from "../../test/harness/process/proc.ts";
 import { Cluster } from "../../test/harness/servers/cluster.ts";
 import { Server } from "../../test/harness/servers/server.ts";
 import { until } from "../../test/harness/until.ts";
@@ -146,7 +146,7 @@ async function costOfDelivery(count: number, topicCount: number): Promise<number
         topic.send(value, { deliverAt: now - Math.floor(Math.random() * 3_600_000) }),
       ),
     );
-  const usedSeconds = () => servers.reduce((sum, { pid }) => sum + cpuSeconds(pid), 0);
+  const usedSeconds = () => servers.reduce((sum, { pid }) => sum + treeCpuSeconds(pid), 0);
   const before = usedSeconds();
   await client.admin.configureTopic(topic.name, { [delayPausedConfig]: "false" });
   while ((await topic.delays()).count > 0) await Bun.sleep(50);

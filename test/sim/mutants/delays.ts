@@ -27,8 +27,8 @@ export const delayBugs: readonly PlantedBug[] = [
   {
     name: "delay-starts-by-own-clock",
     description: "a relative delay counts from its leader's own clock",
-    edits: [[clock, "const jumpMs =", "upper = own; const jumpMs ="]],
-    violation: /D[15]:/,
+    edits: [[`${folder}/delays.ts`, "clock.catchUp(effects.clockLagMs())", "this.#host.ownWall"]],
+    violation: /D1:/,
     overrides: misled,
   },
   {
