@@ -306,7 +306,15 @@ export function clusterOptions(parameters: RunParameters, random: SimRandom): Cl
       const { blocks, cleaner, chunks, reads } = thread.node.broker.partitions;
       blocks.blockBytes = 200;
       thread.node.broker.groups.httpIdleMsMax = 200;
-      thread.node.broker.delays.limits = { pageBytes: 200, readBytes: 600, stepBytes: 2000, runBytes: 8000, checkpointBytes: 1500, windowBytes: 1500, maintenanceMs: 50 };
+      thread.node.broker.delays.limits = {
+        pageBytes: 200,
+        readBytes: 600,
+        stepBytes: 2000,
+        runBytes: 8000,
+        checkpointBytes: 1500,
+        windowBytes: 1500,
+        maintenanceMs: 50,
+      };
       cleaner.limits = { chunkBytes: parameters.chunkBytes, replicaTimeoutMs: 300 };
       chunks.pageBytes = parameters.chunkPageBytes;
       reads.prefix.lease.leaseMsMin = 300;

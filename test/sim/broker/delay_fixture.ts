@@ -48,7 +48,11 @@ export class DelayFixture {
   /** Creates a topic and its delay topic, which node `first` leads. */
   create(name: string, first = 1): void {
     const nodes = [first, ...[...this.cluster.nodes.keys()].filter((id) => id !== first)];
-    const layout = { partitions: -1, replicationFactor: -1, assignments: [{ partition: 0, nodes }] };
+    const layout = {
+      partitions: -1,
+      replicationFactor: -1,
+      assignments: [{ partition: 0, nodes }],
+    };
     for (const each of [name, `__delayed.${name}`]) {
       const topics = [{ name: each, ...layout, configs: [], internal: false }];
       this.cluster.commit({ kind: "create-topics", topics, validateOnly: false });
@@ -120,7 +124,8 @@ export class DelayFixture {
       while (node.responseTo(sent) === undefined) this.cluster.tick(10);
       return Promise.resolve(node.responseTo(sent));
     };
-    const errorOf = (code: number, _: string, message: string | null) => Error(`${code} ${message}`);
+    const errorOf = (code: number, _: string, message: string | null) =>
+      Error(`${code} ${message}`);
     return { timeoutMs: 1000, newestVersion: () => 0, call: call as Endpoint["call"], errorOf };
   }
 

@@ -59,7 +59,10 @@ test("delays: ten times the backlog in random order costs about as many reads fo
 test("delays: nothing is moved before the upgrade is finalized", async () => {
   const fixture = new DelayFixture(1, { ...small, windowBytes: 20_000 }, { featureLevel: 9 });
   expect(await drain(fixture, 1500)).toBeGreaterThan(2000);
-  for (const list of [listDelayed(fixture.endpoint, "t"), cancelDelayedByKey(fixture.endpoint, "t", bytesOf("k"))])
+  for (const list of [
+    listDelayed(fixture.endpoint, "t"),
+    cancelDelayedByKey(fixture.endpoint, "t", bytesOf("k")),
+  ])
     await expect(list).rejects.toThrow("pyralog cluster upgrade finalize");
 });
 
@@ -127,7 +130,10 @@ test("delays: waiting records are listed by due time and by key, and canceled by
   expect(await idsOf(fixture, scanDelayed, { limit: 170 })).toEqual(sends.map(({ id }) => id));
   expect(fixture.readBytes).toBeLessThan(sends.length * 200);
   const key = bytesOf("k1");
-  const { true: keyed = [], false: others = [] } = Object.groupBy(sends, (each) => `${each.key === "k1"}`);
+  const { true: keyed = [], false: others = [] } = Object.groupBy(
+    sends,
+    (each) => `${each.key === "k1"}`,
+  );
   expect(await idsOf(fixture, listDelayed, { key })).toEqual(idsByDue(keyed));
   expect(await cancelDelayedByKey(endpoint, "t", key)).toBe(keyed.length);
   expect(await idsOf(fixture, listDelayed, { limit: 1000 })).toEqual(idsByDue(others));
@@ -153,7 +159,8 @@ test("delays: a retried cancel by key gets the same count, and listings take tur
 
 test("delays: schedules are listed in order while they change", async () => {
   const fixture = new DelayFixture(1, {});
-  const declare = (ids: readonly string[]) => fixture.send(ids.map((id) => ({ id, everyMs: dayMs })));
+  const declare = (ids: readonly string[]) =>
+    fixture.send(ids.map((id) => ({ id, everyMs: dayMs })));
   const ids = Array.from({ length: 1100 }, (_, i) => `s${(i * 7) % 1100}`);
   declare(ids);
   const first = await listSchedules(fixture.endpoint, "t");
@@ -216,11 +223,21 @@ function sendOpen(fixture: DelayFixture, sends: readonly Send[]): (committed: bo
   let producer: InitProducerIdResponse | undefined;
   for (; producer?.errorCode !== 0; fixture.cluster.tick(50)) {
     node.request("FindCoordinator", 4, { keyType: 1, coordinatorKeys: [transactionalId] });
-    const request = { transactionalId, transactionTimeoutMs: 60_000, producerId: -1, producerEpoch: -1 };
+    const request = {
+      transactionalId,
+      transactionTimeoutMs: 60_000,
+      producerId: -1,
+      producerEpoch: -1,
+    };
     producer = node.request("InitProducerId", 5, request);
   }
   const { producerId, producerEpoch } = producer;
-  const options = { producerId, producerEpoch, baseSequence: 0, attributes: Attribute.transactional };
+  const options = {
+    producerId,
+    producerEpoch,
+    baseSequence: 0,
+    attributes: Attribute.transactional,
+  };
   const overrides = { name: "__delayed.t", transactionalId, version: 12 };
   expect(produceBatch(node, fixture.batchOf(sends, options), overrides)?.errorCode).toBe(0);
   return (committed) => {
@@ -236,7 +253,10 @@ test("delays: the due records that an open transaction holds do not hold up othe
   const due = fixture.cluster.wall + 2000;
   const held = Array.from({ length: 60 }, (_, i) => ({ id: `held-${i}`, value, due }));
   fixture.send([...held, { id: "other", due: due + 1 }]);
-  const end = sendOpen(fixture, held.map(({ id }) => ({ id, value: null })));
+  const end = sendOpen(
+    fixture,
+    held.map(({ id }) => ({ id, value: null })),
+  );
   fixture.cluster.tick(2500, 100);
   expect(fixture.delivered()).toEqual(["other"]);
   end(false);
@@ -246,7 +266,10 @@ test("delays: the due records that an open transaction holds do not hold up othe
 test("delays: a cancel reports the record of an open transaction, which it ends", async () => {
   const fixture = new DelayFixture(1, {}, oneReplica);
   const due = fixture.cluster.wall + dayMs;
-  const end = sendOpen(fixture, [{ id: "a", due }, { id: "b", value: null }]);
+  const end = sendOpen(fixture, [
+    { id: "a", due },
+    { id: "b", value: null },
+  ]);
   expect(await cancelDelayed(fixture.endpoint, "t", ["a", "b"])).toEqual([true, false]);
   end(true);
   expect(await lookUpDelayed(fixture.endpoint, "t", "a")).toBeNull();

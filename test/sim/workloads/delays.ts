@@ -314,7 +314,10 @@ class Sender {
       yield* this.#produce(batch, null);
       this.#scenario.count("delayRetries");
       const isKnown = this.#baseOffset === first;
-      this.#scenario.checkDurable(isKnown, () => `D5: the batch at offset ${first} was stored again`);
+      this.#scenario.checkDurable(
+        isKnown,
+        () => `D5: the batch at offset ${first} was stored again`,
+      );
     }
     this.#sequence += jobs.length;
     for (const job of jobs) job.isExpected = true;

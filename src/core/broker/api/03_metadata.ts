@@ -182,7 +182,10 @@ function respond(broker: Broker, call: MetadataCall, failed: ReadonlyMap<string,
   if (isForAllTopics(call)) {
     const listsDelays = delayTopicClients.includes(call.clientId);
     for (const topic of image.topics())
-      if ((listsDelays || topic.delayTarget === null) && broker.access.isVisible(call, "Topic", topic.name))
+      if (
+        (listsDelays || topic.delayTarget === null) &&
+        broker.access.isVisible(call, "Topic", topic.name)
+      )
         topics.push(
           describeTopic(broker.image, topic, statuses, operationsOf(broker, call, topic.name)),
         );

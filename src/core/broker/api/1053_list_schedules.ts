@@ -18,7 +18,8 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
   serveDelays<readonly Schedule[]>(
     broker,
     { topic, empty: [] },
-    (partition, done) => confirm(broker, partition, partition.listSchedules(after, pageSize + 1), done),
+    (partition, done) =>
+      confirm(broker, partition, partition.listSchedules(after, pageSize + 1), done),
     (errorCode, found) =>
       broker.reply(call, {
         errorCode,

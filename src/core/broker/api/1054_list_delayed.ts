@@ -22,7 +22,11 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
   const { topic, key, fromOffset } = request;
   const errorMessage = validateListingLevel(broker, call, topic);
   const respond = (errorCode: number, found: Found): void => {
-    const records = found.records.map(({ due, order, payload }) => ({ deliverAt: due, order, payload }));
+    const records = found.records.map(({ due, order, payload }) => ({
+      deliverAt: due,
+      order,
+      payload,
+    }));
     broker.reply(call, { ...found, errorCode, errorMessage, records });
   };
   if (errorMessage !== null) return respond(ErrorCode.POLICY_VIOLATION, empty);

@@ -24,7 +24,10 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
   const respond = (errorCode: number, result: typeof empty): void =>
     broker.reply(call, { errorCode, errorMessage, ...result });
   if (errorMessage !== null) return respond(ErrorCode.POLICY_VIOLATION, empty);
-  const [key, fromOffset] = [new Uint8Array(call.request.key), Math.max(0, call.request.fromOffset)];
+  const [key, fromOffset] = [
+    new Uint8Array(call.request.key),
+    Math.max(0, call.request.fromOffset),
+  ];
   const query = { key, fromOffset, countMax: cancelsPerRequestMax, range: null };
   const owner = ownerOf(call);
   serveDelays(
@@ -37,7 +40,12 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
         const known = cancels.of(token);
         // The next request finds what the first attempt has left.
         if (known !== undefined)
-          return confirm(broker, partition, { canceledCount: known.length, nextOffset: fromOffset }, done);
+          return confirm(
+            broker,
+            partition,
+            { canceledCount: known.length, nextOffset: fromOffset },
+            done,
+          );
         // A record that was replaced during the scan may have another key now.
         const ids = found.records.flatMap(({ offset, payload }) => {
           const id = readPayload(payload).key ?? noBytes;
@@ -45,7 +53,9 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
         });
         const result = { canceledCount: ids.length, nextOffset: found.nextOffset };
         if (ids.length === 0) return confirm(broker, partition, result, done);
-        partition.cancel(ids, token, owner, (code) => done(typeof code === "number" ? code : result));
+        partition.cancel(ids, token, owner, (code) =>
+          done(typeof code === "number" ? code : result),
+        );
       };
       partition.list(query, owner, cancel, isPending);
     },

@@ -30,7 +30,8 @@ export class CancelResults {
   /** Takes the headers of the tombstone at `offset`. */
   apply(headers: readonly RecordHeader[], offset: number): void {
     for (const { key, value } of headers) {
-      if (key !== headerName || !value || value.length > tokenChars + cancelsPerRequestMax) continue;
+      if (key !== headerName || !value || value.length > tokenChars + cancelsPerRequestMax)
+        continue;
       const text = textOf(value);
       const [token, digits] = [text.slice(0, tokenChars), text.slice(tokenChars)];
       this.#pages.retain(offset);

@@ -111,7 +111,9 @@ export class DelayPartition {
   }
 
   #trim(): void {
-    this.state.window.trim(Math.min(this.#windowBytes, this.isLoaded ? Infinity : loadWindowBytesMax));
+    this.state.window.trim(
+      Math.min(this.#windowBytes, this.isLoaded ? Infinity : loadWindowBytesMax),
+    );
     this.#shared.memory.resize(this.#account, this.state.memoryBytes);
   }
 

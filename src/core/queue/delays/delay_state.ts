@@ -51,7 +51,8 @@ export class DelayState {
   get memoryBytes(): number {
     const { ids, pages, window, outbox, transactions, cancels } = this;
     let bytes = this.schedules.size * scheduleBytes;
-    for (const part of [ids, pages, window, outbox, transactions, cancels]) bytes += part.memoryBytes;
+    for (const part of [ids, pages, window, outbox, transactions, cancels])
+      bytes += part.memoryBytes;
     return bytes;
   }
 
@@ -83,7 +84,11 @@ export class DelayState {
     const records = batch.subarray(batchHeaderBytes);
     const ids: [string, number, boolean][] = [];
     for (const cursor = new RecordCursor(batch, records); cursor.next();)
-      ids.push([idText(records, cursor.keyStart, cursor.keyEnd), base + cursor.offsetDelta, cursor.hasValue]);
+      ids.push([
+        idText(records, cursor.keyStart, cursor.keyEnd),
+        base + cursor.offsetDelta,
+        cursor.hasValue,
+      ]);
     this.pages.retain(base);
     this.transactions.add(batchProducerId(viewOf(batch), 0), { base, batch, ids });
   }

@@ -99,7 +99,9 @@ export class Delays implements PartitionFeature, SharedDelays {
   onLeadershipGained(slot: Slot): void {
     const topic = this.#host.image.slotTopic(slot);
     if (topic === undefined || topic.delayTarget === null) return;
-    const partition = new DelayPartition(new DelayLog(this.#host, this, slot, topic, topic.delayTarget));
+    const partition = new DelayPartition(
+      new DelayLog(this.#host, this, slot, topic, topic.delayTarget),
+    );
     this.led.set(slot, partition);
     this.#host.partitions.features.attach(slot, this);
     partition.start();
@@ -155,7 +157,13 @@ export class Delays implements PartitionFeature, SharedDelays {
     const scope = { effects, state, target, batchBytesMax, featureLevel, stamp };
     const admitted = admitBatch(scope, batch);
     if ("code" in admitted) return admitted;
-    const problem = this.#checkLimits(partition, target, admitted.batch, admitted.addedBytes, owner);
+    const problem = this.#checkLimits(
+      partition,
+      target,
+      admitted.batch,
+      admitted.addedBytes,
+      owner,
+    );
     return problem === null ? admitted.batch : refuse(problem);
   }
 

@@ -139,7 +139,8 @@ export class DueWindow {
     // If the records were sent in order, another page would only be evicted again.
     const isFull = this.memoryBytes >= 0.75 * bytesMax;
     if (isFull && isBefore(this.#latest, mark) && isBefore(mark, this.cutoff)) this.cutoff = mark;
-    if (!isBefore(mark, this.cutoff) && this.memoryBytes < bytesMax / 2) this.#startRefill(mark.due);
+    if (!isBefore(mark, this.cutoff) && this.memoryBytes < bytesMax / 2)
+      this.#startRefill(mark.due);
     return isBefore(mark, this.cutoff) ? page : undefined;
   }
 

@@ -41,7 +41,10 @@ export class OpenTransactions {
     batches.push(open);
     this.memoryBytes += open.batch.length + open.ids.length * recordOverheadBytes;
     for (const [id, offset, hasValue] of open.ids)
-      this.#offsets.set(id, (this.#offsets.get(id) ?? new Map<number, boolean>()).set(offset, hasValue));
+      this.#offsets.set(
+        id,
+        (this.#offsets.get(id) ?? new Map<number, boolean>()).set(offset, hasValue),
+      );
   }
 
   has(id: string): boolean {
@@ -59,7 +62,8 @@ export class OpenTransactions {
 
   /** A record of this ID at `offset` has taken effect. */
   supersede(id: string, offset: number): void {
-    for (const each of this.#offsets.get(id)?.keys() ?? []) if (each < offset) this.#forget(id, each);
+    for (const each of this.#offsets.get(id)?.keys() ?? [])
+      if (each < offset) this.#forget(id, each);
   }
 
   /** Passes each batch of the producer's transaction to `visit`, and then forgets it. */

@@ -47,7 +47,11 @@ export function serveDelays<T extends object | null>(
 }
 
 /** Returns why the gateway cannot forward this request for a listing to a leader yet, or null. */
-export function validateListingLevel({ image }: DelayHost, call: Call, topic: string): string | null {
+export function validateListingLevel(
+  { image }: DelayHost,
+  call: Call,
+  topic: string,
+): string | null {
   const hasDelays = image.topicByName(delayTopicOf(topic)) !== undefined;
   return image.featureLevel >= delayMovesLevel || call.isKafkaConnection === true || !hasDelays
     ? null
