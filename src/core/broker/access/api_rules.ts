@@ -230,7 +230,9 @@ export const apiRules: Rules = {
 /** Whether the API writes records or makes an admin change. */
 export function isWrite(api: string): boolean {
   return (
-    api === "Produce" || api === "CancelDelayed" || apiRules[api as keyof Rules].isAudited === true
+    api === "Produce" ||
+    api.startsWith("CancelDelayed") ||
+    apiRules[api as keyof Rules].isAudited === true
   ); // proof: every API has a rule
 }
 
