@@ -39,7 +39,7 @@ class Selection {
   until: Place;
   readonly #query: Query;
   /** By offset. */
-  #records = new Map<number, DueRecord>();
+  readonly #records = new Map<number, DueRecord>();
   #bytes = 0;
 
   constructor(query: Query, until: Place) {
@@ -69,7 +69,8 @@ class Selection {
   trim(): DueRecord[] {
     const all = [...this.#records.values()];
     if (this.#query.range !== null) all.sort(compare);
-    [this.#records, this.#bytes] = [new Map(), 0];
+    this.#records.clear();
+    this.#bytes = 0;
     for (const record of all) {
       if (this.isFull) break;
       this.#records.set(record.offset, record);
