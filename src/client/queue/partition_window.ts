@@ -1,4 +1,4 @@
-// Chooses the partitions that a queue worker fetches from one leader (ADR 176). The worker must look beyond
+// Chooses the partitions that a queue worker fetches from one leader (README.md). The worker must look beyond
 // its assignment, or jobs would wait for a member that is busy or has crashed. But each fetch costs the
 // leader a visit to every partition in it, so the other partitions take turns, a window at a time.
 

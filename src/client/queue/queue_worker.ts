@@ -29,6 +29,7 @@ import {
 } from "../consumer/attempt.ts";
 import { backoffMs, type Network, type Purpose } from "../network/network.ts";
 import type { PartitionId } from "../consumer/offsets.ts";
+import type { ConsumedRecord } from "../records/records.ts";
 import { PartitionWindow } from "./partition_window.ts";
 import { RetryPolicy } from "../consumer/retry_policy.ts";
 import { type SharedPartition, ShareMembership } from "./share_membership.ts";
@@ -76,7 +77,7 @@ const waitMsMax = 1000;
  * other jobs, and may have no room when the fetch returns; and if it has none.
  */
 const [pollMsHolding, pollMsBusy, pollMsIdle] = [100, 500, 5000];
-/** Replaces `pollMsIdle` in a cluster that reports waits and failed nodes (ADR 176). */
+/** Replaces `pollMsIdle` in a cluster that reports waits and failed nodes (README.md). */
 const pollMsLong = 30_000;
 /** Outcomes that no fetch carries are sent at most this often, so that they share requests. An ordered queue's cannot wait. */
 const outcomeIntervalMs = 20;
@@ -433,9 +434,10 @@ export class QueueWorker {
       const [job] = this.#waiting;
       if (job === undefined || (job.isSuspect && !this.#isolate(job, now))) return;
       this.#waiting.shift();
-      if (job.isLost || job.type !== null || job.record === undefined) continue;
+      const record = job.isLost || job.type !== null ? undefined : this.#recordOf(job);
+      if (record === undefined) continue;
       const startedAt = latest;
-      const attempt = new Attempt(job.source, job.record, job.deliveryCount, job.leaderEpoch);
+      const attempt = new Attempt(job.source, record, job.deliveryCount, job.leaderEpoch);
       job.attempt = attempt;
       this.#runningCount += 1;
       void (this.#runner.run(attempt) ?? Promise.resolve()).then(
@@ -444,6 +446,21 @@ export class QueueWorker {
       );
       latest = performance.now();
       if (latest - now >= sliceMs) return this.#schedule();
+    }
+  }
+
+  /** Without a record to run, the job gets its outcome here. */
+  #recordOf(job: Job): ConsumedRecord | undefined {
+    if (typeof job.record !== "function") return job.record;
+    this.#schedule();
+    try {
+      const record = job.record();
+      if (record === undefined) finish(job, AcknowledgeType.gap);
+      return record;
+    } catch (error) {
+      finish(job, AcknowledgeType.release, describeCause(error));
+      this.#fail(error);
+      return undefined;
     }
   }
 

@@ -1,11 +1,13 @@
 // A member of a share group (KIP-932). It sends heartbeats, and says which partitions to fetch from.
 
-import { type Endpoint, useQueue } from "../../admin/admin.ts";
+import { describeConfigs, useQueue } from "../../admin/admin.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import type { TopicId } from "../../base/ids.ts";
+import { QueueConfig } from "../../contracts/log/share.ts";
 import { extensionsLevel } from "../../contracts/operations/features.ts";
 import { apis } from "../../wire/apis.ts";
 import { isUnknownTopic, KafkaError, UsageError } from "../errors.ts";
+import type { Connection } from "../network/connection.ts";
 import type { Network } from "../network/network.ts";
 import type { PartitionId } from "../consumer/offsets.ts";
 import { check } from "../network/responses.ts";
@@ -113,10 +115,12 @@ export class ShareMembership {
     const group = this.member.groupId;
     for (const topic of this.#topics) {
       // A topic that does not exist is not assigned, and one that is created later changes the assignment.
-      const use = (node: Endpoint) =>
-        useQueue(node, { topic, group }).catch((error: unknown) => {
-          if (!(error instanceof KafkaError && isUnknownTopic(error))) throw error;
-        });
+      const use = (node: Connection) =>
+        node.supportsLevel(extensionsLevel) && !node.supports(apis.UseQueue)
+          ? checkDeclared(node, topic, group)
+          : useQueue(node, { topic, group }).catch((error: unknown) => {
+              if (!(error instanceof KafkaError && isUnknownTopic(error))) throw error;
+            });
       await this.#retries.run(async () => {
         if (!this.#isLeaving)
           await this.#network.atCoordinator(group, use, "group", heartbeatRetryMs(0));
@@ -154,4 +158,22 @@ export class ShareMembership {
       heartbeatRetryMs(memberEpoch),
     );
   }
+}
+
+/**
+ * A proxy can hide the APIs that Kafka lacks. The group would then keep Kafka's defaults, which skip the
+ * waiting jobs, unless someone has chosen where it starts.
+ */
+async function checkDeclared(coordinator: Connection, topic: string, group: string): Promise<void> {
+  const configs = await describeConfigs(coordinator, { group }).catch((error: unknown) => {
+    if (error instanceof KafkaError && error.code === ErrorCode.GROUP_AUTHORIZATION_FAILED)
+      return null;
+    throw error;
+  });
+  if (configs?.some(({ name, source }) => name === QueueConfig.offsetReset && source === "group"))
+    return;
+  const grant = configs === null ? ", and give the worker DescribeConfigs on the group" : "";
+  throw new UsageError(
+    `queue ${topic}: a proxy at ${coordinator.address} hides Pyralog's own APIs, so group ${group} could skip its waiting jobs; run "pyralog queue declare ${topic} --group ${group}" without the proxy${grant}`,
+  );
 }

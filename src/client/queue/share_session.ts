@@ -5,11 +5,9 @@
 // Invariant: a job stays in `held` until the leader has confirmed its outcome, or `onLost` or `onDisplaced`
 // has been called.
 
-import type { ShareFetchResponse } from "../../../proto/kafka/78_share_fetch.ts";
-import { elementAt, viewOf } from "../../base/arrays.ts";
+import { elementAt } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { type Offset, offset as offsetOf, partitionIndex, type TopicId } from "../../base/ids.ts";
-import { Attribute } from "../../contracts/log/batch_summary.ts";
 import {
   AcknowledgeType,
   AcquireMode,
@@ -19,14 +17,13 @@ import {
 } from "../../contracts/log/share.ts";
 import { extensionsLevel } from "../../contracts/operations/features.ts";
 import { apis } from "../../wire/apis.ts";
-import { batchAttributes, batchesOf, batchLeaderEpoch } from "../../wire/batch.ts";
 import type { Connection } from "../network/connection.ts";
-import { checkBatch, decodeBatch } from "../records/fetched_batch.ts";
 import { isTransient, KafkaError } from "../errors.ts";
 import { type Attempt, describeCause } from "../consumer/attempt.ts";
 import { keyOf, type PartitionId } from "../consumer/offsets.ts";
 import type { ConsumedRecord } from "../records/records.ts";
 import { check } from "../network/responses.ts";
+import { type Decode, type FetchedPartition, recordsIn } from "./acquired_records.ts";
 import type { SharedPartition } from "./share_membership.ts";
 
 interface SessionPartition extends SharedPartition {
@@ -50,7 +47,7 @@ export interface Job {
   /** The next job of its key waits for its outcome. */
   readonly isOrdered: boolean;
   /** Undefined if the offset has no record. */
-  readonly record: ConsumedRecord | undefined;
+  readonly record: ConsumedRecord | Decode | undefined;
   /** Of the last batch that was fetched with it. */
   readonly leaderEpoch: number;
   readonly receivedAt: number;
@@ -97,7 +94,6 @@ interface Response<P> extends Result {
   readonly responses: readonly { readonly topicId: TopicId; readonly partitions: readonly P[] }[];
 }
 
-type FetchedPartition = ShareFetchResponse["responses"][number]["partitions"][number];
 type JobsByPartition = ReadonlyMap<SessionPartition, readonly Job[]>;
 
 const version = 2;
@@ -559,21 +555,4 @@ function rangesOf(jobs: readonly Job[], common: number | undefined) {
       });
   }
   return ranges;
-}
-
-/** A response has whole batches, of which the worker may have acquired only a few records. */
-function recordsIn(source: PartitionId, { records, acquiredRecords }: FetchedPartition) {
-  const first = acquiredRecords[0]?.firstOffset ?? 0;
-  const last = acquiredRecords.at(-1)?.lastOffset ?? -1;
-  const isWanted = (offset: number): boolean => first <= offset && offset <= last;
-  const byOffset = new Map<number, ConsumedRecord>();
-  let leaderEpoch = 0;
-  for (const batch of batchesOf(records)) {
-    checkBatch(keyOf(source), batch);
-    leaderEpoch = batchLeaderEpoch(viewOf(batch), 0);
-    if ((batchAttributes(viewOf(batch), 0) & Attribute.control) !== 0) continue;
-    for (const record of decodeBatch(keyOf(source), batch, isWanted))
-      byOffset.set(record.offset, record);
-  }
-  return { records: byOffset, leaderEpoch };
 }

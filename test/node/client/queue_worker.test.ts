@@ -9,12 +9,14 @@ import {
   type Received,
   type RecordError,
   RetryAfter,
+  UnreachableError,
   UsageError,
 } from "../../../src/client/client.ts";
 import type { ShareFetchRequest, ShareFetchResponse } from "../../../proto/kafka/78_share_fetch.ts";
 import { Connection } from "../../../src/client/network/connection.ts";
 import { networkOptionsOf } from "../../../src/client/network/network.ts";
 import { ShareSession } from "../../../src/client/queue/share_session.ts";
+import * as fetchedBatch from "../../../src/client/records/fetched_batch.ts";
 import { DeadLetterHeader } from "../../../src/contracts/log/share.ts";
 import { apis } from "../../../src/wire/apis.ts";
 import { topicId } from "../../../src/base/ids.ts";
@@ -382,6 +384,53 @@ test(
     const values: unknown[] = [];
     await queue.work(({ value }) => values.push(value), { untilEmpty: true });
     expect(values).toEqual(["early"]);
+  },
+  timeoutMs,
+);
+
+test(
+  "queue: a batch that kills every worker that decodes it becomes a dead letter",
+  async () => {
+    const queue = await fill("deadly", 1, { attempts: 4, partitions: 1 });
+    const request = Reflect.get(Connection.prototype, "request");
+    const connections = new Set<Connection>();
+    using requests = spyOn(Connection.prototype, "request");
+    requests.mockImplementation(function (this: Connection, ...args) {
+      if (args[0] === apis.ShareFetch) connections.add(this);
+      return request.apply(this, args);
+    } as typeof request);
+    // To the leader, a killed process is a connection that closes before any outcome.
+    using decodes = spyOn(fetchedBatch, "decodeBatch");
+    decodes.mockImplementation(() => {
+      for (const each of connections) each.close(new UnreachableError(each.address, "killed"));
+      throw new UsageError("killed");
+    });
+    for (const _ of range(4))
+      expect((await rejectionOf(queue.work(() => {}, { onError() {} }))).message).toBe("killed");
+    decodes.mockRestore();
+    const [letter] = await lettersOf("deadly", 1);
+    expect(letter?.headers[DeadLetterHeader.deliveryCount]).toBe("4");
+  },
+  timeoutMs,
+);
+
+test(
+  "queue: behind a proxy that hides Pyralog's APIs, a worker fails until its queue is declared",
+  async () => {
+    const queue = await fill("proxied", 3);
+    const other = node.client.queue(queue.name, { group: "undeclared" });
+    const supports = Reflect.get(Connection.prototype, "supports");
+    using proxy = spyOn(Connection.prototype, "supports");
+    proxy.mockImplementation(function (this: Connection, api) {
+      return api.key < 1000 && supports.call(this, api);
+    });
+    const error = await rejectionOf(other.work(() => {}));
+    expect(`${error}`).toMatch(
+      /^UsageError.*proxy.*pyralog queue declare proxied --group undeclared/,
+    );
+    const values: number[] = [];
+    await queue.work(({ value }) => values.push(value), { untilEmpty: true });
+    expect(sorted(values)).toEqual([0, 1, 2]);
   },
   timeoutMs,
 );

@@ -40,7 +40,7 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
   );
 }
 
-/** A leader that has lost power ends no long poll, so its idle workers learn of that here (ADR 176). */
+/** A leader that has lost power ends no long poll, so its idle workers learn of that here. */
 function nodesDigestOf({ image }: Broker): number {
   let sum = 0;
   for (const { state, bootId } of image.nodes())

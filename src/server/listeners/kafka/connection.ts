@@ -3,7 +3,7 @@
 //
 // As in Kafka, a request starts only after the previous one has completed, so it sees that
 // request's effects. The exception is Produce, which may be pipelined after other Produce requests.
-// A ShareFetch may also join one other, which is how a worker ends its long poll (ADR 176).
+// A ShareFetch may also join one other, which is how a worker ends its long poll.
 //
 // A Produce that is too large to hold runs as several, which share one response (split_produce.ts).
 //
