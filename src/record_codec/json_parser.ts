@@ -7,7 +7,7 @@
 // last of duplicate fields therefore wins, as in JSON.parse. An optional field may be null.
 
 import { isUtf8 } from "node:buffer";
-import type { ValueType } from "../text/value_type.ts";
+import { fingerprintBytes, putFingerprint, type ValueType } from "../text/value_type.ts";
 import { jsonDepthMax, jsonHeadersMax, jsonRecordsMax } from "../limits/limits.ts";
 import { abbreviate } from "../text/abbreviate.ts";
 import { afterWhitespace, JsonScanner, spells } from "../text/json_scanner.ts";
@@ -35,7 +35,7 @@ import {
   unset,
   valueColumn,
 } from "./record_list.ts";
-import { encodedValueTypes, isExact, isNumberStart } from "./value_types.ts";
+import { encodedValueTypes, isExact, isNumberStart, valueTypeHeaderCount } from "./value_types.ts";
 import { convertJson, JsonConversion, scanJson } from "../storage/storage.ts";
 
 /** The input is invalid. The message ends with what to do next. */
@@ -161,8 +161,6 @@ class Parser {
   #headerIndex = -1;
   /** The start of the last value that was scanned. */
   #scannedAt = 0;
-  /** Where the side buffer has the headers of all strings without others, or -1. */
-  #stringHeadersAt = -1;
 
   constructor(json: Uint8Array, out: RecordList, options: JsonOptions) {
     this.#json = json;
@@ -197,7 +195,7 @@ class Parser {
       if (!(error instanceof RecordError)) throw error;
     }
     this.#out.truncate(this.#firstIndex, this.#sideBytes);
-    this.#recordIndex = this.#headerIndex = this.#stringHeadersAt = -1;
+    this.#recordIndex = this.#headerIndex = -1;
     return false;
   }
 
@@ -305,7 +303,7 @@ class Parser {
     this.#setPart(valueColumn, value, valueBase64, encoding);
     const type = encoding === undefined ? this.#valueType() : null;
     if (fields.has(headers)) this.#writeHeaders(fields.start(headers), type);
-    else if (type !== null) this.#setTypeHeader(type);
+    else if (type !== null) this.#setTypeHeaders(type);
     this.#checkString(fields, topic);
     this.#checkString(fields, keySchemaError);
     this.#checkString(fields, valueSchemaError);
@@ -403,17 +401,17 @@ class Parser {
     return size;
   }
 
-  #setTypeHeader(type: ValueType): void {
+  #setTypeHeaders(type: ValueType): void {
+    const start = this.#out.side.position;
+    this.#out.side.writeVarint(valueTypeHeaderCount);
+    this.#writeTypeHeaders(type);
+    this.#out.setSideField(headersColumn, start);
+  }
+
+  #writeTypeHeaders(type: ValueType): void {
     const { side } = this.#out;
-    const header = encodedValueTypes[type];
-    let start = type === "string" ? this.#stringHeadersAt : -1;
-    if (start < 0) {
-      start = side.position;
-      side.writeVarint(1);
-      side.writeBytes(header);
-      if (type === "string") this.#stringHeadersAt = start;
-    }
-    this.#out.setSideField(headersColumn, start, start + 1 + header.length);
+    side.writeBytes(encodedValueTypes[type]);
+    putFingerprint(side.bytes, side.position - fingerprintBytes, this.#out.fingerprintOfValue());
   }
 
   /** Writes a size and the bytes. The size is not known yet, but it is at most that of the source. */
@@ -432,7 +430,7 @@ class Parser {
 
   #writeHeaders(start: number, type: ValueType | null): void {
     const [json, fields] = [this.#json, ofHeader];
-    const addedCount = type === null ? 0 : 1;
+    const addedCount = type === null ? 0 : valueTypeHeaderCount;
     const headersMax = this.#options.isExport === true ? Infinity : jsonHeadersMax - addedCount;
     if (json[start] !== openBracket) this.#fail(headers, "is invalid. Expected array");
     const out = this.#out.side;
@@ -458,7 +456,7 @@ class Parser {
       } else if (!fields.has(valueBase64)) out.writeVarint(-1);
       this.#headerIndex = -1;
     }
-    if (type !== null) out.writeBytes(encodedValueTypes[type]);
+    if (type !== null) this.#writeTypeHeaders(type);
     count += addedCount;
     const [end, extraBytes] = [out.position, varintBytes(count) - 1];
     if (extraBytes > 0)

@@ -3,6 +3,8 @@ import * as fc from "fast-check";
 import { decodeUtf8, JsonWriter, renderRecord } from "./json_writer.ts";
 import embedded from "#native" with { type: "file" };
 import { library } from "../storage/storage.ts";
+import { valueTypeHeaders } from "../text/value_type.ts";
+import type { RecordHeader } from "../wire/records.ts";
 
 library(embedded);
 
@@ -64,4 +66,25 @@ test("http: text and header names are escaped as by JSON.stringify, whatever cam
     expect(decodeUtf8(out.view())).toBe(`,"headers":${JSON.stringify(expected)}`);
   });
   await fc.assert(property, { seed: 1, numRuns: 300 });
+});
+
+test("http: a type applies only to the value of its fingerprint, or to any if it has none", () => {
+  const read = (text: string, headers: readonly RecordHeader[]): unknown => {
+    const record = { offset: 0, timestamp: 0, key: null, value: Buffer.from(text), headers };
+    return JSON.parse(renderRecord(0, record, {})).value;
+  };
+  const typeOf = (text: string) => valueTypeHeaders("string", Buffer.from(text));
+  expect(typeOf("tea").map(({ key, value }) => `${key}=${decodeUtf8(value ?? Buffer.of())}`)).toEqual([
+    "pyralog.type=string",
+    "pyralog.type.for=vskhck",
+  ]);
+  const long = "9007199254740993";
+  expect([
+    read("17", typeOf("17")),
+    read("18", typeOf("17")),
+    read("18", [...typeOf("17"), ...typeOf("18")]),
+    read("18", typeOf("17").slice(0, 1)),
+    read("18", [...typeOf("17").slice(1), ...typeOf("17").slice(0, 1)]),
+    read(long, valueTypeHeaders("json", Buffer.from("9007199254740995"))),
+  ]).toEqual(["17", 18, "18", "18", "18", long]);
 });

@@ -5,8 +5,12 @@
 // If a record consists largely of control characters, the fields that contain any are binary data.
 
 import { isUtf8 } from "node:buffer";
+import { noBytes } from "../base/arrays.ts";
 import type { RecordPart } from "../contracts/log/schema_frame.ts";
 import {
+  fingerprintBytes,
+  fingerprintOf,
+  isFingerprintAt,
   type ValueType,
   valueTypeHeaders,
   valueTypeOf,
@@ -18,7 +22,7 @@ import { encodeHeaders, packedHeaderKey } from "../wire/packed_headers.ts";
 import { headersAt, type RecordHeader, type StoredRecord } from "../wire/records.ts";
 import { ByteWriter, putAscii } from "./byte_writer.ts";
 import { isoTime } from "./iso_time.ts";
-import { encodedValueTypes, isExact, isNumberStart } from "./value_types.ts";
+import { encodedValueTypes, isExact, isNumberStart, valueTypeHeaderCount } from "./value_types.ts";
 import { convertJson, JsonConversion } from "../storage/storage.ts";
 
 type Format = "auto" | "text" | "base64" | "schema";
@@ -46,7 +50,8 @@ const needsEscape = Uint8Array.from({ length: 256 }, (_, code) =>
   Number((escapes[code]?.length ?? 0) > 1),
 );
 const noHeaders: readonly RecordHeader[] = [];
-const stringHeaders: readonly RecordHeader[] = [valueTypeHeaders.string];
+/** Stands for the headers of a value that `isPlainString`, until they have to be shown. */
+const stringHeaders: readonly RecordHeader[] = valueTypeHeaders("string", noBytes);
 const labelOf = (part: RecordPart): string => (part === "key" ? ',"key":' : ',"value":');
 
 /** Covers the longest partition, offset and time, with their labels. */
@@ -104,6 +109,10 @@ class Field {
     this.start = start;
     this.end = end;
     return this;
+  }
+
+  get view(): Uint8Array {
+    return this.bytes?.subarray(this.start, this.end) ?? noBytes;
   }
 
   get controlCount(): number {
@@ -170,7 +179,10 @@ export class JsonWriter extends ByteWriter {
     return this;
   }
 
-  #selectHeaders(headers: readonly RecordHeader[], valueType = valueTypeOf(headers)): void {
+  #selectHeaders(
+    headers: readonly RecordHeader[],
+    valueType = valueTypeOf(headers, this.#value.bytes, this.#value.start, this.#value.end),
+  ): void {
     this.#headers = headers;
     this.#valueType = valueType;
   }
@@ -194,6 +206,7 @@ export class JsonWriter extends ByteWriter {
     this.#writeKey(formats.keyFormat, decodedKey);
     const showsType = this.#writeValue(formats.valueFormat, decodedValue);
     if (this.#headers.length === 0 || (showsType && this.#headers === stringHeaders)) return;
+    if (this.#headers === stringHeaders) this.#headers = valueTypeHeaders("string", this.#value.view);
     const headers = showsType ? withoutValueType(this.#headers) : this.#headers;
     this.writeHeaders(headers, "key");
   }
@@ -326,14 +339,16 @@ export class JsonWriter extends ByteWriter {
   }
 }
 
-/** Whether the record's only header marks a string. Those are too common to decode their headers. */
-function isPlainString({ headerCount, valueEnd, end }: RecordCursor, records: Uint8Array): boolean {
+/** Whether the record's only headers mark its value as a string. Those are too common to decode their headers. */
+function isPlainString(cursor: RecordCursor, records: Uint8Array): boolean {
+  const { headerCount, hasValue, valueStart, valueEnd, end } = cursor;
   const expected = encodedValueTypes.string;
   const start = end - expected.length;
   // Only the number of headers is between the value and them.
-  if (headerCount !== 1 || start !== valueEnd + 1) return false;
-  for (let i = 0; i < expected.length; i += 1) if (records[start + i] !== expected[i]) return false;
-  return true;
+  if (headerCount !== valueTypeHeaderCount || start !== valueEnd + 1 || !hasValue) return false;
+  const fixedBytes = expected.length - fingerprintBytes;
+  for (let i = 0; i < fixedBytes; i += 1) if (records[start + i] !== expected[i]) return false;
+  return isFingerprintAt(records, start + fixedBytes, fingerprintOf(records, valueStart, valueEnd));
 }
 
 /** Returns one line of the schema `ConsumerRecord`. */

@@ -2,7 +2,7 @@ import { expect, test } from "bun:test";
 import embedded from "#native" with { type: "file" };
 import * as fc from "fast-check";
 import { library, nativeCrc32c } from "../storage/storage.ts";
-import { valueTypeHeaders } from "../text/value_type.ts";
+import { type ValueType, valueTypeHeaders } from "../text/value_type.ts";
 import { batchHeaderBytes } from "../wire/batch.ts";
 import { partitionOfKey } from "../wire/murmur2.ts";
 import { buildBatch, type NewRecord } from "../wire/records.ts";
@@ -35,7 +35,7 @@ interface Part {
   readonly suffix: string;
   readonly json: string;
   readonly bytes: Uint8Array | null;
-  readonly type?: keyof typeof valueTypeHeaders;
+  readonly type?: ValueType;
 }
 const verbatim = (json: string): Part => ({ suffix: "", json, bytes: Buffer.from(json) });
 const part = fc.oneof<fc.Arbitrary<Part>[]>(
@@ -67,7 +67,7 @@ const record = fc
       ...(list.length > 0 ? [`"headers":[${list.join()}]`] : []),
     ];
     const own = headers.map(([name, each]) => ({ key: name.bytes.toString(), value: each.bytes }));
-    const all = value.type === undefined ? own : [...own, valueTypeHeaders[value.type]];
+    const all = value.type === undefined ? own : [...own, ...valueTypeHeaders(value.type, value.bytes ?? Buffer.of())];
     const stored: NewRecord = { key: key.bytes, value: value.bytes, headers: all, timestamp };
     return { json: `{${fields.join()}}`, stored };
   });

@@ -14,6 +14,7 @@ import {
   type RecordHeader,
   sealBatch,
 } from "../wire/records.ts";
+import { fingerprintOf } from "../text/value_type.ts";
 import { ByteWriter, varintBytes } from "./byte_writer.ts";
 
 /** In place of a partition or a timestamp that the client has not set. */
@@ -184,6 +185,16 @@ export class RecordList {
     const inSide = start - this.#source.length;
     if (inSide < 0) return this.#source.subarray(start, start + size);
     return this.side.bytes.subarray(inSide, inSide + size);
+  }
+
+  /** `fingerprintOf` the value of the next record, which must have one. It makes no view. */
+  fingerprintOfValue(): number {
+    const size = this.#sizeOf(this.count, valueColumn);
+    const start = cellAt(this.#table, rowLength * this.count + valueColumn);
+    const inSide = start - this.#source.length;
+    return inSide < 0
+      ? fingerprintOf(this.#source, start, start + size)
+      : fingerprintOf(this.side.bytes, inSide, inSide + size);
   }
 
   /** Decodes a record. Its fields are views of this list. */

@@ -164,7 +164,7 @@ function renderForRestProxy(page: readonly PageRecord[], topic: string, isJson: 
   };
   const records: string[] = [];
   for (const [partition, record] of page) {
-    const isString = isJson && valueTypeOf(record.headers) === "string";
+    const isString = isJson && valueTypeOf(record.headers, record.value) === "string";
     const text = isString && record.value !== null ? decodeUtf8(record.value) : null;
     const key = encode(record.key);
     const value = text === null ? encode(record.value) : JSON.stringify(text);

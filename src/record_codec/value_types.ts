@@ -1,12 +1,15 @@
-// What the parser and the writer of JSON share about the header of text/value_type.ts.
+// What the parser and the writer of JSON share about the headers of text/value_type.ts.
 
+import { noBytes } from "../base/arrays.ts";
 import { type ValueType, valueTypeHeaders } from "../text/value_type.ts";
 import { encodeHeaders } from "../wire/packed_headers.ts";
 
-/** Each header as it is in a record. */
+export const valueTypeHeaderCount = 2;
+
+/** The headers of each type as they are in a record. They end with a fingerprint, which is to be replaced. */
 export const encodedValueTypes: Readonly<Record<ValueType, Uint8Array>> = {
-  string: Buffer.concat(encodeHeaders([valueTypeHeaders.string])),
-  json: Buffer.concat(encodeHeaders([valueTypeHeaders.json])),
+  string: Buffer.concat(encodeHeaders(valueTypeHeaders("string", noBytes))),
+  json: Buffer.concat(encodeHeaders(valueTypeHeaders("json", noBytes))),
 };
 
 export function isNumberStart(byte: number | undefined): boolean {

@@ -131,7 +131,7 @@ export function compileExpression(text: string): Predicate {
         checkedValueOf(
           value,
           decode("value"),
-          valueTypeOf(headers) === "string" ? null : jsonValueStart,
+          valueTypeOf(headers, value) === "string" ? null : jsonValueStart,
         ),
       headers: usesHeaders && headerMapOf(headers),
       partition: BigInt(partition),

@@ -1,7 +1,8 @@
 // Converts between the values of a topic or queue and the bytes of its records. In every format, null is
 // a record without a value.
 
-import { valueTypeHeaders, valueTypeOf } from "../../text/value_type.ts";
+import { isJson } from "../../text/json_scanner.ts";
+import { isValueType, valueTypeHeaders, valueTypeOf } from "../../text/value_type.ts";
 import { checkOptions, fieldOf, oneOf, type Rule } from "../arguments/arguments.ts";
 import { UsageError } from "../errors.ts";
 import { type Bytes, type ConsumedRecord, headersOf, type OutgoingRecord } from "./records.ts";
@@ -69,16 +70,17 @@ export class ValueCodec {
     });
   }
 
-  /** Adds the header that makes other readers take a text for a string. */
+  /** Adds the headers that make other readers take a text for a string. */
   headersFor(value: unknown, given: OutgoingRecord["headers"]): OutgoingRecord["headers"] {
     if (this.#format !== "text" || typeof value !== "string") return given;
-    return [...(given === undefined ? [] : headersOf(given)), valueTypeHeaders.string];
+    const added = valueTypeHeaders("string", Buffer.from(value));
+    return [...(given === undefined ? [] : headersOf(given)), ...added];
   }
 
   /** @throws DecodeError, and whatever the schema throws. */
   decode({ value: bytes, headers }: Pick<ConsumedRecord, "value" | "headers">): unknown {
     if (this.#format === "bytes") return bytes;
-    const isText = this.#format === "text" || valueTypeOf(headers) === "string";
+    const isText = this.#format === "text" || isString(bytes, headers);
     const value = bytes === null ? null : parse(bytes, isText);
     if (this.#schema === undefined) return value;
     return andThen(this.#schema["~standard"].validate(value), (result) => {
@@ -86,6 +88,13 @@ export class ValueCodec {
       return result.value;
     });
   }
+}
+
+/** A text that was derived from a string, and has got its headers, is a string unless it is JSON. */
+function isString(bytes: Uint8Array | null, headers: ConsumedRecord["headers"]): boolean {
+  if (bytes === null || !headers.some(isValueType)) return false;
+  const type = valueTypeOf(headers, bytes);
+  return type === null ? !isJson(bytes) : type === "string";
 }
 
 function parse(bytes: Uint8Array, isText: boolean): unknown {

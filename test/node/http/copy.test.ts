@@ -84,3 +84,14 @@ test("http: the text null is distinct from a tombstone", async () => {
   const [text, , , , tombstone] = shown.body.records;
   expect([text.value, text.key, tombstone.value]).toEqual(["null", "null", null]);
 });
+
+test("http: headers that are copied to a record with another value do not change its type", async () => {
+  const url = `${base}/v1/topics/derived/records`;
+  await send(url, "POST", { value: "17" });
+  const [{ headers }] = (await get(`${url}?valueFormat=base64`)).body.records;
+  const records = [18, { item: "17" }].map((value) => ({ value, headers }));
+  await send(url, "POST", { records });
+  await send(url, "POST", { valueBase64: btoa("17"), headers });
+  const values = (await get(url)).body.records.map(({ value }: { value: unknown }) => value);
+  expect(values).toEqual(["17", 18, { item: "17" }, "17"]);
+});

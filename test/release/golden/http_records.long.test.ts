@@ -32,7 +32,7 @@ function comparablePacked(json: string): string {
   const bytes = valueBase64 === undefined ? Buffer.from(value) : Buffer.from(valueBase64, "base64");
   const packed = bytes
     .toString("latin1")
-    .replace(/.pyralog\.type.(json|string)$/, "")
+    .replace(/.pyralog\.type.(json|string)(.pyralog\.type\.for.\w+)?$/, "")
     .replaceAll("\x08\xef\xbb\xbfa", "\x02a");
   return JSON.stringify({ packed });
 }
@@ -41,7 +41,7 @@ function comparablePacked(json: string): string {
 function comparable(text: string): string {
   return text
     .replaceAll(/\{"key":"pyralog\.more\.headers","\w+":"(?:[^"\\]|\\.)*"\}/g, comparablePacked)
-    .replaceAll(/,?\{"key":"pyralog\.type","value":("\w+"|\{[^}]*\})\}/g, "")
+    .replaceAll(/,?\{"key":"pyralog\.type(\.for)?","value":("\w+"|\{[^}]*\})\}/g, "")
     .replaceAll(',"headers":[]', "")
     .replaceAll('{"key":"\ufeff', '{"key":"') // 0.8.0 drops it from the name of a header
     .replaceAll(/"timestamp":("20[2-9][^"]*"|1[6-9]\d{11})/g, '"timestamp":"now"')
@@ -102,7 +102,7 @@ test(`http: accepts, stores and renders random records as ${previousRelease.vers
     await compare(`${topic} as stored`, async ({ address }) => {
       const format = "%o %K:%k %S:%s %h\n";
       const stored = await kcat(address, ["-C", "-t", topic, "-eq", "-f", format]);
-      return stored.toString("latin1").replaceAll(/,?pyralog\.type=\w+/g, "");
+      return stored.toString("latin1").replaceAll(/,?pyralog\.type(\.for)?=\w+/g, "");
     });
     const page = `${own}?from=earliest&limit=1000`;
     for (const [path, accept] of [
