@@ -231,6 +231,11 @@ const TopicRecord = record("TopicRecord", {
   singleReplica: int8.tag(3),
   /** In snapshots and restores: the topic is keyed, but was not always. Needs feature level 9. */
   wasKeyedLater: bool.tag(4),
+  /** In snapshots and restores: `Topic.recovery`. Needs feature level 10. */
+  recovery: struct({ mark: string, previousMark: string, ends: array(int64) })
+    .nullable()
+    .tag(9)
+    .default(null),
   ...placementList,
   /** Partition i gets entry i mod length. Epoch 1 is open and starts at offset 0. */
   assignments: array(assignment),

@@ -74,10 +74,9 @@ test("http: a type applies only to the value of its fingerprint, or to any if it
     return JSON.parse(renderRecord(0, record, {})).value;
   };
   const typeOf = (text: string) => valueTypeHeaders("string", Buffer.from(text));
-  expect(typeOf("tea").map(({ key, value }) => `${key}=${decodeUtf8(value ?? Buffer.of())}`)).toEqual([
-    "pyralog.type=string",
-    "pyralog.type.for=vskhck",
-  ]);
+  expect(
+    typeOf("tea").map(({ key, value }) => `${key}=${decodeUtf8(value ?? Buffer.of())}`),
+  ).toEqual(["pyralog.type=string", "pyralog.type.for=vskhck"]);
   const long = "9007199254740993";
   expect([
     read("17", typeOf("17")),

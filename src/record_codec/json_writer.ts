@@ -206,7 +206,8 @@ export class JsonWriter extends ByteWriter {
     this.#writeKey(formats.keyFormat, decodedKey);
     const showsType = this.#writeValue(formats.valueFormat, decodedValue);
     if (this.#headers.length === 0 || (showsType && this.#headers === stringHeaders)) return;
-    if (this.#headers === stringHeaders) this.#headers = valueTypeHeaders("string", this.#value.view);
+    if (this.#headers === stringHeaders)
+      this.#headers = valueTypeHeaders("string", this.#value.view);
     const headers = showsType ? withoutValueType(this.#headers) : this.#headers;
     this.writeHeaders(headers, "key");
   }

@@ -67,7 +67,10 @@ const record = fc
       ...(list.length > 0 ? [`"headers":[${list.join()}]`] : []),
     ];
     const own = headers.map(([name, each]) => ({ key: name.bytes.toString(), value: each.bytes }));
-    const all = value.type === undefined ? own : [...own, ...valueTypeHeaders(value.type, value.bytes ?? Buffer.of())];
+    const all =
+      value.type === undefined
+        ? own
+        : [...own, ...valueTypeHeaders(value.type, value.bytes ?? Buffer.of())];
     const stored: NewRecord = { key: key.bytes, value: value.bytes, headers: all, timestamp };
     return { json: `{${fields.join()}}`, stored };
   });

@@ -30,7 +30,8 @@ const sampleBytes = 32;
 export function fingerprintOf(bytes: Uint8Array, start = 0, end = bytes.length): number {
   const headEnd = Math.min(end, start + sampleBytes);
   let hash = Math.imul(0x811c_9dc5 ^ (end - start), 0x0100_0193);
-  for (let at = start; at < headEnd; at += 1) hash = Math.imul(hash ^ (bytes[at] ?? 0), 0x0100_0193);
+  for (let at = start; at < headEnd; at += 1)
+    hash = Math.imul(hash ^ (bytes[at] ?? 0), 0x0100_0193);
   for (let at = Math.max(headEnd, end - sampleBytes); at < end; at += 1)
     hash = Math.imul(hash ^ (bytes[at] ?? 0), 0x0100_0193);
   return hash >>> 2;
@@ -91,7 +92,8 @@ export function valueTypeOf(
     const type = header === undefined ? null : typeOf(header);
     if (type === null) continue;
     if (fingerprint === null) return type;
-    const isOwn = bytes !== null && isFingerprintAt(fingerprint, 0, fingerprintOf(bytes, start, end));
+    const isOwn =
+      bytes !== null && isFingerprintAt(fingerprint, 0, fingerprintOf(bytes, start, end));
     return isOwn ? type : null;
   }
   return null;

@@ -78,6 +78,7 @@ const samples: readonly MetadataRecord[] = [
     kind: "topic",
     pendingReplicationFactor: 0,
     isRecovered: false,
+    recovery: { mark: "b", previousMark: "a", ends: [0, 2 ** 40] },
     singleReplica: 0,
     growths: [{ fromCount: 2, wall: 5 }],
     wasKeyedLater: true,

@@ -2,6 +2,7 @@
 //
 // A position that a node returns ends with the start of its topic's ID, as in `0:12,1:40@kQ3zXw`. Without
 // that, a reader of a topic that was deleted and created again would skip the first records of the new one.
+// A recovery or a restore keeps the ID but reuses lost offsets, so it adds a mark: `@kQ3zXw.p8Lm2c` (ADR 164).
 
 import { parseStartPosition, resolveStart, startPositionForms, Time } from "../../admin/admin.ts";
 import { ErrorCode } from "../../base/error_code.ts";
@@ -13,19 +14,21 @@ import { partitionOf, Problem, problemOf } from "./problems.ts";
 import { partitionsIn } from "./routing.ts";
 import { defaultIsolation, type Isolation, IsolationLevel } from "../../wire/markers.ts";
 import { partitionOfKey } from "../../wire/murmur2.ts";
+import { formatPositions } from "../../record_codec/record_codec.ts";
 import { parseTime } from "../../text/time.ts";
 
 export const { earliest, latest } = Time;
 const listOffsetsTimeoutMs = 30_000;
 /** 36 bits, so that two topics of one name practically never agree. */
 const tagChars = 6;
+const tagCharsMax = 2 * (1 + tagChars);
 
 /** Next offset by partition. */
 export type Positions = Map<PartitionIndex, number>;
 
 /** The suffix of the topic's positions. */
-export function topicTagOf(topic: Topic): string {
-  return `@${topic.id.slice(0, tagChars)}`;
+export function topicTagOf({ id, recovery }: Topic): string {
+  return `@${id.slice(0, tagChars)}${recovery === null ? "" : `.${recovery.mark}`}`;
 }
 
 /** For a reader that has had a position in the topic. */
@@ -45,8 +48,12 @@ export function checkTopicExists(session: Session, { name, id }: Topic): Topic {
   return topic;
 }
 
-function hasTopicTag(position: string): boolean {
-  return position.at(-tagChars - 1) === "@";
+const tagPattern = /@([\w-]{6})(?:\.([\w-]{1,6}))?$/;
+
+/** Null for a position without a tag. `mark` is "" if its topic had no recovery. */
+function parseTag(position: string) {
+  const [tag, idPrefix = "", mark = ""] = tagPattern.exec(position.slice(-tagCharsMax)) ?? [];
+  return tag === undefined ? null : { tag, idPrefix, mark };
 }
 
 /**
@@ -54,20 +61,53 @@ function hasTopicTag(position: string): boolean {
  * makes sure that its own metadata is not the older one, because `topic-recreated` is final.
  */
 export async function confirmTopicTag(session: Session, name: string, position: string) {
-  if (!hasTopicTag(position) || session.findTopic(name)?.id.startsWith(position.slice(-tagChars)))
-    return;
+  const parsed = parseTag(position);
+  if (parsed === null || session.findTopic(name)?.id.startsWith(parsed.idPrefix)) return;
   if ((await session.findCurrentTopic(name)) === undefined) throw topicDeleted(name);
 }
 
-/** Returns the position without its suffix. Throws `topic-recreated` if that is of another topic. */
+/**
+ * Returns the position without its tag. Throws `topic-recreated` if that is of another topic, and
+ * `position-lost` if reading on could skip the records that have replaced lost ones.
+ */
 export function checkTopicTag(topic: Topic, position: string, field: string): string {
-  const at = position.length - tagChars - 1;
-  if (!hasTopicTag(position)) return position;
-  if (topic.id.startsWith(position.slice(at + 1))) return position.slice(0, at);
+  const parsed = parseTag(position);
+  if (parsed === null) return position;
+  const { tag, idPrefix, mark } = parsed;
+  if (!topic.id.startsWith(idPrefix))
+    throw new Problem(
+      "topic-recreated",
+      `the position in "${field}" belongs to another topic, such as an earlier "${topic.name}" that was deleted. Start again from "earliest" or "latest". To use the same offsets in this topic, remove the "${tag}" at its end.`,
+      { pointer: `/${field}`, retryable: false },
+    );
+  const offsets = position.slice(0, -tag.length);
+  if (mark !== (topic.recovery?.mark ?? "")) checkRecovered(topic, offsets, mark, field);
+  return offsets;
+}
+
+/** A position from before the last recovery stays valid if the recovery has kept everything below it. */
+function checkRecovered(topic: Topic, offsets: string, mark: string, field: string): void {
+  const { name, recovery } = topic;
+  const extra = { pointer: `/${field}`, retryable: false };
+  const at = parseStartPosition(offsets, httpPartitionsMax);
+  if (recovery?.previousMark !== mark || typeof at !== "object" || !at || !("positions" in at))
+    throw new Problem(
+      "position-lost",
+      `the position in "${field}" is from before a recovery or a restore of "${name}", and its offsets may now belong to other records. Start again from "earliest", or from a time.`,
+      extra,
+    );
+  const kept = new Map<number, number>();
+  let isLost = false;
+  for (const [partition, offset] of at.positions) {
+    const end = recovery.ends[partition] ?? 0;
+    isLost ||= offset > end || partition >= topic.slots.length;
+    if (partition < topic.slots.length) kept.set(partition, Math.min(offset, end));
+  }
+  if (!isLost) return;
   throw new Problem(
-    "topic-recreated",
-    `the position in "${field}" belongs to another topic, such as an earlier "${topic.name}" that was deleted. Start again from "earliest" or "latest". To use the same offsets in this topic, remove the "${position.slice(at)}" at its end.`,
-    { pointer: `/${field}`, retryable: false },
+    "position-lost",
+    `a recovery or a restore of "${name}" has lost records before the position in "${field}", and new records get their offsets. To read those, continue at this problem's "resumeFrom".`,
+    { ...extra, resumeFrom: kept.size > 0 ? formatPositions(kept, topicTagOf(topic)) : "earliest" },
   );
 }
 

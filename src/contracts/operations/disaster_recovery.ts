@@ -45,3 +45,20 @@ export type DisasterRecoveryResult =
 /** The broker config that a recovery and a restore set (ADR 45). */
 export const retentionPausedConfig = "pyralog.retention.paused";
 export const resumeRetentionCommand = `pyralog cluster config --unset ${retentionPausedConfig}`;
+
+export const recoveryMarkLevel = 10;
+
+/** What a topic remembers of a recovery or a restore, after which new records reuse lost offsets (ADR 164). */
+export interface Recovery {
+  /** Identifies this recovery in the positions that readers get afterward. */
+  readonly mark: string;
+  /** That of the recovery before it, or "" if there was none. */
+  readonly previousMark: string;
+  /** By partition: the end of the records that were kept. */
+  readonly ends: readonly number[];
+}
+
+/** Each recovery or restore makes a cluster with a new, random ID. */
+export function recoveryOf(clusterId: string, previous: Recovery | null, ends: number[]): Recovery {
+  return { mark: clusterId.slice(0, 6), previousMark: previous?.mark ?? "", ends };
+}

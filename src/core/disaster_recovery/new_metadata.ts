@@ -15,6 +15,7 @@ import {
   type Slot,
   toLogPosition,
 } from "../../base/ids.ts";
+import { recoveryOf } from "../../contracts/operations/disaster_recovery.ts";
 import type { Prefix } from "../../contracts/log/prefix.ts";
 import {
   assignManually,
@@ -95,12 +96,18 @@ export function newClusterImage(
       case "topic": {
         const pendingReplicationFactor =
           record.pendingReplicationFactor || record.replicationFactor;
+        const ends = Array.from(old.topicById(record.topicId)?.partitionSlots() ?? [], (slot) => {
+          const log = logs.get(slot);
+          assert(log !== undefined, "every partition is recovered");
+          return log.end;
+        });
         return {
           ...record,
           ...placementList,
           assignments,
           pendingReplicationFactor,
           isRecovered: true,
+          recovery: recoveryOf(clusterId, record.recovery, ends),
         };
       }
       case "partition-states": {

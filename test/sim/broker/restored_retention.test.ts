@@ -37,6 +37,14 @@ test("restored retention: expired records stay, also through a restart, until th
   expect([resume(next).wait().offsets, reasonsOf(next)]).toEqual([[3, 3, 3], []]);
 });
 
+test("restore: a topic remembers where its restored records end, also through a restart", () => {
+  const next = restore(new Tiered().create().write(3));
+  next.write(2).leader.powerCut();
+  const { image } = next.wait().leader.node.broker;
+  const mark = image.clusterId.slice(0, 6);
+  expect(image.topicByName("t")?.recovery).toEqual({ mark, previousMark: "", ends: [3] });
+});
+
 test("restored retention: eviction, size limits and new topics are not paused", () => {
   const next = restore(new Tiered().create().write(3));
   next.configure({ "retention.ms": "1" });

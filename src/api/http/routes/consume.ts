@@ -406,7 +406,7 @@ async function getRecord(
       : (await renderPage(session, page, { kind: "lines" }, formats)).subarray(0, -1);
   // A record's JSON changes when its schema is imported or deleted.
   const variant = mediaType === binary ? "bytes" : Bun.hash(body).toString(36);
-  const etag = `"${topic.id}-${partition}-${params.offset}-${variant}"`;
+  const etag = `"${topic.id}${topic.recovery?.mark ?? ""}-${partition}-${params.offset}-${variant}"`;
   // Caches must revalidate, because the topic can be deleted and re-created under the same name.
   const headers = { etag, "cache-control": "no-cache", vary: "accept" };
   if (isCached(request, etag)) return new Response(null, { status: 304, headers });

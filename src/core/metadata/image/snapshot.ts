@@ -88,6 +88,7 @@ function* snapshotTopic(
     replicationFactor: topic.replicationFactor,
     pendingReplicationFactor: topic.pendingReplicationFactor,
     isRecovered: topic.isRecovered,
+    recovery: topic.recovery,
     singleReplica: singleReplicaOrigins.indexOf(topic.singleReplica),
     growths: topic.growths,
     wasKeyedLater: topic.isKeyed && !topic.wasAlwaysKeyed,

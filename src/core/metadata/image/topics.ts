@@ -2,6 +2,7 @@
 
 import type { MetadataRecordOf } from "../../../../proto/records/metadata.ts";
 import type { RetentionLimits } from "../../../contracts/host/commands.ts";
+import type { Recovery } from "../../../contracts/operations/disaster_recovery.ts";
 import { Codec } from "../../../contracts/log/batch_summary.ts";
 import type { CopysetStrategy } from "../../../contracts/log/copyset.ts";
 import { elementAt } from "../../../base/arrays.ts";
@@ -54,6 +55,8 @@ export class Topic {
   pendingReplicationFactor = 0;
   /** A recovery or a restore has brought the topic back. */
   isRecovered = false;
+  /** The last of those that feature level 10 has recorded. */
+  recovery: Recovery | null = null;
   /** Applies while the topic has one replica. */
   singleReplica: SingleReplicaOrigin = "unknown";
   /** Slots by partition index. Replaced when partitions are added. */
@@ -107,6 +110,7 @@ export class Topic {
   setOrigin(record: MetadataRecordOf<"topic">): void {
     this.pendingReplicationFactor = record.pendingReplicationFactor;
     this.isRecovered = record.isRecovered;
+    this.recovery = record.recovery;
     this.singleReplica = elementAt(singleReplicaOrigins, record.singleReplica);
   }
 

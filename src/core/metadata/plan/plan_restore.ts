@@ -17,6 +17,7 @@ import type { Random } from "../../../base/random.ts";
 import { inheritRemoteLog, remoteChangesOf } from "../../../contracts/log/remote_log.ts";
 import { ConfigResource } from "../configs/configs.ts";
 import { pauseRetention } from "../configs/recovered_retention.ts";
+import { recoveryMarkLevel, recoveryOf } from "../../../contracts/operations/disaster_recovery.ts";
 import type { ClusterImage } from "../image/image.ts";
 import type { PartitionState } from "../image/partition_table.ts";
 import { snapshotRecords } from "../image/snapshot.ts";
@@ -38,6 +39,8 @@ const rowsPerEntry = 4096;
 const rowsPerRecord = 16;
 /** Of configs and names. A character takes up to 3 bytes, which leaves half of an entry for the rows. */
 const charsPerEntry = metadataEntryBytesMax / 6;
+/** An offset takes 8 bytes. */
+const charsPerEnd = 3;
 
 /** Records that must be committed together. */
 interface Unit {
@@ -166,6 +169,11 @@ function* topicUnits(
   // A topic that the restore reduces to one replica may be meant to grow with its cluster.
   const origin = topic.replicationFactor === 1 ? topic.singleReplica : "unknown";
   const slots = [...topic.partitionSlots()];
+  const ends = slots.map((slot) => source.remoteEndOf(slot));
+  const recovery =
+    target.featureLevel >= recoveryMarkLevel
+      ? recoveryOf(target.clusterId, topic.recovery, ends)
+      : null;
   for (let first = 0; first < slots.length; first += partitionsPerRecord) {
     const added = slots.slice(first, first + partitionsPerRecord);
     const { assignments, ...placements } = assignRoundRobin(target, rules, added.length, random);
@@ -184,6 +192,7 @@ function* topicUnits(
             replicationFactor,
             pendingReplicationFactor: 0,
             isRecovered: true,
+            recovery,
             singleReplica: singleReplicaOrigins.indexOf(origin),
             growths: topic.growths,
             wasKeyedLater: topic.isKeyed && !topic.wasAlwaysKeyed,
@@ -198,7 +207,8 @@ function* topicUnits(
         partitions,
       },
     ];
-    yield { records, rows: added.length, chars: first === 0 ? JSON.stringify(configs).length : 0 };
+    const chars = first === 0 ? JSON.stringify(configs).length + charsPerEnd * ends.length : 0;
+    yield { records, rows: added.length, chars };
   }
   for (const slot of slots) {
     const [partition, end] = [source.slotPartition(slot), source.remoteEndOf(slot)];

@@ -361,6 +361,7 @@ function topicRecord(
     kind: "topic",
     pendingReplicationFactor: 0,
     isRecovered: false,
+    recovery: null,
     singleReplica: singleReplicaOrigins.indexOf(isRecorded ? origin : "unknown"),
     growths: [],
     wasKeyedLater: false,
