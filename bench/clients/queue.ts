@@ -8,13 +8,14 @@ import { treeCpuSeconds } from "../../test/harness/process/proc.ts";
 import { median } from "../harness/stats.ts";
 import { startQueueSystems } from "./queue_systems.ts";
 
-const { rounds, idle, ordered, scale } = new Command("bun run bench:queue")
+const { rounds, idle, ordered, scale, baseline } = new Command("bun run bench:queue")
   .option("--rounds <count>", "runs of each system, of which the median counts", Number, 3)
   .option("--idle", "measure 200 workers without jobs instead")
   .option("--ordered", "order Pyralog's queue by key, in one partition; BullMQ's has no order")
   .option("--scale <factor>", "multiplies the numbers of jobs", Number, 1)
+  .option("--baseline <path>", "also run this Pyralog executable, with the current client")
   .parse()
-  .opts<{ rounds: number; idle?: true; ordered?: true; scale: number }>();
+  .opts<{ rounds: number; idle?: true; ordered?: true; scale: number; baseline?: string }>();
 
 interface Load {
   readonly title: string;
@@ -44,7 +45,7 @@ const loads: readonly Load[] = idle
       ];
 
 exitOnSignals();
-await using peers = await startQueueSystems(join(import.meta.dir, "queue.mjs"));
+await using peers = await startQueueSystems(join(import.meta.dir, "queue.mjs"), baseline);
 const figures = new Map<string, number[][]>();
 for (let round = 0; round < rounds; round += 1)
   for (const [index, load] of loads.entries())
@@ -58,7 +59,7 @@ for (let round = 0; round < rounds; round += 1)
           .split(" ")
           .map((each) => (100 * Number(each)).toFixed(1));
         console.log(
-          `${target.system}: the server uses ${own}% of a core, and the workers ${workers}%`,
+          `${target.label}: the server uses ${own}% of a core, and the workers ${workers}%`,
         );
         continue;
       }
@@ -67,7 +68,7 @@ for (let round = 0; round < rounds; round += 1)
       const cpu = [workerCpu, treeCpuSeconds(target.pid) - before].map(
         (each) => (1e6 * each) / load.jobs,
       );
-      const key = `${load.title}, ${target.system}`;
+      const key = `${load.title}, ${target.label}`;
       figures.set(key, [...(figures.get(key) ?? []), [load.jobs / seconds, ...cpu]]);
     }
 for (const [key, runs] of figures) {

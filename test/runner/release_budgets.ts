@@ -23,6 +23,7 @@ export const releaseBudgets: readonly Readonly<Record<string, number>>[] = [
     "chaos-tiered-small": 100,
     "long-powercut": 100,
     "long-differential": 160,
+    "time-zones": 20,
   },
 ];
 

@@ -263,6 +263,7 @@ export const suites: readonly Suite[] = [
     "test/sim/scaling",
     cpuBound,
   ),
+  long.command("time-zones", "the time zone rules are the latest", "bun run time-zones", library),
   long.command("abi", "generated ABI files are current", "bun run abi --check", zigBuild),
   long.command("counts", "instruction and system call counts", "bun run bench counts", {
     needs: ["build", "zig-build"],

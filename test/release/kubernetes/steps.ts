@@ -16,7 +16,7 @@ const namespace = `pyralog-test-${crypto.randomUUID().slice(0, 8)}`;
 const waitMsMax = 240_000;
 const env = { KUBECONFIG: join(folder, "kubeconfig"), XDG_CONFIG_HOME: join(folder, "settings") };
 const upgrade = "helm upgrade pyralog share/helm/pyralog -f values.yaml";
-const runClient = "kubectl exec client -- env BUN_BE_BUN=1 pyralog /scratch/client.js";
+const runClient = "kubectl exec client -- /scratch/bun /scratch/client.js";
 const prelude = `set -eo pipefail; pyralog() {
   if [ $1 = init ]; then command pyralog "$@"; return; fi
   kubectl exec client -- pyralog -b pyralog-clients:9092 --tls-ca /secrets/ca.crt \\
@@ -99,6 +99,7 @@ async function startClientPod(): Promise<void> {
   await retry(`kubectl create -f - <<< '${JSON.stringify(pod)}'`);
   await shell("kubectl wait pod/client --for condition=Ready --timeout 3m");
   await shell("kubectl cp client.js client:/scratch/client.js");
+  await shell(`kubectl cp '${process.execPath}' client:/scratch/bun`);
 }
 
 async function install(): Promise<void> {
