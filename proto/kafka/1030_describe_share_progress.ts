@@ -21,6 +21,10 @@ export const DescribeShareProgress = api("DescribeShareProgress", {
     groupId: string,
     /** A dead-letter topic to validate instead of the group's. */
     deadLetterTopic: string.tag(0),
+    /** Start offsets to preview. A partition's reset skips ahead if its offset is above the current one. */
+    resets: array({ topic: string, partition: partitionIndex, offset: int64 }).tag(1),
+    /** Preview the deletion of the group's state instead. */
+    previewsDeletion: bool.tag(2),
   },
   response: {
     errorCode: int16,
@@ -49,6 +53,15 @@ export const DescribeShareProgress = api("DescribeShareProgress", {
     }),
     /** Why the dead-letter topic cannot be used, or empty. The group need not exist. */
     deadLetterProblem: string.tag(0),
+    /** What the previewed change would do, for each of `partitions` that it affects. Null without a preview. */
+    effects: array({
+      ...{ topic: string, partition: partitionIndex },
+      /** Finished records that would run again, and unfinished ones that would never run. */
+      ...{ repeated: int64, skipped: int64, isUpperBound: bool },
+    })
+      .nullable()
+      .default(null)
+      .tag(1),
   },
 });
 export type DescribeShareProgressRequest = RequestOf<typeof DescribeShareProgress>;

@@ -5,6 +5,8 @@ import {
   type ResponseOf,
   api,
   array,
+  bool,
+  extensionTag,
   int16,
   int32,
   offsetSaturated,
@@ -21,7 +23,12 @@ export const AlterShareGroupOffsets = api("AlterShareGroupOffsets", {
     groupId: string,
     topics: array({
       topicName: string,
-      partitions: array({ partitionIndex, startOffset: offsetSaturated }),
+      partitions: array({
+        partitionIndex,
+        startOffset: offsetSaturated,
+        /** A Pyralog extension: only finishes the records below the offset, and keeps the state of the others. */
+        skipsAhead: bool.tag(extensionTag).ignorable(),
+      }),
     }),
   },
   response: {

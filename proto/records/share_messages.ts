@@ -64,7 +64,8 @@ export const shareTables = {
   "share-survey": table(3, "ShareSurvey", {
     request: int64,
     group: string,
-    partitions: array({ topicId: uuid, partition: partitionIndex }),
+    /** A partition can name another group, which needs feature level 10. */
+    partitions: array({ topicId: uuid, partition: partitionIndex, group: string.tag(0) }),
   }),
   /** In request order. `end` is the high watermark, or -1 if the partition is not open there. */
   "share-surveyed": table(4, "ShareSurveyed", {

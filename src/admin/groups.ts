@@ -5,7 +5,12 @@ import { noTopicId, partitionIndex } from "../base/ids.ts";
 import { assignmentOf, createAssignmentBudget, describedPartitions } from "../wire/assignment.ts";
 import { checkResult, type Endpoint, keyOf, type PartitionId } from "./endpoint.ts";
 import { PartitionMap } from "./partition_map.ts";
-import { deleteShareOffsets, describeShareProgress, type ShareProgress } from "./share_groups.ts";
+import {
+  checkNoJobRuns,
+  deleteShareOffsets,
+  describeShareProgress,
+  type ShareProgress,
+} from "./share_groups.ts";
 
 export interface GroupSummary {
   readonly group: string;
@@ -178,8 +183,9 @@ export async function computeShareLag(
     });
 }
 
-/** Deletes an empty group and its offsets. */
+/** Deletes an empty group and its offsets. Fails with NON_EMPTY_GROUP also while a queue's job runs. */
 export async function deleteGroup(node: Endpoint, group: string): Promise<void> {
+  checkNoJobRuns(node, group, (await describeShareProgress(node, group)) ?? []);
   const { results } = await node.call("DeleteGroups", { groupsNames: [group] });
   checkResult(node, results[0], `group ${group}`);
 }
@@ -244,6 +250,8 @@ export async function deleteOffsets(
     const message = "a share group's offsets can be deleted only for a whole topic";
     if (partition !== undefined)
       throw node.errorOf(ErrorCode.INVALID_REQUEST, `group ${group}`, message);
+    const own = progress.filter((each) => each.topic === topic);
+    checkNoJobRuns(node, group, own);
     await deleteShareOffsets(node, group, topic);
     return offsets;
   }

@@ -1,12 +1,19 @@
 // Resets the offsets of a consumer group or a share group. A reset never leaves a partition's range,
 // because a group whose offset is beyond the end skips the records that are written until it gets there.
+// Where it moves a queue ahead, the finished jobs stay finished (ADR 267).
 
 import { ErrorCode } from "../base/error_code.ts";
-import { plural } from "../text/plural.ts";
+import { partitionIndex } from "../base/ids.ts";
 import { type Cluster, type Endpoint, keyOf, type PartitionId } from "./endpoint.ts";
 import { groupOffsets } from "./groups.ts";
 import { PartitionMap } from "./partition_map.ts";
-import { countQueue, describeShareProgress } from "./share_groups.ts";
+import {
+  addEffects,
+  alterShareOffsets,
+  checkNoJobRuns,
+  describeQueue,
+  type JobEffect,
+} from "./share_groups.ts";
 import {
   parseStartPosition,
   resolveStart,
@@ -25,7 +32,7 @@ export interface ResetHost extends Pick<Cluster, "atCoordinator">, Pick<Endpoint
     partitions: readonly number[],
     timestamp: number,
   ): Promise<readonly number[]>;
-  /** Fails while the group has members. */
+  /** For a consumer group. Fails while it has members. */
   commit(group: string, offsets: readonly (PartitionId & { offset: number })[]): Promise<void>;
 }
 
@@ -47,7 +54,12 @@ export interface ResetRequest {
 }
 
 export interface Reset {
-  readonly offsets: (Required<PlannedOffset> & { readonly end: number })[];
+  readonly offsets: (Required<PlannedOffset> & {
+    readonly end: number;
+    readonly jobs?: JobEffect;
+  })[];
+  /** Only for a queue, here and in each offset. */
+  readonly jobs?: JobEffect;
   /** One for each offset that was replaced with the nearest valid one, and each listed topic that was left out. */
   readonly warnings: string[];
 }
@@ -152,15 +164,31 @@ export async function resetGroup(
       reset.offsets.push({ ...id, before, offset, end });
     }
   }
-  if (dryRun) return reset;
-  // An HTTP worker is no member, so only its locks show that it is running.
-  const progress = await host.atCoordinator(group, (node) => describeShareProgress(node, group));
-  const { inFlight } = countQueue(progress ?? []);
-  if (inFlight > 0)
-    throw fail(
-      ErrorCode.NON_EMPTY_GROUP,
-      `the workers of group ${group} hold ${plural(inFlight, "job")}, which must finish or time out before a reset`,
-    );
-  await host.commit(group, reset.offsets);
-  return reset;
+  const resets = reset.offsets.map((each) => ({
+    ...each,
+    partition: partitionIndex(each.partition),
+  }));
+  const queue = await host.atCoordinator(group, (node) => describeQueue(node, group, { resets }));
+  if (queue === null) {
+    if (!dryRun) await host.commit(group, reset.offsets);
+    return reset;
+  }
+  if (!dryRun) {
+    checkNoJobRuns(host, group, queue.partitions);
+    const offsets = reset.offsets.map((each) => {
+      return { ...each, skipsAhead: each.before !== null && each.offset > each.before };
+    });
+    await host.atCoordinator(group, (node) => alterShareOffsets(node, group, offsets));
+  }
+  if (queue.effects === null) {
+    const warning =
+      "the group's coordinator is of an older release, so every job from the new offsets on runs again";
+    return { ...reset, warnings: [...reset.warnings, warning] };
+  }
+  const effects = PartitionMap.of(queue.effects);
+  const offsets = reset.offsets.map((each) => {
+    const effect = effects.get(each);
+    return { ...each, jobs: addEffects(effect === undefined ? [] : [effect]) };
+  });
+  return { offsets, warnings: reset.warnings, jobs: addEffects(queue.effects) };
 }

@@ -1,10 +1,16 @@
 // Share groups (KIP-932): their members, the states of their records, and their start offsets.
 
-import type { DescribeShareProgressResponse } from "../../proto/kafka/1030_describe_share_progress.ts";
+import type {
+  DescribeShareProgressRequest,
+  DescribeShareProgressResponse,
+} from "../../proto/kafka/1030_describe_share_progress.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { none, offset as offsetOf, partitionIndex } from "../base/ids.ts";
+import type { JobEffect } from "../text/job_effect.ts";
+import { plural } from "../text/plural.ts";
 import { checkResult, type Endpoint, keyOf, type PartitionId } from "./endpoint.ts";
 
+export type { JobEffect };
 export type ShareProgress = DescribeShareProgressResponse["partitions"];
 
 /** Counts of records in a share group. */
@@ -20,13 +26,17 @@ export interface QueueCounts {
   readonly deleted: number;
 }
 
+const plainRequest = { deadLetterTopic: "", resets: [], previewsDeletion: false };
+
 /** Returns null if this is not a share group, or the cluster cannot tell, like Apache Kafka. */
-export async function describeQueue(node: Endpoint, group: string) {
+export async function describeQueue(
+  node: Endpoint,
+  group: string,
+  preview: Partial<Pick<DescribeShareProgressRequest, "resets" | "previewsDeletion">> = {},
+) {
   if (node.newestVersion("DescribeShareProgress") < 0) return null;
-  const response = await node.call("DescribeShareProgress", {
-    groupId: group,
-    deadLetterTopic: "",
-  });
+  const request = { ...plainRequest, groupId: group, ...preview };
+  const response = await node.call("DescribeShareProgress", request);
   if (response.errorCode === ErrorCode.GROUP_ID_NOT_FOUND) return null;
   return checkResult(node, response, `group ${group}`);
 }
@@ -45,7 +55,11 @@ export async function findDeadLetterProblem(
   deadLetterTopic: string,
 ): Promise<string | null> {
   if (node.newestVersion("DescribeShareProgress") < 0) return null;
-  const response = await node.call("DescribeShareProgress", { groupId, deadLetterTopic });
+  const response = await node.call("DescribeShareProgress", {
+    ...plainRequest,
+    groupId,
+    deadLetterTopic,
+  });
   return response.deadLetterProblem || null;
 }
 
@@ -55,6 +69,39 @@ export async function retryJobs(node: Endpoint, group: string, topic?: string): 
   const isAboutTopic =
     topic !== undefined && response.errorCode === ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
   return checkResult(node, response, isAboutTopic ? `topic ${topic}` : `group ${group}`).count;
+}
+
+/** Fails while a job runs. An HTTP worker is no member, so only its locks show that it is running. */
+export function checkNoJobRuns(
+  node: Pick<Endpoint, "errorOf">,
+  group: string,
+  partitions: ShareProgress,
+): void {
+  const { inFlight } = countQueue(partitions);
+  if (inFlight === 0) return;
+  const message = `the workers of group ${group} hold ${plural(inFlight, "job")}, which must finish or time out first`;
+  throw node.errorOf(ErrorCode.NON_EMPTY_GROUP, `group ${group}`, message);
+}
+
+export function addEffects(effects: readonly JobEffect[]): JobEffect {
+  return {
+    repeated: effects.reduce((sum, { repeated }) => sum + repeated, 0),
+    skipped: effects.reduce((sum, { skipped }) => sum + skipped, 0),
+    isUpperBound: effects.some(({ isUpperBound }) => isUpperBound),
+  };
+}
+
+/**
+ * What deleting a queue's group, or its offsets for one topic, would do if the queue is used again.
+ * Returns null for a consumer group, and if the cluster cannot tell.
+ */
+export async function previewQueueDeletion(
+  node: Endpoint,
+  group: string,
+  topic?: string,
+): Promise<JobEffect | null> {
+  const effects = (await describeQueue(node, group, { previewsDeletion: true }))?.effects ?? null;
+  return effects && addEffects(effects.filter((each) => each.topic === (topic ?? each.topic)));
 }
 
 /** Adds up the partitions. A record counts as dead while its dead letter is being written. */
@@ -94,13 +141,14 @@ export async function fetchShareOffsets(node: Endpoint, group: string) {
 export async function alterShareOffsets(
   node: Endpoint,
   group: string,
-  offsets: readonly (PartitionId & { readonly offset: number })[],
+  offsets: readonly (PartitionId & { readonly offset: number; readonly skipsAhead?: boolean })[],
 ): Promise<void> {
   const topics = [...Map.groupBy(offsets, ({ topic }) => topic)].map(([topicName, all]) => ({
     topicName,
     partitions: all.map((each) => ({
       partitionIndex: partitionIndex(each.partition),
       startOffset: each.offset === none ? none : offsetOf(each.offset),
+      skipsAhead: each.skipsAhead ?? false,
     })),
   }));
   const response = await node.call("AlterShareGroupOffsets", { groupId: group, topics });

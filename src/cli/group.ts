@@ -17,6 +17,7 @@ import type { RedriveResult } from "../api/http/app.ts";
 import { callApi, type ClusterTarget, findHttpAddress } from "./cluster.ts";
 import { count, parseCount } from "./format.ts";
 import { parseTopicPartition } from "./topic.ts";
+import { formatDeletionEffect, formatJobEffect } from "../text/job_effect.ts";
 import { formatTrend } from "../text/lag_summary.ts";
 import { formatPartitions } from "../text/partitions.ts";
 import { plural } from "../text/plural.ts";
@@ -289,20 +290,27 @@ export async function reset(
       printMessage(`group ${name} does not exist yet; it will start at these offsets`);
     else if (!dryRun) requireEmpty(found);
     const request = { to: source, topics: topics.length > 0 ? topics : undefined, dryRun };
-    const { offsets, warnings } = await groups.reset(name, request);
+    const { offsets, warnings, jobs } = await groups.reset(name, request);
     for (const warning of warnings) printMessage(warning);
     const rows = offsets.map(({ offset, end, ...rest }) => ({
       ...rest,
       after: offset,
       lag: end - offset,
     }));
+    type Row = (typeof rows)[number];
+    const lagColumn = { header: "LAG", value: ({ lag }: Row) => lag };
+    const jobColumns = [
+      { header: "REPEATED", value: (row: Row) => row.jobs?.repeated ?? 0 },
+      { header: "SKIPPED", value: (row: Row) => row.jobs?.skipped ?? 0 },
+    ];
     await show(format, rows, rows, [
       { header: "TOPIC", value: ({ topic }) => topic },
       { header: "PARTITION", value: ({ partition }) => partition },
       { header: "BEFORE", value: ({ before }) => before ?? "-" },
       { header: "AFTER", value: ({ after }) => after },
-      { header: "LAG", value: ({ lag }) => lag },
+      ...(jobs === undefined ? [lagColumn] : jobColumns),
     ]);
+    if (jobs !== undefined) printMessage(`the reset ${formatJobEffect(jobs)}`);
     if (dryRun) printMessage("nothing was changed (--dry-run)");
   });
 }
@@ -329,12 +337,19 @@ export async function deleteOffsets(
     const known = new Set(offsets.flatMap(namesOf));
     for (const each of topics) if (!known.has(each)) throw noOffsets(name, each);
     notice.stop();
+    for (const each of topics)
+      await printDeletionEffect(groups, name, parseTopicPartition(each).topic);
     await confirm(`Delete the offsets of group ${name} for ${topics.join(", ")}?`, yes);
     for (const each of topics) {
       const { length } = await groups.deleteOffsets(name, parseTopicPartition(each));
       printMessage(`deleted ${plural(length, "offset")} of group ${name} for ${each}`);
     }
   });
+}
+
+async function printDeletionEffect(groups: Groups, name: string, topic?: string): Promise<void> {
+  const effect = await groups.previewDeletion(name, { topic });
+  if (effect !== null) printMessage(`${topic ?? name}: ${formatDeletionEffect(effect)}`);
 }
 
 function requireEmpty({ group, members }: GroupDescription): void {
@@ -352,6 +367,7 @@ export async function remove(
 ): Promise<void> {
   await withClient(target, async (client) => {
     for (const name of names) await client.admin.groups.describe(name);
+    for (const name of names) await printDeletionEffect(client.admin.groups, name);
     await confirm(`Delete ${names.join(", ")} and all committed offsets?`, yes ?? false);
     for (const name of names) {
       await client.admin.groups.delete(name);

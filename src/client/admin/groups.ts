@@ -166,7 +166,8 @@ export class Groups {
   }
 
   /**
-   * Moves an empty group or share group to a position, within the range of each partition.
+   * Moves an empty group or share group to a position, within the range of each partition. Where a queue
+   * moves ahead, its finished jobs stay finished. `jobs` in the result counts the repeated and skipped ones.
    * @throws KafkaError UNKNOWN_MEMBER_ID, or NON_EMPTY_GROUP for a share group, if it has members or
    * running jobs.
    * @example
@@ -246,7 +247,24 @@ export class Groups {
     );
   }
 
-  /** Deletes an empty group and its offsets. */
+  /**
+   * What `delete`, or `deleteOffsets` for the topic, would do to a queue that is used again afterward.
+   * Returns null for a consumer group.
+   */
+  previewDeletion(
+    group: string,
+    selection: { readonly topic?: string | undefined } = {},
+  ): Promise<admin.JobEffect | null> {
+    checkOptions("previewDeletion", selection, { topic: text });
+    return this.#network.atCoordinator(group, (node) =>
+      admin.previewQueueDeletion(node, group, selection.topic),
+    );
+  }
+
+  /**
+   * Deletes an empty group and its offsets.
+   * @throws KafkaError NON_EMPTY_GROUP if it has members or running jobs.
+   */
   async delete(group: string): Promise<void> {
     const request = (node: admin.Endpoint) => admin.deleteGroup(node, group);
     await this.#network.atCoordinator(

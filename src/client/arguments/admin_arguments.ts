@@ -85,6 +85,7 @@ export function checkReset(request: { readonly to: string | readonly object[] })
     offset,
     before: orNull(offset),
     end: offset,
+    jobs: object,
   };
   if (typeof request.to !== "string")
     for (const each of request.to)

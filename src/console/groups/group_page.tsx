@@ -1,18 +1,18 @@
 // One consumer group: its lag and the causes, members and committed offsets.
 
 import { RotateCcw } from "lucide-preact";
-import { useLocation } from "preact-iso/router";
 import { useMemo } from "preact/hooks";
 import { formatTrend } from "../../text/lag_summary.ts";
 import { useApi } from "../api/queries.ts";
-import { type Output, request } from "../api/request.ts";
+import type { Output } from "../api/request.ts";
 import { sentence } from "../api/wording.ts";
 import { Chart } from "../ui/chart.tsx";
-import { count, partitionList, plural, unknown } from "../ui/format.ts";
-import { Action, Confirm, type Fields, Form, Select } from "../ui/forms.tsx";
+import { count, partitionList, unknown } from "../ui/format.ts";
+import { Action } from "../ui/forms.tsx";
 import { Card, Empty, Loaded, Notice, Page, State, Stats } from "../ui/layout.tsx";
 import { href } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
+import { DeleteGroup, DeleteOffsets } from "./deletions.tsx";
 import { behind, findingTitles } from "./lag.ts";
 import { QueueCards } from "./queue_cards.tsx";
 import { ResetForm } from "./reset_form.tsx";
@@ -35,25 +35,6 @@ function LagChart(report: Report) {
   );
 }
 
-function DeleteOffsets({ group, topics }: { group: string; topics: readonly string[] }) {
-  const submit = async (field: Fields) => {
-    const query = { topic: field("topic") };
-    await request("DELETE /v1/groups/:group/offsets", { params: { group }, query });
-    return `Deleted the offsets for ${query.topic}`;
-  };
-  return (
-    <Action label="Delete offsets" title="Delete a topic's offsets?">
-      <Form verb="Delete" isDestructive onSubmit={submit}>
-        <Select label="Topic" name="topic" options={topics} />
-        <p>
-          No member may subscribe to the topic. If the group reads it again, it starts at its
-          auto.offset.reset position.
-        </p>
-      </Form>
-    </Action>
-  );
-}
-
 function Findings({ group, report }: { readonly group: string; readonly report: Report }) {
   const tones = [
     ["warn", report.causes],
@@ -69,7 +50,11 @@ function Findings({ group, report }: { readonly group: string; readonly report: 
         </ul>
         {code === "open-transaction" && <a href={href("transactions")}>Show transactions</a>}
         {code === "unsubscribed-topic" && (
-          <DeleteOffsets group={group} topics={partitions.slice(0, 1).map(({ topic }) => topic)} />
+          <DeleteOffsets
+            group={group}
+            isQueue={false}
+            topics={partitions.slice(0, 1).map(({ topic }) => topic)}
+          />
         )}
       </Notice>
     )),
@@ -106,25 +91,16 @@ function Members({ members, isQueue }: { members: readonly Member[]; isQueue: bo
 }
 
 export function GroupPage({ group }: { readonly group: string }) {
-  const router = useLocation();
   const params = { group };
   const description = useApi("GET /v1/groups/:group", { params });
   const lag = useApi("GET /v1/groups/:group/lag", { params });
   const committed = lag.data?.items.filter((each) => each.committed !== null) ?? [];
   const topics = [...new Set(committed.map(({ topic }) => topic))];
   const inFlight = lag.data?.queue?.inFlight ?? 0;
-  const remove = async () => {
-    await request("DELETE /v1/groups/:group", { params });
-    router.route(href("groups"));
-    return `Deleted group ${group}`;
-  };
+  const isQueue = description.data?.type === "share";
   const actions = description.data && (
     <>
-      <Confirm verb="Delete" subject={`group ${group}`} onSubmit={remove}>
-        This deletes the committed offsets. Consumers that rejoin start at their auto.offset.reset
-        position.
-        {inFlight > 0 && <b> Workers still hold {plural(inFlight, "job")}.</b>}
-      </Confirm>
+      <DeleteGroup group={group} isQueue={isQueue} />
       {lag.data && (
         <Action label="Reset offsets" icon={<RotateCcw />} class="primary" kind="wide">
           <ResetForm
@@ -158,7 +134,11 @@ export function GroupPage({ group }: { readonly group: string }) {
             <Members members={members} isQueue={type === "share"} />
             <Card
               title="Offsets"
-              actions={topics.length > 0 && <DeleteOffsets group={group} topics={topics} />}
+              actions={
+                topics.length > 0 && (
+                  <DeleteOffsets group={group} isQueue={isQueue} topics={topics} />
+                )
+              }
             >
               <Loaded query={lag}>
                 {({ items }) => (

@@ -1,6 +1,7 @@
 // Resets a group's offsets. The node plans the reset, and the form commits exactly the plan that it shows.
 
 import { useState } from "preact/hooks";
+import { formatJobEffect } from "../../text/job_effect.ts";
 import { usePolled, useTopics } from "../api/queries.ts";
 import { type ItemOf, request } from "../api/request.ts";
 import { count, plural, zoneOf } from "../ui/format.ts";
@@ -11,6 +12,8 @@ import { Table } from "../ui/table.tsx";
 type Committed = ItemOf<"GET /v1/groups/:group/lag">;
 type Planned = ItemOf<"POST /v1/groups/:group/reset">;
 
+/** An offset that is out of range gets a warning for each partition, and the table shows them all. */
+const warningsMax = 3;
 const targets = {
   earliest: "Earliest",
   latest: "Latest",
@@ -26,7 +29,12 @@ function positionOf(to: string, value: string): string | null {
   return `${to}:${to === "time" ? new Date(value).toISOString() : value}`;
 }
 
-function effectOf({ before, committed }: Planned): string {
+function effectOf({ before, committed, jobs }: Planned): string {
+  if (jobs !== undefined) {
+    const most = jobs.isUpperBound ? "up to " : "";
+    if (jobs.repeated > 0) return `Repeats ${most}${count(jobs.repeated)}`;
+    return jobs.skipped > 0 ? `Skips ${most}${count(jobs.skipped)}` : "No job is affected";
+  }
   if (before === null) return "First offset";
   if (committed === before) return "No change";
   return `${committed < before ? "Replays" : "Skips"} ${count(Math.abs(committed - before))}`;
@@ -47,12 +55,13 @@ export function ResetForm(props: {
   const selection = choice.partition === "" ? choice.topic : `${choice.topic}/${choice.partition}`;
   const preview = usePolled(["reset", group, choice], async (signal) => {
     const position = positionOf(to, value);
-    if (position === null) return [];
+    if (position === null) return null;
     const body = { to: position, topics: selection === "" ? topics : [selection] };
     const input = { params: { group }, query: { dryRun: true }, body };
-    return (await request("POST /v1/groups/:group/reset", input, signal)).items;
+    return request("POST /v1/groups/:group/reset", input, signal);
   });
-  const offsets = (preview.data ?? []).map(({ topic, partition, before, committed }) => ({
+  const { items = [], warnings = [], jobs } = (preview.error === null && preview.data) || {};
+  const offsets = items.map(({ topic, partition, before, committed }) => ({
     topic,
     partition,
     before,
@@ -112,12 +121,21 @@ export function ResetForm(props: {
           </Field>
         )}
       </div>
-      <Card title="Preview">
-        <Loaded query={preview.error === null ? preview : { data: [], error: null }}>
-          {(planned) => (
+      {warnings.length > 0 && (
+        <Notice tone="warn" title="Check the preview">
+          <ul>
+            {warnings.slice(0, warningsMax).map((warning) => (
+              <li>{warning}</li>
+            ))}
+          </ul>
+        </Notice>
+      )}
+      <Card title="Preview" note={jobs && `The reset ${formatJobEffect(jobs)}.`}>
+        <Loaded query={preview.error === null ? preview : { data: null, error: null }}>
+          {() => (
             <Table
               label="Preview"
-              rows={planned}
+              rows={items}
               keyOf={(row) => `${row.topic}/${row.partition}`}
               empty={<Empty title="Nothing to reset">Choose partitions and a target.</Empty>}
               columns={(column) => [

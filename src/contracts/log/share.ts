@@ -175,7 +175,7 @@ function countOrdered(state: StoredState, ordered: OrderedState, logStart: numbe
 }
 
 /** How many of the offsets [from, to) the runs have as finished. */
-function finishedIn(state: StoredState, from: number, to: number): number {
+export function finishedIn(state: StoredState, from: number, to: number): number {
   let [at, count] = [state.startOffset, 0];
   for (const { length, state: each } of runsOf(state)) {
     if (each === RecordState.finished)

@@ -12,11 +12,13 @@ import {
   type TopicId,
 } from "../../base/ids.ts";
 import type { Call } from "../../contracts/host/node_contract.ts";
-import { countRecords, type StoredState } from "../../contracts/log/share.ts";
+import { countRecords, queueGuardsLevel, type StoredState } from "../../contracts/log/share.ts";
+import type { Shard } from "../coordinator/coordinator.ts";
 import { countdown, shareEnvelope } from "../coordinator/groups.ts";
 import { isOnline } from "../partition/partition.ts";
 import type { DeadLetters } from "./dead_letters.ts";
 import type { LoadedPartitions } from "./store/loaded_partitions.ts";
+import { unread } from "./reset_plans.ts";
 import type { ShareHost } from "./share_host.ts";
 
 /** See DescribeShareProgress for the counts. */
@@ -37,6 +39,7 @@ export interface PartitionProgress {
 }
 
 type Stored = {
+  readonly group: string;
   readonly topicId: TopicId;
   readonly partition: PartitionIndex;
   /** A function, because measuring the size of the runs would cost far more than counting them. */
@@ -46,58 +49,82 @@ type Surveyed = ShareMessage<"share-surveyed">["partitions"][number];
 
 const surveyResendMs = 500;
 const surveyTimeoutMs = 2000;
-const unread = { runs: [], packedRuns: [], deadCount: 0, deletedCount: 0 };
 const unknown: Surveyed = { end: -1, inFlight: 0, deadLetterFailure: "", isFull: false };
 
 /**
  * Calls `done` with a coordinator error, or with NONE and null if this is not a share group. Returns the
- * number of partitions to survey, or 0 if the coordinator is still loading. In `queueTopics`, a partition
- * that no worker has read counts from its log start.
+ * number of partitions to survey, or 0 if the coordinator is still loading. See `storedPartitions` for
+ * `heldTopics`.
  */
 export function describeProgress(
   host: ShareHost,
   call: Call,
   group: string,
   done: (code: number, partitions: PartitionProgress[] | null) => void,
-  queueTopics: readonly string[] = [],
+  heldTopics: readonly string[] | null = null,
 ): number {
   let count = 0;
   host.groups.execute(
     group,
-    ({ shares }) => {
-      const topics = shares.byId.get(group)?.partitions;
-      if (topics === undefined) return null;
-      const all = new Map<TopicId, ReadonlyMap<PartitionIndex, StoredState>>(topics);
-      for (const topic of queueTopics.flatMap((name) => host.image.topicByName(name) ?? [])) {
-        const states = Array.from(topic.slots, (each, i) => {
-          const state = topics.get(topic.id)?.get(partitionIndex(i));
-          const isStarted = state !== undefined && state.startOffset >= 0;
-          const startOffset = host.image.logStartOf(slotOf(each));
-          return [partitionIndex(i), isStarted ? state : { ...unread, startOffset }] as const;
-        });
-        all.set(topic.id, new Map(states));
-      }
-      return [...all].flatMap(([topicId, partitions]) =>
-        Array.from(partitions, ([partition, state]) => {
-          count += 1;
-          return { topicId, partition, stateOf: () => state };
-        }),
-      );
+    (shard) => {
+      const stored = storedPartitions(host, shard, group, heldTopics);
+      count = stored?.length ?? 0;
+      return stored;
     },
     (code, stored) => {
       if (stored === null) return done(code, null);
-      survey(host, group, stored, (partitions) => done(code, partitions));
+      survey(host, stored, (byGroup) => done(code, byGroup.get(group) ?? []));
     },
     call,
   );
   return count;
 }
 
-function survey(
-  host: ShareHost,
+/**
+ * Returns null if this is not a share group. With `heldTopics`, a group that starts at the oldest record
+ * counts a partition that no worker has read from its log start. That applies to those topics, and to a
+ * topic that the group only has been declared for.
+ */
+export function storedPartitions(
+  { image }: ShareHost,
+  { shares }: Shard,
   group: string,
+  heldTopics: readonly string[] | null,
+): Stored[] | null {
+  const topics = shares.byId.get(group)?.partitions;
+  if (topics === undefined) return null;
+  const all = new Map<TopicId, ReadonlyMap<PartitionIndex, StoredState>>(topics);
+  const isUnread = ({ startOffset }: StoredState): boolean => startOffset < 0;
+  const queueTopics =
+    heldTopics === null || image.configs.shareRules(group).offsetReset !== "earliest"
+      ? []
+      : [
+          ...heldTopics.map((name) => image.topicByName(name)),
+          ...Array.from(all, ([id, states]) =>
+            states.values().every(isUnread) ? image.topicById(id) : undefined,
+          ),
+        ];
+  for (const topic of queueTopics.filter((each) => each !== undefined)) {
+    const states = Array.from(topic.slots, (each, i) => {
+      const state = topics.get(topic.id)?.get(partitionIndex(i));
+      const startOffset = image.logStartOf(slotOf(each));
+      const isStarted = state !== undefined && !isUnread(state);
+      return [partitionIndex(i), isStarted ? state : { ...unread, startOffset }] as const;
+    });
+    all.set(topic.id, new Map(states));
+  }
+  return [...all].flatMap(([topicId, partitions]) =>
+    Array.from(partitions, ([partition, state]) => {
+      return { group, topicId, partition, stateOf: () => state };
+    }),
+  );
+}
+
+/** Sends one request to each leader, for all groups. The result has each group's partitions in order. */
+export function survey(
+  host: ShareHost,
   stored: readonly Stored[],
-  done: (partitions: PartitionProgress[]) => void,
+  done: (byGroup: ReadonlyMap<string, PartitionProgress[]>) => void,
 ): void {
   const { image, partitions } = host;
   const known = stored.flatMap((each) => {
@@ -107,25 +134,32 @@ function survey(
     const epoch = image.epochOf(slot);
     return { ...each, slot, topic: topic.name, epoch, logStart: image.logStartOf(slot) };
   });
-  const byLeader = Map.groupBy(known, ({ slot }) => image.leaderOf(slot));
-  const results: PartitionProgress[] = [];
-  const finishOne = countdown(byLeader.size, () =>
-    done(
-      results.sort((a, b) =>
-        a.topic === b.topic ? a.partition - b.partition : a.topic < b.topic ? -1 : 1,
-      ),
-    ),
+  // Below this level, a leader may know only the group of the whole request.
+  const mixesGroups = image.featureLevel >= queueGuardsLevel;
+  const requests = Map.groupBy(known, ({ slot, group }) =>
+    mixesGroups ? image.leaderOf(slot) : `${image.leaderOf(slot)} ${group}`,
   );
-  for (const [leader, led] of byLeader) {
+  const results = new Map<string, PartitionProgress[]>();
+  const finishOne = countdown(requests.size, () => {
+    for (const each of results.values())
+      each.sort((a, b) =>
+        a.topic === b.topic ? a.partition - b.partition : a.topic < b.topic ? -1 : 1,
+      );
+    done(results);
+  });
+  for (const led of requests.values()) {
+    const { slot, group } = elementAt(led, 0);
+    const leader = image.leaderOf(slot);
     const finish = (surveyed: readonly Surveyed[]): void => {
-      for (const [i, { topicId, topic, partition, epoch, stateOf, logStart }] of led.entries()) {
+      for (const [i, each] of led.entries()) {
+        const { topicId, topic, partition, epoch, stateOf, logStart } = each;
         const { end, ...atLeader } = surveyed[i] ?? unknown;
         const counts = { ...countRecords(stateOf(), logStart, end), ...atLeader };
-        results.push({ topicId, topic, partition, leaderEpoch: epoch, ...counts });
+        const own = results.getOrInsertComputed(each.group, () => []);
+        own.push({ topicId, topic, partition, leaderEpoch: epoch, ...counts });
       }
       finishOne();
     };
-    // A listing describes one group after another, and would wait for the timeout of each.
     if (!isOnline(host, leader)) {
       finish([]);
       continue;
@@ -135,13 +169,12 @@ function survey(
       resendMs: surveyResendMs,
       timeoutMs: surveyTimeoutMs,
       send: () => {
-        const message = {
-          kind: "share-survey",
-          request: request.id,
-          group,
-          partitions: led,
-        } as const;
-        partitions.peers.send(leader, shareEnvelope(elementAt(led, 0).slot, message));
+        const named = led.map((each) => ({
+          ...each,
+          group: each.group === group ? "" : each.group,
+        }));
+        const message = { request: request.id, group, partitions: named };
+        partitions.peers.send(leader, shareEnvelope(slot, { kind: "share-survey", ...message }));
       },
       onResponse: (_, response: ShareMessage<"share-surveyed">) => {
         request.end();
@@ -166,9 +199,9 @@ export function onSurvey(
     image.topicById(topicId)?.slotOf(partition),
   );
   const onOpened = countdown(slots.length, () => {
-    const surveyed = slots.map((slot) => {
+    const surveyed = slots.map((slot, i) => {
       if (slot === undefined || !partitions.isOpen(slot)) return unknown;
-      const found = loaded.find(group, slot);
+      const found = loaded.find(elementAt(requested, i).group || group, slot);
       const inFlight = found?.state?.inFlightCount ?? 0;
       const deadLetterFailure = (found && failures.get(found)?.reason) ?? "";
       const isFull = found?.state?.isFull(found.rules) ?? false;

@@ -12,3 +12,4 @@ export { partitionKey, type ShareSession } from "./fetch/share_sessions.ts";
 export { describeProgress, type PartitionProgress } from "./progress.ts";
 export { timeoutMs } from "./share_host.ts";
 export { type Acknowledged, type OnFetched, Shares } from "./shares.ts";
+export { planResets, previewReset, type ResetTarget } from "./reset_plans.ts";

@@ -186,7 +186,7 @@ test("console: a group explains its lag, and its offsets for a topic are deleted
 });
 
 test("console: a share group counts its records, and sends its dead letters back", async () => {
-  await node.createQueue("workers", "jobs");
+  const { runningReceipt } = await node.createQueue("workers", "jobs");
   await ui.go("/groups/workers");
   await ui.see(/Waiting\s*2\s*In flight\s*1\s*Retried\s*1\s*Dead letters\s*1/);
   await ui.see(/^Running$/);
@@ -219,6 +219,7 @@ test("console: a share group counts its records, and sends its dead letters back
   await ui.page.reload();
   await ui.page.getByTitle(/no coordinator/i).waitFor();
   await ui.page.unrouteAll({ behavior: "ignoreErrors" });
+  await node.call("POST", "/v1/groups/workers/accept", { receipts: [runningReceipt] });
   for (const path of ["groups/workers", "groups/workers.redrive", "topics/jobs", "topics/dlq.jobs"])
     await node.call("DELETE", `/v1/${path}`);
 });

@@ -53,6 +53,7 @@ export async function startSecured(settings: Readonly<Record<string, string>> = 
           receipts: [received.records[i].receipt],
           reason: "unknown codec",
         });
+      return { runningReceipt: received.records[2].receipt };
     },
     async leaveTransactionOpen(transactionalId: string, topic: string) {
       const sasl = { mechanism: "scram-sha-256", ...admin } as const;

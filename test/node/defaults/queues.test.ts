@@ -247,3 +247,32 @@ rule("retention keeps the unfinished jobs after a first use", workers, async (wo
   await work(topic);
   await expectHeld(topic);
 });
+
+test("defaults: a reset and a deletion count a queue's jobs, and wait for a running one", async () => {
+  const topic = node().newName();
+  const group = `/v1/groups/${topic}`;
+  const queue = node().client.queue(topic);
+  await queue.declare({ partitions: 1, backoffMs: 600_000 });
+  for (const job of [0, 1, 2, 3]) await queue.send(job);
+  const { records } = (await node().http("POST", `${group}/receive`, { topic, maxRecords: 4 }))
+    .body;
+  const [first, ...others] = records.map(({ receipt }: { receipt: string }) => receipt);
+  await node().http("POST", `${group}/accept`, { receipts: others });
+  for (const [method, path, body] of [
+    ["POST", "/reset", { to: "shift:1" }],
+    ["DELETE", `/offsets?topic=${topic}`],
+    ["DELETE", ""],
+  ] as const)
+    expect((await node().http(method, group + path, body)).body.detail).toContain("hold 1 job");
+  await node().http("POST", `${group}/release`, { receipts: [first] });
+
+  const replay = { repeated: 3, skipped: 0, isUpperBound: false };
+  const { groups } = node().client.admin;
+  expect((await groups.reset(topic, { to: "earliest", dryRun: true })).jobs).toEqual(replay);
+  expect((await node().http("DELETE", `${group}?dryRun=true`)).body).toEqual({ jobs: replay });
+  const plan = await groups.reset(topic, { to: "shift:1", dryRun: true });
+  expect((await groups.reset(topic, { to: plan.offsets })).jobs).toMatchObject({ skipped: 1 });
+  expect(await workers.http(topic)).toEqual([]);
+  const { err } = await node().cli(["group", "delete", topic, "--yes"]);
+  expect(err).toContain("repeats 4 finished jobs and skips no unfinished job");
+});

@@ -251,11 +251,29 @@ test("ordered queue: after a compaction, a key goes on with its newest job", () 
   const worker = new Worker(cluster, "1");
   expect([worker.take(), worker.settle(0, 0, "release")]).toEqual(["0-0 2-2", 0]);
   const eager = { "segment.ms": "1", "min.cleanable.dirty.ratio": "0" };
+  configure(cluster, { [QueueConfig.allowsCompaction]: "true" });
   configure(cluster, { "cleanup.policy": "compact", ...eager }, 2, "t");
   worker.await(() => (cluster.image.tailStartOf(slotOf(cluster, "t")) === 4 ? true : undefined));
   cluster.tick(1100, 100);
   expect([worker.take(), worker.settle(2, 3)]).toEqual(["3-3", 0]);
-  expect(progressOf(cluster)).toMatchObject({ startOffset: 4, lag: 0, deleted: 0 });
+  expect(progressOf(cluster)).toMatchObject({ startOffset: 4, lag: 0, deleted: 2 });
+  // These are compacted before the queue has read them.
+  for (const name of "ccc") send(cluster, name);
+  worker.await(() => (cluster.image.tailStartOf(slotOf(cluster, "t")) === 7 ? true : undefined));
+  expect([worker.take(), worker.settle(6, 6)]).toEqual(["6-6", 0]);
+  expect(progressOf(cluster)).toMatchObject({ lag: 0, deleted: 4 });
+});
+
+test("ordered queue: in a compacted topic, a transaction's marker does not count as a deleted job", () => {
+  const cluster = startOrdered({ [QueueConfig.allowsCompaction]: "true" });
+  expect(configure(cluster, { "cleanup.policy": "compact" }, 2, "t")).toBe(ErrorCode.NONE);
+  const index = partitionOfKey(Buffer.from("k"), 3);
+  const producer = new TestProducer(cluster, 2);
+  producer.produce(index);
+  producer.end("commit");
+  const worker = new Worker(cluster, "1", index);
+  expect([worker.take(), worker.settle(0, 0), worker.take()]).toEqual(["0-0", 0, ""]);
+  expect(progressOf(cluster, index)).toMatchObject({ startOffset: 2, deleted: 0 });
 });
 
 test("ordered queue: offsets that the log lost and reused are delivered", () => {

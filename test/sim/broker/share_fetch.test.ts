@@ -325,7 +325,7 @@ test("share fetch: the start offset follows a log start inside a batch, but keep
   expect(progressOf(cluster)).toMatchObject({ startOffset: 6, lag: 4 });
 });
 
-test("share fetch: an available record that compaction removed is skipped", () => {
+test("share fetch: an available record that compaction removed is skipped and counted", () => {
   const cluster = startQueue(earliest, 1, { kafka: { "log.cleaner.backoff.ms": "100" } });
   for (let i = 0; i < 4; i += 1) enqueue(cluster, batchOf(["v"]));
   const worker = new Worker(cluster, "a");
@@ -339,7 +339,10 @@ test("share fetch: an available record that compaction removed is skipped", () =
   );
   worker.await(() => (cluster.image.tailStartOf(slotOf(cluster, "t")) === 4 ? true : undefined));
   expect(worker.take()).toBe("3-3");
-  expect(progressOf(cluster)?.startOffset).toBe(3);
+  expect(progressOf(cluster)).toMatchObject({ startOffset: 3, deleted: 3 });
+  // A worker reports the offsets that are missing inside a batch.
+  worker.settle(3, 3, "gap");
+  expect(progressOf(cluster)?.deleted).toBe(4);
 });
 
 test("share fetch: reads records that are only in the bucket", () => {

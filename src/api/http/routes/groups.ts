@@ -35,10 +35,9 @@ import { groupLagQuery, groupLagTotal, withLagTotals } from "./listing_stats.ts"
 import { alterConfigsBody, configEntry, dryRunQuery, listEndOffsets } from "./topics.ts";
 import {
   alterConfigs,
-  alterShareOffsets,
   checkResult,
   describeConfigs,
-  describeShareProgress,
+  previewQueueDeletion,
   resetGroup,
   type ResetHost,
   resetTargetForms,
@@ -191,7 +190,22 @@ const warnings = Type.Array(Type.String(), {
   description: "Offsets that were out of range, and were replaced with the nearest valid one.",
 });
 const before = nullable(offsetSchema, "The group's offset before the reset, or null for none.");
-const alteredOffsets = model("AlteredOffsets", { ...groupLag.properties, warnings });
+const jobs = Type.Optional(
+  model(
+    "JobEffect",
+    {
+      repeated: Type.Integer({ description: "Finished jobs that run again." }),
+      skipped: Type.Integer({ description: "Unfinished jobs that never run." }),
+      isUpperBound: Type.Boolean({ description: "The counts may be too high." }),
+    },
+    { description: "Only for a queue." },
+  ),
+);
+const deletionPreview = responseSchema(
+  model("DeletionPreview", { jobs }),
+  "With dryRun: what the deletion does to a queue that is used again.",
+);
+const alteredOffsets = model("AlteredOffsets", { ...groupLag.properties, warnings, jobs });
 const groupReset = model("GroupReset", {
   ...alteredOffsets.properties,
   items: Type.Array(
@@ -201,6 +215,7 @@ const groupReset = model("GroupReset", {
       committed: offsetSchema,
       end: offsetSchema,
       lag: offsetSchema,
+      jobs,
     }),
   ),
 });
@@ -320,8 +335,6 @@ async function commit(
   group: string,
   offsets: readonly (PartitionId & { offset: number })[],
 ): Promise<void> {
-  if ((await describeShareProgress(session, group)) !== null)
-    return alterShareOffsets(session, group, offsets);
   const byName = Map.groupBy(offsets, ({ topic }) => topic);
   const errorCode = await commitOffsets(
     session,
@@ -333,6 +346,12 @@ async function commit(
     throw new Problem("group-not-empty", detail, { kafkaCode: errorCode });
   }
   checkResult(session, { errorCode }, `group ${group}`);
+}
+
+async function preview(session: Session, group: string, topic?: string) {
+  await describe(session, group);
+  const effect = await previewQueueDeletion(session, group, topic);
+  return effect === null ? {} : { jobs: effect };
 }
 
 function resetHost(session: Session): ResetHost {
@@ -460,7 +479,9 @@ export function groupRoutes(gateway: Gateway) {
       "/v1/groups/:group/offsets",
       async ({ session, params: { group }, body }) => {
         await awaitCoordinator(session, group);
-        const { warnings } = await resetGroup(resetHost(session), group, { to: body.offsets });
+        const { offsets: _, ...outcome } = await resetGroup(resetHost(session), group, {
+          to: body.offsets,
+        });
         const offsets = await groupOffsets(session, group);
         session.retain(offsets.length * lagPartitionBytes);
         const lags = await computeLag(offsets, [], (all) => listEndOffsets(session, all));
@@ -475,7 +496,7 @@ export function groupRoutes(gateway: Gateway) {
           group,
           lag: totalLag(lags),
           items,
-          warnings,
+          ...outcome,
         };
         return respondInSlices(session, result);
       },
@@ -499,7 +520,7 @@ export function groupRoutes(gateway: Gateway) {
       "/v1/groups/:group/reset",
       async ({ session, params: { group }, query, body }) => {
         await awaitCoordinator(session, group);
-        const { offsets, warnings } = await resetGroup(resetHost(session), group, {
+        const { offsets, ...outcome } = await resetGroup(resetHost(session), group, {
           ...body,
           ...query,
         });
@@ -510,7 +531,7 @@ export function groupRoutes(gateway: Gateway) {
           lag: rest.end - offset,
         }));
         const lag = items.reduce((sum, each) => sum + each.lag, 0);
-        const result: Static<typeof groupReset> = { group, lag, items, warnings };
+        const result: Static<typeof groupReset> = { group, lag, items, ...outcome };
         return respondInSlices(session, result);
       },
       {
@@ -518,7 +539,7 @@ export function groupRoutes(gateway: Gateway) {
           operationId: "resetGroup",
           summary: "Reset an empty group to a position in all of its topics, or in some",
           description:
-            "Use this to process records again or to skip them. Stop the group's members first, and use `dryRun` to see the new offsets without committing them.",
+            "Use this to process records again or to skip them. Stop the group's members first, and use `dryRun` to see the new offsets without committing them. Where a queue moves ahead, its finished jobs stay finished.",
         },
         query: dryRunQuery,
         parse: jsonParser(gateway),
@@ -535,6 +556,7 @@ export function groupRoutes(gateway: Gateway) {
         const topic = session.topic(query.topic);
         if (query.partition !== undefined) partitionOf(topic, query.partition);
         await awaitCoordinator(session, params.group);
+        if (query.dryRun) return preview(session, params.group, query.topic);
         await deleteOffsets(session, params.group, query);
         return status(204, undefined);
       },
@@ -549,14 +571,20 @@ export function groupRoutes(gateway: Gateway) {
         query: strictObject({
           topic: Type.String({ minLength: 1, maxLength: 249 }),
           partition: Type.Optional(partitionSchema),
+          ...dryRunQuery.properties,
         }),
-        response: { 204: emptyResponse("The offsets were deleted."), ...problems(404, 409) },
+        response: {
+          200: deletionPreview,
+          204: emptyResponse("The offsets were deleted."),
+          ...problems(404, 409),
+        },
       },
     )
     .delete(
       "/v1/groups/:group",
-      async ({ session, params, status }) => {
+      async ({ session, params, query, status }) => {
         await awaitCoordinator(session, params.group);
+        if (query.dryRun) return preview(session, params.group);
         await deleteGroup(session, params.group);
         return status(204, undefined);
       },
@@ -565,10 +593,14 @@ export function groupRoutes(gateway: Gateway) {
           operationId: "deleteGroup",
           summary: "Delete an empty group",
           description:
-            "Also deletes the group's committed offsets. Stop the group's members first.",
+            "Also deletes the group's committed offsets. Stop the group's members first, and let a queue's running jobs finish.",
         },
-        query: noQuery,
-        response: { 204: emptyResponse("The group was deleted."), ...problems(404, 409) },
+        query: dryRunQuery,
+        response: {
+          200: deletionPreview,
+          204: emptyResponse("The group was deleted."),
+          ...problems(404, 409),
+        },
       },
     );
 }

@@ -1,5 +1,6 @@
 // AlterShareGroupOffsets (91), v0: sets the start offsets of a share group without members, and forgets
 // its deliveries in those partitions. It creates a missing group. With -1, share.auto.offset.reset applies.
+// With `skipsAhead`, the deliveries from the offset on stay, and a repeat of the request changes nothing.
 //
 // Errors: coordinator errors, INVALID_GROUP_ID, NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND (a group of another
 // type). Per partition: UNKNOWN_TOPIC_OR_PARTITION, INVALID_REQUEST (an offset below -1).
@@ -11,25 +12,25 @@ import type {
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, noTopicId, type Slot } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
-import { planReset } from "../../coordinator/coordinator.ts";
+import { planResets, type ResetTarget } from "../../queue/queue.ts";
 import { type Broker, codeInDoubt, defineHandler } from "../broker.ts";
 import { changeGroups, type GroupChange } from "../group_steps.ts";
 import { checkGroupId, groupErrorOf } from "./share_requests.ts";
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
   const { groupId, topics } = call.request;
-  const offsets = new Map<Slot, Parameters<typeof planReset>[3][number]>();
+  const offsets = new Map<Slot, ResetTarget>();
   const responses = topics.map(({ topicName, partitions }) => {
     const denial = broker.access.check(call, "Topic", topicName);
     const topic = denial === null ? broker.image.topicByName(topicName) : undefined;
     const topicId = topic?.id ?? noTopicId;
     const errorMessage = denial?.message ?? null;
-    const results = partitions.map(({ partitionIndex: partition, startOffset }) => {
+    const results = partitions.map(({ partitionIndex: partition, startOffset, skipsAhead }) => {
       const slot = topic?.slotOf(partition);
       let errorCode: number = ErrorCode.NONE;
       if (slot === undefined) errorCode = denial?.code ?? ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
       else if (startOffset < none) errorCode = ErrorCode.INVALID_REQUEST;
-      else offsets.set(slot, { topicId, partition, startOffset });
+      else offsets.set(slot, { topicId, partition, startOffset, skipsAhead });
       return { partitionIndex: partition, errorCode, errorMessage };
     });
     return { topicName, topicId, partitions: results };
@@ -44,8 +45,8 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
   const remaining = [...offsets.values()];
   const change: GroupChange = {
     groupId,
-    step({ shares }, operation, countMax) {
-      const result = planReset(shares, operation, groupId, remaining.splice(0, countMax));
+    step(shard, operation, countMax) {
+      const result = planResets(shard, operation, groupId, remaining.splice(0, countMax));
       return result === ErrorCode.NONE && remaining.length > 0 ? null : result;
     },
     done(result, isInDoubt) {

@@ -118,6 +118,8 @@ export abstract class Selector {
   isDirty = false;
   /** While the caller sets this, all records in backoff count as locks, and no failure is kept. */
   isMemoryShort = false;
+  /** While the caller sets this, an offset without a record counts as a job that compaction has deleted. */
+  isCompacted = false;
   /** Records that are acquired, records that wait for their dead letters, and those with the queue's turn. */
   inFlightCount = 0;
   archivingCount = 0;

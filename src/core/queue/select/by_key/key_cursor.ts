@@ -24,6 +24,8 @@ export interface KeyPage {
   /** Negative if the record has no key. */
   readonly digest: number;
   readonly size: number;
+  /** How many of the offsets [from, to) are in batches that are not delivered, such as markers. */
+  countIgnored?(from: number, to: number): number;
   copy(): CachedRecord;
   next(): void;
 }

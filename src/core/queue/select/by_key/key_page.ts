@@ -39,6 +39,8 @@ interface PageBatch {
   readonly stored: Uint8Array | null;
 }
 
+type Range = { readonly from: number; readonly to: number };
+
 /** A record that decompresses to more than this is delivered in its batch, and may not fit otherwise. */
 const expandedBytesMax = 8 * 1024 * 1024;
 
@@ -51,6 +53,7 @@ export class RecordPage implements KeyPage {
   digest = 0;
   size = 0;
   readonly #batches: readonly PageBatch[];
+  readonly #ignored: readonly Range[];
   #batchIndex = 0;
   /** Null before the first record and after the last. */
   #current: {
@@ -66,7 +69,8 @@ export class RecordPage implements KeyPage {
   #keyStart = 0;
   #keyLength = -1;
 
-  constructor(from: number, to: number, batches: readonly PageBatch[]) {
+  constructor(from: number, to: number, batches: readonly PageBatch[], ignored: readonly Range[]) {
+    this.#ignored = ignored;
     this.from = from;
     this.to = to;
     this.bytes = batches.reduce((sum, { batch }) => sum + batch.length, 0);
@@ -109,6 +113,13 @@ export class RecordPage implements KeyPage {
     return true;
   }
 
+  countIgnored(from: number, to: number): number {
+    return this.#ignored.reduce(
+      (sum, each) => sum + Math.max(0, Math.min(to, each.to) - Math.max(from, each.from)),
+      0,
+    );
+  }
+
   /** The page must not be used afterward. Its copies stay valid. */
   free(): void {
     for (const { batch } of this.#batches) freeBuffer(batch);
@@ -138,9 +149,10 @@ export function* pageOf(
   if (tooLarge !== null) return tooLarge;
   const aborted = abortedByProducer(range.aborted);
   const batches: PageBatch[] = [];
+  const ignored: Range[] = [];
   const endAt = (at: number): RecordPage | Failure =>
     batches.length > 0
-      ? new RecordPage(from, at, batches)
+      ? new RecordPage(from, at, batches, ignored)
       : unreadable(
           ErrorCode.CORRUPT_MESSAGE,
           at,
@@ -149,7 +161,10 @@ export function* pageOf(
   let expandedBytes = 0;
   for (const stored of batchesOf(new Uint8Array(records))) {
     const view = viewOf(stored);
-    if (!isDeliverable(view, 0, aborted)) continue;
+    if (!isDeliverable(view, 0, aborted)) {
+      ignored.push({ from: batchBaseOffset(view, 0), to: batchEndOffset(view, 0) });
+      continue;
+    }
     let at = Math.max(from, batchBaseOffset(view, 0));
     if (batchCodec(stored) === Codec.none) {
       if (lastOffsetIn(stored) === null) return endAt(at);
@@ -166,5 +181,5 @@ export function* pageOf(
       at = to;
     }
   }
-  return new RecordPage(from, nextOffset, batches);
+  return new RecordPage(from, nextOffset, batches, ignored);
 }

@@ -184,6 +184,11 @@ export class KeySelector extends Selector {
     }
     for (const key of grown) this.backoffs.setKey(key.offset, backoffKeyOf(key));
     this.scanOffset = Math.max(from, page.offset);
+    if (this.isCompacted) {
+      const to = this.scanOffset;
+      const known = takenCount + this.#finished.countIn(from, to);
+      this.deletedCount += Math.max(0, to - from - known - (page.countIgnored?.(from, to) ?? 0));
+    }
     // The lag counts every offset after the stored scan offset, also one without a record to deliver.
     this.isDirty ||=
       takenCount < this.scanOffset - from ||
@@ -463,7 +468,7 @@ export class KeySelector extends Selector {
     const isRead = key.readTo > key.last;
     const countMax = isRead ? key.cached.length : key.last + 1 - key.offset;
     if (key.count > countMax) {
-      if (key.wasTrimmed) this.deletedCount += key.count - countMax;
+      if (key.wasTrimmed || this.isCompacted) this.deletedCount += key.count - countMax;
       this.isDirty = true;
     }
     key.count = isRead ? countMax : Math.max(1, Math.min(key.count, countMax));

@@ -47,6 +47,7 @@ export function acquireRead(
   ) {
     const base = batchBaseOffset(view, at);
     const to = Math.min(limit, batchEndOffset(view, at));
+    state.skipMissing(skipTo, Math.min(base, to));
     skipTo = to;
     if (!isDeliverable(view, at, pending)) continue;
     state.skip(skipFrom, base);

@@ -248,6 +248,11 @@ export class OffsetSelector extends Selector {
     return count;
   }
 
+  /** Like `skip`, for offsets that no batch covers. */
+  skipMissing(from: number, to: number): void {
+    if (this.isCompacted && from < to) this.deletedCount += this.skip(from, to);
+  }
+
   trim(logStart: number): void {
     if (logStart <= this.startOffset) return;
     const { length } = this.backoffs.takeBelow(logStart);
@@ -283,8 +288,10 @@ export class OffsetSelector extends Selector {
       for (let first = 0, next = 1; first < types.length; first = next, next += 1) {
         while (types[next] === types[first]) next += 1;
         const to = next === types.length ? lastOffset + 1 : firstOffset + next;
-        const event = this.eventOf(elementAt(types, first), acknowledgment);
-        this.#apply(firstOffset + first, to, event, rules, now);
+        const [type, before] = [elementAt(types, first), this.inFlightCount];
+        this.#apply(firstOffset + first, to, this.eventOf(type, acknowledgment), rules, now);
+        if (type === AcknowledgeType.gap && this.isCompacted)
+          this.deletedCount += before - this.inFlightCount;
       }
     }
     return ErrorCode.NONE;
