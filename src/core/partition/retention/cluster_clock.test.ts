@@ -9,6 +9,7 @@ const startMs = 100 * dayMs;
 function start(machines = [0, 1, 2]) {
   const nodes = machines.map((machine, node) => ({ node, machine, state: "active" }));
   const image = {
+    index: 0,
     nodes: () => nodes,
     nodeOf: (node: number) => nodes[node],
     machineOf: (node: number) => machines[node],
@@ -24,7 +25,10 @@ function start(machines = [0, 1, 2]) {
     clock.advance();
     return [clock.time === 0 ? -Infinity : clock.time - time, clock.stamp - time];
   };
-  const stop = (node: number) => Object.assign(nodes[node] ?? {}, { state: "fenced" });
+  const stop = (node: number) => {
+    Object.assign(nodes[node] ?? {}, { state: "fenced" });
+    image.index += 1;
+  };
   return { clock, env, tick, stop };
 }
 

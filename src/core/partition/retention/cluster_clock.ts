@@ -22,11 +22,12 @@ const readingsMax = 4;
 /** The wall clock has whole milliseconds. */
 const roundingMs = 2;
 
-interface Peer {
-  /** Its recent readings minus `#elapsedMs`, oldest first. */
-  readonly differences: number[];
-  /** A reading since the last tick, or -Infinity. Only the next tick's time is after its arrival. */
-  arrived: number;
+interface Interval {
+  readonly lowerMs: number | null;
+  readonly upperMs: number;
+  /** The metadata index, and this node's clock minus `#elapsedMs`. */
+  readonly index: number;
+  readonly baseMs: number;
 }
 
 export class ClusterClock implements PartitionFeature {
@@ -43,7 +44,15 @@ export class ClusterClock implements PartitionFeature {
   /** How often `stamp` has jumped back. */
   rewindCount = 0;
   readonly #env: Environment;
-  readonly #peers = new Map<NodeId, Peer>();
+  /** For each peer: its recent readings minus `#elapsedMs`, oldest first. */
+  readonly #differences = new Map<NodeId, number[]>();
+  /** The readings since the last tick. Only the next tick's time is after their arrival. */
+  #arrived: (readonly [node: NodeId, wall: number])[] = [];
+  /**
+   * The interval, in ms from this node's clock. It holds until a pong arrives, the metadata changes, or
+   * that clock moves away from `#elapsedMs`. `lowerMs` is null without a second opinion.
+   */
+  #interval: Interval = { lowerMs: null, upperMs: 0, index: -1, baseMs: Number.NaN };
   /** By machine: how far its clock was ahead when a majority last agreed on another time. */
   readonly #errors = new Map<NodeId, number>();
   /** The time that both of this node's clocks have seen pass, and their values at the last tick. */
@@ -65,7 +74,7 @@ export class ClusterClock implements PartitionFeature {
   }
 
   hasReadingOf(node: NodeId): boolean {
-    return this.#peers.has(node);
+    return this.#differences.has(node);
   }
 
   /**
@@ -78,9 +87,10 @@ export class ClusterClock implements PartitionFeature {
   }
 
   onReading(node: NodeId, wall: number): void {
-    const peer = this.#peers.get(node);
-    if (peer !== undefined) return void (peer.arrived = wall);
-    this.#peers.set(node, { differences: [], arrived: wall });
+    this.#arrived.push([node, wall]);
+    if (this.#differences.has(node)) return;
+    this.#differences.set(node, []);
+    this.#findInterval(new Map(this.#arrived));
     this.#update(0);
   }
 
@@ -92,33 +102,46 @@ export class ClusterClock implements PartitionFeature {
 
   /** Call at the start of each tick. */
   advance(): void {
-    const { now, ownWall } = this.#env;
+    const { now, ownWall, image } = this.#env;
     const monotonicMs = now - this.#now;
     const wallMs = ownWall - this.#ownWall;
     this.#elapsedMs += monotonicMs < wallMs + roundingMs ? monotonicMs : Math.max(0, wallMs);
     this.#now = now;
     this.#ownWall = ownWall;
-    for (const peer of this.#peers.values()) {
-      if (peer.arrived === -Infinity) continue;
-      if (peer.differences.push(peer.arrived - this.#elapsedMs) > readingsMax)
-        peer.differences.shift();
-      peer.arrived = -Infinity;
+    const { index, baseMs } = this.#interval;
+    const isSteady = Math.abs(ownWall - this.#elapsedMs - baseMs) < roundingMs;
+    if (this.#arrived.length > 0 || index !== image.index || !isSteady) {
+      for (const [node, wall] of new Map(this.#arrived)) {
+        const recent = this.#differences.get(node)?.slice(1 - readingsMax) ?? [];
+        this.#differences.set(node, [...recent, wall - this.#elapsedMs]);
+      }
+      this.#arrived = [];
+      this.#findInterval(new Map());
     }
     this.#update(monotonicMs);
   }
 
-  #update(passedMs: number): void {
+  #findInterval(arrived: ReadonlyMap<NodeId, number>): void {
     const own = Math.floor(this.#ownWall);
-    let [lower, upper] = [own, own];
-    this.skewMs = 0;
-    const clocks = this.#peers.size === 0 ? null : this.#otherMachines();
-    if (clocks !== null && clocks.size > 0) {
-      const skews = Array.from(clocks.values(), (clock) => own - clock);
-      this.skewMs = mediansOf(skews, (a, b) => Math.abs(a) - Math.abs(b))[0];
-      [lower, upper] = this.#vote(clocks.set(this.#ownMachine, own));
-    } else if (this.#needsSecondOpinion) lower = 0;
-    // A peer's reading lags a little, so this node's own clock is the better one if it agrees.
-    if (own > upper && own <= upper + agreementMs) upper = own;
+    const clocks = this.#otherMachines(arrived);
+    const skews = Array.from(clocks.values(), (clock) => own - clock);
+    const isAlone = skews.length === 0;
+    this.skewMs = isAlone ? 0 : mediansOf(skews, (a, b) => Math.abs(a) - Math.abs(b))[0];
+    const [lower, upper] = isAlone ? [own, own] : this.#vote(clocks.set(this.#ownMachine, own));
+    this.#interval = {
+      lowerMs: isAlone && this.#needsSecondOpinion ? null : lower - own,
+      // A peer's reading lags a little, so this node's own clock is the better one if it agrees.
+      upperMs: own > upper && own <= upper + agreementMs ? 0 : upper - own,
+      index: this.#env.image.index,
+      baseMs: this.#ownWall - this.#elapsedMs,
+    };
+  }
+
+  #update(passedMs: number): void {
+    const { lowerMs, upperMs } = this.#interval;
+    const own = Math.floor(this.#ownWall);
+    const lower = lowerMs === null ? 0 : own + lowerMs;
+    const upper = own + upperMs;
     const jumpMs = upper - this.stamp - passedMs;
     if (jumpMs > clockToleranceMs && this.stamp > 0) this.#jump = { at: this.#now, ms: jumpMs };
     if (jumpMs < -clockToleranceMs) this.rewindCount += 1;
@@ -151,12 +174,12 @@ export class ClusterClock implements PartitionFeature {
   }
 
   /** One clock for each, because the nodes of a machine share it. */
-  #otherMachines(): Map<NodeId, number> {
+  #otherMachines(arrived: ReadonlyMap<NodeId, number>): Map<NodeId, number> {
     const clocks = new Map<NodeId, number>();
-    for (const [node, { differences, arrived }] of this.#peers) {
-      const time = Math.floor(Math.max(arrived, this.#elapsedMs + Math.max(...differences)));
-      if (isOnline(this.#env, node)) clocks.set(this.#env.image.machineOf(node), time);
-      else this.#peers.delete(node);
+    for (const [node, differences] of this.#differences) {
+      const time = Math.max(arrived.get(node) ?? 0, this.#elapsedMs + Math.max(...differences));
+      if (isOnline(this.#env, node)) clocks.set(this.#env.image.machineOf(node), Math.floor(time));
+      else this.#differences.delete(node);
     }
     clocks.delete(this.#ownMachine);
     return clocks;

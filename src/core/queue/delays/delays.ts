@@ -118,11 +118,13 @@ export class Delays implements PartitionFeature, SharedDelays {
   }
 
   tick(): void {
+    this.isBusy = false;
+    // The requests of a former leader end with a tick.
+    if (this.led.size + this.timeouts.size + this.listings.used === 0) return;
     const { now, partitions } = this.#host;
     this.listings.grantWaiting();
     this.ticked.notify();
     this.timeouts.advance(now, timeOut);
-    this.isBusy = false;
     const isMaintenanceDue = now >= this.#maintainAt;
     if (isMaintenanceDue) {
       this.#maintainAt = now + this.limits.maintenanceMs;
