@@ -7,6 +7,7 @@ import { type NodeId, nodeId } from "../../src/base/ids.ts";
 import type { Call, Input } from "../../src/contracts/host/node_contract.ts";
 import type { Settings } from "../../src/contracts/host/settings.ts";
 import type { ClusterImage } from "../../src/core/metadata/metadata.ts";
+import { peerProbeIntervalMs } from "../../src/limits/limits.ts";
 import type { peerApis } from "../../src/server/requests/request.ts";
 import { Cluster } from "./cluster.ts";
 import { DataThread } from "./node/data_thread.ts";
@@ -69,6 +70,7 @@ export class ScriptedNode extends DataThread {
   heldReads: (() => Input)[] | null = null;
   /** Makes the control thread report this thread as hung. */
   appearsHung = false;
+  #nextRoundAt = 0;
 
   constructor(cluster: ScriptedCluster, machine: SimNode, settings: Settings) {
     super(machine, settings);
@@ -162,12 +164,19 @@ export class ScriptedNode extends DataThread {
     this.step(this.store.progress);
   }
 
-  /** Without probes, the node learns the other nodes' clocks from its ticks. */
   override step(input: Input): void {
-    if (input.kind === "tick")
-      for (const { node } of this.image.nodes())
-        this.node.broker.partitions.clock.onReading(node, this.cluster.wallOf(node));
+    if (input.kind === "tick") this.#readClocks(input.now);
     super.step(input);
+  }
+
+  /** Stands in for the pongs: as often as probes would bring them, and at once for an unknown clock. */
+  #readClocks(now: number): void {
+    const { clock } = this.node.broker.partitions;
+    const isRound = now >= this.#nextRoundAt;
+    if (isRound) this.#nextRoundAt = now + peerProbeIntervalMs;
+    if (!isRound && !clock.isUncertain) return;
+    for (const { node } of this.image.nodes())
+      if (isRound || !clock.hasReadingOf(node)) clock.onReading(node, this.cluster.wallOf(node));
   }
 
   override msSinceTick(): number {

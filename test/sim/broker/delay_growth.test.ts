@@ -1,6 +1,6 @@
 // What delayed records cost as they become many, counted in bytes read, and what happens at their limits.
 
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import {
   cancelDelayed,
   cancelDelayedByKey,
@@ -14,6 +14,7 @@ import {
 import type { InitProducerIdResponse } from "../../../proto/kafka/22_init_producer_id.ts";
 import type { MetadataResponse } from "../../../proto/kafka/03_metadata.ts";
 import { Attribute } from "../../../src/contracts/log/batch_summary.ts";
+import { DelayPartition } from "../../../src/core/queue/delays/delay_partition.ts";
 import { planMemory } from "../../../src/limits/memory_plan.ts";
 import { SimRandom } from "../random.ts";
 import { batchOf, produceBatch } from "./data_requests.ts";
@@ -76,6 +77,20 @@ test("delays: idle topics leave the window to a busy one", async () => {
     return drain(fixture, 3000);
   };
   expect(await costOf(30)).toBeLessThan(3 * (await costOf(0)));
+});
+
+test("delays: an idle delay topic gets no ticks, and wakes up for its record", () => {
+  const fixture = new DelayFixture(1, {});
+  const { cluster } = fixture;
+  fixture.send([{ id: "a", due: cluster.wall + 20_000 }]);
+  cluster.tick(2000, 100);
+  using tick = spyOn(DelayPartition.prototype, "tick");
+  cluster.tick(12_000, 100);
+  expect(tick).not.toHaveBeenCalled();
+  cluster.tick(5900, 100);
+  expect(fixture.delivered()).toEqual([]);
+  cluster.tick(100, 100);
+  expect(fixture.delivered()).toEqual(["a"]);
 });
 
 test("delays: a new leader loads what is waiting, and not what has been delivered", async () => {

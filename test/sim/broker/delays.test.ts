@@ -274,7 +274,7 @@ test("delays: lateness and health show a clock that holds delivery back", () => 
   cluster.kill(3);
   cluster.fence(3);
   cluster.node(2).machine.wallSkewMs = -3 * 3_600_000;
-  cluster.tick(100);
+  cluster.tick(2500, 100);
   const due = cluster.wall + 1000;
   send(cluster, DelayHeader.deliverAt, due);
   cluster.tick(32_000, 1000);

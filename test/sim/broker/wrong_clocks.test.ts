@@ -1,11 +1,13 @@
 // Nodes whose wall clocks are wrong by days.
 
 import { expect, test } from "bun:test";
-import { cancelDelayed, listSchedules } from "../../../src/admin/admin.ts";
+import { cancelDelayed, listSchedules, lookUpDelayed } from "../../../src/admin/admin.ts";
+import { DelayHeader } from "../../../src/contracts/log/delays.ts";
+import { textHeader } from "../../../src/wire/delayed_records.ts";
 import { buildBatch } from "../../../src/wire/records.ts";
 import { ScriptedCluster } from "../scripted.ts";
 import { produceBatch } from "./data_requests.ts";
-import { DelayFixture } from "./delay_fixture.ts";
+import { bytesOf, DelayFixture } from "./delay_fixture.ts";
 
 const dayMs = 86_400_000;
 
@@ -72,4 +74,21 @@ test("wrong clocks: a start with a clock that is far behind makes no monthly sch
   cluster.node(1).machine.wallSkewMs = 0;
   cluster.tick(3000, 100);
   expect(fixture.delivered()).toEqual([]);
+});
+
+test("wrong clocks: a new leader corrects a time that other zone rules have computed", async () => {
+  const fixture = new DelayFixture(1, {});
+  // 9:00 in Tokyo, as if that zone were eight hours ahead of UTC instead of nine.
+  const nine = (Math.floor(fixture.cluster.wall / dayMs) + 2) * dayMs;
+  const headers = [
+    textHeader(DelayHeader.cron, "0 9 * * *"),
+    textHeader(DelayHeader.timeZone, "Asia/Tokyo"),
+    textHeader(DelayHeader.deliverAt, nine + 3_600_000),
+    textHeader(DelayHeader.armed, `,${8 * 3_600_000}`),
+  ];
+  const batch = buildBatch([{ key: bytesOf("a"), value: bytesOf("v"), timestamp: -1, headers }]);
+  expect(produceBatch(fixture.leaderOf(), batch, { name: "__delayed.t" })?.errorCode).toBe(0);
+  fixture.cluster.restart(1);
+  fixture.cluster.tick(500);
+  expect(await lookUpDelayed(fixture.endpoint, "t", "a")).toMatchObject({ deliverAt: nine });
 });

@@ -105,9 +105,10 @@ export class DelayMemory {
     this.#demandBytes += added;
   }
 
-  /** Call about once a second. */
-  age(): void {
+  tick(): void {
     const { now } = this.#host;
+    if (this.#demandBytes < windowBytesMin) this.#agedAt = now;
+    if (now < this.#agedAt + 1000) return;
     const factor = 0.5 ** ((now - this.#agedAt) / halfLifeMs);
     this.#agedAt = now;
     this.#demandBytes = 0;

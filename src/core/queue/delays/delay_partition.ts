@@ -35,8 +35,9 @@ const stepsInFlightMax = 4;
 const firingsPerTick = 200;
 /** Deliveries wait for the load, which a full window would make twice as slow. A refill follows it. */
 const loadWindowBytesMax = 4 * 1024 * 1024;
-/** A partition whose next record is due later than this needs only `maintain`. */
-const idleMs = 10_000;
+/** A partition wakes up this long before its next record is due, and this often for its maintenance. */
+const wakeAheadMs = 5000;
+const sleepMsMax = 30_000;
 
 export class DelayPartition {
   readonly log: DelayLog;
@@ -54,6 +55,8 @@ export class DelayPartition {
   /** The markers that were appended during the load, with their offsets. Null once it has ended. */
   #backlog: [batch: Uint8Array, base: number][] | null = [];
   #stepsInFlight = 0;
+  /** Monotonic ms. */
+  #maintainAt = 0;
   readonly #running = new Set<"refill" | "checkpoint" | "corrections">();
 
   constructor(log: DelayLog) {
@@ -137,25 +140,25 @@ export class DelayPartition {
     const fields = { records: this.state.ids.count, ms: Math.round(this.#host.now - now) };
     logPartition(this.#host, log.slot, end > 0 ? "info" : "debug", "delays-loaded", fields);
     this.tick();
-    this.maintain();
   }
 
-  /** Call about once a second. The window's budget may have shrunk. */
-  maintain(): void {
-    if (!this.isLoaded || !this.log.isCurrent) return;
+  /** Returns for how many ms the partition needs no tick, unless a batch is appended or the time jumps. */
+  tick(): number {
+    if (!this.isLoaded || !this.log.isCurrent) return 0;
+    const { now, wall } = this.#host;
+    const { window, outbox } = this.state;
+    this.#steps.firingsLeft = firingsPerTick;
+    this.#advance(true);
+    if (now < this.#maintainAt) return 0;
+    this.#maintainAt = now + this.#shared.limits.maintenanceMs;
+    // The window's budget may have shrunk.
     this.#trim();
-    this.#advance();
     if (!this.#running.has("corrections") && this.#corrections.isDue)
       this.#startJob("corrections", this.#corrections.check());
     if (!this.#running.has("checkpoint") && this.#checkpoints.isDue)
       this.#startJob("checkpoint", this.#checkpoints.write());
-  }
-
-  tick(): void {
-    this.#steps.firingsLeft = firingsPerTick;
-    const { window, outbox } = this.state;
-    const hasDeliveries = outbox.recordCount > 0 || this.deliveries.delivered.length > 0;
-    if (hasDeliveries || window.nextDue < this.#host.wall + idleMs) this.#advance(true);
+    const workCount = outbox.recordCount + this.deliveries.delivered.length + this.#running.size;
+    return workCount > 0 ? 0 : Math.min(sleepMsMax, window.nextDue - wall - wakeAheadMs);
   }
 
   /** Does whatever is possible now. Only a tick writes a step that has nothing but outbox tombstones. */

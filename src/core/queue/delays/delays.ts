@@ -58,6 +58,8 @@ export interface DelayStatus {
 }
 
 const listingsMax = 4;
+/** A partition wakes up earlier than this before its next record is due. */
+const alarmErrorMsMax = 2000;
 const warningIntervalMs = 10_000;
 /** An idle node ticks every 100 ms, so a record that is due within this time counts as work. */
 const soonMs = 250;
@@ -86,8 +88,11 @@ export class Delays implements PartitionFeature, SharedDelays {
   /** Whether a record is due soon, as of the last tick. */
   isBusy = false;
   readonly #host: DelayHost;
-  /** Monotonic ms. */
-  #maintainAt = 0;
+  /** Each partition is in one of the two. Only those that are awake get ticks. */
+  readonly #awake = new Set<DelayPartition>();
+  readonly #alarms = new Deadlines<DelayPartition>();
+  /** The cluster's time minus the monotonic time, for which the alarms were set. */
+  #wallBase = 0;
   /** In monotonic ms, when the next warning is allowed. */
   #warnAt = 0;
 
@@ -103,36 +108,50 @@ export class Delays implements PartitionFeature, SharedDelays {
       new DelayLog(this.#host, this, slot, topic, topic.delayTarget),
     );
     this.led.set(slot, partition);
+    this.#wake(partition);
     this.#host.partitions.features.attach(slot, this);
     partition.start();
   }
 
   onLeadershipLost(slot: Slot): void {
-    this.led.get(slot)?.drop();
+    const partition = this.led.get(slot);
+    if (partition === undefined) return;
+    partition.drop();
+    this.#awake.delete(partition);
+    this.#alarms.cancel(partition);
     this.led.delete(slot);
     this.#host.partitions.features.detach(slot, this);
   }
 
   onAppend(slot: Slot, batch: Uint8Array, base: number): void {
-    this.led.get(slot)?.onAppend(batch, base);
+    const partition = this.led.get(slot);
+    if (partition === undefined) return;
+    this.#wake(partition);
+    partition.onAppend(batch, base);
+  }
+
+  #wake(partition: DelayPartition): void {
+    this.#alarms.cancel(partition);
+    this.#awake.add(partition);
   }
 
   tick(): void {
     this.isBusy = false;
     // The requests of a former leader end with a tick.
     if (this.led.size + this.timeouts.size + this.listings.used === 0) return;
-    const { now, partitions } = this.#host;
+    const { now, wall, partitions } = this.#host;
     this.listings.grantWaiting();
     this.ticked.notify();
     this.timeouts.advance(now, timeOut);
-    const isMaintenanceDue = now >= this.#maintainAt;
-    if (isMaintenanceDue) {
-      this.#maintainAt = now + this.limits.maintenanceMs;
-      this.memory.age();
+    this.#alarms.advance(now, (partition) => this.#awake.add(partition));
+    if (Math.abs(wall - now - this.#wallBase) > alarmErrorMsMax) {
+      this.#wallBase = wall - now;
+      for (const partition of this.led.values()) this.#wake(partition);
     }
-    for (const partition of this.led.values()) {
-      partition.tick();
-      if (isMaintenanceDue) partition.maintain();
+    this.memory.tick();
+    for (const partition of this.#awake) {
+      const sleepMs = partition.tick();
+      if (sleepMs > 0 && this.#awake.delete(partition)) this.#alarms.set(partition, now + sleepMs);
       const waitMs = partition.state.window.nextDue - partitions.clock.time;
       this.isBusy ||=
         waitMs < soonMs && partition.log.writableTarget?.configs.isDelayPaused === false;

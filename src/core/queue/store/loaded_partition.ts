@@ -319,7 +319,8 @@ export class LoadedPartition {
     const end = partitions.highWatermarkOf(slot);
     let from = partitions.logStartOf(slot);
     if (typeof rules.offsetReset === "string") return rules.offsetReset === "latest" ? end : from;
-    const time = Math.max(0, Math.floor(wall) - rules.offsetReset);
+    // The later of two clocks that disagree would skip jobs.
+    const time = Math.max(0, (partitions.clock.time || wall) - rules.offsetReset);
     while (from < end) {
       const outcome = yield* waitFor<ReadOutcome | null>((done) =>
         this.#lookUp(time, from, end, done),
