@@ -39,7 +39,7 @@ function* run(scenario: Scenario): Task {
   for (const partition of model.partitions) scenario.spawn(groupId, produce(scenario, partition));
   yield* scenario.sleep(random.below(600));
   yield* declare(scenario, queue);
-  const ends = yield* runWorkers(scenario, queue, 5);
+  const ends = yield* runWorkers(scenario, queue, random.pick([4, 15]));
   for (const { partition, offset, time } of deletions.held)
     partition.check(
       queue.mayBeFinished(partition, offset, time),
