@@ -23,7 +23,7 @@ import {
   partitionsOf,
   type Selector,
 } from "./cluster.ts";
-import { type ConfigOverrides, omissionReason, valueOf } from "./configs.ts";
+import { type ConfigOverrides, omissionReason, queueConfigs, valueOf } from "./configs.ts";
 import { findHiddenGroups, type GroupPositions, offsetsOf } from "./group_offsets.ts";
 import {
   type Finding,
@@ -89,7 +89,7 @@ class Check {
           const override = this.#options.configs[each.name];
           return override === undefined
             ? each
-            : { ...each, value: withoutUnit(each.name, override) };
+            : { ...each, value: withoutUnit(each.name, override), source: "topic" as const };
         });
         if (!existing.has(topic.name) && !isPromoted(ownership, topic))
           await this.#checkCreation(topic, source, entries);
@@ -169,6 +169,7 @@ class Check {
     const copied: Record<string, string> = {};
     for (const { name: config, value, source: origin } of entries) {
       if (value === null || config in overrides || config === mirrorSourceConfig) continue;
+      if (queueConfigs.has(config)) continue;
       const reason = omissionReason(config, known.has(config));
       if (reason === null) copied[config] = value;
       else if (origin === "topic")

@@ -4,9 +4,19 @@
 import type { ConfigEntry } from "../admin/admin.ts";
 import { ignoredReason } from "../contracts/operations/ineffective_configs.ts";
 import { delayBytesMaxConfig } from "../contracts/log/delays.ts";
+import { QueueConfig } from "../contracts/log/share.ts";
 import { keyPartitionerConfig } from "../contracts/operations/keys.ts";
+import { copiedDefaultsConfig } from "../contracts/operations/mirror.ts";
+import { holdsConfig } from "../contracts/operations/queue_holds.ts";
 
 export type ConfigOverrides = Readonly<Record<string, string>>;
+
+/** queue_configs.ts copies these. */
+export const queueConfigs: ReadonlySet<string> = new Set([
+  holdsConfig,
+  QueueConfig.deadLetterSources,
+  copiedDefaultsConfig,
+]);
 
 /** Returns why a config of the source is not copied, or null if it is. */
 export function omissionReason(name: string, isKnown: boolean): string | null {

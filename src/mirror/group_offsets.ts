@@ -1,4 +1,5 @@
-// Copies committed offsets with their metadata, the start offsets of share groups, and group configs.
+// Copies committed offsets with their metadata, the state of share groups, and group configs. Unless
+// both clusters can move that state (queue_states.ts), a share group keeps only its start offsets.
 // While a topic is mirrored, the source's offsets replace the destination's, also if they are lower:
 // keeping a higher one could skip records.
 //
@@ -24,6 +25,7 @@ import { plural } from "../text/plural.ts";
 import { type Cluster, type Clusters, forEachConcurrently, type Selector } from "./cluster.ts";
 import { findOwnership, type Ownership } from "./ownership.ts";
 import type { Log } from "./partition_copy.ts";
+import { type CopiedVersions, copyQueueStates } from "./queue_states.ts";
 
 /** The destination's log end, by `keyOf` a partition. Offsets of other partitions are not copied. */
 export type Ends = ReadonlyMap<string, number>;
@@ -124,6 +126,8 @@ export class GroupOffsets {
   readonly #log: Log;
   /** By group: what this process last committed, and when. */
   readonly #copied = new Map<string, { offsets: readonly CommittedOffset[]; at: number }>();
+  /** By share group, and when its configs were last copied. */
+  readonly #states = new Map<string, { readonly copied: CopiedVersions; at: number }>();
   #configuredAt = -Infinity;
   /** Found at most once in each `copyAll`. */
   #ownership: Promise<Ownership> | null = null;
@@ -147,7 +151,8 @@ export class GroupOffsets {
       return error.found;
     });
     const groups = new Map(selectGroups(listed, selects).map((each) => [each.group, each]));
-    for (const group of this.#copied.keys()) if (!groups.has(group)) this.#copied.delete(group);
+    for (const known of [this.#copied, this.#states])
+      for (const group of known.keys()) if (!groups.has(group)) known.delete(group);
     const fetched: GroupPositions[] = [];
     const onError = (error: unknown) => errors.push(error);
     const report = (reason: string | null) => reason && this.#log(reason);
@@ -192,6 +197,35 @@ export class GroupOffsets {
 
   /** Returns why the destination does not have the offsets and configs now, or null. */
   async copy(positions: GroupPositions, ends: Ends): Promise<string | null> {
+    const { group, type, offsets } = positions;
+    const partitions = offsets.flatMap(({ topic, partition }) => {
+      const to = ends.get(keyOf({ topic, partition }));
+      return to === undefined
+        ? []
+        : [{ topic, partition, ranges: [{ from: 0, to }], baseOffset: 0 }];
+    });
+    if (partitions.length === 0) return null;
+    if (type !== "share") return this.#copyOffsets(positions, ends);
+    const states = this.#states.getOrInsert(group, { copied: new Map(), at: -Infinity });
+    const copy = { group, partitions, requiresMirror: true, copied: states.copied };
+    const outcome = await copyQueueStates(this.#clusters, copy);
+    switch (outcome.kind) {
+      case "unsupported":
+        return this.#copyOffsets(positions, ends);
+      case "denied":
+        return `group ${group} cannot be copied; grant Read on its topics in both clusters, and ClusterAction in the destination`;
+      case "has-members":
+        return membersMessageOf(group);
+      case "changed":
+        return `group ${group} has changed in the destination while it was copied`;
+      case "copied":
+        if (outcome.count === 0 && performance.now() - states.at < refreshMs) return null;
+        states.at = performance.now();
+        return this.#copyConfigs(positions);
+    }
+  }
+
+  async #copyOffsets(positions: GroupPositions, ends: Ends): Promise<string | null> {
     const { source, destination } = this.#clusters;
     const { group, offsets } = positions;
     const wanted = offsets.flatMap((each) => {
@@ -200,7 +234,7 @@ export class GroupOffsets {
     });
     const previous = this.#copied.get(group);
     const isFresh = previous !== undefined && performance.now() - previous.at < refreshMs;
-    if (wanted.length === 0 || (isFresh && Bun.deepEquals(wanted, previous.offsets))) return null;
+    if (isFresh && Bun.deepEquals(wanted, previous.offsets)) return null;
     // A promotion or a second mirror may have copied later offsets since these were fetched.
     const current = await offsetsByKey(destination, positions);
     const lowered = wanted.filter((each) => each.offset < (current.get(keyOf(each)) ?? -1));
@@ -208,10 +242,14 @@ export class GroupOffsets {
     if (lowered.map(keyOf).some((key) => (latest.get(key) ?? -1) >= (current.get(key) ?? -1)))
       return `group ${group} has moved in the source while it was copied`;
     if (!(await commitPositions(destination, { ...positions, offsets: wanted })))
-      return `group ${group} has members in the destination, so its offsets are not copied; stop them, or use --exclude-groups`;
+      return membersMessageOf(group);
     this.#copied.set(group, { offsets: wanted, at: performance.now() });
     return this.#copyConfigs(positions);
   }
+}
+
+function membersMessageOf(group: string): string {
+  return `group ${group} has members in the destination, so its offsets are not copied; stop them, or use --exclude-groups`;
 }
 
 /** Returns false if the group has members in this cluster. */

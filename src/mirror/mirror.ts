@@ -1,9 +1,9 @@
 // Copies topics from a Kafka or Pyralog cluster so that every committed record keeps its offset
 // (ADR 89). It runs in its own process, and the source sees an ordinary consumer.
 //
-//   topics    every 5 s   creates topics and partitions, and copies their configs
+//   topics    every 5 s   creates topics and partitions, and copies their configs and holds
 //   records   always      copier.ts, with the state of each partition in partition_copy.ts
-//   groups    every 5 s   group_offsets.ts
+//   groups    every 5 s   group_offsets.ts, with the state of queues in queue_states.ts
 //   access    every 10 s  access.ts
 //   ownership every 30 s  saves the promotions that their commands could not (ownership.ts)
 //   reports   every 2 s   commits each topic's progress to the destination
@@ -32,6 +32,7 @@ import { type Ends, findHiddenGroups, GroupOffsets } from "./group_offsets.ts";
 import { findLeftBehind, findUnmatched } from "./obstacles.ts";
 import { findOwnership, isPromoted, savePromotions } from "./ownership.ts";
 import { type Log, type MirroredTopic, PartitionCopy } from "./partition_copy.ts";
+import { queueConfigChanges } from "./queue_configs.ts";
 import { targetOf } from "../contracts/log/delays.ts";
 import { overridesFor } from "./delays.ts";
 
@@ -317,11 +318,20 @@ export class Mirror {
       const [wanted, current] = [theirs.get(topic.name), ours.get(topic.name)];
       if (wanted === undefined || current === undefined) return;
       if (valueOf(current, mirrorSourceConfig) === "") return;
-      const changes = configChanges(
-        wanted,
-        current,
-        overridesFor(topic.name, this.#options.configs),
-      );
+      const overrides = overridesFor(topic.name, this.#options.configs);
+      const changes = configChanges(wanted, current, overrides);
+      // These come first, in case of a failover in between. During an upgrade, the records still go on.
+      for (const change of queueConfigChanges(wanted, current, this.#options.groups, {
+        changes,
+        overrides,
+      }))
+        await destination.admin
+          .configureTopic(topic.name, change)
+          .catch((error: unknown) =>
+            this.#notify(
+              `${topic.name}: cannot protect the jobs of queues yet: ${messageOf(error)}`,
+            ),
+          );
       topic.isCompacted ||= isCompacted(wanted) || isCompacted(current);
       topic.tombstoneMs = Number(
         wanted.find(({ name }) => name === "delete.retention.ms")?.value ?? Infinity,

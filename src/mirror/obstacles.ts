@@ -19,6 +19,7 @@ import {
 import { configChanges, findStricter, valueOf } from "./configs.ts";
 import { type GroupPositions, hasMembers, offsetsOf, planGroupConfigs } from "./group_offsets.ts";
 import { findOwnership, isPromoted } from "./ownership.ts";
+import { isHeldAgainst } from "./queue_configs.ts";
 
 export interface Finding {
   /** An error prevents the copy or the promotion. A warning needs a decision before the cutover. */
@@ -151,7 +152,11 @@ export async function findObstacles(
     const subject = `group ${positions.group}`;
     const used = positions.offsets.flatMap(({ offset, ...id }) => {
       const log = logs.get(keyOf(id));
-      return log === undefined ? [] : [{ ...log, offset }];
+      if (log === undefined) return [];
+      const isHeld = (limit: string) =>
+        isHeldAgainst(configs.get(id.topic) ?? [], positions.group, limit);
+      const expiredTo = isHeld("retention.ms") ? log.start : log.expiredTo;
+      return [{ ...log, offset, expiredTo, isLarge: log.isLarge && !isHeld("retention.bytes") }];
     });
     if (used.length === 0) return;
     const planned = await planGroupConfigs(move, positions);

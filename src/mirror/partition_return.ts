@@ -26,9 +26,13 @@ import {
 import { buildBatch } from "../wire/records.ts";
 import type { Clusters, OffsetRange } from "./cluster.ts";
 import { isOutboxKey, targetOf } from "../contracts/log/delays.ts";
+import type { OffsetMapping } from "./queue_states.ts";
 
 /** Its commits have offset -1, and a `Checkpoint` as their metadata. */
 export const rollbackGroup = "pyralog-mirror-rollback";
+
+/** A queue's backlog has one range for each transaction. Finished jobs after these many run again. */
+const mappedRangesMax = 10_000;
 
 /** The same position in both clusters. */
 type Pair = readonly [destination: number, source: number];
@@ -218,5 +222,33 @@ export class PartitionReturn implements PartitionId {
       count += recordsOf(fetched).filter(({ offset }) => offset < position).length;
     }
     return base + count;
+  }
+
+  /**
+   * After `copy`, returns where the records from a registered position on are in the source. It leaves
+   * out those after the promotion unless the source has exactly these records there.
+   */
+  async mapFrom(position: number): Promise<OffsetMapping> {
+    const { promotedAt } = this.#setup;
+    const from = Math.max(position, promotedAt);
+    const base = await this.translate(from);
+    const ranges: { from: number; to: number }[] = [];
+    let count = 0;
+    for await (const fetched of from < this.end
+      ? this.#clusters.destination.batchesFrom(this, from)
+      : [])
+      for (const { offset } of recordsOf(fetched)) {
+        const last = ranges.at(-1);
+        if (last?.to === offset) last.to += 1;
+        else if (ranges.length <= mappedRangesMax) ranges.push({ from: offset, to: offset + 1 });
+        count += 1;
+      }
+    // The last range tells the source that it lacks no record up to the end.
+    const end = Math.max(from, this.end);
+    if (ranges.length <= mappedRangesMax) ranges.push({ from: end, to: end });
+    const later = base + count === this.sourceEnd ? ranges : [];
+    return position > promotedAt
+      ? { baseOffset: base, ranges: later }
+      : { baseOffset: 0, ranges: [{ from: 0, to: promotedAt }, ...later] };
   }
 }

@@ -35,6 +35,7 @@ import {
 } from "./obstacles.ts";
 import { savePromotions } from "./ownership.ts";
 import { comparedOffsets, type Log } from "./partition_copy.ts";
+import { copyQueueConfigs } from "./queue_configs.ts";
 import { findUnpaused } from "./delays.ts";
 
 export interface PromotedPartition extends PartitionId {
@@ -172,7 +173,10 @@ async function copyGroups(
   { groups: selects, ignoresMembers, log }: PromoteOptions,
 ): Promise<string | null> {
   const move = { ...clusters, kind: "promotion" } as const;
-  const configs = await clusters.destination.configs(topics.map(({ name }) => name));
+  const names = topics.map(({ name }) => name);
+  const unprotected = await copyQueueConfigs(clusters, names, selects);
+  if (unprotected !== null) return unprotected;
+  const configs = await clusters.destination.configs(names);
   // The members come first, because they commit as they leave.
   const findings = await findMembers(move, selects, configs, ignoresMembers);
   if (errorsOf(findings).length > 0) return errorsOf(findings).join("\n");

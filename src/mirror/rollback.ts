@@ -5,7 +5,11 @@ import { fetchCommits, keyOf } from "../admin/admin.ts";
 import { elementAt } from "../base/arrays.ts";
 import { stringBytesMax } from "../limits/limits.ts";
 import { Time } from "../client/client.ts";
-import { mirrorPromotionConfig, type Promotion } from "../contracts/operations/mirror.ts";
+import {
+  copiedDefaultsConfig,
+  mirrorPromotionConfig,
+  type Promotion,
+} from "../contracts/operations/mirror.ts";
 import { plural } from "../text/plural.ts";
 import { type Clusters, forEachConcurrently, partitionsOf, type Selector } from "./cluster.ts";
 import { isCompacted, valueOf } from "./configs.ts";
@@ -14,6 +18,7 @@ import {
   findHiddenGroups,
   type GroupPositions,
   hasMembers,
+  noGroups,
   offsetsByKey,
   readGroups,
 } from "./group_offsets.ts";
@@ -23,10 +28,13 @@ import {
   findMembers,
   findObstacles,
   findUnmatched,
+  type Move,
 } from "./obstacles.ts";
 import { savePromotions } from "./ownership.ts";
 import type { Log } from "./partition_copy.ts";
 import { PartitionReturn, rollbackGroup } from "./partition_return.ts";
+import { copyQueueConfigs } from "./queue_configs.ts";
+import { copyQueueStates } from "./queue_states.ts";
 import { delayPausedConfig, targetOf } from "../contracts/log/delays.ts";
 import { findUnpaused } from "./delays.ts";
 
@@ -52,7 +60,7 @@ export async function rollBack(clusters: Clusters, options: RollbackOptions) {
   const { source, destination } = clusters;
   const plan = await planRollback(clusters, options);
   if (typeof plan === "string") return plan;
-  const { partitions, promotions, returning, limits } = plan;
+  const { partitions, promotions, returning } = plan;
   const byKey = new Map(partitions.map((each) => [keyOf(each), each]));
   const names = [...promotions.keys()];
   const unpaused = await findUnpaused(destination, "destination", names);
@@ -62,6 +70,15 @@ export async function rollBack(clusters: Clusters, options: RollbackOptions) {
   if (hidden?.level === "error") return hidden.message;
   const findings = await findMembers(move, options.groups, promotions, options.ignoresMembers);
   if (errorsOf(findings).length > 0) return errorsOf(findings).join("\n");
+  // The source keeps its own retention, and the holds of the queues that have stayed there.
+  const unprotected = await copyQueueConfigs(
+    move,
+    names,
+    noGroups,
+    (name) => name !== copiedDefaultsConfig,
+  );
+  if (unprotected !== null) return unprotected;
+  const limits = await source.configs(names);
   const groups = await readGroups(destination, options.groups, byKey);
   findings.push(...(await findObstacles(move, returning, limits, groups)));
   const errors = [...errorsOf(findings), ...(await findStayed(clusters, groups, promotions))];
@@ -85,13 +102,8 @@ export async function rollBack(clusters: Clusters, options: RollbackOptions) {
   await forEachConcurrently(partitions, (each) => each.copy(onCopied), concurrency);
 
   for (const group of groups) {
-    const offsets = [];
-    for (const each of group.offsets) {
-      const offset = await byKey.get(keyOf(each))?.translate(each.offset);
-      if (offset !== undefined && offset >= 0) offsets.push({ ...each, offset });
-    }
-    if (offsets.length > 0 && !(await commitPositions(source, { ...group, offsets })))
-      return `group ${group.group} has members in the source; stop them`;
+    const reason = await returnGroup(move, group, byKey, options.log);
+    if (reason !== null) return `group ${group.group} ${reason}`;
   }
   const ends = await destination.offsets(partitions, Time.latest);
   const moved = partitions.find(({ end }, i) => end !== ends[i]);
@@ -117,6 +129,55 @@ export async function rollBack(clusters: Clusters, options: RollbackOptions) {
       `to deliver the delayed records of ${target} again, run "pyralog topic config ${target} --set ${delayPausedConfig}=false" in the source`,
     );
   return partitions.map(({ topic, partition, sourceEnd: end }) => ({ topic, partition, end }));
+}
+
+/** Moves the group to the same records in `move.destination`. Returns why it cannot, or null. */
+async function returnGroup(
+  move: Move,
+  positions: GroupPositions,
+  byKey: ReadonlyMap<string, PartitionReturn>,
+  log: Log,
+): Promise<string | null> {
+  const { group, type } = positions;
+  const hasMembersReason = "has members in the source; stop them";
+  const used = positions.offsets.flatMap((position) => {
+    const copy = byKey.get(keyOf(position));
+    return copy === undefined || position.offset < 0 ? [] : [{ position, copy }];
+  });
+  if (used.length === 0) return null;
+  if (type === "share") {
+    const partitions = [];
+    for (const { position, copy } of used)
+      partitions.push({ ...position, ...(await copy.mapFrom(position.offset)) });
+    const outcome = await copyQueueStates(move, {
+      group,
+      partitions,
+      requiresMirror: false,
+      copied: new Map(),
+    });
+    if (outcome.kind === "has-members") return hasMembersReason;
+    if (outcome.kind === "changed") return "is in use in the source; stop its workers";
+    if (outcome.kind === "copied") {
+      for (const id of outcome.truncated)
+        log(
+          `warning: group ${group} can run finished jobs of ${keyOf(id)} again, because the source has other records among them`,
+        );
+      return null;
+    }
+    const cause =
+      outcome.kind === "denied"
+        ? "the source's user lacks ClusterAction, or Read on its topics"
+        : "the source cannot import more";
+    log(
+      `warning: group ${group} keeps only its start offsets, and can run finished jobs again, because ${cause}`,
+    );
+  }
+  const offsets = [];
+  for (const { position, copy } of used)
+    offsets.push({ ...position, offset: await copy.translate(position.offset) });
+  return (await commitPositions(move.destination, { ...positions, offsets }))
+    ? null
+    : hasMembersReason;
 }
 
 /**
@@ -207,5 +268,5 @@ async function planRollback(
       );
   }
   const returning = [...topics.values()].filter(({ name }) => promotions.has(name));
-  return { partitions, promotions, returning, limits };
+  return { partitions, promotions, returning };
 }

@@ -71,6 +71,8 @@ import { DeleteShareGroupOffsets } from "../../proto/kafka/92_delete_share_group
 import { DescribeShareProgress } from "../../proto/kafka/1030_describe_share_progress.ts";
 import { DeclareQueue } from "../../proto/kafka/1031_declare_queue.ts";
 import { UseQueue } from "../../proto/kafka/1032_use_queue.ts";
+import { ExportShareState } from "../../proto/kafka/1040_export_share_state.ts";
+import { ImportShareState } from "../../proto/kafka/1041_import_share_state.ts";
 import { RetryShareRecords } from "../../proto/kafka/1033_retry_share_records.ts";
 import { DescribeDelays } from "../../proto/kafka/1050_describe_delays.ts";
 import { LookUpDelayed } from "../../proto/kafka/1051_look_up_delayed.ts";
@@ -172,6 +174,8 @@ export const apis = {
   DeclareQueue,
   UseQueue,
   RetryShareRecords,
+  ExportShareState,
+  ImportShareState,
   DescribeDelays,
   LookUpDelayed,
   CancelDelayed,

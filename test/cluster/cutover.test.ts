@@ -22,7 +22,7 @@ import { convertBatches } from "../../src/wire/mirrored_batches.ts";
 import { TransactionalProducer } from "../harness/kafka/transactional_producer.ts";
 import { cli, RunningCli } from "../harness/process/cli.ts";
 import { until } from "../harness/until.ts";
-import { get, startHttp } from "../node/http/http.ts";
+import { get, send as sendHttp, startHttp } from "../node/http/http.ts";
 import { call } from "../node/registry/http.ts";
 
 type Side = Awaited<ReturnType<typeof start>>;
@@ -112,7 +112,7 @@ beforeAll(async () => {
   ]);
   const topics: Record<string, Record<string, string>> = {
     ...{ jobs: {}, moved: {}, typed: {}, stray: {}, large: {}, __named: {} },
-    ...{ first: {}, second: {}, reset: {}, live: {}, back: {} },
+    ...{ first: {}, second: {}, reset: {}, live: {}, back: {}, mixed: {} },
     "dlq.jobs": { "errors.deadletterqueue.group.enable": "true" },
     "retention.ms": { "retention.ms": "3600000" },
     "retention.bytes": { "retention.bytes": "1000" },
@@ -371,6 +371,32 @@ test("cutover: a rollback that fails before and after each append moves every re
   expect(await read(old, topic)).toBe("abccddeeffgg");
   for (const group of groups)
     expect(await read(old, topic, group)).toBe(await read(next, topic, group));
+});
+
+test("cutover: a queue takes no other record for a finished job after a rollback", async () => {
+  const topic = "mixed";
+  const work = async (side: Side, isDone: (value: string) => boolean) => {
+    const url = `${side.base()}/v1/groups/${topic}`;
+    const { body } = await sendHttp(`${url}/receive`, "POST", { topic, maxRecords: 10, waitMs: 0 });
+    const jobs: { value: string; receipt: string }[] = body.records;
+    for (const { value, receipt } of jobs)
+      await sendHttp(`${url}/${isDone(value) ? "accept" : "release"}`, "POST", {
+        receipts: [receipt],
+      });
+    return jobs.map(({ value }) => value).join("");
+  };
+  for (const side of [old, next])
+    await side.client.queue(topic).declare({ backoffMs: 0, deadLetterTopic: null });
+  expect(await work(old, (value) => value === "b")).toBe("ab");
+  expect(await promote(topic)).toMatchObject({ code: 0 });
+  await send(old, topic, "s");
+  await send(next, topic, "c");
+  expect(await work(next, (value) => value === "c")).toBe("ac");
+  expect(await cli(command("rollback", topic, "--ignore-stray-records"))).toMatchObject({
+    code: 0,
+    err: expect.stringContaining("group mixed can run finished jobs of mixed/0 again"),
+  });
+  expect(await work(old, () => true)).toBe("asc");
 });
 
 test("cutover: stricter broker configs and a consumer without lag are named", async () => {

@@ -191,6 +191,8 @@ export const routes: { readonly [N in RequestName]?: Route<N> } = {
   DeleteShareGroupOffsets: byGroupId(),
   DescribeShareProgress: byGroupId(),
   RetryShareRecords: byGroupId(),
+  ExportShareState: byGroupId(),
+  ImportShareState: byGroupId(),
   DeclareQueue: byGroupId(),
   UseQueue: byGroupId(),
   DescribeDelays: byDelayTopic(),

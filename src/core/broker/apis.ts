@@ -73,6 +73,8 @@ import { deleteShareGroupOffsets } from "./api/92_delete_share_group_offsets.ts"
 import { describeShareProgress } from "./api/1030_describe_share_progress.ts";
 import { declareQueue } from "./api/1031_declare_queue.ts";
 import { useQueue } from "./api/1032_use_queue.ts";
+import { exportShareState } from "./api/1040_export_share_state.ts";
+import { importShareState } from "./api/1041_import_share_state.ts";
 import { retryShareRecords } from "./api/1033_retry_share_records.ts";
 import { describeDelays } from "./api/1050_describe_delays.ts";
 import { lookUpDelayed } from "./api/1051_look_up_delayed.ts";
@@ -177,6 +179,8 @@ export const handlers: readonly ApiHandler[] = [
   declareQueue,
   useQueue,
   retryShareRecords,
+  exportShareState,
+  importShareState,
   describeDelays,
   lookUpDelayed,
   cancelDelayed,

@@ -141,7 +141,8 @@ export { recordCost, recordWeight } from "./group/records.ts";
 export type { GroupSettings, SubscribedTopics } from "./group/state.ts";
 export { Operation, Waiter } from "./group/operation.ts";
 export { planShareHeartbeat } from "./share/share_membership.ts";
-export { planReset } from "./share/partitions.ts";
+export { decodeExportedState, encodeExportedState } from "./share/records.ts";
+export { exportState, planImport, planReset, versionAt } from "./share/partitions.ts";
 export { shardOf } from "./runtime/runtime.ts";
 
 export class Shard {

@@ -85,8 +85,10 @@ export class Groups extends CoordinatorRuntime<Shard, GroupRecord, GroupEvent> {
   #resumeDeadLetters(shard: Shard, countMax: number): void {
     const { image, partitions } = this.#host;
     for (const { group, topicId, partition, stateId } of shard.shares.takeArchiving(countMax)) {
-      const slot = image.topicById(topicId)?.slotOf(partition);
-      if (slot === undefined) continue;
+      const topic = image.topicById(topicId);
+      const slot = topic?.slotOf(partition);
+      // The source of a mirror writes them, unless it fails first.
+      if (slot === undefined || topic?.isMirrored === true) continue;
       const message = {
         kind: "share-resume",
         group,

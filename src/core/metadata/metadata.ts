@@ -29,7 +29,8 @@ export {
 } from "./configs/config_spec.ts";
 export { type Authorizer, needsOwnAcl } from "./access/authorizer.ts";
 export type { Quota } from "./access/quota_table.ts";
-export { digestOf, formatHold, holdOperations, holdsConfig } from "./configs/queue_holds.ts";
+export { formatHold, holdsConfig } from "../../contracts/operations/queue_holds.ts";
+export { digestOf, holdOperations } from "./configs/queue_holds.ts";
 export type { ShareRules } from "./configs/share_rules.ts";
 export { brokerConfigByName, brokerConfigs } from "./configs/broker_configs.ts";
 export {

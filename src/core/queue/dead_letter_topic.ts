@@ -7,7 +7,13 @@ import { auditAutoCreation } from "../../contracts/access/auto_creation.ts";
 import type { CommandResult, ConfigChange } from "../../contracts/host/commands.ts";
 import { internalCaller } from "../../contracts/host/node_contract.ts";
 import { QueueConfig, queueGuardsLevel } from "../../contracts/log/share.ts";
-import { ConfigResource, listOf, schemasTopic, type Topic, validateTopicName } from "../metadata/metadata.ts";
+import {
+  ConfigResource,
+  listOf,
+  schemasTopic,
+  type Topic,
+  validateTopicName,
+} from "../metadata/metadata.ts";
 import type { ShareHost } from "./share_host.ts";
 
 const enableConfig = QueueConfig.acceptsDeadLetters;
@@ -50,7 +56,11 @@ export function* openDeadLetterTopic(
   if (problem !== null) return problem;
   const topic = image.topicByName(name);
   if (topic !== undefined)
-    return (yield* addSource(host, owner, topic, source)) ?? (yield* followTiering(host, owner, topic, source)) ?? topic;
+    return (
+      (yield* addSource(host, owner, topic, source)) ??
+      (yield* followTiering(host, owner, topic, source)) ??
+      topic
+    );
   const configs = [{ name: enableConfig, value: "true" }];
   const layout = { partitions: -1, replicationFactor: -1, assignments: [] };
   const topics = [{ name, ...layout, configs, internal: false }];
@@ -92,11 +102,18 @@ export function* addSource(
 }
 
 /** A restore from the bucket would otherwise have the job as finished, and lack its dead letter. */
-function* followTiering(host: ShareHost, owner: string, topic: Topic, source: Topic): Steps<string | null> {
+function* followTiering(
+  host: ShareHost,
+  owner: string,
+  topic: Topic,
+  source: Topic,
+): Steps<string | null> {
   const name = "remote.storage.enable";
   const isChosen = host.image.configs.of(ConfigResource.topic, topic.name).has(name);
   if (!source.configs.isTiered || topic.configs.isTiered || isChosen) return null;
-  const failure = yield* alterTopic(host, owner, topic.name, [{ name, operation: "set", value: "true" }]);
+  const failure = yield* alterTopic(host, owner, topic.name, [
+    { name, operation: "set", value: "true" },
+  ]);
   return failure && `${name} of topic ${topic.name} cannot be set: ${failure}`;
 }
 

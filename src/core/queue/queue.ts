@@ -13,3 +13,4 @@ export { describeProgress, type PartitionProgress } from "./progress.ts";
 export { timeoutMs } from "./share_host.ts";
 export { type Acknowledged, type OnFetched, Shares } from "./shares.ts";
 export { planResets, previewReset, type ResetTarget } from "./reset_plans.ts";
+export { moveState, OffsetMap } from "./store/moved_state.ts";

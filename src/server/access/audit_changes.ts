@@ -97,6 +97,12 @@ const splitters: Splitters = {
           })),
         )
       : [[{ groupId }, response.errorCode]],
+  ImportShareState: ({ groupId, partitions }, { errorCode }) => [
+    [
+      { groupId, partitions: partitions.map(({ topic, partition }) => ({ topic, partition })) },
+      errorCode,
+    ],
+  ],
   AlterShareGroupOffsets({ groupId, topics }, response) {
     const changes = topics.flatMap(({ topicName, partitions }, t) => {
       const results = partitions.map((partition, p) => ({

@@ -317,6 +317,10 @@ export const probes: readonly Probe[] = [
   probe("AlterShareGroupOffsets", [group("Read")], ({ name }) => ({ groupId: name })),
   probe("DeleteShareGroupOffsets", [group("Delete")], ({ name }) => ({ groupId: name })),
   probe("RetryShareRecords", [group("Read")], ({ name }) => ({ groupId: name, topic: null })),
+  probe("ExportShareState", [group("Describe")], ({ name }) => ({ groupId: name })),
+  probe("ImportShareState", [group("Read"), cluster("ClusterAction")], ({ name }) => ({
+    groupId: name,
+  })),
   probe("DescribeShareProgress", [group("Describe")], ({ name }) => ({ groupId: name })),
   // An invalid request, so that the probe leaves no share group behind.
   probe("DeclareQueue", [group("AlterConfigs")], ({ name }) => ({ groupId: name, topic: "" })),

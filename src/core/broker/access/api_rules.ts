@@ -175,6 +175,16 @@ export const apiRules: Rules = {
   DescribeShareGroupOffsets: { each: { Group: "Describe", Topic: "Describe" }, isRepeatable: true },
   AlterShareGroupOffsets: { ...onGroup("Read"), each: { Topic: "Read" }, isAudited: true },
   RetryShareRecords: { ...onGroup("Read"), each: { Topic: "Read" }, isAudited: true },
+  // The state of an ordered group has digests of keys.
+  ExportShareState: { ...onGroup("Describe"), each: { Topic: "Read" }, isRepeatable: true },
+  ImportShareState: {
+    requires: (request) => [
+      ...onGroup("Read").requires(request),
+      ...onCluster("ClusterAction").requires(),
+    ],
+    each: { Topic: "Read" },
+    isAudited: true,
+  },
   DeleteShareGroupOffsets: { ...onGroup("Delete"), each: { Topic: "Read" }, isAudited: true },
   DescribeCopysets: describeTopics,
   DescribeHealth: { ...onCluster("Describe"), isRepeatable: true },

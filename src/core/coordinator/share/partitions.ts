@@ -5,13 +5,15 @@
 // 2. It sends load 8, and later confirms an accept with save 9.
 // 3. Save 7 arrives. Without the fence, it would make the accepted record available again.
 //
-// A reset or deletion replaces the state ID, which rejects the saves of the current leader too. A reset
-// leaves the pages of backoffs, and the next leader to load them removes them.
+// A reset, an import or a deletion replaces the state ID, which rejects the saves of the current leader
+// too. A reset leaves the pages of backoffs, and the next leader to load them removes them.
 //
 // A leader that steps down sends a last save with its locks. A load would fence that save, so it waits
 // while that leader's process is online (ADR 234).
 
+import type { ExportedShareState } from "../../../../proto/records/exported_share_state.ts";
 import type { ShareMessage } from "../../../../proto/records/share_messages.ts";
+import { noBytes } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { anyStateId } from "../../../contracts/log/share.ts";
 import type { Operation } from "../group/operation.ts";
@@ -93,6 +95,66 @@ export function planReset(
     groups.write(operation, { kind: "share-partition", ...key, value });
   }
   return ErrorCode.NONE;
+}
+
+/** Changes whenever `exportState` would return something else. Empty if there is no state. */
+export function versionAt(groups: ShareGroups, key: PartitionKey): string {
+  const stored = storedAt(groups, key);
+  if (stored === undefined) return "";
+  return [
+    stored.stateId,
+    stored.leaderEpoch,
+    stored.request,
+    groups.byId.get(key.group)?.usedAt,
+  ].join();
+}
+
+/** Leaves out the locks of a last save, whose holders stay in this cluster. */
+export function exportState(groups: ShareGroups, key: PartitionKey): ExportedShareState | null {
+  const [group, stored] = [groups.byId.get(key.group), storedAt(groups, key)];
+  if (group === undefined || stored === undefined) return null;
+  const pages = Array.from(pagesAt(groups, key) ?? [], ([id, bytes]) => ({ id, bytes }));
+  return { ...stored, locks: [], pages, usedAt: group.usedAt, createdAt: group.createdAt };
+}
+
+/**
+ * Replaces a state and its pages in a group without members. Creates a missing group. Returns NONE,
+ * NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND, or POLICY_VIOLATION for lack of memory.
+ */
+export function planImport(
+  groups: ShareGroups,
+  operation: Operation,
+  key: PartitionKey,
+  { pages, usedAt, createdAt, ...state }: ExportedShareState,
+): number {
+  if (groups.checkEmpty(key.group) === ErrorCode.NON_EMPTY_GROUP) return ErrorCode.NON_EMPTY_GROUP;
+  const { leaderEpoch, request } = storedAt(groups, key) ?? noFence;
+  const value = { ...initialState(groups, key), ...state, leaderEpoch, request };
+  const changes = new Map<number, Uint8Array>();
+  const known = pagesAt(groups, key);
+  for (const id of known?.keys() ?? []) changes.set(id, noBytes);
+  for (const { id, bytes } of pages) {
+    const old = known?.get(id);
+    const isSame = old?.length === bytes.length && old.every((byte, i) => byte === bytes[i]);
+    if (isSame) changes.delete(id);
+    else changes.set(id, bytes);
+  }
+  const code = store(
+    groups,
+    operation,
+    key,
+    value,
+    Array.from(changes, ([id, bytes]) => ({ id, bytes })),
+  );
+  const group = groups.byId.get(key.group);
+  if (code !== ErrorCode.NONE || group === undefined) return code;
+  // As a new group that no worker has used, it would lose a hold from its first use at once.
+  if (usedAt > group.usedAt || createdAt < group.createdAt)
+    groups.update(operation, group, {
+      usedAt: Math.max(usedAt, group.usedAt),
+      createdAt: Math.min(createdAt, group.createdAt),
+    });
+  return code;
 }
 
 const noFence = { leaderEpoch: -1, request: 0 };

@@ -1,5 +1,9 @@
 // The records of share groups, and their encoding in `__consumer_offsets`.
 
+import {
+  type ExportedShareState,
+  exportedShareState,
+} from "../../../../proto/records/exported_share_state.ts";
 import { shareRecordTypes } from "../../../../proto/records/share_groups.ts";
 import type { Fields, MessageOf } from "../../../../proto/schema.ts";
 import { decodeVersioned, encodeVersioned, versionOf } from "../../../wire/codec.ts";
@@ -31,6 +35,14 @@ export function encodeShareRecord(record: ShareRecord) {
     key: encodeVersioned<Fields>(schema.key, schema.type, record),
     value: record.value === null ? null : encodeVersioned<Fields>(schema.value, 0, record.value),
   };
+}
+
+export function encodeExportedState(state: ExportedShareState): Uint8Array {
+  return encodeVersioned(exportedShareState, 0, state);
+}
+
+export function decodeExportedState(bytes: Uint8Array): ExportedShareState | DecodeRejection {
+  return decodeVersioned(exportedShareState, bytes);
 }
 
 /** Returns null if the key is of another record type. */

@@ -15,7 +15,12 @@ import { batchBytesMax, configCharsPerResource, fitsInString } from "../../../li
 import { retentionPausedConfig } from "../../../contracts/operations/disaster_recovery.ts";
 import { keyPartitionerConfig } from "../../../contracts/operations/keys.ts";
 import { Loggers } from "../../../contracts/operations/loggers.ts";
-import { mirrorPromotionConfig, mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
+import {
+  copiedDefaultOf,
+  copiedDefaultsConfig,
+  mirrorPromotionConfig,
+  mirrorSourceConfig,
+} from "../../../contracts/operations/mirror.ts";
 import { largestBatchOf } from "../../../limits/memory_plan.ts";
 import type { Settings } from "../../../contracts/host/settings.ts";
 import { configWeightOf, resourceWeightOf } from "../metadata_weights.ts";
@@ -38,7 +43,7 @@ import {
 } from "./group_configs.ts";
 import { deletingConfigs, safestOf } from "./deleting_defaults.ts";
 import { QueueConfig } from "../../../contracts/log/share.ts";
-import { holdsConfig } from "./queue_holds.ts";
+import { holdsConfig } from "../../../contracts/operations/queue_holds.ts";
 import { parseShareRules, type ShareRules } from "./share_rules.ts";
 import { topicConfigByName, topicConfigs } from "./topic_configs.ts";
 import { delayBytesMaxConfig, delayPausedConfig } from "../../../contracts/log/delays.ts";
@@ -202,6 +207,13 @@ const parsers: ReadonlyMap<string, (draft: Draft, text: string) => void> = new M
   ["segment.bytes", (draft, text) => (draft.segmentBytes = numberOf(text))],
   ["segment.ms", (draft, text) => (draft.segmentMs = numberOf(text))],
 ] as const satisfies readonly (readonly [string, (draft: Draft, text: string) => void])[]);
+
+/** A limit that a mirror has copied from its source's default remains a default (ADR 261). */
+function isExplicit(overrides: ReadonlyMap<string, string>, name: string): boolean {
+  const value = overrides.get(name);
+  const copied = listOf(overrides.get(copiedDefaultsConfig) ?? "");
+  return value !== undefined && !copied.includes(copiedDefaultOf(name, value));
+}
 
 function strategyOf(text: string): CopysetStrategy {
   return copysetStrategies.find((each) => each === text) ?? "per_partition";
@@ -388,8 +400,8 @@ export class Configs {
     return {
       ...this.#capBatchSize(parseOnto(base, values)),
       overridesMinInsyncReplicas,
-      overridesRetentionBytes: overrides.has("retention.bytes"),
-      overridesRetentionMs: overrides.has("retention.ms"),
+      overridesRetentionBytes: isExplicit(overrides, "retention.bytes"),
+      overridesRetentionMs: isExplicit(overrides, "retention.ms"),
     };
   }
 

@@ -1,29 +1,16 @@
-// The topic config that lists the queues whose unfinished jobs the default retention must keep (ADR 210).
-// An element is a percent-encoded group ID, followed by ":first-use" if no one has declared the queue.
+// How the controller validates, changes and identifies a topic's holds (ADR 210).
 
 import type { ConfigChange } from "../../../contracts/host/commands.ts";
-import { listOf } from "./config_spec.ts";
+import {
+  formatHold,
+  type HoldKind,
+  type Holds,
+  holdsConfig,
+} from "../../../contracts/operations/queue_holds.ts";
 
-export const holdsConfig = "pyralog.queue.holds";
-
-type HoldKind = "declared" | "first-use";
-/** By group. */
-export type Holds = ReadonlyMap<string, HoldKind>;
+export { type Holds, parseHolds } from "../../../contracts/operations/queue_holds.ts";
 
 export const holdsPattern = /^(?:[^\s,:]+(?::first-use)?(?:,|$))*$/;
-const suffixes = { declared: "", "first-use": ":first-use" } as const;
-
-/** A group can be listed with both kinds, and is then declared. */
-export function parseHolds(text: string): Holds {
-  const holds = new Map<string, HoldKind>();
-  for (const element of listOf(text)) {
-    const [encoded = "", suffix] = element.split(":");
-    const group = decode(encoded);
-    if (suffix === undefined) holds.set(group, "declared");
-    else if (!holds.has(group)) holds.set(group, "first-use");
-  }
-  return holds;
-}
 
 /** The controller applies these to the current list, so the changes of several groups do not conflict. */
 export function holdOperations(
@@ -35,10 +22,6 @@ export function holdOperations(
   return [{ name: holdsConfig, operation, value }];
 }
 
-export function formatHold(group: string, kind: HoldKind): string {
-  return encodeURIComponent(group.toWellFormed()) + suffixes[kind];
-}
-
 /** Identifies the groups in a trim. It is 0 only if there are none. */
 export function digestOf(holds: Holds): number {
   let hash = 0;
@@ -46,14 +29,4 @@ export function digestOf(holds: Holds): number {
     for (const character of `${group},`)
       hash = Math.imul(hash ^ (character.codePointAt(0) ?? 0), 0x01000193);
   return holds.size === 0 ? 0 : hash | 1;
-}
-
-function decode(encoded: string): string {
-  try {
-    return decodeURIComponent(encoded);
-  } catch (error) {
-    // An operator can write a stray percent sign.
-    if (error instanceof URIError) return encoded;
-    throw error;
-  }
 }

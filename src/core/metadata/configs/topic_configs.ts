@@ -5,7 +5,12 @@
 import { copysetStrategies } from "../../../contracts/log/copyset.ts";
 import { QueueConfig, queueGuardsLevel } from "../../../contracts/log/share.ts";
 import { keyPartitionerConfig } from "../../../contracts/operations/keys.ts";
-import { mirrorPromotionConfig, mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
+import {
+  copiedDefaultsConfig,
+  copiedDefaultsLevel,
+  mirrorPromotionConfig,
+  mirrorSourceConfig,
+} from "../../../contracts/operations/mirror.ts";
 import {
   any,
   atLeast,
@@ -17,7 +22,8 @@ import {
   type Synonym,
   type ValueRule,
 } from "./config_spec.ts";
-import { holdsConfig, holdsPattern } from "./queue_holds.ts";
+import { holdsConfig } from "../../../contracts/operations/queue_holds.ts";
+import { holdsPattern } from "./queue_holds.ts";
 import { delayBytesMaxConfig, delayPausedConfig } from "../../../contracts/log/delays.ts";
 
 function setting(
@@ -316,6 +322,14 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "With 'murmur2', each key has one partition: the topic rejects a keyed record in another partition, and cannot grow. Ordered queues and conditional writes require it.",
   ),
   setting(
+    copiedDefaultsConfig,
+    "list",
+    "",
+    any,
+    [],
+    "The retention limits, as NAME:VALUE, that 'pyralog mirror' has copied from the source's defaults. While such a limit has that value, it spares the unfinished jobs of a queue, as a default does.",
+  ),
+  setting(
     mirrorPromotionConfig,
     "string",
     "",
@@ -463,6 +477,7 @@ export const featureConfigs: ReadonlyMap<string, number> = new Map([
   [QueueConfig.allowsCompaction, queueGuardsLevel],
   [QueueConfig.deadLetterSources, queueGuardsLevel],
   [holdsConfig, 0],
+  [copiedDefaultsConfig, copiedDefaultsLevel],
   [delayBytesMaxConfig, 0],
   [delayPausedConfig, 0],
   [keyPartitionerConfig, 0],

@@ -1,0 +1,66 @@
+// ExportShareState (1040), v0, a Pyralog extension: returns the stored state of a share group's partitions
+// with their pages. The group's coordinator serves it. An unknown group, topic or partition has no state.
+//
+// Errors: coordinator errors, INVALID_GROUP_ID, TOPIC_AUTHORIZATION_FAILED.
+
+import type {
+  ExportShareStateRequest as Request,
+  ExportShareStateResponse as Response,
+} from "../../../../proto/kafka/1040_export_share_state.ts";
+import { noBytes } from "../../../base/arrays.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import { offset } from "../../../base/ids.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
+import { coordinatorBatchBytes } from "../../../limits/limits.ts";
+import {
+  encodeExportedState,
+  exportState,
+  type Shard,
+  versionAt,
+} from "../../coordinator/coordinator.ts";
+import { moveState, OffsetMap } from "../../queue/queue.ts";
+import { type Broker, defineHandler } from "../broker.ts";
+import { checkGroupId, groupErrorOf } from "./share_requests.ts";
+
+function handle(broker: Broker, call: Call<Request, Response>): void {
+  const { groupId, partitions } = call.request;
+  const reply = (code: number, results: Response["partitions"] | null): void =>
+    broker.reply(call, { ...groupErrorOf(groupId, code), partitions: results ?? [] });
+  const isDenied = partitions.some(
+    ({ topic }) => broker.access.check(call, "Topic", topic) !== null,
+  );
+  const code = isDenied ? ErrorCode.TOPIC_AUTHORIZATION_FAILED : checkGroupId(groupId);
+  if (code !== ErrorCode.NONE) return reply(code, null);
+  broker.groups.execute(groupId, (shard) => resultsOf(broker, shard, call.request), reply, call);
+}
+
+function resultsOf(broker: Broker, { shares }: Shard, request: Request): Response["partitions"] {
+  const { image } = broker;
+  const results = [];
+  let bytes = 0;
+  for (const { topic: name, partition, knownVersion } of request.partitions) {
+    if (bytes >= coordinatorBatchBytes) break;
+    const topic = image.topicByName(name);
+    const slot = topic?.slotOf(partition);
+    if (topic === undefined || slot === undefined) {
+      results.push({ origin: "", version: "", state: noBytes });
+      continue;
+    }
+    const key = { group: request.groupId, topicId: topic.id, partition };
+    const version = versionAt(shares, key);
+    let exported =
+      request.omitsStates || version === knownVersion ? null : exportState(shares, key);
+    if (exported !== null) {
+      // If the log has lost records since the state was saved, new jobs have their offsets.
+      const { end } = image.epochEnd(slot, exported.logEpoch, offset(Number.MAX_SAFE_INTEGER));
+      const kept = end < 0 ? null : OffsetMap.of([{ from: 0, to: end }], 0);
+      if (kept !== null) exported = moveState(exported, kept, broker.partitions.clock.time).state;
+    }
+    const state = exported === null ? noBytes : encodeExportedState(exported);
+    bytes += state.byteLength;
+    results.push({ origin: `${image.clusterId}/${topic.id}`, version, state });
+  }
+  return results;
+}
+
+export const exportShareState = defineHandler<Request, Response>("ExportShareState", handle);

@@ -1,0 +1,129 @@
+// Copies what a queue has stored about its partitions between two Pyralog clusters: which jobs are
+// finished, and the attempts and backoffs of the others (ADR 260). The state is opaque here.
+//
+// An import names the version that it replaces, which was read before the export. So it never replaces a
+// state that a promotion, a second mirror or a worker in the destination has stored since the export.
+
+import { checkResult, keyOf, type PartitionId } from "../admin/admin.ts";
+import { elementAt } from "../base/arrays.ts";
+import { ErrorCode } from "../base/error_code.ts";
+import { partitionIndex } from "../base/ids.ts";
+import { KafkaError } from "../client/client.ts";
+import type { Cluster, Clusters } from "./cluster.ts";
+
+/** The offsets of the exporting cluster that the importing one has. There they follow each other. */
+export interface OffsetMapping {
+  readonly ranges: readonly { readonly from: number; readonly to: number }[];
+  readonly baseOffset: number;
+}
+
+/** By `keyOf`: the versions in both clusters of the states that were copied whole. */
+export type CopiedVersions = Map<string, { readonly source: string; readonly destination: string }>;
+
+export type CopyOutcome =
+  | { readonly kind: "copied"; readonly count: number; readonly truncated: readonly PartitionId[] }
+  /** "unsupported": one of the clusters is Kafka, or an older release. */
+  | { readonly kind: "unsupported" | "denied" | "has-members" | "changed" };
+
+const attemptsMax = 3;
+const outcomes: Readonly<Record<number, Exclude<CopyOutcome["kind"], "copied">>> = {
+  [ErrorCode.UNSUPPORTED_VERSION]: "unsupported",
+  [ErrorCode.CLUSTER_AUTHORIZATION_FAILED]: "denied",
+  [ErrorCode.TOPIC_AUTHORIZATION_FAILED]: "denied",
+  [ErrorCode.NON_EMPTY_GROUP]: "has-members",
+  [ErrorCode.FENCED_STATE_EPOCH]: "changed",
+};
+
+export interface StateCopy {
+  readonly group: string;
+  readonly partitions: readonly (PartitionId & OffsetMapping)[];
+  /** Nothing is copied to a topic that has stopped being a mirror of the source's. */
+  readonly requiresMirror: boolean;
+  /** Updated by the copy. Unchanged partitions are left out. */
+  readonly copied: CopiedVersions;
+}
+
+export async function copyQueueStates(clusters: Clusters, copy: StateCopy): Promise<CopyOutcome> {
+  for (const { network } of [clusters.source, clusters.destination]) {
+    const version = await network.atCoordinator(copy.group, async (node) =>
+      node.newestVersion("ImportShareState"),
+    );
+    if (version < 0) return { kind: "unsupported" };
+  }
+  for (let attempt = 1; ; attempt += 1)
+    try {
+      return await copyOnce(clusters, copy);
+    } catch (error) {
+      const kind = error instanceof KafkaError ? outcomes[error.code] : undefined;
+      if (kind === undefined) throw error;
+      if (kind !== "changed" || attempt === attemptsMax) return { kind };
+    }
+}
+
+async function copyOnce(
+  { source, destination }: Clusters,
+  { group, partitions, requiresMirror, copied }: StateCopy,
+): Promise<CopyOutcome> {
+  const ids = partitions.map(({ topic, partition }) => ({
+    topic,
+    partition: partitionIndex(partition),
+  }));
+  const current = await exportStates(
+    destination,
+    group,
+    ids.map((id) => ({ ...id, knownVersion: "" })),
+    true,
+  );
+  const remaining = partitions.map(({ ranges, baseOffset }, i) => {
+    const [id, expectedVersion] = [elementAt(ids, i), elementAt(current, i).version];
+    const known = copied.get(keyOf(id));
+    const knownVersion = known?.destination === expectedVersion ? known.source : "";
+    return { ...id, ranges, baseOffset, expectedVersion, knownVersion };
+  });
+  const truncated: PartitionId[] = [];
+  let count = 0;
+  while (remaining.length > 0) {
+    const exported = await exportStates(source, group, remaining, false);
+    const changed = remaining
+      .splice(0, exported.length)
+      .map((each, i) => ({ ...each, ...elementAt(exported, i) }))
+      .filter(({ state }) => state.length > 0);
+    if (changed.length === 0) continue;
+    const imports = changed.map((each) => ({
+      ...each,
+      origin: requiresMirror ? each.origin : null,
+    }));
+    const response = await destination.network.atCoordinator(group, async (node) =>
+      checkResult(
+        node,
+        await node.call("ImportShareState", { groupId: group, partitions: imports }),
+        `group ${group}`,
+      ),
+    );
+    for (const [i, { topic, partition, version }] of changed.entries()) {
+      const result = elementAt(response.partitions, i);
+      if (result.isWhole)
+        copied.set(keyOf({ topic, partition }), { source: version, destination: result.version });
+      else truncated.push({ topic, partition });
+    }
+    count += changed.length;
+  }
+  return { kind: "copied", count, truncated };
+}
+
+/** With states, it may return only the first partitions. */
+async function exportStates(
+  { network }: Cluster,
+  groupId: string,
+  partitions: readonly {
+    topic: string;
+    partition: ReturnType<typeof partitionIndex>;
+    knownVersion: string;
+  }[],
+  omitsStates: boolean,
+) {
+  return network.atCoordinator(groupId, async (node) => {
+    const response = await node.call("ExportShareState", { groupId, omitsStates, partitions });
+    return checkResult(node, response, `group ${groupId}`).partitions;
+  });
+}
