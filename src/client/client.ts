@@ -92,15 +92,16 @@ export {
 export type { Link, LinkOptions } from "./links.ts";
 export type { WorkOptions } from "./queue/queue_worker.ts";
 export type { Queue, QueueOptions, SendOptions, Topic } from "./topic.ts";
-export type { DelayCounts, Schedule, WaitingRecord } from "../admin/admin.ts";
+export type { DelayCounts, DelayedPage, Schedule, WaitingRecord } from "../admin/admin.ts";
 export type {
   Delayed,
   DelayedSendOptions,
   Scheduled,
   ScheduleOptions,
   Waiting,
+  WaitingPage,
 } from "./delays/delayed_sends.ts";
-export type { Delays } from "./delays/delays.ts";
+export type { Delays, ListWaitingOptions } from "./delays/delays.ts";
 export type { Schema } from "./records/values.ts";
 export type { Acl, AclFilter, NewAcl } from "../contracts/access/acls.ts";
 export type { QuotaEntity } from "../contracts/access/quotas.ts";

@@ -15,6 +15,7 @@ import {
   orInfinity,
   type Rule,
   text,
+  textOrBytes,
   topicName,
 } from "./arguments/arguments.ts";
 import type { ConditionalWrites, Versioned } from "./keys/conditional_writes.ts";
@@ -39,7 +40,9 @@ import {
   type Scheduled,
   sendDelayed,
   type Waiting,
+  type WaitingPage,
 } from "./delays/delayed_sends.ts";
+import type { ListWaitingOptions } from "./delays/delays.ts";
 import { isUnknownTopic, KafkaError, UsageError } from "./errors.ts";
 import { GroupWorker } from "./group/group_worker.ts";
 import { type Handler, HandlerRunner, type Received, workerRules } from "./consumer/attempt.ts";
@@ -82,12 +85,8 @@ export interface TopicHost {
 const anything: Rule = ["", () => true];
 const recordRules = { key: anything, headers: anything, partition: anything };
 const sendRules = { ...recordRules, ...delayRules, timestamp: anything, ifVersion: anything };
-const keyRule: Rule = [
-  "a string or a Uint8Array",
-  (key) => text[1](key) || key instanceof Uint8Array,
-];
 const readRules = {
-  key: keyRule,
+  key: textOrBytes,
   last: integerFrom(1),
   acceptPartial: flag,
   signal: workerRules.signal,
@@ -200,6 +199,29 @@ abstract class Destination<T, Input> {
     checkArgument("lookUp", "the argument", record, object);
     const found = await this.host.admin.delays.lookUp(this.name, record.id);
     return found && decodeWaiting(found, this.codec);
+  }
+
+  /**
+   * Returns one page of the waiting records and schedules, by due time. With a key, the node reads all
+   * waiting records.
+   * @example
+   * const { records, next } = await reminders.listWaiting({ key: "customer-7" });
+   */
+  async listWaiting(options?: ListWaitingOptions): Promise<WaitingPage<T>> {
+    const { records, next } = await this.host.admin.delays.list(this.name, options);
+    const decoded = records.map((each) => decodeWaiting<T>(each, this.codec));
+    return { records: await Promise.all(decoded), next };
+  }
+
+  /**
+   * Cancels the waiting records and schedules with this key, and resolves to their number. The node reads
+   * all waiting records. After an error, some may be canceled, and the call can be repeated.
+   * @example
+   * await reminders.cancelByKey({ key: "customer-7" });
+   */
+  async cancelByKey(records: { readonly key: string | Uint8Array }): Promise<number> {
+    checkArgument("cancelByKey", "the argument", records, object);
+    return this.host.admin.delays.cancelByKey(this.name, records.key);
   }
 
   /** Lists the schedules by ID. */

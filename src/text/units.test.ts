@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import { msOf, roughDuration, withoutUnit } from "./units.ts";
+import { exactDuration, msOf, roughDuration, withoutUnit } from "./units.ts";
 
 test.each([
   ["retention.ms", "7d", "604800000"],
@@ -53,4 +53,10 @@ test("text: a rough duration has one unit", () => {
     "8 h",
     "3 d",
   ]);
+});
+
+test("text: an exact duration reads back as the same number", () => {
+  const values = [0, 1500, 900_000, 129_600_001];
+  expect(values.map(exactDuration)).toEqual(["0s", "1s500ms", "15m", "1d12h1ms"]);
+  expect(values.map((ms) => msOf(exactDuration(ms)))).toEqual(values);
 });

@@ -91,6 +91,17 @@ export function roughDuration(ms: number): string {
   return `${Math.round(ms / (msPerUnit.get(unit) ?? 1))} ${unit}`;
 }
 
+/** Such as "1d12h" or "1s500ms", which `msOf` reads. */
+export function exactDuration(ms: number): string {
+  let [text, rest] = ["", ms];
+  for (const name of ["d", "h", "m", "s", "ms"]) {
+    const unit = msPerUnit.get(name) ?? 1;
+    if (rest >= unit) text += `${Math.floor(rest / unit)}${name}`;
+    rest %= unit;
+  }
+  return text || "0s";
+}
+
 /** 612431 -> "612,431". */
 export function count(value: number): string {
   return Math.round(value).toLocaleString("en-US");

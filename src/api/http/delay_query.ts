@@ -14,10 +14,12 @@ export const delayQuery = Type.Object({
     Type.Integer({
       minimum: 0,
       maximum: deliverAtMax,
-      description: "Append the records after this time.",
+      description: "Append the records this long after they were stored.",
     }),
   ),
-  deliverAt: optionalText("Append the records at this RFC 3339 time."),
+  deliverAt: optionalText(
+    "Append the records at this time, such as 2030-01-31T10:00:00Z. A schedule is not due before it, and starts over if it changes.",
+  ),
   id: optionalText("The ID of one delayed record. It replaces a waiting record with that ID."),
   everyMs: Type.Optional(
     Type.Integer({

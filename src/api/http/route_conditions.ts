@@ -38,6 +38,7 @@ const listedKinds = {
   "POST /v1/topics": "repeatable",
   "POST /v1/topics/:topic/partitions": "repeatable",
   "POST /v1/topics/:topic/partitions/:partition/unclean-election": "repeatable",
+  "POST /v1/topics/:topic/delayed-records/cancel": "repeatable",
   "POST /v1/topics/:topic/links": "repeatable",
   "POST /v1/groups/:group/poll": "repeatable",
   "POST /v1/groups/:group/ack": "repeatable",

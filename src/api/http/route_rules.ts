@@ -63,6 +63,8 @@ export const routeRules = {
   "GET /v1/topics/:topic/delayed": on("Topic", "Describe"),
   "GET /v1/topics/:topic/delayed/:id": consume,
   "DELETE /v1/topics/:topic/delayed/:id": on("Topic", "Write"),
+  "GET /v1/topics/:topic/delayed-records": consume,
+  "POST /v1/topics/:topic/delayed-records/cancel": on("Topic", "Write"),
   "GET /v1/topics/:topic/schedules": on("Topic", "Read"),
   "POST /v1/topics/:topic/search": consume,
   "POST /v1/topics/:topic/links": on("Topic", "Read"),

@@ -2,7 +2,16 @@
 
 import { type Command, Option } from "commander";
 import { partitioners } from "../../contracts/operations/search.ts";
-import { examples, format, globals, http, positionHelp, repeatable, single } from "./options.ts";
+import {
+  examples,
+  format,
+  globals,
+  http,
+  positionHelp,
+  repeatable,
+  single,
+  yes,
+} from "./options.ts";
 
 export function addProduce(program: Command): void {
   const command = program
@@ -15,7 +24,7 @@ export function addProduce(program: Command): void {
     .addOption(repeatable("-H, --header <name=value>", "add a header to all records (repeatable)"))
     .option("-p, --partition <number>", "target partition (default: chosen by key)")
     .option("--timestamp <ms>", "timestamp in epoch milliseconds (default: now)")
-    .option("--delay <duration>", "append the records after this time, such as 10m or 3d")
+    .option("--delay <duration>", "append the records after this time, such as 1h30m or 3d")
     .option("--at <time>", "append the records at this time, such as 2030-01-31T10:00:00Z")
     .option("--id <id>", "ID of one delayed record, which replaces a waiting one with that ID")
     .option("--every <duration>", "repeat the record with this interval")
@@ -47,6 +56,7 @@ export function addDelayed(program: Command): void {
     parent,
     "pyralog produce reminders call-back --delay 3d --id call-7",
     "pyralog delayed describe reminders",
+    "pyralog delayed list reminders --key customer-7",
     "pyralog delayed cancel reminders call-7",
   );
   const load = () => import("../delayed.ts");
@@ -60,9 +70,18 @@ export function addDelayed(program: Command): void {
   get.action(async (topic: string, id: string) =>
     (await load()).get(globals(get), format(get), topic, id),
   );
-  const cancel = add("cancel", "cancel a waiting record or a schedule").argument("<id>");
-  cancel.action(async (topic: string, id: string) =>
-    (await load()).cancel(globals(cancel), topic, id),
+  const list = add("list", "list the waiting records by due time")
+    .option("-k, --key <key>", "list only the records with this key")
+    .option("-n, --number <count>", "list at most this many", "100");
+  list.action(async (topic: string) =>
+    (await load()).list(globals(list), format(list), topic, list.opts()),
+  );
+  const cancel = add("cancel", "cancel a waiting record or a schedule, or all of a key")
+    .argument("[id]")
+    .option("-k, --key <key>", "instead of one ID, cancel every record with this key")
+    .option(...yes);
+  cancel.action(async (topic: string, id: string | undefined) =>
+    (await load()).cancel(globals(cancel), topic, id, cancel.opts()),
   );
   const schedules = add("schedules", "list the schedules");
   schedules.action(async (topic: string) =>

@@ -12,6 +12,10 @@ export type Rule = readonly [
 ];
 
 export const text: Rule = ["a string", (value) => typeof value === "string"];
+export const textOrBytes: Rule = [
+  "a string or a Uint8Array",
+  (value) => typeof value === "string" || value instanceof Uint8Array,
+];
 export const flag: Rule = ["true or false", (value) => typeof value === "boolean"];
 export const callback: Rule = ["a function", (value) => typeof value === "function"];
 export const object: Rule = [

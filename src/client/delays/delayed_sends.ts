@@ -65,6 +65,12 @@ export interface Waiting<T> extends Delayed {
   readonly schedule: Omit<Schedule, "id" | "deliverAt"> | null;
 }
 
+export interface WaitingPage<T> {
+  readonly records: readonly Waiting<T>[];
+  /** The `after` of the next page, or null if this is the last one. */
+  readonly next: string | null;
+}
+
 export type AnyDelayOptions = Omit<DelayOptions, "deliverAt" | "partition"> & {
   readonly deliverAt?: number | Date | undefined;
 };

@@ -1,9 +1,12 @@
-// Looks up, cancels and counts the records that wait for a topic.
+// Lists, looks up, cancels and counts the records that wait for a topic.
 
 import {
   cancelDelayed,
+  cancelDelayedByKey,
   type DelayCounts,
+  type DelayedPage,
   describeDelays,
+  listDelayed,
   listSchedules,
   lookUpDelayed,
   newCancelToken,
@@ -11,8 +14,19 @@ import {
   validateId,
   type WaitingRecord,
 } from "../../admin/admin.ts";
-import { cancelsPerRequestMax, delayTopicOf } from "../../contracts/log/delays.ts";
-import { checkArgument, text, topicName } from "../arguments/arguments.ts";
+import {
+  cancelsPerRequestMax,
+  delayTopicOf,
+  listedRecordsMax,
+} from "../../contracts/log/delays.ts";
+import {
+  checkArgument,
+  checkOptions,
+  type Rule,
+  text,
+  textOrBytes,
+  topicName,
+} from "../arguments/arguments.ts";
 import type { Connection } from "../network/connection.ts";
 import { isUnknownTopic, UsageError } from "../errors.ts";
 import type { Network } from "../network/network.ts";
@@ -21,6 +35,24 @@ interface Cancel {
   readonly id: string;
   resolve(wasWaiting: boolean): void;
   reject(error: unknown): void;
+}
+
+export interface ListWaitingOptions {
+  /** Only the records that are delivered with this key. */
+  readonly key?: string | Uint8Array | undefined;
+  /** From 1 to 1,000. Default 100. A page also ends at about 1 MiB. */
+  readonly limit?: number | undefined;
+  /** The `next` of the previous page. */
+  readonly after?: string | undefined;
+}
+
+const limitRule: Rule = [
+  `a whole number from 1 to ${listedRecordsMax}`,
+  (limit) => Number.isInteger(limit) && Number(limit) >= 1 && Number(limit) <= listedRecordsMax,
+];
+
+function bytesOf(key: string | Uint8Array): Uint8Array {
+  return typeof key === "string" ? new TextEncoder().encode(key) : key;
 }
 
 function checkId(call: string, topic: string, id: string): void {
@@ -49,6 +81,22 @@ export class Delays {
   async lookUp(topic: string, id: string): Promise<WaitingRecord | null> {
     checkId("lookUp", topic, id);
     return this.#atLeader(topic, (node) => lookUpDelayed(node, topic, id));
+  }
+
+  /** Returns one page of waiting records and schedules, by due time. */
+  async list(topic: string, options: ListWaitingOptions = {}): Promise<DelayedPage> {
+    checkArgument("listWaiting", "the topic", topic, topicName);
+    checkOptions("listWaiting", options, { key: textOrBytes, limit: limitRule, after: text });
+    const query = { ...options, key: options.key === undefined ? undefined : bytesOf(options.key) };
+    return this.#atLeader(topic, (node) => listDelayed(node, topic, query), "ListDelayed");
+  }
+
+  /** Cancels the waiting records and schedules of a key. The result lacks those of a failed attempt. */
+  async cancelByKey(topic: string, key: string | Uint8Array): Promise<number> {
+    checkArgument("cancelByKey", "the topic", topic, topicName);
+    checkArgument("cancelByKey", "key", key, textOrBytes);
+    const cancel = (node: Connection) => cancelDelayedByKey(node, topic, bytesOf(key));
+    return this.#atLeader(topic, cancel, "ListDelayed");
   }
 
   /** Returns whether a record or schedule with this ID was waiting. Concurrent calls share requests. */
@@ -96,7 +144,11 @@ export class Delays {
     return this.#atLeader(topic, (node) => describeDelays(node, topic));
   }
 
-  async #atLeader<T>(topic: string, use: (node: Connection) => Promise<T>): Promise<T> {
+  async #atLeader<T>(
+    topic: string,
+    use: (node: Connection) => Promise<T>,
+    api: "DescribeDelays" | "ListDelayed" = "DescribeDelays",
+  ): Promise<T> {
     const network = this.#network;
     const name = delayTopicOf(topic);
     await network.topic(topic);
@@ -107,9 +159,9 @@ export class Delays {
         });
         const leader = found?.partitions[0]?.leader ?? -1;
         const node = await (leader < 0 ? network.any() : network.node(leader));
-        if (node.newestVersion("DescribeDelays") < 0)
+        if (node.newestVersion(api) < 0)
           throw new UsageError(
-            `${node.address} has no delayed records; use Pyralog 0.9.0 or later`,
+            `${node.address} has no API ${api}; use Pyralog ${api === "ListDelayed" ? "0.10.0" : "0.9.0"} or later`,
           );
         return await use(node);
       } catch (error) {

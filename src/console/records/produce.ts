@@ -1,6 +1,7 @@
 // Turns the fields of the produce form into a write.
 
 import { request } from "../api/request.ts";
+import { localTime } from "../ui/format.ts";
 import { type Fields, parsePairs } from "../ui/forms.tsx";
 import { importFile } from "./import.ts";
 import { msOf } from "../../text/units.ts";
@@ -30,11 +31,13 @@ function member(name: "key" | "value", field: Fields): string {
 }
 
 function delayOf(field: Fields) {
-  const [delay, id] = [field("delay").trim(), field("id")];
-  if (delay === "" && id === "") return {};
-  const delayMs = msOf(delay);
-  if (delayMs === null) throw new Error("Give the delay with its unit, such as 30s, 10m or 3d.");
-  return { delayMs, ...(id !== "" && { id }) };
+  const id = field("id") === "" ? {} : { id: field("id") };
+  // The browser reads a date and time without a zone as local.
+  if (field("when") === "time") return { deliverAt: new Date(field("time")).toISOString(), ...id };
+  if (field("when") !== "delay") return {};
+  const delayMs = msOf(field("delay"));
+  if (delayMs === null) throw new Error("Give the delay with its unit, such as 30s, 1h30m or 1w.");
+  return { delayMs, ...id };
 }
 
 /**
@@ -71,8 +74,9 @@ export async function produce(
     null,
     { "idempotency-key": idempotencyKey },
   );
-  if (result.delayed !== undefined)
-    return `Delayed the record with the ID ${result.delayed[0]?.id}`;
+  const [delayed] = result.delayed ?? [];
+  if (delayed !== undefined)
+    return `The record ${delayed.id} waits until ${localTime(delayed.deliverAt ?? null)}`;
   const [first] = result.offsets ?? [];
   if (first === undefined || "problem" in first) throw new Error(first?.problem?.detail);
   return `Produced to partition ${first.partition} at offset ${first.offset}`;

@@ -3,6 +3,7 @@
 import { useRef, useState } from "preact/hooks";
 import { Utf8Stream } from "../../text/decode.ts";
 import { useApi } from "../api/queries.ts";
+import { zoneOf } from "../ui/format.ts";
 import { Field, type Fields, Form, Select } from "../ui/forms.tsx";
 import { PartialImportError } from "./import.ts";
 import { newKey, produce, subjectPrefix } from "./produce.ts";
@@ -15,6 +16,45 @@ async function isExport(file: File | undefined): Promise<boolean> {
   const start = new TextDecoder().decode(new Utf8Stream(file.name).convert(bytes));
   return (
     /^\s*\{.*"(offset":\s*\d|delayed":\s*\{)/.test(start) && !/"(key|value)SchemaId":/.test(start)
+  );
+}
+
+/** The fields of a delay come before the value, where the footer of a low window cannot hide them. */
+function KeyAndDelay() {
+  const [when, setWhen] = useState("now");
+  const [time, setTime] = useState("");
+  const choices = { now: "Now", delay: "After a delay", time: "At a time" };
+  return (
+    <>
+      <div class="columns">
+        <Field label="Key">
+          <input name="key" class="mono" />
+        </Field>
+        <Select label="Deliver" name="when" options={Object.entries(choices)} onChange={setWhen} />
+      </div>
+      {when !== "now" && (
+        <div class="columns">
+          {when === "delay" ? (
+            <Field key={when} label="Delay" hint="Such as 30s, 1h30m or 1w.">
+              <input name="delay" required />
+            </Field>
+          ) : (
+            <Field key={when} label="Local time" hint={zoneOf(new Date(time || Date.now()))}>
+              <input
+                name="time"
+                type="datetime-local"
+                max="9999-12-30T00:00"
+                required
+                onInput={(event) => setTime(event.currentTarget.value)}
+              />
+            </Field>
+          )}
+          <Field label="ID" hint="Optional. Replaces the delayed record with this ID.">
+            <input name="id" class="mono" />
+          </Field>
+        </div>
+      )}
+    </>
   );
 }
 
@@ -113,23 +153,13 @@ export function ProduceForm(props: {
         </Field>
       ) : (
         <>
-          <Field label="Key">
-            <input name="key" class="mono" />
-          </Field>
+          <KeyAndDelay />
           <Field label="Value">
             <textarea name="value" rows={7} spellcheck={false} />
           </Field>
           <Field label="Headers" hint="One name=value pair per line.">
             <textarea name="headers" rows={2} spellcheck={false} />
           </Field>
-          <div class="columns">
-            <Field label="Delay" hint="Such as 30s, 10m or 3d. Empty for none.">
-              <input name="delay" />
-            </Field>
-            <Field label="ID" hint="Replaces the delayed record with this ID.">
-              <input name="id" class="mono" />
-            </Field>
-          </div>
         </>
       )}
     </Form>

@@ -3,11 +3,12 @@
 import { useApi } from "../api/queries.ts";
 import { duration, localTime, plural } from "../ui/format.ts";
 import { Notice } from "../ui/layout.tsx";
+import { href } from "../ui/location.ts";
 
 /** A burst of due records takes a moment to deliver. */
 const lateMsMin = 5000;
 
-export function DelaysNotice({ topic }: { readonly topic: string }) {
+export function DelaysNotice({ topic, hasLink }: { topic: string; hasLink: boolean }) {
   const { data } = useApi("GET /v1/topics/:topic/delayed", { params: { topic } });
   if (data === undefined || data.count === 0) return null;
   const { count, scheduleCount, nextDeliverAt, latenessMs, problem } = data;
@@ -20,7 +21,8 @@ export function DelaysNotice({ topic }: { readonly topic: string }) {
     >
       The next is due at {localTime(nextDeliverAt)}
       {isLate && `, and is ${duration(latenessMs)} late`}.
-      {problem !== null && ` Delivery has stopped: ${problem}.`}
+      {problem !== null && ` Delivery has stopped: ${problem}.`}{" "}
+      {hasLink && <a href={href("topics", topic, "delayed")}>Show the waiting records</a>}
     </Notice>
   );
 }

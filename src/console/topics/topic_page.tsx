@@ -19,9 +19,18 @@ import { MirrorNotice } from "./mirrors.tsx";
 import { PartitionsTab } from "./partitions_tab.tsx";
 import { IncompleteNote, TopicFigure, TopicStatus } from "./stats.tsx";
 import { strategyLabel } from "./strategies.ts";
+import { DelayedTab } from "./delayed_tab.tsx";
 import { DelaysNotice } from "./delays_notice.tsx";
 
-const tabs = ["Records", "Traffic", "Partitions", "Placement", "Consumers", "Configuration"];
+const tabs = [
+  "Records",
+  "Delayed",
+  "Traffic",
+  "Partitions",
+  "Placement",
+  "Consumers",
+  "Configuration",
+];
 
 function ConsumersTab({ topic }: { readonly topic: string }) {
   const groups = useList("GET /v1/topics/:topic/groups", { params: { topic } }, 5000);
@@ -127,11 +136,16 @@ export function TopicPage({ topic, tab = "records" }: { topic: string; tab?: str
         </Notice>
       )}
       <MirrorNotice topic={topic} />
-      {!summary.internal && <DelaysNotice topic={topic} />}
-      <Tabs base={href("topics", topic)} names={tabs} current={tab} />
+      {!summary.internal && <DelaysNotice topic={topic} hasLink={tab !== "delayed"} />}
+      <Tabs
+        base={href("topics", topic)}
+        names={tabs.filter((name) => name !== "Delayed" || !summary.internal)}
+        current={tab}
+      />
       {tab === "records" && (
         <RecordsTab {...shared} partitions={partitions.data?.items ?? []} revision={revision} />
       )}
+      {tab === "delayed" && <DelayedTab topic={topic} />}
       {tab === "traffic" && <TopicTrafficCharts topic={topic} />}
       {tab === "partitions" && <PartitionsTab {...shared} partitions={partitions} />}
       {tab === "placement" && <PlacementTab {...shared} partitions={partitions} />}

@@ -51,6 +51,7 @@ const samples: Partial<Record<keyof typeof routeRules, Sample | Sample[]>> = {
   "POST /v1/topics/:topic/partitions": { body: { count: 2 } },
   "POST /v1/topics/:topic/records": [{ body: records }, { body: records, query: "acks=none" }],
   "GET /v1/topics/:topic/delayed/:id": { status: 404 },
+  "POST /v1/topics/:topic/delayed-records/cancel": { body: { key: "a" } },
   "POST /v1/topics/:topic/search": { body: { text: "1" } },
   "POST /v1/topics/:topic/links": { body: { key: "a" } },
   "DELETE /v1/topics/:topic/records": { query: "partition=0&before=1" },

@@ -253,12 +253,52 @@ test("console: the form delays a record, and the topic shows that it waits", asy
   await create("later");
   await ui.go("/topics/later");
   await ui.click("Produce");
-  await ui.submit({ Value: "call back", Delay: "3d", ID: "call-7" });
+  await ui.submit({ Value: "call back", Deliver: "delay", Delay: "1w1h30m", ID: "call-7" });
   await ui.see("1 delayed record");
   const { body } = await get(`${base}/v1/topics/later/delayed/call-7`);
   expect(body.value).toBe("call back");
-  expect(Date.parse(body.deliverAt) - Date.now()).toBeGreaterThan(71 * 3_600_000);
+  expect(Math.round((Date.parse(body.deliverAt) - Date.now()) / 1_800_000)).toBe(339);
+  await ui.click("Produce");
+  await ui.submit({ Value: "1", Deliver: "time", "Local time": "2090-01-02T08:30", ID: "call-7" });
+  await ui.see("The record call-7 waits until 2090-01-02 08:30:00.000 UTC+5:30");
+  const local = await get(`${base}/v1/topics/later/delayed/call-7`);
+  expect(local.body.deliverAt).toBe("2090-01-02T03:00:00.000Z");
   expect(await storedIn("later")).toEqual([]);
+});
+
+test("console: waiting records are listed, opened and removed, and a schedule is stopped", async () => {
+  const waiting = () => ui.page.getByRole("table", { name: "Waiting records" });
+  const countOf = async () => (await get(`${base}/v1/topics/reminders/delayed`)).body.count;
+  await create("reminders");
+  const text = { value: '{"invoice":9007199254740993}', valueEncoding: "text" };
+  await write("reminders", [{ key: "a", ...text }], "?id=first/1&delayMs=3600000");
+  const many = Array.from({ length: 100 }, (_, i) => ({ key: i < 3 ? "b" : "c", value: i }));
+  await write("reminders", many, "?delayMs=7200000");
+  await write("reminders", [{ value: "report" }], "?id=report&everyMs=129600000");
+  await ui.go("/topics/reminders");
+  await ui.page.getByRole("link", { name: "Show the waiting records" }).click();
+  await ui.see("every 1d12h");
+  await ui.click("Open", waiting());
+  await ui.see('"invoice": 9007199254740993');
+  await ui.click("Close");
+  expect([...(await ui.findClipped()), ...(await ui.audit())]).toEqual([]);
+  await ui.click("Next page");
+  await ui.see("report", waiting());
+  await ui.click("Previous page");
+  await ui.see("first/1", waiting());
+  await ui.click("Remove", waiting());
+  await ui.submit();
+  expect((await get(`${base}/v1/topics/reminders/delayed/first%2F1`)).status).toBe(404);
+  await ui.fill({ "Exact key": "b" });
+  await ui.click("Find");
+  await ui.click("Remove all");
+  await ui.submit();
+  await ui.see("No waiting record has this key");
+  expect(await countOf()).toBe(98);
+  await ui.click("Stop");
+  await ui.submit();
+  await ui.page.getByRole("table", { name: "Schedules" }).waitFor({ state: "detached" });
+  expect(await countOf()).toBe(97);
 });
 
 async function importFile(topic: string, file: string | Buffer, fields = {}): Promise<void> {

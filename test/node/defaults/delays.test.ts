@@ -124,6 +124,9 @@ interface Inspector {
   cancel(topic: string, id: string): Promise<boolean>;
   count(topic: string): Promise<number>;
   schedules(topic: string): Promise<unknown>;
+  /** Of the first `count` records, or of those with the key. */
+  values(topic: string, count: number, key?: string): Promise<unknown[]>;
+  cancelKey(topic: string, key: string): Promise<number>;
 }
 
 const delayedCli = (...args: string[]) => node().cli(["delayed", ...args, "-o", "json"]);
@@ -138,12 +141,43 @@ const inspect: Table<Inspector> = {
     cancel: (topic, id) => node().client.topic(topic).cancel({ id }),
     count: async (topic) => (await node().client.topic(topic).delays()).count,
     schedules: (topic) => node().client.topic(topic).schedules(),
+    async values(topic, count, key) {
+      const values: unknown[] = [];
+      for (let after: string | undefined | null; after !== null && values.length < count;) {
+        const page = await node().client.topic(topic).listWaiting({ key, limit: 1, after });
+        values.push(...page.records.map(({ value }) => value));
+        after = page.next;
+      }
+      return values;
+    },
+    cancelKey: (topic, key) => node().client.topic(topic).cancelByKey({ key }),
   },
   http: {
     valueOf: async (topic, id) => (await delayedHttp("GET", topic, id)).value,
     cancel: async (topic, id) => (await delayedHttp("DELETE", topic, id)).canceled,
     count: async (topic) => (await node().http("GET", pathOf(topic, "delayed"))).body.count,
     schedules: async (topic) => (await node().http("GET", pathOf(topic, "schedules"))).body.items,
+    async values(topic, count, key) {
+      const values: unknown[] = [];
+      for (let cursor: string | null = ""; cursor !== null && values.length < count;) {
+        const query = new URLSearchParams({
+          limit: "1",
+          ...(key && { key }),
+          ...(cursor && { cursor }),
+        });
+        const { body } = await node().http(
+          "GET",
+          pathOf(topic, `delayed-records?${query.toString()}`),
+        );
+        values.push(...body.items.map(({ value }: { value: unknown }) => value));
+        cursor = body.nextCursor;
+      }
+      return values;
+    },
+    async cancelKey(topic, key) {
+      const path = pathOf(topic, "delayed-records/cancel");
+      return (await node().http("POST", path, { key })).body.canceledCount;
+    },
   },
   cli: {
     async valueOf(topic, id) {
@@ -153,6 +187,14 @@ const inspect: Table<Inspector> = {
     cancel: async (topic, id) => (await delayedCli("cancel", topic, id)).code === 0,
     count: async (topic) => JSON.parse((await delayedCli("describe", topic)).out).count,
     schedules: async (topic) => JSON.parse((await delayedCli("schedules", topic)).out),
+    async values(topic, count, key) {
+      const { out } = await delayedCli("list", topic, `-n${count}`, ...(key ? ["-k", key] : []));
+      return JSON.parse(out).map(({ value }: { value: string }) => JSON.parse(value));
+    },
+    async cancelKey(topic, key) {
+      const { err } = await delayedCli("cancel", topic, "--key", key, "--yes");
+      return Number(/canceled (\d+)/.exec(err)?.[1]);
+    },
   },
 };
 
@@ -166,6 +208,32 @@ rule("a waiting record is counted, looked up and canceled once", inspect, async 
   expect(await via.valueOf(topic, id)).toMatch(/^"?123"?$/);
   expect([await via.cancel(topic, id), await via.cancel(topic, id)]).toEqual([true, false]);
   expect(await via.valueOf(topic, id)).toBeUndefined();
+});
+
+rule("waiting records are listed by due time, and canceled by key", inspect, async (via) => {
+  const [topic, key] = [await node().newTopic(), "customer/ü 7&"];
+  const target = node().client.topic(topic);
+  await target.send(3, { key, delayMs: 3 * day });
+  await target.send(1, { key: "other", delayMs: day });
+  await target.schedule(2, { key, id: "twice", everyMs: 2 * day });
+  expect(await via.values(topic, 2)).toEqual([1, 2]);
+  expect(await via.values(topic, 9, key)).toEqual([2, 3]);
+  expect(await via.cancelKey(topic, key)).toBe(2);
+  expect(await target.listWaiting()).toMatchObject({ records: [{ key: "other" }], next: null });
+});
+
+test("defaults: a cancel without a key, and a listing with a bad cursor, are rejected", async () => {
+  const topic = await node().newTopic();
+  const path = pathOf(topic, "delayed-records");
+  expect((await node().http("GET", path)).body).toEqual({ items: [], nextCursor: null });
+  await node().client.topic(topic).send(1, { delayMs: day });
+  expect((await node().http("POST", `${path}/cancel`, {})).status).toBe(422);
+  expect((await node().http("GET", `${path}?cursor=x`)).body.detail).toContain("cursor");
+  const cancel = node()
+    .client.topic(topic)
+    .cancelByKey({} as { key: string });
+  expect(await cancel.catch(String)).toContain("key must be");
+  expect((await node().client.topic(topic).delays()).count).toBe(1);
 });
 
 test("defaults: a retry over HTTP keeps a delayed record's ID, and a cancel's result", async () => {

@@ -197,6 +197,19 @@ test.each<[Headers, string]>([
   });
 });
 
+test("schedules: a leader with newer zone rules moves a stored time", () => {
+  const cluster = start();
+  const [rule, nine] = [{ cron: "0 9 15 1 *", timeZone: "Asia/Tokyo" }, Date.UTC(2090, 0, 15)];
+  const startAt = nine - day;
+  send(cluster, { ...rule, deliverAt: nine + hour, armed: `${startAt},${8 * hour}` });
+  expect(storedTimes(cluster)).toEqual([nine + hour]);
+  cluster.kill(1);
+  cluster.restart(1);
+  cluster.tick(2000);
+  expect(storedTimes(cluster)).toEqual([nine]);
+  expect(send(cluster, { ...rule, startAt })).toBe(nine);
+});
+
 test("schedules: a time that other zone rules have computed keeps its local time", () => {
   const nine = Date.UTC(2090, 0, 15);
   const corrected = (cron: string, due: number, utcOffsetMs: number | null) => {

@@ -37,6 +37,7 @@ export const bodyExamples: Readonly<Record<string, object>> = {
   releaseRecords: receipts,
   rejectRecords: receipts,
   renewLocks: receipts,
+  cancelDelayedByKey: { key: "customer-7" },
   retryWaitingJobs: { topic: "orders" },
   redriveDeadLetters: { topics: ["orders"], maxRecords: 100 },
   createAcls: {

@@ -1,13 +1,17 @@
-// Routes to count, look up and cancel the records that wait for a topic. The produce route sends them.
+// Routes to count, list, look up and cancel the records that wait for a topic. The produce route sends them.
 
-import { Type } from "@sinclair/typebox";
+import { type Static, Type } from "@sinclair/typebox";
 import {
   cancelDelayed,
+  cancelDelayedByKey,
   describeDelays,
+  listDelayed,
   listSchedules,
   lookUpDelayed,
   validateId,
+  type WaitingRecord,
 } from "../../../admin/admin.ts";
+import { listedRecordsMax } from "../../../contracts/log/delays.ts";
 import { JsonWriter } from "../../../record_codec/record_codec.ts";
 import { keyHeader } from "../../gateway/conditions.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
@@ -18,18 +22,23 @@ import { recordViewSchema } from "../record_schemas.ts";
 import { respond } from "../responses.ts";
 import { routeGroup } from "../route_group.ts";
 import {
+  bodyErrors,
   describeHeaders,
   isoTime,
   model,
   noQuery,
   nullable,
   pageResponses,
+  parseIntegers,
   partitionSchema,
   problems,
   responseSchema,
+  strictModel,
   strictObject,
   timeSchema,
 } from "../schemas.ts";
+import { keyOf, keyQuery } from "../key_query.ts";
+import { jsonParser } from "../json.ts";
 
 const rule = {
   everyMs: nullable(Type.Integer()),
@@ -60,6 +69,20 @@ const cancelHeaders = {
   ),
 };
 
+const cursor = Type.Optional(Type.String({ description: "`nextCursor` of the previous page." }));
+const keyFilter = keyQuery("The key with which the records are delivered.");
+const listQuery = strictObject({
+  ...keyFilter,
+  limit: Type.Optional(
+    Type.Integer({
+      minimum: 1,
+      maximum: listedRecordsMax,
+      description: "Maximum records per page (default 100). A page also ends at about 1 MiB.",
+    }),
+  ),
+  cursor,
+});
+
 interface Params {
   readonly topic: string;
   readonly id: string;
@@ -79,18 +102,39 @@ async function lookUp(session: Session, params: Params): Promise<Response> {
       "not-found",
       `no record with this ID is waiting for topic "${params.topic}". It may have been delivered or canceled.`,
     );
-  const { id, partition, schedule } = found;
-  const fields = {
-    id,
-    deliverAt: isoTime(found.deliverAt),
-    partition,
-    ...(schedule && { schedule }),
-  };
   const out = new JsonWriter(256 + (found.value?.length ?? 0));
-  out.writeText(JSON.stringify(fields).slice(0, -1));
-  out.select({ ...found, offset: 0, timestamp: 0 }).writeContents({});
-  out.writeAscii("}");
+  writeWaiting(out, found);
   return respond(session, out.view(), { headers: { "content-type": MediaType.json } });
+}
+
+function writeWaiting(out: JsonWriter, record: WaitingRecord): void {
+  const { id, partition, schedule } = record;
+  const deliverAt = isoTime(record.deliverAt);
+  const fields = { id, deliverAt, partition, ...(schedule && { schedule }) };
+  out.writeText(JSON.stringify(fields).slice(0, -1));
+  out.select({ ...record, offset: 0, timestamp: 0 }).writeContents({});
+  out.writeAscii("}");
+}
+
+async function list(session: Session, topic: string, query: Static<typeof listQuery>) {
+  const options = { key: keyOf(query), limit: query.limit, after: query.cursor };
+  const { records, next } = await listDelayed(session, session.topic(topic).name, options);
+  const out = new JsonWriter(256 * (records.length + 1));
+  out.writeAscii('{"items":[');
+  for (const [i, record] of records.entries()) {
+    if (i > 0) out.writeAscii(",");
+    writeWaiting(out, record);
+  }
+  out.writeAscii(`],"nextCursor":${JSON.stringify(next)}}`);
+  return respond(session, out.view(), { headers: { "content-type": MediaType.json } });
+}
+
+async function cancelByKey(session: Session, topic: string, key: Uint8Array | undefined) {
+  const { name } = session.topic(topic);
+  if (key === undefined)
+    throw new Problem("validation", "the request has no key. Send key or keyBase64.");
+  session.reportsChange = true;
+  return { canceledCount: await cancelDelayedByKey(session, name, key) };
 }
 
 async function cancel(session: Session, params: Params, idempotencyKey: string | null) {
@@ -153,6 +197,43 @@ export function delayRoutes(gateway: Gateway) {
       },
     )
     .get(
+      "/v1/topics/:topic/delayed-records",
+      ({ session, params, query }) => list(session, params.topic, query),
+      {
+        detail: {
+          operationId: "listDelayed",
+          summary: "List the records that wait for a topic",
+          description:
+            "Returns the delayed records and schedules by due time. A page with a key, or far from the first page, can read all waiting records.",
+        },
+        transform: parseIntegers("limit"),
+        query: listQuery,
+        response: pageResponses(waitingSchema, "waiting records", 404),
+      },
+    )
+    .post(
+      "/v1/topics/:topic/delayed-records/cancel",
+      ({ session, params, body }) => cancelByKey(session, params.topic, keyOf(body)),
+      {
+        detail: {
+          operationId: "cancelDelayedByKey",
+          summary: "Cancel the delayed records and schedules of a key",
+          description:
+            "Needs `key` or `keyBase64`, and reads all waiting records. After an error, some records may be canceled; repeat the request.",
+        },
+        query: noQuery,
+        parse: jsonParser(gateway),
+        body: strictModel("CancelByKeyRequest", keyFilter),
+        response: {
+          200: responseSchema(
+            model("CancelByKeyResult", { canceledCount: Type.Integer() }),
+            "The number of records that this request has canceled.",
+          ),
+          ...problems(...bodyErrors, 404, 504),
+        },
+      },
+    )
+    .get(
       "/v1/topics/:topic/schedules",
       async ({ session, params, query }) => {
         const page = await listSchedules(session, session.topic(params.topic).name, query.cursor);
@@ -168,9 +249,7 @@ export function delayRoutes(gateway: Gateway) {
           summary: "List a topic's schedules",
           description: "Returns the schedules by ID, with their next times.",
         },
-        query: strictObject({
-          cursor: Type.Optional(Type.String({ description: "`nextCursor` of the previous page." })),
-        }),
+        query: strictObject({ cursor }),
         response: pageResponses(scheduleSchema, "schedules", 404),
       },
     );

@@ -43,7 +43,7 @@ import {
   responseSchema,
   strictModel,
 } from "../schemas.ts";
-import { checkKeyText } from "./consume.ts";
+import { keyOf, keyQuery } from "../key_query.ts";
 import { listOnlinePartitions } from "./topics.ts";
 
 function optionalText(description: string, options: object = {}) {
@@ -66,16 +66,9 @@ const partitionerSchema = Type.Union(
 );
 
 const searchRequest = strictModel("SearchRequest", {
-  key: optionalText(
+  ...keyQuery(
     "The exact key, or what a key that has a schema decodes to. Only the partitions that `partitioner` selects are read, unless the subject TOPIC-key exists.",
-    {
-      maxLength: 65_536,
-    },
   ),
-  keyBase64: optionalText("A binary key.", {
-    maxLength: 65_536,
-    pattern: "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$",
-  }),
   partitioner: Type.Optional(partitionerSchema),
   text: optionalText("Text in the key, the value or a header, in any case.", {
     minLength: 1,
@@ -163,13 +156,6 @@ const searchResponse = model("SearchResponse", {
 
 export type SearchRequest = Static<typeof searchRequest>;
 export type SearchResponse = Static<typeof searchResponse>;
-
-function keyOf({ key, keyBase64 }: SearchRequest): Uint8Array | undefined {
-  checkKeyText(key);
-  if (keyBase64 === undefined) return key === undefined ? undefined : new TextEncoder().encode(key);
-  if (key === undefined) return Uint8Array.fromBase64(keyBase64);
-  throw new Problem("validation", "key and keyBase64 exclude each other. Send one of them.");
-}
 
 /** `keyed` has the only partitions that a search for `key` reads, or none if it reads all. */
 async function planLookup(
