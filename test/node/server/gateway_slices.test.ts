@@ -71,6 +71,8 @@ test("gateway: a result is withheld if the login ends while the route waits for 
 
 /** Starts 100 requests, and returns how many of them work before the event loop continues. */
 async function countUnsliced(request: (work: () => void) => Promise<unknown>): Promise<number> {
+  // The node's own slices continue in its tick, whose timer can fire before the end of this turn.
+  using _slices = useRealSlices();
   let count = 0;
   const unsliced = new Promise<number>((resolve) => setImmediate(() => resolve(count)));
   await Promise.all(Array.from({ length: 100 }, () => request(() => (count += 1))));
