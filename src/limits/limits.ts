@@ -109,12 +109,15 @@ export const inlineBytesPerTurnMax = 4 * 1024 * 1024;
 export const batchWorkersMax = 4;
 /** Uncompressed bytes that one HTTP or RPC read decodes, unless its `maxBytes` is higher. */
 export const decodedBytesMax = 2 * 1024 * 1024;
-/** Records and headers, and their bytes, that the data thread renders itself for one response. */
+/**
+ * Records and headers, and their bytes, that the data thread renders itself for one response. That includes
+ * a record of the default maximum size, whose copy to a worker would cost the data thread as much.
+ */
 export const inlineRecordsMax = 2048;
-export const inlineRenderBytesMax = 512 * 1024;
+export const inlineRenderBytesMax = (1024 + 64) * 1024;
 /** The same for all responses in one event loop turn. One append can wake thousands of polls. */
 export const inlineRecordsPerTurnMax = 8 * inlineRecordsMax;
-export const inlineRenderBytesPerTurnMax = 8 * inlineRenderBytesMax;
+export const inlineRenderBytesPerTurnMax = 4 * 1024 * 1024;
 /** A search expression treats a key or value with more JSON values as text. */
 export const storedJsonValuesMax = 1_000_000;
 /** Record headers that one such read decodes; each becomes an object. */

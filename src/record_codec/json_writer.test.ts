@@ -56,13 +56,10 @@ test("http: a key is a string unless it is a JSON object or array", () => {
 test("http: text and header names are escaped as by JSON.stringify, whatever came before", async () => {
   const text = fc.oneof(fc.constantFrom("a", "b"), fc.string({ unit: "binary-ascii" }));
   const headers = fc.array(fc.tuple(text, text), { minLength: 1, maxLength: 4 });
-  const property = fc.property(headers, fc.constantFrom("key", "name"), (pairs, label) => {
+  const property = fc.property(headers, (pairs) => {
     const out = new JsonWriter(0);
-    out.writeHeaders(
-      pairs.map(([key, value]) => ({ key, value: Buffer.from(`${value}é`) })),
-      label,
-    );
-    const expected = pairs.map(([key, value]) => ({ [label]: key, value: `${value}é` }));
+    out.writeHeaders(pairs.map(([key, value]) => ({ key, value: Buffer.from(`${value}é`) })));
+    const expected = pairs.map(([key, value]) => ({ key, value: `${value}é` }));
     expect(decodeUtf8(out.view())).toBe(`,"headers":${JSON.stringify(expected)}`);
   });
   await fc.assert(property, { seed: 1, numRuns: 300 });

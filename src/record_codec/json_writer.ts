@@ -38,6 +38,7 @@ export interface Formats {
 
 /** A record with more control characters is binary if they are also over an eighth of it. */
 const controlsMax = 256;
+const longFieldBytes = 1024;
 
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
@@ -84,17 +85,15 @@ function putEscaped(bytes: Uint8Array, at: number, source: Uint8Array, start: nu
 }
 
 /** By a header's place: the JSON that last began one there. Records tend to repeat their header names. */
-const headerStarts: ({ label: string; key: string; json: Uint8Array } | undefined)[] = [];
+const headerStarts: ({ key: string; json: Uint8Array } | undefined)[] = [];
 const headerStartsMax = { count: 32, chars: 64 } as const;
 
-function headerStartOf(index: number, label: string, key: string): Uint8Array {
+function headerStartOf(index: number, key: string): Uint8Array {
   const known = headerStarts[index];
-  if (known?.key === key && known.label === label) return known.json;
-  const json = Buffer.from(
-    `${index === 0 ? ',"headers":[' : "},"}{"${label}":${JSON.stringify(key)}`,
-  );
+  if (known?.key === key) return known.json;
+  const json = Buffer.from(`${index === 0 ? ',"headers":[' : "},"}{"key":${JSON.stringify(key)}`);
   if (index < headerStartsMax.count && key.length <= headerStartsMax.chars)
-    headerStarts[index] = { label, key, json };
+    headerStarts[index] = { key, json };
   return json;
 }
 
@@ -209,7 +208,7 @@ export class JsonWriter extends ByteWriter {
     if (this.#headers === stringHeaders)
       this.#headers = valueTypeHeaders("string", this.#value.view);
     const headers = showsType ? withoutValueType(this.#headers) : this.#headers;
-    this.writeHeaders(headers, "key");
+    this.writeHeaders(headers);
   }
 
   #hasManyControls(): boolean {
@@ -256,25 +255,25 @@ export class JsonWriter extends ByteWriter {
       this.writeText(`,"${part}SchemaError":${JSON.stringify(decoded.error)}`);
   }
 
-  /** Writes `,"headers":[...]`, in which `label` names the field that has a header's key. */
-  writeHeaders(headers: readonly RecordHeader[], label: string): void {
+  /** Writes `,"headers":[...]`. */
+  writeHeaders(headers: readonly RecordHeader[]): void {
     const field = new Field();
     let index = 0;
     for (const { key, value } of headers) {
-      this.writeBytes(headerStartOf(index++, label, key));
+      this.writeBytes(headerStartOf(index++, key));
       this.#writeField("value", field.set(value));
     }
     if (index > 0) this.writeAscii("}]");
   }
 
-  /** Writes a comma and a field with the bytes as a string, or as base64 if they are not UTF-8. */
-  writeField(part: RecordPart, bytes: Uint8Array | null): void {
-    this.#writeField(part, new Field().set(bytes));
-  }
-
   /** Returns whether it has written a string. */
   #writeField(part: RecordPart, field: Field): boolean {
     const { bytes, start, end } = field;
+    // Most binary data shows in its first bytes, which saves the loop below for a large field.
+    if (bytes !== null && end - start > longFieldBytes && !isUtf8(bytes.subarray(start, end))) {
+      this.#writeBase64(part, field);
+      return false;
+    }
     let bits = 0;
     let escapeCount = 0;
     let controlCount = 0;
@@ -304,7 +303,8 @@ export class JsonWriter extends ByteWriter {
   #writeBase64(part: RecordPart, { bytes, start, end }: Field): void {
     if (bytes === null) return this.writeAscii(`${labelOf(part)}null`);
     this.writeAscii(`,"${part}Base64":"`);
-    this.writeText(bytes.subarray(start, end).toBase64());
+    const text = bytes.subarray(start, end).toBase64();
+    this.writeText(text, text.length);
     this.writeByte(quote);
   }
 

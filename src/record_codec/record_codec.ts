@@ -1,7 +1,7 @@
 // The record codec of the HTTP API, the RPC service and the CLI. It turns the body of a request into a
 // `RecordList` and then into batches, and a `Page` of stored batches into the body of a response. Its
 // JSON code handles single records without building an object or a string for them (ADR 158). It needs
-// the native library, except for `JsonWriter.writeField`.
+// the native library.
 
 export { ByteWriter } from "./byte_writer.ts";
 export { describeUnregistered, ImportCheck, type ImportTarget } from "./import_check.ts";
