@@ -13,7 +13,7 @@ import {
 } from "../record_codec/record_codec.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 import { count } from "./format.ts";
-import { formatExportLine } from "../text/export_line.ts";
+import { findLayoutProblem, formatExportLine } from "../text/export_line.ts";
 import { tmpdir } from "node:os";
 import { Utf8Stream } from "../text/decode.ts";
 
@@ -72,9 +72,10 @@ export function addLine(line: Uint8Array, location: Location, list: RecordList):
     parseJsonRecord(line, list, exportOptions);
   } catch (error) {
     if (!(error instanceof RecordError)) throw error;
+    const layout = location.line === 1 ? findLayoutProblem(line) : null;
     throw new CommandError(
       CommandExit.failed,
-      `${location.name}:${location.line}: ${error.message}`,
+      `${location.name}:${location.line}: ${layout ?? error.message}`,
       'a line looks like {"key":"k","value":"v"}; see: pyralog export --help',
     );
   }

@@ -19,6 +19,7 @@ import type { WaitNotice } from "./wait_notice.ts";
 import { requirePartition } from "./topic.ts";
 import { type Format, writeOutput, printMessage, yaml } from "./terminal.ts";
 import { type EncodeOptions, encodeRecords, type KeyValue } from "./schema/serde.ts";
+import { carriageReturnsProblem } from "../text/export_line.ts";
 import { EncodingError } from "../text/decode.ts";
 import { type DelayFlags, parseDelay, withFlagNames } from "./delay_options.ts";
 import { toDelayed } from "../client/internal.ts";
@@ -189,6 +190,7 @@ class Source {
   readonly #values: readonly string[];
   readonly #isBinary: boolean;
   readonly #reader: ReadableStreamDefaultReader<Uint8Array> | null;
+  #hasNewline = false;
   /** The first reason for stopping. */
   failure: Error | null = null;
   recordCount = 0;
@@ -219,6 +221,12 @@ class Source {
       for (const line of lines) {
         if (this.failure !== null) return;
         number += 1;
+        if (isText && !this.#hasNewline && line.subarray(0, -1).includes(0x0d))
+          throw new CommandError(
+            CommandExit.failed,
+            carriageReturnsProblem,
+            "or add --binary to store one record",
+          );
         const record = split(isText ? textOf(line, number) : line, number);
         if (record === null) continue;
         this.recordCount += 1;
@@ -230,6 +238,7 @@ class Source {
     for (;;) {
       const { done, value } = await reader.read();
       if (done) return;
+      this.#hasNewline ||= value.includes(0x0a);
       yield value;
     }
   }

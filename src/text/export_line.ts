@@ -60,3 +60,16 @@ export function formatExportLine(head: Origin & Place, { key, value, headers }: 
   );
   return `${fields},"headers":[${list.join(",")}]}`;
 }
+
+export const carriageReturnsProblem =
+  "the lines end with carriage returns only. Save the file with LF or CRLF line endings";
+
+/** For a line that is no record: returns what is wrong with its whole file, if the line shows that. */
+export function findLayoutProblem(line: Uint8Array): string | null {
+  const start = new TextDecoder().decode(line.subarray(0, 64 * 1024)).trim();
+  if (start.startsWith("["))
+    return "the file is a JSON array, but it needs one record per line. Convert it with jq -c '.[]'";
+  if (start === "{")
+    return "a record spans several lines, but it must be on one. Convert the file with jq -c .";
+  return /\}\r+\{/.test(start) ? carriageReturnsProblem : null;
+}

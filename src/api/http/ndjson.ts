@@ -14,7 +14,7 @@ import { toProblem } from "./errors.ts";
 import { MediaType, negotiate } from "./media_types.ts";
 import { respond, respondStream } from "./responses.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
-import { lineBytesMaxOf } from "../../text/export_line.ts";
+import { findLayoutProblem, lineBytesMaxOf } from "../../text/export_line.ts";
 import { LineGroup, renderAcks, Upload, type UploadOptions } from "./upload_lines.ts";
 import { Utf8Stream } from "../../text/decode.ts";
 
@@ -289,7 +289,9 @@ class ProduceStream implements Stream {
       }
       group.add(line, this.#lineNumber, this.#upload.jsonOptions);
     } catch (error) {
-      group.problems.set(this.#lineNumber, toProblem(error, this.#gateway.log));
+      const layout = line && this.#lineNumber === 1 ? findLayoutProblem(line) : null;
+      const problem = layout === null ? error : new Problem("malformed-json", layout);
+      group.problems.set(this.#lineNumber, toProblem(problem, this.#gateway.log));
       weight += linesPerProblem;
     }
     group.count += 1;

@@ -62,6 +62,18 @@ test.each(Object.entries(writers))("defaults: %s reads text as it was saved", as
   expect(await write(await node().newTopic(), latin1)).toContain("UTF-8");
 });
 
+test.each(["produce", "import", "an NDJSON upload"])(
+  "defaults: %s names a layout that it cannot read",
+  async (name) => {
+    const topic = await node().newTopic();
+    const errorOf = (change: (text: string) => string) =>
+      writers[name]?.(topic, (text) => Buffer.from(change(text)));
+    expect(await errorOf((text) => text.replaceAll("\n", "\r"))).toContain("carriage returns only");
+    if (name !== "produce") expect(await errorOf(() => '[{"value":1}]')).toContain("a JSON array");
+    expect(await stored(topic)).toEqual([]);
+  },
+);
+
 test("defaults: a configuration is read as it was saved, or its encoding is named", async () => {
   const show = (bytes: Uint8Array) => node().cli(["config", "show", fileOf(bytes), "--changed"]);
   const toml = '[server]\ndata_dir = "données"\n';
