@@ -1,12 +1,25 @@
 // `pyralog export` writes a topic's records as NDJSON, with their keys, values, headers, timestamps and
-// partitions (ADR 290).
+// partitions, and then its waiting records and schedules (ADR 290).
 
 import { createWriteStream } from "node:fs";
 import { finished } from "node:stream/promises";
 import { setTimeout as sleep } from "node:timers/promises";
-import { type Client, type PartitionId, Time } from "../client/client.ts";
+import {
+  type Assignment,
+  type Client,
+  type ConsumedRecord,
+  type PartitionId,
+  Time,
+} from "../client/client.ts";
+import { delayTopicOf } from "../contracts/log/delays.ts";
 import { formatExportLine } from "../text/export_line.ts";
-import { assignmentsOf, checkTopicOf, parseStartPosition } from "./start_position.ts";
+import { describeWaiting } from "../text/waiting.ts";
+import {
+  assignmentsOf,
+  checkTopicOf,
+  parseStartPosition,
+  type StartPosition,
+} from "./start_position.ts";
 import { type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 import { count, parseCount, parseDuration } from "./format.ts";
@@ -14,15 +27,76 @@ import { describeTransfer, formatRate } from "./lines.ts";
 import { progress } from "./progress.ts";
 import { requirePartition } from "./topic.ts";
 import { writeOutput, printMessage } from "./terminal.ts";
+import { WaitingExport } from "./export_waiting.ts";
+import { countWaiting } from "./waiting.ts";
 
 export interface ExportOptions {
   readonly from?: string;
   readonly partition?: string;
   readonly file?: string;
   readonly wait: string;
+  readonly waiting: boolean;
 }
 
 const transactionPollMs = 200;
+
+/** Writes the committed records of some partitions, in one pass or several. */
+class RecordExport {
+  count = 0;
+  readonly #client: Client;
+  readonly #source: { readonly topic: string; readonly partitionCount: number };
+  readonly #sink: Sink;
+  readonly #startedMs = performance.now();
+  /** By partition, the offset after what has been written. */
+  readonly #next = new Map<number, number>();
+
+  constructor(client: Client, topic: string, partitionCount: number, sink: Sink) {
+    this.#client = client;
+    this.#source = { topic, partitionCount };
+    this.#sink = sink;
+  }
+
+  /** Where a further pass starts. */
+  get position(): StartPosition {
+    return { positions: new Map(this.#next) };
+  }
+
+  async write(
+    assignments: readonly Assignment[],
+    onStart: () => void,
+    isSkipped?: (record: ConsumedRecord) => boolean,
+  ): Promise<void> {
+    // Importing the file would turn aborted records into ordinary ones.
+    const options = { untilEnd: true, isolation: "read_committed" } as const;
+    const consumer = this.#client.consumer(assignments, options);
+    await consumer.start();
+    onStart();
+    for (const { partition, offset } of consumer.positions) this.#next.set(partition, offset);
+    const total = consumer.positions.reduce((sum, { lag }) => sum + Math.max(0, lag), this.count);
+    const { topic, partitionCount } = this.#source;
+    const bar = progress(total);
+    try {
+      for await (const { partition, records } of consumer) {
+        let text = "";
+        for (const record of records) {
+          if (isSkipped?.(record) === true) continue;
+          const { offset, timestamp } = record;
+          text += `${formatExportLine({ topic, partition, partitionCount, offset, timestamp }, record)}\n`;
+          this.count += 1;
+        }
+        const last = records.at(-1);
+        if (last !== undefined) this.#next.set(partition, last.offset + 1);
+        await this.#sink.write(text);
+        const rate = formatRate(this.count, this.#startedMs);
+        bar.update(this.count, `${count(this.count)} of ${count(total)} · ${rate}`);
+      }
+    } finally {
+      bar.stop();
+      if (consumer.incomplete.length > 0)
+        printMessage(`the export is incomplete for ${consumer.incomplete.join(", ")}`);
+    }
+  }
+}
 
 export async function exportTopic(
   target: Target,
@@ -32,6 +106,7 @@ export async function exportTopic(
   const from = parseStartPosition(options.from ?? "earliest");
   const partition = options.partition === undefined ? null : parseCount(options.partition, "-p");
   const waitMs = parseDuration(options.wait);
+  const includesWaiting = options.waiting && from === "earliest" && partition === null;
   await withClient(target, async (client, notice) => {
     const { partitions } = await client.admin.topic(topic);
     if (partition !== null) requirePartition(topic, partitions.length, partition);
@@ -39,49 +114,37 @@ export async function exportTopic(
     const selection = { topic, ...(partition === null ? {} : { partition }) };
     const indexes = partition === null ? partitions.map((each) => each.partition) : [partition];
     const ids = indexes.map((index) => ({ topic, partition: index }));
-    const unchecked = await waitForTransactions(client, ids, waitMs, () => notice.pause());
-    // Importing the file would turn aborted records into ordinary ones.
-    const consumer = client.consumer(assignmentsOf(selection, from), {
-      untilEnd: true,
-      isolation: "read_committed",
-    });
-    await consumer.start();
-    notice.pause();
-    const total = consumer.positions.reduce((sum, { lag }) => sum + Math.max(0, lag), 0);
-    const sink = new Sink(options.file);
-    const bar = progress(total);
+    const pause = () => notice.pause();
+    const unchecked = await waitForTransactions(client, ids, waitMs, pause, "nothing was exported");
     const startedMs = performance.now();
-    let records = 0;
+    const sink = new Sink(options.file);
+    const records = new RecordExport(client, topic, partitions.length, sink);
+    const waiting = new WaitingExport(client, topic);
     try {
-      for await (const batch of consumer) {
-        let text = "";
-        const source = { topic, partition: batch.partition, partitionCount: partitions.length };
-        for (const record of batch.records) {
-          const { offset, timestamp } = record;
-          text += `${formatExportLine({ ...source, offset, timestamp }, record)}\n`;
-        }
-        records += batch.records.length;
-        await sink.write(text);
-        bar.update(
-          records,
-          `${count(records)} of ${count(total)} · ${formatRate(records, startedMs)}`,
+      await records.write(assignmentsOf(selection, from), pause);
+      if (!includesWaiting) {
+        const leftCount = (await countWaiting(client, [topic]))(topic);
+        if (leftCount !== 0) printMessage(`the export leaves out ${describeWaiting(leftCount)}`);
+      } else if ((await client.admin.cluster([delayTopicOf(topic)])).topics.length > 0) {
+        await waiting.write(partitions.length, (text) => sink.write(text));
+        await waiting.awaitDeliveries(waitMs);
+        unchecked.push(
+          ...(await waitForTransactions(client, ids, waitMs, pause, "the export is incomplete")),
         );
+        const rest = assignmentsOf(selection, records.position);
+        await records.write(rest, pause, (record) => waiting.hasWritten(record));
       }
     } finally {
-      bar.stop();
-      if (consumer.incomplete.length > 0)
-        printMessage(`the export is incomplete for ${consumer.incomplete.join(", ")}`);
       await sink.close();
     }
     if (unchecked.length > 0)
       throw new CommandError(
         CommandExit.failed,
-        `the export may be incomplete for ${unchecked.join(", ")}, which had no leader at its start`,
+        `the export may be incomplete for ${[...new Set(unchecked)].join(", ")}, which had no leader`,
         "export again",
       );
-    printMessage(
-      `exported ${describeTransfer({ recordCount: records, waitingCount: 0 }, `from ${topic}`, startedMs)}`,
-    );
+    const counts = { recordCount: records.count, waitingCount: waiting.count };
+    printMessage(`exported ${describeTransfer(counts, `from ${topic}`, startedMs)}`);
   });
 }
 
@@ -94,6 +157,7 @@ async function waitForTransactions(
   ids: readonly PartitionId[],
   waitMs: number,
   onWait: () => void,
+  consequence: string,
 ): Promise<string[]> {
   const all = ids.map((id) => ({ ...id, timestamp: Time.latest }));
   const ends = await admin.availableOffsets(all, "read_uncommitted");
@@ -109,7 +173,7 @@ async function waitForTransactions(
     if (performance.now() >= deadline)
       throw new CommandError(
         CommandExit.failed,
-        `nothing was exported, because an open transaction hides records of ${where}`,
+        `${consequence}, because an open transaction hides records of ${where}`,
         "wait longer with --wait, or find the transaction: pyralog txn list",
       );
     onWait();

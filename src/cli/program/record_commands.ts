@@ -160,12 +160,13 @@ export function addConsume(program: Command): void {
 export function addTransfer(program: Command): void {
   const exportCommand = program
     .command("export")
-    .description("export a topic's committed records as NDJSON")
+    .description("export a topic's committed records, waiting records and schedules as NDJSON")
     .argument("<topic>")
     .option("--from <position>", positionHelp, "earliest")
     .option("-p, --partition <number>", "export only this partition")
     .option("--file <path>", "output file (default: standard output)")
-    .option("--wait <duration>", "how long to wait for open transactions before failing", "2m");
+    .option("--no-waiting", "leave out the waiting records and schedules, as -p and --from do")
+    .option("--wait <duration>", "how long to wait for open transactions and late records", "2m");
   exportCommand.action(async (name: string) => {
     const { exportTopic } = await import("../export.ts");
     await exportTopic(globals(exportCommand), name, exportCommand.opts());

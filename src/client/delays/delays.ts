@@ -10,6 +10,7 @@ import {
   listSchedules,
   lookUpDelayed,
   newCancelToken,
+  scanDelayed,
   type Schedule,
   validateId,
   type WaitingRecord,
@@ -89,6 +90,17 @@ export class Delays {
     checkOptions("listWaiting", options, { key: textOrBytes, limit: limitRule, after: text });
     const query = { ...options, key: options.key === undefined ? undefined : bytesOf(options.key) };
     return this.#atLeader(topic, (node) => listDelayed(node, topic, query), "ListDelayed");
+  }
+
+  /** For exports: yields all waiting records in pages, at the cost of one read of each. @internal */
+  async *scan(topic: string): AsyncGenerator<readonly WaitingRecord[]> {
+    for (let after: string | null | undefined; after !== null;) {
+      const query = { limit: listedRecordsMax, after };
+      const read = (node: Connection): Promise<DelayedPage> => scanDelayed(node, topic, query);
+      const page: DelayedPage = await this.#atLeader(topic, read, "ListDelayed");
+      yield page.records;
+      after = page.next;
+    }
   }
 
   /** Cancels the waiting records and schedules of a key. The result lacks those of a failed attempt. */

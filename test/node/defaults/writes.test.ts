@@ -380,6 +380,68 @@ rule("an import restores a record of the largest size", importers, async (run) =
   expect(Bun.hash((await linesOf(copy)).replaceAll(copy, source))).toBe(Bun.hash(lines));
 });
 
+rule(
+  "an export has the waiting records and schedules, and an import restores them",
+  importers,
+  async (run) => {
+    const topic = await node().newTopic({ partitions: 2 });
+    const send = (query: string, record: object) =>
+      node().http("POST", `${pathOf(topic)}?${query}`, record);
+    await send("", { value: "stored" });
+    await send("id=a&delayMs=86400000", {
+      key: "k",
+      value: "7",
+      headers: [{ key: "h", value: "v" }],
+    });
+    await send("id=b&delayMs=86400000&partition=1", { valueBase64: "/w==" });
+    await send("id=c&everyMs=86400000", { value: { n: 1 } });
+    await send("id=d&cron=0+9+1+1+*&timeZone=Asia/Tokyo", { value: 1 });
+    await send("id=gone&delayMs=86400000", { value: 1 });
+    const { delays } = node().client.admin;
+    await delays.cancel(topic, "gone");
+    const copy = await node().newTopic({ partitions: 2 });
+    await run(copy, (await node().cli(["export", topic])).out);
+    expect(await delays.describe(copy)).toMatchObject({ count: 4, scheduleCount: 2 });
+    for (const id of "abcd")
+      expect(await delays.lookUp(copy, id)).toEqual(await delays.lookUp(topic, id));
+    expect(await storedIn(copy)).toEqual(await storedIn(topic));
+  },
+);
+
+test("defaults: a listing, a deletion and a partial export count the waiting records", async () => {
+  const topic = await node().newTopic();
+  await node().http("POST", `${pathOf(topic)}?delayMs=86400000`, {
+    records: [{ value: 1 }, { value: 2 }],
+  });
+  for (const args of [
+    ["topic", "describe"],
+    ["topic", "delete"],
+    ["export", "--no-waiting"],
+  ]) {
+    const { out, err } = await node().cli([...args, topic]);
+    expect(out + err).toContain("2 waiting records and schedules");
+    expect(out).not.toContain('"delayed"');
+  }
+  expect((await node().cli(["topic", "list"])).out).toMatch(new RegExp(`^${topic} .* 2$`, "m"));
+  const { body } = await node().http("GET", `/v1/topics?prefix=${topic}&limit=1&stats=true`);
+  expect(body.items).toMatchObject([{ stats: { records: 0, waiting: 2 } }]);
+});
+
+test("defaults: a record that becomes due during an export is in it once", async () => {
+  const topic = await node().newTopic({ partitions: 2 });
+  const reminders = node().client.topic(topic);
+  const numbers = Array.from({ length: 3000 }, (_, i) => i);
+  await Promise.all(numbers.map((i) => reminders.send(i, { delayMs: i })));
+  do {
+    const { out } = await node().cli(["export", topic]);
+    const values = out
+      .trimEnd()
+      .split("\n")
+      .map((line) => Number(JSON.parse(line).value));
+    expect(values.sort((a, b) => a - b)).toEqual(numbers);
+  } while ((await reminders.delays()).count > 0);
+});
+
 test("defaults: an export without its partition count is imported by the highest partition in its file", async () => {
   const { topic, lines } = await exported();
   const input = lines.replaceAll('"partitionCount":4,', "");
