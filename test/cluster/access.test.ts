@@ -417,7 +417,7 @@ test("quotas: request time and connection rate are limited", async () => {
 
   const setRate = (rate: number | null) =>
     http(admin, "PATCH", `${baseOf(1)}/v1/quotas`, {
-      entity: { ip: null },
+      entity: { ip: "*" },
       values: { connection_creation_rate: rate },
     });
   await setRate(1);

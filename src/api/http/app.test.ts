@@ -3,11 +3,12 @@
 import { expect, test } from "bun:test";
 import { connect } from "node:net";
 import { text } from "node:stream/consumers";
-import { type TSchema, Type } from "@sinclair/typebox";
+import { KindGuard, type TSchema, Type } from "@sinclair/typebox";
 import { Elysia } from "elysia";
 import { createApi } from "./app.ts";
 import { toProblem } from "./errors.ts";
 import { listen } from "./listen.ts";
+import { allowsNull } from "./null_fields.ts";
 import { decodeSlashes } from "./path_parameters.ts";
 import { kindOfRoute } from "./route_conditions.ts";
 import { checkRequest, routeRules } from "./route_rules.ts";
@@ -26,6 +27,29 @@ test("http: no route makes Elysia walk a schema for each request", () => {
   }));
   expect(compiled.filter(({ source }) => source.includes("validator.query"))).not.toBeEmpty();
   expect(compiled.filter(({ source }) => walks.test(source)).map(({ name }) => name)).toEqual([]);
+});
+
+test("http: null is a value only in a record's key or value, and in a map", () => {
+  const nullable = new Set<string>();
+  const visit = (schema: TSchema): void => {
+    if (KindGuard.IsArray(schema)) visit(schema.items);
+    if (KindGuard.IsUnion(schema)) schema.anyOf.forEach(visit);
+    // Generated clients fill in null only for the fields of a model.
+    if (!KindGuard.IsObject(schema) || "documentedAs" in schema) return;
+    for (const [name, field] of Object.entries(schema.properties)) {
+      if (allowsNull(field)) nullable.add(`${schema.title}.${name}`);
+      visit(field);
+    }
+  };
+  // The registry's handlers take null for a missing field themselves, as Confluent's do.
+  for (const { path, hooks } of routes) {
+    const body = hooks.body ?? hooks.detail?.requestBody?.content["application/json"].schema;
+    if (body !== undefined && path.startsWith("/v1/")) visit(body);
+  }
+  expect([...nullable].sort()).toEqual([
+    ...["ProduceRequest.key", "ProduceRequest.value", "ProducerHeader.value"],
+    ...["ProducerRecord.key", "ProducerRecord.value"],
+  ]);
 });
 
 /** Serves the paths of the API, and responds with the route that a request has selected. */

@@ -5,7 +5,7 @@ import type { DelayOptions } from "../../admin/admin.ts";
 import { deliverAtMax, everyMsMin } from "../../contracts/log/delays.ts";
 import type { DelayedResult } from "../gateway/delayed_writes.ts";
 import { timeOf } from "../gateway/positions.ts";
-import { isoTime, model, nullable, problemSchema, timeSchema } from "./schemas.ts";
+import { isoTime, model, nullable, problemSchema, timeParameter, timeSchema } from "./schemas.ts";
 
 const optionalText = (description: string) => Type.Optional(Type.String({ description }));
 
@@ -17,8 +17,10 @@ export const delayQuery = Type.Object({
       description: "Append the records this long after they were stored.",
     }),
   ),
-  deliverAt: optionalText(
-    "Append the records at this time, such as 2030-01-31T10:00:00Z. A schedule is not due before it, and starts over if it changes.",
+  deliverAt: Type.Optional(
+    timeParameter(
+      "Append the records at this time, such as 2030-01-31T10:00:00Z. A schedule is not due before it, and starts over if it changes.",
+    ),
   ),
   id: optionalText("The ID of one delayed record. It replaces a waiting record with that ID."),
   everyMs: Type.Optional(

@@ -4,6 +4,7 @@ import { type TSchema, Type } from "@sinclair/typebox";
 import { jsonHeadersMax, jsonRecordsMax } from "../../limits/limits.ts";
 import { timeMsMax } from "../../record_codec/record_codec.ts";
 import {
+  documentedAs,
   model,
   nullable,
   offsetSchema,
@@ -56,10 +57,12 @@ export const recordSchema = strictModel("ProducerRecord", {
     }),
   ),
   timestamp: Type.Optional(
-    Type.Union([timeSchema, Type.Integer({ minimum: -1, maximum: timeMsMax }), Type.Null()], {
-      title: "RecordTimestamp",
-      description: "Use RFC 3339 or epoch milliseconds; null, -1 or absent means the current time.",
-    }),
+    documentedAs(
+      Type.Union([timeSchema, Type.Integer({ minimum: -1, maximum: timeMsMax })], {
+        description: "Use RFC 3339 or epoch milliseconds; -1 or absent means the current time.",
+      }),
+      { type: "string", format: "date-time" },
+    ),
   ),
   keySchemaId: Type.Optional(schemaId),
   keySchemaError: Type.Optional(Type.String({ description: ignored })),

@@ -59,14 +59,24 @@ export function oneOf<const T extends string>(values: readonly T[]) {
   return Type.Unsafe<T>(Type.Union(literals, { description: `Use one of ${values.join(", ")}.` }));
 }
 
+/**
+ * Requests are checked against `schema`, but the OpenAPI document has `keywords` instead. Use it where
+ * generators would make a wrapper class of a union, or where a handler checks the format.
+ */
+export function documentedAs<T extends TSchema>(schema: T, keywords: object): T {
+  return { ...schema, documentedAs: keywords };
+}
+
+/** A text that the handler passes to `timeOf`. */
+export function timeParameter(description: string) {
+  return documentedAs(Type.String({ description }), { type: "string", format: "date-time" });
+}
+
 export const noQuery = strictObject({});
 export const offsetSchema = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 export const partitionSchema = Type.Integer({ minimum: 0, maximum: 2_147_483_647 });
 export const nodeSchema = Type.Integer({ minimum: 0, maximum: 2_147_483_647 });
-export const timeSchema = Type.String({
-  description: "RFC 3339, with milliseconds.",
-  examples: ["2026-01-02T03:04:05.678Z"],
-});
+export const timeSchema = timeParameter("RFC 3339, with milliseconds.");
 export const topicNameSchema = Type.String({ minLength: 1, maxLength: 249, examples: ["orders"] });
 export const topicPartition = model("TopicPartition", {
   topic: Type.String(),

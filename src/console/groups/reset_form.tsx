@@ -35,7 +35,7 @@ function effectOf({ before, committed, jobs }: Planned): string {
     if (jobs.repeated > 0) return `Repeats ${most}${count(jobs.repeated)}`;
     return jobs.skipped > 0 ? `Skips ${most}${count(jobs.skipped)}` : "No job is affected";
   }
-  if (before === null) return "First offset";
+  if (before < 0) return "First offset";
   if (committed === before) return "No change";
   return `${committed < before ? "Replays" : "Skips"} ${count(Math.abs(committed - before))}`;
 }
@@ -140,7 +140,9 @@ export function ResetForm(props: {
               empty={<Empty title="Nothing to reset">Choose partitions and a target.</Empty>}
               columns={(column) => [
                 column.text("Partition", (row) => `${row.topic}/${row.partition}`),
-                column.optional(column.number("Current", (row) => row.before, 150)),
+                column.optional(
+                  column.number("Current", (row) => (row.before < 0 ? null : row.before), 150),
+                ),
                 column.optional(
                   column.number("New", (row) => row.committed, 150),
                   1,

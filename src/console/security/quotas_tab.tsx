@@ -26,7 +26,9 @@ const limits = [
 
 function nameOf({ entity }: Quota): string {
   const parts = entityTypes.filter(([type]) => entity[type] !== undefined);
-  return parts.map(([type, label]) => `${label} ${entity[type] ?? "* (default)"}`).join(", ");
+  return parts
+    .map(([type, label]) => `${label} ${entity[type] === "*" ? "* (default)" : entity[type]}`)
+    .join(", ");
 }
 
 /** An empty field removes that limit of `existing`. */

@@ -272,3 +272,19 @@ test("access: another spelling of a name or a path does not evade a Deny", async
       403,
     ]);
 });
+
+test("access: a route with a body checks the ACLs of a name that has a slash", async () => {
+  await createResources(root, "slash");
+  await setAcls([
+    allow("alice", ["Read", "Group"], "a/b"),
+    allow("alice", ["Read", "Topic"], "slash"),
+  ]);
+  const poll = (group: string) =>
+    send(
+      `${base}/v1/groups/${encodeURIComponent(group)}/poll`,
+      "POST",
+      { topic: "slash" },
+      { ...jsonType, ...basic(alice) },
+    );
+  expect([(await poll("a/b")).status, (await poll("a%2Fb")).status]).toEqual([200, 403]);
+});

@@ -70,7 +70,7 @@ test("console: a Deny of a prefix denies, and a rule that can never match is rej
   await seeRejection({ User: "alic ", "Produce bytes/s": "1000000000" }, "a space at one end");
   await ui.see('did you mean "alice"');
   await ui.submit({ User: "*" });
-  expect((await node.call("GET", "/v1/quotas")).items).toMatchObject([{ entity: { user: null } }]);
+  expect((await node.call("GET", "/v1/quotas")).items).toMatchObject([{ entity: { user: "*" } }]);
 
   await ui.go("/security");
   await ui.click("Create user");
@@ -100,7 +100,7 @@ test("console: stored rules that can never match are pointed out, also by doctor
     await ui.page.getByText("can never match").waitFor({ state: "detached" });
   }
   expect((await node.call("GET", "/v1/acls?permission=Deny")).items).toEqual([deny]);
-  expect((await node.call("GET", "/v1/quotas")).items).toMatchObject([{ entity: { user: null } }]);
+  expect((await node.call("GET", "/v1/quotas")).items).toMatchObject([{ entity: { user: "*" } }]);
 });
 
 test("console: a group that no URL can name leads to an explanation, and never to another resource", async () => {

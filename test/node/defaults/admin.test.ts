@@ -299,7 +299,10 @@ type Plan = { topic: string; partition: number; offset: number; before: number |
 const applyPlan: Table<Operation<[group: string, offsets: Plan]>> = {
   ...others,
   cli: null,
-  http: (group, offsets) => viaHttp("PUT", `/v1/groups/${group}/offsets`, { offsets }),
+  http: (group, offsets) =>
+    viaHttp("PUT", `/v1/groups/${group}/offsets`, {
+      offsets: offsets.map((each) => ({ ...each, before: each.before ?? -1 })),
+    }),
   client: (group, to) => viaClient(node().client.admin.groups.reset(group, { to })),
 };
 

@@ -86,6 +86,10 @@ async function check(language: keyof typeof examples): Promise<void> {
   await generate(language, base(), folder);
   const printed = await examples[language](base(), join(folder, "client"));
   expect(printed).toContain("produced 1\nread tea\npolled 2\nlag 0");
+  if (language === "python")
+    expect(printed).toContain(
+      "declared 4 dlq.jobs\naccepted ada\nwaits True\ncanceled True\nsecond withdrawal 409",
+    );
 }
 
 test("http: a generated Python client works", () => check("python"), 600_000);

@@ -1,6 +1,7 @@
 // The OpenAPI document and Swagger UI.
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
+import { Ajv2020 } from "ajv/dist/2020.js";
 import { get, type HttpServer, send, startHttp } from "./http.ts";
 
 let node: HttpServer;
@@ -105,4 +106,59 @@ test("http: the node serves Swagger UI and all its assets", async () => {
       ...[part, 200, true],
     ]);
   }
+});
+
+test("http: every example matches its schema", async () => {
+  const { body: page } = await get(`${base}/docs/page.json`);
+  const ajv = new Ajv2020({ strict: false, validateFormats: false }).addSchema(page, "page");
+  const faults: string[] = [];
+  let count = 0;
+  const visit = (value: ReturnType<typeof JSON.parse>, pointer: string): void => {
+    if (typeof value !== "object" || value === null) return;
+    const check = (at: string, example: unknown): void => {
+      count += 1;
+      if (!ajv.validate(`page#${at}`, example)) faults.push(`${at}: ${ajv.errorsText()}`);
+    };
+    if (value.example !== undefined) check(`${pointer}/schema`, value.example);
+    // Those of integers are generated from their minimum.
+    if (value.format !== "int32" && value.format !== "int64")
+      for (const example of value.examples ?? []) check(pointer, example);
+    for (const [key, each] of Object.entries(value))
+      visit(each, `${pointer}/${encodeURIComponent(key.replaceAll("/", "~1"))}`);
+  };
+  visit(page, "");
+  expect(faults).toEqual([]);
+  expect(count).toBeGreaterThan(100);
+});
+
+test("http: times, binary bodies and maps have their formats, and no request has a union", async () => {
+  const { body } = await get(`${base}/openapi.json`);
+  const faults: string[] = [];
+  JSON.stringify(body, (key, value) => {
+    const { name = key, schema = value } = value?.in === undefined ? {} : value;
+    const isText = [schema?.type].flat().includes("string");
+    if (isText && /At$|^timestamp$|Timestamp$/.test(name) && schema.format !== "date-time")
+      faults.push(`${name} is no date-time`);
+    if (/octet-stream|msgpack|pyralog\.batch/.test(key) && value.schema?.format !== "binary")
+      faults.push(`${key} is not binary`);
+    const choices = value?.anyOf?.filter(({ type }: { type?: string }) => type !== "null");
+    if (choices?.length > 1) faults.push(`${key} is a union`);
+    return value;
+  });
+  expect(faults).toEqual([]);
+  const { CreateTopicRequest, AlterQuotasRequest } = body.components.schemas;
+  expect(CreateTopicRequest.properties.config.additionalProperties).toBe(true);
+  expect(AlterQuotasRequest.properties.values.properties).toBeUndefined();
+});
+
+test("http: null in a quota's entity names nothing, and the listing spells the default as *", async () => {
+  const alter = async (entity: object) =>
+    (await send(`${base}/v1/quotas`, "PATCH", { entity, values: { producer_byte_rate: 1e9 } }))
+      .status;
+  expect(await alter({ user: null, clientId: "shop", ip: null })).toBe(204);
+  expect(await alter({ user: "*" })).toBe(204);
+  expect(await alter({ user: null })).toBe(422);
+  const { items } = (await get(`${base}/v1/quotas`)).body;
+  const entities = items.map(({ entity }: { entity: object }) => JSON.stringify(entity));
+  expect(entities.sort()).toEqual(['{"clientId":"shop"}', '{"user":"*"}']);
 });

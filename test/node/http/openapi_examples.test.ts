@@ -3,13 +3,16 @@
 import { expect, test } from "bun:test";
 import { get, send, startHttp } from "./http.ts";
 
+type Parameter = { in: string; name: string; required?: boolean; example?: unknown };
+
 /** The operations whose example cannot succeed on a new node, with the error that says why. */
 const impossible: Readonly<Record<string, RegExp>> = {
-  // Needs a node with logins.
+  // These need a node with logins.
+  listAcls: /authorization is off/,
   createAcls: /authorization is off/,
 };
 
-test("http: every operation has a description, and the example of every body works", async () => {
+test("http: every operation has a description, and its example works in the order of the page", async () => {
   await using cleanup = new AsyncDisposableStack();
   const base = cleanup.adopt(await startHttp(), ({ server }) => server.dispose()).base();
   const page = (await get(`${base}/docs/page.json`)).body;
@@ -26,22 +29,32 @@ test("http: every operation has a description, and the example of every body wor
   expect(Object.keys(operations[1].responses)).toEqual(["200", "202", "207", "default"]);
   expect(all.filter(({ description }) => !description).map(({ path }) => path)).toEqual([]);
 
-  const withBody = operations.filter(({ requestBody }) => requestBody !== undefined);
-  const execute = (id: string, pasted: object = {}) => {
+  // Those with an empty field wait for their reader, like every other change without a body.
+  const runnable = operations.filter(
+    ({ method, requestBody, parameters = [] }) =>
+      (requestBody !== undefined || method === "get") &&
+      parameters.every((each: Parameter) => !each.required || each.example !== undefined),
+  );
+  const execute = (id: string, pasted: object = {}, pastedQuery = {}) => {
     const {
       path,
       method,
       parameters = [],
       requestBody,
     } = all.find((each) => each.operationId === id);
-    const url = path.replace(
-      /{(\w+)}/g,
-      (_: string, name: string) =>
-        parameters.find((each: { name: string }) => each.name === name).example,
-    );
+    const examplesIn = (place: string) =>
+      Object.fromEntries(
+        parameters
+          .filter((each: Parameter) => each.in === place && each.example !== undefined)
+          .map(({ name, example }: Parameter) => [name, String(example)]),
+      );
+    const query = new URLSearchParams({ ...examplesIn("query"), ...pastedQuery });
+    const target = path.replace(/{(\w+)}/g, (_: string, name: string) => examplesIn("path")[name]);
+    const url = `${base}${target}?${query.toString()}`;
+    if (requestBody === undefined) return get(url);
     const body = { ...requestBody.content["application/json"].example, ...pasted };
     expect([id, url, body]).not.toContainEqual({});
-    return send(base + url, method.toUpperCase(), body);
+    return send(url, method.toUpperCase(), body);
   };
   // A reader pastes the lease of a poll, or the receipt of a record that is still locked.
   let lease = "";
@@ -56,23 +69,24 @@ test("http: every operation has a description, and the example of every body wor
     const { responses } = all.find((each) => each.operationId === id);
     const { example } = responses[200].content["application/json"];
     const mask = (value: object) =>
-      JSON.stringify(value).replace(/(?<="(timestamp|expiresAt|lease)":"|@)[^"]+/g, "");
+      JSON.stringify(value).replace(/(?<="(timestamp|expiresAt|lease|version)":"|@)[^"]+/g, "");
     expect(JSON.parse(mask(body))).toEqual(JSON.parse(mask(example)));
   };
   const failures: Record<string, string> = {};
-  for (const { operationId: id, requestBody } of withBody) {
+  for (const { operationId: id, requestBody } of runnable) {
     const { status, body } = await execute(
       id,
-      await pastedFor(requestBody.content["application/json"].example),
+      await pastedFor(requestBody?.content["application/json"].example ?? {}),
     );
     if (status >= 300 || status === 207) failures[id] = JSON.stringify(body);
-    if (id === "produce" || id === "poll") expectLikeExample(id, body);
-    if (id === "produce")
-      expectLikeExample("consume", (await get(`${base}/v1/topics/orders/records`)).body);
+    if (["produce", "consume", "poll"].includes(id)) expectLikeExample(id, body);
     if (id === "poll") lease = body.lease;
     if (id === "searchRecords" || id === "receiveRecords") expect(body.records).toHaveLength(1);
     if (id === "decodeValues") expect(body.values).toEqual([{ id: 1, json: '{"amount":12.5}' }]);
   }
+  const ifVersion = (await execute("consume")).body.version;
+  expect((await execute("produce", {}, { ifVersion })).status).toBe(200);
+  expect((await execute("produce", {}, { ifVersion })).status).toBe(409);
   expect(failures).toEqual(
     Object.fromEntries(
       Object.entries(impossible).map(([id, why]) => [id, expect.stringMatching(why)]),

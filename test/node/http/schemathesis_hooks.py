@@ -1,4 +1,4 @@
-"""Omits requests with very long URLs, which Bun's HTTP server rejects with 431 before any route runs."""
+"""Omits the requests whose responses the document cannot predict."""
 
 from urllib.parse import quote
 
@@ -8,7 +8,17 @@ import schemathesis
 URL_BYTES_MAX = 8192
 
 
+def has_numeric_timestamp(body):
+    """The API accepts epoch milliseconds, but the document has only the form that generators handle."""
+    if isinstance(body, list):
+        return any(map(has_numeric_timestamp, body))
+    if not isinstance(body, dict):
+        return False
+    return isinstance(body.get("timestamp"), (int, float)) or has_numeric_timestamp(body.get("records"))
+
+
 @schemathesis.hook
 def filter_case(context, case):
+    # Bun's HTTP server rejects a very long URL with 431 before any route runs.
     parameters = f"{case.path_parameters}{case.query}"
-    return len(quote(parameters)) <= URL_BYTES_MAX
+    return len(quote(parameters)) <= URL_BYTES_MAX and not has_numeric_timestamp(case.body)

@@ -4,7 +4,7 @@ import { swagger } from "@elysiajs/swagger";
 import type { TSchema } from "@sinclair/typebox";
 import { Elysia } from "elysia";
 import { MediaType } from "../media_types.ts";
-import { bodyExamples, pathExampleOf } from "./examples.ts";
+import { bodyExamples, pathExampleOf, queryExamples } from "./examples.ts";
 import { Models } from "./models.ts";
 
 type Content = Readonly<Record<string, { readonly schema?: TSchema }>>;
@@ -53,15 +53,24 @@ function addExamples({ paths }: OpenApiDocument): void {
       // One click must not delete a topic or stop a node.
       if (json === undefined && method !== "get" && method !== "head") continue;
       for (const each of parameters)
-        if (each.in === "path") each.example = pathExampleOf(path, each.name);
+        each.example =
+          each.in === "path"
+            ? pathExampleOf(path, each.name)
+            : queryExamples[operationId]?.[each.name];
     }
 }
 
 function mapValues<T, R>(
   values: Readonly<Record<string, T>>,
-  map: (value: T) => R,
+  map: (value: T, key: string) => R,
 ): Record<string, R> {
-  return Object.fromEntries(Object.entries(values).map(([key, value]) => [key, map(value)]));
+  return Object.fromEntries(Object.entries(values).map(([key, value]) => [key, map(value, key)]));
+}
+
+/** Generated clients take a file or bytes for the format `binary`, and would encode a string. */
+function opaqueSchemaOf(mediaType: string): object {
+  const isText = mediaType.startsWith("text/") || mediaType.endsWith("json");
+  return isText ? { type: "string" } : { type: "string", format: "binary" };
 }
 
 /** The bodies are described here, because the plugin lists JSON, form data and text for each. */
@@ -71,7 +80,9 @@ function describeRoute(
 ): object {
   const { headers = checked, ...detail } = all;
   const convert = (content: Content) =>
-    mapValues(content, (each) => ({ ...each, schema: each.schema && models.convert(each.schema) }));
+    mapValues(content, ({ schema }, type) => ({
+      schema: schema === undefined ? opaqueSchemaOf(type) : models.convert(schema),
+    }));
   const responses = mapValues(response, (each) => {
     const { schema, description, mediaTypes } = each.response;
     const entries = mediaTypes.map((type, i) => [type, i === 0 ? { schema } : {}] as const);

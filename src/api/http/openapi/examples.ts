@@ -13,12 +13,13 @@ const orderWithCurrency = {
   ...order,
   fields: [...order.fields, { name: "currency", type: "string", default: "USD" }],
 };
-const receipts = { receipts: ["Paste a receipt from the response of receive"] };
+/** It has the form of a receipt, because Swagger UI and validators check that. */
+const receipts = { receipts: ["0000000000000000.Paste-your-receipt-now.0.0"] };
 const week = "604800000";
 
 /** JSON bodies, by operation ID. */
 export const bodyExamples: Readonly<Record<string, object>> = {
-  createTopic: { name: "orders", partitions: 3 },
+  createTopic: { name: "orders", partitions: 3, orderBy: "key" },
   produce: { key: "user-1", value: { amount: 12.5 } },
   poll: { topic: "orders", maxRecords: 10, leaseMs: 120_000 },
   acknowledge: { lease: "Paste the lease from the response of poll" },
@@ -62,8 +63,14 @@ export const bodyExamples: Readonly<Record<string, object>> = {
   decodeValues: { values: ["AAAAAAEAAAAAAAApQA=="] },
 };
 
+/** Query parameters, by operation ID. Swagger UI fills them in. */
+export const queryExamples: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
+  consume: { key: "user-1" },
+};
+
 const stored = { partition: 2, offset: 0, timestamp: "2026-01-02T03:04:05.678Z" };
 const records = [{ ...stored, ...bodyExamples["produce"] }];
+const version = "2.1.1.1x0m4qkzv7b.kQ3zXwFh0tqRcN1v8yLm2A";
 const notLeader = problemOf(ErrorCode.LEADER_NOT_AVAILABLE, "orders/1 has no leader").body();
 
 /** JSON responses, by operation ID and status. Swagger UI makes up the others from their schemas. */
@@ -73,7 +80,7 @@ export const responseExamples: Readonly<Record<string, Readonly<Record<string, o
     202: { offsets: [] },
     207: { offsets: [stored, { problem: notLeader }] },
   },
-  consume: { 200: { records, next: "0:0,1:0,2:1@kQ3zXw", atEnd: true } },
+  consume: { 200: { records, next: "2:1@kQ3zXw", atEnd: true, version } },
   poll: { 200: { records, lease: "k5RiaWxsaW5nzQEs", expiresAt: "2026-01-02T03:06:06.012Z" } },
 };
 
@@ -85,8 +92,8 @@ export const unknownTopicExample = problemOf(
 
 const pathExamples: Readonly<Record<string, string | number>> = {
   topic: "orders",
-  partition: 0,
-  offset: 0,
+  partition: stored.partition,
+  offset: stored.offset,
   setting: "retention.ms",
   group: "billing",
   name: "alice",
@@ -103,5 +110,8 @@ const groups: readonly (readonly [path: RegExp, group: string])[] = [
 
 export function pathExampleOf(path: string, parameter: string): string | number | undefined {
   const group = parameter === "group" ? groups.find(([pattern]) => pattern.test(path)) : undefined;
+  // A topic that is ordered by key cannot get more partitions.
+  if (parameter === "topic" && /^\/v1\/(queues\/{topic}|topics\/{topic}\/partitions)$/.test(path))
+    return "jobs";
   return group?.[1] ?? pathExamples[parameter];
 }

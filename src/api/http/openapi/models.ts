@@ -22,6 +22,10 @@ export class Models {
   }
 
   #rewrite(schema: TSchema): TSchema {
+    const keywords: unknown = schema["documentedAs"];
+    const { description } = schema;
+    if (typeof keywords === "object")
+      return Type.Unsafe({ ...(description !== undefined && { description }), ...keywords });
     if (KindGuard.IsInteger(schema))
       return { ...schema, format: (schema.maximum ?? Infinity) < 2 ** 31 ? "int32" : "int64" };
     if (KindGuard.IsNumber(schema)) return { ...schema, format: "double" };

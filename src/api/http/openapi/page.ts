@@ -11,10 +11,10 @@ const pathOrder = [...firstOperations, "registerSchema"];
 
 const tags = Object.entries({
   [firstTag]:
-    "Open each operation in turn and press Execute. You create a topic, write a record and read it. Then you read it as a member of a group, which remembers what you have acknowledged.",
+    "Open each operation in turn and press Execute. You create a topic, write a record and read its key. To write only if the key has not changed, paste the `version` of that read into `ifVersion`. Then you read it as a member of a group, which remembers what you have acknowledged.",
   Records: `Look up and search records. Produce and Consume are under ${firstTag}.`,
-  Topics: "Change and inspect topics and their partitions.",
   Groups: "Manage consumer groups, and use a share group as a work queue.",
+  Topics: "Change and inspect topics and their partitions.",
   "Schema registry": "Store Avro, Protobuf and JSON schemas, with the API of Confluent's registry.",
   Transactions: "Inspect and abort the transactions of Kafka producers.",
   Users: "Manage passwords and sessions.",
@@ -26,6 +26,9 @@ const tags = Object.entries({
 const description =
   "Produce and consume records, and manage topics, consumer groups and nodes. Execute sends a real request to this node. To generate a client, use [/openapi.json](/openapi.json).";
 
+/** These come first within a path, so that its GET finds something. */
+const creates = (method: string): boolean => method === "post" || method === "put";
+
 export function arrangeForPage(document: OpenApiDocument) {
   const rankOf = (operations: Record<string, Operation>): number => {
     const ids = Object.values(operations).map(({ operationId }) => operationId);
@@ -35,9 +38,9 @@ export function arrangeForPage(document: OpenApiDocument) {
   const paths = Object.entries(document.paths)
     .sort(([, a], [, b]) => rankOf(a) - rankOf(b))
     .map(([path, operations]) => {
-      const arranged = Object.entries(operations).map(
-        ([method, each]) => [method, arrange(each)] as const,
-      );
+      const arranged = Object.entries(operations)
+        .sort(([a], [b]) => Number(creates(b)) - Number(creates(a)))
+        .map(([method, each]) => [method, arrange(each)] as const);
       return [path, Object.fromEntries(arranged)] as const;
     });
   return {

@@ -81,6 +81,7 @@ export const consumeQuery = strictObject({
   last: Type.Optional(
     Type.Integer({
       minimum: 1,
+      maximum: Number.MAX_SAFE_INTEGER,
       description:
         "With `key`: start at the key's last records, this many. The same as from=last:N.",
     }),

@@ -2,6 +2,7 @@
 
 import { type Static, Type } from "@sinclair/typebox";
 import { ErrorCode } from "../../../base/error_code.ts";
+import { none } from "../../../base/ids.ts";
 import { gatewayElementBytes, lagPartitionBytes } from "../../../limits/limits.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { partitionOf, Problem, problemOf } from "../../gateway/problems.ts";
@@ -189,7 +190,12 @@ const deadLetters = model("DeadLetters", {
 const warnings = Type.Array(Type.String(), {
   description: "Offsets that were out of range, and were replaced with the nearest valid one.",
 });
-const before = nullable(offsetSchema, "The group's offset before the reset, or null for none.");
+/** It is a condition in a request, where null would be the same as no condition. */
+const before = Type.Integer({
+  ...offsetSchema,
+  minimum: none,
+  description: "The group's offset before the reset, or -1 for none.",
+});
 const jobs = Type.Optional(
   model(
     "JobEffect",
@@ -480,7 +486,7 @@ export function groupRoutes(gateway: Gateway) {
       async ({ session, params: { group }, body }) => {
         await awaitCoordinator(session, group);
         const { offsets: _, ...outcome } = await resetGroup(resetHost(session), group, {
-          to: body.offsets,
+          to: body.offsets.map((each) => (each.before === none ? { ...each, before: null } : each)),
         });
         const offsets = await groupOffsets(session, group);
         session.retain(offsets.length * lagPartitionBytes);
@@ -527,6 +533,7 @@ export function groupRoutes(gateway: Gateway) {
         session.retain(offsets.length * lagPartitionBytes);
         const items = offsets.map(({ offset, ...rest }) => ({
           ...rest,
+          before: rest.before ?? none,
           committed: offset,
           lag: rest.end - offset,
         }));

@@ -40,6 +40,7 @@ import {
   responseSchema,
   strictModel,
   strictObject,
+  timeParameter,
   timeSchema,
 } from "../schemas.ts";
 import {
@@ -96,9 +97,7 @@ const produceQuery = strictObject({
         "Whether records keep the partition that they name. Required for an export of a topic with another partition count.",
     }),
   ),
-  timestamp: Type.Optional(
-    Type.String({ description: "The RFC 3339 timestamp, if the body is a raw value." }),
-  ),
+  timestamp: Type.Optional(timeParameter("The RFC 3339 timestamp, if the body is a raw value.")),
   dryRun: Type.Optional(
     Type.Boolean({
       description: "For NDJSON: report the lines that the topic would reject, and store nothing.",
@@ -262,7 +261,7 @@ export function produceRoutes(gateway: Gateway) {
         requestBody: {
           required: true,
           content: {
-            ...Object.fromEntries(mediaTypes.map((type) => [type, { schema: { type: "string" } }])),
+            ...Object.fromEntries(mediaTypes.map((type) => [type, {}])),
             [json]: { schema: jsonBody },
           },
         },

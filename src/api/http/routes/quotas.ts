@@ -2,10 +2,12 @@
 
 import { type TSchema, Type } from "@sinclair/typebox";
 import type { Gateway } from "../../gateway/gateway.ts";
+import type { Session } from "../../gateway/session.ts";
 import { jsonParser } from "../json.ts";
 import { routeGroup } from "../route_group.ts";
 import {
   bodyErrors,
+  documentedAs,
   emptyResponse,
   model,
   noQuery,
@@ -13,28 +15,47 @@ import {
   problems,
   responseSchema,
   strictModel,
+  strictObject,
 } from "../schemas.ts";
 import { alterQuotas, reviewQuotas } from "../../../admin/admin.ts";
 
-const name = Type.Optional(nullable(Type.String(), "Use a name, or * or null for the default."));
+const name = Type.Optional(Type.String({ description: "A name, or * for the default." }));
 const entitySchema = strictModel("QuotaEntity", { user: name, clientId: name, ip: name });
 
-function valuesSchema<T extends TSchema>(title: string, value: T) {
+function valuesOf<T extends TSchema>(value: T) {
   const optional = Type.Optional(value);
-  return strictModel(title, {
+  return {
     producer_byte_rate: optional,
     consumer_byte_rate: optional,
     request_percentage: optional,
     connection_creation_rate: optional,
     controller_mutation_rate: optional,
+  };
+}
+
+const changes = valuesOf(nullable(Type.Number(), "Use a number, or null to remove the quota."));
+// As a model, a generated client would send null for each quota that its caller has not set.
+const changesSchema = documentedAs(strictObject(changes), {
+  type: "object",
+  description: "The quotas to change. null removes a quota.",
+  propertyNames: { enum: Object.keys(changes) },
+  additionalProperties: { type: ["number", "null"], format: "double" },
+});
+
+/** Spells the default entity as a request does, in which null is the same as no name. */
+async function listQuotas(session: Session) {
+  const items = (await reviewQuotas(session)).map((quota) => {
+    const names = Object.entries(quota.entity).map(([type, each]) => [type, each ?? "*"] as const);
+    return { ...quota, entity: Object.fromEntries(names) };
   });
+  return { items };
 }
 
 const quotaList = model("QuotaList", {
   items: Type.Array(
     model("Quota", {
       entity: entitySchema,
-      values: valuesSchema("QuotaValues", Type.Number()),
+      values: strictModel("QuotaValues", valuesOf(Type.Number())),
       problem: Type.Optional(Type.String({ description: "Why the entity can never match." })),
     }),
   ),
@@ -42,7 +63,7 @@ const quotaList = model("QuotaList", {
 
 export function quotaRoutes(gateway: Gateway) {
   return routeGroup(gateway, { tags: ["Security"] })
-    .get("/v1/quotas", async ({ session }) => ({ items: await reviewQuotas(session) }), {
+    .get("/v1/quotas", ({ session }) => listQuotas(session), {
       detail: {
         operationId: "listQuotas",
         summary: "List client quotas",
@@ -68,10 +89,7 @@ export function quotaRoutes(gateway: Gateway) {
         parse: jsonParser(gateway),
         body: strictModel("AlterQuotasRequest", {
           entity: entitySchema,
-          values: valuesSchema(
-            "QuotaChanges",
-            nullable(Type.Number(), "Use a number, or null to remove the quota."),
-          ),
+          values: changesSchema,
         }),
         response: {
           200: responseSchema(

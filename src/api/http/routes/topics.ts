@@ -1,6 +1,6 @@
 // Routes for managing topics, their configs and their partitions.
 
-import { type Static, type TObject, type TProperties, Type } from "@sinclair/typebox";
+import { type Static, type TObject, type TProperties, type TSchema, Type } from "@sinclair/typebox";
 import { none, noTopicId, nodeId } from "../../../base/ids.ts";
 import {
   gatewayElementBytes,
@@ -25,6 +25,7 @@ import { describeCluster } from "./cluster.ts";
 import { routeGroup } from "../route_group.ts";
 import {
   bodyErrors,
+  documentedAs,
   emptyResponse,
   model,
   nodeSchema,
@@ -48,15 +49,21 @@ import * as admin from "../../../admin/admin.ts";
 export const dryRunQuery = strictObject({
   dryRun: Type.Optional(Type.Boolean({ description: "Validate the request without applying it." })),
 });
-const configValue = Type.Union(
-  [Type.String({ maxLength: stringBytesMax }), Type.Number(), Type.Boolean()],
-  { title: "ConfigValue" },
+const configValue = documentedAs(
+  Type.Union([Type.String({ maxLength: stringBytesMax }), Type.Number(), Type.Boolean()], {
+    description: "Use a string, a number or a boolean.",
+  }),
+  {},
 );
-const configChanges = Type.Record(Type.String(), nullable(configValue), {
-  description:
-    "Configs to change. A value may have a unit, such as 7d or 10GiB. null resets a config to its default.",
-  additionalProperties: false,
-});
+const configMap = <T extends TSchema>(value: T, description: string) =>
+  documentedAs(Type.Record(Type.String(), value, { description, additionalProperties: false }), {
+    type: "object",
+    additionalProperties: true,
+  });
+const configChanges = configMap(
+  nullable(configValue, "Use a string, a number, a boolean or null."),
+  "Configs to change. A value may have a unit, such as 7d or 10GiB. null resets a config to its default.",
+);
 export const deletionSchema = Type.Optional(
   nullable(
     model("RetentionDeletion", { records: Type.Integer(), summary: Type.String() }),
@@ -81,7 +88,9 @@ export const newTopic = strictModel("CreateTopicRequest", {
         "Gives each key one partition, which ifVersion requires. The partition count is then fixed, and the topic keeps its records unless `config` has a retention.",
     }),
   ),
-  config: Type.Optional(Type.Record(Type.String(), configValue, { additionalProperties: false })),
+  config: Type.Optional(
+    configMap(configValue, "Topic configs. A value may have a unit, such as 7d."),
+  ),
 });
 const topicListing = Type.Object({
   name: Type.String(),

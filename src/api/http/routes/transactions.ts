@@ -21,6 +21,7 @@ import {
   problems,
   responseSchema,
   strictObject,
+  timeParameter,
   timeSchema,
   topicPartition,
 } from "../schemas.ts";
@@ -190,9 +191,7 @@ export function transactionRoutes(gateway: Gateway) {
         },
         query: strictObject({
           startedAt: Type.Optional(
-            Type.String({
-              description: "Abort only the transaction with this `startedAt`, and no later one.",
-            }),
+            timeParameter("Abort only the transaction with this `startedAt`, and no later one."),
           ),
         }),
         parse: "none",
@@ -210,7 +209,7 @@ export function transactionRoutes(gateway: Gateway) {
           description:
             "Use this to find the open transaction that keeps read_committed consumers of a partition waiting.",
         },
-        params: topicPartition,
+        params: Type.Object(topicPartition.properties),
         query: pageQuery,
         response: pageResponses(producer, "producers", 404),
       },
