@@ -19,6 +19,7 @@ import {
   declare,
   declareWith,
   enqueue,
+  enqueueUnchecked,
   keyIn,
   progressOf,
   startQueue,
@@ -79,6 +80,16 @@ test("queue costs: a retry wakes one probe, however many finished jobs follow it
   expect(polls.filter((poll) => poll() !== undefined)).toHaveLength(1);
 });
 
+test("queue costs: a fetch that takes one of two promised jobs leaves the other promised", () => {
+  const cluster = startQueue();
+  const polls = Array.from({ length: 5 }, (_, i) =>
+    new Worker(cluster, `${i}`).startFetch({ ...sessionless, maxRecords: 0, maxWaitMs: 20_000 }),
+  );
+  enqueue(cluster, 2);
+  expect(new Worker(cluster, "a").take(1)).toBe("0-0");
+  expect(polls.filter((poll) => poll() !== undefined)).toHaveLength(2);
+});
+
 test("queue costs: after ordinary failures, only a group that was not declared needs a fetch for each last attempt", () => {
   const cluster = startQueue({});
   declareWith(cluster, { [QueueConfig.backoffMs]: "0" });
@@ -102,13 +113,7 @@ function startCompressed() {
   const text = () => Array.from({ length: 100 }, () => random.below(1e9).toString(36)).join("");
   const plain = buildBatch(Array.from({ length: 2000 }, (_, i) => record(`${i} ${text()}`)));
   const batch = replaceRecords(plain, gzipSync(plain.subarray(batchHeaderBytes)), Codec.gzip);
-  // A simulated node has no workers that would validate a compressed Produce request.
-  const { partitions } = cluster.node(1).node.broker;
-  const append = partitions.append.bind(partitions);
-  spyOn(partitions, "append").mockImplementationOnce((slot, _, ...rest) =>
-    append(slot, batch, ...rest),
-  );
-  enqueue(cluster, buildBatch(Array.from({ length: 2000 }, () => record("job"))));
+  enqueueUnchecked(cluster, batch);
   const worker = new Worker(cluster, "a");
   const fetch = (maxRecords: number) => {
     const response = worker.fetch({ maxRecords });

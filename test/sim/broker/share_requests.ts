@@ -1,16 +1,18 @@
 // A share consumer for tests on the scripted cluster. It consumes "t" in group "g".
 
-import { expect } from "bun:test";
-import { concatBytes } from "../../../src/base/arrays.ts";
+import { expect, spyOn } from "bun:test";
+import { concatBytes, viewOf } from "../../../src/base/arrays.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { slot } from "../../../src/base/ids.ts";
 import { AcknowledgeType, AcquireMode } from "../../../src/contracts/log/share.ts";
 import { decodeMessage } from "../../../src/core/partition/peers/peer_messages.ts";
 import { type ApiName, apis } from "../../../src/wire/apis.ts";
+import { batchRecordsCount } from "../../../src/wire/batch.ts";
 import { partitionOfKey } from "../../../src/wire/murmur2.ts";
+import { buildBatch } from "../../../src/wire/records.ts";
 import { complete, type Request, type Response } from "../../compat/differential/session.ts";
 import { ScriptedCluster, type ScriptedNode, type ScriptedOptions } from "../scripted.ts";
-import { batchOf, produceRequest } from "./data_requests.ts";
+import { batchOf, produceRequest, record } from "./data_requests.ts";
 import { idOf, offsetsTopic, responseTo, roundTripRequest } from "./group_requests.ts";
 import { begin, leaderOf } from "./transaction_requests.ts";
 
@@ -87,6 +89,16 @@ export function enqueue(cluster: ScriptedCluster, count: number | Uint8Array, in
     produceRequest(batch, { index }),
   )();
   expect(topics[0]?.partitions[0]?.errorCode).toBe(ErrorCode.NONE);
+}
+
+/** For a compressed batch, which a simulated node cannot validate, or a malformed one, as a mirror can copy it. */
+export function enqueueUnchecked(cluster: ScriptedCluster, batch: Uint8Array): void {
+  const { partitions } = leaderOf(cluster, "t").node.broker;
+  const append = partitions.append.bind(partitions);
+  using appends = spyOn(partitions, "append");
+  appends.mockImplementationOnce((at, _, ...rest) => append(at, batch, ...rest));
+  const keys = Array.from({ length: batchRecordsCount(viewOf(batch), 0) }, () => null);
+  enqueue(cluster, buildBatch(keys.map((key) => record("job", undefined, key))));
 }
 
 export function progressOf(cluster: ScriptedCluster, partition = 0) {

@@ -236,8 +236,8 @@ export const scriptedShareBugs: readonly ScriptedBug[] = [
     name: "share-page-trusts-clock",
     description: "a leader whose clock is ahead postpones its backoffs",
     edits: [[backoffPage, "Math.max(0, time - (numbers[0] ?? 0))", "(time - (numbers[0] ?? 0))"]],
-    test: [retryTests, "a clock that is wrong"],
-    violation: /Expected: "0-9#2"/,
+    test: ["src/core/queue/store/backoffs.test.ts", "saved in the future"],
+    violation: /Expected: 60000/,
   },
   {
     name: "share-dead-letter-of-other-error",

@@ -66,3 +66,10 @@ test("backoffs: agree with a map of due times, also after a load of the saved pa
   });
   await fc.assert(property, { seed: 235, numRuns: 20 });
 });
+
+test("backoffs: a page that was saved in the future keeps its remaining time", () => {
+  const backoffs = new Backoffs();
+  backoffs.add({ offset: 0, count: 1, wasAbandoned: false, dueAt: 60_000, key: [] });
+  const pages = backoffs.takeChanges(0, 365 * 86_400_000);
+  expect(Backoffs.load(pages, 0, 1, 0, 0).nextDeadline).toBe(60_000);
+});

@@ -1,12 +1,18 @@
 import { expect, test } from "bun:test";
 import * as fc from "fast-check";
 import { ErrorCode } from "../../../../base/error_code.ts";
-import { AcknowledgeType, putBackType } from "../../../../contracts/log/share.ts";
+import {
+  AcknowledgeType,
+  putBackType,
+  RecordState,
+  truncateState,
+} from "../../../../contracts/log/share.ts";
 import { Backoffs } from "../../store/backoffs.ts";
 import { type LockedRecord, KeySelector } from "./key_selector.ts";
 import type { DeliveryRules } from "../../attempt.ts";
 import { Delivery } from "../selector.ts";
 import type { KeyPage } from "./key_cursor.ts";
+import { keyOfBackoff } from "./stored_keys.ts";
 
 const { accept, release, reject, renew } = AcknowledgeType;
 const rules: DeliveryRules = {
@@ -114,7 +120,9 @@ test("key selector: each key's records finish in order, whatever is cached, stor
     };
     for (const [kind, n] of history) {
       const lock = [...held][n % Math.max(1, held.size)];
-      if (kind === "append") model.log.set(model.end++, keys[keys.push((n % 6) - 1) - 1] ?? 0);
+      // Offsets without a record put gaps between those of a key.
+      if (kind === "append" && isLossy && n % 5 === 0) model.end += 20;
+      if (kind === "append") model.log.set(model.end, (keys[model.end++] = (n % 6) - 1));
       else if (kind === "fetch") hold(fetch(n));
       else if (kind === "unlock") model.state.unlock(fetch(n), rules, model.now);
       else if (kind === "accept" && lock) settle(...lock, accept);
@@ -190,4 +198,39 @@ test("key selector: a record that keeps crashing its worker is delivered alone",
     return locks.length;
   });
   expect(counts).toEqual([2, 2, 1]);
+});
+
+test("key selector: a new leader keeps only the records of a waiting key that the log still has", () => {
+  const model = new Model();
+  for (const key of [1, 1, 1]) model.log.set(model.end++, key);
+  model.fetch(2, 3, Infinity);
+  model.settle(0, release);
+  const pages = model.state.backoffs.takeChanges(0, 0);
+  const stored = truncateState(model.state.toStored(), 2);
+  const state = new KeySelector(stored, rules, 0, Backoffs.load(pages, 0, 2, 0, 0));
+  expect(state.toStored().ordered).toMatchObject({ scanOffset: 2, unfinished: 2 });
+  expect(Array.from(state.backoffs, keyOfBackoff)).toMatchObject([{ last: 1, count: 2 }]);
+});
+
+test("key selector: jobs that finished before the order began are neither delivered nor counted as deleted", () => {
+  const model = new Model();
+  for (const key of [1, 2, 3, 4, 5]) model.log.set(model.end++, key);
+  const { available, finished } = RecordState;
+  const runs = [available, finished, finished, available].map((state) => ({
+    length: 1,
+    state,
+    count: 0,
+  }));
+  model.state = new KeySelector({ ...empty, runs }, rules, 0, new Backoffs());
+  model.start = 2;
+  expect(model.fetch(4, 5, Infinity).map(({ record }) => record.offset)).toEqual([3, 4]);
+  expect(model.state.toStored().deletedCount).toBe(1);
+});
+
+test("key selector: the scan stops at twice as many active keys as there can be locks", () => {
+  const model = new Model();
+  for (let key = 0; key < 20; key += 1) model.log.set(model.end++, key);
+  model.state.scan(model.page(0, 20), 2, rules);
+  model.state.scan(model.page(0, 20), 20, rules);
+  expect(model.state.scanOffset).toBe(2 * rules.locksMax);
 });

@@ -112,6 +112,19 @@ test("offset selector: records in backoff count as locks only beyond their own b
   expect(take("a", 500)).toEqual([]);
 });
 
+test("offset selector: a stored state without pages starts its backoffs again", () => {
+  const rules = { ...defaults, backoffMs: 10, backoffMsMax: 100 };
+  const runs = [{ length: 2, state: RecordState.available, count: 2 }];
+  const state = new OffsetSelector(
+    { startOffset: 0, runs, deadCount: 0, deletedCount: 0 },
+    rules,
+    0,
+  );
+  expect([state.nextOffset(rules, 0), state.nextDeadline]).toEqual([2, 20]);
+  state.expire(rules, 20);
+  expect(state.nextOffset(rules, 20)).toBe(0);
+});
+
 test("offset selector: packed runs keep any length", () => {
   const lengths = [1, 127, 128, 129, 128 ** 2, 2 ** 32, Number.MAX_SAFE_INTEGER];
   const runs = lengths.map((length, i) => ({ length, state: i % 5, count: 25 * (i % 2) }));
