@@ -13,6 +13,29 @@ import {
   string,
 } from "../schema.ts";
 
+export const partitionProgress = array({
+  topic: string,
+  partition: partitionIndex,
+  /** The first unfinished record. */
+  startOffset: int64,
+  /** All unfinished records, or -1 if the leader did not respond. */
+  lag: int64,
+  /** Of those, the ones that a consumer holds. */
+  inFlight: int64,
+  /** The ones with a failed delivery, which are waiting or in flight again. */
+  retried: int64,
+  /** The ones whose dead letter is not written yet. */
+  archiving: int64,
+  /** The records that were rejected or ran out of deliveries since the last reset. */
+  dead: int64,
+  /** The offsets that were deleted from the log while unfinished, since the last reset. */
+  deleted: int64.tag(0),
+  /** Why the leader's last write of dead letters failed, or empty. */
+  deadLetterFailure: string.tag(1),
+  /** So many records wait for a retry that the leader delivers no new one. */
+  isFull: bool.tag(2),
+});
+
 export const DescribeShareProgress = api("DescribeShareProgress", {
   key: 1030,
   versions: [0, 0],
@@ -29,28 +52,7 @@ export const DescribeShareProgress = api("DescribeShareProgress", {
   response: {
     errorCode: int16,
     /** The partitions that the group has used or holds, in the topics that the caller may describe. */
-    partitions: array({
-      topic: string,
-      partition: partitionIndex,
-      /** The first unfinished record. */
-      startOffset: int64,
-      /** All unfinished records, or -1 if the leader did not respond. */
-      lag: int64,
-      /** Of those, the ones that a consumer holds. */
-      inFlight: int64,
-      /** The ones with a failed delivery, which are waiting or in flight again. */
-      retried: int64,
-      /** The ones whose dead letter is not written yet. */
-      archiving: int64,
-      /** The records that were rejected or ran out of deliveries since the last reset. */
-      dead: int64,
-      /** The offsets that were deleted from the log while unfinished, since the last reset. */
-      deleted: int64.tag(0),
-      /** Why the leader's last write of dead letters failed, or empty. */
-      deadLetterFailure: string.tag(1),
-      /** So many records wait for a retry that the leader delivers no new one. */
-      isFull: bool.tag(2),
-    }),
+    partitions: partitionProgress,
     /** Why the dead-letter topic cannot be used, or empty. The group need not exist. */
     deadLetterProblem: string.tag(0),
     /** What the previewed change would do, for each of `partitions` that it affects. Null without a preview. */

@@ -30,6 +30,8 @@ export const DeclareQueue = api("DeclareQueue", {
     groupConfigs: configs,
     /** Succeed although the queue has no hold, and the caller may not set one. */
     allowsExpiry: bool.tag(0),
+    /** The user has named no group, so the request must not add a second queue to the topic. */
+    isGroupImplied: bool.tag(1),
   },
   response: {
     errorCode: int16,

@@ -13,6 +13,7 @@ export * from "./groups.ts";
 export * from "./hanging_transactions.ts";
 export * from "./health.ts";
 export * from "./imports.ts";
+export * from "./queue_listing.ts";
 export * from "./queues.ts";
 export * from "./reset.ts";
 export * from "./share_groups.ts";

@@ -5,6 +5,7 @@ import { offsetCountOf, type OffsetRange } from "../contracts/operations/search.
 import { describeConfigs } from "./configs.ts";
 import { fetchOffsets, type GroupSummary } from "./groups.ts";
 import { PartitionMap } from "./partition_map.ts";
+import { requireQueue } from "./queues.ts";
 import { RedriveProgress } from "./redrive_progress.ts";
 import type { ResetHost } from "./reset.ts";
 import { Time } from "./start_position.ts";
@@ -25,7 +26,10 @@ export async function findDeadLetters(
   host: Pick<ResetHost, "atCoordinator" | "partitionCount" | "offsetsAt">,
   group: string,
 ): Promise<PendingDeadLetters> {
-  const configs = await host.atCoordinator(group, (node) => describeConfigs(node, { group }));
+  const configs = await host.atCoordinator(group, async (node) => {
+    await requireQueue(node, group);
+    return describeConfigs(node, { group });
+  });
   const topic = configs.find(({ name }) => name === QueueConfig.deadLetterTopic)?.value;
   if (!topic) return { topic: null, count: 0, ranges: [], sent: [] };
   const partitions = [...new Array(await host.partitionCount(topic)).keys()];

@@ -14,7 +14,6 @@ import {
   listGroups,
 } from "./groups.ts";
 import { PartitionMap } from "./partition_map.ts";
-import { describeShareProgress } from "./share_groups.ts";
 
 /** Bounds the offsets in one response, and the time that a coordinator takes to collect them. */
 const groupsPerRequest = 100;
@@ -104,13 +103,11 @@ export async function listPendingLags(node: Endpoint, wanted: ReadonlySet<string
     }
   }
   // Only the coordinator of a share group knows how many records are unfinished.
-  const queues = own.filter(({ type }) => type === "share");
-  const describe = async ({ group }: GroupSummary): Promise<void> => {
-    const partitions = await describeShareProgress(node, group).catch(() => null);
-    if (partitions !== null)
-      pending.push({ group, partitions, compute: (endsOf) => computeShareLag(partitions, endsOf) });
-  };
-  while (queues.length > 0) await Promise.all(queues.splice(0, groupsPerRequest).map(describe));
+  if (own.every(({ type }) => type !== "share") || node.newestVersion("ListQueues") < 0)
+    return pending;
+  const { groups } = await node.call("ListQueues", { name: null, includeRelated: false });
+  for (const { groupId: group, partitions } of groups.filter(({ groupId }) => wanted.has(groupId)))
+    pending.push({ group, partitions, compute: (endsOf) => computeShareLag(partitions, endsOf) });
   return pending;
 }
 

@@ -1,8 +1,11 @@
-// Declares queues. The node has the defaults and the rules, and this translates the settings to configs.
+// Declares and retries queues. The node has the defaults and the rules, and this translates the settings to
+// configs.
 
+import { ErrorCode } from "../base/error_code.ts";
 import { QueueConfig } from "../contracts/log/share.ts";
 import { withoutUnit } from "../text/units.ts";
 import { checkResult, type Endpoint } from "./endpoint.ts";
+import { describeGroup } from "./groups.ts";
 
 export interface QueueId {
   readonly topic: string;
@@ -49,17 +52,22 @@ export interface DeclaredQueue extends QueueId {
   readonly holdsJobs: boolean;
 }
 
-/** Creates the queue and its dead-letter topic, or applies the settings. It is safe to repeat. */
+/**
+ * Creates the queue and its dead-letter topic, or applies the settings. It is safe to repeat. Without a
+ * group, the queue has the topic's name, and the call fails if only other queues hold the topic.
+ */
 export async function declareQueue(
   coordinator: Endpoint,
-  { topic, group }: QueueId,
+  id: { readonly topic: string; readonly group?: string | undefined },
   settings: QueueSettings,
 ): Promise<DeclaredQueue> {
+  const { topic, group = topic } = id;
   const response = await coordinator.call("DeclareQueue", {
     groupId: group,
     topic,
     partitions: settings.partitions ?? -1,
     replicationFactor: settings.replicas ?? -1,
+    isGroupImplied: id.group === undefined,
     allowsExpiry: settings.allowExpiry ?? false,
     topicConfigs: listOf(settings.configs ?? {}),
     groupConfigs: listOf({
@@ -88,6 +96,22 @@ export async function useQueue(coordinator: Endpoint, { topic, group }: QueueId)
   if (coordinator.newestVersion("UseQueue") < 0) return;
   const response = await coordinator.call("UseQueue", { groupId: group, topic });
   checkResult(coordinator, response, `topic ${topic}`);
+}
+
+/** Fails with GROUP_ID_NOT_FOUND if there is no such group, and INVALID_REQUEST for a consumer group. */
+export async function requireQueue(coordinator: Endpoint, group: string): Promise<void> {
+  if ((await describeGroup(coordinator, group)).type === "share") return;
+  const message = `group ${group} is a consumer group, and this works only for a queue`;
+  throw coordinator.errorOf(ErrorCode.INVALID_REQUEST, "", message);
+}
+
+/** Ends the wait of the group's jobs that are in backoff, in one topic or in all. Returns their number. */
+export async function retryJobs(node: Endpoint, group: string, topic?: string): Promise<number> {
+  const response = await node.call("RetryShareRecords", { groupId: group, topic: topic ?? null });
+  if (response.errorCode === ErrorCode.GROUP_ID_NOT_FOUND) await requireQueue(node, group);
+  const isAboutTopic =
+    topic !== undefined && response.errorCode === ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
+  return checkResult(node, response, isAboutTopic ? `topic ${topic}` : `group ${group}`).count;
 }
 
 function listOf(configs: Readonly<Record<string, string | number | boolean | undefined>>) {

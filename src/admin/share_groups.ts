@@ -63,14 +63,6 @@ export async function findDeadLetterProblem(
   return response.deadLetterProblem || null;
 }
 
-/** Ends the wait of the group's jobs that are in backoff, in one topic or in all. Returns their number. */
-export async function retryJobs(node: Endpoint, group: string, topic?: string): Promise<number> {
-  const response = await node.call("RetryShareRecords", { groupId: group, topic: topic ?? null });
-  const isAboutTopic =
-    topic !== undefined && response.errorCode === ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
-  return checkResult(node, response, isAboutTopic ? `topic ${topic}` : `group ${group}`).count;
-}
-
 /** Fails while a job runs. An HTTP worker is no member, so only its locks show that it is running. */
 export function checkNoJobRuns(
   node: Pick<Endpoint, "errorOf">,

@@ -4,7 +4,9 @@
 import { lookup } from "node:dns/promises";
 import { accessSync, constants, statfsSync } from "node:fs";
 import { openFileLimit } from "../platform/platform.ts";
+import { shellWord } from "../text/group_commands.ts";
 import { nodeList, plural } from "../text/plural.ts";
+import { formatKeeping } from "../text/queue_summary.ts";
 import {
   Client,
   ConnectionRejectedError,
@@ -206,6 +208,33 @@ async function checkRules({ admin }: Client): Promise<Finding[]> {
   return findings;
 }
 
+/** Reports the queues that can lose unfinished jobs although no setting of theirs says so. */
+async function checkQueues({ admin }: Client): Promise<Finding[]> {
+  const warn = (check: string, result: string, next: string): Finding => {
+    return { check, status: "warn", result, next };
+  };
+  try {
+    return (await admin.queues.list()).queues.flatMap((queue) => {
+      const expires = !queue.holdsJobs && (queue.retentionMs ?? queue.retentionBytes) !== null;
+      const isSuperseded = queue.isCompacted && !queue.allowCompaction;
+      if (!expires && !isSuperseded) return [];
+      const command = `pyralog queue declare ${queue.topic} -g ${shellWord(queue.group, "GROUP")}`;
+      const next = isSuperseded
+        ? `stop compacting the topic, or accept the loss: ${command} --allow-compaction`
+        : `as a user with AlterConfigs on the topic: ${command}`;
+      return warn(
+        `queue ${queue.group}`,
+        `unfinished jobs in ${queue.topic} are ${formatKeeping(queue)}`,
+        next,
+      );
+    });
+  } catch (error) {
+    const failure = toCommandError(error);
+    if (failure === null) throw error;
+    return [warn("queues", `not checked: ${failure.message}`, "")];
+  }
+}
+
 async function cluster(target: Target, endpoints: Endpoints): Promise<readonly Finding[]> {
   return withClient(target, async (client) => {
     const metadata = await client.admin.cluster([]);
@@ -249,7 +278,8 @@ async function cluster(target: Target, endpoints: Endpoints): Promise<readonly F
           reachable.map(({ id }) => id),
         )),
       );
-    if (report !== null && report.controller !== null) findings.push(...(await checkRules(client)));
+    if (report !== null && report.controller !== null)
+      findings.push(...(await checkRules(client)), ...(await checkQueues(client)));
     return [...advertised, ...findings];
   });
 }

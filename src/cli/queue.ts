@@ -1,10 +1,12 @@
-// `pyralog queue declare` and `pyralog group retry`.
+// `pyralog queue ...` and `pyralog group retry`.
 
+import { type DeclaredQueue, KafkaError } from "../client/client.ts";
 import { plural } from "../text/plural.ts";
-import { usageError } from "./command_error.ts";
+import { formatBackoff, formatKeeping } from "../text/queue_summary.ts";
+import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { type Target, withClient } from "./connect.ts";
 import { parseCount, parseDuration, parsePair } from "./format.ts";
-import { type Format, printMessage, showOne } from "./terminal.ts";
+import { type Format, printMessage, show, showOne } from "./terminal.ts";
 
 export interface DeclareOptions {
   readonly group?: string;
@@ -37,7 +39,7 @@ export async function declare(
   topic: string,
   options: DeclareOptions,
 ): Promise<void> {
-  const { group = topic, deadLetterTopic, dropFailed = false } = options;
+  const { deadLetterTopic, dropFailed = false } = options;
   if (dropFailed && deadLetterTopic !== undefined)
     throw usageError(
       "--drop-failed cannot be combined with --dead-letter-topic",
@@ -59,22 +61,83 @@ export async function declare(
     allowCompaction: options.allowCompaction,
     allowExpiry: options.allowExpiry,
   };
-  await withClient(target, async (client) => {
-    const queue = await client.queue(topic, { group }).declare(settings);
+  await withClient(target, async ({ admin }) => {
+    const queue = await admin.queues.declare(topic, { ...settings, group: options.group });
+    const keeping = queue.holdsJobs
+      ? "kept beyond the default retention"
+      : "expire; to keep them, declare the queue with AlterConfigs on the topic";
+    await showOne(format, queue, [...settingRows(queue), ["Unfinished jobs", keeping]]);
+  });
+}
+
+function settingRows(queue: DeclaredQueue) {
+  return [
+    ["Topic", queue.topic],
+    ["Group", queue.group],
+    ["Partitions", queue.partitions],
+    ["Order", queue.orderBy === "key" ? "by key" : "none"],
+    ["Attempts", queue.attempts],
+    ["Backoff", formatBackoff(queue)],
+    ["Dead letters", queue.deadLetterTopic ?? "none; failed jobs are dropped"],
+  ] as const;
+}
+
+export async function list(target: Target, format: Format): Promise<void> {
+  await withClient(target, async ({ admin }) => {
+    const { queues, isComplete } = await admin.queues.list();
+    await show(format, queues, queues, [
+      { header: "TOPIC", value: ({ topic }) => topic },
+      { header: "GROUP", value: ({ group }) => group },
+      { header: "STATUS", value: ({ status }) => status },
+      { header: "WAITING", value: ({ waiting }) => waiting ?? "-" },
+      { header: "DELAYED", value: ({ delayed }) => delayed ?? "-" },
+      { header: "RUNNING", value: ({ running }) => running },
+      { header: "RETRYING", value: ({ retrying }) => retrying },
+      { header: "DEAD", value: ({ dead }) => dead ?? "-" },
+      { header: "HOLD", value: ({ hold }) => hold ?? "none" },
+      { header: "DELETED", value: ({ deleted }) => deleted, wide: true },
+      { header: "ORDER", value: ({ orderBy }) => orderBy, wide: true },
+      { header: "ATTEMPTS", value: ({ attempts }) => attempts, wide: true },
+      { header: "PARTITIONS", value: ({ partitions }) => partitions, wide: true },
+    ]);
+    if (isComplete) return;
+    const message = "some group coordinators are unavailable, so the list is incomplete";
+    throw new CommandError(CommandExit.failed, message, "check the cluster: pyralog health");
+  });
+}
+
+export async function describe(
+  target: Target,
+  format: Format,
+  name: string,
+  { group }: { readonly group?: string },
+): Promise<void> {
+  await withClient(target, async ({ admin }) => {
+    const all = await admin.queues.describe(name).catch((error: unknown) => {
+      if (error instanceof KafkaError && error.codeName === "GROUP_ID_NOT_FOUND") return [];
+      throw error;
+    });
+    const [queue, ...others] = all.filter((each) => each.group === (group ?? each.group));
+    if (queue === undefined) {
+      const message = `no queue has the topic or group ${name}${group === undefined ? "" : ` and the group ${group}`}`;
+      throw new CommandError(CommandExit.notFound, message, "list the queues: pyralog queue list");
+    }
+    if (others.length > 0)
+      throw usageError(
+        `${name} names several queues: ${[queue, ...others].map((each) => `${each.topic} with the group ${each.group}`).join(", ")}`,
+        "give the topic, and the group with -g",
+      );
+    const jobs = (count: number | null) => count ?? "unknown";
     await showOne(format, queue, [
-      ["Topic", queue.topic],
-      ["Group", queue.group],
-      ["Partitions", queue.partitions],
-      ["Order", queue.orderBy === "key" ? "by key" : "none"],
-      ["Attempts", queue.attempts],
-      ["Backoff", `${queue.backoffMs / 1000} s, doubling up to ${queue.maxBackoffMs / 1000} s`],
-      ["Dead letters", queue.deadLetterTopic ?? "none; failed jobs are dropped"],
-      [
-        "Unfinished jobs",
-        queue.holdsJobs
-          ? "kept beyond the default retention"
-          : "expire; to keep them, declare the queue with AlterConfigs on the topic",
-      ],
+      ...settingRows(queue),
+      ["Unfinished jobs", formatKeeping(queue)],
+      ["Status", queue.problem === null ? queue.status : `${queue.status}: ${queue.problem}`],
+      ["Waiting", jobs(queue.waiting)],
+      ["Delayed", jobs(queue.delayed)],
+      ["Running", queue.running],
+      ["Retrying", queue.retrying],
+      ["Dead", jobs(queue.dead)],
+      ["Deleted", queue.deleted],
     ]);
   });
 }

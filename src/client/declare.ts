@@ -1,26 +1,10 @@
-// Declares topics and queues. Every step is safe to repeat, also from several processes at once.
+// Declares topics. Every step is safe to repeat, also from several processes at once.
 
-import {
-  type DeclaredQueue,
-  declareQueue as declareAt,
-  type QueueSettings,
-} from "../admin/admin.ts";
+import type { DeclaredQueue, QueueSettings } from "../admin/admin.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { keyPartitionerConfig } from "../contracts/operations/keys.ts";
 import type { Admin } from "./admin/admin.ts";
-import {
-  flag,
-  integerFrom,
-  millisecondsFrom,
-  object,
-  oneOf,
-  orNull,
-  type Rule,
-  topicName,
-} from "./arguments/arguments.ts";
-import type { Connection } from "./network/connection.ts";
-import { KafkaError, UsageError } from "./errors.ts";
-import type { Network } from "./network/network.ts";
+import { KafkaError } from "./errors.ts";
 
 export type { DeclaredQueue, QueueSettings };
 export interface TopicSettings extends Pick<QueueSettings, "partitions" | "replicas" | "configs"> {
@@ -30,26 +14,6 @@ export interface TopicSettings extends Pick<QueueSettings, "partitions" | "repli
    */
   readonly orderBy?: "key" | undefined;
 }
-
-export const topicRules = {
-  partitions: integerFrom(1),
-  replicas: integerFrom(1),
-  configs: object,
-  orderBy: oneOf("key"),
-};
-export const queueRules = {
-  ...topicRules,
-  attempts: [
-    "an integer of at least 2 (a handler can throw a PermanentError to prevent a retry)",
-    integerFrom(2)[1],
-  ] satisfies Rule,
-  backoffMs: millisecondsFrom(0),
-  maxBackoffMs: millisecondsFrom(0),
-  deadLetterTopic: orNull(topicName),
-  orderBy: oneOf("key", "none"),
-  allowCompaction: flag,
-  allowExpiry: flag,
-};
 
 function hasCode(error: unknown, code: number): error is KafkaError {
   return error instanceof KafkaError && error.code === code;
@@ -89,26 +53,4 @@ async function grow(admin: Admin, name: string, partitions: number): Promise<voi
     if (!hasCode(error, ErrorCode.INVALID_PARTITIONS)) throw error;
     await admin.waitForTopic(name, partitions);
   });
-}
-
-export async function declareQueue(
-  network: Network,
-  admin: Admin,
-  { name, group }: { readonly name: string; readonly group: string },
-  settings: QueueSettings,
-): Promise<DeclaredQueue> {
-  const declare = async (node: Connection): Promise<DeclaredQueue> => {
-    if (node.newestVersion("DeclareQueue") < 0)
-      throw new UsageError(
-        `queue ${name}: ${node.address} cannot declare queues; use Pyralog 0.9.0 or later`,
-      );
-    return declareAt(node, { topic: name, group }, settings);
-  };
-  const queue = await network.atCoordinator(group, declare).catch((cause: unknown) => {
-    const isUsage =
-      hasCode(cause, ErrorCode.INVALID_CONFIG) || hasCode(cause, ErrorCode.INVALID_REQUEST);
-    throw isUsage ? new UsageError(cause.message, { cause }) : cause;
-  });
-  await admin.waitForTopic(name, queue.partitions);
-  return queue;
 }

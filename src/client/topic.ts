@@ -22,13 +22,11 @@ import type { ConditionalWrites, Versioned } from "./keys/conditional_writes.ts"
 import { consumerRules, startAt } from "./consumer/consumer_options.ts";
 import {
   type DeclaredQueue,
-  declareQueue,
   declareTopic,
   type QueueSettings,
-  queueRules,
   type TopicSettings,
-  topicRules,
 } from "./declare.ts";
+import { queueRules, topicRules } from "./arguments/declaration_rules.ts";
 import {
   type AnyDelayOptions,
   decodeWaiting,
@@ -381,7 +379,7 @@ export class Queue<T, Input = T> extends Destination<T, Input> {
    */
   declare(settings: QueueSettings = {}): Promise<DeclaredQueue> {
     checkOptions("declare", settings, queueRules);
-    return declareQueue(this.host.network, this.host.admin, this, settings);
+    return this.host.admin.queues.declare(this.name, { ...settings, group: this.group });
   }
 
   /**

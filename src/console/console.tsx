@@ -14,6 +14,7 @@ import { NodesPage } from "./cluster/nodes_page.tsx";
 import { OverviewPage } from "./cluster/overview_page.tsx";
 import { GroupPage } from "./groups/group_page.tsx";
 import { GroupsPage } from "./groups/groups_page.tsx";
+import { QueuesPage } from "./queues/queues_page.tsx";
 import { SchemasPage } from "./schemas/schemas_page.tsx";
 import { SubjectPage } from "./schemas/subject_page.tsx";
 import { SecurityPage } from "./security/security_page.tsx";
@@ -61,6 +62,8 @@ function Pages() {
       <Route path="/console/topics/:topic/:tab?" component={TopicPage} />
       <Route path="/console/groups" component={GroupsPage} />
       <Route path="/console/groups/:group" component={GroupPage} />
+      <Route path="/console/queues" component={QueuesPage} />
+      <Route path="/console/queues/:group" component={GroupPage} />
       <Route path="/console/transactions" component={TransactionsPage} />
       <Route path="/console/schemas" component={SchemasPage} />
       <Route path="/console/schemas/:subject" component={SubjectPage} />

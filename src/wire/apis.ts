@@ -74,6 +74,7 @@ import { UseQueue } from "../../proto/kafka/1032_use_queue.ts";
 import { ExportShareState } from "../../proto/kafka/1040_export_share_state.ts";
 import { ImportShareState } from "../../proto/kafka/1041_import_share_state.ts";
 import { RetryShareRecords } from "../../proto/kafka/1033_retry_share_records.ts";
+import { ListQueues } from "../../proto/kafka/1034_list_queues.ts";
 import { DescribeDelays } from "../../proto/kafka/1050_describe_delays.ts";
 import { LookUpDelayed } from "../../proto/kafka/1051_look_up_delayed.ts";
 import { CancelDelayed } from "../../proto/kafka/1052_cancel_delayed.ts";
@@ -174,6 +175,7 @@ export const apis = {
   DeclareQueue,
   UseQueue,
   RetryShareRecords,
+  ListQueues,
   ExportShareState,
   ImportShareState,
   DescribeDelays,

@@ -77,6 +77,7 @@ export const routeRules = {
   "POST /pyralog.v1.PyralogService/:method": perResource,
 
   // The group is in the body, and what the topic needs depends on whether it exists.
+  "GET /v1/queues": perResource,
   "PUT /v1/queues/:topic": perResource,
   "GET /v1/groups": perResource,
   "GET /v1/groups/:group": on("Group", "Describe"),

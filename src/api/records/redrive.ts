@@ -1,9 +1,8 @@
 // Sends the dead letters of a share group back to the partitions that they came from, as new records.
 // A `RedriveCursor` records which ones it has examined, and a `RedriveSender` appends them.
 
-import { describeConfigs, describeShareProgress } from "../../admin/admin.ts";
+import { describeConfigs, describeShareProgress, requireQueue } from "../../admin/admin.ts";
 import { elementAt } from "../../base/arrays.ts";
-import { ErrorCode } from "../../base/error_code.ts";
 import { partitionIndex } from "../../base/ids.ts";
 import { QueueConfig } from "../../contracts/log/share.ts";
 import type { OffsetRange } from "../../contracts/operations/search.ts";
@@ -75,9 +74,8 @@ export async function redrive(
   if (request.key !== undefined && request.deadLetter !== undefined)
     throw new Problem("validation", "key and deadLetter exclude each other. Send one of them.");
   await awaitCoordinator(session, group);
-  const progress = await describeShareProgress(session, group);
-  if (progress === null)
-    throw session.errorOf(ErrorCode.GROUP_ID_NOT_FOUND, `group ${group}`, null);
+  await requireQueue(session, group);
+  const progress = (await describeShareProgress(session, group)) ?? [];
   // Any worker can add a topic that it may read to the group's state.
   const sources = new Set(topics.length > 0 ? topics : progress.map(({ topic }) => topic));
   if (topics.length === 0 && sources.size !== 1)

@@ -227,7 +227,22 @@ export function addGroup(program: Command): void {
 }
 
 export function addQueue(program: Command): void {
-  const parent = program.command("queue").description("declare work queues");
+  const parent = program.command("queue").description("declare and inspect work queues");
+  const list = parent.command("list").alias("ls").description("list queues with their jobs");
+  list.action(async () => (await import("../queue.ts")).list(globals(list), format(list)));
+  const describe = parent
+    .command("describe")
+    .description("show a queue's settings, hold and jobs")
+    .argument("<name>", "topic or group")
+    .option("-g, --group <group>", "share group, if the topic has several queues");
+  describe.action(async (name: string) =>
+    (await import("../queue.ts")).describe(
+      globals(describe),
+      format(describe),
+      name,
+      describe.opts(),
+    ),
+  );
   const declare = parent
     .command("declare")
     .description("create a queue with its dead-letter topic, or change its settings")
@@ -255,7 +270,7 @@ export function addQueue(program: Command): void {
   examples(
     parent,
     "pyralog queue declare jobs --attempts 8 --backoff 5s",
-    "pyralog group describe jobs",
+    "pyralog queue describe jobs",
   );
 }
 

@@ -21,6 +21,7 @@ import { copysetCount, type CopysetList } from "../../contracts/log/copyset.ts";
 import { tablesOf } from "../consumer/copysets.ts";
 import { KafkaError } from "../errors.ts";
 import { Groups } from "./groups.ts";
+import { Queues } from "./queues.ts";
 import { checkBucket, describeHealth, type HealthReport } from "./health.ts";
 import {
   backoffMs,
@@ -122,6 +123,8 @@ export class Admin {
   readonly configure = this.#atController(admin.alterConfigs, checkConfigChange);
   /** Consumer groups and their offsets. */
   readonly groups: Groups;
+  /** Work queues, with their settings and jobs. */
+  readonly queues: Queues;
   /** The transactions of Kafka producers. */
   readonly transactions: Transactions;
   /** The records that wait for their due time. */
@@ -131,6 +134,7 @@ export class Admin {
   constructor(network: Network) {
     this.#network = network;
     this.groups = new Groups(network);
+    this.queues = new Queues(network, this);
     this.transactions = new Transactions(network);
     this.delays = new Delays(network);
   }

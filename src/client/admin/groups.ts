@@ -238,7 +238,7 @@ export class Groups {
 
   /**
    * Ends the wait of a queue's jobs that are in backoff, in one topic or in all, and returns their number.
-   * @throws KafkaError GROUP_ID_NOT_FOUND unless the group is a share group
+   * @throws KafkaError GROUP_ID_NOT_FOUND, or INVALID_REQUEST for a consumer group.
    */
   retry(group: string, selection: { readonly topic?: string | undefined } = {}): Promise<number> {
     checkOptions("retry", selection, { topic: text });

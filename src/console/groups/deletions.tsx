@@ -37,7 +37,7 @@ function GroupForm({ group, isQueue }: Props) {
   );
   const submit = async () => {
     await request("DELETE /v1/groups/:group", { params });
-    router.route(href("groups"));
+    router.route(href(isQueue ? "queues" : "groups"));
     return `Deleted group ${group}`;
   };
   return (

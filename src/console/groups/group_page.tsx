@@ -1,11 +1,14 @@
-// One consumer group: its lag and the causes, members and committed offsets.
+// One consumer group or queue: its lag and the causes, members and committed offsets.
 
 import { RotateCcw } from "lucide-preact";
 import { useMemo } from "preact/hooks";
 import { formatTrend } from "../../text/lag_summary.ts";
-import { useApi } from "../api/queries.ts";
-import type { Output } from "../api/request.ts";
+import { queueStatuses } from "../../text/queue_summary.ts";
+import { useApi, usePolled } from "../api/queries.ts";
+import { type Output, requestAll } from "../api/request.ts";
 import { sentence } from "../api/wording.ts";
+import { QueueCards } from "../queues/queue_cards.tsx";
+import { QueueStatus } from "../queues/status.tsx";
 import { Chart } from "../ui/chart.tsx";
 import { count, partitionList, unknown } from "../ui/format.ts";
 import { Action } from "../ui/forms.tsx";
@@ -14,7 +17,6 @@ import { href } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
 import { DeleteGroup, DeleteOffsets } from "./deletions.tsx";
 import { behind, findingTitles } from "./lag.ts";
-import { QueueCards } from "./queue_cards.tsx";
 import { ResetForm } from "./reset_form.tsx";
 
 type Member = Output<"GET /v1/groups/:group">["members"][number];
@@ -75,7 +77,7 @@ function Members({ members, isQueue }: { members: readonly Member[]; isQueue: bo
         empty={
           <Empty title="No members">
             {isQueue
-              ? "Workers that use HTTP are not members. Their jobs count as in flight."
+              ? "Workers that use HTTP are not members. Their jobs count as running."
               : "No consumer has joined the group."}
           </Empty>
         }
@@ -98,6 +100,19 @@ export function GroupPage({ group }: { readonly group: string }) {
   const topics = [...new Set(committed.map(({ topic }) => topic))];
   const inFlight = lag.data?.queue?.inFlight ?? 0;
   const isQueue = description.data?.type === "share";
+  const queues = usePolled(
+    ["queues", group],
+    (signal) => requestAll("GET /v1/queues", { query: { name: group } }, signal),
+    undefined,
+    isQueue,
+  );
+  const summaries = queues.data?.filter((each) => each.group === group) ?? [];
+  const [worst] = summaries.toSorted(
+    (a, b) => queueStatuses.indexOf(a.status) - queueStatuses.indexOf(b.status),
+  );
+  const parent = isQueue
+    ? (["Queues", href("queues")] as const)
+    : (["Groups", href("groups")] as const);
   const actions = description.data && (
     <>
       <DeleteGroup group={group} isQueue={isQueue} />
@@ -114,22 +129,33 @@ export function GroupPage({ group }: { readonly group: string }) {
     </>
   );
   return (
-    <Page key={group} title={group} parent={["Groups", href("groups")]} actions={actions}>
+    <Page key={group} title={group} parent={parent} actions={actions}>
       <Loaded query={description}>
         {({ state, members, type, assignor }) => (
           <>
             <Stats
               values={{
-                State: <State value={state === "Empty" && inFlight > 0 ? "Running" : state} />,
+                State: worst ? <QueueStatus queue={worst} /> : <State value={state} />,
                 "Total lag": count(lag.data?.lag),
                 Behind: behind(lag.data?.seconds),
                 Members: members.length,
-                Protocol: type,
-                Assignor: assignor || unknown,
+                ...(!isQueue && { Protocol: type, Assignor: assignor || unknown }),
               }}
             />
+            {worst?.status === "unavailable" && (
+              <Notice tone="bad" title="Unavailable partition">
+                {sentence(worst.problem ?? "")}
+              </Notice>
+            )}
             {lag.data && <Findings group={group} report={lag.data} />}
-            {lag.data?.queue && <QueueCards group={group} topics={topics} queue={lag.data.queue} />}
+            {lag.data?.queue && (
+              <QueueCards
+                group={group}
+                topics={topics}
+                queue={lag.data.queue}
+                summaries={summaries}
+              />
+            )}
             {lag.data && !lag.data.queue && <LagChart {...lag.data} />}
             <Members members={members} isQueue={type === "share"} />
             <Card

@@ -2,21 +2,22 @@
 // requests within the cluster, so only the visible rows load theirs, unless the table is sorted by it.
 
 import type { ComponentChildren } from "preact";
-import { Plus } from "lucide-preact";
 import { useEffect, useMemo, useState } from "preact/hooks";
+import { queueStatusLabels } from "../../text/queue_summary.ts";
 import { useList, usePolled } from "../api/queries.ts";
 import { type ItemOf, request, requestAll } from "../api/request.ts";
+import { type Queue, statusTones } from "../queues/status.tsx";
 import type { Column } from "../ui/columns.tsx";
 import { contains, largeCount, plural, unknown } from "../ui/format.ts";
-import { Action, SearchBox } from "../ui/forms.tsx";
+import { SearchBox } from "../ui/forms.tsx";
 import { Badge, Card, Empty, Figure, Loaded, Page, type Tone } from "../ui/layout.tsx";
 import { useParams } from "../ui/location.ts";
 import type { SortKey } from "../ui/sort_rows.ts";
 import { Table } from "../ui/table.tsx";
 import { behind, findingTitles } from "./lag.ts";
-import { QueueForm } from "./queue_form.tsx";
 
-type Group = ItemOf<"GET /v1/groups">;
+/** `failing` is one of the group's queues whose jobs fail, which its lag does not show. */
+type Group = ItemOf<"GET /v1/groups"> & { readonly failing?: Queue | undefined };
 type Report = NonNullable<Group["diagnosis"]>;
 
 interface Diagnosis {
@@ -53,6 +54,10 @@ function diagnoseReport(report: Report, row: Group): Diagnosis {
   if (first !== undefined) {
     const tone = warnings.length > 0 || first.code === "unavailable-partition" ? "bad" : "warn";
     return { tone, label: findingTitles[first.code], detail: first.reason, seconds };
+  }
+  if (row.failing !== undefined) {
+    const { status } = row.failing;
+    return { tone: statusTones[status], label: queueStatusLabels[status], seconds };
   }
   if (lag === 0) return { ...trends["caught-up"], seconds };
   if (queue?.inFlight) return { tone: "good", label: "Running jobs", seconds };
@@ -94,7 +99,12 @@ function Diagnosed({
 }) {
   const known = diagnoseListing(row);
   const load = (signal: AbortSignal) => loadDiagnosis(row, signal);
-  const { data, error } = usePolled(["diagnosis", row.group], load, 20_000, known === null);
+  const { data, error } = usePolled(
+    ["diagnosis", row.group, row.failing?.status],
+    load,
+    20_000,
+    known === null,
+  );
   const failed =
     error && ({ tone: "bad", label: "Unknown", detail: error.message, seconds: null } as const);
   const diagnosis = known ?? failed ?? data;
@@ -131,20 +141,18 @@ export function GroupsPage() {
   const groups = useList("GET /v1/groups", { query: { lag: true } }, intervalMs);
   const groupCount = groups.data?.length ?? 0;
   useEffect(() => setIntervalMs(Math.max(3000, 20 * groupCount)), [groupCount]);
-  const rows = useMemo(
-    () => (groups.data ?? []).filter(({ group }) => contains(group, q)),
-    [groups.data, q],
-  );
+  const hasQueues = groups.data?.some(({ type }) => type === "share") === true;
+  const loadQueues = (signal: AbortSignal) => requestAll("GET /v1/queues", {}, signal);
+  const queues = usePolled(["queues"], loadQueues, intervalMs, hasQueues);
+  const rows = useMemo(() => {
+    const troubled = queues.data?.filter(({ status }) => statusTones[status] === "warn");
+    const failing = new Map(troubled?.map((queue) => [queue.group, queue]));
+    return (groups.data ?? [])
+      .filter(({ group }) => contains(group, q))
+      .map((row): Group => ({ ...row, failing: failing.get(row.group) }));
+  }, [groups.data, queues.data, q]);
   return (
-    <Page
-      title="Consumer groups"
-      note={groups.data && plural(rows.length, "group")}
-      actions={
-        <Action label="Declare queue" icon={<Plus />}>
-          <QueueForm />
-        </Action>
-      }
-    >
+    <Page title="Consumer groups" note={groups.data && plural(rows.length, "group")}>
       <Card>
         <div class="toolbar">
           <SearchBox label="Search groups" value={q} onInput={(text) => update({ q: text })} />

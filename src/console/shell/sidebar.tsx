@@ -6,6 +6,7 @@ import {
   Braces,
   Gauge,
   Layers,
+  ListTodo,
   LogOut,
   Menu,
   Search,
@@ -25,6 +26,7 @@ import { Palette } from "./palette.tsx";
 const sections = [
   { label: "Overview", url: href(), Icon: Gauge },
   { label: "Topics", url: href("topics"), Icon: Layers },
+  { label: "Queues", url: href("queues"), Icon: ListTodo },
   { label: "Consumer groups", url: href("groups"), Icon: Users },
   { label: "Transactions", url: href("transactions"), Icon: ArrowLeftRight },
   { label: "Schemas", url: href("schemas"), Icon: Braces },

@@ -37,7 +37,7 @@ export const QueueConfig = {
   deadLetterSources: "pyralog.dead.letter.sources",
 } as const;
 
-/** The feature level of the configs `allowsCompaction` and `deadLetterSources`. */
+/** The feature level of the configs `allowsCompaction` and `deadLetterSources`, and of listings of queues. */
 export const queueGuardsLevel = 10;
 
 /** A `rejected` or `exhausted` record is waiting for its dead letter. Kafka calls both Archiving. */

@@ -76,6 +76,7 @@ import { useQueue } from "./api/1032_use_queue.ts";
 import { exportShareState } from "./api/1040_export_share_state.ts";
 import { importShareState } from "./api/1041_import_share_state.ts";
 import { retryShareRecords } from "./api/1033_retry_share_records.ts";
+import { listQueues } from "./api/1034_list_queues.ts";
 import { describeDelays } from "./api/1050_describe_delays.ts";
 import { lookUpDelayed } from "./api/1051_look_up_delayed.ts";
 import { cancelDelayed } from "./api/1052_cancel_delayed.ts";
@@ -179,6 +180,7 @@ export const handlers: readonly ApiHandler[] = [
   declareQueue,
   useQueue,
   retryShareRecords,
+  listQueues,
   exportShareState,
   importShareState,
   describeDelays,

@@ -118,7 +118,8 @@ export class Declaration {
       ? `${this.#topic} is an internal topic`
       : validateTopicName(this.#topic);
     if (misnamed !== null) return { code: ErrorCode.INVALID_TOPIC_EXCEPTION, message: misnamed };
-    const denial = this.#checkTopicAccess(request) ?? this.#checkHold(request);
+    const denial =
+      this.#checkTopicAccess(request) ?? this.#checkGroup(request) ?? this.#checkHold(request);
     if (denial !== null) return denial;
     const given = valuesOf(request.groupConfigs);
     const own = this.#groupConfigs;
@@ -169,6 +170,16 @@ export class Declaration {
       (isChanged ? this.#require(["AlterConfigs", "Topic", name]) : null) ??
       (partitions > topic.slots.length ? this.#require(["Alter", "Topic", name]) : null)
     );
+  }
+
+  #checkGroup({ isGroupImplied }: DeclareQueueRequest): Failure {
+    const holds = this.#host.image.topicByName(this.#topic)?.holds;
+    if (!isGroupImplied || holds === undefined || holds.size === 0 || holds.has(this.group))
+      return null;
+    const other = holds.keys().find((group) => this.#isAllowed(["Describe", "Group", group]));
+    const which = other === undefined ? "another group" : `the group "${truncateGroupId(other)}"`;
+    const message = `topic ${this.#topic} already has a queue with ${which}; give that group to change the queue, or another one to add a second queue, which gets every job too`;
+    return { code: ErrorCode.INVALID_REQUEST, message };
   }
 
   /** Fails if retention would delete the jobs of an existing topic, and the caller cannot prevent that. */

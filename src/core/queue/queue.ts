@@ -9,7 +9,7 @@ export { confirm, serveDelays, validateListingLevel } from "./delays/requests.ts
 export { retryPartitions } from "./early_retries.ts";
 export type { FetchedPartition } from "./fetch/pending_fetch.ts";
 export { partitionKey, type ShareSession } from "./fetch/share_sessions.ts";
-export { describeProgress, type PartitionProgress } from "./progress.ts";
+export { describeProgress, type PartitionProgress, storedPartitions, survey } from "./progress.ts";
 export { timeoutMs } from "./share_host.ts";
 export { type Acknowledged, type OnFetched, Shares } from "./shares.ts";
 export { planResets, previewReset, type ResetTarget } from "./reset_plans.ts";

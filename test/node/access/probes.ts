@@ -321,6 +321,8 @@ export const probes: readonly Probe[] = [
   probe("ImportShareState", [group("Read"), cluster("ClusterAction")], ({ name }) => ({
     groupId: name,
   })),
+  // The probes have no share group. test/node/client/permissions.test.ts lists one.
+  probe("ListQueues", [], () => ({ name: null })),
   probe("DescribeShareProgress", [group("Describe")], ({ name }) => ({ groupId: name })),
   // An invalid request, so that the probe leaves no share group behind.
   probe("DeclareQueue", [group("AlterConfigs")], ({ name }) => ({ groupId: name, topic: "" })),

@@ -62,6 +62,9 @@ test("queue: a worker needs only Read, also for its dead letters, and fails with
     expect((await rejectionOf(worker.queue("new").declare())).message).toContain("allowExpiry");
     const expiring = await worker.queue("new").declare({ allowExpiry: true });
     expect(expiring).toMatchObject({ holdsJobs: false });
+    expect(await root.admin.queues.describe("new")).toMatchObject([
+      { hold: null, retentionMs: 604_800_000, status: "blocked" },
+    ]);
     for (const settings of [{ configs: { "retention.ms": -1 } }, { partitions: 2 }])
       expect((await rejectionOf(worker.queue("new").declare(settings))).message).toContain(
         "TOPIC_AUTHORIZATION_FAILED",
@@ -78,6 +81,10 @@ test("queue: a worker needs only Read, also for its dead letters, and fails with
       { ...alter, resourceType: "Topic", resourceName: "own", operation: "Describe" },
     ]);
     for (const _ of [1, 2]) expect((await worker.queue("own").declare()).holdsJobs).toBe(true);
+
+    await root.queue("hidden").declare();
+    const listed = (await worker.admin.queues.list()).queues.map(({ group }) => group);
+    expect(listed).toEqual(["jobs", "new", "own"]);
 
     // A Deny on a queue's topic covers its dead letters.
     const letters = { ...alter, resourceType: "Topic", operation: "Read" } as const;

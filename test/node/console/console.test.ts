@@ -188,8 +188,8 @@ test("console: a group explains its lag, and its offsets for a topic are deleted
 test("console: a share group counts its records, and sends its dead letters back", async () => {
   const { runningReceipt } = await node.createQueue("workers", "jobs");
   await ui.go("/groups/workers");
-  await ui.see(/Waiting\s*2\s*In flight\s*1\s*Retried\s*1\s*Dead letters\s*1/);
-  await ui.see(/^Running$/);
+  await ui.see(/Waiting\s*2\s*Delayed\s*0\s*Running\s*1\s*Retrying\s*1\s*Dead letters\s*1/);
+  await ui.see("Has dead jobs");
   await ui.click("Reset offsets");
   await ui.see("Workers hold 1 job");
   await ui.click("Cancel");
@@ -225,7 +225,7 @@ test("console: a share group counts its records, and sends its dead letters back
 });
 
 test("console: a declared queue counts its jobs at once, and its dead letters through a reset", async () => {
-  await ui.go("/groups");
+  await ui.go("/queues");
   await ui.click("Declare queue");
   await ui.submit({ Topic: "mails", Attempts: "3", Order: "By key" });
   await node.call("POST", "/v1/topics/mails/records", { records: [{ value: 1 }, { value: 2 }] });
@@ -251,6 +251,43 @@ test("console: a declared queue counts its jobs at once, and its dead letters th
   expect(await ui.page.getByText("Send dead letters back").count()).toBe(0);
   for (const path of ["groups/mails", "topics/mails", "topics/dlq.mails"])
     await node.call("DELETE", `/v1/${path}`);
+});
+
+test("console: the Queues page shows dying jobs, and changing a queue adds no second one", async () => {
+  const post = (verb: string, body: object) =>
+    node.call("POST", `/v1/groups/senders/${verb}`, body);
+  await node.call("PUT", "/v1/queues/hooks", { group: "senders", partitions: 1 });
+  await node.call("POST", "/v1/topics/hooks/records", { records: [{ value: 1 }, { value: 2 }] });
+  const { records } = await post("receive", { topic: "hooks", maxRecords: 2 });
+  await post("reject", { receipts: records.map(({ receipt }: { receipt: string }) => receipt) });
+  await ui.go("/groups");
+  await ui.see("Has dead jobs");
+  await ui.go("/queues");
+  await ui.see(/hooks \(senders\)\s*Has dead jobs\s*0\s*0\s*0\s*0\s*2\s*Held/);
+  expect(await ui.audit()).toEqual([]);
+
+  await ui.click("Declare queue");
+  await ui.fill({ Topic: "hooks", Attempts: "9", Order: "By key" });
+  await ui.see("murmur2_random");
+  await ui.page.keyboard.press("Enter");
+  await ui.see('already has a queue with the group "senders"');
+  await ui.page.keyboard.press("Escape");
+  await ui.page.getByRole("link", { name: "hooks (senders)" }).click();
+  await ui.click("Change");
+  await ui.submit({ Attempts: "9" });
+  await ui.see(/Attempts\s*9/);
+  expect((await node.call("GET", "/v1/queues?name=hooks")).items).toMatchObject([
+    { group: "senders", attempts: 9, orderBy: "none" },
+  ]);
+
+  await ui.click("Reset offsets");
+  await ui.see("The reset repeats 2 finished jobs and skips no unfinished job.");
+  await ui.page.keyboard.press("Escape");
+  await ui.click("Delete");
+  await ui.see("If it is used again, it repeats 2 finished jobs");
+  await ui.submit({});
+  await ui.see("No queues found");
+  for (const topic of ["hooks", "dlq.senders"]) await node.call("DELETE", `/v1/topics/${topic}`);
 });
 
 test("console: a broker config takes a unit, and asks before it deletes records", async () => {

@@ -276,3 +276,57 @@ test("defaults: a reset and a deletion count a queue's jobs, and wait for a runn
   const { err } = await node().cli(["group", "delete", topic, "--yes"]);
   expect(err).toContain("repeats 4 finished jobs and skips no unfinished job");
 });
+
+test("defaults: a listing has a queue's jobs by state, and a queue whose jobs die is not idle", async () => {
+  const [topic, group] = [node().newName(), node().newName()];
+  const post = (verb: string, body: object) =>
+    node().http("POST", `/v1/groups/${group}/${verb}`, body);
+  const listed = async () => (await node().http("GET", `/v1/queues?name=${topic}`)).body.items;
+  const queue = node().client.queue(topic, { group });
+  await queue.declare({ partitions: 1, attempts: 3, backoffMs: 600_000 });
+  for (const job of [0, 1, 2, 3]) await queue.send(job);
+  await queue.send(4, { delayMs: 600_000 });
+  const { records } = (await post("receive", { topic, maxRecords: 3 })).body;
+  await post("reject", { receipts: [records[0].receipt] });
+  await post("release", { receipts: [records[1].receipt] });
+  await until("the dead letter", async () => (await valuesIn(`dlq.${group}`)).length === 1);
+  const jobs = { waiting: 2, delayed: 1, running: 1, retrying: 1, dead: 1 };
+  const summary = { topic, group, ...jobs, status: "dead-jobs", hold: "declared", attempts: 3 };
+  await until("the listing", async () => (await listed())[0].dead === 1);
+  expect(await listed()).toMatchObject([summary]);
+  expect(
+    JSON.parse((await node().cli(["queue", "describe", topic, "-o", "json"])).out),
+  ).toMatchObject(summary);
+  expect((await node().cli(["queue", "list"])).out).toMatch(
+    new RegExp(`${group} +dead-jobs +2 +1 +1 +1 +1 +declared`),
+  );
+  const { items } = (await node().http("GET", `/v1/groups?lag=true&prefix=${group}`)).body;
+  expect(items[0].lag).toMatchObject({ topics: [topic], records: 3 });
+  expect((await node().client.admin.groups.lags([group])).get(group)).toMatchObject([{ lag: 3 }]);
+  await post("redrive", {});
+  expect(await listed()).toMatchObject([{ dead: 0, waiting: 3, status: "retrying" }]);
+
+  // A change that names only the topic would add a queue with the topic's name.
+  expect((await node().http("PUT", `/v1/queues/${topic}`, { attempts: 4 })).body.detail).toContain(
+    group,
+  );
+  expect((await node().cli(["queue", "declare", topic])).err).toContain(group);
+  expect(await listed()).toHaveLength(1);
+  await node().client.admin.configure({ topic }, { "pyralog.queue.holds": "" });
+  expect((await node().cli(["doctor"])).out).toMatch(
+    new RegExp(`queue ${group} +warn .* has no hold`),
+  );
+});
+
+test("defaults: a command for queues says that a group is a consumer group", async () => {
+  const topic = await node().newTopic();
+  await node().client.admin.groups.commit(topic, [{ topic, partition: 0, offset: 0 }]);
+  for (const verb of ["retry", "redrive", "dead-letters"]) {
+    const path = `/v1/groups/${topic}/${verb}`;
+    const { body } = await (verb === "dead-letters"
+      ? node().http("GET", path)
+      : node().http("POST", path, {}));
+    expect(body.detail).toContain("is a consumer group");
+  }
+  expect((await node().cli(["queue", "describe", topic])).err).toContain("is a consumer group");
+});

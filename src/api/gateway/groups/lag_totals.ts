@@ -6,6 +6,7 @@ import {
   type GroupSummary,
   type PartitionId,
   PartitionMap,
+  type ShareProgress,
 } from "../../../admin/admin.ts";
 import { partitionIndex } from "../../../base/ids.ts";
 import { gatewayElementBytes } from "../../../limits/limits.ts";
@@ -73,21 +74,43 @@ export async function collectLagTotals(
       }
     }
   }
-  // Only the coordinator of a share group knows how many records are unfinished.
-  for (const { group } of groups.filter(({ type }) => type === "share")) {
-    const progress = await describeShareProgress(session, group).catch((error: unknown) => {
-      if (error instanceof Problem) return null;
-      throw error;
-    });
-    if (progress === null) continue;
-    const started = progress.filter(({ startOffset }) => startOffset >= 0);
-    await addEnds(session, poll, ends, started);
+  const queues = await describeQueues(session, poll, groups);
+  await addEnds(session, poll, ends, [...queues.values()].flat());
+  for (const [group, started] of queues)
     totals.set(
       group,
       totalOf(session, started, ends, ({ lag }) => (lag < 0 ? null : lag)),
     );
-  }
   return totals;
+}
+
+/** Returns each share group's partitions that have a start offset. Only its coordinator knows their lag. */
+async function describeQueues(session: Session, poll: NodePoll, groups: readonly GroupSummary[]) {
+  const wanted = new Set(groups.flatMap(({ group, type }) => (type === "share" ? group : [])));
+  const found = new Map<string, ShareProgress>();
+  const add = (group: string, partitions: ShareProgress): void => {
+    const started = partitions.filter(({ startOffset }) => startOffset >= 0);
+    if (wanted.has(group)) found.set(group, started);
+  };
+  if (wanted.size === 0) return found;
+  if (session.newestVersion("ListQueues") >= 0) {
+    const listings = await poll.request("ListQueues", () => ({
+      name: null,
+      includeRelated: false,
+    }));
+    for (const { response } of listings)
+      for (const { groupId, partitions } of response.groups) add(groupId, partitions);
+    return found;
+  }
+  // During an upgrade, a coordinator may be unable to list its queues.
+  for (const group of wanted) {
+    const progress = await describeShareProgress(session, group).catch((error: unknown) => {
+      if (error instanceof Problem) return null;
+      throw error;
+    });
+    if (progress !== null) add(group, progress);
+  }
+  return found;
 }
 
 /** Requests the ends that are not known yet. A partition that no longer exists gets no entry. */

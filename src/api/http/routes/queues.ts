@@ -1,7 +1,7 @@
-// Routes for work queues: declare one, receive its records, then acknowledge their receipts.
+// Routes for work queues: list them, declare one, receive its records, then acknowledge their receipts.
 
 import { Type } from "@sinclair/typebox";
-import { declareQueue, retryJobs } from "../../../admin/admin.ts";
+import { declareQueue, listQueues, retryJobs } from "../../../admin/admin.ts";
 import {
   deadLetterMessageCharsMax,
   httpReceiptsMax,
@@ -9,11 +9,13 @@ import {
   httpWaitMsMax,
   keyCharsMax,
 } from "../../../limits/limits.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import { queueStatuses } from "../../../text/queue_summary.ts";
 import { AcknowledgeType } from "../../../contracts/log/share.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
 import { acknowledgeReceipts, receiptPattern } from "../../gateway/groups/receipt.ts";
 import { Receive } from "../../gateway/groups/receive.ts";
-import { Problem } from "../../gateway/problems.ts";
+import { Problem, problemOf } from "../../gateway/problems.ts";
 import { redrive } from "../../records/redrive.ts";
 import type { Session } from "../../gateway/session.ts";
 import { renderPage } from "../../records/record_workers.ts";
@@ -30,10 +32,16 @@ import {
   noQuery,
   nullable,
   offsetSchema,
+  oneOf,
+  pageQuery,
+  pageResponses,
+  paginate,
+  parseIntegers,
   partitionSchema,
   problems,
   responseSchema,
   strictModel,
+  strictObject,
   timeSchema,
   topicNameSchema,
 } from "../schemas.ts";
@@ -55,7 +63,8 @@ const declareBody = strictModel("DeclareQueueRequest", {
     Type.String({
       minLength: 1,
       maxLength: 255,
-      description: "The share group of the workers. Default: the topic's name.",
+      description:
+        "The share group of the workers. Default: the topic's name, unless only other queues hold the topic.",
     }),
   ),
   partitions,
@@ -102,6 +111,31 @@ const declared = model("Queue", {
     description:
       "Whether the queue has a hold, which keeps the cluster's default retention from its unfinished jobs.",
   }),
+});
+const count = (description: string) =>
+  nullable(Type.Integer(), `${description} null while a leader is unavailable.`);
+const summary = model("QueueSummary", {
+  ...declared.properties,
+  status: oneOf(queueStatuses),
+  problem: nullable(Type.String(), "Why the queue is unavailable or blocked."),
+  hold: nullable(
+    oneOf(["declared", "first-use"]),
+    "How the queue got its hold, or null if it has none.",
+  ),
+  retentionMs: nullable(Type.Integer(), "The age beyond which retention deletes unfinished jobs."),
+  retentionBytes: nullable(Type.Integer(), "The size of a partition beyond which it does."),
+  isCompacted: Type.Boolean(),
+  members: Type.Integer({ description: "HTTP workers are not members." }),
+  waiting: count("Jobs that wait for a worker, for a retry, or for an earlier job of their key."),
+  delayed: count("Jobs that are not due yet. A schedule counts as one."),
+  running: Type.Integer(),
+  retrying: Type.Integer({
+    description: "Waiting or running jobs that have failed at least once.",
+  }),
+  dead: count(
+    "The group's dead letters that have not been sent back, or the jobs that it has dropped since its last reset.",
+  ),
+  deleted: Type.Integer({ description: "Deleted while unfinished, since the last reset." }),
 });
 const receiveBody = strictModel("ReceiveRequest", {
   topic: topicNameSchema,
@@ -212,10 +246,41 @@ export function queueRoutes(gateway: Gateway) {
   ) => void (await acknowledgeReceipts(session, group, receipts, type, report));
 
   return routeGroup(gateway, { tags: ["Groups"] })
+    .get(
+      "/v1/queues",
+      async ({ session, query }) => {
+        const { queues, isComplete } = await listQueues(session, query.name);
+        if (!isComplete && (query.name === undefined || queues.length === 0))
+          throw problemOf(
+            ErrorCode.COORDINATOR_NOT_AVAILABLE,
+            "some group coordinators are unavailable, so the list would be incomplete",
+          );
+        return paginate(queues, ({ topic, group }) => `${topic} ${group}`, query);
+      },
+      {
+        detail: {
+          operationId: "listQueues",
+          summary: "List queues with their settings and jobs",
+          description:
+            "A queue is a topic and a share group. Only those whose topic and group the caller may describe are listed, by topic.",
+        },
+        transform: parseIntegers("limit"),
+        query: strictObject({
+          ...pageQuery.properties,
+          name: Type.Optional(
+            Type.String({
+              maxLength: 255,
+              description: "Only the queues whose topic or group has this name.",
+            }),
+          ),
+        }),
+        response: pageResponses(summary, "queues"),
+      },
+    )
     .put(
       "/v1/queues/:topic",
       async ({ session, params: { topic }, body }) => {
-        const { group = topic, replicationFactor: replicas, config: configs, ...rest } = body;
+        const { group, replicationFactor: replicas, config: configs, ...rest } = body;
         if (body.dropFailed && body.deadLetterTopic !== undefined)
           throw new Problem(
             "validation",

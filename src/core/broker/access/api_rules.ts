@@ -194,6 +194,7 @@ export const apiRules: Rules = {
   DescribeTopicStats: { ...describeTopics, isRepeatable: true },
   DescribeProgress: { ...onGroup("Describe"), ...describeTopics, isRepeatable: true },
   DescribeShareProgress: { ...onGroup("Describe"), ...describeTopics, isRepeatable: true },
+  ListQueues: { each: { Group: "Describe", Topic: "Describe" }, isRepeatable: true },
   // Creating or changing a topic also requires what CreateTopics, CreatePartitions or AlterConfigs does.
   DeclareQueue: { ...onGroup("AlterConfigs"), isAudited: true },
   UseQueue: {

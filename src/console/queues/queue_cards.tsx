@@ -1,6 +1,6 @@
-// A queue's jobs by state, and the dead letters that still need action.
+// A queue's jobs by state, the dead letters that still need action, and its settings.
 
-import { DeadLetterHeader } from "../../contracts/log/share.ts";
+import { DeadLetterHeader, redriveGroupSuffix } from "../../contracts/log/share.ts";
 import { formatRanges, offsetCountOf } from "../../contracts/operations/search.ts";
 import { redriveNotes } from "../../text/redrive_summary.ts";
 import { type Query, usePolled } from "../api/queries.ts";
@@ -13,6 +13,8 @@ import { Action, Field, type Fields, Form } from "../ui/forms.tsx";
 import { Card, Empty, Loaded, Stats } from "../ui/layout.tsx";
 import { href } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
+import { SettingsCard } from "./settings_card.tsx";
+import type { Queue } from "./status.tsx";
 
 type Counts = NonNullable<Output<"GET /v1/groups/:group/lag">["queue"]>;
 
@@ -204,6 +206,16 @@ function DeadLettersCard(props: Props & { readonly query: Query<DeadLetters> }) 
       {error === null && letters.length < total && ` These are the newest ${letters.length}.`}
     </>
   );
+  if (hasStatus(query.error ?? error, 403))
+    return (
+      <Card title="Dead letters" note={note}>
+        <Empty title="Not authorized">
+          Listing dead letters needs DescribeConfigs on the group {group}, Describe on the group{" "}
+          {group + redriveGroupSuffix}, and Read on the dead-letter topic. A Deny on the queue's
+          topic also applies to that topic.
+        </Empty>
+      </Card>
+    );
   return (
     <Card title="Dead letters" note={note} actions={total > 0 && <Redrive {...props} />}>
       <Loaded query={error === null ? query : { data: undefined, error }}>
@@ -222,8 +234,15 @@ function DeadLettersCard(props: Props & { readonly query: Query<DeadLetters> }) 
   );
 }
 
-export function QueueCards(props: Props & { readonly queue: Counts }) {
-  const { group, queue } = props;
+/** `summaries` has one entry for each of the group's topics. */
+export function QueueCards(
+  props: Props & { readonly queue: Counts; readonly summaries: readonly Queue[] },
+) {
+  const { group, queue, summaries } = props;
+  const delayed = summaries.reduce<number | null>(
+    (sum, each) => (sum === null || each.delayed === null ? null : sum + each.delayed),
+    summaries.length === 0 ? null : 0,
+  );
   const query = usePolled<DeadLetters>(["dead letters", group], (signal, previous) =>
     loadDeadLetters(group, signal, previous),
   );
@@ -233,16 +252,20 @@ export function QueueCards(props: Props & { readonly queue: Counts }) {
         <Stats
           values={{
             Waiting: count(queue.waiting),
-            "In flight": count(queue.inFlight),
-            Retried: count(queue.retried),
+            Delayed: count(delayed),
+            Running: count(queue.inFlight),
+            Retrying: count(queue.retried),
             ...(query.data?.topic === null
               ? { Dropped: count(queue.dead) }
-              : { "Dead letters": count(query.data?.total) }),
+              : { "Dead letters": count(query.data?.total ?? summaries[0]?.dead) }),
             "Deleted unfinished": count(queue.deleted),
           }}
         />
       </Card>
       <DeadLettersCard {...props} query={query} />
+      {summaries.map((each) => (
+        <SettingsCard key={each.topic} queue={each} />
+      ))}
     </>
   );
 }

@@ -1,0 +1,77 @@
+// ListQueues (1034): what one node knows about many queues. A client sends it to every node, and joins the
+// responses (ADR 268). A Pyralog extension. Flexible from v0.
+
+import {
+  type RequestOf,
+  type ResponseOf,
+  api,
+  array,
+  bool,
+  int16,
+  int32,
+  int64,
+  partitionIndex,
+  string,
+} from "../schema.ts";
+import { partitionProgress } from "./1030_describe_share_progress.ts";
+
+export const ListQueues = api("ListQueues", {
+  key: 1034,
+  versions: [0, 0],
+  flexible: 0,
+  request: {
+    /** Selects the groups that have this name or a topic of this name. */
+    name: string.nullable(),
+    /** Also return `redrives`, `deadLetterLogs` and `delays`. */
+    includeRelated: bool,
+  },
+  response: {
+    /** With an error, the groups of some shards are missing. */
+    errorCode: int16,
+    /** The partitions of `__consumer_offsets` that the response covers, and all that there are. */
+    servedShardCount: int32,
+    shardCount: int32,
+    /** The share groups that this node coordinates. */
+    groups: array({
+      groupId: string,
+      memberCount: int32,
+      attempts: int32,
+      backoffMs: int32,
+      maxBackoffMs: int32,
+      isOrdered: bool,
+      allowsCompaction: bool,
+      /** Empty if the queue drops failed jobs. */
+      deadLetterTopic: string,
+      /** Another group has the same dead-letter topic. */
+      sharesDeadLetterTopic: bool,
+      /** 0 if the topic does not exist, and -1 if the caller may not describe it. */
+      deadLetterPartitionCount: int32,
+      topics: array({
+        name: string,
+        partitionCount: int32,
+        /** "declared", "first-use", or empty. */
+        hold: string,
+        /** The limits that delete unfinished jobs. -1 means no limit. */
+        retentionMs: int64,
+        retentionBytes: int64,
+        isCompacted: bool,
+        /** The topic has had a delayed record. */
+        hasDelays: bool,
+      }),
+      /** As in DescribeShareProgress. */
+      deadLetterProblem: string,
+      partitions: partitionProgress,
+    }),
+    /** The progress of redrives that this node stores, by the group of the queue. */
+    redrives: array({
+      ...{ groupId: string, topic: string, partition: partitionIndex },
+      ...{ offset: int64, metadata: string },
+    }),
+    /** The partitions of dead-letter topics that this node leads. */
+    deadLetterLogs: array({ topic: string, partition: partitionIndex, start: int64, end: int64 }),
+    /** The delayed records that this node has loaded, by the topic that they wait for. */
+    delays: array({ topic: string, count: int64 }),
+  },
+});
+export type ListQueuesRequest = RequestOf<typeof ListQueues>;
+export type ListQueuesResponse = ResponseOf<typeof ListQueues>;

@@ -1,0 +1,152 @@
+// Lists queues with one request to each node, however many queues there are (ADR 268).
+
+import type { ListQueuesResponse } from "../../proto/kafka/1034_list_queues.ts";
+import { ErrorCode } from "../base/error_code.ts";
+import type { QueueStatus } from "../text/queue_summary.ts";
+import type { Cluster, Endpoint } from "./endpoint.ts";
+import { diagnoseQueue } from "./lag_rules.ts";
+import { PartitionMap } from "./partition_map.ts";
+import type { DeclaredQueue } from "./queues.ts";
+import { RedriveProgress } from "./redrive_progress.ts";
+import { countQueue } from "./share_groups.ts";
+
+/** A group that reads several topics has one summary for each. A count is null while its leader is unavailable. */
+export interface QueueSummary extends DeclaredQueue {
+  readonly status: QueueStatus;
+  /** Why the queue is unavailable or blocked. */
+  readonly problem: string | null;
+  /** How the queue got its hold. That of a first use can lapse. */
+  readonly hold: "declared" | "first-use" | null;
+  /** The age, and the size of a partition, beyond which retention deletes unfinished jobs. Null for no limit. */
+  readonly retentionMs: number | null;
+  readonly retentionBytes: number | null;
+  readonly isCompacted: boolean;
+  /** The workers that are members of the group, which HTTP workers are not. */
+  readonly members: number;
+  /** Jobs that wait for a worker, for a retry, or for an earlier job of their key. */
+  readonly waiting: number | null;
+  /** Jobs that are not due yet. A schedule counts as one. */
+  readonly delayed: number | null;
+  readonly running: number;
+  /** Of the waiting and running jobs, those that have failed at least once. */
+  readonly retrying: number;
+  /** The group's dead letters that have not been sent back. If it drops failed jobs, those since its last reset. */
+  readonly dead: number | null;
+  /** Jobs that were deleted before they were finished, since the last reset. */
+  readonly deleted: number;
+}
+
+export interface QueueListing {
+  /** By topic, and then by group. */
+  readonly queues: readonly QueueSummary[];
+  /** False if a coordinator is unavailable, so that queues may be missing. */
+  readonly isComplete: boolean;
+}
+
+type Listed = ListQueuesResponse["groups"][number];
+
+/** Lists the queues that the caller may describe, or only those whose topic or group has this name. */
+export async function listQueues(
+  cluster: Pick<Cluster, "eachNode">,
+  name: string | null = null,
+): Promise<QueueListing> {
+  const responses = await cluster.eachNode(async (node) => {
+    if (node.newestVersion("ListQueues") < 0) throw needsUpgrade(node);
+    return node.call("ListQueues", { name, includeRelated: true });
+  });
+  const servedCount = responses.reduce((sum, each) => sum + each.servedShardCount, 0);
+  const isComplete =
+    responses.length > 0 && responses.every(({ shardCount }) => shardCount <= servedCount);
+  const logs = PartitionMap.of(responses.flatMap((each) => each.deadLetterLogs));
+  const redrives = Map.groupBy(
+    responses.flatMap((each) => each.redrives),
+    ({ groupId }) => groupId,
+  );
+  const delays = new Map(
+    responses.flatMap((each) => each.delays.map(({ topic, count }) => [topic, count] as const)),
+  );
+  // Two nodes can report a group whose coordinator is moving.
+  const groups = new Map(
+    responses.flatMap((each) => each.groups.map((group) => [group.groupId, group] as const)),
+  );
+  const queues = [...groups.values()].flatMap((group) => {
+    const dead = isComplete ? countDead(group, logs, redrives.get(group.groupId) ?? []) : null;
+    return group.topics
+      .filter((topic) => name === null || name === group.groupId || name === topic.name)
+      .map((topic) => {
+        const delayed = topic.hasDelays ? (delays.get(topic.name) ?? null) : 0;
+        return summarize(group, topic, dead, delayed);
+      });
+  });
+  const compare = (a: string, b: string): number => Number(a > b) - Number(a < b);
+  queues.sort((a, b) => compare(a.topic, b.topic) || compare(a.group, b.group));
+  return { queues, isComplete };
+}
+
+function needsUpgrade(node: Endpoint): Error {
+  const message =
+    'listing queues needs Pyralog 0.10.0 on every node, and "pyralog cluster upgrade finalize"';
+  return node.errorOf(ErrorCode.INVALID_REQUEST, "queues", message);
+}
+
+function countDead(
+  group: Listed,
+  logs: PartitionMap<ListQueuesResponse["deadLetterLogs"][number]>,
+  redrives: ListQueuesResponse["redrives"],
+): number | null {
+  const { deadLetterTopic: topic, deadLetterPartitionCount, partitions } = group;
+  const { dead } = countQueue(partitions);
+  if (topic === "" || deadLetterPartitionCount <= 0) return dead;
+  const examined = PartitionMap.of(redrives);
+  let count = partitions.reduce((sum, { archiving }) => sum + archiving, 0);
+  for (let partition = 0; partition < deadLetterPartitionCount; partition += 1) {
+    const log = logs.get({ topic, partition });
+    if (log === undefined) return group.deadLetterProblem === "" ? null : dead;
+    const progress = new RedriveProgress();
+    progress.addCommit(examined.get(log) ?? { offset: 0, metadata: "" });
+    progress.add(0, log.start);
+    count += progress.countBelow(log.end);
+  }
+  // The offsets also cover the dead letters of the other groups.
+  return group.sharesDeadLetterTopic ? Math.min(count, dead) : count;
+}
+
+function summarize(
+  group: Listed,
+  topic: Listed["topics"][number],
+  dead: number | null,
+  delayed: number | null,
+): QueueSummary {
+  const { groupId, attempts, backoffMs, maxBackoffMs } = group;
+  const progress = group.partitions.filter(
+    (each) => each.topic === topic.name && each.startOffset >= 0,
+  );
+  const { waiting, inFlight: running, retried: retrying, deleted } = countQueue(progress);
+  const offline = progress.filter(({ lag }) => lag < 0).map(({ partition }) => partition);
+  const [cause] = diagnoseQueue(groupId, progress, group.deadLetterProblem).causes;
+  const conditions: readonly (readonly [QueueStatus, boolean])[] = [
+    ["unavailable", waiting === null],
+    ["blocked", cause !== undefined],
+    ["dead-jobs", (dead ?? countQueue(progress).dead) > 0],
+    ["deleted-jobs", deleted > 0],
+    ["retrying", retrying > 0],
+    ["running", running > 0],
+    ["waiting", (waiting ?? 0) > 0],
+  ];
+  const hold = topic.hold === "declared" || topic.hold === "first-use" ? topic.hold : null;
+  return {
+    ...{ topic: topic.name, group: groupId, partitions: topic.partitionCount },
+    status: conditions.find(([, applies]) => applies)?.[0] ?? "idle",
+    problem:
+      offline.length > 0
+        ? `the leader of ${topic.name}/${offline.join(",")} does not respond; check "pyralog health"`
+        : (cause?.reason ?? null),
+    orderBy: group.isOrdered ? "key" : "none",
+    ...{ attempts, backoffMs, maxBackoffMs, deadLetterTopic: group.deadLetterTopic || null },
+    ...{ allowCompaction: group.allowsCompaction, isCompacted: topic.isCompacted },
+    ...{ hold, holdsJobs: hold !== null, members: group.memberCount },
+    retentionMs: topic.retentionMs < 0 ? null : topic.retentionMs,
+    retentionBytes: topic.retentionBytes < 0 ? null : topic.retentionBytes,
+    ...{ waiting, delayed, running, retrying, dead, deleted },
+  };
+}

@@ -1,0 +1,81 @@
+// Queue administration.
+
+import * as admin from "../../admin/admin.ts";
+import { ErrorCode } from "../../base/error_code.ts";
+import { checkArgument, checkOptions, groupName, topicName } from "../arguments/arguments.ts";
+import { queueRules } from "../arguments/declaration_rules.ts";
+import { KafkaError, UsageError } from "../errors.ts";
+import type { Connection } from "../network/connection.ts";
+import type { Network } from "../network/network.ts";
+
+interface TopicWaiter {
+  waitForTopic(name: string, partitions: number): Promise<unknown>;
+}
+
+const usageCodes: readonly number[] = [ErrorCode.INVALID_CONFIG, ErrorCode.INVALID_REQUEST];
+
+/**
+ * Lists queues and changes their settings. `admin.groups` resets, retries and deletes them.
+ * @example
+ * const { queues } = await client.admin.queues.list();
+ */
+export class Queues {
+  readonly #network: Network;
+  readonly #admin: TopicWaiter;
+
+  constructor(network: Network, owner: TopicWaiter) {
+    this.#network = network;
+    this.#admin = owner;
+  }
+
+  /** Lists every queue with its settings and its jobs by state. */
+  list(): Promise<admin.QueueListing> {
+    return admin.listQueues(this.#network);
+  }
+
+  /**
+   * Returns the queues whose topic or group has this name.
+   * @throws KafkaError GROUP_ID_NOT_FOUND if there is none, or INVALID_REQUEST for a consumer group.
+   */
+  async describe(name: string): Promise<readonly admin.QueueSummary[]> {
+    checkArgument("queues.describe", "name", name, groupName);
+    const { queues } = await admin.listQueues(this.#network, name);
+    if (queues.length === 0)
+      await this.#network.atCoordinator(name, (node) => admin.requireQueue(node, name));
+    return queues;
+  }
+
+  /**
+   * Like a queue's own `declare`. Without a group, it uses the topic's name, but fails instead of adding a
+   * second queue to the topic.
+   */
+  declare(
+    topic: string,
+    options: admin.QueueSettings & { readonly group?: string | undefined } = {},
+  ): Promise<admin.DeclaredQueue> {
+    checkArgument("queues.declare", "topic", topic, topicName);
+    checkOptions("queues.declare", options, { ...queueRules, group: groupName });
+    const { group, ...settings } = options;
+    return this.#declare({ topic, group }, settings);
+  }
+
+  async #declare(
+    id: { readonly topic: string; readonly group: string | undefined },
+    settings: admin.QueueSettings,
+  ): Promise<admin.DeclaredQueue> {
+    const { topic, group = topic } = id;
+    const declare = async (node: Connection): Promise<admin.DeclaredQueue> => {
+      if (node.newestVersion("DeclareQueue") < 0)
+        throw new UsageError(
+          `queue ${topic}: ${node.address} cannot declare queues; use Pyralog 0.9.0 or later`,
+        );
+      return admin.declareQueue(node, id, settings);
+    };
+    const queue = await this.#network.atCoordinator(group, declare).catch((cause: unknown) => {
+      const isUsage = cause instanceof KafkaError && usageCodes.includes(cause.code);
+      throw isUsage ? new UsageError(cause.message, { cause }) : cause;
+    });
+    await this.#admin.waitForTopic(topic, queue.partitions);
+    return queue;
+  }
+}

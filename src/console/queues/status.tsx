@@ -1,0 +1,26 @@
+// A queue's status as a badge.
+
+import { queueStatusLabels } from "../../text/queue_summary.ts";
+import type { ItemOf } from "../api/request.ts";
+import { Badge, type Tone } from "../ui/layout.tsx";
+
+export type Queue = ItemOf<"GET /v1/queues">;
+
+export const statusTones: Readonly<Record<Queue["status"], Tone>> = {
+  unavailable: "bad",
+  blocked: "bad",
+  "dead-jobs": "warn",
+  "deleted-jobs": "warn",
+  retrying: "warn",
+  running: "good",
+  waiting: "neutral",
+  idle: "good",
+};
+
+export function QueueStatus({ queue: { status, problem } }: { readonly queue: Queue }) {
+  return (
+    <Badge tone={statusTones[status]} title={problem ?? queueStatusLabels[status]}>
+      {queueStatusLabels[status]}
+    </Badge>
+  );
+}

@@ -1,0 +1,69 @@
+// ListQueues, and the requests that it causes within the cluster (ADR 268).
+
+import { expect, spyOn, test } from "bun:test";
+import { ErrorCode } from "../../../src/base/error_code.ts";
+import { shareCodec } from "../../../src/core/coordinator/groups.ts";
+import { isRejected } from "../../../src/wire/rejection.ts";
+import {
+  ask,
+  coordinatorOf,
+  declare,
+  enqueue,
+  otherPartition,
+  startQueue,
+  Worker,
+} from "./share_requests.ts";
+import { begin } from "./transaction_requests.ts";
+
+test.each([
+  [10, 3],
+  [9, 60],
+])("queue listing: at feature level %i, 20 queues take %i surveys", (featureLevel, surveyCount) => {
+  const cluster = startQueue({}, 3, { featureLevel });
+  const groups = Array.from({ length: 20 }, (_, i) => `g${i}`);
+  for (const groupId of groups) declare(cluster, { groupId });
+  const index = otherPartition(cluster);
+  enqueue(cluster, 30, index);
+  for (const [i, group] of groups.entries()) new Worker(cluster, "w", index, group).take(i + 1);
+  using decode = spyOn(shareCodec, "decode");
+  const response = ask(coordinatorOf(cluster), "ListQueues", { name: null });
+  const kinds = decode.mock.results.map(({ value }) => {
+    const message = value as ReturnType<typeof shareCodec.decode>;
+    return isRejected(message) ? "" : message.kind;
+  });
+  expect(kinds.filter((kind) => kind === "share-survey")).toHaveLength(surveyCount);
+  expect(response).toMatchObject({ errorCode: ErrorCode.NONE, servedShardCount: 1, shardCount: 1 });
+  expect(response.groups.map(({ partitions }) => partitions[index])).toMatchObject(
+    groups.map((_, i) => ({ lag: 30, inFlight: i + 1 })),
+  );
+});
+
+test("queue listing: a name selects a group or a topic, and an offline leader's lag is unknown", () => {
+  const cluster = startQueue({}, 3, { replicationFactor: 1, writeQuorum: 1 });
+  declare(cluster);
+  declare(cluster, { groupId: "other", topic: "u" });
+  const list = (name: string) => ask(coordinatorOf(cluster), "ListQueues", { name }).groups;
+  const names = ["g", "u", "none"].map((name) => list(name).map(({ groupId }) => groupId));
+  expect(names).toEqual([["g"], ["other"], []]);
+  const index = otherPartition(cluster);
+  const { id } = new Worker(cluster, "w", index).node.machine;
+  cluster.kill(id);
+  cluster.fence(id);
+  expect(list("g")[0]?.partitions[index]?.lag).toBe(-1);
+});
+
+test("queue listing: a node adds the dead letters that it leads and the redrives that it stores", () => {
+  const cluster = startQueue({});
+  declare(cluster);
+  enqueue(cluster, 2);
+  const worker = new Worker(cluster, "w");
+  expect([worker.take(), worker.settle(0, 1, "reject")]).toEqual(["0-1", ErrorCode.NONE]);
+  cluster.tick(200, 50);
+  const topics = [{ name: "dlq.g", partitions: [{ partitionIndex: 0, committedOffset: 1 }] }];
+  for (const groupId of ["g.redrive", "reader"])
+    begin(worker.node, "OffsetCommit", 8, { groupId, generationIdOrMemberEpoch: -1, topics })();
+  expect(ask(worker.node, "ListQueues", { name: null, includeRelated: true })).toMatchObject({
+    deadLetterLogs: [{ topic: "dlq.g", partition: 0, start: 0, end: 2 }],
+    redrives: [{ groupId: "g", topic: "dlq.g", partition: 0, offset: 1 }],
+  });
+});
