@@ -127,8 +127,8 @@ const objectLayouts: ReadonlySet<Layout["kind"]> = new Set([
   "rest-proxy",
 ]);
 const objectCostRatio = 8;
-/** An event repeats each partition's position, whose copy takes as long as this many bytes of a record. */
-const positionCost = 2;
+/** An event repeats each partition's position, which counts as this many bytes of a record. */
+const positionCost = 4;
 
 /** Whether the data thread renders the page now or in a later time slice, or else a worker. */
 function placeOf(page: Page, layout: Layout): "now" | "later" | "worker" {
