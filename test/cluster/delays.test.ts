@@ -147,8 +147,8 @@ test(
         "is compacted, so a record needs a key",
         "has partitions 0 to 2",
         "keeps this key in partition",
-        '"61 * * * *" in time zone UTC is invalid',
-        "unknown time zone",
+        '"61" is not a valid minute',
+        '"Mars" is not an IANA time zone',
         "matches no date",
         "ok",
         "smaller than max.message.bytes (4000)",
@@ -222,7 +222,7 @@ test(
     await until("the commit marker", async () => (await delivered("kafka")).length > 0);
     expect(await delivered("kafka")).toMatchObject([{ key: "k", value: "commit" }]);
     await expect(client.producer().send({ topic, key: "a", value: "1" })).rejects.toThrow(
-      "the header pyralog-deliver-at must have the due time",
+      "needs the header pyralog-deliver-at or pyralog-delay-ms",
     );
   },
   timeoutMs,

@@ -202,7 +202,7 @@ export type Delayed = Message<"pyralog.v1.Delayed"> & {
   id: string;
 
   /**
-   * Absent for `delay_ms` with an idempotency key, because a retry keeps the first attempt's time.
+   * The time that was stored. A retry with an idempotency key gets that of the first attempt.
    *
    * @generated from field: google.protobuf.Timestamp deliver_at = 2;
    */

@@ -43,7 +43,7 @@ function explain(error: unknown): string {
   const [field, value] = [String(error.field), String(error.value)];
   const reason = error.message.replace(/^CronPattern: (Syntax error, )?|\.$/g, "");
   const remedy = reason.startsWith("steps") ? "; use an interval instead" : "";
-  const detail = reason.startsWith("configuration entry") ? "" : ` (${reason})`;
+  const detail = /^(configuration entry|Invalid value)/.test(reason) ? "" : ` (${reason})`;
   return `"${value}" is not a valid ${fieldNames[field] ?? field}${detail}${remedy}`;
 }
 
