@@ -87,6 +87,16 @@ export const Fetch = api("Fetch", {
     rackId: string.since(11).ignorable(),
     /** The node may leave out the records that have another key (ADR 246). */
     key: bytes.since(12).nullable(12).default(null).tag(extensionTag).ignorable(),
+    /** Like `key`, for up to 256 keys. Leave out `key`, which is all that an older node knows. */
+    keys: array(bytes)
+      .since(12)
+      .tag(extensionTag + 1)
+      .ignorable(),
+    /** With keys and one partition: the reader wants only the last records of each key, this many. */
+    keyLast: int32
+      .since(12)
+      .tag(extensionTag + 2)
+      .ignorable(),
   },
   response: {
     /** How long the request was throttled by a quota. */
@@ -154,6 +164,14 @@ export const Fetch = api("Fetch", {
     wasAlwaysKeyed: bool
       .since(12)
       .tag(extensionTag + 1)
+      .ignorable(),
+    /**
+     * With `keyLast`: for each key, the offset below which the node may have left out its records, or none
+     * if it has left out none. The reader must ask again if too few records follow that offset.
+     */
+    keyStarts: array(offset)
+      .since(12)
+      .tag(extensionTag + 3)
       .ignorable(),
     /** With `key`: the topic has pyralog.key.partitioner=murmur2 now. */
     isKeyed: bool

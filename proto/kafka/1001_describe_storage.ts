@@ -66,6 +66,13 @@ export const DescribeStorage = api("DescribeStorage", {
       partitions: array(partitionIndex),
     }).tag(0),
     isWithoutController: bool.tag(1),
+    /** Empty unless the topic has a key index. src/admin/storage.ts documents the fields. */
+    keyIndex: array({
+      partition: partitionIndex,
+      unindexedOffsets: int64,
+      bytes: int64,
+      error: string.nullable(),
+    }).tag(2),
   },
 });
 export type DescribeStorageRequest = RequestOf<typeof DescribeStorage>;

@@ -27,6 +27,7 @@ import {
   acl,
   bucketClaim,
   chunkId,
+  keyIndex,
   registeredDefaults,
   gap,
   sealPlacement,
@@ -268,6 +269,14 @@ export const commandTables = {
       minCompactionLagMs: int64.tag(1).default(-1),
     }),
   },
+  "commit-key-index": {
+    type: 80,
+    table: singleVersion("CommitKeyIndex", {
+      ...partition,
+      parent: struct(chunkId),
+      index: keyIndex,
+    }),
+  },
   "create-acls": { type: 60, table: singleVersion("CreateAcls", { acls: array(acl), requester }) },
   "delete-acls": {
     type: 61,
@@ -374,6 +383,7 @@ export const outcomeTables = {
   rebalance: { type: 31, table: singleVersion("RebalanceUpdated", { result }) },
   "cancel-rebalance": { type: 32, table: singleVersion("RebalanceCanceled", { result }) },
   "set-replication-factor": { type: 33, table: singleVersion("ReplicationFactorSet", { result }) },
+  "commit-key-index": { type: 80, table: singleVersion("KeyIndexCommitted", noFields) },
   "commit-prefix": { type: 22, table: singleVersion("PrefixCommitted", noFields) },
   "create-acls": { type: 60, table: singleVersion("AclsCreated", { changes: results }) },
   "delete-acls": { type: 61, table: singleVersion("AclsDeleted", { matches: array(array(acl)) }) },

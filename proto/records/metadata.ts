@@ -90,6 +90,19 @@ export const prefix = struct({
   unreadableAt: int64.default(-1).tag(1),
 });
 
+/** src/contracts/log/key_index.ts documents the fields. */
+export const keyIndex = struct({
+  version: struct(chunkId),
+  runs: array({
+    ...chunkId,
+    start: int64,
+    end: int64,
+    count: int64,
+    bytes: int64,
+    cleanedTo: int64,
+  }),
+});
+
 /** src/contracts/log/remote_log.ts documents the fields. */
 export const remoteLogChange = struct({
   version: struct(chunkId),
@@ -433,6 +446,13 @@ const TrimsRecord = record("TrimsRecord", {
 /** Replaces the prefix of a partition. */
 const PrefixRecord = record("PrefixRecord", { topicId: uuid, partition: partitionIndex, prefix });
 
+/** Replaces the key index of a partition. In snapshots, it follows the partition states. Level 10. */
+const KeyIndexRecord = record("KeyIndexRecord", {
+  topicId: uuid,
+  partition: partitionIndex,
+  index: keyIndex,
+});
+
 /** Adds or replaces chunks in the bucket. In snapshots, it follows the partition states. */
 const RemoteLogRecord = record("RemoteLogRecord", {
   topicId: uuid,
@@ -564,6 +584,7 @@ export const metadataTables = {
   restore: { type: 71, table: RestoreRecord },
   bucket: { type: 72, table: BucketRecord },
   "bucket-claim": { type: 73, table: BucketClaimRecord },
+  "key-index": { type: 80, table: KeyIndexRecord },
   snapshot: { type: 100, table: SnapshotRecord },
   node: { type: 101, table: NodeRecord },
   "partition-states": { type: 102, table: PartitionStatesRecord },

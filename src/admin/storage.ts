@@ -43,6 +43,16 @@ interface RemoteStatus {
   readonly error: string | null;
 }
 
+interface KeyIndexStatus {
+  readonly partition: number;
+  /** The offsets that a read of a key must scan, because they are not indexed yet. */
+  readonly unindexedOffsets: number;
+  /** The size of one replica of the index. */
+  readonly bytes: number;
+  /** Why the last attempt to extend the index failed, or null. */
+  readonly error: string | null;
+}
+
 export interface TopicStorage {
   /** The nodes that responded, ordered by id. */
   readonly nodes: NodeStorage[];
@@ -50,6 +60,8 @@ export interface TopicStorage {
   readonly compaction: CompactionStatus[];
   /** Likewise. Empty unless the topic is tiered. */
   readonly remote: RemoteStatus[];
+  /** Likewise. Empty unless the topic has an index of its keys. */
+  readonly keyIndex: KeyIndexStatus[];
   /** The unavailable partitions by cause. */
   readonly problems: (PartitionProblem & { readonly partitions: number[] })[];
 }
@@ -63,6 +75,9 @@ export function combineStorage(
   );
   const remote = new Map(
     responses.flatMap((response) => response.remote).map((each) => [each.partition, each]),
+  );
+  const keyIndex = new Map(
+    responses.flatMap((response) => response.keyIndex).map((each) => [each.partition, each]),
   );
   return {
     nodes: responses
@@ -79,6 +94,7 @@ export function combineStorage(
       progressPercent: each.progressPercent < 0 ? null : each.progressPercent,
     })).sort((a, b) => a.partition - b.partition),
     remote: [...remote.values()].sort((a, b) => a.partition - b.partition),
+    keyIndex: [...keyIndex.values()].sort((a, b) => a.partition - b.partition),
     problems: combineProblems(responses),
   };
 }

@@ -48,6 +48,22 @@ export function run<T>(
   advance();
 }
 
+/** Runs the steps concurrently, and returns their results in the same order. */
+export function* all<T>(each: readonly Steps<T>[]): Steps<T[]> {
+  const results: T[] = [];
+  let count = 0;
+  if (each.length > 0)
+    yield (resume) => {
+      for (const [i, steps] of each.entries())
+        run(steps, (result) => {
+          results[i] = result;
+          count += 1;
+          if (count === each.length) resume();
+        });
+    };
+  return results;
+}
+
 /** A condition variable. */
 export class Signal {
   readonly #waiters: (() => void)[] = [];

@@ -354,6 +354,7 @@ export async function describe(target: Target, format: Format, name: string): Pr
       { header: "SIZE", value: (row) => (sizes.length === 0 ? "-" : bytes(row.bytes)) },
       ...(isCompacted ? compactionColumns(storage) : []),
       ...(storage.remote.length > 0 ? remoteColumns(storage) : []),
+      ...(storage.keyIndex.length > 0 ? keyIndexColumns(storage) : []),
       { header: "EPOCH", value: ({ leaderEpoch }) => leaderEpoch, wide: true },
       { header: "REPLICAS", value: ({ replicas }) => replicas.join(","), wide: isUnreplicated },
       { header: "IN SYNC", value: ({ inSync }) => inSync.join(","), wide: isUnreplicated },
@@ -361,7 +362,10 @@ export async function describe(target: Target, format: Format, name: string): Pr
   });
 }
 
-function printStorage(topic: string, { nodes, compaction, remote, problems }: TopicStorage): void {
+function printStorage(
+  topic: string,
+  { nodes, compaction, remote, keyIndex, problems }: TopicStorage,
+): void {
   for (const { partitions, reason, remedy } of problems) {
     const names = formatPartitions(partitions.map((partition) => key({ topic, partition })));
     printMessage(`  ${names} ${reason}\n    next: ${remedy}`);
@@ -375,6 +379,8 @@ function printStorage(topic: string, { nodes, compaction, remote, problems }: To
   }
   for (const { partition, error } of compaction)
     if (error !== null) printMessage(`  compaction of ${topic}/${partition} failed: ${error}`);
+  for (const { partition, error } of keyIndex)
+    if (error !== null) printMessage(`  indexing of ${topic}/${partition} failed: ${error}`);
   for (const { partition, error } of remote)
     if (error !== null) printMessage(`  upload of ${topic}/${partition} failed: ${error}`);
 }
@@ -397,6 +403,14 @@ function remoteColumns({ remote }: TopicStorage) {
     column("LOCAL START", ({ localStartOffset }) => String(localStartOffset)),
     column("REMOTE", ({ remoteBytes }) => bytes(remoteBytes)),
     column("BACKLOG", ({ backlogBytes }) => bytes(backlogBytes)),
+  ];
+}
+
+function keyIndexColumns({ keyIndex }: TopicStorage) {
+  const column = columnsOf(keyIndex);
+  return [
+    column("KEY INDEX", (status) => bytes(status.bytes)),
+    column("UNINDEXED", ({ unindexedOffsets }) => String(unindexedOffsets)),
   ];
 }
 

@@ -247,8 +247,8 @@ abstract class Destination<T, Input> {
   }
 
   /**
-   * Returns the committed records of one key, and its version. It scans the key's partition, or every
-   * partition unless the topic was created with `orderBy: "key"`.
+   * Returns the committed records of one key, and its version. A topic that was created with
+   * `orderBy: "key"` has an index of its keys. In any other topic, this scans every partition.
    * @throws PartialHistoryError if the topic is keyed, and has lost its oldest records.
    * @throws RecordError if a value cannot be decoded.
    * @example

@@ -59,6 +59,8 @@ export const portionSizes = {
   keyTableEntries: 2 ** 19,
   /** The keys that a scan of the log adds to that table in one step. */
   keysPerWindow: 16_384,
+  /** The offsets after the last run of a key index that make the leader build another. */
+  offsetsPerRun: 65_536,
 };
 
 export type PortionName = keyof typeof portionSizes;

@@ -251,6 +251,8 @@ export async function fetchBatches<P extends FetchPart>(
     forgottenTopicsData: [],
     rackId: "",
     key: null,
+    keys: [],
+    keyLast: 0,
   } as const;
   const { errorCode, responses } = await node.call("Fetch", request, version);
   if (errorCode !== 0) throw new KafkaError(errorCode, "fetch");

@@ -5,7 +5,7 @@ import type { ConfigEntry } from "../admin/admin.ts";
 import { ignoredReason } from "../contracts/operations/ineffective_configs.ts";
 import { delayBytesMaxConfig } from "../contracts/log/delays.ts";
 import { QueueConfig } from "../contracts/log/share.ts";
-import { keyPartitionerConfig } from "../contracts/operations/keys.ts";
+import { keyIndexConfig, keyPartitionerConfig } from "../contracts/operations/keys.ts";
 import { copiedDefaultsConfig } from "../contracts/operations/mirror.ts";
 import { holdsConfig } from "../contracts/operations/queue_holds.ts";
 
@@ -21,7 +21,8 @@ export const queueConfigs: ReadonlySet<string> = new Set([
 /** Returns why a config of the source is not copied, or null if it is. */
 export function omissionReason(name: string, isKnown: boolean): string | null {
   if (!isKnown) return "Pyralog does not have it";
-  if (name === delayBytesMaxConfig || name === keyPartitionerConfig) return null;
+  if (name === delayBytesMaxConfig || name === keyPartitionerConfig || name === keyIndexConfig)
+    return null;
   const ignored = ignoredReason(name);
   if (ignored !== null) return `it has no effect: ${ignored}`;
   return /^(min\.insync\.replicas$|remote\.|local\.retention\.|pyralog\.)/.test(name)

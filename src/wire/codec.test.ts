@@ -181,6 +181,8 @@ describe("wire: int64 values beyond 2^53", () => {
     forgottenTopicsData: [],
     rackId: "",
     key: null,
+    keys: [],
+    keyLast: 0,
   };
   function partitionOf(bytes: Uint8Array): unknown {
     const decoded = decodeRequest(apis.Fetch, 18, bytes, 0, bytes.length);
@@ -254,6 +256,8 @@ describe("wire: fields missing from a version", () => {
       forgottenTopicsData: [],
       rackId: "",
       key: null,
+      keys: [],
+      keyLast: 0,
     });
   });
 
@@ -435,6 +439,7 @@ describe("wire: views and writers", () => {
     skippedBytes: 0,
     wasAlwaysKeyed: false,
     isKeyed: false,
+    keyStarts: [],
   });
 
   test("wire: records are a view of the decoded bytes", () => {

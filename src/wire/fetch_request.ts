@@ -25,12 +25,21 @@ interface FetchOptions {
   readonly partitionMaxBytes?: number;
   readonly isolation: Isolation;
   /** Lets the node leave out the records of other keys. */
-  readonly key?: Uint8Array | undefined;
+  readonly keys?: readonly Uint8Array[] | undefined;
+  /** Lets it leave out all but the last records of each key. See `keyStarts` of the response. */
+  readonly keyLast?: number | undefined;
 }
 
 export function buildFetchRequest(
   topics: readonly FetchedTopic[],
-  { maxWaitMs, maxBytes, partitionMaxBytes = maxBytes, isolation, key }: FetchOptions,
+  {
+    maxWaitMs,
+    maxBytes,
+    partitionMaxBytes = maxBytes,
+    isolation,
+    keys = [],
+    keyLast = 0,
+  }: FetchOptions,
 ): FetchRequest {
   return {
     clusterId: null,
@@ -60,6 +69,8 @@ export function buildFetchRequest(
     })),
     forgottenTopicsData: [],
     rackId: "",
-    key: key ?? null,
+    key: keys.length === 1 ? (keys[0] ?? null) : null,
+    keys: keys.length > 1 ? keys : [],
+    keyLast: keyLast < 2 ** 31 ? keyLast : 0,
   };
 }

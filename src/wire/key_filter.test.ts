@@ -47,11 +47,11 @@ test("key filter: a consumer gets the key's records, and passes all others", () 
     batchOf(5, "aa"),
     batchOf(7, "-b"),
   ]);
-  const filter = new KeyFilter(key, 100);
+  const filter = new KeyFilter([key], 100);
   const reduced = filter.apply(stored);
   expect(consume(reduced)).toEqual({ offsets: [1, 3, 5, 6], next: 9 });
   expect(filter.skippedBytes).toBe(stored.length - reduced.length + batchHeaderBytes);
-  expect(consume(new KeyFilter(new Uint8Array(0), 100).apply(stored)).offsets).toEqual([]);
+  expect(consume(new KeyFilter([new Uint8Array(0)], 100).apply(stored)).offsets).toEqual([]);
 });
 
 test("key filter: a consumer can still tell aborted records from later ones", () => {
@@ -60,7 +60,7 @@ test("key filter: a consumer can still tell aborted records from later ones", ()
   const marker = buildMarker({ ...producer, coordinatorEpoch: 0, isCommit: false }, 1);
   stampBatch(viewOf(marker), 0, 3, 0);
   const batches = [batchOf(0, "b", options), batchOf(1, "ab", options), marker];
-  const reduced = new KeyFilter(key, 100).apply(
+  const reduced = new KeyFilter([key], 100).apply(
     concatBytes([...batches, batchOf(4, "ba", options)]),
   );
   const aborted = new BatchFilter([{ producerId: 7, firstOffset: 0 }]);
@@ -72,11 +72,11 @@ test("key filter: compressed and malformed batches stay as they are", () => {
   const compressed = replaceRecords(plain, plain.subarray(batchHeaderBytes), Codec.gzip);
   const malformed = replaceRecords(plain, plain.subarray(batchHeaderBytes, -1), Codec.none);
   for (const batch of [compressed, malformed])
-    expect(new KeyFilter(key, 100).apply(batch)).toEqual(batch);
+    expect(new KeyFilter([key], 100).apply(batch)).toEqual(batch);
 });
 
 test("key filter: the position passes no batch beyond the limit of records", () => {
-  const filter = new KeyFilter(key, 2);
+  const filter = new KeyFilter([key], 2);
   const stored = concatBytes([batchOf(0, "bbb"), batchOf(3, "a")]);
   expect(consume(filter.apply(stored))).toEqual({ offsets: [], next: 3 });
   expect(filter.apply(stored)).toHaveLength(0);

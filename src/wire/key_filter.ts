@@ -1,4 +1,4 @@
-// Reduces the batches of a Fetch response to the records of one key (ADR 246). The result looks like a
+// Reduces the batches of a Fetch response to the records of some keys (ADR 246). The result looks like a
 // compacted log, so a consumer needs no further rule to keep its position.
 
 import { concatBytes, viewOf } from "../base/arrays.ts";
@@ -14,17 +14,28 @@ import {
   RecordCursor,
   replaceRecords,
 } from "./batch.ts";
+import { digestOfKey } from "./record_keys.ts";
 import { buildEmptyBatch } from "./records.ts";
+
+/** For more keys, a digest costs less than the comparisons. The reader removes what only has the digest. */
+const comparedKeysMax = 4;
 
 export class KeyFilter {
   /** The stored bytes that were examined and left out. */
   skippedBytes = 0;
-  readonly #key: Uint8Array;
+  readonly #isWanted: (cursor: RecordCursor, records: Uint8Array) => boolean;
   #recordsLeft: number;
 
   /** Once it has examined `recordsMax` records, the filter leaves all further batches to a later fetch. */
-  constructor(key: Uint8Array, recordsMax: number) {
-    this.#key = key;
+  constructor(keys: readonly Uint8Array[], recordsMax: number) {
+    const digests =
+      keys.length > comparedKeysMax ? new Set(keys.map((key) => digestOfKey(key))) : null;
+    this.#isWanted = (cursor, records) => {
+      if (digests !== null)
+        return cursor.hasKey && digests.has(digestOfKey(records, cursor.keyStart, cursor.keyEnd));
+      for (const key of keys) if (cursor.isKey(key)) return true;
+      return false;
+    };
     this.#recordsLeft = recordsMax;
   }
 
@@ -56,13 +67,13 @@ export class KeyFilter {
     return concatBytes(kept);
   }
 
-  /** Returns null if no record has the key. */
+  /** Returns null if no record has one of the keys. */
   #reduce(batch: Uint8Array): Uint8Array | null {
     const records = batch.subarray(batchHeaderBytes);
     const cursor = new RecordCursor(batch, records, { skipsHeaders: true });
     const matches: Uint8Array[] = [];
     for (let start = 0; cursor.next(); start = cursor.end)
-      if (cursor.isKey(this.#key)) matches.push(records.subarray(start, cursor.end));
+      if (this.#isWanted(cursor, records)) matches.push(records.subarray(start, cursor.end));
     if (cursor.isMalformed) return batch;
     const count = matches.length;
     if (count === 0) return null;

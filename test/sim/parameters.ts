@@ -145,6 +145,7 @@ export function drawParameters(
   unused.delete("longFaults");
   unused.delete("heldQueue");
   unused.delete("conditionalWrites");
+  unused.delete("keyReads");
   unused.delete("orderedQueue");
   unused.delete("delays");
   unused.delete("wrongClock");
@@ -161,6 +162,8 @@ export function drawParameters(
     heldQueue: Number(overrides["heldQueue"] ?? (isUnfixed && seed % 5 === 0)),
     /** 1: the workload in workloads/conditional_writes.ts runs too. */
     conditionalWrites: Number(overrides["conditionalWrites"] ?? (isUnfixed && seed % 7 === 2)),
+    /** 1: the workload in workloads/key_reads.ts runs too, and the records of every topic have keys. */
+    keyReads: Number(overrides["keyReads"] ?? (isUnfixed && seed % 7 === 4)),
     /** 1: the workload in workloads/queues/ordered_queue.ts runs too. */
     orderedQueue: Number(overrides["orderedQueue"] ?? (isUnfixed && seed % 5 === 2)),
     /** 1: the workload in workloads/delays.ts runs too. */

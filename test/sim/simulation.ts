@@ -34,6 +34,7 @@ import { commandOf, type Overrides, type Trace } from "./simulators.ts";
 import { admin } from "./workloads/admin.ts";
 import { compaction } from "./workloads/compaction.ts";
 import { conditionalWrites } from "./workloads/conditional_writes.ts";
+import { keyReads } from "./workloads/key_reads.ts";
 import { consumerGroups } from "./workloads/consumer_groups.ts";
 import { consumers, deleteRecords } from "./workloads/consumers.ts";
 import { fetchSessions } from "./workloads/fetch_sessions.ts";
@@ -108,6 +109,7 @@ function* startWorkloads(scenario: Scenario): Task {
   for (const name of scenario.parameters.workloads) workloads[name]?.(scenario);
   if (scenario.parameters.heldQueue === 1) heldQueue(scenario);
   if (scenario.parameters.conditionalWrites === 1) conditionalWrites(scenario);
+  if (scenario.parameters.keyReads === 1) keyReads(scenario);
   if (scenario.parameters.orderedQueue === 1) orderedQueue(scenario);
   if (scenario.parameters.delays === 1) delays(scenario);
 }

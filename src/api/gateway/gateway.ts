@@ -219,6 +219,12 @@ export class Gateway {
     });
   }
 
+  /** Whether a part of the partition is in its key index. */
+  hasKeyRuns(topic: Topic, partition: number): boolean {
+    const slot = topic.slotOf(partition);
+    return slot !== undefined && this.#host.node.broker.image.keyIndexOf(slot).runs.length > 0;
+  }
+
   /** Whether the partition has ever had a transaction. */
   isTransactional(topic: Topic, partition: number): boolean {
     const slot = topic.slotOf(partition);

@@ -2,7 +2,11 @@
 // whether its history is complete, and its version (ADR 280).
 
 import { parseStartPosition } from "../../admin/admin.ts";
-import { formatVersion, partialVersionSuffix } from "../../contracts/operations/keys.ts";
+import {
+  formatVersion,
+  keyIndexConfig,
+  partialVersionSuffix,
+} from "../../contracts/operations/keys.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import { httpRecordsMax, keyScanMax } from "../../limits/limits.ts";
 import { recordsOf } from "../../record_codec/record_codec.ts";
@@ -82,9 +86,15 @@ export class KeyRead {
   }
 
   /** Returns where the key's last `wanted` records start, and how many there are. */
-  async #findLast(topic: Topic, starts: Positions, wanted: number) {
+  async #findLast(
+    topic: Topic,
+    starts: Positions,
+    wanted: number,
+    keyLast = wanted,
+  ): Promise<{ positions: Positions; count: number }> {
     const { key, isolation } = this.#selection;
     const poll = new Poll(this.#session, topic, new Map(starts), fetchBytes, true, isolation, key);
+    poll.keyLast = starts.size === 1 ? keyLast : 0;
     const deadline = performance.now() + scanPagesMax * keyScanMax.ms;
     let found: { readonly partition: number; readonly offset: number }[] = [];
     try {
@@ -92,15 +102,18 @@ export class KeyRead {
         if (performance.now() > deadline || poll.scannedBytes > scanPagesMax * keyScanMax.bytes)
           throw new Problem(
             "too-expensive",
-            `"${topic.name}" is too large to scan for the last records of a key. Read the key from "earliest" or from a time.`,
+            `"${topic.name}" is too large to scan for the last records of a key. Set its config ${keyIndexConfig}=true, or read the key from "earliest" or from a time.`,
           );
         for (const [partition, { offset }] of recordsOf(await poll.readOnce(httpRecordsMax, 0)))
-          found.push({ partition, offset });
+          if (offset >= poll.keyStart) found.push({ partition, offset });
         found = found.slice(Math.max(0, found.length - wanted));
       }
     } finally {
       poll.stop();
     }
+    // Some of the index's last entries were of aborted or compacted records.
+    if (poll.keyStart > 0 && found.length < wanted)
+      return this.#findLast(topic, starts, wanted, 16 * keyLast);
     const firsts = new Map(found.toReversed().map(({ partition, offset }) => [partition, offset]));
     const positions: Positions = new Map(
       poll.positions.entries().map(([partition, end]) => [partition, firsts.get(partition) ?? end]),

@@ -106,6 +106,10 @@ export class Poll {
   isAtEnd = false;
   /** The bytes of all batches that pages were cut from, after decompression, or that a leader skipped. */
   scannedBytes = 0;
+  /** With a key and one partition: lets the leader leave out all but about this many last records. */
+  keyLast = 0;
+  /** The offset below which it has done so. */
+  keyStart = 0;
   /** The end of each partition in the last fetch of a page. */
   #ends: readonly Position[] = [];
   #unread: Unread[] = [];
@@ -384,16 +388,19 @@ export class Poll {
       maxWaitMs: waitMs,
       maxBytes: bytesMax,
       isolation: this.#isolation,
-      key: this.#key,
+      keys: this.#key && [this.#key],
+      keyLast: this.keyLast,
     });
     this.#memory.reset();
-    const { responses, skippedBytes } = await this.#session.fetch(
+    const { responses, skippedBytes, keyStarts } = await this.#session.fetch(
       request,
       this.#abort.signal,
       this.#memory,
       canRetry,
     );
     this.scannedBytes += skippedBytes;
+    // A later fetch would count from a later end.
+    if (keyStarts.length > 0) [this.keyLast, this.keyStart] = [0, keyStarts[0] ?? 0];
     const byIndex = new Map(partitionsIn(responses).map((each) => [each.partitionIndex, each]));
     const partitions = positions.flatMap(([partition]) => byIndex.get(partition) ?? []);
     const fetched: FetchedPartition[] = [];

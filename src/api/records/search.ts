@@ -175,8 +175,12 @@ export class Search {
   async #fetch(range: OffsetRange, start: number, signal: AbortSignal): Promise<Fetched> {
     const partition = partitionIndex(range.partition);
     const positions = new Map([[partition, start]]);
-    const { isolation } = this.#options;
-    const poll = new Poll(this.#session, this.#topic, positions, fetchBytes, true, isolation);
+    const { isolation, filter } = this.#options;
+    // Without an index, the leader would examine every record on its data thread.
+    const isIndexed =
+      filter.decodedKeys === undefined && this.#session.gateway.hasKeyRuns(this.#topic, partition);
+    const key = isIndexed ? filter.key : undefined;
+    const poll = new Poll(this.#session, this.#topic, positions, fetchBytes, true, isolation, key);
     const [fetched] = await readUntilAborted(poll, signal, () => poll.fetch(fetchWaitMs));
     const clamped = positions.get(partition) ?? start;
     // Retention has deleted the start, or it is beyond the end of the log.

@@ -34,7 +34,11 @@ export async function readKey<T>(
   { key: given, last = Infinity, acceptPartial = false, signal }: ReadOptions,
 ): Promise<KeyHistory<T>> {
   const bytes = Buffer.from(given);
-  const { records: found, next, ...log } = await scanKey(network, topic, bytes, signal);
+  const {
+    records: found,
+    next,
+    ...log
+  } = await scanKey(network, topic, bytes, { last: last === Infinity ? undefined : last, signal });
   const isPartial = log.isTrimmed && found.length < last;
   if (isPartial && log.isKeyed && !acceptPartial)
     throw new PartialHistoryError(

@@ -1,6 +1,8 @@
-// Reads the records of one key. The leader leaves out the other keys of uncompressed batches, so little
-// more than the key's records crosses the network (ADR 246).
+// Reads the records of a key. The leader leaves out the other keys of uncompressed batches, so little more
+// than the key's records crosses the network (ADR 246). Concurrent reads of one partition share their requests.
 
+import { setImmediate as nextTurn } from "node:timers/promises";
+import { elementAt } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { type TopicId, topicId as asTopicId } from "../../base/ids.ts";
 import { mergeByTime } from "../../contracts/operations/keys.ts";
@@ -13,7 +15,7 @@ import { KafkaError } from "../errors.ts";
 import { recordsOf } from "../records/fetched_batch.ts";
 import { FetchedPartition } from "../consumer/fetched_partition.ts";
 import type { Network } from "../network/network.ts";
-import { atLeader } from "../consumer/offsets.ts";
+import { atLeader, type PartitionId } from "../consumer/offsets.ts";
 import { type ConsumedRecord, copyBytes, copyHeaders } from "../records/records.ts";
 import { check } from "../network/responses.ts";
 
@@ -38,18 +40,63 @@ const scanBytes = 8 * 1024 * 1024;
 /** The topic has grown, or its name belongs to another topic by now. */
 class TopicReplaced extends Error {}
 
+/** Few enough that one long history does not hold up many other reads. */
+const sharedKeysMax = 64;
+
+interface ScanOptions {
+  /** The result may lack older records than the last this many of each partition. */
+  readonly last?: number | undefined;
+  readonly signal?: AbortSignal | undefined;
+}
+
+type ScannedPartition = PartitionId & { readonly topicId: TopicId };
+
+/** The scans that start in the next turn of the event loop, by partition and `last`. */
+const plannedScans = new WeakMap<
+  Network,
+  Map<string, { readonly keys: Uint8Array[]; readonly done: Promise<PartitionScan> }>
+>();
+
+/** A read with a signal has a scan of its own, which it can end. */
+function scanShared(
+  network: Network,
+  id: ScannedPartition,
+  key: Uint8Array,
+  { last = 0, signal }: ScanOptions,
+): Promise<PartitionScan> {
+  if (signal !== undefined) return new PartitionScan(network, id, [key], last).run(signal);
+  const scans = plannedScans.getOrInsertComputed(network, () => new Map());
+  const name = `${id.topicId} ${id.partition} ${last}`;
+  let scan = scans.get(name);
+  if (scan === undefined || scan.keys.length === sharedKeysMax) {
+    const keys: Uint8Array[] = [];
+    const done = nextTurn().then(() => {
+      if (scans.get(name)?.keys === keys) scans.delete(name);
+      return new PartitionScan(network, id, keys, last).run(undefined);
+    });
+    scans.set(name, (scan = { keys, done }));
+  }
+  scan.keys.push(key);
+  return scan.done;
+}
+
 /** Returns the committed records of the key. */
 export async function scanKey(
   network: Network,
   name: string,
   key: Uint8Array,
-  signal?: AbortSignal,
+  options: ScanOptions = {},
 ): Promise<ScannedKey> {
   const { partitions, ...topic } = await network.topic(name);
   const topicId = asTopicId(topic.topicId);
-  const scan = async (partition: number): Promise<PartitionScan> => {
-    const id = { topic: name, topicId, partition };
-    return new PartitionScan(network, new FetchedPartition(id, "earliest", 0), key).run(signal);
+  const scan = async (partition: number, last = options.last ?? 0): Promise<PartitionScan> => {
+    const done = await scanShared(network, { topic: name, topicId, partition }, key, {
+      ...options,
+      last,
+    });
+    const { records, start } = done.resultOf(key);
+    // Some of the index's last entries were of aborted or compacted records.
+    return start > 0 && records.length < (options.last ?? 0) ? scan(partition, 16 * last) : done;
   };
   try {
     const partition = partitionOfKey(key, partitions.length);
@@ -67,18 +114,17 @@ export async function scanKey(
     }
     const next = own.source.position;
     const all = [...others, own];
-    const records = mergeByTime(all.map((each) => each.records));
+    const records = mergeByTime(all.map((each) => each.resultOf(key).records));
     const isTrimmed = all.some((each) => each.isTrimmed);
     const { leaderEpoch, isKeyed } = own;
     return { records, partition, next, topicId, leaderEpoch, isTrimmed, isKeyed };
   } catch (error) {
-    if (error instanceof TopicReplaced) return scanKey(network, name, key, signal);
+    if (error instanceof TopicReplaced) return scanKey(network, name, key, options);
     throw error;
   }
 }
 
 class PartitionScan {
-  readonly records: ScannedKey["records"][number][] = [];
   readonly source: FetchedPartition;
   /** Whether the node has said that no other partition can have the key. */
   wasAlwaysKeyed = false;
@@ -86,24 +132,40 @@ class PartitionScan {
   isTrimmed = false;
   leaderEpoch = -1;
   readonly #network: Network;
-  readonly #key: Uint8Array;
+  readonly #keys: readonly Uint8Array[];
+  /** By `textOf` the key. The leader has left out records below `start`. */
+  readonly #results = new Map<
+    string,
+    { readonly records: ScannedKey["records"][number][]; start: number }
+  >();
+  #last: number;
 
-  constructor(network: Network, source: FetchedPartition, key: Uint8Array) {
+  constructor(network: Network, id: ScannedPartition, keys: readonly Uint8Array[], last: number) {
     this.#network = network;
-    this.source = source;
-    this.#key = key;
-    source.position = 0;
+    this.source = new FetchedPartition(id, "earliest", 0);
+    this.source.position = 0;
+    this.#keys = keys;
+    this.#last = last;
+    for (const key of keys) this.#results.set(textOf(key), { records: [], start: 0 });
+  }
+
+  resultOf(key: Uint8Array) {
+    return this.#results.get(textOf(key)) ?? { records: [], start: 0 };
   }
 
   /** Reads up to the end that the partition has at the first response. */
   async run(signal: AbortSignal | undefined): Promise<this> {
-    const { source, records } = this;
+    const { source } = this;
+    const only = this.#keys.length === 1 ? this.#keys[0] : undefined;
     while (!source.hasEnded) {
       signal?.throwIfAborted();
       await atLeader(this.#network, source, (leader) => this.#fetch(leader), "fetch");
       for (const batch of source.batches.splice(0))
-        for (const record of recordsOf(batch, this.#key))
-          records.push({ ...detach(record), partition: source.partition });
+        for (const record of recordsOf(batch, only)) {
+          const result = record.key === null ? undefined : this.#results.get(textOf(record.key));
+          if (result !== undefined && record.offset >= result.start)
+            result.records.push({ ...detach(record), partition: source.partition });
+        }
     }
     return this;
   }
@@ -117,7 +179,8 @@ class PartitionScan {
       maxWaitMs: 0,
       maxBytes: scanBytes,
       isolation: "read_committed",
-      key: this.#key,
+      keys: this.#keys,
+      keyLast: this.#last,
     });
     const response = await leader.request(apis.Fetch, leader.versionOf(apis.Fetch, 13), request);
     check(response.errorCode, subject);
@@ -130,6 +193,10 @@ class PartitionScan {
     check(errorCode, subject);
     if (result !== undefined && result.lastStableOffset >= 0) {
       source.end ??= result.lastStableOffset;
+      // A later response would count from a later end.
+      this.#last = 0;
+      for (const [i, start] of response.keyStarts.entries())
+        this.resultOf(elementAt(this.#keys, i)).start = start;
       this.wasAlwaysKeyed = response.wasAlwaysKeyed;
       this.isKeyed = response.isKeyed || response.wasAlwaysKeyed;
       const filter = new BatchFilter(result.abortedTransactions);
@@ -140,6 +207,10 @@ class PartitionScan {
     if (source.position === position && !source.hasEnded)
       throw new KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE, subject);
   }
+}
+
+function textOf(key: Uint8Array): string {
+  return Buffer.from(key.buffer, key.byteOffset, key.length).toString("latin1");
 }
 
 /** A decoded record is a view of its whole batch, so a key's records would keep much of its partition in memory. */

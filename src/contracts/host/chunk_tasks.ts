@@ -1,5 +1,6 @@
 // The work on chunk files that the core delegates to its host. A chunk is an immutable, checksummed
-// file with the compacted batches of one offset range. Its format is private to the host.
+// file with the compacted batches of one offset range. Its format is private to the host. The runs of a
+// key index (log/key_index.ts) are stored, copied and deleted by the same tasks.
 
 import type { PartitionIndex, TopicId } from "../../base/ids.ts";
 
@@ -13,6 +14,22 @@ export interface ChunkName extends ChunkId {
   readonly topic: TopicId;
   readonly partition: PartitionIndex;
 }
+
+/**
+ * Looks up keys in a run. `probes` has pairs of a digest and an offset. The result has pairs of a probe's
+ * index and an offset, at most `countMax` for each probe: ascending from its offset on, or descending from
+ * below it.
+ */
+export type KeyQuery = { readonly probes: Float64Array; readonly countMax: number } & (
+  | { readonly kind: "keys-from" }
+  | { readonly kind: "keys-before" }
+);
+
+/** Each returns pairs of float64s. */
+export type RunQuery =
+  | KeyQuery
+  /** The digests and offsets in the whole pages from byte position `from` on, sorted. */
+  | { readonly kind: "entries"; readonly from: number; readonly bytesMax: number };
 
 /** Reads that a node also serves to its peers. Each returns bytes, which may be empty. */
 export type ChunkQuery =
@@ -42,7 +59,7 @@ export interface AbortedRange {
 export type ChunkTask =
   /** Lists the complete chunks, all durable, and removes temporary files. Precedes every write. */
   | { readonly kind: "list" }
-  | { readonly kind: "read"; readonly chunk: ChunkName; readonly query: ChunkQuery }
+  | { readonly kind: "read"; readonly chunk: ChunkName; readonly query: ChunkQuery | RunQuery }
   /** Checks every byte of the file. */
   | { readonly kind: "verify"; readonly chunk: ChunkName }
   /**
@@ -54,6 +71,18 @@ export type ChunkTask =
       readonly chunk: ChunkName;
       readonly position: number;
       readonly bytes: Uint8Array;
+      readonly isLast: boolean;
+    }
+  /**
+   * Appends to a new run at byte `position`. `entries` has float64 pairs of a digest and an offset, in any
+   * order, which all sort after those of earlier tasks. The last task makes the run durable.
+   */
+  | {
+      readonly kind: "write-run";
+      readonly chunk: ChunkName;
+      readonly position: number;
+      readonly baseOffset: number;
+      readonly entries: Uint8Array;
       readonly isLast: boolean;
     }
   /** Removes the chunk and any partial import of it. Succeeds if there is neither. */
@@ -110,6 +139,8 @@ export type ChunkResult =
     }
   | { readonly kind: "read"; readonly bytes: Uint8Array }
   | { readonly kind: "verify" | "import" | "delete" | "check-space" | "begin-pass" | "end-pass" }
+  /** The size of the run so far. */
+  | { readonly kind: "write-run"; readonly bytes: number }
   /** Fewer bytes than were passed mean that the map is full. The first batch always counts. */
   | {
       readonly kind: "map";

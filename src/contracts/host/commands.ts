@@ -13,6 +13,7 @@ import type {
   TopicId,
 } from "../../base/ids.ts";
 import type { Gap } from "../log/epochs.ts";
+import type { KeyIndex } from "../log/key_index.ts";
 import type { Prefix } from "../log/prefix.ts";
 import type { QuotaChange } from "../access/quotas.ts";
 import type { NamedAddress } from "../../base/address.ts";
@@ -317,6 +318,12 @@ export type PlannedCommand =
       readonly deleteRetentionMs: number;
       readonly minCompactionLagMs: number;
     })
+  /** Replaces a partition's key index. Skipped unless its version is `parent`, and the proposer still leads. */
+  | (PartitionName & {
+      readonly kind: "commit-key-index";
+      readonly parent: KeyIndex["version"];
+      readonly index: KeyIndex;
+    })
   /** Gives up on the records that only offline nodes store (ADR 63). */
   | { readonly kind: "elect-unclean"; readonly partitions: readonly PartitionName[] }
   /** Sets `ClusterImage.bucketMarker`, unless it is set. The proposer has stored that object. */
@@ -459,6 +466,7 @@ export type Outcome =
   | { readonly kind: "resigns" }
   | { readonly kind: "trim" }
   | { readonly kind: "commit-prefix" }
+  | { readonly kind: "commit-key-index" }
   | { readonly kind: "choose-bucket" }
   | { readonly kind: "claim-bucket" }
   | { readonly kind: "commit-upload" }

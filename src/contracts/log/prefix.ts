@@ -21,6 +21,9 @@ export interface Chunk extends ChunkId {
   readonly maxTimestamp: number;
 }
 
+/** What placing and copying need of a chunk, or of a run of the key index. */
+export type PlacedFile = Pick<Chunk, "epoch" | "sequence" | "end" | "bytes">;
+
 /** When the prefix was committed, tombstones below `end` had been in it for at least `ageMs`. */
 export interface TombstoneAge {
   /** The offset of the first of them that no earlier entry covers, or 0 if that is unknown. */
@@ -116,7 +119,7 @@ export function totalBatchBytes(chunks: readonly Chunk[]): number {
  * A chunk is stored on the copyset of its last offset, so it moves together with that offset's epoch.
  * `targets` is its copyset after the reassignment in progress, and empty if there is none.
  */
-function placeChunk(epochs: PartitionEpochs, { end }: Chunk) {
+function placeChunk(epochs: PartitionEpochs, { end }: PlacedFile) {
   // The epochs of offsets that were once remote are gone.
   const placement = (epochContaining(epochs, end - 1) ?? epochs.ranges[0])?.placement;
   assert(placement !== undefined, "a partition has an epoch");
@@ -129,7 +132,7 @@ function placeChunk(epochs: PartitionEpochs, { end }: Chunk) {
 }
 
 /** The nodes that should store a chunk, which must end above the log start offset. */
-export function replicasOf(epochs: PartitionEpochs, chunk: Chunk): readonly NodeId[] {
+export function replicasOf(epochs: PartitionEpochs, chunk: PlacedFile): readonly NodeId[] {
   const { copyset, targets } = placeChunk(epochs, chunk);
   return [...new Set([...copyset, ...targets])];
 }
@@ -140,7 +143,7 @@ export function replicasOf(epochs: PartitionEpochs, chunk: Chunk): readonly Node
  */
 export function isReplicated(
   epochs: PartitionEpochs,
-  chunk: Chunk,
+  chunk: PlacedFile,
   isStoredOn: (node: NodeId) => boolean,
 ): boolean {
   const { copyset, quorum, targets } = placeChunk(epochs, chunk);

@@ -4,6 +4,7 @@ import type { TopicId } from "../../base/ids.ts";
 
 export const keyPartitionerConfig = "pyralog.key.partitioner";
 
+export const keyIndexConfig = "pyralog.key.index";
 /** From this feature level on, nodes keep indexes of keys, and ask each other how keys are placed. */
 export const keysLevel = 10;
 
@@ -98,3 +99,6 @@ export function mergeByTime<Each extends { readonly timestamp: number }>(
 export function homeLast(partitions: Iterable<number>, home: number): number[] {
   return [...partitions].sort((a, b) => Number(a === home) - Number(b === home) || a - b);
 }
+
+/** The most keys that one Fetch can select. */
+export const fetchKeysMax = 256;

@@ -190,6 +190,16 @@ const commands: ByKind<Command> = {
     },
   },
   restore: { records: Uint8Array.of(1, 2) },
+  "commit-key-index": {
+    ...partition,
+    parent: { epoch: 1, sequence: 2 },
+    index: {
+      version: { epoch: 1, sequence: 4 },
+      runs: [
+        { epoch: 1, sequence: 2 ** 40 + 3, start: 5, end: 9, count: 3, bytes: 4096, cleanedTo: 2 },
+      ],
+    },
+  },
   "commit-prefix": {
     ...partition,
     parent: { epoch: 1, sequence: 2 },
@@ -296,6 +306,7 @@ const outcomes: ByKind<Outcome> = {
   "set-link-key": { result },
   "end-session": { result },
   "caught-up": {},
+  "commit-key-index": {},
   "commit-prefix": {},
   "choose-bucket": {},
   "claim-bucket": {},

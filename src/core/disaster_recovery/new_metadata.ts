@@ -129,6 +129,7 @@ export function newClusterImage(
         return { ...record, change: { ...record.change, ...log, chunks } };
       }
       case "bucket-claim":
+      case "key-index":
       case "out-of-sync":
       case "restore":
       case "rebalance":

@@ -3,6 +3,7 @@
 
 import type { Settings } from "../../contracts/host/settings.ts";
 import type { SealedEpochs } from "./image/sealed_epochs.ts";
+import type { KeyIndex } from "../../contracts/log/key_index.ts";
 import type { Prefix } from "../../contracts/log/prefix.ts";
 
 /**
@@ -49,6 +50,10 @@ export function textWeightOf(text: string): number {
 
 export function chunksWeightOf({ chunks }: Prefix): number {
   return chunkWeight * Math.max(0, chunks.length - coveredChunksMax);
+}
+
+export function runsWeightOf({ runs }: KeyIndex): number {
+  return chunkWeight * runs.length;
 }
 
 export function agesWeightOf({ tombstones }: Prefix): number {

@@ -51,6 +51,7 @@ import { type AppendExtras, Features } from "./features.ts";
 import { type FetchWaiters, FollowerFetch } from "./reads/follower_fetch.ts";
 import { nodeOwner } from "../../limits/memory_plan.ts";
 import { IsrReporter } from "./isr_reporter.ts";
+import { KeyIndexes } from "./keys/key_indexes.ts";
 import { KeyPlacement } from "./keys/key_placement.ts";
 import { KeyVersions } from "./keys/key_versions.ts";
 import { LogOffsets } from "./log_offsets.ts";
@@ -96,6 +97,7 @@ import { WriteWindow } from "./write_window.ts";
 export { ClientLookups, lookupWeightMax } from "./reads/client_lookups.ts";
 export { clockToleranceMs } from "./retention/cluster_clock.ts";
 export type { Holder } from "./retention/holds.ts";
+export { KeyFetch } from "./keys/key_fetch.ts";
 export type { CommitWaiter } from "./commit_waiters.ts";
 export { type Environment, isOnline, logPartition } from "./environment.ts";
 export type {
@@ -148,6 +150,7 @@ export class Partitions {
   readonly spans: SpanReads;
   readonly clock: ClusterClock;
   readonly scans: RecordScans;
+  readonly keyIndexes: KeyIndexes;
   readonly keyPlacement: KeyPlacement;
   /** Whether this boot has handled a peer's message or is registered, which clients wait for. */
   hasServed = false;
@@ -218,6 +221,7 @@ export class Partitions {
     this.#retention = features.register(new Retention(env, this));
     this.#conflicts = features.register(new Conflicts(env, this.#host));
     this.scans = features.register(new RecordScans(env, this));
+    this.keyIndexes = features.register(new KeyIndexes(env, this));
     this.keyPlacement = features.register(new KeyPlacement(env, this));
     features.register(new KeyVersions(env, this));
     features.register(new FullnessReporter(env, this.disk));

@@ -1,5 +1,6 @@
 // The data of all surviving directories as one source: merged logs, and intact chunk files.
 
+import { isRunId } from "../../contracts/log/key_index.ts";
 import { elementAt, viewOf } from "../../base/arrays.ts";
 import type { ChunkName } from "../../contracts/host/chunk_tasks.ts";
 import type { PartitionName } from "../../contracts/host/commands.ts";
@@ -78,6 +79,7 @@ export class Survivors {
       files
         .list()
         .flatMap((file) => parseChunkFileName(file) ?? [])
+        .filter((name) => !isRunId(name))
         .map((name) => ({ files, name })),
     );
     this.#chunks = Map.groupBy(chunks, ({ name }) => `${name.topic}/${name.partition}`);

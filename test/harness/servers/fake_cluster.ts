@@ -245,6 +245,7 @@ export class FakeCluster {
           skippedBytes: 0,
           wasAlwaysKeyed: false,
           isKeyed: false,
+          keyStarts: [],
         });
       }
       default:

@@ -1,8 +1,9 @@
 // Reading one key, over HTTP and with the client.
 
-import { afterAll, beforeAll, expect, test } from "bun:test";
+import { afterAll, beforeAll, expect, spyOn, test } from "bun:test";
 import { Client, PartialHistoryError } from "../../../src/client/client.ts";
 import { scanKey } from "../../../src/client/keys/key_scan.ts";
+import { Connection } from "../../../src/client/network/connection.ts";
 import { Network, networkOptionsOf } from "../../../src/client/network/network.ts";
 import { keyPartitionerConfig } from "../../../src/contracts/operations/keys.ts";
 import { keyScanMax } from "../../../src/limits/limits.ts";
@@ -235,6 +236,37 @@ test("key reads: an ordinary topic has a version, which a write rejects", async 
     value: 1,
   });
   expect(body.detail).toContain(keyPartitionerConfig);
+});
+
+test("key reads: every interface uses the index, and concurrent reads share a request", async () => {
+  const topic = client.topic("indexed");
+  await topic.declare({ partitions: 1, orderBy: "key" });
+  const producer = client.producer();
+  for (let n = 0; n < 70_000; n += 1) {
+    producer.enqueue({ topic: "indexed", key: `k${n % 30_000}`, value: String(n) });
+    if (n % 1000 === 0) await producer.waitForCapacity();
+  }
+  await producer.flush();
+  while (((await client.admin.storage("indexed")).keyIndex[0]?.bytes ?? 0) === 0)
+    await Bun.sleep(50);
+  expect((await readOverHttp("indexed")).values).toEqual([7, 30_007, 60_007]);
+  expect((await readOverHttp("indexed", "&last=2")).values).toEqual([30_007, 60_007]);
+  const { body } = await send(`${node.base()}/v1/topics/indexed/search`, "POST", {
+    key: "k7",
+    order: "newest",
+  });
+  expect([body.records.map(({ value }: { value: number }) => value), body.scanned]).toEqual([
+    [60_007, 30_007, 7],
+    3,
+  ]);
+
+  using requests = spyOn(Connection.prototype, "request");
+  const numbers = Array.from({ length: 50 }, (_, i) => 200 * i);
+  const newest = await Promise.all(numbers.map((n) => topic.read({ key: `k${n}`, last: 1 })));
+  expect(newest.map(({ records }) => records.map(({ value }) => value))).toEqual(
+    numbers.map((n) => [60_000 + n]),
+  );
+  expect(requests.mock.calls.filter(([api]) => api.name === "Fetch")).toHaveLength(1);
 });
 
 test("http: one offset applies to every partition", async () => {

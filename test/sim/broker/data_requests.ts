@@ -117,6 +117,8 @@ export function fetchRequest(
     forgottenTopicsData: [],
     rackId: "",
     key: null,
+    keys: [],
+    keyLast: 0,
     ...rest,
   };
 }

@@ -3,6 +3,7 @@
 import { expect, spyOn, test } from "bun:test";
 import { elementAt } from "../../../src/base/arrays.ts";
 import { offset } from "../../../src/base/ids.ts";
+import type { Chunk } from "../../../src/contracts/log/prefix.ts";
 import { ChunkOffers } from "../../../src/core/partition/compaction/chunk_offers.ts";
 import { stampBatch } from "../../../src/wire/batch.ts";
 import type { ScriptedNode } from "../scripted.ts";
@@ -59,7 +60,7 @@ test("deletion checks: a prefix whose chunks end too early is not committed", ()
   const table = new Table();
   table.write("a=1 b=1");
   const spy = spyOn(ChunkOffers.prototype, "replicate");
-  using _ = spy.mockImplementation(function (this: ChunkOffers) {
+  using _ = spy.mockImplementation(function (this: ChunkOffers<Chunk>) {
     spy.mockRestore();
     Object.assign(elementAt(this.chunks, 0), { end: 1 });
     return this.replicate();

@@ -150,12 +150,14 @@ export function checkChunks(scenario: Scenario): Checker {
   };
 }
 
-function* chunksOf(cluster: Cluster, image = cluster.image) {
+function* chunksOf(cluster: Cluster, image = cluster.image, kind: "chunk" | "run" = "chunk") {
   for (const topic of image.topics())
     for (const slot of topic.slots as Iterable<number> as Iterable<Slot>)
-      for (const { epoch, sequence, end } of image.prefixOf(slot).chunks) {
+      for (const { epoch, sequence, end } of kind === "run"
+        ? image.keyIndexOf(slot).runs
+        : image.prefixOf(slot).chunks) {
         const name = { topic: topic.id, partition: image.slotPartition(slot), epoch, sequence };
-        const label = `chunk ${epoch}-${sequence} of ${topic.name}/${name.partition}`;
+        const label = `${kind} ${epoch}-${sequence} of ${topic.name}/${name.partition}`;
         // The oldest epoch stands for those that compaction has removed.
         const epochs = image.epochsOf(slot);
         const at = Math.max(end - 1, epochs.ranges[0]?.start ?? 0);
@@ -175,6 +177,12 @@ function findChunkProblem(cluster: Cluster): string | null {
   for (const { label, copyset, missing } of chunksOf(cluster)) {
     if (missing.length > 0) return `nodes ${missing.join()} do not store ${label}`;
     garbage -= copyset.length;
+  }
+  // A run that no replica has is built again only once a read misses it.
+  for (const { label, copyset, missing } of chunksOf(cluster, cluster.image, "run")) {
+    if (missing.length > 0 && missing.length < copyset.length)
+      return `nodes ${missing.join()} do not store ${label}`;
+    garbage -= copyset.length - missing.length;
   }
   return garbage === 0 ? null : `${garbage} garbage files are left`;
 }

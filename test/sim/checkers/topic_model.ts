@@ -88,10 +88,13 @@ export class PartitionModel {
   /** A tombstone carries its identifying value in a header. */
   recordOf(text: string, timestamp: number): NewRecord {
     const value = encoder.encode(text);
-    if (!this.topic.isCompacted) return { key: null, value, timestamp };
+    const hasKey = this.topic.isCompacted || this.#scenario.parameters.keyReads === 1;
+    if (!hasKey) return { key: null, value, timestamp };
     const { key, isTombstone } = keyedRecordOf(text);
     const record = { key: encoder.encode(key), value, timestamp };
-    return isTombstone ? { ...record, value: null, headers: [{ key: "id", value }] } : record;
+    return isTombstone && this.topic.isCompacted
+      ? { ...record, value: null, headers: [{ key: "id", value }] }
+      : record;
   }
 
   valueAt(offset: number): string | undefined {

@@ -6,6 +6,7 @@ import type { SimulatorName } from "../simulators.ts";
 import { clusterBugs } from "./cluster.ts";
 import { compactionBugs } from "./compaction.ts";
 import { conditionalWriteBugs } from "./conditional_writes.ts";
+import { keyReadBugs } from "./key_reads.ts";
 import { consumerGroupBugs } from "./consumer_groups.ts";
 import { leaseBugs } from "./leases.ts";
 import { portionBugs } from "./leaving.ts";
@@ -56,6 +57,7 @@ export const plantedBugs: readonly CatalogEntry[] = [
   ...entries("cluster", 1000, clusterBugs),
   ...entries("cluster", 1000, compactionBugs),
   ...entries("cluster", 1000, conditionalWriteBugs),
+  ...entries("cluster", 1000, keyReadBugs),
   ...entries("cluster", 1000, consumerGroupBugs),
   ...entries("cluster", 1000, leaseBugs),
   ...entries("cluster", 1000, delayBugs),

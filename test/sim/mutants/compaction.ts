@@ -156,7 +156,7 @@ export const compactionBugs: readonly PlantedBug[] = [
   {
     name: "replaced-chunks-kept",
     description: "chunks are deleted only when their leader changes",
-    edits: [[replicas, "return compareIds(id, image.prefixOf(slot).version) > 0;", "return true;"]],
+    edits: [[replicas, "return compareIds(id, version) > 0;", "return true;"]],
     violation: /garbage files/,
     overrides: oneNode,
   },

@@ -162,7 +162,13 @@ class UncleanModel {
   *#produce(client: Client, producerId: number): Task<boolean> {
     const value = new TextEncoder().encode(`${this.#scenario.count("uncleanRecordsSent")}`);
     const records = buildBatch(
-      [{ key: null, value, timestamp: wallClockStartMs }],
+      [
+        {
+          key: this.#scenario.parameters.keyReads === 1 ? value.subarray(-1) : null,
+          value,
+          timestamp: wallClockStartMs,
+        },
+      ],
       producerId < 0 ? {} : { producerId, producerEpoch: 0, baseSequence: 0 },
     );
     const topics = [{ name: uncleanTopic, partitions: [{ index: 0, records }] }];

@@ -75,7 +75,7 @@ export const consumeQuery = strictObject({
     Type.String({
       maxLength: keyCharsMax,
       description:
-        "Only the records with exactly this key. There is no index, so old records are scanned, and a page can be empty before the end. In a topic that was created with pyralog.key.partitioner=murmur2, only the key's partition is scanned.",
+        "Only the records with exactly this key. A topic with orderBy key has an index of its keys. Any other topic is scanned, so a page can be empty before the end.",
     }),
   ),
   last: Type.Optional(

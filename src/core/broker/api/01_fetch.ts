@@ -5,6 +5,7 @@
 // Errors: FETCH_SESSION_ID_NOT_FOUND (also when the session outgrows the cache) and
 // INVALID_FETCH_SESSION_EPOCH (also while the session has a fetch in flight).
 
+import { fetchKeysMax } from "../../../contracts/operations/keys.ts";
 import type { FetchRequest, FetchResponse } from "../../../../proto/kafka/01_fetch.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId } from "../../../base/ids.ts";
@@ -22,6 +23,8 @@ const sessionless = -1;
 const newSession = 0;
 
 function handle(broker: Broker, call: FetchCall): void {
+  if (call.request.keys.length > fetchKeysMax)
+    return reject(broker, call, ErrorCode.INVALID_REQUEST);
   const { sessionId, sessionEpoch } = call.request;
   const { fetches, now } = broker;
   const { sessions } = fetches;
@@ -118,6 +121,7 @@ function reject(broker: Broker, call: FetchCall, code: number): void {
     skippedBytes: 0,
     wasAlwaysKeyed: false,
     isKeyed: false,
+    keyStarts: [],
   });
 }
 

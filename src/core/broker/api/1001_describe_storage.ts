@@ -20,6 +20,7 @@ function handle(broker: Broker, call: Call<DescribeStorageRequest, DescribeStora
   const topic = image.topicByName(call.request.topic);
   const partitions: DescribeStorageResponse["partitions"][number][] = [];
   const remote: DescribeStorageResponse["remote"][number][] = [];
+  const keyIndex: DescribeStorageResponse["keyIndex"][number][] = [];
   let topicBytes = 0;
   for (const each of topic?.slots ?? []) {
     const slot = each as Slot; // proof: a topic has slots of the image
@@ -28,6 +29,8 @@ function handle(broker: Broker, call: Call<DescribeStorageRequest, DescribeStora
     const status = cleaner.describe(slot);
     const upload = describeUpload(broker, slot);
     if (upload !== null) remote.push(upload);
+    const index = broker.partitions.keyIndexes.describe(slot);
+    if (index !== null) keyIndex.push({ partition: image.slotPartition(slot), ...index });
     if (status === null) continue;
     const prefix = image.prefixOf(slot);
     partitions.push({
@@ -47,6 +50,7 @@ function handle(broker: Broker, call: Call<DescribeStorageRequest, DescribeStora
     ...effects.disk.segmentUsage(),
     partitions,
     remote,
+    keyIndex,
     problems: describeProblems(broker, topic?.partitionSlots() ?? []),
     isWithoutController: !broker.hasController,
   });

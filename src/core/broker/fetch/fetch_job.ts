@@ -3,7 +3,7 @@
 import type { FetchRequest, FetchResponse } from "../../../../proto/kafka/01_fetch.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
-import type { StableRange } from "../../partition/partition.ts";
+import type { KeyFetch, StableRange } from "../../partition/partition.ts";
 import type { FetchPartition } from "./fetch_partition.ts";
 import type { FetchSession } from "./fetch_sessions.ts";
 
@@ -26,8 +26,10 @@ export class FetchJob {
   /** The effective max_bytes and min_bytes. */
   readonly bytesMax: number;
   readonly bytesMin: number;
-  /** The request's own is a view of its connection's buffer. */
-  readonly key: Uint8Array | null;
+  /** Null if the fetch selects none. The request's own are views of its connection's buffer. */
+  readonly keys: readonly Uint8Array[] | null;
+  /** The latest read, if it uses the indexes of its partitions. */
+  keyFetch: KeyFetch | null = null;
   /** Bytes committed since the last read, and bytes available at that read. */
   newBytes = 0;
   availableBytes = 0;
@@ -53,7 +55,9 @@ export class FetchJob {
     this.parts = parts;
     this.session = session;
     this.incremental = incremental;
-    this.key = call.request.key ? new Uint8Array(call.request.key) : null;
+    const { key, keys } = call.request;
+    const selected = key ? [key, ...keys] : keys;
+    this.keys = selected.length === 0 ? null : selected.map((each) => new Uint8Array(each));
     this.deadline = limits.deadline;
     this.bytesMax = limits.bytesMax;
     // A larger min_bytes could never be satisfied.

@@ -53,7 +53,8 @@ import {
   batchHeaderBytes,
   mayLackRecords,
 } from "../../../wire/batch.ts";
-import { KeyFilter } from "../../../wire/key_filter.ts";
+import { run } from "../../../base/steps.ts";
+import { keyFetchOf, selectKeys } from "./key_selection.ts";
 import { IsolationLevel } from "../../../wire/markers.ts";
 
 interface FetchHost extends Environment {
@@ -79,12 +80,6 @@ export const immediateVisitsMax = 1000;
 const abortedEntryBytes = 16;
 /** A list of this length is covered by the request's charge for the partition. */
 const unchargedAbortedMax = 16;
-
-/** A fetch of one key examines about this many records, which takes a few milliseconds. */
-const keyFilterRecordsMax = 100_000;
-
-type KeyScan = Pick<FetchResponse, "skippedBytes" | "wasAlwaysKeyed" | "isKeyed">;
-const noScan: KeyScan = { skippedBytes: 0, wasAlwaysKeyed: false, isKeyed: false };
 
 export class Fetches {
   readonly #broker: FetchHost;
@@ -316,6 +311,7 @@ export class Fetches {
     const reads: ReadPart[] = [];
     let failed = false;
     job.parts = this.#select(job);
+    job.keyFetch = keyFetchOf(broker, job);
     for (const part of job.parts) {
       this.#validatePartition(part, job);
       if (part.slot >= 0 && this.#isRecovering(part.slot as Slot)) continue; // proof: not negative
@@ -382,6 +378,7 @@ export class Fetches {
       }
       this.#completeOrPark(job, failed);
     };
+    if (job.keyFetch !== null) return run(job.keyFetch.read(reads), found);
     broker.partitions.reads.readRecords(reads, job.bytesMax, found, job.call, job.deliversMarkers);
   }
 
@@ -425,15 +422,13 @@ export class Fetches {
     if (!image.isTransactional(slot)) return part.highWatermark;
     const { transactions, followerFetch } = partitions;
     const from = part.fetchOffset;
+    const isCommitted = job.call.request.isolationLevel === IsolationLevel.read_committed;
+    const lastStable = transactions.lastStableOf(slot);
+    // A read by index looks up the aborted transactions of the few batches that it returns.
     const range =
-      job.call.request.isolationLevel === IsolationLevel.read_committed
+      isCommitted && (job.keyFetch === null || lastStable < 0)
         ? transactions.stableRange(slot, from, undefined, ownerOf(job.call))
-        : {
-            from,
-            to: part.highWatermark,
-            lastStable: transactions.lastStableOf(slot),
-            aborted: [],
-          };
+        : { from, to: isCommitted ? lastStable : part.highWatermark, lastStable, aborted: [] };
     // As during epoch recovery, the fetch waits and reads its other partitions meanwhile.
     if (
       range === null ||
@@ -686,19 +681,6 @@ export class Fetches {
     else this.followerBytes += records.byteLength;
   }
 
-  #selectKey({ parts }: FetchJob, key: Uint8Array): KeyScan {
-    const filter = new KeyFilter(key, keyFilterRecordsMax);
-    for (const part of parts) part.records &&= filter.apply(part.records);
-    const topics = parts.map((part) =>
-      part.code === ErrorCode.NONE ? this.#topicOf(part) : undefined,
-    );
-    return {
-      skippedBytes: filter.skippedBytes,
-      wasAlwaysKeyed: topics.every((topic) => topic?.wasAlwaysKeyed === true),
-      isKeyed: topics.every((topic) => topic?.isKeyed === true),
-    };
-  }
-
   #respond(job: FetchJob): void {
     job.isDone = true;
     this.#unpark(job);
@@ -707,7 +689,7 @@ export class Fetches {
     const responses: { topic: string; topicId: TopicId; partitions: PartitionResponse[] }[] = [];
     const hints: PartitionResponse["currentLeader"][] = [];
     let last: (typeof responses)[number] | undefined;
-    const scan = job.key === null ? noScan : this.#selectKey(job, job.key);
+    const scan = selectKeys(this.#broker, job);
     for (const part of job.parts) {
       const preferred = job.preferred?.get(part) ?? none;
       if (job.incremental && preferred === none && !hasChanged(part)) continue;
@@ -735,6 +717,7 @@ export class Fetches {
       skippedBytes: scan.skippedBytes,
       wasAlwaysKeyed: scan.wasAlwaysKeyed,
       isKeyed: scan.isKeyed,
+      keyStarts: scan.keyStarts,
     };
     this.#broker.effects.reply(job.call, response, job.hasWaited);
   }

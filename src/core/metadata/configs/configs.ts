@@ -13,7 +13,7 @@ import { Codec } from "../../../contracts/log/batch_summary.ts";
 import { copysetStrategies, type CopysetStrategy } from "../../../contracts/log/copyset.ts";
 import { batchBytesMax, configCharsPerResource, fitsInString } from "../../../limits/limits.ts";
 import { retentionPausedConfig } from "../../../contracts/operations/disaster_recovery.ts";
-import { keyPartitionerConfig } from "../../../contracts/operations/keys.ts";
+import { keyIndexConfig, keyPartitionerConfig } from "../../../contracts/operations/keys.ts";
 import { Loggers } from "../../../contracts/operations/loggers.ts";
 import {
   copiedDefaultOf,
@@ -92,6 +92,8 @@ export interface TopicConfigs {
   /** Not parsed, which would multiply its size. See queue_holds.ts. */
   readonly holds: string;
   readonly hasHolds: boolean;
+  /** Null for "auto". */
+  readonly hasKeyIndex: boolean | null;
   readonly isKeyed: boolean;
   readonly isMirrored: boolean;
   readonly isPromoted: boolean;
@@ -183,6 +185,10 @@ const parsers: ReadonlyMap<string, (draft: Draft, text: string) => void> = new M
     (draft, text) => (draft.isDelayPaused = text.trim().toLowerCase() === "true"),
   ],
   [holdsConfig, (draft, text) => ([draft.holds, draft.hasHolds] = [text, /\S/.test(text)])],
+  [
+    keyIndexConfig,
+    (draft, text) => (draft.hasKeyIndex = text.trim() === "auto" ? null : booleanOf(text)),
+  ],
   [keyPartitionerConfig, (draft, text) => (draft.isKeyed = text.trim() === "murmur2")],
   [mirrorPromotionConfig, (draft, text) => (draft.isPromoted = text !== "")],
   [mirrorSourceConfig, (draft, text) => (draft.isMirrored = text.trim() !== "")],
@@ -241,6 +247,7 @@ const blank: TopicConfigs = {
   delayBytesMax: 0,
   isDelayPaused: false,
   hasHolds: false,
+  hasKeyIndex: null,
   isKeyed: false,
   isMirrored: false,
   isPromoted: false,

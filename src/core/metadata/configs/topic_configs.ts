@@ -4,7 +4,11 @@
 
 import { copysetStrategies } from "../../../contracts/log/copyset.ts";
 import { QueueConfig, queueGuardsLevel } from "../../../contracts/log/share.ts";
-import { keyPartitionerConfig } from "../../../contracts/operations/keys.ts";
+import {
+  keyIndexConfig,
+  keysLevel,
+  keyPartitionerConfig,
+} from "../../../contracts/operations/keys.ts";
 import {
   copiedDefaultsConfig,
   copiedDefaultsLevel,
@@ -314,6 +318,14 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "When a replica acknowledges: 'fsync' after syncing to disk, 'os' once in the page cache.",
   ),
   setting(
+    keyIndexConfig,
+    "string",
+    "auto",
+    oneOf("auto", "true", "false"),
+    [],
+    "Whether the topic has an index of its keys, so that a read of a key needs no scan. With 'auto', it has one if it has pyralog.key.partitioner=murmur2 and holds no queue's jobs.",
+  ),
+  setting(
     keyPartitionerConfig,
     "string",
     "any",
@@ -480,6 +492,7 @@ export const featureConfigs: ReadonlyMap<string, number> = new Map([
   [copiedDefaultsConfig, copiedDefaultsLevel],
   [delayBytesMaxConfig, 0],
   [delayPausedConfig, 0],
+  [keyIndexConfig, keysLevel],
   [keyPartitionerConfig, 0],
 ]);
 

@@ -36,7 +36,7 @@ import { marksOf, MetadataView, type Node, type NodeMarks, noMarks } from "./met
 export type MetadataChange =
   | { readonly kind: "topic-deleted"; readonly topic: Topic; readonly slots: Int32Array }
   | { readonly kind: "configs-changed"; readonly topic: Topic; readonly slots: Int32Array }
-  /** The partition is new, or the result of `epochsOf` or `prefixOf` changed. */
+  /** The partition is new, or the result of `epochsOf`, `prefixOf` or `keyIndexOf` changed. */
   | { readonly kind: "epochs-changed"; readonly slot: Slot }
   | { readonly kind: "isr-changed"; readonly slot: Slot }
   /** The node registered, changed state or was unregistered. */
@@ -234,6 +234,11 @@ export class ClusterImage extends MetadataView {
         return this.#changeEpochs([{ ...record, partitions: [record] }], onChange, (slot) => {
           this.partitionTable.setPrefix(slot, record.prefix);
           if (this.featureLevel >= epochRulesLevel) this.partitionTable.foldEpochs(slot);
+          return true;
+        });
+      case "key-index":
+        return this.#eachPartition([{ ...record, partitions: [record] }], onChange, (slot) => {
+          this.partitionTable.setKeyIndex(slot, record.index);
           return true;
         });
       case "remote-log":

@@ -25,6 +25,7 @@ import {
   type LogPosition,
   type TopicId,
 } from "../../../base/ids.ts";
+import type { KeyIndex } from "../../../contracts/log/key_index.ts";
 import type { Prefix } from "../../../contracts/log/prefix.ts";
 import type { Settings } from "../../../contracts/host/settings.ts";
 import type { MetadataRecordOf } from "../../../../proto/records/metadata.ts";
@@ -352,6 +353,10 @@ export abstract class MetadataView {
   /** Empty for a partition that was never compacted, or is deleted. */
   prefixOf(slot: Slot): Prefix {
     return this.partitionTable.prefixOf(slot);
+  }
+  /** Empty for a partition that was never indexed, or is deleted. */
+  keyIndexOf(slot: Slot): KeyIndex {
+    return this.partitionTable.keyIndexOf(slot);
   }
   /** Empty for a partition that was never uploaded, or is deleted. */
   remoteLogOf(slot: Slot): RemoteLog {

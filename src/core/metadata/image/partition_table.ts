@@ -30,6 +30,7 @@ import {
   type Slot,
   slot,
 } from "../../../base/ids.ts";
+import { emptyKeyIndex, type KeyIndex } from "../../../contracts/log/key_index.ts";
 import { emptyPrefix, type Prefix } from "../../../contracts/log/prefix.ts";
 import {
   chunkIndexAt,
@@ -39,7 +40,7 @@ import {
   isManifest,
   type RemoteLog,
 } from "../../../contracts/log/remote_log.ts";
-import { agesWeightOf, chunksWeightOf, epochsWeightOf } from "../metadata_weights.ts";
+import { agesWeightOf, chunksWeightOf, epochsWeightOf, runsWeightOf } from "../metadata_weights.ts";
 import { type SealedEpoch, SealedEpochs } from "./sealed_epochs.ts";
 
 export interface EpochEnd {
@@ -93,7 +94,8 @@ export class PartitionTable {
   /** Partitions that may contain transactional batches. */
   readonly transactional = new Set<Slot>();
   readonly #prefixes = new Map<Slot, Prefix>();
-  /** The `chunksWeightOf` all prefixes. */
+  readonly #keyIndexes = new Map<Slot, KeyIndex>();
+  /** The weight of all chunks and runs. */
   chunksWeight = 0;
   /** The weight of all tombstone ages and size ranges. */
   rangesWeight = 0;
@@ -145,6 +147,7 @@ export class PartitionTable {
     this.chunksWeight -= chunksWeightOf(this.prefixOf(at));
     this.rangesWeight -= agesWeightOf(this.prefixOf(at));
     this.#prefixes.delete(at);
+    this.#deleteKeyIndex(at);
     this.#remoteLogs.delete(at);
     this.transactional.delete(at);
     this.#topic[at] = -1;
@@ -215,6 +218,26 @@ export class PartitionTable {
     this.rangesWeight += agesWeightOf(retained) - agesWeightOf(this.prefixOf(at));
     this.#prefixes.set(at, retained);
     if (prefix.isRemote) this.#dropTrimmed(at);
+  }
+
+  keyIndexOf(at: Slot): KeyIndex {
+    return this.#keyIndexes.get(at) ?? emptyKeyIndex;
+  }
+
+  /** Leaves out the runs below the log start offset, and those that end above `endMax`. */
+  setKeyIndex(at: Slot, { version, runs }: KeyIndex, endMax = Infinity): void {
+    this.#deleteKeyIndex(at);
+    const index = {
+      version,
+      runs: runs.filter(({ end }) => end > this.logStartOf(at) && end <= endMax),
+    };
+    this.chunksWeight += runsWeightOf(index);
+    this.#keyIndexes.set(at, index);
+  }
+
+  #deleteKeyIndex(at: Slot): void {
+    this.chunksWeight -= runsWeightOf(this.keyIndexOf(at));
+    this.#keyIndexes.delete(at);
   }
 
   remoteLogOf(at: Slot): RemoteLog {
@@ -386,6 +409,7 @@ export class PartitionTable {
   #open(at: Slot, end: number, lossPossible: boolean): true {
     // At durability "os", a power loss may take records that were already uploaded.
     if (this.#remoteLogs.has(at)) this.#truncateRemoteLog(at, end);
+    if (this.#keyIndexes.has(at)) this.setKeyIndex(at, this.keyIndexOf(at), end);
     const start = this.targetStartOf(at);
     if (end > start) {
       const epoch = this.targetOf(at);
@@ -407,6 +431,7 @@ export class PartitionTable {
     this.#setLogStart(at, to, intoBatch);
     if (this.#prefixes.has(at)) this.setPrefix(at, this.prefixOf(at));
     if (this.#remoteLogs.has(at)) this.setRemoteLog(at, this.remoteLogOf(at));
+    if (this.#keyIndexes.has(at)) this.setKeyIndex(at, this.keyIndexOf(at));
     this.#dropTrimmed(at);
     return true;
   }
@@ -464,6 +489,7 @@ export class PartitionTable {
   /** Replaces the state of a partition with one from a snapshot. */
   restore(at: Slot, of: PartitionState): void {
     this.#remoteLogs.delete(at);
+    this.#deleteKeyIndex(at);
     this.#leader[at] = of.leader;
     this.#epoch[at] = of.epoch;
     this.#since[at] = of.since;

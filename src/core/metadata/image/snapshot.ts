@@ -1,5 +1,6 @@
 // Serializes an image as the records that rebuild it. Equal images produce equal snapshots.
 
+import { emptyKeyIndex } from "../../../contracts/log/key_index.ts";
 import { nodeStates } from "../../../contracts/host/commands.ts";
 import { none, partitionIndex, slot as slotOf } from "../../../base/ids.ts";
 import { portionOf } from "../../../limits/portions.ts";
@@ -115,6 +116,14 @@ function* snapshotTopic(
     from += slots.length;
   }
   for (const slot of topic.partitionSlots()) {
+    const index = image.keyIndexOf(slot);
+    if (index !== emptyKeyIndex)
+      yield emit({
+        kind: "key-index",
+        topicId: topic.id,
+        partition: image.slotPartition(slot),
+        index,
+      });
     const log = image.remoteLogOf(slot);
     if (log === emptyRemoteLog) continue;
     for (const change of remoteChangesOf(log))

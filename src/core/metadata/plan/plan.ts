@@ -30,6 +30,7 @@ import {
   planTransfer,
 } from "./plan_partitions.ts";
 import { planLinkKey } from "./plan_link_key.ts";
+import { planKeyIndex } from "./plan_key_index.ts";
 import { planPrefix } from "./plan_prefix.ts";
 import { planQuotas } from "./plan_quotas.ts";
 import { planCancelRebalance, planRebalance } from "./plan_rebalance.ts";
@@ -124,6 +125,8 @@ export function plan(image: ClusterImage, command: PlannedCommand, random: Rando
       return planClaim(image, command.claim);
     case "commit-upload":
       return planUpload(image, command);
+    case "commit-key-index":
+      return planKeyIndex(image, command);
     case "commit-prefix":
       return planPrefix(image, command);
     default:

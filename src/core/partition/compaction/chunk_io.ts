@@ -9,6 +9,7 @@ import type {
   ChunkResult,
   ChunkResultOf,
   ChunkTask,
+  RunQuery,
 } from "../../../contracts/host/chunk_tasks.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
 import { hashOwner, type MessageOf } from "../peers/peer_messages.ts";
@@ -59,7 +60,7 @@ export class ChunkIo {
   }
 
   /** An unreachable node gives "failed". */
-  *read(to: NodeId, slot: Slot, chunk: ChunkId, query: ChunkQuery): Steps<ChunkRead> {
+  *read(to: NodeId, slot: Slot, chunk: ChunkId, query: ChunkQuery | RunQuery): Steps<ChunkRead> {
     if (to === this.#env.settings.nodeId) return yield* this.#readLocal(slot, chunk, query);
     const owner = "value" in query ? query.owner : undefined;
     const ownerHash = owner === undefined ? 0 : hashOwner(this.#env.effects, owner);
@@ -71,7 +72,7 @@ export class ChunkIo {
     return response ?? failedRead;
   }
 
-  *#readLocal(slot: Slot, id: ChunkId, query: ChunkQuery): Steps<ChunkRead> {
+  *#readLocal(slot: Slot, id: ChunkId, query: ChunkQuery | RunQuery): Steps<ChunkRead> {
     const chunk = this.nameOf(slot, id);
     if (chunk === null) return failedRead;
     const reportLoss = this.#lossReporter(slot, id);

@@ -5,7 +5,12 @@ import type { NodeId, Slot } from "../../../base/ids.ts";
 import { retryIntervalMs } from "../../../limits/limits.ts";
 import { Signal, type Steps } from "../../../base/steps.ts";
 import type { ChunkAck } from "../../../contracts/host/commands.ts";
-import { type Chunk, compareIds, isReplicated, replicasOf } from "../../../contracts/log/prefix.ts";
+import {
+  type PlacedFile,
+  compareIds,
+  isReplicated,
+  replicasOf,
+} from "../../../contracts/log/prefix.ts";
 import { type Environment, isOnline, isResponsive } from "../environment.ts";
 import type { PeerChannel } from "../peers/peer_channel.ts";
 import type { MessageOf } from "../peers/peer_messages.ts";
@@ -16,9 +21,9 @@ interface OfferHost {
   readonly limits: { readonly replicaTimeoutMs: number };
 }
 
-export class ChunkOffers {
+export class ChunkOffers<File extends PlacedFile> {
   /** Emptied by `replicate`. */
-  readonly chunks: Chunk[] = [];
+  readonly chunks: File[] = [];
   readonly #host: OfferHost;
   readonly #slot: Slot;
   readonly #acks = new Map<NodeId, ChunkAck>();
@@ -73,7 +78,7 @@ export class ChunkOffers {
     for (;;) {
       const epochs = env.image.epochsOf(slot);
       const chunks = this.chunks.filter(({ end }) => end > env.image.logStartOf(slot));
-      const nextOffers = new Map<NodeId, Chunk>();
+      const nextOffers = new Map<NodeId, PlacedFile>();
       for (const chunk of chunks.toReversed())
         for (const node of replicasOf(epochs, chunk))
           if (isOnline(env, node) && !this.#isStored(node, chunk)) nextOffers.set(node, chunk);
@@ -81,7 +86,7 @@ export class ChunkOffers {
       if (isOver) for (const node of nextOffers.keys()) this.#stalled.add(node);
       const isAwaited = (node: NodeId): boolean =>
         isResponsive(env, node) && !this.#stalled.has(node);
-      const hasQuorum = (chunk: Chunk): boolean =>
+      const hasQuorum = (chunk: PlacedFile): boolean =>
         isReplicated(epochs, chunk, (node) => this.#isStored(node, chunk));
       if (!nextOffers.keys().some(isAwaited) && chunks.every(hasQuorum)) return this.#takeAcks();
       if (isOver)
@@ -102,7 +107,7 @@ export class ChunkOffers {
     return acks;
   }
 
-  #isStored(node: NodeId, { sequence }: Chunk): boolean {
+  #isStored(node: NodeId, { sequence }: PlacedFile): boolean {
     const ack = this.#acks.get(node);
     if (ack?.sequences.includes(sequence) !== true) return false;
     return ack.incarnation === this.#host.env.image.nodeOf(node)?.incarnation;

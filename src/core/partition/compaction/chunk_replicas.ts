@@ -1,6 +1,9 @@
 // Keeps this node's chunk files in line with the metadata: pulls the missing ones, replaces corrupt
 // ones and deletes garbage. It also pulls the uncommitted chunks that a leader offers.
 //
+// The runs of a key index are kept in the same way, under the version of that index. They can be built
+// again, so a missing one neither takes a replica out of the ISR nor keeps anything from being deleted.
+//
 // Garbage collection needs no clock. A chunk can be committed only while its id is above the prefix
 // version and its writer is still the leader. Neither becomes true again, so stale metadata can only
 // delay a deletion.
@@ -15,9 +18,11 @@ import {
   type Chunk,
   compareIds,
   localEndOf,
+  type PlacedFile,
   replicasOf,
   totalBytes,
 } from "../../../contracts/log/prefix.ts";
+import { isRunId, toRunId } from "../../../contracts/log/key_index.ts";
 import type { Repair, RepairSource } from "../../replication/replication.ts";
 import type { MessageOf } from "../peers/peer_messages.ts";
 import { hasMoved } from "../coverage.ts";
@@ -197,7 +202,7 @@ export class ChunkReplicas implements PartitionFeature {
   }
 
   /** The nodes to read a committed chunk from: this one, its rack, and impaired or offline ones last. */
-  sourcesOf(slot: Slot, chunk: Chunk): readonly NodeId[] {
+  sourcesOf(slot: Slot, chunk: PlacedFile): readonly NodeId[] {
     const { image, settings } = this.#env;
     const distance = (node: NodeId): number => {
       if (node === settings.nodeId) return image.nodeOf(node)?.isDiskImpaired === true ? 3 : 0;
@@ -217,7 +222,7 @@ export class ChunkReplicas implements PartitionFeature {
    */
   hasTriedAll(
     slot: Slot,
-    chunk: Chunk,
+    chunk: PlacedFile,
     sources: readonly NodeId[],
     epochs: PartitionEpochs,
   ): boolean {
@@ -243,7 +248,11 @@ export class ChunkReplicas implements PartitionFeature {
   }
 
   onChange(slot: Slot): void {
-    if (this.#files.has(slot) || this.#env.image.prefixOf(slot).chunks.length > 0)
+    const { image } = this.#env;
+    if (
+      this.#files.has(slot) ||
+      image.prefixOf(slot).chunks.length + image.keyIndexOf(slot).runs.length > 0
+    )
       this.#unsettled.add(slot);
   }
 
@@ -312,7 +321,7 @@ export class ChunkReplicas implements PartitionFeature {
     for (const slot of this.#unsettled.values().take(countMax).toArray()) this.#visit(slot);
   }
 
-  #tryRepair(slot: Slot, file: ChunkFile, chunk: Chunk): void {
+  #tryRepair(slot: Slot, file: ChunkFile, chunk: PlacedFile): void {
     const kind = this.#isMovingTo(this.#env.settings.nodeId, slot, chunk) ? "move" : "repair";
     if (!this.#canStart(kind)) return;
     const { version } = this.#env.image.prefixOf(slot);
@@ -342,8 +351,8 @@ export class ChunkReplicas implements PartitionFeature {
 
   /** Starts pulls and deletions. Returns true if none is needed. */
   #reconcile(slot: Slot): boolean {
-    const assigned = new Map<ChunkFile, Chunk>();
-    for (const chunk of this.#assigned(slot)) {
+    const assigned = new Map<ChunkFile, PlacedFile>();
+    for (const chunk of this.#assignedFiles(slot)) {
       const name = this.io.nameOf(slot, chunk);
       if (name !== null) assigned.set(this.#track(slot, name), chunk);
     }
@@ -355,11 +364,12 @@ export class ChunkReplicas implements PartitionFeature {
       const chunk = assigned.get(file);
       if (chunk === undefined ? this.#canBeCommitted(slot, name) : state === "stored") continue;
       isSettled = false;
-      if (chunk !== undefined && state === "missing") this.#leaveIsr(slot, chunk);
+      const isRun = isRunId(name);
+      if (chunk !== undefined && state === "missing" && !isRun) this.#leaveIsr(slot, chunk);
       if (state === "busy" || this.#env.now < retryAt) continue;
-      const newer = lost.find((each) => compareIds(each, name) > 0);
+      const newer = isRun ? undefined : lost.find((each) => compareIds(each, name) > 0);
       if (chunk === undefined && this.#keepFor(slot, newer)) continue;
-      if (chunk === undefined && canDelete && this.#canStart("pass"))
+      if (chunk === undefined && (canDelete || isRun) && this.#canStart("pass"))
         this.#startJob("pass", file, this.#delete(slot, name));
       else if (chunk !== undefined) this.#tryRepair(slot, file, chunk);
     }
@@ -367,20 +377,20 @@ export class ChunkReplicas implements PartitionFeature {
   }
 
   /** False for a chunk that only a reassignment in progress gives to this node. The ISR ignores those. */
-  #isOwn(slot: Slot, chunk: Chunk, node = this.#env.settings.nodeId): boolean {
+  #isOwn(slot: Slot, chunk: PlacedFile, node = this.#env.settings.nodeId): boolean {
     const epochs = { ...this.#env.image.epochsOf(slot), reassignment: null };
     return replicasOf(epochs, chunk).includes(node);
   }
 
   /** Whether only a planned move gives the chunk to the node. */
-  #isMovingTo(node: NodeId, slot: Slot, of: Chunk | ChunkId): boolean {
+  #isMovingTo(node: NodeId, slot: Slot, of: PlacedFile | ChunkId): boolean {
     if (this.#host.replication?.repair.tasks.get(slot)?.isMovePlanned !== true) return false;
     const { chunks } = this.#env.image.prefixOf(slot);
     const chunk = "end" in of ? of : chunks.find((each) => compareIds(each, of) === 0);
     return chunk !== undefined && !this.#isOwn(slot, chunk, node);
   }
 
-  #leaveIsr(slot: Slot, chunk: Chunk): void {
+  #leaveIsr(slot: Slot, chunk: PlacedFile): void {
     const { image, settings } = this.#env;
     const node = settings.nodeId;
     if (image.gaps.find(slot, node) === undefined && this.#isOwn(slot, chunk))
@@ -395,10 +405,20 @@ export class ChunkReplicas implements PartitionFeature {
     return chunks.filter((chunk) => replicasOf(epochs, chunk).includes(settings.nodeId));
   }
 
+  #assignedFiles(slot: Slot): readonly PlacedFile[] {
+    const { image, settings } = this.#env;
+    const isOwn = (each: PlacedFile) =>
+      replicasOf(image.epochsOf(slot), each).includes(settings.nodeId);
+    return [...this.#assigned(slot), ...image.keyIndexOf(slot).runs.filter(isOwn)];
+  }
+
   #canBeCommitted(slot: Slot, id: ChunkId): boolean {
     const { image } = this.#env;
     if (image.slotTopic(slot) === undefined || id.epoch < image.leaderSinceOf(slot)) return false;
-    return compareIds(id, image.prefixOf(slot).version) > 0;
+    const version = isRunId(id)
+      ? toRunId(image.keyIndexOf(slot).version)
+      : image.prefixOf(slot).version;
+    return compareIds(id, version) > 0;
   }
 
   #canStart(kind: JobKind): boolean {
@@ -447,7 +467,7 @@ export class ChunkReplicas implements PartitionFeature {
     }
     // The sources may have newer metadata, in which the chunk is garbage or stored elsewhere.
     if (!isAbsent || !(yield* this.#lease.confirm())) return "missing";
-    const chunk = this.#assigned(slot).find((each) => compareIds(each, name) === 0);
+    const chunk = this.#assignedFiles(slot).find((each) => compareIds(each, name) === 0);
     return chunk !== undefined && this.hasTriedAll(slot, chunk, sources, epochs)
       ? "lost"
       : "missing";
@@ -472,7 +492,7 @@ export class ChunkReplicas implements PartitionFeature {
       const end = position + page.bytes.byteLength;
       const [bytes, isLast] = [new Uint8Array(page.bytes), end >= size];
       const result = yield* this.io.run({ kind: "import", chunk, position, bytes, isLast });
-      if (isLast || result.kind === "error")
+      if ((isLast || result.kind === "error") && !isRunId(chunk))
         this.#hasWriteFailed = result.kind === "error" && result.status === "failed";
       if (result.kind === "error") {
         const fields = { chunk: keyOf(chunk), source, because: result.message };
@@ -485,7 +505,7 @@ export class ChunkReplicas implements PartitionFeature {
   }
 
   *#delete(slot: Slot, chunk: ChunkName): Steps<"missing"> {
-    const isCommitted = this.#assigned(slot).some((each) => compareIds(each, chunk) === 0);
+    const isCommitted = this.#assignedFiles(slot).some((each) => compareIds(each, chunk) === 0);
     assert(!isCommitted && !this.#canBeCommitted(slot, chunk), "only garbage chunks are deleted");
     const files = this.#files.get(slot);
     if (yield* this.#deleteFile(chunk)) files?.delete(keyOf(chunk));
@@ -535,7 +555,7 @@ export class ChunkReplicas implements PartitionFeature {
       const nextPassAt = this.#env.now + scrubIntervalMs;
       for (const slot of rotate([...this.#files.keys()], bootId))
         for (const chunk of rotate(
-          this.#env.image.prefixOf(slot).chunks,
+          [...this.#env.image.prefixOf(slot).chunks, ...this.#env.image.keyIndexOf(slot).runs],
           Math.floor(bootId / 2 ** 20),
         )) {
           const file = this.#find(slot, chunk);

@@ -121,7 +121,7 @@ const spaceTimeoutFactor = 6;
 export class Pass {
   readonly plan: PassPlan;
   /** The chunks that are written and not committed yet. */
-  readonly offers: ChunkOffers;
+  readonly offers: ChunkOffers<Chunk>;
   /** The last chunk that may exist on disk. */
   lastWritten: ChunkId | null = null;
   readonly #host: PassHost;

@@ -24,6 +24,7 @@ import type {
 } from "../features.ts";
 import type { RecordScan, RecordScans } from "../record_scan.ts";
 import { checkConditions, type Verdict } from "./conditions.ts";
+import type { KeyIndexes } from "./key_indexes.ts";
 import { scanKeys } from "./key_scan.ts";
 import { KeyTable } from "./key_table.ts";
 import { type LogBounds, RecentKeys } from "./recent_keys.ts";
@@ -31,6 +32,7 @@ import { type LogBounds, RecentKeys } from "./recent_keys.ts";
 interface Logs {
   readonly features: Features;
   readonly scans: RecordScans;
+  readonly keyIndexes: KeyIndexes;
   isOpen(slot: Slot): boolean;
   logStartOf(slot: Slot): number;
   highWatermarkOf(slot: Slot): number;
@@ -237,7 +239,9 @@ export class KeyVersions implements PartitionFeature {
     const logs = this.#logs;
     const host = {
       env: this.#env,
+      owner: tracked.owner,
       scan: tracked.scan,
+      indexes: logs.keyIndexes,
       boundsOf: () => this.#boundsOf(slot),
       highWatermarkOf: () => logs.highWatermarkOf(slot),
     };

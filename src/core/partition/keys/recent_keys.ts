@@ -105,24 +105,20 @@ export class RecentKeys {
       if (this.find(digest, lookup.position, log) !== "unknown") continue;
       this.lookups.delete(digest);
       this.lookups.set(digest, lookup);
-      // Where a tombstone may be gone, only an older record of the key proves that there was none.
-      const { position, from } = lookup;
-      return {
-        start: position >= log.intactFrom && position < from ? position : log.start,
-        end: from,
-      };
+      return { start: startOf(lookup, log), end: lookup.from };
     }
     return null;
+  }
+
+  /** Whether the table has room for the keys just below this offset. */
+  canExtendTableFrom(offset: number): boolean {
+    return this.#coverage.from === offset && !this.table.isFull;
   }
 
   /** `log` must be from after the window was read. */
   onScanned(window: KeyWindow, log: LogBounds): void {
     const { start, end, digests, offsets } = window;
     const isAdjacent = ({ from }: Coverage): boolean => start < from && from <= end;
-    const extend = (coverage: Coverage, from: number): void => {
-      coverage.from = from;
-      coverage.exactFrom = Math.min(coverage.exactFrom, Math.max(from, log.intactFrom));
-    };
     let tableFrom = isAdjacent(this.#coverage) ? start : this.#coverage.from;
     for (let i = digests.length - 1; i >= 0; i -= 1) {
       const [digest, offset] = [elementAt(digests, i), elementAt(offsets, i)];
@@ -133,8 +129,8 @@ export class RecentKeys {
       const lookup = this.lookups.get(digest);
       if (lookup !== undefined && isAdjacent(lookup)) lookup.last = Math.max(lookup.last, offset);
     }
-    extend(this.#coverage, tableFrom);
-    for (const lookup of this.lookups.values()) if (isAdjacent(lookup)) extend(lookup, start);
+    extend(this.#coverage, tableFrom, log);
+    for (const lookup of this.lookups.values()) if (isAdjacent(lookup)) extend(lookup, start, log);
   }
 
   #knowledgeOf(digest: number): Coverage & { last: number } {
@@ -156,6 +152,17 @@ export class RecentKeys {
     this.#coverage.from = offset;
     this.#coverage.exactFrom = Math.max(this.#coverage.exactFrom, offset);
   }
+}
+
+/** Where a tombstone may be gone, only an older record of the key proves that there was none. */
+export function startOf({ position, from }: Lookup, log: LogBounds): number {
+  return position >= log.intactFrom && position < from ? position : log.start;
+}
+
+/** `log` must be from after the offsets were read. */
+export function extend(coverage: Coverage, from: number, log: LogBounds): void {
+  coverage.from = from;
+  coverage.exactFrom = Math.min(coverage.exactFrom, Math.max(from, log.intactFrom));
 }
 
 /** Retention and compaction remove a key's records oldest first, so its last record is always proof. */

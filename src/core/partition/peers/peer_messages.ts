@@ -60,12 +60,23 @@ const range = { from: offsetAt(32), limit: offsetAt(40) };
 /** The producer state after all batches below `at`, written by the leader of `epoch`. */
 const snapshot = { epoch: epochAt(24), at: offsetAt(32), state: payload };
 const chunk: Field<ChunkId> = struct({ epoch: epochAt(24), sequence: numberAt(40) });
+const keyQuery = {
+  countMax: numberAt(32),
+  probes: numbers(
+    (values) =>
+      values.length % 2 === 0 && values.every((each) => Number.isSafeInteger(each) && each >= 0),
+  ),
+};
 const chunkQuery = union({
   batches: { from: numberAt(32), bytesMax: integer(0) },
   timestamp: { from: numberAt(32), value: timestamp },
   "max-timestamp": { from: numberAt(32), value: timestamp },
   producers: {},
   file: { from: numberAt(32), bytesMax: integer(0) },
+  // These need feature level 10.
+  "keys-from": keyQuery,
+  "keys-before": keyQuery,
+  entries: { from: numberAt(32), bytesMax: integer(0) },
 });
 
 /** One triple for the range, then one for each aborted transaction. */

@@ -17,6 +17,7 @@ import {
 } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import type { ChunkError, ChunkName } from "../../../contracts/host/chunk_tasks.ts";
+import { isRunId } from "../../../contracts/log/key_index.ts";
 import { partitionIndex, topicId } from "../../../base/ids.ts";
 import { decompressedBatchBytesMax } from "../../../limits/limits.ts";
 import type { LookupBy } from "../../../contracts/host/node_contract.ts";
@@ -49,13 +50,14 @@ export class ChunkFailure extends Error {
   }
 }
 
-export function chunkFileName({ topic, partition, epoch, sequence }: ChunkName): string {
-  return `${topic}.${partition}.${epoch}.${sequence}.chunk`;
+export function chunkFileName(name: ChunkName): string {
+  const { topic, partition, epoch, sequence } = name;
+  return `${topic}.${partition}.${epoch}.${sequence}.${isRunId(name) ? "run" : "chunk"}`;
 }
 
-/** Returns null if the file is not a chunk. */
+/** Returns null if the file is neither a chunk nor a run. */
 export function parseChunkFileName(name: string): ChunkName | null {
-  const match = /^([\w-]{22})\.(\d{1,9})\.(\d+)\.(\d+)\.chunk$/.exec(name);
+  const match = /^([\w-]{22})\.(\d{1,9})\.(\d+)\.(\d+)\.(?:chunk|run)$/.exec(name);
   if (match === null) return null;
   return {
     topic: topicId(elementAt(match, 1)),

@@ -8,6 +8,7 @@ import type {
   ChunkQuery,
   ChunkResult,
   ChunkTask,
+  RunQuery,
 } from "../../../contracts/host/chunk_tasks.ts";
 import { batchBaseOffset, batchesOf, batchHeaderBytes } from "../../../wire/batch.ts";
 import type { ChunkFiles } from "./chunk_files.ts";
@@ -18,6 +19,8 @@ import {
   ChunkWriter,
   parseChunkFileName,
 } from "./chunk_format.ts";
+import { isRunId } from "../../../contracts/log/key_index.ts";
+import { encodeRunPages, RunReader } from "./run_format.ts";
 import { RecordFilter, releaseFilterBuffers } from "./record_filter.ts";
 
 const temporarySuffix = ".tmp";
@@ -92,12 +95,17 @@ export class ChunkTasks {
       case "read":
         return { kind: "read", bytes: this.#read(task.chunk, task.query) };
       case "verify":
-        this.#scan(task.chunk, (reader) => reader.verify());
+        this.#verify(task.chunk);
         files.remove(chunkFileName(task.chunk) + markerSuffix);
         break;
       case "import":
         this.#import(task);
         break;
+      case "write-run": {
+        const bytes = encodeRunPages(task);
+        this.#import({ ...task, bytes });
+        return { kind: "write-run", bytes: task.position + bytes.length };
+      }
       case "delete":
         files.remove(chunkFileName(task.chunk));
         files.remove(chunkFileName(task.chunk) + temporarySuffix);
@@ -157,7 +165,14 @@ export class ChunkTasks {
     return { kind: "list", chunks, ...(corrupt.length > 0 && { corrupt }) };
   }
 
-  #read(chunk: ChunkName, query: ChunkQuery): Uint8Array {
+  #verify(chunk: ChunkName, file?: string): void {
+    if (isRunId(chunk)) new RunReader(this.#files, chunk, file).verify();
+    else this.#scan(chunk, (reader) => reader.verify(), file);
+  }
+
+  #read(chunk: ChunkName, query: ChunkQuery | RunQuery): Uint8Array {
+    if (query.kind === "entries" || "probes" in query)
+      return new RunReader(this.#files, chunk).read(query);
     if (query.kind === "file")
       return this.#files.read(chunkFileName(chunk), query.from, query.bytesMax);
     if ("value" in query)
@@ -187,12 +202,17 @@ export class ChunkTasks {
     }
   }
 
-  #import({ chunk, position, bytes, isLast }: Extract<ChunkTask, { kind: "import" }>): void {
+  #import({
+    chunk,
+    position,
+    bytes,
+    isLast,
+  }: Omit<Extract<ChunkTask, { kind: "import" }>, "kind">): void {
     const temporary = chunkFileName(chunk) + temporarySuffix;
     try {
       this.#files.write(temporary, position, bytes);
       if (!isLast) return;
-      this.#scan(chunk, (reader) => reader.verify(), temporary);
+      this.#verify(chunk, temporary);
       this.#files.commit(temporary, chunkFileName(chunk));
       this.#files.remove(chunkFileName(chunk) + markerSuffix);
     } catch (error) {

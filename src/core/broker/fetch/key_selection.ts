@@ -1,0 +1,54 @@
+// The part of a Fetch that selects keys (ADR 246). It uses the partitions' indexes if all have one, and
+// otherwise filters what an ordinary read has returned.
+
+import type { FetchResponse } from "../../../../proto/kafka/01_fetch.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import { offset, slot } from "../../../base/ids.ts";
+import { KeyFilter } from "../../../wire/key_filter.ts";
+import { type Environment, KeyFetch, type Partitions } from "../../partition/partition.ts";
+import type { FetchJob } from "./fetch_job.ts";
+
+type Host = Environment & { readonly partitions: Partitions };
+type KeyFields = Pick<FetchResponse, "skippedBytes" | "wasAlwaysKeyed" | "isKeyed" | "keyStarts">;
+
+/** A scan examines about this many records, which takes a few milliseconds. */
+const scannedRecordsMax = 100_000;
+
+const noKeyFields: KeyFields = {
+  skippedBytes: 0,
+  wasAlwaysKeyed: false,
+  isKeyed: false,
+  keyStarts: [],
+};
+
+/** Returns null unless the fetch can use indexes. */
+export function keyFetchOf(host: Host, { keys, parts, call, bytesMax }: FetchJob): KeyFetch | null {
+  const { partitions } = host;
+  if (
+    keys === null ||
+    !parts.every((part) => part.slot >= 0 && partitions.keyIndexes.has(slot(part.slot)))
+  )
+    return null;
+  return new KeyFetch(host, partitions, {
+    keys,
+    last: call.request.keyLast,
+    bytesMax,
+    client: call,
+  });
+}
+
+/** Reduces the records of the job's partitions to its keys. */
+export function selectKeys({ image }: Host, { keys, parts, keyFetch }: FetchJob): KeyFields {
+  if (keys === null) return noKeyFields;
+  const filter = new KeyFilter(keys, scannedRecordsMax);
+  if (keyFetch === null) for (const part of parts) part.records &&= filter.apply(part.records);
+  const topics = parts.map((part) =>
+    part.code === ErrorCode.NONE ? image.slotTopic(slot(part.slot)) : undefined,
+  );
+  return {
+    skippedBytes: Math.min(2 ** 31 - 1, (keyFetch ?? filter).skippedBytes),
+    wasAlwaysKeyed: topics.every((topic) => topic?.wasAlwaysKeyed === true),
+    isKeyed: topics.every((topic) => topic?.isKeyed === true),
+    keyStarts: keyFetch?.keyStarts.map(offset) ?? [],
+  };
+}

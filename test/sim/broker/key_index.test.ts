@@ -1,0 +1,254 @@
+// The index of a topic's keys (ADR 281).
+
+import { expect, spyOn, test } from "bun:test";
+import { viewOf } from "../../../src/base/arrays.ts";
+import { ErrorCode } from "../../../src/base/error_code.ts";
+import { copysetStrategies } from "../../../src/contracts/log/copyset.ts";
+import { keyIndexConfig, keyPartitionerConfig } from "../../../src/contracts/operations/keys.ts";
+import { portionSizes } from "../../../src/limits/portions.ts";
+import { batchEndOffset, batchesOf } from "../../../src/wire/batch.ts";
+import { digestOfKey } from "../../../src/wire/record_keys.ts";
+import { buildBatch, readBatch, type StoredRecord } from "../../../src/wire/records.ts";
+import { type ScriptedCluster, ScriptedNode, type ScriptedOptions } from "../scripted.ts";
+import { slot, Table } from "./compaction_fixture.ts";
+import { expire, fetchRequest, produceBatch, produceRequest } from "./data_requests.ts";
+import { allRemote, Tiered } from "./tiered_fixture.ts";
+import { begin, leaderOf, startCluster, TestProducer } from "./transaction_requests.ts";
+
+const keyed = { [keyPartitionerConfig]: "murmur2" };
+const uncompacted = { ...keyed, "cleanup.policy": "delete", "segment.ms": "604800000" };
+const portions = { sizes: { ...portionSizes, offsetsPerRun: 10 } };
+const smallRuns: ScriptedOptions = {
+  createNode: (cluster, machine, settings) =>
+    new ScriptedNode(cluster, machine, { ...settings, portions }),
+};
+
+/** Writes batches of five records, in which offset `n` has the key `k${n % keyCount}`. */
+function fill(cluster: ScriptedCluster, count: number, keyCount = 50): void {
+  const leader = leaderOf(cluster, "t");
+  const first = leader.node.broker.partitions.endOf(slot);
+  for (let base: number = first; base < first + count; base += 5) {
+    const records = [0, 1, 2, 3, 4].map((i) => {
+      const key = Buffer.from(`k${(base + i) % keyCount}`);
+      return { key, value: key, timestamp: Math.floor(cluster.wall) };
+    });
+    expect(produceBatch(leader, buildBatch(records))?.errorCode).toBe(ErrorCode.NONE);
+    cluster.tick(50, 50);
+  }
+  cluster.tick(1000, 50);
+}
+
+/** Returns the offsets of the keys' records, and what their reads have cost. */
+function read(cluster: ScriptedCluster, names: string, options = {}) {
+  const keys = names.split(" ").map((key) => Buffer.from(key));
+  const found = {
+    offsets: [] as number[],
+    fetches: 0,
+    skippedBytes: 0,
+    keyStarts: [] as readonly number[],
+  };
+  for (
+    let [next, end]: [number, number] = [cluster.image.logStartOf(slot), Infinity];
+    next < end;
+  ) {
+    expect((found.fetches += 1)).toBeLessThan(100);
+    const request = fetchRequest(next, { keys, isolationLevel: 1, maxWaitMs: 500, ...options });
+    const { responses, skippedBytes, keyStarts } = begin(
+      leaderOf(cluster, "t"),
+      "Fetch",
+      12,
+      request as never,
+    )();
+    const result = responses[0]?.partitions[0];
+    expect([result?.errorCode, result?.abortedTransactions]).toEqual([ErrorCode.NONE, []]);
+    for (const batch of batchesOf(result?.records ?? new Uint8Array(0))) {
+      for (const { offset } of readBatch(batch) as StoredRecord[])
+        if (offset >= next) found.offsets.push(offset);
+      next = batchEndOffset(viewOf(batch), 0);
+    }
+    end = result?.lastStableOffset ?? 0;
+    found.skippedBytes += skippedBytes;
+    if (keyStarts.length > 0) found.keyStarts = keyStarts;
+  }
+  return found;
+}
+
+/** Returns the error code of a write that depends on this position. */
+function writeIf(cluster: ScriptedCluster, name: string, position: number): number | undefined {
+  const key = Buffer.from(name);
+  const id = { topicId: cluster.image.topicByName("t")?.id, partition: 0, leaderEpoch: 1 };
+  const conditions = [
+    { entry: 0, batchIndex: 0, version: { ...id, position, keyDigest: digestOfKey(key) } },
+  ];
+  const request = {
+    ...produceRequest(buildBatch([{ key, value: key, timestamp: 1 }])),
+    conditions,
+  };
+  for (let i = 0; i < 100; i += 1, cluster.tick(50, 50)) {
+    const code = begin(leaderOf(cluster, "t"), "Produce", 9, request as never)().topics[0]
+      ?.partitions[0]?.errorCode;
+    if (code !== ErrorCode.OFFSET_NOT_AVAILABLE) return code;
+  }
+  return undefined;
+}
+
+const runsOf = ({ image }: ScriptedCluster) => image.keyIndexOf(slot).runs;
+const partitionsOf = (cluster: ScriptedCluster) => leaderOf(cluster, "t").node.broker.partitions;
+const runFilesOf = ({ machine }: ScriptedNode) =>
+  [...machine.drive.chunks.files].filter(([name]) => name.endsWith(".run"));
+/** A scan of one batch skips about this much. */
+const batchBytes = 150;
+
+test.each([...copysetStrategies])(
+  "key index: a new leader reads a key without a scan or a rebuild (%s)",
+  (strategy) => {
+    const { cluster } = new Table(uncompacted, 5, {
+      ...smallRuns,
+      strategy,
+      blockShift: 4,
+      replicationFactor: 3,
+    });
+    fill(cluster, 205);
+    const runs = runsOf(cluster);
+    expect(runs.length).toBeWithin(1, 8);
+    cluster.fence(cluster.image.leaderOf(slot));
+    cluster.tick(1000, 50);
+    const { offsets, fetches, skippedBytes } = read(cluster, "k3");
+    expect([offsets, fetches, runsOf(cluster)]).toEqual([[3, 53, 103, 153, 203], 1, runs]);
+    expect(skippedBytes).toBeLessThan(5 * batchBytes);
+    expect(read(cluster, "k3 k9 none", { keyLast: 1 }).keyStarts).toEqual([203, 159, 0]);
+    expect(read(cluster, "k3 k9", { keyLast: 2 }).offsets).toEqual([109, 153, 159, 203]);
+    expect(read(cluster, "k0 k1 k2 k3 k4", { maxBytes: 1 }).offsets).toHaveLength(25);
+  },
+);
+
+test("key index: an old version is checked without reading the indexed log", () => {
+  const { cluster } = new Table(uncompacted, 1, smallRuns);
+  fill(cluster, 200, 1000);
+  const reads = spyOn(partitionsOf(cluster).reads, "readOne");
+  expect([
+    writeIf(cluster, "k3", 3),
+    writeIf(cluster, "k3", 4),
+    writeIf(cluster, "new", 0),
+  ]).toEqual([ErrorCode.OFFSET_OUT_OF_RANGE, 0, 0]);
+  expect(reads.mock.calls.filter(([{ offset }]) => offset < 190)).toEqual([]);
+});
+
+test.each(["deleted", "corrupt"])(
+  "key index: a %s run is scanned, and then built again",
+  (fault) => {
+    const table = new Table(uncompacted, 3, smallRuns);
+    const { cluster } = table;
+    fill(cluster, 200);
+    for (const node of cluster.nodes.values())
+      for (const [name, bytes] of runFilesOf(node))
+        if (fault === "deleted") node.machine.drive.chunks.files.delete(name);
+        else bytes.fill(0, 16, 28);
+    expect(read(cluster, "k3").offsets).toEqual([3, 53, 103, 153]);
+    expect(partitionsOf(cluster).keyIndexes.describe(slot)?.unindexedOffsets).toBeGreaterThan(0);
+    expect(writeIf(cluster, "k4", 150)).toBe(ErrorCode.OFFSET_OUT_OF_RANGE);
+    table.wait(5000);
+    expect(read(cluster, "k3").skippedBytes).toBeLessThan(4 * batchBytes);
+    expect(cluster.image.gaps.of(slot)).toEqual([]);
+    for (const node of cluster.nodes.values())
+      expect(runFilesOf(node)).toHaveLength(runsOf(cluster).length);
+  },
+);
+
+test("key index: a config turns it on for an existing topic and off again, and retention deletes runs", () => {
+  const table = new Table({ "cleanup.policy": "delete" }, 1, smallRuns);
+  const { cluster } = table;
+  fill(cluster, 300);
+  expect([runsOf(cluster), partitionsOf(cluster).keyIndexes.describe(slot)]).toEqual([[], null]);
+  table.configure(keyIndexConfig, "true");
+  expect(partitionsOf(cluster).keyIndexes.describe(slot)?.unindexedOffsets).toBe(300);
+  expect(read(cluster, "k3").offsets).toHaveLength(6);
+  table.wait(3000);
+  expect(partitionsOf(cluster).keyIndexes.describe(slot)).toMatchObject({
+    unindexedOffsets: 0,
+    error: null,
+  });
+  expire(table.leader, slot, 200);
+  table.wait();
+  expect(runsOf(cluster)[0]?.end).toBeGreaterThan(200);
+  expect(read(cluster, "k3").offsets).toEqual([203, 253]);
+  table.configure(keyIndexConfig, "false");
+  table.wait();
+  expect([runsOf(cluster), runFilesOf(table.leader)]).toEqual([[], []]);
+});
+
+test("key index: it waits for feature level 10", () => {
+  const { cluster } = new Table(uncompacted, 1, { ...smallRuns, featureLevel: 9 });
+  fill(cluster, 50);
+  expect([runsOf(cluster), read(cluster, "k3").offsets]).toEqual([[], [3]]);
+});
+
+test("key index: it does not grow with the records that compaction has removed", () => {
+  const table = new Table({ ...keyed, "delete.retention.ms": "0" }, 1, smallRuns);
+  const { cluster } = table;
+  table.write("kept=1 gone=1");
+  fill(cluster, 98, 5);
+  table.write("gone");
+  fill(cluster, 400, 5);
+  table.wait(3000);
+  expect(runsOf(cluster).reduce((sum, { count }) => sum + count, 0)).toBeLessThan(40);
+  expect([read(cluster, "k3 kept gone").offsets]).toEqual([[0, 498]]);
+  expect([writeIf(cluster, "kept", 1), writeIf(cluster, "gone", 2)]).toEqual([
+    0,
+    ErrorCode.OFFSET_OUT_OF_RANGE,
+  ]);
+});
+
+test("key index: it covers the bucket", () => {
+  const { cluster } = new Tiered({}, 1, smallRuns).create({ ...keyed, ...allRemote });
+  fill(cluster, 200);
+  cluster.tick(5000, 50);
+  expect(cluster.image.localStartOf(slot)).toBe(200);
+  expect(read(cluster, "k3 k17")).toMatchObject({
+    offsets: [3, 17, 53, 67, 103, 117, 153, 167],
+    fetches: 1,
+  });
+});
+
+test("key index: the leader removes aborted records, and stops at an open transaction", () => {
+  const cluster = startCluster(1, {}, smallRuns);
+  const operations = [{ name: keyIndexConfig, operation: "set", value: "true" }] as const;
+  cluster.commit({
+    kind: "alter-configs",
+    changes: [{ resource: "topic", name: "t", replace: false, operations }],
+    validateOnly: false,
+  });
+  const producer = new TestProducer(cluster, 2);
+  producer.hasKeys = true;
+  for (let i = 0; i < 9; i += 1) {
+    producer.produce();
+    if (i < 8) producer.end(i % 2 === 0 ? "abort" : "commit");
+    cluster.tick(100, 50);
+  }
+  expect(runsOf(cluster)).toHaveLength(1);
+  expect(read(cluster, "0").offsets).toEqual([2, 6, 10, 14]);
+});
+
+test("key index: a run goes if an unclean election uses its offsets again", () => {
+  const table = new Table(uncompacted, 3, smallRuns);
+  const { cluster, leader } = table;
+  const [survivor, other] = table.followers.map(({ machine }) => machine.id) as [never, never];
+  fill(cluster, 10);
+  // The survivor gets the metadata and the runs, but no batch.
+  const { peers } = leader.node.broker.partitions;
+  const send = peers.send.bind(peers);
+  using _dropped = spyOn(peers, "send").mockImplementation((to, message) => {
+    if (to !== survivor || message.kind.startsWith("chunk-")) send(to, message);
+  });
+  fill(cluster, 10);
+  expect(runsOf(cluster).map(({ end }) => end)).toEqual([10, 20]);
+  for (const id of [leader.machine.id, other]) cluster.kill(id);
+  for (const id of [leader.machine.id, other]) cluster.fence(id);
+  cluster.tick(500, 50);
+  const election = { electionType: 1, topicPartitions: [{ topic: "t", partitions: [0] }] };
+  cluster.node(survivor).request("ElectLeaders", 2, election);
+  cluster.tick(1000, 50);
+  for (const id of [leader.machine.id, other]) cluster.restart(id);
+  cluster.tick(3000, 50);
+  expect([table.write("new=1"), read(cluster, "new").offsets]).toEqual([10, [10]]);
+});
