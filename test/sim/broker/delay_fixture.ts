@@ -1,7 +1,9 @@
 // A topic "t" with its delay topic, on simulated nodes.
 
 import { expect } from "bun:test";
+import type { InitProducerIdResponse } from "../../../proto/kafka/22_init_producer_id.ts";
 import type { Endpoint } from "../../../src/admin/admin.ts";
+import { Attribute } from "../../../src/contracts/log/batch_summary.ts";
 import { DelayHeader } from "../../../src/contracts/log/delays.ts";
 import { defaultLimits } from "../../../src/core/queue/delays/delay_log.ts";
 import { batchesOf } from "../../../src/wire/batch.ts";
@@ -18,6 +20,7 @@ export interface Send {
   readonly due?: number;
   readonly key?: string;
   readonly everyMs?: number;
+  readonly partition?: number;
 }
 
 export const bytesOf = (text: string) => new TextEncoder().encode(text);
@@ -46,7 +49,7 @@ export class DelayFixture {
   }
 
   /** Creates a topic and its delay topic, which node `first` leads. */
-  create(name: string, first = 1): void {
+  create(name: string, first = 1, configs: { name: string; value: string }[] = []): void {
     const nodes = [first, ...[...this.cluster.nodes.keys()].filter((id) => id !== first)];
     const layout = {
       partitions: -1,
@@ -54,7 +57,7 @@ export class DelayFixture {
       assignments: [{ partition: 0, nodes }],
     };
     for (const each of [name, `__delayed.${name}`]) {
-      const topics = [{ name: each, ...layout, configs: [], internal: false }];
+      const topics = [{ name: each, ...layout, configs, internal: false }];
       this.cluster.commit({ kind: "create-topics", topics, validateOnly: false });
     }
     this.cluster.tick(20);
@@ -65,14 +68,14 @@ export class DelayFixture {
     return this.cluster.node(slot === undefined ? -1 : this.cluster.image.leaderOf(slot));
   }
 
-  configure(name: string, value: string): void {
+  configure(name: string, value: string, topic = "t"): void {
     const operations = [{ name, operation: "set", value }] as const;
-    const changes = [{ resource: "topic", name: "t", replace: false, operations }] as const;
+    const changes = [{ resource: "topic", name: topic, replace: false, operations }] as const;
     this.cluster.commit({ kind: "alter-configs", validateOnly: false, changes });
   }
 
   batchOf(sends: readonly Send[], options?: BatchOptions): Uint8Array {
-    const records = sends.map(({ id, value = "v", due, key, everyMs }) => ({
+    const records = sends.map(({ id, value = "v", due, key, everyMs, partition }) => ({
       key: bytesOf(id),
       value: value === null ? null : bytesOf(value),
       timestamp: -1,
@@ -80,6 +83,7 @@ export class DelayFixture {
         ...(due === undefined ? [] : [textHeader(DelayHeader.deliverAt, due)]),
         ...(key === undefined ? [] : [textHeader(DelayHeader.key, key)]),
         ...(everyMs === undefined ? [] : [textHeader(DelayHeader.everyMs, everyMs)]),
+        ...(partition === undefined ? [] : [textHeader(DelayHeader.partition, partition)]),
       ],
     }));
     return buildBatch(records, options);
@@ -136,3 +140,39 @@ export class DelayFixture {
     this.cluster.tick(1000, 50);
   }
 }
+
+/** Sends in a transaction, and returns the function that ends it. */
+export function sendOpen(
+  fixture: DelayFixture,
+  sends: readonly Send[],
+): (committed: boolean) => void {
+  const [node, transactionalId] = [fixture.leaderOf(), "x"];
+  let producer: InitProducerIdResponse | undefined;
+  for (; producer?.errorCode !== 0; fixture.cluster.tick(50)) {
+    node.request("FindCoordinator", 4, { keyType: 1, coordinatorKeys: [transactionalId] });
+    const request = {
+      transactionalId,
+      transactionTimeoutMs: 60_000,
+      producerId: -1,
+      producerEpoch: -1,
+    };
+    producer = node.request("InitProducerId", 5, request);
+  }
+  const { producerId, producerEpoch } = producer;
+  const options = {
+    producerId,
+    producerEpoch,
+    baseSequence: 0,
+    attributes: Attribute.transactional,
+  };
+  const overrides = { name: "__delayed.t", transactionalId, version: 12 };
+  expect(produceBatch(node, fixture.batchOf(sends, options), overrides)?.errorCode).toBe(0);
+  return (committed) => {
+    fixture
+      .leaderOf()
+      .request("EndTxn", 5, { transactionalId, producerId, producerEpoch, committed });
+    fixture.cluster.tick(100);
+  };
+}
+
+export const oneReplica = { kafka: { "transaction.state.log.num.partitions": "1" } };

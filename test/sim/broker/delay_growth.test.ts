@@ -11,14 +11,12 @@ import {
   lookUpDelayed,
   scanDelayed,
 } from "../../../src/admin/admin.ts";
-import type { InitProducerIdResponse } from "../../../proto/kafka/22_init_producer_id.ts";
 import type { MetadataResponse } from "../../../proto/kafka/03_metadata.ts";
-import { Attribute } from "../../../src/contracts/log/batch_summary.ts";
 import { DelayPartition } from "../../../src/core/queue/delays/delay_partition.ts";
 import { planMemory } from "../../../src/limits/memory_plan.ts";
 import { SimRandom } from "../random.ts";
 import { batchOf, produceBatch } from "./data_requests.ts";
-import { bytesOf, DelayFixture, type Send } from "./delay_fixture.ts";
+import { bytesOf, DelayFixture, oneReplica, type Send, sendOpen } from "./delay_fixture.ts";
 
 /** A thirtieth of the real sizes. */
 const small = { pageBytes: 1000, readBytes: 32_000, runBytes: 256_000, checkpointBytes: 128_000 };
@@ -231,37 +229,6 @@ test("delays: a node that takes over too much refuses only new delayed records",
   expect(fixture.trySend(schedules(0))).toBeNull();
   expect(fixture.trySend(schedules(9000))).toContain("has no memory for more");
 });
-
-/** Sends in a transaction, and returns the function that ends it. */
-function sendOpen(fixture: DelayFixture, sends: readonly Send[]): (committed: boolean) => void {
-  const [node, transactionalId] = [fixture.leaderOf(), "x"];
-  let producer: InitProducerIdResponse | undefined;
-  for (; producer?.errorCode !== 0; fixture.cluster.tick(50)) {
-    node.request("FindCoordinator", 4, { keyType: 1, coordinatorKeys: [transactionalId] });
-    const request = {
-      transactionalId,
-      transactionTimeoutMs: 60_000,
-      producerId: -1,
-      producerEpoch: -1,
-    };
-    producer = node.request("InitProducerId", 5, request);
-  }
-  const { producerId, producerEpoch } = producer;
-  const options = {
-    producerId,
-    producerEpoch,
-    baseSequence: 0,
-    attributes: Attribute.transactional,
-  };
-  const overrides = { name: "__delayed.t", transactionalId, version: 12 };
-  expect(produceBatch(node, fixture.batchOf(sends, options), overrides)?.errorCode).toBe(0);
-  return (committed) => {
-    node.request("EndTxn", 5, { transactionalId, producerId, producerEpoch, committed });
-    fixture.cluster.tick(100);
-  };
-}
-
-const oneReplica = { kafka: { "transaction.state.log.num.partitions": "1" } };
 
 test("delays: the due records that an open transaction holds do not hold up others", () => {
   const fixture = new DelayFixture(1, { ...small, windowBytes: 5000 }, oneReplica);

@@ -1,8 +1,11 @@
 import { expect, test } from "bun:test";
+import { viewOf } from "../../../base/arrays.ts";
 import { Random } from "../../../base/random.ts";
+import { Attribute, Codec } from "../../../contracts/log/batch_summary.ts";
 import { DelayHeader } from "../../../contracts/log/delays.ts";
 import { textHeader, textOf } from "../../../wire/delayed_records.ts";
 import { buildBatch, readPayload } from "../../../wire/records.ts";
+import { cancelHeader } from "./cancel_results.ts";
 import { DelayState } from "./delay_state.ts";
 import { IdTable } from "./id_table.ts";
 
@@ -113,4 +116,56 @@ test("delay state: records that were sent in the order of their due times are re
   const pageCount = (3000 * 100) / 2000;
   for (let i = 0; i < 3000; i += 1) log.deliver();
   expect(log.readPageCount).toBeLessThan(2 * pageCount);
+});
+
+test("delay state: batches that only a mirror could have written are ignored", () => {
+  const state = new DelayState(secret, 2000);
+  const headers = [textHeader(DelayHeader.deliverAt, 5)];
+  const record = { key: bytesOf("a"), value: bytesOf("v"), timestamp: 0, headers };
+  const compressed = buildBatch([record]);
+  viewOf(compressed).setInt16(21, Codec.gzip);
+  const beyondItsEnd = buildBatch([{ ...record, key: null }, record]);
+  viewOf(beyondItsEnd).setInt32(23, 0);
+  const batches = [
+    compressed,
+    beyondItsEnd,
+    buildBatch([record], { attributes: Attribute.control | Attribute.transactional }),
+    buildBatch([{ ...record, key: new Uint8Array(25), value: new Uint8Array(100) }]),
+    buildBatch([{ ...record, value: null }]),
+  ];
+  for (const [base, batch] of batches.entries()) state.apply(batch, base);
+  expect([state.ids.count, state.outbox.recordCount, state.cancels.memoryBytes]).toEqual([0, 0, 0]);
+  expect(state.waitingIn(batches)).toEqual([]);
+});
+
+test("delay state: a refill skips the batches before its page", () => {
+  const state = new DelayState(secret, 1);
+  const batches = [9, 8].map((due, baseOffset) => {
+    const headers = [textHeader(DelayHeader.deliverAt, due)];
+    const record = { key: bytesOf(`${due}`), value: bytesOf("v"), timestamp: 0, headers };
+    return buildBatch([record], { baseOffset });
+  });
+  state.window.cutoff = { due: 0, order: 0, offset: 0 };
+  for (const [base, batch] of batches.entries()) state.apply(batch, base);
+  const page = state.window.pageToRead(1000);
+  state.fill(page === undefined ? [] : [page], batches);
+  expect(Array.from(state.window.records(), ({ due }) => due)).toEqual([8]);
+});
+
+test("delay state: canceled records leave the window's heap, and old results of cancels their pages", () => {
+  const { state } = new Log();
+  const tokenOf = (i: number) => String(i).padStart(22, "0");
+  const results = Array.from({ length: 1000 }, () => true);
+  for (let i = 0; i < 1500; i += 1) {
+    const [key, timestamp] = [bytesOf("a"), 0];
+    const headers = [textHeader(DelayHeader.deliverAt, 5)];
+    const cancel = { key, value: null, timestamp, headers: [cancelHeader(tokenOf(i), results)] };
+    state.apply(buildBatch([{ key, value: key, timestamp, headers }, cancel]), 2 * i);
+  }
+  expect([state.cancels.of(tokenOf(0)), state.cancels.of(tokenOf(1499))]).toEqual([
+    undefined,
+    results,
+  ]);
+  expect(state.pages.from(0).next().value?.start).toBeGreaterThan(0);
+  expect(state.window.nextDue).toBe(Infinity);
 });

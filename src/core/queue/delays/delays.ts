@@ -15,6 +15,7 @@
 // time; a committed record that is neither replaced nor canceled is appended exactly once; a record whose
 // cancel has returned true is never appended.
 
+import { assert } from "../../../base/assert.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
@@ -125,7 +126,7 @@ export class Delays implements PartitionFeature, SharedDelays {
 
   onAppend(slot: Slot, batch: Uint8Array, base: number): void {
     const partition = this.led.get(slot);
-    if (partition === undefined) return;
+    assert(partition !== undefined, "the append hooks are attached to a led partition");
     this.#wake(partition);
     partition.onAppend(batch, base);
   }

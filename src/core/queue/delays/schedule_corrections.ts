@@ -92,8 +92,7 @@ export class ScheduleCorrections {
     const times = new Map<number, number>();
     let [count, cost] = [0, 0];
     // Schedules that fire meanwhile return at the end of the map.
-    let left = 2 * byOffset.size;
-    for (const [offset, schedule] of byOffset) {
+    for (const [offset, schedule] of byOffset.entries().take(2 * byOffset.size)) {
       const byClock = dueByClock(host.effects, schedule, host.wall);
       const isDistant = byClock > host.wall + horizonMs;
       if (byClock < schedule.due && isDistant)
@@ -101,7 +100,6 @@ export class ScheduleCorrections {
       const isMoved = byClock < schedule.due && !isDistant;
       const due = isMoved ? byClock : correctedTimeOf(host.effects, schedule);
       if (due !== schedule.due) times.set(offset, due);
-      if ((left -= 1) === 0) break;
       cost += schedule.rule.cron === null ? 10 : cronCost;
       if ((count += 1) % sliceCount > 0) continue;
       yield (resume) => host.work.run(nodeOwner, this, cost, resume);

@@ -1,0 +1,231 @@
+// Delayed records while their leader is loading, cannot append, or has a target that rejects them.
+
+import { expect, spyOn, test } from "bun:test";
+import {
+  cancelDelayed,
+  describeDelays,
+  listDelayed,
+  listSchedules,
+  lookUpDelayed,
+} from "../../../src/admin/admin.ts";
+import { ErrorCode } from "../../../src/base/error_code.ts";
+import { mirrorSourceConfig } from "../../../src/contracts/operations/mirror.ts";
+import { DelayLog } from "../../../src/core/queue/delays/delay_log.ts";
+import { createTopic } from "./data_requests.ts";
+import { bytesOf, DelayFixture, oneReplica, sendOpen } from "./delay_fixture.ts";
+
+const dayMs = 86_400_000;
+const value = "x".repeat(100);
+const tiny = { pageBytes: 400, readBytes: 1000, stepBytes: 1000, checkpointBytes: 2000 };
+const idsOf = (prefix: string, count: number) =>
+  Array.from({ length: count }, (_, i) => `${prefix}${i}`);
+
+test("delays: requests wait for the load, which includes a transaction that commits meanwhile", async () => {
+  const fixture = new DelayFixture(1, {}, oneReplica);
+  const { cluster } = fixture;
+  const end = sendOpen(fixture, [{ id: "a", due: cluster.wall }]);
+  const { read } = DelayLog.prototype;
+  let isHeld = true;
+  using _read = spyOn(DelayLog.prototype, "read").mockImplementation(function* (
+    this: DelayLog,
+    ...args
+  ) {
+    while (isHeld) yield* this.shared.ticked.wait();
+    return yield* read.apply(this, args);
+  });
+  cluster.restart(1);
+  cluster.tick(200);
+  end(true);
+  expect(fixture.trySend([{ id: "b", due: cluster.wall }])).toContain("loading");
+  await expect(describeDelays(fixture.endpoint, "t")).rejects.toThrow(
+    `${ErrorCode.NOT_LEADER_OR_FOLLOWER}`,
+  );
+  expect(fixture.leaderOf().node.broker.delays.statuses()).toMatchObject([{ isLoaded: false }]);
+  isHeld = false;
+  cluster.tick(100);
+  expect(fixture.delivered()).toEqual(["a"]);
+});
+
+test("delays: a lookup reads a record that is not in memory, once the log's end is committed", () => {
+  const fixture = new DelayFixture(1, { windowBytes: 500 });
+  const { cluster } = fixture;
+  fixture.send(idsOf("", 10).map((id) => ({ id, value, due: cluster.wall + dayMs })));
+  const node = fixture.leaderOf();
+  node.autoSync = false;
+  fixture.trySend([{ id: "uncommitted", due: cluster.wall + dayMs }]);
+  const call = node.send("LookUpDelayed", 0, { topic: "t", id: bytesOf("9") }, 2);
+  cluster.tick(50);
+  expect(node.responseTo(call)).toBeUndefined();
+  node.autoSync = true;
+  cluster.tick(50);
+  expect(node.responseTo(call)).toMatchObject({ errorCode: 0, payload: expect.any(Uint8Array) });
+});
+
+test("delays: a topic without a delay topic has no waiting records, and an unknown one is an error", async () => {
+  const fixture = new DelayFixture(1, {});
+  createTopic(fixture.leaderOf(), "plain", 1);
+  expect(await listDelayed(fixture.endpoint, "plain")).toEqual({ records: [], next: null });
+  await expect(listDelayed(fixture.endpoint, "none")).rejects.toThrow(
+    `${ErrorCode.UNKNOWN_TOPIC_OR_PARTITION}`,
+  );
+});
+
+test("delays: a record is checked against its target when it is sent, and placed when it is due", () => {
+  const fixture = new DelayFixture(1, {});
+  const due = fixture.cluster.wall;
+  fixture.send([
+    { id: "chosen", due, partition: 0 },
+    { id: "keyed", due, key: "k" },
+  ]);
+  fixture.cluster.tick(20);
+  expect(fixture.delivered()).toEqual(["chosen", "keyed"]);
+  expect(fixture.trySend([{ id: "a", due, partition: 1 }])).toContain("partitions 0 to 0");
+  fixture.configure("max.message.bytes", "1000");
+  expect(fixture.trySend([{ id: "a", due, value: "x".repeat(800) }])).toContain(
+    "500 bytes smaller",
+  );
+  const schedules = idsOf("s", 20).map((id) => ({ id, everyMs: dayMs }));
+  expect(fixture.trySend(schedules)).toContain("send smaller batches");
+  fixture.configure("cleanup.policy", "compact");
+  expect(fixture.trySend([{ id: "a", due }])).toContain("needs a key");
+});
+
+test("delays: a mirror stores any record, and neither delivers nor cancels it", async () => {
+  const fixture = new DelayFixture(1, {});
+  const { cluster } = fixture;
+  fixture.create("m", 1, [{ name: mirrorSourceConfig, value: "cluster/m" }]);
+  const { broker } = fixture.leaderOf().node;
+  const topic = cluster.image.topicByName("__delayed.m");
+  const slot = broker.image.topicByName("__delayed.m")?.slotOf(0);
+  if (topic === undefined || slot === undefined) throw new Error("no topic");
+  const batch = fixture.batchOf([{ id: "", due: 1 }]);
+  expect(broker.delays.checkAppend({ slot, topic, batch, owner: "", extras: null })).toBe(batch);
+  await expect(cancelDelayed(fixture.endpoint, "m", ["a"])).rejects.toThrow(
+    `${ErrorCode.POLICY_VIOLATION}`,
+  );
+});
+
+test("delays: due records wait while their leader cannot append, and a cancel fails", async () => {
+  const fixture = new DelayFixture(1, {});
+  const { cluster, endpoint } = fixture;
+  const { partitions, budgets } = fixture.leaderOf().node.broker;
+  fixture.send([{ id: "a", due: cluster.wall + 100 }]);
+  {
+    using _full = spyOn(partitions.disk, "canStage").mockReturnValue(false);
+    cluster.tick(200);
+    expect((await describeDelays(endpoint, "t")).problem).toContain("no disk space");
+    await expect(cancelDelayed(endpoint, "t", ["a"])).rejects.toThrow(
+      `${ErrorCode.KAFKA_STORAGE_ERROR}`,
+    );
+  }
+  {
+    using _exhausted = spyOn(budgets.replication, "isExhausted").mockReturnValue(true);
+    await expect(cancelDelayed(endpoint, "t", ["a"])).rejects.toThrow(
+      `${ErrorCode.NOT_ENOUGH_REPLICAS}`,
+    );
+    cluster.tick(100);
+    expect((await describeDelays(endpoint, "t")).problem).toBeNull();
+    cluster.tick(2000, 100);
+    expect((await describeDelays(endpoint, "t")).problem).toContain("NOT_ENOUGH_REPLICAS");
+  }
+  cluster.tick(200);
+  expect(fixture.delivered()).toEqual(["a"]);
+});
+
+test("delays: the outbox waits for a target whose disk is full, and ends with a deleted target", async () => {
+  const fixture = new DelayFixture(2, {});
+  const { cluster, endpoint } = fixture;
+  const target = fixture.leaderOf("t").node.broker.image.topicByName("t");
+  const { partitions } = fixture.leaderOf("t").node.broker;
+  if (target === undefined) throw new Error("no topic");
+  const checkAppend = partitions.checkAppend.bind(partitions);
+  using full = spyOn(partitions, "checkAppend").mockImplementation((slot, bytes) =>
+    slot === target.slotOf(0) ? ErrorCode.KAFKA_STORAGE_ERROR : checkAppend(slot, bytes),
+  );
+  fixture.send([{ id: "a", due: cluster.wall }]);
+  cluster.tick(2200, 100);
+  expect((await describeDelays(endpoint, "t")).problem).toContain("t/0 does not accept");
+  Object.defineProperty(target, "isHeld", { value: true });
+  using _nearlyFull = spyOn(partitions.disk, "isNearlyFull").mockReturnValue(true);
+  full.mockRestore();
+  cluster.tick(300, 100);
+  expect(fixture.delivered()).toEqual([]);
+  const { delays } = fixture.leaderOf().node.broker;
+  cluster.commit({ kind: "delete-topics", topics: [target.id] });
+  cluster.tick(1000, 100);
+  expect([delays.led.size, delays.memory.usedBytes]).toEqual([0, 0]);
+});
+
+test("delays: a checkpoint stays before what cannot be moved, and a failed move loses nothing", async () => {
+  const fixture = new DelayFixture(1, tiny, oneReplica);
+  const { cluster, endpoint } = fixture;
+  const due = cluster.wall + dayMs;
+  const waiting = idsOf("w", 12);
+  for (const id of waiting) fixture.send([{ id, value, due }]);
+  await cancelDelayed(endpoint, "t", ["none"]);
+  const end = sendOpen(fixture, [{ id: "w3", value: "replaced", due }]);
+  const churn = (): void => {
+    fixture.send(idsOf("c", 100).map((id) => ({ id, value, due: cluster.wall })));
+    cluster.tick(4000, 250);
+  };
+  const { partitions } = fixture.leaderOf().node.broker;
+  const checkAppend = partitions.checkAppend.bind(partitions);
+  {
+    // Steps and sends are larger than a page.
+    using _full = spyOn(partitions, "checkAppend").mockImplementation((slot, bytes, canWait) =>
+      bytes < 500 ? ErrorCode.KAFKA_STORAGE_ERROR : checkAppend(slot, bytes, canWait),
+    );
+    churn();
+  }
+  churn();
+  end(true);
+  churn();
+  fixture.readBytes = 0;
+  cluster.restart(1);
+  cluster.tick(100);
+  expect(fixture.readBytes).toBeLessThan(40_000);
+  const { records } = await listDelayed(endpoint, "t");
+  expect(records.map(({ id }) => id)).toEqual([...waiting.filter((id) => id !== "w3"), "w3"]);
+  expect((await lookUpDelayed(endpoint, "t", "w3"))?.value).toEqual(bytesOf("replaced"));
+});
+
+test("delays: a released record is delivered before the later ones of its page", () => {
+  const fixture = new DelayFixture(1, {}, oneReplica);
+  const { cluster } = fixture;
+  const due = cluster.wall + 1000;
+  fixture.send([
+    { id: "held", due },
+    { id: "later", due: due + 1000 },
+  ]);
+  const end = sendOpen(fixture, [{ id: "held", value: null }]);
+  cluster.tick(1000, 100);
+  end(false);
+  cluster.tick(1000, 100);
+  expect(fixture.delivered()).toEqual(["held", "later"]);
+});
+
+test("delays: schedules are listed in order after many new ones, and are all corrected", async () => {
+  const fixture = new DelayFixture(1, { pageBytes: 1000 });
+  const { cluster, endpoint } = fixture;
+  await listSchedules(endpoint, "t");
+  const { machine } = cluster.node(1);
+  machine.wallSkewMs = dayMs;
+  cluster.tick(10);
+  const ids = idsOf("s", 1100);
+  fixture.send(ids.map((id) => ({ id, everyMs: 30_000 })));
+  machine.wallSkewMs = 0;
+  cluster.tick(1500, 100);
+  const { schedules } = await listSchedules(endpoint, "t");
+  expect(schedules.map(({ id }) => id)).toEqual(ids.toSorted().slice(0, 1000));
+  const { records } = await listDelayed(endpoint, "t", { limit: 1000 });
+  expect(records.at(-1)?.deliverAt).toBeLessThan(cluster.wall + 30_000);
+});
+
+test("delays: a node without a second opinion on the time says so", () => {
+  const fixture = new DelayFixture(3, {});
+  for (const id of [2, 3]) fixture.cluster.fence(id);
+  fixture.cluster.tick(10);
+  expect(fixture.cluster.node(1).node.broker.delays.statuses()).toMatchObject([
+    { problem: "no other machine has reported its time" },
+  ]);
+});
