@@ -11,12 +11,13 @@ import {
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { mirrorSourceConfig } from "../../../src/contracts/operations/mirror.ts";
 import { DelayLog } from "../../../src/core/queue/delays/delay_log.ts";
+import { partitionOfKey } from "../../../src/wire/murmur2.ts";
 import { createTopic } from "./data_requests.ts";
 import { bytesOf, DelayFixture, oneReplica, sendOpen } from "./delay_fixture.ts";
 
 const dayMs = 86_400_000;
 const value = "x".repeat(100);
-const tiny = { pageBytes: 400, readBytes: 1000, stepBytes: 1000, checkpointBytes: 2000 };
+const tiny = { pageBytes: 400, readBytes: 1000, stepBytes: 600, checkpointBytes: 2000 };
 const idsOf = (prefix: string, count: number) =>
   Array.from({ length: count }, (_, i) => `${prefix}${i}`);
 
@@ -24,14 +25,11 @@ test("delays: requests wait for the load, which includes a transaction that comm
   const fixture = new DelayFixture(1, {}, oneReplica);
   const { cluster } = fixture;
   const end = sendOpen(fixture, [{ id: "a", due: cluster.wall }]);
-  const { read } = DelayLog.prototype;
+  using read = spyOn(DelayLog.prototype, "read");
   let isHeld = true;
-  using _read = spyOn(DelayLog.prototype, "read").mockImplementation(function* (
-    this: DelayLog,
-    ...args
-  ) {
+  read.mockImplementationOnce(function* (this: DelayLog, ...args) {
     while (isHeld) yield* this.shared.ticked.wait();
-    return yield* read.apply(this, args);
+    return yield* this.read(...args);
   });
   cluster.restart(1);
   cluster.tick(200);
@@ -88,6 +86,12 @@ test("delays: a record is checked against its target when it is sent, and placed
   expect(fixture.trySend(schedules)).toContain("send smaller batches");
   fixture.configure("cleanup.policy", "compact");
   expect(fixture.trySend([{ id: "a", due }])).toContain("needs a key");
+  const keyed = [{ name: "pyralog.key.partitioner", value: "murmur2" }];
+  createTopic(fixture.leaderOf(), "keyed", 2, keyed);
+  createTopic(fixture.leaderOf(), "__delayed.keyed", 1);
+  fixture.cluster.tick(20);
+  const partition = 1 - partitionOfKey(bytesOf("k"), 2);
+  expect(fixture.trySend([{ id: "a", due, key: "k", partition }], "keyed")).toContain("keeps this key");
 });
 
 test("delays: a mirror stores any record, and neither delivers nor cancels it", async () => {
@@ -103,6 +107,31 @@ test("delays: a mirror stores any record, and neither delivers nor cancels it", 
   await expect(cancelDelayed(fixture.endpoint, "m", ["a"])).rejects.toThrow(
     `${ErrorCode.POLICY_VIOLATION}`,
   );
+});
+
+test("delays: a target that is a mirror takes no new record, and none from the outbox", async () => {
+  const fixture = new DelayFixture(1, {});
+  const { cluster, endpoint } = fixture;
+  const { budgets, image } = fixture.leaderOf().node.broker;
+  fixture.send([{ id: "a", due: cluster.wall + 100 }]);
+  {
+    using _exhausted = spyOn(budgets.replication, "isExhausted").mockReturnValue(true);
+    cluster.tick(200);
+  }
+  Object.defineProperty(image.topicByName("t"), "isMirrored", { value: true });
+  expect(fixture.trySend([{ id: "b", due: cluster.wall }])).toContain("read-only mirror");
+  cluster.tick(2000, 100);
+  expect((await describeDelays(endpoint, "t")).problem).toContain("POLICY_VIOLATION");
+});
+
+test("delays: records in the order of sending are read once, and not moved", () => {
+  const fixture = new DelayFixture(1, { pageBytes: 1000, readBytes: 1000, windowBytes: 20_000 });
+  const { cluster } = fixture;
+  const ids = idsOf("", 300);
+  for (const id of ids) fixture.send([{ id, value, due: cluster.wall + 100 }]);
+  cluster.tick(300);
+  expect(fixture.delivered()).toEqual(ids);
+  expect(fixture.readBytes).toBeLessThan(ids.length * 210);
 });
 
 test("delays: due records wait while their leader cannot append, and a cancel fails", async () => {
@@ -161,8 +190,8 @@ test("delays: a checkpoint stays before what cannot be moved, and a failed move 
   const { cluster, endpoint } = fixture;
   const due = cluster.wall + dayMs;
   const waiting = idsOf("w", 12);
-  for (const id of waiting) fixture.send([{ id, value, due }]);
   await cancelDelayed(endpoint, "t", ["none"]);
+  for (const id of waiting) fixture.send([{ id, value, due }]);
   const end = sendOpen(fixture, [{ id: "w3", value: "replaced", due }]);
   const churn = (): void => {
     fixture.send(idsOf("c", 100).map((id) => ({ id, value, due: cluster.wall })));

@@ -203,7 +203,7 @@ test("delays: at the size limit, a replacement succeeds unless it adds bytes", (
   ];
   fixture.send(sends);
   fixture.configure("pyralog.delay.max.bytes", "100");
-  expect(fixture.trySend(sends)).toBeNull();
+  expect(fixture.trySend([...sends, { id: "none", value: null }])).toBeNull();
   expect(fixture.trySend([{ id: "a", value: value + value, due }])).toContain("its limit is 100");
   const smaller = { id: "a", value: "", due };
   expect(fixture.trySend([smaller, smaller, smaller, { id: "b", value, due }])).not.toBeNull();

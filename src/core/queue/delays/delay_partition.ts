@@ -144,12 +144,11 @@ export class DelayPartition {
 
   /** Returns for how many ms the partition needs no tick, unless a batch is appended or the time jumps. */
   tick(): number {
-    if (!this.isLoaded || !this.log.isCurrent) return 0;
     const { now, wall } = this.#host;
     const { window, outbox } = this.state;
     this.#steps.firingsLeft = firingsPerTick;
     this.#advance(true);
-    if (now < this.#maintainAt) return 0;
+    if (now < this.#maintainAt || !this.isLoaded || !this.log.isCurrent) return 0;
     this.#maintainAt = now + this.#shared.limits.maintenanceMs;
     // The window's budget may have shrunk.
     this.#trim();
