@@ -8,11 +8,19 @@ import {
   listSchedules,
   lookUpDelayed,
 } from "../../../src/admin/admin.ts";
+import { viewOf } from "../../../src/base/arrays.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
+import { offset } from "../../../src/base/ids.ts";
+import { Codec } from "../../../src/contracts/log/batch_summary.ts";
+import { DelayHeader, deliverAtMax } from "../../../src/contracts/log/delays.ts";
 import { mirrorSourceConfig } from "../../../src/contracts/operations/mirror.ts";
+import { admitBatch } from "../../../src/core/queue/delays/admission.ts";
 import { DelayLog } from "../../../src/core/queue/delays/delay_log.ts";
+import { scheduleOf } from "../../../src/core/queue/delays/schedules.ts";
+import { textHeader } from "../../../src/wire/delayed_records.ts";
 import { partitionOfKey } from "../../../src/wire/murmur2.ts";
-import { createTopic } from "./data_requests.ts";
+import { buildBatch } from "../../../src/wire/records.ts";
+import { createTopic, produceBatch } from "./data_requests.ts";
 import { bytesOf, DelayFixture, oneReplica, sendOpen } from "./delay_fixture.ts";
 
 const dayMs = 86_400_000;
@@ -91,7 +99,9 @@ test("delays: a record is checked against its target when it is sent, and placed
   createTopic(fixture.leaderOf(), "__delayed.keyed", 1);
   fixture.cluster.tick(20);
   const partition = 1 - partitionOfKey(bytesOf("k"), 2);
-  expect(fixture.trySend([{ id: "a", due, key: "k", partition }], "keyed")).toContain("keeps this key");
+  expect(fixture.trySend([{ id: "a", due, key: "k", partition }], "keyed")).toContain(
+    "keeps this key",
+  );
 });
 
 test("delays: a mirror stores any record, and neither delivers nor cancels it", async () => {
@@ -257,4 +267,67 @@ test("delays: a node without a second opinion on the time says so", () => {
   expect(fixture.cluster.node(1).node.broker.delays.statuses()).toMatchObject([
     { problem: "no other machine has reported its time" },
   ]);
+});
+
+test("delays: a request fails with a retriable error if its node may no longer be the leader", async () => {
+  const fixture = new DelayFixture(3, { windowBytes: 500 });
+  const { cluster } = fixture;
+  const node = fixture.leaderOf();
+  const errorCode = ErrorCode.NOT_LEADER_OR_FOLLOWER;
+  {
+    using _stale = spyOn(node.node.broker.metadataBarrier, "wait").mockImplementation((then) =>
+      then(false),
+    );
+    await expect(describeDelays(fixture.endpoint, "new")).rejects.toThrow(`${errorCode}`);
+  }
+  fixture.send(idsOf("", 10).map((id) => ({ id, value, due: cluster.wall + dayMs })));
+  node.heldReads = [];
+  const call = node.send("LookUpDelayed", 0, { topic: "t", id: bytesOf("9") }, 2);
+  cluster.tick(10);
+  cluster.fence(1);
+  node.releaseReads();
+  expect(node.responseTo(call)).toMatchObject({ errorCode });
+});
+
+test("delays: a leader outlasts a target that is deleted first, and records below the log start", async () => {
+  const fixture = new DelayFixture(1, { windowBytes: 500 });
+  const { cluster, endpoint } = fixture;
+  const { budgets, image, partitions, delays } = fixture.leaderOf().node.broker;
+  fixture.send(idsOf("", 10).map((id) => ({ id, value, due: cluster.wall + dayMs })));
+  {
+    using _trimmed = spyOn(partitions, "logStartOf").mockReturnValue(offset(10));
+    expect(await lookUpDelayed(endpoint, "t", "9")).toBeNull();
+  }
+  {
+    using _exhausted = spyOn(budgets.replication, "isExhausted").mockReturnValue(true);
+    fixture.send([{ id: "a", due: cluster.wall + 20 }]);
+    cluster.tick(100);
+  }
+  // The partitions of deleted topics close one at a time.
+  const target = image.topicByName("t")?.slotOf(0);
+  const slotTopic = image.slotTopic.bind(image);
+  using _slot = spyOn(image, "slotTopic").mockImplementation((slot) =>
+    slot === target ? undefined : slotTopic(slot),
+  );
+  cluster.tick(200);
+  using _topic = spyOn(image, "topicById").mockReturnValue(undefined);
+  cluster.tick(600);
+  for (const { log } of delays.led.values()) Object.defineProperty(log, "target", {});
+  expect(fixture.trySend([{ id: "b", due: cluster.wall }])).toContain("does not exist");
+  expect(delays.statuses()).toMatchObject([{ count: 11 }]);
+});
+
+test("delays: a compressed batch, and a schedule that starts after its last time, are rejected", () => {
+  const fixture = new DelayFixture(1, {});
+  const compressed = fixture.batchOf([{ id: "a" }]);
+  viewOf(compressed).setInt16(21, Codec.gzip);
+  expect(admitBatch({} as never, compressed)).toMatchObject({ code: ErrorCode.INVALID_RECORD });
+  const headers = [
+    textHeader(DelayHeader.cron, "0 9 * * *"),
+    textHeader(DelayHeader.startAt, deliverAtMax),
+  ];
+  const record = { key: bytesOf("a"), value: bytesOf("v"), timestamp: -1, headers };
+  expect(scheduleOf(record)).toBeNull();
+  const result = produceBatch(fixture.leaderOf(), buildBatch([record]), { name: "__delayed.t" });
+  expect(result?.errorMessage).toContain("matches no date");
 });
