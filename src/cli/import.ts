@@ -207,5 +207,5 @@ export async function importTopic(
       if (buffer.failure !== null) throw buffer.failure;
     },
     { writes: true },
-  );
+  ).finally(() => source.close?.());
 }

@@ -4,7 +4,7 @@
 import { createReadStream, statSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { CommandError, CommandExit } from "./command_error.ts";
-import { splitLines, utf8Chunks } from "./lines.ts";
+import { chunksOf, splitLines, utf8Chunks } from "./lines.ts";
 
 type Lines = readonly Uint8Array[];
 
@@ -18,6 +18,8 @@ export interface ImportSource {
   preview(check: (lines: Lines) => void): Promise<void>;
   /** Call it once, after `preview`. */
   read(): AsyncIterable<Lines>;
+  /** A pipe that is still open would otherwise keep the process running. */
+  close?(): void;
 }
 
 const chunkBytesMax = 1024 * 1024;
@@ -53,8 +55,9 @@ class PipeSource implements ImportSource {
   readonly name = "standard input";
   readonly size = 0;
   readBytes = 0;
+  readonly #reader = Bun.stdin.stream().getReader();
   readonly #lines = splitLines(
-    utf8Chunks(Bun.stdin.stream(), this.name, (count) => (this.readBytes += count)),
+    utf8Chunks(chunksOf(this.#reader), this.name, (count) => (this.readBytes += count)),
   );
   readonly #previewed: Lines[] = [];
   #next = this.#lines.next();
@@ -78,6 +81,10 @@ class PipeSource implements ImportSource {
     if (next.done === true) return;
     yield next.value;
     yield* this.#lines;
+  }
+
+  close(): void {
+    void this.#reader.cancel();
   }
 }
 

@@ -81,6 +81,17 @@ export function addLine(line: Uint8Array, location: Location, list: RecordList):
   }
 }
 
+/** Unlike the stream's own iterator, the reader can cancel a pending read. */
+export async function* chunksOf(
+  reader: ReadableStreamDefaultReader<Uint8Array>,
+): AsyncGenerator<Uint8Array> {
+  for (;;) {
+    const { done, value } = await reader.read();
+    if (done) return;
+    yield value;
+  }
+}
+
 /** Yields the input as UTF-8 without a byte order mark. `onBytes` counts the input. */
 export async function* utf8Chunks(
   stream: AsyncIterable<Uint8Array>,

@@ -14,7 +14,7 @@ import { headersOfText } from "../text/value_type.ts";
 import { deliveryTimeoutMs, type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { bytes, count, milliseconds, parseCount, parsePair } from "./format.ts";
-import { isBlank, splitLines, utf8Chunks } from "./lines.ts";
+import { chunksOf, isBlank, splitLines, utf8Chunks } from "./lines.ts";
 import type { WaitNotice } from "./wait_notice.ts";
 import { requirePartition } from "./topic.ts";
 import { type Format, writeOutput, printMessage, yaml } from "./terminal.ts";
@@ -235,11 +235,9 @@ class Source {
   }
 
   async *#chunks(reader: ReadableStreamDefaultReader<Uint8Array>): AsyncGenerator<Uint8Array> {
-    for (;;) {
-      const { done, value } = await reader.read();
-      if (done) return;
-      this.#hasNewline ||= value.includes(0x0a);
-      yield value;
+    for await (const chunk of chunksOf(reader)) {
+      this.#hasNewline ||= chunk.includes(0x0a);
+      yield chunk;
     }
   }
 }

@@ -6,8 +6,9 @@ import { join } from "node:path";
 import { removeScratchDir, scratchDir } from "../../harness/process/child.ts";
 import { Client } from "../../../src/client/client.ts";
 import { partitionOfKey } from "../../../src/wire/murmur2.ts";
-import { cli } from "../../harness/process/cli.ts";
+import { cli, RunningCli } from "../../harness/process/cli.ts";
 import { Server } from "../../harness/servers/server.ts";
+import { until } from "../../harness/until.ts";
 import { linesType, startHttp } from "../http/http.ts";
 
 const folder = scratchDir("cli-transfer");
@@ -143,7 +144,7 @@ test("cli: import reads the lines of the HTTP API, and stores what the API would
   }
 });
 
-test("cli: a long import keeps each key in order, and stores every line before an invalid one", async () => {
+test("cli: a long import keeps each key in order, and stores nothing of a file with an invalid line", async () => {
   await using client = new Client({ bootstrap: [server.address] });
   // The leader rejects the first batches, which the producer then splits.
   const configs = { "max.message.bytes": "50000" };
@@ -157,7 +158,9 @@ test("cli: a long import keeps each key in order, and stores every line before a
   writeFileSync(file, [...lines, '{"value":-1,"partition":"a"}', '{"value":-2}'].join("\n"));
   const { code, err } = await cli(["import", "long", file, "-b", server.address]);
   expect(code).toBe(1);
-  for (const text of ["imported 45,000 records", "long.ndjson:45001"]) expect(err).toContain(text);
+  for (const text of ["imported 0 records", "long.ndjson:45001"]) expect(err).toContain(text);
+  writeFileSync(file, lines.join("\n"));
+  expect(await cli(["import", "long", file, "-b", server.address])).toMatchObject({ code: 0 });
   const stored = Array.from({ length: partitions }, (): number[] => []);
   const all = client.consumer([{ topic: "long", from: "earliest" }], { untilEnd: true });
   for await (const { partition, records } of all)
@@ -169,4 +172,17 @@ test("cli: a long import keeps each key in order, and stores every line before a
     const keys = new Set(values.flatMap((i) => keyOf(i) ?? []));
     for (const key of keys) expect(partitionOfKey(Buffer.from(key), partitions)).toBe(partition);
   }
+}, 60_000);
+
+test("cli: an import stores the lines of a pipe that pauses, and then stops at an invalid one", async () => {
+  await using client = new Client({ bootstrap: [server.address] });
+  await client.admin.createTopic({ name: "piped", partitions: 1 });
+  const running = new RunningCli(["import", "piped", "-b", server.address]);
+  await running.type('{"value":1}\n');
+  const stored = async () => (await cli(["consume", "piped", "--raw", "-b", server.address])).out;
+  await until("the first line is stored", async () => (await stored()) === "1\n");
+  await running.type('{"value":2}\n{"value":3,"delayed":{}}\n{"value":4}\n');
+  expect(await running.waitForExit()).toBe(4);
+  for (const text of ["imported 2 records", "standard input:3"]) expect(running.err).toContain(text);
+  expect(await stored()).toBe("1\n2\n");
 }, 60_000);

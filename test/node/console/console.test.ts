@@ -322,7 +322,7 @@ test("console: abort a transaction, import a file, and delete a topic after typi
   await ui.click("Delete");
   expect(await ui.scope.locator("[type=submit]").isDisabled()).toBe(true);
   await ui.submit({ 'Type "scratch" to confirm': "scratch" });
-  await ui.see("3 topics");
+  await ui.see("2 topics");
 });
 
 test("console: a restricted user sees only what the ACLs allow", async () => {
