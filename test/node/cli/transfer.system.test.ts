@@ -183,6 +183,7 @@ test("cli: an import stores the lines of a pipe that pauses, and then stops at a
   await until("the first line is stored", async () => (await stored()) === "1\n");
   await running.type('{"value":2}\n{"value":3,"delayed":{}}\n{"value":4}\n');
   expect(await running.waitForExit()).toBe(4);
-  for (const text of ["imported 2 records", "standard input:3"]) expect(running.err).toContain(text);
+  for (const text of ["imported 2 records", "standard input:3"])
+    expect(running.err).toContain(text);
   expect(await stored()).toBe("1\n2\n");
 }, 60_000);
