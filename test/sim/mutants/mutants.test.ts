@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { removeScratchDir, scratchDir } from "../../harness/process/child.ts";
 import { replay } from "../component/replication/run.ts";
 import type { SavedRun } from "../component/replication/shrink.ts";
-import { bugNamed, type CatalogEntry, plantedBugs } from "./catalog.ts";
+import { type CatalogEntry, plantedBugs } from "./catalog.ts";
 import { findBug, runWithBug, searchTimeoutMs } from "./find.ts";
 import { type PlantedBug, root } from "./plant.ts";
 import { scriptedBugs } from "./scripted.ts";
@@ -51,6 +51,9 @@ for (const [i, bug] of scriptedBugs.filter(isSelected).entries())
     expect(Bun.stripANSI(stderr)).toMatch(bug.violation);
   });
 
+const selectedNames = new Set(
+  [...plantedBugs, ...scriptedBugs].filter(isSelected).map(({ name }) => name),
+);
 const exploredBugs = [
   [
     "raft.ts --timeouts 2 --proposals 1",
@@ -80,7 +83,7 @@ const exploredBugs = [
 for (const [command, violation, names] of exploredBugs)
   for (const [i, name] of names
     .split(" ")
-    .filter((each) => isSelected(bugNamed(each)))
+    .filter((each) => selectedNames.has(each))
     .entries())
     test(`${i === 0 ? "[system]" : "[long]"} explorer: finds ${name} and prints a trace (${command})`, async () => {
       const { stderr } = await runWithBug(name, `test/sim/explore/${command}`.split(" "));

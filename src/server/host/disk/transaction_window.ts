@@ -8,7 +8,7 @@ import { viewOf } from "../../../base/arrays.ts";
 import { Attribute } from "../../../contracts/log/batch_summary.ts";
 import { batchProducerId } from "../../../wire/batch.ts";
 
-export const transactionWindowMs = 3;
+const transactionWindowMs = 3;
 /** After any other batch, such as a marker, this many do not wait. So a small transaction never waits. */
 export const batchesAfterOther = 4;
 const penaltyMax = 255;
