@@ -63,8 +63,24 @@ interface Selection {
   readonly matches: ((source: Source) => boolean) | null;
 }
 
-/** Examines no dead letter that is newer than its start. */
-export async function redrive(
+/** By group: the end of this node's last redrive. */
+const redrives = new Map<string, Promise<unknown>>();
+
+/**
+ * Examines no dead letter that is newer than its start. A node runs the redrives of a group one after
+ * another, because each would count the jobs that both send.
+ */
+export async function redrive(...args: Parameters<typeof sendBack>): Promise<RedriveResult> {
+  const [, group] = args;
+  const result = (redrives.get(group) ?? Promise.resolve()).then(() => sendBack(...args));
+  const ended = result.catch(() => {});
+  redrives.set(group, ended);
+  await ended;
+  if (redrives.get(group) === ended) redrives.delete(group);
+  return result;
+}
+
+async function sendBack(
   session: Session,
   group: string,
   request: RedriveRequest,

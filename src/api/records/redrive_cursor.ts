@@ -10,8 +10,6 @@ import type { Session } from "../gateway/session.ts";
 
 /** One more run takes at most this many characters, with the prefix. */
 const entryCharsMax = 32;
-/** By group: the end of this node's last save. A save reads, merges and commits. */
-const saves = new Map<string, Promise<unknown>>();
 
 export class RedriveCursor {
   readonly #session: Session;
@@ -51,17 +49,8 @@ export class RedriveCursor {
     );
   }
 
+  /** A redrive on another node may have saved meanwhile. */
   async save(): Promise<void> {
-    const group = this.#group;
-    const saved = (saves.get(group) ?? Promise.resolve()).then(() => this.#commit());
-    const ended = saved.catch(() => {});
-    saves.set(group, ended);
-    await ended;
-    if (saves.get(group) === ended) saves.delete(group);
-    return saved;
-  }
-
-  async #commit(): Promise<void> {
     await this.#merge();
     const [session, group] = [this.#session, this.#group];
     const offsets = this.#partitions.map(({ offset, metadata }, partition) => ({

@@ -79,10 +79,12 @@ export function* openDeadLetterTopic(
     : yield* openDeadLetterTopic(host, name, source, { group, owner });
 }
 
-/**
- * Extends the Deny ACLs of `source` to its dead-letter topic (ADR 266). If `source` holds dead letters
- * itself, those of their topics apply too. Returns null, or why it failed.
- */
+/** The topics whose Deny ACLs cover the dead letters of a topic, which may hold dead letters itself. */
+export function sourcesOf(image: ShareHost["image"], topic: string): string[] {
+  return [topic, ...listOf(image.topicByName(topic)?.configs.deadLetterSources ?? "")];
+}
+
+/** Extends the Deny ACLs of `source` to its dead-letter topic (ADR 266). Returns null, or why it failed. */
 export function* addSource(
   host: ShareHost,
   owner: string,
@@ -91,8 +93,9 @@ export function* addSource(
 ): Steps<string | null> {
   if (host.image.featureLevel < queueGuardsLevel) return null;
   const known = new Set(listOf(topic.configs.deadLetterSources));
-  const sources = [source.name, ...listOf(source.configs.deadLetterSources)];
-  const value = sources.filter((each) => !known.has(each)).join();
+  const value = sourcesOf(host.image, source.name)
+    .filter((each) => !known.has(each))
+    .join();
   if (value === "") return null;
   const name = QueueConfig.deadLetterSources;
   const failure = yield* alterTopic(host, owner, topic.name, [

@@ -30,7 +30,7 @@ import {
   validateConfigLevels,
   validateTopicName,
 } from "../metadata/metadata.ts";
-import { validateDeadLetterName, validateDeadLetterTopic } from "./dead_letter_topic.ts";
+import { sourcesOf, validateDeadLetterName, validateDeadLetterTopic } from "./dead_letter_topic.ts";
 import {
   deadLetterDefaults,
   defaultDeadLetterTopic,
@@ -286,7 +286,7 @@ export class Declaration {
     if (topic === undefined) {
       const initial = new Map(configs).set(QueueConfig.acceptsDeadLetters, "true");
       if (image.featureLevel >= queueGuardsLevel)
-        initial.set(QueueConfig.deadLetterSources, this.#topic);
+        initial.set(QueueConfig.deadLetterSources, sourcesOf(image, this.#topic).join());
       return yield* this.#create(name, layout, initial);
     }
     if (!topic.configs.acceptsDeadLetters || !this.#isAllowed(["AlterConfigs", "Topic", name]))

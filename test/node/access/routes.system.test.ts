@@ -84,8 +84,11 @@ const samples: Partial<Record<keyof typeof routeRules, Sample | Sample[]>> = {
   "POST /v1/groups/:group/ack": { body: { lease: "forged" }, status: 422 },
   // The group has committed offsets, so it is not a share group.
   "POST /v1/groups/:group/receive": { body: { topic: "$" }, needs: readTopic, status: 422 },
+  // test/node/client/permissions.test.ts covers what it hides.
+  "GET /v1/queues": { needs: [] },
+  "GET /v1/groups/:group/dead-letters": { status: 422 },
   "PUT /v1/queues/:topic": {
-    body: {},
+    body: { allowExpiry: true },
     needs: [["AlterConfigs", "Group"], ...describeTopic],
     status: 422,
   },
@@ -93,8 +96,8 @@ const samples: Partial<Record<keyof typeof routeRules, Sample | Sample[]>> = {
   "POST /v1/groups/:group/release": unknownReceipt,
   "POST /v1/groups/:group/reject": unknownReceipt,
   "POST /v1/groups/:group/renew": unknownReceipt,
-  "POST /v1/groups/:group/retry": { body: {}, status: 404 },
-  "POST /v1/groups/:group/redrive": { body: {}, status: 404 },
+  "POST /v1/groups/:group/retry": { body: {}, status: 422 },
+  "POST /v1/groups/:group/redrive": { body: {}, status: 422 },
   "PATCH /v1/groups/:group/config": { body: { config: { "share.auto.offset.reset": null } } },
   "GET /v1/transactions": listing("TransactionalId"),
   // test/node/console/rules.test.ts covers what it hides.

@@ -330,3 +330,14 @@ test("defaults: a command for queues says that a group is a consumer group", asy
   }
   expect((await node().cli(["queue", "describe", topic])).err).toContain("is a consumer group");
 });
+
+test("defaults: two redrives at once count each job once", async () => {
+  const topic = await node().newTopic();
+  const records = Array.from({ length: 100 }, (_, value) => ({ value }));
+  await node().http("POST", `/v1/topics/${topic}/records`, { records });
+  await httpWorker("reject")(topic);
+  await until("the dead letters", async () => (await valuesIn(`dlq.${topic}`)).length === 100);
+  const redrive = async () => (await node().http("POST", `/v1/groups/${topic}/redrive`, {})).body;
+  const [first, second] = await Promise.all([redrive(), redrive()]);
+  expect(first.sent + second.sent).toBe(100);
+});

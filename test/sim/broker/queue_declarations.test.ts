@@ -4,7 +4,11 @@ import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { QueueConfig } from "../../../src/contracts/log/share.ts";
 import { ConfigResource } from "../../../src/core/metadata/metadata.ts";
+import { apis } from "../../../src/wire/apis.ts";
+import { complete, type Request, type Response } from "../../compat/differential/session.ts";
+import { allow } from "../../node/access/probes.ts";
 import type { ScriptedCluster } from "../scripted.ts";
+import { responseTo } from "./group_requests.ts";
 import {
   acquiredIn,
   ask,
@@ -151,4 +155,64 @@ test("declarations: a dead-letter topic lists the topics of its jobs, and cannot
   expect(sources()).toBe("first,t");
   const forgotten = { [QueueConfig.deadLetterSources]: "first" };
   expect(configure(cluster, forgotten, 2, "dlq.g")).toBe(ErrorCode.INVALID_CONFIG);
+});
+
+/** A user who may declare the queue "g" and create any topic, but may alter none. */
+function startTenant() {
+  const superUsers = ["User:ANONYMOUS"];
+  const authorization = { mode: "on", superUsers, allowsUnprotected: false } as const;
+  const cluster = startQueue({}, 1, { authorization });
+  const acls = [
+    allow("tenant", ["All", "Group"], "g"),
+    ...(["Create", "Read"] as const).map((each) => allow("tenant", [each, "Topic"], "*")),
+  ];
+  cluster.commit({ kind: "create-acls", acls });
+  const declareAsTenant = (fields: Request<"DeclareQueue">) => {
+    const node = coordinatorOf(cluster);
+    const request = complete(apis.DeclareQueue.request.root.spec, 0, { groupId: "g", ...fields });
+    const call = { ...node.createCall("DeclareQueue", 0, request, 2), principal: "User:tenant" };
+    node.step({ kind: "request", call });
+    cluster.tick(200, 50);
+    return responseTo<Response<"DeclareQueue">>(node, "DeclareQueue", call);
+  };
+  return { cluster, declareAsTenant };
+}
+
+test("declarations: without AlterConfigs, a queue has a hold, or fails unless it accepts expiry", () => {
+  const { cluster, declareAsTenant } = startTenant();
+  expect(declareAsTenant({ topic: "new" })).toMatchObject({ errorCode: 0, isHeld: true });
+  expect(declareAsTenant({ topic: "t" })?.errorMessage).toContain("--allow-expiry");
+  const expiring = declareAsTenant({ topic: "t", allowsExpiry: true });
+  expect([expiring?.errorCode, expiring?.isHeld]).toEqual([ErrorCode.NONE, false]);
+  expect(ask(coordinatorOf(cluster), "ListQueues", { name: "t" }).groups).toHaveLength(1);
+  configure(cluster, { "retention.ms": "-1" }, 2, "t");
+  expect(declareAsTenant({ topic: "t" })).toMatchObject({ errorCode: 0, isHeld: false });
+  configure(cluster, { "pyralog.queue.holds": "g:first-use" }, 2, "t");
+  declareAsTenant({ topic: "t" });
+  expect(cluster.image.topicByName("t")?.holds.get("g")).toBe("declared");
+});
+
+test("declarations: one without a group adds no second queue, and names only a visible one", () => {
+  const { cluster, declareAsTenant } = startTenant();
+  declare(cluster, { groupId: "first" });
+  expect(declare(cluster, { isGroupImplied: true }).errorMessage).toContain('the group "first"');
+  const hidden = declareAsTenant({ topic: "t", isGroupImplied: true });
+  expect(hidden?.errorMessage).toContain("with another group");
+});
+
+test("declarations: a Deny on a topic covers its dead letters, and the dead letters of those", () => {
+  const { cluster } = startTenant();
+  const canRead = (topic: string) =>
+    cluster.image.authorizer.isAllowed(
+      { principal: "User:tenant", clientAddress: "127.0.0.1" },
+      "Read",
+      "Topic",
+      topic,
+    );
+  declare(cluster, { topic: "secret" });
+  declare(cluster, { groupId: "triage", topic: "dlq.g" });
+  expect(["dlq.g", "dlq.triage"].map(canRead)).toEqual([true, true]);
+  const deny = { ...allow("tenant", ["Read", "Topic"], "secret"), permission: "Deny" } as const;
+  cluster.commit({ kind: "create-acls", acls: [deny] });
+  expect(["dlq.g", "dlq.triage", "t"].map(canRead)).toEqual([false, false, true]);
 });
