@@ -2,7 +2,9 @@
 // delivers nothing while it or its target is a mirror.
 
 import { delayPausedConfig, fixedDelayConfigs, targetOf } from "../contracts/log/delays.ts";
-import type { Cluster } from "./cluster.ts";
+import { ErrorCode } from "../base/error_code.ts";
+import type { Promotion } from "../contracts/operations/mirror.ts";
+import { type Cluster, ignoring } from "./cluster.ts";
 import { type ConfigOverrides, valueOf } from "./configs.ts";
 
 /** `--config` applies to every topic, but a delay topic cannot change some of its configs. */
@@ -11,6 +13,28 @@ export function overridesFor(topic: string, overrides: ConfigOverrides): ConfigO
   return Object.fromEntries(
     Object.entries(overrides).filter(([name]) => !fixedDelayConfigs.has(name)),
   );
+}
+
+/**
+ * The first delayed record after a promotion creates a delay topic that the source lacks. This creates
+ * it there, and adds it to `promotions` as if it had been promoted while it was empty.
+ */
+export async function adoptDelayTopics(
+  source: Cluster,
+  topics: readonly string[],
+  promotions: Map<string, Promotion>,
+): Promise<void> {
+  const { id, topics: originals } = await source.topics(() => true);
+  for (const name of topics) {
+    const target = targetOf(name);
+    if (target === null || promotions.has(name)) continue;
+    const promotion = promotions.get(target);
+    const isReturning = promotion?.source === `${id}/${originals.get(target)?.topicId}`;
+    if (!isReturning || promotion.rolledBackTo !== undefined) continue;
+    await source.admin.createTopic({ name }).catch(ignoring(ErrorCode.TOPIC_ALREADY_EXISTS));
+    const { topicId } = await source.admin.topic(name);
+    promotions.set(name, { source: `${id}/${topicId}`, at: Date.now(), ends: [0] });
+  }
 }
 
 /**

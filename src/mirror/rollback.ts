@@ -36,7 +36,7 @@ import { PartitionReturn, rollbackGroup } from "./partition_return.ts";
 import { copyQueueConfigs } from "./queue_configs.ts";
 import { copyQueueStates } from "./queue_states.ts";
 import { delayPausedConfig, targetOf } from "../contracts/log/delays.ts";
-import { findUnpaused } from "./delays.ts";
+import { adoptDelayTopics, findUnpaused } from "./delays.ts";
 
 export interface RollbackOptions {
   readonly topics: Selector;
@@ -217,13 +217,15 @@ async function planRollback(
   { topics: selects, allowsGaps, log }: RollbackOptions,
 ) {
   const { source, destination } = clusters;
-  const [theirs, { topics }] = [await source.topics(selects), await destination.topics(selects)];
+  const { topics } = await destination.topics(selects);
   const unmatched = findUnmatched(selects, [...topics.keys()]);
   if (unmatched.length > 0) return unmatched.join("\n");
   // The source never stopped being the only place to write these.
   for (const { name } of await destination.mirroredTopics(selects)) topics.delete(name);
   const names = [...topics.keys()];
   const recorded = await destination.promotions(names);
+  await adoptDelayTopics(source, names, recorded);
+  const theirs = await source.topics(selects);
   const [limits, configs] = [await source.configs(names), await destination.configs(names)];
   const commits = await destination.network.atCoordinator(rollbackGroup, (node) =>
     fetchCommits(node, rollbackGroup),
