@@ -2,9 +2,11 @@
 
 import type { DescribeConfigsResponse } from "../../proto/kafka/32_describe_configs.ts";
 import { ErrorCode } from "../base/error_code.ts";
+import { holdsConfig, parseHolds } from "../contracts/operations/queue_holds.ts";
 import { plural } from "../text/plural.ts";
 import { count, withoutUnit } from "../text/units.ts";
 import { type Cluster, checkResult, type Endpoint } from "./endpoint.ts";
+import { describeShareProgress } from "./share_groups.ts";
 
 /** A null node stands for the defaults of all brokers. */
 export type ConfigOwner =
@@ -138,6 +140,20 @@ export async function alterConfigs(
 
 const deletingConfigs = /retention|cleanup\.policy|remote\.storage\.enable/;
 
+/** Returns a sentence for each queue of the topic that has unfinished jobs. It lacks the count if ACLs hide that. */
+async function describeUnfinishedJobs(cluster: Cluster, topic: string): Promise<string[]> {
+  const [configs] = await cluster.eachNode((node) => describeConfigsOfTopics(node, [topic], [holdsConfig], () => {}));
+  const sentences: string[] = [];
+  for (const groupId of parseHolds(configs?.get(topic)?.[0]?.value ?? "").keys()) {
+    const progress = await cluster.atCoordinator(groupId, (node) => describeShareProgress(node, groupId)).catch(() => null);
+    const jobs = progress?.reduce((sum, each) => sum + (each.topic === topic ? Math.max(0, each.lag) : 0), 0);
+    if (jobs === 0) continue;
+    const what = jobs === undefined ? "unfinished jobs" : plural(jobs, "unfinished job");
+    sentences.push(`A limit on the topic does not spare the ${what} of queue ${groupId}.`);
+  }
+  return sentences;
+}
+
 /** Returns null if valid changes delete no records, or if the cluster cannot tell, like Apache Kafka. */
 export async function previewDeletion(
   cluster: Cluster,
@@ -166,9 +182,12 @@ export async function previewDeletion(
   const expiring = select(({ expired }) => expired > 0);
   const compacted = select(({ startsCompaction, retained }) => startsCompaction && retained > 0);
   const unknown = select(({ isComplete }) => !isComplete);
+  const isLimited = ["retention.ms", "retention.bytes"].some((name) => (changes[name] ?? null) !== null);
+  const endangers = "topic" in owner && isLimited && expiring.expired > 0;
   const sentences = [
     expiring.topics &&
       `This deletes about ${count(expiring.expired)} of the ${expiring.retained} records of ${expiring.topics}.`,
+    ...(endangers ? await describeUnfinishedJobs(cluster, owner.topic) : []),
     compacted.topics &&
       `Compaction keeps only the last record per key among the ${compacted.retained} records of ${compacted.topics}.`,
     unknown.topics &&

@@ -26,6 +26,7 @@ import { count, parseCount, parseDuration } from "./format.ts";
 import { describeTransfer, formatRate } from "./lines.ts";
 import { progress } from "./progress.ts";
 import { requirePartition } from "./topic.ts";
+import { warnOfQueues } from "./topic_loss.ts";
 import { writeOutput, printMessage } from "./terminal.ts";
 import { WaitingExport } from "./export_waiting.ts";
 import { countWaiting } from "./waiting.ts";
@@ -111,6 +112,7 @@ export async function exportTopic(
     const { partitions } = await client.admin.topic(topic);
     if (partition !== null) requirePartition(topic, partitions.length, partition);
     await checkTopicOf(client, topic, from);
+    await warnOfQueues(client, topic);
     const selection = { topic, ...(partition === null ? {} : { partition }) };
     const indexes = partition === null ? partitions.map((each) => each.partition) : [partition];
     const ids = indexes.map((index) => ({ topic, partition: index }));

@@ -27,6 +27,7 @@ import { type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { bytes, formatPartitions, parseCount, parsePair } from "./format.ts";
 import { confirm, type Format, show, printMessage } from "./terminal.ts";
+import { printLoss } from "./topic_loss.ts";
 import { countWaiting } from "./waiting.ts";
 
 interface Summary {
@@ -471,6 +472,8 @@ export async function trim(
     for (const each of chosen) requirePartition(name, partitions.length, each);
     const what = before < 0 ? "every record" : `every record below offset ${before}`;
     const where = options.partition === undefined ? name : `${name}/${options.partition}`;
+    const selection = { topic: name, partitions: chosen, before: before < 0 ? Infinity : before };
+    if (options.yes !== true) await printLoss(client, selection);
     await confirm(`Delete ${what} of ${where}?`, options.yes ?? false);
     const rows = [];
     for (const partition of chosen) {
@@ -586,6 +589,10 @@ export async function remove(
     const waiting = await countWaiting(client, names);
     const labelOf = (name: string): string =>
       waiting(name) === 0 ? name : `${name} (with ${describeWaiting(waiting(name))})`;
+    for (const { name: topic, partitions } of yes ? [] : (await client.admin.cluster(names)).topics) {
+      const all = { topic, partitions: partitions.map((each) => each.partition), before: Infinity };
+      await printLoss(client, all, ", and all offsets of its groups");
+    }
     await confirm(`Delete ${names.map(labelOf).join(", ")} and all records?`, yes);
     for (const name of names) {
       try {
