@@ -15,6 +15,10 @@ import {
   compatibilityPath,
   differentialDocument,
 } from "../../test/compat/differential/document.ts";
+import {
+  dataAndOperationsDocument,
+  dataAndOperationsPath,
+} from "../../test/cluster/data_kinds/table.ts";
 import { root, logLine } from "../build/progress.ts";
 import { filesWithToolVersions } from "./tool_versions.ts";
 
@@ -120,6 +124,7 @@ export const generatedDocuments: ReadonlyMap<string, () => string> = new Map([
   ["docs/reference/kafka_apis.md", apisDocument],
   ["docs/reference/configuration.md", configurationDocument],
   ["docs/reference/http_errors.md", problemsDocument],
+  [dataAndOperationsPath, dataAndOperationsDocument],
   [compatibilityPath, compatibilityDocument],
   ["test/compat/differential/README.md", differentialDocument],
   ...filesWithToolVersions,

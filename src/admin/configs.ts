@@ -142,11 +142,18 @@ const deletingConfigs = /retention|cleanup\.policy|remote\.storage\.enable/;
 
 /** Returns a sentence for each queue of the topic that has unfinished jobs. It lacks the count if ACLs hide that. */
 async function describeUnfinishedJobs(cluster: Cluster, topic: string): Promise<string[]> {
-  const [configs] = await cluster.eachNode((node) => describeConfigsOfTopics(node, [topic], [holdsConfig], () => {}));
+  const [configs] = await cluster.eachNode((node) =>
+    describeConfigsOfTopics(node, [topic], [holdsConfig], () => {}),
+  );
   const sentences: string[] = [];
   for (const groupId of parseHolds(configs?.get(topic)?.[0]?.value ?? "").keys()) {
-    const progress = await cluster.atCoordinator(groupId, (node) => describeShareProgress(node, groupId)).catch(() => null);
-    const jobs = progress?.reduce((sum, each) => sum + (each.topic === topic ? Math.max(0, each.lag) : 0), 0);
+    const progress = await cluster
+      .atCoordinator(groupId, (node) => describeShareProgress(node, groupId))
+      .catch(() => null);
+    const jobs = progress?.reduce(
+      (sum, each) => sum + (each.topic === topic ? Math.max(0, each.lag) : 0),
+      0,
+    );
     if (jobs === 0) continue;
     const what = jobs === undefined ? "unfinished jobs" : plural(jobs, "unfinished job");
     sentences.push(`A limit on the topic does not spare the ${what} of queue ${groupId}.`);
@@ -182,7 +189,9 @@ export async function previewDeletion(
   const expiring = select(({ expired }) => expired > 0);
   const compacted = select(({ startsCompaction, retained }) => startsCompaction && retained > 0);
   const unknown = select(({ isComplete }) => !isComplete);
-  const isLimited = ["retention.ms", "retention.bytes"].some((name) => (changes[name] ?? null) !== null);
+  const isLimited = ["retention.ms", "retention.bytes"].some(
+    (name) => (changes[name] ?? null) !== null,
+  );
   const endangers = "topic" in owner && isLimited && expiring.expired > 0;
   const sentences = [
     expiring.topics &&

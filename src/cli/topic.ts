@@ -589,7 +589,9 @@ export async function remove(
     const waiting = await countWaiting(client, names);
     const labelOf = (name: string): string =>
       waiting(name) === 0 ? name : `${name} (with ${describeWaiting(waiting(name))})`;
-    for (const { name: topic, partitions } of yes ? [] : (await client.admin.cluster(names)).topics) {
+    for (const { name: topic, partitions } of yes
+      ? []
+      : (await client.admin.cluster(names)).topics) {
       const all = { topic, partitions: partitions.map((each) => each.partition), before: Infinity };
       await printLoss(client, all, ", and all offsets of its groups");
     }

@@ -24,7 +24,9 @@ export async function warnOfQueues({ admin }: Client, topic: string): Promise<vo
     throw error;
   });
   for (const group of queues)
-    printMessage(`pyralog: warning: an export does not say which jobs queue ${group} has finished; to move a queue, use "pyralog mirror"`);
+    printMessage(
+      `pyralog: warning: an export does not say which jobs queue ${group} has finished; to move a queue, use "pyralog mirror"`,
+    );
 }
 
 /** Returns such a text as "4 records", or "4 records, with 3 unfinished jobs of queue workers". */
@@ -48,7 +50,8 @@ async function describeLoss({ admin }: Client, { topic, partitions, before }: Se
       return Math.min(lag ?? Infinity, removedFrom(Math.max(offset ?? 0, start), end));
     });
     const bound = logs.some(({ end }) => before < end) ? "up to " : "";
-    if (sum(counts) > 0) parts.push(`${bound}${plural(sum(counts), "unfinished job")} of queue ${group}`);
+    if (sum(counts) > 0)
+      parts.push(`${bound}${plural(sum(counts), "unfinished job")} of queue ${group}`);
   }
   return parts.join(", with ");
 }
@@ -56,7 +59,9 @@ async function describeLoss({ admin }: Client, { topic, partitions, before }: Se
 /** The right to delete does not include the rights to count, so a count that fails is left out. */
 export async function printLoss(client: Client, selection: Selection, suffix = ""): Promise<void> {
   try {
-    printMessage(`${selection.topic}: this deletes ${await describeLoss(client, selection)}${suffix}`);
+    printMessage(
+      `${selection.topic}: this deletes ${await describeLoss(client, selection)}${suffix}`,
+    );
   } catch (error) {
     if (!(error instanceof KafkaError || error instanceof UnreachableError)) throw error;
     printMessage(`${selection.topic}: cannot count what this deletes: ${error.message}`);

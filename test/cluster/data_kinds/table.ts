@@ -1,0 +1,284 @@
+// What each operation does with each kind of data. data_kinds.test.ts tests every cell on real nodes, and
+// `bun run docs` makes docs/reference/data_and_operations.md of it. A new kind or operation does not compile
+// until its cells are decided here, kinds.ts can store and read it, and operations.ts can run it.
+
+export const kindTitles = {
+  records: "Records",
+  offsets: "Group offsets",
+  jobs: "Unfinished jobs",
+  holds: "Holds",
+  deadLetters: "Dead letters",
+  waiting: "Waiting records",
+  schedules: "Schedules",
+  schemas: "Schemas",
+} as const;
+
+export type KindName = keyof typeof kindTitles;
+
+export type Cell =
+  | { readonly outcome: "kept" }
+  /** The operation fails with an error that `message` matches, and the data stays. */
+  | { readonly outcome: "refused"; readonly message: RegExp }
+  /** Before it changes anything, the operation says how much it would remove, which `message` matches. */
+  | { readonly outcome: "removed"; readonly message: RegExp }
+  /** The original stays where it is, and the copy lacks it. */
+  | { readonly outcome: "not copied" }
+  /** The user can no longer read it. */
+  | { readonly outcome: "hidden" };
+
+interface Row {
+  readonly title: string;
+  /** Markdown, for the manual. */
+  readonly explanation: string;
+  readonly cells: Readonly<Record<KindName, Cell>>;
+}
+
+const kept = { outcome: "kept" } as const;
+const notCopied = { outcome: "not copied" } as const;
+const hidden = { outcome: "hidden" } as const;
+const removed = (message: RegExp) => ({ outcome: "removed", message }) as const;
+const refused = (message: RegExp) => ({ outcome: "refused", message }) as const;
+
+// The rows name every kind, so that a new one is not kept by default. The counts are those of kinds.ts.
+export const table = {
+  defaultRetention: {
+    title: "Default retention",
+    explanation:
+      "The cluster's `log.retention.ms` deletes old records. It stops at the oldest unfinished job of a queue that has a [hold](../clients/queues.md#how-long-jobs-are-kept).",
+    cells: {
+      records: removed(/\d+ records/),
+      offsets: kept,
+      jobs: kept,
+      holds: kept,
+      deadLetters: kept,
+      waiting: kept,
+      schedules: kept,
+      schemas: kept,
+    },
+  },
+  topicRetention: {
+    title: "Topic retention",
+    explanation:
+      "A `retention.ms` or `retention.bytes` that you set on a topic also deletes unfinished jobs. `pyralog topic config` first says how many records have expired and how many jobs are unfinished, and [health](../operations/health.md) reports the jobs that expire later.",
+    cells: {
+      records: removed(/4 records/),
+      offsets: kept,
+      jobs: removed(/3 unfinished jobs/),
+      holds: kept,
+      deadLetters: kept,
+      waiting: kept,
+      schedules: kept,
+      schemas: kept,
+    },
+  },
+  compaction: {
+    title: "Compaction",
+    explanation:
+      "`cleanup.policy=compact` [deletes the older values of each key](../concepts/compaction.md). A queue's topic rejects it, unless the queue was declared with `--allow-compaction`.",
+    cells: {
+      records: removed(/4 records/),
+      offsets: kept,
+      jobs: refused(/unfinished jobs/),
+      holds: kept,
+      deadLetters: kept,
+      waiting: kept,
+      schedules: kept,
+      schemas: kept,
+    },
+  },
+  trim: {
+    title: "Trim",
+    explanation:
+      "`pyralog topic trim` deletes the records below an offset, whether or not they are finished jobs.",
+    cells: {
+      records: removed(/4 records/),
+      offsets: kept,
+      jobs: removed(/3 unfinished jobs/),
+      holds: kept,
+      deadLetters: kept,
+      waiting: kept,
+      schedules: kept,
+      schemas: kept,
+    },
+  },
+  reset: {
+    title: "Reset",
+    explanation:
+      "`pyralog group reset` moves a group. With `--dry-run`, it shows the old and new offsets, and how many jobs it would skip or run again.",
+    cells: {
+      records: kept,
+      offsets: removed(/\b2 +4\b/),
+      jobs: removed(/3 unfinished jobs/),
+      holds: kept,
+      deadLetters: kept,
+      waiting: kept,
+      schedules: kept,
+      schemas: kept,
+    },
+  },
+  deleteGroup: {
+    title: "Deleting a group",
+    explanation:
+      "`pyralog group delete` forgets which jobs are finished, and ends the group's holds. The records stay in the topic until they expire, and dead letters stay in their own topic.",
+    cells: {
+      records: kept,
+      offsets: removed(/all committed offsets/),
+      jobs: removed(/repeats 3 finished jobs/),
+      holds: removed(/loses its hold/),
+      deadLetters: kept,
+      waiting: kept,
+      schedules: kept,
+      schemas: kept,
+    },
+  },
+  deleteTopic: {
+    title: "Deleting a topic",
+    explanation:
+      "`pyralog topic delete` removes all that belongs to the topic. Its dead-letter topic and its subjects in the schema registry stay.",
+    cells: {
+      records: removed(/4 records/),
+      offsets: removed(/all offsets/),
+      jobs: removed(/3 unfinished jobs/),
+      holds: removed(/queue/),
+      deadLetters: kept,
+      waiting: removed(/2 waiting records/),
+      schedules: removed(/2 waiting records and schedules/),
+      schemas: kept,
+    },
+  },
+  exportImport: {
+    title: "Export and import",
+    explanation:
+      "[An export](command_line.md#export-and-import) has one topic, and nothing about its groups. Export a dead-letter topic like any other. A queue on the new topic would run every job, also the finished ones, so move a queue with a mirror instead.",
+    cells: {
+      records: kept,
+      offsets: notCopied,
+      jobs: notCopied,
+      holds: notCopied,
+      deadLetters: kept,
+      waiting: kept,
+      schedules: kept,
+      schemas: notCopied,
+    },
+  },
+  promotion: {
+    title: "Mirror promotion",
+    explanation:
+      "`pyralog mirror promote` [moves everything](../operations/mirroring.md#what-is-copied) between two Pyralog clusters. Schemas need `--schemas`.",
+    cells: {
+      records: kept,
+      offsets: kept,
+      jobs: kept,
+      holds: kept,
+      deadLetters: kept,
+      waiting: kept,
+      schedules: kept,
+      schemas: kept,
+    },
+  },
+  failover: {
+    title: "Mirror failover",
+    explanation:
+      "After `pyralog mirror failover`, [a standby](../operations/standby.md#fail-over) has all that the mirror had copied.",
+    cells: {
+      records: kept,
+      offsets: kept,
+      jobs: kept,
+      holds: kept,
+      deadLetters: kept,
+      waiting: kept,
+      schedules: kept,
+      schemas: kept,
+    },
+  },
+  rollback: {
+    title: "Mirror rollback",
+    explanation:
+      "`pyralog mirror rollback` [takes back](../operations/mirroring.md#queues) what has happened since the promotion or failover.",
+    cells: {
+      records: kept,
+      offsets: kept,
+      jobs: kept,
+      holds: kept,
+      deadLetters: kept,
+      waiting: kept,
+      schedules: kept,
+      schemas: kept,
+    },
+  },
+  recover: {
+    title: "Recover",
+    explanation:
+      "`pyralog recover` keeps all that [the surviving disks](../operations/disaster_recovery.md#what-is-kept) or backups have.",
+    cells: {
+      records: kept,
+      offsets: kept,
+      jobs: kept,
+      holds: kept,
+      deadLetters: kept,
+      waiting: kept,
+      schedules: kept,
+      schemas: kept,
+    },
+  },
+  restore: {
+    title: "Restore",
+    explanation:
+      "`pyralog restore` brings back the topics that have tiered storage, [as far as they were uploaded](../operations/restore.md#recovery-point). Other topics are empty afterward. The dead letters and waiting records of a tiered topic are uploaded with it.",
+    cells: {
+      records: kept,
+      offsets: kept,
+      jobs: kept,
+      holds: kept,
+      deadLetters: kept,
+      waiting: kept,
+      schedules: kept,
+      schemas: kept,
+    },
+  },
+  deny: {
+    title: "Deny ACL",
+    explanation:
+      "A [Deny](../operations/acls.md) of all operations on a topic covers everything that belongs to the topic, and deletes nothing.",
+    cells: {
+      records: hidden,
+      offsets: hidden,
+      jobs: hidden,
+      holds: hidden,
+      deadLetters: hidden,
+      waiting: hidden,
+      schedules: hidden,
+      schemas: hidden,
+    },
+  },
+} as const satisfies Readonly<Record<string, Row>>;
+
+export type OperationName = keyof typeof table;
+
+export const dataAndOperationsPath = "docs/reference/data_and_operations.md";
+
+export function dataAndOperationsDocument(): string {
+  const rows = Object.values<Row>(table);
+  const line = (cells: readonly string[]) => `| ${cells.join(" | ")} |\n`;
+  const textOf = ({ outcome }: Cell) => (outcome === "kept" ? outcome : `**${outcome}**`);
+  const kinds = Object.keys(kindTitles) as KindName[];
+  return `# What operations do with your data
+
+Generated by \`bun run docs\` from a table whose cells are tested on real nodes.
+
+A topic has more than its records. Groups have offsets in it, a queue has unfinished jobs with their attempts and backoffs, and delayed records wait for it. This table shows what happens to each kind of data when you apply an operation to the topic or to its group.
+
+${line(["Operation", ...Object.values(kindTitles)])}|${":--|".repeat(kinds.length + 1)}
+${rows.map(({ title, cells }) => line([title, ...kinds.map((kind) => textOf(cells[kind]))])).join("")}
+| Outcome | Meaning |
+|:--|:--|
+| kept | The data is unchanged, or the other cluster has all of it. |
+| removed | The command first says what it would remove, and how much. Kafka's own tools do not say that. |
+| refused | The command fails, and changes nothing. |
+| not copied | The data stays where it is, and the copy lacks it. |
+| hidden | The user can no longer read the data. |
+
+## The operations
+
+${rows.map(({ title, explanation }) => `- **${title}.** ${explanation}\n`).join("")}`;
+}
