@@ -16,7 +16,8 @@ function lead() {
     configs: { brokerNumber: () => 86_400_000 },
   };
   const env = { wall: 1.8e12, settings: {}, image, budgets: { state: new Budget(2 ** 24) } };
-  const logs = { hasActiveProducers: () => false, endOf: () => 0 };
+  const clock = { timeBefore: (periodMs: number) => env.wall - periodMs };
+  const logs = { hasActiveProducers: () => false, endOf: () => 0, clock };
   const states = new ProducerStates(env as never, logs as never, {} as never);
   states.onSlotsAdded(1);
   states.onLeadershipGained(slot);
