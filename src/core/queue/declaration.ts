@@ -271,7 +271,9 @@ export class Declaration {
     return optional.find((each) => each !== null && transientCodes.includes(each.code)) ?? null;
   }
 
+  /** A group that an operator has set up by hand keeps Kafka's behavior, and `doctor` names it. */
   #validateFirstUse(): string | null {
+    if (this.#groupConfigs.has(QueueConfig.deadLetterTopic)) return null;
     const { configs, featureLevel } = this.#host.image;
     if (featureLevel < queueGuardsLevel || configs.shareRules(this.group).allowsCompaction)
       return null;

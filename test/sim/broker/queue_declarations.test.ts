@@ -130,6 +130,8 @@ test("declarations: a queue's topic is compacted only if every queue accepts tha
   expect(declare(cluster, { groupConfigs, topicConfigs: [compact] }).errorCode).toBe(0);
   expect(declare(cluster)).toMatchObject({ errorCode: 0, allowsCompaction: true });
   expect([use(cluster), use(cluster, "other")]).toEqual([0, ErrorCode.INVALID_CONFIG]);
+  configure(cluster, { [QueueConfig.deadLetterTopic]: "dlq.other" }, 32, "other");
+  expect(use(cluster, "other")).toBe(ErrorCode.NONE);
   const withdrawn = [{ ...consent, value: "false" }];
   expect(declare(cluster, { groupConfigs: withdrawn }).errorCode).toBe(ErrorCode.INVALID_CONFIG);
 });
