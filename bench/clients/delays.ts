@@ -14,26 +14,34 @@ import { until } from "../../test/harness/until.ts";
 import { median } from "../harness/stats.ts";
 import { startQueueSystems } from "./queue_systems.ts";
 
-const { rounds, jobs, memory, crash, growth } = new Command("bun run bench:delays")
+const { rounds, jobs, memory, crash, growth, baseline } = new Command("bun run bench:delays")
   .option("--rounds <count>", "runs of each system, of which the median counts", Number, 3)
   .option("--jobs <count>", "jobs that are due at once", Number, 1_000_000)
   .option("--memory", "instead, fill a node with 1 GB until it rejects jobs, and restart it")
   .option("--crash", "instead, measure the pause after a crash in a cluster of three")
   .option("--growth", "instead, measure the CPU time of a delivery with many topics or jobs")
+  .option("--baseline <path>", "also run this Pyralog executable, with the current client")
   .parse()
-  .opts<{ rounds: number; jobs: number; memory?: true; crash?: true; growth?: true }>();
+  .opts<{
+    rounds: number;
+    jobs: number;
+    memory?: true;
+    crash?: true;
+    growth?: true;
+    baseline?: string;
+  }>();
 const dayMs = 86_400_000;
 const megabytesOf = (pid: number): number => Math.round(peakRssBytes(pid) / 1e6);
 
 async function compare(): Promise<void> {
-  await using peers = await startQueueSystems(join(import.meta.dir, "delays.mjs"));
+  await using peers = await startQueueSystems(join(import.meta.dir, "delays.mjs"), baseline);
   const figures = new Map<string, number[]>();
   for (let round = 0; round < rounds; round += 1)
     for (const target of peers.systems) {
       const run = async (name: string, mode: string, count: number, dueAt = 0) =>
         Number(await peers.run(target, { name: `${name}-${round}`, mode, jobs: count, dueAt }));
       const note = (title: string, figure: number) =>
-        figures.getOrInsert(`${title}, ${target.system}`, []).push(figure);
+        figures.getOrInsert(`${title}, ${target.label}`, []).push(figure);
       note(
         "p99 of lateness at 1,000 jobs/s, in ms",
         await run("steady", "lateness", Math.ceil(jobs / 50)),

@@ -5,7 +5,7 @@
 import { afterAll, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { version } from "../../../package.json" with { type: "json" };
+import { engines, version } from "../../../package.json" with { type: "json" };
 import { removeScratchDir, scratchDir } from "../../harness/process/child.ts";
 import { previousRelease } from "../../harness/tools/releases.ts";
 import { root, run } from "../../harness/tools/tools.ts";
@@ -16,13 +16,15 @@ import { runPage, unpackRelease } from "./page_run.ts";
 type UpgradeStep = readonly [page: string, before: string, after: string, changelog: string];
 
 const upgradeSteps: readonly UpgradeStep[] = [
-  [
-    "docs/operations/disaster_recovery.md",
-    "cp etc/cluster-3/1.toml node.toml",
-    'sed "s|\\.\\./\\.\\.|$PWD|" etc/cluster-3/1.toml > node.toml',
-    "make `data_dir` and the paths of certificates and secrets absolute",
-  ],
-];
+  "README.md",
+  ...["delays", "keys", "typescript"].map((name) => `docs/clients/${name}.md`),
+  "docs/getting_started/tutorial.md",
+].map((page) => [
+  page,
+  "npx -y bun@1.4.5",
+  `npx -y --allow-scripts=bun bun@${engines.bun}`,
+  "Copy the commands from",
+]);
 
 const pageMsMax = 600_000;
 const folder = scratchDir("previous-docs");
