@@ -243,7 +243,9 @@ export class QueueModel {
    */
   onConfirm(delivery: Delivery, type: number, request: Exchange, dueAt: number): void {
     const { job } = delivery;
-    if (type === renew) delivery.lock = request;
+    // So the renewal of a lock that may have expired proves nothing, unless the queue is ordered.
+    const isRenewed = this.isOrdered || this.#isUnexpired(delivery);
+    if (type === renew) delivery.lock = isRenewed ? request : delivery.lock;
     else if (type === putBackType) delivery.isTakenBack = this.#isUnexpired(delivery);
     else if (type === release) job.failures.push({ confirmedAt: this.#now, dueAt });
     else if (type === reject) job.rejectedAt = Math.min(job.rejectedAt, this.#now);
