@@ -10,6 +10,12 @@ export const limitNames = [...Object.keys(portionSizes), "restartWait"] as reado
 /** These divide their places between two kinds of work. */
 const halved: readonly string[] = ["repairTasks", "producerLoads"];
 
+function smallSizesOf(name: string): readonly number[] {
+  // Each run is a commit in the metadata, which every node applies.
+  if (name === "offsetsPerRun") return [3, 4, 8, 16];
+  return halved.includes(name) ? [2, 2, 4] : [1, 1, 2, 4];
+}
+
 /** Uses its own random stream, so that a seed with `portions=full` has the same other parameters. */
 export function drawPortions(
   seed: number,
@@ -22,7 +28,7 @@ export function drawPortions(
   if (portions === "full" || (!isSmall && portions === undefined)) return portionSizes;
   const sizes = Object.entries(portionSizes).map(([name, full]) => [
     name,
-    random.pick(halved.includes(name) ? [2, 2, 4, full] : [1, 1, 2, 4, full]),
+    random.pick([...smallSizesOf(name), full]),
   ]);
   return Object.fromEntries(sizes);
 }

@@ -346,3 +346,26 @@ test("keys: a redrive moves a job to its key's partition, if the topic has becom
   ]);
   expect(await run()).toEqual([0]);
 });
+
+test("keys: gRPC marks a partial history, and a write rejects its version unless that was accepted", async () => {
+  const { client, rpc } = node();
+  const topic = "partial-grpc";
+  await client.topic(topic).declare({ partitions: 1, orderBy: "key" });
+  for (const value of [1, 2]) await client.topic(topic).send(value, { key: "a" });
+  await client.admin.deleteRecords(topic, 0, 1);
+  const read = async (options: object) =>
+    (
+      await Array.fromAsync(
+        rpc.consume({ topic, key: Buffer.from("a"), untilEnd: true, ...options }),
+      )
+    ).at(-1);
+  const [plain, accepted] = [await read({}), await read({ acceptPartial: true })];
+  expect([plain?.partial, accepted?.partial, (await read({ from: "-1" }))?.partial]).toEqual([
+    true,
+    true,
+    false,
+  ]);
+  const rejection = await rejectionOf(versions.grpc.write(topic, "a", plain?.version ?? ""));
+  expect(String(rejection)).toContain("partial read");
+  expect(await versions.grpc.write(topic, "a", accepted?.version ?? "")).toStartWith("0.3.");
+});

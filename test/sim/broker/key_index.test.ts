@@ -259,12 +259,23 @@ test("key index: it reports an unreadable log or a full disk, and continues afte
   const { reads, keyIndexes } = partitionsOf(cluster);
   fill(cluster, 30);
   const failing = spyOn(reads, "read").mockImplementation((parts, _, done) =>
-    done(parts.map(({ offset }) => ({ status: "failed", records: new Uint8Array(0), nextOffset: offset }))),
+    done(
+      parts.map(({ offset }) => ({
+        status: "failed",
+        records: new Uint8Array(0),
+        nextOffset: offset,
+      })),
+    ),
   );
   table.configure(keyIndexConfig, "true");
   table.wait(200);
   expect(keyIndexes.describe(slot)?.error).toContain("offset 0 cannot be read");
-  const { responses } = begin(leader, "Fetch", 12, fetchRequest(0, { key: Buffer.from("k3") }) as never)();
+  const { responses } = begin(
+    leader,
+    "Fetch",
+    12,
+    fetchRequest(0, { key: Buffer.from("k3") }) as never,
+  )();
   expect(responses[0]?.partitions[0]?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
   failing.mockRestore();
   leader.machine.drive.chunks.isFull = true;
@@ -272,14 +283,20 @@ test("key index: it reports an unreadable log or a full disk, and continues afte
   expect([runsOf(cluster), read(cluster, "k3").offsets]).toEqual([[], [3]]);
   leader.machine.drive.chunks.isFull = false;
   table.wait(10_000);
-  expect([runsOf(cluster).length, runFilesOf(leader).length, keyIndexes.describe(slot)?.error]).toEqual([1, 1, null]);
+  expect([
+    runsOf(cluster).length,
+    runFilesOf(leader).length,
+    keyIndexes.describe(slot)?.error,
+  ]).toEqual([1, 1, null]);
 });
 
 test("key index: a merge reads large runs in parts", () => {
   const { cluster, leader } = new Table(uncompacted);
   const count = 4 * portionSizes.offsetsPerRun;
   const keys = Array.from({ length: 2 ** 14 }, (_, i) => Buffer.from(`k${i}`));
-  const batch = buildBatch(keys.map((key) => ({ key, value: null, timestamp: Math.floor(cluster.wall) })));
+  const batch = buildBatch(
+    keys.map((key) => ({ key, value: null, timestamp: Math.floor(cluster.wall) })),
+  );
   for (let base = 0; base < count; base += keys.length) {
     produceBatch(leader, batch);
     cluster.tick(200, 50);
@@ -287,5 +304,7 @@ test("key index: a merge reads large runs in parts", () => {
   cluster.tick(1000, 50);
   expect(runsOf(cluster)).toMatchObject([{ start: 0, end: count, count }]);
   expect(runsOf(cluster)[0]?.bytes).toBeLessThan(12.5 * count);
-  expect(read(cluster, "k7").offsets).toEqual(Array.from({ length: 16 }, (_, i) => 7 + i * keys.length));
+  expect(read(cluster, "k7").offsets).toEqual(
+    Array.from({ length: 16 }, (_, i) => 7 + i * keys.length),
+  );
 });

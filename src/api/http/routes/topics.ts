@@ -162,6 +162,17 @@ const topicStorage = model("TopicStorage", {
     }),
     { description: "Empty unless the topic is compacted." },
   ),
+  keyIndex: Type.Array(
+    model("PartitionKeyIndex", {
+      partition: partitionSchema,
+      unindexedOffsets: Type.Integer({
+        description: "The offsets that a read of a key must scan.",
+      }),
+      bytes: Type.Integer({ description: "Size of one replica of the index." }),
+      error: nullable(Type.String({ description: "Why the last attempt to extend it failed." })),
+    }),
+    { description: "Empty unless the topic has an index of its keys." },
+  ),
   problems: Type.Array(
     model("StorageProblem", {
       code: Type.String({ examples: ["leader-offline"] }),

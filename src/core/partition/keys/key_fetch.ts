@@ -37,7 +37,7 @@ interface Logs {
   readonly transactions: PartitionTransactions;
 }
 
-export interface KeyRequest {
+interface KeyRequest {
   readonly keys: readonly Uint8Array[];
   /** If positive, each key's records before its last this many entries are left out. */
   readonly last: number;

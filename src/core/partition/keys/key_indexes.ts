@@ -59,7 +59,7 @@ interface RunJob {
   write(writer: RunWriter): Steps<Pick<KeyRun, "end" | "cleanedTo"> | string>;
 }
 
-export interface KeyIndexStatus {
+interface KeyIndexStatus {
   /** The offsets that a read of a key must scan. */
   readonly unindexedOffsets: number;
   readonly bytes: number;

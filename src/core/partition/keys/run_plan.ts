@@ -10,7 +10,7 @@ const mergedRunsMax = 8;
 /** About 200 MB. No other run of the partition is built during a merge. */
 const runEntriesMax = 2 ** 24;
 
-export function entryCountOf(runs: readonly KeyRun[]): number {
+function entryCountOf(runs: readonly KeyRun[]): number {
   return runs.reduce((sum, { count }) => sum + count, 0);
 }
 
