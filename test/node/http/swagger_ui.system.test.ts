@@ -28,7 +28,12 @@ test("http: /docs follows the theme, fits a phone, shows a write's body first, a
   expect(await page.evaluate("document.documentElement.scrollWidth")).toBe(360);
 
   const value = '{"id":9007199254740993,"price":1.10}';
-  await send(`${base}/v1/topics/orders/records`, "POST", `{"value":${value}}`, jsonType);
+  await send(
+    `${base}/v1/topics/orders/records`,
+    "POST",
+    `{"key":"user-1","value":${value}}`,
+    jsonType,
+  );
   const consume = page.locator("#operations-Getting_started-consume");
   await consume.locator(".opblock-summary-control").click();
   await consume.locator('input[value="orders"]').waitFor();

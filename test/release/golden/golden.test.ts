@@ -50,6 +50,26 @@ async function expectOpenTransactionToCommit(cluster: GoldenCluster): Promise<vo
   expect(await values()).toEqual(["commit", "commit", "open", "open"]);
 }
 
+/** At the highest level, each dead-letter topic gets the name of its queue's topic. Returns `topics` with those. */
+async function awaitDeadLetterSources(
+  { client }: GoldenCluster,
+  topics: Expected["state"]["topics"],
+): Promise<Expected["state"]["topics"]> {
+  const config = "pyralog.dead.letter.sources";
+  const migrated = { ...topics };
+  for (const [name, topic] of Object.entries(topics)) {
+    if (!name.startsWith("dlq.")) continue;
+    await until(`${name} names its source`, async () =>
+      (await client.admin.topicConfigs(name)).some(
+        (each) => each.name === config && each.source === "topic",
+      ),
+    );
+    const configs = new Set([...topic.configs, `${config}=${name.slice("dlq.".length)}`]);
+    migrated[name] = { ...topic, configs: [...configs].sort() };
+  }
+  return migrated;
+}
+
 async function expectLogins({ saslAddress }: GoldenCluster): Promise<void> {
   for (const mechanism of ["SCRAM-SHA-256", "SCRAM-SHA-512"] as const) {
     await using client = new Client({ bootstrap: [saslAddress], sasl: { mechanism, ...user } });
@@ -235,9 +255,10 @@ test.each(archives)(
     expect(recovery).toMatchObject({ code: 0 });
     await using cluster = await GoldenCluster.start(folder);
     await expectLevel(cluster, featureLevelMax);
+    const topics = await awaitDeadLetterSources(cluster, state.topics);
     const actual = await cluster.describe();
     const { clusterId: _id, nodes: _nodes, groups: _groups, transactions: _open, ...kept } = state;
-    expect(actual).toMatchObject(kept);
+    expect(actual).toMatchObject({ ...kept, topics });
     expect(offsetsOf(actual)).toMatchObject(offsetsOf(state));
     if (levelOf(archive) >= 9) await expectRecordsToWait(cluster);
     await expectLogins(cluster);
