@@ -247,6 +247,17 @@ const samples: readonly MetadataRecord[] = [
       restoredEnds: [2],
     },
   },
+  {
+    kind: "key-index",
+    topicId: id,
+    partition: partitionIndex(3),
+    index: {
+      version: { epoch: 3, sequence: 9 },
+      runs: [
+        { epoch: 3, sequence: 2 ** 40 + 8, start: 5, end: 9, count: 3, bytes: 4096, cleanedTo: 2 },
+      ],
+    },
+  },
   { kind: "link-key", generation: 2, secret: "c2VjcmV0" },
   { kind: "bucket", marker: "markers/a" },
   {

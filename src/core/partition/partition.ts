@@ -102,7 +102,6 @@ export type { CommitWaiter } from "./commit_waiters.ts";
 export { type Environment, isOnline, logPartition } from "./environment.ts";
 export type {
   AppendExtras,
-  AppendRejection,
   ClientAppend,
   MessageHandlers,
   PartitionFeature,
