@@ -14,6 +14,17 @@ import {
 
 const configs = array({ name: string, value: string });
 
+/** A limit of 0 is none. */
+export const jobSettings = {
+  isPaused: bool.tag(10),
+  isTracked: bool.tag(11),
+  isFair: bool.tag(12),
+  concurrency: int32.tag(13),
+  concurrencyPerKey: int32.tag(14),
+  rateLimitMax: int32.tag(15),
+  rateLimitPerMs: int32.tag(16),
+};
+
 export const DeclareQueue = api("DeclareQueue", {
   key: 1031,
   versions: [0, 0],
@@ -46,6 +57,7 @@ export const DeclareQueue = api("DeclareQueue", {
     isHeld: bool,
     isOrdered: bool,
     allowsCompaction: bool.tag(0),
+    ...jobSettings,
   },
 });
 export type DeclareQueueRequest = RequestOf<typeof DeclareQueue>;

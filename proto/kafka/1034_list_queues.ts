@@ -13,6 +13,7 @@ import {
   partitionIndex,
   string,
 } from "../schema.ts";
+import { jobSettings } from "./1031_declare_queue.ts";
 import { partitionProgress } from "./1030_describe_share_progress.ts";
 
 export const ListQueues = api("ListQueues", {
@@ -40,6 +41,7 @@ export const ListQueues = api("ListQueues", {
       maxBackoffMs: int32,
       isOrdered: bool,
       allowsCompaction: bool,
+      ...jobSettings,
       /** Empty if the queue drops failed jobs. */
       deadLetterTopic: string,
       /** Another group has the same dead-letter topic. */

@@ -82,6 +82,10 @@ export const ShareFetch = api("ShareFetch", {
     nodeEndpoints,
     /** A Pyralog extension, set only with `includeAbandoned`: a key's next record waits for an outcome. */
     isOrdered: bool.tag(extensionTag + 20),
+    /** Likewise: the queue applies the headers of jobs, and takes results and progress. */
+    isTracked: bool.tag(extensionTag + 21),
+    /** Likewise: each acquired record counts against a limit, so fetch only what can start at once. */
+    isLimited: bool.tag(extensionTag + 22),
     /** A Pyralog extension, set only with `keepsLocks`: no lock began sooner than this after the request. */
     waitedMs: int32.tag(extensionTag),
   },

@@ -7,6 +7,7 @@ import {
   api,
   array,
   bool,
+  bytes,
   extensionTag,
   int8,
   int16,
@@ -40,6 +41,12 @@ export const acknowledgedTopics = array({
       failure: string.tag(extensionTag),
       /** A Pyralog extension: how long released records wait. If negative, the group's backoff applies. */
       delayMs: int32.default(-1).tag(extensionTag + 1),
+      /** A Pyralog extension: the `PostponeScope` of postponed records. */
+      postponeScope: int8.tag(extensionTag + 2),
+      /** A Pyralog extension: what a tracked queue stores with accepted records. */
+      result: bytes.nullable().default(null).tag(extensionTag + 3),
+      /** A Pyralog extension: what a tracked queue shows for renewed records. Null keeps the last value. */
+      progress: bytes.nullable().default(null).tag(extensionTag + 4),
     }),
   }),
 });

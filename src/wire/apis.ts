@@ -79,6 +79,9 @@ import { DescribeDelays } from "../../proto/kafka/1050_describe_delays.ts";
 import { LookUpDelayed } from "../../proto/kafka/1051_look_up_delayed.ts";
 import { CancelDelayed } from "../../proto/kafka/1052_cancel_delayed.ts";
 import { ListSchedules } from "../../proto/kafka/1053_list_schedules.ts";
+import { DescribeJobs } from "../../proto/kafka/1070_describe_jobs.ts";
+import { AlterJobs } from "../../proto/kafka/1071_alter_jobs.ts";
+import { ConfirmJobs } from "../../proto/kafka/1072_confirm_jobs.ts";
 import { ListDelayed } from "../../proto/kafka/1054_list_delayed.ts";
 import { CancelDelayedByKey } from "../../proto/kafka/1055_cancel_delayed_by_key.ts";
 import { DescribeCopysets } from "../../proto/kafka/1000_describe_copysets.ts";
@@ -184,6 +187,9 @@ export const apis = {
   ListSchedules,
   ListDelayed,
   CancelDelayedByKey,
+  DescribeJobs,
+  AlterJobs,
+  ConfirmJobs,
 } as const;
 export type ApiName = keyof typeof apis;
 

@@ -6,6 +6,7 @@ import type { NodeId, Slot } from "../../base/ids.ts";
 import { type ClusterImage, type Topic } from "../../core/metadata/metadata.ts";
 import type { RequestBody, RequestName, ResponseBody } from "../../server/requests/request.ts";
 import { delayMovesLevel, delayTopicOf } from "../../contracts/log/delays.ts";
+import { jobsLevel } from "../../contracts/log/jobs.ts";
 
 /** Used only to choose a node. Nothing read from it is returned to a client. */
 export interface Topology {
@@ -119,6 +120,18 @@ function byDelayTopic<Q extends { readonly topic: string }>(level = 0) {
   };
 }
 
+/** Below `jobsLevel`, the leader may not know the API, and this node rejects the request. */
+function byQueuePartition<Q extends { readonly topic: string; readonly partition?: number }>() {
+  return {
+    split(topology: Topology, body: Q): Parts<Q> {
+      if (topology.image.featureLevel < jobsLevel) return [[topology.self, body]];
+      const slot = topology.image.topicByName(body.topic)?.slotOf(body.partition ?? 0);
+      return [[leaderOf(topology, slot), body]];
+    },
+    entries: (response: { readonly errorCode: number }) => [response],
+  };
+}
+
 export const routes: { readonly [N in RequestName]?: Route<N> } = {
   Fetch: {
     split(topology, body) {
@@ -195,6 +208,9 @@ export const routes: { readonly [N in RequestName]?: Route<N> } = {
   ImportShareState: byGroupId(),
   DeclareQueue: byGroupId(),
   UseQueue: byGroupId(),
+  DescribeJobs: byQueuePartition(),
+  AlterJobs: byQueuePartition(),
+  ConfirmJobs: byQueuePartition(),
   DescribeDelays: byDelayTopic(),
   LookUpDelayed: byDelayTopic(),
   CancelDelayed: byDelayTopic(),

@@ -7,6 +7,8 @@ export const AcknowledgeType = { gap: 0, accept: 1, release: 2, reject: 3, renew
 
 /** A Pyralog extension: releases a record that no worker has seen, without counting the delivery. */
 export const putBackType = -1;
+/** A Pyralog extension: releases a record for `delayMs`, without counting the delivery. Needs `jobsLevel`. */
+export const postponeType = -2;
 
 /** From this delivery on, a record that its last holder abandoned may be what crashes the workers. */
 export const suspectDeliveries = 3;
@@ -33,6 +35,14 @@ export const QueueConfig = {
   order: "pyralog.share.order",
   acquireMode: "pyralog.share.acquire.mode",
   allowsCompaction: "pyralog.share.allow.compaction",
+  paused: "pyralog.share.paused",
+  /** The five configs after this one need it. */
+  tracksJobs: "pyralog.share.track.jobs",
+  fairBy: "pyralog.share.fair.by",
+  concurrency: "pyralog.share.concurrency",
+  concurrencyPerKey: "pyralog.share.concurrency.per.key",
+  rateLimitMax: "pyralog.share.rate.limit.max",
+  rateLimitPerMs: "pyralog.share.rate.limit.per.ms",
   acceptsDeadLetters: "errors.deadletterqueue.group.enable",
   deadLetterSources: "pyralog.dead.letter.sources",
 } as const;

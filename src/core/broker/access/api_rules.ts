@@ -197,13 +197,10 @@ export const apiRules: Rules = {
   ListQueues: { each: { Group: "Describe", Topic: "Describe" }, isRepeatable: true },
   // Creating or changing a topic also requires what CreateTopics, CreatePartitions or AlterConfigs does.
   DeclareQueue: { ...onGroup("AlterConfigs"), isAudited: true },
-  UseQueue: {
-    requires: ({ groupId, topic }) => [
-      ["Read", "Group", groupId],
-      ["Read", "Topic", topic],
-    ],
-    changesGroup: true,
-  },
+  UseQueue: { requires: readQueue, changesGroup: true },
+  DescribeJobs: { requires: readQueue, isRepeatable: true },
+  AlterJobs: { requires: readQueue, changesGroup: true },
+  ConfirmJobs: { ...onTopic("Write"), isRepeatable: true },
   DescribeDelays: { ...onTopic("Describe"), isRepeatable: true },
   LookUpDelayed: { ...onTopic("Read"), isRepeatable: true },
   CancelDelayed: onTopic("Write"),

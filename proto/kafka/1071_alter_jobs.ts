@@ -1,0 +1,39 @@
+// AlterJobs (1071): retries, rejects or cancels jobs in one partition of a queue. A Pyralog extension.
+// Flexible from v0.
+
+import {
+  type RequestOf,
+  type ResponseOf,
+  api,
+  array,
+  int8,
+  int16,
+  int32,
+  int64,
+  string,
+} from "../schema.ts";
+import { jobSelection } from "./1070_describe_jobs.ts";
+
+export const AlterJobs = api("AlterJobs", {
+  key: 1071,
+  versions: [0, 0],
+  flexible: 0,
+  request: {
+    /** It must have IDs, offsets or a key. */
+    ...jobSelection,
+    /** A `JobAction`. It leaves the jobs alone that are in another state. */
+    action: int8,
+    /** For the dead letter of a rejected job. If it is empty, the job's last error is used. */
+    reason: string,
+  },
+  response: {
+    errorCode: int16,
+    errorMessage: string.nullable(),
+    /** How many jobs have changed: for each ID and then for each offset, or once for the key. */
+    counts: array(int32),
+    /** Where the next request for the key starts, or -1 after the last one. */
+    nextOffset: int64,
+  },
+});
+export type AlterJobsRequest = RequestOf<typeof AlterJobs>;
+export type AlterJobsResponse = ResponseOf<typeof AlterJobs>;

@@ -1,0 +1,62 @@
+// The vocabulary of single jobs that nodes and clients have in common (ADR 300).
+
+/** The feature level of everything in this file. */
+export const jobsLevel = 10;
+
+/**
+ * The options of a job in a tracked queue. Numbers are decimal text. Of several headers with one name, the
+ * last counts. The leader ignores a malformed value.
+ */
+export const JobHeader = {
+  /** 1 to `jobIdBytesMax` bytes. A delayed record is delivered with the same header. */
+  id: "pyralog-id",
+  /** One of `ifExistsValues`. A job without it is always kept. */
+  ifExists: "pyralog-if-exists",
+  /** From 1, which goes first, to `priorityLast`. An ordered queue has no priorities. */
+  priority: "pyralog-priority",
+  /** From 1 to `jobAttemptsMax`. */
+  attempts: "pyralog-attempts",
+  /** From 0 to `retryDelayMsMax`. */
+  backoffMs: "pyralog-backoff-ms",
+} as const;
+
+export const ifExistsValues = ["skip", "rerun", "replace"] as const;
+export type IfExists = (typeof ifExistsValues)[number];
+
+export const priorityDefault = 3;
+export const priorityLast = 5;
+export const jobAttemptsMax = 25;
+export const jobIdBytesMax = 256;
+export const resultBytesMax = 16 * 1024;
+export const progressBytesMax = 1024;
+/** The IDs and offsets of one request, and the jobs of one response. */
+export const jobsPerRequestMax = 1000;
+
+/** Each is a bit, so that a listing can select several. Only a tracked queue remembers finished jobs. */
+export const JobState = {
+  /** There is no such job, or its outcome has expired. */
+  unknown: 0,
+  waiting: 1,
+  running: 2,
+  /** It has failed or was postponed. */
+  retrying: 4,
+  done: 8,
+  /** Includes a job whose dead letter is still being written. */
+  dead: 16,
+  /** By a request, or by a newer job that has replaced it. */
+  canceled: 32,
+  /** It was dropped, because its ID had an unfinished job. */
+  duplicate: 64,
+} as const;
+
+export const JobAction = {
+  /** Ends the backoff of a retrying job. */
+  retry: 0,
+  /** Makes a retrying job a dead letter. */
+  reject: 1,
+  /** Finishes a waiting or retrying job of a tracked queue. */
+  cancel: 2,
+} as const;
+
+/** What does not start until a postponed job is due. Only a tracked queue has `key` and `queue`. */
+export const PostponeScope = { job: 0, key: 1, queue: 2 } as const;
