@@ -44,9 +44,15 @@ export const acknowledgedTopics = array({
       /** A Pyralog extension: the `PostponeScope` of postponed records. */
       postponeScope: int8.tag(extensionTag + 2),
       /** A Pyralog extension: what a tracked queue stores with accepted records. */
-      result: bytes.nullable().default(null).tag(extensionTag + 3),
+      result: bytes
+        .nullable()
+        .default(null)
+        .tag(extensionTag + 3),
       /** A Pyralog extension: what a tracked queue shows for renewed records. Null keeps the last value. */
-      progress: bytes.nullable().default(null).tag(extensionTag + 4),
+      progress: bytes
+        .nullable()
+        .default(null)
+        .tag(extensionTag + 4),
     }),
   }),
 });

@@ -51,6 +51,11 @@ export const deliveryState = {
     .nullable()
     .default(null)
     .tag(20),
+  /** Needs feature level 10. */
+  tracked: struct({ secret: array(int32), replayOffset: int64, recovery: string })
+    .nullable()
+    .default(null)
+    .tag(21),
 };
 
 /** Orders the loads and saves of one partition. `request` increases within a leader epoch. */
@@ -98,7 +103,10 @@ export const shareRecordTypes = {
       bootId: int64.tag(10),
     },
   ),
-  /** One page of a partition's backoffs. See src/core/queue/store/backoff_page.ts. Needs feature level 9. */
+  /**
+   * One page of a partition's backoffs (src/core/queue/store/backoff_page.ts), which needs feature level 9.
+   * A page with a negative number belongs to a tracked queue, and needs feature level 10.
+   */
   "share-backoffs": recordType(
     "Backoffs",
     1003,

@@ -97,6 +97,8 @@ export const shareTables = {
   /** From a leader to the group's coordinator, for a suspect. It may be repeated. Needs feature level 10. */
   "share-claim-turn": table(12, "ShareClaimTurn", { group: string, claim: int64, isClaimed: bool }),
   "share-turn": table(13, "ShareTurn", { group: string, claim: int64, isGranted: bool }),
+  /** Like `share-retry`, but has the leader create the state and track its jobs. Needs feature level 10. */
+  "share-track": table(14, "ShareTrack", { request: int64, group: string, owner: string }),
 };
 
 type Tables = typeof shareTables;

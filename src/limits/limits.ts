@@ -632,6 +632,8 @@ export const groupJoinEpochMax = groupEpochMax - 2 ** 24;
 export const shareLocksMax = 10_000;
 /** Records in backoff in one partition that do not count as locks. One save can rewrite them all (ADR 235). */
 export const shareBackoffsMax = 120_000;
+/** The state of one partition with all its backoffs and outcomes, as another cluster has exported it. */
+export const shareStateBytesMax = 32 * 1024 * 1024;
 /** Dead letters in one batch. */
 export const deadLettersPerBatchMax = 500;
 /** A worker's error in a dead letter. A longer one is abbreviated. */

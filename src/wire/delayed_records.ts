@@ -16,7 +16,7 @@ const orderName = encoder.encode(DelayHeader.order);
 const reservedNames: ReadonlySet<string> = new Set(Object.values(DelayHeader));
 
 /** NaN unless `bytes[start..end)` are 1 to 15 decimal digits. */
-function decimalAt(bytes: Uint8Array, start: number, end: number): number {
+export function decimalAt(bytes: Uint8Array, start: number, end: number): number {
   if (end <= start || end - start > 15) return Number.NaN;
   let value = 0;
   for (let at = start; at < end; at += 1) {

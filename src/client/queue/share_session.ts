@@ -450,6 +450,7 @@ export class ShareSession {
       acknowledgeTypes: [AcknowledgeType.release],
       failure: describeCause(cause),
       delayMs: -1,
+      ...{ postponeScope: 0, result: null, progress: null },
     }));
     const partitions = [{ partitionIndex: partitionIndex(partition), acknowledgementBatches }];
     await this.#acknowledge([{ topicId, partitions }], false);
@@ -533,6 +534,9 @@ function rangesOf(jobs: readonly Job[], common: number | undefined) {
     acknowledgeTypes: number[];
     failure: string;
     delayMs: number;
+    postponeScope: number;
+    result: null;
+    progress: null;
   };
   const ranges: Range[] = [];
   for (const job of jobs) {
@@ -552,6 +556,7 @@ function rangesOf(jobs: readonly Job[], common: number | undefined) {
         acknowledgeTypes: [type],
         failure: job.failure,
         delayMs: job.delayMs,
+        ...{ postponeScope: 0, result: null, progress: null },
       });
   }
   return ranges;

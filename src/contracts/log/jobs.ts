@@ -60,3 +60,20 @@ export const JobAction = {
 
 /** What does not start until a postponed job is due. Only a tracked queue has `key` and `queue`. */
 export const PostponeScope = { job: 0, key: 1, queue: 2 } as const;
+
+/**
+ * With one attempt, a delivery without an outcome still gets three tries. Otherwise one crash would make
+ * dead letters of all jobs that the worker had fetched.
+ */
+export function attemptLimitsOf(attempts: number) {
+  return { deliveryLimit: attempts === 1 ? 3 : attempts, isSingleAttempt: attempts === 1 };
+}
+
+/** The first bytes of a tracked queue's own pages. No page of backoffs starts with them. */
+export const trackedPageMark = [0x81, 0] as const;
+export const TrackedPageKind = { waiting: 1, rate: 2, outcomes: 3 } as const;
+
+/** Null for a page of backoffs, and for a removed page. */
+export function trackedKindOf(page: Uint8Array): number | null {
+  return trackedPageMark.every((byte, i) => page[i] === byte) ? (page[2] ?? null) : null;
+}

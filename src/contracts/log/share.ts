@@ -99,6 +99,15 @@ export interface DeliveryState {
   readonly locks?: readonly StoredLock[];
   /** If set, `runs` only marks the records that were finished before the group became ordered. */
   readonly ordered?: OrderedState | null;
+  /** Set in a tracked queue (ADR 300), whose `ordered` has its scan offset, its counts and its active jobs. */
+  readonly tracked?: {
+    /** The key of the hash of its IDs. */
+    readonly secret: readonly number[];
+    /** A job below it is no reason to drop another. If it is -1, the next leader takes the end of the log. */
+    readonly replayOffset: number;
+    /** The mark of the topic's last recovery when that offset was set. */
+    readonly recovery: string;
+  } | null;
 }
 
 /** The state of a group that is ordered by key (ADR 232). */

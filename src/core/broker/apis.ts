@@ -81,6 +81,9 @@ import { describeDelays } from "./api/1050_describe_delays.ts";
 import { lookUpDelayed } from "./api/1051_look_up_delayed.ts";
 import { cancelDelayed } from "./api/1052_cancel_delayed.ts";
 import { listSchedules } from "./api/1053_list_schedules.ts";
+import { describeJobs } from "./api/1070_describe_jobs.ts";
+import { alterJobs } from "./api/1071_alter_jobs.ts";
+import { confirmJobs } from "./api/1072_confirm_jobs.ts";
 import { listDelayed } from "./api/1054_list_delayed.ts";
 import { cancelDelayedByKey } from "./api/1055_cancel_delayed_by_key.ts";
 import { describeCopysets } from "./api/1000_describe_copysets.ts";
@@ -189,6 +192,9 @@ export const handlers: readonly ApiHandler[] = [
   listSchedules,
   listDelayed,
   cancelDelayedByKey,
+  describeJobs,
+  alterJobs,
+  confirmJobs,
 ];
 
 /**

@@ -306,6 +306,7 @@ export class Broker implements Environment, PartitionListener {
     this.partitions.reserveSlots();
     this.otherLeaders.onMetadataChange();
     this.leaderProbes.onMetadataChange();
+    this.shares.onMetadataChange();
   }
 
   #onMetadataChange(change: MetadataChange, keepsEpochs: boolean): void {

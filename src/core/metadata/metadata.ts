@@ -108,6 +108,7 @@ export {
   ReplicaStates,
 } from "./image/replica_states.ts";
 export { snapshotRecords, snapshotSteps } from "./image/snapshot.ts";
+export { needsTracking } from "./configs/share_rules.ts";
 export { topicConfigs, validateConfigLevels } from "./configs/topic_configs.ts";
 export { isInternalTopic, schemasTopic, validateTopicName } from "./image/topic_names.ts";
 export { Topic } from "./image/topics.ts";

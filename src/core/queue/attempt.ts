@@ -10,6 +10,8 @@ import { RecordState, suspectDeliveries } from "../../contracts/log/share.ts";
 export interface DeliveryRules {
   readonly lockMs: number;
   readonly deliveryLimit: number;
+  /** A job is not retried after a release. `deliveryLimit` then bounds only the deliveries without an outcome. */
+  readonly isSingleAttempt?: boolean;
   /** New records are acquired only while fewer than this many are delivered, unfinished and not in backoff. */
   readonly locksMax: number;
   /** The delay before the second delivery. It doubles each time, up to `backoffMsMax`. */
@@ -50,6 +52,9 @@ export interface Acquired extends History {
 export interface InBackoff extends History {
   readonly kind: "backoff";
   readonly dueAt: number;
+  /** What the holder reported, and the `PostponeScope` if it postponed the job. */
+  readonly failure?: string | undefined;
+  readonly scope?: number | undefined;
 }
 
 interface Archiving {
@@ -81,7 +86,14 @@ export type Event =
   | { readonly kind: "send" | "renew" | "put-back" | "accept" }
   /** If `delayMs` is negative, the group's backoff applies. */
   | { readonly kind: "release"; readonly failure: string; readonly delayMs: number }
-  | { readonly kind: "reject"; readonly failure: string }
+  | {
+      readonly kind: "postpone";
+      readonly failure: string;
+      readonly delayMs: number;
+      readonly scope: number;
+    }
+  /** `dismiss` is an operator's reject of a job that waits for a retry. */
+  | { readonly kind: "reject" | "dismiss"; readonly failure: string }
   /** The lock has expired, or the holder's session has ended. */
   | { readonly kind: "abandon" }
   /** The backoff has ended. `isolate` also gives the job its queue's turn. */
@@ -121,6 +133,11 @@ export function transition(
     assert(from.kind === "archiving", "only an archiving job has a dead letter");
     return dead;
   }
+  if (event.kind === "dismiss") {
+    assert(from.kind === "available", "only an available job is dismissed");
+    const count = Math.max(1, from.count);
+    return { kind: "archiving", count, isRejected: true, failure: event.failure };
+  }
   assert(from.kind === "acquired" && from.count > 0, "only an acquired job has an outcome");
   switch (event.kind) {
     case "send":
@@ -131,9 +148,19 @@ export function transition(
       return finished;
     case "reject":
       return giveUp(from, true, event.failure, rules);
-    case "release":
-      if (from.count >= rules.deliveryLimit) return giveUp(from, false, event.failure, rules);
-      return waitFor(backoffMsOf(from.count, rules, event.delayMs), from.count, false, rules, now);
+    case "release": {
+      const { failure } = event;
+      if (from.count >= rules.deliveryLimit) return giveUp(from, false, failure, rules);
+      if (rules.isSingleAttempt) return giveUp(from, false, failure, rules);
+      const delayMs = backoffMsOf(from.count, rules, event.delayMs);
+      const next = waitFor(delayMs, from.count, false, rules, now);
+      return next.kind === "backoff" && failure !== "" ? { ...next, failure } : next;
+    }
+    case "postpone": {
+      const { failure, scope } = event;
+      const dueAt = now + event.delayMs;
+      return { kind: "backoff", count: from.count - 1, wasAbandoned: false, dueAt, failure, scope };
+    }
     case "put-back":
       return putBack(from, rules, now);
     case "abandon":

@@ -17,6 +17,7 @@ import type { CommandResult, ConfigChange } from "../../contracts/host/commands.
 import type { Call } from "../../contracts/host/node_contract.ts";
 import { QueueConfig, queueGuardsLevel } from "../../contracts/log/share.ts";
 import { keyPartitionerConfig } from "../../contracts/operations/keys.ts";
+import { ownerOf } from "../../limits/memory_plan.ts";
 import { type Operation, planReset, type Shard } from "../coordinator/coordinator.ts";
 import { truncateGroupId } from "../coordinator/groups.ts";
 import {
@@ -27,6 +28,7 @@ import {
   holdsConfig,
   isInternalTopic,
   loggedOut,
+  needsTracking,
   validateConfigLevels,
   validateTopicName,
 } from "../metadata/metadata.ts";
@@ -37,6 +39,8 @@ import {
   groupDefaults,
   type Values,
 } from "./queue_defaults.ts";
+import { retryPartitions } from "./early_retries.ts";
+import { checkTrackedTopic } from "./select/tracked/tracked_supplier.ts";
 import type { ShareHost } from "./share_host.ts";
 
 /** Null on success. */
@@ -131,6 +135,8 @@ export class Declaration {
         return invalid(`the backoff (${first} ms) exceeds the maximum backoff (${longestMs} ms)`);
       changes.set(longest, first);
     }
+    if (!given.has(QueueConfig.tracksJobs) && needsTracking(given) !== null)
+      changes.set(QueueConfig.tracksJobs, "true");
     const name = changes.get(QueueConfig.deadLetterTopic)?.trim() ?? "";
     // A queue that was never ordered stores no config for it.
     if (changes.get(QueueConfig.order) === "none" && !own.has(QueueConfig.order))
@@ -147,6 +153,7 @@ export class Declaration {
       validateConfigLevels(image.featureLevel, changes) ??
       image.configs.validateGroupConfigs(new Map([...own, ...changes])) ??
       image.configs.validateTopicConfigs(topicConfigs) ??
+      (isTracked(new Map([...own, ...changes])) ? this.#validateTracking(request) : null) ??
       (allowed?.trim().toLowerCase() === "true" ? null : this.#validateCleanup(topicConfigs)) ??
       (name === "" ? null : this.#validateDeadLetterTopic(name));
     return problem === null ? changes : invalid(problem);
@@ -194,6 +201,16 @@ export class Declaration {
     return { code: denial.code, message };
   }
 
+  #validateTracking(request: DeclareQueueRequest): string | null {
+    const { image } = this.#host;
+    const count = Math.max(request.partitions, image.topicByName(this.#topic)?.slots.length ?? 1);
+    if (count > 1)
+      return `a tracked queue needs a topic with one partition, and ${this.#topic} would have ${count}; use a new topic, or several queues`;
+    return image.configs.topicConfigs(this.#topicConfigsAfter(request)).compacts
+      ? `the topic of a tracked queue cannot be compacted; to supersede a job, send it with ifExists "replace"`
+      : null;
+  }
+
   #validateCleanup(topicConfigs: Values): string | null {
     if (!this.#host.image.configs.topicConfigs(topicConfigs).compacts) return null;
     return `compaction of topic ${this.#topic} would delete an unfinished job once its key has a newer one; to accept that, declare the queue with allowCompaction (--allow-compaction)`;
@@ -230,6 +247,12 @@ export class Declaration {
       return { code: ErrorCode.INVALID_CONFIG, message };
     }
     const after = new Map([...this.#groupConfigs, ...changes]);
+    for (const id of isTracked(after) ? topicIds : []) {
+      const topic = image.topicById(id);
+      const rejection = topic && checkTrackedTopic(this.group, topic);
+      if (rejection) return rejection;
+    }
+    const topicRequest = isTracked(after) ? { ...request, partitions: 1 } : request;
     const { maxMessageBytes } = image.configs.topicConfigs(this.#topicConfigsAfter(request));
     const layout = { ...defaultLayout, replicationFactor: request.replicationFactor };
     const name = after.get(QueueConfig.deadLetterTopic)?.trim() ?? "";
@@ -240,12 +263,26 @@ export class Declaration {
     const consent = new Map([...changes].filter(([key]) => key === QueueConfig.allowsCompaction));
     return (
       (isTopicFirst ? yield* this.#configureGroup(consent) : null) ??
-      (isTopicFirst ? yield* this.#declareTopic(request) : null) ??
+      (isTopicFirst ? yield* this.#declareTopic(topicRequest) : null) ??
       (yield* this.#configureGroup(changes)) ??
-      (yield* this.#declareTopic(request)) ??
+      (yield* this.#declareTopic(topicRequest)) ??
       this.#checkHold(request) ??
-      (yield* this.#hold())
+      (yield* this.#hold()) ??
+      (isTracked(after) ? yield* this.#startTracking() : null)
     );
+  }
+
+  /** Only a job that is sent after this step can be the reason to drop a duplicate. */
+  *#startTracking(): Steps<Failure> {
+    const topic = this.#host.image.topicByName(this.#topic);
+    const slot = topic?.isMirrored === false ? topic.slotOf(0) : undefined;
+    if (slot === undefined) return null;
+    const failedCount = yield* waitFor<number>((done) => {
+      const owner = ownerOf(this.#call);
+      retryPartitions(this.#host, this.group, owner, [slot], (_, n) => done(n), "share-track");
+    });
+    const message = `the leader of topic ${this.#topic} is unavailable, so tracking has not started; check "pyralog health", and declare the queue again`;
+    return failedCount === 0 ? null : { code: ErrorCode.REQUEST_TIMED_OUT, message };
   }
 
   *use({ hasTopic, wasHeld, topicIds }: Known): Steps<Failure> {
@@ -450,6 +487,10 @@ export class Declaration {
   #require(action: Action): Failure {
     return this.#isAllowed(action) ? null : this.#host.access.deny(this.#call, action);
   }
+}
+
+function isTracked(configs: Values): boolean {
+  return configs.get(QueueConfig.tracksJobs)?.trim().toLowerCase() === "true";
 }
 
 function valuesOf(configs: DeclareQueueRequest["groupConfigs"]): Values {

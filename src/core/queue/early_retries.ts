@@ -1,5 +1,5 @@
 // Ends the backoffs of a share group at an operator's request. The coordinator knows which partitions have
-// any, and their leaders end them and save that.
+// any, and their leaders end them and save that. A declaration has the leader start tracking in the same way.
 
 import type { ShareMessage } from "../../../proto/records/share_messages.ts";
 import { ErrorCode } from "../../base/error_code.ts";
@@ -10,6 +10,8 @@ import type { LoadedPartition } from "./store/loaded_partition.ts";
 import type { LoadedPartitions } from "./store/loaded_partitions.ts";
 import { resendMs, type ShareHost, timeoutMs } from "./share_host.ts";
 
+const trackResendMs = 200;
+
 /** The coordinator's side. `done` gets the number of records, and that of the partitions that failed. */
 export function retryPartitions(
   { image, partitions }: ShareHost,
@@ -17,6 +19,7 @@ export function retryPartitions(
   owner: string,
   slots: readonly Slot[],
   done: (count: number, failedCount: number) => void,
+  kind: "share-retry" | "share-track" = "share-retry",
 ): void {
   let [count, failedCount] = [0, 0];
   const finishOne = countdown(slots.length, () => done(count, failedCount));
@@ -24,12 +27,13 @@ export function retryPartitions(
     const isDeleted = (): boolean => image.slotTopic(slot) === undefined;
     const request = partitions.peers.requests.open({
       responses: ["share-retried"],
-      resendMs,
+      // The leader of a new topic may not know it yet.
+      resendMs: kind === "share-track" ? trackResendMs : resendMs,
       // The leader may have to load the state first.
       timeoutMs: 2 * timeoutMs,
       route: () => (isDeleted() ? -1 : image.epochOf(slot)),
       send: () => {
-        const message = { kind: "share-retry", request: request.id, group, owner } as const;
+        const message = { kind, request: request.id, group, owner } as const;
         if (!isDeleted()) partitions.peers.send(image.leaderOf(slot), shareEnvelope(slot, message));
       },
       onResponse: (_, response: ShareMessage<"share-retried">) => {
@@ -53,9 +57,20 @@ export function onRetry(
   all: LoadedPartitions,
   from: NodeId,
   slot: Slot,
-  message: ShareMessage<"share-retry">,
+  message: ShareMessage<"share-retry" | "share-track">,
 ): void {
   const { request, group, owner } = message;
+  function* track(): Steps<{ code: number; count: number }> {
+    const loaded = yield* waitFor<LoadedPartition | number>((done) =>
+      all.whenLoaded(group, slot, owner, done, true),
+    );
+    if (typeof loaded === "number") return { code: loaded, count: 0 };
+    // The first response makes this node wait for the group's configs, and the second save has their effect.
+    yield* waitFor<number>((done) => void loaded.sync(done));
+    if (loaded.isDropped) return { code: loaded.dropCode, count: 0 };
+    loaded.advance();
+    return { code: yield* waitFor<number>((done) => void loaded.sync(done)), count: 0 };
+  }
   function* retry(): Steps<{ code: number; count: number }> {
     const loaded = yield* waitFor<LoadedPartition | number>((done) =>
       all.whenLoaded(group, slot, owner, done),
@@ -66,7 +81,8 @@ export function onRetry(
     return { code: yield* waitFor<number>((done) => void loaded.sync(done)), count };
   }
   function* respond() {
-    return shareEnvelope(slot, { kind: "share-retried", request, ...(yield* retry()) });
+    const result = yield* message.kind === "share-track" ? track() : retry();
+    return shareEnvelope(slot, { kind: "share-retried", request, ...result });
   }
   if (host.partitions.isLeader(slot))
     host.partitions.peers.requests.serve(from, message, respond());

@@ -9,6 +9,9 @@ export { confirm, serveDelays, validateListingLevel } from "./delays/requests.ts
 export { retryPartitions } from "./early_retries.ts";
 export type { FetchedPartition } from "./fetch/pending_fetch.ts";
 export { partitionKey, type ShareSession } from "./fetch/share_sessions.ts";
+export { alterJobs, describeJobs, findDuplicates, unknownJob } from "./jobs/job_operations.ts";
+export { isJobsError } from "./jobs/job_requests.ts";
+export { TrackedSelector } from "./select/tracked/tracked_selector.ts";
 export { describeProgress, type PartitionProgress, storedPartitions, survey } from "./progress.ts";
 export { timeoutMs } from "./share_host.ts";
 export { type Acknowledged, type OnFetched, Shares } from "./shares.ts";

@@ -20,6 +20,7 @@ import type { JobEffect } from "../../text/job_effect.ts";
 import { hasFailed } from "./attempt.ts";
 import { KeyCursor } from "./select/by_key/key_cursor.ts";
 import { keyOfBackoff, packKeys, unpackKeys } from "./select/by_key/stored_keys.ts";
+import { skipJobs } from "./select/tracked/stored_jobs.ts";
 import { type Backoff, decodePage } from "./store/backoff_page.ts";
 
 /** A partition's stored state, with its pages of backoffs. Its start offset is resolved. */
@@ -44,12 +45,15 @@ export function skipTo({ state, pages }: PagedState, target: number) {
   const runs = runsOf(state);
   const covered = coveredEnd({ ...state, runs });
   // The next leader removes the entries outside the state, so the pages need no change.
-  const waiting = [...pages]
+  const all = [...pages];
+  const waiting = all
     .flatMap((bytes) => decodePage(bytes, 0, 0))
     .filter(({ offset }) => from <= offset && offset < covered);
   const kept = waiting.filter(({ offset }) => offset >= target);
   const { startOffset, ordered, ...effect } = state.ordered
-    ? skipKeys(state, state.ordered, waiting, target)
+    ? state.tracked
+      ? skipJobs(from, state.ordered, all, waiting, target)
+      : skipKeys(state, state.ordered, waiting, target)
     : skipOffsets(state, waiting, target);
   const end = kept.reduce((max, { offset }) => Math.max(max, offset + 1), 0);
   const skipped: StoredState = {

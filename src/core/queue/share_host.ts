@@ -3,6 +3,7 @@
 import type { WorkQueue } from "../../limits/work_queue.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import type { Slot, TopicId } from "../../base/ids.ts";
+import type { Random } from "../../base/random.ts";
 import type { AclOperation, Action, Denial, GuardedType } from "../../contracts/access/acls.ts";
 import type { Command, OutcomeOf } from "../../contracts/host/commands.ts";
 import type { Call } from "../../contracts/host/node_contract.ts";
@@ -17,6 +18,7 @@ import type {
 export interface ShareHost extends Environment {
   readonly partitions: Partitions;
   readonly groups: Groups;
+  readonly random: Random;
   readonly access: {
     /** Checks one resource that the request names. Returns null if it is allowed. */
     check(call: Call, type: GuardedType, name: string): Denial | null;

@@ -10,7 +10,8 @@ import { elementAt } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import type { NodeId, PartitionIndex, Slot, TopicId } from "../../base/ids.ts";
 import type { Call } from "../../contracts/host/node_contract.ts";
-import { AcknowledgeType, putBackType, ShareSessionEpoch } from "../../contracts/log/share.ts";
+import { jobsLevel, PostponeScope, progressBytesMax } from "../../contracts/log/jobs.ts";
+import { AcknowledgeType, postponeType, ShareSessionEpoch } from "../../contracts/log/share.ts";
 import { ownerOf } from "../../limits/memory_plan.ts";
 import { isRejected } from "../../wire/rejection.ts";
 import { countdown, shareCodec } from "../coordinator/groups.ts";
@@ -23,6 +24,7 @@ import type { PartitionFeature } from "../partition/partition.ts";
 import { DeadLetters } from "./dead_letters.ts";
 import { Declarations } from "./declarations.ts";
 import { onRetry } from "./early_retries.ts";
+import { JobRequests } from "./jobs/job_requests.ts";
 import { findHolder, onFindHolder } from "./store/holders.ts";
 import type { LoadedPartition } from "./store/loaded_partition.ts";
 import { LoadedPartitions } from "./store/loaded_partitions.ts";
@@ -69,18 +71,23 @@ export class Shares implements PartitionFeature {
   readonly fetches: ShareFetches;
   readonly deadLetters: DeadLetters;
   readonly declarations: Declarations;
+  readonly jobs: JobRequests;
   /** Acknowledged records since this node started, indexed by `AcknowledgeType`. */
   readonly acknowledgedCounts = Object.values(AcknowledgeType).map(() => 0);
   readonly #host: ShareHost;
   readonly #oldQueues: OldQueues;
   readonly #turns: SuspectTurns;
+  /** The partitions that are paused or tracked. A change of their configs may let jobs start. */
+  readonly #limited = new Set<LoadedPartition>();
 
   constructor(host: ShareHost) {
     this.#host = host;
     this.deadLetters = new DeadLetters(host);
     const { pages, failures: stuck } = this.deadLetters;
     const caches = new RecordCaches(host.budgets.state);
-    this.loaded = new LoadedPartitions({ host, caches, pages, stuck });
+    const supplies = { host, caches, pages, stuck };
+    this.loaded = new LoadedPartitions(supplies);
+    this.jobs = new JobRequests(supplies, this.loaded);
     this.#turns = new SuspectTurns(host, this.loaded);
     this.sessions = new ShareSessions(host, (sessions) => this.#releaseAll(sessions));
     this.fetches = new ShareFetches(host, this.loaded, this.#turns);
@@ -150,7 +157,7 @@ export class Shares implements PartitionFeature {
           code: 0,
           message: null,
         };
-        for (const batch of acknowledgementBatches) result.batches.push(batch);
+        for (const batch of acknowledgementBatches) result.batches.push(withOwnBytes(batch));
         results.set(key, result);
       }
     const changed = [...results.values()].filter(({ batches }) => batches.length > 0);
@@ -177,7 +184,9 @@ export class Shares implements PartitionFeature {
     const { group } = session;
     const found = this.loaded.find(group, slot);
     const rules = found?.rules ?? this.#host.image.configs.shareRules(group);
-    const reason = validate(target.batches, call.request.isRenewAck);
+    const reason =
+      validate(target.batches, call.request.isRenewAck) ??
+      validatePostponements(target.batches, this.#host.image.featureLevel, rules);
     if (reason !== null) return done(ErrorCode.INVALID_REQUEST, reason);
     // Without session epochs, a client may repeat a request.
     const isRepeatable = call.request.shareSessionEpoch === ShareSessionEpoch.sessionless;
@@ -214,7 +223,7 @@ export class Shares implements PartitionFeature {
     // The end of the session must release inherited locks too.
     acquiredIn.add(loaded.slot);
     for (const { firstOffset, lastOffset, acknowledgeTypes: types } of target.batches)
-      for (const type of types.filter((each) => each !== putBackType))
+      for (const type of types.filter((each) => each >= 0))
         this.acknowledgedCounts[type] =
           elementAt(this.acknowledgedCounts, type) + (lastOffset + 1 - firstOffset) / types.length;
     loaded.usedAt = now;
@@ -248,6 +257,11 @@ export class Shares implements PartitionFeature {
     this.deadLetters.tick();
     this.#oldQueues.tick();
     this.#turns.tick();
+    if (this.jobs.isWaiting) this.jobs.tick();
+  }
+
+  onMetadataChange(): void {
+    for (const loaded of this.#limited) loaded.markChanged();
   }
 
   /** Acts on this step's changes. Call it until it returns false. */
@@ -258,6 +272,12 @@ export class Shares implements PartitionFeature {
   }
 
   readonly #onChange = (loaded: LoadedPartition): void => {
+    if (!loaded.isDropped && (loaded.isTracked || loaded.rules.isPaused)) {
+      this.#limited.add(loaded);
+      if (loaded.isTracked) this.fetches.waiters.follow(loaded);
+      loaded.advance();
+    } else if (this.#limited.size > 0) this.#limited.delete(loaded);
+    if (this.jobs.isWaiting) this.jobs.onChange(loaded);
     this.deadLetters.onChange(loaded);
     this.#turns.onChange(loaded);
     this.fetches.onChange(loaded);
@@ -289,6 +309,7 @@ export class Shares implements PartitionFeature {
       case "share-find-holder":
         return onFindHolder(this.#host, from, slot, message);
       case "share-retry":
+      case "share-track":
         return onRetry(this.#host, this.loaded, from, slot, message);
       case "share-resume":
         if (this.#host.partitions.isLeader(slot))
@@ -306,16 +327,46 @@ export class Shares implements PartitionFeature {
   }
 }
 
+/** A result and progress are views of the request, and may be applied in a later step. */
+function withOwnBytes(batch: Acknowledgment): Acknowledgment {
+  const { result = null, progress = null } = batch;
+  if (!result && !progress) return batch;
+  return {
+    ...batch,
+    result: result && new Uint8Array(result),
+    progress: progress && new Uint8Array(progress),
+  };
+}
+
+function validatePostponements(
+  batches: readonly Acknowledgment[],
+  level: number,
+  { isTracked }: ShareRules,
+): string | null {
+  for (const { acknowledgeTypes, delayMs = -1, postponeScope = PostponeScope.job } of batches) {
+    if (!acknowledgeTypes.includes(postponeType)) continue;
+    if (level < jobsLevel)
+      return `Postponing a job needs feature level ${jobsLevel}; run "pyralog cluster upgrade finalize".`;
+    if (delayMs < 0 || !Object.values<number>(PostponeScope).includes(postponeScope))
+      return "A postponement needs a delay and a known scope.";
+    if (postponeScope !== PostponeScope.job && !isTracked)
+      return "Only a tracked queue can postpone a key or all of its jobs; declare it with trackJobs (--track-jobs).";
+  }
+  return null;
+}
+
 /** Returns why the acknowledgments of a partition are invalid, or null. */
 function validate(batches: readonly Acknowledgment[], isRenewAck: boolean): string | null {
   let next = 0;
-  for (const { firstOffset, lastOffset, acknowledgeTypes: types } of batches) {
+  for (const { firstOffset, lastOffset, acknowledgeTypes: types, progress } of batches) {
+    if ((progress?.length ?? 0) > progressBytesMax)
+      return `The progress of a job may have up to ${progressBytesMax} bytes.`;
     if (firstOffset < next || lastOffset < firstOffset)
       return "The ranges must be ascending and must not overlap.";
     next = lastOffset + 1;
     if (types.length !== 1 && types.length !== next - firstOffset)
       return "A range needs one acknowledge type, or one for each offset.";
-    if (types.some((type) => type < putBackType || type > AcknowledgeType.renew))
+    if (types.some((type) => type < postponeType || type > AcknowledgeType.renew))
       return "An acknowledge type is unknown.";
     if (types.includes(AcknowledgeType.renew) && !isRenewAck)
       return "A request that renews a lock must set IsRenewAck.";

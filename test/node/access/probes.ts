@@ -333,6 +333,15 @@ export const probes: readonly Probe[] = [
   probe("ListSchedules", [topic("Read")], ({ name }) => ({ topic: name })),
   probe("ListDelayed", [topic("Read")], ({ name }) => ({ topic: name })),
   probe("CancelDelayedByKey", [topic("Write")], ({ name }) => ({ topic: name })),
+  probe("DescribeJobs", [group("Read"), topic("Read")], ({ name }) => ({
+    groupId: name,
+    topic: name,
+  })),
+  probe("AlterJobs", [group("Read"), topic("Read")], ({ name }) => ({
+    groupId: name,
+    topic: name,
+  })),
+  probe("ConfirmJobs", [topic("Write")], ({ name }) => ({ groupId: name, topic: name })),
   probe("DescribeCopysets", [topic("Describe")], ({ name }) => ({ topics: [name] })),
   probe("DescribeHealth", [cluster("Describe")], empty),
   probe("DescribeTraffic", [cluster("Describe")], empty),

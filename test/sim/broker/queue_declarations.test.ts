@@ -79,7 +79,7 @@ test.each([
   [{ topic: "a b" }, "only ASCII letters"],
   [{ topic: "__consumer_offsets" }, "an internal topic"],
   [{ topicConfigs: [{ name: "retention.ms", value: "x" }] }, "Invalid value"],
-  [{ groupConfigs: [{ name: QueueConfig.attempts, value: "26" }] }, "between 2 and 25"],
+  [{ groupConfigs: [{ name: QueueConfig.attempts, value: "26" }] }, "between 1 and 25"],
   [{ groupConfigs: [{ name: QueueConfig.deadLetterTopic, value: "t" }] }, "its own dead-letter"],
   [{ groupConfigs: [{ name: QueueConfig.deadLetterTopic, value: "x" }] }, 'start with "dlq."'],
   [

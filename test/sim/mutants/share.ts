@@ -235,7 +235,7 @@ export const scriptedShareBugs: readonly ScriptedBug[] = [
   {
     name: "share-page-trusts-clock",
     description: "a leader whose clock is ahead postpones its backoffs",
-    edits: [[backoffPage, "Math.max(0, time - (numbers[0] ?? 0))", "(time - (numbers[0] ?? 0))"]],
+    edits: [[backoffPage, "Math.max(0, time - take())", "(time - take())"]],
     test: ["src/core/queue/store/backoffs.test.ts", "saved in the future"],
     violation: /Expected: 60000/,
   },

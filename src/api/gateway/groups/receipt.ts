@@ -39,6 +39,7 @@ export async function acknowledgeOffsets(
     acknowledgeTypes: [type],
     failure,
     delayMs,
+    ...{ postponeScope: 0, result: null, progress: null },
   }));
   const response = await session.request("ShareAcknowledge", {
     groupId: group,

@@ -38,6 +38,8 @@ function sessionOf(responses: Budget, partitions: object[], nextSlice: () => Pro
       errorCode: 0,
       acquisitionLockTimeoutMs: 0,
       isOrdered: false,
+      isTracked: false,
+      isLimited: false,
       responses: [{ partitions }],
     }),
   };

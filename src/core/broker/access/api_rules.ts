@@ -31,6 +31,13 @@ function onTopic(operation: AclOperation) {
   return { requires: ({ topic }: { topic: string }): Action[] => [[operation, "Topic", topic]] };
 }
 
+function readQueue({ groupId, topic }: { groupId: string; topic: string }): Action[] {
+  return [
+    ["Read", "Group", groupId],
+    ["Read", "Topic", topic],
+  ];
+}
+
 function onConfigs(operation: AclOperation) {
   return { each: { Topic: operation, Group: operation, Cluster: operation } };
 }

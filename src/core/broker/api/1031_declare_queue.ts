@@ -13,11 +13,14 @@ import type { CommandResult } from "../../../contracts/host/commands.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { warnAboutConfig } from "./admin.ts";
+import { jobSettingsOf } from "./job_requests.ts";
 import { checkGroupId, groupErrorOf } from "./share_requests.ts";
 
 const noSettings = {
   ...{ partitions: 0, attempts: 0, backoffMs: 0, maxBackoffMs: 0 },
   ...{ deadLetterTopic: "", isHeld: false, isOrdered: false, allowsCompaction: false },
+  ...{ isPaused: false, isTracked: false, isFair: false, concurrency: 0, concurrencyPerKey: 0 },
+  ...{ rateLimitMax: 0, rateLimitPerMs: 0 },
 };
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
@@ -47,13 +50,14 @@ function settingsOf({ image }: Broker, { groupId, topic: name }: Request): typeo
   const topic = image.topicByName(name);
   return {
     partitions: topic?.slots.length ?? 0,
-    attempts: rules.deliveryLimit,
+    attempts: rules.attempts,
     backoffMs: rules.backoffMs,
     maxBackoffMs: rules.backoffMsMax,
     deadLetterTopic: rules.deadLetterTopic,
     isHeld: topic?.holds.has(groupId) === true,
     isOrdered: rules.isOrdered,
     allowsCompaction: rules.allowsCompaction,
+    ...jobSettingsOf(rules),
   };
 }
 

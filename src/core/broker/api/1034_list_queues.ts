@@ -17,6 +17,7 @@ import type { Shard } from "../../coordinator/coordinator.ts";
 import { ConfigResource, type Topic } from "../../metadata/metadata.ts";
 import { type PartitionProgress, storedPartitions, survey } from "../../queue/queue.ts";
 import { type Broker, defineHandler } from "../broker.ts";
+import { jobSettingsOf } from "./job_requests.ts";
 import { visibleProgress } from "./1030_describe_share_progress.ts";
 import { surveyLogs } from "./log_survey.ts";
 
@@ -165,10 +166,11 @@ function describe(
     ...{
       groupId: id,
       memberCount,
-      attempts: rules.deliveryLimit,
+      attempts: rules.attempts,
       maxBackoffMs: rules.backoffMsMax,
     },
     ...{ backoffMs, isOrdered, allowsCompaction, deadLetterTopic },
+    ...jobSettingsOf(rules),
     sharesDeadLetterTopic: (users.get(deadLetterTopic)?.length ?? 0) > 1,
     deadLetterPartitionCount: access.isVisible(call, "Topic", deadLetterTopic)
       ? (image.topicByName(deadLetterTopic)?.slots.length ?? 0)

@@ -15,7 +15,7 @@ import { elementAt } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
-import { coordinatorBatchBytes, groupMetadataBytesMax } from "../../../limits/limits.ts";
+import { coordinatorBatchBytes, shareStateBytesMax } from "../../../limits/limits.ts";
 import { isRejected } from "../../../wire/rejection.ts";
 import {
   decodeExportedState,
@@ -84,7 +84,7 @@ function importPartition(
   const slot = topic?.slotOf(partition);
   if (topic === undefined || slot === undefined) return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
   const map = OffsetMap.of(ranges, baseOffset);
-  if (map === null || bytes.byteLength > groupMetadataBytesMax) return ErrorCode.INVALID_REQUEST;
+  if (map === null || bytes.byteLength > shareStateBytesMax) return ErrorCode.INVALID_REQUEST;
   const exported = decodeExportedState(bytes);
   if (isRejected(exported)) return ErrorCode.UNSUPPORTED_VERSION;
   const key = { group, topicId: topic.id, partition };

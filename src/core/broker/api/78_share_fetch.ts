@@ -96,6 +96,8 @@ function reject(broker: Broker, call: FetchCall, error: ApiError): void {
     responses: [],
     nodeEndpoints: [],
     isOrdered: false,
+    isTracked: false,
+    isLimited: false,
     waitedMs: 0,
   };
   if (error.errorCode !== ErrorCode.SHARE_SESSION_LIMIT_REACHED)
@@ -150,14 +152,18 @@ function responseOf(
   for (const result of acknowledged.values()) add(result);
   const responses = Array.from(byTopic, ([topicId, partitions]) => ({ topicId, partitions }));
   const group = call.request.groupId ?? "";
+  const rules = broker.shares.rulesOf(group);
+  const isTracked = call.request.includeAbandoned && rules.isTracked;
   return {
     throttleTimeMs: 0,
     errorCode: ErrorCode.NONE,
     errorMessage: null,
-    acquisitionLockTimeoutMs: broker.shares.rulesOf(group).lockMs,
+    acquisitionLockTimeoutMs: rules.lockMs,
     responses,
     nodeEndpoints: endpointsOf(broker, call, hintsIn(responses)),
     isOrdered: call.request.includeAbandoned && broker.shares.awaitsOutcomes(group, fetched),
+    isTracked,
+    isLimited: isTracked && rules.concurrency + rules.concurrencyPerKey + rules.rateLimitMax > 0,
   };
 }
 

@@ -4,7 +4,7 @@ import type { Slot } from "../../../base/ids.ts";
 import type { HealthReason } from "../../../contracts/operations/health.ts";
 import { truncateGroupId } from "../../coordinator/groups.ts";
 import type { Environment, Partitions } from "../../partition/partition.ts";
-import type { Shares } from "../../queue/queue.ts";
+import { type Shares, TrackedSelector } from "../../queue/queue.ts";
 import { sampleMs, stallSamples } from "./availability.ts";
 import { nameOf } from "./cluster_health.ts";
 
@@ -19,10 +19,11 @@ const queuesMax = 10;
 export function* queueProblems({
   image,
   now,
-  partitions: { disk, holds },
+  partitions,
   settings,
   shares,
 }: Host): Iterable<Pick<HealthReason, "code" | "message" | "remedy">> {
+  const { disk, holds } = partitions;
   const [stuck] = [...shares.deadLetters.failures].filter(
     ([, { since }]) => now - since >= sampleMs * stallSamples,
   );
@@ -41,6 +42,18 @@ export function* queueProblems({
       code: "queue-full",
       message: `queue ${group} has as many jobs waiting for a retry in ${nameOf(image, slot)} as a partition can hold, and delivers no new job from there`,
       remedy: 'fix what makes the jobs fail, and then run "pyralog group retry"',
+    };
+  const crowded = [...shares.loaded.all()].filter(
+    ({ state, slot }) =>
+      state instanceof TrackedSelector &&
+      state.isTableFull &&
+      state.readOffset < partitions.highWatermarkOf(slot),
+  );
+  for (const { group, slot } of oneForEachGroup(crowded))
+    yield {
+      code: "queue-full",
+      message: `queue ${group} has more jobs waiting in ${nameOf(image, slot)} than it has memory to track, so later jobs wait whatever their priority, and lookups by ID fail`,
+      remedy: "add workers, or raise server.memory_limit",
     };
   const isRejecting = disk.isWritable && disk.isNearlyFull(settings.segmentBytes);
   if (isRejecting && [...image.topics()].some((topic) => topic.isHeld))

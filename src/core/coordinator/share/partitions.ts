@@ -15,6 +15,7 @@ import type { ExportedShareState } from "../../../../proto/records/exported_shar
 import type { ShareMessage } from "../../../../proto/records/share_messages.ts";
 import { noBytes } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
+import { TrackedPageKind, trackedKindOf } from "../../../contracts/log/jobs.ts";
 import { anyStateId } from "../../../contracts/log/share.ts";
 import type { Operation } from "../group/operation.ts";
 import type { PartitionKey, StoredPartition } from "./records.ts";
@@ -67,7 +68,21 @@ export function planSave(
   if ((save.state === null && !save.isLast) || save.request === stored.request)
     return ErrorCode.NONE;
   const value = { ...stored, ...save.state, request: save.request, bootId: save.bootId };
-  return store(groups, operation, key, value, save.pages);
+  const code = store(groups, operation, key, value, save.pages);
+  if (code !== ErrorCode.POLICY_VIOLATION || value.tracked === null) return code;
+  // Without memory, the queue forgets its outcomes, because it could otherwise finish no job.
+  const isOutcomes = (bytes: Uint8Array) => trackedKindOf(bytes) === TrackedPageKind.outcomes;
+  const pages = new Map<number, Uint8Array>();
+  for (const [id, bytes] of pagesAt(groups, key) ?? [])
+    if (isOutcomes(bytes)) pages.set(id, noBytes);
+  for (const { id, bytes } of save.pages) pages.set(id, isOutcomes(bytes) ? noBytes : bytes);
+  return store(
+    groups,
+    operation,
+    key,
+    value,
+    Array.from(pages, ([id, bytes]) => ({ id, bytes })),
+  );
 }
 
 /**
@@ -189,6 +204,7 @@ function initialState(groups: ShareGroups, key: PartitionKey): StoredPartition {
     backoffs: null,
     locks: [],
     ordered: null,
+    tracked: null,
     bootId: 0,
   };
 }

@@ -44,7 +44,7 @@ import {
 import { deletingConfigs, safestOf } from "./deleting_defaults.ts";
 import { QueueConfig } from "../../../contracts/log/share.ts";
 import { holdsConfig } from "../../../contracts/operations/queue_holds.ts";
-import { parseShareRules, type ShareRules } from "./share_rules.ts";
+import { needsTracking, parseShareRules, type ShareRules } from "./share_rules.ts";
 import { topicConfigByName, topicConfigs } from "./topic_configs.ts";
 import { delayBytesMaxConfig, delayPausedConfig } from "../../../contracts/log/delays.ts";
 
@@ -608,6 +608,9 @@ export class Configs {
       if (this.#groupNumber(overrides, interval) >= this.#groupNumber(overrides, timeout))
         return `${interval} must be less than ${timeout}`;
     }
+    const limit = needsTracking(overrides);
+    if (limit !== null && overrides.get(QueueConfig.tracksJobs)?.trim().toLowerCase() !== "true")
+      return `${limit} needs ${QueueConfig.tracksJobs}=true; declare the queue with trackJobs (--track-jobs), or remove the limit`;
     const deadLetterTopic = overrides.get("errors.deadletterqueue.topic.name")?.trim() ?? "";
     return deadLetterTopic.startsWith("__")
       ? `errors.deadletterqueue.topic.name must not start with "__", as ${deadLetterTopic} does`
@@ -624,7 +627,9 @@ export class Configs {
 
   #groupBounds(name: string): [min: number, max: number] {
     const bound = (side: string) => this.brokerNumber(`group.${name.replace(".", `.${side}.`)}`);
-    return [bound("min"), bound("max")];
+    // Kafka's lowest minimum is 2, which must not rule out a single attempt.
+    const allowsOne = name === QueueConfig.attempts && bound("min") === 2;
+    return [allowsOne ? 1 : bound("min"), bound("max")];
   }
 
   /** Returns the maximum number of connections from one IP address. */

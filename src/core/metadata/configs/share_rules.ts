@@ -1,5 +1,6 @@
 // The configs of a share group that partition leaders apply.
 
+import { attemptLimitsOf } from "../../../contracts/log/jobs.ts";
 import { QueueConfig } from "../../../contracts/log/share.ts";
 import { topicNameMax } from "../../../limits/limits.ts";
 import { abbreviate, copyOf } from "../../../text/abbreviate.ts";
@@ -12,9 +13,12 @@ export type ShareRules = Readonly<ReturnType<typeof parseShareRules>>;
 export function parseShareRules(text: (name: string) => string, bounded: (name: string) => number) {
   const isOrdered = text(QueueConfig.order) === "key";
   const isExact = text(QueueConfig.acquireMode) === "record_limit";
+  const isTracked = text(QueueConfig.tracksJobs).toLowerCase() === "true";
+  const attempts = bounded(QueueConfig.attempts);
   return {
     lockMs: bounded("share.record.lock.duration.ms"),
-    deliveryLimit: bounded(QueueConfig.attempts),
+    attempts,
+    ...attemptLimitsOf(attempts),
     locksMax: bounded("share.partition.max.record.locks"),
     backoffMs: Number(text(QueueConfig.backoffMs)),
     backoffMsMax: Number(text(QueueConfig.backoffMsMax)),
@@ -24,11 +28,26 @@ export function parseShareRules(text: (name: string) => string, bounded: (name: 
     isReadCommitted: text(QueueConfig.isolation) === "read_committed",
     isOrdered,
     isExact,
-    /** A declaration sets the acquire mode, and Kafka has neither config. */
-    isDeclared: isExact || isOrdered,
+    isPaused: text(QueueConfig.paused).toLowerCase() === "true",
+    isTracked,
+    isFair: text(QueueConfig.fairBy) === "key",
+    concurrency: Number(text(QueueConfig.concurrency)),
+    concurrencyPerKey: Number(text(QueueConfig.concurrencyPerKey)),
+    rateLimitMax: Number(text(QueueConfig.rateLimitMax)),
+    rateLimitPerMs: Number(text(QueueConfig.rateLimitPerMs)),
+    /** A declaration sets the acquire mode, and Kafka has none of these configs. */
+    isDeclared: isExact || isOrdered || isTracked,
     canRenew: text("share.renew.acknowledge.enable").toLowerCase() === "true",
     offsetReset: parseOffsetReset(text(QueueConfig.offsetReset)),
   };
+}
+
+/** Returns one of the configs that has an effect only in a tracked queue, or null. */
+export function needsTracking(configs: ReadonlyMap<string, string>): string | null {
+  const { fairBy, concurrency, concurrencyPerKey, rateLimitMax } = QueueConfig;
+  if (configs.get(fairBy)?.trim() === "key") return fairBy;
+  const limits = [concurrency, concurrencyPerKey, rateLimitMax];
+  return limits.find((name) => Number(configs.get(name)) > 0) ?? null;
 }
 
 /** Returns "latest", "earliest", or a duration in ms. */

@@ -3,6 +3,7 @@
 // topic and write them back.
 
 import { copysetStrategies } from "../../../contracts/log/copyset.ts";
+import { jobsLevel } from "../../../contracts/log/jobs.ts";
 import { QueueConfig, queueGuardsLevel } from "../../../contracts/log/share.ts";
 import {
   keyIndexConfig,
@@ -488,6 +489,13 @@ export const featureConfigs: ReadonlyMap<string, number> = new Map([
   [QueueConfig.order, 0],
   [QueueConfig.allowsCompaction, queueGuardsLevel],
   [QueueConfig.deadLetterSources, queueGuardsLevel],
+  [QueueConfig.paused, jobsLevel],
+  [QueueConfig.tracksJobs, jobsLevel],
+  [QueueConfig.fairBy, jobsLevel],
+  [QueueConfig.concurrency, jobsLevel],
+  [QueueConfig.concurrencyPerKey, jobsLevel],
+  [QueueConfig.rateLimitMax, jobsLevel],
+  [QueueConfig.rateLimitPerMs, jobsLevel],
   [holdsConfig, 0],
   [copiedDefaultsConfig, copiedDefaultsLevel],
   [delayBytesMaxConfig, 0],
@@ -504,5 +512,7 @@ export function validateConfigLevels(
   for (const [name, needed] of featureConfigs)
     if (level < needed && configs.has(name))
       return `${name} needs feature level ${needed}; run "pyralog cluster upgrade finalize"`;
-  return null;
+  return level < jobsLevel && Number(configs.get(QueueConfig.attempts)) === 1
+    ? `a single attempt needs feature level ${jobsLevel}; run "pyralog cluster upgrade finalize"`
+    : null;
 }

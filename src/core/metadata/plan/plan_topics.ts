@@ -500,6 +500,11 @@ function validateIncrease(image: ClusterImage, increase: PartitionIncrease): Com
     const message = `Topic ${topic.name} has ${keyPartitionerConfig}=murmur2, so its partition count is fixed at ${count}; more partitions would move its keys`;
     return { code: ErrorCode.POLICY_VIOLATION, message };
   }
+  const tracked = topic.holds.keys().find((group) => image.configs.shareRules(group).isTracked);
+  if (tracked !== undefined && !topic.isMirrored) {
+    const message = `Topic ${topic.name} has the tracked queue ${tracked}, which needs a single partition; use several queues instead`;
+    return { code: ErrorCode.POLICY_VIOLATION, message };
+  }
   if (increase.assignments === null)
     return validateReplicationFactor(image, topic.replicationFactor);
   if (increase.assignments.length !== increase.count - count) {

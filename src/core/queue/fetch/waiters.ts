@@ -20,7 +20,7 @@ export class Waiters {
   readonly #host: ShareHost;
   readonly #resume: (job: PendingFetch) => void;
   readonly #byPartition = new Map<LoadedPartition, Set<PendingFetch>>();
-  /** The keys of `#byPartition`. A commit must not visit the partition's idle groups. */
+  /** The tracked partitions, and the keys of `#byPartition`. A commit must not visit the partition's idle groups. */
   readonly #awaited = new Map<Slot, Set<LoadedPartition>>();
   /** The fetches that have seen all changes of this round of `wake` calls. */
   readonly #advanced = new Set<PendingFetch>();
@@ -33,18 +33,24 @@ export class Waiters {
   }
 
   add(job: PendingFetch, loaded: LoadedPartition): void {
-    const { slot } = loaded;
     this.#byPartition.set(
       loaded,
       (this.#byPartition.get(loaded) ?? new Set<PendingFetch>()).add(job),
     );
+    this.follow(loaded);
+  }
+
+  /** Each commit changes the partition from now on, for as long as it is tracked or has fetches. */
+  follow(loaded: LoadedPartition): void {
+    const { slot } = loaded;
     this.#awaited.set(slot, (this.#awaited.get(slot) ?? new Set<LoadedPartition>()).add(loaded));
   }
 
   remove(job: PendingFetch): void {
     for (const loaded of job.watched.keys()) {
       removeFrom(this.#byPartition, loaded, job);
-      if (!this.#byPartition.has(loaded)) removeFrom(this.#awaited, loaded.slot, loaded);
+      if (!this.#byPartition.has(loaded) && !loaded.isTracked)
+        removeFrom(this.#awaited, loaded.slot, loaded);
     }
   }
 

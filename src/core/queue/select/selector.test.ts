@@ -2,8 +2,15 @@
 
 import { describe, expect, test } from "bun:test";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { AcknowledgeType, type DeliveryState, putBackType } from "../../../contracts/log/share.ts";
+import { JobState } from "../../../contracts/log/jobs.ts";
+import {
+  AcknowledgeType,
+  type DeliveryState,
+  postponeType,
+  putBackType,
+} from "../../../contracts/log/share.ts";
 import { type DeliveryRules, isLastSuspect } from "../attempt.ts";
+import type { StoredPage } from "../store/backoff_page.ts";
 import { Backoffs } from "../store/backoffs.ts";
 import type { KeyPage } from "./by_key/key_cursor.ts";
 import { KeySelector } from "./by_key/key_selector.ts";
@@ -15,6 +22,7 @@ import {
   type Selector,
   type SelectorKind,
 } from "./selector.ts";
+import { TrackedSelector } from "./tracked/tracked_selector.ts";
 
 const { accept, release, reject, renew } = AcknowledgeType;
 const { NONE, INVALID_RECORD_STATE, INVALID_REQUEST } = ErrorCode;
@@ -45,19 +53,20 @@ type Open = (
   rules: DeliveryRules,
   now: number,
   backoffs: Backoffs,
+  pages: readonly StoredPage[],
 ) => Opened;
 
 const kinds: Record<SelectorKind, Open> = {
-  "by-offset"(stored, rules, ...rest) {
-    const state = new OffsetSelector(stored, rules, ...rest);
+  "by-offset"(stored, rules, loadedAt, backoffs) {
+    const state = new OffsetSelector(stored, rules, loadedAt, backoffs);
     const acquire: Opened["acquire"] = (delivery, now, ranges) => {
       const from = state.nextOffset(rules, now);
       if (from < jobCount) state.acquire(from, jobCount, delivery, rules, now, ranges, 0);
     };
     return { state, acquire };
   },
-  "by-key"(stored, rules, ...rest) {
-    const state = new KeySelector(stored, rules, ...rest);
+  "by-key"(stored, rules, loadedAt, backoffs) {
+    const state = new KeySelector(stored, rules, loadedAt, backoffs);
     const acquire: Opened["acquire"] = (delivery, now, ranges) => {
       state.takeRetries(delivery.room, rules, now);
       if (state.rereadOffset("lowest") < Infinity) state.reread(pageFrom(0));
@@ -69,9 +78,31 @@ const kinds: Record<SelectorKind, Open> = {
     };
     return { state, acquire };
   },
+  tracked(stored, given, loadedAt, backoffs, pages) {
+    const rules = {
+      ...{ ...given, isOrdered: false, isFair: false, concurrency: 0, concurrencyPerKey: 0 },
+      ...{ rateLimitMax: 0, rateLimitPerMs: 1000 },
+    };
+    const tracking = { secret: [1, 2, 3, 4], replayOffset: 0, recovery: "", pages };
+    const state = new TrackedSelector(stored, rules, loadedAt, backoffs, {
+      ...tracking,
+      time: loadedAt,
+      wall: () => 0,
+    });
+    const acquire: Opened["acquire"] = (delivery, now, ranges) => {
+      state.prepare(rules, now);
+      state.scan(pageFrom(state.readOffset), rules);
+      state.reread(pageFrom(0));
+      const locked = state.acquire(delivery, Infinity, rules, now);
+      expect(state.send(locked, rules, now)).toBe(true);
+      for (const { record, lock } of locked)
+        addAcquired(ranges, record.offset, record.offset + 1, lock);
+    };
+    return { state, acquire };
+  },
 };
 
-describe.each(Object.entries(kinds))("selector %s:", (_, open) => {
+describe.each(Object.entries(kinds))("selector %s:", (kind, open) => {
   function start(changes: Partial<DeliveryRules> = {}) {
     const rules = { ...defaults, ...changes };
     const pages = new Map<number, Uint8Array>();
@@ -81,6 +112,7 @@ describe.each(Object.entries(kinds))("selector %s:", (_, open) => {
       rules,
       now,
       new Backoffs(),
+      [],
     );
     return {
       rules,
@@ -111,12 +143,17 @@ describe.each(Object.entries(kinds))("selector %s:", (_, open) => {
         const { state } = opened;
         const summary = { count: state.backoffs.size, end: state.backoffs.endOffset };
         const stored = { ...state.toStored(), locks: state.locksOf(() => true), backoffs: summary };
-        for (const page of state.backoffs.takeChanges(now, now)) pages.set(page.id, page.bytes);
+        for (const page of state.takePages(now, now, true)) pages.set(page.id, page.bytes);
         const all = Array.from(pages, ([id, page]) => ({ id, bytes: page }));
-        const backoffs = Backoffs.load(all, 0, jobCount, now, now, (each) =>
-          isLastSuspect(each, rules),
+        const backoffs = Backoffs.load(
+          all.filter(({ id }) => id >= 0),
+          0,
+          jobCount,
+          now,
+          now,
+          (each) => isLastSuspect(each, rules),
         );
-        opened = open(stored, rules, now, backoffs);
+        opened = open(stored, rules, now, backoffs, all);
       },
     };
   }
@@ -130,7 +167,46 @@ describe.each(Object.entries(kinds))("selector %s:", (_, open) => {
     ]);
     expect([state().inFlightCount, state().canSwitch]).toEqual([4, false]);
     expect([settle(0, 1, accept), settle(2, 3, accept, { holder: "b" })]).toEqual([NONE, NONE]);
-    expect([state().toStored().startOffset, state().canSwitch]).toEqual([4, true]);
+    // A tracked queue has scanned the other jobs, and must finish them first.
+    expect([state().toStored().startOffset, state().canSwitch]).toEqual([4, kind !== "tracked"]);
+    expect([take(), settle(4, 7, accept), state().canSwitch]).toEqual(["4-7", NONE, true]);
+  });
+
+  test("with one attempt, a release makes a dead letter, but a crash does not", () => {
+    const { take, settle, wait, state } = start({ deliveryLimit: 3, isSingleAttempt: true });
+    expect([take(2), settle(0, 0, release), wait(100), take(1)]).toEqual(["0-1", NONE, 1, "1-1#2"]);
+    expect(state().archiving(8)).toMatchObject([{ offset: 0, count: 1 }]);
+  });
+
+  test("a postponed job waits without using an attempt, also at the next leader", () => {
+    const { take, settle, wait, handOver, state, rules } = start({ deliveryLimit: 2 });
+    expect([take(), settle(1, 7, accept)]).toEqual(["0-7", NONE]);
+    for (let i = 0; i < 3; i += 1) {
+      expect(settle(0, 0, postponeType, { delayMs: 50, failure: "429" })).toBe(NONE);
+      handOver();
+      const job = { state: JobState.retrying, attempt: 0, error: "429", postponeScope: 0 };
+      expect(state().describe(0, null, rules)).toMatchObject(job);
+      expect([wait(49), take(), wait(1), take()]).toEqual([0, "", 0, "0-0"]);
+    }
+  });
+
+  test("an operator retries or rejects one job, whose error the next leader knows", () => {
+    const { take, settle, handOver, state, rules } = start({ backoffMs: 50 });
+    expect([take(), settle(0, 2, release, { failure: "dówn" })]).toEqual(["0-7", NONE]);
+    handOver();
+    expect(state().startedOffsets(JobState.retrying, 1, null, 8)).toEqual([1, 2]);
+    expect(state().describe(2, null, rules)).toMatchObject({
+      attempt: 1,
+      error: "dówn",
+      dueAt: 50,
+    });
+    state().retry(1, 0);
+    state().reject(2, "hopeless", rules, 0);
+    expect(state().archiving(8)).toMatchObject([
+      { offset: 2, isRejected: true, failure: "hopeless" },
+    ]);
+    state().archive(2, rules, 0);
+    expect([take(), state().describe(2, 2, rules)]).toEqual(["1-1#2", undefined]);
   });
 
   test("a release counts and waits, for the group's backoff or the worker's delay, and a put back does neither", () => {

@@ -6,9 +6,11 @@ import { assert } from "../../../base/assert.ts";
 import {
   AcknowledgeType,
   type DeliveryState,
+  postponeType,
   putBackType,
   type StoredLock,
 } from "../../../contracts/log/share.ts";
+import { JobState } from "../../../contracts/log/jobs.ts";
 import { deadLetterMessageCharsMax } from "../../../limits/limits.ts";
 import { abbreviate } from "../../../text/abbreviate.ts";
 import {
@@ -19,13 +21,16 @@ import {
   type InBackoff,
   isLastSuspect,
 } from "../attempt.ts";
-import type { Backoff } from "../store/backoff_page.ts";
+import type { Backoff, StoredPage } from "../store/backoff_page.ts";
 import type { Backoffs } from "../store/backoffs.ts";
 
-export type SelectorKind = "by-offset" | "by-key";
+export type SelectorKind = "by-offset" | "by-key" | "tracked";
 
 /** The kind that the group's configs select. A partition switches to it when `canSwitch` allows that. */
-export function selectorKindOf(rules: { readonly isOrdered: boolean }): SelectorKind {
+export function selectorKindOf(
+  rules: Readonly<Record<"isOrdered" | "isTracked", boolean>>,
+): SelectorKind {
+  if (rules.isTracked) return "tracked";
   return rules.isOrdered ? "by-key" : "by-offset";
 }
 
@@ -46,6 +51,44 @@ export interface Acknowledgment {
   readonly failure?: string;
   /** How long released records wait, in ms. If it is negative, the group's backoff applies. */
   readonly delayMs?: number;
+  readonly postponeScope?: number;
+  /** Only a tracked queue keeps these. They must not be views of a request. */
+  readonly result?: Uint8Array | null;
+  readonly progress?: Uint8Array | null;
+}
+
+/** One job, as DescribeJobs reports it. */
+export interface JobView {
+  readonly offset: number;
+  readonly state: number;
+  readonly attempt: number;
+  readonly attemptsMax: number;
+  readonly priority: number;
+  readonly error: string;
+  /** Of a retrying job, in monotonic ms. */
+  readonly dueAt: number;
+  readonly postponeScope: number;
+  readonly behind: number;
+  readonly finishedAt: number;
+  readonly progress: Uint8Array | null;
+  readonly result: Uint8Array | null;
+  readonly droppedResultBytes: number;
+}
+
+export function jobView(offset: number, state: number): JobView {
+  return {
+    ...{ offset, state, attempt: 0, attemptsMax: 0, priority: 0, error: "", dueAt: -Infinity },
+    ...{ postponeScope: -1, behind: 0, finishedAt: -1 },
+    ...{ progress: null, result: null, droppedResultBytes: 0 },
+  };
+}
+
+/** Of an unfinished job. */
+function jobStateOf(attempt: Attempt): number {
+  if (attempt.kind === "acquired") return JobState.running;
+  if (attempt.kind === "archiving") return JobState.dead;
+  const isPostponed = attempt.kind === "backoff" && attempt.scope !== undefined;
+  return attempt.count > 0 || isPostponed ? JobState.retrying : JobState.waiting;
 }
 
 export interface AcquiredRange {
@@ -113,6 +156,8 @@ const [accept, renew, putBack] = [
 ] as const;
 
 export abstract class Selector {
+  /** The error of a job whose last delivery ended without an outcome. */
+  protected static readonly abandonedError = "its worker disconnected, or its lock expired";
   abstract readonly kind: SelectorKind;
   /** The state has changed in a way that must be stored. The caller clears it. */
   isDirty = false;
@@ -182,6 +227,78 @@ export abstract class Selector {
     now: number,
   ): void;
 
+  /** Applies `dismiss` to a record that is available. */
+  protected abstract dismiss(offset: number, event: Event, rules: DeliveryRules, now: number): void;
+  /** Of a record that is not in backoff. `digest` is that of its key, or null if that is not known. */
+  protected abstract attemptAt(offset: number, digest: number | null): Attempt;
+  /** The unfinished records that have been delivered and are not in backoff. */
+  protected abstract activeOffsets(): Iterable<number>;
+  /** No waiting job with this key, or any key if it is null, is between `from` and the result. */
+  abstract nextWaiting(from: number, digest: number | null): number;
+
+  /** False only if the record, which has been delivered, has another key. */
+  protected mayHaveKey(_offset: number, _digest: number): boolean {
+    return true;
+  }
+
+  /** The IDs of its pages, other than those of backoffs. They are negative. */
+  get pageIds(): readonly number[] {
+    return [];
+  }
+
+  /** The pages that have changed since the last call. See `Backoffs.takeChanges`. */
+  takePages(now: number, stamp: number, keepsDetails: boolean): StoredPage[] {
+    return this.backoffs.takeChanges(now, stamp, keepsDetails);
+  }
+
+  /** Returns undefined if the job is finished. A record that the log lacks can appear as waiting. */
+  describe(offset: number, digest: number | null, rules: DeliveryRules): JobView | undefined {
+    const entry = this.backoffs.get(offset);
+    const attempt = entry ? attemptOf(entry) : this.attemptAt(offset, digest);
+    if (attempt.kind === "finished") return undefined;
+    const wasAbandoned = "wasAbandoned" in attempt && attempt.wasAbandoned && attempt.count > 0;
+    const failure = ("failure" in attempt && attempt.failure) || "";
+    return {
+      ...jobView(offset, jobStateOf(attempt)),
+      attempt: attempt.count,
+      attemptsMax: rules.isSingleAttempt ? 1 : rules.deliveryLimit,
+      error: failure || (wasAbandoned ? Selector.abandonedError : ""),
+      dueAt: entry?.dueAt ?? -Infinity,
+      postponeScope: entry?.scope ?? -1,
+    };
+  }
+
+  /** The lowest `countMax` offsets from `from` on of the delivered jobs that may have these states and key. */
+  startedOffsets(states: number, from: number, digest: number | null, countMax: number): number[] {
+    const matches = (offset: number, attempt: Attempt): boolean =>
+      (jobStateOf(attempt) & states) !== 0 && (digest === null || this.mayHaveKey(offset, digest));
+    const offsets: number[] = [];
+    for (const entry of this.backoffs)
+      if (entry.offset >= from && matches(entry.offset, attemptOf(entry)))
+        if (offsets.push(entry.offset) === countMax) break;
+    for (const offset of this.activeOffsets())
+      if (offset >= from && matches(offset, this.attemptAt(offset, null))) offsets.push(offset);
+    return offsets.sort((a, b) => a - b).slice(0, countMax);
+  }
+
+  /** Ends the backoff of a retrying job, unless it is due already. */
+  retry(offset: number, now: number): void {
+    const entry = this.backoffs.get(offset);
+    if (entry === undefined || entry.dueAt <= now) return;
+    this.backoffs.advance(now);
+    this.backoffs.replace({ ...entry, dueAt: now });
+    this.isDirty = true;
+  }
+
+  /** Makes a retrying job wait for its dead letter. */
+  reject(offset: number, reason: string, rules: DeliveryRules, now: number): void {
+    const entry = this.backoffs.takeAt(offset);
+    if (entry !== undefined) this.endBackoff(entry, { kind: "retry" }, rules, now);
+    const failure = abbreviate(reason, deadLetterMessageCharsMax);
+    this.dismiss(offset, { kind: "dismiss", failure }, rules, now);
+    this.isDirty = true;
+  }
+
   /** No lock or backoff ends before this time. */
   get nextDeadline(): number {
     return Math.min(this.lockDeadline, this.backoffs.nextDeadline);
@@ -220,12 +337,14 @@ export abstract class Selector {
     return before - this.inFlightCount;
   }
 
-  protected eventOf(type: number, { failure = "", delayMs = -1 }: Acknowledgment): Event {
+  protected eventOf(type: number, acknowledgment: Acknowledgment): Event {
+    const { failure = "", delayMs = -1, postponeScope: scope = 0 } = acknowledgment;
     if (type === AcknowledgeType.accept || type === AcknowledgeType.gap) return accept;
     if (type === AcknowledgeType.renew) return renew;
     if (type === putBackType) return putBack;
     const kept = this.isMemoryShort ? "" : abbreviate(failure, deadLetterMessageCharsMax);
     if (type === AcknowledgeType.reject) return { kind: "reject", failure: kept };
+    if (type === postponeType) return { kind: "postpone", failure: kept, delayMs, scope };
     assert(type === AcknowledgeType.release, "the acknowledge type is valid");
     return { kind: "release", failure: kept, delayMs };
   }
@@ -236,9 +355,9 @@ export abstract class Selector {
     key: Backoff["key"],
     rules: DeliveryRules,
   ): void {
-    const { count, wasAbandoned, dueAt } = attempt;
+    const { count, wasAbandoned, dueAt, failure, scope } = attempt;
     const isSuspect = isLastSuspect(attempt, rules);
-    this.backoffs.add({ offset, count, wasAbandoned, dueAt, key, isSuspect });
+    this.backoffs.add({ offset, count, wasAbandoned, dueAt, key, isSuspect, failure, scope });
   }
 
   /** Adds records in this state to the counts, or removes them if `records` is negative. */
@@ -256,6 +375,6 @@ export abstract class Selector {
   }
 }
 
-export function attemptOf({ count, wasAbandoned, dueAt }: Backoff): InBackoff {
-  return { kind: "backoff", count, wasAbandoned, dueAt };
+export function attemptOf({ count, wasAbandoned, dueAt, failure, scope }: Backoff): InBackoff {
+  return { kind: "backoff", count, wasAbandoned, dueAt, failure, scope };
 }

@@ -1,6 +1,7 @@
 // Creates the selector and the supplier of a partition. This is the only file that knows all their kinds.
 
 import { type DeliveryState, isArchiving } from "../../../contracts/log/share.ts";
+import type { StoredPage } from "../store/backoff_page.ts";
 import type { Backoffs } from "../store/backoffs.ts";
 import { KeySelector } from "./by_key/key_selector.ts";
 import { KeySupplier } from "./by_key/key_supplier.ts";
@@ -8,21 +9,50 @@ import { OffsetSelector } from "./by_offset/offset_selector.ts";
 import { OffsetSupplier } from "./by_offset/offset_supplier.ts";
 import { type Selector, type SelectorKind, selectorKindOf } from "./selector.ts";
 import type { SuppliedPartition, Supplier, Supplies } from "./supplier.ts";
+import { TrackedSelector, type Tracking } from "./tracked/tracked_selector.ts";
+import { TrackedSupplier } from "./tracked/tracked_supplier.ts";
 
 /** A state keeps its kind while it has something that the `wanted` kind would lose, as in `canSwitch`. */
 function kindOf(
-  { startOffset, runs, locks, ordered }: DeliveryState,
+  { startOffset, runs, locks, ordered, tracked }: DeliveryState,
   wanted: SelectorKind,
 ): SelectorKind {
+  if (ordered && tracked) return startOffset < ordered.scanOffset ? "tracked" : wanted;
   if (ordered) return startOffset < ordered.scanOffset || runs.length > 0 ? "by-key" : wanted;
   return locks?.length || runs.some(isArchiving) ? "by-offset" : wanted;
 }
 
+/**
+ * After a reset, a promotion or a recovery, jobs that have run can be unfinished again. None of the jobs in
+ * the log at that time may be the reason to drop a new one.
+ */
+function trackingOf(
+  { host }: Supplies,
+  { slot }: SuppliedPartition,
+  { tracked }: DeliveryState,
+  pages: readonly StoredPage[],
+): Tracking {
+  const { image, partitions, random } = host;
+  const end = partitions.highWatermarkOf(slot);
+  const recovery = image.slotTopic(slot)?.recovery?.mark ?? "";
+  const isContinued = tracked?.recovery === recovery && tracked.replayOffset >= 0;
+  return {
+    secret: tracked?.secret ?? Array.from({ length: 4 }, () => random.uint32() | 0),
+    replayOffset: isContinued ? Math.min(tracked.replayOffset, end) : end,
+    recovery,
+    pages: tracked ? pages : [],
+    time: partitions.clock.time,
+    wall: () => host.wall,
+  };
+}
+
+/** `pages` are those that the load has returned. */
 export function select(
   supplies: Supplies,
   partition: SuppliedPartition,
   stored: DeliveryState,
   backoffs: Backoffs,
+  pages: readonly StoredPage[],
 ): readonly [Selector, Supplier] {
   const { rules } = partition;
   const { now } = supplies.host;
@@ -34,6 +64,12 @@ export function select(
     case "by-key": {
       const selector = new KeySelector(stored, rules, now, backoffs);
       return [selector, new KeySupplier(supplies, partition, selector)];
+    }
+    case "tracked": {
+      const tracking = trackingOf(supplies, partition, stored, pages);
+      const selector = new TrackedSelector(stored, rules, now, backoffs, tracking);
+      selector.isDirty = tracking.replayOffset !== stored.tracked?.replayOffset;
+      return [selector, new TrackedSupplier(supplies, partition, selector)];
     }
   }
 }

@@ -17,6 +17,8 @@ export interface Supplier {
   countReady(wanted: number): number;
   /** Returns null if the partition has nothing for the fetch now. `wanted` is positive. */
   offer(demand: Demand, wanted: number): Offer | Failure | null;
+  /** Does the work that no fetch asks for. It is called after each change of the partition. */
+  advance?(): void;
   /** The partition was dropped, or has another selector. Offers that are still open lock nothing. */
   close(): void;
 }

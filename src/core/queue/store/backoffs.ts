@@ -5,10 +5,11 @@
 // Invariants: no page is empty, the pages do not overlap, and two neighbors together have more than half
 // of `pageEntriesMax`, except after a load that dropped entries.
 
-import { elementAt } from "../../../base/arrays.ts";
+import { countLeading, elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import { shareBackoffsMax } from "../../../limits/limits.ts";
 import { type Backoff, decodePage, encodePage, type StoredPage } from "./backoff_page.ts";
+import { FailureTexts } from "./failure_texts.ts";
 
 interface Page {
   readonly id: number;
@@ -25,6 +26,9 @@ export class Backoffs {
   size = 0;
   /** No further entry becomes due before this time. */
   nextDeadline = Infinity;
+  /** Called, also repeatedly, for the entries that are due and no suspects. It must not change any. */
+  onDue: ((offset: number) => void) | null = null;
+  readonly #failures = new FailureTexts();
   readonly #pages: Page[] = [];
   /** By ID, since the last save. Null if the page was removed. */
   readonly #changed = new Map<number, Page | null>();
@@ -57,6 +61,7 @@ export class Backoffs {
         id,
         all
           .filter(({ offset }) => from <= offset && offset < to)
+          .map((entry) => backoffs.#holdFailure(entry))
           .map((entry) => (isSuspect(entry) ? { ...entry, isSuspect: true } : entry)),
       );
       backoffs.size += page.entries.length;
@@ -80,6 +85,10 @@ export class Backoffs {
   /** The offset after the last entry, or 0. */
   get endOffset(): number {
     return (this.#pages.at(-1)?.entries.at(-1)?.offset ?? -1) + 1;
+  }
+
+  get failureChars(): number {
+    return this.#failures.chars;
   }
 
   get hasDueSuspect(): boolean {
@@ -108,7 +117,19 @@ export class Backoffs {
     return entries.some(({ offset }) => from <= offset && offset < to);
   }
 
-  add(entry: Backoff): void {
+  get(offset: number): Backoff | undefined {
+    const entries = this.#pages[this.#pageIndexOf(offset)]?.entries ?? [];
+    const entry =
+      entries[countLeading(entries.length, (i) => elementAt(entries, i).offset < offset)];
+    return entry?.offset === offset ? entry : undefined;
+  }
+
+  #holdFailure(entry: Backoff): Backoff {
+    return entry.failure ? { ...entry, failure: this.#failures.hold(entry.failure) } : entry;
+  }
+
+  add(given: Backoff): void {
+    const entry = this.#holdFailure(given);
     const pages = this.#pages;
     if (pages.length === 0) pages.push(newPage(this.#takeId(), []));
     const index = Math.min(this.#pageIndexOf(entry.offset), pages.length - 1);
@@ -133,6 +154,14 @@ export class Backoffs {
     const at = page.entries.findIndex((entry) => entry.offset === offset);
     page.entries[at] = { ...elementAt(page.entries, at), key };
     this.#changed.set(page.id, page);
+  }
+
+  /** Replaces the entry at the same offset, which has the same error. */
+  replace(entry: Backoff): void {
+    const page = elementAt(this.#pages, this.#pageIndexOf(entry.offset));
+    page.entries[page.entries.findIndex(({ offset }) => offset === entry.offset)] = entry;
+    if (!entry.isSuspect) this.#dueSuspects.delete(entry.offset);
+    this.#onChange(page);
   }
 
   /** Makes the entries due whose time has come. */
@@ -174,11 +203,16 @@ export class Backoffs {
   /** Removes and returns a suspect that is due. */
   takeSuspect(): Backoff | undefined {
     const [offset] = this.#dueSuspects;
-    if (offset === undefined) return undefined;
+    return offset === undefined ? undefined : this.takeAt(offset);
+  }
+
+  /** Removes and returns the entry at an offset, if there is one. */
+  takeAt(offset: number): Backoff | undefined {
+    if (this.get(offset) === undefined) return undefined;
     const taken: Backoff[] = [];
     const page = elementAt(this.#pages, this.#pageIndexOf(offset));
     this.#take(page, taken, (entry) => entry.offset === offset);
-    this.#joinPages();
+    if (page.entries.length <= pageEntriesMax / 2) this.#joinPages();
     return elementAt(taken, 0);
   }
 
@@ -193,10 +227,10 @@ export class Backoffs {
   }
 
   /** The pages to store. A removed one has no bytes. `stamp` is the time at `now`, and is not behind. */
-  takeChanges(now: number, stamp: number): StoredPage[] {
+  takeChanges(now: number, stamp: number, keepsDetails = true): StoredPage[] {
     const changes = Array.from(this.#changed, ([id, page]) => ({
       id,
-      bytes: encodePage(page?.entries ?? [], now, stamp),
+      bytes: encodePage(page?.entries ?? [], now, stamp, keepsDetails),
     }));
     this.#changed.clear();
     return changes;
@@ -208,6 +242,7 @@ export class Backoffs {
       if (!isTaken(entry)) kept.push(entry);
       else {
         taken.push(entry);
+        if (entry.failure) this.#failures.release(entry.failure);
         if (entry.isSuspect) this.#dueSuspects.delete(entry.offset);
       }
     this.size -= page.entries.length - kept.length;
@@ -258,7 +293,10 @@ export class Backoffs {
     if (!isSuspect) page.firstDueAt = Math.min(page.firstDueAt, dueAt);
     if (dueAt > this.#now) page.nextDueAt = Math.min(page.nextDueAt, dueAt);
     else if (isSuspect) this.#dueSuspects.add(offset);
-    else this.#mayHaveDue = true;
+    else {
+      this.#mayHaveDue = true;
+      this.onDue?.(offset);
+    }
     this.nextDeadline = Math.min(this.nextDeadline, page.nextDueAt);
   }
 

@@ -23,12 +23,14 @@ import {
   type StoredLock,
   truncateState,
 } from "../../../contracts/log/share.ts";
+import { jobsLevel } from "../../../contracts/log/jobs.ts";
 import { batchEndOffset } from "../../../wire/batch.ts";
-import { viewOf } from "../../../base/arrays.ts";
+import { noBytes, viewOf } from "../../../base/arrays.ts";
 import { findRecord } from "../../../wire/records.ts";
 import { isRejected } from "../../../wire/rejection.ts";
 import { shareEnvelope } from "../../coordinator/groups.ts";
 import type { ShareRules } from "../../metadata/metadata.ts";
+import type { StoredPage } from "./backoff_page.ts";
 import { Backoffs } from "./backoffs.ts";
 import { logPartition } from "../../partition/partition.ts";
 import { isLastSuspect } from "../attempt.ts";
@@ -58,6 +60,10 @@ const retriableCodes: ReadonlySet<number> = new Set([
   ErrorCode.NOT_COORDINATOR,
   ErrorCode.REBALANCE_IN_PROGRESS,
 ]);
+
+function latestOf(pages: readonly StoredPage[]): StoredPage[] {
+  return [...new Map(pages.map((page) => [page.id, page])).values()];
+}
 
 export class LoadedPartition {
   readonly group: string;
@@ -89,6 +95,8 @@ export class LoadedPartition {
   #waiting = new Set<(code: number) => void>();
   /** What the save in flight carries. */
   #savingChanges = noChanges;
+  /** The pages of an earlier selector, which the next save removes. */
+  #stalePageIds: readonly number[] = [];
   /** When the coordinator first made the load wait for the previous leader, in monotonic ms. */
   #awaitingSince = Infinity;
   /** Stays set if a wait is canceled, so that the next fetch can trust the state. */
@@ -139,21 +147,42 @@ export class LoadedPartition {
     );
   }
 
-  /** First replaces the selector, if the group's configs select another and that is safe now. */
+  /** Whether it is tracked, or is meant to be. It must then see every commit. */
+  get isTracked(): boolean {
+    return this.rules.isTracked || this.state?.kind === "tracked";
+  }
+
+  /** Null while the queue is paused. */
   currentSupplier(): Supplier | null {
+    this.#switch();
+    return this.rules.isPaused ? null : this.#supplier;
+  }
+
+  /** Does the work that no fetch asks for. */
+  advance(): void {
+    this.#switch();
+    this.#supplier?.advance?.();
+  }
+
+  /** Replaces the selector, if the group's configs select another and that is safe now. */
+  #switch(): void {
     const { state } = this;
     if (state !== null && state.kind !== selectorKindOf(this.rules) && state.canSwitch) {
-      const selector = this.#select(state.toStored(), state.backoffs);
+      const selector = this.#select(state.toStored(), state.backoffs, []);
       assert(selector.kind !== state.kind, "a stored state can switch if its selector can");
       selector.isDirty = true;
       this.markChanged();
     }
-    return this.#supplier;
   }
 
-  #select(stored: DeliveryState, backoffs: Backoffs): Selector {
+  #select(stored: DeliveryState, backoffs: Backoffs, pages: readonly StoredPage[]): Selector {
     this.#supplier?.close();
-    const [selector, supplier] = select(this.#supplies, this, stored, backoffs);
+    backoffs.onDue = null;
+    const [selector, supplier] = select(this.#supplies, this, stored, backoffs, pages);
+    if (selector.kind !== "tracked" || !stored.tracked) {
+      const loaded = pages.map(({ id }) => id).filter((id) => id < 0);
+      this.#stalePageIds = [...this.#stalePageIds, ...loaded, ...(this.state?.pageIds ?? [])];
+    }
     [this.state, this.#supplier] = [selector, supplier];
     return selector;
   }
@@ -209,18 +238,22 @@ export class LoadedPartition {
   }
 
   #encode(state: Selector, locks: readonly StoredLock[]): Changes {
-    const { now, partitions } = this.#host;
+    const { now, partitions, image } = this.#host;
     const { backoffs } = state;
     const stored = {
       ordered: null,
+      tracked: null,
       ...state.toStored(),
       logEpoch: partitions.epochOf(this.slot),
       locks,
     };
     const summary = { count: backoffs.size, end: backoffs.endOffset };
+    const changed = state.takePages(now, partitions.clock.stamp, image.featureLevel >= jobsLevel);
+    const removed = this.#stalePageIds.map((id) => ({ id, bytes: noBytes }));
+    this.#stalePageIds = [];
     return {
       state: { ...stored, runs: [], packedRuns: packRuns(stored.runs), backoffs: summary },
-      pages: backoffs.takeChanges(now, partitions.clock.stamp),
+      pages: removed.length === 0 ? changed : latestOf([...removed, ...changed]),
     };
   }
 
@@ -239,11 +272,10 @@ export class LoadedPartition {
     const earlier = this.#savingChanges;
     const isSaved = state === null || (!state.isDirty && !earlier.state && locks.length === 0);
     const changes = isSaved ? noChanges : this.#encode(state, locks);
-    const byId = new Map([...earlier.pages, ...changes.pages].map((page) => [page.id, page]));
     const save = {
       kind: "share-save",
       ...changes,
-      pages: [...byId.values()],
+      pages: latestOf([...earlier.pages, ...changes.pages]),
       isLast: true,
       bootId: 0,
     } as const;
@@ -305,10 +337,11 @@ export class LoadedPartition {
     const initial = truncateState({ ...state, startOffset, runs: runsOf(state) }, end);
     const { now } = this.#host;
     const [from, to] = [initial.startOffset, coveredEnd(initial)];
-    const backoffs = Backoffs.load(copies, from, to, now, partitions.clock.time, (entry) =>
+    const own = copies.filter(({ id }) => id >= 0);
+    const backoffs = Backoffs.load(own, from, to, now, partitions.clock.time, (entry) =>
       isLastSuspect(entry, this.rules),
     );
-    this.#select(initial, backoffs).isDirty = state.logEpoch !== partitions.epochOf(slot);
+    this.#select(initial, backoffs, copies).isDirty ||= state.logEpoch !== partitions.epochOf(slot);
     return ErrorCode.NONE;
   }
 

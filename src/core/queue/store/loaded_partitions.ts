@@ -86,17 +86,18 @@ export class LoadedPartitions {
   }
 
   /**
-   * Calls `done` with the partition once it is loaded, without creating a state. Otherwise the code is
-   * FENCED_STATE_EPOCH if there is none, or why the load failed.
+   * Calls `done` with the partition once it is loaded. Otherwise the code is FENCED_STATE_EPOCH if there is
+   * no state and `creates` is false, or why the load failed.
    */
   whenLoaded(
     group: string,
     slot: Slot,
     owner: string,
     done: (loaded: LoadedPartition | number) => void,
+    creates = false,
   ): void {
     if (!this.canOpen(group, slot, owner)) return done(ErrorCode.NOT_LEADER_OR_FOLLOWER);
-    const loaded = this.open(group, slot, owner, anyStateId);
+    const loaded = this.open(group, slot, owner, creates ? "" : anyStateId);
     const finish = (): void => {
       if (!loaded.isDropped) done(loaded);
       else done(loaded.isMissing ? ErrorCode.FENCED_STATE_EPOCH : loaded.dropCode);
@@ -135,7 +136,8 @@ export class LoadedPartitions {
     this.#changed = new Set();
     for (const partition of changed) {
       const { state, group, owner, usedAt } = partition;
-      const extraBytes = state ? backoffBytes * state.backoffs.size + 2 * state.failureChars : 0;
+      const failureChars = state ? state.failureChars + state.backoffs.failureChars : 0;
+      const extraBytes = backoffBytes * (state?.backoffs.size ?? 0) + 2 * failureChars;
       const bytes = bytesOf(group, state?.rangeCount ?? 0) + extraBytes;
       if (state !== null)
         this.#timers.set(partition, Math.min(state.nextDeadline, usedAt + idleMs));

@@ -18,6 +18,7 @@ import {
 } from "../../../contracts/log/share.ts";
 import type { KeyCursor } from "../select/by_key/key_cursor.ts";
 import { backoffKeyOf, keyOfBackoff, packKeys, unpackKeys } from "../select/by_key/stored_keys.ts";
+import { moveJobs } from "../select/tracked/stored_jobs.ts";
 import { type Backoff, decodePage, encodePage } from "./backoff_page.ts";
 
 type Range = { readonly from: number; readonly to: number };
@@ -67,12 +68,19 @@ export class OffsetMap {
 }
 
 /** `time` is the cluster's, in Unix ms. `isWhole` is false if deliveries were forgotten. */
-export function moveState(exported: ExportedShareState, map: OffsetMap, time: number) {
+export function moveState(given: ExportedShareState, map: OffsetMap, time: number) {
+  // The copy may be older than the jobs that have run, so the next leader sets a new replay offset.
+  const exported = { ...given, tracked: given.tracked && { ...given.tracked, replayOffset: -1 } };
   const original = { ...exported, runs: runsOf(exported) };
   const [start, scanned] = [original.startOffset, coveredEnd(original)];
   // The runs of a group that has become ordered can end after its scan offset.
   const covered = Math.max(scanned, coveredEnd({ ...original, ordered: null }));
   if (start < 0 || map.isIdentityBelow(covered)) return { state: exported, isWhole: true };
+  if (exported.tracked && exported.ordered) {
+    const move = (offset: number): number => (map.has(offset) ? map.move(offset) : -1);
+    const state = moveJobs(exported, exported.ordered, move, map.move(scanned), time);
+    return { state, isWhole: map.end >= scanned };
+  }
   // A reset leaves pages behind, whose entries are outside the state.
   const pages = exported.pages.map((page) => {
     const all = decodePage(page.bytes, 0, time);

@@ -26,6 +26,8 @@ export interface KeyPage {
   readonly size: number;
   /** How many of the offsets [from, to) are in batches that are not delivered, such as markers. */
   countIgnored?(from: number, to: number): number;
+  /** A view of the record's headers, from their count on. They are not validated. */
+  headers?(): Uint8Array;
   copy(): CachedRecord;
   next(): void;
 }

@@ -1,6 +1,6 @@
 // Turns a read into a page of records for an ordered group, and iterates over their keys.
 
-import { freeBuffer, viewOf } from "../../../../base/arrays.ts";
+import { freeBuffer, noBytes, viewOf } from "../../../../base/arrays.ts";
 import { assert } from "../../../../base/assert.ts";
 import { ErrorCode } from "../../../../base/error_code.ts";
 import type { Steps } from "../../../../base/steps.ts";
@@ -125,9 +125,35 @@ export class RecordPage implements KeyPage {
     for (const { batch } of this.#batches) freeBuffer(batch);
   }
 
-  copy(): CachedRecord {
+  get #record() {
     assert(this.#current !== null, "the page has a current record");
-    const { cursor, base, header, records, stored } = this.#current;
+    return this.#current;
+  }
+
+  /** Unix ms, or -1 if it has none or is out of range. */
+  get timestamp(): number {
+    const { timestamp } = this.#record.cursor;
+    return Number.isSafeInteger(timestamp) ? timestamp : -1;
+  }
+
+  key(): Uint8Array | null {
+    const { cursor, records } = this.#record;
+    return cursor.hasKey ? records.subarray(cursor.keyStart, cursor.keyEnd) : null;
+  }
+
+  headers(): Uint8Array {
+    const { cursor, records } = this.#record;
+    return cursor.headerCount === 0 ? noBytes : records.subarray(cursor.valueEnd, cursor.end);
+  }
+
+  /** The key, value and headers. */
+  payload(): Uint8Array {
+    const { cursor, records } = this.#record;
+    return records.subarray(cursor.payloadStart, cursor.end);
+  }
+
+  copy(): CachedRecord {
+    const { cursor, base, header, records, stored } = this.#record;
     const bytes = stored ?? records.slice(this.#start, cursor.end);
     return { offset: this.offset, baseOffset: base, header, bytes, isWhole: stored !== null };
   }

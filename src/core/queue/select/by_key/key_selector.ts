@@ -21,6 +21,7 @@ import {
   type Attempt,
   type DeliveryRules,
   type Event,
+  finished,
   halvingsOf,
   hasFailed,
   isHeldBy,
@@ -36,6 +37,7 @@ import { KeyCache } from "./key_cache.ts";
 import {
   type CachedRecord,
   digestIn,
+  digestOfOffset,
   KeyCursor,
   type KeyPage,
   KeysByOffset,
@@ -408,6 +410,42 @@ export class KeySelector extends Selector {
 
   archive(offset: number, rules: DeliveryRules, now: number): void {
     this.#apply(this.#headAt(offset), { kind: "archive" }, rules, now);
+  }
+
+  protected dismiss(offset: number, event: Event, rules: DeliveryRules, now: number): void {
+    const key = this.#headAt(offset);
+    // A single key cannot leave the heap.
+    if (key.cached.length > 0) this.dropCache();
+    this.#apply(key, event, rules, now);
+    this.cache.evict(key);
+  }
+
+  override describe(offset: number, digest: number | null, rules: DeliveryRules) {
+    const job = super.describe(offset, digest, rules);
+    return job && { ...job, behind: (this.#delivered.get(offset)?.count ?? 1) - 1 };
+  }
+
+  protected attemptAt(offset: number, digest: number | null): Attempt {
+    const head = this.#delivered.get(offset);
+    if (head !== undefined) return head.attempt;
+    if (this.#finished.has(offset)) return finished;
+    const key = this.#keys.get(digest === null || digest < 0 ? digestOfOffset(offset) : digest);
+    return offset >= (key?.offset ?? this.scanOffset) ? undelivered : finished;
+  }
+
+  protected activeOffsets(): number[] {
+    return [...this.#active].filter((key) => key.wasAcquired).map(({ offset }) => offset);
+  }
+
+  protected override mayHaveKey(offset: number, digest: number): boolean {
+    return this.#headAt(offset).digest === digest;
+  }
+
+  nextWaiting(from: number, digest: number | null): number {
+    let next = this.scanOffset;
+    for (const key of digest === null ? this.#keys.values() : [this.#keys.get(digest)])
+      if (key !== undefined && key.last >= from) next = Math.min(next, key.offset);
+    return Math.max(from, next);
   }
 
   #headAt(offset: number): KeyCursor {

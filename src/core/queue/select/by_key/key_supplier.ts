@@ -198,7 +198,7 @@ export class KeySupplier implements Supplier {
 }
 
 /** Each batch keeps its offsets and has only the locked records, like a compacted one. */
-function acquisitionOf(locked: readonly LockedRecord[]): Acquisition {
+export function acquisitionOf(locked: readonly Omit<LockedRecord, "key">[]): Acquisition {
   const ranges: AcquiredRange[] = [];
   const groups: CachedRecord[][] = [];
   for (const { record, lock } of locked) {

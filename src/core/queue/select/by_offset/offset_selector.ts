@@ -160,6 +160,9 @@ export class OffsetSelector extends Selector {
   #takeRetries(rules: DeliveryRules, now: number): void {
     const readyCount = this.#unfinishedCount - this.inFlightCount - this.archivingCount;
     if (2 * readyCount > readyRetriesMax) return;
+    // A job that was postponed at its first delivery is in neither count, but it takes ranges too.
+    const isCrowded = this.#ranges.length > 2 * this.#unfinishedCount + readyRetriesMax;
+    if (isCrowded && this.#lockCount < rules.locksMax) return;
     const room = Math.min(readyRetriesMax - readyCount, rules.locksMax - this.#unfinishedCount);
     for (const entry of this.backoffs.takeDue(room))
       this.endBackoff(entry, { kind: "retry" }, rules, now);
@@ -331,6 +334,25 @@ export class OffsetSelector extends Selector {
     const before = this.archivingCount;
     this.#apply(offset, offset + 1, { kind: "archive" }, rules, now);
     assert(this.archivingCount === before - 1, "the record was archiving");
+  }
+
+  protected dismiss(offset: number, event: Event, rules: DeliveryRules, now: number): void {
+    this.#apply(offset, offset + 1, event, rules, now);
+  }
+
+  protected attemptAt(offset: number): Attempt {
+    return this.#overlapping(offset, offset + 1)[0]?.attempt ?? finished;
+  }
+
+  protected *activeOffsets(): Iterable<number> {
+    for (const { from, to, attempt } of this.#ranges)
+      for (let offset = from; attempt.count > 0 && offset < to; offset += 1) yield offset;
+  }
+
+  nextWaiting(from: number): number {
+    const isWaiting = ({ to, attempt }: Range) =>
+      to > from && attempt.kind === "available" && attempt.count === 0;
+    return Math.max(from, this.#ranges.find(isWaiting)?.from ?? from);
   }
 
   /** Applies the event to the unfinished records in [from, to). */

@@ -1,0 +1,46 @@
+// AlterJobs (1071), v0, a Pyralog extension: retries, rejects or cancels jobs of a queue's partition. The
+// partition's leader serves it. Success means that the changes are stored.
+//
+// Errors: those of DescribeJobs. After any of them, some jobs may have changed.
+
+import type {
+  AlterJobsRequest as Request,
+  AlterJobsResponse as Response,
+} from "../../../../proto/kafka/1071_alter_jobs.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
+import { JobAction } from "../../../contracts/log/jobs.ts";
+import { alterJobs as alter } from "../../queue/queue.ts";
+import { type Broker, defineHandler } from "../broker.ts";
+import { withOwnBytes } from "./job_requests.ts";
+import { checkGroupId, groupErrorOf } from "./share_requests.ts";
+
+const blank: Response = {
+  errorCode: ErrorCode.NONE,
+  errorMessage: null,
+  counts: [],
+  nextOffset: -1,
+};
+
+function handle(broker: Broker, call: Call<Request, Response>): void {
+  const request = withOwnBytes(call.request);
+  const { groupId, ids, offsets, key, action } = request;
+  const reply = (fields: Partial<Response>): void => broker.reply(call, { ...blank, ...fields });
+  const invalid = (errorMessage: string) =>
+    reply({ errorCode: ErrorCode.INVALID_REQUEST, errorMessage });
+  const code = checkGroupId(groupId);
+  if (code !== ErrorCode.NONE) return reply(groupErrorOf(groupId, code));
+  if (!Object.values<number>(JobAction).includes(action))
+    return invalid(`action ${action} is unknown`);
+  const count = ids.length + offsets.length;
+  if (count > 0 === (key !== null))
+    return invalid("select jobs either by IDs and offsets, or by a key");
+  broker.shares.jobs.serve(
+    call,
+    { ...request, needsTracking: ids.length > 0 || action === JobAction.cancel },
+    (queue) => alter(queue, request),
+    (result) => reply(result ?? { counts: Array.from({ length: count || 1 }, () => 0) }),
+  );
+}
+
+export const alterJobs = defineHandler<Request, Response>("AlterJobs", handle);

@@ -1,0 +1,732 @@
+// Reads every job when it is committed, so that jobs can have IDs, priorities and limits (ADR 300). It stores
+// its locks. README.md lists the rules that the comments here refer to.
+//
+// Invariant: every offset below the scan offset is in exactly one of four places, and one save moves it
+// between them. It is *waiting*, and has a bit; it is in `backoffs`; it is *active*; or it is finished. The
+// table has a row for each unfinished job, except for the waiting ones from `#indexedTo` on.
+
+import { elementAt, noBytes } from "../../../../base/arrays.ts";
+import { assert } from "../../../../base/assert.ts";
+import { ErrorCode } from "../../../../base/error_code.ts";
+import { type IfExists, JobState, PostponeScope } from "../../../../contracts/log/jobs.ts";
+import {
+  AcknowledgeType,
+  coveredEnd,
+  type DeliveryState,
+  RecordState,
+} from "../../../../contracts/log/share.ts";
+import { shareLocksMax } from "../../../../limits/limits.ts";
+import {
+  type Acquired,
+  type Attempt,
+  type DeliveryRules,
+  type Event,
+  finished,
+  halvingsOf,
+  type InBackoff,
+  isHeldBy,
+  isLastSuspect,
+  transition,
+  undelivered,
+} from "../../attempt.ts";
+import type { Backoff, StoredPage } from "../../store/backoff_page.ts";
+import type { Backoffs } from "../../store/backoffs.ts";
+import type { CachedRecord, KeyPage } from "../by_key/key_cursor.ts";
+import {
+  type Acknowledgment,
+  type ArchivingRecord,
+  attemptOf,
+  type Delivery,
+  type JobView,
+  Selector,
+} from "../selector.ts";
+import { JobCache } from "./job_cache.ts";
+import {
+  IdHash,
+  type JobOptions,
+  noId,
+  none,
+  packOptions,
+  readJobHeaders,
+  rulesOf,
+  unpackOptions,
+} from "./job_options.ts";
+import { Phase } from "./job_table.ts";
+import { type LaneRules, Lanes, rowBytes } from "./lanes.ts";
+import { Outcomes } from "./outcomes.ts";
+import { Pages } from "./pages.ts";
+import { type RateRules, RateWindow } from "./rate_window.ts";
+import { type ActiveJob, activeJobsOf, isRetrying, summarize } from "./stored_jobs.ts";
+import { WaitingOffsets } from "./waiting_offsets.ts";
+
+/** A `concurrency` of 0 is no limit. */
+export type TrackedRules = DeliveryRules & LaneRules & RateRules & { readonly concurrency: number };
+
+/** What a load has besides the state and its backoffs. */
+export interface Tracking extends NonNullable<DeliveryState["tracked"]> {
+  readonly pages: readonly StoredPage[];
+  /** The cluster's time at the load, which is not ahead, and this node's clock. Unix ms. */
+  readonly time: number;
+  readonly wall: () => number;
+}
+
+export interface LockedJob {
+  readonly job: ActiveJob;
+  readonly record: CachedRecord;
+  /** The job has this object for as long as nothing has happened to the lock. */
+  readonly lock: Acquired;
+}
+
+/** A scan that changes nothing else is stored after this many offsets, to spare the next leader. */
+const scanSaveOffsets = 100_000;
+/** The table may have this many rows even if memory is short. */
+const rowsMin = 1024;
+/** More than a read has records. */
+const rowsAheadMax = 256 * 1024;
+/** A listing by key passes at most this many other jobs without a read. */
+const searchMax = 20_000;
+const activeBytes = 384;
+
+export class TrackedSelector extends Selector {
+  readonly kind = "tracked";
+  scanOffset: number;
+  readonly cache = new JobCache();
+  readonly outcomes: Outcomes;
+  readonly #tracking: NonNullable<DeliveryState["tracked"]>;
+  readonly #hash: IdHash;
+  readonly #pages: Pages;
+  readonly #waiting: WaitingOffsets;
+  readonly #rate: RateWindow;
+  readonly #active = new Map<number, ActiveJob>();
+  #lanes: Lanes;
+  #indexedTo: number;
+  #rowsMax = rowsMin;
+  /** The backoffs of another selector, until their jobs are indexed. Their jobs are stored as waiting. */
+  readonly #inherited = new Map<number, InBackoff>();
+  /** The offsets of the jobs that have postponed the whole queue, and are not due. */
+  readonly #postponing = new Set<number>();
+  /** Offsets in `backoffs` that may have become due. */
+  readonly #due = new Set<number>();
+  /** The entries of `backoffs` that were only put back. */
+  #putBackCount = 0;
+  #progressBytes = 0;
+  #deadCount: number;
+  #savedScanOffset: number;
+
+  constructor(
+    stored: DeliveryState,
+    rules: TrackedRules,
+    now: number,
+    backoffs: Backoffs,
+    { pages, time, wall, ...tracking }: Tracking,
+  ) {
+    super(stored, backoffs);
+    const { startOffset } = stored;
+    const end = coveredEnd(stored);
+    this.scanOffset = this.#savedScanOffset = end;
+    this.#indexedTo = startOffset;
+    this.#deadCount = stored.deadCount;
+    this.#tracking = tracking;
+    this.#hash = new IdHash(tracking.secret);
+    this.#lanes = new Lanes(elementAt(tracking.secret, 0), rules);
+    this.#pages = new Pages(pages);
+    this.#waiting = new WaitingOffsets(this.#pages, pages, startOffset, end);
+    this.outcomes = new Outcomes(this.#pages, pages, end, wall);
+    this.#rate = new RateWindow(this.#pages, pages, now, time);
+    this.#rate.room(rules, now);
+    backoffs.onDue = (offset) => void this.#due.add(offset);
+    if (stored.tracked && stored.ordered) this.#load(stored.ordered, startOffset, rules, now);
+    else this.#inherit(stored, now);
+  }
+
+  #load(
+    summary: NonNullable<DeliveryState["ordered"]>,
+    startOffset: number,
+    rules: DeliveryRules,
+    now: number,
+  ): void {
+    for (const entry of [...this.backoffs]) {
+      const options = unpackOptions(entry.key);
+      const isSuspect = isLastSuspect(entry, rulesOf(options, rules));
+      if (isSuspect !== (entry.isSuspect ?? false)) this.backoffs.replace({ ...entry, isSuspect });
+      this.#enterBackoff(this.#lanes.add(entry.offset, options, Phase.backoff), entry);
+      if (entry.dueAt <= now && !isSuspect) this.#due.add(entry.offset);
+    }
+    // A truncation may have lowered the scan offset.
+    for (const job of activeJobsOf(summary, startOffset, now + rules.lockMs))
+      if (job.offset < this.scanOffset) {
+        const row = this.#lanes.add(job.offset, job.options, Phase.backoff);
+        this.#settle(row, job, job.attempt, rules, now);
+      }
+  }
+
+  /** Takes over from another selector, whose runs have the jobs in backoff as finished. */
+  #inherit({ startOffset, runs }: DeliveryState, now: number): void {
+    const entries = this.backoffs.takeBelow(Infinity);
+    for (const entry of entries) this.#inherited.set(entry.offset, attemptOf(entry));
+    const offsets = entries.map(({ offset }) => offset);
+    let from = startOffset;
+    for (const { length, state, count } of runs) {
+      for (let at = from; state !== RecordState.finished && at < from + length; at += 1) {
+        offsets.push(at);
+        if (count > 0)
+          this.#inherited.set(at, { kind: "backoff", count, wasAbandoned: false, dueAt: now });
+      }
+      from += length;
+    }
+    for (const offset of offsets.sort((a, b) => a - b)) this.#waiting.add(offset);
+  }
+
+  get rangeCount(): number {
+    const objectBytes = activeBytes * (this.#active.size + this.#inherited.size / 4);
+    const pageBytes = this.#waiting.bytes + this.outcomes.bytes;
+    const keyBytes = 64 * this.backoffs.size;
+    return Math.ceil(
+      (this.#lanes.bytes + pageBytes + objectBytes + keyBytes + this.#progressBytes) / 128,
+    );
+  }
+
+  get canSwitch(): boolean {
+    return this.#waiting.count + this.backoffs.size + this.#active.size === 0;
+  }
+
+  override get nextDeadline(): number {
+    return Math.min(super.nextDeadline, this.#rate.nextDeadline);
+  }
+
+  override get pageIds(): readonly number[] {
+    return this.#pages.ids;
+  }
+
+  /** The jobs that could start if there were no limits, and their lanes. */
+  get queued(): { readonly jobCount: number; readonly laneCount: number } {
+    return this.#lanes;
+  }
+
+  /** Where `scan` continues. A new leader indexes the waiting jobs before it scans further (rule 3). */
+  get readOffset(): number {
+    return Math.min(this.scanOffset, this.#waiting.next(this.#indexedTo));
+  }
+
+  /** Whether the table has too little room for another read, and no memory to grow. */
+  get isTableFull(): boolean {
+    return this.#lanes.table.count >= (15 / 16) * this.#rowsMax;
+  }
+
+  /** Lets the table grow only while half as much again stays free, for sessions, locks and other queues. */
+  limitRows(canCharge: (bytes: number) => boolean): void {
+    const { capacity } = this.#lanes.table;
+    let rows = Math.max(rowsMin, capacity);
+    while (rows < rowsAheadMax + capacity && canCharge(rowBytes * (3 * rows - capacity))) rows *= 2;
+    this.#rowsMax = rows;
+  }
+
+  isFull({ locksMax }: DeliveryRules): boolean {
+    return this.backoffs.excess(this.isMemoryShort) >= locksMax;
+  }
+
+  toStored(): DeliveryState {
+    const { size, firstOffset } = this.backoffs;
+    const others = {
+      count: this.#waiting.count + size,
+      retriedCount: size - this.#putBackCount,
+      firstOffset: Math.min(firstOffset, this.#waiting.next(0)),
+    };
+    this.#savedScanOffset = this.scanOffset;
+    return {
+      ...summarize([...this.#active.values()], others, this.scanOffset),
+      ...{ runs: [], deadCount: this.#deadCount, deletedCount: this.deletedCount },
+      tracked: this.#tracking,
+    };
+  }
+
+  override takePages(now: number, stamp: number): StoredPage[] {
+    return [...super.takePages(now, stamp, true), ...this.#pages.takeChanges(now, stamp)];
+  }
+
+  locksOf(): never[] {
+    return [];
+  }
+
+  /** Has the next save include what the scan has decided, before that is reported (rule 2). */
+  storeScan(): void {
+    this.isDirty ||= this.scanOffset > this.#savedScanOffset;
+  }
+
+  override expire(rules: DeliveryRules, now: number): number {
+    this.#rate.advance(now);
+    return super.expire(rules, now);
+  }
+
+  /** Applies changed limits, and queues the jobs that have become due. Call it before choosing jobs. */
+  prepare(rules: TrackedRules, now: number): void {
+    const { table, rules: known } = this.#lanes;
+    const isSame =
+      known.isOrdered === rules.isOrdered &&
+      known.isFair === rules.isFair &&
+      known.concurrencyPerKey === rules.concurrencyPerKey;
+    if (!isSame || (table.capacity > rowsMin && 16 * table.count < table.capacity))
+      this.#rebuild(rules);
+    this.backoffs.advance(now);
+    for (const offset of this.#due) {
+      const row = this.#lanes.table.find(offset);
+      if (row === none || this.#lanes.table.phaseAt(row) !== Phase.backoff) continue;
+      const entry = this.backoffs.get(offset);
+      if (entry === undefined || entry.dueAt > now || entry.isSuspect) continue;
+      this.#postponing.delete(offset);
+      this.#lanes.setPhase(row, Phase.due);
+    }
+    if (this.#due.size > 0) this.#due.clear();
+  }
+
+  /** Also frees the memory of a table that has become mostly empty. */
+  #rebuild(rules: LaneRules): void {
+    const old = this.#lanes;
+    this.#lanes = new Lanes(elementAt(this.#tracking.secret, 0), rules);
+    for (const offset of old.table.allOffsets()) {
+      const row = old.table.find(offset);
+      const [options, phase] = [old.table.optionsAt(row), old.table.phaseAt(row)];
+      this.#lanes.add(offset, options, phase, old.isPostponing(row));
+    }
+  }
+
+  /** Takes the records of a page from `readOffset` on, as far as the table has room. */
+  scan(page: KeyPage, rules: DeliveryRules): void {
+    const [from, scanned] = [this.readOffset, this.scanOffset];
+    assert(page.from <= from, "a scan leaves no gap");
+    let keptCount = 0;
+    for (; page.offset < page.to && this.#lanes.table.count < this.#rowsMax; page.next()) {
+      const { offset } = page;
+      if (offset < from || (offset < scanned && !this.#waiting.has(offset))) continue;
+      const { id, ifExists, priority, attempts, backoffMs } = readJobHeaders(
+        page.headers?.() ?? noBytes,
+      );
+      const { id: digest, idCheck } = this.#hash.digestOf(id);
+      const job = { id: digest, idCheck, key: page.digest, priority, attempts, backoffMs };
+      if (offset < scanned) this.#index(offset, job, rules);
+      else if (this.#admit(offset, job, ifExists)) keptCount += 1;
+      else continue;
+      if (this.cache.hasRoom(page.size)) this.cache.add(page.copy());
+    }
+    const to = Math.max(from, page.offset);
+    // Compaction has removed these, or another selector had not found out yet that they are no jobs.
+    for (let at = this.#waiting.next(from); at < Math.min(to, scanned);) {
+      if (this.#lanes.table.find(at) === none) this.#delete(at, this.isCompacted);
+      at = this.#waiting.next(at + 1);
+    }
+    this.#indexedTo = to;
+    this.scanOffset = Math.max(scanned, to);
+    // The lag counts every offset after the stored scan offset, also one without a job.
+    this.isDirty ||=
+      keptCount < this.scanOffset - scanned ||
+      this.scanOffset - this.#savedScanOffset >= scanSaveOffsets;
+  }
+
+  /** For a job that an earlier leader has scanned, and decided to keep. */
+  #index(offset: number, job: JobOptions, rules: DeliveryRules): void {
+    const attempt = this.#inherited.get(offset);
+    this.#inherited.delete(offset);
+    // An attempt would let the job pass earlier ones of its ID or key.
+    const isFirst = this.#lanes.table.firstOf(job) === none && !this.#lanes.rules.isOrdered;
+    const row = this.#lanes.add(offset, job, Phase.waiting);
+    if (attempt === undefined || !isFirst) return;
+    this.#waiting.delete(offset);
+    this.#wait(row, job, attempt, rules);
+    this.isDirty = true;
+  }
+
+  /** Returns false if the job is a duplicate. */
+  #admit(offset: number, job: JobOptions, ifExists: IfExists | undefined): boolean {
+    const { table } = this.#lanes;
+    const last = ifExists === undefined ? none : table.lastOf(job);
+    if (last !== none && ifExists === "replace") this.#cancelAll(table.allOf(job));
+    else if (last !== none && table.offsetAt(last) >= this.#tracking.replayOffset) {
+      const phase = table.phaseAt(last);
+      const isOver = phase === Phase.archiving || (ifExists === "rerun" && phase === Phase.running);
+      if (!isOver) {
+        this.#addOutcome(offset, noId, JobState.duplicate, 0);
+        return false;
+      }
+    }
+    this.#waiting.add(offset);
+    this.#lanes.add(offset, job, Phase.waiting);
+    return true;
+  }
+
+  /**
+   * Caches the records of a page that was read for the job at its first offset. If keys take turns, each
+   * gets an equal part of the cache.
+   */
+  reread(page: KeyPage): void {
+    const { table, rules, laneCount } = this.#lanes;
+    const { cache } = this;
+    const takesTurns = rules.isFair || rules.isOrdered || rules.concurrencyPerKey > 0;
+    const keyBytesMax = takesTurns ? cache.bytesMax / (2 * laneCount) : Infinity;
+    const keyBytes = new Map<number, number>();
+    // Compaction has removed the job, or it was aborted and the group has stopped reading those.
+    if (page.offset > page.from && this.#isQueued(table.find(page.from)))
+      this.#delete(page.from, true);
+    for (let room = cache.bytesMax / 4; page.offset < page.to && room > 0; page.next()) {
+      if (cache.get(page.offset) !== undefined || !this.#isQueued(table.find(page.offset)))
+        continue;
+      const [used, bytes] = [keyBytes.get(page.digest) ?? 0, JobCache.bytesOf(page.size)];
+      if (used > keyBytesMax || (keyBytes.size > 0 && bytes > room)) continue;
+      keyBytes.set(page.digest, used + bytes);
+      room -= bytes;
+      cache.add(page.copy());
+    }
+  }
+
+  #isQueued(row: number): boolean {
+    const phase = row === none ? none : this.#lanes.table.phaseAt(row);
+    return phase === Phase.waiting || phase === Phase.due;
+  }
+
+  trim(logStart: number): void {
+    for (let at = this.#waiting.next(0); at < logStart; at = this.#waiting.next(at))
+      this.#delete(at, true);
+    for (const entry of this.backoffs.takeBelow(logStart)) {
+      this.#leaveBackoff(entry);
+      this.#delete(entry.offset, true);
+    }
+    for (const { offset, attempt } of this.isolatedCount > 0 ? this.#active.values() : [])
+      if (offset < logStart && attempt.kind === "available") this.#delete(offset, true);
+    if (this.scanOffset >= logStart) return;
+    this.deletedCount += logStart - this.scanOffset;
+    this.scanOffset = logStart;
+    this.isDirty = true;
+  }
+
+  #delete(offset: number, isCounted: boolean): void {
+    this.#leave(offset);
+    this.#remove(offset);
+    if (isCounted) this.deletedCount += 1;
+  }
+
+  /** How many more jobs may be acquired, whatever their keys. */
+  lockRoom(rules: TrackedRules, now: number): number {
+    const room = Math.min(
+      rules.locksMax - this.inFlightCount - this.archivingCount,
+      (rules.concurrency || Infinity) - this.inFlightCount,
+      this.#rate.room(rules, now),
+    );
+    return this.#postponing.size > 0 ? 0 : Math.max(0, room);
+  }
+
+  /** The offset of the job that starts next, or Infinity. */
+  nextOffset(rules: DeliveryRules): number {
+    const row = this.isFull(rules) ? this.#lanes.firstDue : this.#lanes.first;
+    return row === none ? Infinity : this.#lanes.table.offsetAt(row);
+  }
+
+  /**
+   * Locks the next jobs as far as their records are cached, and returns them by offset. Only the delivery's
+   * first record may exceed `bytesMax`. Once this state is stored, the caller must `send` or `unlock` them.
+   */
+  acquire(delivery: Delivery, bytesMax: number, rules: TrackedRules, now: number): LockedJob[] {
+    const { holder, confirmsStarts } = delivery;
+    const event = { kind: "acquire", holder, confirmsStarts, isInDoubt: true } as const;
+    const { table } = this.#lanes;
+    const locked: LockedJob[] = [];
+    const countMax = this.lockRoom(rules, now);
+    for (let room = bytesMax; delivery.room > 0 && locked.length < countMax;) {
+      const offset = this.nextOffset(rules);
+      const record = this.cache.get(offset);
+      if (record === undefined) break;
+      const row = table.find(offset);
+      const options = table.optionsAt(row);
+      const own = rulesOf(options, rules);
+      const entry = table.phaseAt(row) === Phase.due ? this.backoffs.get(offset) : undefined;
+      const attempt = entry
+        ? transition(attemptOf(entry), { kind: "retry" }, own, now)
+        : (this.#active.get(offset)?.attempt ?? undelivered);
+      assert(attempt.kind === "available", "a job in a lane is available");
+      const isAlone = record.isWhole || halvingsOf(attempt, own) > 0;
+      room -= record.header.length + record.bytes.length;
+      if (delivery.count > 0 && (isAlone || room < 0)) break;
+      assert(table.isFirstOfId(row), "only the first job of an ID starts");
+      const lock = transition(attempt, event, own, now);
+      const job = { offset, options, attempt: lock, failure: entry?.failure ?? "", progress: null };
+      this.#leave(offset);
+      this.cache.delete(offset);
+      this.#settle(row, job, lock, rules, now);
+      locked.push({ job, record, lock });
+      delivery.room = isAlone ? 0 : delivery.room - 1;
+      delivery.count += 1;
+    }
+    this.#rate.add(locked.length, now);
+    this.isDirty ||= locked.length > 0;
+    return locked.sort((a, b) => a.job.offset - b.job.offset);
+  }
+
+  /** Returns false if a lock has ended. After a pause of this node, a worker could also have too little of it left. */
+  send(locked: readonly LockedJob[], rules: DeliveryRules, now: number): boolean {
+    if (locked.some(({ job, lock }) => job.attempt !== lock || lock.until - now < rules.lockMs / 4))
+      return false;
+    for (const { job, lock } of locked)
+      job.attempt = transition(lock, { kind: "send" }, rules, now);
+    return true;
+  }
+
+  /** Takes back the locks of jobs that were acquired at `lockedAt` and not sent, unless they have ended. */
+  unlock(locked: readonly LockedJob[], lockedAt: number, rules: DeliveryRules, now: number): void {
+    for (const { job, record, lock } of locked) {
+      this.#rate.refund(lockedAt);
+      if (job.attempt !== lock) continue;
+      this.#apply(job, { kind: "put-back" }, rules, now);
+      this.cache.add(record);
+    }
+  }
+
+  acknowledge(
+    holder: string,
+    acknowledgments: readonly Acknowledgment[],
+    rules: DeliveryRules,
+    now: number,
+    isRepeatable = false,
+  ): number {
+    const held: [ActiveJob, number, Acknowledgment][] = [];
+    const repeatedAccepts: number[] = [];
+    let count = 0;
+    for (const acknowledgment of acknowledgments) {
+      const { firstOffset, lastOffset, acknowledgeTypes: types } = acknowledgment;
+      count += lastOffset + 1 - firstOffset;
+      if (lastOffset >= this.scanOffset && !isRepeatable) return ErrorCode.INVALID_REQUEST;
+      if (lastOffset >= this.scanOffset || count > shareLocksMax)
+        return ErrorCode.INVALID_RECORD_STATE;
+      for (let offset = firstOffset; offset <= lastOffset; offset += 1) {
+        const type = elementAt(types, types.length === 1 ? 0 : offset - firstOffset);
+        const job = this.#active.get(offset);
+        if (job !== undefined && isHeldBy(job.attempt, holder))
+          held.push([job, type, acknowledgment]);
+        else if (!isRepeatable || type === AcknowledgeType.renew || this.#isUnfinished(offset))
+          return ErrorCode.INVALID_RECORD_STATE;
+        else if (type === AcknowledgeType.accept) repeatedAccepts.push(offset);
+      }
+    }
+    const outcomes = repeatedAccepts.length > 0 ? this.outcomes.ofOffsets(repeatedAccepts) : null;
+    if (repeatedAccepts.some((offset) => outcomes?.get(offset)?.state !== JobState.done))
+      return ErrorCode.INVALID_RECORD_STATE;
+    for (const [job, type, acknowledgment] of held) {
+      const { progress = null, result = null } = acknowledgment;
+      if (progress !== null && !this.isMemoryShort) {
+        this.#progressBytes += progress.length - (job.progress?.length ?? 0);
+        job.progress = progress;
+      }
+      this.#apply(job, this.eventOf(type, acknowledgment), rules, now, result);
+    }
+    return ErrorCode.NONE;
+  }
+
+  #isUnfinished(offset: number): boolean {
+    return this.#waiting.has(offset) || this.#lanes.table.find(offset) !== none;
+  }
+
+  protected endLocks(
+    isEnded: (lock: Acquired) => boolean,
+    rules: DeliveryRules,
+    now: number,
+  ): number {
+    let deadline = Infinity;
+    for (const job of [...this.#active.values()]) {
+      if (job.attempt.kind !== "acquired") continue;
+      if (isEnded(job.attempt)) this.#apply(job, { kind: "abandon" }, rules, now);
+      else deadline = Math.min(deadline, job.attempt.until);
+    }
+    return deadline;
+  }
+
+  /** A job leaves its page without being locked only as a suspect, or to be dismissed. */
+  protected endBackoff(entry: Backoff, event: Event, rules: DeliveryRules, now: number): void {
+    const { offset, failure = "" } = entry;
+    const attempt = transition(attemptOf(entry), event, rules, now);
+    const job = { offset, options: unpackOptions(entry.key), attempt, failure, progress: null };
+    this.#leaveBackoff(entry);
+    this.#activate(this.#lanes.table.find(offset), job, Phase.due);
+  }
+
+  archiving(countMax: number): ArchivingRecord[] {
+    const records = [];
+    for (const { offset, attempt } of this.#active.values())
+      if (attempt.kind === "archiving") records.push({ ...attempt, offset });
+    return records.sort((a, b) => a.offset - b.offset).slice(0, countMax);
+  }
+
+  archive(offset: number, rules: DeliveryRules, now: number): void {
+    this.#apply(this.#activeAt(offset), { kind: "archive" }, rules, now);
+  }
+
+  protected dismiss(offset: number, event: Event, rules: DeliveryRules, now: number): void {
+    this.#apply(this.#activeAt(offset), event, rules, now);
+  }
+
+  #activeAt(offset: number): ActiveJob {
+    const job = this.#active.get(offset);
+    assert(job !== undefined, "the job is active");
+    return job;
+  }
+
+  /** Even a renewal is stored, because only a committed save proves that no other leader has the lock. */
+  #apply(
+    job: ActiveJob,
+    event: Event,
+    rules: DeliveryRules,
+    now: number,
+    result: Uint8Array | null = null,
+  ): void {
+    const { offset, options, attempt } = job;
+    const next = transition(attempt, event, rulesOf(options, rules), now);
+    this.isDirty = true;
+    if (next.kind === "acquired") {
+      job.attempt = next;
+      this.lockDeadline = Math.min(this.lockDeadline, next.until);
+      return;
+    }
+    const failure = "failure" in event ? event.failure : "";
+    if (next.kind === "finished")
+      this.#addOutcome(offset, options, JobState.done, attempt.count, result);
+    else if (next.kind === "archiving" || (next.kind === "dead" && attempt.kind !== "archiving")) {
+      const error = event.kind === "abandon" ? Selector.abandonedError : failure;
+      this.#addOutcome(offset, options, JobState.dead, attempt.count, error);
+    }
+    if (next.kind === "dead") this.#deadCount += 1;
+    this.#leave(offset);
+    const kept = event.kind === "put-back" ? job.failure : failure;
+    this.#settle(this.#lanes.table.find(offset), { ...job, failure: kept }, next, rules, now);
+    job.attempt = finished;
+  }
+
+  /** Puts a job that is in none of the four places into the one for `attempt`. */
+  #settle(row: number, job: ActiveJob, attempt: Attempt, rules: DeliveryRules, now: number): void {
+    const { offset, options, failure } = job;
+    if (attempt.kind === "finished" || attempt.kind === "dead") return this.#remove(offset);
+    if (attempt.kind === "backoff") return this.#wait(row, options, attempt, rules);
+    if (attempt.kind === "available" && !attempt.isIsolated) {
+      const { count, wasAbandoned } = attempt;
+      const due = { kind: "backoff", count, wasAbandoned, dueAt: now, failure } as const;
+      return this.#wait(row, options, due, rules);
+    }
+    job.attempt = attempt;
+    job.progress = null;
+    const ended = attempt.kind === "archiving" ? Phase.archiving : Phase.due;
+    this.#activate(row, job, attempt.kind === "acquired" ? Phase.running : ended);
+  }
+
+  #activate(row: number, job: ActiveJob, phase: number): void {
+    this.#active.set(job.offset, job);
+    this.tally(job.attempt, 1);
+    this.#lanes.setPhase(row, phase);
+  }
+
+  #wait(row: number, options: JobOptions, attempt: InBackoff, rules: DeliveryRules): void {
+    const offset = this.#lanes.table.offsetAt(row);
+    this.addBackoff(offset, attempt, packOptions(options), rulesOf(options, rules));
+    this.#enterBackoff(row, attempt);
+  }
+
+  #enterBackoff(row: number, entry: Pick<Backoff, "count" | "scope">): void {
+    if (!isRetrying(entry)) this.#putBackCount += 1;
+    if (entry.scope === PostponeScope.queue) this.#postponing.add(this.#lanes.table.offsetAt(row));
+    this.#lanes.setPhase(row, Phase.backoff, entry.scope === PostponeScope.key);
+  }
+
+  #leaveBackoff(entry: Backoff): void {
+    if (!isRetrying(entry)) this.#putBackCount -= 1;
+    this.#postponing.delete(entry.offset);
+  }
+
+  /** Takes a job out of its place. It keeps its row. */
+  #leave(offset: number): void {
+    const job = this.#active.get(offset);
+    if (job !== undefined) {
+      this.#active.delete(offset);
+      this.tally(job.attempt, -1);
+      this.#progressBytes -= job.progress?.length ?? 0;
+    } else if (this.#waiting.has(offset)) this.#waiting.delete(offset);
+    else {
+      const entry = this.backoffs.takeAt(offset);
+      if (entry !== undefined) this.#leaveBackoff(entry);
+    }
+  }
+
+  #remove(offset: number): void {
+    const row = this.#lanes.table.find(offset);
+    if (row !== none) this.#lanes.remove(row);
+    this.cache.delete(offset);
+    this.#inherited.delete(offset);
+    this.isDirty = true;
+  }
+
+  #addOutcome(...outcome: Parameters<Outcomes["add"]>): void {
+    this.outcomes.isMemoryShort = this.isMemoryShort;
+    this.outcomes.add(...outcome);
+  }
+
+  /** Finishes a job that is waiting or retrying. A running job is left alone (rule 7). */
+  cancel(offset: number): boolean {
+    const { table } = this.#lanes;
+    const row = table.find(offset);
+    if (row === none ? !this.#waiting.has(offset) : table.phaseAt(row) >= Phase.running)
+      return false;
+    const count = this.backoffs.get(offset)?.count ?? this.#active.get(offset)?.attempt.count ?? 0;
+    this.#addOutcome(offset, row === none ? noId : table.optionsAt(row), JobState.canceled, count);
+    this.#delete(offset, false);
+    return true;
+  }
+
+  #cancelAll(rows: readonly number[]): void {
+    for (const row of rows) this.cancel(this.#lanes.table.offsetAt(row));
+  }
+
+  /** The unfinished jobs of an ID, first to last. The table must be complete. */
+  offsetsOf(id: Uint8Array, countMax = Infinity): number[] {
+    const { table } = this.#lanes;
+    return table.allOf(this.#hash.digestOf(id), countMax).map((row) => table.offsetAt(row));
+  }
+
+  /** For each ID, its first job that may still run, or else its latest outcome. */
+  lookUp(ids: readonly Uint8Array[], rules: DeliveryRules): (JobView | undefined)[] {
+    const unfinished = ids.map((id) =>
+      this.offsetsOf(id, 2)
+        .map((offset) => this.describe(offset, null, rules))
+        .find((job) => job?.state !== JobState.dead),
+    );
+    const digests = ids.map((id) => this.#hash.digestOf(id));
+    const outcomes = this.outcomes.ofIds(digests.filter((_, i) => unfinished[i] === undefined));
+    return digests.map(({ id }, i) => unfinished[i] ?? outcomes.get(id));
+  }
+
+  override describe(offset: number, digest: number | null, rules: DeliveryRules) {
+    const { table } = this.#lanes;
+    const row = table.find(offset);
+    const options = row === none ? null : table.optionsAt(row);
+    const view = super.describe(offset, digest, options ? rulesOf(options, rules) : rules);
+    const job = this.#active.get(offset);
+    if (view === undefined || options === null) return view;
+    const error = view.error || (job?.failure ?? "");
+    return { ...view, error, priority: options.priority, progress: job?.progress ?? null };
+  }
+
+  protected attemptAt(offset: number): Attempt {
+    const isWaiting = offset >= this.scanOffset || this.#waiting.has(offset);
+    return this.#active.get(offset)?.attempt ?? (isWaiting ? undelivered : finished);
+  }
+
+  protected activeOffsets(): Iterable<number> {
+    return this.#active.keys();
+  }
+
+  protected override mayHaveKey(offset: number, digest: number): boolean {
+    const row = this.#lanes.table.find(offset);
+    return row === none || this.#lanes.table.keyAt(row) === digest;
+  }
+
+  nextWaiting(from: number, digest: number | null): number {
+    let at = this.#waiting.next(from);
+    for (let i = 0; i < searchMax && at < Infinity; i += 1) {
+      if (digest === null || this.mayHaveKey(at, digest)) break;
+      at = this.#waiting.next(at + 1);
+    }
+    return Math.min(at, Math.max(from, this.scanOffset));
+  }
+}

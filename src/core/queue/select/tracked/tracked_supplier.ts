@@ -1,0 +1,166 @@
+// Reads the log for one tracked partition. The *scan* follows the end of the log, with or without fetches. A
+// second read gets the record of the next job, if the cache has had no room for it.
+
+import { ErrorCode } from "../../../../base/error_code.ts";
+import { run } from "../../../../base/steps.ts";
+import { QueueConfig } from "../../../../contracts/log/share.ts";
+import { truncateGroupId } from "../../../coordinator/groups.ts";
+import type { Topic } from "../../../metadata/metadata.ts";
+import { RecordPage } from "../by_key/key_page.ts";
+import { acquisitionOf } from "../by_key/key_supplier.ts";
+import { PageReader } from "../page_reader.ts";
+import type { Delivery } from "../selector.ts";
+import type {
+  Demand,
+  Failure,
+  Locked,
+  Offer,
+  SuppliedPartition,
+  Supplier,
+  Supplies,
+} from "../supplier.ts";
+import type { TrackedSelector } from "./tracked_selector.ts";
+
+const cacheBytesMax = 32 * 1024 * 1024;
+const scanBytes = 256 * 1024;
+const rereadBytes = 128 * 1024;
+/** Fetches get the error of a read for this long, while it is repeated. */
+const failureMs = 1000;
+/** After a load, deliveries wait this long for the scan, because a later job may have a higher priority. */
+const startMs = 2000;
+
+/** Returns why the group cannot track the topic's jobs, or null. */
+export function checkTrackedTopic(group: string, { name, slots }: Topic) {
+  if (slots.length === 1) return null;
+  const message = `group ${truncateGroupId(group)} has ${QueueConfig.tracksJobs}=true, which needs a topic with one partition, and ${name} has ${slots.length}; use several queues instead`;
+  return { code: ErrorCode.INVALID_CONFIG, message };
+}
+
+export class TrackedSupplier implements Supplier {
+  readonly #supplies: Supplies;
+  readonly #partition: SuppliedPartition;
+  readonly #state: TrackedSelector;
+  readonly #reader: PageReader;
+  /** The reads in flight. */
+  readonly #reads = { scan: false, reread: false };
+  readonly #start: { readonly end: number; readonly until: number };
+  #failure: { readonly failure: Failure; readonly until: number } | null = null;
+  #isOpen = true;
+
+  constructor(supplies: Supplies, partition: SuppliedPartition, state: TrackedSelector) {
+    const { partitions, now } = supplies.host;
+    this.#supplies = supplies;
+    this.#partition = partition;
+    this.#state = state;
+    this.#reader = new PageReader(supplies, partition, partition.owner, () => this.#isOpen);
+    this.#start = { end: partitions.highWatermarkOf(partition.slot), until: now + startMs };
+  }
+
+  get isPending(): boolean {
+    const { archivingCount, queued } = this.#state;
+    const isArchiving = archivingCount > 0 && !this.#supplies.stuck.has(this.#partition);
+    const isSearching = this.#reads.scan && (queued.jobCount === 0 || this.#isStarting);
+    return this.#reads.reread || isSearching || isArchiving;
+  }
+
+  get #isStarting(): boolean {
+    const { end, until } = this.#start;
+    return this.#reads.scan && this.#supplies.host.now < until && this.#state.readOffset < end;
+  }
+
+  advance(): void {
+    const { host, caches } = this.#supplies;
+    const state = this.#state;
+    const { rules, slot } = this.#partition;
+    if (this.#checkTopic() !== null) return;
+    const wasDirty = state.isDirty;
+    state.cache.bytesMax = Math.min(cacheBytesMax, caches.fairBytes);
+    state.isCompacted = host.image.slotTopic(slot)?.compacts === true;
+    state.trim(host.partitions.logStartOf(slot));
+    state.prepare(rules, host.now);
+    state.limitRows(this.#canCharge);
+    if (state.isDirty !== wasDirty) this.#partition.markChanged();
+    if (!this.#reads.scan && !state.isTableFull) this.#read("scan", state.readOffset);
+  }
+
+  countReady(wanted: number): number {
+    const { host, caches } = this.#supplies;
+    const state = this.#state;
+    const { rules } = this.#partition;
+    if (this.#checkTopic() !== null) return 0;
+    this.advance();
+    caches.update(this, state.cache.bytes);
+    const room = this.#isStarting ? 0 : state.lockRoom(rules, host.now);
+    const next = room === 0 ? Infinity : state.nextOffset(rules);
+    if (state.cache.get(next) !== undefined) return Math.min(wanted, room, state.queued.jobCount);
+    if (next < Infinity && !this.#reads.reread) this.#read("reread", next);
+    return 0;
+  }
+
+  offer(_: Demand, wanted: number): Offer | Failure | null {
+    const rejection = this.#checkTopic();
+    if (rejection !== null) return { kind: "failure", ...rejection };
+    const count = this.countReady(wanted);
+    if (count > 0) return { kind: "offer", count, read: null, lock: this.#lock };
+    const { failure = null, until = 0 } = this.#failure ?? {};
+    return this.#supplies.host.now < until ? failure : null;
+  }
+
+  close(): void {
+    this.#isOpen = false;
+    this.#supplies.caches.remove(this);
+  }
+
+  dropRecords(): void {
+    this.#state.cache.clear();
+  }
+
+  readonly #canCharge = (bytes: number): boolean =>
+    this.#supplies.host.budgets.state.canCharge(this.#partition.owner, bytes);
+
+  /** A queue that is no longer meant to be tracked may finish its jobs. */
+  #checkTopic() {
+    const { group, slot, rules } = this.#partition;
+    const topic = this.#supplies.host.image.slotTopic(slot);
+    return topic === undefined || !rules.isTracked ? null : checkTrackedTopic(group, topic);
+  }
+
+  readonly #lock = (delivery: Delivery, bytesMax: number): Locked | null => {
+    const { host } = this.#supplies;
+    const [state, partition, lockedAt] = [this.#state, this.#partition, host.now];
+    const locked = state.acquire(delivery, bytesMax, partition.rules, lockedAt);
+    if (locked.length === 0) return null;
+    const send = (): boolean => state.send(locked, partition.rules, host.now);
+    const undo = (): void => {
+      state.unlock(locked, lockedAt, partition.rules, host.now);
+      partition.markChanged();
+    };
+    const { records, ranges } = acquisitionOf(locked);
+    return { records, ranges, unsent: { send, undo } };
+  };
+
+  #read(purpose: "scan" | "reread", from: number): void {
+    const { host, caches } = this.#supplies;
+    const steps = this.#reader.read(from, purpose === "scan" ? scanBytes : rereadBytes);
+    if (steps === null) return;
+    if ("code" in steps) return this.#fail(steps);
+    this.#reads[purpose] = true;
+    run(steps, (page) => {
+      this.#reads[purpose] = false;
+      if (!this.#isOpen) return;
+      this.#partition.markChanged();
+      // After a trim, the next `advance` moves on.
+      const isTrimmed = from < host.partitions.logStartOf(this.#partition.slot);
+      if (!(page instanceof RecordPage)) return isTrimmed ? undefined : this.#fail(page);
+      this.#failure = null;
+      if (purpose === "scan") this.#state.scan(page, this.#partition.rules);
+      else this.#state.reread(page);
+      page.free();
+      caches.update(this, this.#state.cache.bytes);
+    });
+  }
+
+  #fail(failure: Failure): void {
+    this.#failure = { failure, until: this.#supplies.host.now + failureMs };
+  }
+}

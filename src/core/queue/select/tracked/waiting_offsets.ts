@@ -1,0 +1,125 @@
+// The offsets of the jobs that a tracked queue has scanned and not started: one bit for each, in pages that
+// exist only where a job waits. A stored page has the offset of its first bit, and then its bits.
+
+import { countLeading, elementAt, u8At, viewOf } from "../../../../base/arrays.ts";
+import { assert } from "../../../../base/assert.ts";
+import { TrackedPageKind, trackedKindOf } from "../../../../contracts/log/jobs.ts";
+import type { StoredPage } from "../../store/backoff_page.ts";
+import { newPage, pageHeaderBytes, type Pages, pagesOfKind } from "./pages.ts";
+
+interface Page {
+  readonly id: number;
+  readonly base: number;
+  readonly bits: Uint8Array;
+  count: number;
+  readonly encode: () => Uint8Array;
+}
+
+const pageOffsets = 4096;
+const bitsAt = pageHeaderBytes + 8;
+const pageBytes = pageOffsets / 8 + 256;
+
+/** Ascending. A page of another kind has none. */
+export function waitingIn(bytes: Uint8Array): number[] {
+  if (trackedKindOf(bytes) !== TrackedPageKind.waiting) return [];
+  const base = viewOf(bytes).getFloat64(pageHeaderBytes);
+  const offsets = [];
+  for (let i = 0; i < 8 * (bytes.length - bitsAt); i += 1)
+    if (u8At(bytes, bitsAt + (i >> 3)) & (1 << (i & 7))) offsets.push(base + i);
+  return offsets;
+}
+
+export class WaitingOffsets {
+  count = 0;
+  readonly #store: Pages;
+  /** Ascending, and none is empty. */
+  readonly #pages: Page[] = [];
+
+  /** Keeps the offsets in [from, to). A reset or a lost log can leave others behind. */
+  constructor(store: Pages, stored: readonly StoredPage[], from: number, to: number) {
+    this.#store = store;
+    for (const { id, bytes } of pagesOfKind(stored, TrackedPageKind.waiting)) {
+      const all = waitingIn(bytes);
+      const kept = all.filter((offset) => from <= offset && offset < to);
+      if (kept.length === 0) {
+        store.remove(id);
+        continue;
+      }
+      const page = this.#addPage(id, elementAt(kept, 0));
+      for (const offset of kept) this.#flip(page, offset, 1);
+      if (kept.length < all.length) store.onChange(id, page.encode);
+    }
+    this.#pages.sort((a, b) => a.base - b.base);
+  }
+
+  get bytes(): number {
+    return pageBytes * this.#pages.length;
+  }
+
+  /** The lowest offset from `from` on, or Infinity. */
+  next(from: number): number {
+    for (let index = this.#indexOf(from); index < this.#pages.length; index += 1) {
+      const { base, bits } = elementAt(this.#pages, index);
+      for (let i = Math.max(0, from - base); i < pageOffsets; i = (i | 7) + 1) {
+        const rest = u8At(bits, i >> 3) >> (i & 7);
+        if (rest !== 0) return base + i + 31 - Math.clz32(rest & -rest);
+      }
+    }
+    return Infinity;
+  }
+
+  has(offset: number): boolean {
+    const page = this.#pages[this.#indexOf(offset)];
+    if (page === undefined || offset < page.base) return false;
+    return (u8At(page.bits, (offset - page.base) >> 3) & (1 << ((offset - page.base) & 7))) !== 0;
+  }
+
+  /** The offset must not be in an earlier page than any other. */
+  add(offset: number): void {
+    let page = this.#pages.at(-1);
+    if (page === undefined || offset >= page.base + pageOffsets)
+      page = this.#addPage(this.#store.takeId(), offset);
+    assert(offset >= page.base && !this.has(offset), "a job is scanned once");
+    this.#flip(page, offset, 1);
+    this.#store.onChange(page.id, page.encode);
+  }
+
+  delete(offset: number): void {
+    assert(this.has(offset), "the job is waiting");
+    const index = this.#indexOf(offset);
+    const page = elementAt(this.#pages, index);
+    this.#flip(page, offset, -1);
+    if (page.count > 0) return this.#store.onChange(page.id, page.encode);
+    this.#pages.splice(index, 1);
+    this.#store.remove(page.id);
+  }
+
+  #flip(page: Page, offset: number, change: number): void {
+    const i = offset - page.base;
+    page.bits[i >> 3] = u8At(page.bits, i >> 3) ^ (1 << (i & 7));
+    page.count += change;
+    this.count += change;
+  }
+
+  #addPage(id: number, offset: number): Page {
+    const base = offset - (offset % pageOffsets);
+    const bits = new Uint8Array(pageOffsets / 8);
+    const encode = (): Uint8Array => {
+      const first = bits.findIndex((byte) => byte !== 0);
+      const used = bits.subarray(first, bits.findLastIndex((byte) => byte !== 0) + 1);
+      const bytes = newPage(TrackedPageKind.waiting, bitsAt + used.length);
+      viewOf(bytes).setFloat64(pageHeaderBytes, base + 8 * first);
+      bytes.set(used, bitsAt);
+      return bytes;
+    };
+    const page = { id, base, bits, count: 0, encode };
+    this.#pages.push(page);
+    return page;
+  }
+
+  /** The first page that ends after the offset. */
+  #indexOf(offset: number): number {
+    const pages = this.#pages;
+    return countLeading(pages.length, (i) => elementAt(pages, i).base + pageOffsets <= offset);
+  }
+}
