@@ -193,6 +193,7 @@ class Source {
   #hasNewline = false;
   /** The first reason for stopping. */
   failure: Error | null = null;
+  /** Includes a line that is rejected, but none that is skipped. */
   recordCount = 0;
 
   /** Reads standard input if `values` is empty. */
@@ -227,10 +228,10 @@ class Source {
             carriageReturnsProblem,
             "or add --binary to store one record",
           );
-        const record = split(isText ? textOf(line, number) : line, number);
-        if (record === null) continue;
         this.recordCount += 1;
-        yield record;
+        const record = split(isText ? textOf(line, number) : line, number);
+        if (record === null) this.recordCount -= 1;
+        else yield record;
       }
   }
 
