@@ -136,7 +136,7 @@ export class Features {
     owner: string,
     extras: AppendExtras | null,
   ): Uint8Array | AppendRejection {
-    const features = extras === null ? this.#attached.get(slot) : this.all;
+    const features = extras === null ? this.#attachedTo(slot) : this.all;
     if (features === undefined) return batch;
     for (const feature of features) {
       const checked = feature.checkAppend?.({ slot, topic, batch, owner, extras }) ?? batch;
@@ -153,9 +153,14 @@ export class Features {
     end: Offset,
     extras: AppendExtras | null,
   ): void {
-    const features = this.#attached.get(slot);
+    const features = this.#attachedTo(slot);
     if (features !== undefined)
       for (const feature of features) feature.onAppend?.(slot, batch, base, end, extras);
+  }
+
+  /** A node on which no partition uses a hook saves the lookup. */
+  #attachedTo(slot: Slot): readonly PartitionFeature[] | undefined {
+    return this.#attached.size === 0 ? undefined : this.#attached.get(slot);
   }
 
   receive(from: NodeId, message: AnyMessage): void {
