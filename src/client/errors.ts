@@ -238,7 +238,11 @@ export class ConflictError extends Error {
   override readonly name = "ConflictError";
 }
 
-/** A key's history may be incomplete, because its topic has lost its oldest records. */
+/**
+ * A key's history may be incomplete, because its topic has lost its oldest records.
+ * @example
+ * if (error instanceof PartialHistoryError) await ledger.read({ key, acceptPartial: true });
+ */
 export class PartialHistoryError extends Error {
   override readonly name = "PartialHistoryError";
 }
