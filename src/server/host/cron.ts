@@ -11,6 +11,9 @@ const dialect = { mode: "5-or-6-parts", fixedTimeRule: "no-wildcard", sloppyRang
 const fullNames =
   /\b(january|february|march|april|june|july|august|september|october|november|december|(sun|mon|tues|wednes|thurs|fri|satur)day)\b/gi;
 
+/** In the last field. Croner would end "1/2" on Saturday, but stored schedules expect Sunday too. */
+const weekdayStep = /(?<=[\s,+]\w+)\/(?=\S*$)/g;
+
 const fieldNames: Readonly<Record<string, string>> = {
   day: "day of the month",
   dayOfWeek: "day of the week",
@@ -59,7 +62,10 @@ function parse(expression: string, timeZone: string): Parsed | string {
   if (fields.some((field, i) => field.includes("?") && ![1, 3].includes(fields.length - i)))
     return '"?" is valid only as the day of the month or of the week, and there is no field for the year';
   try {
-    const pattern = expression.replace(fullNames, (name) => name.slice(0, 3));
+    const pattern = fields
+      .join(" ")
+      .replace(fullNames, (name) => name.slice(0, 3))
+      .replace(weekdayStep, "-7/");
     const zone = timezone === "UTC" ? { utcOffset: 0 } : { timezone };
     return { cron: new Cron(pattern, { ...dialect, ...zone }), after: Infinity, next: null };
   } catch (error) {
