@@ -90,8 +90,6 @@ test("delays: a record is checked against its target when it is sent, and placed
   expect(fixture.trySend([{ id: "a", due, value: "x".repeat(800) }])).toContain(
     "500 bytes smaller",
   );
-  const schedules = idsOf("s", 20).map((id) => ({ id, everyMs: dayMs }));
-  expect(fixture.trySend(schedules)).toContain("send smaller batches");
   fixture.configure("cleanup.policy", "compact");
   expect(fixture.trySend([{ id: "a", due }])).toContain("needs a key");
   const keyed = [{ name: "pyralog.key.partitioner", value: "murmur2" }];
@@ -102,6 +100,48 @@ test("delays: a record is checked against its target when it is sent, and placed
   expect(fixture.trySend([{ id: "a", due, key: "k", partition }], "keyed")).toContain(
     "keeps this key",
   );
+});
+
+test("delays: a full batch is accepted although its due times make it larger", () => {
+  const fixture = new DelayFixture(1, {});
+  const { cluster } = fixture;
+  const ids = idsOf("", 100);
+  const headers = [textHeader(DelayHeader.delayMs, 5000)];
+  const batch = buildBatch(
+    ids.map((id) => ({ key: bytesOf(id), value: bytesOf(value), timestamp: -1, headers })),
+  );
+  for (const topic of ["t", "__delayed.t"])
+    fixture.configure("max.message.bytes", String(batch.length), topic);
+  const send = () => produceBatch(fixture.leaderOf(), batch.slice(), { name: "__delayed.t" });
+  expect(send()).toMatchObject({ errorCode: 0 });
+  const { configs } = fixture.leaderOf().node.broker.image;
+  Object.defineProperty(configs, "storableBatchBytes", { value: batch.length });
+  expect(send()?.errorMessage).toContain("send smaller batches");
+  cluster.restart(1);
+  cluster.tick(6000, 100);
+  expect(fixture.delivered()).toEqual(ids);
+});
+
+test("delays: a due record reaches a target that was closed when it first arrived", () => {
+  const fixture = new DelayFixture(1, {});
+  const { cluster } = fixture;
+  const { partitions, image } = fixture.leaderOf().node.broker;
+  const target = image.topicByName("t")?.slotOf(0);
+  fixture.send([{ id: "a", due: cluster.wall + 100 }]);
+  {
+    const isOpen = partitions.isOpen.bind(partitions);
+    using _ready = spyOn(partitions.producers, "whenReady").mockImplementation((_slot, _, done) =>
+      done(ErrorCode.NONE),
+    );
+    using _closed = spyOn(partitions, "isOpen").mockImplementation(
+      (slot) => slot !== target && isOpen(slot),
+    );
+    cluster.tick(2500, 100);
+    const [status] = fixture.leaderOf().node.broker.delays.statuses();
+    expect(status?.problem).toContain("NOT_LEADER_OR_FOLLOWER");
+  }
+  cluster.tick(300, 100);
+  expect(fixture.delivered()).toEqual(["a"]);
 });
 
 test("delays: a mirror stores any record, and neither delivers nor cancels it", async () => {

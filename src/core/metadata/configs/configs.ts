@@ -417,11 +417,16 @@ export class Configs {
    * mirror, whose source may have batches from before the limit was lowered.
    */
   #capBatchSize(configs: TopicConfigs): TopicConfigs {
-    const { segmentBytes, memory } = this.#settings;
-    const affordable = memory === undefined ? Infinity : largestBatchOf(memory);
-    const storable = Math.min(batchBytesMax, segmentBytes / 2, affordable);
+    const storable = this.storableBatchBytes;
     const limit = configs.isMirrored ? storable : configs.maxMessageBytes;
     return { ...configs, maxMessageBytes: Math.min(limit, storable) };
+  }
+
+  /** The largest batch that this node can store, whatever max.message.bytes is. */
+  get storableBatchBytes(): number {
+    const { segmentBytes, memory } = this.#settings;
+    const affordable = memory === undefined ? Infinity : largestBatchOf(memory);
+    return Math.min(batchBytesMax, segmentBytes / 2, affordable);
   }
 
   /** Returns a copy of the broker configs with `changes` applied to the broker resource `name`. */

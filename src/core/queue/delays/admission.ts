@@ -43,6 +43,11 @@ export interface AdmissionScope extends DeclarationScope {
   readonly target: Topic;
   /** The lower max.message.bytes of the two topics. */
   readonly batchBytesMax: number;
+  /**
+   * The due times may take a batch beyond `batchBytesMax`, up to this size. A producer cannot leave room
+   * for them, and librdkafka does not split a rejected batch.
+   */
+  readonly storableBytes: number;
 }
 
 function rejection(code: number, message: string, batchIndex: number): BatchRejection {
@@ -90,9 +95,8 @@ export function admitBatch(scope: AdmissionScope, batch: Uint8Array): Admitted |
   }
   if (!isChanged) return { batch, addedBytes };
   const timed = rebuild(scope, batch, stored);
-  if (timed.length <= scope.batchBytesMax) return { batch: timed, addedBytes };
-  const message =
-    "with their due times, the records exceed max.message.bytes; send smaller batches";
+  if (timed.length <= scope.storableBytes) return { batch: timed, addedBytes };
+  const message = `with their due times, the records exceed ${scope.storableBytes} bytes, the most that the node stores; send smaller batches`;
   return { code: ErrorCode.MESSAGE_TOO_LARGE, message };
 }
 

@@ -74,7 +74,7 @@ export class DelayLog {
     return isCopy ? undefined : target;
   }
 
-  /** The largest batch that both topics accept. A mirror could not copy a larger one. */
+  /** The largest batch that both topics accept. */
   get batchBytesMax(): number {
     return Math.min(this.topic.maxMessageBytes, this.target?.maxMessageBytes ?? Infinity);
   }

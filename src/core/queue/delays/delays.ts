@@ -175,8 +175,9 @@ export class Delays implements PartitionFeature, SharedDelays {
     const { effects } = this.#host;
     // A delay that counted from the last tick would end early.
     const stamp = clock.catchUp(effects.clockLagMs());
-    const { featureLevel } = this.#host.image;
-    const scope = { effects, state, target, batchBytesMax, featureLevel, stamp };
+    const { featureLevel, configs } = this.#host.image;
+    const storableBytes = configs.storableBatchBytes;
+    const scope = { effects, state, target, batchBytesMax, storableBytes, featureLevel, stamp };
     const admitted = admitBatch(scope, batch);
     if ("code" in admitted) return admitted;
     const problem = this.#checkLimits(
