@@ -30,3 +30,10 @@ test("cli: a delivery timeout caused by NOT_ENOUGH_REPLICAS is a rejection, not 
     code: 5,
   });
 });
+
+test("cli: a rejected schedule gets the advice about keys only if it lacks one", () => {
+  const nextOf = (message: string) =>
+    toCommandError(new KafkaError(ErrorCode.INVALID_RECORD, "__delayed.t/0", message))?.next;
+  expect(nextOf('the cron expression "0 0 31 2 *" is invalid')).toContain("produce --help");
+  expect(nextOf("topic t is compacted, so a record needs a key")).toContain("-k KEY");
+});

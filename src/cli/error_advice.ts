@@ -10,6 +10,7 @@ import {
   UnreachableError,
   UsageError,
 } from "../client/client.ts";
+import { targetOf } from "../contracts/log/delays.ts";
 import { isNodeLimit, oversizedBatchCode } from "../contracts/operations/batch_limits.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import { EncodingError } from "../text/decode.ts";
@@ -81,6 +82,8 @@ function adviceFor({ codeName, subject, message }: KafkaError): string | null {
     return "an administrator can grant access: pyralog acl add --help";
   if (codeName === "INVALID_RECORD" && message.includes("schema ID"))
     return "encode the records: --schema SUBJECT or --key-schema SUBJECT";
+  if (codeName === "INVALID_RECORD" && targetOf(subject) !== null && !message.includes("compacted"))
+    return "the options of delays and schedules: pyralog produce --help";
   if (codeName === "MESSAGE_TOO_LARGE" && isNodeLimit(message))
     return "no topic config raises this limit · a node's setting takes effect when it restarts";
   if (codeName === "UNKNOWN_SERVER_ERROR" && message.includes("cannot be read"))
