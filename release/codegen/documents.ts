@@ -1,6 +1,7 @@
 // `bun run docs` generates the reference pages that are derived from the code.
 // test/runner/tidy/tidy.test.ts fails if they are stale.
 
+import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { ranges } from "../../src/core/broker/apis.ts";
 import { brokerConfigByName, documentationOf } from "../../src/core/metadata/metadata.ts";
@@ -128,6 +129,8 @@ export const generatedDocuments: ReadonlyMap<string, () => string> = new Map([
   [compatibilityPath, compatibilityDocument],
   ["test/compat/differential/README.md", differentialDocument],
   ...filesWithToolVersions,
+  // For an install from Git, from which npm 12 leaves out bun.lock.
+  ["release/packages.lock", () => readFileSync(join(root, "bun.lock"), "utf8")],
 ]);
 
 if (import.meta.main) {

@@ -92,7 +92,7 @@ describe("git install: with a short build", () => {
     const options = { entrypoints, target: "bun", packages: "external", metafile: true } as const;
     const scripts = Object.keys((await Bun.build(options)).metafile?.inputs ?? {});
     const needed = [
-      ...["bun.lock", "bunfig.toml", "tsconfig.json", "release/zig.txt"],
+      ...["release/packages.lock", "bunfig.toml", "tsconfig.json", "release/zig.txt"],
       ...scripts.map((path) => relative(root, resolve(path))),
       ...files.list.filter((path) => /^(src|proto|zig)\/(?!.*\.test\.ts$)/.test(path)),
     ];

@@ -71,6 +71,8 @@ async function build(sources, executable) {
       fs.mkdirSync(dirname(join(copy, path)), { recursive: true });
       fs.writeFileSync(join(copy, path), contents);
     }
+    // npm 12 packs no bun.lock, so the package has a copy under another name.
+    fs.renameSync(join(copy, "release/packages.lock"), join(copy, "bun.lock"));
     // Standard input and output belong to the command that waits for this build.
     const status = await run(bun, ["build.ts"], { cwd: copy, stdio: ["ignore", 2, 2] });
     if (fs.existsSync(executable)) return;

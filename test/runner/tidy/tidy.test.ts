@@ -77,7 +77,7 @@ test("tidy: no unfinished work, machine-specific paths or tracker references", (
 
 test("tidy: text, identifiers and file names use standard terms", () => {
   const exempt =
-    /^(LICENSE|bun\.lock|release\/licenses\/|test\/runner\/tidy\/vocabulary\.)|\.(png|zst|bin)$/;
+    /^(LICENSE|bun\.lock|release\/packages\.lock|release\/licenses\/|test\/runner\/tidy\/vocabulary\.)|\.(png|zst|bin)$/;
   const texts = files.list.filter((path) => !exempt.test(path) && !isForeign(path));
   expect(texts.flatMap((path) => checkVocabulary(path, files.read(path)))).toEqual([]);
 });
