@@ -93,6 +93,8 @@ const seedRuns = Object.entries({
   delays: "--set delays=1",
   "ordered-queue": "--set workloads= --set orderedQueue=1",
   share: "--set workloads=share,deleteRecords,admin",
+  "key-reads": "--set keyReads=1",
+  "wrong-clock": "--set wrongClock=1 --set delays=1",
 }).map(([name, options]) =>
   long.command(
     `seeds-${name}`,

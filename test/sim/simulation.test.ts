@@ -1,8 +1,7 @@
-// The cluster simulator on fixed seeds. `bun run test:long` runs many more.
+// The cluster simulator on fixed seeds. The long tier runs new ones.
 
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
-import { firstSeed } from "../harness/tier.ts";
 import { diskMistakes } from "./disk_mistakes.ts";
 import { faults } from "./faults.ts";
 import { outageFaults } from "./outage.ts";
@@ -124,22 +123,12 @@ test("[long] cluster: nodes that share machines survive the loss of one, in ever
   }
 });
 
-test("[long] cluster: 100 seeds pass with nodes that share machines", () => {
-  for (let seed = firstSeed; seed < firstSeed + 100; seed += 1)
-    simulateOrExplain(seed, { machines: 3 + (seed % 2) });
-});
-
 test("[system] cluster: delayed records are appended once and on time, with each copyset strategy", () => {
   const faults = "crash,partition,clockJump";
   for (const strategy of ["per_partition", "per_record_hybrid", "per_record_coordinator"]) {
     const run = simulateOrExplain(1, { nodes: 4, faults, workloads: "", delays: 1, strategy });
     expect(Object.keys(run)).toContain("delayedRecords");
   }
-});
-
-test("[long] cluster: 500 seeds pass with delayed records", () => {
-  for (let seed = firstSeed; seed < firstSeed + 500; seed += 1)
-    simulateOrExplain(seed, { delays: 1 });
 });
 
 test("[system] cluster: retention passes no unfinished job of a held queue, through failovers", () => {
@@ -149,22 +138,15 @@ test("[system] cluster: retention passes no unfinished job of a held queue, thro
 });
 
 for (const strategy of copysetStrategies)
-  for (const [tag, seeds] of [["[system]", 2] as const, ["[long]", 170] as const])
-    test(`${tag} cluster: an ordered queue keeps its invariants in ${seeds} seeds (${strategy})`, () => {
-      for (let seed = firstSeed; seed < firstSeed + seeds; seed += 1)
-        simulateOrExplain(seed, { strategy, workloads: "", orderedQueue: 1 });
-    });
-
-for (const [tag, skipped, seeds] of [
-  ["[system]", 0, 5] as const,
-  ...Array.from({ length: 8 }, (_, part) => ["[long]", part * 250, 250] as const),
-])
-  test(`${tag} cluster: share groups keep their invariants in ${seeds} seeds after ${skipped}`, () => {
-    for (let seed = firstSeed + skipped; seed < firstSeed + skipped + seeds; seed += 1)
-      simulateOrExplain(seed, {
-        workloads: seed % 2 === 0 ? "share" : "share,deleteRecords,admin",
-      });
+  test(`[system] cluster: an ordered queue keeps its invariants (${strategy})`, () => {
+    for (const seed of [1, 2])
+      simulateOrExplain(seed, { strategy, workloads: "", orderedQueue: 1 });
   });
+
+test("[system] cluster: share groups keep their invariants", () => {
+  for (const seed of [1, 2, 3, 4, 5])
+    simulateOrExplain(seed, { workloads: seed % 2 === 0 ? "share" : "share,deleteRecords,admin" });
+});
 
 test.each([
   ["", 3],
