@@ -1,6 +1,6 @@
 // LookUpDelayed (1051): returns the waiting record of an ID. A Pyralog extension. Flexible from v0.
 
-import { type RequestOf, type ResponseOf, api, bytes, int16, string } from "../schema.ts";
+import { type RequestOf, type ResponseOf, api, bool, bytes, int16, string } from "../schema.ts";
 
 export const LookUpDelayed = api("LookUpDelayed", {
   key: 1051,
@@ -10,6 +10,8 @@ export const LookUpDelayed = api("LookUpDelayed", {
     /** The topic that the records wait for, not its delay topic. */
     topic: string,
     id: bytes,
+    /** If no record waits, respond only once the topic has the records that are being delivered to it. */
+    awaitsDeliveries: bool.tag(0),
   },
   response: {
     errorCode: int16,

@@ -144,13 +144,18 @@ export function storedTimeOf(options: DelayOptions, stored: StoredTimes): number
   return Math.ceil(deliverAt ?? stored.timestamp + delayMs);
 }
 
-/** Returns null if no record with this ID is waiting. */
+/**
+ * Returns null if no record with this ID is waiting. With `awaitsDeliveries`, the topic then has every
+ * record that has left its delay topic.
+ */
 export async function lookUpDelayed(
   leader: Endpoint,
   topic: string,
   id: string,
+  awaitsDeliveries = false,
 ): Promise<WaitingRecord | null> {
-  const response = await leader.call("LookUpDelayed", { topic, id: encoder.encode(id) });
+  const request = { topic, id: encoder.encode(id), awaitsDeliveries };
+  const response = await leader.call("LookUpDelayed", request);
   const { payload } = checkResult(leader, response, `topic ${topic}`);
   return payload === null ? null : waitingRecordOf(payload);
 }

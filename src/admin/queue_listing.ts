@@ -6,7 +6,7 @@ import type { QueueStatus } from "../text/queue_summary.ts";
 import type { Cluster, Endpoint } from "./endpoint.ts";
 import { diagnoseQueue } from "./lag_rules.ts";
 import { PartitionMap } from "./partition_map.ts";
-import type { DeclaredQueue } from "./queues.ts";
+import { type DeclaredQueue, jobSettingsOf } from "./queues.ts";
 import { RedriveProgress } from "./redrive_progress.ts";
 import { countQueue } from "./share_groups.ts";
 
@@ -126,6 +126,7 @@ function summarize(
   const [cause] = diagnoseQueue(groupId, progress, group.deadLetterProblem).causes;
   const conditions: readonly (readonly [QueueStatus, boolean])[] = [
     ["unavailable", waiting === null],
+    ["paused", group.isPaused],
     ["blocked", cause !== undefined],
     ["dead-jobs", (dead ?? countQueue(progress).dead) > 0],
     ["deleted-jobs", deleted > 0],
@@ -144,6 +145,7 @@ function summarize(
     orderBy: group.isOrdered ? "key" : "none",
     ...{ attempts, backoffMs, maxBackoffMs, deadLetterTopic: group.deadLetterTopic || null },
     ...{ allowCompaction: group.allowsCompaction, isCompacted: topic.isCompacted },
+    ...jobSettingsOf(group),
     ...{ hold, holdsJobs: hold !== null, members: group.memberCount },
     retentionMs: topic.retentionMs < 0 ? null : topic.retentionMs,
     retentionBytes: topic.retentionBytes < 0 ? null : topic.retentionBytes,

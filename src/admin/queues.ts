@@ -1,9 +1,11 @@
 // Declares and retries queues. The node has the defaults and the rules, and this translates the settings to
 // configs.
 
+import type { DeclareQueueResponse, jobSettings } from "../../proto/kafka/1031_declare_queue.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { QueueConfig } from "../contracts/log/share.ts";
 import { withoutUnit } from "../text/units.ts";
+import { alterConfigs } from "./configs.ts";
 import { checkResult, type Endpoint } from "./endpoint.ts";
 import { describeGroup } from "./groups.ts";
 
@@ -20,7 +22,7 @@ export interface QueueSettings {
   readonly replicas?: number | undefined;
   /** Topic configs by their Kafka names, such as `{ "retention.ms": "30d" }`. Other configs are kept. */
   readonly configs?: Readonly<Record<string, string | number | boolean>> | undefined;
-  /** How often a job may run. Clusters allow 2 to 25 unless they are configured otherwise. Default 5. */
+  /** How often a job may run. Clusters allow 1 to 25 unless they are configured otherwise. Default 5. */
   readonly attempts?: number | undefined;
   /** The delay before the second attempt. It doubles for each further one. Default 1 s. */
   readonly backoffMs?: number | undefined;
@@ -37,10 +39,51 @@ export interface QueueSettings {
    * exists without the queue's hold, and the caller lacks AlterConfigs on it. It is not stored.
    */
   readonly allowExpiry?: boolean | undefined;
+  /**
+   * Lets jobs have IDs, priorities, results and progress. The topic must have one partition. The settings
+   * below turn it on. Default false.
+   */
+  readonly trackJobs?: boolean | undefined;
+  /** With "key", the key with the fewest running jobs goes next, within each priority. Default "none". */
+  readonly fairBy?: "key" | "none" | undefined;
+  /** The most jobs that run at once, over all workers. Null removes this limit, or one of the next two. */
+  readonly concurrency?: number | null | undefined;
+  readonly concurrencyPerKey?: number | null | undefined;
+  /** At most `max` jobs start within any `perMs`, over all workers. */
+  readonly rateLimit?: RateLimit | null | undefined;
+}
+
+export interface RateLimit {
+  readonly max: number;
+  readonly perMs: number;
+}
+
+/** A null limit is none. */
+interface JobSettings {
+  readonly isPaused: boolean;
+  readonly trackJobs: boolean;
+  readonly fairBy: "key" | "none";
+  readonly concurrency: number | null;
+  readonly concurrencyPerKey: number | null;
+  readonly rateLimit: RateLimit | null;
+}
+
+export function jobSettingsOf(
+  found: Pick<DeclareQueueResponse, keyof typeof jobSettings>,
+): JobSettings {
+  const { rateLimitMax: max, rateLimitPerMs: perMs } = found;
+  return {
+    isPaused: found.isPaused,
+    trackJobs: found.isTracked,
+    fairBy: found.isFair ? "key" : "none",
+    concurrency: found.concurrency || null,
+    concurrencyPerKey: found.concurrencyPerKey || null,
+    rateLimit: max > 0 ? { max, perMs } : null,
+  };
 }
 
 /** The settings that a queue has after a declaration. */
-export interface DeclaredQueue extends QueueId {
+export interface DeclaredQueue extends QueueId, JobSettings {
   readonly partitions: number;
   readonly attempts: number;
   readonly backoffMs: number;
@@ -62,6 +105,7 @@ export async function declareQueue(
   settings: QueueSettings,
 ): Promise<DeclaredQueue> {
   const { topic, group = topic } = id;
+  const limitOf = (limit: number | null | undefined) => (limit === null ? 0 : limit);
   const response = await coordinator.call("DeclareQueue", {
     groupId: group,
     topic,
@@ -76,6 +120,12 @@ export async function declareQueue(
       [QueueConfig.backoffMsMax]: settings.maxBackoffMs,
       [QueueConfig.order]: settings.orderBy,
       [QueueConfig.allowsCompaction]: settings.allowCompaction,
+      [QueueConfig.tracksJobs]: settings.trackJobs,
+      [QueueConfig.fairBy]: settings.fairBy,
+      [QueueConfig.concurrency]: limitOf(settings.concurrency),
+      [QueueConfig.concurrencyPerKey]: limitOf(settings.concurrencyPerKey),
+      [QueueConfig.rateLimitMax]: limitOf(settings.rateLimit && settings.rateLimit.max),
+      [QueueConfig.rateLimitPerMs]: settings.rateLimit?.perMs,
       [QueueConfig.deadLetterTopic]:
         settings.deadLetterTopic === null ? "" : settings.deadLetterTopic,
     }),
@@ -88,7 +138,7 @@ export async function declareQueue(
   const retries = { attempts, backoffMs, maxBackoffMs, deadLetterTopic: deadLetterTopic || null };
   const orderBy = response.isOrdered ? "key" : "none";
   const safety = { allowCompaction: response.allowsCompaction, holdsJobs: isHeld };
-  return { topic, group, partitions, ...retries, orderBy, ...safety };
+  return { topic, group, partitions, ...retries, orderBy, ...safety, ...jobSettingsOf(response) };
 }
 
 /** Call before a worker's first fetch from the topic. Apache Kafka keeps its own defaults. */
@@ -103,6 +153,12 @@ export async function requireQueue(coordinator: Endpoint, group: string): Promis
   if ((await describeGroup(coordinator, group)).type === "share") return;
   const message = `group ${group} is a consumer group, and this works only for a queue`;
   throw coordinator.errorOf(ErrorCode.INVALID_REQUEST, "", message);
+}
+
+/** A paused queue delivers no jobs, and still takes new ones. Its running jobs finish. */
+export async function setPaused(coordinator: Endpoint, group: string, isPaused: boolean) {
+  await requireQueue(coordinator, group);
+  await alterConfigs(coordinator, { group }, { [QueueConfig.paused]: isPaused });
 }
 
 /** Ends the wait of the group's jobs that are in backoff, in one topic or in all. Returns their number. */

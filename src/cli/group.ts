@@ -11,6 +11,7 @@ import {
   totalLag,
 } from "../client/client.ts";
 import { parseResetTarget, resetTargetForms, withoutRedriveGroups } from "../admin/admin.ts";
+import { QueueConfig } from "../contracts/log/share.ts";
 import { type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
 import type { RedriveResult } from "../api/http/app.ts";
@@ -311,8 +312,19 @@ export async function reset(
       ...(jobs === undefined ? [lagColumn] : jobColumns),
     ]);
     if (jobs !== undefined) printMessage(`the reset ${formatJobEffect(jobs)}`);
+    if (jobs !== undefined && jobs.repeated > 0 && (await isTracked(groups, name)))
+      printMessage("the queue's canceled jobs and skipped duplicates run too");
     if (dryRun) printMessage("nothing was changed (--dry-run)");
   });
+}
+
+/** A reset needs no right to read the group's configs. */
+async function isTracked(groups: Groups, name: string): Promise<boolean> {
+  const configs = await groups.configs(name).catch((error: unknown) => {
+    if (error instanceof KafkaError && error.codeName === "GROUP_AUTHORIZATION_FAILED") return [];
+    throw error;
+  });
+  return configs.some((each) => each.name === QueueConfig.tracksJobs && each.value === "true");
 }
 
 function noOffsets(group: string, what: string): CommandError {

@@ -1,6 +1,7 @@
-// `pyralog queue ...` and `pyralog group retry`.
+// `pyralog queue ...` and `pyralog group retry`, `pause` and `resume`.
 
-import { type DeclaredQueue, KafkaError } from "../client/client.ts";
+import { type Admin, type DeclaredQueue, KafkaError, type QueueSummary } from "../client/client.ts";
+import { formatLimits } from "../text/job_summary.ts";
 import { plural } from "../text/plural.ts";
 import { formatBackoff, formatKeeping } from "../text/queue_summary.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
@@ -21,6 +22,23 @@ export interface DeclareOptions {
   readonly orderBy?: "key" | "none";
   readonly allowCompaction?: boolean;
   readonly allowExpiry?: boolean;
+  readonly trackJobs?: boolean;
+  readonly fairBy?: "key" | "none";
+  readonly concurrency?: string;
+  readonly concurrencyPerKey?: string;
+  readonly rateLimit?: string;
+}
+
+export async function setPaused(target: Target, group: string, verb: "pause" | "resume") {
+  await withClient(target, ({ admin }) => admin.groups[verb](group));
+  printMessage(`${verb}d ${group}`);
+}
+
+function parseRateLimit(text: string) {
+  const [, max, duration] = /^([^/]+)\/([^/]+)$/.exec(text) ?? [];
+  if (max === undefined || duration === undefined)
+    throw usageError(`--rate-limit must be like 100/1m, or none, not "${text}"`);
+  return { max: parseCount(max, "--rate-limit", 1), perMs: parseDuration(duration) };
 }
 
 export async function retry(
@@ -49,17 +67,26 @@ export async function declare(
     text === undefined ? undefined : parseCount(text, flag, least);
   const duration = (text: string | undefined) =>
     text === undefined ? undefined : parseDuration(text);
+  const limit = <T>(text: string | undefined, parse: (text: string) => T) =>
+    text === undefined ? undefined : text === "none" ? null : parse(text);
   const settings = {
     partitions: count(options.partitions, "-p", 1),
     replicas: count(options.replicas, "-r", 1),
     configs: Object.fromEntries(options.config.map((text) => parsePair(text, "-c"))),
-    attempts: count(options.attempts, "--attempts", 2),
+    attempts: count(options.attempts, "--attempts", 1),
     backoffMs: duration(options.backoff),
     maxBackoffMs: duration(options.maxBackoff),
     deadLetterTopic: dropFailed ? null : deadLetterTopic,
     orderBy: options.orderBy,
     allowCompaction: options.allowCompaction,
     allowExpiry: options.allowExpiry,
+    trackJobs: options.trackJobs,
+    fairBy: options.fairBy,
+    concurrency: limit(options.concurrency, (text) => parseCount(text, "--concurrency", 1)),
+    concurrencyPerKey: limit(options.concurrencyPerKey, (text) =>
+      parseCount(text, "--concurrency-per-key", 1),
+    ),
+    rateLimit: limit(options.rateLimit, parseRateLimit),
   };
   await withClient(target, async ({ admin }) => {
     const queue = await admin.queues.declare(topic, { ...settings, group: options.group });
@@ -79,6 +106,13 @@ function settingRows(queue: DeclaredQueue) {
     ["Attempts", queue.attempts],
     ["Backoff", formatBackoff(queue)],
     ["Dead letters", queue.deadLetterTopic ?? "none; failed jobs are dropped"],
+    ...(queue.trackJobs
+      ? ([
+          ["Tracks jobs", "yes"],
+          ["Limits", formatLimits(queue)],
+        ] as const)
+      : []),
+    ...(queue.isPaused ? ([["Paused", "yes"]] as const) : []),
   ] as const;
 }
 
@@ -106,6 +140,25 @@ export async function list(target: Target, format: Format): Promise<void> {
   });
 }
 
+/** `name` is a topic or a group. Fails unless exactly one queue matches. */
+export async function findQueue(admin: Admin, name: string, group?: string): Promise<QueueSummary> {
+  const all = await admin.queues.describe(name).catch((error: unknown) => {
+    if (error instanceof KafkaError && error.codeName === "GROUP_ID_NOT_FOUND") return [];
+    throw error;
+  });
+  const [queue, ...others] = all.filter((each) => each.group === (group ?? each.group));
+  if (queue === undefined) {
+    const message = `no queue has the topic or group ${name}${group === undefined ? "" : ` and the group ${group}`}`;
+    throw new CommandError(CommandExit.notFound, message, "list the queues: pyralog queue list");
+  }
+  if (others.length > 0)
+    throw usageError(
+      `${name} names several queues: ${[queue, ...others].map((each) => `${each.topic} with the group ${each.group}`).join(", ")}`,
+      "give the topic, and the group with -g",
+    );
+  return queue;
+}
+
 export async function describe(
   target: Target,
   format: Format,
@@ -113,20 +166,7 @@ export async function describe(
   { group }: { readonly group?: string },
 ): Promise<void> {
   await withClient(target, async ({ admin }) => {
-    const all = await admin.queues.describe(name).catch((error: unknown) => {
-      if (error instanceof KafkaError && error.codeName === "GROUP_ID_NOT_FOUND") return [];
-      throw error;
-    });
-    const [queue, ...others] = all.filter((each) => each.group === (group ?? each.group));
-    if (queue === undefined) {
-      const message = `no queue has the topic or group ${name}${group === undefined ? "" : ` and the group ${group}`}`;
-      throw new CommandError(CommandExit.notFound, message, "list the queues: pyralog queue list");
-    }
-    if (others.length > 0)
-      throw usageError(
-        `${name} names several queues: ${[queue, ...others].map((each) => `${each.topic} with the group ${each.group}`).join(", ")}`,
-        "give the topic, and the group with -g",
-      );
+    const queue = await findQueue(admin, name, group);
     const jobs = (count: number | null) => count ?? "unknown";
     await showOne(format, queue, [
       ...settingRows(queue),

@@ -19,7 +19,8 @@ import type { ConsumeOptions } from "./group/partition_worker.ts";
 import { Producer } from "./producer/producer.ts";
 import type { ProducerOptions } from "./producer/producer_options.ts";
 import { QueueWorker, type WorkOptions } from "./queue/queue_worker.ts";
-import { Queue, type QueueOptions, Topic, type TopicHost, type Worker } from "./topic.ts";
+import { Queue, type QueueOptions } from "./queue/queue.ts";
+import { Topic, type TopicHost, type Worker } from "./topic.ts";
 import { type Schema, ValueCodec, type ValueOptions } from "./records/values.ts";
 
 export type { HealthReport } from "./admin/health.ts";
@@ -88,13 +89,19 @@ export type { KeyHistory, ReadOptions } from "./keys/key_reads.ts";
 export {
   type Handler,
   PermanentError,
+  Postpone,
+  type PostponeOptions,
   type Received,
   RecordError,
   RetryAfter,
 } from "./consumer/attempt.ts";
-export type { Link, LinkOptions } from "./links.ts";
+export type { JobLinkOptions, Link, LinkOptions } from "./links.ts";
 export type { WorkOptions } from "./queue/queue_worker.ts";
-export type { Queue, QueueOptions, SendOptions, Topic } from "./topic.ts";
+export type { SendOptions, Topic } from "./topic.ts";
+export type { JobOptions } from "../admin/admin.ts";
+export type { Job } from "./queue/job_attempt.ts";
+export { JobError, type JobStatus } from "./queue/job_status.ts";
+export type { JobCounts, Queue, QueueOptions, SentJob } from "./queue/queue.ts";
 export type { DelayCounts, DelayedPage, Schedule, WaitingRecord } from "../admin/admin.ts";
 export type {
   Delayed,
@@ -183,16 +190,22 @@ export class Client implements AsyncDisposable {
    * @example
    * const emails = client.queue<{ to: string }>("emails");
    */
-  queue<Input, T>(
+  queue<Input, T, ResultInput = unknown, Result = unknown>(
     name: string,
-    options: QueueOptions & { readonly schema: Schema<Input, T> },
-  ): Queue<T, Input>;
-  queue(name: string, options: QueueOptions & { readonly format: "text" }): Queue<string | null>;
-  queue(
+    options: QueueOptions<ResultInput, Result> & { readonly schema: Schema<Input, T> },
+  ): Queue<T, Input, Result, ResultInput>;
+  queue<ResultInput = unknown, Result = unknown>(
     name: string,
-    options: QueueOptions & { readonly format: "bytes" },
-  ): Queue<Uint8Array | null>;
-  queue<T = unknown>(name: string, options?: QueueOptions & { readonly format?: "json" }): Queue<T>;
+    options: QueueOptions<ResultInput, Result> & { readonly format: "text" },
+  ): Queue<string | null, string | null, Result, ResultInput>;
+  queue<ResultInput = unknown, Result = unknown>(
+    name: string,
+    options: QueueOptions<ResultInput, Result> & { readonly format: "bytes" },
+  ): Queue<Uint8Array | null, Uint8Array | null, Result, ResultInput>;
+  queue<T = unknown, ResultInput = unknown, Result = ResultInput>(
+    name: string,
+    options?: QueueOptions<ResultInput, Result> & { readonly format?: "json" },
+  ): Queue<T, T, Result, ResultInput>;
   queue(name: string, options: QueueOptions & ValueOptions = {}): Queue<unknown> {
     return new Queue(this.#hostOf(queueProducer), name, options);
   }

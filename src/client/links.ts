@@ -15,6 +15,12 @@ export type LinkOptions = ({ readonly key: string } | { readonly allKeys: true }
   readonly lifetimeMs?: number | undefined;
 };
 
+export interface JobLinkOptions {
+  readonly id: string;
+  /** From one second to seven days. Default one hour. */
+  readonly lifetimeMs?: number | undefined;
+}
+
 export interface Link {
   /** Append this to the URL at which browsers reach a node or its proxy. It is a secret. */
   readonly path: string;
@@ -34,7 +40,18 @@ export class LinkRequests {
   }
 
   create(topic: string, options: LinkOptions): Promise<Link> {
-    const [path, body] = [`/v1/topics/${topic}/links`, JSON.stringify(options)];
+    return this.#create(topic, `/v1/topics/${topic}/links`, options);
+  }
+
+  createForJob(topic: string, group: string, options: JobLinkOptions): Promise<Link> {
+    return this.#create(topic, `/v1/groups/${encodeURIComponent(group)}/links`, {
+      topic,
+      ...options,
+    });
+  }
+
+  #create(topic: string, path: string, options: object): Promise<Link> {
+    const body = JSON.stringify(options);
     return this.#network.withRetries(async () => {
       let failure: Error = new UsageError(
         "link: no node advertises an HTTP address for this machine; set server.http_addr on the nodes, or pass httpUrls to new Client",

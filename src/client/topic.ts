@@ -1,6 +1,7 @@
-// Topics and queues with typed values: what a service sends to, and runs its handlers on (ADR 175).
+// Topics with typed values, and what they have in common with queues: what a service sends to, and runs its
+// handlers on (ADR 175).
 
-import type { DelayCounts, Schedule } from "../admin/admin.ts";
+import { type DelayCounts, isIfExistsHeader, type Schedule } from "../admin/admin.ts";
 import type { Admin } from "./admin/admin.ts";
 import {
   callback,
@@ -20,13 +21,8 @@ import {
 } from "./arguments/arguments.ts";
 import type { ConditionalWrites, Versioned } from "./keys/conditional_writes.ts";
 import { consumerRules, startAt } from "./consumer/consumer_options.ts";
-import {
-  type DeclaredQueue,
-  declareTopic,
-  type QueueSettings,
-  type TopicSettings,
-} from "./declare.ts";
-import { queueRules, topicRules } from "./arguments/declaration_rules.ts";
+import { declareTopic, type TopicSettings } from "./declare.ts";
+import { topicRules } from "./arguments/declaration_rules.ts";
 import {
   type AnyDelayOptions,
   decodeWaiting,
@@ -49,18 +45,12 @@ import type { Link, LinkOptions, LinkRequests } from "./links.ts";
 import type { Network } from "./network/network.ts";
 import type { ConsumeOptions } from "./group/partition_worker.ts";
 import type { Producer } from "./producer/producer.ts";
-import { QueueWorker, type WorkOptions } from "./queue/queue_worker.ts";
 import type { Delivered, OutgoingRecord } from "./records/records.ts";
-import { ValueCodec, type ValueOptions, valueRules } from "./records/values.ts";
+import { ValueCodec, type ValueOptions } from "./records/values.ts";
 
 export interface SendOptions extends Omit<OutgoingRecord, "topic" | "value"> {
   /** Stores the record only if its key has got no record since this version. */
   readonly ifVersion?: string;
-}
-
-export interface QueueOptions {
-  /** The share group of the workers. Each group gets every job. Default: the queue's name. */
-  readonly group?: string | undefined;
 }
 
 export interface Worker {
@@ -82,7 +72,13 @@ export interface TopicHost {
 /** The producer checks their values. */
 const anything: Rule = ["", () => true];
 const recordRules = { key: anything, headers: anything, partition: anything };
-const sendRules = { ...recordRules, ...delayRules, timestamp: anything, ifVersion: anything };
+export const scheduleOptionRules = { ...recordRules, ...scheduleRules };
+export const sendRules = {
+  ...recordRules,
+  ...delayRules,
+  timestamp: anything,
+  ifVersion: anything,
+};
 const readRules = {
   key: textOrBytes,
   last: integerFrom(1),
@@ -102,7 +98,7 @@ const consumeRules = {
   ...{ from: startAt, untilEnd, onOutOfRange, isolation, rack },
 };
 
-abstract class Destination<T, Input> {
+export abstract class Destination<T, Input> {
   readonly name: string;
   /** @internal */
   protected readonly host: TopicHost;
@@ -142,16 +138,24 @@ abstract class Destination<T, Input> {
   send(value: Input, options: DelayedSendOptions): Promise<Delayed>;
   async send(
     value: Input,
-    given: SendOptions & AnyDelayOptions = {},
+    options: SendOptions & AnyDelayOptions = {},
   ): Promise<Delivered | Scheduled> {
-    checkOptions("send", given, sendRules);
+    checkOptions("send", options, sendRules);
+    return this.sendChecked(value, options);
+  }
+
+  /** Hands the record to the producer before it returns, unless the schema is asynchronous. @internal */
+  protected async sendChecked(
+    value: Input,
+    given: SendOptions & AnyDelayOptions,
+  ): Promise<Delivered | Scheduled> {
     // A version that is undefined by mistake must not turn the check off.
     if ("ifVersion" in given) checkArgument("send", "ifVersion", given.ifVersion, versionRule);
     const { id, delayMs, deliverAt, ifVersion, ...options } = given;
     if ((id ?? delayMs ?? deliverAt) !== undefined) {
       if (ifVersion !== undefined)
         throw new UsageError("send: a delayed record cannot have ifVersion");
-      return this.#sendDelayed("send", value, given);
+      return this.sendDelayed("send", value, given);
     }
     const encoded = this.codec.encode(value);
     const headers = this.codec.headersFor(value, options.headers);
@@ -173,30 +177,8 @@ abstract class Destination<T, Input> {
    * await reports.schedule({ kind: "daily" }, { id: "daily", cron: "0 9 * * *", timeZone: "Europe/Berlin" });
    */
   async schedule(value: Input, options: ScheduleOptions): Promise<Scheduled> {
-    checkOptions("schedule", options, { ...recordRules, ...scheduleRules }, ["id"]);
-    return this.#sendDelayed("schedule", value, options);
-  }
-
-  /**
-   * Cancels a delayed record or a schedule. Resolves to true if it was waiting, and is then never
-   * delivered. Resolves to false if it was already delivered or canceled, or never existed.
-   * @example
-   * const wasInTime = await reminders.cancel({ id: invoice.id });
-   */
-  async cancel(record: { readonly id: string }): Promise<boolean> {
-    checkArgument("cancel", "the argument", record, object);
-    return this.host.admin.delays.cancel(this.name, record.id);
-  }
-
-  /**
-   * Returns the delayed record or schedule with this ID, or null if none is waiting.
-   * @example
-   * const reminder = await reminders.lookUp({ id: invoice.id });
-   */
-  async lookUp(record: { readonly id: string }): Promise<Waiting<T> | null> {
-    checkArgument("lookUp", "the argument", record, object);
-    const found = await this.host.admin.delays.lookUp(this.name, record.id);
-    return found && decodeWaiting(found, this.codec);
+    checkOptions("schedule", options, scheduleOptionRules, ["id"]);
+    return this.sendDelayed("schedule", value, options);
   }
 
   /**
@@ -232,7 +214,8 @@ abstract class Destination<T, Input> {
     return this.host.admin.delays.describe(this.name);
   }
 
-  async #sendDelayed(
+  /** @internal */
+  protected async sendDelayed(
     call: "send" | "schedule",
     value: Input,
     options: SendOptions & AnyDelayOptions,
@@ -267,7 +250,8 @@ abstract class Destination<T, Input> {
   async forward(record: Pick<Received<unknown>, "raw">): Promise<Delivered> {
     checkArgument("forward", "the field raw of the record", fieldOf(record, "raw"), object);
     const { key, value, headers } = record.raw;
-    return this.#send({ topic: this.name, key, value, headers });
+    const kept = headers.filter((header) => !isIfExistsHeader(header));
+    return this.#send({ topic: this.name, key, value, headers: kept });
   }
 
   async #send(record: OutgoingRecord, ifVersion?: string): Promise<Delivered> {
@@ -282,7 +266,7 @@ abstract class Destination<T, Input> {
   }
 }
 
-function explainUnknownTopic(error: unknown): never {
+export function explainUnknownTopic(error: unknown): never {
   if (!(error instanceof KafkaError && isUnknownTopic(error))) throw error;
   throw new KafkaError(error.code, error.subject, "does not exist; call declare() first", false);
 }
@@ -304,6 +288,28 @@ export class Topic<T, Input = T> extends Destination<T, Input> {
   declare(settings: TopicSettings = {}): Promise<void> {
     checkOptions("declare", settings, topicRules);
     return declareTopic(this.host.admin, this.name, settings);
+  }
+
+  /**
+   * Cancels a delayed record or a schedule. Resolves to true if it was waiting, and is then never
+   * delivered. Resolves to false if it was already delivered or canceled, or never existed.
+   * @example
+   * const wasInTime = await reminders.cancel({ id: invoice.id });
+   */
+  async cancel(record: { readonly id: string }): Promise<boolean> {
+    checkArgument("cancel", "the argument", record, object);
+    return this.host.admin.delays.cancel(this.name, record.id);
+  }
+
+  /**
+   * Returns the delayed record or schedule with this ID, or null if none is waiting.
+   * @example
+   * const reminder = await reminders.lookUp({ id: invoice.id });
+   */
+  async lookUp(record: { readonly id: string }): Promise<Waiting<T> | null> {
+    checkArgument("lookUp", "the argument", record, object);
+    const found = await this.host.admin.delays.lookUp(this.name, record.id);
+    return found && decodeWaiting(found, this.codec);
   }
 
   /**
@@ -347,56 +353,5 @@ export class Topic<T, Input = T> extends Destination<T, Input> {
   link(options: LinkOptions): Promise<Link> {
     checkOptions("link", options, { key: text, allKeys: flag, lifetimeMs: millisecondsFrom(1000) });
     return this.host.links.create(this.name, options);
-  }
-}
-
-/**
- * A work queue: a topic, and a share group (KIP-932) that by default has the same name. Any worker can take any job.
- * @example
- * const emails = client.queue("emails", { schema: Email });
- * await emails.declare({ attempts: 3 });
- * await emails.send({ to: "ada@example.com" });
- * await emails.work((job) => sendEmail(job.value, job.signal), { concurrency: 10 });
- */
-export class Queue<T, Input = T> extends Destination<T, Input> {
-  readonly group: string;
-
-  /** @internal */
-  constructor(host: TopicHost, name: string, options: ValueOptions & QueueOptions) {
-    checkOptions("queue", options, { ...valueRules, group: groupName });
-    const { group = name, ...rest } = options;
-    super(host, "queue", name, rest);
-    this.group = group;
-  }
-
-  /**
-   * Creates the queue and its dead-letter topic, or applies the settings to the existing queue. A setting
-   * that is left out stays as it is. It is safe to repeat. A new queue starts at its oldest job,
-   * and keeps unfinished jobs beyond the cluster's default retention.
-   * @throws UsageError if the cluster does not allow a setting.
-   * @example
-   * await emails.declare({ attempts: 8, backoffMs: 5000 });
-   */
-  declare(settings: QueueSettings = {}): Promise<DeclaredQueue> {
-    checkOptions("declare", settings, queueRules);
-    return this.host.admin.queues.declare(this.name, { ...settings, group: this.group });
-  }
-
-  /**
-   * Calls the handler for each job that this worker takes. A job is finished when the handler resolves,
-   * and is retried when it throws. Resolves after `signal` or `client.close()` has stopped the worker.
-   * @throws KafkaError on an error that a retry cannot fix, such as a missing permission.
-   * @example
-   * await emails.work((job) => sendEmail(job.value, job.signal), { concurrency: 10, timeoutMs: 60_000 });
-   */
-  work(handler: Handler<T>, options: WorkOptions = {}): Promise<void> {
-    checkArgument("work", "the handler", handler, callback);
-    checkOptions("work", options, { ...workerRules, untilEmpty: flag });
-    const { network } = this.host;
-    const runner = new HandlerRunner(this.group, this.codec, handler, options);
-    return this.host.run(
-      () => new QueueWorker(network, { group: this.group, topics: [this.name] }, runner, options),
-      options.signal,
-    );
   }
 }

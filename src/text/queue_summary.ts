@@ -4,13 +4,14 @@ import { roughDuration } from "./units.ts";
 
 /** A queue has the first status that applies. */
 export const queueStatuses = [
-  ...(["unavailable", "blocked", "dead-jobs", "deleted-jobs"] as const),
+  ...(["unavailable", "paused", "blocked", "dead-jobs", "deleted-jobs"] as const),
   ...(["retrying", "running", "waiting", "idle"] as const),
 ] as const;
 export type QueueStatus = (typeof queueStatuses)[number];
 
 export const queueStatusLabels: Readonly<Record<QueueStatus, string>> = {
   unavailable: "Unavailable",
+  paused: "Paused",
   blocked: "Blocked",
   "dead-jobs": "Has dead jobs",
   "deleted-jobs": "Jobs were deleted",

@@ -21,8 +21,9 @@ import { uncleanElectionRoutes } from "./routes/unclean_election.ts";
 import { groupRoutes } from "./routes/groups.ts";
 import { healthRoutes } from "./routes/health.ts";
 import { retryResponse } from "./routes/events.ts";
+import { jobRoutes } from "./routes/jobs.ts";
 import { linkReadRoutes, linkRoutes } from "./routes/links.ts";
-import { addLinkHeaders, linkPath } from "./link_path.ts";
+import { addLinkHeaders, linkPaths } from "./link_path.ts";
 import type { Links } from "../../server/access/auth/links.ts";
 import { mirrorRoutes } from "./routes/mirrors.ts";
 import { monitoringRoutes } from "./routes/monitoring.ts";
@@ -75,7 +76,7 @@ export function createApi(
     if (path.startsWith(registryPrefix)) return registryErrorResponse(error, gateway.log);
     const problem = toProblem(error, gateway.log);
     const response = retryResponse(request, path, problem) ?? problem.response(path);
-    return path === linkPath ? addLinkHeaders(response) : response;
+    return linkPaths.includes(path) ? addLinkHeaders(response) : response;
   };
   // With `normalize`, Elysia would silently drop a misspelled field instead of rejecting it.
   const app = new Elysia({ normalize: false })
@@ -105,6 +106,7 @@ export function createApi(
         .use(groupRoutes(gateway))
         .use(groupPollRoutes(gateway))
         .use(queueRoutes(gateway))
+        .use(jobRoutes(gateway))
         .use(delayRoutes(gateway))
         .use(linkRoutes(gateway, links))
         .use(linkReadRoutes(gateway, links, sasl !== null)),

@@ -15,9 +15,9 @@ import { authenticate, identifyNow } from "../gateway/login.ts";
 import type { Gateway } from "../gateway/gateway.ts";
 import { Session } from "../gateway/session.ts";
 import { busy, Problem } from "../gateway/problems.ts";
-import { linkPath } from "./link_path.ts";
+import { linkPaths } from "./link_path.ts";
 
-/** Probes, static content, and the route that checks a link instead. */
+/** Probes, static content, and the routes that check a link instead. */
 const publicPaths = new Set([
   "/",
   "/healthz",
@@ -26,7 +26,7 @@ const publicPaths = new Set([
   "/docs",
   "/openapi.json",
   "/console",
-  linkPath,
+  ...linkPaths,
 ]);
 const publicPrefixes = ["/docs/", "/problems/", "/console/"];
 

@@ -1,9 +1,11 @@
-// The path of signed links. Its token replaces the login, and grants nothing to a page that lacks it, so
+// The paths of signed links. Their token replaces the login, and grants nothing to a page that lacks it, so
 // the checks of `Origin` and `Host` do not apply.
 
 export const linkPath = "/links/records";
+export const jobLinkPath = "/links/job";
+export const linkPaths: readonly string[] = [linkPath, jobLinkPath];
 
-/** Of every response on that path. No cache may keep one beyond the end of its link. */
+/** Of every response on those paths. No cache may keep one beyond the end of its link. */
 const linkHeaders = {
   "access-control-allow-origin": "*",
   "access-control-expose-headers": "*",
@@ -18,8 +20,10 @@ export function addLinkHeaders(response: Response): Response {
 /** Requires an absolute URL (`completeUrl`). */
 export function isLinkRequest({ url, method }: Request): boolean {
   const start = url.indexOf("/", "https://".length);
-  if (!url.startsWith(linkPath, start)) return false;
-  const isWholePath = (url[start + linkPath.length] ?? "?") === "?";
+  if (!url.startsWith("/links/", start)) return false;
+  const isWholePath = linkPaths.some(
+    (path) => url.startsWith(path, start) && (url[start + path.length] ?? "?") === "?",
+  );
   return isWholePath && (method === "GET" || method === "OPTIONS");
 }
 

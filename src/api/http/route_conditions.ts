@@ -23,6 +23,7 @@ type Kind = keyof typeof rejectedHeaders;
 /** Has every POST. Unless they are listed, a GET is a `read` and other methods are `repeatable`. */
 const listedKinds = {
   "POST /v1/topics/:topic/records": "append",
+  "POST /v1/groups/:group/jobs": "append",
   "POST /topics/:topic": "append",
   "POST /topics/:topic/partitions/:partition": "append",
   "POST /pyralog.v1.PyralogService/:method": "append",
@@ -47,6 +48,10 @@ const listedKinds = {
   "POST /v1/groups/:group/release": "repeatable",
   "POST /v1/groups/:group/reject": "repeatable",
   "POST /v1/groups/:group/renew": "repeatable",
+  "POST /v1/groups/:group/postpone": "repeatable",
+  "POST /v1/groups/:group/pause": "repeatable",
+  "POST /v1/groups/:group/resume": "repeatable",
+  "POST /v1/groups/:group/links": "repeatable",
   "POST /v1/sessions": "repeatable",
   "POST /v1/acls": "repeatable",
   "POST /v1/cluster/upgrade/finalize": "repeatable",
@@ -59,6 +64,10 @@ const listedKinds = {
   "POST /v1/groups/:group/reset": "unrepeatable",
   "POST /v1/groups/:group/retry": "unrepeatable",
   "POST /v1/groups/:group/redrive": "unrepeatable",
+  "POST /v1/groups/:group/reject-jobs": "unrepeatable",
+  "POST /v1/groups/:group/cancel-jobs": "unrepeatable",
+  // The ID can have a newer job by then.
+  "DELETE /v1/groups/:group/jobs/:id": "unrepeatable",
   "POST /v1/transactions/:id/abort": "unrepeatable",
   "POST /v1/nodes/:node/shutdown": "unrepeatable",
   // The version can be "latest".

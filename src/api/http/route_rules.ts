@@ -71,6 +71,7 @@ export const routeRules = {
   "DELETE /v1/links": on("Cluster", "Alter"),
   // The handler checks the topic that the link names.
   "GET /links/records": { requires: [], quota: "consumer_byte_rate" },
+  "GET /links/job": { requires: [], quota: "consumer_byte_rate" },
   "DELETE /v1/topics/:topic/records": on("Topic", "Delete"),
   "GET /v1/topics/:topic/partitions/:partition/records/:offset": consume,
   "GET /v1/topics/:topic/partitions/:partition/records/:offset/copies": consume,
@@ -93,6 +94,17 @@ export const routeRules = {
   "POST /v1/groups/:group/release": on("Group", "Read"),
   "POST /v1/groups/:group/reject": on("Group", "Read"),
   "POST /v1/groups/:group/renew": on("Group", "Read"),
+  "POST /v1/groups/:group/postpone": on("Group", "Read"),
+  "POST /v1/groups/:group/pause": on("Group", "Describe", "AlterConfigs"),
+  "POST /v1/groups/:group/resume": on("Group", "Describe", "AlterConfigs"),
+  // The handlers of these seven check the queue's topic.
+  "POST /v1/groups/:group/jobs": { requires: [], quota: "producer_byte_rate" },
+  "GET /v1/groups/:group/jobs": { ...on("Group", "Read"), quota: "consumer_byte_rate" },
+  "GET /v1/groups/:group/jobs/:id": { ...on("Group", "Read"), quota: "consumer_byte_rate" },
+  "DELETE /v1/groups/:group/jobs/:id": on("Group", "Read"),
+  "POST /v1/groups/:group/cancel-jobs": on("Group", "Read"),
+  "POST /v1/groups/:group/reject-jobs": on("Group", "Read"),
+  "POST /v1/groups/:group/links": on("Group", "Read"),
   "POST /v1/groups/:group/retry": on("Group", "Read"),
   "POST /v1/groups/:group/redrive": on("Group", "Read", "DescribeConfigs"),
   "GET /v1/groups/:group/config": on("Group", "DescribeConfigs"),
@@ -237,7 +249,8 @@ function routeOf(method: string, path: string) {
 
 /** Whether the handler reads the body, and charges it as it arrives. */
 export function readsOwnBody(method: string, path: string): boolean {
-  return routes.get(path)?.[method]?.rule === produce || path.startsWith("/pyralog.v1.");
+  const quota = routes.get(path)?.[method]?.rule.quota;
+  return quota === "producer_byte_rate" || path.startsWith("/pyralog.v1.");
 }
 
 /**

@@ -3,6 +3,7 @@
 // Records with different keys are in flight together. A key's next record waits for the previous one, so a
 // failed append cannot be overtaken.
 
+import { isIfExistsHeader } from "../../admin/admin.ts";
 import { elementAt } from "../../base/arrays.ts";
 import { fixedPartitionSequence, offset as offsetOf, type PartitionIndex } from "../../base/ids.ts";
 import { compressedWhole } from "../../contracts/host/node_contract.ts";
@@ -158,7 +159,10 @@ async function prepare(
     partition === source.partition ? `${source.offset}` : `${source.partition}:${source.offset}`;
   const { producerId } = idempotencyOf(`redrive ${source.group}`, id, []);
   const producer = { producerId, producerEpoch: 0, baseSequence: fixedPartitionSequence };
-  const plain = buildBatch([{ ...record, timestamp: session.gateway.wallMs() }], producer);
+  // Otherwise an old dead letter would be dropped as a duplicate, or replace a newer job of its ID.
+  const kept = record.headers.filter((header) => !isIfExistsHeader(header));
+  const timestamp = session.gateway.wallMs();
+  const plain = buildBatch([{ ...record, headers: kept, timestamp }], producer);
   const batch = await fit(session, topic, plain);
   const key = record.key && Buffer.from(record.key);
   // The appends to a compacted partition each expect its end, so they would conflict.

@@ -16,6 +16,7 @@ import { type CliDependencies, examples } from "./options.ts";
 import { addBench, addConsume, addProduce, addTransfer, addDelayed } from "./record_commands.ts";
 import { addSchema } from "./schema_commands.ts";
 import { addAcl, addProfile, addQuota, addUser } from "./security_commands.ts";
+import { addJob } from "./job_commands.ts";
 import { addGroup, addQueue, addTopic, addTxn } from "./topic_commands.ts";
 
 /**
@@ -67,6 +68,7 @@ export function createProgram(dependencies: CliDependencies): Command {
   addTopic(program);
   addGroup(program);
   addQueue(program);
+  addJob(program);
   addDelayed(program);
   addTxn(program);
   addSchema(program);

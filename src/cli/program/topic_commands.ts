@@ -197,6 +197,16 @@ export function addGroup(program: Command): void {
   retry.action(async (name: string) =>
     (await import("../queue.ts")).retry(globals(retry), name, retry.opts()),
   );
+  const pauses = [
+    ["pause", "stop delivering a queue's jobs; running jobs finish"],
+    ["resume", "deliver the jobs of a paused queue again"],
+  ] as const;
+  for (const [verb, description] of pauses) {
+    const command = parent.command(verb).description(description).argument("<group>");
+    command.action(async (name: string) =>
+      (await import("../queue.ts")).setPaused(globals(command), name, verb),
+    );
+  }
   const redrive = parent
     .command("redrive")
     .description("send a share group's dead letters back to their topic")
@@ -263,6 +273,20 @@ export function addQueue(program: Command): void {
         "--order-by <order>",
         "with key, each key's jobs run one at a time and in order",
       ).choices(["key", "none"]),
+    )
+    .option("--track-jobs", "let jobs have IDs, priorities and results; needs one partition")
+    .option("--no-track-jobs", "turn that off")
+    .addOption(
+      new Option(
+        "--fair-by <what>",
+        "with key, the key with the fewest running jobs goes next",
+      ).choices(["key", "none"]),
+    )
+    .option("--concurrency <count>", "most jobs that run at once, or none")
+    .option("--concurrency-per-key <count>", "most jobs of one key that run at once, or none")
+    .option(
+      "--rate-limit <count/duration>",
+      "most jobs that start in any such time, as in 100/1m, or none",
     );
   declare.action(async (name: string) =>
     (await import("../queue.ts")).declare(globals(declare), format(declare), name, declare.opts()),

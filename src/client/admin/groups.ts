@@ -248,6 +248,19 @@ export class Groups {
   }
 
   /**
+   * Stops the delivery of a queue's jobs. Running jobs finish, and new ones can still be sent.
+   * @throws KafkaError GROUP_ID_NOT_FOUND, or INVALID_REQUEST for a consumer group.
+   */
+  pause(group: string): Promise<void> {
+    return this.#network.atCoordinator(group, (node) => admin.setPaused(node, group, true));
+  }
+
+  /** Ends a `pause`. */
+  resume(group: string): Promise<void> {
+    return this.#network.atCoordinator(group, (node) => admin.setPaused(node, group, false));
+  }
+
+  /**
    * What `delete`, or `deleteOffsets` for the topic, would do to a queue that is used again afterward.
    * Returns null for a consumer group.
    */

@@ -7,6 +7,7 @@ import { queueRules } from "../arguments/declaration_rules.ts";
 import { KafkaError, UsageError } from "../errors.ts";
 import type { Connection } from "../network/connection.ts";
 import type { Network } from "../network/network.ts";
+import { QueueJobs } from "../queue/queue_jobs.ts";
 
 interface TopicWaiter {
   waitForTopic(name: string, partitions: number): Promise<unknown>;
@@ -22,10 +23,19 @@ const usageCodes: readonly number[] = [ErrorCode.INVALID_CONFIG, ErrorCode.INVAL
 export class Queues {
   readonly #network: Network;
   readonly #admin: TopicWaiter;
+  readonly #jobs = new Map<string, QueueJobs>();
 
   constructor(network: Network, owner: TopicWaiter) {
     this.#network = network;
     this.#admin = owner;
+  }
+
+  /** @internal */
+  jobsOf({ topic, group }: admin.QueueId): QueueJobs {
+    const name = `${topic} ${group}`;
+    const jobs = this.#jobs.get(name) ?? new QueueJobs(this.#network, { topic, group });
+    this.#jobs.set(name, jobs);
+    return jobs;
   }
 
   /** Lists every queue with its settings and its jobs by state. */
@@ -75,6 +85,7 @@ export class Queues {
       const isUsage = cause instanceof KafkaError && usageCodes.includes(cause.code);
       throw isUsage ? new UsageError(cause.message, { cause }) : cause;
     });
+    this.#jobs.get(`${topic} ${group}`)?.forgetTracking();
     await this.#admin.waitForTopic(topic, queue.partitions);
     return queue;
   }

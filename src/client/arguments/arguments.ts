@@ -42,6 +42,13 @@ export function integerFrom(min: number): Rule {
   ];
 }
 
+export function integerBetween(min: number, max: number): Rule {
+  return [
+    `an integer from ${min} to ${max}`,
+    (value) => Number.isInteger(value) && Number(value) >= min && Number(value) <= max,
+  ];
+}
+
 /** For a number that a request carries in 32 bits. */
 export function int32From(min: number): Rule {
   return [

@@ -1,7 +1,9 @@
 // The options with which a topic or a queue is declared.
 
 import {
+  fieldOf,
   flag,
+  int32From,
   integerFrom,
   millisecondsFrom,
   object,
@@ -11,6 +13,15 @@ import {
   topicName,
 } from "./arguments.ts";
 
+const limit = int32From(1);
+const rateLimit: Rule = [
+  "an object such as { max: 100, perMs: 60000 }",
+  (value) =>
+    object[1](value) &&
+    Object.keys(new Object(value)).length === 2 &&
+    ["max", "perMs"].every((name) => limit[1](fieldOf(value, name))),
+];
+
 export const topicRules = {
   partitions: integerFrom(1),
   replicas: integerFrom(1),
@@ -19,14 +30,16 @@ export const topicRules = {
 };
 export const queueRules = {
   ...topicRules,
-  attempts: [
-    "an integer of at least 2 (a handler can throw a PermanentError to prevent a retry)",
-    integerFrom(2)[1],
-  ] satisfies Rule,
+  attempts: integerFrom(1),
   backoffMs: millisecondsFrom(0),
   maxBackoffMs: millisecondsFrom(0),
   deadLetterTopic: orNull(topicName),
   orderBy: oneOf("key", "none"),
   allowCompaction: flag,
   allowExpiry: flag,
+  trackJobs: flag,
+  fairBy: oneOf("key", "none"),
+  concurrency: orNull(limit),
+  concurrencyPerKey: orNull(limit),
+  rateLimit: orNull(rateLimit),
 };

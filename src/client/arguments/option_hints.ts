@@ -32,6 +32,9 @@ const foreignNames: Readonly<Record<string, readonly string[]>> = {
   group: ["groupId"],
   concurrency: ["partitionsConsumedConcurrently"],
   attempts: ["retry", "retries", "maxRetries"],
+  id: ["jobId"],
+  ifExists: ["deduplication"],
+  rateLimit: ["limiter"],
   name: ["topic"],
   partitions: ["numPartitions"],
   replicas: ["replicationFactor"],
@@ -49,6 +52,7 @@ const advice: readonly (readonly [name: string, advice: string])[] = [
   ["idempotent", 'a producer is idempotent with acks: "all", which is the default'],
   ["enableIdempotence", 'a producer is idempotent with acks: "all", which is the default'],
   ["groupId", "the group is the first argument of topic.consume"],
+  ["limiter", "pass rateLimit to declare, because the limit applies to all workers"],
   ["messages", "send each record with its own call, as in { topic, key, value }"],
   ["fromBeginning", 'give each assignment the field from, as in [{ topic, from: "earliest" }]'],
 ];

@@ -3,6 +3,7 @@
 
 import { AsyncResource } from "node:async_hooks";
 import { inspect } from "node:util";
+import { isIfExistsHeader, type PostponeScopeName, postponeScopes } from "../../admin/admin.ts";
 import { retryDelayMsMax } from "../../contracts/log/share.ts";
 import { noTopicId, type TopicId } from "../../base/ids.ts";
 import { formatVersion } from "../../contracts/operations/keys.ts";
@@ -11,11 +12,14 @@ import { deadLetterMessageCharsMax } from "../../limits/limits.ts";
 import { abbreviate } from "../../text/abbreviate.ts";
 import {
   callback,
+  checkOptions,
   fieldOf,
   integerFrom,
   millisecondsFrom,
   numberFrom,
+  oneOf,
   type Rule,
+  text,
 } from "../arguments/arguments.ts";
 import { logCallbackError, shareAcrossCopies, UsageError } from "../errors.ts";
 import { keyOf, type PartitionId } from "./offsets.ts";
@@ -97,13 +101,47 @@ export class RetryAfter extends Error {
   readonly delayMs: number;
 
   constructor(delayMs: number, message = `retry in ${delayMs} ms`, options?: { cause?: unknown }) {
-    if (typeof delayMs !== "number" || !(delayMs <= retryDelayMsMax))
-      throw new UsageError(
-        `RetryAfter: delayMs must be a number up to ${retryDelayMsMax}, not ${inspect(delayMs)}`,
-      );
     super(message, options);
-    this.delayMs = Math.max(0, Math.ceil(delayMs));
+    this.delayMs = wholeDelayOf("RetryAfter", delayMs);
   }
+}
+
+export interface PostponeOptions {
+  /**
+   * What else waits until the job is due: with "key", the other jobs of its key, and with "queue", all jobs.
+   * Both need a tracked queue. Default "job".
+   */
+  readonly scope?: PostponeScopeName | undefined;
+  /** Lookups and listings show it as the job's error. */
+  readonly reason?: string | undefined;
+}
+
+/**
+ * A queue's handler throws this to run the job again later, without using an attempt. The worker does not
+ * report it to `onError`. In a consumer group, it works like `RetryAfter`.
+ * @throws UsageError unless `delayMs` is a number up to 2,147,483,647, which is almost 25 days.
+ * @example
+ * if (response.status === 429) throw new Postpone(30_000, { scope: "key" });
+ */
+export class Postpone extends Error {
+  override readonly name = "Postpone";
+  readonly delayMs: number;
+  readonly scope: PostponeScopeName;
+
+  constructor(delayMs: number, options: PostponeOptions = {}) {
+    checkOptions("Postpone", options, { scope: oneOf(...postponeScopes), reason: text });
+    super(options.reason ?? `postponed for ${delayMs} ms`);
+    this.delayMs = wholeDelayOf("Postpone", delayMs);
+    this.scope = options.scope ?? "job";
+  }
+}
+
+function wholeDelayOf(call: string, delayMs: number): number {
+  if (typeof delayMs === "number" && delayMs <= retryDelayMsMax)
+    return Math.max(0, Math.ceil(delayMs));
+  throw new UsageError(
+    `${call}: delayMs must be a number up to ${retryDelayMsMax}, not ${inspect(delayMs)}`,
+  );
 }
 
 /**
@@ -142,11 +180,11 @@ export class RecordError extends Error {
   }
 }
 
-shareAcrossCopies({ PermanentError, RecordError, RetryAfter });
+shareAcrossCopies({ PermanentError, Postpone, RecordError, RetryAfter });
 
 /** The delay that the handler has chosen, in ms. */
 export function retryDelayOf({ cause }: RecordError): number | undefined {
-  return cause instanceof RetryAfter ? cause.delayMs : undefined;
+  return cause instanceof RetryAfter || cause instanceof Postpone ? cause.delayMs : undefined;
 }
 
 export function canRetry({ kind, cause }: RecordError): boolean {
@@ -187,9 +225,12 @@ function describeChain(thrown: unknown, seen: Set<unknown>): string {
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 const noHeaders = Object.freeze({});
 
-function headersAsText(headers: ConsumedRecord["headers"]): Record<string, string> {
+/** The result can be sent with another record, so it lacks the headers that would change how that is treated. */
+export function headersAsText(headers: ConsumedRecord["headers"]): Record<string, string> {
   return Object.fromEntries(
-    withoutValueType(headers).map(({ key, value }) => [key, decoder.decode(value ?? undefined)]),
+    withoutValueType(headers)
+      .filter((header) => !isIfExistsHeader(header))
+      .map(({ key, value }) => [key, decoder.decode(value ?? undefined)]),
   );
 }
 
@@ -256,10 +297,15 @@ export class HandlerRunner {
   readonly #origin = new AsyncResource("pyralog-client");
   readonly #overdue = new WeakMap<Attempt, Promise<void>>();
 
-  constructor(group: string, codec: ValueCodec, handler: Handler<never>, options: WorkerOptions) {
+  constructor(
+    group: string,
+    codec: ValueCodec,
+    handler: (record: never) => unknown,
+    options: WorkerOptions,
+  ) {
     this.#group = group;
     this.#codec = codec;
-    this.#handler = handler as Handler<unknown>; // proof: the codec returns the handler's type
+    this.#handler = handler as Handler<unknown>; // proof: the codec and the worker supply the handler's type
     this.#options = options;
   }
 

@@ -134,6 +134,7 @@ export function atLeader<T>(
   id: PartitionId,
   use: (connection: Connection) => Promise<T>,
   purpose?: Purpose,
+  retryMs?: number,
 ): Promise<T> {
   return network.withRetries(async () => {
     try {
@@ -142,7 +143,7 @@ export function atLeader<T>(
       network.invalidate(id.topic);
       throw error;
     }
-  });
+  }, retryMs);
 }
 
 /** Sends one request. Returns the results by `keyOf`. */

@@ -82,7 +82,8 @@ export interface ClusterMetadata {
 }
 
 /** A long poll blocks later requests on its connection, so each purpose has its own connection. */
-export type Purpose = "admin" | "coordinator" | `${"produce" | "fetch" | "share "}${string}`;
+export type Purpose =
+  "admin" | "coordinator" | `${"produce" | "fetch" | "share " | "jobs "}${string}`;
 
 type CoordinatorKind = "group" | "transaction";
 

@@ -3,7 +3,7 @@
 //
 //   waiting -> running     a slot is free
 //   waiting -> put back    it has waited for `waitMsMax`, or the worker stops
-//   running -> accepted | released | rejected
+//   running -> accepted | released | rejected | postponed
 //   any     -> lost        its lock has ended
 //
 // A job outlives its session and its leader: displaced_jobs.ts has it until a session adopts it.
@@ -13,15 +13,17 @@
 // worker can get more jobs than it has room for, and then puts some back.
 
 import { ErrorCode } from "../../base/error_code.ts";
-import { AcknowledgeType } from "../../contracts/log/share.ts";
+import { PostponeScope } from "../../contracts/log/jobs.ts";
+import { AcknowledgeType, postponeType } from "../../contracts/log/share.ts";
 import { activeNow } from "../network/clock.ts";
 import { DisplacedJobs } from "./displaced_jobs.ts";
 import { KafkaError, UnreachableError } from "../errors.ts";
 import {
-  Attempt,
+  type Attempt,
   canRetry,
   describeCause,
   type HandlerRunner,
+  Postpone,
   type RecordError,
   retryDelayOf,
   sliceMs,
@@ -30,6 +32,7 @@ import {
 import { backoffMs, type Network, type Purpose } from "../network/network.ts";
 import type { PartitionId } from "../consumer/offsets.ts";
 import type { ConsumedRecord } from "../records/records.ts";
+import { JobAttempt, priorityOf, warnUntracked } from "./job_attempt.ts";
 import { PartitionWindow } from "./partition_window.ts";
 import { RetryPolicy } from "../consumer/retry_policy.ts";
 import { type SharedPartition, ShareMembership } from "./share_membership.ts";
@@ -302,9 +305,10 @@ export class QueueWorker {
   #fetch(now: number): void {
     if (this.#isStopped || this.#hasSuspect) return;
     const leaders = [...this.#leaders.values()];
-    const prefetch = Math.floor(
-      Math.min(prefetchMax, (this.#concurrency * prefetchMs) / this.#handlerMs),
-    );
+    // A prefetched job would count against a limit long before it starts.
+    const prefetch = leaders.some(({ session }) => session?.isLimited)
+      ? 0
+      : Math.floor(Math.min(prefetchMax, (this.#concurrency * prefetchMs) / this.#handlerMs));
     const reserved = leaders.reduce((sum, each) => sum + each.reserved, 0);
     const room =
       this.#concurrency + prefetch - this.#runningCount - this.#waiting.length - reserved;
@@ -350,6 +354,9 @@ export class QueueWorker {
       this.#waiting.push(job);
       this.#options.onFetched?.({ ...job.source, offset: job.offset }, job.lockedAt);
     }
+    // A response is sorted by offset.
+    if (session.isTracked && jobs.length > 0)
+      this.#waiting.sort((a, b) => priorityOf(a) - priorityOf(b));
     leader.hasBacklog = jobs.length >= count;
     if (jobs.length === 0 && partitions === window.partitions)
       window.onEmpty(this.#options.untilEmpty === true);
@@ -437,7 +444,7 @@ export class QueueWorker {
       const record = job.isLost || job.type !== null ? undefined : this.#recordOf(job);
       if (record === undefined) continue;
       const startedAt = latest;
-      const attempt = new Attempt(job.source, record, job.deliveryCount, job.leaderEpoch);
+      const attempt = new JobAttempt(job, record);
       job.attempt = attempt;
       this.#runningCount += 1;
       void (this.#runner.run(attempt) ?? Promise.resolve()).then(
@@ -486,7 +493,8 @@ export class QueueWorker {
 
   #onFailure(job: Job, attempt: Attempt, reason: unknown, startedAt: number): void {
     const error = this.#runner.errorOf(attempt, reason);
-    if (!job.isLost) this.#runner.report(error);
+    const isPostponed = error.cause instanceof Postpone && job.canPostpone;
+    if (!job.isLost && !isPostponed) this.#runner.report(error);
     const end = (): void => this.#onOutcome(job, error, startedAt);
     // A handler that ignores its timeout keeps its lock, so that no job of its key overlaps with it.
     if (job.isOrdered && error.kind === "timed-out") void this.#runner.endOf(attempt).then(end);
@@ -499,6 +507,7 @@ export class QueueWorker {
     this.#handlerMs = this.#handlerMs === Infinity ? ms : 0.9 * this.#handlerMs + 0.1 * ms;
     this.#runningCount -= 1;
     if (error === null) finish(job, AcknowledgeType.accept);
+    else if (error.cause instanceof Postpone && job.canPostpone) postpone(job, error.cause);
     else {
       const type = canRetry(error) ? AcknowledgeType.release : AcknowledgeType.reject;
       finish(job, type, describeCause(error.cause), retryDelayOf(error));
@@ -507,6 +516,12 @@ export class QueueWorker {
     // After a handler that has blocked the event loop, the locks must be checked first.
     if (ms < sliceMs && now - this.#scheduledAt < sliceMs) this.#startJobs(now);
   }
+}
+
+function postpone(job: Job, { delayMs, scope, message }: Postpone): void {
+  if (job.isTracked) job.postponeScope = PostponeScope[scope];
+  else if (scope !== "job") warnUntracked(job, "the scope of a Postpone");
+  finish(job, postponeType, describeCause(message), delayMs);
 }
 
 /** Until the leader has a job's outcome, a crash still costs the job its attempt. */

@@ -8,6 +8,7 @@
 import { elementAt } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { type Offset, offset as offsetOf, partitionIndex, type TopicId } from "../../base/ids.ts";
+import { jobsLevel, PostponeScope } from "../../contracts/log/jobs.ts";
 import {
   AcknowledgeType,
   AcquireMode,
@@ -46,6 +47,10 @@ export interface Job {
   isProvisional: boolean;
   /** The next job of its key waits for its outcome. */
   readonly isOrdered: boolean;
+  /** Its queue takes results, progress and the scope of a postponement. */
+  readonly isTracked: boolean;
+  /** Otherwise a postponement is sent as a failure. */
+  readonly canPostpone: boolean;
   /** Undefined if the offset has no record. */
   readonly record: ConsumedRecord | Decode | undefined;
   /** Of the last batch that was fetched with it. */
@@ -54,12 +59,13 @@ export interface Job {
   /** No later than the start of its lock or of the last renewal. */
   lockedAt: number;
   /** Set once its handler has started. */
-  attempt: Attempt | null;
+  attempt: (Attempt & Readonly<Record<"result" | "lastProgress", Uint8Array | null>>) | null;
   /** The outcome, once it has one. */
   type: number | null;
   failure: string;
   /** The handler's choice of when to retry, or -1. */
   delayMs: number;
+  postponeScope: number;
   /** How often its outcome has been sent. Unless that is 0, the outcome may be stored. */
   sendCount: number;
   /** When it was first displaced since a leader last confirmed its lock, and the lookups of a leader since. */
@@ -97,6 +103,8 @@ interface Response<P> extends Result {
 type JobsByPartition = ReadonlyMap<SessionPartition, readonly Job[]>;
 
 const version = 2;
+/** Progress travels with a renewal, at most this often. */
+const progressIntervalMs = 250;
 const fetchBytes = 16 * 1024 * 1024;
 const omitted: Result = {
   errorCode: ErrorCode.UNKNOWN_SERVER_ERROR,
@@ -124,6 +132,9 @@ export class ShareSession {
   lockMs = 1000;
   /** A key's next job waits for the outcome of the one before it. */
   isOrdered = false;
+  isTracked = false;
+  /** Each job that the worker holds counts against a limit of the queue. */
+  isLimited = false;
   readonly connection: Connection;
   readonly #host: SessionHost;
   readonly #partitions = new Map<string, SessionPartition>();
@@ -133,6 +144,9 @@ export class ShareSession {
   #renewAt = Infinity;
   /** A provisional job is about to start, or the leader may lack the locks of adopted jobs. */
   #mustRenew = false;
+  /** When to send the progress that a job has reported since the last renewal. */
+  #progressAt = Infinity;
+  #renewedAt = 0;
   #epoch: number = ShareSessionEpoch.open;
 
   constructor(connection: Connection, host: SessionHost) {
@@ -177,8 +191,16 @@ export class ShareSession {
     this.#mustRenew = true;
   }
 
+  onProgress(): void {
+    this.#progressAt = this.#renewedAt + progressIntervalMs;
+  }
+
   /** Gives up the locks that have expired, and returns whether any other needs a renewal. */
   checkLocks(now: number): boolean {
+    if (now >= this.#progressAt) {
+      this.#progressAt = Infinity;
+      this.#mustRenew ||= this.#unfinished().length > 0;
+    }
     if (now < this.#renewAt) return this.#mustRenew;
     this.#renewAt = Infinity;
     for (const job of this.#unfinished()) {
@@ -225,6 +247,8 @@ export class ShareSession {
     const results = this.#resultsOf(response);
     this.lockMs = response.acquisitionLockTimeoutMs || this.lockMs;
     this.isOrdered = response.isOrdered;
+    this.isTracked = response.isTracked;
+    this.isLimited = response.isLimited;
     this.#settle(sent, (source) => {
       const result = results.get(source);
       return (
@@ -282,6 +306,7 @@ export class ShareSession {
     const [sent, rest] = selectJobs(this.#unfinished());
     this.#mustRenew &&= rest.length > 0;
     const sentAt = performance.now();
+    [this.#renewedAt, this.#progressAt] = [sentAt, Infinity];
     const results = await this.#acknowledge(topicsOf(sent, AcknowledgeType.renew), true);
     for (const [source, jobs] of sent)
       if (this.#isStored(source, jobs, results.get(source)))
@@ -394,6 +419,7 @@ export class ShareSession {
     if (result.acquiredRecords.length === 0) return;
     const { records, leaderEpoch } = recordsIn(source, result);
     const receivedAt = performance.now();
+    const canPostpone = this.connection.supportsLevel(jobsLevel);
     this.#noteLock(lockedAt);
     for (const range of result.acquiredRecords)
       for (let offset = range.firstOffset; offset <= range.lastOffset; offset += 1) {
@@ -417,6 +443,8 @@ export class ShareSession {
           isSuspect: wasAbandoned && deliveryCount >= suspectDeliveries,
           isProvisional,
           isOrdered: this.isOrdered,
+          isTracked: this.isTracked,
+          canPostpone,
           record,
           leaderEpoch,
           receivedAt,
@@ -425,6 +453,7 @@ export class ShareSession {
           type: null,
           failure: "",
           delayMs: -1,
+          postponeScope: PostponeScope.job,
           sendCount: 0,
           displacedAt: Infinity,
           searchCount: 0,
@@ -449,8 +478,7 @@ export class ShareSession {
       lastOffset: offsetOf(lastOffset),
       acknowledgeTypes: [AcknowledgeType.release],
       failure: describeCause(cause),
-      delayMs: -1,
-      ...{ postponeScope: 0, result: null, progress: null },
+      ...{ delayMs: -1, postponeScope: PostponeScope.job, result: null, progress: null },
     }));
     const partitions = [{ partitionIndex: partitionIndex(partition), acknowledgementBatches }];
     await this.#acknowledge([{ topicId, partitions }], false);
@@ -535,8 +563,8 @@ function rangesOf(jobs: readonly Job[], common: number | undefined) {
     failure: string;
     delayMs: number;
     postponeScope: number;
-    result: null;
-    progress: null;
+    result: Uint8Array | null;
+    progress: Uint8Array | null;
   };
   const ranges: Range[] = [];
   for (const job of jobs) {
@@ -544,10 +572,14 @@ function rangesOf(jobs: readonly Job[], common: number | undefined) {
     if (type === null) continue;
     const last = ranges.at(-1);
     const at = offsetOf(job.offset);
+    const result = type === AcknowledgeType.accept ? (job.attempt?.result ?? null) : null;
+    const progress = type === AcknowledgeType.renew ? (job.attempt?.lastProgress ?? null) : null;
     const isLikeLast =
       last?.acknowledgeTypes[0] === type &&
       last.failure === job.failure &&
-      last.delayMs === job.delayMs;
+      last.delayMs === job.delayMs &&
+      last.postponeScope === job.postponeScope &&
+      (last.result ?? last.progress ?? result ?? progress) === null;
     if (isLikeLast && last.lastOffset === at - 1) last.lastOffset = at;
     else
       ranges.push({
@@ -556,7 +588,9 @@ function rangesOf(jobs: readonly Job[], common: number | undefined) {
         acknowledgeTypes: [type],
         failure: job.failure,
         delayMs: job.delayMs,
-        ...{ postponeScope: 0, result: null, progress: null },
+        postponeScope: job.postponeScope,
+        result,
+        progress,
       });
   }
   return ranges;

@@ -36,7 +36,7 @@ export class DecodeError extends Error {
   override readonly name = "DecodeError";
 }
 
-const schemaRule: Rule = [
+export const schemaRule: Rule = [
   "a Standard Schema, such as one from zod or valibot",
   (value) => typeof fieldOf(fieldOf(value, "~standard"), "validate") === "function",
 ];
@@ -108,7 +108,7 @@ function parse(bytes: Uint8Array, isText: boolean): unknown {
   }
 }
 
-function stringify(value: unknown): string {
+export function stringify(value: unknown): string {
   if (value instanceof Uint8Array)
     throw new UsageError('the value is bytes, not JSON; use the option { format: "bytes" }');
   let json: string | undefined;

@@ -13,6 +13,7 @@ import { Action, Field, type Fields, Form } from "../ui/forms.tsx";
 import { Card, Empty, Loaded, Stats } from "../ui/layout.tsx";
 import { href } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
+import { JobsCard } from "./jobs_card.tsx";
 import { SettingsCard } from "./settings_card.tsx";
 import type { Queue } from "./status.tsx";
 
@@ -91,6 +92,26 @@ function RetryNow({ group }: Props) {
         <p>
           Every job that waits for a retry is delivered at once. A job that fails again has used one
           more of its attempts.
+        </p>
+      </Form>
+    </Action>
+  );
+}
+
+function Pause({ group, isPaused }: { readonly group: string; readonly isPaused: boolean }) {
+  const verb = isPaused ? "Resume" : "Pause";
+  const submit = async () => {
+    const route = isPaused ? "POST /v1/groups/:group/resume" : "POST /v1/groups/:group/pause";
+    await request(route, { params: { group } });
+    return `${verb}d ${group}`;
+  };
+  return (
+    <Action label={verb} title={`${verb} queue ${group}?`}>
+      <Form verb={verb} onSubmit={submit}>
+        <p>
+          {isPaused
+            ? "The workers get the waiting jobs at once."
+            : "No worker gets a job until you resume the queue. Running jobs finish, and new jobs can still be sent."}
         </p>
       </Form>
     </Action>
@@ -248,7 +269,15 @@ export function QueueCards(
   );
   return (
     <>
-      <Card title="Jobs" actions={queue.retried > 0 && <RetryNow {...props} />}>
+      <Card
+        title="Jobs"
+        actions={
+          <>
+            {queue.retried > 0 && <RetryNow {...props} />}
+            {summaries[0] && <Pause group={group} isPaused={summaries[0].isPaused} />}
+          </>
+        }
+      >
         <Stats
           values={{
             Waiting: count(queue.waiting),
@@ -262,6 +291,9 @@ export function QueueCards(
           }}
         />
       </Card>
+      {summaries.map((each) => (
+        <JobsCard key={each.topic} queue={each} isOnly={summaries.length === 1} />
+      ))}
       <DeadLettersCard {...props} query={query} />
       {summaries.map((each) => (
         <SettingsCard key={each.topic} queue={each} />

@@ -95,7 +95,7 @@ export function QueueForm(props: { readonly queue?: Queue }) {
           <input
             name="attempts"
             type="number"
-            min={2}
+            min={1}
             defaultValue={queue?.attempts}
             placeholder="5"
           />

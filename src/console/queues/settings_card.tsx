@@ -1,5 +1,6 @@
 // The settings of one queue.
 
+import { formatLimits } from "../../text/job_summary.ts";
 import { formatBackoff, formatKeeping } from "../../text/queue_summary.ts";
 import { count } from "../ui/format.ts";
 import { Action } from "../ui/forms.tsx";
@@ -10,10 +11,11 @@ import type { Queue } from "./status.tsx";
 
 export function SettingsCard({ queue }: { readonly queue: Queue }) {
   const { topic } = queue;
+  const tracking = queue.trackJobs ? ` Jobs are tracked. Limits: ${formatLimits(queue)}.` : "";
   return (
     <Card
       title="Settings"
-      note={`Unfinished jobs are ${formatKeeping(queue)}. Backoff: ${formatBackoff(queue)}.`}
+      note={`Unfinished jobs are ${formatKeeping(queue)}. Backoff: ${formatBackoff(queue)}.${tracking}`}
       actions={
         <Action label="Change" title={`Change queue ${topic}`}>
           <QueueForm queue={queue} />

@@ -8,6 +8,7 @@ export type Queue = ItemOf<"GET /v1/queues">;
 
 export const statusTones: Readonly<Record<Queue["status"], Tone>> = {
   unavailable: "bad",
+  paused: "warn",
   blocked: "bad",
   "dead-jobs": "warn",
   "deleted-jobs": "warn",

@@ -2,76 +2,27 @@
 
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
-import { JsonScanner } from "../../text/json_scanner.ts";
-import { type Query, useApi, usePolled } from "../api/queries.ts";
-import { type ItemOf, type Output, rawRequest, request } from "../api/request.ts";
-import { type LogRecord, parseRecord } from "../records/record.ts";
+import { useApi, usePolled } from "../api/queries.ts";
+import { type ItemOf, rawRequest, request } from "../api/request.ts";
 import { Preview } from "../records/record_drawer.tsx";
+import { parseRecordPage, type WithContents } from "../records/record_pages.ts";
 import { Code } from "../ui/code.tsx";
 import type { Column } from "../ui/columns.tsx";
 import { localTime, plural, timeWidth } from "../ui/format.ts";
 import { Action, Confirm, fieldsOf } from "../ui/forms.tsx";
 import { indentJson } from "../ui/json_text.ts";
 import { Badge, Card, Empty, Loaded } from "../ui/layout.tsx";
+import { Pager } from "../ui/pager.tsx";
 import { Table } from "../ui/table.tsx";
 import { exactDuration } from "../../text/units.ts";
 
 const route = "GET /v1/topics/:topic/delayed-records";
 
-type Waiting = ItemOf<typeof route> & { readonly contents: LogRecord };
+type Waiting = WithContents<ItemOf<typeof route>>;
 type Rule = NonNullable<Waiting["schedule"]>;
-interface Paged<T> {
-  readonly items: readonly T[];
-  readonly nextCursor: string | null;
-}
-
-const scanner = new JsonScanner(["items"]);
-const decoder = new TextDecoder();
-
-/** The values keep their source text, because JSON.parse rounds numbers. */
-async function parsePage(response: Response): Promise<Paged<Waiting>> {
-  const bytes = new Uint8Array(await response.arrayBuffer());
-  const page = JSON.parse(decoder.decode(bytes)) as Output<typeof route>; // proof: the route's schema
-  const [list = bytes] = scanner.reset(bytes).readFields() ?? [];
-  const lines = scanner.reset(list).readElements();
-  const items = page.items.map((each, i) => ({
-    ...each,
-    contents: parseRecord(decoder.decode(lines[i])),
-  }));
-  return { ...page, items };
-}
 
 function describeRule({ everyMs, cron, timeZone }: Rule): string {
   return everyMs === null ? `${cron} (${timeZone})` : `every ${exactDuration(everyMs)}`;
-}
-
-/** `cursors` has that of each page after the first, up to the current one. */
-function Pager(props: {
-  cursors: readonly string[];
-  page: Query<Paged<unknown>>;
-  onChange: (cursors: readonly string[]) => void;
-}) {
-  const { cursors, onChange } = props;
-  const next = props.page.data?.nextCursor ?? null;
-  if (cursors.length === 0 && next === null) return null;
-  return (
-    <div class="row padded">
-      <button
-        type="button"
-        disabled={cursors.length === 0}
-        onClick={() => onChange(cursors.slice(0, -1))}
-      >
-        Previous page
-      </button>
-      <button
-        type="button"
-        disabled={next === null}
-        onClick={() => onChange([...cursors, next ?? ""])}
-      >
-        Next page
-      </button>
-    </div>
-  );
 }
 
 function Cancel(props: { topic: string; id: string; isSchedule: boolean }) {
@@ -173,7 +124,8 @@ function WaitingCard({ topic }: { topic: string }) {
   // Only the first page without a key is in the leader's memory. Any other can read the whole backlog.
   const page = usePolled(
     [route, input],
-    async (signal) => parsePage(await rawRequest(route, input, { signal })),
+    async (signal) =>
+      parseRecordPage<ItemOf<typeof route>>(await rawRequest(route, input, { signal })),
     key === "" && cursor === undefined ? 3000 : 0,
   );
   const removeAll = async () => {

@@ -67,6 +67,7 @@ const samples: Partial<Record<keyof typeof routeRules, Sample | Sample[]>> = {
   ],
   // A login is no link. test/node/http/links.test.ts covers this route.
   "GET /links/records": { status: 401 },
+  "GET /links/job": { status: 401 },
   "GET /v1/mirrors": { needs: [] },
   "GET /v1/groups": [listing("Group"), { ...listing("Group"), query: "lag=true&diagnose=true" }],
   "GET /v1/topics/:topic/groups": listing("Group"),
@@ -96,6 +97,20 @@ const samples: Partial<Record<keyof typeof routeRules, Sample | Sample[]>> = {
   "POST /v1/groups/:group/release": unknownReceipt,
   "POST /v1/groups/:group/reject": unknownReceipt,
   "POST /v1/groups/:group/renew": unknownReceipt,
+  "POST /v1/groups/:group/postpone": {
+    ...unknownReceipt,
+    body: { ...unknownReceipt.body, delayMs: 1 },
+  },
+  "POST /v1/groups/:group/pause": { status: 422 },
+  "POST /v1/groups/:group/resume": { status: 422 },
+  "POST /v1/groups/:group/jobs": { body: { value: 1 }, needs: [["Write", "Topic"]] },
+  "GET /v1/groups/:group/jobs": { needs: readTopic },
+  // The queue is not tracked.
+  "GET /v1/groups/:group/jobs/:id": { needs: readTopic, status: 422 },
+  "DELETE /v1/groups/:group/jobs/:id": { needs: readTopic, status: 422 },
+  "POST /v1/groups/:group/cancel-jobs": { body: { key: "a" }, needs: readTopic, status: 422 },
+  "POST /v1/groups/:group/links": { body: { id: "a" }, needs: readTopic, status: 422 },
+  "POST /v1/groups/:group/reject-jobs": { body: { key: "a" }, needs: readTopic },
   "POST /v1/groups/:group/retry": { body: {}, status: 422 },
   "POST /v1/groups/:group/redrive": { body: {}, status: 422 },
   "PATCH /v1/groups/:group/config": { body: { config: { "share.auto.offset.reset": null } } },

@@ -592,7 +592,7 @@ test("arguments: a wrong one throws a UsageError at the call", async () => {
     () => queue.work(handle, { concurrency: 0 }),
     () => queue.work(handle, wrong({ attempts: 3 })),
     () => queue.work(handle, wrong({ signal: new AbortController() })),
-    () => queue.declare({ attempts: 1 }),
+    () => queue.declare({ attempts: 0 }),
   ];
   for (const call of calls) expect(() => void call()).toThrow(UsageError);
   const sends = [

@@ -85,6 +85,7 @@ async function visit(ui: ConsolePage, visits: readonly Visit[]): Promise<void> {
     await node.leaveTransactionHanging("orders");
     await node.call("POST", "/v1/topics/reminders/records?delayMs=3600000", { value: "call back" });
     await node.createQueue("workers", "jobs");
+    await node.createStuckQueue("webhooks");
     await node.call("PATCH", "/v1/quotas", {
       entity: { user: "alice" },
       values: { producer_byte_rate: 2 ** 20 },
@@ -109,6 +110,8 @@ async function visit(ui: ConsolePage, visits: readonly Visit[]): Promise<void> {
       ["change-queue", "/queues/workers", "Longest backoff", "Change"],
       ["dead-letters", "/queues/workers", "unknown codec"],
       ["redrive", "/queues/workers", "Topics", "Send dead letters back"],
+      ["stuck-jobs", "/queues/webhooks", "alice"],
+      ["job", "/queues/webhooks", "status 503", "Open"],
       ["declare", "/queues", "Attempts", "Declare queue"],
       ["delayed", "/topics/reminders/delayed", "call back"],
       ["create", "/topics", "Other configs", "Create topic"],

@@ -33,6 +33,25 @@ export async function startSecured(settings: Readonly<Record<string, string>> = 
         throw new Error(`${method} ${path}: ${JSON.stringify(result.body)}`);
       return result.body;
     },
+    /** Creates a tracked, ordered queue with two keys that wait for a retry, a result and a running job. */
+    async createStuckQueue(name: string) {
+      const post = (verb: string, body: object) =>
+        this.call("POST", `/v1/groups/${name}/${verb}`, body);
+      const settings = { trackJobs: true, orderBy: "key", backoffMs: 600_000 };
+      await this.call("PUT", `/v1/queues/${name}`, settings);
+      const reason = "Error: status 503 from https://hooks.example.com/orders";
+      for (const [id, key, verb, report] of [
+        ["paid-17", "alice", "release", { reason }],
+        ["paid-18", "bob", "release", { reason }],
+        ["export-2", "carol", "accept", { result: { url: "/exports/2.csv" } }],
+        ["export-3", "carol", "renew", { progress: { percent: 40 } }],
+      ] as const) {
+        await post(`jobs?id=${id}`, { key, value: { event: id } });
+        const { records } = await post("receive", { topic: name, waitMs: 10_000 });
+        await post(verb, { receipts: [records[0].receipt], ...report });
+      }
+      await post("jobs?id=shipped-17", { key: "alice", value: { event: "shipped-17" } });
+    },
     /** Creates a share group and a topic with one record that is dead, one retried and one in flight. */
     async createQueue(group: string, topic: string) {
       const path = `/v1/groups/${group}`;

@@ -47,6 +47,23 @@ beforeAll(async () => {
 });
 afterAll(() => Promise.all([node.server.dispose(), issuer.stop()]));
 
+test("links: a link to a job needs its maker's Read on the topic and on the group", async () => {
+  await asAdmin("PUT", "/v1/queues/reports", { trackJobs: true });
+  const maker = await createMaker("reports");
+  await asAdmin("POST", "/v1/groups/reports/jobs?id=a", { value: "hidden" });
+  const request = () =>
+    send(`${node.base()}/v1/groups/reports/links`, "POST", { id: "a" }, { ...jsonType, ...maker });
+  expect((await request()).status).toBe(403);
+  await asAdmin("POST", "/v1/acls", { acls: [allow("reports", ["Read", "Group"], "reports")] });
+  const link = node.base() + (await request()).body.path;
+  expect((await get(link)).body).toEqual({ state: "waiting", isResultDropped: false });
+  using events = await openEvents(link);
+  expect((await events.next())?.data.state).toBe("waiting");
+  await asAdmin("DELETE", "/v1/acls?resourceType=Group&resourceName=reports");
+  expect(await events.next()).toMatchObject({ event: "error", data: { status: 403 } });
+  expect((await get(link)).status).toBe(403);
+});
+
 test("links: a link reads and follows its topic or its key, from any origin", async () => {
   const maker = await createMaker("reads");
   expect(await valuesOf(await makeLink(maker, "reads"))).toEqual(["a", "hidden"]);

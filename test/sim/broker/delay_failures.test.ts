@@ -67,6 +67,30 @@ test("delays: a lookup reads a record that is not in memory, once the log's end 
   expect(node.responseTo(call)).toMatchObject({ errorCode: 0, payload: expect.any(Uint8Array) });
 });
 
+test("delays: a job's lookup waits for the records that are in flight to the topic", () => {
+  const fixture = new DelayFixture(1, {});
+  const { cluster } = fixture;
+  const node = fixture.leaderOf();
+  const lookUp = (awaitsDeliveries: boolean) =>
+    node.send(
+      "LookUpDelayed",
+      0,
+      { topic: "t", id: bytesOf("a"), awaitsDeliveries },
+      2 + +awaitsDeliveries,
+    );
+  const blocked = spyOn(node.node.broker.budgets.replication, "isExhausted").mockReturnValue(true);
+  fixture.send([{ id: "a", due: cluster.wall + 20 }]);
+  cluster.tick(100);
+  const [plain, awaiting] = [lookUp(false), lookUp(true)];
+  cluster.tick(20);
+  expect([fixture.delivered(), node.responseTo(awaiting)]).toEqual([[], undefined]);
+  expect(node.responseTo(plain)).toMatchObject({ errorCode: 0, payload: null });
+  blocked.mockRestore();
+  cluster.tick(200);
+  expect(fixture.delivered()).toEqual(["a"]);
+  expect(node.responseTo(awaiting)).toMatchObject({ errorCode: 0, payload: null });
+});
+
 test("delays: a topic without a delay topic has no waiting records, and an unknown one is an error", async () => {
   const fixture = new DelayFixture(1, {});
   createTopic(fixture.leaderOf(), "plain", 1);

@@ -3,12 +3,22 @@
 
 import { ErrorCode } from "../../../base/error_code.ts";
 import { offset, partitionIndex, type TopicId, topicId } from "../../../base/ids.ts";
+import { PostponeScope } from "../../../contracts/log/jobs.ts";
 import { AcknowledgeType, ShareSessionEpoch } from "../../../contracts/log/share.ts";
 import { checkResult } from "../../../admin/admin.ts";
 import { deadLetterMessageCharsMax } from "../../../limits/limits.ts";
 import { abbreviate } from "../../../text/abbreviate.ts";
 import { Problem } from "../problems.ts";
 import type { Session } from "../session.ts";
+
+/** The extensions of an acknowledgment. See ShareAcknowledge. */
+export interface Details {
+  readonly failure: string;
+  readonly delayMs: number;
+  readonly postponeScope: number;
+  readonly result: Uint8Array | null;
+  readonly progress: Uint8Array | null;
+}
 
 /** The member ID that acquired a record, and the record's partition. */
 export interface Holding {
@@ -24,22 +34,28 @@ export function receiptPrefix({ holder, topicId: id, partition }: Holding): stri
 
 export const receiptPattern = "^[0-9a-f]{16}\\.[\\w-]{21}[AQgw]\\.\\d{1,9}\\.\\d{1,15}$";
 
+const noDetails: Details = {
+  failure: "",
+  delayMs: -1,
+  postponeScope: PostponeScope.job,
+  result: null,
+  progress: null,
+};
+
 /** Acknowledges ascending offsets of one partition. Returns the error and the group's lock duration. */
 export async function acknowledgeOffsets(
   session: Session,
   group: string,
   { holder, topicId: id, partition }: Holding,
   offsets: readonly (readonly [at: number, type: number])[],
-  failure = "",
-  delayMs = -1,
+  details: Partial<Details> = {},
 ) {
   const acknowledgementBatches = offsets.map(([at, type]) => ({
     firstOffset: offset(at),
     lastOffset: offset(at),
     acknowledgeTypes: [type],
-    failure,
-    delayMs,
-    ...{ postponeScope: 0, result: null, progress: null },
+    ...noDetails,
+    ...details,
   }));
   const response = await session.request("ShareAcknowledge", {
     groupId: group,
@@ -59,7 +75,7 @@ export async function acknowledgeOffsets(
 
 /**
  * Applies one type to receipts that match `receiptPattern`, and returns the group's lock duration in ms.
- * `reason` is for their dead letters, and `delayMs` replaces the backoff of a release.
+ * `reason` is for their dead letters.
  * Throws `lock-lost` with the receipts that failed; the others have taken effect.
  */
 export async function acknowledgeReceipts(
@@ -67,7 +83,7 @@ export async function acknowledgeReceipts(
   group: string,
   receipts: readonly string[],
   type: number,
-  { reason = "", delayMs = -1 }: { readonly reason?: string; readonly delayMs?: number } = {},
+  { reason = "", ...details }: Partial<Details> & { readonly reason?: string } = {},
 ): Promise<number> {
   const failure = abbreviate(reason, deadLetterMessageCharsMax).toWellFormed();
   const offsetOf = (receipt: string): number => Number(receipt.slice(receipt.lastIndexOf(".") + 1));
@@ -82,8 +98,7 @@ export async function acknowledgeReceipts(
         group,
         holding,
         offsets.map((at) => [at, type]),
-        failure,
-        delayMs,
+        { ...details, failure },
       );
       if (result?.errorCode === ErrorCode.INVALID_RECORD_STATE) return { lost: own, lockMs };
       checkResult(session, result, `group ${group}`);

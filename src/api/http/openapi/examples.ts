@@ -32,12 +32,17 @@ export const bodyExamples: Readonly<Record<string, object>> = {
   alterGroupConfigs: { config: { "share.auto.offset.reset": "earliest" } },
   alterGroupOffsets: { offsets: [{ topic: "orders", partition: 0, offset: 0 }] },
   resetGroup: { to: "earliest", topics: ["orders"] },
-  declareQueue: { attempts: 5, backoffMs: 1000 },
+  declareQueue: { attempts: 5, backoffMs: 1000, trackJobs: true },
   receiveRecords: { topic: "orders", maxRecords: 10, waitMs: 5000 },
   acceptRecords: receipts,
   releaseRecords: receipts,
   rejectRecords: receipts,
   renewLocks: receipts,
+  postponeRecords: { ...receipts, delayMs: 30_000 },
+  sendJob: { key: "customer-7", value: { order: 7 } },
+  cancelJobs: { key: "customer-8" },
+  rejectJobs: { key: "customer-7", reason: "the account is closed" },
+  createJobLink: { id: "report-7" },
   cancelDelayedByKey: { key: "customer-7" },
   retryWaitingJobs: { topic: "orders" },
   redriveDeadLetters: { topics: ["orders"], maxRecords: 100 },
@@ -66,6 +71,7 @@ export const bodyExamples: Readonly<Record<string, object>> = {
 /** Query parameters, by operation ID. Swagger UI fills them in. */
 export const queryExamples: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
   consume: { key: "user-1" },
+  sendJob: { id: "report-7", priority: 2 },
 };
 
 const stored = { partition: 2, offset: 0, timestamp: "2026-01-02T03:04:05.678Z" };
@@ -104,14 +110,16 @@ const pathExamples: Readonly<Record<string, string | number>> = {
 
 /** A group is either a consumer group or a share group, and a reset needs one without members. */
 const groups: readonly (readonly [path: RegExp, group: string])[] = [
-  [/\/(config|receive|accept|release|reject|renew|retry|redrive)$/, "workers"],
+  [/\/(config|receive|accept|release|reject|renew|postpone|retry|redrive)$/, "workers"],
+  [/\/(pause|resume|jobs|jobs\/{id}|\w+-jobs|links|dead-letters)$/, "jobs"],
   [/\/(offsets|reset)$/, "reports"],
 ];
 
 export function pathExampleOf(path: string, parameter: string): string | number | undefined {
   const group = parameter === "group" ? groups.find(([pattern]) => pattern.test(path)) : undefined;
-  // A topic that is ordered by key cannot get more partitions.
-  if (parameter === "topic" && /^\/v1\/(queues\/{topic}|topics\/{topic}\/partitions)$/.test(path))
-    return "jobs";
+  if (parameter === "id" && path.endsWith("/jobs/{id}")) return "report-7";
+  if (parameter === "topic" && path === "/v1/queues/{topic}") return "jobs";
+  // Neither a topic that is ordered by key nor that of a tracked queue can get more partitions.
+  if (parameter === "topic" && path === "/v1/topics/{topic}/partitions") return "dlq.jobs";
   return group?.[1] ?? pathExamples[parameter];
 }

@@ -7,7 +7,7 @@ import { responseExamples, unknownTopicExample } from "./examples.ts";
 const firstTag = "Getting started";
 const firstOperations = ["createTopic", "produce", "consume", "poll", "acknowledge"];
 /** Swagger UI lists operations in the order of their paths. These need the result of an earlier one. */
-const pathOrder = [...firstOperations, "registerSchema"];
+const pathOrder = [...firstOperations, "declareQueue", "registerSchema"];
 
 const tags = Object.entries({
   [firstTag]:

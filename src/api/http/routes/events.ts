@@ -10,6 +10,7 @@ import type { Session } from "../../gateway/session.ts";
 import { watchForTopic } from "../../gateway/topic_watch.ts";
 import { Subscription } from "../../records/subscription.ts";
 import { toProblem } from "../errors.ts";
+import { jobLinkPath } from "../link_path.ts";
 import { MediaType } from "../media_types.ts";
 import { respondStream, type Source } from "../responses.ts";
 
@@ -22,10 +23,10 @@ interface MissingTopic {
 }
 
 const encoder = new TextEncoder();
-const ping = encoder.encode("event: ping\ndata: {}\n\n");
+export const pingEvent = encoder.encode("event: ping\ndata: {}\n\n");
 /** The stream of a key lacks records that the topic has lost. */
 const partialEvent = "event: partial\ndata: {}\n\n";
-const headers = {
+export const eventHeaders = {
   "content-type": MediaType.events,
   "cache-control": "no-store",
   // Without this, nginx holds events back until its buffer is full.
@@ -45,7 +46,7 @@ function retryLines(reason: string, delayMs = 0): string {
 }
 
 /** The last lines of a stream. An `error` event means that reconnecting is unlikely to help. */
-function endOf(problem: Problem): string {
+export function endOf(problem: Problem): string {
   const delayMs = Number(problem.extra["throttleTimeMs"] ?? 0);
   const retry = isTemporary(problem) ? retryLines(problem.message, delayMs) : "";
   const isError = !isTemporary(problem) || problem.status === 500;
@@ -54,12 +55,13 @@ function endOf(problem: Problem): string {
 
 /** Returns null unless the request is for events, and has failed for a reason that can pass. */
 export function retryResponse(request: Request, path: string, problem: Problem): Response | null {
-  if (!isTemporary(problem) || request.method !== "GET" || !path.endsWith("/records")) return null;
+  const hasEvents = path.endsWith("/records") || path === jobLinkPath;
+  if (!isTemporary(problem) || request.method !== "GET" || !hasEvents) return null;
   const wantsEvents = request.headers.get("accept")?.startsWith(MediaType.events) === true;
   if (!wantsEvents) return null;
   // By the specification, a block without an id would make the client forget its position.
   const id = request.headers.get("last-event-id");
-  return new Response((id ? `id: ${id}\n` : "") + endOf(problem), { headers });
+  return new Response((id ? `id: ${id}\n` : "") + endOf(problem), { headers: eventHeaders });
 }
 
 /** The stream asks its client to reconnect once the client's own reads have passed `scanBytesMax`. */
@@ -75,7 +77,7 @@ export function streamEvents(
   // Bun does not cancel a body that it has not started to send.
   if (signal.aborted) source.close();
   else signal.addEventListener("abort", () => source.close());
-  return respondStream(session, source, { headers });
+  return respondStream(session, source, { headers: eventHeaders });
 }
 
 class EventStream implements Source {
@@ -133,7 +135,8 @@ class EventStream implements Source {
       if (this.#next === null) return { value: this.#positionEvent(target.next, this.opening) };
       if (target.scannedBytes > this.#scanBytesMax) return this.#finish(target.next);
       const { body, count, next } = await target.nextPage(eventPingMs);
-      if (count === 0) return { value: next === this.#next ? ping : this.#positionEvent(next) };
+      if (count === 0)
+        return { value: next === this.#next ? pingEvent : this.#positionEvent(next) };
       return { value: body };
     } catch (error) {
       this.close();
@@ -167,7 +170,7 @@ class EventStream implements Source {
     }
     session.checkAccess();
     if (this.#state !== "open") throw shuttingDown();
-    if (session.findTopic(missing.topic) === undefined) return ping;
+    if (session.findTopic(missing.topic) === undefined) return pingEvent;
     const subscription = await missing.subscribe();
     this.#target = subscription;
     if (this.#state !== "open") subscription.stop();

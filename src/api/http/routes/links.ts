@@ -2,16 +2,21 @@
 
 import { Type } from "@sinclair/typebox";
 import { Elysia } from "elysia";
+import { lookUpJob, lookUpQueuedJobs } from "../../../admin/admin.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { CommandResult } from "../../../contracts/host/commands.ts";
 import { keyCharsMax, linkLifetimeMs } from "../../../limits/limits.ts";
-import type { Link, Links } from "../../../server/access/auth/links.ts";
+import type { Link, Links, LinkScope } from "../../../server/access/auth/links.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
+import { jobHostOf, queueOf } from "../../gateway/jobs.ts";
 import { loginEnded, Problem, problemOf } from "../../gateway/problems.ts";
 import type { Session } from "../../gateway/session.ts";
 import { setIdentity, waitCharged } from "../authentication.ts";
+import { jobIdSchema, jobProgressSchema, renderProgress, topicField } from "../job_schemas.ts";
 import { jsonParser } from "../json.ts";
-import { addLinkHeaders, linkPath } from "../link_path.ts";
+import { addLinkHeaders, jobLinkPath, linkPath } from "../link_path.ts";
+import { MediaType } from "../media_types.ts";
+import { respond } from "../responses.ts";
 import { routeGroup } from "../route_group.ts";
 import {
   bodyErrors,
@@ -34,6 +39,8 @@ import {
   lastEventIdHeader,
   readRecords,
 } from "./consume.ts";
+import { streamJob } from "./job_events.ts";
+import { unknownJob } from "./jobs.ts";
 
 const linkRequest = strictModel("CreateLinkRequest", {
   key: Type.Optional(
@@ -52,6 +59,16 @@ const linkRequest = strictModel("CreateLinkRequest", {
       description: "Default: one hour. A link never outlasts the token with which it is made.",
     }),
   ),
+});
+
+const jobLinkRequest = strictModel("CreateJobLinkRequest", {
+  ...topicField,
+  id: jobIdSchema,
+  lifetimeMs: linkRequest.properties.lifetimeMs,
+});
+const linkSchema = model("Link", {
+  path: Type.String({ description: "Append this to the URL of a node or a proxy." }),
+  expiresAt: nullable(timeSchema),
 });
 
 /** Without `maxBytes`, which would let the holder measure the records of other keys. */
@@ -92,9 +109,32 @@ function keyOf({ scope }: Link, request: Request, query: { key?: string; from?: 
   return scope.key;
 }
 
+function wrongKind(): Problem {
+  return new Problem("forbidden", "this link is for another path. Use the link as it was made.");
+}
+
 export function linkRoutes(gateway: Gateway, links: Links) {
+  const sign = async (session: Session, scope: LinkScope, lifetimeMs?: number) => {
+    const { topic, job } = scope;
+    if (!links.hasKey)
+      checkResult(await session.request("CreateLinkKey", { topic, secret: newSecret() }));
+    const link = await links.sign(session.identity, scope, lifetimeMs ?? linkLifetimeMs.default);
+    if (link === null) throw loginEnded();
+    const path = `${job === undefined ? linkPath : jobLinkPath}?token=${link.token}`;
+    return { path, expiresAt: isoTime(link.expiresAt) };
+  };
+  const createJobLink = async (
+    session: Session,
+    group: string,
+    { topic, id, lifetimeMs }: typeof jobLinkRequest.static,
+  ) => {
+    const queue = queueOf(session, "Read", group, topic);
+    // This fails unless the queue is tracked. So no node is old enough to take it for a link to all records.
+    await lookUpQueuedJobs(jobHostOf(session), queue, [id], false);
+    return sign(session, { topic: queue.topic, job: { group, id } }, lifetimeMs);
+  };
   const createLink = async (session: Session, topic: string, body: typeof linkRequest.static) => {
-    const { key, allKeys = false, lifetimeMs = linkLifetimeMs.default } = body;
+    const { key, allKeys = false, lifetimeMs } = body;
     // A key that is missing by mistake must not open the whole topic.
     if (allKeys === (key !== undefined))
       throw new Problem(
@@ -103,11 +143,7 @@ export function linkRoutes(gateway: Gateway, links: Links) {
         { pointer: "/key" },
       );
     checkKeyText(key);
-    if (!links.hasKey)
-      checkResult(await session.request("CreateLinkKey", { topic, secret: newSecret() }));
-    const link = await links.sign(session.identity, { topic, key }, lifetimeMs);
-    if (link === null) throw loginEnded();
-    return { path: `${linkPath}?token=${link.token}`, expiresAt: isoTime(link.expiresAt) };
+    return sign(session, { topic, key }, lifetimeMs);
   };
   return routeGroup(gateway, { tags: ["Records"] })
     .post(
@@ -125,14 +161,29 @@ export function linkRoutes(gateway: Gateway, links: Links) {
         parse: jsonParser(gateway),
         body: linkRequest,
         response: {
-          201: responseSchema(
-            model("Link", {
-              path: Type.String({ description: "Append this to the URL of a node or a proxy." }),
-              expiresAt: nullable(timeSchema),
-            }),
-            "The link.",
-          ),
+          201: responseSchema(linkSchema, "The link."),
           ...problems(...bodyErrors),
+        },
+      },
+    )
+    .post(
+      "/v1/groups/:group/links",
+      async ({ session, params, body, status }) =>
+        status(201, await createJobLink(session, params.group, body)),
+      {
+        detail: {
+          operationId: "createJobLink",
+          summary: "Make a signed link to one job",
+          description:
+            "Anyone who has the link can follow the state, progress and result of this ID without a login, until the link ends. The queue must be tracked, and the job need not exist yet.",
+          tags: ["Groups"],
+        },
+        query: noQuery,
+        parse: jsonParser(gateway),
+        body: jobLinkRequest,
+        response: {
+          201: responseSchema(linkSchema, "The link."),
+          ...problems(...bodyErrors, 404, 504),
         },
       },
     )
@@ -165,7 +216,7 @@ export function linkRoutes(gateway: Gateway, links: Links) {
     );
 }
 
-/** The one route that takes a link in place of a login. */
+/** The routes that take a link in place of a login. */
 export function linkReadRoutes(gateway: Gateway, links: Links, requiresLogin: boolean) {
   return new Elysia()
     .derive(async ({ request, server, query }) => {
@@ -179,7 +230,8 @@ export function linkReadRoutes(gateway: Gateway, links: Links, requiresLogin: bo
     .get(
       linkPath,
       async ({ session, request, query, link, disableTimeout }) => {
-        const { topic } = link.scope;
+        const { topic, job } = link.scope;
+        if (job !== undefined) throw wrongKind();
         session.authorize("Read", "Topic", topic);
         if (query.isolation === "read_uncommitted")
           throw new Problem(
@@ -202,6 +254,38 @@ export function linkReadRoutes(gateway: Gateway, links: Links, requiresLogin: bo
         },
         query: linkQuery,
         response: consumeResponses,
+      },
+    )
+    .get(
+      jobLinkPath,
+      async ({ session, request, link: { scope }, disableTimeout }) => {
+        if (scope.job === undefined) throw wrongKind();
+        const { group, id } = scope.job;
+        session.authorize("Read", "Group", group);
+        const queue = queueOf(session, "Read", group, scope.topic);
+        if (request.headers.get("accept")?.startsWith(MediaType.events)) {
+          disableTimeout();
+          return addLinkHeaders(streamJob(session, request, queue, id));
+        }
+        const job = await lookUpJob(jobHostOf(session), queue, { id }, false);
+        if (job === null) throw unknownJob();
+        const headers = { "content-type": MediaType.json };
+        return addLinkHeaders(respond(session, `{${renderProgress(job)}}`, { headers }));
+      },
+      {
+        detail: {
+          operationId: "followJob",
+          summary: "Follow a job through a signed link",
+          description:
+            "Returns the job's state, progress and result. If the client accepts text/event-stream, it gets an event for each change, until the job has finished. It needs no login.",
+          tags: ["Groups"],
+          security: [{}],
+        },
+        query: strictObject({ token: linkQuery.properties.token }),
+        response: {
+          200: responseSchema(jobProgressSchema, "The job.", [MediaType.json, MediaType.events]),
+          ...problems(404, 504),
+        },
       },
     );
 }

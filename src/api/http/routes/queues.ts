@@ -1,7 +1,14 @@
 // Routes for work queues: list them, declare one, receive its records, then acknowledge their receipts.
 
 import { Type } from "@sinclair/typebox";
-import { declareQueue, listQueues, retryJobs } from "../../../admin/admin.ts";
+import {
+  alterJobs,
+  declareQueue,
+  listQueues,
+  postponeScopes,
+  retryJobs,
+  setPaused,
+} from "../../../admin/admin.ts";
 import {
   deadLetterMessageCharsMax,
   httpReceiptsMax,
@@ -11,14 +18,17 @@ import {
 } from "../../../limits/limits.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { queueStatuses } from "../../../text/queue_summary.ts";
-import { AcknowledgeType } from "../../../contracts/log/share.ts";
+import { PostponeScope, progressBytesMax, resultBytesMax } from "../../../contracts/log/jobs.ts";
+import { AcknowledgeType, postponeType } from "../../../contracts/log/share.ts";
 import type { Gateway } from "../../gateway/gateway.ts";
-import { acknowledgeReceipts, receiptPattern } from "../../gateway/groups/receipt.ts";
+import { acknowledgeReceipts, type Details, receiptPattern } from "../../gateway/groups/receipt.ts";
 import { Receive } from "../../gateway/groups/receive.ts";
+import { jobHostOf, queueOf } from "../../gateway/jobs.ts";
 import { Problem, problemOf } from "../../gateway/problems.ts";
 import { redrive } from "../../records/redrive.ts";
 import type { Session } from "../../gateway/session.ts";
 import { renderPage } from "../../records/record_workers.ts";
+import { selectionFields, selectionOf } from "../job_schemas.ts";
 import { jsonParser } from "../json.ts";
 import { MediaType } from "../media_types.ts";
 import { formatQuery, recordViewSchema } from "../record_schemas.ts";
@@ -58,6 +68,15 @@ const orderBy = Type.Union([Type.Literal("key"), Type.Literal("none")], {
   description:
     "With key, the jobs of each key run one at a time and in order, and the topic's partition count is fixed. A new queue has none.",
 });
+const limit = (description: string) =>
+  Type.Integer({ minimum: 0, maximum: 0x7fffffff, description });
+const fairBy = Type.Union([Type.Literal("key"), Type.Literal("none")], {
+  description: "With key, the key with the fewest running jobs goes next, within each priority.",
+});
+const rateLimit = strictModel("RateLimit", {
+  max: limit("The most jobs that start within any `perMs`, over all workers. 0 removes the limit."),
+  perMs: Type.Integer({ minimum: 1, maximum: 0x7fffffff }),
+});
 const declareBody = strictModel("DeclareQueueRequest", {
   group: Type.Optional(
     Type.String({
@@ -73,7 +92,7 @@ const declareBody = strictModel("DeclareQueueRequest", {
   orderBy: Type.Optional(orderBy),
   attempts: Type.Optional(
     Type.Integer({
-      minimum: 2,
+      minimum: 1,
       maximum: 0x7fffffff,
       description: "How often a job may run. Default 5.",
     }),
@@ -96,6 +115,15 @@ const declareBody = strictModel("DeclareQueueRequest", {
   allowExpiry: option(
     "Lets this request succeed although retention may delete unfinished jobs. That is the case if the topic exists without the queue's hold, and the caller lacks AlterConfigs on it.",
   ),
+  trackJobs: option(
+    "Lets jobs have IDs, priorities, results and progress. The topic must have one partition. The four fields after this one turn it on.",
+  ),
+  fairBy: Type.Optional(fairBy),
+  concurrency: Type.Optional(
+    limit("The most jobs that run at once, over all workers. 0 removes the limit."),
+  ),
+  concurrencyPerKey: Type.Optional(limit("The same for each key.")),
+  rateLimit: Type.Optional(rateLimit),
 });
 const declared = model("Queue", {
   topic: Type.String(),
@@ -107,6 +135,12 @@ const declared = model("Queue", {
   maxBackoffMs: Type.Integer(),
   deadLetterTopic: nullable(Type.String(), "Null if the queue drops failed jobs."),
   allowCompaction: Type.Boolean(),
+  isPaused: Type.Boolean(),
+  trackJobs: Type.Boolean(),
+  fairBy,
+  concurrency: nullable(Type.Integer(), "null if there is no limit."),
+  concurrencyPerKey: nullable(Type.Integer()),
+  rateLimit: nullable(model("QueueRateLimit", rateLimit.properties)),
   holdsJobs: Type.Boolean({
     description:
       "Whether the queue has a hold, which keeps the cluster's default retention from its unfinished jobs.",
@@ -180,7 +214,39 @@ const releaseBody = strictModel("ReleaseRequest", {
   ...failureBody.properties,
   delayMs: delay("How long the jobs wait for their next delivery. Default: the queue's backoff."),
 });
-const retryBody = strictModel("RetryRequest", { topic: Type.Optional(topicNameSchema) });
+const postponeBody = strictModel("PostponeRequest", {
+  ...receiptsBody.properties,
+  delayMs: limit("How long the jobs wait for their next delivery."),
+  scope: Type.Optional({
+    ...oneOf(postponeScopes),
+    description:
+      "What else waits until then: with key, the other jobs of their keys, and with queue, all jobs. Both need a tracked queue. Default job.",
+  }),
+  reason: Type.Optional(Type.String({ description: "Listings show it as the job's error." })),
+});
+const acceptBody = strictModel("AcceptRequest", {
+  ...receiptsBody.properties,
+  result: Type.Optional(
+    Type.Any({
+      description: `With one receipt: any JSON of up to ${resultBytesMax} bytes, which a tracked queue stores as the job's result. A larger one is dropped, and the job is accepted.`,
+    }),
+  ),
+});
+const renewBody = strictModel("RenewRequest", {
+  ...receiptsBody.properties,
+  progress: Type.Optional(
+    Type.Any({
+      description: `With one receipt: any JSON of up to ${progressBytesMax} bytes, which a tracked queue shows for the job. A new leader lacks it, so send it with every renewal.`,
+    }),
+  ),
+});
+const retryBody = strictModel("RetryRequest", {
+  topic: Type.Optional({
+    ...topicNameSchema,
+    description: "Default: all topics, or with an ID, a key or an offset, the group's name.",
+  }),
+  ...selectionFields,
+});
 const retried = model("RetryResponse", {
   retried: Type.Integer({ description: "The jobs whose wait has ended early." }),
 });
@@ -228,6 +294,13 @@ const redriven = model("RedriveResponse", {
   }),
 });
 
+/** A result and progress belong to one job. */
+function jsonOf(name: string, value: unknown, receipts: readonly string[]): Uint8Array | null {
+  if (value === undefined) return null;
+  if (receipts.length === 1) return Buffer.from(JSON.stringify(value));
+  throw new Problem("validation", `${name} belongs to one job. Send one request for each receipt.`);
+}
+
 export function queueRoutes(gateway: Gateway) {
   const parse = jsonParser(gateway);
   const acknowledgeProblems = problems(...bodyErrors, 404, 409);
@@ -241,9 +314,15 @@ export function queueRoutes(gateway: Gateway) {
   const settle = async (
     session: Session,
     group: string,
-    { receipts, ...report }: { readonly receipts: readonly string[] },
+    { receipts, ...report }: Partial<Details> & { readonly receipts: readonly string[] },
     type: number,
   ) => void (await acknowledgeReceipts(session, group, receipts, type, report));
+  const pausing = (operationId: string, summary: string, description: string) => ({
+    detail: { operationId, summary, description },
+    query: noQuery,
+    parse: "none" as const,
+    response: { 204: emptyResponse("The setting is stored."), ...problems(404, 504) },
+  });
 
   return routeGroup(gateway, { tags: ["Groups"] })
     .get(
@@ -342,13 +421,18 @@ export function queueRoutes(gateway: Gateway) {
     )
     .post(
       "/v1/groups/:group/accept",
-      async ({ session, params, body, status }) =>
-        status(204, await settle(session, params.group, body, AcknowledgeType.accept)),
-      settling(
-        "acceptRecords",
-        "Accept received records",
-        "They are not delivered again. Any node accepts the request.",
-      ),
+      async ({ session, params, body: { receipts, result }, status }) => {
+        const report = { receipts, result: jsonOf("a result", result, receipts) };
+        return status(204, await settle(session, params.group, report, AcknowledgeType.accept));
+      },
+      {
+        ...settling(
+          "acceptRecords",
+          "Accept received records",
+          "They are not delivered again. Any node accepts the request.",
+        ),
+        body: acceptBody,
+      },
     )
     .post(
       "/v1/groups/:group/release",
@@ -377,6 +461,21 @@ export function queueRoutes(gateway: Gateway) {
       },
     )
     .post(
+      "/v1/groups/:group/postpone",
+      async ({ session, params, body: { scope = "job", ...body }, status }) => {
+        const report = { ...body, postponeScope: PostponeScope[scope] };
+        return status(204, await settle(session, params.group, report, postponeType));
+      },
+      {
+        ...settling(
+          "postponeRecords",
+          "Postpone received records",
+          "They are delivered again after `delayMs`, and this delivery does not count as an attempt.",
+        ),
+        body: postponeBody,
+      },
+    )
+    .post(
       "/v1/groups/:group/renew",
       async ({ session, params, body }) => {
         const sentAt = Date.now();
@@ -385,6 +484,7 @@ export function queueRoutes(gateway: Gateway) {
           params.group,
           body.receipts,
           AcknowledgeType.renew,
+          { progress: jsonOf("progress", body.progress, body.receipts) },
         );
         return { expiresAt: new Date(sentAt + lockMs).toISOString() };
       },
@@ -397,7 +497,7 @@ export function queueRoutes(gateway: Gateway) {
         },
         query: noQuery,
         parse,
-        body: receiptsBody,
+        body: renewBody,
         response: {
           200: responseSchema(
             model("RenewResponse", { expiresAt: timeSchema }),
@@ -409,15 +509,18 @@ export function queueRoutes(gateway: Gateway) {
     )
     .post(
       "/v1/groups/:group/retry",
-      async ({ session, params, body }) => ({
-        retried: await retryJobs(session, params.group, body.topic),
-      }),
+      async ({ session, params: { group }, body }) => {
+        const selection = selectionOf(body);
+        if (selection === null) return { retried: await retryJobs(session, group, body.topic) };
+        const queue = queueOf(session, "Read", group, body.topic);
+        return { retried: await alterJobs(jobHostOf(session), queue, "retry", selection) };
+      },
       {
         detail: {
           operationId: "retryWaitingJobs",
           summary: "Retry a share group's waiting jobs now",
           description:
-            "Ends the backoff or the chosen delay of every job that waits for a retry, in one topic or in all. No other group is affected.",
+            "Ends the backoff or the chosen delay of every job that waits for a retry, in one topic or in all, or only of those with an `id`, a `key` or an `offset`. No other group is affected.",
         },
         query: noQuery,
         parse,
@@ -427,6 +530,22 @@ export function queueRoutes(gateway: Gateway) {
           ...problems(...bodyErrors, 404, 504),
         },
       },
+    )
+    .post(
+      "/v1/groups/:group/pause",
+      async ({ session, params, status }) =>
+        status(204, void (await setPaused(session, params.group, true))),
+      pausing(
+        "pauseQueue",
+        "Pause a queue",
+        "No worker gets a job until the queue is resumed. Running jobs finish, and new jobs can still be sent.",
+      ),
+    )
+    .post(
+      "/v1/groups/:group/resume",
+      async ({ session, params, status }) =>
+        status(204, void (await setPaused(session, params.group, false))),
+      pausing("resumeQueue", "Resume a paused queue", "Waiting workers get its jobs at once."),
     )
     .post(
       "/v1/groups/:group/redrive",

@@ -19,7 +19,11 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
     (partition, done, isPending) =>
       partition.run(
         partition.find(id),
-        (found) => confirm(broker, partition, found?.payload ?? null, done),
+        (found) => {
+          const respond = (): void => confirm(broker, partition, found?.payload ?? null, done);
+          if (found !== null || !call.request.awaitsDeliveries) respond();
+          else partition.deliveries.whenDelivered(respond, isPending);
+        },
         isPending,
       ),
     (errorCode, payload) => broker.reply(call, { errorCode, payload }),

@@ -99,7 +99,10 @@ export class Authorizer {
       return this.isAllowed(caller, operation, type, target);
     const maker = makerOf(caller.principal);
     if (maker !== null) {
-      const isRead = type === "Topic" && (operation === "Read" || operation === "Describe");
+      // A link to a job reads it through its group.
+      const isRead =
+        (type === "Topic" && operation === "Describe") ||
+        ((type === "Topic" || type === "Group") && operation === "Read");
       return isRead && this.isAllowed({ ...caller, principal: maker }, operation, type, name);
     }
     // A dead letter is a copy of a job, so it must not get around a Deny on the job's topic (ADR 266).

@@ -42,11 +42,30 @@ export class Deliveries {
   readonly #onDelivered: () => void;
   /** By target partition. `code` is that of the last response. */
   readonly #requests = new Map<number, { readonly request: PeerRequest; code: number }>();
+  /** Oldest first. Each waits for the entries up to an offset. */
+  readonly #waits: { readonly last: number; done: () => void; isPending: () => boolean }[] = [];
 
   constructor(host: DelayHost, outbox: Outbox, onDelivered: () => void) {
     this.#host = host;
     this.#outbox = outbox;
     this.#onDelivered = onDelivered;
+  }
+
+  /** Calls `done` once the targets have committed the entries that are in the outbox now. */
+  whenDelivered(done: () => void, isPending: () => boolean): void {
+    const entries = this.#outbox.lanes.values().flatMap((lane) => lane.values());
+    const last = entries.reduce((max, { offset }) => Math.max(max, offset), -1);
+    if (last < 0) return done();
+    this.#waits.push({ last, done, isPending });
+    this.#endWaits();
+  }
+
+  #endWaits(): void {
+    if (this.#waits.length === 0) return;
+    const lanes = this.#outbox.lanes.values();
+    const first = Math.min(...lanes.flatMap((lane) => lane.values().take(1)).map((e) => e.offset));
+    const kept = this.#waits.findIndex((each) => each.last >= first && each.isPending());
+    for (const { done } of this.#waits.splice(0, kept < 0 ? Infinity : kept)) done();
   }
 
   /** Starts the requests that are possible for the entries below `highWatermark`. */
@@ -95,6 +114,7 @@ export class Deliveries {
           this.delivered.push(key);
           this.deliveredCount += count;
         }
+        this.#endWaits();
         this.#onDelivered();
       },
     });

@@ -1,4 +1,4 @@
-// Signed links, which let a stranger read one topic, or one key of it, for a limited time (ADR 170).
+// Signed links, which let a stranger read one topic, one key of it, or the outcome of one job, for a limited time (ADR 170).
 //
 // A link's token is a JWT (RFC 7519) with an HS256 signature, and the cluster stores nothing for it.
 // The HMAC key has three parts, and a change of any of them ends the link:
@@ -16,6 +16,8 @@ import type { Identity, LoginFailure } from "./identity.ts";
 export interface LinkScope {
   readonly topic: string;
   readonly key?: string | undefined;
+  /** With this, it allows no records, and only the state, progress and result of one ID (ADR 305). */
+  readonly job?: { readonly group: string; readonly id: string } | undefined;
 }
 
 /** The identity of a link's holder. */
@@ -84,6 +86,7 @@ export class Links {
       pwd: passwordSchemes.includes(maker.mechanism),
       topic: scope.topic,
       key: scope.key,
+      job: scope.job,
     } satisfies Claims;
     const key = this.#hmacKeyOf(this.#credentialsOf(claims), this.#secrets[0] ?? "");
     const token = await new SignJWT(claims).setProtectedHeader({ alg: algorithm }).sign(key);
@@ -130,7 +133,7 @@ export class Links {
         this.#secrets.includes(secret)
       );
     };
-    const scope = { topic: claims.topic, key: claims.key };
+    const scope = { topic: claims.topic, key: claims.key, job: claims.job };
     const principal = linkPrincipalOf(claims.sub);
     return { kind: "link", scope, principal, mechanism: "Link", expiresAt, isValid };
   }

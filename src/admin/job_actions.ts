@@ -1,0 +1,75 @@
+// Retries, rejects and cancels single jobs, or the jobs of one key (ADR 305).
+
+import { JobAction } from "../contracts/log/jobs.ts";
+import { deadLetterMessageCharsMax } from "../limits/limits.ts";
+import { abbreviate } from "../text/abbreviate.ts";
+import { cancelDelayedByKey } from "./delay_listing.ts";
+import { cancelDelayed, newCancelToken } from "./delays.ts";
+import { checkResult } from "./endpoint.ts";
+import { describeTracking } from "./job_sends.ts";
+import {
+  atDelayLeader,
+  idBytesOf,
+  type JobHost,
+  type JobSelection,
+  lookUpDelayedJob,
+  partitionsOf,
+  requireJobs,
+  selectAll,
+} from "./jobs.ts";
+import type { QueueId } from "./queues.ts";
+
+export type JobActionName = keyof typeof JobAction;
+
+/**
+ * Returns how many jobs have changed. That lacks those of an attempt whose response was lost. `reason` is
+ * for the dead letters of rejected jobs, which otherwise have their last error.
+ */
+export async function alterJobs(
+  host: JobHost,
+  queue: QueueId,
+  action: JobActionName,
+  { reason = "", ...selection }: JobSelection & { readonly reason?: string | undefined },
+): Promise<number> {
+  const partitions = await partitionsOf(host, queue, selection);
+  const { id, key = null, offset } = selection;
+  const fields = {
+    ...{ ids: id === undefined ? [] : [idBytesOf(host, id)], key },
+    offsets: offset === undefined ? [] : [offset],
+    action: JobAction[action],
+    reason: abbreviate(reason, deadLetterMessageCharsMax).toWellFormed(),
+  };
+  let count = 0;
+  if (action === "cancel" && offset === undefined && (await host.hasDelays(queue.topic))) {
+    const { isTracked } = await describeTracking(host, queue);
+    // A request that fails in an untracked queue must not have canceled some of its jobs.
+    if (isTracked || id !== undefined) count = await cancelDelayedJobs(host, queue, selection);
+    if (!isTracked && count > 0) return count;
+    // No job has the empty ID, so this waits for the jobs that are in flight to the queue.
+    if (isTracked) await lookUpDelayedJob(host, queue.topic, "");
+  }
+  for (const partition of partitions)
+    for (let fromOffset = 0; fromOffset >= 0;) {
+      const request = { ...selectAll(queue, partition), ...fields, fromOffset };
+      const { counts, nextOffset } = await host.atLeader({ ...queue, partition }, async (node) =>
+        checkResult(
+          node,
+          await requireJobs(node).call("AlterJobs", request),
+          `queue ${queue.topic}`,
+        ),
+      );
+      for (const each of counts) count += each;
+      fromOffset = key === null ? -1 : nextOffset;
+    }
+  return count;
+}
+
+/** It comes first, because a job moves from the delay topic to the queue and never back. */
+function cancelDelayedJobs(host: JobHost, { topic }: QueueId, { id = "", key }: JobSelection) {
+  const token = newCancelToken();
+  return atDelayLeader(host, topic, async (node) =>
+    key === undefined
+      ? Number((await cancelDelayed(node, topic, [id], token))[0] === true)
+      : cancelDelayedByKey(node, topic, key),
+  );
+}
