@@ -7,9 +7,10 @@
 // 4. The export continues from those offsets. It skips the deliveries of the records that step 2 has written.
 
 import { setTimeout as sleep } from "node:timers/promises";
-import type { Client, ConsumedRecord } from "../client/client.ts";
+import { type Client, type ConsumedRecord, UsageError } from "../client/client.ts";
 import { DelayHeader } from "../contracts/log/delays.ts";
 import { formatExportLine } from "../text/export_line.ts";
+import { describeWaiting } from "../text/waiting.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 import { count } from "./format.ts";
 
@@ -33,10 +34,7 @@ export class WaitingExport {
 
   async write(partitionCount: number, sink: (text: string) => Promise<void>): Promise<void> {
     const topic = this.#topic;
-    const { delays } = this.#client.admin;
-    // A node that cannot list waiting records can still export a topic that has none.
-    if ((await delays.describe(topic)).count === 0) return;
-    for await (const records of delays.scan(topic)) {
+    for await (const records of this.#scan()) {
       let text = "";
       for (const record of records) {
         const { id, deliverAt, partition, schedule } = record;
@@ -49,6 +47,23 @@ export class WaitingExport {
       }
       this.count += records.length;
       await sink(text);
+    }
+  }
+
+  async *#scan() {
+    const { delays } = this.#client.admin;
+    // A node that cannot list waiting records can still export a topic that has none.
+    const waitingCount = (await delays.describe(this.#topic)).count;
+    if (waitingCount === 0) return;
+    try {
+      yield* delays.scan(this.#topic);
+    } catch (error) {
+      if (!(error instanceof UsageError)) throw error;
+      throw new CommandError(
+        CommandExit.failed,
+        `the export lacks ${describeWaiting(waitingCount)}, because ${error.message}`,
+        "upgrade that node first, or leave the waiting records out with --no-waiting",
+      );
     }
   }
 
