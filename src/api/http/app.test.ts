@@ -156,17 +156,18 @@ test("http: no text in a path makes a change select another route, or another na
 });
 
 test.each([
-  ["GET", "/v1/topics/a/delayed/..", 400],
-  ["GET", "/v1/topics/a/delayed/?", 400],
-  ["GET", "/v1/users/", 400],
+  ["DELETE", "/v1/topics/a/delayed/..", 400],
+  ["DELETE", "/v1/topics/a/?", 400],
+  ["DELETE", "/v1/topics/a?force=a/", 200],
+  ["GET", "/v1/topics/", 200],
+  ["GET", "/v1/topics/a/?", 200],
   ["PUT", "/registry/config/", 400],
   ["GET", "/registry/config/", 200],
   ["GET", "/topics/", 200],
   ["POST", "/registry/subjects/a/versions/", 200],
   ["POST", "/v1/topics/a/records/", 200],
-  ["GET", "/v1/users?prefix=a/", 200],
 ])(
-  "http: a final slash is rejected where it can be a name (%s %s)",
+  "http: a change rejects a final slash that can be a name (%s %s)",
   async (method, path, status) => {
     await using router = serveRouter();
     expect((await router.fetch(method, path)).status).toBe(status);

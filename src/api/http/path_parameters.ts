@@ -5,7 +5,7 @@ import { Problem } from "../gateway/problems.ts";
 const encodedSlash = /%2f/i;
 
 /**
- * For a route that has another one below it. A client resolves the name at the end of that route's path
+ * For a change that has another route below it. A client resolves the name at the end of that route's path
  * before it sends the request, so `/topics/a/delayed/..` arrives as `/topics/a/`, and `/config/.` or
  * an empty name as `/config/`. Only the final slash is left of the name.
  */

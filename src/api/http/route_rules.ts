@@ -233,12 +233,10 @@ for (const [name, rule] of Object.entries(routeRules)) {
 
 function describeRoute(name: string, rule: RouteRule) {
   const kind = kindOfRoute(name);
-  // Clients of the registry and the REST Proxy API may end any read with a slash, as Confluent allows.
-  const isLoose = kind === "read" && !name.includes(" /v1/");
   const hasNameBelow = Object.keys(routeRules).some(
     (other) => other.startsWith(`${name}/`) && /\/:\w+$/.test(other),
   );
-  return { rule, kind, rejectsFinalSlash: hasNameBelow && !isLoose };
+  return { rule, kind, rejectsFinalSlash: hasNameBelow && kind !== "read" };
 }
 
 function routeOf(method: string, path: string) {
