@@ -101,7 +101,7 @@ const encoder = new TextEncoder();
 const requestsPerPageMax = 64;
 const pageBytesMax = 1024 * 1024;
 
-export function invalidRequest(host: Pick<JobHost, "errorOf">, message: string): Error {
+function invalidRequest(host: Pick<JobHost, "errorOf">, message: string): Error {
   return host.errorOf(ErrorCode.INVALID_REQUEST, "", message);
 }
 

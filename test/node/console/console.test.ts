@@ -253,6 +253,52 @@ test("console: a declared queue counts its jobs at once, and its dead letters th
     await node.call("DELETE", `/v1/${path}`);
 });
 
+test("console: an operator finds a stuck customer and one job by its ID, and acts on them", async () => {
+  await node.createStuckQueue("webhooks");
+  const jobs = async (query: string) =>
+    (await node.call("GET", `/v1/groups/webhooks/jobs?${query}`)).items;
+  await ui.go("/queues/webhooks");
+  await ui.see(/alice\s*paid-17\s*retrying\s*1 of 5.*status 503/);
+  expect([...(await ui.audit()), ...(await ui.findClipped())]).toEqual([]);
+  await ui.fill({ "Key or ID": "alice" });
+  await ui.click("Find");
+  await ui.see(/alice\s*shipped-17\s*waiting/);
+  await ui.click("Retry all");
+  await ui.submit();
+  const isDue = (job: { nextAttemptAt: string }) =>
+    Date.parse(job.nextAttemptAt) < Date.now() + 5000;
+  expect((await jobs("state=retrying")).map(isDue)).toEqual([true, false]);
+
+  const open = async (id: string) => {
+    await ui.fill({ "Search by": "ID", "Key or ID": id });
+    await ui.click("Find");
+    await ui.click("Open", ui.page.getByRole("row", { name: id }));
+  };
+  for (const [id, text] of [
+    ["export-3", '{"percent":40}'],
+    ["export-2", "/exports/2.csv"],
+  ] as const) {
+    await open(id);
+    await ui.see(text);
+    await ui.page.keyboard.press("Escape");
+  }
+  await open("paid-18");
+  await ui.click("Remove");
+  await ui.page.locator("dialog [type=submit]").click();
+  await until("it is canceled", async () => (await jobs("id=paid-18"))[0].state === "canceled");
+
+  await ui.go("/queues");
+  await ui.page.getByRole("link", { name: "webhooks" }).click();
+  await ui.click("Pause");
+  await ui.submit();
+  await ui.see("Resume");
+  expect((await node.call("GET", "/v1/queues?name=webhooks")).items[0].status).toBe("paused");
+  for (const topic of ["webhooks", "dlq.webhooks"])
+    await node.call("DELETE", `/v1/topics/${topic}`);
+  await ui.go("/queues");
+  await node.call("DELETE", "/v1/groups/webhooks");
+});
+
 test("console: the Queues page shows dying jobs, and changing a queue adds no second one", async () => {
   const post = (verb: string, body: object) =>
     node.call("POST", `/v1/groups/senders/${verb}`, body);
