@@ -92,6 +92,7 @@ const seedRuns = Object.entries({
   machines: "--set machines=3",
   delays: "--set delays=1",
   "ordered-queue": "--set workloads= --set orderedQueue=1",
+  "tracked-queue": "--set workloads= --set trackedQueue=1",
   share: "--set workloads=share,deleteRecords,admin",
   "key-reads": "--set keyReads=1",
   "wrong-clock": "--set wrongClock=1 --set delays=1",

@@ -147,6 +147,7 @@ export function drawParameters(
   unused.delete("conditionalWrites");
   unused.delete("keyReads");
   unused.delete("orderedQueue");
+  unused.delete("trackedQueue");
   unused.delete("delays");
   unused.delete("wrongClock");
   const parameters = {
@@ -166,6 +167,8 @@ export function drawParameters(
     keyReads: Number(overrides["keyReads"] ?? (isUnfixed && seed % 7 === 4)),
     /** 1: the workload in workloads/queues/ordered_queue.ts runs too. */
     orderedQueue: Number(overrides["orderedQueue"] ?? (isUnfixed && seed % 5 === 2)),
+    /** 1: the workload in workloads/queues/tracked_queue.ts runs too. */
+    trackedQueue: Number(overrides["trackedQueue"] ?? 0),
     /** 1: the workload in workloads/delays.ts runs too. */
     delays: Number(overrides["delays"] ?? (isUnfixed && seed % 5 === 2)),
     /** 1: that workload sets one machine's clock wrong by days. Use it with three machines or more. */

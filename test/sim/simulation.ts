@@ -46,6 +46,7 @@ import { producers } from "./workloads/producers.ts";
 import { checkRebalance, rebalance } from "./workloads/rebalance.ts";
 import { heldQueue } from "./workloads/queues/held_queue.ts";
 import { orderedQueue } from "./workloads/queues/ordered_queue.ts";
+import { trackedQueue } from "./workloads/queues/tracked_queue.ts";
 import { checkRetention, retention } from "./workloads/retention.ts";
 import { share } from "./workloads/queues/share.ts";
 import { prepareUpgrade } from "./workloads/upgrade.ts";
@@ -111,6 +112,7 @@ function* startWorkloads(scenario: Scenario): Task {
   if (scenario.parameters.conditionalWrites === 1) conditionalWrites(scenario);
   if (scenario.parameters.keyReads === 1) keyReads(scenario);
   if (scenario.parameters.orderedQueue === 1) orderedQueue(scenario);
+  if (scenario.parameters.trackedQueue === 1) trackedQueue(scenario);
   if (scenario.parameters.delays === 1) delays(scenario);
 }
 

@@ -127,6 +127,8 @@ export class QueueModel {
   readonly rules: QueueRules;
   /** An operator has changed the order. That lifts Q8 and Q9, and forgets attempts and backoffs. */
   hasSwitched = false;
+  /** Set if the queue is tracked. */
+  jobs: { onLiveDelivery(delivery: Delivery): void } | null = null;
   readonly #scenario: Scenario;
   readonly #jobs = new Map<string, Job>();
   /** By partition and key, the last delivery whose lock was live on arrival. */
@@ -146,7 +148,7 @@ export class QueueModel {
     return this.#scenario.cluster.clock.now;
   }
 
-  #job(partition: PartitionModel, offset: number): Job {
+  job(partition: PartitionModel, offset: number): Job {
     const key = `${partition.index}/${offset}`;
     return this.#jobs.getOrInsertComputed(key, () => new Job(partition, offset));
   }
@@ -155,18 +157,19 @@ export class QueueModel {
     return this.#now < tickAt + liveMs && this.#scenario.monotonicJumpAt < tickAt;
   }
 
-  #isLive(delivery: Delivery): boolean {
+  isLive(delivery: Delivery): boolean {
     return delivery.outcome === null && this.#isUnexpired(delivery);
   }
 
   onDelivery(partition: PartitionModel, acquired: Acquired, fetch: Exchange): Delivery {
-    const job = this.#job(partition, acquired.record.offset);
+    const job = this.job(partition, acquired.record.offset);
     const delivery = new Delivery(job, acquired, fetch, this.#now);
     this.#scenario.count(job.deliveries.length > 0 ? "shareRedeliveries" : "shareDeliveries");
     if (acquired.isProvisional) this.#scenario.count("provisionalDeliveries");
     if (fetch.isCurrent) this.#checkConfirmedOutcomes(delivery);
     for (const earlier of job.deliveries) this.#checkAgainst(delivery, earlier);
-    if (this.isOrdered && this.#isLive(delivery)) this.#checkOrder(delivery);
+    if (this.isOrdered && this.isLive(delivery)) this.#checkOrder(delivery);
+    if (this.isLive(delivery)) this.jobs?.onLiveDelivery(delivery);
     job.deliveries.push(delivery);
     return delivery;
   }
@@ -192,7 +195,7 @@ export class QueueModel {
     const { job, acquired, fetch } = delivery;
     const { hasFaults, parameters } = this.#scenario;
     const isSameState = fetch.state !== undefined && fetch.state === earlier.lock.state;
-    if (this.#isLive(delivery) && this.#isLive(earlier)) {
+    if (this.isLive(delivery) && this.isLive(earlier)) {
       if (isSameState) fail(`Q2: ${job.partition.name}: offset ${job.offset} has two holders`);
       // A leader without memory drops its state.
       const isCalm = !hasFaults && parameters.tinyPools === null;
@@ -222,7 +225,7 @@ export class QueueModel {
     this.#lastOfKey.set(name, delivery);
     if (before === undefined) return;
     const other = `offset ${before.job.offset} of its key`;
-    job.check(!this.#isLive(before), "Q9", () => `was delivered while ${other} was locked`);
+    job.check(!this.isLive(before), "Q9", () => `was delivered while ${other} was locked`);
     job.check(job.offset >= before.job.offset, "Q8", () => `was delivered after ${other}`);
   }
 
@@ -272,7 +275,7 @@ export class QueueModel {
 
   /** Whether the queue had a cause to finish the job by `time`. */
   mayBeFinished(partition: PartitionModel, offset: number, time: number): boolean {
-    const job = this.#job(partition, offset);
+    const job = this.job(partition, offset);
     const isAccepted = job.deliveries.some(
       (each) => each.outcome === accept && each.receivedAt <= time,
     );
@@ -285,7 +288,7 @@ export class QueueModel {
     const partition =
       this.topic.partitions[Number(text(DeadLetterHeader.partition))] ??
       fail("Q4: a dead letter names an unknown partition");
-    const job = this.#job(partition, Number(text(DeadLetterHeader.offset)));
+    const job = this.job(partition, Number(text(DeadLetterHeader.offset)));
     job.hasDeadLetter = true;
     this.#scenario.count("deadLetters");
     const attempts = this.#attemptsMax(job);
@@ -312,8 +315,11 @@ export class QueueModel {
     job.check(isOwn, "Q4", () => "has a dead letter with the error of another job");
   }
 
-  /** Call after the last dead letter. The queue has finished each partition below its entry in `ends`. */
-  verify(ends: readonly number[]): void {
+  /**
+   * Call after the last dead letter. The queue has finished each partition below its entry in `ends`. A
+   * tracked queue may have canceled or dropped the `excused` offsets.
+   */
+  verify(ends: readonly number[], excused: ReadonlySet<number> = new Set()): void {
     for (const job of this.#jobs.values())
       for (const delivery of job.deliveries) {
         const countMax = 1 + this.#attemptsMax(job, delivery.receivedAt, delivery);
@@ -327,9 +333,9 @@ export class QueueModel {
     const dropsFailed = this.rules.deadLetterTopic === "";
     for (const partition of this.topic.partitions)
       for (let at = partition.requestedLogStart; at < (ends[partition.index] ?? 0); at += 1) {
-        const job = this.#job(partition, at);
+        const job = this.job(partition, at);
         const isDead = dropsFailed ? this.#mayBeGivenUp(job) : job.hasDeadLetter;
-        const isFinished = job.hasOutcome(accept) || isDead;
+        const isFinished = job.hasOutcome(accept) || isDead || excused.has(at);
         job.check(isFinished, "Q3", () => "was finished without an accept or a dead letter");
       }
   }

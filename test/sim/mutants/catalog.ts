@@ -21,6 +21,7 @@ import { replicationBugs } from "./replication.ts";
 import { retentionBugs } from "./retention.ts";
 import { saturationBugs } from "./saturation.ts";
 import recordedSeeds from "./seeds.json" with { type: "json" };
+import { jobBugs } from "./jobs.ts";
 import { shareBugs } from "./share.ts";
 import { stripingBugs } from "./striping.ts";
 import { transactionBugs } from "./transactions.ts";
@@ -65,6 +66,7 @@ export const plantedBugs: readonly CatalogEntry[] = [
   ...entries("cluster", 1000, remoteStorageBugs),
   ...entries("cluster", 1000, mirrorBugs),
   ...entries("cluster", 1000, shareBugs),
+  ...entries("cluster", 1000, jobBugs),
   ...entries("cluster", 1000, operationsBugs),
   ...entries("cluster", 1000, outageBugs),
   ...entries("cluster", 1000, stripingBugs),

@@ -10,6 +10,7 @@ import type { ScriptedBug } from "./plant.ts";
 import { quorumBugs } from "./quorum.ts";
 import { scriptedLeaseBugs } from "./leases.ts";
 import { scriptedMirrorBugs } from "./mirror.ts";
+import { scriptedJobBugs } from "./jobs.ts";
 import { scriptedShareBugs } from "./share.ts";
 import { pauseBugs } from "./pauses.ts";
 import { scriptedRemoteBugs } from "./remote_storage.ts";
@@ -48,6 +49,7 @@ export const scriptedBugs: readonly ScriptedBug[] = [
   ...scriptedRemoteBugs,
   ...scriptedMirrorBugs,
   ...scriptedShareBugs,
+  ...scriptedJobBugs,
   ...scriptedLeaseBugs,
   ...scriptedDelayBugs,
   ...idempotencyKeyBugs,

@@ -4,7 +4,7 @@
 import { ErrorCode } from "../../../../src/base/error_code.ts";
 import { QueueConfig } from "../../../../src/contracts/log/share.ts";
 import { ConfigResource, type Topic } from "../../../../src/core/metadata/metadata.ts";
-import { buildBatch, type NewRecord } from "../../../../src/wire/records.ts";
+import { buildBatch, type NewRecord, type StoredRecord } from "../../../../src/wire/records.ts";
 import type { QueueModel } from "../../checkers/queue_model.ts";
 import { type PartitionModel, TopicModel } from "../../checkers/topic_model.ts";
 import { Client, isOk } from "../../client.ts";
@@ -47,9 +47,9 @@ export function groupConfigsOf({ random }: Scenario, { rules }: QueueModel) {
   }).map(([name, value]) => ({ name, value }));
 }
 
-export function* configureGroup(scenario: Scenario, queue: QueueModel): Task {
+export function* configureGroup(scenario: Scenario, queue: QueueModel, more: Configs = {}): Task {
   const client = new Client(scenario);
-  const configs = groupConfigsOf(scenario, queue);
+  const configs = [...groupConfigsOf(scenario, queue), ...Object.entries(more).map(([name, value]) => ({ name, value }))];
   const resources = [
     { resourceType: ConfigResource.group, resourceName: queue.rules.groupId, configs },
   ];
@@ -101,7 +101,9 @@ export function* runWorkers(scenario: Scenario, queue: QueueModel, pause = 0.3):
   while (scenario.isActive) yield* scenario.sleep(50);
   ends = yield* awaitDrained(scenario, queue);
   yield* scenario.waitFor(() => (runningCount === 0 ? null : "the workers to stop"));
-  if (queue.rules.deadLetterTopic !== "") yield* readDeadLetters(scenario, queue);
+  const { groupId, deadLetterTopic } = queue.rules;
+  if (deadLetterTopic !== "")
+    yield* readTopic(scenario, groupId, deadLetterTopic, (letter) => queue.onDeadLetter(letter));
   return ends;
 }
 
@@ -126,8 +128,8 @@ function* awaitDrained(
   }
 }
 
-function* readDeadLetters(scenario: Scenario, queue: QueueModel): Task {
-  const { deadLetterTopic: topic, groupId } = queue.rules;
+/** Reads the first partition of a topic that is never trimmed. */
+export function* readTopic(scenario: Scenario, groupId: string, topic: string, visit: (record: StoredRecord) => void): Task {
   const client = new Client(scenario);
   // A deposed leader could report an early end.
   const { index } = scenario.cluster.image;
@@ -140,9 +142,9 @@ function* readDeadLetters(scenario: Scenario, queue: QueueModel): Task {
     const response = yield* client.request(node, "Fetch", 12, { maxBytes: 100_000, topics });
     const result = response?.responses[0]?.partitions[0];
     if (result === undefined || !isOk(result)) continue;
-    for (const letter of recordsOf(result.records)) {
-      fetchOffset = letter.offset + 1;
-      queue.onDeadLetter(letter);
+    for (const record of recordsOf(result.records)) {
+      fetchOffset = record.offset + 1;
+      visit(record);
       scenario.onProgress(groupId);
     }
     if (fetchOffset >= result.highWatermark || scenario.mayHaveLostData) return;

@@ -162,7 +162,7 @@ export class Worker {
     const forgotten = partitions.filter((each) => this.#epochs.has(node) && !wanted.includes(each));
     // Small fetches fall behind the producers, and an outage leaves a fixed time for the backlog.
     const isCatchingUp =
-      !isActive && (scenario.faultyNodes.size > 0 || this.#queue.rules.isOrdered);
+      !isActive && (scenario.faultyNodes.size > 0 || this.#queue.rules.isOrdered || this.#queue.jobs !== null);
     const finish = this.#observe(node, reports);
     const response = yield* this.#client.request(node, "ShareFetch", 2, {
       ...this.#member(node, this.#hasSession),
@@ -271,6 +271,7 @@ export class Worker {
       const acknowledgementBatches = Array.from(report?.types ?? [], ([{ job }, type]) => ({
         ...{ firstOffset: job.offset, lastOffset: job.offset, acknowledgeTypes: [type] },
         ...{ failure: failureOf(job), delayMs: report?.delayMs ?? -1 },
+        result: this.#queue.jobs && new TextEncoder().encode(failureOf(job)),
       }));
       return { partitionIndex: each.index, acknowledgementBatches };
     });

@@ -1,0 +1,116 @@
+// Planted bugs in tracked queues. The rules are those in src/core/queue/README.md.
+
+import type { PlantedBug, ScriptedBug } from "./plant.ts";
+
+const selector = "src/core/queue/select/tracked/tracked_selector.ts";
+const lanes = "src/core/queue/select/tracked/lanes.ts";
+const requests = "src/core/queue/jobs/job_requests.ts";
+const tests = "test/sim/broker/tracked_queue.test.ts";
+const calm = { nodes: 1, faults: "", workloads: "", trackedQueue: 1 };
+const failed = /error: expect\(received\)/;
+
+export const jobBugs: readonly PlantedBug[] = [
+  {
+    name: "jobs-of-an-id-overlap",
+    description: "a job starts although its ID has an earlier one (rule 5)",
+    edits: [
+      ["src/core/queue/select/tracked/job_table.ts", "!this.#byId.has(row) || this.#firstLike(row) === row", "true"],
+    ],
+    violation: /J1/,
+    overrides: calm,
+  },
+  {
+    name: "jobs-rerun-skips",
+    description: "a running job is a reason to drop a rerun (rule 6)",
+    edits: [[selector, 'ifExists === "rerun" && phase === Phase.running', "false"]],
+    violation: /J5/,
+    overrides: calm,
+  },
+  {
+    name: "jobs-cancel-running",
+    description: "a cancel finishes a job that is running (rule 7)",
+    edits: [[selector, "table.phaseAt(row) >= Phase.running", "table.phaseAt(row) > Phase.running"]],
+    violation: /J6/,
+    overrides: calm,
+  },
+  {
+    name: "jobs-drop-without-cause",
+    description: "a job is dropped although its ID is free",
+    edits: [[selector, "this.#waiting.add(offset); this.#lanes.add(offset, job", 'if (ifExists === "skip") return false; this.#waiting.add(offset); this.#lanes.add(offset, job']],
+    violation: /J3/,
+    overrides: calm,
+  },
+  {
+    name: "jobs-cancel-misses-id",
+    description: "a cancel by ID changes nothing",
+    edits: [["src/core/queue/jobs/job_operations.ts", "tracked?.offsetsOf(id).filter(alter).length ?? 0", "0"]],
+    violation: /J4/,
+    overrides: calm,
+  },
+  {
+    name: "jobs-cancel-keeps-job",
+    description: "a job is reported as canceled, and still runs",
+    edits: [[selector, "this.#delete(offset, false);", ""]],
+    violation: /J2/,
+    overrides: calm,
+  },
+  {
+    name: "jobs-exceed-limit-of-key",
+    description: "a key runs one job more than its limit",
+    edits: [[lanes, "load.running >= runningMax", "load.running > runningMax"]],
+    violation: /J7/,
+    overrides: calm,
+  },
+  {
+    name: "jobs-lose-result",
+    description: "an accept is stored without its result",
+    edits: [[selector, "JobState.done, attempt.count, result", "JobState.done, attempt.count"]],
+    violation: /J8/,
+    overrides: calm,
+  },
+];
+
+export const scriptedJobBugs: readonly ScriptedBug[] = [
+  {
+    name: "jobs-delivered-before-save",
+    description: "a job is sent before its lock is stored (rule 1)",
+    edits: [["src/core/queue/select/tracked/tracked_supplier.ts", "unsent: { send, undo }", "unsent: send() ? null : { send, undo }"]],
+    test: [tests, "wait for a save"],
+    violation: failed,
+  },
+  {
+    name: "jobs-reported-before-save",
+    description: "a cancel is confirmed before it is stored (rule 2)",
+    edits: [[requests, "void loaded.sync(done)", "done(0)"]],
+    test: [tests, "wait for a save"],
+    violation: failed,
+  },
+  {
+    name: "jobs-not-indexed",
+    description: "a new leader scans on without indexing the waiting jobs (rule 3)",
+    edits: [[selector, "this.#indexedTo = startOffset;", "this.#indexedTo = end;"]],
+    test: [tests, "priorities are strict"],
+    violation: failed,
+  },
+  {
+    name: "jobs-cancel-before-scan",
+    description: "a cancel does not wait for the scan (rule 4)",
+    edits: [[requests, "if (position >= needed) return null;", "return null;"]],
+    test: [tests, "waits for an open transaction"],
+    violation: failed,
+  },
+  {
+    name: "jobs-replay-drops-new-job",
+    description: "a job that runs again after a reset is a reason to drop a new one (rule 8)",
+    edits: [[selector, "table.offsetAt(last) >= this.#tracking.replayOffset", "true"]],
+    test: [tests, "after a reset"],
+    violation: failed,
+  },
+  {
+    name: "jobs-rate-not-stored",
+    description: "a new leader starts with an empty rate window",
+    edits: [[selector, "new RateWindow(this.#pages, pages,", "new RateWindow(this.#pages, [],"]],
+    test: [tests, "a rate limit holds"],
+    violation: failed,
+  },
+];
