@@ -52,7 +52,7 @@ test.each(Object.keys(table) as OperationName[])(
           "present",
         );
       if (!("message" in cell)) continue;
-      for (const i of plainKinds.has(name) ? [0] : [1, 2])
+      for (const i of plainKinds.has(name) ? [0] : [1, 2, 3])
         compare(
           `message ${i} about ${name}`,
           cell.message.test(messages[i] ?? "") || messages[i],

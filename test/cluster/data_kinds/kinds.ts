@@ -1,9 +1,14 @@
 // Stores each kind of data in a node, and reads it back as an application would.
 
 import { expect } from "bun:test";
+import { ErrorCode, errorNameOf } from "../../../src/base/error_code.ts";
 import type { Client } from "../../../src/client/client.ts";
+import { JobAction, JobHeader, JobState } from "../../../src/contracts/log/jobs.ts";
+import { QueueConfig } from "../../../src/contracts/log/share.ts";
 import { holdsConfig } from "../../../src/contracts/operations/queue_holds.ts";
 import { valueOf } from "../../../src/mirror/configs.ts";
+import type { ApiName } from "../../../src/wire/apis.ts";
+import { type Request, Session } from "../../compat/differential/session.ts";
 import { encodeBatch } from "../../harness/kafka/batch.ts";
 import { KafkaClient } from "../../harness/kafka/client.ts";
 import type { Server } from "../../harness/servers/server.ts";
@@ -17,11 +22,11 @@ export interface Node {
   readonly client: Client;
 }
 
-/** The names of one operation's data: a plain topic with a consumer group, and two queues. */
+/** The names of one operation's data: a plain topic with a consumer group, and three queues. */
 export class Site {
   readonly log: string;
   readonly readers: string;
-  /** Each is a topic and its group. The second is ordered by key. */
+  /** Each is a topic and its group. The second is ordered by key, and the third is tracked. */
   readonly queues: readonly string[];
   readonly deadLetterTopics: readonly string[];
   readonly topics: readonly string[];
@@ -31,7 +36,7 @@ export class Site {
 
   constructor(name: string) {
     [this.log, this.readers] = [`${name}-log`, `${name}-readers`];
-    this.queues = [`${name}-jobs`, `${name}-ordered`];
+    this.queues = [`${name}-jobs`, `${name}-ordered`, `${name}-tracked`];
     this.deadLetterTopics = this.queues.map((queue) => `dlq.${queue}`);
     this.topics = [this.log, ...this.queues];
     this.groups = [this.readers, ...this.queues];
@@ -59,6 +64,11 @@ async function post({ server }: Node, path: string, body: object) {
   return response.body;
 }
 
+async function request<A extends ApiName>({ server }: Node, api: A, fields: Request<A>) {
+  const session = new Session({ name: "pyralog", address: server.address });
+  return session.query(api, 0, fields).finally(() => session.close());
+}
+
 async function recordsIn({ client }: Node, topic: string) {
   const batches = await Array.fromAsync(client.consumer([{ topic }], { untilEnd: true }));
   return batches.flatMap(({ records }) =>
@@ -76,6 +86,7 @@ async function enqueueOld({ server }: Node, topic: string, values: string): Prom
   const jobs = Array.from(values, (each) => ({
     key: Buffer.from(each),
     value: Buffer.from(each),
+    headers: [[JobHeader.id, Buffer.from(each)] as const],
     timestamp,
   }));
   const producer = await KafkaClient.connect(server.address);
@@ -97,18 +108,17 @@ async function receive(node: Node, queue: string) {
 
 const forQueues = <T>({ queues }: Site, use: (queue: string) => Promise<T>) =>
   Promise.all(queues.map(use));
-const twice = <T>(value: T) => [value, value];
+const thrice = <T>(value: T) => [value, value, value];
 
 /** Creates the topics. Only the first queue gets its delay topic now, with a record that is canceled. */
-export async function createTopics(
-  { client }: Node,
-  site: Site,
-  configs: Record<string, string> = {},
-) {
+export async function createTopics(node: Node, site: Site, configs: Record<string, string> = {}) {
+  const { client } = node;
   for (const name of site.topics) await client.admin.createTopic({ name, configs });
   for (const [i, name] of site.queues.entries()) {
     const queue = client.queue(name);
     await queue.declare({ backoffMs: 0, ...(i === 1 && { orderBy: "key" }) });
+    const groupConfigs = [{ name: QueueConfig.tracksJobs, value: "true" }];
+    if (i === 2) await request(node, "DeclareQueue", { groupId: name, topic: name, groupConfigs });
     if (i > 0) continue;
     await queue.send("canceled", { id: "canceled", deliverAt: dueAt });
     await queue.cancel({ id: "canceled" });
@@ -174,18 +184,25 @@ export const kinds: Readonly<Record<KindName, Kind>> = {
       await awaitRetention(node);
       return holds;
     },
-    expected: twice(true),
-    gone: [twice(false)],
+    expected: thrice(true),
+    gone: [thrice(false)],
   },
 
-  // Job a waits for an hour, b and e are finished, c is a dead letter, d has failed once, and f is new.
+  // Job a waits for an hour, b and e are finished, c is a dead letter, d has failed once, and f is new. In
+  // the tracked queue, e was canceled.
   jobs: {
     store: (node, site) =>
       forQueues(site, async (topic) => {
         await enqueueOld(node, topic, "abcde");
         const [a, b, c, d, e] = (await receive(node, topic)).map(({ receipt }) => receipt);
         await post(node, `/groups/${topic}/release`, { receipts: [a], delayMs: hourMs });
-        await post(node, `/groups/${topic}/accept`, { receipts: [b, e] });
+        const isTracked = topic === site.queues[2];
+        await post(node, `/groups/${topic}/accept`, { receipts: isTracked ? [b] : [b, e] });
+        if (isTracked) {
+          await post(node, `/groups/${topic}/release`, { receipts: [e], delayMs: 0 });
+          const cancel = { ids: [Buffer.from("e")], key: null, action: JobAction.cancel };
+          await request(node, "AlterJobs", { groupId: topic, topic, ...cancel });
+        }
         await post(node, `/groups/${topic}/reject`, { receipts: [c] });
         await post(node, `/groups/${topic}/release`, { receipts: [d], delayMs: 0 });
         await enqueueOld(node, topic, "f");
@@ -205,8 +222,26 @@ export const kinds: Readonly<Record<KindName, Kind>> = {
           jobs.map((job) => `${job.value}#${job.deliveryCount}`).join(" "),
         );
       }),
-    expected: twice(["d#2 f#1", "a#2"]),
-    gone: [twice(["", ""])],
+    expected: thrice(["d#2 f#1", "a#2"]),
+    gone: [thrice(["", ""])],
+  },
+
+  outcomes: {
+    store: async () => {},
+    async read(node, { queues: [, , topic = ""] }) {
+      const query = { groupId: topic, topic, ids: [Buffer.from("b"), Buffer.from("e")], key: null };
+      let response = await request(node, "DescribeJobs", query);
+      await until("the queue has a leader", async () => {
+        response = await request(node, "DescribeJobs", query);
+        return response.errorCode !== ErrorCode.NOT_LEADER_OR_FOLLOWER;
+      });
+      // A group that was deleted is not tracked.
+      if (response.errorCode === ErrorCode.INVALID_REQUEST) return [];
+      if (response.errorCode !== ErrorCode.NONE) throw new Error(errorNameOf(response.errorCode));
+      return response.jobs.map(({ state }) => state).filter((state) => state !== JobState.unknown);
+    },
+    expected: [JobState.done, JobState.canceled],
+    gone: [[]],
   },
 
   // Where its queue still exists, a dead letter can also be sent back.
@@ -224,8 +259,8 @@ export const kinds: Readonly<Record<KindName, Kind>> = {
         expect((await valuesOf(node, queue)).at(-1)).toBe("c");
         return letters;
       }),
-    expected: twice(["c"]),
-    gone: [twice([])],
+    expected: thrice(["c"]),
+    gone: [thrice([])],
   },
 
   waiting: {
@@ -238,8 +273,8 @@ export const kinds: Readonly<Record<KindName, Kind>> = {
         const found = await client.topic(queue).lookUp({ id: "later" });
         return found && [found.value, Number(found.deliverAt)];
       }),
-    expected: twice(["later", dueAt]),
-    gone: [twice(null)],
+    expected: thrice(["later", dueAt]),
+    gone: [thrice(null)],
   },
 
   schedules: {
@@ -251,8 +286,8 @@ export const kinds: Readonly<Record<KindName, Kind>> = {
       forQueues(site, async (queue) =>
         (await client.topic(queue).schedules()).map(({ id, everyMs }) => [id, everyMs]),
       ),
-    expected: twice([["daily", 24 * hourMs]]),
-    gone: [twice([])],
+    expected: thrice([["daily", 24 * hourMs]]),
+    gone: [thrice([])],
   },
 
   schemas: {

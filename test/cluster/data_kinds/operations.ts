@@ -265,7 +265,7 @@ export const operations: Readonly<
       );
       return Bun.deepEquals(
         offsets.map(([first]) => first?.lag),
-        [2, 3, 3],
+        [2, 3, 3, 3],
       );
     });
     await failOver(other, site);

@@ -35,7 +35,7 @@ import {
   startQueue,
   Worker,
 } from "./share_requests.ts";
-import { leaderOf, TestProducer } from "./transaction_requests.ts";
+import { begin, leaderOf, TestProducer } from "./transaction_requests.ts";
 
 const { accept, release, renew } = AcknowledgeType;
 const { NONE, INVALID_CONFIG } = ErrorCode;
@@ -540,4 +540,65 @@ test("tracked queue: a record that cannot be read fails the fetch, and is delive
   reads.mockRestore();
   cluster.tick(1500, 100);
   expect(worker.take()).toBe("0-0");
+});
+
+test("tracked queue: a busy ordered queue becomes tracked once its scanned jobs have finished", () => {
+  const cluster = startTracked({ [QueueConfig.order]: "key" });
+  declareWith(cluster, { [QueueConfig.tracksJobs]: "false" });
+  send(cluster, ...times(50, (i) => ({ id: i, key: i })));
+  const [first, second] = [new Worker(cluster, "1"), new Worker(cluster, "2")];
+  expect(first.take(1)).toBe("0-0");
+  declareWith(cluster, { [QueueConfig.tracksJobs]: "true" });
+  const scanned = offsetsIn(second.take());
+  expect(scanned.length).toBeLessThan(3);
+  for (const at of scanned) second.settle(at, at);
+  expect([first.settle(0, 0), statesOf(lookUp(cluster, "49"))]).toEqual([NONE, "49:waiting"]);
+  expect(drain(cluster, 50)).toHaveLength(49 - scanned.length);
+});
+
+test("tracked queue: a coordinator without memory forgets the outcomes, and still stores an accept", () => {
+  const cluster = startTracked({}, 3);
+  send(cluster, { id: "a" }, { id: "b" });
+  const worker = new Worker(cluster, "1");
+  expect([worker.take(), worker.settle(0, 0)]).toEqual(["0-1", NONE]);
+  const { state } = coordinatorOf(cluster).node.broker.budgets;
+  const { capacity } = state;
+  state.capacity = state.used;
+  expect(settle(worker, 1, accept, { result: new Uint8Array(10_000) })).toBe(NONE);
+  state.capacity = capacity;
+  reload(cluster);
+  expect([statesOf(lookUp(cluster, "a", "b")), drain(cluster)]).toEqual([
+    "-1:unknown -1:unknown",
+    [],
+  ]);
+});
+
+test("tracked queue: a request fails if its state is dropped while it waits, and so does a declaration without a leader", () => {
+  const cluster = startTracked({}, 3);
+  const node = leaderOf(cluster, "t");
+  new TestProducer(cluster, 2).produce(0);
+  const query = {
+    groupId: "g",
+    topic: "t",
+    partition: 0,
+    ids: [bytesOf("a")],
+    offsets: [],
+    key: null,
+  };
+  const call = node.send("DescribeJobs", 0, {
+    ...query,
+    fromOffset: 0,
+    states: 0,
+    limit: 1,
+    includesRecords: false,
+  });
+  cluster.tick(100, 50);
+  reload(cluster);
+  expect(node.responseTo<object>(call)).toMatchObject({
+    errorCode: ErrorCode.NOT_LEADER_OR_FOLLOWER,
+  });
+  holdMessages(node);
+  const declared = begin(coordinatorOf(cluster), "DeclareQueue", 0, { groupId: "g", topic: "t" });
+  cluster.tick(5000, 100);
+  expect(declared().errorMessage).toContain("tracking has not started");
 });

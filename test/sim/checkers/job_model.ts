@@ -76,12 +76,20 @@ export class JobModel {
     const id = idOf(acquired.record);
     job.check(!this.#reports.has(job.offset), "J2", () => "started after it had finished");
     const live = this.#deliveries.filter((each) => this.#queue.isLive(each));
-    const last = this.#deliveries.findLast((each) => id !== "" && idOf(each.acquired.record) === id);
+    const last = this.#deliveries.findLast(
+      (each) => id !== "" && idOf(each.acquired.record) === id,
+    );
     const isNext = last === undefined || (last.job.offset <= job.offset && !live.includes(last));
     job.check(isNext, "J1", () => `overlaps or follows offset ${last?.job.offset} of its ID`);
     job.check(live.length < (concurrency || Infinity), "J7", () => "exceeds the concurrency");
-    const ofKey = live.filter((each) => keyOf(each) !== undefined && keyOf(each) === keyOf(delivery));
-    job.check(ofKey.length < (concurrencyPerKey || Infinity), "J7", () => "exceeds its key's limit");
+    const ofKey = live.filter(
+      (each) => keyOf(each) !== undefined && keyOf(each) === keyOf(delivery),
+    );
+    job.check(
+      ofKey.length < (concurrencyPerKey || Infinity),
+      "J7",
+      () => "exceeds its key's limit",
+    );
     // A clock that jumps forward can end a period.
     const from = receivedAt - rateLimitPerMs + 5;
     const hasJumps = this.#scenario.parameters.faults.includes("clockJump");
@@ -119,24 +127,36 @@ export class JobModel {
     const excused = new Set<number>();
     const { hasFaults, parameters } = this.#scenario;
     const isCalm = !hasFaults && parameters.tinyPools === null && parameters.nodes === 1;
-    const sendOf = ({ value }: StoredRecord) => this.sends.get(textOf(value)) ?? fail("an unknown job");
-    const isReplacing = (record: StoredRecord) => headerOf(record, JobHeader.ifExists) === "replace";
+    const sendOf = ({ value }: StoredRecord) =>
+      this.sends.get(textOf(value)) ?? fail("an unknown job");
+    const isReplacing = (record: StoredRecord) =>
+      headerOf(record, JobHeader.ifExists) === "replace";
     for (const [id, records] of Map.groupBy(log, idOf))
       for (const [i, record] of id === "" ? [] : records.entries()) {
         const job = this.#jobAt(record.offset);
         const { sentAt, endedAt } = sendOf(record);
         const cancels = (this.cancels.get(id) ?? []).filter((each) => each.endedAt >= sentAt);
         const [first] = job.deliveries;
-        const isMissed = (each: Span) => each.sentAt > endedAt && each.endedAt < (first?.fetch.sentAt ?? 0);
+        const isMissed = (each: Span) =>
+          each.sentAt > endedAt && each.endedAt < (first?.fetch.sentAt ?? 0);
         job.check(!isCalm || !cancels.some(isMissed), "J4", () => "started after its cancel");
         if (cancels.length > 0 || records.slice(i + 1).some(isReplacing)) excused.add(job.offset);
         const ifExists = headerOf(record, JobHeader.ifExists);
-        if (first !== undefined || excused.has(job.offset) || !/skip|rerun/.test(ifExists)) continue;
+        if (first !== undefined || excused.has(job.offset) || !/skip|rerun/.test(ifExists))
+          continue;
         const earlier = records.slice(0, i).map(({ offset }) => this.#jobAt(offset));
-        const open = earlier.filter((each) => each.deliveries.length > 0 && each.acceptedAt > sentAt);
+        const open = earlier.filter(
+          (each) => each.deliveries.length > 0 && each.acceptedAt > sentAt,
+        );
         job.check(open.length > 0, "J3", () => "was dropped, but its ID had no unfinished job");
-        const hasRun = open.some((each) => each.deliveries.some(({ receivedAt }) => receivedAt > sentAt));
-        job.check(ifExists === "skip" || hasRun, "J5", () => "was dropped, and no job of its ID ran after it");
+        const hasRun = open.some((each) =>
+          each.deliveries.some(({ receivedAt }) => receivedAt > sentAt),
+        );
+        job.check(
+          ifExists === "skip" || hasRun,
+          "J5",
+          () => "was dropped, and no job of its ID ran after it",
+        );
         excused.add(job.offset);
       }
     return excused;

@@ -14,7 +14,11 @@ export const jobBugs: readonly PlantedBug[] = [
     name: "jobs-of-an-id-overlap",
     description: "a job starts although its ID has an earlier one (rule 5)",
     edits: [
-      ["src/core/queue/select/tracked/job_table.ts", "!this.#byId.has(row) || this.#firstLike(row) === row", "true"],
+      [
+        "src/core/queue/select/tracked/job_table.ts",
+        "!this.#byId.has(row) || this.#firstLike(row) === row",
+        "true",
+      ],
     ],
     violation: /J1/,
     overrides: calm,
@@ -29,21 +33,35 @@ export const jobBugs: readonly PlantedBug[] = [
   {
     name: "jobs-cancel-running",
     description: "a cancel finishes a job that is running (rule 7)",
-    edits: [[selector, "table.phaseAt(row) >= Phase.running", "table.phaseAt(row) > Phase.running"]],
+    edits: [
+      [selector, "table.phaseAt(row) >= Phase.running", "table.phaseAt(row) > Phase.running"],
+    ],
     violation: /J6/,
     overrides: calm,
   },
   {
     name: "jobs-drop-without-cause",
     description: "a job is dropped although its ID is free",
-    edits: [[selector, "this.#waiting.add(offset); this.#lanes.add(offset, job", 'if (ifExists === "skip") return false; this.#waiting.add(offset); this.#lanes.add(offset, job']],
+    edits: [
+      [
+        selector,
+        "this.#waiting.add(offset); this.#lanes.add(offset, job",
+        'if (ifExists === "skip") return false; this.#waiting.add(offset); this.#lanes.add(offset, job',
+      ],
+    ],
     violation: /J3/,
     overrides: calm,
   },
   {
     name: "jobs-cancel-misses-id",
     description: "a cancel by ID changes nothing",
-    edits: [["src/core/queue/jobs/job_operations.ts", "tracked?.offsetsOf(id).filter(alter).length ?? 0", "0"]],
+    edits: [
+      [
+        "src/core/queue/jobs/job_operations.ts",
+        "tracked?.offsetsOf(id).filter(alter).length ?? 0",
+        "0",
+      ],
+    ],
     violation: /J4/,
     overrides: calm,
   },
@@ -74,7 +92,13 @@ export const scriptedJobBugs: readonly ScriptedBug[] = [
   {
     name: "jobs-delivered-before-save",
     description: "a job is sent before its lock is stored (rule 1)",
-    edits: [["src/core/queue/select/tracked/tracked_supplier.ts", "unsent: { send, undo }", "unsent: send() ? null : { send, undo }"]],
+    edits: [
+      [
+        "src/core/queue/select/tracked/tracked_supplier.ts",
+        "unsent: { send, undo }",
+        "unsent: send() ? null : { send, undo }",
+      ],
+    ],
     test: [tests, "wait for a save"],
     violation: failed,
   },

@@ -49,7 +49,10 @@ export function groupConfigsOf({ random }: Scenario, { rules }: QueueModel) {
 
 export function* configureGroup(scenario: Scenario, queue: QueueModel, more: Configs = {}): Task {
   const client = new Client(scenario);
-  const configs = [...groupConfigsOf(scenario, queue), ...Object.entries(more).map(([name, value]) => ({ name, value }))];
+  const configs = [
+    ...groupConfigsOf(scenario, queue),
+    ...Object.entries(more).map(([name, value]) => ({ name, value })),
+  ];
   const resources = [
     { resourceType: ConfigResource.group, resourceName: queue.rules.groupId, configs },
   ];
@@ -129,7 +132,12 @@ function* awaitDrained(
 }
 
 /** Reads the first partition of a topic that is never trimmed. */
-export function* readTopic(scenario: Scenario, groupId: string, topic: string, visit: (record: StoredRecord) => void): Task {
+export function* readTopic(
+  scenario: Scenario,
+  groupId: string,
+  topic: string,
+  visit: (record: StoredRecord) => void,
+): Task {
   const client = new Client(scenario);
   // A deposed leader could report an early end.
   const { index } = scenario.cluster.image;

@@ -12,7 +12,14 @@ import { type PartitionModel, TopicModel } from "../../checkers/topic_model.ts";
 import { Client, isOk } from "../../client.ts";
 import type { Scenario, Task } from "../../scenario.ts";
 import { keyPartitionerConfig } from "../../../../src/contracts/operations/keys.ts";
-import { configureGroup, createDeadLetterTopic, createOwnTopic, readTopic, runWorkers, sendJobs } from "./queue.ts";
+import {
+  configureGroup,
+  createDeadLetterTopic,
+  createOwnTopic,
+  readTopic,
+  runWorkers,
+  sendJobs,
+} from "./queue.ts";
 
 const [name, groupId] = ["tracked", "tracking"];
 const encoder = new TextEncoder();
@@ -54,7 +61,12 @@ function* run(scenario: Scenario): Task {
   queue.verify(ends, jobs.verify(log.filter(({ offset }) => offset < (ends[0] ?? 0))));
 }
 
-function* produce(scenario: Scenario, jobs: JobModel, partition: PartitionModel, idCount: number): Task {
+function* produce(
+  scenario: Scenario,
+  jobs: JobModel,
+  partition: PartitionModel,
+  idCount: number,
+): Task {
   const { random, cluster } = scenario;
   const client = new Client(scenario);
   for (; scenario.areOperatorsActive; yield* scenario.think(0.7)) {
@@ -76,7 +88,12 @@ function* produce(scenario: Scenario, jobs: JobModel, partition: PartitionModel,
 }
 
 /** Cancels only every third ID, because a cancel excuses the loss of any job of its ID. */
-function* operate(scenario: Scenario, jobs: JobModel, partition: PartitionModel, idCount: number): Task {
+function* operate(
+  scenario: Scenario,
+  jobs: JobModel,
+  partition: PartitionModel,
+  idCount: number,
+): Task {
   const { random, cluster } = scenario;
   const client = new Client(scenario);
   const queue = { groupId, topic: name, key: null };
@@ -99,6 +116,7 @@ function* operate(scenario: Scenario, jobs: JobModel, partition: PartitionModel,
     const ids = [encoder.encode(`${random.below(idCount)}`)];
     const response = yield* client.request(node, "DescribeJobs", 0, { ...queue, ids, offsets });
     if (!response || !isOk(response, ...early)) continue;
-    for (const { offset, state, result } of response.jobs) jobs.onReport(offset, state, result, sentAt);
+    for (const { offset, state, result } of response.jobs)
+      jobs.onReport(offset, state, result, sentAt);
   }
 }

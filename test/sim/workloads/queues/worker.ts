@@ -162,7 +162,8 @@ export class Worker {
     const forgotten = partitions.filter((each) => this.#epochs.has(node) && !wanted.includes(each));
     // Small fetches fall behind the producers, and an outage leaves a fixed time for the backlog.
     const isCatchingUp =
-      !isActive && (scenario.faultyNodes.size > 0 || this.#queue.rules.isOrdered || this.#queue.jobs !== null);
+      !isActive &&
+      (scenario.faultyNodes.size > 0 || this.#queue.rules.isOrdered || this.#queue.jobs !== null);
     const finish = this.#observe(node, reports);
     const response = yield* this.#client.request(node, "ShareFetch", 2, {
       ...this.#member(node, this.#hasSession),

@@ -120,12 +120,14 @@ export class KeySupplier implements Supplier {
     state.isCompacted = host.image.slotTopic(slot)?.compacts === true;
     state.trim(host.partitions.logStartOf(slot), rules, host.now);
     state.takeRetries(count, rules, host.now);
-    if (this.#page !== null && this.#hasRoom) state.scan(this.#page, count, rules);
+    // Tracking starts when no cursor is left. That is worth waiting for, unless a job is in backoff.
+    const canScan = !rules.isTracked || state.backoffs.size > 0;
+    if (this.#page !== null && this.#hasRoom && canScan) state.scan(this.#page, count, rules);
     if (this.#page !== null && this.#page.to <= state.scanOffset) this.#dropPage();
     if (state.isDirty !== wasDirty) this.#partition.markChanged();
     this.#charge();
     if (!this.#isReading && this.#hasRoom)
-      this.#startRead(this.#page === null && state.readyCount < count);
+      this.#startRead(canScan && this.#page === null && state.readyCount < count);
     return Math.min(count, state.readyCount);
   }
 

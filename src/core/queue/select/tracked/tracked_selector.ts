@@ -366,7 +366,11 @@ export class TrackedSelector extends Selector {
     // Compaction has removed the job, or it was aborted and the group has stopped reading those.
     if (page.offset > page.from && this.#isQueued(table.find(page.from)))
       this.#delete(page.from, true);
-    for (let room = cache.bytesMax / 4; page.offset < page.to && room > 0; page.next()) {
+    for (
+      let room = Math.max(1, cache.bytesMax / 4);
+      page.offset < page.to && room > 0;
+      page.next()
+    ) {
       if (cache.get(page.offset) !== undefined || !this.#isQueued(table.find(page.offset)))
         continue;
       const [used, bytes] = [keyBytes.get(page.digest) ?? 0, JobCache.bytesOf(page.size)];
