@@ -52,7 +52,7 @@ export const deliveryState = {
     .default(null)
     .tag(20),
   /** Needs feature level 10. */
-  tracked: struct({ secret: array(int32), replayOffset: int64, recovery: string })
+  tracked: struct({ secret: array(int32), replayOffset: int64, recovery: int64 })
     .nullable()
     .default(null)
     .tag(21),

@@ -143,6 +143,12 @@ for (const strategy of copysetStrategies)
       simulateOrExplain(seed, { strategy, workloads: "", orderedQueue: 1 });
   });
 
+for (const strategy of copysetStrategies)
+  test(`[system] cluster: a tracked queue keeps its invariants (${strategy})`, () => {
+    for (const seed of [1, 2])
+      simulateOrExplain(seed, { strategy, workloads: "", trackedQueue: 1 });
+  });
+
 test("[system] cluster: share groups keep their invariants", () => {
   for (const seed of [1, 2, 3, 4, 5])
     simulateOrExplain(seed, { workloads: seed % 2 === 0 ? "share" : "share,deleteRecords,admin" });

@@ -105,8 +105,8 @@ export interface DeliveryState {
     readonly secret: readonly number[];
     /** A job below it is no reason to drop another. If it is -1, the next leader takes the end of the log. */
     readonly replayOffset: number;
-    /** The mark of the topic's last recovery when that offset was set. */
-    readonly recovery: string;
+    /** A digest of the mark of the topic's last recovery when that offset was set, or 0. */
+    readonly recovery: number;
   } | null;
 }
 

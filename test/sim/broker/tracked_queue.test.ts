@@ -380,6 +380,7 @@ test("tracked queue: an ordered one ignores priorities, and a key waits for its 
     NONE,
     "",
   ]);
+  expect(listJobs(cluster).map(({ behind }) => behind)).toEqual([1, 0, 0, 0, 0, 0]);
   cluster.tick(1100, 100);
   expect([worker.take(), worker.settle(0, 0), worker.take()]).toEqual(["0-0#2", NONE, "1-2"]);
 });

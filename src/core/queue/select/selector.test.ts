@@ -83,7 +83,7 @@ const kinds: Record<SelectorKind, Open> = {
       ...{ ...given, isOrdered: false, isFair: false, concurrency: 0, concurrencyPerKey: 0 },
       ...{ rateLimitMax: 0, rateLimitPerMs: 1000 },
     };
-    const tracking = { secret: [1, 2, 3, 4], replayOffset: 0, recovery: "", pages };
+    const tracking = { secret: [1, 2, 3, 4], replayOffset: 0, recovery: 0, pages };
     const state = new TrackedSelector(stored, rules, loadedAt, backoffs, {
       ...tracking,
       time: loadedAt,

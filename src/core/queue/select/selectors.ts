@@ -1,6 +1,7 @@
 // Creates the selector and the supplier of a partition. This is the only file that knows all their kinds.
 
 import { type DeliveryState, isArchiving } from "../../../contracts/log/share.ts";
+import { digestOfKey } from "../../../wire/record_keys.ts";
 import type { StoredPage } from "../store/backoff_page.ts";
 import type { Backoffs } from "../store/backoffs.ts";
 import { KeySelector } from "./by_key/key_selector.ts";
@@ -34,7 +35,8 @@ function trackingOf(
 ): Tracking {
   const { image, partitions, random } = host;
   const end = partitions.highWatermarkOf(slot);
-  const recovery = image.slotTopic(slot)?.recovery?.mark ?? "";
+  const mark = image.slotTopic(slot)?.recovery?.mark;
+  const recovery = mark === undefined ? 0 : digestOfKey(new TextEncoder().encode(mark));
   const isContinued = tracked?.recovery === recovery && tracked.replayOffset >= 0;
   return {
     secret: tracked?.secret ?? Array.from({ length: 4 }, () => random.uint32() | 0),

@@ -36,6 +36,8 @@ const keyRetriesMax = 1000;
 const turnLimit = 2 ** 39;
 /** A due job passes at most this many others to find its place. */
 const searchMax = 64;
+/** A lane has no count, so each lookup walks it. */
+const behindMax = 10_000;
 
 export class Lanes {
   readonly table: JobTable;
@@ -77,6 +79,21 @@ export class Lanes {
   get firstDue(): number {
     for (const row of this.#due) if (this.#places[row] !== 0) return row;
     return none;
+  }
+
+  /** In an ordered queue, how many jobs wait for one that has started, up to `behindMax`. */
+  countBehind(row: number): number {
+    const key = this.table.keyAt(row);
+    if (!this.rules.isOrdered || key === none || this.table.phaseAt(row) === Phase.waiting)
+      return 0;
+    const head = this.#headOf(key, priorityDefault);
+    let count = 0;
+    for (let at = head; at !== none && count < behindMax;) {
+      if (at !== row) count += 1;
+      at = this.#lists.after(at);
+      if (at === head) break;
+    }
+    return count;
   }
 
   isPostponing(row: number): boolean {

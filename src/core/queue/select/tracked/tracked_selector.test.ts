@@ -69,7 +69,7 @@ class Queue {
       now,
       now,
     );
-    const tracking = { secret: [1, 2, 3, 4], replayOffset: 0, recovery: "", pages, time: now };
+    const tracking = { secret: [1, 2, 3, 4], replayOffset: 0, recovery: 0, pages, time: now };
     return new TrackedSelector(stored, this.rules, now, backoffs, {
       ...tracking,
       wall: () => this.now,

@@ -708,7 +708,8 @@ export class TrackedSelector extends Selector {
     const job = this.#active.get(offset);
     if (view === undefined || options === null) return view;
     const error = view.error || (job?.failure ?? "");
-    return { ...view, error, priority: options.priority, progress: job?.progress ?? null };
+    const behind = this.#lanes.countBehind(row);
+    return { ...view, error, behind, priority: options.priority, progress: job?.progress ?? null };
   }
 
   protected attemptAt(offset: number): Attempt {
