@@ -225,6 +225,15 @@ test("holds: one that is older than its group lasts while workers use the queue"
   expect([jobs.wait(2000), jobs.holds]).toEqual([0, { g: "first-use" }]);
 });
 
+test("holds: one that a mirror has copied with only the group's start offsets does not lapse", () => {
+  const jobs = new Jobs();
+  configure(jobs.cluster, { "pyralog.queue.holds": "g:first-use" }, 2, "t");
+  const topics = [{ topicName: "t", partitions: [{ partitionIndex: 0, startOffset: 0 }] }];
+  ask(coordinatorOf(jobs.cluster), "AlterShareGroupOffsets", { groupId: "g", topics });
+  jobs.send([1]);
+  expect([jobs.wait(2 * retentionMs), jobs.holds]).toEqual([0, { g: "first-use" }]);
+});
+
 test("holds: an idle member keeps the hold of a first use", () => {
   const jobs = new Jobs();
   use(jobs.cluster);

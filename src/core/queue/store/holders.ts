@@ -64,8 +64,8 @@ export function onFindHolder(
         startOffset: Math.max(0, startOffset),
         logEpoch,
         isAbandoned: groups.isAbandoned(group),
-        // A recovery can lose a group that was in use for years.
-        isTrial: group !== undefined && group.usedAt < group.createdAt + trialMs,
+        // A recovery can lose a group that was in use for years, and a mirror may copy only its offsets.
+        isTrial: group !== undefined && group.usedAt > 0 && group.usedAt < group.createdAt + trialMs,
       };
     },
     (code, holder) => {
