@@ -240,12 +240,6 @@ class Check {
     await forEachConcurrently(listed, async (summary) => {
       const { group, type } = summary;
       if (!this.#options.groups(group)) return;
-      if (type === "share")
-        this.#add(
-          "warning",
-          `group ${group}`,
-          "only start offsets are copied, so jobs after the first unfinished one can be delivered again",
-        );
       if (type === "streams")
         this.#add(
           "warning",

@@ -20,6 +20,7 @@ import { configChanges, findStricter, valueOf } from "./configs.ts";
 import { type GroupPositions, hasMembers, offsetsOf, planGroupConfigs } from "./group_offsets.ts";
 import { findOwnership, isPromoted } from "./ownership.ts";
 import { isHeldAgainst } from "./queue_configs.ts";
+import { canCopyQueueState } from "./queue_states.ts";
 
 export interface Finding {
   /** An error prevents the copy or the promotion. A warning needs a decision before the cutover. */
@@ -163,6 +164,12 @@ export async function findObstacles(
     const reasons = [await findUnread(move, used)];
     if (typeof planned !== "string" && positions.type === "share")
       reasons.push(...(await findShareObstacles(move, planned.configs, used, configs)));
+    // A rollback warns when it moves the group, because it has more causes for this.
+    const isPromotedQueue = move.kind === "promotion" && positions.type === "share";
+    if (isPromotedQueue && !(await canCopyQueueState(move, positions.group))) {
+      const message = `${subject} keeps only its start offsets, and can run finished jobs again, because one cluster is Kafka or an older release; let its workers finish every job first`;
+      findings.push({ level: "warning", subject, message });
+    }
     // A rollback copies no configs.
     if (move.kind === "promotion") reasons.push(typeof planned === "string" ? planned : null);
     else if (typeof planned !== "string" && Object.keys(planned.changes).length > 0) {

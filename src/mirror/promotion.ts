@@ -174,7 +174,7 @@ async function copyGroups(
 ): Promise<string | null> {
   const move = { ...clusters, kind: "promotion" } as const;
   const names = topics.map(({ name }) => name);
-  const unprotected = await copyQueueConfigs(clusters, names, selects);
+  const unprotected = await copyQueueConfigs(move, names, selects, log);
   if (unprotected !== null) return unprotected;
   const configs = await clusters.destination.configs(names);
   // The members come first, because they commit as they leave.

@@ -1,11 +1,14 @@
 // The topic configs that protect a queue's jobs, and that a mirror cannot copy value for value (ADR 261).
 
 import type { ConfigEntry } from "../admin/admin.ts";
+import { ErrorCode } from "../base/error_code.ts";
+import { KafkaError } from "../client/client.ts";
 import { QueueConfig } from "../contracts/log/share.ts";
 import { copiedDefaultOf, copiedDefaultsConfig } from "../contracts/operations/mirror.ts";
 import { formatHold, holdsConfig, parseHolds } from "../contracts/operations/queue_holds.ts";
 import { type Clusters, forEachConcurrently, messageOf, type Selector } from "./cluster.ts";
 import { type ConfigOverrides, valueOf } from "./configs.ts";
+import type { Log } from "./partition_copy.ts";
 
 type Configs = readonly ConfigEntry[];
 
@@ -73,12 +76,15 @@ export function queueConfigChanges(
 /**
  * Brings the protections up to date right before applications move. Returns why a queue would lack one, or
  * null. A topic without a hold or dead letters is left to the mirror.
+ *
+ * A rollback leaves the retention as it is. It must also work with a cluster that was never upgraded, where
+ * no Deny has ever covered dead letters, and where finalizing the upgrade adds that.
  */
 export async function copyQueueConfigs(
-  { source, destination }: Clusters,
+  { source, destination, kind }: Clusters & { readonly kind: "promotion" | "rollback" },
   topics: readonly string[],
   owned: Selector,
-  isCopied: (config: string) => boolean = () => true,
+  log: Log,
 ): Promise<string | null> {
   const [theirs, ours] = [await source.configs(topics), await destination.configs(topics)];
   const errors: string[] = [];
@@ -87,9 +93,15 @@ export async function copyQueueConfigs(
     if ([holdsConfig, QueueConfig.deadLetterSources].every((name) => valueOf(wanted, name) === ""))
       return;
     for (const change of queueConfigChanges(wanted, ours.get(topic) ?? [], owned))
-      if (Object.keys(change).every(isCopied))
+      if (kind === "promotion" || !(copiedDefaultsConfig in change))
         await destination.admin.configureTopic(topic, change).catch((error: unknown) => {
-          errors.push(`cannot protect the jobs in ${topic}: ${messageOf(error)}`);
+          const isUnsupported =
+            error instanceof KafkaError && error.code === ErrorCode.INVALID_CONFIG;
+          if (kind === "rollback" && isUnsupported && QueueConfig.deadLetterSources in change)
+            log(
+              `warning: a Deny ACL on a queue's topic covers ${topic} in the source only once its upgrade is finalized`,
+            );
+          else errors.push(`cannot protect the jobs in ${topic}: ${messageOf(error)}`);
         });
   });
   return errors.sort().join("\n") || null;

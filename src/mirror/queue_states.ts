@@ -43,13 +43,19 @@ export interface StateCopy {
   readonly copied: CopiedVersions;
 }
 
-export async function copyQueueStates(clusters: Clusters, copy: StateCopy): Promise<CopyOutcome> {
+/** False if the group's coordinator in either cluster is Kafka, or an older release. */
+export async function canCopyQueueState(clusters: Clusters, group: string): Promise<boolean> {
   for (const { network } of [clusters.source, clusters.destination]) {
-    const version = await network.atCoordinator(copy.group, async (node) =>
+    const version = await network.atCoordinator(group, async (node) =>
       node.newestVersion("ImportShareState"),
     );
-    if (version < 0) return { kind: "unsupported" };
+    if (version < 0) return false;
   }
+  return true;
+}
+
+export async function copyQueueStates(clusters: Clusters, copy: StateCopy): Promise<CopyOutcome> {
+  if (!(await canCopyQueueState(clusters, copy.group))) return { kind: "unsupported" };
   for (let attempt = 1; ; attempt += 1)
     try {
       return await copyOnce(clusters, copy);

@@ -5,11 +5,7 @@ import { fetchCommits, keyOf } from "../admin/admin.ts";
 import { elementAt } from "../base/arrays.ts";
 import { stringBytesMax } from "../limits/limits.ts";
 import { Time } from "../client/client.ts";
-import {
-  copiedDefaultsConfig,
-  mirrorPromotionConfig,
-  type Promotion,
-} from "../contracts/operations/mirror.ts";
+import { mirrorPromotionConfig, type Promotion } from "../contracts/operations/mirror.ts";
 import { plural } from "../text/plural.ts";
 import { type Clusters, forEachConcurrently, partitionsOf, type Selector } from "./cluster.ts";
 import { isCompacted, valueOf } from "./configs.ts";
@@ -71,12 +67,7 @@ export async function rollBack(clusters: Clusters, options: RollbackOptions) {
   const findings = await findMembers(move, options.groups, promotions, options.ignoresMembers);
   if (errorsOf(findings).length > 0) return errorsOf(findings).join("\n");
   // The source keeps its own retention, and the holds of the queues that have stayed there.
-  const unprotected = await copyQueueConfigs(
-    move,
-    names,
-    noGroups,
-    (name) => name !== copiedDefaultsConfig,
-  );
+  const unprotected = await copyQueueConfigs(move, names, noGroups, options.log);
   if (unprotected !== null) return unprotected;
   const limits = await source.configs(names);
   const groups = await readGroups(destination, options.groups, byKey);

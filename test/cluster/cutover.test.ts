@@ -3,7 +3,8 @@
 
 import { afterAll, beforeAll, expect, spyOn, test } from "bun:test";
 import { randomBytes } from "node:crypto";
-import { Client } from "../../src/client/client.ts";
+import { ErrorCode } from "../../src/base/error_code.ts";
+import { Client, KafkaError } from "../../src/client/client.ts";
 import { Connection } from "../../src/client/network/connection.ts";
 import type { Acl } from "../../src/contracts/access/acls.ts";
 import { mirrorSourceConfig } from "../../src/contracts/operations/mirror.ts";
@@ -16,7 +17,9 @@ import {
 } from "../../src/mirror/access.ts";
 import { appendBatches, Cluster } from "../../src/mirror/cluster.ts";
 import { valueOf } from "../../src/mirror/configs.ts";
-import { commitPositions } from "../../src/mirror/group_offsets.ts";
+import { commitPositions, noGroups } from "../../src/mirror/group_offsets.ts";
+import { findObstacles } from "../../src/mirror/obstacles.ts";
+import { copyQueueConfigs } from "../../src/mirror/queue_configs.ts";
 import { rollBack } from "../../src/mirror/rollback.ts";
 import { convertBatches } from "../../src/wire/mirrored_batches.ts";
 import { TransactionalProducer } from "../harness/kafka/transactional_producer.ts";
@@ -164,6 +167,47 @@ test("cutover: a share group keeps its start offset, its configs and its dead-le
   expect(await promote("jobs,dlq.jobs")).toMatchObject({ code: 0 });
   for (const group of ["workers", "unstarted"])
     expect(valueOf(await next.admin.groups.configs(group), name)).toBe("dlq.jobs");
+});
+
+test("cutover: a promotion warns about finished jobs only if it cannot copy a queue whole", async () => {
+  const move = { source: old.cluster, destination: next.cluster, kind: "promotion" } as const;
+  const [topics, configs] = [[await old.admin.topic("jobs")], await next.cluster.configs(["jobs"])];
+  const offsets = [{ topic: "jobs", partition: 0, offset: 1, metadata: "" }];
+  const groups = [{ group: "workers", type: "share", state: "", protocol: "", offsets }];
+  expect(await findObstacles(move, topics, configs, groups)).toEqual([]);
+  const newestVersion = Reflect.get(Connection.prototype, "newestVersion");
+  using _ = spyOn(Connection.prototype, "newestVersion").mockImplementation(function (
+    this: Connection,
+    api,
+  ) {
+    return api === "ImportShareState" ? -1 : newestVersion.call(this, api);
+  });
+  expect(await findObstacles(move, topics, configs, groups)).toMatchObject([
+    { level: "warning", message: expect.stringContaining("can run finished jobs again") },
+  ]);
+});
+
+test("cutover: a source that cannot extend a Deny to dead letters does not prevent a rollback", async () => {
+  const name = "pyralog.dead.letter.sources";
+  await next.admin.configureTopic("dlq.jobs", { [name]: "jobs,later" });
+  const warnings: string[] = [];
+  const copy = (kind: "promotion" | "rollback") =>
+    copyQueueConfigs(
+      { source: next.cluster, destination: old.cluster, kind },
+      ["dlq.jobs"],
+      noGroups,
+      (line) => warnings.push(line),
+    );
+  const configure = spyOn(old.cluster.admin, "configureTopic");
+  configure.mockRejectedValue(new KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, "dlq.jobs"));
+  expect(await copy("rollback")).toContain("cannot protect the jobs in dlq.jobs");
+  configure.mockRejectedValue(new KafkaError(ErrorCode.INVALID_CONFIG, "dlq.jobs"));
+  expect(await copy("promotion")).toContain("cannot protect the jobs in dlq.jobs");
+  expect(await copy("rollback")).toBeNull();
+  configure.mockRestore();
+  expect(await copy("rollback")).toBeNull();
+  expect(valueOf(await old.admin.topicConfigs("dlq.jobs"), name)).toBe("jobs,later");
+  expect(warnings).toEqual([expect.stringContaining("only once its upgrade is finalized")]);
 });
 
 test("cutover: the copied progress of a redrive outlasts the retention of offsets", async () => {

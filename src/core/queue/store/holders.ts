@@ -65,7 +65,8 @@ export function onFindHolder(
         logEpoch,
         isAbandoned: groups.isAbandoned(group),
         // A recovery can lose a group that was in use for years, and a mirror may copy only its offsets.
-        isTrial: group !== undefined && group.usedAt > 0 && group.usedAt < group.createdAt + trialMs,
+        isTrial:
+          group !== undefined && group.usedAt > 0 && group.usedAt < group.createdAt + trialMs,
       };
     },
     (code, holder) => {
