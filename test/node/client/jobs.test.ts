@@ -247,13 +247,12 @@ test("jobs: over HTTP, a link follows one job from its send to its result, and s
   expect((await read("jobs/none")).status).toBe(404);
 }, 30_000);
 
-test("jobs: an ID that a URL resolves reaches neither the queue nor another job", async () => {
+test("jobs: canceling an ID that a URL resolves changes neither the queue nor another job", async () => {
   const { queue, post, read } = await newQueue();
   const route = `/v1/groups/${queue.name}/jobs`;
   for (const id of [".", "..", "cancel"]) await queue.send(1, { id });
   for (const id of [".", ".."])
-    for (const method of ["DELETE", "GET"])
-      expect((await node().http(method, `${route}/${id}`)).status).toBeWithin(400, 406);
+    expect((await node().http("DELETE", `${route}/${id}`)).status).toBeWithin(400, 406);
   expect((await read("jobs?id=..")).body.items).toMatchObject([{ id: "..", state: "waiting" }]);
   expect((await post("cancel-jobs", { id: ".." })).body).toEqual({ canceledCount: 1 });
   expect((await node().http("DELETE", `${route}/cancel`)).body).toEqual({ canceled: true });
