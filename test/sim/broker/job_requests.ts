@@ -8,7 +8,7 @@ import type { ReadOutcome, ReadPart } from "../../../src/contracts/host/node_con
 import { JobAction, JobHeader, JobState } from "../../../src/contracts/log/jobs.ts";
 import { QueueConfig } from "../../../src/contracts/log/share.ts";
 import { textHeader } from "../../../src/wire/delayed_records.ts";
-import { type BatchOptions, buildBatch } from "../../../src/wire/records.ts";
+import { buildBatch } from "../../../src/wire/records.ts";
 import type { Request } from "../../compat/differential/session.ts";
 import { ScriptedCluster, type ScriptedOptions } from "../scripted.ts";
 import { record } from "./data_requests.ts";
@@ -40,12 +40,12 @@ export function startTracked(
   return cluster;
 }
 
-export function batchOfJobs(jobs: readonly Job[], options?: BatchOptions): Uint8Array {
+function batchOfJobs(jobs: readonly Job[]): Uint8Array {
   const records = jobs.map(({ key, value = "job", ...given }) => ({
     ...record(String(value), undefined, key === undefined ? null : String(key)),
     headers: Object.entries(given).map(([name, text]) => textHeader(JobHeader[name as "id"], text)),
   }));
-  return buildBatch(records, options);
+  return buildBatch(records);
 }
 
 export function send(cluster: ScriptedCluster, ...jobs: Job[]): void {
