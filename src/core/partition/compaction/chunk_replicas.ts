@@ -9,7 +9,12 @@
 // delay a deletion.
 
 import { assert } from "../../../base/assert.ts";
-import type { ChunkId, ChunkName } from "../../../contracts/host/chunk_tasks.ts";
+import type {
+  ChunkId,
+  ChunkName,
+  ChunkResultOf,
+  ChunkTask,
+} from "../../../contracts/host/chunk_tasks.ts";
 import { chunksOnly, type PartitionEpochs } from "../../../contracts/log/epochs.ts";
 import type { NodeId, Slot } from "../../../base/ids.ts";
 import { peerRequestMsMax } from "../../../limits/limits.ts";
@@ -34,7 +39,7 @@ import type { PeerChannel } from "../peers/peer_channel.ts";
 import { SendWaits } from "../peers/send_waits.ts";
 import { ChunkIo, type ChunkRead, failedRead } from "./chunk_io.ts";
 import type { ReadLease } from "./read_lease.ts";
-import { run, Signal, type Steps } from "../../../base/steps.ts";
+import { run, Signal, type Steps, waitFor } from "../../../base/steps.ts";
 
 interface ChunkFile {
   readonly name: ChunkName;
@@ -260,6 +265,23 @@ export class ChunkReplicas implements PartitionFeature {
   adopt(slot: Slot, name: ChunkName, isStored: boolean): void {
     this.#track(slot, name).state = isStored ? "stored" : "missing";
     this.#unsettled.add(slot);
+  }
+
+  /**
+   * Writes a part of a run. The file counts as busy until the worker has finished, even if the caller is
+   * interrupted. Otherwise a deletion could overtake the write, which would leave a file that is not tracked.
+   */
+  writeRun<Task extends Extract<ChunkTask, { kind: "write-run" }>>(
+    slot: Slot,
+    task: Task,
+  ): Steps<ChunkResultOf<Task>> {
+    return waitFor((done) => {
+      this.#track(slot, task.chunk).state = "busy";
+      run(this.io.run(task), (result) => {
+        this.adopt(slot, task.chunk, false);
+        done(result);
+      });
+    });
   }
 
   /** Pulls an uncommitted chunk and acknowledges it. The leader repeats an offer that is ignored. */

@@ -356,8 +356,6 @@ export class KeyIndexes implements PartitionFeature {
     const memory = this.#env.budgets.background.hold(nodeOwner);
     memory.resize(jobBytes);
     this.#offers.set(slot, offers);
-    // From now on, the file is deleted once it can no longer be committed.
-    chunks.adopt(slot, name, false);
     led.lastWritten = name;
     this.#start(led, this.#addRun(led, job, name, offers), () => {
       memory.resize(0);
@@ -367,7 +365,7 @@ export class KeyIndexes implements PartitionFeature {
 
   *#addRun(led: Led, job: RunJob, name: ChunkName, offers: ChunkOffers<KeyRun>): Steps<JobError> {
     const { chunks } = this.#logs;
-    const writer = new RunWriter(chunks, name, job.start);
+    const writer = new RunWriter(chunks, led.slot, name, job.start);
     const written = yield* job.write(writer);
     if (typeof written === "string") return written;
     chunks.adopt(led.slot, name, true);

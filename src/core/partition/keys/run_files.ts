@@ -71,11 +71,13 @@ export class RunWriter {
   count = 0;
   bytes = 0;
   readonly #chunks: ChunkReplicas;
+  readonly #slot: Slot;
   readonly #name: ChunkName;
   readonly #baseOffset: number;
 
-  constructor(chunks: ChunkReplicas, name: ChunkName, baseOffset: number) {
+  constructor(chunks: ChunkReplicas, slot: Slot, name: ChunkName, baseOffset: number) {
     this.#chunks = chunks;
+    this.#slot = slot;
     this.#name = name;
     this.#baseOffset = baseOffset;
   }
@@ -84,7 +86,8 @@ export class RunWriter {
   *write(pairs: readonly number[], isLast: boolean): Steps<JobError> {
     const entries = new Uint8Array(Float64Array.from(pairs).buffer);
     const place = { chunk: this.#name, position: this.bytes, baseOffset: this.#baseOffset };
-    const result = yield* this.#chunks.io.run({ kind: "write-run", ...place, entries, isLast });
+    const task = { kind: "write-run", ...place, entries, isLast } as const;
+    const result = yield* this.#chunks.writeRun(this.#slot, task);
     if (result.kind === "error") return result.message;
     this.count += pairs.length / 2;
     this.bytes = result.bytes;
