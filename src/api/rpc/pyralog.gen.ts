@@ -303,8 +303,8 @@ export type ConsumeRequest = Message<"pyralog.v1.ConsumeRequest"> & {
   readCommitted: boolean;
 
   /**
-   * Only the records with exactly this key, in any partition. Old records are scanned, so a
-   * response can have no records and still a later `next`.
+   * Only the records with exactly this key, in any partition. Without an index, old records are
+   * scanned, so a response can have no records and still a later `next`.
    *
    * @generated from field: optional bytes key = 7;
    */
