@@ -103,13 +103,16 @@ async function measureLatency(perSecond) {
   const worker = fork(import.meta.filename, [process.argv[2]]);
   const exited = once(worker, "exit");
   await Promise.all([queue.send({ sentUs: 0 }), once(worker, "message")]);
-  const [sends, startMs] = [[], performance.now()];
+  /** @type {Promise<unknown>[]} */
+  const sends = [];
+  const startMs = performance.now();
   for (let i = 0; i < count; i += 1) {
     const waitMs = startMs + (1000 * i) / perSecond - performance.now();
     if (waitMs > 0) await sleep(waitMs);
     sends.push(queue.send({ sentUs: nowUs() }));
   }
-  await Promise.all([...sends, exited]);
+  await Promise.all(sends);
+  await exited;
   return null; // The worker has printed the figures.
 }
 

@@ -5,9 +5,6 @@
 export const tiers = ["plain", "system", "long"] as const;
 export type Tier = (typeof tiers)[number];
 
-/** In the long tier, the runner chooses this at random, and writes it to the log of the job. */
-export const firstSeed = Number(process.env["TEST_SEED"] ?? 1);
-
 /** The only programs on the PATH of a plain test: what a machine that cloned this repository has. */
 export const plainPrograms: readonly string[] = [
   ...["node", "npm", "npx", "git", "sh", "bash", "tar", "gzip", "setpriv"],

@@ -137,14 +137,13 @@ export async function runJob(
       ...jitOptionsOf(job),
       ...suite.env,
       TEST_TIER: tier,
-      TEST_SEED: `${seed}`,
       TEST_LANE: `${lane}`,
       TEST_LANES: `${lanes}`,
       ...(tier === "plain" && suite.kind === "files" && { PATH: plainPath }),
     },
     limitMs: (tier === "long" ? 240 : 30) * minuteMs,
   });
-  const output = `$ TEST_SEED=${seed} ${command.join(" ")}\n${result.text}`;
+  const output = `$ ${command.join(" ")}\n${result.text}`;
   if (suite.kind === "command") {
     const count = suite.command.startsWith("zig test") ? zigCounts : commandCounts;
     const skipped = isLinux ? [] : [...result.text.matchAll(/^\d+\/\d+ (.*)\.\.\.SKIP$/gm)];
