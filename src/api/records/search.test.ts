@@ -8,7 +8,7 @@ test("search: searches wait for memory, and leave room for the search of another
   const start = (owner: string) => {
     const session = {
       owner,
-      gateway: { budgets, polls: new Set() },
+      gateway: { budgets, polls: new Set(), hasKeyRuns: () => false },
       authorize() {},
       adopt: () => () => {},
       fetch: () => fetched.promise,
@@ -18,14 +18,14 @@ test("search: searches wait for memory, and leave room for the search of another
     const search = new Search(session as never, {} as never, ranges, options as never);
     return search.run(0, new AbortController().signal).then(
       () => "ok",
-      () => "rejected",
+      (error) => String(error),
     );
   };
   const results = [...new Array<string>(100).fill("a"), "b"].map(start);
   expect(budgets.background.waitingCount).toBeGreaterThan(0);
   expect(budgets.background.heldBy("b")).toBeGreaterThan(0);
   budgets.background.onRoom = () => queueMicrotask(() => budgets.background.grantWaiting());
-  fetched.resolve({ responses: [] });
+  fetched.resolve({ responses: [], keyStarts: [] });
   expect(new Set(await Promise.all(results))).toEqual(new Set(["ok"]));
   expect([budgets.background.used, budgets.responses.used]).toEqual([0, 0]);
 });

@@ -101,8 +101,12 @@ async function confirmEach(
 async function awaitDeletion(node: Node, site: Site, topics: readonly string[]): Promise<void> {
   for (const topic of topics)
     await until(`${topic} has lost records`, async () => {
+      // A read fails if the deletion happens after it has found the start of the log.
       if (topic === site.log)
-        return ((await kinds.records.read(node, site)) as unknown[]).length < 4;
+        return await kinds.records.read(node, site).then(
+          (records) => (records as unknown[]).length < 4,
+          (error) => (/OFFSET_OUT_OF_RANGE/.test(String(error)) ? false : Promise.reject(error)),
+        );
       const [start] = await node.client.admin.offsets([{ topic, partition: 0, timestamp: -2 }]);
       return start?.offset === 6;
     });
