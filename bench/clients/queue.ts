@@ -1,5 +1,5 @@
 // `bun run bench:queue`: one worker process on Node works off a backlog, from one Pyralog node and from
-// BullMQ on one Redis. Both sync every write to disk. It prints the table in docs/clients/typescript.md.
+// BullMQ on one Redis. Both sync every write to disk. It prints the table in docs/performance.md.
 
 import { join } from "node:path";
 import { Command } from "commander";

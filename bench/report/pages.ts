@@ -18,6 +18,10 @@ const readmeRows = [
   ["100-byte records written in 1 MB batches", "saturation/large-batches/1", "records_per_s"],
 ] as const;
 
+function readPublished(path: string): string {
+  return readFileSync(join(root, path), "utf8");
+}
+
 function readmeTable(measured: Measurements): string {
   const rows = readmeRows.map(([label, key, figure]) => {
     const { cells, isLoss, isClose } = rowOf(measured, label, key, figure);
@@ -44,7 +48,7 @@ function readme(measured: Measurements): string {
       if (!link.test(text)) throw new Error(`README.md has no link after "${words}"`);
       return text.replace(link, figure);
     },
-    readFileSync(join(root, "README.md"), "utf8").replace(/^\|.*(\n\|.*)+/m, readmeTable(measured)),
+    readPublished("README.md").replace(/^\|.*(\n\|.*)+/m, readmeTable(measured)),
   );
 }
 
@@ -52,7 +56,7 @@ function readme(measured: Measurements): string {
 export function pagesOf(measured: Measurements): Record<string, string> {
   return {
     "README.md": readme(measured),
-    "docs/performance.md": performancePage(measured),
+    "docs/performance.md": performancePage(measured, readPublished("docs/performance.md")),
     "docs/performance/kafka.svg": performanceChart(measured),
     "docs/capacity.md": capacityPage(measured),
     "bench/targets.md": targetsPage(measured),

@@ -1,4 +1,4 @@
-// Generates docs/performance.md and its chart.
+// Generates docs/performance.md and its chart. The last section of that page is written by hand.
 
 import { cloudLimits } from "../../test/harness/disks/throttled_device.ts";
 import { kafkaVersion } from "../../test/harness/tools/kafka_jars.ts";
@@ -114,7 +114,15 @@ export function performanceChart(measured: Measurements): string {
   );
 }
 
-export function performancePage(measured: Measurements): string {
+/** The end of the published page, whose figures are measured by other commands than `bench release`. */
+function handWrittenPart(published: string): string {
+  const heading = "## Queues, delays, keys and live pages\n";
+  const start = published.indexOf(heading);
+  if (start === -1) throw new Error(`docs/performance.md has no heading "${heading.trim()}"`);
+  return published.slice(start);
+}
+
+export function performancePage(measured: Measurements, published: string): string {
   const rowsOf = (list: readonly (readonly [label: string, key: string, figure: string])[]) =>
     list.map((each) => rowOf(measured, ...each));
   const local = rowsOf(comparisons);
@@ -222,5 +230,6 @@ Most of the cost of a small request is the request itself, so send records in li
 ${measured.source} [The results](../${resultsPath}) have every round, and the commit that it measured.
 
 The systems take turns, and a run has at least three rounds unless noted. If the same code ran more than once, the figure covers the rounds of all its runs. Before the rounds, each system runs the workload until it has compiled its code and its rate has stopped rising, or until a time limit. Producers use \`acks=all\`. Three nodes keep three replicas, with \`min.insync.replicas=2\`. Kafka runs in combined KRaft mode, with the JVM flags and the 1 GB heap of its start script. CPU time excludes the kernel's writeback and the threads of the JIT compilers, which on Bun also do a part of the garbage collection. The disk is virtual, and a benchmark cannot verify that it honors fsync.
-`;
+
+${handWrittenPart(published)}`;
 }

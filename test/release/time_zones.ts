@@ -11,7 +11,7 @@ import { $ } from "bun";
 import { timeZoneRulesVersion } from "../../src/contracts/operations/time_zones.ts";
 import { calendar } from "../../src/server/host/cron.ts";
 
-const guidePath = "docs/clients/delays.md";
+const guidePath = "docs/jobs/schedules.md";
 const days = Array.from({ length: 730 }, (_, day) => Date.now() + day * 86_400_000);
 
 /** Without a search path, zoneinfo reads the package instead of the system's files. */

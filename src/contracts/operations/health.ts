@@ -16,7 +16,7 @@ export interface PartitionCounts {
 export const healthStatuses = ["healthy", "degraded", "unavailable"] as const;
 export type HealthStatus = (typeof healthStatuses)[number];
 
-/** One thing that is wrong. docs/operations/health.md lists the codes. */
+/** One thing that is wrong. docs/reference/health_codes.md lists the codes. */
 export interface HealthReason {
   readonly code: string;
   readonly severity: Exclude<HealthStatus, "healthy">;

@@ -1,4 +1,4 @@
-// Why a partition is unavailable, and what to do about it. docs/operations/health.md lists the codes.
+// Why a partition is unavailable, and what to do about it. docs/reference/health_codes.md lists the codes.
 
 export interface PartitionProblem {
   readonly code: string;

@@ -45,7 +45,7 @@ export const table = {
   defaultRetention: {
     title: "Default retention",
     explanation:
-      "The cluster's `log.retention.ms` deletes old records. It stops at the oldest unfinished job of a queue that has a [hold](../clients/queues.md#how-long-jobs-are-kept).",
+      "The cluster's `log.retention.ms` deletes old records. It stops at the oldest unfinished job of a queue that has a [hold](../jobs/retention.md).",
     cells: {
       records: removed(/\d+ records/),
       offsets: kept,

@@ -9,7 +9,7 @@ import { until } from "../until.ts";
 
 export const needNginx = (): string => needTool("nginx", "nginx-light");
 
-const guides = { api: "docs/clients/http.md", links: "docs/clients/browsers.md" };
+const guides = { api: "docs/clients/http_setup.md", links: "docs/clients/browsers.md" };
 
 /** `upstreams` are the HOST:PORT of three nodes. */
 export async function startNginx(

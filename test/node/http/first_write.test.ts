@@ -9,7 +9,7 @@ import { root } from "../../harness/tools/tools.ts";
 import { get, jsonType, linesType, send, slugOf, startHttp } from "./http.ts";
 
 const origin = "http://localhost:5173";
-const guide = await Bun.file(`${root}/docs/clients/http.md`).text();
+const guide = await Bun.file(`${root}/docs/clients/http_setup.md`).text();
 const origins = /^cors_origins = (.*)$/m.exec(guide)?.[1] ?? "";
 const node = await startHttp({ node: { ...saslSettings, "server.cors_origins": origins } });
 afterAll(() => node.server.dispose());

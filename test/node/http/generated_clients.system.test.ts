@@ -1,4 +1,4 @@
-// Generates clients from the served document with the command of docs/clients/http.md, and runs them.
+// Generates clients from the served document with the command of docs/clients/http_setup.md, and runs them.
 
 import { expect, test } from "bun:test";
 import { join } from "node:path";
@@ -28,7 +28,7 @@ async function generate(language: string, url: string, cwd: string): Promise<voi
   const libs = mavenLibs(`openapi-generator-${version}`, [
     ["org.openapitools", "openapi-generator-cli", version],
   ]);
-  const page = await Bun.file(join(root, "docs/clients/http.md")).text();
+  const page = await Bun.file(join(root, "docs/clients/http_setup.md")).text();
   const [, args = ""] = /^openapi-generator-cli (.+)/m.exec(page) ?? [];
   await output(
     [

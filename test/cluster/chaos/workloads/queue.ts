@@ -85,7 +85,7 @@ export class Queue implements Workload {
   }
 
   /**
-   * A deposed leader may deliver a record that its successor has finished (docs/clients/queues.md).
+   * A deposed leader may deliver a record that its successor has finished (docs/reference/queues.md).
    * The worker stays with one node while that runs, so it never returns to an earlier leader.
    */
   readonly #member = (): Member => {
@@ -143,7 +143,7 @@ export class Queue implements Workload {
       const lags = await this.#access.admin.groups.lag(group);
       return lags.filter(({ lag }) => lag === 0).length === partitions || lags;
     });
-    // A failover may repeat a dead letter (docs/clients/queues.md).
+    // A failover may repeat a dead letter (docs/reference/queues.md).
     const dead = new Set<number>();
     await using client = this.#access.client("auditor");
     for await (const { records } of client.consumer([{ topic: deadLetterTopic }], {
