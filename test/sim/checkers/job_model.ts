@@ -10,8 +10,12 @@
 //   J6  A job is not canceled while it has a live lock, and no duplicate ever starts (rule 7).
 //   J7  The live locks of the queue and of each key, and the starts of each period, stay within their limits.
 //   J8  A job is reported as done only after an accept, and with the result of that job.
+//   J9  A redriven job is not dropped as a duplicate, and replaces no job (rule 9).
+//   J10 A job that a reset has brought back is no reason to drop a new one (rule 8).
+//   J11 A job of an aborted transaction never starts, and is no cause under J3.
+//   J12 No job in the scope of a postponement starts before the postponed job is due.
 
-import { JobHeader, JobState } from "../../../src/contracts/log/jobs.ts";
+import { JobHeader, JobState, PostponeScope } from "../../../src/contracts/log/jobs.ts";
 import { AcknowledgeType } from "../../../src/contracts/log/share.ts";
 import { textOf } from "../../../src/wire/delayed_records.ts";
 import type { StoredRecord } from "../../../src/wire/records.ts";
@@ -33,6 +37,21 @@ export interface Span {
   endedAt: number;
 }
 
+/** A transaction is "aborted" until its commit is sent, and then "in-doubt" until that has succeeded. */
+export interface Send extends Span {
+  kind: "plain" | "redriven" | "aborted" | "in-doubt";
+}
+
+type Job = Delivery["job"];
+
+/** A job in the log, with the options that are meant to apply to it. */
+interface Entry {
+  readonly job: Job;
+  readonly send: Send;
+  readonly id: string;
+  readonly ifExists: string;
+}
+
 const finishedStates = JobState.done | JobState.dead | JobState.canceled | JobState.duplicate;
 
 function headerOf({ headers }: StoredRecord, name: string): string {
@@ -44,7 +63,7 @@ const keyOf = ({ acquired }: Delivery) => acquired.record.key?.toHex();
 
 export class JobModel {
   /** By the job's value. */
-  readonly sends = new Map<string, Span>();
+  readonly sends = new Map<string, Send>();
   /** By ID. */
   readonly cancels = new Map<string, Span[]>();
   readonly #scenario: Scenario;
@@ -54,6 +73,7 @@ export class JobModel {
   readonly #deliveries: Delivery[] = [];
   /** By offset, the first report of a finished job. */
   readonly #reports = new Map<number, { readonly state: number; readonly at: number }>();
+  readonly #postponements: { delivery: Delivery; scope: number; dueAt: number; at: number }[] = [];
 
   constructor(scenario: Scenario, queue: QueueModel, limits: JobLimits) {
     this.#scenario = scenario;
@@ -122,43 +142,97 @@ export class JobModel {
     job.check(isRight, "J8", () => "is done without its accept or its result");
   }
 
-  /** Checks the whole log after the workers have stopped. Returns the offsets that had a cause to end. */
-  verify(log: readonly StoredRecord[]): Set<number> {
+  /** The postponement was confirmed while its lock was live. The job is not due before `dueAt`. */
+  onPostponed(delivery: Delivery, scope: number, dueAt: number): void {
+    this.#postponements.push({ delivery, scope, dueAt, at: this.#scenario.cluster.clock.now });
+    this.#scenario.count("trackedPostponements");
+  }
+
+  /** The job was sent after a reset had brought back an earlier job of its ID. */
+  onReplayed(offset: number, isDuplicate: boolean): void {
+    this.#jobAt(offset).check(!isDuplicate, "J10", () => "was dropped for a job that is replayed");
+    this.#scenario.count("trackedReplays");
+  }
+
+  /**
+   * Checks the log below `end` after the workers have stopped. `log` includes the records that were trimmed.
+   * Returns the offsets that had a cause to end.
+   */
+  verify(log: readonly StoredRecord[], end: number): Set<number> {
     const excused = new Set<number>();
-    const { hasFaults, parameters } = this.#scenario;
-    const isCalm = !hasFaults && parameters.tinyPools === null && parameters.nodes === 1;
-    const sendOf = ({ value }: StoredRecord) =>
-      this.sends.get(textOf(value)) ?? fail("an unknown job");
-    const isReplacing = (record: StoredRecord) =>
-      headerOf(record, JobHeader.ifExists) === "replace";
-    for (const [id, records] of Map.groupBy(log, idOf))
-      for (const [i, record] of id === "" ? [] : records.entries()) {
-        const job = this.#jobAt(record.offset);
-        const { sentAt, endedAt } = sendOf(record);
-        const cancels = (this.cancels.get(id) ?? []).filter((each) => each.endedAt >= sentAt);
-        const [first] = job.deliveries;
-        const isMissed = (each: Span) =>
-          each.sentAt > endedAt && each.endedAt < (first?.fetch.sentAt ?? 0);
-        job.check(!isCalm || !cancels.some(isMissed), "J4", () => "started after its cancel");
-        if (cancels.length > 0 || records.slice(i + 1).some(isReplacing)) excused.add(job.offset);
-        const ifExists = headerOf(record, JobHeader.ifExists);
-        if (first !== undefined || excused.has(job.offset) || !/skip|rerun/.test(ifExists))
-          continue;
-        const earlier = records.slice(0, i).map(({ offset }) => this.#jobAt(offset));
-        const open = earlier.filter(
-          (each) => each.deliveries.length > 0 && each.acceptedAt > sentAt,
-        );
-        job.check(open.length > 0, "J3", () => "was dropped, but its ID had no unfinished job");
-        const hasRun = open.some((each) =>
-          each.deliveries.some(({ receivedAt }) => receivedAt > sentAt),
-        );
-        job.check(
-          ifExists === "skip" || hasRun,
-          "J5",
-          () => "was dropped, and no job of its ID ran after it",
-        );
+    const entries = log.flatMap((record): Entry[] => {
+      const job = this.#jobAt(record.offset);
+      // Only a marker has no send.
+      const send = this.sends.get(textOf(record.value));
+      if (send === undefined || send.kind === "in-doubt") excused.add(job.offset);
+      if (send === undefined) return [];
+      if (send.kind === "aborted") {
+        job.check(job.deliveries.length === 0, "J11", () => "was aborted, and has started");
+        excused.add(job.offset);
+        return [];
+      }
+      const ifExists = send.kind === "redriven" ? "" : headerOf(record, JobHeader.ifExists);
+      return [{ job, send, id: idOf(record), ifExists }];
+    });
+    for (const [id, ofId] of Map.groupBy(entries, (each) => each.id))
+      for (const [i, entry] of id === "" ? [] : ofId.entries()) {
+        const { job, send } = entry;
+        const cancels = (this.cancels.get(id) ?? []).filter((each) => each.endedAt >= send.sentAt);
+        this.#checkCancels(entry, cancels);
+        const later = ofId.slice(i + 1);
+        if (cancels.length > 0 || later.some(({ ifExists }) => ifExists === "replace"))
+          excused.add(job.offset);
+        if (excused.has(job.offset) || job.offset >= end || this.#isTrimmed(job)) continue;
+        const state = this.#reports.get(job.offset)?.state;
+        const isHit =
+          send.kind === "redriven"
+            ? job.deliveries.length === 0 && state === JobState.duplicate
+            : state === JobState.canceled && later.some((each) => each.send.kind === "redriven");
+        job.check(!isHit, "J9", () => "was dropped or replaced because of a redrive");
+        if (job.deliveries.length > 0 || !/skip|rerun/.test(entry.ifExists)) continue;
+        this.#checkDrop(entry, ofId.slice(0, i));
         excused.add(job.offset);
       }
+    this.#checkPostponements(excused);
     return excused;
+  }
+
+  #isTrimmed({ offset, partition }: Job): boolean {
+    return offset < partition.requestedLogStart;
+  }
+
+  /** After a fault, the delivery that was running at the cancel may have been lost. */
+  #checkCancels({ job, send }: Entry, cancels: readonly Span[]): void {
+    const { hasFaults, parameters } = this.#scenario;
+    if (hasFaults || parameters.tinyPools !== null || parameters.nodes > 1) return;
+    const startedAt = job.deliveries[0]?.fetch.sentAt ?? 0;
+    const isMissed = cancels.some((each) => each.sentAt > send.endedAt && each.endedAt < startedAt);
+    job.check(!isMissed, "J4", () => "started after its cancel");
+  }
+
+  #checkDrop({ job, send: { sentAt }, ifExists }: Entry, earlier: readonly Entry[]): void {
+    const open = earlier.map((each) => each.job).filter((each) => each.acceptedAt > sentAt);
+    if (open.some((each) => this.#isTrimmed(each))) return;
+    const runs = open.flatMap((each) => each.deliveries);
+    job.check(runs.length > 0, "J3", () => "was dropped, but its ID had no unfinished job");
+    const hasRun = ifExists === "skip" || runs.some(({ receivedAt }) => receivedAt > sentAt);
+    job.check(hasRun, "J5", () => "was dropped, and no job of its ID ran after it");
+  }
+
+  /** A postponement ends with its job, and a clock that jumps forward can end it too. */
+  #checkPostponements(excused: ReadonlySet<number>): void {
+    if (this.#scenario.parameters.faults.includes("clockJump")) return;
+    for (const { delivery, scope, dueAt, at } of this.#postponements) {
+      const { job } = delivery;
+      if (excused.has(job.offset) || this.#isTrimmed(job)) continue;
+      const key = scope === PostponeScope.key ? keyOf(delivery) : undefined;
+      const early = this.#deliveries.find(
+        (each) =>
+          each.fetch.sentAt > at &&
+          each.receivedAt < dueAt &&
+          (each.job === job || scope === PostponeScope.queue || (key && keyOf(each) === key)),
+      );
+      job.check(!early, "J12", () => `was postponed, and offset ${early?.job.offset} has started`);
+    }
   }
 }

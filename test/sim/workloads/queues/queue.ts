@@ -131,17 +131,18 @@ function* awaitDrained(
   }
 }
 
-/** Reads the first partition of a topic that is never trimmed. */
+/** Reads the first partition of a topic, which is not trimmed beyond `from`. */
 export function* readTopic(
   scenario: Scenario,
   groupId: string,
   topic: string,
   visit: (record: StoredRecord) => void,
+  from = 0,
 ): Task {
   const client = new Client(scenario);
   // A deposed leader could report an early end.
   const { index } = scenario.cluster.image;
-  for (let fetchOffset = 0; ; yield* scenario.think(0.1)) {
+  for (let fetchOffset = from; ; yield* scenario.think(0.1)) {
     const node = client.guessLeader(topic, 0);
     if ((node.process?.data.image.index ?? 0) < index) continue;
     const topics = [
@@ -149,6 +150,7 @@ export function* readTopic(
     ];
     const response = yield* client.request(node, "Fetch", 12, { maxBytes: 100_000, topics });
     const result = response?.responses[0]?.partitions[0];
+    if (scenario.mayHaveLostData && from > 0) return;
     if (result === undefined || !isOk(result)) continue;
     for (const record of recordsOf(result.records)) {
       fetchOffset = record.offset + 1;
