@@ -64,6 +64,7 @@ export const DescribeShareProgress = api("DescribeShareProgress", {
       .nullable()
       .default(null)
       .tag(1),
+    isPaused: bool.tag(2),
   },
 });
 export type DescribeShareProgressRequest = RequestOf<typeof DescribeShareProgress>;

@@ -6,6 +6,7 @@ import {
   type ResponseOf,
   api,
   array,
+  bool,
   int8,
   int16,
   int32,
@@ -25,6 +26,8 @@ export const AlterJobs = api("AlterJobs", {
     action: int8,
     /** For the dead letter of a rejected job. If it is empty, the job's last error is used. */
     reason: string,
+    /** The caller has canceled a delayed job of each ID, and the queue records that as the ID's outcome. */
+    wereDelayed: bool,
   },
   response: {
     errorCode: int16,

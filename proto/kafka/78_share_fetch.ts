@@ -86,6 +86,8 @@ export const ShareFetch = api("ShareFetch", {
     isTracked: bool.tag(extensionTag + 21),
     /** Likewise: each acquired record counts against a limit, so fetch only what can start at once. */
     isLimited: bool.tag(extensionTag + 22),
+    /** Likewise: more jobs will start when the rate limit allows it, so the queue is not empty. */
+    isThrottled: bool.tag(extensionTag + 23),
     /** A Pyralog extension, set only with `keepsLocks`: no lock began sooner than this after the request. */
     waitedMs: int32.tag(extensionTag),
   },

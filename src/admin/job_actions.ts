@@ -48,9 +48,10 @@ export async function alterJobs(
     // No job has the empty ID, so this waits for the jobs that are in flight to the queue.
     if (isTracked) await lookUpDelayedJob(host, queue.topic, "");
   }
+  const wereDelayed = count > 0;
   for (const partition of partitions)
     for (let fromOffset = 0; fromOffset >= 0;) {
-      const request = { ...selectAll(queue, partition), ...fields, fromOffset };
+      const request = { ...selectAll(queue, partition), ...fields, fromOffset, wereDelayed };
       const { counts, nextOffset } = await host.atLeader({ ...queue, partition }, async (node) =>
         checkResult(
           node,

@@ -32,7 +32,7 @@ export interface JobFacts {
   readonly state: JobStateName;
   /** Null if the job has none, or retention has deleted its record. */
   readonly id: string | null;
-  /** Null while the job is delayed. */
+  /** Null while the job is delayed, and if it was canceled then. */
   readonly partition: number | null;
   readonly offset: number | null;
   /** The attempts that it has used, including a running one. */
@@ -168,7 +168,8 @@ function jobOf(entry: Entry, partition: number): StoredJob | null {
   return {
     state: state ?? "canceled",
     id: entry.id && textOf(entry.id),
-    ...{ partition, offset, attempt, attempts: entry.attemptsMax || null },
+    ...(offset < 0 ? { partition: null, offset: null } : { partition, offset }),
+    ...{ attempt, attempts: entry.attemptsMax || null },
     priority: entry.priority || null,
     error: entry.error || null,
     nextAttemptAt: timeOf(entry.nextAttemptAt),

@@ -164,7 +164,7 @@ async function explainShareLag(
   endsOf: EndsOf,
   limits: LagLimits,
 ): Promise<LagReport> {
-  const { partitions: progress = [], deadLetterProblem = "" } =
+  const { partitions: progress = [], deadLetterProblem = "", isPaused } =
     (await cluster.atCoordinator(group.group, (node) => describeQueue(node, group.group))) ?? {};
   const offsets = startOffsetsOf(progress);
   limits.admit(offsets.length);
@@ -187,7 +187,7 @@ async function explainShareLag(
     .map((each) => ({ ...each, backlog: backlogs.get(each)?.backlog }))
     .filter(isBlocked);
   const waits = diagnoseBlockedQueue(blocked, await findTransactionalIds(cluster, blocked));
-  const { causes, warnings } = diagnoseQueue(group.group, progress, deadLetterProblem);
+  const { causes, warnings } = diagnoseQueue(group.group, progress, deadLetterProblem, isPaused);
   return {
     lag: totalLag(partitions),
     seconds: oldestOf(partitions.map(({ seconds }) => seconds)),

@@ -35,6 +35,7 @@ export const lagFindingCodes = [
   "retention",
   "dead-letters-failing",
   "queue-full",
+  "queue-paused",
 ] as const;
 
 export interface LagFinding {
@@ -540,7 +541,7 @@ export async function diagnose(
 }
 
 /** An unusable dead-letter topic is a warning, and becomes a cause once dead letters wait for it. */
-export function diagnoseQueue(group: string, progress: ShareProgress, problem: string) {
+export function diagnoseQueue(group: string, progress: ShareProgress, problem: string, isPaused = false) {
   const findingOf = (reason: string, ids: ShareProgress): LagFinding => ({
     code: "dead-letters-failing",
     reason: `dead letters cannot be written, and will stop the queue once they fill its locks: ${reason}`,
@@ -559,6 +560,13 @@ export function diagnoseQueue(group: string, progress: ShareProgress, problem: s
       reason: "as many jobs wait for a retry as a partition can hold, so it delivers no new job",
       remedy: `fix what makes the jobs fail, and then retry them: pyralog group retry ${shellWord(group, "GROUP")}`,
       partitions: full.map(({ topic, partition }) => ({ topic, partition })),
+    });
+  if (isPaused)
+    causes.push({
+      code: "queue-paused",
+      reason: "the queue is paused, so it delivers no job",
+      remedy: `when its workers may go on: pyralog group resume ${shellWord(group, "GROUP")}`,
+      partitions: [],
     });
   return { causes, warnings };
 }

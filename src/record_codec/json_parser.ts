@@ -125,11 +125,11 @@ function checkJsonDepth(json: Uint8Array): void {
 }
 
 /** Like JSON.parse, for bytes. Throws a `RecordError` for invalid UTF-8, invalid JSON or deep nesting. */
-export function parseJson(json: Uint8Array): unknown {
+export function parseJson(json: Uint8Array, reviver?: Parameters<typeof JSON.parse>[1]): unknown {
   checkJsonDepth(json);
   if (!isUtf8(json)) throw malformed("invalid UTF-8");
   try {
-    return JSON.parse(decoder.decode(json));
+    return JSON.parse(decoder.decode(json), reviver);
   } catch (error) {
     throw malformed(String(error).replace(/^.*?JSON Parse error: /, ""));
   }

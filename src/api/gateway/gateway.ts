@@ -210,6 +210,10 @@ export class Gateway {
     return this.#host.node.broker.image.topicByName(name);
   }
 
+  isTracked(group: string): boolean {
+    return this.#host.node.broker.shares.rulesOf(group).isTracked;
+  }
+
   /** Whether the log of one of the partitions starts after its position. */
   isTrimmed(topic: Topic, positions: ReadonlyMap<number, number>): boolean {
     const { image } = this.#host.node.broker;

@@ -28,6 +28,7 @@ export function jsonParser(
   mediaTypes: readonly string[] = [MediaType.json],
   bytesMax = jsonBytesMax,
   ruleNameOf = (route: string): string => route,
+  parse: (bytes: Uint8Array) => unknown = parseJson,
 ) {
   return async ({ request, server, route, params }: ParseContext): Promise<unknown> => {
     const session = sessionOf(gateway, request, server);
@@ -37,10 +38,17 @@ export function jsonParser(
     checkRoute(session, request.method, ruleNameOf(route), names);
     requireContentType(request, mediaTypes);
     const bytes = await readTextBody(session, request, bytesMax);
-    if (countJsonValues(bytes, jsonValuesMax) <= jsonValuesMax) return parseJson(bytes);
+    if (countJsonValues(bytes, jsonValuesMax) <= jsonValuesMax) return parse(bytes);
     throw new Problem(
       "body-too-large",
       `the body has more than ${jsonValuesMax} JSON values. Split it into several requests.`,
     );
   };
+}
+
+/** For a body whose numbers are all the user's data. `JSON.stringify` then writes them with their own digits. */
+export function exactJsonParser(gateway: Gateway) {
+  const keepDigits = (_: string, value: unknown, parsed?: { readonly source?: string }) =>
+    typeof value === "number" ? JSON.rawJSON(parsed?.source ?? `${value}`) : value;
+  return jsonParser(gateway, undefined, undefined, undefined, (bytes) => parseJson(bytes, keepDigits));
 }

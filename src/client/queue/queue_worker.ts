@@ -39,7 +39,7 @@ import { type SharedPartition, ShareMembership } from "./share_membership.ts";
 import { finish, type Job, putBack, type SessionHost, ShareSession } from "./share_session.ts";
 
 export interface WorkOptions extends WorkerOptions {
-  /** Return once no job is available. Jobs that are waiting for a retry stay in the queue. */
+  /** Return once no job is available. It waits for a rate limit, but not for a retry or a pause. */
   readonly untilEmpty?: boolean | undefined;
   /** For the chaos tests: a job has arrived from a fetch sent at `performance.now()`. @internal */
   readonly onFetched?: (job: PartitionId & { readonly offset: number }, sentAt: number) => void;
@@ -360,7 +360,7 @@ export class QueueWorker {
     leader.hasBacklog = jobs.length >= count;
     if (jobs.length === 0 && partitions === window.partitions)
       window.onEmpty(this.#options.untilEmpty === true);
-    if (error !== null || session.heldCount > 0) window.reset();
+    if (error !== null || session.heldCount > 0 || session.isThrottled) window.reset();
     if (error === null) [leader.failingSince, leader.failureCount] = [Infinity, 0];
     else this.#backOff(leader, error);
     // One failing partition must not slow down those that have jobs.
@@ -368,8 +368,8 @@ export class QueueWorker {
   }
 
   #pollMsOf({ hasBacklog }: Leader, session: ShareSession): number {
-    const { heldCount, lockMs, isPyralog } = session;
-    if (hasBacklog || (heldCount === 0 && this.#options.untilEmpty)) return 0;
+    const { heldCount, lockMs, isPyralog, isThrottled } = session;
+    if (hasBacklog || (heldCount === 0 && this.#options.untilEmpty && !isThrottled)) return 0;
     const emptyMs = this.#isIdle && isPyralog ? pollMsIdle : pollMsBusy;
     // The worker counts a lock's time from its request, or from `pollMsIdle` before the response.
     const canWaitLong = isPyralog && this.#membership.nodesDigest !== 0 && lockMs >= 3 * pollMsIdle;

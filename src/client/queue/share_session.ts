@@ -135,6 +135,8 @@ export class ShareSession {
   isTracked = false;
   /** Each job that the worker holds counts against a limit of the queue. */
   isLimited = false;
+  /** The queue has jobs that wait for its rate limit. */
+  isThrottled = false;
   readonly connection: Connection;
   readonly #host: SessionHost;
   readonly #partitions = new Map<string, SessionPartition>();
@@ -249,6 +251,7 @@ export class ShareSession {
     this.isOrdered = response.isOrdered;
     this.isTracked = response.isTracked;
     this.isLimited = response.isLimited;
+    this.isThrottled = response.isThrottled;
     this.#settle(sent, (source) => {
       const result = results.get(source);
       return (

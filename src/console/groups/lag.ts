@@ -22,6 +22,7 @@ export const findingTitles: Readonly<Record<Code, string>> = {
   retention: "Unread records will expire",
   "dead-letters-failing": "Dead letters failing",
   "queue-full": "Too many jobs waiting for a retry",
+  "queue-paused": "Paused",
 };
 
 export function behind(seconds: number | null | undefined): string {

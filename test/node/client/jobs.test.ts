@@ -114,6 +114,9 @@ test("jobs: a queue without tracking rejects the options that it would ignore", 
     ]);
   }
   expect(slugOf(await post("jobs?priority=1", { value: 1 }))).toBe("validation");
+  const receipts = [`${"0".repeat(16)}.${"A".repeat(22)}.0.0`];
+  expect((await post("accept", { receipts, result: 1 })).body.detail).toContain("trackJobs");
+  expect((await post("renew", { receipts, progress: 1 })).body.detail).toContain("trackJobs");
   expect((await cli("send", "1", "--id", "a")).err).toContain("--track-jobs");
   await queue.send(1, { id: "a", key: "k", delayMs: hourMs });
   expect(await rejectionOf(queue.cancel({ key: "k" }))).toBeInstanceOf(UsageError);
@@ -158,6 +161,25 @@ test("jobs: a limited queue's worker holds no job that it cannot start", async (
   expect(out).toMatch(/Limits +100 per 1 ?m\w*, fair by key/);
 }, 30_000);
 
+test("jobs: untilEmpty waits for a rate limit", async () => {
+  const { queue } = await newQueue({ rateLimit: { max: 2, perMs: 200 } });
+  await Promise.all(range(6).map((i) => queue.send(i)));
+  const values: unknown[] = [];
+  await queue.work(({ value }) => values.push(value), { untilEmpty: true });
+  expect(values).toEqual(range(6));
+}, 30_000);
+
+test("jobs: a delayed job that is canceled does not show the outcome of an earlier one", async () => {
+  const { queue, read, cli } = await newQueue();
+  await queue.send(1, { id: "a" });
+  await queue.work(() => {}, { untilEmpty: true });
+  await queue.send(2, { id: "a", delayMs: hourMs });
+  expect(await queue.cancel({ id: "a" })).toBe(true);
+  expect(await rejectionOf(queue.result({ id: "a" }))).toMatchObject({ kind: "canceled" });
+  expect((await read("jobs/a")).body).toMatchObject({ state: "canceled", offset: null });
+  expect((await cli("get", "a")).out).toContain("canceled");
+}, 30_000);
+
 test("jobs: a postponement uses no attempt, and a paused queue delivers nothing", async () => {
   const { queue, post, receive } = await newQueue({ attempts: 1 });
   await queue.send(1);
@@ -177,6 +199,7 @@ test("jobs: a postponement uses no attempt, and a paused queue delivers nothing"
   expect(await node().client.admin.queues.describe(queue.name)).toMatchObject([
     { status: "paused" },
   ]);
+  expect((await node().cli(["group", "describe", queue.name])).err).toContain("group resume");
   const waiting = receive();
   expect((await post("resume")).status).toBe(204);
   const receipts = (await waiting).map(({ receipt }) => receipt);
@@ -245,6 +268,14 @@ test("jobs: over HTTP, a link follows one job from its send to its result, and s
   const ofTopic = await node().client.topic(queue.name).link({ allKeys: true });
   expect((await get(node().base + ofTopic.path.replace("records", "job"))).status).toBe(403);
   expect((await read("jobs/none")).status).toBe(404);
+}, 30_000);
+
+test("jobs: a result from HTTP keeps the digits of its numbers", async () => {
+  const { queue, post, receive, cli } = await newQueue();
+  await queue.send(1, { id: "a" });
+  const receipts = (await receive()).map(({ receipt }) => receipt);
+  await post("accept", { receipts, result: [JSON.rawJSON("12345678901234567891")] });
+  expect((await cli("get", "a")).out).toContain("[12345678901234567891]");
 }, 30_000);
 
 test("jobs: canceling an ID that a URL resolves changes neither the queue nor another job", async () => {

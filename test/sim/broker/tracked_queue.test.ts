@@ -543,18 +543,53 @@ test("tracked queue: a record that cannot be read fails the fetch, and is delive
   expect(worker.take()).toBe("0-0");
 });
 
-test("tracked queue: a busy ordered queue becomes tracked once its scanned jobs have finished", () => {
-  const cluster = startTracked({ [QueueConfig.order]: "key" });
+test("tracked queue: an ordered queue with a stuck key gets its limits once no job is running", () => {
+  const cluster = startTracked({ ...slow, [QueueConfig.order]: "key" });
   declareWith(cluster, { [QueueConfig.tracksJobs]: "false" });
-  send(cluster, ...times(50, (i) => ({ id: i, key: i })));
-  const [first, second] = [new Worker(cluster, "1"), new Worker(cluster, "2")];
-  expect(first.take(1)).toBe("0-0");
-  declareWith(cluster, { [QueueConfig.tracksJobs]: "true" });
-  const scanned = offsetsIn(second.take());
-  expect(scanned.length).toBeLessThan(3);
-  for (const at of scanned) second.settle(at, at);
-  expect([first.settle(0, 0), statesOf(lookUp(cluster, "49"))]).toEqual([NONE, "49:waiting"]);
-  expect(drain(cluster, 50)).toHaveLength(49 - scanned.length);
+  send(cluster, ...times(12, (i) => ({ id: i, key: i % 3 })));
+  const worker = new Worker(cluster, "1");
+  expect([worker.take(), worker.settle(0, 0, "release"), worker.settle(1, 1)]).toEqual(["0-2", NONE, NONE]);
+  expect([worker.take(), settle(worker, 4, release, { delayMs: 0 })]).toEqual(["4-4", NONE]);
+  declareWith(cluster, { [QueueConfig.tracksJobs]: "true", [QueueConfig.concurrency]: "1" });
+  expect(worker.take()).toBe("");
+  // The listing is repeated after a failed read.
+  const { reads } = leaderOf(cluster, "t").node.broker.partitions;
+  const read = spyOn(reads, "readOne").mockImplementation(corruptRead);
+  expect([worker.settle(2, 2), worker.take()]).toEqual([NONE, ""]);
+  read.mockRestore();
+  expect(statesOf(lookUp(cluster, "0", "1", "2", "3", "4", "11"))).toBe(
+    "0:retrying -1:unknown -1:unknown 3:waiting 4:retrying 11:waiting",
+  );
+  reload(cluster);
+  expect([worker.take(), worker.take(), worker.settle(4, 4)]).toEqual(["4-4#2", "", NONE]);
+  expect(drain(cluster, 50)).toEqual([5, 7, 8, 10, 11]);
+  expect(alterJobs(cluster, "retry", { ids: [bytesOf("0")] }).counts).toEqual([1]);
+  expect(drain(cluster, 50)).toEqual([0, 3, 6, 9]);
+});
+
+test("tracked queue: an ID whose dead outcome has expired does not show its earlier success", () => {
+  const cluster = startTracked();
+  send(cluster, { id: "sync" });
+  expect(drain(cluster)).toEqual([0]);
+  send(cluster, { id: "sync" }, ...times(1500, () => ({})));
+  const worker = new Worker(cluster, "1");
+  const failure = "x".repeat(1000);
+  expect([worker.take(1), worker.settle(1, 1, "reject")]).toEqual(["1-1", NONE]);
+  expect(statesOf(describeJobs(cluster, { ids: [bytesOf("sync")], offsets: [1] }).jobs)).toBe("1:dead 1:dead");
+  for (let taken = offsetsIn(worker.take(500)); taken.length > 0; taken = offsetsIn(worker.take(500)))
+    settle(worker, elementAt(taken, 0), AcknowledgeType.reject, { lastOffset: taken.at(-1), failure });
+  expect(statesOf(lookUp(cluster, "sync"))).toBe("-1:unknown");
+});
+
+test("tracked queue: health reports a pause while jobs are waiting", () => {
+  const cluster = startTracked();
+  const codes = () => Array.from(queueProblems(leaderOf(cluster, "t").node.broker), ({ code }) => code);
+  configure(cluster, { [QueueConfig.paused]: "true" });
+  expect(codes()).toEqual([]);
+  send(cluster, {});
+  expect(codes()).toEqual(["queue-paused"]);
+  configure(cluster, { [QueueConfig.paused]: "false" });
+  expect(codes()).toEqual([]);
 });
 
 test("tracked queue: a coordinator without memory forgets the outcomes, and still stores an accept", () => {

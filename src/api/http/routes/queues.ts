@@ -8,6 +8,7 @@ import {
   postponeScopes,
   retryJobs,
   setPaused,
+  trackingRemedy,
 } from "../../../admin/admin.ts";
 import {
   deadLetterMessageCharsMax,
@@ -29,7 +30,7 @@ import { redrive } from "../../records/redrive.ts";
 import type { Session } from "../../gateway/session.ts";
 import { renderPage } from "../../records/record_workers.ts";
 import { selectionFields, selectionOf } from "../job_schemas.ts";
-import { jsonParser } from "../json.ts";
+import { exactJsonParser, jsonParser } from "../json.ts";
 import { MediaType } from "../media_types.ts";
 import { formatQuery, recordViewSchema } from "../record_schemas.ts";
 import { respond } from "../responses.ts";
@@ -294,9 +295,11 @@ const redriven = model("RedriveResponse", {
   }),
 });
 
-/** A result and progress belong to one job. */
-function jsonOf(name: string, value: unknown, receipts: readonly string[]): Uint8Array | null {
+/** A result and progress belong to one job of a tracked queue. */
+function jsonOf(gateway: Gateway, group: string, name: string, value: unknown, receipts: readonly string[]): Uint8Array | null {
   if (value === undefined) return null;
+  if (!gateway.isTracked(group))
+    throw new Problem("validation", `${name} needs a tracked queue, and ${group} is not tracked. Send the request without it, or ${trackingRemedy}.`);
   if (receipts.length === 1) return Buffer.from(JSON.stringify(value));
   throw new Problem("validation", `${name} belongs to one job. Send one request for each receipt.`);
 }
@@ -422,7 +425,7 @@ export function queueRoutes(gateway: Gateway) {
     .post(
       "/v1/groups/:group/accept",
       async ({ session, params, body: { receipts, result }, status }) => {
-        const report = { receipts, result: jsonOf("a result", result, receipts) };
+        const report = { receipts, result: jsonOf(gateway, params.group, "a result", result, receipts) };
         return status(204, await settle(session, params.group, report, AcknowledgeType.accept));
       },
       {
@@ -431,6 +434,7 @@ export function queueRoutes(gateway: Gateway) {
           "Accept received records",
           "They are not delivered again. Any node accepts the request.",
         ),
+        parse: exactJsonParser(gateway),
         body: acceptBody,
       },
     )
@@ -484,7 +488,7 @@ export function queueRoutes(gateway: Gateway) {
           params.group,
           body.receipts,
           AcknowledgeType.renew,
-          { progress: jsonOf("progress", body.progress, body.receipts) },
+          { progress: jsonOf(gateway, params.group, "progress", body.progress, body.receipts) },
         );
         return { expiresAt: new Date(sentAt + lockMs).toISOString() };
       },
@@ -496,7 +500,7 @@ export function queueRoutes(gateway: Gateway) {
             "Gives a worker more time to process records before they are delivered to another worker. Call it before `expiresAt`.",
         },
         query: noQuery,
-        parse,
+        parse: exactJsonParser(gateway),
         body: renewBody,
         response: {
           200: responseSchema(

@@ -23,6 +23,7 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
     broker.reply(call, {
       errorCode,
       effects,
+      isPaused: broker.shares.rulesOf(groupId).isPaused,
       ...visibleProgress(broker, call, groupId, all, deadLetterTopic),
     });
   const onDescribed = (code: number, all: PartitionProgress[] | null): void => {

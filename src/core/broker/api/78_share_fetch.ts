@@ -26,6 +26,7 @@ import {
   type OnFetched,
   partitionKey,
   timeoutMs,
+  TrackedSelector,
 } from "../../queue/queue.ts";
 import { endpointsOf } from "./leader_hints.ts";
 import { hasTooManyPartitions } from "./session_requests.ts";
@@ -98,6 +99,7 @@ function reject(broker: Broker, call: FetchCall, error: ApiError): void {
     isOrdered: false,
     isTracked: false,
     isLimited: false,
+    isThrottled: false,
     waitedMs: 0,
   };
   if (error.errorCode !== ErrorCode.SHARE_SESSION_LIMIT_REACHED)
@@ -164,6 +166,11 @@ function responseOf(
     isOrdered: call.request.includeAbandoned && broker.shares.awaitsOutcomes(group, fetched),
     isTracked,
     isLimited: isTracked && rules.concurrency + rules.concurrencyPerKey + rules.rateLimitMax > 0,
+    isThrottled:
+      isTracked &&
+      rules.rateLimitMax > 0 &&
+      !rules.isPaused &&
+      [...broker.shares.loaded.inGroup(group)].some(({ state }) => state instanceof TrackedSelector && state.hasNext(rules)),
   };
 }
 

@@ -55,6 +55,18 @@ export function* queueProblems({
       message: `queue ${group} has more jobs waiting in ${nameOf(image, slot)} than it has memory to track, so later jobs wait whatever their priority, and lookups by ID fail`,
       remedy: "add workers, or raise server.memory_limit",
     };
+  const paused = [...shares.loaded.all()].filter(
+    ({ state, rules, slot }) =>
+      rules.isPaused &&
+      state !== null &&
+      (state.backoffs.size > 0 || state.nextWaiting(0, null) < partitions.highWatermarkOf(slot)),
+  );
+  for (const { group, slot } of oneForEachGroup(paused))
+    yield {
+      code: "queue-paused",
+      message: `queue ${group} is paused, and jobs are waiting in ${nameOf(image, slot)}`,
+      remedy: 'when its workers may go on, run "pyralog group resume"',
+    };
   const isRejecting = disk.isWritable && disk.isNearlyFull(settings.segmentBytes);
   if (isRejecting && [...image.topics()].some((topic) => topic.isHeld))
     yield {

@@ -111,7 +111,7 @@ export function findDuplicates(queue: OpenedQueue, offsets: readonly number[]): 
 
 export function* alterJobs(
   queue: OpenedQueue,
-  { action, reason, ids, offsets, key, fromOffset }: AlterJobsRequest,
+  { action, reason, ids, offsets, key, fromOffset, wereDelayed }: AlterJobsRequest,
 ): Steps<{ readonly counts: number[]; readonly nextOffset: number } | JobsError> {
   const { state, tracked, loaded, supplies } = queue;
   const alter = (offset: number): boolean => {
@@ -125,6 +125,7 @@ export function* alterJobs(
     return true;
   };
   if (ids.length + offsets.length > 0) {
+    for (const id of wereDelayed ? ids : []) tracked?.markCanceled(id);
     const counts = [
       ...ids.map((id) => tracked?.offsetsOf(id).filter(alter).length ?? 0),
       ...offsets.map((offset) => Number(alter(offset))),

@@ -172,7 +172,7 @@ export class JobRequests {
       loaded.advance();
       const { state, rules, group, slot } = loaded;
       if (state === null) return notLeader;
-      let cause = "it is not tracked until the jobs that it had started before have finished";
+      let cause = "it is not tracked until the jobs that are running have ended";
       if (state instanceof TrackedSelector) {
         const position = ids.length > 0 ? state.readOffset : state.scanOffset;
         if (position >= needed) return null;

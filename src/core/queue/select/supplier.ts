@@ -4,6 +4,7 @@
 import type { Callbacks } from "../../../base/callbacks.ts";
 import type { Slot } from "../../../base/ids.ts";
 import type { ReadOutcome, ReadPart } from "../../../contracts/host/node_contract.ts";
+import type { DeliveryState } from "../../../contracts/log/share.ts";
 import type { ShareRules } from "../../metadata/metadata.ts";
 import { oversizedErrorCode } from "../../partition/partition.ts";
 import type { ShareHost } from "../share_host.ts";
@@ -19,6 +20,8 @@ export interface Supplier {
   offer(demand: Demand, wanted: number): Offer | Failure | null;
   /** Does the work that no fetch asks for. It is called after each change of the partition. */
   advance?(): void;
+  /** The state for the next selector, if that needs reads. It starts them, and returns null until they are done. */
+  handOver?(): DeliveryState | null;
   /** The partition was dropped, or has another selector. Offers that are still open lock nothing. */
   close(): void;
 }

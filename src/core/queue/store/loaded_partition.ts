@@ -167,12 +167,13 @@ export class LoadedPartition {
   /** Replaces the selector, if the group's configs select another and that is safe now. */
   #switch(): void {
     const { state } = this;
-    if (state !== null && state.kind !== selectorKindOf(this.rules) && state.canSwitch) {
-      const selector = this.#select(state.toStored(), state.backoffs, []);
-      assert(selector.kind !== state.kind, "a stored state can switch if its selector can");
-      selector.isDirty = true;
-      this.markChanged();
-    }
+    if (state === null || state.kind === selectorKindOf(this.rules)) return;
+    const stored = state.canSwitch ? state.toStored() : this.#supplier?.handOver?.();
+    if (!stored) return;
+    const selector = this.#select(stored, state.backoffs, []);
+    assert(selector.kind !== state.kind, "a stored state can switch if its selector can");
+    selector.isDirty = true;
+    this.markChanged();
   }
 
   #select(stored: DeliveryState, backoffs: Backoffs, pages: readonly StoredPage[]): Selector {

@@ -9,6 +9,7 @@ import { run, type Steps } from "../../../../base/steps.ts";
 import type { ReadOutcome } from "../../../../contracts/host/node_contract.ts";
 import { Codec } from "../../../../contracts/log/batch_summary.ts";
 import { replaceRecords } from "../../../../wire/batch.ts";
+import type { DeliveryState } from "../../../../contracts/log/share.ts";
 import type { RecordScan, StableRange } from "../../../partition/partition.ts";
 import { readableRange } from "../batches.ts";
 import { type AcquiredRange, addAcquired, type Delivery } from "../selector.ts";
@@ -24,6 +25,7 @@ import {
   type Supplies,
 } from "../supplier.ts";
 import type { CachedRecord } from "./key_cursor.ts";
+import { KeyHandover } from "./key_handover.ts";
 import { pageOf, RecordPage } from "./key_page.ts";
 import type { KeySelector, LockedRecord } from "./key_selector.ts";
 import { checkOrderedTopic } from "./keyed_topic.ts";
@@ -44,6 +46,7 @@ export class KeySupplier implements Supplier {
   #isReading = false;
   #readCount = 0;
   #failure: { readonly failure: Failure; readonly until: number } | null = null;
+  #handover: KeyHandover | null = null;
   #isOpen = true;
 
   constructor(supplies: Supplies, partition: SuppliedPartition, state: KeySelector) {
@@ -61,7 +64,7 @@ export class KeySupplier implements Supplier {
   get isPending(): boolean {
     const isArchiving =
       this.#state.archivingCount > 0 && !this.#supplies.stuck.has(this.#partition);
-    return this.#isReading || isArchiving;
+    return this.#isReading || isArchiving || this.#handover?.isReading === true;
   }
 
   countReady(wanted: number): number {
@@ -73,8 +76,17 @@ export class KeySupplier implements Supplier {
     if (rejection !== null) return { kind: "failure", ...rejection };
     const count = this.#fill(wanted);
     if (count > 0) return { kind: "offer", count, read: null, lock: this.#lock };
+    if (this.#partition.rules.isTracked) return this.#handover?.failure ?? null;
     const { failure = null, until = 0 } = this.#failure ?? {};
     return this.#supplies.host.now < until ? failure : null;
+  }
+
+  handOver(): DeliveryState | null {
+    const [supplies, partition, state] = [this.#supplies, this.#partition, this.#state];
+    if (!partition.rules.isTracked || state.inFlightCount + state.archivingCount > 0) return null;
+    state.trim(supplies.host.partitions.logStartOf(partition.slot), partition.rules, supplies.host.now);
+    this.#handover ??= new KeyHandover(supplies, partition, state, () => this.#isOpen);
+    return this.#handover.advance();
   }
 
   close(): void {
@@ -114,20 +126,19 @@ export class KeySupplier implements Supplier {
     const state = this.#state;
     const { rules, slot } = this.#partition;
     const count = Math.min(wanted, state.lockRoom(rules));
-    if (count === 0) return 0;
+    // A job that started now would escape the limits of the tracked queue.
+    if (count === 0 || rules.isTracked) return 0;
     const wasDirty = state.isDirty;
     state.cache.bytesMax = Math.min(cacheBytesMax, caches.fairBytes);
     state.isCompacted = host.image.slotTopic(slot)?.compacts === true;
     state.trim(host.partitions.logStartOf(slot), rules, host.now);
     state.takeRetries(count, rules, host.now);
-    // Tracking starts when no cursor is left. That is worth waiting for, unless a job is in backoff.
-    const canScan = !rules.isTracked || state.backoffs.size > 0;
-    if (this.#page !== null && this.#hasRoom && canScan) state.scan(this.#page, count, rules);
+    if (this.#page !== null && this.#hasRoom) state.scan(this.#page, count, rules);
     if (this.#page !== null && this.#page.to <= state.scanOffset) this.#dropPage();
     if (state.isDirty !== wasDirty) this.#partition.markChanged();
     this.#charge();
     if (!this.#isReading && this.#hasRoom)
-      this.#startRead(canScan && this.#page === null && state.readyCount < count);
+      this.#startRead(this.#page === null && state.readyCount < count);
     return Math.min(count, state.readyCount);
   }
 

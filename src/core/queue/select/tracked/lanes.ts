@@ -96,6 +96,13 @@ export class Lanes {
     return count;
   }
 
+  /** Whether a job that is added now would wait for no other job of its ID, or of its ordered key. */
+  isFirst(job: JobOptions): boolean {
+    if (this.table.firstOf(job) !== none) return false;
+    if (!this.rules.isOrdered || job.key === none) return true;
+    return !this.#loads.has(job.key) && this.#headOf(job.key, priorityDefault) === none;
+  }
+
   isPostponing(row: number): boolean {
     return this.#postponed.has(row);
   }

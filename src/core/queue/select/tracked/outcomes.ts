@@ -4,7 +4,8 @@
 //
 // There is no index, because most lookups are about the newest pages. One pass serves a whole request.
 //
-// Invariant: a dead outcome has its ID only while the ID has no later outcome, which could expire sooner.
+// Invariant: an ID never shows an earlier outcome because a later one has expired. So a dead outcome has its
+// ID only while the ID has no later outcome, and it leaves an `unknown` outcome in the main ring.
 
 import { concatBytes, elementAt, viewOf } from "../../../../base/arrays.ts";
 import { JobState, resultBytesMax, TrackedPageKind } from "../../../../contracts/log/jobs.ts";
@@ -61,15 +62,19 @@ function after(view: DataView, at: number): number {
   return at + fieldsBytes + view.getUint16(at + Field.size);
 }
 
-/** Returns a copy of a page with other offsets. It lacks the outcomes that `move` maps to `none`. */
+/**
+ * Returns a copy of a page with other offsets. It lacks the outcomes that `move` maps to `none`. A job
+ * that was canceled while it was delayed has that offset already, and stays.
+ */
 export function moveOutcomes(bytes: Uint8Array, move: (offset: number) => number): Uint8Array {
   const copy = new Uint8Array(bytes);
   const view = viewOf(copy);
   const parts = [copy.subarray(0, firstAt)];
   for (let at = firstAt; at < copy.length; at = after(view, at)) {
-    const offset = move(view.getFloat64(at));
+    const old = view.getFloat64(at);
+    const offset = old === none ? none : move(old);
     view.setFloat64(at, offset);
-    if (offset !== none) parts.push(copy.subarray(at, after(view, at)));
+    if (offset !== none || old === none) parts.push(copy.subarray(at, after(view, at)));
   }
   return concatBytes(parts);
 }
@@ -121,6 +126,8 @@ export class Outcomes {
     attempt: number,
     value: Uint8Array | string | null = null,
   ): void {
+    if (state === JobState.dead && id !== none)
+      this.add(offset, { id, idCheck }, JobState.unknown, 0);
     const given = typeof value === "string" ? encoder.encode(value) : value;
     const isDropped = given !== null && given.length > resultBytesMax;
     const size = isDropped ? 4 : (given?.length ?? 0);
@@ -180,7 +187,8 @@ export class Outcomes {
         if (page.offsetMax < min || page.offsetMin > max) continue;
         for (let at = firstAt; at < page.length; at = after(page.view, at)) {
           const offset = page.view.getFloat64(at);
-          if (missing.delete(offset)) this.#collect(found, offset, page, at);
+          const isKnown = page.view.getUint8(at + Field.state) !== JobState.unknown;
+          if (isKnown && missing.delete(offset)) this.#collect(found, offset, page, at);
         }
       }
     return found;
@@ -212,8 +220,8 @@ export class Outcomes {
   /** Adds an outcome to `found`, unless it has expired. */
   #collect(found: Map<number, JobView>, key: number, { view, bytes }: Page, at: number): void {
     const finishedAt = view.getFloat64(at + Field.time);
-    if (finishedAt + keptMs <= this.#wall()) return;
     const [state, attempt] = [view.getUint8(at + Field.state), view.getUint8(at + Field.attempt)];
+    if (state === JobState.unknown || finishedAt + keptMs <= this.#wall()) return;
     const value = bytes.subarray(at + fieldsBytes, after(view, at));
     found.set(key, {
       ...jobView(view.getFloat64(at), state % flag),

@@ -160,7 +160,7 @@ export class TrackedSelector extends Selector {
       }
   }
 
-  /** Takes over from another selector, whose runs have the jobs in backoff as finished. */
+  /** Takes over from another selector, whose runs may have the jobs in backoff as finished. */
   #inherit({ startOffset, runs }: DeliveryState, now: number): void {
     const entries = this.backoffs.takeBelow(Infinity);
     for (const entry of entries) this.#inherited.set(entry.offset, attemptOf(entry));
@@ -168,6 +168,7 @@ export class TrackedSelector extends Selector {
     let from = startOffset;
     for (const { length, state, count } of runs) {
       for (let at = from; state !== RecordState.finished && at < from + length; at += 1) {
+        if (this.#inherited.has(at)) continue;
         offsets.push(at);
         if (count > 0)
           this.#inherited.set(at, { kind: "backoff", count, wasAbandoned: false, dueAt: now });
@@ -327,9 +328,9 @@ export class TrackedSelector extends Selector {
     const attempt = this.#inherited.get(offset);
     this.#inherited.delete(offset);
     // An attempt would let the job pass earlier ones of its ID or key.
-    const isFirst = this.#lanes.table.firstOf(job) === none && !this.#lanes.rules.isOrdered;
+    const isFirst = attempt !== undefined && this.#lanes.isFirst(job);
     const row = this.#lanes.add(offset, job, Phase.waiting);
-    if (attempt === undefined || !isFirst) return;
+    if (!isFirst) return;
     this.#waiting.delete(offset);
     this.#wait(row, job, attempt, rules);
     this.isDirty = true;
@@ -415,6 +416,11 @@ export class TrackedSelector extends Selector {
       this.#rate.room(rules, now),
     );
     return this.#postponing.size > 0 ? 0 : Math.max(0, room);
+  }
+
+  /** Whether a job waits only for a worker, or for a limit of the whole queue. */
+  hasNext(rules: DeliveryRules): boolean {
+    return this.#postponing.size === 0 && this.nextOffset(rules) < Infinity;
   }
 
   /** The offset of the job that starts next, or Infinity. */
@@ -676,6 +682,12 @@ export class TrackedSelector extends Selector {
     this.#addOutcome(offset, row === none ? noId : table.optionsAt(row), JobState.canceled, count);
     this.#delete(offset, false);
     return true;
+  }
+
+  /** Records the outcome of a job that was canceled before it reached the log. */
+  markCanceled(id: Uint8Array): void {
+    this.#addOutcome(none, this.#hash.digestOf(id), JobState.canceled, 0);
+    this.isDirty = true;
   }
 
   #cancelAll(rows: readonly number[]): void {
