@@ -164,8 +164,11 @@ async function explainShareLag(
   endsOf: EndsOf,
   limits: LagLimits,
 ): Promise<LagReport> {
-  const { partitions: progress = [], deadLetterProblem = "", isPaused } =
-    (await cluster.atCoordinator(group.group, (node) => describeQueue(node, group.group))) ?? {};
+  const {
+    partitions: progress = [],
+    deadLetterProblem = "",
+    isPaused,
+  } = (await cluster.atCoordinator(group.group, (node) => describeQueue(node, group.group))) ?? {};
   const offsets = startOffsetsOf(progress);
   limits.admit(offsets.length);
   const responses = await describeBacklogs(cluster, offsets, group);

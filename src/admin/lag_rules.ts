@@ -541,7 +541,12 @@ export async function diagnose(
 }
 
 /** An unusable dead-letter topic is a warning, and becomes a cause once dead letters wait for it. */
-export function diagnoseQueue(group: string, progress: ShareProgress, problem: string, isPaused = false) {
+export function diagnoseQueue(
+  group: string,
+  progress: ShareProgress,
+  problem: string,
+  isPaused = false,
+) {
   const findingOf = (reason: string, ids: ShareProgress): LagFinding => ({
     code: "dead-letters-failing",
     reason: `dead letters cannot be written, and will stop the queue once they fill its locks: ${reason}`,

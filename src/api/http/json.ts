@@ -50,5 +50,7 @@ export function jsonParser(
 export function exactJsonParser(gateway: Gateway) {
   const keepDigits = (_: string, value: unknown, parsed?: { readonly source?: string }) =>
     typeof value === "number" ? JSON.rawJSON(parsed?.source ?? `${value}`) : value;
-  return jsonParser(gateway, undefined, undefined, undefined, (bytes) => parseJson(bytes, keepDigits));
+  return jsonParser(gateway, undefined, undefined, undefined, (bytes) =>
+    parseJson(bytes, keepDigits),
+  );
 }

@@ -548,7 +548,11 @@ test("tracked queue: an ordered queue with a stuck key gets its limits once no j
   declareWith(cluster, { [QueueConfig.tracksJobs]: "false" });
   send(cluster, ...times(12, (i) => ({ id: i, key: i % 3 })));
   const worker = new Worker(cluster, "1");
-  expect([worker.take(), worker.settle(0, 0, "release"), worker.settle(1, 1)]).toEqual(["0-2", NONE, NONE]);
+  expect([worker.take(), worker.settle(0, 0, "release"), worker.settle(1, 1)]).toEqual([
+    "0-2",
+    NONE,
+    NONE,
+  ]);
   expect([worker.take(), settle(worker, 4, release, { delayMs: 0 })]).toEqual(["4-4", NONE]);
   declareWith(cluster, { [QueueConfig.tracksJobs]: "true", [QueueConfig.concurrency]: "1" });
   expect(worker.take()).toBe("");
@@ -575,15 +579,25 @@ test("tracked queue: an ID whose dead outcome has expired does not show its earl
   const worker = new Worker(cluster, "1");
   const failure = "x".repeat(1000);
   expect([worker.take(1), worker.settle(1, 1, "reject")]).toEqual(["1-1", NONE]);
-  expect(statesOf(describeJobs(cluster, { ids: [bytesOf("sync")], offsets: [1] }).jobs)).toBe("1:dead 1:dead");
-  for (let taken = offsetsIn(worker.take(500)); taken.length > 0; taken = offsetsIn(worker.take(500)))
-    settle(worker, elementAt(taken, 0), AcknowledgeType.reject, { lastOffset: taken.at(-1), failure });
+  expect(statesOf(describeJobs(cluster, { ids: [bytesOf("sync")], offsets: [1] }).jobs)).toBe(
+    "1:dead 1:dead",
+  );
+  for (
+    let taken = offsetsIn(worker.take(500));
+    taken.length > 0;
+    taken = offsetsIn(worker.take(500))
+  )
+    settle(worker, elementAt(taken, 0), AcknowledgeType.reject, {
+      lastOffset: taken.at(-1),
+      failure,
+    });
   expect(statesOf(lookUp(cluster, "sync"))).toBe("-1:unknown");
 });
 
 test("tracked queue: health reports a pause while jobs are waiting", () => {
   const cluster = startTracked();
-  const codes = () => Array.from(queueProblems(leaderOf(cluster, "t").node.broker), ({ code }) => code);
+  const codes = () =>
+    Array.from(queueProblems(leaderOf(cluster, "t").node.broker), ({ code }) => code);
   configure(cluster, { [QueueConfig.paused]: "true" });
   expect(codes()).toEqual([]);
   send(cluster, {});

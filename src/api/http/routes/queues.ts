@@ -296,10 +296,19 @@ const redriven = model("RedriveResponse", {
 });
 
 /** A result and progress belong to one job of a tracked queue. */
-function jsonOf(gateway: Gateway, group: string, name: string, value: unknown, receipts: readonly string[]): Uint8Array | null {
+function jsonOf(
+  gateway: Gateway,
+  group: string,
+  name: string,
+  value: unknown,
+  receipts: readonly string[],
+): Uint8Array | null {
   if (value === undefined) return null;
   if (!gateway.isTracked(group))
-    throw new Problem("validation", `${name} needs a tracked queue, and ${group} is not tracked. Send the request without it, or ${trackingRemedy}.`);
+    throw new Problem(
+      "validation",
+      `${name} needs a tracked queue, and ${group} is not tracked. Send the request without it, or ${trackingRemedy}.`,
+    );
   if (receipts.length === 1) return Buffer.from(JSON.stringify(value));
   throw new Problem("validation", `${name} belongs to one job. Send one request for each receipt.`);
 }
@@ -425,7 +434,10 @@ export function queueRoutes(gateway: Gateway) {
     .post(
       "/v1/groups/:group/accept",
       async ({ session, params, body: { receipts, result }, status }) => {
-        const report = { receipts, result: jsonOf(gateway, params.group, "a result", result, receipts) };
+        const report = {
+          receipts,
+          result: jsonOf(gateway, params.group, "a result", result, receipts),
+        };
         return status(204, await settle(session, params.group, report, AcknowledgeType.accept));
       },
       {

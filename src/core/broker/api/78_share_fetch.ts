@@ -170,7 +170,9 @@ function responseOf(
       isTracked &&
       rules.rateLimitMax > 0 &&
       !rules.isPaused &&
-      [...broker.shares.loaded.inGroup(group)].some(({ state }) => state instanceof TrackedSelector && state.hasNext(rules)),
+      [...broker.shares.loaded.inGroup(group)].some(
+        ({ state }) => state instanceof TrackedSelector && state.hasNext(rules),
+      ),
   };
 }
 

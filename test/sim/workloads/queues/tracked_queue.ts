@@ -148,7 +148,11 @@ class Users {
         textHeader(JobHeader.ifExists, random.pick(["skip", "rerun", "rerun", "replace"])),
       ].slice(0, random.pick([0, 1, 2, 3, 3, 3, 3]));
       // The workers fail every job whose key is 0.
-      return this.#newJob(send, headers, random.chance(200) ? null : Uint8Array.of(random.below(8)));
+      return this.#newJob(
+        send,
+        headers,
+        random.chance(200) ? null : Uint8Array.of(random.below(8)),
+      );
     });
   }
 
@@ -158,7 +162,12 @@ class Users {
   }
 
   /** Returns the first offset, or -1. The checker allows for a batch that is stored all the same. */
-  *#produce(client: Client, topic: string, records: Uint8Array, transactionalId: string | null = null): Task<number> {
+  *#produce(
+    client: Client,
+    topic: string,
+    records: Uint8Array,
+    transactionalId: string | null = null,
+  ): Task<number> {
     const topics = [{ name: topic, partitions: [{ index: 0, records }] }];
     const request = { transactionalId, acks: -1, timeoutMs: 300, topics };
     const response = yield* client.request(client.guessLeader(topic, 0), "Produce", 12, request);
@@ -174,7 +183,8 @@ class Users {
       textHeader(JobHeader.ifExists, random.pick(["skip", "replace"])),
     ];
     const job = this.#newJob(send, headers, encoder.encode(`${random.below(this.#idCount)}`));
-    if ((yield* this.#produce(client, delayTopic, buildBatch([job]))) >= 0) send.endedAt = this.#now;
+    if ((yield* this.#produce(client, delayTopic, buildBatch([job]))) >= 0)
+      send.endedAt = this.#now;
     this.#scenario.count("trackedDelays");
   }
 
@@ -204,7 +214,11 @@ class Users {
   *#redrive(): Task {
     const scenario = this.#scenario;
     const client = new Client(scenario);
-    for (let from = 0; scenario.areOperatorsActive && !scenario.mayHaveLostData; yield* scenario.think(4)) {
+    for (
+      let from = 0;
+      scenario.areOperatorsActive && !scenario.mayHaveLostData;
+      yield* scenario.think(4)
+    ) {
       const letters: StoredRecord[] = [];
       yield* readTopic(scenario, groupId, deadLetterTopic, (each) => letters.push(each), from);
       from = (letters.at(-1)?.offset ?? from - 1) + 1;
@@ -269,7 +283,10 @@ class Users {
     const offset = scenario.random.below(this.#readEnd + 1);
     partition.requestedLogStart = Math.max(partition.requestedLogStart, offset);
     const topics = [{ name, partitions: [{ partitionIndex: 0, offset }] }];
-    yield* client.request(client.guessLeader(name, 0), "DeleteRecords", 1, { topics, timeoutMs: 1000 });
+    yield* client.request(client.guessLeader(name, 0), "DeleteRecords", 1, {
+      topics,
+      timeoutMs: 1000,
+    });
     scenario.count("trackedTrims");
   }
 
@@ -301,7 +318,8 @@ class Users {
     for (let tries = offset < 0 ? 0 : 3; tries > 0; tries -= 1) {
       const request = { groupId, topic: name, offsets: [offset] };
       const found = yield* client.request(client.guessLeader(name, 0), "ConfirmJobs", 0, request);
-      if (found?.errorCode === ErrorCode.NONE) return this.#jobs.onReplayed(offset, found.duplicates[0] === 1);
+      if (found?.errorCode === ErrorCode.NONE)
+        return this.#jobs.onReplayed(offset, found.duplicates[0] === 1);
     }
   }
 }

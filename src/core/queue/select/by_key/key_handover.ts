@@ -85,7 +85,9 @@ export class KeyHandover {
     if (isLikeLast) this.#runs.pop();
     const length = to - this.#offset + (isLikeLast ? last.length : 0);
     const next = { length, state, count };
-    this.#runs.push(length > 64 ? next : this.#shared.getOrInsert(`${length} ${state} ${count}`, next));
+    this.#runs.push(
+      length > 64 ? next : this.#shared.getOrInsert(`${length} ${state} ${count}`, next),
+    );
     this.#offset = to;
   }
 }

@@ -84,7 +84,11 @@ export class KeySupplier implements Supplier {
   handOver(): DeliveryState | null {
     const [supplies, partition, state] = [this.#supplies, this.#partition, this.#state];
     if (!partition.rules.isTracked || state.inFlightCount + state.archivingCount > 0) return null;
-    state.trim(supplies.host.partitions.logStartOf(partition.slot), partition.rules, supplies.host.now);
+    state.trim(
+      supplies.host.partitions.logStartOf(partition.slot),
+      partition.rules,
+      supplies.host.now,
+    );
     this.#handover ??= new KeyHandover(supplies, partition, state, () => this.#isOpen);
     return this.#handover.advance();
   }
