@@ -2,6 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { cancelDelayed, listSchedules, lookUpDelayed } from "../../../src/admin/admin.ts";
+import { ErrorCode } from "../../../src/base/error_code.ts";
 import { DelayHeader } from "../../../src/contracts/log/delays.ts";
 import { textHeader } from "../../../src/wire/delayed_records.ts";
 import { buildBatch } from "../../../src/wire/records.ts";
@@ -92,3 +93,37 @@ test("wrong clocks: a new leader corrects a time that other zone rules have comp
   fixture.cluster.tick(500);
   expect(await lookUpDelayed(fixture.endpoint, "t", "a")).toMatchObject({ deliverAt: nine });
 });
+
+test.each([3 * dayMs, -3 * dayMs])(
+  "wrong clocks: a relative delay is rejected until a third clock settles the time (%i)",
+  async (skewMs) => {
+    const fixture = new DelayFixture(3, {});
+    const { cluster } = fixture;
+    const setSkew = (ms: number): void => {
+      cluster.node(2).machine.wallSkewMs = ms;
+      cluster.tick(10_000, 250);
+    };
+    const send = () => {
+      const headers = [textHeader(DelayHeader.delayMs, dayMs)];
+      const batch = buildBatch([{ key: bytesOf("a"), value: bytesOf("v"), timestamp: -1, headers }]);
+      return produceBatch(fixture.leaderOf(), batch, { name: "__delayed.t" });
+    };
+    cluster.fence(3);
+    setSkew(Math.sign(skewMs) * 30_000);
+    expect(send()?.errorCode).toBe(ErrorCode.NONE);
+    setSkew(skewMs);
+    expect(send()).toMatchObject({
+      errorCode: ErrorCode.NOT_ENOUGH_REPLICAS,
+      errorMessage: expect.stringContaining("clocks of the online machines differ"),
+    });
+    fixture.send([
+      { id: "absolute", due: cluster.wall + 10 * dayMs },
+      { id: "schedule", everyMs: dayMs },
+    ]);
+    cluster.unfence(3);
+    setSkew(skewMs);
+    expect(send()?.errorCode).toBe(ErrorCode.NONE);
+    const { deliverAt = 0 } = (await lookUpDelayed(fixture.endpoint, "t", "a")) ?? {};
+    expect(Math.abs(deliverAt - cluster.wall - dayMs)).toBeLessThan(1000);
+  },
+);

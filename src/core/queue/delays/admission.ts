@@ -48,6 +48,8 @@ export interface AdmissionScope extends DeclarationScope {
    * for them, and librdkafka does not split a rejected batch.
    */
   readonly storableBytes: number;
+  /** Why `stamp` may be far ahead of the true time, or null. */
+  readonly clockProblem: string | null;
 }
 
 function rejection(code: number, message: string, batchIndex: number): BatchRejection {
@@ -86,6 +88,11 @@ export function admitBatch(scope: AdmissionScope, batch: Uint8Array): Admitted |
       const part = schedule === null ? "a delayed record" : "twice the record of a schedule";
       const message = `${part} must be about 500 bytes smaller than max.message.bytes (${scope.batchBytesMax})`;
       return rejection(ErrorCode.MESSAGE_TOO_LARGE, message, index);
+    }
+    // A schedule is corrected once the clocks agree, but a single record would stay late.
+    if (scope.clockProblem !== null && record.delayMs !== null && schedule === null) {
+      const message = `a delay cannot start while ${scope.clockProblem}; correct the clock, or start the machines that are down`;
+      return { code: ErrorCode.NOT_ENOUGH_REPLICAS, message };
     }
     const timing = timingOf(scope, schedules, id, record);
     if (typeof timing === "string") return rejection(ErrorCode.INVALID_RECORD, timing, index);

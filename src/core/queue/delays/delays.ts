@@ -24,11 +24,12 @@ import type { BatchRejection } from "../../../contracts/log/batch_summary.ts";
 import { delayBytesMaxConfig, delayPausedConfig } from "../../../contracts/log/delays.ts";
 import { Budget } from "../../../limits/budget.ts";
 import type { Topic } from "../../metadata/metadata.ts";
-import type {
-  ClientAppend,
-  MessageHandlers,
-  PartitionFeature,
-  Partitions,
+import {
+  type ClientAppend,
+  clockToleranceMs,
+  type MessageHandlers,
+  type PartitionFeature,
+  type Partitions,
 } from "../../partition/partition.ts";
 import { admitBatch, scheduleTimesOf } from "./admission.ts";
 import type { DelayHost } from "./delay_host.ts";
@@ -173,12 +174,13 @@ export class Delays implements PartitionFeature, SharedDelays {
     if (target === undefined) return refuse(`topic ${name} does not exist`);
     if (target.isMirrored) return refuse(`topic ${name} is a read-only mirror`);
     const { effects } = this.#host;
+    const clockProblem = clock.stamp - clock.time > clockToleranceMs ? clockProblemOf(clock) : null;
     // A delay that counted from the last tick would end early.
     const stamp = clock.catchUp(effects.clockLagMs());
     const { featureLevel, configs } = this.#host.image;
     const storableBytes = configs.storableBatchBytes;
     const scope = { effects, state, target, batchBytesMax, storableBytes, featureLevel, stamp };
-    const admitted = admitBatch(scope, batch);
+    const admitted = admitBatch({ ...scope, clockProblem }, batch);
     if ("code" in admitted) return admitted;
     const problem = this.#checkLimits(
       partition,
