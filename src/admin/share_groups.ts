@@ -63,16 +63,25 @@ export async function findDeadLetterProblem(
   return response.deadLetterProblem || null;
 }
 
-/** Fails while a job runs. An HTTP worker is no member, so only its locks show that it is running. */
+/**
+ * Fails while a job runs, or a leader does not say whether one does. An HTTP worker is no member, so only
+ * its locks show that it is running.
+ */
 export function checkNoJobRuns(
   node: Pick<Endpoint, "errorOf">,
   group: string,
   partitions: ShareProgress,
 ): void {
   const { inFlight } = countQueue(partitions);
-  if (inFlight === 0) return;
-  const message = `the workers of group ${group} hold ${plural(inFlight, "job")}, which must finish or time out first`;
-  throw node.errorOf(ErrorCode.NON_EMPTY_GROUP, `group ${group}`, message);
+  if (inFlight > 0) {
+    const message = `the workers of group ${group} hold ${plural(inFlight, "job")}, which must finish or time out first`;
+    throw node.errorOf(ErrorCode.NON_EMPTY_GROUP, `group ${group}`, message);
+  }
+  // A leader stores the start offset before its first delivery.
+  const unknown = partitions.find(({ startOffset, lag }) => startOffset >= 0 && lag < 0);
+  if (unknown === undefined) return;
+  const message = `the leader of ${keyOf(unknown)} has not responded, so jobs of group ${group} may be running; check "pyralog health", and try again`;
+  throw node.errorOf(ErrorCode.LEADER_NOT_AVAILABLE, `group ${group}`, message);
 }
 
 export function addEffects(effects: readonly JobEffect[]): JobEffect {

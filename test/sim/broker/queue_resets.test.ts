@@ -1,6 +1,7 @@
 // What a reset or a deletion does to a queue's jobs, and what its preview says (ADR 267).
 
 import { expect, test } from "bun:test";
+import { checkNoJobRuns } from "../../../src/admin/share_groups.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { Random } from "../../../src/base/random.ts";
 import { QueueConfig } from "../../../src/contracts/log/share.ts";
@@ -15,6 +16,8 @@ import {
   coordinatorOf,
   declare,
   enqueue,
+  holdMessages,
+  otherPartition,
   progressOf,
   startQueue,
   Worker,
@@ -145,4 +148,24 @@ test("resets: the preview of a deletion follows where the group starts again", (
   expect(deletion()).toMatchObject({ repeated: 2, skipped: 0, isUpperBound: false });
   configure(cluster, { [QueueConfig.offsetReset]: "latest" });
   expect(deletion()).toMatchObject({ repeated: 2, skipped: 3, isUpperBound: true });
+});
+
+test("resets: a leader that does not respond may have a running job", () => {
+  const cluster = startQueue({}, 3);
+  declare(cluster);
+  const index = otherPartition(cluster);
+  enqueue(cluster, 1, index);
+  const worker = new Worker(cluster, "a", index);
+  const errorOf = (code: number, _: string, message: string | null) => Error(`${code} ${message}`);
+  const check = (): void => {
+    const { partitions } = ask(coordinatorOf(cluster), "DescribeShareProgress", { groupId: "g" });
+    checkNoJobRuns({ errorOf }, "g", partitions);
+  };
+  expect(worker.take()).toBe("0-0");
+  expect(check).toThrow(`${ErrorCode.NON_EMPTY_GROUP} the workers of group g hold 1 job`);
+  const messages = holdMessages(worker.node);
+  expect(check).toThrow(`${ErrorCode.LEADER_NOT_AVAILABLE} the leader of t/${index}`);
+  messages.stop();
+  expect(worker.settle(0, 0)).toBe(ErrorCode.NONE);
+  expect(check).not.toThrow();
 });
