@@ -236,7 +236,11 @@ export async function failOver(
         if (error) throw error;
       }),
     );
-  await liftUnmarkedLimits(destination, topics.map(({ name }) => name), log);
+  await liftUnmarkedLimits(
+    destination,
+    topics.map(({ name }) => name),
+    log,
+  );
   return makeWritable(
     destination,
     topics,

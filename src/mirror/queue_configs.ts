@@ -6,7 +6,13 @@ import { KafkaError } from "../client/client.ts";
 import { QueueConfig } from "../contracts/log/share.ts";
 import { copiedDefaultOf, copiedDefaultsConfig } from "../contracts/operations/mirror.ts";
 import { formatHold, holdsConfig, parseHolds } from "../contracts/operations/queue_holds.ts";
-import { type Cluster, type Clusters, forEachConcurrently, messageOf, type Selector } from "./cluster.ts";
+import {
+  type Cluster,
+  type Clusters,
+  forEachConcurrently,
+  messageOf,
+  type Selector,
+} from "./cluster.ts";
 import { type ConfigOverrides, valueOf } from "./configs.ts";
 import type { Log } from "./partition_copy.ts";
 
@@ -95,7 +101,11 @@ export async function copyQueueConfigs(
     for (const change of queueConfigChanges(wanted, ours.get(topic) ?? [], owned))
       if (kind === "promotion" || !(copiedDefaultsConfig in change))
         await destination.admin.configureTopic(topic, change).catch((error: unknown) => {
-          if (kind === "rollback" && isUnsupported(error) && QueueConfig.deadLetterSources in change)
+          if (
+            kind === "rollback" &&
+            isUnsupported(error) &&
+            QueueConfig.deadLetterSources in change
+          )
             log(
               `warning: a Deny ACL on a queue's topic covers ${topic} in the source only once its upgrade is finalized`,
             );

@@ -218,15 +218,18 @@ test("cutover: a standby that cannot mark a copied default keeps the jobs of its
   const retentionAfterFailover = async (name: string, configs: Record<string, string>) => {
     const source = "cluster/topic";
     await admin.createTopic({ name, configs: { ...configs, [mirrorSourceConfig]: source } });
-    await failOver(cluster, [{ ...(await admin.topic(name)), source }], 0, (line) => warnings.push(line));
+    await failOver(cluster, [{ ...(await admin.topic(name)), source }], 0, (line) =>
+      warnings.push(line),
+    );
     return valueOf(await admin.topicConfigs(name), "retention.ms");
   };
   expect(await retentionAfterFailover("explicit", { ...held, ...limit })).toBe("1000");
   const configure = cluster.admin.configureTopic.bind(cluster.admin);
-  using _level9 = spyOn(cluster.admin, "configureTopic").mockImplementation((name, changes, ...rest) =>
-    "pyralog.mirror.defaults" in changes
-      ? Promise.reject(new KafkaError(ErrorCode.INVALID_CONFIG, name))
-      : configure(name, changes, ...rest),
+  using _level9 = spyOn(cluster.admin, "configureTopic").mockImplementation(
+    (name, changes, ...rest) =>
+      "pyralog.mirror.defaults" in changes
+        ? Promise.reject(new KafkaError(ErrorCode.INVALID_CONFIG, name))
+        : configure(name, changes, ...rest),
   );
   expect([
     await retentionAfterFailover("unheld", limit),

@@ -147,7 +147,7 @@ export const suites: readonly Suite[] = [
   plain.files(
     "sim",
     "simulators",
-    "test/sim/*.test.ts test/sim/{component,transcripts,workloads}",
+    "test/sim/*.test.ts test/sim/{checkers,component,transcripts,workloads}",
     inProcess,
   ),
   plain.files("explore", "exhaustive searches of small clusters", "test/sim/explore", cpuBound),

@@ -105,7 +105,9 @@ test.each([3 * dayMs, -3 * dayMs])(
     };
     const send = () => {
       const headers = [textHeader(DelayHeader.delayMs, dayMs)];
-      const batch = buildBatch([{ key: bytesOf("a"), value: bytesOf("v"), timestamp: -1, headers }]);
+      const batch = buildBatch([
+        { key: bytesOf("a"), value: bytesOf("v"), timestamp: -1, headers },
+      ]);
       return produceBatch(fixture.leaderOf(), batch, { name: "__delayed.t" });
     };
     cluster.fence(3);

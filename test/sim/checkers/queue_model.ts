@@ -13,7 +13,8 @@
 //   Q9   In an ordered queue, a job is never delivered while a job of its key has a live lock.
 //   Q10  A delivery count includes no delivery that was put back, none that was abandoned while it was
 //        provisional, and none that did not happen.
-//   Q11  A delivery count includes every failure, and a job that was given up is not delivered again.
+//   Q11  A delivery count includes every failure, and a job that was given up is not delivered again. A
+//        declared queue repeats an abandoned last attempt, but only once.
 //
 // A lock is *live* from its response until a lock duration after its request, unless the worker has let
 // go of it. All times are virtual.
@@ -53,6 +54,8 @@ export interface Exchange {
   readonly isCurrent: boolean;
   /** The identity of the node's loaded state, or undefined if that changed during the request. */
   readonly state: unknown;
+  /** It had no session, like a request over HTTP. */
+  readonly isSessionless: boolean;
 }
 
 /** What a response says about a job that it delivers. */
@@ -168,6 +171,7 @@ export class QueueModel {
     if (acquired.isProvisional) this.#scenario.count("provisionalDeliveries");
     if (fetch.isCurrent) this.#checkConfirmedOutcomes(delivery);
     for (const earlier of job.deliveries) this.#checkAgainst(delivery, earlier);
+    this.#checkCount(delivery);
     if (this.isOrdered && this.isLive(delivery)) this.#checkOrder(delivery);
     if (this.isLive(delivery)) this.jobs?.onLiveDelivery(delivery);
     job.deliveries.push(delivery);
@@ -192,7 +196,7 @@ export class QueueModel {
   }
 
   #checkAgainst(delivery: Delivery, earlier: Delivery): void {
-    const { job, acquired, fetch } = delivery;
+    const { job, fetch } = delivery;
     const { hasFaults, parameters } = this.#scenario;
     const isSameState = fetch.state !== undefined && fetch.state === earlier.lock.state;
     if (this.isLive(delivery) && this.isLive(earlier)) {
@@ -201,17 +205,25 @@ export class QueueModel {
       const isCalm = !hasFaults && parameters.tinyPools === null;
       job.check(!isCalm || !earlier.acquired.isKept, "Q6", () => "has lost its lock");
     }
-    const isNext = isSameState && earlier.fetch.state === fetch.state;
-    if (!isNext || earlier.receivedAt > fetch.sentAt || this.hasSwitched) return;
-    const mayRepeat =
-      this.rules.isDeclared && earlier.acquired.deliveryCount >= this.rules.attempts;
-    job.check(
-      acquired.deliveryCount >=
-        earlier.acquired.deliveryCount + Number(earlier.mustCount && !mayRepeat),
-      "Q11",
-      () =>
-        `has delivery count ${acquired.deliveryCount} after attempt ${earlier.acquired.deliveryCount}`,
-    );
+  }
+
+  /** A loaded state knows the deliveries that it has made itself. */
+  #checkCount({ job, acquired: { deliveryCount }, fetch: { state, sentAt } }: Delivery): void {
+    if (state === undefined || this.hasSwitched) return;
+    // The repetition of a last attempt is isolated, so it counts however it ends.
+    let mayRepeat = this.rules.isDeclared;
+    for (const { acquired, fetch, lock, receivedAt, mustCount } of job.deliveries) {
+      if (fetch.state !== state || lock.state !== state || receivedAt > sentAt) continue;
+      const isLast = mustCount && acquired.deliveryCount >= this.rules.attempts;
+      job.check(
+        isLast
+          ? mayRepeat && deliveryCount >= acquired.deliveryCount
+          : deliveryCount >= acquired.deliveryCount + Number(mustCount),
+        "Q11",
+        () => `has delivery count ${deliveryCount} after attempt ${acquired.deliveryCount}`,
+      );
+      mayRepeat &&= !isLast;
+    }
   }
 
   /** An ordered queue stores a lock before it delivers the job, so this holds for deposed leaders too. */
@@ -246,8 +258,8 @@ export class QueueModel {
    */
   onConfirm(delivery: Delivery, type: number, request: Exchange, dueAt: number): void {
     const { job } = delivery;
-    // So the renewal of a lock that may have expired proves nothing, unless the queue is ordered.
-    const isRenewed = this.isOrdered || this.#isUnexpired(delivery);
+    // Kafka ignores the renewal of a finished job in a session, so a late one proves nothing there.
+    const isRenewed = this.isOrdered || request.isSessionless || this.#isUnexpired(delivery);
     if (type === renew) delivery.lock = isRenewed ? request : delivery.lock;
     else if (type === putBackType) delivery.isTakenBack = this.#isUnexpired(delivery);
     else if (type === release) job.failures.push({ confirmedAt: this.#now, dueAt });

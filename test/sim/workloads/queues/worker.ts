@@ -164,7 +164,7 @@ export class Worker {
     const isCatchingUp =
       !isActive &&
       (scenario.faultyNodes.size > 0 || this.#queue.rules.isOrdered || this.#queue.jobs !== null);
-    const finish = this.#observe(node, reports);
+    const finish = this.#observe(node, reports, this.#hasSession);
     const response = yield* this.#client.request(node, "ShareFetch", 2, {
       ...this.#member(node, this.#hasSession),
       maxWaitMs: 50,
@@ -225,7 +225,7 @@ export class Worker {
     reports: readonly Report[],
     inSession: boolean,
   ): Task<readonly Report[]> {
-    const finish = this.#observe(node, reports);
+    const finish = this.#observe(node, reports, inSession);
     const response = yield* this.#client.request(node, "ShareAcknowledge", 2, {
       ...this.#member(node, inSession),
       isRenewAck: true,
@@ -280,7 +280,11 @@ export class Worker {
   }
 
   /** Call before a request, and call the result after its response. */
-  #observe(node: SimNode, reports: readonly Report[]): (partition: PartitionModel) => Exchange {
+  #observe(
+    node: SimNode,
+    reports: readonly Report[],
+    inSession: boolean,
+  ): (partition: PartitionModel) => Exchange {
     const sentAt = this.#scenario.cluster.clock.now;
     // A node's time is that of its last tick.
     const tickAt = sentAt - (node.nowMs - (node.process?.data.node.broker.now ?? node.nowMs)) - 2;
@@ -289,7 +293,13 @@ export class Worker {
     return (partition) => {
       const { state, isCurrent = false } = before[partition.index] ?? {};
       const isSame = state === this.#inspect(node, partition).state;
-      return { sentAt, tickAt, isCurrent, state: isSame ? state : undefined };
+      return {
+        sentAt,
+        tickAt,
+        isCurrent,
+        state: isSame ? state : undefined,
+        isSessionless: !inSession,
+      };
     };
   }
 
