@@ -15,6 +15,7 @@ import { type Options, parseOptions } from "./harness/options.ts";
 import { UsageError } from "./harness/usage_error.ts";
 import { writePages } from "./report/pages.ts";
 import {
+  isQuiet,
   keyOf,
   mergeResults,
   readResults,
@@ -79,8 +80,6 @@ function optionsOf(extra: readonly string[]): Options[] {
 
 const keyOfStep = ({ caseName, workloads: [workload = ""], nodes }: Options) =>
   keyOf({ case: caseName, workload, nodes });
-
-const isQuiet = ({ quiet_rounds, rounds }: Result) => quiet_rounds > rounds / 2;
 
 /** Whether two commits build the same executable. */
 function isSameCode(a: string, b: string): boolean {

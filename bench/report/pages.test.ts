@@ -24,6 +24,7 @@ function measurements(ours: readonly number[], theirs: readonly number[]): Measu
     median: (key, figure, side) => median(samples(key, figure, side)),
     isCold: (_, side) => side === "kafka",
     isStarved: (_, side) => side === "kafka",
+    isDisturbed: () => false,
   };
 }
 
@@ -84,6 +85,16 @@ test("results: a repeated run adds its rounds, and only a run of other code repl
   expect(ratesOf(twice)).toEqual([1, 2, 9]);
   expect(ratesOf(merge(twice, runOf("a2", "2", 9)))).toEqual([1, 2, 9]);
   expect(ratesOf(merge(twice, runOf("b1", "3", 5)))).toEqual([5]);
+});
+
+test.each([
+  [[2], "Start"],
+  [[1], "Start §"],
+  [[1, 3], "Start"],
+])("pages: a row is marked unless one of its runs was quiet (%j of 3 rounds)", (quiet, label) => {
+  const run = readResults(join(root, resultsPath)).find((each) => each.case === "startup");
+  const runs = quiet.map((count) => ({ ...run, rounds: 3, quiet_rounds: count }) as Result);
+  expect(rowOf(measurementsOf(runs), "Start", "startup/1", "startup_ms").cells[0]).toBe(label);
 });
 
 test("pages: the published figures are those of the saved results (bun run bench page)", () => {

@@ -8,7 +8,8 @@ import { connectionCount, loads } from "../http/loads.ts";
 import { drawChart } from "./chart.ts";
 import { format, rangeOf, summarize, table } from "./markdown.ts";
 import { type Measurements, resultsPath } from "./results.ts";
-import { type Row, rowOf } from "./rows.ts";
+import { labelOf, type Row, rowOf } from "./rows.ts";
+import { sizingSections } from "./sizing.ts";
 
 const throughputs = [
   ["1 MB batches, one node", "saturation/large-batches/1"],
@@ -70,15 +71,18 @@ function tableOf(rows: readonly Row[]): string {
   );
 }
 
+/** Leaves out Pyralog's own figures, which the first table has from other runs. */
 function sameDurability(measured: Measurements): string {
-  const rows = syncedComparisons.map(([label, key, figure]) =>
-    rowOf(measured, label, key, figure, "kafka-fsync"),
-  );
+  const rows = syncedComparisons.map(([label, key, figure]) => {
+    const { cells, theirs } = rowOf(measured, label, key, figure, "kafka-fsync");
+    const [name = "", , kafka = "", ratio = ""] = cells;
+    return [name, kafka + rangeOf(theirs), ratio];
+  });
   return `## With the same durability
 
-With \`flush.messages=1\`, Kafka also syncs every batch before it acknowledges it. These rows repeat two workloads on one node, with that setting.
+With \`flush.messages=1\`, Kafka also syncs every batch before it acknowledges it. These rows repeat two workloads on one node, with that setting. The machine's speed varies between runs, so each ratio compares Kafka with the Pyralog node of the same run, and not with the first table.
 
-${tableOf(rows)}
+${table(["", "Kafka with fsync", "Ratio"], rows)}
 
 `;
 }
@@ -91,7 +95,7 @@ function singleWrites(measured: Measurements): string {
       return `${summarize(theirs)}, ratio ${cells.at(-1)}`;
     });
     const ours = summarize(measured.samples(key, "records_per_s"));
-    return [format(partitions), format(inFlight ?? 0), ours, ...others];
+    return [labelOf(measured, format(partitions), key), format(inFlight ?? 0), ours, ...others];
   });
   return `## Beside etcd and NATS
 
@@ -141,16 +145,17 @@ export function performancePage(measured: Measurements, published: string): stri
     ["Fault", "Pause", "Pause if the node was also the controller"],
     faults.map(([name, fault]) => [
       name,
-      ...["leader", "controller"].map((role) =>
-        summarize(measured.samples(`failover/${fault}-${role}/3`, "gap_ms"), " ms"),
-      ),
+      ...["leader", "controller"].map((role) => {
+        const key = `failover/${fault}-${role}/3`;
+        return labelOf(measured, summarize(measured.samples(key, "gap_ms"), " ms"), key);
+      }),
     ]),
   );
   const httpRow = (label: string, key: string, hasFloor = false) => {
     const cpu = (side?: string) =>
       summarize(measured.samples(key, "cpu_us_per_record", side), " µs");
     return [
-      label,
+      labelOf(measured, label, key),
       summarize(measured.samples(key, "records_per_s")),
       cpu(),
       hasFloor ? cpu("floor") : "",
@@ -169,13 +174,15 @@ export function performancePage(measured: Measurements, published: string): stri
   const diskMs = (figure: string) => format(measured.median("latency/1", figure, "minimal") / 1000);
   return `# Performance
 
-This page compares Pyralog with Apache Kafka ${kafkaVersion}. Both run with their default durability, so Pyralog acknowledges a write only after it is synced to disk (fsync), and Kafka does not wait for the disk. All nodes and clients share one small virtual machine. The speed of that machine can vary by a factor of two or more from one row to the next, so rely on the ratio between the two systems rather than on the rates. To estimate how many nodes you need, see [capacity planning](capacity.md).
+This page has Pyralog's benchmarks. Its first sections compare Pyralog with Apache Kafka ${kafkaVersion}, and later ones cover [HTTP](#http-and-grpc) and [queues](#queues-delays-keys-and-live-pages). The [method](#method) names the version that was measured, and the machine.
+
+Pyralog and Kafka both run with their default durability, so Pyralog acknowledges a write only after it is synced to disk (fsync), and Kafka does not wait for the disk. All nodes and clients share one small virtual machine. The speed of that machine can vary by a factor of two or more from one row to the next, so rely on the ratio between the two systems rather than on the rates. To estimate how many nodes you need, see [capacity planning](capacity.md).
 
 ![Throughput and CPU use of Pyralog and Apache Kafka](performance/kafka.svg)
 
 ## On a local disk
 
-Each figure is the median of all rounds, with the lowest and the highest in parentheses. The ratio is Pyralog's figure divided by Kafka's. It is **bold** where Kafka wins, which is in ${losses} of the ${rows.length} rows of the first two tables. The sign ≈ means that the difference is within the variation between runs. The sign † marks a server that was still warming up, and ‡ one that ran out of CPU in a round. Each system has one node, unless the row says otherwise.
+Each figure is the median of all rounds, with the lowest and the highest in parentheses. The ratio is Pyralog's figure divided by Kafka's. It is **bold** where Kafka wins, which is in ${losses} of the ${rows.length} rows of the first two tables. The sign ≈ means that the difference is within the variation between runs. The sign † marks a server that was still warming up, and ‡ one that ran out of CPU in a round. In every table, § marks a row in which other processes disturbed at least half of the rounds. Each system has one node, unless the row says otherwise.
 
 ${tableOf(local)}
 
@@ -199,7 +206,7 @@ ${sameDurability(measured)}${singleWrites(measured)}## Where Pyralog loses
 
 - **A write waits for the disk.** On this machine, even a minimal server that only writes, syncs and responds has a p50 of ${diskMs("p50_us")} ms and a p99 of ${diskMs("p99_us")} ms. A topic can [skip the fsync](concepts/durability.md).
 - **Small batches are written twice.** Pyralog first appends the batches of all partitions to one file, and later [sorts](concepts/storage.md#size-its-throughput) them by partition so that replays are fast. Sorting waits while the volume is busy, so it does not lower the write rate. Afterward, it kept the throttled volume busy for ${format(sortingSeconds, 2)} s per GB. Until then, a replay of only a few partitions [is slow](concepts/storage.md#replay-unsorted-records).
-- **One thread handles a node's requests.** A Kafka broker uses all the cores of its machine, and this machine is too small to show that advantage. On a large machine, you run [several Pyralog nodes](operations/machines.md). A single partition cannot be faster than [one thread](capacity.md#the-data-thread-ceiling).
+- **One thread handles a node's requests.** A Kafka broker uses all the cores of its machine, and this machine is too small to show that advantage. On a large machine, you run [several Pyralog nodes](operations/machines.md). A single partition cannot be faster than [one thread](#the-ceiling-of-one-node).
 - **Reads are copied.** Without TLS, Kafka lets the kernel send records straight from its files. Pyralog reads each batch and verifies its checksum first.
 
 The rows with three nodes favor Pyralog, because three JVMs and their clients compete for this machine's cores. Kafka also handles one request per connection at a time, so a few producers with small requests are its worst case. No row covers separate machines, compaction or tiered storage.
@@ -220,7 +227,7 @@ ${httpLoads}
 
 Most of the cost of a small request is the request itself, so send records in lists when you have several.
 
-## Other figures
+${sizingSections(measured)}## Other figures
 
 - **Memory.** An idle node uses ${of("startup/1", "rss_mb")} MB. With ${format(partitionCount)} partitions and a memory limit of 4 GiB, a node uses ${of("partitions/1", "rss_mb")} MB, and it restarts after \`kill -9\` in ${of("partitions/1", "restart_ms")} ms.
 - **Tests.** In a [test](getting_started/testing.md), a consumer group gets its first record ${of("test-start/1", "first_record_ms")} ms after the call to \`start()\`.
@@ -229,7 +236,7 @@ Most of the cost of a small request is the request itself, so send records in li
 
 ${measured.source} [The results](../${resultsPath}) have every round, and the commit that it measured.
 
-The systems take turns, and a run has at least three rounds unless noted. If the same code ran more than once, the figure covers the rounds of all its runs. Before the rounds, each system runs the workload until it has compiled its code and its rate has stopped rising, or until a time limit. Producers use \`acks=all\`. Three nodes keep three replicas, with \`min.insync.replicas=2\`. Kafka runs in combined KRaft mode, with the JVM flags and the 1 GB heap of its start script. CPU time excludes the kernel's writeback and the threads of the JIT compilers, which on Bun also do a part of the garbage collection. The disk is virtual, and a benchmark cannot verify that it honors fsync.
+The systems take turns, and a run has at least three rounds unless noted. If the same code ran more than once, the figure covers the rounds of all its runs. Before the rounds, each system runs the workload until it has compiled its code and its rate has stopped rising, or until a time limit. Producers use \`acks=all\`. Three nodes keep three replicas, with \`min.insync.replicas=2\`. Kafka runs in combined KRaft mode, with the JVM flags and the 1 GB heap of its start script. In the runs of version 0.9.0, its JVM was Java 17. CPU time excludes the kernel's writeback and the threads of the JIT compilers, which on Bun also do a part of the garbage collection. The disk is virtual, and a benchmark cannot verify that it honors fsync.
 
 ${handWrittenPart(published)}`;
 }

@@ -52,6 +52,13 @@ export interface Measurements {
   isCold(key: string, side: string): boolean;
   /** Whether the machine had no idle time in one of the side's rounds at a fixed rate. */
   isStarved(key: string, side: string): boolean;
+  /** Whether no run of the measurement was quiet. */
+  isDisturbed(key: string): boolean;
+}
+
+/** Whether most rounds of a run had the machine to themselves. */
+export function isQuiet({ quiet_rounds, rounds }: Result): boolean {
+  return quiet_rounds > rounds / 2;
 }
 
 export function measurementsOf(results: readonly Result[]): Measurements {
@@ -66,17 +73,18 @@ export function measurementsOf(results: readonly Result[]): Measurements {
     return found;
   };
   const { cpus, memory_gb, fs } = elementAt(results, 0);
-  const valuesOf = (field: "cpu" | "version") =>
+  const valuesOf = (field: "cpu" | "version" | "bun") =>
     [...new Set(results.map((result) => result[field]))].join(" or ");
   const rounds = sum(results.map((result) => result.rounds));
   const disturbed = rounds - sum(results.map((result) => result.quiet_rounds));
   return {
-    source: `The steps of \`bun run bench release\` measured version ${valuesOf("version")} on ${cpus} cores (${valuesOf("cpu")}) with ${memory_gb} GB of memory and ${fs}. Other processes disturbed ${disturbed} of ${rounds} rounds.`,
+    source: `The steps of \`bun run bench release\` measured version ${valuesOf("version")}, built with Bun ${valuesOf("bun")}, on ${cpus} cores (${valuesOf("cpu")}) with ${memory_gb} GB of memory and ${fs}. Other processes disturbed ${disturbed} of ${rounds} rounds.`,
     has: (key) => byKey.has(key),
     samples,
     median: (key, figure, side) => median(samples(key, figure, side)),
     isCold: (key, side) => median(find(key, "jit_share", side) ?? [0]) >= warmJitShare,
     isStarved: (key, side) => Math.min(...(find(key, "idle_share", side) ?? [1])) < idleShareMin,
+    isDisturbed: (key) => byKey.get(key)?.some(isQuiet) === false,
   };
 }
 

@@ -30,6 +30,11 @@ const units: readonly (readonly [name: RegExp, unit: string, factor?: number])[]
   [/^cores$/, " cores"],
 ];
 
+/** Marks the label of a row whose rounds were mostly disturbed by other processes. */
+export function labelOf(measured: Measurements, label: string, key: string): string {
+  return measured.isDisturbed(key) ? `${label} §` : label;
+}
+
 export function rowOf(
   measured: Measurements,
   label: string,
@@ -51,6 +56,7 @@ export function rowOf(
   const isLoss = figure.endsWith("_per_s") ? ratio < 1 : ratio > 1;
   const isClose = ours.low <= theirs.high && theirs.low <= ours.high;
   const text = (isClose ? "≈" : "") + format(ratio, 2);
-  const cells = [label, ours.cell, theirs.cell, isLoss ? `**${text}**` : text];
+  const verdict = isLoss ? `**${text}**` : text;
+  const cells = [labelOf(measured, label, key), ours.cell, theirs.cell, verdict];
   return { label, unit, ours: ours.samples, theirs: theirs.samples, ratio, isLoss, isClose, cells };
 }

@@ -65,7 +65,7 @@ function millionWrites(measured: Measurements): Target {
       ["over HTTP", rate(http) >= 1e6],
       ["with single records", rate(single) >= 1e6],
     ]),
-    `Warm nodes take these Kafka records of 100 B per second: ${listOf(rates)}. [Direct I/O](../docs/capacity.md#buffered-or-direct-io) has its own rates. Over HTTP, they take ${summarize(measured.samples(http, "records_per_s"))} JSON records of 250 B, at 1,000 per request. With one Kafka record per request, they take ${format(rate(single))}.`,
+    `Warm nodes take these Kafka records of 100 B per second: ${listOf(rates)}. [Direct I/O](../docs/performance.md#direct-io) has its own rates. Over HTTP, they take ${summarize(measured.samples(http, "records_per_s"))} JSON records of 250 B, at 1,000 per request. With one Kafka record per request, they take ${format(rate(single))}.`,
   ];
 }
 
