@@ -1,5 +1,5 @@
 // `pyralog export` writes a topic's records as NDJSON, with their keys, values, headers, timestamps and
-// partitions, and then its waiting records and schedules (ADR 290).
+// partitions, and then its waiting records and schedules (ADR 353).
 
 import { createWriteStream } from "node:fs";
 import { finished } from "node:stream/promises";

@@ -1,4 +1,4 @@
-// Exports a topic's waiting records and schedules while the node keeps delivering them (ADR 290).
+// Exports a topic's waiting records and schedules while the node keeps delivering them (ADR 353).
 //
 // 1. The export has written the topic's records up to some offsets.
 // 2. `write` lists what is waiting. A record that has left the list by then is in the topic after those

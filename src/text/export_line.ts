@@ -1,4 +1,4 @@
-// The lines of an export, which `pyralog export` and the console write (ADR 290). A key or value that is
+// The lines of an export, which `pyralog export` and the console write (ADR 353). A key or value that is
 // UTF-8 is a string, and any other is base64. The parser of record_codec restores the same bytes.
 
 type Bytes = Uint8Array | null;

@@ -1,4 +1,4 @@
-// The reserved headers that keep the JSON type of a value whose bytes do not show it (ADR 158). Kafka's
+// The reserved headers that keep the JSON type of a value whose bytes do not show it (ADR 346). Kafka's
 // clients get the same bytes with or without them.
 //
 // Services copy a record's headers to the records that they derive from it. So the type is followed by a

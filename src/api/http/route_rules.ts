@@ -252,7 +252,7 @@ export function readsOwnBody(method: string, path: string): boolean {
 }
 
 /**
- * Throws a problem if the route would do something else than the request says (ADR 285). `path` is the
+ * Throws a problem if the route would do something else than the request says (ADR 285, ADR 352). `path` is the
  * route's pattern.
  */
 export function checkRequest(request: Request, path: string): void {

@@ -4,7 +4,7 @@
 // Invariant: a revoked partition is reported as owned for as long as the host uses it. Until then the
 // coordinator accepts this member's commits for it and gives it to no other member.
 //
-// The coordinator takes a closed connection for a crash unless a heartbeat follows soon (ADR 205).
+// The coordinator takes a closed connection for a crash unless a heartbeat follows soon (ADR 342).
 
 import { isDeepStrictEqual } from "node:util";
 import type {

@@ -57,7 +57,7 @@ export function checkStriping(scenario: Scenario): Checker {
     if (nodes.every((node) => isOffline(node?.state ?? "lost"))) return;
     // So does one whose leader cannot be replaced, because the other nodes are stopping (L1).
     if (!healthy.some(({ node }) => image.isLedBy(slot, node)) && healthy.every(isStopping)) return;
-    // A draining leader keeps its placements until their portion moves (ADR 150), if their nodes work.
+    // A draining leader keeps its placements until their portion moves (ADR 341), if their nodes work.
     const isDeferred = image.nodeOf(image.leaderOf(slot))?.state === "draining";
     const mayStay = (node: Node): boolean =>
       healthy.includes(node) || (isDeferred && node.state === "draining" && !isImpaired(node));

@@ -386,7 +386,7 @@ export const raftBugs: readonly PlantedBug[] = [
   },
 ];
 
-/** Without one of these rules an election only takes longer, which violates no invariant (ADR 150). */
+/** Without one of these rules an election only takes longer, which violates no invariant (ADR 340). */
 const successionBugs = [
   {
     name: "early-prevote-stays-rejected",

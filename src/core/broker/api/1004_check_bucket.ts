@@ -1,5 +1,5 @@
 // CheckBucket (1004), v0, a Pyralog extension. Each node has its own settings, credentials and route to
-// the bucket, so a client sends the request to every node (ADR 220).
+// the bucket, so a client sends the request to every node (ADR 345).
 
 import type {
   CheckBucketRequest,

@@ -1,4 +1,4 @@
-// Removes a member of Pyralog's own client soon after its connection has closed (ADR 205). The kernel
+// Removes a member of Pyralog's own client soon after its connection has closed (ADR 342). The kernel
 // closes the connections of a process that dies, and a member that is alive connects again at once. A
 // frozen or cut-off member closes nothing, and keeps its session timeout.
 //

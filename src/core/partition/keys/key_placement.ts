@@ -1,4 +1,4 @@
-// Finds the producers whose partitioner disagrees with a keyed topic (ADR 280). The topic rejects their
+// Finds the producers whose partitioner disagrees with a keyed topic (ADR 351). The topic rejects their
 // records, and many programs never look at the result of a send.
 //
 // Before a topic becomes keyed, the leader of each partition examines its last records. Afterward, each

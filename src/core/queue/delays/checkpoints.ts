@@ -1,4 +1,4 @@
-// Bounds the part of the log that a new leader must load (ADR 271).
+// Bounds the part of the log that a new leader must load (ADR 348).
 //
 // A checkpoint is a record that names the offset from which a load can start: nothing that was waiting, in
 // the outbox or in an open transaction at that point is before it. One record that waits for a year would

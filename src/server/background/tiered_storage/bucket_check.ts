@@ -1,4 +1,4 @@
-// Proves that a node can use its bucket, with the requests that tiered storage makes (ADR 220).
+// Proves that a node can use its bucket, with the requests that tiered storage makes (ADR 345).
 
 import type { Steps } from "../../../base/steps.ts";
 import type { BucketProblem } from "../../../contracts/host/remote_tasks.ts";

@@ -1,6 +1,6 @@
 // Adds timeouts, retries and request counts to an object store. Every request is idempotent.
 //
-// A request times out when it makes no progress (ADR 220). Some progress cannot be seen: a socket's
+// A request times out when it makes no progress (ADR 343). Some progress cannot be seen: a socket's
 // buffers drain, and the body of a read arrives, at the request's share of the link. So the time that
 // a transfer may be silent grows with the transfers that run beside it in the same direction.
 //
