@@ -142,6 +142,9 @@ export function drawParameters(
   const hasCoordinator =
     drawn.strategy === "per_record_coordinator" && nodes >= 5 && drawn.blockShift === 5;
   const isUnfixed = Object.keys(overrides).length === 0;
+  const keyReads = Number(overrides["keyReads"] ?? (isUnfixed && seed % 7 === 4));
+  // No partition gets enough records for a run of the full size.
+  const smallRuns = keyReads === 1 && portions !== "full" && { offsetsPerRun: 3 + (seed % 6) };
   unused.delete("longFaults");
   unused.delete("heldQueue");
   unused.delete("conditionalWrites");
@@ -153,7 +156,7 @@ export function drawParameters(
   const parameters = {
     ...drawn,
     ...drawPools(seed, pools),
-    portions: drawPortions(seed, portions),
+    portions: { ...drawPortions(seed, portions), ...smallRuns },
     diskMistakes: diskMistakes.map((name) => known("diskMistakes", name, names.diskMistakes)),
     /** 1: a disk reads at most 3,000 uncached batches per second. */
     slowReads: everyFourth("slowReads", 1),
@@ -164,7 +167,7 @@ export function drawParameters(
     /** 1: the workload in workloads/conditional_writes.ts runs too. */
     conditionalWrites: Number(overrides["conditionalWrites"] ?? (isUnfixed && seed % 7 === 2)),
     /** 1: the workload in workloads/key_reads.ts runs too, and the records of every topic have keys. */
-    keyReads: Number(overrides["keyReads"] ?? (isUnfixed && seed % 7 === 4)),
+    keyReads,
     /** 1: the workload in workloads/queues/ordered_queue.ts runs too. */
     orderedQueue: Number(overrides["orderedQueue"] ?? (isUnfixed && seed % 5 === 2)),
     /** 1: the workload in workloads/queues/tracked_queue.ts runs too. */

@@ -23,6 +23,7 @@ interface Found {
   readonly keys: Map<number, string>;
   readonly end: number;
   readonly keyStarts: readonly number[];
+  readonly hasAborted: boolean;
 }
 
 interface Source {
@@ -36,34 +37,57 @@ interface Source {
 const fetchesMax = 20;
 
 export function keyReads(scenario: Scenario): void {
-  for (let i = 0; i < 2; i += 1) scenario.spawn("key reader", read(scenario));
+  scenario.spawn("key indexer", turnOnIndexes(scenario));
+  scenario.spawn("key reader", readAtRandom(scenario));
+  scenario.spawn("key reader", readAtRandom(scenario));
+  scenario.spawn("last key reader", readAll(scenario));
 }
 
-function* read(scenario: Scenario): Task {
-  const { random, cluster } = scenario;
+function topicsOf({ cluster }: Scenario): Topic[] {
+  return [...cluster.image.topics()].filter((each) => !each.isUnlisted);
+}
+
+function* turnOnIndexes(scenario: Scenario): Task {
+  const client = new Client(scenario);
+  const configs = [{ name: keyIndexConfig, configOperation: 0, value: "true" }];
+  for (; scenario.isActive; yield* scenario.think(2)) {
+    const resources = topicsOf(scenario)
+      .filter((topic) => topic.configs.hasKeyIndex === null)
+      .map(({ name }) => ({ resourceType: 2, resourceName: name, configs }));
+    if (resources.length > 0)
+      yield* client.request(client.anyNode(), "IncrementalAlterConfigs", 1, { resources });
+  }
+}
+
+function* readAtRandom(scenario: Scenario): Task {
+  const { random } = scenario;
   const client = new Client(scenario);
   for (; scenario.isActive; yield* scenario.think(0.5)) {
-    const { image } = cluster;
-    const topic = random.pick([...image.topics()].filter((each) => !each.isUnlisted));
-    if (topic.configs.hasKeyIndex === null) {
-      const configs = [{ name: keyIndexConfig, configOperation: 0, value: "true" }];
-      const resources = [{ resourceType: 2, resourceName: topic.name, configs }];
-      yield* client.request(client.anyNode(), "IncrementalAlterConfigs", 1, { resources });
-      continue;
-    }
-    const partition = random.below(topic.slots.length);
-    const slot = topic.slotOf(partition) ?? fail("a partition disappeared");
-    const node = cluster.nodes.find(({ id }) => id === image.leaderOf(slot));
-    if (node === undefined) continue;
-    const from = image.logStartOf(slot) + random.pick([0, 0, random.below(30)]);
-    yield* compare(scenario, client, slot, {
-      node,
-      topic,
-      partition,
-      from,
-      isolationLevel: Number(random.chance(800)),
-    });
+    const topic = random.pick(topicsOf(scenario));
+    yield* readPartition(scenario, client, topic, random.below(topic.slots.length));
   }
+}
+
+/** Faults can interrupt every other comparison of a run, so each partition gets one after them. */
+function* readAll(scenario: Scenario): Task {
+  const client = new Client(scenario);
+  while (scenario.isActive) yield* scenario.sleep(50);
+  yield* scenario.sleep(500);
+  for (const topic of topicsOf(scenario))
+    for (const partition of topic.slots.keys())
+      yield* readPartition(scenario, client, topic, partition);
+}
+
+function* readPartition(scenario: Scenario, client: Client, topic: Topic, partition: number): Task {
+  const { random, cluster } = scenario;
+  const { image } = cluster;
+  const slot = topic.slotOf(partition) ?? fail("a partition disappeared");
+  if (image.slotTopic(slot) !== topic) return;
+  const node = cluster.nodes.find(({ id }) => id === image.leaderOf(slot));
+  if (node === undefined) return;
+  const from = image.logStartOf(slot) + random.pick([0, 0, random.below(30)]);
+  const isolationLevel = Number(random.chance(800));
+  yield* compare(scenario, client, slot, { node, topic, partition, from, isolationLevel });
 }
 
 function* compare(scenario: Scenario, client: Client, slot: Slot, source: Source): Task {
@@ -92,8 +116,26 @@ function* compare(scenario: Scenario, client: Client, slot: Slot, source: Source
   for (const [offset, key] of byKey.keys)
     if (offset < before.end && before.keys.get(offset) !== key)
       fail(`K2: a read of ${keys.join()} in ${name} has offset ${offset}, which a scan lacks`);
-  if (byKey.end > source.from && image.keyIndexOf(slot).runs.length > 0)
-    scenario.count("indexedReads");
+  if (byKey.end > source.from) countRead(scenario, slot, source, before);
+}
+
+/** The summary of many seeds shows how many have compared a read of a run, and in which situations. */
+function countRead(scenario: Scenario, slot: Slot, { from, topic }: Source, scan: Found): void {
+  const { image } = scenario.cluster;
+  const { runs } = image.keyIndexOf(slot);
+  if (!runs.some(({ end }) => end > from)) return;
+  scenario.count("indexedReads");
+  const situations = {
+    "": true,
+    AfterFailover: runs.some(({ epoch }) => epoch < image.leaderSinceOf(slot)),
+    AfterUncleanElection: image.uncleanElectionOf(slot) !== undefined,
+    AfterTrim: image.logStartOf(slot) > 0,
+    OfAbortedRecords: scan.hasAborted,
+    OfChunks: topic.compacts && from < image.tailStartOf(slot),
+    OfBucket: from < image.localStartOf(slot),
+  };
+  for (const [name, holds] of Object.entries(situations))
+    if (holds) scenario.counters[`seedsWithIndexedReads${name}`] = 1;
 }
 
 /** Stops at the first error. `keyLast` applies to the first request. */
@@ -104,6 +146,7 @@ function* fetchAll(
 ): Task<Found> {
   const keys = new Map<number, string>();
   let [end, keyStarts]: [number, readonly number[]] = [from, []];
+  let hasAborted = false;
   for (let i = 0; i < fetchesMax; i += 1) {
     const partitions = [{ partition, fetchOffset: end, partitionMaxBytes: options.maxBytes }];
     const request = { ...options, ...(i > 0 && { keyLast: 0 }), isolationLevel };
@@ -114,6 +157,7 @@ function* fetchAll(
     const result = response?.responses[0]?.partitions[0];
     if (!response || result?.errorCode !== ErrorCode.NONE || !result.records?.length) break;
     if (i === 0) keyStarts = response.keyStarts;
+    hasAborted ||= (result.abortedTransactions?.length ?? 0) > 0;
     const filter = new BatchFilter(result.abortedTransactions);
     for (const batch of batchesOf(result.records)) {
       const records = filter.accept(viewOf(batch), 0) ? readBatch(batch) : [];
@@ -122,5 +166,5 @@ function* fetchAll(
       end = Math.max(end, batchEndOffset(viewOf(batch), 0));
     }
   }
-  return { keys, end, keyStarts };
+  return { keys, end, keyStarts, hasAborted };
 }
