@@ -10,6 +10,7 @@ import { benchEngine } from "./cases/engine.ts";
 import { benchFailover } from "./cases/failover.ts";
 import { benchFeatures, featureWorkloads } from "./cases/features.ts";
 import { benchHttp } from "./cases/http.ts";
+import { benchKeys, keyWorkloads } from "./cases/keys.ts";
 import { benchLatency } from "./cases/latency.ts";
 import { benchLeaderDisk } from "./cases/leader_disk.ts";
 import { benchOtherLogs } from "./cases/other_logs.ts";
@@ -214,6 +215,13 @@ export const cases: Readonly<Record<string, Case>> = {
     workloads: ["client", "http"],
     nodes: [1, 3],
     vs: ["nats", "nats-fsync"],
+  },
+  keys: {
+    description: "reads and conditional writes by key in a ledger of ten million records",
+    run: benchKeys,
+    workloads: keyWorkloads,
+    nodes: [1, 3],
+    vs: ["nats", "nats-fsync", "postgres"],
   },
   http: {
     description: "records per second, and CPU per record, of the HTTP and gRPC APIs",

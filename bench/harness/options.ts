@@ -38,7 +38,7 @@ export interface Choices {
 export const optionsUsage = `  --workload A,B     run only these workloads
   --nodes A,B        run only these cluster sizes; the replication factor is at most 3
   --vs A,B           none, kafka (its defaults), kafka-fsync (flush.messages=1), direct
-                     (Pyralog with storage.io=direct), etcd, nats, or nats-fsync
+                     (Pyralog with storage.io=direct), etcd, nats, nats-fsync, or postgres
   --executable PATH  the Pyralog executable to measure (dist/pyralog)
   --baseline PATH    compare with another Pyralog executable
   --pairs N          rounds, in each of which every system runs once (5)

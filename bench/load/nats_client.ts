@@ -19,6 +19,8 @@ export class NatsClient implements Disposable {
   readonly #socket: Socket;
   readonly #inbox = crypto.randomUUID().slice(0, 8);
   readonly #waiting = new Map<number, PromiseWithResolvers<string>>();
+  /** The replies so far to each `requestMany`. */
+  readonly #replies = new Map<number, string[]>();
   #lastId = 0;
   #input = "";
   #output = "";
@@ -53,6 +55,15 @@ export class NatsClient implements Disposable {
       this.#send(`HPUB ${route} ${sizes}\r\n${head}${payload}\r\n`);
     }
     return reply.promise;
+  }
+
+  /** Resolves to the payloads of the replies before the first empty one, which ends a batch of direct gets. */
+  async requestMany(subject: string, payload: string): Promise<string[]> {
+    const [end, id] = [this.request(subject, payload), this.#lastId];
+    const replies: string[] = [];
+    this.#replies.set(id, replies);
+    await end.finally(() => this.#replies.delete(id));
+    return replies;
   }
 
   /**
@@ -98,14 +109,20 @@ export class NatsClient implements Disposable {
         if (start + size + 2 > input.length) break;
         const headerBytes = verb === "HMSG" ? Number(rest.at(-2)) : 0;
         const id = Number(subject.slice(this.#inbox.length + 1));
-        this.#waiting.get(id)?.resolve(input.slice(start + headerBytes, start + size));
-        this.#waiting.delete(id);
+        this.#onReply(id, input.slice(start + headerBytes, start + size));
         end = start + size;
       } else if (verb === "PING") this.#send("PONG\r\n");
       else if (verb === "-ERR") this.#fail(new Error(`NATS: ${line}`));
       at = end + 2;
     }
     this.#input = input.slice(at);
+  }
+
+  #onReply(id: number, payload: string): void {
+    const replies = this.#replies.get(id);
+    if (replies !== undefined && payload !== "") return void replies.push(payload);
+    this.#waiting.get(id)?.resolve(payload);
+    this.#waiting.delete(id);
   }
 
   #fail(error: Error): void {

@@ -4,12 +4,13 @@ import { freePort, freePorts } from "../../test/harness/process/child.ts";
 import { prepare as prepareEtcd } from "./etcd.ts";
 import { prepare as prepareKafka } from "./kafka.ts";
 import { prepare as prepareNats } from "./nats.ts";
+import { prepare as preparePostgres } from "./postgres.ts";
 import { type System, type LaunchConfig, type NodeConfig, startCluster } from "./system.ts";
 import { prepare as prepareNode } from "./pyralog.ts";
 
 /** `direct` is Pyralog with direct I/O, and `baseline` is another Pyralog executable. */
 export type SystemName =
-  "pyralog" | "direct" | "baseline" | "kafka" | "kafka-fsync" | "etcd" | "nats" | "nats-fsync";
+  "pyralog" | "direct" | "baseline" | "kafka" | "kafka-fsync" | "etcd" | "nats" | "nats-fsync" | "postgres";
 
 export interface SystemOptions {
   /** Replaces this checkout's build. */
@@ -73,6 +74,8 @@ function prepareMember(
     case "nats":
     case "nats-fsync":
       return prepareNats(member(), name === "nats-fsync");
+    case "postgres":
+      return preparePostgres(port);
   }
 }
 

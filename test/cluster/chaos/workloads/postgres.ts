@@ -1,30 +1,11 @@
 // Debian's PostgreSQL, with logical decoding, in a temporary directory.
 
-import { existsSync } from "node:fs";
-import { dirname, join } from "node:path";
+import { join } from "node:path";
 import { SQL } from "bun";
 import { Child, output, scratchDir, waitUntil } from "../../../harness/process/child.ts";
-import { installPackages } from "../../../harness/tools/tools.ts";
+import { asPostgres, installPostgres } from "../../../harness/tools/postgres.ts";
 import { deadlineMs } from "../tasks.ts";
 import type { Fixture } from "../workload.ts";
-
-const prefix = "/usr/lib/postgresql";
-/** PostgreSQL does not run as root. */
-const asPostgres = [
-  "setpriv",
-  "--reuid=postgres",
-  "--regid=postgres",
-  "--clear-groups",
-  "--pdeathsig=QUIT",
-];
-
-/** Returns the folder with the server's programs. */
-export function installPostgres(): string {
-  const find = () =>
-    existsSync(prefix) ? new Bun.Glob("*/bin/initdb").scanSync(prefix).next().value : undefined;
-  if (find() === undefined) installPackages("PostgreSQL", "postgresql");
-  return dirname(join(prefix, find()));
-}
 
 /** Listens on the default port, which is free in the scenario's network namespace. */
 export async function startPostgres({ cleanup, logFolder }: Fixture): Promise<SQL> {

@@ -25,7 +25,7 @@ import { startLedger } from "./ledger.ts";
 import { startMirror } from "./mirror.ts";
 import { startMoves } from "./moves.ts";
 import { ownClientOn } from "./own_client.ts";
-import { installPostgres } from "./postgres.ts";
+import { installPostgres } from "../../../harness/tools/postgres.ts";
 import { installProducers, startProducers } from "./producers.ts";
 import { Queue } from "./queue.ts";
 import { startRecords } from "./records.ts";
