@@ -1,15 +1,20 @@
 // `pyralog consume` with a filter. A node searches the topic, so only the matches are downloaded.
 
+import { elementAt } from "../base/arrays.ts";
 import type { ConsumedRecord, Isolation } from "../client/client.ts";
 import {
+  formatRanges,
+  type OffsetRange,
   type Partitioner,
   parseHeaderCondition,
+  parseRanges,
   partitioners,
 } from "../contracts/operations/search.ts";
+import { homeLast, mergeByTime } from "../contracts/operations/keys.ts";
 import type { SearchRequest, SearchResponse } from "../api/http/app.ts";
 import { callApi, type ClusterTarget, findHttpAddress } from "./cluster.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
-import { count } from "./format.ts";
+import { count, parseCount } from "./format.ts";
 import { parseStartPosition } from "./start_position.ts";
 import { escapeControls, printMessage, StatusLine } from "./terminal.ts";
 
@@ -25,6 +30,7 @@ export interface SearchOptions {
   readonly header?: readonly string[];
   readonly where?: string;
   readonly from?: string;
+  readonly last?: string;
   readonly to?: string;
   readonly follow?: boolean;
   readonly group?: string;
@@ -39,6 +45,8 @@ type Print = (
   records: readonly ConsumedRecord[],
 ) => Promise<string | Uint8Array>;
 
+type Match = ConsumedRecord & { readonly partition: number };
+
 const pageSize = 5000;
 const progressMs = 250;
 
@@ -46,6 +54,11 @@ export function isSearch(options: SearchOptions): boolean {
   const { key, grep, header = [], where, to } = options;
   if (options.partitioner !== undefined && key === undefined)
     throw usageError("--partitioner needs --key", "add --key KEY, or omit --partitioner");
+  if (options.last !== undefined && key === undefined)
+    throw usageError(
+      "--last needs --key",
+      `add --key KEY, or use --from last:${options.last} for the last records of each partition`,
+    );
   return (key ?? grep ?? header[0] ?? where ?? to) !== undefined;
 }
 
@@ -56,7 +69,7 @@ function positionOf(text: string, option: string): string {
 }
 
 function requestOf(options: SearchOptions): SearchRequest {
-  const { key, partitioner, grep, header = [], where, to, isolation } = options;
+  const { key, partitioner, grep, header = [], where, last, to, isolation } = options;
   if (options.group !== undefined)
     throw usageError("a search cannot be combined with --group", "omit --group");
   if (to !== undefined && options.follow === true)
@@ -69,12 +82,15 @@ function requestOf(options: SearchOptions): SearchRequest {
     ...(to !== undefined && { to: positionOf(to, "--to") }),
     ...(isolation !== undefined && { isolation }),
     headers: header.map(parseHeaderCondition),
-    from: positionOf(options.from ?? "earliest", "--from"),
+    from:
+      last === undefined
+        ? positionOf(options.from ?? "earliest", "--from")
+        : `last:${parseCount(last, "--last", 1)}`,
     ...{ keyFormat: "base64", valueFormat: "base64", timeoutMs: progressMs },
   };
 }
 
-function recordOf(view: SearchResponse["records"][number]): ConsumedRecord {
+function matchOf(view: SearchResponse["records"][number]): Match {
   const bytesOf = (base64?: string, text?: unknown) =>
     typeof text === "string"
       ? Buffer.from(text)
@@ -82,6 +98,7 @@ function recordOf(view: SearchResponse["records"][number]): ConsumedRecord {
         ? null
         : Buffer.from(base64, "base64");
   return {
+    partition: view.partition,
     offset: view.offset,
     timestamp: view.timestamp === null ? -1 : Date.parse(view.timestamp),
     key: bytesOf(view.keyBase64),
@@ -124,12 +141,41 @@ export async function search(
   }
   if (run.matches > 0) return;
   printMessage(`no match in ${count(run.scanned)} scanned records`);
-  if (run.scanned === 0 && (request.from !== "earliest" || request.to !== undefined))
+  if (run.scanned === 0 && options.last === undefined && (request.from !== "earliest" || request.to !== undefined))
     printMessage("the range is empty; --from must be before --to, and a plain number is an offset");
   if (run.hasLookup)
     printMessage(
       "if the producer uses another partitioner, or partitions were added, use --partitioner any",
     );
+}
+
+/**
+ * Orders the matches that several partitions have of one key, as a read of the key does. A match waits until
+ * every other partition has shown its next match or its end, and only those partitions are searched meanwhile.
+ */
+class KeyOrder {
+  readonly #waiting = new Map<number, Match[]>();
+  readonly #rest = new Map<number, OffsetRange>();
+  #home = -1;
+  #tag = "";
+
+  /** Returns the matches to print, and the `ranges` of the next request. */
+  add(found: readonly Match[], { next, lookup }: SearchResponse, requested = "") {
+    this.#home = lookup?.partition ?? this.#home;
+    this.#tag = /@.*/.exec(next ?? "")?.[0] ?? this.#tag;
+    for (const { partition } of parseRanges(requested)) this.#rest.delete(partition);
+    for (const range of parseRanges(next ?? "")) this.#rest.set(range.partition, range);
+    for (const match of found) this.#waiting.getOrInsert(match.partition, []).push(match);
+    const partitions = homeLast(new Set([...this.#waiting.keys(), ...this.#rest.keys()]), this.#home);
+    const lists = partitions.map((partition) => this.#waiting.get(partition) ?? []);
+    const matches = mergeByTime(lists, (i) => this.#rest.has(elementAt(partitions, i)));
+    for (const [partition, { length }] of Map.groupBy(matches, (each) => each.partition))
+      this.#waiting.get(partition)?.splice(0, length);
+    const ranges = [...this.#rest.values()].filter(
+      ({ partition }) => (this.#waiting.get(partition)?.length ?? 0) === 0,
+    );
+    return { matches, next: ranges.length === 0 ? null : formatRanges(ranges) + this.#tag };
+  }
 }
 
 class SearchRun {
@@ -153,6 +199,7 @@ class SearchRun {
   /** Keeps its place in `json`, so that the next call continues from there. */
   async searchToEnd(topic: string, json: SearchRequest, isFirst: boolean): Promise<void> {
     const path = `/v1/topics/${encodeURIComponent(topic)}/search`;
+    const order = json.key === undefined ? null : new KeyOrder();
     while (this.matches < this.#max) {
       json.limit = Math.min(pageSize, this.#max - this.matches);
       const page = await callApi<SearchResponse>(this.#target, this.#address, path, {
@@ -163,10 +210,13 @@ class SearchRun {
       });
       if (isFirst && json.ranges === undefined) this.#reportLookup(topic, page);
       if (isFirst) this.#reportBlocked(topic, page);
-      await this.#show(topic, page);
+      if (isFirst) this.#reportPartial(topic, page);
+      const found = page.records.map(matchOf);
+      const { matches, next } = order?.add(found, page, json.ranges) ?? { ...page, matches: found };
+      await this.#show(topic, matches.slice(0, this.#max - this.matches), page);
       if (page.end !== undefined) json.from = page.end;
-      if (page.next === null) return void delete json.ranges;
-      json.ranges = page.next;
+      if (next === null) return void delete json.ranges;
+      json.ranges = next;
     }
   }
 
@@ -187,10 +237,21 @@ class SearchRun {
     printMessage(describeBlocked(topic));
   }
 
-  async #show(topic: string, { records, scanned, remaining, failed }: SearchResponse) {
-    for (const [partition, views] of Map.groupBy(records, (each) => each.partition))
-      await this.line.printAbove(await this.#print(topic, partition, views.map(recordOf)));
-    this.matches += records.length;
+  #reportPartial(topic: string, { partial }: SearchResponse): void {
+    if (partial !== true) return;
+    this.line.clear();
+    printMessage(`${topic} has lost its oldest records, so the key's history may be incomplete`);
+  }
+
+  async #show(topic: string, matches: readonly Match[], page: SearchResponse) {
+    const { scanned, remaining, failed } = page;
+    for (let [start, end] = [0, 1]; start < matches.length; end += 1) {
+      const { partition } = elementAt(matches, start);
+      if (matches[end]?.partition === partition) continue;
+      await this.line.printAbove(await this.#print(topic, partition, matches.slice(start, end)));
+      start = end;
+    }
+    this.matches += matches.length;
     this.scanned += scanned;
     if (failed !== undefined && !this.#hasFailed) {
       this.#hasFailed = true;

@@ -112,6 +112,9 @@ export function addConsume(program: Command): void {
         single("-k, --key <key>", "only records with this key; reads only the key's partition"),
       )
       .addOption(
+        new Option("--last <count>", "with --key, start at the key's last records").conflicts("from"),
+      )
+      .addOption(
         new Option(
           "--partitioner <name>",
           "how the producer maps --key to a partition (default: common, which tries all three)",
@@ -152,6 +155,7 @@ export function addConsume(program: Command): void {
     "pyralog consume orders -g billing -f",
     "pyralog consume jobs -g workers --share",
     "pyralog consume orders --key c-42",
+    "pyralog consume orders --key c-42 --last 1",
     "pyralog consume orders --where 'value.total > 100' --from -2h --to -1h",
   );
   examples(tail, "pyralog tail orders", "pyralog tail orders clicks --from latest");

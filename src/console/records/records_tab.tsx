@@ -188,6 +188,11 @@ export function RecordsTab(props: {
             {plural(progress.blockedCount, "record")} behind an open transaction
           </Badge>
         )}
+        {progress.isPartial && (
+          <Badge tone="warn" title="The topic has lost its oldest records">
+            History may be incomplete
+          </Badge>
+        )}
         {newerCount > 0 && <Badge tone="accent">{count(newerCount)} newer</Badge>}
         {isPaused && <Badge>Paused</Badge>}
         {progress.skippedCount > 0 && (

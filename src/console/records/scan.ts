@@ -35,6 +35,8 @@ export interface ScanProgress {
   remainingCount: number;
   /** Offsets that are not searched because they are in or after an open transaction. */
   blockedCount: number;
+  /** The search is for a key, and the topic has lost records that it would have examined. */
+  isPartial: boolean;
   /** The end offsets by partition, as of the start of the latest round. */
   ends: ReadonlyMap<number, number>;
   /** In a live tail, how far the end offsets have advanced. */
@@ -53,6 +55,7 @@ export function initialProgress(): ScanProgress {
     scannedCount: 0,
     remainingCount: 0,
     blockedCount: 0,
+    isPartial: false,
     arrivedCount: 0,
     skippedCount: 0,
     failedCount: 0,
@@ -151,6 +154,7 @@ export class Scan {
       if (page.end !== undefined) {
         this.#countArrivals(page.end);
         progress.blockedCount = page.blocked ?? 0;
+        progress.isPartial ||= page.partial === true;
       }
       progress.remainingCount = offsetCountOf(ranges);
       progress.lookup = page.lookup;

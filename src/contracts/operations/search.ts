@@ -18,7 +18,7 @@ export interface OffsetRange {
   readonly end: number;
 }
 
-export const rangesPattern = "^(\\d{1,9}:\\d{1,15}-\\d{1,15}(,|(@[\\w-]{6})?$))+$";
+export const rangesPattern = "^(\\d{1,9}:\\d{1,15}-\\d{1,15}(,|(@[\\w-]{6}(\\.[\\w-]{1,6})?)?$))+$";
 
 /** Formats ranges as `partition:start-end,...`. */
 export function formatRanges(ranges: readonly OffsetRange[]): string {

@@ -134,6 +134,12 @@ const searchResponse = model("SearchResponse", {
         "In the first response, the offsets that are left out because they are in or after an open transaction.",
     }),
   ),
+  partial: Type.Optional(
+    Type.Boolean({
+      description:
+        "In the first response of a search for a key: true if the topic has lost records that the search would have examined, so that the key's history may be incomplete.",
+    }),
+  ),
   lookup: Type.Optional(
     model(
       "KeyLookup",
@@ -183,9 +189,10 @@ async function resolveRanges(
   selected: readonly number[],
   { from = "earliest", to = "latest", isolation, skipOffline, partition: only }: SearchRequest,
   key: Uint8Array | undefined,
-): Promise<{ ranges: OffsetRange[]; blocked: number }> {
+): Promise<{ ranges: OffsetRange[]; blocked: number; isPartial: boolean }> {
   const all = skipOffline ? await listOnlinePartitions(session, topic) : [...topic.slots.keys()];
   const partitions = selected.length === 0 ? all : selected.map((each) => partitionOf(topic, each));
+  let lacksLast = false;
   const resolve = async (position: string, field: string) => {
     if (position === "earliest") return () => 0;
     if (position === "latest" && field === "to") return () => Number.POSITIVE_INFINITY;
@@ -193,6 +200,7 @@ async function resolveRanges(
       return startOf(session, topic, partitions, position, isolation, field);
     const read = new KeyRead(session, { key, partition: only, isolation }, true);
     const starts: ReadonlyMap<number, number> = await read.start(topic, position);
+    lacksLast = read.isPartial;
     return (partition: number) => starts.get(partition) ?? Number.MAX_SAFE_INTEGER;
   };
   const [startAt, endAt] = await Promise.all([resolve(from, "from"), resolve(to, "to")]);
@@ -200,14 +208,15 @@ async function resolveRanges(
   const transactional = partitions.filter((each) => session.gateway.isTransactional(topic, each));
   const written = await offsetsAt(session, topic, latest, "read_uncommitted", transactional);
   const logs = await offsetRanges(session, topic, isolation, partitions);
-  let blocked = 0;
+  let [blocked, isPartial] = [0, lacksLast];
   const ranges = partitions.map((partition) => {
     const { start = 0, end = 0 } = logs[partition] ?? {};
     const [first, last] = [startAt(partition), endAt(partition)];
+    isPartial ||= first < start;
     blocked += Math.max(0, Math.min(written[partition] ?? 0, last) - Math.max(end, first));
     return { partition, start: Math.max(start, first), end: Math.min(end, last) };
   });
-  return { ranges, blocked };
+  return { ranges, blocked, isPartial };
 }
 
 async function search(session: Session, name: string, body: SearchRequest, signal: AbortSignal) {
@@ -219,7 +228,7 @@ async function search(session: Session, name: string, body: SearchRequest, signa
   // With a schema, the text does not determine the stored bytes.
   const storedKey = decodedKeys === undefined ? key : undefined;
   const [first, ...otherPartitions] = keyed;
-  const { ranges, blocked } =
+  const { ranges, blocked, isPartial } =
     body.ranges === undefined
       ? await resolveRanges(
           session,
@@ -231,6 +240,7 @@ async function search(session: Session, name: string, body: SearchRequest, signa
       : {
           ranges: parseRanges(checkTopicTag(topic, body.ranges, "ranges"), topic.slots.length + 1),
           blocked: 0,
+          isPartial: false,
         };
   for (const { partition } of ranges) partitionOf(topic, partition);
   if (ranges.length > topic.slots.length)
@@ -258,6 +268,7 @@ async function search(session: Session, name: string, body: SearchRequest, signa
     remaining: offsetCountOf(result.ranges),
     ...(body.ranges === undefined && ends.size > 0 && { end: formatPositions(ends, tag) }),
     ...(blocked > 0 && { blocked }),
+    ...(key !== undefined && isPartial && { partial: true }),
     ...(first !== undefined && { lookup: { partitioner, partition: first, otherPartitions } }),
     ...(result.failed > 0 && { failed: { count: result.failed, reason: result.failure } }),
   };
