@@ -81,3 +81,11 @@ test("key filter: the position passes no batch beyond the limit of records", () 
   expect(consume(filter.apply(stored))).toEqual({ offsets: [], next: 3 });
   expect(filter.apply(stored)).toHaveLength(0);
 });
+
+test("key filter: with hints, it examines only their records, up to where they end", () => {
+  const stored = concatBytes([batchOf(0, "ababa"), batchOf(5, "ba"), batchOf(7, "aba")]);
+  const apply = (offsets: number[], to: number) =>
+    consume(new KeyFilter([key], 100).apply(stored, { offsets, to }));
+  expect(apply([2, 3, 4, 4, 9], 10)).toEqual({ offsets: [2, 4, 9], next: 10 });
+  expect(apply([0, 6], 8).offsets).toEqual([0, 6, 7, 9]);
+});

@@ -5,6 +5,7 @@ import { concatBytes, viewOf } from "../base/arrays.ts";
 import { Attribute, Codec } from "../contracts/log/batch_summary.ts";
 import {
   batchAttributes,
+  batchBaseOffset,
   batchBytes,
   batchCodec,
   batchEndOffset,
@@ -19,6 +20,12 @@ import { buildEmptyBatch } from "./records.ts";
 
 /** For more keys, a digest costs less than the comparisons. The reader removes what only has the digest. */
 const comparedKeysMax = 4;
+
+/** What an index knows: below `to`, the reader needs only records at `offsets`, which are in order. */
+export interface KeyHints {
+  readonly offsets: readonly number[];
+  readonly to: number;
+}
 
 export class KeyFilter {
   /** The stored bytes that were examined and left out. */
@@ -43,7 +50,7 @@ export class KeyFilter {
    * Takes the batches of one partition. Markers, compressed batches and malformed ones stay as they are.
    * If the last batch is dropped, an empty one has its last offset.
    */
-  apply(batches: Uint8Array): Uint8Array {
+  apply(batches: Uint8Array, hints?: KeyHints): Uint8Array {
     const view = viewOf(batches);
     const kept: Uint8Array[] = [];
     let [at, droppedAt] = [0, -1];
@@ -53,7 +60,7 @@ export class KeyFilter {
       const batch = batches.subarray(at, end);
       const isControl = (batchAttributes(view, at) & Attribute.control) !== 0;
       const isOpaque = isControl || batchCodec(batch) !== Codec.none;
-      const reduced = isOpaque ? batch : this.#reduce(batch);
+      const reduced = isOpaque ? batch : this.#reduce(batch, hints);
       if (reduced !== null) kept.push(reduced);
       if (!isOpaque) this.#recordsLeft -= batchRecordsCount(view, at);
       this.skippedBytes += batch.length - (reduced?.length ?? 0);
@@ -68,12 +75,30 @@ export class KeyFilter {
   }
 
   /** Returns null if no record has one of the keys. */
-  #reduce(batch: Uint8Array): Uint8Array | null {
+  #reduce(batch: Uint8Array, hints: KeyHints | undefined): Uint8Array | null {
     const records = batch.subarray(batchHeaderBytes);
     const cursor = new RecordCursor(batch, records, { skipsHeaders: true });
     const matches: Uint8Array[] = [];
-    for (let start = 0; cursor.next(); start = cursor.end)
+    const examineNext = (): boolean => {
+      const start = cursor.end;
+      if (!cursor.next()) return false;
       if (this.#isWanted(cursor, records)) matches.push(records.subarray(start, cursor.end));
+      return true;
+    };
+    const view = viewOf(batch);
+    const end = batchEndOffset(view, 0);
+    if (hints === undefined || end > hints.to) while (examineNext());
+    else {
+      let next: number = batchBaseOffset(view, 0);
+      for (const offset of hints.offsets) {
+        if (offset < next) continue;
+        if (offset >= end) break;
+        cursor.skipBelow(offset);
+        if (!examineNext()) break;
+        // Compaction may have removed the record, and the cursor is then at a later one.
+        next = cursor.offset + 1;
+      }
+    }
     if (cursor.isMalformed) return batch;
     const count = matches.length;
     if (count === 0) return null;

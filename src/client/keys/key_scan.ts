@@ -5,7 +5,7 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import { elementAt } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { type TopicId, topicId as asTopicId } from "../../base/ids.ts";
-import { mergeByTime } from "../../contracts/operations/keys.ts";
+import { fetchKeyLastMax, mergeByTime } from "../../contracts/operations/keys.ts";
 import { apis } from "../../wire/apis.ts";
 import { buildFetchRequest } from "../../wire/fetch_request.ts";
 import { BatchFilter } from "../../wire/markers.ts";
@@ -68,7 +68,8 @@ function scanShared(
   const scans = plannedScans.getOrInsertComputed(network, () => new Map());
   const name = `${id.topicId} ${id.partition} ${last}`;
   let scan = scans.get(name);
-  if (scan === undefined || scan.keys.length === sharedKeysMax) {
+  const keysMax = Math.min(sharedKeysMax, Math.floor(fetchKeyLastMax / last));
+  if (scan === undefined || scan.keys.length >= keysMax) {
     const keys: Uint8Array[] = [];
     const done = nextTurn().then(() => {
       if (scans.get(name)?.keys === keys) scans.delete(name);

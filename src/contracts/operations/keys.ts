@@ -102,3 +102,5 @@ export function homeLast(partitions: Iterable<number>, home: number): number[] {
 
 /** The most keys that one Fetch can select. */
 export const fetchKeysMax = 256;
+/** The most records that `keyLast` can select for all keys of a Fetch together. With more, it has no effect. */
+export const fetchKeyLastMax = 16_384;

@@ -1,103 +1,16 @@
 // The index of a topic's keys (ADR 281).
 
 import { expect, spyOn, test } from "bun:test";
-import { viewOf } from "../../../src/base/arrays.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { copysetStrategies } from "../../../src/contracts/log/copyset.ts";
-import { keyIndexConfig, keyPartitionerConfig } from "../../../src/contracts/operations/keys.ts";
+import { keyIndexConfig } from "../../../src/contracts/operations/keys.ts";
 import { portionSizes } from "../../../src/limits/portions.ts";
-import { batchEndOffset, batchesOf } from "../../../src/wire/batch.ts";
-import { digestOfKey } from "../../../src/wire/record_keys.ts";
-import { buildBatch, readBatch, type StoredRecord } from "../../../src/wire/records.ts";
-import { type ScriptedCluster, ScriptedNode, type ScriptedOptions } from "../scripted.ts";
+import { buildBatch } from "../../../src/wire/records.ts";
 import { slot, Table } from "./compaction_fixture.ts";
-import { expire, fetchRequest, produceBatch, produceRequest } from "./data_requests.ts";
+import { expire, fetchRequest, produceBatch } from "./data_requests.ts";
+import { batchBytes, failReads, fill, keyed, partitionsOf, read, runFilesOf, runsOf, smallRuns, uncompacted, writeIf } from "./key_fixture.ts";
 import { allRemote, Tiered } from "./tiered_fixture.ts";
-import { begin, leaderOf, startCluster, TestProducer } from "./transaction_requests.ts";
-
-const keyed = { [keyPartitionerConfig]: "murmur2" };
-const uncompacted = { ...keyed, "cleanup.policy": "delete", "segment.ms": "604800000" };
-const portions = { sizes: { ...portionSizes, offsetsPerRun: 10 } };
-const smallRuns: ScriptedOptions = {
-  createNode: (cluster, machine, settings) =>
-    new ScriptedNode(cluster, machine, { ...settings, portions }),
-};
-
-/** Writes batches of five records, in which offset `n` has the key `k${n % keyCount}`. */
-function fill(cluster: ScriptedCluster, count: number, keyCount = 50): void {
-  const leader = leaderOf(cluster, "t");
-  const first = leader.node.broker.partitions.endOf(slot);
-  for (let base: number = first; base < first + count; base += 5) {
-    const records = [0, 1, 2, 3, 4].map((i) => {
-      const key = Buffer.from(`k${(base + i) % keyCount}`);
-      return { key, value: key, timestamp: Math.floor(cluster.wall) };
-    });
-    expect(produceBatch(leader, buildBatch(records))?.errorCode).toBe(ErrorCode.NONE);
-    cluster.tick(50, 50);
-  }
-  cluster.tick(1000, 50);
-}
-
-/** Returns the offsets of the keys' records, and what their reads have cost. */
-function read(cluster: ScriptedCluster, names: string, options = {}) {
-  const keys = names.split(" ").map((key) => Buffer.from(key));
-  const found = {
-    offsets: [] as number[],
-    fetches: 0,
-    skippedBytes: 0,
-    keyStarts: [] as readonly number[],
-  };
-  for (
-    let [next, end]: [number, number] = [cluster.image.logStartOf(slot), Infinity];
-    next < end;
-  ) {
-    expect((found.fetches += 1)).toBeLessThan(100);
-    const request = fetchRequest(next, { keys, isolationLevel: 1, maxWaitMs: 500, ...options });
-    const { responses, skippedBytes, keyStarts } = begin(
-      leaderOf(cluster, "t"),
-      "Fetch",
-      12,
-      request as never,
-    )();
-    const result = responses[0]?.partitions[0];
-    expect([result?.errorCode, result?.abortedTransactions]).toEqual([ErrorCode.NONE, []]);
-    for (const batch of batchesOf(result?.records ?? new Uint8Array(0))) {
-      for (const { offset } of readBatch(batch) as StoredRecord[])
-        if (offset >= next) found.offsets.push(offset);
-      next = batchEndOffset(viewOf(batch), 0);
-    }
-    end = result?.lastStableOffset ?? 0;
-    found.skippedBytes += skippedBytes;
-    if (keyStarts.length > 0) found.keyStarts = keyStarts;
-  }
-  return found;
-}
-
-/** Returns the error code of a write that depends on this position. */
-function writeIf(cluster: ScriptedCluster, name: string, position: number): number | undefined {
-  const key = Buffer.from(name);
-  const id = { topicId: cluster.image.topicByName("t")?.id, partition: 0, leaderEpoch: 1 };
-  const conditions = [
-    { entry: 0, batchIndex: 0, version: { ...id, position, keyDigest: digestOfKey(key) } },
-  ];
-  const request = {
-    ...produceRequest(buildBatch([{ key, value: key, timestamp: 1 }])),
-    conditions,
-  };
-  for (let i = 0; i < 100; i += 1, cluster.tick(50, 50)) {
-    const code = begin(leaderOf(cluster, "t"), "Produce", 9, request as never)().topics[0]
-      ?.partitions[0]?.errorCode;
-    if (code !== ErrorCode.OFFSET_NOT_AVAILABLE) return code;
-  }
-  return undefined;
-}
-
-const runsOf = ({ image }: ScriptedCluster) => image.keyIndexOf(slot).runs;
-const partitionsOf = (cluster: ScriptedCluster) => leaderOf(cluster, "t").node.broker.partitions;
-const runFilesOf = ({ machine }: ScriptedNode) =>
-  [...machine.drive.chunks.files].filter(([name]) => name.endsWith(".run"));
-/** A scan of one batch skips about this much. */
-const batchBytes = 150;
+import { begin, startCluster, TestProducer } from "./transaction_requests.ts";
 
 test.each([...copysetStrategies])(
   "key index: a new leader reads a key without a scan or a rebuild (%s)",
@@ -256,17 +169,9 @@ test("key index: a run goes if an unclean election uses its offsets again", () =
 test("key index: it reports an unreadable log or a full disk, and continues afterward", () => {
   const table = new Table({ "cleanup.policy": "delete" }, 1, smallRuns);
   const { cluster, leader } = table;
-  const { reads, keyIndexes } = partitionsOf(cluster);
+  const { keyIndexes } = partitionsOf(cluster);
   fill(cluster, 30);
-  const failing = spyOn(reads, "read").mockImplementation((parts, _, done) =>
-    done(
-      parts.map(({ offset }) => ({
-        status: "failed",
-        records: new Uint8Array(0),
-        nextOffset: offset,
-      })),
-    ),
-  );
+  const failing = failReads(cluster);
   table.configure(keyIndexConfig, "true");
   table.wait(200);
   expect(keyIndexes.describe(slot)?.error).toContain("offset 0 cannot be read");
@@ -307,4 +212,29 @@ test("key index: a merge reads large runs in parts", () => {
   expect(read(cluster, "k7").offsets).toEqual(
     Array.from({ length: 16 }, (_, i) => 7 + i * keys.length),
   );
+});
+
+test("key index: the newest record takes one read of each run down to its own", () => {
+  const { cluster } = new Table(uncompacted, 1, smallRuns);
+  fill(cluster, 30, 1000);
+  const lookups = spyOn(partitionsOf(cluster).chunks.io, "read");
+  const costOf = (name: string) => {
+    lookups.mockClear();
+    return [read(cluster, name, { keyLast: 1 }).offsets, lookups.mock.calls.length];
+  };
+  expect(["k25", "k3", "none"].map(costOf)).toEqual([[[25], 1], [[3], 3], [[], 3]]);
+});
+
+test("key index: long and dense histories are complete, also while runs replace the tail", () => {
+  const table = new Table(uncompacted, 1, smallRuns);
+  const { cluster } = table;
+  // With this many keys, a fetch takes eight offsets of each from a run or the tail.
+  const names = ["hot", ...Array.from({ length: 255 }, (_, i) => `none${i}`)].join(" ");
+  const offsets = [0, 1, 2, 3, 4, 5, 6, 7, 8];
+  table.write("hot=1 ".repeat(8).trim());
+  table.write("hot=1");
+  expect([runsOf(cluster), read(cluster, names).offsets]).toEqual([[], offsets]);
+  fill(cluster, 400, 20);
+  expect(read(cluster, names).offsets).toEqual(offsets);
+  expect(read(cluster, "k10").offsets).toEqual(Array.from({ length: 20 }, (_, i) => 10 + 20 * i));
 });

@@ -1,7 +1,7 @@
 // A node's chunk directory in memory. The production cleaner and file format run on top of it.
 
 import type { ChunkName } from "../../../src/contracts/host/chunk_tasks.ts";
-import type { ChunkFiles } from "../../../src/server/background/chunks/chunk_files.ts";
+import type { ChunkFiles, OpenFile } from "../../../src/server/background/chunks/chunk_files.ts";
 import { chunkFileName } from "../../../src/server/background/chunks/chunk_format.ts";
 import { library, resolveLibrary } from "../../../src/storage/storage.ts";
 
@@ -34,6 +34,15 @@ export class ChunkStore implements ChunkFiles {
     const bytes = this.#open(name).slice(position, position + size);
     this.readBytes += bytes.byteLength;
     return bytes;
+  }
+
+  withOpen<T>(name: string, use: (file: OpenFile) => T): T {
+    const read = (position: number, buffer: Uint8Array): Uint8Array => {
+      const bytes = this.read(name, position, buffer.length);
+      buffer.set(bytes);
+      return buffer.subarray(0, bytes.length);
+    };
+    return use({ size: this.size(name), read });
   }
 
   checkSpace(): void {

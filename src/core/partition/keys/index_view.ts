@@ -5,6 +5,7 @@
 
 import { elementAt, f64At } from "../../../base/arrays.ts";
 import { all, type Steps } from "../../../base/steps.ts";
+import type { KeyHints } from "../../../wire/key_filter.ts";
 import type { KeyQuery } from "../../../contracts/host/chunk_tasks.ts";
 
 /** A run, or the tail. */
@@ -46,7 +47,7 @@ export class IndexView {
     from: number,
     limit: number,
     countMax: number,
-  ): Steps<{ readonly offsets: number[]; readonly to: number }> {
+  ): Steps<KeyHints> {
     let to = Math.min(limit, this.endFrom(from));
     const parts = this.#parts.filter(({ start, end }) => end > from && start < to);
     const results = yield* all(
@@ -67,7 +68,8 @@ export class IndexView {
 
   /**
    * Returns for each probe its newest `countMax` offsets in [from, bound), newest first. The bounds are at
-   * most `end`. `from` is at least `floor`, and above it if the index knows no more.
+   * most `end`. `from` is at least `floor`, and above it if the index knows no more, or if every probe has
+   * enough offsets. An older part is read only for the probes that have too few.
    */
   *findBefore(
     probes: readonly Probe[],
@@ -75,26 +77,22 @@ export class IndexView {
     end: number,
     countMax: number,
   ): Steps<{ readonly offsets: number[][]; readonly from: number }> {
-    let from = end;
-    const parts = this.#parts.toReversed().filter((part) => {
-      const isNext = from > floor && part.start < from && part.end >= from;
-      if (isNext) from = part.start;
-      return isNext;
-    });
-    const results = yield* all(
-      parts.map((part) =>
-        findIn(part, "keys-before", probes, countMax, (bound) => Math.min(bound, part.end)),
-      ),
-    );
-    const failed = parts[results.indexOf(null)];
-    from = Math.min(end, Math.max(floor, failed?.end ?? from));
-    const offsets = probes.map((_, probe) =>
-      results
-        .flatMap((found) => found?.[probe] ?? [])
-        .filter((each) => each >= from)
-        .slice(0, countMax),
-    );
-    return { offsets, from };
+    const states = probes.map((probe): Probe & { found: number[] } => ({ ...probe, found: [] }));
+    let [from, open] = [end, states];
+    for (const part of this.#parts.toReversed()) {
+      if (part.start >= from) continue;
+      if (from <= floor || part.end < from || open.length === 0) break;
+      const results = yield* findIn(part, "keys-before", open, countMax, (bound) =>
+        Math.min(bound, part.end),
+      );
+      if (results === null) break;
+      from = Math.max(floor, part.start);
+      for (const [i, { found }] of open.entries())
+        for (const offset of elementAt(results, i))
+          if (offset >= from && found.length < countMax) found.push(offset);
+      open = open.filter(({ found }) => found.length < countMax);
+    }
+    return { offsets: states.map(({ found }) => found), from };
   }
 }
 

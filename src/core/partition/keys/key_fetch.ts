@@ -10,6 +10,7 @@ import { all, type Steps } from "../../../base/steps.ts";
 import type { ReadOutcome, ReadPart, ReadStatus } from "../../../contracts/host/node_contract.ts";
 import { Attribute } from "../../../contracts/log/batch_summary.ts";
 import { epochContaining } from "../../../contracts/log/epochs.ts";
+import { fetchKeyLastMax } from "../../../contracts/operations/keys.ts";
 import type { Holding } from "../../../limits/budget.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
 import {
@@ -20,7 +21,7 @@ import {
   batchProducerId,
   batchRecordsCount,
 } from "../../../wire/batch.ts";
-import { KeyFilter } from "../../../wire/key_filter.ts";
+import { KeyFilter, type KeyHints } from "../../../wire/key_filter.ts";
 import { digestOfKey } from "../../../wire/record_keys.ts";
 import { buildEmptyBatch } from "../../../wire/records.ts";
 import type { Topic } from "../../metadata/metadata.ts";
@@ -56,7 +57,6 @@ interface Piece {
 /** The reader continues with another fetch after this much work. */
 const fetchMax = { reads: 512, bytes: 32 * 1024 * 1024, ms: 2000 };
 const offsetsPerPart = 2048;
-const lastMax = 4096;
 const concurrentReads = 16;
 /** Where a key has this many records among `denseOffsets`, one read takes many batches. */
 const dense = { count: 4, offsets: 64, bytes: 128 * 1024 };
@@ -122,19 +122,13 @@ export class KeyFetch {
 
   *#readPart(part: ReadPart, topic: Topic, isOnly: boolean): Steps<ReadOutcome> {
     const { image } = this.#env;
-    const { slot, limit } = part;
+    const { slot } = part;
     const epoch = image.leaderSinceOf(slot);
     const view = yield* this.#logs.keyIndexes.view(slot);
-    const digests = this.#request.keys.map((key) => digestOfKey(key));
-    const starts = isOnly ? yield* this.#findStarts(view, digests, part) : [];
-    const probes: Probe[] = digests.map((digest, i) => ({ digest, bound: starts[i] ?? 0 }));
-    const from = Math.max(part.offset, Math.min(...probes.map(({ bound }) => bound)));
-    const countMax = Math.ceil(offsetsPerPart / probes.length);
-    const { offsets, to } = yield* view.findFrom(probes, from, limit, countMax);
+    const { starts, hints } = yield* this.#lookUp(view, part, isOnly ? this.#request.last : 0);
     const isCurrent = () => this.#isCurrent(part, topic) && image.leaderSinceOf(slot) === epoch;
-    const isScan = to <= from;
-    const found = yield* this.#readAt(part, isScan ? [from] : offsets, isScan, isCurrent);
-    const next = found.stoppedAt ?? Math.max(found.next, to);
+    const found = yield* this.#readAt(part, hints, isCurrent);
+    const next = found.stoppedAt ?? Math.max(found.next, hints.to);
     if (!isCurrent()) return nothing(part, "ok");
     // The index skips a record that a trim has deleted meanwhile, and the reader must learn of that.
     if (part.offset < image.logStartOf(slot)) return nothing(part, "out-of-range");
@@ -149,17 +143,40 @@ export class KeyFetch {
     return { status: "ok", records: concatBytes(batches), nextOffset: offset(next) };
   }
 
-  /** An entry is only a hint, so the reader checks that it has got enough records, and asks again if not. */
-  *#findStarts(view: IndexView, digests: readonly number[], part: ReadPart): Steps<number[]> {
-    const { last } = this.#request;
-    if (last <= 0 || last * digests.length > lastMax) return [];
-    const probes = digests.map((digest) => ({ digest, bound: part.limit }));
-    const { offsets } = yield* view.findBefore(probes, part.offset, part.limit, last);
-    return offsets.map((newest) => newest[last - 1] ?? 0);
+  /**
+   * Returns where the index has entries of the keys, and for `last`, the `keyStarts`. An entry is only a
+   * hint, so the reader checks that it has got enough records, and asks again if not.
+   */
+  *#lookUp(
+    view: IndexView,
+    part: ReadPart,
+    last: number,
+  ): Steps<{ readonly starts: number[]; readonly hints: KeyHints }> {
+    const digests = this.#request.keys.map((key) => digestOfKey(key));
+    let starts: number[] = [];
+    if (last > 0 && last * digests.length <= fetchKeyLastMax) {
+      const probes = digests.map((digest) => ({ digest, bound: part.limit }));
+      const newest = yield* view.findBefore(probes, part.offset, part.limit, last);
+      starts = newest.offsets.map((each) => each[last - 1] ?? 0);
+      if (newest.from <= part.offset || newest.offsets.every(({ length }) => length === last)) {
+        const offsets = newest.offsets.flat().sort((a, b) => a - b);
+        return { starts, hints: { offsets, to: part.limit } };
+      }
+    }
+    // Some key lacks entries, and may have them in a range without a run.
+    const probes = digests.map((digest, i): Probe => ({ digest, bound: starts[i] ?? 0 }));
+    const countMax = Math.ceil(offsetsPerPart / probes.length);
+    const hints = yield* view.findFrom(probes, part.offset, part.limit, countMax);
+    return { starts, hints };
   }
 
-  /** Reads the batches at `offsets`, in order. `stoppedAt` is the first of them that it has not read. */
-  *#readAt(part: ReadPart, offsets: readonly number[], isScan: boolean, isCurrent: () => boolean) {
+  /**
+   * Reads the batches at the hints in order, or scans if there are none. `stoppedAt` is the first offset
+   * that it has not read.
+   */
+  *#readAt(part: ReadPart, hints: KeyHints, isCurrent: () => boolean) {
+    const isScan = hints.to <= part.offset;
+    const offsets = isScan ? [part.offset] : hints.offsets;
     const batches: Uint8Array[] = [];
     let [pieces, next, stride]: [readonly Piece[], number, number] = [[], 0, 1024];
     for (const [i, at] of offsets.entries()) {
@@ -170,7 +187,7 @@ export class KeyFetch {
         if (!isCurrent() || (i > 0 && !this.#hasBudget)) return stop("ok");
         const wanted = this.#pickReads(part, offsets.slice(i), stride);
         const bytesOf = (each: ReadPart) => (isScan ? { ...each, bytesMax: scanBytes } : each);
-        const ahead = yield* all(wanted.map((each) => this.#readPiece(bytesOf(each), isCurrent)));
+        const ahead = yield* all(wanted.map((each) => this.#readPiece(bytesOf(each), hints, isCurrent)));
         pieces = [...pieces.filter(({ from }) => from > at), ...ahead];
         piece = elementAt(ahead, 0);
       }
@@ -202,7 +219,7 @@ export class KeyFetch {
     return parts;
   }
 
-  *#readPiece(part: ReadPart, isCurrent: () => boolean): Steps<Piece> {
+  *#readPiece(part: ReadPart, hints: KeyHints, isCurrent: () => boolean): Steps<Piece> {
     const { slot, offset: from } = part;
     const { image } = this.#env;
     const tailStart = image.tailStartOf(slot);
@@ -212,7 +229,7 @@ export class KeyFetch {
     );
     this.#readCount += 1;
     this.#readBytes += records.byteLength;
-    const kept = this.#filter.apply(records);
+    const kept = this.#filter.apply(records, hints);
     this.#memory.resize(this.#memory.amount + kept.byteLength);
     const batches: Uint8Array[] = [];
     for (const batch of batchesOf(new Uint8Array(kept))) {

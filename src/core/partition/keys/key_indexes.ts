@@ -68,8 +68,7 @@ interface KeyIndexStatus {
 
 const jobsMax = 2;
 const runLogBytes = 16 * 1024 * 1024;
-/** A new leader does not know the size of its tail, and takes one with more offsets for large. */
-const inheritedOffsetsMax = 1024;
+const smallTailOffsetsMax = 1024;
 /** In multiples of `offsetsPerRun`: the entries of a run that is built, and the offsets of a tail. */
 const builtRunFactor = 4;
 const tailFactor = 8;
@@ -141,7 +140,7 @@ export class KeyIndexes implements PartitionFeature {
     const { slot, scan } = led;
     const { state } = this.#env.budgets;
     const entry = this.#tails.get(slot) ?? {
-      tail: new KeyTail(scan, start),
+      tail: new KeyTail(scan, start, () => (this.has(slot) ? this.#logs.highWatermarkOf(slot) : 0)),
       memory: state.hold(nodeOwner),
     };
     this.#tails.delete(slot);
@@ -153,6 +152,7 @@ export class KeyIndexes implements PartitionFeature {
     for (const other of this.#tails.keys()) {
       if (this.#tailBytes <= tailPoolFraction * state.capacity || other === slot) break;
       this.#dropTail(other);
+      this.#indexLargeTail(other);
     }
     return entry.tail;
   }
@@ -211,16 +211,28 @@ export class KeyIndexes implements PartitionFeature {
     const reads: RunReads = new RunReads(this.#env, chunks, slot, isCurrent, () =>
       this.onChange(slot),
     );
-    const isLarge = this.#logs.endOf(slot) - this.#endOf(slot) > inheritedOffsetsMax;
     const scan = scans.open(slot, nodeOwner, isCurrent);
     this.#scheduler.add(slot, topic, {
       scan,
       reads,
-      unindexedBytes: isLarge ? runLogBytes : 0,
+      unindexedBytes: 0,
       hasBuilt: false,
       hasRebuilt: false,
     });
     features.attach(slot, this);
+    this.#indexLargeTail(slot);
+  }
+
+  /**
+   * For a tail whose size is not known, and for one that has lost its memory to the tails of other
+   * partitions. Otherwise every read of a node with many partitions would load a tail again.
+   */
+  #indexLargeTail(slot: Slot): void {
+    const led = this.#scheduler.led.get(slot);
+    assert(led !== undefined, "only a partition with an index has a tail");
+    if (this.#logs.endOf(slot) - this.#endOf(slot) <= smallTailOffsetsMax) return;
+    led.unindexedBytes = runLogBytes;
+    this.#scheduler.queue.add(led);
   }
 
   onLeadershipLost(slot: Slot): void {
@@ -326,6 +338,8 @@ export class KeyIndexes implements PartitionFeature {
         if (next === null) return `offset ${end} cannot be read; check "pyralog health"`;
         end = Math.min(next, fullAt);
       }
+      // The rest may have few records of any size.
+      if (end < limit) led.unindexedBytes = runLogBytes;
       return (yield* writer.write(pairs, true)) ?? { end, cleanedTo };
     }
     return { start, write };
@@ -397,11 +411,13 @@ export class KeyIndexes implements PartitionFeature {
     this.#scheduler.start(led, {
       steps,
       backoffMs: (failures) => Math.min(backoffMsMax, 250 * 2 ** failures),
-      // A failover or a trim often fails one job.
-      onFailure: (because) =>
-        logPartition(this.#env, led.slot, led.failures < 3 ? "debug" : "warn", "key-index-failed", {
-          because,
-        }),
+      onFailure: (because) => {
+        // The job may have been for a tail that was due by its size.
+        led.unindexedBytes = runLogBytes;
+        // A failover or a trim often fails one job.
+        const level = led.failures < 3 ? "debug" : "warn";
+        logPartition(this.#env, led.slot, level, "key-index-failed", { because });
+      },
       onEnd: () => {
         onEnd();
         this.onChange(led.slot);

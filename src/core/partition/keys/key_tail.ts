@@ -16,6 +16,7 @@ export class KeyTail {
   start: number;
   end: number;
   readonly #scan: RecordScan;
+  readonly #highWatermark: () => number;
   readonly #loaded = new Signal();
   #isLoading = false;
   #count = 0;
@@ -23,8 +24,9 @@ export class KeyTail {
   #digests = new Float64Array(16);
   #offsets = new Float64Array(16);
 
-  constructor(scan: RecordScan, start: number) {
+  constructor(scan: RecordScan, start: number, highWatermark: () => number) {
     this.#scan = scan;
+    this.#highWatermark = highWatermark;
     this.start = start;
     this.end = start;
   }
@@ -35,13 +37,14 @@ export class KeyTail {
 
   /** Tries to cover [start, end). `start` never decreases, and `end` is committed. */
   *load(start: number, end: number): Steps {
-    while (this.#isLoading && this.end < end) yield* this.#loaded.wait();
-    if (this.#isLoading) return;
+    while (this.#isLoading) yield* this.#loaded.wait();
     if (start > this.start) this.#dropBelow(start);
     this.#isLoading = true;
     for (let i = 0; i < readsMax && this.end < end; i += 1) {
       const pairs: number[] = [];
-      const next = yield* this.#scan.readKeys(this.end, end, (digest, offset) =>
+      // Also for the readers that wait, or each of them would need a read while records keep arriving.
+      const limit = Math.max(end, this.#highWatermark());
+      const next = yield* this.#scan.readKeys(this.end, limit, (digest, offset) =>
         pairs.push(digest, offset),
       );
       if (next === null) break;

@@ -228,7 +228,7 @@ export class KeyVersions implements PartitionFeature {
     if (hasMemory && lookups.size < keyLookupsMax) return true;
     // Unfinished lookups move to the end as they take turns.
     const [digest, oldest] = lookups.entries().next().value ?? [];
-    if (digest === undefined || oldest === undefined) return true;
+    assert(digest !== undefined && oldest !== undefined, "the first lookup always has room");
     return (
       keys.find(digest, oldest.position, this.#boundsOf(slot)) !== "unknown" &&
       lookups.delete(digest)

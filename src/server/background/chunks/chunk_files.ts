@@ -3,6 +3,7 @@
 import {
   closeSync,
   fdatasyncSync,
+  fstatSync,
   fsyncSync,
   mkdirSync,
   openSync,
@@ -17,6 +18,12 @@ import {
 import { dirname, join } from "node:path";
 import { flushDrive, syncDirectory } from "../../../platform/platform.ts";
 
+export interface OpenFile {
+  readonly size: number;
+  /** Returns the part of `buffer` that it has filled, which is all of it except at the end of the file. */
+  read(position: number, buffer: Uint8Array): Uint8Array;
+}
+
 /** A failed call throws an error with a `code`, as in node:fs: "ENOENT" if the file is missing. */
 export interface ChunkFiles {
   /** Makes the directory durable and returns its file names. */
@@ -24,6 +31,8 @@ export interface ChunkFiles {
   size(name: string): number;
   /** Returns a new buffer, which is shorter than `size` only at the end of the file. */
   read(name: string, position: number, size: number): Uint8Array;
+  /** For many small reads. The file is closed when `use` returns. */
+  withOpen<T>(name: string, use: (file: OpenFile) => T): T;
   /** Throws "ENOSPC" unless `bytes` more may be written. */
   checkSpace(bytes: number): void;
   /** Position 0 creates or truncates the file. */
@@ -66,16 +75,17 @@ export class ChunkDirectory implements ChunkFiles {
   }
 
   read(name: string, position: number, size: number): Uint8Array {
-    return withFile(join(this.#path, name), "r", (file) => {
-      const bytes = new Uint8Array(size);
-      let filled = 0;
-      while (filled < size) {
-        const count = readSync(file, bytes, filled, size - filled, position + filled);
-        if (count === 0) break;
-        filled += count;
-      }
-      return bytes.subarray(0, filled);
-    });
+    const path = join(this.#path, name);
+    return withFile(path, "r", (file) => readInto(file, position, new Uint8Array(size)));
+  }
+
+  withOpen<T>(name: string, use: (file: OpenFile) => T): T {
+    return withFile(join(this.#path, name), "r", (file) =>
+      use({
+        size: fstatSync(file).size,
+        read: (position, buffer) => readInto(file, position, buffer),
+      }),
+    );
   }
 
   checkSpace(bytes: number): void {
@@ -149,4 +159,13 @@ function withFile<T>(path: string, flags: string, use: (file: number) => T): T {
   } finally {
     closeSync(file);
   }
+}
+
+function readInto(file: number, position: number, buffer: Uint8Array): Uint8Array {
+  for (let filled = 0; filled < buffer.length; ) {
+    const count = readSync(file, buffer, filled, buffer.length - filled, position + filled);
+    if (count === 0) return buffer.subarray(0, filled);
+    filled += count;
+  }
+  return buffer;
 }

@@ -165,14 +165,14 @@ export class ChunkTasks {
     return { kind: "list", chunks, ...(corrupt.length > 0 && { corrupt }) };
   }
 
-  #verify(chunk: ChunkName, file?: string): void {
-    if (isRunId(chunk)) new RunReader(this.#files, chunk, file).verify();
+  #verify(chunk: ChunkName, file = chunkFileName(chunk)): void {
+    if (isRunId(chunk)) this.#files.withOpen(file, (open) => new RunReader(open, chunk).verify());
     else this.#scan(chunk, (reader) => reader.verify(), file);
   }
 
   #read(chunk: ChunkName, query: ChunkQuery | RunQuery): Uint8Array {
     if (query.kind === "entries" || "probes" in query)
-      return new RunReader(this.#files, chunk).read(query);
+      return this.#files.withOpen(chunkFileName(chunk), (open) => new RunReader(open, chunk).read(query));
     if (query.kind === "file")
       return this.#files.read(chunkFileName(chunk), query.from, query.bytesMax);
     if ("value" in query)

@@ -13,7 +13,7 @@ import { f64At, viewOf } from "../../../base/arrays.ts";
 import type { ChunkName, ChunkTask, RunQuery } from "../../../contracts/host/chunk_tasks.ts";
 import { runPageBytes } from "../../../contracts/log/key_index.ts";
 import { nativeCrc32c } from "../../../storage/storage.ts";
-import type { ChunkFiles } from "./chunk_files.ts";
+import type { OpenFile } from "./chunk_files.ts";
 import { ChunkFailure, chunkFileName } from "./chunk_format.ts";
 
 const headerBytes = 16;
@@ -23,6 +23,7 @@ const digestEnd = 2 ** 53;
 /** One frequent key can fill many pages and mislead the guesses, so later steps bisect. */
 const guessesMax = 4;
 const verifiedPagesPerRead = 64;
+const pageBuffer = new Uint8Array(runPageBytes);
 
 function saltOf(run: ChunkName): number {
   const name = Buffer.from(chunkFileName(run));
@@ -100,16 +101,16 @@ class Page {
 
 /** Its methods throw a `ChunkFailure` for a corrupt file. */
 export class RunReader {
-  readonly #files: Pick<ChunkFiles, "size" | "read">;
-  readonly #file: string;
+  readonly #file: OpenFile;
+  readonly #run: ChunkName;
   readonly #salt: number;
   readonly #pageCount: number;
 
-  constructor(files: Pick<ChunkFiles, "size" | "read">, run: ChunkName, file = chunkFileName(run)) {
-    this.#files = files;
+  constructor(file: OpenFile, run: ChunkName) {
     this.#file = file;
+    this.#run = run;
     this.#salt = saltOf(run);
-    this.#pageCount = Math.max(1, Math.ceil(files.size(file) / runPageBytes));
+    this.#pageCount = Math.max(1, Math.ceil(file.size / runPageBytes));
   }
 
   verify(): void {
@@ -126,25 +127,27 @@ export class RunReader {
       for (let i = 0; i < query.probes.length; i += 2) {
         const [digest, bound] = [f64At(query.probes, i), f64At(query.probes, i + 1)];
         const step = query.kind === "keys-from" ? 1 : -1;
-        for (const offset of this.#offsetsOf(digest, bound, step).take(query.countMax))
+        for (const offset of this.#offsetsOf(digest, bound, step, query.countMax))
           pairs.push(i / 2, offset);
       }
     return new Uint8Array(Float64Array.from(pairs).buffer);
   }
 
   /** Forward from `bound` on, or backward from below it. */
-  *#offsetsOf(digest: number, bound: number, step: 1 | -1): Generator<number> {
+  #offsetsOf(digest: number, bound: number, step: 1 | -1, countMax: number): number[] {
+    const offsets: number[] = [];
     let page = this.#find(digest, bound);
-    for (let i = page.rankOf(digest, bound) + Math.min(0, step); ; i += step) {
+    for (let i = page.rankOf(digest, bound) + Math.min(0, step); offsets.length < countMax; i += step) {
       while (i < 0 || i >= page.count) {
         const index = page.index + step;
-        if (index < 0 || index === this.#pageCount) return;
+        if (index < 0 || index === this.#pageCount) return offsets;
         page = this.#page(index);
         i = step > 0 ? 0 : page.count - 1;
       }
-      if (page.digestAt(i) !== digest) return;
-      yield page.offsetAt(i);
+      if (page.digestAt(i) !== digest) break;
+      offsets.push(page.offsetAt(i));
     }
+    return offsets;
   }
 
   /** Returns a page such that all earlier ones sort before the entry, and all later ones do not. */
@@ -163,14 +166,15 @@ export class RunReader {
     }
   }
 
+  /** The page is valid until the next call. */
   #page(index: number): Page {
-    return this.#check(index, this.#files.read(this.#file, index * runPageBytes, runPageBytes));
+    return this.#check(index, this.#file.read(index * runPageBytes, pageBuffer));
   }
 
   /** A page beyond the end is an error, because the file may have been truncated. */
   #pages(first: number, countMax: number): Page[] {
     const length = Math.max(1, Math.min(countMax, this.#pageCount - first));
-    const bytes = this.#files.read(this.#file, first * runPageBytes, length * runPageBytes);
+    const bytes = this.#file.read(first * runPageBytes, new Uint8Array(length * runPageBytes));
     return Array.from({ length }, (_, i) =>
       this.#check(first + i, bytes.subarray(i * runPageBytes, (i + 1) * runPageBytes)),
     );
@@ -185,7 +189,7 @@ export class RunReader {
     if (isIntact) return new Page(index, view);
     throw new ChunkFailure(
       "corrupt",
-      `${this.#file} is corrupt at position ${index * runPageBytes}`,
+      `${chunkFileName(this.#run)} is corrupt at position ${index * runPageBytes}`,
     );
   }
 }
