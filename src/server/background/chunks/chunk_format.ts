@@ -170,7 +170,8 @@ interface Block {
 export class ChunkReader {
   readonly #files: Pick<ChunkFiles, "size" | "read">;
   readonly #file: string;
-  readonly #blocks: readonly Block[];
+  /** A read of one batch must not take time for each block of a large chunk, so this stays encoded. */
+  readonly #index: Float64Array;
   readonly #producers: Block;
 
   constructor(
@@ -188,21 +189,13 @@ export class ChunkReader {
     const indexStart = indexEnd - count * indexEntryBytes;
     const bytes = this.#read(indexStart, indexEnd);
     if (indexChecksum(chunk, bytes) !== footer[2]) throw this.#corruption(indexStart);
-    const index = decodeNumbers(bytes);
-    const blocks = Array.from({ length: count }, (_, i) => ({
-      start: i === 0 ? 0 : f64At(index, 4 * (i - 1)),
-      end: f64At(index, 4 * i),
-      endOffset: f64At(index, 4 * i + 1),
-      maxTimestamp: f64At(index, 4 * i + 2),
-      checksum: f64At(index, 4 * i + 3),
-    }));
-    this.#blocks = blocks.slice(0, -1);
-    this.#producers = elementAt(blocks, count - 1);
+    this.#index = decodeNumbers(bytes);
+    this.#producers = this.#blockAt(count - 1);
     if (this.#producers.end !== indexStart) throw this.#corruption(indexStart);
   }
 
   verify(): void {
-    for (const block of [...this.#blocks, this.#producers]) this.#readBlocks([block]);
+    for (const block of [...this.#blocksAfter(-Infinity), this.#producers]) this.#readBlocks([block]);
   }
 
   producers(): Uint8Array {
@@ -211,13 +204,14 @@ export class ChunkReader {
 
   /** Batches from the first that ends after offset `from`: at most `bytesMax`, but at least one. */
   batches(from: number, bytesMax: number): Uint8Array {
-    const [first, ...later] = this.#blocks.filter((block) => block.endOffset > from);
-    if (first === undefined) return noBytes;
-    // Every batch starts in the first `blockBytesMin` of its block. A large last block would be wasted.
-    const limit = first.start + blockBytesMin + bytesMax;
-    const isNeeded = ({ start, end }: Block): boolean =>
-      start < limit && end <= limit + 2 * blockBytesMin;
-    return selectBatches(this.#readBlocks([first, ...later.filter(isNeeded)]), from, bytesMax);
+    const blocks: Block[] = [];
+    for (const block of this.#blocksAfter(from)) {
+      // Every batch starts in the first `blockBytesMin` of its block. A large last block would be wasted.
+      const limit = (blocks[0]?.start ?? Infinity) + blockBytesMin + bytesMax;
+      if (block.start >= limit || block.end > limit + 2 * blockBytesMin) break;
+      blocks.push(block);
+    }
+    return blocks.length === 0 ? noBytes : selectBatches(this.#readBlocks(blocks), from, bytesMax);
   }
 
   /**
@@ -228,7 +222,7 @@ export class ChunkReader {
     from: number,
     bytesMax: number,
   ): { batches: Uint8Array; start: number; next: number | null } {
-    const remaining = this.#blocks.filter((block) => block.endOffset > from);
+    const remaining = [...this.#blocksAfter(from)];
     if (remaining[0] === undefined) return { batches: noBytes, start: 0, next: null };
     const { start } = remaining[0];
     const blocks = remaining.filter(({ end }, i) => i === 0 || end - start <= bytesMax);
@@ -240,7 +234,7 @@ export class ChunkReader {
 
   /** Returns a batch with only the record that `findRecord` selects, or no bytes. */
   lookUp(by: LookupBy, value: number, from: number, recordsBytesMax: number): Uint8Array {
-    const blocks = this.#blocks.filter((block) => block.endOffset > from);
+    const blocks = [...this.#blocksAfter(from)];
     // The first block's maximum may belong to a record below `from`.
     const laterMax = blocks.slice(1).reduce((max, block) => Math.max(max, block.maxTimestamp), 0);
     let minimum = by === "timestamp" ? value : laterMax;
@@ -282,6 +276,29 @@ export class ChunkReader {
       }
     }
     return found;
+  }
+
+  /** The blocks of batches, from the first that ends after the offset. */
+  *#blocksAfter(offset: number): Generator<Block> {
+    const count = this.#index.length / 4 - 1;
+    let [low, high] = [0, count];
+    while (low < high) {
+      const middle = (low + high) >>> 1;
+      if (this.#blockAt(middle).endOffset > offset) high = middle;
+      else low = middle + 1;
+    }
+    for (let i = low; i < count; i += 1) yield this.#blockAt(i);
+  }
+
+  #blockAt(i: number): Block {
+    const index = this.#index;
+    return {
+      start: i === 0 ? 0 : f64At(index, 4 * (i - 1)),
+      end: f64At(index, 4 * i),
+      endOffset: f64At(index, 4 * i + 1),
+      maxTimestamp: f64At(index, 4 * i + 2),
+      checksum: f64At(index, 4 * i + 3),
+    };
   }
 
   /** `blocks` are adjacent. */
