@@ -1,19 +1,24 @@
 // Writers race to withdraw from a few accounts with conditional writes, through the client and over HTTP.
 // Each keeps its balances and versions until a conflict, so versions outlive their leaders.
+// They also use accounts that were opened before the run, `sizes.keys` of them, which only the index finds.
 //
 // No account may be overdrawn, every record must follow the one that its writer saw last, and the log must
 // have each acknowledged record once and none that had a conflict. Every conflict must be real.
 
 import { deepEqual, ok } from "node:assert/strict";
 import { elementAt } from "../../../../src/base/arrays.ts";
-import { ConflictError, UnreachableError } from "../../../../src/client/client.ts";
+import { type Client, ConflictError, UnreachableError } from "../../../../src/client/client.ts";
 import { SimRandom } from "../../../sim/random.ts";
 import { ports } from "../cluster/members.ts";
-import { waitForGrowth } from "../tasks.ts";
+import { waitFor, waitForGrowth } from "../tasks.ts";
 import type { Fixture, Workload } from "../workload.ts";
 
 const name = "ledger";
 const [accountCount, writerCount] = [12, 6];
+/** Enough for a run of the index in each partition. */
+const defaultOldAccounts = 210_000;
+/** Of the old accounts, every writer starts with the versions of this many. */
+const rememberedCount = 1000;
 
 interface Entry {
   readonly id: number;
@@ -31,12 +36,47 @@ interface Account {
 /** The next version, or why there is none. */
 type Outcome = { readonly version: string } | "conflict" | "unknown";
 
-export async function startLedger({ access, members, tasks, seed }: Fixture): Promise<Workload> {
+const oldKeyOf = (n: number) => `old-${n}`;
+const openingOf = (n: number): Entry => ({ id: -1 - n, amount: 100, number: 0 });
+
+/** Returns the accounts whose versions the writers remember. */
+async function openAccounts(client: Client, count: number): Promise<Map<string, Account>> {
+  const [topic, producer] = [client.topic<Entry>(name), client.producer()];
+  const open = async (n: number) => {
+    const { version } = await topic.send(openingOf(n), { key: oldKeyOf(n) });
+    return [oldKeyOf(n), { balance: 100, count: 1, version: version ?? "" }] as const;
+  };
+  const remembered = await Promise.all(Array.from({ length: rememberedCount }, (_, n) => open(n)));
+  for (let n = rememberedCount; n < count; n += 1) {
+    producer.enqueue({ topic: name, key: oldKeyOf(n), value: JSON.stringify(openingOf(n)) });
+    if (n % 1000 === 0) await producer.waitForCapacity();
+  }
+  await producer.flush();
+  return new Map(remembered);
+}
+
+/** Reads a sample of the old accounts, and waits until the index covers every partition again. */
+async function checkOldAccounts(client: Client, numbers: readonly number[]): Promise<void> {
+  const check = async (n: number): Promise<void> => {
+    const { records } = await client.topic<Entry>(name).read({ key: oldKeyOf(n) });
+    deepEqual(records[0]?.value, openingOf(n), `${oldKeyOf(n)} has lost its first record`);
+  };
+  await Promise.all(numbers.map(check));
+  await waitFor("the ledger's index is complete", async () => {
+    const { keyIndex } = await client.admin.storage(name);
+    return keyIndex.filter((each) => each.bytes > 0 && each.unindexedOffsets === 0).length === 3;
+  });
+}
+
+export async function startLedger({ access, members, tasks, seed, plan }: Fixture): Promise<Workload> {
   const clients = Array.from({ length: writerCount }, () => access.client("admin"));
   const topics = clients.map((client) => client.topic<Entry>(name));
   await elementAt(topics, 0).declare({ partitions: 3, orderBy: "key" });
   await access.waitForMetadata();
+  const oldCount = plan.sizes.keys ?? defaultOldAccounts;
+  const remembered = await openAccounts(elementAt(clients, 0), oldCount);
   const random = new SimRandom(seed);
+  const oldNumbers = Array.from({ length: rememberedCount }, () => random.below(oldCount));
   const attempts: { key: string; entry: Entry; outcome: Outcome }[] = [];
   const storedCounts = topics.map(() => 0);
   let lastId = 0;
@@ -57,7 +97,7 @@ export async function startLedger({ access, members, tasks, seed }: Fixture): Pr
   };
 
   const stops = topics.map((topic, writer) => {
-    const accounts = new Map<string, Account>();
+    const accounts = new Map(remembered);
     const send = (key: string, entry: Entry, ifVersion: string): Promise<Outcome> =>
       topic.send(entry, { key, ifVersion }).catch((error: unknown) => {
         if (error instanceof ConflictError) return "conflict";
@@ -79,7 +119,9 @@ export async function startLedger({ access, members, tasks, seed }: Fixture): Pr
     const shared = Array.from({ length: accountCount }, (_, i) => `shared-${i}`);
     const own = Array.from({ length: accountCount }, (_, i) => `own-${writer}-${i}`);
     return tasks.repeat("a writer of the ledger", 50, async () => {
-      await Promise.all([...random.sample(shared, 2), random.pick(own)].map(transfer));
+      const old = random.below(random.pick([rememberedCount, oldCount]));
+      oldNumbers.push(old);
+      await Promise.all([...random.sample(shared, 2), random.pick(own), oldKeyOf(old)].map(transfer));
     });
   });
 
@@ -88,6 +130,7 @@ export async function startLedger({ access, members, tasks, seed }: Fixture): Pr
     waitForProgress: () => waitForGrowth("every writer of the ledger succeeds", () => storedCounts),
     async finish() {
       await Promise.all(stops.map((stop) => stop()));
+      await checkOldAccounts(elementAt(clients, 0), oldNumbers);
       for (const [key, own] of Map.groupBy(attempts, (attempt) => attempt.key)) {
         const entries = (await elementAt(topics, 0).read({ key })).records.map(
           ({ value }) => value,
