@@ -5,6 +5,7 @@ import { ErrorCode, errorNameOf } from "../../../src/base/error_code.ts";
 import type { Client } from "../../../src/client/client.ts";
 import { JobAction, JobHeader, JobState } from "../../../src/contracts/log/jobs.ts";
 import { QueueConfig } from "../../../src/contracts/log/share.ts";
+import { keyedTopicConfigs } from "../../../src/contracts/operations/keys.ts";
 import { holdsConfig } from "../../../src/contracts/operations/queue_holds.ts";
 import { valueOf } from "../../../src/mirror/configs.ts";
 import type { ApiName } from "../../../src/wire/apis.ts";
@@ -22,10 +23,11 @@ export interface Node {
   readonly client: Client;
 }
 
-/** The names of one operation's data: a plain topic with a consumer group, and three queues. */
+/** The names of one operation's data: a plain topic with a consumer group, three queues, and a keyed topic. */
 export class Site {
   readonly log: string;
   readonly readers: string;
+  readonly ledger: string;
   /** Each is a topic and its group. The second is ordered by key, and the third is tracked. */
   readonly queues: readonly string[];
   readonly deadLetterTopics: readonly string[];
@@ -38,7 +40,8 @@ export class Site {
     [this.log, this.readers] = [`${name}-log`, `${name}-readers`];
     this.queues = [`${name}-jobs`, `${name}-ordered`, `${name}-tracked`];
     this.deadLetterTopics = this.queues.map((queue) => `dlq.${queue}`);
-    this.topics = [this.log, ...this.queues];
+    this.ledger = `${name}-ledger`;
+    this.topics = [this.log, ...this.queues, this.ledger];
     this.groups = [this.readers, ...this.queues];
     this.pattern = `(dlq\\.)?${name}-.*`;
   }
@@ -110,10 +113,25 @@ const forQueues = <T>({ queues }: Site, use: (queue: string) => Promise<T>) =>
   Promise.all(queues.map(use));
 const thrice = <T>(value: T) => [value, value, value];
 
+export function configsOf({ ledger }: Site, topic: string, configs: Record<string, string> = {}) {
+  return topic === ledger ? keyedTopicConfigs(configs) : configs;
+}
+
+/** Just enough for a run of the index. Each key has two records. */
+export const ledgerRecordCount = 66_000;
+
+async function awaitIndex({ client }: Node, topic: string): Promise<void> {
+  await until(`${topic} has an index`, async () => {
+    const [status] = (await client.admin.storage(topic)).keyIndex;
+    return status !== undefined && status.bytes > 0;
+  });
+}
+
 /** Creates the topics. Only the first queue gets its delay topic now, with a record that is canceled. */
 export async function createTopics(node: Node, site: Site, configs: Record<string, string> = {}) {
   const { client } = node;
-  for (const name of site.topics) await client.admin.createTopic({ name, configs });
+  for (const name of site.topics)
+    await client.admin.createTopic({ name, configs: configsOf(site, name, configs) });
   for (const [i, name] of site.queues.entries()) {
     const queue = client.queue(name);
     await queue.declare({ backoffMs: 0, ...(i === 1 && { orderBy: "key" }) });
@@ -300,6 +318,29 @@ export const kinds: Readonly<Record<KindName, Kind>> = {
     },
     expected: true,
     gone: [null],
+  },
+
+  // A complete history, from a topic that has a run, and with a version that a write accepts.
+  keys: {
+    async store(node, { ledger: topic }) {
+      const [producer, timestamp] = [node.client.producer(), Date.now() - 60_000];
+      for (let n = 0; n < ledgerRecordCount; n += 1) {
+        producer.enqueue({ topic, key: `${n % (ledgerRecordCount / 2)}`, value: `${n}`, timestamp });
+        if (n % 1000 === 0) await producer.waitForCapacity();
+      }
+      await producer.flush();
+      await awaitIndex(node, topic);
+    },
+    async read(node, { ledger }) {
+      const topic = node.client.topic(ledger);
+      const { records, version, isPartial } = await topic.read({ key: "7", acceptPartial: true });
+      if (isPartial) return "partial";
+      await awaitIndex(node, ledger);
+      await topic.send(0, { key: "7", ifVersion: version });
+      return records.map(({ value }) => value);
+    },
+    expected: [7, 33_007],
+    gone: ["partial", [33_007]],
   },
 };
 

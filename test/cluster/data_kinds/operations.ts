@@ -10,8 +10,10 @@ import { until } from "../../harness/until.ts";
 import { get } from "../../node/http/http.ts";
 import { baseOf, call } from "../../node/registry/http.ts";
 import {
+  configsOf,
   createTopics,
   kinds,
+  ledgerRecordCount,
   type Node,
   register,
   retentionMs,
@@ -108,7 +110,7 @@ async function awaitDeletion(node: Node, site: Site, topics: readonly string[]):
           (error) => (/OFFSET_OUT_OF_RANGE/.test(String(error)) ? false : Promise.reject(error)),
         );
       const [start] = await node.client.admin.offsets([{ topic, partition: 0, timestamp: -2 }]);
-      return start?.offset === 6;
+      return start?.offset === (topic === site.ledger ? ledgerRecordCount : 6);
     });
 }
 
@@ -206,6 +208,8 @@ export const operations: Readonly<
       ...settings,
     ]);
     await awaitDeletion(node, site, [site.log]);
+    const ledger = node.client.topic(site.ledger);
+    await until("the ledger is compacted", async () => (await ledger.read({ key: "7" })).records.length < 2);
     return outcome;
   },
 
@@ -245,7 +249,7 @@ export const operations: Readonly<
     const [original, node] = await Promise.all([fill(nodes.main, site), nodes.other]);
     await Promise.all(
       [...site.topics, ...site.deadLetterTopics].map(async (name) => {
-        await node.client.admin.createTopic({ name });
+        await node.client.admin.createTopic({ name, configs: configsOf(site, name) });
         const { out, err } = await cli(["export", name, ...flagsOf(original)]);
         expect(err.includes("to move a queue"), err).toBe(site.queues.includes(name));
         await run(node, ["import", name, "-"], out);
