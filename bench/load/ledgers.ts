@@ -87,8 +87,10 @@ const fillPyralog: Fill = async ({ address }, layout, cleanup) => {
   return {
     readHistory: async (key) => (await topic.read({ key })).records.length,
     readNewest: async (key) => (await topic.read({ key, last: 1 })).records.length,
-    versionOf: (n) => formatVersion({ ...log, position: windowEndOf(n), keyDigest: digestOf(`k${n}`) }),
-    write: async (key, ifVersion) => (await topic.send(value.slice(1, -1), { key, ifVersion })).version ?? "",
+    versionOf: (n) =>
+      formatVersion({ ...log, position: windowEndOf(n), keyDigest: digestOf(`k${n}`) }),
+    write: async (key, ifVersion) =>
+      (await topic.send(value.slice(1, -1), { key, ifVersion })).version ?? "",
     indexBytes: (await statusOf())?.bytes ?? null,
   };
 };

@@ -10,7 +10,15 @@ import { prepare as prepareNode } from "./pyralog.ts";
 
 /** `direct` is Pyralog with direct I/O, and `baseline` is another Pyralog executable. */
 export type SystemName =
-  "pyralog" | "direct" | "baseline" | "kafka" | "kafka-fsync" | "etcd" | "nats" | "nats-fsync" | "postgres";
+  | "pyralog"
+  | "direct"
+  | "baseline"
+  | "kafka"
+  | "kafka-fsync"
+  | "etcd"
+  | "nats"
+  | "nats-fsync"
+  | "postgres";
 
 export interface SystemOptions {
   /** Replaces this checkout's build. */

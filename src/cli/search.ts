@@ -141,7 +141,11 @@ export async function search(
   }
   if (run.matches > 0) return;
   printMessage(`no match in ${count(run.scanned)} scanned records`);
-  if (run.scanned === 0 && options.last === undefined && (request.from !== "earliest" || request.to !== undefined))
+  if (
+    run.scanned === 0 &&
+    options.last === undefined &&
+    (request.from !== "earliest" || request.to !== undefined)
+  )
     printMessage("the range is empty; --from must be before --to, and a plain number is an offset");
   if (run.hasLookup)
     printMessage(
@@ -166,7 +170,10 @@ class KeyOrder {
     for (const { partition } of parseRanges(requested)) this.#rest.delete(partition);
     for (const range of parseRanges(next ?? "")) this.#rest.set(range.partition, range);
     for (const match of found) this.#waiting.getOrInsert(match.partition, []).push(match);
-    const partitions = homeLast(new Set([...this.#waiting.keys(), ...this.#rest.keys()]), this.#home);
+    const partitions = homeLast(
+      new Set([...this.#waiting.keys(), ...this.#rest.keys()]),
+      this.#home,
+    );
     const lists = partitions.map((partition) => this.#waiting.get(partition) ?? []);
     const matches = mergeByTime(lists, (i) => this.#rest.has(elementAt(partitions, i)));
     for (const [partition, { length }] of Map.groupBy(matches, (each) => each.partition))

@@ -10,7 +10,12 @@ afterAll(() => nodes.stack.disposeAsync());
 
 const kindNames = Object.keys(kinds) as KindName[];
 /** The topic of a kind, by its index in the site's topics. The other kinds belong to each queue. */
-const topicIndexes: Partial<Record<KindName, number[]>> = { records: [0], offsets: [0], schemas: [0], keys: [4] };
+const topicIndexes: Partial<Record<KindName, number[]>> = {
+  records: [0],
+  offsets: [0],
+  schemas: [0],
+  keys: [4],
+};
 /** The errors with which a read may say that the data is not there, or not for this user. */
 const absence = /not exist|not found|not-found|UNKNOWN_TOPIC/i;
 const denial = /not authorized|AUTHORIZATION|forbidden/i;

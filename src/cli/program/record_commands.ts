@@ -112,7 +112,9 @@ export function addConsume(program: Command): void {
         single("-k, --key <key>", "only records with this key; reads only the key's partition"),
       )
       .addOption(
-        new Option("--last <count>", "with --key, start at the key's last records").conflicts("from"),
+        new Option("--last <count>", "with --key, start at the key's last records").conflicts(
+          "from",
+        ),
       )
       .addOption(
         new Option(

@@ -204,7 +204,11 @@ export const presets: Readonly<Record<string, Preset>> = {
       "webhooks in key order and a ledger with racing writers, through kills and a rolling restart",
     ...{ workloads: "webhooks,ledger", faults: "application,leader,roll" },
     ...{ calmMs: [1000, 3000], volumeSize: "1G", isInMemory: true, waitsForHealth: true },
-    full: { faults: "application=2,leader=2,wipe,kill,roll", minutes: 5, sizes: { keys: 2_000_000 } },
+    full: {
+      faults: "application=2,leader=2,wipe,kill,roll",
+      minutes: 5,
+      sizes: { keys: 2_000_000 },
+    },
   },
   delays: {
     description: "delayed records and schedules through kills, a rolling restart and a restore",

@@ -325,7 +325,12 @@ export const kinds: Readonly<Record<KindName, Kind>> = {
     async store(node, { ledger: topic }) {
       const [producer, timestamp] = [node.client.producer(), Date.now() - 60_000];
       for (let n = 0; n < ledgerRecordCount; n += 1) {
-        producer.enqueue({ topic, key: `${n % (ledgerRecordCount / 2)}`, value: `${n}`, timestamp });
+        producer.enqueue({
+          topic,
+          key: `${n % (ledgerRecordCount / 2)}`,
+          value: `${n}`,
+          timestamp,
+        });
         if (n % 1000 === 0) await producer.waitForCapacity();
       }
       await producer.flush();

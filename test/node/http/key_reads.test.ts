@@ -8,6 +8,7 @@ import { Network, networkOptionsOf } from "../../../src/client/network/network.t
 import { keyPartitionerConfig } from "../../../src/contracts/operations/keys.ts";
 import { keyScanMax } from "../../../src/limits/limits.ts";
 import { partitionOfKey } from "../../../src/wire/murmur2.ts";
+import { cli } from "../../harness/process/cli.ts";
 import { rejectionOf } from "../../harness/rejection.ts";
 import { openEvents } from "./event_stream.ts";
 import { get, type HttpServer, send, startHttp } from "./http.ts";
@@ -55,6 +56,11 @@ async function setPartitioner(name: string, value: string): Promise<void> {
 async function readOverHttp(name: string, query = "") {
   const { body } = await get(`${urlOf(name)}?key=k7${query}`);
   return { ...body, values: body.records.map(({ value }: { value: unknown }) => value) };
+}
+
+function readWithCli(name: string, ...flags: string[]) {
+  const addresses = ["-b", node.server.address, "--http", node.base()];
+  return cli(["consume", name, "--key", "k7", "--raw", ...addresses, ...flags]);
 }
 
 async function readWithClient(name: string) {
@@ -177,6 +183,20 @@ test("key reads: the records of several partitions are in order across pages", a
   const search = { key: "k7", from: "last:2", partitioner: "any" };
   const { body } = await send(`${node.base()}/v1/topics/mixed/search`, "POST", search);
   expect(body.records.map(({ value }: { value: number }) => value).toSorted()).toEqual([10, 11]);
+  for (const [flags, out] of [
+    [[], values],
+    [
+      ["-n", "2"],
+      [0, 1],
+    ],
+    [
+      ["--last", "4"],
+      [8, 9, 10, 11],
+    ],
+  ] as const)
+    expect((await readWithCli("mixed", "--partitioner", "any", ...flags)).out).toBe(
+      `${out.join("\n")}\n`,
+    );
   for (const query of ["last=1", "key=k7&last=1&from=0"])
     expect((await get(`${urlOf("mixed")}?${query}`)).body.detail).toContain("last and ");
 });
@@ -191,6 +211,8 @@ test("key reads: a history without its oldest records cannot pass for a complete
   expect(await rejectionOf(ledger.read({ key, last: 2 }))).toBeInstanceOf(PartialHistoryError);
   expect((await ledger.read({ key, last: 1 })).isPartial).toBe(false);
   expect((await readOverHttp("ledger", "&last=1")).partial).toBeUndefined();
+  expect((await readWithCli("ledger")).err).toContain("history may be incomplete");
+  expect((await readWithCli("ledger", "--last", "1")).err).not.toContain("incomplete");
 
   const writeAt = (version: string) =>
     send(`${urlOf("ledger")}?ifVersion=${version}`, "POST", { key: "k7", value: 3 });

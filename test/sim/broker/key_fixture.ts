@@ -72,7 +72,12 @@ export function read(cluster: ScriptedCluster, names: string, options = {}) {
 }
 
 /** Returns the error code of a write that depends on this position. */
-export function writeIf(cluster: ScriptedCluster, name: string, position: number, partition = 0): number | undefined {
+export function writeIf(
+  cluster: ScriptedCluster,
+  name: string,
+  position: number,
+  partition = 0,
+): number | undefined {
   const key = Buffer.from(name);
   const id = { topicId: cluster.image.topicByName("t")?.id, partition, leaderEpoch: 1 };
   const conditions = [
@@ -91,7 +96,8 @@ export function writeIf(cluster: ScriptedCluster, name: string, position: number
 }
 
 export const runsOf = ({ image }: ScriptedCluster) => image.keyIndexOf(slot).runs;
-export const partitionsOf = (cluster: ScriptedCluster) => leaderOf(cluster, "t").node.broker.partitions;
+export const partitionsOf = (cluster: ScriptedCluster) =>
+  leaderOf(cluster, "t").node.broker.partitions;
 export const runFilesOf = ({ machine }: ScriptedNode) =>
   [...machine.drive.chunks.files].filter(([name]) => name.endsWith(".run"));
 /** A scan of one batch skips about this much. */

@@ -8,7 +8,19 @@ import { portionSizes } from "../../../src/limits/portions.ts";
 import { buildBatch } from "../../../src/wire/records.ts";
 import { slot, Table } from "./compaction_fixture.ts";
 import { expire, fetchRequest, produceBatch } from "./data_requests.ts";
-import { batchBytes, failReads, fill, keyed, partitionsOf, read, runFilesOf, runsOf, smallRuns, uncompacted, writeIf } from "./key_fixture.ts";
+import {
+  batchBytes,
+  failReads,
+  fill,
+  keyed,
+  partitionsOf,
+  read,
+  runFilesOf,
+  runsOf,
+  smallRuns,
+  uncompacted,
+  writeIf,
+} from "./key_fixture.ts";
 import { allRemote, Tiered } from "./tiered_fixture.ts";
 import { begin, startCluster, TestProducer } from "./transaction_requests.ts";
 
@@ -222,7 +234,11 @@ test("key index: the newest record takes one read of each run down to its own", 
     lookups.mockClear();
     return [read(cluster, name, { keyLast: 1 }).offsets, lookups.mock.calls.length];
   };
-  expect(["k25", "k3", "none"].map(costOf)).toEqual([[[25], 1], [[3], 3], [[], 3]]);
+  expect(["k25", "k3", "none"].map(costOf)).toEqual([
+    [[25], 1],
+    [[3], 3],
+    [[], 3],
+  ]);
 });
 
 test("key index: long and dense histories are complete, also while runs replace the tail", () => {

@@ -10,7 +10,15 @@ import { buildBatch, readBatch, type StoredRecord } from "../../../src/wire/reco
 import type { ScriptedCluster, ScriptedNode } from "../scripted.ts";
 import { slot, Table } from "./compaction_fixture.ts";
 import { expire, fetchRequest, produceBatch, produceRequest } from "./data_requests.ts";
-import { fill, partitionsOf, read, runFilesOf, runsOf, smallRuns, uncompacted } from "./key_fixture.ts";
+import {
+  fill,
+  partitionsOf,
+  read,
+  runFilesOf,
+  runsOf,
+  smallRuns,
+  uncompacted,
+} from "./key_fixture.ts";
 import { configure } from "./share_requests.ts";
 import { startCluster, TestProducer } from "./transaction_requests.ts";
 
@@ -24,13 +32,16 @@ function startRead(node: ScriptedNode, name: string, options = {}, indexes = [0]
   const call = node.send("Fetch", 12, { ...request, topics });
   node.runUntilIdle();
   return () => {
-    for (let i = 0; i < 100 && node.responseTo(call) === undefined; i += 1) node.cluster.tick(50, 50);
-    return node.responseTo<FetchResponse>(call)?.responses[0]?.partitions.map((each) => [
-      each.errorCode,
-      ...[...batchesOf(each.records ?? noBytes)].flatMap((batch) =>
-        (readBatch(batch) as StoredRecord[]).map(({ offset }) => offset),
-      ),
-    ]);
+    for (let i = 0; i < 100 && node.responseTo(call) === undefined; i += 1)
+      node.cluster.tick(50, 50);
+    return node
+      .responseTo<FetchResponse>(call)
+      ?.responses[0]?.partitions.map((each) => [
+        each.errorCode,
+        ...[...batchesOf(each.records ?? noBytes)].flatMap((batch) =>
+          (readBatch(batch) as StoredRecord[]).map(({ offset }) => offset),
+        ),
+      ]);
   };
 }
 
@@ -190,7 +201,10 @@ test("key index: a fetch of several partitions stops at its limit of bytes", () 
   const cluster = startIndexed();
   const node = cluster.node(1);
   for (const index of [0, 1]) produceBatch(node, batchOf("k", 1, cluster.wall), { index });
-  expect(startRead(node, "k", {}, [0, 1])()).toEqual([[0, 0], [0, 0]]);
+  expect(startRead(node, "k", {}, [0, 1])()).toEqual([
+    [0, 0],
+    [0, 0],
+  ]);
   expect(startRead(node, "k", { maxBytes: 1 }, [0, 1])()).toEqual([[0, 0], [0]]);
 });
 

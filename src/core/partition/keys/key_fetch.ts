@@ -187,7 +187,9 @@ export class KeyFetch {
         if (!isCurrent() || (i > 0 && !this.#hasBudget)) return stop("ok");
         const wanted = this.#pickReads(part, offsets.slice(i), stride);
         const bytesOf = (each: ReadPart) => (isScan ? { ...each, bytesMax: scanBytes } : each);
-        const ahead = yield* all(wanted.map((each) => this.#readPiece(bytesOf(each), hints, isCurrent)));
+        const ahead = yield* all(
+          wanted.map((each) => this.#readPiece(bytesOf(each), hints, isCurrent)),
+        );
         pieces = [...pieces.filter(({ from }) => from > at), ...ahead];
         piece = elementAt(ahead, 0);
       }

@@ -162,7 +162,7 @@ function withFile<T>(path: string, flags: string, use: (file: number) => T): T {
 }
 
 function readInto(file: number, position: number, buffer: Uint8Array): Uint8Array {
-  for (let filled = 0; filled < buffer.length; ) {
+  for (let filled = 0; filled < buffer.length;) {
     const count = readSync(file, buffer, filled, buffer.length - filled, position + filled);
     if (count === 0) return buffer.subarray(0, filled);
     filled += count;

@@ -195,7 +195,8 @@ export class ChunkReader {
   }
 
   verify(): void {
-    for (const block of [...this.#blocksAfter(-Infinity), this.#producers]) this.#readBlocks([block]);
+    for (const block of [...this.#blocksAfter(-Infinity), this.#producers])
+      this.#readBlocks([block]);
   }
 
   producers(): Uint8Array {

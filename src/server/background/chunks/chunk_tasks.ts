@@ -172,7 +172,9 @@ export class ChunkTasks {
 
   #read(chunk: ChunkName, query: ChunkQuery | RunQuery): Uint8Array {
     if (query.kind === "entries" || "probes" in query)
-      return this.#files.withOpen(chunkFileName(chunk), (open) => new RunReader(open, chunk).read(query));
+      return this.#files.withOpen(chunkFileName(chunk), (open) =>
+        new RunReader(open, chunk).read(query),
+      );
     if (query.kind === "file")
       return this.#files.read(chunkFileName(chunk), query.from, query.bytesMax);
     if ("value" in query)

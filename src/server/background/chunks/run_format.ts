@@ -137,7 +137,11 @@ export class RunReader {
   #offsetsOf(digest: number, bound: number, step: 1 | -1, countMax: number): number[] {
     const offsets: number[] = [];
     let page = this.#find(digest, bound);
-    for (let i = page.rankOf(digest, bound) + Math.min(0, step); offsets.length < countMax; i += step) {
+    for (
+      let i = page.rankOf(digest, bound) + Math.min(0, step);
+      offsets.length < countMax;
+      i += step
+    ) {
       while (i < 0 || i >= page.count) {
         const index = page.index + step;
         if (index < 0 || index === this.#pageCount) return offsets;

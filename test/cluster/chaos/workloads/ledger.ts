@@ -68,7 +68,13 @@ async function checkOldAccounts(client: Client, numbers: readonly number[]): Pro
   });
 }
 
-export async function startLedger({ access, members, tasks, seed, plan }: Fixture): Promise<Workload> {
+export async function startLedger({
+  access,
+  members,
+  tasks,
+  seed,
+  plan,
+}: Fixture): Promise<Workload> {
   const clients = Array.from({ length: writerCount }, () => access.client("admin"));
   const topics = clients.map((client) => client.topic<Entry>(name));
   await elementAt(topics, 0).declare({ partitions: 3, orderBy: "key" });
@@ -121,7 +127,9 @@ export async function startLedger({ access, members, tasks, seed, plan }: Fixtur
     return tasks.repeat("a writer of the ledger", 50, async () => {
       const old = random.below(random.pick([rememberedCount, oldCount]));
       oldNumbers.push(old);
-      await Promise.all([...random.sample(shared, 2), random.pick(own), oldKeyOf(old)].map(transfer));
+      await Promise.all(
+        [...random.sample(shared, 2), random.pick(own), oldKeyOf(old)].map(transfer),
+      );
     });
   });
 
