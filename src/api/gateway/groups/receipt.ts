@@ -1,6 +1,11 @@
 // A receipt names one delivery of a record from a share group, and acknowledges it through any node. It
 // grants nothing: the caller still needs Read on the group and the topic (ADR 92).
+//
+// The records of one fetch have one holder, so their concurrent acknowledgments share a request (ADR 310).
+// The leader applies all of those or none. If it rejects them, each is sent again alone.
 
+import type { ShareAcknowledgeRequest } from "../../../../proto/kafka/79_share_acknowledge.ts";
+import { elementAt } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { offset, partitionIndex, type TopicId, topicId } from "../../../base/ids.ts";
 import { PostponeScope } from "../../../contracts/log/jobs.ts";
@@ -9,7 +14,9 @@ import { checkResult } from "../../../admin/admin.ts";
 import { deadLetterMessageCharsMax } from "../../../limits/limits.ts";
 import { abbreviate } from "../../../text/abbreviate.ts";
 import { Problem } from "../problems.ts";
+import { isRetriableCode } from "../router.ts";
 import type { Session } from "../session.ts";
+import { commonSession, type Member, TurnGroups } from "./turn_groups.ts";
 
 /** The extensions of an acknowledgment. See ShareAcknowledge. */
 export interface Details {
@@ -42,26 +49,70 @@ const noDetails: Details = {
   progress: null,
 };
 
-/** Acknowledges ascending offsets of one partition. Returns the error and the group's lock duration. */
-export async function acknowledgeOffsets(
+type Batch =
+  ShareAcknowledgeRequest["topics"][number]["partitions"][number]["acknowledgementBatches"][number];
+
+interface Acknowledgment extends Member {
+  readonly group: string;
+  readonly holding: Holding;
+  readonly batches: readonly Batch[];
+  readonly outcome: PromiseWithResolvers<Awaited<ReturnType<typeof request>>>;
+}
+
+const groups = new TurnGroups<Acknowledgment>(send);
+
+/** Acknowledges distinct offsets of one partition. Returns the error and the group's lock duration. */
+export function acknowledgeOffsets(
   session: Session,
   group: string,
-  { holder, topicId: id, partition }: Holding,
+  holding: Holding,
   offsets: readonly (readonly [at: number, type: number])[],
   details: Partial<Details> = {},
 ) {
-  const acknowledgementBatches = offsets.map(([at, type]) => ({
+  const batches = offsets.map(([at, type]) => ({
     firstOffset: offset(at),
     lastOffset: offset(at),
     acknowledgeTypes: [type],
     ...noDetails,
     ...details,
   }));
+  const outcome: Acknowledgment["outcome"] = Promise.withResolvers();
+  groups.add({ session, key: receiptPrefix(holding) + group, group, holding, batches, outcome });
+  return outcome.promise;
+}
+
+async function send(members: readonly Acknowledgment[]): Promise<void> {
+  const { group, holding } = elementAt(members, 0);
+  const batches = members.flatMap((member) => member.batches);
+  const result = request(
+    commonSession(members, "every"),
+    group,
+    holding,
+    batches.sort((a, b) => a.firstOffset - b.firstOffset),
+  );
+  // The router has already waited for a leader, so a further attempt would only delay that error.
+  const isCommon = await result.then(
+    ({ result: { errorCode = -1 } = {} }) =>
+      errorCode === ErrorCode.NONE || isRetriableCode(errorCode, false),
+    (error: unknown) => error instanceof Problem && error.slug === "not-leader",
+  );
+  if (members.length > 1 && !isCommon) return groups.sendInGroups(members, 1);
+  for (const { outcome } of members) outcome.resolve(result);
+}
+
+async function request(
+  session: Session,
+  group: string,
+  { holder, topicId: id, partition }: Holding,
+  acknowledgementBatches: readonly Batch[],
+) {
   const response = await session.request("ShareAcknowledge", {
     groupId: group,
     memberId: holder,
     shareSessionEpoch: ShareSessionEpoch.sessionless,
-    isRenewAck: offsets.some(([, type]) => type === AcknowledgeType.renew),
+    isRenewAck: acknowledgementBatches.some(
+      ({ acknowledgeTypes }) => acknowledgeTypes[0] === AcknowledgeType.renew,
+    ),
     topics: [
       {
         topicId: id,
@@ -92,7 +143,7 @@ export async function acknowledgeReceipts(
     Array.from(byPrefix, async ([prefix, own]) => {
       const [holder = "", id = "", partition] = prefix.split(".");
       const holding = { holder, topicId: topicId(id), partition: Number(partition) };
-      const offsets = [...new Set(own.map(offsetOf))].sort((a, b) => a - b);
+      const offsets = [...new Set(own.map(offsetOf))];
       const { result, lockMs } = await acknowledgeOffsets(
         session,
         group,

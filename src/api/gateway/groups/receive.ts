@@ -3,10 +3,7 @@
 // Records that were acquired and then dropped would stay locked and lose a delivery. So the request
 // reserves its memory first, acquires from one leader at a time, and waits with fetches that acquire nothing.
 
-import type {
-  ShareFetchRequest,
-  ShareFetchResponse,
-} from "../../../../proto/kafka/78_share_fetch.ts";
+import type { ShareFetchRequest } from "../../../../proto/kafka/78_share_fetch.ts";
 import { checkResult, useQueue } from "../../../admin/admin.ts";
 import { elementAt, viewOf } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
@@ -27,17 +24,15 @@ import {
   RecordCursor,
 } from "../../../wire/batch.ts";
 import { keyIdOf } from "../../../server/access/key_id.ts";
-import { recordBytesOf } from "../../../server/access/quotas/record_bytes.ts";
-import { AcquiredRecords, shareFetchBytes } from "../../../server/requests/acquired_records.ts";
+import { shareFetchBytes } from "../../../server/requests/acquired_records.ts";
 import { FetchMemory } from "../fetch_memory.ts";
 import { Page, type Receipts } from "../../../record_codec/record_codec.ts";
 import { busy, Problem, problemOf, shuttingDown } from "../problems.ts";
 import { retryMsMax } from "../router.ts";
 import { partitionsIn } from "../routing.ts";
 import type { Session } from "../session.ts";
+import { acquire, type Fetched, type Portion } from "./acquisitions.ts";
 import { acknowledgeOffsets, receiptPrefix } from "./receipt.ts";
-
-type Fetched = ShareFetchResponse["responses"][number]["partitions"][number];
 
 export interface Received {
   /** It may have further records, which have no receipt. */
@@ -48,6 +43,10 @@ export interface Received {
 }
 
 const backoffMs = 50;
+/** The member ID of a fetch that acquires nothing. */
+const probeHolder = "probe";
+/** Without a reason, `abort` builds an exception with its stack. */
+const abortReason = "ended";
 /** The most offsets to acquire beyond `maxRecords`, to get past those that compaction has removed. */
 const surplusMax = 1024;
 /** How long a request waits for other leaders to start a group, and how often a node does that. */
@@ -90,13 +89,10 @@ export class Receive {
   readonly #session: Session;
   readonly #group: string;
   readonly #topicName: string;
-  readonly #holder = crypto.getRandomValues(new Uint8Array(8)).toHex();
   readonly #abort = new AbortController();
   /** A shutdown fires only `#abort`, because a canceled acquisition can leave its records locked. */
   readonly #stopped = new AbortController();
   readonly #memory: FetchMemory;
-  /** Outlasts `stop`, because a worker may still be decoding the records. */
-  readonly #acquired: AcquiredRecords;
   /** Whether a leader has served a partition in this round, and the last failure. */
   #isServed = false;
   #failure: Problem | null = null;
@@ -109,17 +105,14 @@ export class Receive {
     this.#group = group;
     this.#topicName = topicName;
     this.#memory = new FetchMemory(session.gateway.budgets.responses, session.owner);
-    this.#acquired = new AcquiredRecords(session.gateway.budgets.responses, session.owner, () =>
-      this.#memory.reset(),
-    );
     session.gateway.polls.add(this.#abort);
   }
 
   /** Must be called when the request has ended. */
   stop(): void {
     this.#memory.close();
-    this.#abort.abort();
-    this.#stopped.abort();
+    this.#abort.abort(abortReason);
+    this.#stopped.abort(abortReason);
     this.#session.gateway.polls.delete(this.#abort);
   }
 
@@ -143,12 +136,7 @@ export class Receive {
       for (const [leader, partitions] of leaders)
         for (let surplus = 0; ; surplus = Math.min(surplusMax, 4 * this.#gapCount)) {
           if (this.#abort.signal.aborted) throw shuttingDown();
-          const received = await this.#acquire(
-            leader,
-            topic,
-            partitions,
-            maxRecords + surplus,
-          ).finally(() => this.#acquired.resize(0));
+          const received = await this.#acquire(leader, topic, partitions, maxRecords + surplus);
           if (received !== null) {
             rememberLeader(this.#keyOf(topic), leader);
             return received;
@@ -206,10 +194,14 @@ export class Receive {
       this.#session.requestAt(
         leader,
         "ShareFetch",
-        this.#request(topic, partitions, 0, waitMs),
+        this.#request(topic, partitions, probeHolder, 0, waitMs),
         signal,
       ),
     );
+  }
+
+  get #bytesMax(): number {
+    return Math.max(1, Math.min(shareFetchBytes, this.#session.throttle.fetchBytesMax));
   }
 
   #keyOf(topic: Topic): number {
@@ -234,16 +226,17 @@ export class Receive {
   #request(
     topic: Topic,
     partitions: readonly PartitionIndex[],
+    holder: string,
     maxRecords: number,
     maxWaitMs: number,
   ): ShareFetchRequest {
     return {
       groupId: this.#group,
-      memberId: this.#holder,
+      memberId: holder,
       shareSessionEpoch: ShareSessionEpoch.sessionless,
       maxWaitMs,
       minBytes: 1,
-      maxBytes: Math.max(1, Math.min(shareFetchBytes, this.#session.throttle.fetchBytesMax)),
+      maxBytes: this.#bytesMax,
       maxRecords,
       batchSize: maxRecords,
       shareAcquireMode: AcquireMode.recordLimit,
@@ -274,7 +267,7 @@ export class Receive {
       if (!(error instanceof Problem)) throw error;
       await Bun.sleep(backoffMs);
     } finally {
-      parked.abort();
+      parked.abort(abortReason);
     }
   }
 
@@ -293,27 +286,37 @@ export class Receive {
     )
       throw busy();
     const sentAt = Date.now();
-    const request = this.#request(topic, partitions, maxRecords, 0);
-    const response = await session
-      .requestAt(leader, "ShareFetch", request, this.#stopped.signal, { acquired: this.#acquired })
-      .catch((error: unknown) => {
-        if (!(error instanceof Problem) || error.slug !== "not-leader") throw error;
-        this.#failure = error;
-        return null;
-      });
-    if (response === null) return null;
-    const { responses, acquisitionLockTimeoutMs } = checkResult(
+    const portion = await acquire({
       session,
-      response,
-      `group ${this.#group}`,
-    );
-    session.throttle.charge("consumer_byte_rate", recordBytesOf(responses));
+      key: `${topic.id} ${leader} ${this.#bytesMax} ${this.#group}`,
+      leader,
+      maxRecords,
+      signal: this.#stopped.signal,
+      requestOf: (holder, count) => this.#request(topic, partitions, holder, count, 0),
+      onWait: () => this.#memory.reset(),
+    }).catch((error: unknown) => {
+      if (!(error instanceof Problem) || error.slug !== "not-leader") throw error;
+      this.#failure = error;
+      return null;
+    });
+    // The charge outlasts `stop`, because a worker may still be decoding the records.
+    return portion && (await this.#read(topic, portion, sentAt).finally(portion.release));
+  }
+
+  async #read(topic: Topic, portion: Portion, sentAt: number): Promise<Received | null> {
+    const session = this.#session;
+    const { holder, response, partitions, bytes } = portion;
+    const { acquisitionLockTimeoutMs } = checkResult(session, response, `group ${this.#group}`);
+    session.throttle.charge("consumer_byte_rate", bytes);
+    // All receives that have shared the fetch resume together.
+    const slice = session.gateway.sliceFor(session.owner, bytes);
+    if (slice !== null) await slice;
     const page = new Page();
     const receipts: Receipts = new Map();
-    for (const fetched of partitionsIn(responses)) await this.#fill(page, receipts, topic, fetched);
+    for (const fetched of partitions) await this.#fill(page, receipts, topic, holder, fetched);
     this.#memory.holdPage(page);
     if (receipts.size > 0) return { page, receipts, expiresAt: sentAt + acquisitionLockTimeoutMs };
-    for (const { errorCode, errorMessage, partitionIndex: index } of partitionsIn(responses))
+    for (const { errorCode, errorMessage, partitionIndex: index } of partitions)
       this.#note(errorCode, errorMessage, index);
     return null;
   }
@@ -343,7 +346,7 @@ export class Receive {
   }
 
   /** Decodes the acquired records. Offsets without a record are finished, and those left over put back. */
-  async #fill(page: Page, receipts: Receipts, topic: Topic, fetched: Fetched): Promise<void> {
+  async #fill(page: Page, receipts: Receipts, topic: Topic, holder: string, fetched: Fetched): Promise<void> {
     const { partitionIndex: partition, acquiredRecords } = fetched;
     const counts = new Map<number, number>();
     const unused: [number, number][] = [];
@@ -372,7 +375,7 @@ export class Receive {
         else unused.push([at, at < failedEnd ? AcknowledgeType.release : putBackType]);
       }
     }
-    const holding = { holder: this.#holder, topicId: topic.id, partition };
+    const holding = { holder, topicId: topic.id, partition };
     if (counts.size > 0) receipts.set(partition, { prefix: receiptPrefix(holding), counts });
     this.#gapCount += unused.filter(([, type]) => type === AcknowledgeType.gap).length;
     // If this fails, their locks expire.
