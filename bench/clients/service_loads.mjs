@@ -172,6 +172,22 @@ const loads = {
     return await cpuPer(32 * 150, () => Promise.all(times(32, loop)));
   },
 
+  /** The same, but each receive carries the receipt of the previous job. A baseline runs the plain load. */
+  async "http-carried"() {
+    if (options.label === "baseline") return await loads["http-jobs"]();
+    await openQueue(name);
+    const loop = async () => {
+      let accept = [];
+      for (let i = 0; i < 150; i += 1) {
+        await post(`topics/${name}/records`, { value: { id: i } });
+        const { records } = await post(`groups/${name}/receive`, { topic: name, waitMs: 30_000, accept });
+        accept = records.map(({ receipt }) => receipt);
+      }
+      await post(`groups/${name}/accept`, { receipts: accept });
+    };
+    return await cpuPer(32 * 150, () => Promise.all(times(32, loop)));
+  },
+
   /** 100 HTTP workers wait on 100 partitions, and jobs arrive one at a time. */
   async "http-wakeups"() {
     const [queue, stop] = [await openQueue(name, { partitions: 100 }), new AbortController()];

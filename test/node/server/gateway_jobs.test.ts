@@ -157,7 +157,9 @@ test("jobs over HTTP: different users share no fetch", async () => {
   await createQueue("users", {}, 3);
   using broker = watchBroker();
   const sessionOf = (principal: string) => new Session(gateway, { ...caller, principal });
-  await Promise.all(["User:a", "User:b", "User:a"].map((each) => receive("users", 1, sessionOf(each))));
+  await Promise.all(
+    ["User:a", "User:b", "User:a"].map((each) => receive("users", 1, sessionOf(each))),
+  );
   expect(broker.fetches).toEqual([2, 1]);
 });
 

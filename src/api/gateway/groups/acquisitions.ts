@@ -131,7 +131,7 @@ function divide(all: readonly Fetched[], members: readonly Demand[]) {
   for (const fetched of all) {
     let ranges: Fetched["acquiredRecords"][number][] = [];
     for (const range of fetched.acquiredRecords)
-      for (let at: number = range.firstOffset; at <= range.lastOffset; ) {
+      for (let at: number = range.firstOffset; at <= range.lastOffset;) {
         if (room === 0) {
           const isLast = portions.length === members.length - 1;
           room = isLast ? Infinity : elementAt(members, portions.length).maxRecords;

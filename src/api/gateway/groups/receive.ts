@@ -346,7 +346,13 @@ export class Receive {
   }
 
   /** Decodes the acquired records. Offsets without a record are finished, and those left over put back. */
-  async #fill(page: Page, receipts: Receipts, topic: Topic, holder: string, fetched: Fetched): Promise<void> {
+  async #fill(
+    page: Page,
+    receipts: Receipts,
+    topic: Topic,
+    holder: string,
+    fetched: Fetched,
+  ): Promise<void> {
     const { partitionIndex: partition, acquiredRecords } = fetched;
     const counts = new Map<number, number>();
     const unused: [number, number][] = [];

@@ -25,7 +25,8 @@ export class TurnGroups<M extends Member> {
   add(member: M): void {
     const { gateway } = member.session;
     const pending = this.#pending.getOrInsertComputed(gateway, () => []);
-    if (pending.push(member) === 1) void gateway.endOfTurn.then(() => this.#flush(gateway, pending));
+    if (pending.push(member) === 1)
+      void gateway.endOfTurn.then(() => this.#flush(gateway, pending));
   }
 
   #flush(gateway: Gateway, pending: readonly M[]): void {

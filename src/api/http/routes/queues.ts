@@ -184,6 +184,13 @@ const receiveBody = strictModel("ReceiveRequest", {
       description: "How long to wait for the first record (default 0).",
     }),
   ),
+  accept: Type.Optional(
+    Type.Array(Type.String({ pattern: receiptPattern }), {
+      maxItems: httpReceiptsMax,
+      description:
+        "The receipts of finished jobs, which are accepted first. If that fails, the response is the error of an accept request, and no record is received.",
+    }),
+  ),
 });
 const received = model("ReceiveResponse", {
   records: Type.Array(
@@ -405,6 +412,8 @@ export function queueRoutes(gateway: Gateway) {
         if (request.signal.aborted) receive.stop();
         else request.signal.addEventListener("abort", () => receive.stop());
         try {
+          if (body.accept?.length)
+            await acknowledgeReceipts(session, params.group, body.accept, AcknowledgeType.accept);
           const result = await receive.next(body.maxRecords ?? 1, body.waitMs ?? 0);
           if (result === null) return Response.json({ records: [], expiresAt: null });
           const { page, receipts, expiresAt } = result;
@@ -427,7 +436,7 @@ export function queueRoutes(gateway: Gateway) {
         body: receiveBody,
         response: {
           200: responseSchema(received, "The records and their receipts."),
-          ...problems(...bodyErrors, 404),
+          ...acknowledgeProblems,
         },
       },
     )
