@@ -67,7 +67,7 @@ function settle(name: string, jobs: readonly Job[], type: number, session = writ
 /** Records the requests that reach the broker. `onFetch` runs while a ShareFetch is in flight. */
 function watchBroker(onFetch = (): void => {}) {
   const seen = { fetches: [] as number[], acknowledgments: 0 };
-  const { submit } = Dispatcher.prototype;
+  const submit = Reflect.get(Dispatcher.prototype, "submit");
   const spy = spyOn(Dispatcher.prototype, "submit").mockImplementation(function (
     this: Dispatcher,
     request,

@@ -27,7 +27,7 @@ export interface Demand extends Member {
   /** Fires when the client has left. */
   readonly signal: AbortSignal;
   /** Builds the request of all demands with this key. */
-  requestOf(holder: string, maxRecords: number): ShareFetchRequest;
+  readonly requestOf: (holder: string, maxRecords: number) => ShareFetchRequest;
   /** Releases the memory that the receive has reserved, because the leader waits for room. */
   onWait(): void;
 }
@@ -41,7 +41,7 @@ export interface Portion {
   /** Its part of the response's records, for its quota. */
   readonly bytes: number;
   /** Call once, after copying the records. They stay charged until every portion is released. */
-  release(): void;
+  readonly release: () => void;
 }
 
 interface Waiting extends Demand {
