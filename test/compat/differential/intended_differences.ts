@@ -193,9 +193,11 @@ export const intendedDifferences: readonly IntendedDifference[] = [
       (d.command.startsWith("Describe(4)") && Object(d.kafka).readOnly === true),
   },
   {
-    title: "The most attempts of a share group",
-    behavior: "`group.share.max.delivery.count.limit` defaults to 25. In Kafka it defaults to 10.",
-    reason: "A queue needs that many attempts to retry a job for days.",
+    title: "The most and the fewest attempts of a share group",
+    behavior:
+      "`group.share.max.delivery.count.limit` defaults to 25, and a group can have a `share.delivery.count.limit` of 1. In Kafka, the default is 10, and the lowest limit is 2.",
+    reason:
+      "A queue needs that many attempts to retry a job for days, and some jobs must not be retried at all.",
     matches: (d) => d.path.includes("/configs/group.share.max.delivery.count.limit/"),
   },
   {
