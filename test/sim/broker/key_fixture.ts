@@ -103,9 +103,13 @@ export const runFilesOf = ({ machine }: ScriptedNode) =>
 /** A scan of one batch skips about this much. */
 export const batchBytes = 150;
 
-/** Every read of the leader's log fails until the result is restored. */
-export function failReads(cluster: ScriptedCluster) {
-  return spyOn(partitionsOf(cluster).reads, "read").mockImplementation((parts, _, done) =>
-    done(parts.map(({ offset }) => ({ status: "failed", records: noBytes, nextOffset: offset }))),
+/** The leader's reads below this offset fail until the result is restored. */
+export function failReads(cluster: ScriptedCluster, below = Infinity) {
+  const { reads } = partitionsOf(cluster);
+  const readLog = reads.read.bind(reads);
+  return spyOn(reads, "read").mockImplementation((parts, bytesMax, done, client) =>
+    parts.every(({ offset }) => offset >= below)
+      ? readLog(parts, bytesMax, done, client)
+      : done(parts.map(({ offset }) => ({ status: "failed", records: noBytes, nextOffset: offset }))),
   );
 }

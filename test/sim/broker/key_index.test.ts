@@ -152,6 +152,8 @@ test("key index: the leader removes aborted records, and stops at an open transa
   }
   expect(runsOf(cluster)).toHaveLength(1);
   expect(read(cluster, "0").offsets).toEqual([2, 6, 10, 14]);
+  fill(cluster, 20);
+  expect(read(cluster, "0 k20", { keyLast: 1 }).offsets).toEqual([14]);
 });
 
 test("key index: a run goes if an unclean election uses its offsets again", () => {

@@ -87,8 +87,9 @@ test("key index: a run that too few replicas store is deleted once retention has
   const { cluster, leader } = table;
   for (const { machine } of table.followers) machine.drive.chunks.isFull = true;
   fill(cluster, 10);
-  table.wait(11_000);
-  expect(partitionsOf(cluster).keyIndexes.describe(slot)?.error).toContain("too few replicas");
+  const errorOf = () => partitionsOf(cluster).keyIndexes.describe(slot)?.error;
+  for (let i = 0; i < 120 && errorOf() === null; i += 1) cluster.tick(100, 100);
+  expect(errorOf()).toContain("too few replicas");
   expect(runFilesOf(leader)).not.toEqual([]);
   expire(leader, slot, 10);
   table.wait(5000);

@@ -85,7 +85,7 @@ test("key versions: a hit in a compacted range counts only once its record has b
   fill(cluster, 40, 1000);
   table.wait(3000);
   expect([runsOf(cluster)[0]?.start, table.prefix.end]).toEqual([0, 40]);
-  const failing = failReads(cluster);
+  const failing = failReads(cluster, 5);
   expect(writeIf(cluster, "k3", 4)).toBeUndefined();
   expect(leader.logs.map(({ event }) => event)).toContain("key-scan-failed");
   failing.mockRestore();
@@ -126,6 +126,16 @@ test("key placement: before feature level 10, a node examines only the partition
   const leader = leaderOf(cluster, "t", misplace(cluster));
   expect(startKeying(leader)()).toBe(ErrorCode.INVALID_CONFIG);
   expect(startKeying(cluster.node((leader.machine.id % 3) + 1))()).toBe(ErrorCode.NONE);
+});
+
+test("key placement: a record from before the topic grew is not misplaced", () => {
+  const cluster = startCluster();
+  const index = partitionOfKey(key, 3);
+  produceBatch(cluster.node(1), batchOf(cluster, [key]), { index });
+  const count = [4, 5, 6, 7].find((each) => partitionOfKey(key, each) !== index) ?? 0;
+  const topics = [{ name: "t", count, assignments: null }];
+  expect(ask(cluster.node(1), "CreatePartitions", { topics }).results[0]?.errorCode).toBe(0);
+  expect(startKeying(cluster.node(1))()).toBe(ErrorCode.NONE);
 });
 
 test("key placement: a partition that cannot be opened is left out", () => {

@@ -6,9 +6,14 @@ import { noTopicId, partitionIndex } from "../../../base/ids.ts";
 import { Random } from "../../../base/random.ts";
 import type { RunQuery } from "../../../contracts/host/chunk_tasks.ts";
 import { runPageBytes, toRunId } from "../../../contracts/log/key_index.ts";
+import { library, resolveLibrary } from "../../../storage/storage.ts";
 import { ChunkDirectory } from "./chunk_files.ts";
 import { chunkFileName } from "./chunk_format.ts";
 import { ChunkTasks } from "./chunk_tasks.ts";
+
+const resolved = resolveLibrary(".");
+if (resolved.kind === "found") library(resolved.path);
+
 
 const directory = mkdtempSync(join(tmpdir(), "runs-"));
 afterAll(() => rmSync(directory, { recursive: true }));
