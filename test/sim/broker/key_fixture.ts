@@ -110,6 +110,8 @@ export function failReads(cluster: ScriptedCluster, below = Infinity) {
   return spyOn(reads, "read").mockImplementation((parts, bytesMax, done, client) =>
     parts.every(({ offset }) => offset >= below)
       ? readLog(parts, bytesMax, done, client)
-      : done(parts.map(({ offset }) => ({ status: "failed", records: noBytes, nextOffset: offset }))),
+      : done(
+          parts.map(({ offset }) => ({ status: "failed", records: noBytes, nextOffset: offset })),
+        ),
   );
 }

@@ -35,9 +35,11 @@ interface Source {
 }
 
 const fetchesMax = 20;
+/** After the faults, the cluster may still have to recover, and to build its first runs. */
+const lastRoundsMax = 8;
 
 export function keyReads(scenario: Scenario): void {
-  scenario.spawn("key indexer", turnOnIndexes(scenario));
+  scenario.spawn("key indexer", indexNewTopics(scenario));
   scenario.spawn("key reader", readAtRandom(scenario));
   scenario.spawn("key reader", readAtRandom(scenario));
   scenario.spawn("last key reader", readAll(scenario));
@@ -47,16 +49,18 @@ function topicsOf({ cluster }: Scenario): Topic[] {
   return [...cluster.image.topics()].filter((each) => !each.isUnlisted);
 }
 
-function* turnOnIndexes(scenario: Scenario): Task {
+function* indexNewTopics(scenario: Scenario): Task {
   const client = new Client(scenario);
+  for (; scenario.isActive; yield* scenario.think(2)) yield* turnOnIndexes(scenario, client);
+}
+
+function* turnOnIndexes(scenario: Scenario, client: Client): Task {
   const configs = [{ name: keyIndexConfig, configOperation: 0, value: "true" }];
-  for (; scenario.isActive; yield* scenario.think(2)) {
-    const resources = topicsOf(scenario)
-      .filter((topic) => topic.configs.hasKeyIndex === null)
-      .map(({ name }) => ({ resourceType: 2, resourceName: name, configs }));
-    if (resources.length > 0)
-      yield* client.request(client.anyNode(), "IncrementalAlterConfigs", 1, { resources });
-  }
+  const resources = topicsOf(scenario)
+    .filter((topic) => topic.configs.hasKeyIndex === null)
+    .map(({ name }) => ({ resourceType: 2, resourceName: name, configs }));
+  if (resources.length > 0)
+    yield* client.request(client.anyNode(), "IncrementalAlterConfigs", 1, { resources });
 }
 
 function* readAtRandom(scenario: Scenario): Task {
@@ -72,10 +76,14 @@ function* readAtRandom(scenario: Scenario): Task {
 function* readAll(scenario: Scenario): Task {
   const client = new Client(scenario);
   while (scenario.isActive) yield* scenario.sleep(50);
-  yield* scenario.sleep(500);
-  for (const topic of topicsOf(scenario))
-    for (const partition of topic.slots.keys())
-      yield* readPartition(scenario, client, topic, partition);
+  for (let round = 0; round < lastRoundsMax; round += 1) {
+    yield* scenario.sleep(500);
+    for (const topic of topicsOf(scenario))
+      for (const partition of topic.slots.keys())
+        yield* readPartition(scenario, client, topic, partition);
+    if (scenario.counters["indexedReads"] !== undefined) return;
+    yield* turnOnIndexes(scenario, client);
+  }
 }
 
 function* readPartition(scenario: Scenario, client: Client, topic: Topic, partition: number): Task {

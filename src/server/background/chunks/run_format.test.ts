@@ -14,7 +14,6 @@ import { ChunkTasks } from "./chunk_tasks.ts";
 const resolved = resolveLibrary(".");
 if (resolved.kind === "found") library(resolved.path);
 
-
 const directory = mkdtempSync(join(tmpdir(), "runs-"));
 afterAll(() => rmSync(directory, { recursive: true }));
 const tasks = new ChunkTasks(new ChunkDirectory(directory));
