@@ -89,6 +89,9 @@ test("delays: a job's lookup waits for the records that are in flight to the top
   cluster.tick(200);
   expect(fixture.delivered()).toEqual(["a"]);
   expect(node.responseTo(awaiting)).toMatchObject({ errorCode: 0, payload: null });
+  const idle = lookUp(true);
+  cluster.tick(20);
+  expect(node.responseTo(idle)).toMatchObject({ errorCode: 0, payload: null });
 });
 
 test("delays: a topic without a delay topic has no waiting records, and an unknown one is an error", async () => {

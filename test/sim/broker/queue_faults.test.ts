@@ -11,6 +11,7 @@ import { buildBatch } from "../../../src/wire/records.ts";
 import type { ScriptedNode, ScriptedOptions } from "../scripted.ts";
 import { deleteTopic } from "./coordinator_faults.ts";
 import { record } from "./data_requests.ts";
+import { dropStates } from "./queue_fault_fixture.ts";
 import {
   acquiredIn,
   coordinatorOf,
@@ -55,11 +56,6 @@ function holdReads({ disk }: ScriptedNode, action: () => void): () => void {
   return () => {
     for (const call of calls) disk.read(...call);
   };
-}
-
-function dropStates({ node }: ScriptedNode): void {
-  for (const loaded of [...node.broker.shares.loaded.all()])
-    loaded.drop(ErrorCode.NOT_LEADER_OR_FOLLOWER);
 }
 
 for (const order of ["none", "key"]) {

@@ -239,3 +239,43 @@ test("move: a copied default yields to a hold until its value changes", () => {
     isHeldWith({ "retention.ms": "6000" }),
   ]).toEqual([false, true, false]);
 });
+
+test("move: the jobs on both sides of a missing one keep their attempts", () => {
+  const old = start("abcd");
+  const worker = new Worker(old, "a");
+  expect(worker.take()).toBe("0-3");
+  for (const [offset, type] of [release, accept, release, accept].entries())
+    settle(worker, offset, type);
+  const next = start("acd");
+  const ranges = [
+    [0, 1],
+    [2, 4],
+  ];
+  expect(importInto(next, exportFrom(old).state, ranges)).toBe(true);
+  expect(drain(next)).toEqual([
+    [0, 2],
+    [1, 2],
+  ]);
+});
+
+test("move: a state that is gone is exported as empty, and one without memory is not imported", () => {
+  const { state, version } = exportFrom(startUsed("none"));
+  const next = start("abcde");
+  expect(exportFrom(next, version)).toMatchObject({ version: "", state: new Uint8Array() });
+  next.node(1).node.broker.budgets.state.capacity = 0;
+  expect(importInto(next, state, [[0, 5]])).toBe(ErrorCode.POLICY_VIOLATION);
+  expect(exportFrom(next).version).toBe("");
+});
+
+test("move: a queue is as old as its original", () => {
+  const old = startUsed("none");
+  const next = startQueue({});
+  next.tick(hourMs, hourMs);
+  importInto(next, exportFrom(old).state, [[0, 0]]);
+  const [original, copy] = [old, next].map((cluster) => {
+    const [shard] = coordinatorOf(cluster).node.broker.groups.loadedShards;
+    const { createdAt = 0, usedAt = 0 } = shard?.shares.byId.get("g") ?? {};
+    return { createdAt, usedAt };
+  });
+  expect([copy, original?.usedAt === 0]).toEqual([original, false]);
+});
