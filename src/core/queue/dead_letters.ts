@@ -8,6 +8,7 @@
 import type { Reservation } from "../../limits/budget.ts";
 import type { ShareMessage } from "../../../proto/records/share_messages.ts";
 import { viewOf } from "../../base/arrays.ts";
+import { assert } from "../../base/assert.ts";
 import { Callbacks } from "../../base/callbacks.ts";
 import { Deadlines } from "../../base/deadlines.ts";
 import { ErrorCode } from "../../base/error_code.ts";
@@ -99,8 +100,8 @@ export class DeadLetters {
   }
 
   #startWrite(loaded: LoadedPartition, state: Selector): void {
-    // The partition may have been dropped in this step, before `onChange` has seen that.
-    if (loaded.isDropped) return;
+    // A drop cancels the deferred work, and its step ends the reservation before the next grant.
+    assert(!loaded.isDropped, "a dropped partition starts no write");
     const onDone = (reason: string | null): void => {
       this.#endWrite(loaded);
       if (reason !== null) return this.#onFailure(loaded, reason);

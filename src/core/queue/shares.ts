@@ -86,7 +86,9 @@ export class Shares implements PartitionFeature {
     const { pages, failures: stuck } = this.deadLetters;
     const caches = new RecordCaches(host.budgets.state);
     const supplies = { host, caches, pages, stuck };
-    this.loaded = new LoadedPartitions(supplies);
+    this.loaded = new LoadedPartitions(supplies, (group, holder) =>
+      this.sessions.keepsLocks(group, holder),
+    );
     this.jobs = new JobRequests(supplies, this.loaded);
     this.#turns = new SuspectTurns(host, this.loaded);
     this.sessions = new ShareSessions(host, (sessions) => this.#releaseAll(sessions));
@@ -289,7 +291,7 @@ export class Shares implements PartitionFeature {
   }
 
   onLeadershipLost(slot: Slot, code: number): void {
-    this.loaded.dropSlot(slot, code, (group, holder) => this.sessions.keepsLocks(group, holder));
+    this.loaded.dropSlot(slot, code);
   }
 
   #receive(from: NodeId, slot: Slot, body: Uint8Array, isCopy = false): void {

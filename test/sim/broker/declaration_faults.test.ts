@@ -104,7 +104,9 @@ test("declarations: a first use fails until the group has its configs, also belo
 
 test("declarations: two queues can create their topic at the same time", () => {
   const cluster = startQueue({});
-  const pending = ["g", "h"].map((groupId) => post(cluster, "DeclareQueue", { groupId, topic: "new" }));
+  const pending = ["g", "h"].map((groupId) =>
+    post(cluster, "DeclareQueue", { groupId, topic: "new" }),
+  );
   expect(pending.map((codeOf) => codeOf())).toEqual([NONE, NONE]);
   expect([...(cluster.image.topicByName("new")?.holds.keys() ?? [])].sort()).toEqual(["g", "h"]);
 });
@@ -166,7 +168,9 @@ test("declarations: tracking starts although the leader has to load its state ag
   dropStates(leader);
   cluster.tick(300, 50);
   expect(codeOf()).toBe(NONE);
-  expect([...leader.node.broker.shares.loaded.all()]).toMatchObject([{ state: { kind: "tracked" } }]);
+  expect([...leader.node.broker.shares.loaded.all()]).toMatchObject([
+    { state: { kind: "tracked" } },
+  ]);
 });
 
 test("declarations: an old queue gets its hold and its dead letters' source after a failure", () => {
@@ -174,7 +178,9 @@ test("declarations: an old queue gets its hold and its dead letters' source afte
     ...{ [QueueConfig.offsetReset]: "earliest", [QueueConfig.backoffMs]: "1000" },
     ...{ [QueueConfig.deadLetterTopic]: "dlq.g", [QueueConfig.copiesRecords]: "true" },
   });
-  createTopic(cluster.node(1), "dlq.g", 1, [{ name: QueueConfig.acceptsDeadLetters, value: "true" }]);
+  createTopic(cluster.node(1), "dlq.g", 1, [
+    { name: QueueConfig.acceptsDeadLetters, value: "true" },
+  ]);
   {
     // The group is stored without a time of creation.
     const write = Reflect.get(ShareGroups.prototype, "write");
@@ -188,7 +194,10 @@ test("declarations: an old queue gets its hold and its dead letters' source afte
   const protections = () => {
     cluster.tick(2500, 100);
     const { image } = cluster;
-    return [image.topicByName("t")?.hasHolds, image.topicByName("dlq.g")?.configs.deadLetterSources];
+    return [
+      image.topicByName("t")?.hasHolds,
+      image.topicByName("dlq.g")?.configs.deadLetterSources,
+    ];
   };
   {
     using _failing = failProposals(cluster.restart(1), /alter-configs/);

@@ -123,7 +123,11 @@ test("job requests: an ordered job that is rejected just before its retry is not
 test("job requests: a job that finished before its queue became ordered is not listed", () => {
   const cluster = start("abc");
   const worker = new Worker(cluster, "w");
-  expect([worker.take(2), worker.settle(1, 1), worker.settle(0, 0, "release")]).toEqual(["0-1", NONE, NONE]);
+  expect([worker.take(2), worker.settle(1, 1), worker.settle(0, 0, "release")]).toEqual([
+    "0-1",
+    NONE,
+    NONE,
+  ]);
   declareWith(cluster, { [QueueConfig.order]: "key" });
   expect(statesOf(listJobs(cluster, { states: JobState.waiting }))).toBe("0:waiting 2:waiting");
 });

@@ -2,6 +2,7 @@
 
 import { expect, spyOn, test } from "bun:test";
 import { ErrorCode } from "../../../src/base/error_code.ts";
+import type { Slot } from "../../../src/base/ids.ts";
 import { QueueConfig, ShareSessionEpoch } from "../../../src/contracts/log/share.ts";
 import { shareCodec } from "../../../src/core/coordinator/groups.ts";
 import { lookupQueueMsMax, lookupsPerOwnerMax } from "../../../src/limits/limits.ts";
@@ -25,7 +26,7 @@ import {
   startQueue,
   Worker,
 } from "./share_requests.ts";
-import { leaderOf, slotOf } from "./transaction_requests.ts";
+import { slotOf } from "./transaction_requests.ts";
 
 const { NONE, NOT_LEADER_OR_FOLLOWER } = ErrorCode;
 const sessionless = { shareSessionEpoch: ShareSessionEpoch.sessionless };
@@ -154,17 +155,17 @@ test("share loads: a search for the start does not begin after its topic's delet
 });
 
 /** Passes a share message to the node, as if the coordinator had sent it. */
-function receive(node: ScriptedNode, index: number, body: Uint8Array): void {
+function receive(node: ScriptedNode, slot: Slot, body: Uint8Array): void {
   const { cluster } = node;
-  const message = { kind: "share", slot: slotOf(cluster, "t", index), body } as const;
+  const message = { kind: "share", slot, body } as const;
   node.node.broker.begin(node);
   node.node.broker.shares.messages.share?.(coordinatorOf(cluster).machine.id, message);
   cluster.tick(50, 50);
 }
 
 test("share messages: a malformed one is logged, and changes nothing", () => {
-  const { index, worker } = startApart();
-  receive(worker.node, index, Uint8Array.of(255));
+  const { cluster, index, worker } = startApart();
+  receive(worker.node, slotOf(cluster, "t", index), Uint8Array.of(255));
   expect(worker.node.logs).toContainEqual({ level: "error", event: "peer-message-malformed" });
   expect(worker.take()).toBe("0-0");
 });
@@ -176,7 +177,7 @@ test("share messages: the grant of an earlier claim does not start a last suspec
   const responses = holdMessages(coordinatorOf(cluster));
   worker.node.disconnect(worker.connection);
   const grant = { kind: "share-turn", group: "g", claim: 99, isGranted: true } as const;
-  receive(worker.node, index, shareCodec.encode(grant));
+  receive(worker.node, slotOf(cluster, "t", index), shareCodec.encode(grant));
   const [loaded] = worker.node.node.broker.shares.loaded.all();
   expect(loaded?.state).toMatchObject({ needsTurn: true, isolatedCount: 0 });
   responses.stop();
@@ -197,7 +198,9 @@ function startExpired() {
 test("holds: a coordinator that is still loading lets retention delete nothing", () => {
   const { cluster, index } = startExpired();
   const busy = spyOn(coordinatorOf(cluster).node.broker.groups, "execute");
-  busy.mockImplementation((_group, _plan, done) => done(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, null));
+  busy.mockImplementation((_group, _plan, done) =>
+    done(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, null, null as never),
+  );
   cluster.tick(7000, 100);
   expect(busy).toHaveBeenCalled();
   busy.mockRestore();
@@ -206,14 +209,11 @@ test("holds: a coordinator that is still loading lets retention delete nothing",
 
 test("holds: a request about a topic that was deleted meanwhile gets no response", () => {
   const { cluster, index } = startExpired();
-  const requests = holdMessages(leaderOf(cluster, "t", index));
-  cluster.tick(2000, 100);
-  expect(requests.held).not.toBeEmpty();
+  const [node, slot] = [coordinatorOf(cluster), slotOf(cluster, "t", index)];
   deleteTopic(cluster);
-  requests.stop();
-  const responses = holdMessages(coordinatorOf(cluster));
-  requests.deliver();
-  expect(responses.held).toEqual([]);
+  using sends = spyOn(node.node.broker.partitions.peers, "send");
+  receive(node, slot, shareCodec.encode({ kind: "share-find-holder", request: 1, group: "g" }));
+  expect(sends.mock.calls.filter(([, { kind }]) => kind === "share")).toEqual([]);
 });
 
 test("share progress: a deleted topic is left out while its state waits to be removed", () => {

@@ -28,13 +28,16 @@ export class LoadedPartitions {
   retiringCount = 0;
   readonly #host: ShareHost;
   readonly #supplies: Supplies;
+  readonly #isKept: (group: string, holder: string) => boolean;
   readonly #bySlot = new Map<Slot, Map<string, LoadedPartition>>();
   readonly #byGroup = new Map<string, Set<LoadedPartition>>();
   readonly #memory = new Map<LoadedPartition, Holding>();
   readonly #timers = new Deadlines<LoadedPartition>();
   #changed = new Set<LoadedPartition>();
 
-  constructor(supplies: Supplies) {
+  /** `isKept` selects the holders whose locks a partition's next leader gets. */
+  constructor(supplies: Supplies, isKept: (group: string, holder: string) => boolean) {
+    this.#isKept = isKept;
     this.#host = supplies.host;
     this.#supplies = supplies;
   }
@@ -106,14 +109,14 @@ export class LoadedPartitions {
     else loaded.sync(finish);
   }
 
-  /** `isKept` selects the holders whose locks the partition's next leader gets. */
-  dropSlot(slot: Slot, code: number, isKept: (group: string, holder: string) => boolean): void {
+  dropSlot(slot: Slot, code: number): void {
     for (const partition of [...(this.#bySlot.get(slot)?.values() ?? [])])
       if (code !== ErrorCode.NOT_LEADER_OR_FOLLOWER) partition.drop(code);
-      else this.#retire(partition, (holder) => isKept(partition.group, holder));
+      else this.#retire(partition);
   }
 
-  #retire(partition: LoadedPartition, isKept: (holder: string) => boolean): void {
+  #retire(partition: LoadedPartition): void {
+    const isKept = (holder: string): boolean => this.#isKept(partition.group, holder);
     this.retiringCount += 1;
     partition.retire(isKept, () => (this.retiringCount -= 1));
   }
@@ -123,7 +126,7 @@ export class LoadedPartitions {
     this.#timers.advance(now, (partition) => {
       this.expiredCount += partition.state?.expire(partition.rules, now) ?? 0;
       const isUnused = now >= partition.usedAt + idleMs;
-      if (isUnused && partition.isIdle) return this.#retire(partition, () => false);
+      if (isUnused && partition.isIdle) return this.#retire(partition);
       if (isUnused) partition.usedAt = now;
       partition.markChanged();
     });
