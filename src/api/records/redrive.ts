@@ -40,6 +40,8 @@ export interface RedriveResult {
 const topicConfig = QueueConfig.deadLetterTopic;
 const pageBytes = 1024 * 1024;
 const pageRecords = 100;
+/** A save costs a sync and an audit entry. After a crash, idempotency keys cover the unsaved pages. */
+const pagesPerSave = 10;
 /** Only a change of leader or remote storage makes a page wait. */
 const pageWaitMs = 10_000;
 /** A failover can write a dead letter twice. Selecting one also selects a repeat this close to it. */
@@ -157,6 +159,7 @@ async function sendBack(
   const isUnread = ({ partition, end }: OffsetRange): boolean =>
     (positions.get(partitionIndex(partition)) ?? end) < end;
   const poll = new Poll(session, topic, positions, pageBytes, true, undefined, key);
+  let unsavedPages = 0;
   try {
     // A selection reads on, to count what it leaves.
     while (ranges.some(isUnread) && (left > 0 || matches !== null)) {
@@ -176,11 +179,15 @@ async function sendBack(
           for (const [partition, at] of positions)
             cursor.of(partition).add(0, Math.min(at, ends.get(partition) ?? 0));
       } finally {
-        if (matches === null || left < leftBefore) await cursor.save();
+        if (matches === null || left < leftBefore) unsavedPages += 1;
       }
+      if (unsavedPages < pagesPerSave) continue;
+      unsavedPages = 0;
+      await cursor.save();
     }
   } finally {
     poll.stop();
+    if (unsavedPages > 0) await cursor.save();
   }
   if (matches !== null) return result;
   const counts = ranges.map(({ partition, end }) => cursor.of(partition).countBelow(end));

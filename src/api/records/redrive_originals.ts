@@ -24,8 +24,7 @@ export type Decode = ReturnType<typeof chargedRecordsOf>;
 export function sourceOf({ headers }: StoredRecord) {
   const text = (name: string): string =>
     decoder.decode(headers.find(({ key }) => key === name)?.value ?? undefined);
-  const number = (name: string): number =>
-    /^\d{1,15}$/.test(text(name)) ? Number(text(name)) : -1;
+  const number = (name: string): number => Number(/^\d{1,15}$/.exec(text(name))?.[0] ?? -1);
   return {
     group: text(DeadLetterHeader.group),
     topic: text(DeadLetterHeader.topic),

@@ -306,6 +306,16 @@ test("gateway: a redrive sends the dead letters before one whose original is unr
   expect(await redriveUntil("unread", () => {})).toBe(1);
 });
 
+test("gateway: a redrive saves its progress once in 1,000 dead letters, and at its end", async () => {
+  await createQueue("saved", "gone", Array(1150).fill(0));
+  const session = new Session(gateway, caller);
+  using request = spyOn(session, "request");
+  const run = () => redrive(session, "saved", { maxRecords: 2000 }, new AbortController().signal);
+  expect([await run(), await run()]).toMatchObject([{ missing: 1150 }, { missing: 0 }]);
+  session.release();
+  expect(request.mock.calls.filter(([api]) => api === "OffsetCommit")).toHaveLength(2);
+});
+
 test("gateway: the progress of a redrive outlasts the retention of offsets", async () => {
   await createQueue("kept");
   await redriveUntil("kept", () => {});
