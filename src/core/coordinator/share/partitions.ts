@@ -13,7 +13,7 @@
 
 import type { ExportedShareState } from "../../../../proto/records/exported_share_state.ts";
 import type { ShareMessage } from "../../../../proto/records/share_messages.ts";
-import { noBytes } from "../../../base/arrays.ts";
+import { hasBytesAt, noBytes } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { TrackedPageKind, trackedKindOf } from "../../../contracts/log/jobs.ts";
 import { anyStateId } from "../../../contracts/log/share.ts";
@@ -150,8 +150,7 @@ export function planImport(
   for (const id of known?.keys() ?? []) changes.set(id, noBytes);
   for (const { id, bytes } of pages) {
     const old = known?.get(id);
-    const isSame = old?.length === bytes.length && old.every((byte, i) => byte === bytes[i]);
-    if (isSame) changes.delete(id);
+    if (old !== undefined && hasBytesAt(old, 0, old.length, bytes)) changes.delete(id);
     else changes.set(id, bytes);
   }
   const code = store(
