@@ -193,7 +193,10 @@ const loads = {
     const [queue, stop] = [await openQueue(name, { partitions: 100 }), new AbortController()];
     let accepted = Promise.withResolvers();
     const workers = times(100, async () => {
-      for (;;) accepted.resolve(await runHttpJob(AbortSignal.any([stop.signal])));
+      for (;;) {
+        await runHttpJob(AbortSignal.any([stop.signal]));
+        accepted.resolve();
+      }
     });
     await sleep(1000);
     const figures = await cpuPer(50, async () => {
