@@ -39,7 +39,8 @@ export async function startQueueSystems(script: string, baseline?: string) {
     ],
     logPath: join(folder, "redis.log"),
   });
-  const nodes = [await startNode(), ...(baseline === undefined ? [] : [await startNode(baseline)])];
+  const own = await startNode();
+  const nodes = [own, ...(baseline === undefined ? [] : [await startNode(baseline)])];
   await until("Redis is ready", () => redis.log().includes("Ready to accept"));
   const bullmq = Bun.resolveSync("bullmq", home);
   const systems = [
@@ -54,6 +55,7 @@ export async function startQueueSystems(script: string, baseline?: string) {
   ];
   return {
     systems,
+    node: { server: own.server, target: { ...own.target, entry: bundle } },
     run: (target: (typeof systems)[number], options: object): Promise<string> =>
       output([node, script, JSON.stringify({ ...target, ...options })], { timeoutMs: 900_000 }),
     async [Symbol.asyncDispose](): Promise<void> {
