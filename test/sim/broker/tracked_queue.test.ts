@@ -2,10 +2,13 @@
 
 import { expect, spyOn, test } from "bun:test";
 import { elementAt } from "../../../src/base/arrays.ts";
+import { assert } from "../../../src/base/assert.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { JobState, PostponeScope } from "../../../src/contracts/log/jobs.ts";
 import { AcknowledgeType, postponeType, QueueConfig } from "../../../src/contracts/log/share.ts";
 import { queueProblems } from "../../../src/core/broker/health/queue_health.ts";
+import { Delivery } from "../../../src/core/queue/select/selector.ts";
+import { TrackedSupplier } from "../../../src/core/queue/select/tracked/tracked_supplier.ts";
 import type { ScriptedCluster } from "../scripted.ts";
 import { failOver } from "./coordinator_faults.ts";
 import {
@@ -561,6 +564,9 @@ test("tracked queue: an ordered queue with a stuck key gets its limits once no j
   const read = spyOn(reads, "readOne").mockImplementation(corruptRead);
   expect([worker.settle(2, 2), worker.take()]).toEqual([NONE, ""]);
   read.mockRestore();
+  const recall = spyOn(leaderOf(cluster, "t").node.broker.oversized, "recall").mockReturnValue("too large");
+  expect(worker.fetch().responses[0]?.partitions[0]?.errorMessage).toContain("too large");
+  recall.mockRestore();
   expect(statesOf(lookUp(cluster, "0", "1", "2", "3", "4", "11"))).toBe(
     "0:retrying -1:unknown -1:unknown 3:waiting 4:retrying 11:waiting",
   );
@@ -569,6 +575,38 @@ test("tracked queue: an ordered queue with a stuck key gets its limits once no j
   expect(drain(cluster, 50)).toEqual([5, 7, 8, 10, 11]);
   expect(alterJobs(cluster, "retry", { ids: [bytesOf("0")] }).counts).toEqual([1]);
   expect(drain(cluster, 50)).toEqual([0, 3, 6, 9]);
+});
+
+test("tracked queue: a job that was not sent is read again after its cache was dropped", () => {
+  const cluster = startTracked();
+  send(cluster, {});
+  confirmJobs(cluster, 0);
+  const { shares, oversized } = leaderOf(cluster, "t").node.broker;
+  const supplier = elementAt([...shares.loaded.all()], 0).currentSupplier();
+  assert(supplier instanceof TrackedSupplier, "the queue is tracked");
+  const demand = { owner: "", minBytes: 1, bytesMax: 1000, canDefer: false };
+  const offer = supplier.offer(demand, 1);
+  assert(offer?.kind === "offer", "the job is cached");
+  const [first, second] = ["1", "2"].map((id) => offer.lock(new Delivery(id, 1, true), 1000, null));
+  expect([first?.ranges.length, second]).toEqual([1, null]);
+  first?.unsent?.undo();
+  supplier.dropRecords();
+  const recall = spyOn(oversized, "recall").mockReturnValue("too large");
+  expect(supplier.offer(demand, 1)).toMatchObject({ message: expect.stringContaining("too large") });
+  recall.mockRestore();
+  // The state is dropped while the read is in flight.
+  expect([supplier.countReady(1), supplier.isPending]).toEqual([0, true]);
+  reload(cluster);
+  expect(new Worker(cluster, "3").take()).toBe("0-0");
+});
+
+test("tracked queue: a topic with several partitions wakes no fetch", () => {
+  const cluster = startQueue({});
+  configure(cluster, { [QueueConfig.tracksJobs]: "true" });
+  send(cluster, {});
+  expect(new Worker(cluster, "1").fetch().responses[0]?.partitions[0]?.errorCode).toBe(INVALID_CONFIG);
+  const [loaded] = leaderOf(cluster, "t").node.broker.shares.loaded.all();
+  expect(loaded?.currentSupplier()?.countReady(1)).toBe(0);
 });
 
 test("tracked queue: an ID whose dead outcome has expired does not show its earlier success", () => {
@@ -592,6 +630,16 @@ test("tracked queue: an ID whose dead outcome has expired does not show its earl
       failure,
     });
   expect(statesOf(lookUp(cluster, "sync"))).toBe("-1:unknown");
+});
+
+test("tracked queue: the cancel of a delayed job is stored as the outcome of its ID", () => {
+  const cluster = startTracked({ [QueueConfig.rateLimitMax]: "1" });
+  send(cluster, { id: "a" }, {});
+  const worker = new Worker(cluster, "1");
+  expect([worker.fetch({ includeAbandoned: true }).isThrottled, worker.settle(0, 0)]).toEqual([true, NONE]);
+  alterJobs(cluster, "cancel", { ids: [bytesOf("a")], wereDelayed: true });
+  reload(cluster);
+  expect(statesOf(lookUp(cluster, "a"))).toBe("-1:canceled");
 });
 
 test("tracked queue: health reports a pause while jobs are waiting", () => {

@@ -131,7 +131,10 @@ export class QueueModel {
   /** An operator has changed the order. That lifts Q8 and Q9, and forgets attempts and backoffs. */
   hasSwitched = false;
   /** Set if the queue is tracked. */
-  jobs: { onLiveDelivery(delivery: Delivery): void } | null = null;
+  jobs: {
+    onLiveDelivery(delivery: Delivery): void;
+    onPostponed(delivery: Delivery, scope: number, dueAt: number): void;
+  } | null = null;
   readonly #scenario: Scenario;
   readonly #jobs = new Map<string, Job>();
   /** By partition and key, the last delivery whose lock was live on arrival. */

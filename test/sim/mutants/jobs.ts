@@ -7,6 +7,8 @@ const lanes = "src/core/queue/select/tracked/lanes.ts";
 const requests = "src/core/queue/jobs/job_requests.ts";
 const tests = "test/sim/broker/tracked_queue.test.ts";
 const calm = { nodes: 1, faults: "", workloads: "", trackedQueue: 1 };
+const busy = { ...calm, durationMs: 4000, thinkMs: 30, networkMsMax: 1, diskMsMax: 1 };
+const split = { ...busy, nodes: 3, replicationFactor: 3, faults: "partition", faultIntervalMs: 600 };
 const failed = /error: expect\(received\)/;
 
 export const jobBugs: readonly PlantedBug[] = [
@@ -20,7 +22,7 @@ export const jobBugs: readonly PlantedBug[] = [
         "true",
       ],
     ],
-    violation: /J1/,
+    violation: /J1:/,
     overrides: calm,
   },
   {
@@ -86,9 +88,48 @@ export const jobBugs: readonly PlantedBug[] = [
     violation: /J8/,
     overrides: calm,
   },
-];
-
-export const scriptedJobBugs: readonly ScriptedBug[] = [
+  {
+    name: "jobs-redrive-keeps-if-exists",
+    description: "a redriven job is dropped, or replaces a newer one (rule 9)",
+    edits: [["src/admin/job_sends.ts", "key === JobHeader.ifExists", "false"]],
+    violation: /J9/,
+    overrides: busy,
+  },
+  {
+    name: "jobs-replay-drops-new-job",
+    description: "a job that runs again after a reset is a reason to drop a new one (rule 8)",
+    edits: [[selector, "table.offsetAt(last) >= this.#tracking.replayOffset", "true"]],
+    violation: /J10/,
+    overrides: calm,
+  },
+  {
+    name: "jobs-scan-aborted",
+    description: "the scan takes the jobs of an aborted transaction",
+    edits: [["src/core/queue/select/by_key/key_page.ts", "abortedByProducer(range.aborted)", "abortedByProducer([])"]],
+    violation: /J11/,
+    overrides: calm,
+  },
+  {
+    name: "jobs-postpone-ignores-scope",
+    description: "jobs start while another has postponed their queue",
+    edits: [[selector, "this.#postponing.size > 0 ? 0 : Math.max(0, room)", "Math.max(0, room)"]],
+    violation: /J12/,
+    overrides: busy,
+  },
+  {
+    name: "jobs-cancel-before-scan",
+    description: "a cancel does not wait for the scan (rule 4)",
+    edits: [[requests, "if (position >= needed) return null;", "return null;"]],
+    violation: /J4/,
+    overrides: busy,
+  },
+  {
+    name: "jobs-not-indexed",
+    description: "a new leader scans on without indexing the waiting jobs (rule 3)",
+    edits: [[selector, "this.#indexedTo = startOffset;", "this.#indexedTo = end;"]],
+    violation: /J1:|J3|liveness: stuck: tracking/,
+    overrides: { ...calm, faults: "crash" },
+  },
   {
     name: "jobs-delivered-before-save",
     description: "a job is sent before its lock is stored (rule 1)",
@@ -99,37 +140,19 @@ export const scriptedJobBugs: readonly ScriptedBug[] = [
         "unsent: send() ? null : { send, undo }",
       ],
     ],
-    test: [tests, "wait for a save"],
-    violation: failed,
+    violation: /J1:|J2|J7/,
+    overrides: split,
   },
   {
     name: "jobs-reported-before-save",
-    description: "a cancel is confirmed before it is stored (rule 2)",
+    description: "a lookup reports an outcome before it is stored (rule 2)",
     edits: [[requests, "void loaded.sync(done)", "done(0)"]],
-    test: [tests, "wait for a save"],
-    violation: failed,
+    violation: /J2/,
+    overrides: split,
   },
-  {
-    name: "jobs-not-indexed",
-    description: "a new leader scans on without indexing the waiting jobs (rule 3)",
-    edits: [[selector, "this.#indexedTo = startOffset;", "this.#indexedTo = end;"]],
-    test: [tests, "priorities are strict"],
-    violation: failed,
-  },
-  {
-    name: "jobs-cancel-before-scan",
-    description: "a cancel does not wait for the scan (rule 4)",
-    edits: [[requests, "if (position >= needed) return null;", "return null;"]],
-    test: [tests, "waits for an open transaction"],
-    violation: failed,
-  },
-  {
-    name: "jobs-replay-drops-new-job",
-    description: "a job that runs again after a reset is a reason to drop a new one (rule 8)",
-    edits: [[selector, "table.offsetAt(last) >= this.#tracking.replayOffset", "true"]],
-    test: [tests, "after a reset"],
-    violation: failed,
-  },
+];
+
+export const scriptedJobBugs: readonly ScriptedBug[] = [
   {
     name: "jobs-rate-not-stored",
     description: "a new leader starts with an empty rate window",

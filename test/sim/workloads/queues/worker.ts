@@ -4,8 +4,10 @@
 
 import { ErrorCode } from "../../../../src/base/error_code.ts";
 import { partitionIndex, type TopicId } from "../../../../src/base/ids.ts";
+import { PostponeScope } from "../../../../src/contracts/log/jobs.ts";
 import {
   AcknowledgeType,
+  postponeType,
   putBackType,
   ShareSessionEpoch,
 } from "../../../../src/contracts/log/share.ts";
@@ -45,6 +47,8 @@ interface Report {
   readonly partition: PartitionModel;
   readonly types: ReadonlyMap<Delivery, number>;
   readonly delayMs: number;
+  /** If set, the jobs that it puts back are postponed in this scope, which uses no attempt either. */
+  readonly scope: number | null;
   /** The earliest time at which a request with this report can have been applied. */
   tickAt: number;
 }
@@ -141,7 +145,9 @@ export class Worker {
       const types = new Map(deliveries.map((delivery) => [delivery, typeOf(delivery)]));
       for (const [delivery, type] of types) this.#queue.onSend(delivery, type);
       const delayMs = this.#scenario.random.pick([-1, -1, -1, -1, 0, 0, 400, 1500]);
-      return { partition, types, delayMs, tickAt: Infinity };
+      const postpones = this.#queue.jobs !== null && 0 <= delayMs && delayMs < 1000;
+      const scope = postpones ? this.#scenario.random.pick(Object.values(PostponeScope)) : null;
+      return { partition, types, delayMs, scope, tickAt: Infinity };
     });
   }
 
@@ -249,7 +255,10 @@ export class Worker {
     for (const [delivery, type] of report.types) {
       if (type === accept && delivery.job.acceptedAt === Infinity)
         this.#scenario.onProgress(this.#queue.rules.groupId);
-      this.#queue.onConfirm(delivery, type, request, report.tickAt + report.delayMs);
+      const dueAt = report.tickAt + report.delayMs;
+      this.#queue.onConfirm(delivery, type, request, dueAt);
+      if (delivery.isTakenBack && report.scope !== null)
+        this.#queue.jobs?.onPostponed(delivery, report.scope, dueAt);
     }
     return true;
   }
@@ -269,8 +278,10 @@ export class Worker {
   #topicsOf(wanted: readonly PartitionModel[], reports: readonly Report[]) {
     const partitions = wanted.map((each) => {
       const report = reports.find(({ partition }) => partition === each);
+      const scope = report?.scope ?? null;
       const acknowledgementBatches = Array.from(report?.types ?? [], ([{ job }, type]) => ({
         ...{ firstOffset: job.offset, lastOffset: job.offset, acknowledgeTypes: [type] },
+        ...(scope !== null && type === putBackType && { acknowledgeTypes: [postponeType], postponeScope: scope }),
         ...{ failure: failureOf(job), delayMs: report?.delayMs ?? -1 },
         result: this.#queue.jobs && new TextEncoder().encode(failureOf(job)),
       }));

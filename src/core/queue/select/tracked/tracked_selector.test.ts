@@ -1,7 +1,8 @@
 // The tracked selector without a node. selector.test.ts has what it shares with the other selectors.
 
 import { expect, test } from "bun:test";
-import { concatBytes } from "../../../../base/arrays.ts";
+import { concatBytes, elementAt } from "../../../../base/arrays.ts";
+import { ErrorCode } from "../../../../base/error_code.ts";
 import { Random } from "../../../../base/random.ts";
 import { JobHeader, JobState } from "../../../../contracts/log/jobs.ts";
 import {
@@ -305,6 +306,47 @@ test("tracked selector: a suspect that has the turn survives a load, and can be 
   queue.state.isolateNext(queue.rules, 100);
   queue.state.trim(2);
   expect([queue.state.canSwitch, queue.state.needsTurn]).toEqual([true, false]);
+});
+
+test("tracked selector: the cache evicts its oldest records, and a delivery ends at its size", () => {
+  const queue = new Queue(jobs(20));
+  queue.scan();
+  const { state, rules } = queue;
+  const { cache } = state;
+  const record = elementAt(queue.lock(1), 0).record;
+  cache.bytesMax = cache.bytes;
+  cache.add(record);
+  expect([1, 4, 5].map((at) => cache.get(at)?.offset)).toEqual([undefined, undefined, 5]);
+  cache.bytesMax = Infinity;
+  queue.lock(0);
+  expect(state.acquire(new Delivery("a", 9, true), 4, rules, 0)).toHaveLength(2);
+});
+
+test("tracked selector: a lock that has ended is not taken back, and a late refund frees nothing", () => {
+  const queue = new Queue(jobs(1), { rateLimitMax: 1, rateLimitPerMs: 50 });
+  const { state, rules } = queue;
+  const locked = queue.lock(1);
+  state.expire(rules, (queue.now = 100));
+  expect(queue.take()).toEqual([0]);
+  state.unlock(locked, 0, rules, 100);
+  expect([state.inFlightCount, state.lockRoom(rules, 100)]).toEqual([1, 0]);
+  const beyond = { firstOffset: 1, lastOffset: 1, acknowledgeTypes: [accept] };
+  expect(state.acknowledge("a", [beyond], rules, 100, true)).toBe(ErrorCode.INVALID_RECORD_STATE);
+});
+
+test("tracked selector: a stale notice that a job is due does not end its backoff", () => {
+  const queue = new Queue(jobs(1));
+  queue.settle(queue.take()[0] ?? -1, release, 1000);
+  queue.state.backoffs.onDue?.(0);
+  expect(queue.take()).toEqual([]);
+});
+
+test("tracked selector: a load orders the pages of waiting jobs, and drops those that the log has lost", () => {
+  const queue = new Queue(jobs(9000, (i) => ({ key: Number(i === 4200) })));
+  queue.scan();
+  queue.failOver(5000);
+  queue.scan();
+  expect([queue.state.toStored().ordered?.unfinished, queue.state.nextWaiting(0, 1)]).toEqual([5000, 4200]);
 });
 
 test("tracked selector: headers that are cut off are ignored", () => {
