@@ -210,6 +210,12 @@ export const presets: Readonly<Record<string, Preset>> = {
       sizes: { keys: 2_000_000 },
     },
   },
+  jobs: {
+    description: "a tracked queue of 100 tenants at its rate limit, through kills and a rolling restart",
+    ...{ workloads: "jobs", faults: "application,leader=2,roll" },
+    ...{ calmMs: [1000, 3000], volumeSize: "1G", isInMemory: true, waitsForHealth: true },
+    full: { faults: "application=2,leader=4,kill,roll", minutes: 5 },
+  },
   delays: {
     description: "delayed records and schedules through kills, a rolling restart and a restore",
     ...{ workloads: "delays", faults: "leader,roll", calmMs: [1000, 2000] },

@@ -35,6 +35,7 @@ import { Standby } from "./standby.ts";
 import { Tables, tableSettings } from "./table.ts";
 import { Tiered, tieredSettings } from "./tiered.ts";
 import { startTransactions } from "./transactions.ts";
+import { jobs } from "./jobs.ts";
 import { webhooks } from "./webhooks.ts";
 import { startWorkers } from "./workers.ts";
 import { startDelays } from "./delays.ts";
@@ -79,6 +80,7 @@ export const workloadKinds: Readonly<Record<string, WorkloadKind>> = {
   },
   handlers,
   webhooks,
+  jobs,
   "crashing-handlers": crashingHandlers,
   producers: { start: startProducers, needs: ["plaintext"], install: installProducers },
   consumers: { start: startConsumers, needs: ["plaintext"], install: installConsumers },
