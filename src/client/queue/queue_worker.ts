@@ -114,6 +114,8 @@ export class QueueWorker {
   #scheduledAt = Infinity;
   #failure: { readonly error: unknown } | null = null;
   #isStopped = false;
+  /** From the last successful fetch, because the session of a new leader does not know it yet. */
+  #isLimited = false;
   /** Resolve after a stop, when no handler runs, and when no session is left either. */
   readonly #idle = Promise.withResolvers<void>();
   readonly #released = Promise.withResolvers<void>();
@@ -306,7 +308,7 @@ export class QueueWorker {
     if (this.#isStopped || this.#hasSuspect) return;
     const leaders = [...this.#leaders.values()];
     // A prefetched job would count against a limit long before it starts.
-    const prefetch = leaders.some(({ session }) => session?.isLimited)
+    const prefetch = this.#isLimited
       ? 0
       : Math.floor(Math.min(prefetchMax, (this.#concurrency * prefetchMs) / this.#handlerMs));
     const reserved = leaders.reduce((sum, each) => sum + each.reserved, 0);
@@ -350,6 +352,7 @@ export class QueueWorker {
     leader.nodesDigest = this.#membership.nodesDigest;
     if (pollMs > pollMsBusy) leader.idlePoll = partitions;
     const { jobs, error } = await session.fetch(partitions, count, pollMs);
+    if (error === null) this.#isLimited = session.isLimited;
     for (const job of jobs) {
       this.#waiting.push(job);
       this.#options.onFetched?.({ ...job.source, offset: job.offset }, job.lockedAt);
