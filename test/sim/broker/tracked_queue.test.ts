@@ -560,13 +560,14 @@ test("tracked queue: an ordered queue with a stuck key gets its limits once no j
   declareWith(cluster, { [QueueConfig.tracksJobs]: "true", [QueueConfig.concurrency]: "1" });
   expect(worker.take()).toBe("");
   // The listing is repeated after a failed read.
-  const { reads } = leaderOf(cluster, "t").node.broker.partitions;
-  const read = spyOn(reads, "readOne").mockImplementation(corruptRead);
-  expect([worker.settle(2, 2), worker.take()]).toEqual([NONE, ""]);
-  read.mockRestore();
-  const recall = spyOn(leaderOf(cluster, "t").node.broker.oversized, "recall").mockReturnValue("too large");
+  const { partitions, oversized } = leaderOf(cluster, "t").node.broker;
+  const recall = spyOn(oversized, "recall").mockReturnValue("too large");
+  expect(worker.settle(2, 2)).toBe(NONE);
   expect(worker.fetch().responses[0]?.partitions[0]?.errorMessage).toContain("too large");
   recall.mockRestore();
+  const read = spyOn(partitions.reads, "readOne").mockImplementation(corruptRead);
+  expect(worker.take()).toBe("");
+  read.mockRestore();
   expect(statesOf(lookUp(cluster, "0", "1", "2", "3", "4", "11"))).toBe(
     "0:retrying -1:unknown -1:unknown 3:waiting 4:retrying 11:waiting",
   );
@@ -581,8 +582,9 @@ test("tracked queue: a job that was not sent is read again after its cache was d
   const cluster = startTracked();
   send(cluster, {});
   confirmJobs(cluster, 0);
-  const { shares, oversized } = leaderOf(cluster, "t").node.broker;
-  const supplier = elementAt([...shares.loaded.all()], 0).currentSupplier();
+  const { shares, oversized, partitions } = leaderOf(cluster, "t").node.broker;
+  const loaded = elementAt([...shares.loaded.all()], 0);
+  const supplier = loaded.currentSupplier();
   assert(supplier instanceof TrackedSupplier, "the queue is tracked");
   const demand = { owner: "", minBytes: 1, bytesMax: 1000, canDefer: false };
   const offer = supplier.offer(demand, 1);
@@ -595,8 +597,14 @@ test("tracked queue: a job that was not sent is read again after its cache was d
   expect(supplier.offer(demand, 1)).toMatchObject({ message: expect.stringContaining("too large") });
   recall.mockRestore();
   // The state is dropped while the read is in flight.
-  expect([supplier.countReady(1), supplier.isPending]).toEqual([0, true]);
-  reload(cluster);
+  const readOne = partitions.reads.readOne.bind(partitions.reads);
+  const read = spyOn(partitions.reads, "readOne").mockImplementationOnce(function* (...args) {
+    const outcome = yield* readOne(...args);
+    loaded.drop(ErrorCode.NOT_LEADER_OR_FOLLOWER);
+    return outcome;
+  });
+  expect([new Worker(cluster, "2").take(), loaded.isDropped]).toEqual(["", true]);
+  read.mockRestore();
   expect(new Worker(cluster, "3").take()).toBe("0-0");
 });
 

@@ -2,9 +2,9 @@
 //
 // Invariant: the jobs of an ID are in the order of their offsets, so only the first can have started.
 
-import { ensureCapacity, f64At, i32At, u8At } from "../../../../base/arrays.ts";
+import { f64At, i32At, u8At } from "../../../../base/arrays.ts";
 import { type IdDigest, type JobOptions, none } from "./job_options.ts";
-import { RowIndex, RowLists } from "./rows.ts";
+import { enlarge, RowIndex, RowLists } from "./rows.ts";
 
 /** A job in `backoff` or `due` has an entry in `Backoffs`, unless it has its queue's turn as a suspect. */
 export const Phase = { waiting: 0, backoff: 1, due: 2, running: 3, archiving: 4 } as const;
@@ -27,7 +27,7 @@ export class JobTable {
   #free = none;
   #used = 0;
   readonly #seed: number;
-  readonly #byOffset = new RowIndex((row) => this.hashOf(this.offsetAt(row)));
+  readonly #byOffset = new RowIndex((row) => this.#hashOfOffset(this.offsetAt(row)));
   readonly #byId = new RowLists((row) => i32At(this.#idChecks, row));
 
   /** `seed` is a secret int32, because a producer can choose the digest of a key. */
@@ -40,6 +40,11 @@ export class JobTable {
     const low = Math.imul(value ^ this.#seed, 0x9e3779b1);
     const mixed = Math.imul(low ^ (low >>> 15) ^ (value / 2 ** 32), 0x85ebca6b);
     return mixed ^ (mixed >>> 16);
+  }
+
+  /** Nearby offsets get nearby buckets, which spares a scan most misses of the CPU's cache. */
+  #hashOfOffset(offset: number): number {
+    return (this.hashOf(Math.floor(offset / 256)) + (offset % 256)) | 0;
   }
 
   offsetAt(row: number): number {
@@ -75,7 +80,7 @@ export class JobTable {
 
   /** Returns `none` if the table lacks the job. */
   find(offset: number): number {
-    let row = this.#byOffset.first(this.hashOf(offset));
+    let row = this.#byOffset.first(this.#hashOfOffset(offset));
     while (row !== none && this.offsetAt(row) !== offset) row = this.#byOffset.after(row);
     return row;
   }
@@ -102,12 +107,16 @@ export class JobTable {
 
   /** Also true for a job without an ID. */
   isFirstOfId(row: number): boolean {
+    if (this.#byId.after(row) === row) return true;
     return !this.#byId.has(row) || this.#firstLike(row) === row;
   }
 
-  /** Adds a waiting job, and returns its row. */
+  reserve(rowCount: number): void {
+    if (rowCount > this.capacity) this.#grow(2 ** Math.ceil(Math.log2(rowCount)));
+  }
+
+  /** Adds a waiting job, and returns its row. The table must have room for it. */
   add(offset: number, job: JobOptions): number {
-    if (this.count === this.capacity) this.#grow(2 * this.capacity);
     const row = this.#free === none ? this.#used++ : this.#free;
     if (this.#free !== none) this.#free = i32At(this.#idChecks, row);
     this.count += 1;
@@ -157,13 +166,13 @@ export class JobTable {
 
   #grow(capacity: number): void {
     this.capacity = capacity;
-    this.#offsets = ensureCapacity(this.#offsets, capacity);
-    this.#ids = ensureCapacity(this.#ids, capacity);
-    this.#idChecks = ensureCapacity(this.#idChecks, capacity);
-    this.#keys = ensureCapacity(this.#keys, capacity);
-    this.#backoffs = ensureCapacity(this.#backoffs, capacity);
-    this.#marks = ensureCapacity(this.#marks, capacity);
-    this.#phases = ensureCapacity(this.#phases, capacity);
+    this.#offsets = enlarge(this.#offsets, capacity);
+    this.#ids = enlarge(this.#ids, capacity);
+    this.#idChecks = enlarge(this.#idChecks, capacity);
+    this.#keys = enlarge(this.#keys, capacity);
+    this.#backoffs = enlarge(this.#backoffs, capacity);
+    this.#marks = enlarge(this.#marks, capacity);
+    this.#phases = enlarge(this.#phases, capacity);
     this.#byOffset.grow(capacity);
     this.#byId.grow(capacity);
   }

@@ -6,12 +6,12 @@
 // key holds its first job back; a job is in a lane only if it is the first of its ID, except that a waiting
 // job of an ordered key keeps its place and holds the lane back.
 
-import { elementAt, ensureCapacity, f64At, i32At } from "../../../../base/arrays.ts";
+import { elementAt, f64At, i32At } from "../../../../base/arrays.ts";
 import { assert } from "../../../../base/assert.ts";
 import { priorityDefault, priorityLast } from "../../../../contracts/log/jobs.ts";
 import { type JobOptions, none } from "./job_options.ts";
 import { JobTable, Phase } from "./job_table.ts";
-import { RowLists } from "./rows.ts";
+import { enlarge, RowLists } from "./rows.ts";
 
 export interface LaneRules {
   readonly isOrdered: boolean;
@@ -107,10 +107,15 @@ export class Lanes {
     return this.#postponed.has(row);
   }
 
+  reserve(rowCount: number): void {
+    this.table.reserve(rowCount);
+    if (this.#places.length < this.table.capacity) this.#grow();
+  }
+
   /** Jobs must be added in the order of their offsets, after those that have started. Returns the row. */
   add(offset: number, job: JobOptions, phase: number, postponesKey = false): number {
+    this.reserve(this.table.count + 1);
     const row = this.table.add(offset, job);
-    if (this.#places.length < this.table.capacity) this.#grow();
     if (phase === Phase.waiting) this.#enqueue(row);
     else this.setPhase(row, phase, postponesKey);
     return row;
@@ -301,9 +306,9 @@ export class Lanes {
   #grow(): void {
     const { capacity } = this.table;
     this.#lists.grow(capacity);
-    this.#heap = ensureCapacity(this.#heap, capacity);
-    this.#places = ensureCapacity(this.#places, capacity);
-    this.#ranks = ensureCapacity(this.#ranks, capacity);
+    this.#heap = enlarge(this.#heap, capacity);
+    this.#places = enlarge(this.#places, capacity);
+    this.#ranks = enlarge(this.#ranks, capacity);
   }
 }
 

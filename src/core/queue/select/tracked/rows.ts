@@ -1,8 +1,15 @@
 // Indexes over the rows of a `JobTable`. They use typed arrays, because an object for each job or key
 // would take several times the memory.
 
-import { ensureCapacity, i32At } from "../../../../base/arrays.ts";
+import { ensureCapacity, freeBuffer, i32At } from "../../../../base/arrays.ts";
 import { none } from "./job_options.ts";
+
+/** Frees the old array at once. Until the next collection, a large table would otherwise take twice its memory. */
+export function enlarge<T extends Parameters<typeof ensureCapacity>[0]>(array: T, capacity: number): T {
+  const larger = ensureCapacity(array, capacity);
+  if (larger !== array) freeBuffer(array);
+  return larger;
+}
 
 /** A hash table with chaining. The caller compares the rows of a chain. Arrays hold a row plus 1, or 0. */
 export class RowIndex {
@@ -19,8 +26,10 @@ export class RowIndex {
   grow(capacity: number): void {
     const [buckets, next] = [this.#buckets, this.#next];
     [this.#buckets, this.#next] = [new Int32Array(capacity), new Int32Array(capacity)];
-    for (const first of buckets)
-      for (let row = first - 1; row !== none; row = i32At(next, row) - 1) this.add(row);
+    for (let i = 0; i < buckets.length; i += 1)
+      for (let row = i32At(buckets, i) - 1; row !== none; row = i32At(next, row) - 1) this.add(row);
+    freeBuffer(buckets);
+    freeBuffer(next);
   }
 
   first(hash: number): number {
@@ -59,8 +68,8 @@ export class RowLists {
 
   grow(capacity: number): void {
     this.heads.grow(capacity);
-    this.#previous = ensureCapacity(this.#previous, capacity);
-    this.#next = ensureCapacity(this.#next, capacity);
+    this.#previous = enlarge(this.#previous, capacity);
+    this.#next = enlarge(this.#next, capacity);
   }
 
   has(row: number): boolean {

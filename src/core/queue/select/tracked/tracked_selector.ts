@@ -218,8 +218,11 @@ export class TrackedSelector extends Selector {
   limitRows(canCharge: (bytes: number) => boolean): void {
     const { capacity } = this.#lanes.table;
     let rows = Math.max(rowsMin, capacity);
-    while (rows < rowsAheadMax + capacity && canCharge(rowBytes * (3 * rows - capacity))) rows *= 2;
+    const wanted = Math.max(rowsAheadMax + capacity, this.#waiting.count);
+    while (rows < wanted && canCharge(rowBytes * (3 * rows - capacity))) rows *= 2;
     this.#rowsMax = rows;
+    // After a load, this spares the table from doubling again and again.
+    if (this.#waiting.count > rowsMin) this.#lanes.reserve(Math.min(rows, this.#waiting.count));
   }
 
   isFull({ locksMax }: DeliveryRules): boolean {
@@ -266,8 +269,8 @@ export class TrackedSelector extends Selector {
       known.isOrdered === rules.isOrdered &&
       known.isFair === rules.isFair &&
       known.concurrencyPerKey === rules.concurrencyPerKey;
-    if (!isSame || (table.capacity > rowsMin && 16 * table.count < table.capacity))
-      this.#rebuild(rules);
+    const count = Math.max(table.count, this.#waiting.count);
+    if (!isSame || (table.capacity > rowsMin && 16 * count < table.capacity)) this.#rebuild(rules);
     this.backoffs.advance(now);
     for (const offset of this.#due) {
       const row = this.#lanes.table.find(offset);
@@ -296,9 +299,12 @@ export class TrackedSelector extends Selector {
     const [from, scanned] = [this.readOffset, this.scanOffset];
     assert(page.from <= from, "a scan leaves no gap");
     let keptCount = 0;
+    let expected = this.#waiting.next(from);
     for (; page.offset < page.to && this.#lanes.table.count < this.#rowsMax; page.next()) {
       const { offset } = page;
-      if (offset < from || (offset < scanned && !this.#waiting.has(offset))) continue;
+      expected = this.#deleteMissing(expected, Math.min(offset, scanned));
+      if (offset < from || (offset < scanned && offset !== expected)) continue;
+      if (offset < scanned) expected = this.#waiting.next(offset + 1);
       const { id, ifExists, priority, attempts, backoffMs } = readJobHeaders(
         page.headers?.() ?? noBytes,
       );
@@ -310,17 +316,23 @@ export class TrackedSelector extends Selector {
       if (this.cache.hasRoom(page.size)) this.cache.add(page.copy());
     }
     const to = Math.max(from, page.offset);
-    // Compaction has removed these, or another selector had not found out yet that they are no jobs.
-    for (let at = this.#waiting.next(from); at < Math.min(to, scanned);) {
-      if (this.#lanes.table.find(at) === none) this.#delete(at, this.isCompacted);
-      at = this.#waiting.next(at + 1);
-    }
+    this.#deleteMissing(expected, Math.min(to, scanned));
     this.#indexedTo = to;
     this.scanOffset = Math.max(scanned, to);
     // The lag counts every offset after the stored scan offset, also one without a job.
     this.isDirty ||=
       keptCount < this.scanOffset - scanned ||
       this.scanOffset - this.#savedScanOffset >= scanSaveOffsets;
+  }
+
+  /**
+   * Deletes the waiting jobs from `first` up to `to`, and returns the next one. Compaction has removed them, or
+   * another selector had not found out yet that they are no jobs.
+   */
+  #deleteMissing(first: number, to: number): number {
+    let at = first;
+    for (; at < to; at = this.#waiting.next(at + 1)) this.#delete(at, this.isCompacted);
+    return at;
   }
 
   /** For a job that an earlier leader has scanned, and decided to keep. */

@@ -34,6 +34,8 @@ export class WaitingOffsets {
   readonly #store: Pages;
   /** Ascending, and none is empty. */
   readonly #pages: Page[] = [];
+  /** Where the last search has ended. Most searches are for the same page. */
+  #lastIndex = 0;
 
   /** Keeps the offsets in [from, to). A reset or a lost log can leave others behind. */
   constructor(store: Pages, stored: readonly StoredPage[], from: number, to: number) {
@@ -120,6 +122,9 @@ export class WaitingOffsets {
   /** The first page that ends after the offset. */
   #indexOf(offset: number): number {
     const pages = this.#pages;
-    return countLeading(pages.length, (i) => elementAt(pages, i).base + pageOffsets <= offset);
+    const base = pages[this.#lastIndex]?.base ?? Infinity;
+    if (offset < base || offset >= base + pageOffsets)
+      this.#lastIndex = countLeading(pages.length, (i) => elementAt(pages, i).base + pageOffsets <= offset);
+    return this.#lastIndex;
   }
 }
