@@ -27,7 +27,8 @@ const command = new Command("bun run bench:jobs")
 const { rounds, scale } = command.opts<{ rounds: number; scale: number }>();
 const selected: readonly string[] = command.processedArgs[0];
 const script = join(import.meta.dir, "jobs.mjs");
-const show = (samples: readonly number[]) => `${rounded(median(samples))} (${samples.map(rounded).join(", ")})`;
+const show = (samples: readonly number[]) =>
+  `${rounded(median(samples))} (${samples.map(rounded).join(", ")})`;
 
 async function compare(): Promise<void> {
   await using peers = await startQueueSystems(script);
@@ -38,7 +39,9 @@ async function compare(): Promise<void> {
       ...{ figures: [] as number[], micros: [] as number[] },
     }));
     for (let round = 0; round < rounds; round += 1)
-      for (const { target, jobs, figures, micros } of round % 2 === 0 ? sides : sides.toReversed()) {
+      for (const { target, jobs, figures, micros } of round % 2 === 0
+        ? sides
+        : sides.toReversed()) {
         const options = { load, jobs, name: `${load}-${round}` };
         if (step === "work") await peers.run(target, { ...options, step: "add" });
         const before = treeCpuSeconds(target.pid);
@@ -46,7 +49,9 @@ async function compare(): Promise<void> {
         micros.push((1e6 * (treeCpuSeconds(target.pid) - before)) / jobs);
       }
     for (const { target, figures, micros } of sides)
-      console.log(`${load}, ${target.label}: ${show(figures)} ${units[step]}; ${show(micros)} µs of the server per job`);
+      console.log(
+        `${load}, ${target.label}: ${show(figures)} ${units[step]}; ${show(micros)} µs of the server per job`,
+      );
     const [ours = [], theirs = []] = sides.map(({ figures }) => figures);
     console.log(`${load}: ratio ${rounded(median(pairRatios(ours, theirs)))}`);
   }
@@ -63,13 +68,18 @@ async function measureMillion(): Promise<void> {
   const megabytes = () => Math.round(treeRssBytes(server.pid) / 1e6);
   const empty = megabytes();
   await peers.run(target, { ...options, step: "add" });
-  console.log(`million: the node grew by ${megabytes() - empty} MB while it received ${options.jobs} jobs`);
+  console.log(
+    `million: the node grew by ${megabytes() - empty} MB while it received ${options.jobs} jobs`,
+  );
   for (let round = 0; round < rounds; round += 1) {
     await server.kill9();
     const crashedAt = Date.now();
     await server.start();
     const [readyAt, before] = [Date.now(), megabytes()];
-    const times = await peers.run({ ...target, address: server.address }, { ...options, step: "resume" });
+    const times = await peers.run(
+      { ...target, address: server.address },
+      { ...options, step: "resume" },
+    );
     const [start, lookup] = times.split(" ").map((time) => Number(time) - crashedAt);
     console.log(
       `million: after a crash, the node was ready in ${readyAt - crashedAt} ms, a job started in ${start} ms, and lookups worked in ${lookup} ms; the queue took ${megabytes() - before} MB`,

@@ -153,8 +153,11 @@ export function drawParameters(
   unused.delete("trackedQueue");
   unused.delete("delays");
   unused.delete("wrongClock");
+  const trackedQueue = Number(overrides["trackedQueue"] ?? (isUnfixed && seed % 10 === 6));
   const parameters = {
     ...drawn,
+    // A save must fit into the ring, and a tracked queue's has several pages of 4 KiB.
+    ringBytes: Math.max(drawn.ringBytes, trackedQueue * 32_768),
     ...drawPools(seed, pools),
     portions: { ...drawPortions(seed, portions), ...smallRuns },
     diskMistakes: diskMistakes.map((name) => known("diskMistakes", name, names.diskMistakes)),
@@ -171,7 +174,7 @@ export function drawParameters(
     /** 1: the workload in workloads/queues/ordered_queue.ts runs too. */
     orderedQueue: Number(overrides["orderedQueue"] ?? (isUnfixed && seed % 5 === 2)),
     /** 1: the workload in workloads/queues/tracked_queue.ts runs too. */
-    trackedQueue: Number(overrides["trackedQueue"] ?? 0),
+    trackedQueue,
     /** 1: the workload in workloads/delays.ts runs too. */
     delays: Number(overrides["delays"] ?? (isUnfixed && seed % 5 === 2)),
     /** 1: that workload sets one machine's clock wrong by days. Use it with three machines or more. */

@@ -211,7 +211,8 @@ export const presets: Readonly<Record<string, Preset>> = {
     },
   },
   jobs: {
-    description: "a tracked queue of 100 tenants at its rate limit, through kills and a rolling restart",
+    description:
+      "a tracked queue of 100 tenants at its rate limit, through kills and a rolling restart",
     ...{ workloads: "jobs", faults: "application,leader=2,roll" },
     ...{ calmMs: [1000, 3000], volumeSize: "1G", isInMemory: true, waitsForHealth: true },
     full: { faults: "application=2,leader=4,kill,roll", minutes: 5 },

@@ -594,7 +594,9 @@ test("tracked queue: a job that was not sent is read again after its cache was d
   first?.unsent?.undo();
   supplier.dropRecords();
   const recall = spyOn(oversized, "recall").mockReturnValue("too large");
-  expect(supplier.offer(demand, 1)).toMatchObject({ message: expect.stringContaining("too large") });
+  expect(supplier.offer(demand, 1)).toMatchObject({
+    message: expect.stringContaining("too large"),
+  });
   recall.mockRestore();
   // The state is dropped while the read is in flight.
   const readOne = partitions.reads.readOne.bind(partitions.reads);
@@ -612,7 +614,9 @@ test("tracked queue: a topic with several partitions wakes no fetch", () => {
   const cluster = startQueue({});
   configure(cluster, { [QueueConfig.tracksJobs]: "true" });
   send(cluster, {});
-  expect(new Worker(cluster, "1").fetch().responses[0]?.partitions[0]?.errorCode).toBe(INVALID_CONFIG);
+  expect(new Worker(cluster, "1").fetch().responses[0]?.partitions[0]?.errorCode).toBe(
+    INVALID_CONFIG,
+  );
   const [loaded] = leaderOf(cluster, "t").node.broker.shares.loaded.all();
   expect(loaded?.currentSupplier()?.countReady(1)).toBe(0);
 });
@@ -644,7 +648,10 @@ test("tracked queue: the cancel of a delayed job is stored as the outcome of its
   const cluster = startTracked({ [QueueConfig.rateLimitMax]: "1" });
   send(cluster, { id: "a" }, {});
   const worker = new Worker(cluster, "1");
-  expect([worker.fetch({ includeAbandoned: true }).isThrottled, worker.settle(0, 0)]).toEqual([true, NONE]);
+  expect([worker.fetch({ includeAbandoned: true }).isThrottled, worker.settle(0, 0)]).toEqual([
+    true,
+    NONE,
+  ]);
   alterJobs(cluster, "cancel", { ids: [bytesOf("a")], wereDelayed: true });
   reload(cluster);
   expect(statesOf(lookUp(cluster, "a"))).toBe("-1:canceled");

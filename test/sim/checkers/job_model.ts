@@ -1,7 +1,7 @@
 // What senders and operators have seen of the jobs of a tracked queue. It adds these invariants to those of
 // queue_model.ts. The rules are those in src/core/queue/README.md.
 //
-//   J1  Jobs of an ID start in the order of their offsets, and never while another has a live lock (rules 1, 5).
+//   J1  Jobs of an ID start in the order of their offsets, and never while another has a live lock (rule 5).
 //   J2  A job that was reported as finished keeps that state, and does not start again (rule 2).
 //   J3  A job ends without an outcome only for a cause: a cancel, a later job that replaces it, or an earlier
 //       job of its ID that may have been unfinished (rule 3).
@@ -14,9 +14,11 @@
 //   J10 A job that a reset has brought back is no reason to drop a new one (rule 8).
 //   J11 A job of an aborted transaction never starts, and is no cause under J3.
 //   J12 No job in the scope of a postponement starts before the postponed job is due.
+//   J13 When a worker gets a job with a live lock, the group's coordinator has that lock (rule 1).
 
 import { JobHeader, JobState, PostponeScope } from "../../../src/contracts/log/jobs.ts";
 import { AcknowledgeType } from "../../../src/contracts/log/share.ts";
+import { activeJobsOf } from "../../../src/core/queue/select/tracked/stored_jobs.ts";
 import { textOf } from "../../../src/wire/delayed_records.ts";
 import type { StoredRecord } from "../../../src/wire/records.ts";
 import type { Scenario } from "../scenario.ts";
@@ -95,6 +97,7 @@ export class JobModel {
     const { concurrency, concurrencyPerKey, rateLimitMax, rateLimitPerMs } = this.#limits;
     const id = idOf(acquired.record);
     job.check(!this.#reports.has(job.offset), "J2", () => "started after it had finished");
+    this.#checkStored(delivery);
     const live = this.#deliveries.filter((each) => this.#queue.isLive(each));
     const last = this.#deliveries.findLast(
       (each) => id !== "" && idOf(each.acquired.record) === id,
@@ -119,6 +122,32 @@ export class JobModel {
     }
     this.#deliveries.push(delivery);
     this.#scenario.count("trackedDeliveries");
+  }
+
+  #checkStored({ job }: Delivery): void {
+    const { cluster } = this.#scenario;
+    const { groupId } = this.#queue.rules;
+    for (const { id, process } of cluster.nodes) {
+      const broker = process?.data.node.broker;
+      const slot = broker?.groups.slotOf(groupId);
+      // A deposed coordinator lacks later saves.
+      if (broker === undefined || slot === undefined || broker.image.index !== cluster.image.index)
+        continue;
+      if (broker.image.leaderOf(slot) !== id) continue;
+      const group = broker.groups.loadedShards
+        .map(({ shares }) => shares.byId.get(groupId))
+        .find(Boolean);
+      const [stored] = [...(group?.partitions.values() ?? [])].flatMap((each) => [
+        ...each.values(),
+      ]);
+      if (stored === undefined) return;
+      const active = stored.ordered
+        ? activeJobsOf(stored.ordered, stored.startOffset, Infinity)
+        : [];
+      const isStored = active.some(({ offset }) => offset === job.offset);
+      job.check(isStored, "J13", () => "was delivered before its lock was stored");
+      this.#scenario.count("storedLocks");
+    }
   }
 
   /** `sentAt` is the time of the lookup's request. */
@@ -183,12 +212,11 @@ export class JobModel {
         if (cancels.length > 0 || later.some(({ ifExists }) => ifExists === "replace"))
           excused.add(job.offset);
         if (excused.has(job.offset) || job.offset >= end || this.#isTrimmed(job)) continue;
-        const state = this.#reports.get(job.offset)?.state;
-        const isHit =
-          send.kind === "redriven"
-            ? job.deliveries.length === 0 && state === JobState.duplicate
-            : state === JobState.canceled && later.some((each) => each.send.kind === "redriven");
-        job.check(!isHit, "J9", () => "was dropped or replaced because of a redrive");
+        const isReplaced =
+          this.#reports.get(job.offset)?.state === JobState.canceled &&
+          later.some((each) => each.send.kind === "redriven");
+        const isDropped = send.kind === "redriven" && job.deliveries.length === 0;
+        job.check(!isDropped && !isReplaced, "J9", () => "was dropped or replaced in a redrive");
         if (job.deliveries.length > 0 || !/skip|rerun/.test(entry.ifExists)) continue;
         this.#checkDrop(entry, ofId.slice(0, i));
         excused.add(job.offset);

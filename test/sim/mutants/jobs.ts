@@ -8,7 +8,13 @@ const requests = "src/core/queue/jobs/job_requests.ts";
 const tests = "test/sim/broker/tracked_queue.test.ts";
 const calm = { nodes: 1, faults: "", workloads: "", trackedQueue: 1 };
 const busy = { ...calm, durationMs: 4000, thinkMs: 30, networkMsMax: 1, diskMsMax: 1 };
-const split = { ...busy, nodes: 3, replicationFactor: 3, faults: "partition", faultIntervalMs: 600 };
+const split = {
+  ...busy,
+  nodes: 3,
+  replicationFactor: 3,
+  faults: "partition",
+  faultIntervalMs: 600,
+};
 const failed = /error: expect\(received\)/;
 
 export const jobBugs: readonly PlantedBug[] = [
@@ -71,7 +77,7 @@ export const jobBugs: readonly PlantedBug[] = [
     name: "jobs-cancel-keeps-job",
     description: "a job is reported as canceled, and still runs",
     edits: [[selector, "this.#delete(offset, false);", ""]],
-    violation: /J2/,
+    violation: /J2|J4/,
     overrides: calm,
   },
   {
@@ -105,7 +111,13 @@ export const jobBugs: readonly PlantedBug[] = [
   {
     name: "jobs-scan-aborted",
     description: "the scan takes the jobs of an aborted transaction",
-    edits: [["src/core/queue/select/by_key/key_page.ts", "abortedByProducer(range.aborted)", "abortedByProducer([])"]],
+    edits: [
+      [
+        "src/core/queue/select/by_key/key_page.ts",
+        "abortedByProducer(range.aborted)",
+        "abortedByProducer([])",
+      ],
+    ],
     violation: /J11/,
     overrides: calm,
   },
@@ -140,7 +152,7 @@ export const jobBugs: readonly PlantedBug[] = [
         "unsent: send() ? null : { send, undo }",
       ],
     ],
-    violation: /J1:|J2|J7/,
+    violation: /J13/,
     overrides: split,
   },
   {

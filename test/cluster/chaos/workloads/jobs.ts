@@ -57,7 +57,13 @@ export const jobs: WorkloadKind = {
 async function start({ access, members, tasks, logFolder }: Fixture): Promise<Workload> {
   const client = access.client("admin");
   const queue = client.queue<Report>(name);
-  await queue.declare({ fairBy: "key", concurrencyPerKey, rateLimit, attempts: 25, backoffMs: 200 });
+  await queue.declare({
+    fairBy: "key",
+    concurrencyPerKey,
+    rateLimit,
+    attempts: 25,
+    backoffMs: 200,
+  });
   const program = join(logFolder, "jobs.mjs");
   await bundleForNode(join(import.meta.dir, "jobs_service.ts"), program);
 
@@ -102,7 +108,10 @@ async function start({ access, members, tasks, logFolder }: Fixture): Promise<Wo
         const [id, number] = [`report-${sent.length}`, sent.length];
         const [, second] = await Promise.all([send(id, number, 1), send(id, number, 1)]);
         const result = await queue.result({ id, timeoutMs: deadlineMs });
-        const isRight = result === number + 1 ? !second.isDuplicate : result === number && second.isDuplicate !== false;
+        const isRight =
+          result === number + 1
+            ? !second.isDuplicate
+            : result === number && second.isDuplicate !== false;
         ok(isRight, `${id} has the result ${result}, and isDuplicate was ${second.isDuplicate}`);
         resultCount += 1;
       }),
@@ -170,7 +179,10 @@ function checkJobs(sent: readonly Job[], runs: readonly Run[]): void {
     const [own = [], repeated = []] = [byJob.get(first), second && byJob.get(second)];
     const doneAt = own.find(({ outcome }) => outcome === "done")?.endedAt ?? Infinity;
     ok(Math.min(doneAt, first.canceledAt) < Infinity, `${id} has not run`);
-    ok(own.every(({ startedAt }) => startedAt <= first.canceledAt), `${id} started after its cancel`);
+    ok(
+      own.every(({ startedAt }) => startedAt <= first.canceledAt),
+      `${id} started after its cancel`,
+    );
     if (second === undefined || second.isDuplicate === null) continue;
     equal(repeated.length === 0, second.isDuplicate, `isDuplicate was wrong for ${id}`);
     ok(second.isDuplicate || doneAt <= second.sentAt, `the duplicate of ${id} was kept`);
@@ -183,7 +195,10 @@ function checkConcurrency(runs: readonly Run[]): void {
     let open: Run[] = [];
     for (const run of own.filter(({ outcome }) => outcome !== "lost")) {
       open = open.filter(({ endedAt }) => endedAt > run.startedAt);
-      ok(open.every(({ job }) => job.id !== run.job.id), `two runs of ${run.job.id} overlap`);
+      ok(
+        open.every(({ job }) => job.id !== run.job.id),
+        `two runs of ${run.job.id} overlap`,
+      );
       ok(open.push(run) <= concurrencyPerKey, `${key} has run ${open.length} jobs at once`);
     }
   }
@@ -204,7 +219,10 @@ function checkRate(runs: readonly Run[]): number {
 /** A few urgent jobs wait for a lock to expire, because a fault has lost their delivery. */
 function checkPriorities(runs: readonly Run[]): number {
   const bulk = runs.filter(({ job }) => job.priority > 1);
-  const urgent = Map.groupBy(runs.filter(({ job }) => job.priority === 1), ({ job }) => job);
+  const urgent = Map.groupBy(
+    runs.filter(({ job }) => job.priority === 1),
+    ({ job }) => job,
+  );
   const counts = Array.from(urgent, ([{ sentAt }, own]) => {
     const to = elementAt(own, 0).startedAt;
     return bulk.filter(({ startedAt }) => sentAt < startedAt && startedAt < to).length;

@@ -15,7 +15,9 @@ export interface Report {
 const [concurrency, ...bootstrap] = process.argv.slice(2);
 const client = new Client({ bootstrap });
 process.once("SIGTERM", () => void client.close());
-const result = { "~standard": { version: 1, vendor: "chaos", validate: (value: unknown) => ({ value }) } } as const;
+const result = {
+  "~standard": { version: 1, vendor: "chaos", validate: (value: unknown) => ({ value }) },
+} as const;
 
 writeSync(1, "ready\n");
 await client.queue("jobs", { result }).work(

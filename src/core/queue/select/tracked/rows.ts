@@ -5,7 +5,10 @@ import { ensureCapacity, freeBuffer, i32At } from "../../../../base/arrays.ts";
 import { none } from "./job_options.ts";
 
 /** Frees the old array at once. Until the next collection, a large table would otherwise take twice its memory. */
-export function enlarge<T extends Parameters<typeof ensureCapacity>[0]>(array: T, capacity: number): T {
+export function enlarge<T extends Parameters<typeof ensureCapacity>[0]>(
+  array: T,
+  capacity: number,
+): T {
   const larger = ensureCapacity(array, capacity);
   if (larger !== array) freeBuffer(array);
   return larger;

@@ -346,7 +346,9 @@ test("tracked selector: a load orders the pages of waiting jobs, and drops those
   queue.scan();
   queue.failOver(5000);
   queue.scan();
-  expect([queue.state.toStored().ordered?.unfinished, queue.state.nextWaiting(0, 1)]).toEqual([5000, 4200]);
+  expect([queue.state.toStored().ordered?.unfinished, queue.state.nextWaiting(0, 1)]).toEqual([
+    5000, 4200,
+  ]);
 });
 
 test("tracked selector: headers that are cut off are ignored", () => {

@@ -124,7 +124,10 @@ export class WaitingOffsets {
     const pages = this.#pages;
     const base = pages[this.#lastIndex]?.base ?? Infinity;
     if (offset < base || offset >= base + pageOffsets)
-      this.#lastIndex = countLeading(pages.length, (i) => elementAt(pages, i).base + pageOffsets <= offset);
+      this.#lastIndex = countLeading(
+        pages.length,
+        (i) => elementAt(pages, i).base + pageOffsets <= offset,
+      );
     return this.#lastIndex;
   }
 }
