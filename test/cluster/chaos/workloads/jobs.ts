@@ -112,7 +112,10 @@ async function start({ access, members, tasks, logFolder }: Fixture): Promise<Wo
           result === number + 1
             ? !second.isDuplicate
             : result === number && second.isDuplicate !== false;
-        ok(isRight, `${id} has the result ${result}, and isDuplicate was ${second.isDuplicate}`);
+        ok(
+          isRight,
+          `${id} has the result ${JSON.stringify(result)}, and isDuplicate was ${second.isDuplicate}`,
+        );
         resultCount += 1;
       }),
     ),
