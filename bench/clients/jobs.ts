@@ -36,7 +36,7 @@ async function compare(): Promise<void> {
     if (!selected.includes(load)) continue;
     const sides = peers.systems.map((target, i) => ({
       ...{ target, jobs: Math.ceil(scale * (sizes[i] ?? 0)) },
-      ...{ figures: [] as number[], micros: [] as number[] },
+      ...{ figures: new Array<number>(), micros: new Array<number>() },
     }));
     for (let round = 0; round < rounds; round += 1)
       for (const { target, jobs, figures, micros } of round % 2 === 0
