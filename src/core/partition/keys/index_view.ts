@@ -69,7 +69,8 @@ export class IndexView {
   /**
    * Returns for each probe its newest `countMax` offsets in [from, bound), newest first. The bounds are at
    * most `end`. `from` is at least `floor`, and above it if the index knows no more, or if every probe has
-   * enough offsets. An older part is read only for the probes that have too few.
+   * enough offsets. Older parts are read only for the probes that have too few. Each round takes twice as
+   * many parts, because waking a worker costs more than its reads of a cached run.
    */
   *findBefore(
     probes: readonly Probe[],
@@ -78,21 +79,35 @@ export class IndexView {
     countMax: number,
   ): Steps<{ readonly offsets: number[][]; readonly from: number }> {
     const states = probes.map((probe): Probe & { found: number[] } => ({ ...probe, found: [] }));
+    const parts = this.#partsBefore(floor, end);
     let [from, open] = [end, states];
-    for (const part of this.#parts.toReversed()) {
-      if (part.start >= from) continue;
-      if (from <= floor || part.end < from || open.length === 0) break;
-      const results = yield* findIn(part, "keys-before", open, countMax, (bound) =>
-        Math.min(bound, part.end),
+    for (let count = 1; parts.length > 0 && open.length > 0; count *= 2) {
+      const round = parts.splice(0, count);
+      const results = yield* all(
+        round.map((part) =>
+          findIn(part, "keys-before", open, countMax, (bound) => Math.min(bound, part.end)),
+        ),
       );
-      if (results === null) break;
-      from = Math.max(floor, part.start);
-      for (const [i, { found }] of open.entries())
-        for (const offset of elementAt(results, i))
-          if (offset >= from && found.length < countMax) found.push(offset);
+      for (const [at, offsets] of results.entries()) {
+        if (offsets === null) return { offsets: states.map(({ found }) => found), from };
+        from = Math.max(floor, elementAt(round, at).start);
+        for (const [i, { found }] of open.entries())
+          for (const offset of elementAt(offsets, i))
+            if (offset >= from && found.length < countMax) found.push(offset);
+      }
       open = open.filter(({ found }) => found.length < countMax);
     }
     return { offsets: states.map(({ found }) => found), from };
+  }
+
+  /** The parts of the unbroken range that ends at `end`, newest first, down to `floor`. */
+  #partsBefore(floor: number, end: number): IndexPart[] {
+    let from = end;
+    return this.#parts.toReversed().filter((part) => {
+      const isNext = from > floor && part.start < from && part.end >= from;
+      if (isNext) from = part.start;
+      return isNext;
+    });
   }
 }
 
