@@ -23,7 +23,7 @@ test("passes: the soak starts with the jobs that never passed, and then takes th
   expect(order).toEqual(["counts", "abi", "seeds"]);
 });
 
-test("passes: a pass belongs to a commit's source, which prose does not change", async () => {
+test("passes: a pass belongs to a commit's source, which prose does not change, until the job fails", async () => {
   const write = (file: string, text: string) => Bun.write(join(folder, file), text);
   await write("test/runner/passes.json", "{}");
   await write("a.ts", "first");
@@ -40,7 +40,14 @@ test("passes: a pass belongs to a commit's source, which prose does not change",
   await write("README.md", "prose");
   expect(record.describeSkipped(jobs).join()).toMatch(/^never +abi,never +counts$/);
 
+  // A job with new seeds can fail on the source on which it has passed.
+  record.saveFailure(seeds);
+  expect(record.describeSkipped(jobs).at(0)).toEndWith(`${commit}  seeds (has failed since)`);
+  record.save(seeds, 1.5);
+  expect(record.describeSkipped(jobs)).toHaveLength(2);
+
   await write("a.ts", "second");
+  record.saveFailure(seeds);
   for (const job of others) {
     record.save(job, 1);
     new PassRecord(folder).save(job, 1);

@@ -11,6 +11,8 @@ export interface Pass {
   /** When the job ended, in RFC 3339 and UTC. */
   readonly at: string;
   readonly seconds: number;
+  /** The job has failed since, for example with other seeds, so this pass no longer counts. */
+  readonly hasFailed?: true;
 }
 
 /** By the job's target. */
@@ -20,9 +22,10 @@ const file = "test/runner/passes.json";
 /** Git's pathspecs for everything that can change a job's result. */
 const source = [".", `:!${file}`, ":!*.md"];
 
-/** Returns the jobs that have never passed, and then the others, oldest pass first. */
+/** Returns the jobs that have never passed or have failed since, and then the others, oldest pass first. */
 export function leastRecentFirst(jobs: readonly Job[], passes: Passes): readonly Job[] {
-  const timeOf = ({ target }: Job): string => passes[target]?.at ?? "";
+  const timeOf = ({ target }: Job): string =>
+    passes[target]?.hasFailed ? "" : (passes[target]?.at ?? "");
   return jobs.toSorted((a, b) => timeOf(a).localeCompare(timeOf(b)));
 }
 
@@ -47,13 +50,17 @@ export class PassRecord {
 
   /** Records nothing unless the job ran on a commit's source, from start to end. */
   save({ target, tier }: Job, seconds: number): void {
-    const commit = this.#commit;
-    if (tier !== "long" || commit === null || !this.#hasSourceOf(commit)) return;
+    const commit = this.#testedCommit();
+    if (tier !== "long" || commit === null) return;
     const at = new Date().toISOString().replace(/\.\d+/, "");
-    const passes = { ...this.read(), [target]: { commit, at, seconds: Math.ceil(seconds) } };
-    const sorted = Object.entries(passes).sort(([a], [b]) => (a < b ? -1 : 1));
-    const text = JSON.stringify(Object.fromEntries(sorted), null, 2);
-    writeFileSync(join(this.#folder, file), `${text}\n`);
+    this.#write(target, { commit, at, seconds: Math.ceil(seconds) });
+  }
+
+  /** Withdraws the job's last pass, under the same condition as `save`. */
+  saveFailure({ target }: Job): void {
+    const pass = this.read()[target];
+    if (pass !== undefined && this.#testedCommit() !== null)
+      this.#write(target, { ...pass, hasFailed: true });
   }
 
   /** Returns a line for each job that has not passed on the present source, oldest pass first. */
@@ -64,7 +71,9 @@ export class PassRecord {
     return leastRecentFirst(jobs, passes).flatMap(({ target }) => {
       const pass = passes[target];
       if (pass === undefined) return [`${"never".padEnd(23)}  ${target}`];
-      return current.has(pass.commit) ? [] : [`${pass.at.slice(0, 10)} ${pass.commit}  ${target}`];
+      const line = `${pass.at.slice(0, 10)} ${pass.commit}  ${target}`;
+      if (pass.hasFailed) return [`${line} (has failed since)`];
+      return current.has(pass.commit) ? [] : [line];
     });
   }
 
@@ -75,6 +84,18 @@ export class PassRecord {
         : `commit ${file}, which records the jobs that passed`,
       `${this.describeSkipped(jobs).length} of ${jobs.length} long jobs have not passed on this source; "bun run soak --list" names them`,
     ];
+  }
+
+  #write(target: string, pass: Pass): void {
+    const passes = { ...this.read(), [target]: pass };
+    const sorted = Object.entries(passes).sort(([a], [b]) => (a < b ? -1 : 1));
+    const text = JSON.stringify(Object.fromEntries(sorted), null, 2);
+    writeFileSync(join(this.#folder, file), `${text}\n`);
+  }
+
+  /** Returns null if the source has had uncommitted changes at the start, or has changed since. */
+  #testedCommit(): string | null {
+    return this.#commit !== null && this.#hasSourceOf(this.#commit) ? this.#commit : null;
   }
 
   #hasSourceOf(commit: string): boolean {

@@ -25,6 +25,7 @@ await runMain(async () => {
       if (seconds > budget)
         overruns.push(`${job.target} took ${seconds.toFixed(0)} s, and its budget is ${budget} s`);
     },
+    onFailed: (job) => record.saveFailure(job),
     summarize: () => [...overruns, ...record.summarize(all)],
   });
 });

@@ -1,12 +1,12 @@
 // Runs real test files through the runner.
 
-import { afterAll, expect, test } from "bun:test";
+import { afterAll, expect, spyOn, test } from "bun:test";
 import { writeFileSync } from "node:fs";
 import { join, relative } from "node:path";
 import { removeScratchDir, scratchDir } from "../harness/process/child.ts";
 import type { Tier } from "../harness/tier.ts";
 import { root } from "../harness/tools/tools.ts";
-import { runJob } from "./runner.ts";
+import { runAndReport, runJob } from "./runner.ts";
 
 const folder = scratchDir("runner");
 afterAll(() => removeScratchDir(folder));
@@ -38,6 +38,14 @@ test.each([
   ["has no tests", ""],
 ])("runner: a file that %s fails", async (_, source) => {
   expect(await runFile(source)).toMatchObject({ passed: 0, failed: 1 });
+});
+
+test("runner: a run in which no test starts fails", async () => {
+  using error = spyOn(console, "error").mockReturnValue();
+  using log = spyOn(console, "log").mockReturnValue();
+  expect(await runAndReport(() => [], 1)).toBe(1);
+  expect(error.mock.calls.join()).toContain("no test ran");
+  expect(log).toHaveBeenLastCalledWith("0 passed, 1 failed");
 });
 
 test("runner: a tagged test runs only in its own tier", async () => {

@@ -166,6 +166,8 @@ export interface RunHooks {
   /** Called when it is the job's turn. If it returns false, the job is left out. */
   mayStart?(job: Job): boolean;
   onPassed?(job: Job, seconds: number): void;
+  /** Not called for a job that did not run because its setup failed. */
+  onFailed?(job: Job): void;
   /** Returns lines to print before the totals. */
   summarize?(): readonly string[];
 }
@@ -182,14 +184,14 @@ async function runJobs(
   linkPlainPrograms(plainPath);
   const total = { passed: 0, failed: 0 };
   let totalCpuMs = 0;
-  let jobCount = 0;
+  const started: Job[] = [];
   const failures = new Map<Job, string>();
   const allLeftOut: string[] = [];
   const running = new Set<Job>();
   const stopHeartbeat = heartbeat(() => `running ${[...running].map(labelOf).join(", ")}`);
   await schedule(jobs, width, async (job, lane) => {
     if (hooks.mayStart?.(job) === false) return;
-    jobCount += 1;
+    started.push(job);
     const startMs = performance.now();
     const blocker = [...failures.keys()].find(({ suite }) => job.suite.needs?.includes(suite.name));
     running.add(job);
@@ -205,6 +207,7 @@ async function runJobs(
       ? await runJob(job, tools, { lane, lanes: 2 * width, plainPath, seed })
       : notRun(blocker);
     if (failed === 0) hooks.onPassed?.(job, (performance.now() - startMs) / 1000);
+    else if (blocker === undefined) hooks.onFailed?.(job);
     totalCpuMs += cpuMs;
     allLeftOut.push(...leftOut);
     running.delete(job);
@@ -228,7 +231,9 @@ async function runJobs(
     logLine(["", heading, ...allLeftOut.sort().map((name) => `  ${name}`)].join("\n"));
   }
   if (failures.size > 0) logLine(["", "Failures:", ...failures.values()].join("\n"));
-  logLine(`${jobCount} jobs used ${(totalCpuMs / 1000).toFixed(0)} s of CPU`);
+  logLine(`${started.length} jobs used ${(totalCpuMs / 1000).toFixed(0)} s of CPU`);
+  if (started.every(({ tier }) => tier === "setup"))
+    throw new SetupError("no test ran, because all were skipped or none fits in the given time");
   return total;
 }
 

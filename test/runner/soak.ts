@@ -50,6 +50,7 @@ await runMain(async () => {
   return await runAndReport(select, Math.ceil(Math.min(4, availableParallelism()) / 2), {
     mayStart: ({ target }) => performance.now() + 1000 * (passes[target]?.seconds ?? 0) < endMs,
     onPassed: (job, seconds) => record.save(job, seconds),
+    onFailed: (job) => record.saveFailure(job),
     summarize: () => record.summarize(jobs),
   });
 });
