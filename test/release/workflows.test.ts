@@ -67,6 +67,14 @@ test("workflows: the tests get the Go that their modules need", () => {
     expect(read(name)).toContain(`go-version: "${needed}"`);
 });
 
+test("workflows: a job that installs the packages has the Node and Python that they require", () => {
+  const installing = ["laptops.yml", "release.yml"]
+    .flatMap((name) => read(name).split(/^ {2}[\w-]+:$/m))
+    .filter((job) => /pip install|packages\.long\.test/.test(job));
+  expect(installing).toHaveLength(3);
+  for (const job of installing) expect(job).toMatch(/node-version: 26.*python-version: "3\.15"/s);
+});
+
 test("workflows: a release gets its section of the changelog, and needs the right tag", async () => {
   needTool("jq", "jq");
   const { jobs } = Bun.YAML.parse(read("release.yml")) as {
