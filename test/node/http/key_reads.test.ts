@@ -289,6 +289,10 @@ test("key reads: every interface uses the index, and concurrent reads share a re
     numbers.map((n) => [60_000 + n]),
   );
   expect(requests.mock.calls.filter(([api]) => api.name === "Fetch")).toHaveLength(1);
+  // In one request, these would exceed what the leader selects, and get whole histories.
+  requests.mockClear();
+  await Promise.all(numbers.map((n) => topic.read({ key: `k${n}`, last: 400 })));
+  expect(requests.mock.calls.filter(([api]) => api.name === "Fetch")).toHaveLength(2);
 });
 
 test("http: one offset applies to every partition", async () => {
