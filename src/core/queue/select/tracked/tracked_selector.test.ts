@@ -8,6 +8,7 @@ import { JobHeader, JobState } from "../../../../contracts/log/jobs.ts";
 import {
   AcknowledgeType,
   type DeliveryState,
+  RecordState,
   truncateState,
 } from "../../../../contracts/log/share.ts";
 import { textHeader } from "../../../../wire/delayed_records.ts";
@@ -56,10 +57,10 @@ class Queue {
   constructor(log: (Job | null)[], rules: Partial<TrackedRules> = {}) {
     this.log = log;
     this.rules = { ...defaults, ...rules };
-    this.state = this.#load({ startOffset: 0, runs: [], deadCount: 0, deletedCount: 0 });
+    this.state = this.load({ startOffset: 0, runs: [], deadCount: 0, deletedCount: 0 });
   }
 
-  #load(stored: DeliveryState): TrackedSelector {
+  load(stored: DeliveryState): TrackedSelector {
     const { now } = this;
     const pages = Array.from(this.#pages, ([id, page]) => ({ id, bytes: page.slice() }));
     const own = pages.filter(({ id }) => id >= 0);
@@ -84,7 +85,7 @@ class Queue {
       if (page.length === 0) this.#pages.delete(id);
       else this.#pages.set(id, page);
     this.log.length = end;
-    this.state = this.#load(stored);
+    this.state = this.load(stored);
   }
 
   #pageFrom(from: number): KeyPage {
@@ -349,6 +350,15 @@ test("tracked selector: a load orders the pages of waiting jobs, and drops those
   expect([queue.state.toStored().ordered?.unfinished, queue.state.nextWaiting(0, 1)]).toEqual([
     5000, 4200,
   ]);
+});
+
+test("tracked selector: an inherited attempt does not let a job pass an earlier one of its ID", () => {
+  const queue = new Queue(jobs(2, () => ({ id: 7 })));
+  const runs = [0, 1].map((count) => ({ length: 1, state: RecordState.available, count }));
+  queue.state = queue.load({ startOffset: 0, runs, deadCount: 0, deletedCount: 0 });
+  expect(queue.take(2)).toEqual([0]);
+  queue.settle(0, accept);
+  expect(queue.take(2)).toEqual([1]);
 });
 
 test("tracked selector: headers that are cut off are ignored", () => {
