@@ -130,8 +130,9 @@ export async function liftUnmarkedLimits(
       (name) => !isDefault(configs, name) && Number(valueOf(configs, name)) >= 0,
     );
     if (limits.length === 0 || valueOf(configs, holdsConfig) === "") return;
+    const marks = limits.map((name) => copiedDefaultOf(name, valueOf(configs, name))).join();
     try {
-      return await admin.configureTopic(topic, { [copiedDefaultsConfig]: "" }, true);
+      return await admin.configureTopic(topic, { [copiedDefaultsConfig]: marks }, true);
     } catch (error) {
       if (!isUnsupported(error)) throw error;
     }

@@ -227,7 +227,7 @@ test("cutover: a standby that cannot mark a copied default keeps the jobs of its
   const configure = cluster.admin.configureTopic.bind(cluster.admin);
   using _level9 = spyOn(cluster.admin, "configureTopic").mockImplementation(
     (name, changes, ...rest) =>
-      "pyralog.mirror.defaults" in changes
+      changes["pyralog.mirror.defaults"]
         ? Promise.reject(new KafkaError(ErrorCode.INVALID_CONFIG, name))
         : configure(name, changes, ...rest),
   );
