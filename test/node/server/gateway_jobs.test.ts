@@ -12,7 +12,7 @@ import { anonymousIdentity } from "../../../src/server/access/auth/identity.ts";
 import { Dispatcher } from "../../../src/server/requests/dispatcher.ts";
 import { caller, recordOf, startGateway } from "./in_process_gateway.ts";
 
-const { gateway, handle, post, writer, responses } = await startGateway();
+const { node, gateway, handle, post, writer, responses } = await startGateway();
 
 interface Job {
   readonly offset: number;
@@ -170,6 +170,18 @@ test.each([
   await createQueue(name, settings, 8);
   const results = await Promise.all(times(6, () => receive(name)));
   expect(offsetsOf(results)).toEqual(times(6, (i) => all.slice(i, i + 1)));
+});
+
+test("jobs over HTTP: a last suspect is alone at its worker, and the others still get jobs", async () => {
+  await createQueue("suspect", { attempts: 3 }, 6);
+  for (const deliveryCount of [1, 2]) {
+    expect(await receive("suspect")).toMatchObject([{ offset: 0, deliveryCount }]);
+    // The lock expires, and the second time the partition gets its queue's turn.
+    node.tick(30_100);
+    for (let i = 0; i < 10; i += 1) node.tick(10);
+  }
+  const results = await Promise.all(times(3, () => receive("suspect", 3)));
+  expect(offsetsOf(results).sort()).toEqual([[0], [1, 2, 3], [4, 5]]);
 });
 
 test("jobs over HTTP: a receive first accepts the receipts that it carries", async () => {
