@@ -63,8 +63,8 @@ export async function compile(
           `--metafile=${cross.metafile}`,
         ];
   // `--trim` removes the parts of Bun that Pyralog never calls, which are a third of the file. It is
-  // experimental, so only the system on which the tests run the executable gets it.
-  const trim = (cross?.target ?? process.platform).startsWith("linux") ? ["--trim"] : [];
+  // experimental, so only the target on which the tests run the executable gets it.
+  const trim = (cross?.target ?? hostTarget()?.name) === "linux-x64" ? ["--trim"] : [];
   mkdirSync(scratch, { recursive: true });
   try {
     const command = [
