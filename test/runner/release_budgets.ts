@@ -15,9 +15,10 @@ export const releaseBudgets: readonly Readonly<Record<string, number>>[] = [
   },
   {
     "test/release/golden/rolling_upgrade.long.test.ts": 200,
-    "chaos-rehearsal-small": 260,
+    "chaos-rehearsal-small": 240,
     "chaos-mixed-small": 100,
     "chaos-queue-small": 100,
+    "chaos-jobs-small": 80,
     "chaos-keys-small": 100,
     "chaos-delays-small": 100,
     "chaos-tiered-small": 100,

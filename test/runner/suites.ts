@@ -95,7 +95,7 @@ const seedRuns = Object.entries({
   "tracked-queue": "--set workloads= --set trackedQueue=1",
   share: "--set workloads=share,deleteRecords,admin",
   "key-reads": "--set keyReads=1",
-  "wrong-clock": "--set wrongClock=1 --set delays=1",
+  "wrong-clock": "--set wrongClock=1 --set delays=1 --set nodes=3",
 }).map(([name, options]) =>
   long.command(
     `seeds-${name}`,

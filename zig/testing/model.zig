@@ -1115,7 +1115,7 @@ pub const Model = struct {
     }
 };
 
-/// Whether the tests run every seed and position that they name, as in `bun run test:long`.
+/// Whether the tests run every seed and position that they name, as in the long tier.
 /// Otherwise they run a sample.
 pub fn is_exhaustive() bool {
     return std.mem.eql(u8, std.mem.span(std.c.getenv("TEST_TIER") orelse return false), "long");

@@ -64,7 +64,7 @@ export const broker: ServerKind = {
     const config = join(folder, "server.properties");
     const { id = 1, controllerPort = freePort() } = options.kafkaNode ?? {};
     const firstPort = freePort();
-    const java17 = [
+    const javaCommand = [
       ...shortRunJavaFlags,
       "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
       "-cp",
@@ -80,10 +80,10 @@ export const broker: ServerKind = {
           writeFileSync(meta, `version=1\ncluster.id=${clusterId}\nnode.id=${id}\n`);
         if (!existsSync(meta)) {
           const format = ["kafka.tools.StorageTool", "format", "-t", clusterId, "-c", config];
-          run([java, "-Xmx256M", ...java17, ...format], folder);
+          run([java, "-Xmx256M", ...javaCommand, ...format], folder);
         }
         const heap = options.kafkaNode === undefined ? "512M" : "256M";
-        return [java, `-Xms${heap}`, `-Xmx${heap}`, ...java17, "kafka.Kafka", config];
+        return [java, `-Xms${heap}`, `-Xmx${heap}`, ...javaCommand, "kafka.Kafka", config];
       },
       async ready(_log, port) {
         const address = `127.0.0.1:${port || firstPort}`;
