@@ -10,6 +10,8 @@ const threadDescriptors = 32;
 /** Longer than a scan takes. After that, the shortage is not caused by a burst. */
 const waitMsMax = 15_000;
 const checkIntervalMs = 10;
+/** When `accept` finds no descriptor, Bun enables that listener again after 10 ms, even during a pause. */
+const renewalMs = 15;
 
 class AcceptGate {
   #listeners: readonly PolledListener[] = [];
@@ -24,7 +26,10 @@ class AcceptGate {
   /** Returns the function that ends this pause. Only its first call has an effect. */
   pause(): () => void {
     this.#pauseCount += 1;
-    if (this.#pauseCount === 1) this.#setAccepting(false);
+    if (this.#pauseCount === 1 && this.#listeners.length > 0) {
+      this.#setAccepting(false);
+      setImmediate(() => this.#renewPause(performance.now() + renewalMs));
+    }
     let isEnded = false;
     return () => {
       if (isEnded) return;
@@ -47,6 +52,14 @@ class AcceptGate {
     };
     // The caller may be a request handler inside Bun's accept loop, which a pause does not end.
     setImmediate(check, 0);
+  }
+
+  /** Runs between the timers and the poll of every turn, until Bun's timer must have fired. */
+  #renewPause(until: number, turnsLeft = 2): void {
+    if (this.#pauseCount === 0) return;
+    this.#setAccepting(false);
+    if (performance.now() < until) setImmediate(() => this.#renewPause(until));
+    else if (turnsLeft > 0) setImmediate(() => this.#renewPause(until, turnsLeft - 1));
   }
 
   #setAccepting(isAccepting: boolean): void {
