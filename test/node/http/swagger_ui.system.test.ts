@@ -43,6 +43,8 @@ test("http: /docs follows the theme, fits a phone, shows a write's body first, a
 
   // Its response has no example of its own.
   const record = page.locator(".opblock", { hasText: "/partitions/{partition}/records/" }).first();
+  // Swagger UI renders only the visible part of a long list.
+  while ((await record.count()) === 0) await page.mouse.wheel(0, 300);
   await record.locator(".opblock-summary-control").click();
   expect(await record.locator(".example").first().innerText()).toContain('"partition": 0');
 

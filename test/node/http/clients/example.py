@@ -26,7 +26,7 @@ queue = groups.declare_queue("jobs", api.DeclareQueueRequest.from_dict({"attempt
 print("declared", queue.attempts, queue.dead_letter_topic)
 records.produce("jobs", api.ProduceRequest(value={"to": "ada"}, timestamp=datetime.now(UTC)))
 [job] = groups.receive_records("jobs", api.ReceiveRequest(topic="jobs", wait_ms=30000)).records
-groups.accept_records("jobs", api.ReceiptList(receipts=[job.receipt]))
+groups.accept_records("jobs", api.AcceptRequest(receipts=[job.receipt]))
 print("accepted", job.value["to"])
 
 # A delayed job.
