@@ -243,13 +243,13 @@ export const intendedDifferences: readonly IntendedDifference[] = [
   {
     title: "A rejected transactional write leaves no state",
     behavior:
-      "If a transactional batch is rejected for its epoch, or its sequence number is then used outside a transaction, the next transactional batch is accepted. Kafka returns OUT_OF_ORDER_SEQUENCE_NUMBER, which can also replace INVALID_TXN_STATE for a batch outside the transaction.",
+      "If a transactional batch is rejected for its epoch, or its sequence number is then used outside a transaction, the producer's next batch is accepted. Kafka returns OUT_OF_ORDER_SEQUENCE_NUMBER, which can also replace INVALID_TXN_STATE for a batch outside the transaction.",
     reason: "The sequence numbers in the log are consecutive.",
     endsSequence: true,
     example: { family: "transactions", seed: 355 },
     matches: (d) =>
       (hasErrors(d, "OUT_OF_ORDER_SEQUENCE_NUMBER", "NONE") &&
-        /("isTransactional":true.*"isTransactional":false|Produce [^\n]*"next-epoch").*"isTransactional":true\}$/s.test(
+        /("isTransactional":true.*"isTransactional":false.*"isTransactional":\w+|Produce [^\n]*"next-epoch".*"isTransactional":true)\}$/s.test(
           d.history,
         )) ||
       // Both servers reject a plain batch in an open transaction, but Kafka first checks that state.
