@@ -37,12 +37,13 @@ interface Source {
 const fetchesMax = 20;
 /** After the faults, the cluster may still have to recover, and to build its first runs. */
 const lastRoundsMax = 8;
+const lastReader = "last key reader";
 
 export function keyReads(scenario: Scenario): void {
   scenario.spawn("key indexer", indexNewTopics(scenario));
   scenario.spawn("key reader", readAtRandom(scenario));
   scenario.spawn("key reader", readAtRandom(scenario));
-  scenario.spawn("last key reader", readAll(scenario));
+  scenario.spawn(lastReader, readAll(scenario));
 }
 
 function topicsOf({ cluster }: Scenario): Topic[] {
@@ -79,8 +80,10 @@ function* readAll(scenario: Scenario): Task {
   for (let round = 0; round < lastRoundsMax; round += 1) {
     yield* scenario.sleep(500);
     for (const topic of topicsOf(scenario))
-      for (const partition of topic.slots.keys())
+      for (const partition of topic.slots.keys()) {
         yield* readPartition(scenario, client, topic, partition);
+        scenario.onProgress(lastReader);
+      }
     if (scenario.counters["indexedReads"] !== undefined) return;
     yield* turnOnIndexes(scenario, client);
   }
