@@ -1,7 +1,7 @@
 // What guards a release, and how many seconds each part may take on two cores (ADR 32).
 
 /** `.ci/run`, in a fresh clone. */
-export const ciBudget = 33 * 60;
+export const ciBudget = 31 * 60;
 
 /**
  * The jobs of `bun run test:release`, by the core that they run on. The first core's jobs are CPU-bound,
@@ -9,21 +9,21 @@ export const ciBudget = 33 * 60;
  */
 export const releaseBudgets: readonly Readonly<Record<string, number>>[] = [
   {
-    seeds: 380,
-    "planted-changed": 600,
-    "coverage-strict": 300,
+    seeds: 390,
+    "planted-changed": 440,
+    "coverage-strict": 190,
   },
   {
-    "test/release/golden/rolling_upgrade.long.test.ts": 200,
-    "chaos-rehearsal-small": 240,
-    "chaos-mixed-small": 100,
-    "chaos-queue-small": 100,
-    "chaos-jobs-small": 80,
-    "chaos-keys-small": 100,
-    "chaos-delays-small": 100,
-    "chaos-tiered-small": 100,
-    "long-powercut": 100,
-    "long-differential": 160,
+    "test/release/golden/rolling_upgrade.long.test.ts": 130,
+    "chaos-rehearsal-small": 290,
+    "chaos-mixed-small": 200,
+    "chaos-queue-small": 40,
+    "chaos-jobs-small": 60,
+    "chaos-keys-small": 80,
+    "chaos-delays-small": 40,
+    "chaos-tiered-small": 50,
+    "long-powercut": 30,
+    "long-differential": 70,
     "time-zones": 20,
   },
 ];
