@@ -123,6 +123,43 @@ async function expectBackoffsToContinue(cluster: GoldenCluster): Promise<void> {
   expect(await runJob("ordered")).toEqual(fresh);
 }
 
+async function expectJobsToKeepTheirStates({ client }: GoldenCluster): Promise<void> {
+  const queue = client.queue("tracked");
+  const expected = {
+    done: { state: "done", result: { url: "/report" } },
+    dead: { state: "dead", error: "no such customer" },
+    retrying: { state: "retrying", attempt: 1, error: "timeout" },
+    postponed: { state: "retrying" },
+    canceled: { state: "canceled" },
+    waiting: { state: "waiting" },
+    urgent: { state: "waiting", priority: 1 },
+  };
+  for (const [id, job] of Object.entries(expected))
+    expect(await queue.lookUp({ id }), id).toMatchObject(job);
+  // Its lock may have expired by now.
+  expect((await queue.lookUp({ id: "running" }))?.state).toBeOneOf(["running", "retrying"]);
+  const started: unknown[] = [];
+  const handle = ({ value, key }: { value: unknown; key: unknown }) =>
+    void (key === "k" && started.push(value));
+  await queue.work(handle, { untilEmpty: true });
+  expect(started).toEqual([]);
+  await queue.resume();
+  const stop = new AbortController();
+  const worker = queue.work(handle, { concurrency: 1, signal: stop.signal });
+  await until(
+    "the waiting job is done",
+    async () => (await queue.lookUp({ id: "waiting" }))?.state === "done",
+  );
+  stop.abort();
+  await worker;
+  expect(started).toEqual(["urgent", "waiting"]);
+}
+
+async function expectKeyHistory({ client }: GoldenCluster): Promise<void> {
+  const { records } = await client.topic("ledger").read({ key: "a" });
+  expect(records.map(({ value }) => value)).toEqual([1, 2, 3]);
+}
+
 async function expectRecordsToWait({ client }: GoldenCluster): Promise<void> {
   const topic = client.topic("later");
   expect(await topic.delays()).toMatchObject({ count: 2 });
@@ -202,6 +239,16 @@ test.each(archives)(
     expect(await cluster.describe()).toMatchObject(expected.state);
     await expectLogins(cluster);
     await expectOpenTransactionToCommit(cluster);
+    if (levelOf(archive) >= 10) {
+      const again = await cluster.client.queue("tracked").send("again", { id: "waiting" });
+      expect(again).toMatchObject({ isDuplicate: true });
+      await expectJobsToKeepTheirStates(cluster);
+      await expectKeyHistory(cluster);
+      // A run that the read could not use would count as unindexed.
+      const [index] = (await cluster.client.admin.storage("ledger")).keyIndex;
+      expect(index).toMatchObject({ unindexedOffsets: 0, error: null });
+      expect(index?.bytes).toBeGreaterThan(0);
+    }
     if (levelOf(archive) >= 9) {
       await expectBackoffsToContinue(cluster);
       await expectRecordsToWait(cluster);
@@ -261,6 +308,10 @@ test.each(archives)(
     expect(actual).toMatchObject({ ...kept, topics });
     expect(offsetsOf(actual)).toMatchObject(offsetsOf(state));
     if (levelOf(archive) >= 9) await expectRecordsToWait(cluster);
+    if (levelOf(archive) >= 10) {
+      await expectJobsToKeepTheirStates(cluster);
+      await expectKeyHistory(cluster);
+    }
     await expectLogins(cluster);
   },
   testMsMax,

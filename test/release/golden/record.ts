@@ -60,6 +60,8 @@ async function writeCluster(folder: string): Promise<Expected> {
   await workload.joinGroups(cluster);
   await workload.useQueue(cluster);
   await workload.useDeclaredQueues(cluster);
+  await workload.useTrackedQueue(cluster);
+  await workload.indexKeys(cluster);
   await workload.delayRecords(cluster);
   await workload.openTransaction(cluster);
   await cluster.produceOverHttp();

@@ -331,7 +331,46 @@ export async function useDeclaredQueues(cluster: GoldenCluster): Promise<void> {
   }
 }
 
-/** Leaves a delivered, a canceled and a waiting record, and a schedule. */
+/** Leaves a paused, tracked queue with a job in each state. Each ID names its job's state. */
+export async function useTrackedQueue(cluster: GoldenCluster): Promise<void> {
+  const queue = cluster.client.queue("tracked");
+  await queue.declare({ fairBy: "key", rateLimit: { max: 100, perMs: 3_600_000 } });
+  const post = (route: string, body: object) =>
+    cluster.http("POST", `/v1/groups/tracked/${route}`, body);
+  const start = async (id: string) => {
+    await queue.send(id, { id, key: id, backoffMs: 3_600_000 });
+    return { receipts: (await cluster.receiveJobs(1, "tracked")).map(({ receipt }) => receipt) };
+  };
+  await post("accept", { ...(await start("done")), result: { url: "/report" } });
+  await post("reject", { ...(await start("dead")), reason: "no such customer" });
+  await post("release", { ...(await start("retrying")), reason: "timeout" });
+  await post("postpone", { ...(await start("postponed")), delayMs: 3_600_000, scope: "key" });
+  await start("running");
+  for (const id of ["canceled", "waiting", "waiting"]) await queue.send(id, { id, key: "k" });
+  await queue.send("urgent", { id: "urgent", key: "k", priority: 1 });
+  await queue.cancel({ id: "canceled" });
+  await queue.pause();
+  await until(
+    "the dead letter is written",
+    async () => (await cluster.read("dlq.tracked")).length > 0,
+  );
+}
+
+/** Writes enough for a run of the index, and then a record of the key `a` that no run has. */
+export async function indexKeys({ client }: GoldenCluster): Promise<void> {
+  const topic = client.topic("ledger");
+  await topic.declare({ orderBy: "key", partitions: 1 });
+  for (const amount of [1, 2]) await topic.send(amount, { key: "a" });
+  const producer = client.producer({ compression: "none" });
+  for (let i = 0; i < 34; i += 1)
+    await producer.send({ topic: "ledger", key: `filler-${i}`, value: "x".repeat(5e5) });
+  await until("the index has a run", async () =>
+    (await client.admin.storage("ledger")).keyIndex.some(({ bytes }) => bytes > 0),
+  );
+  await topic.send(3, { key: "a" });
+}
+
+/** Leaves a delivered, a canceled and a waiting record, and a schedule. A checkpoint has moved the last two. */
 export async function delayRecords(cluster: GoldenCluster): Promise<void> {
   const topic = cluster.client.topic("later");
   await topic.declare({ partitions: 1 });
@@ -341,6 +380,11 @@ export async function delayRecords(cluster: GoldenCluster): Promise<void> {
   await topic.cancel({ id: "canceled" });
   await topic.schedule("yearly", { id: "yearly", cron: "0 9 1 7 *", timeZone: "Europe/Berlin" });
   await until("a record is delivered", async () => (await topic.delays()).count === 2);
+  await until("the waiting records are moved", async () => {
+    await topic.send("x".repeat(5e5), { id: "filler", delayMs: 86_400_000 });
+    await topic.cancel({ id: "filler" });
+    return (await cluster.read("__delayed.later")).some((line) => line.includes("pyralog-order"));
+  });
 }
 
 /** Leaves a classic and a KIP-848 group, each with a member and a committed offset. */
