@@ -11,6 +11,7 @@ interface Sizes {
   readonly megabytes?: number;
   readonly records?: number;
   readonly keys?: number;
+  readonly accounts?: number;
   /** The local retention of a tiered topic, and the rate of its producers or of a replay. */
   readonly localMegabytes?: number;
   readonly megabytesPerSecond?: number;
@@ -207,8 +208,13 @@ export const presets: Readonly<Record<string, Preset>> = {
     full: {
       faults: "application=2,leader=2,wipe,kill,roll",
       minutes: 5,
-      sizes: { keys: 2_000_000 },
+      sizes: { accounts: 2_000_000 },
     },
+  },
+  "upgraded-queues": {
+    description: "webhooks in key order through an upgrade, its rollback, and a second upgrade",
+    ...{ workloads: "webhooks", faults: "upgrade,rollback,upgrade,finalize,leader" },
+    ...{ calmMs: [1000, 3000], volumeSize: "1G", isInMemory: true, waitsForHealth: true },
   },
   jobs: {
     description:
@@ -219,7 +225,7 @@ export const presets: Readonly<Record<string, Preset>> = {
   },
   delays: {
     description: "delayed records and schedules through kills, a rolling restart and a restore",
-    ...{ workloads: "delays", faults: "leader,roll", calmMs: [1000, 2000] },
+    ...{ workloads: "restored-delays", faults: "leader,roll", calmMs: [1000, 2000] },
     ...{ volumeSize: "1G", isInMemory: true },
     full: { faults: "leader=4,kill=2,roll,power,pause", sizes: { records: 100_000 } },
   },
@@ -286,7 +292,7 @@ export const presets: Readonly<Record<string, Preset>> = {
   },
   rehearsal: {
     description: "a year of operations, from an upgrade on, with old data on throttled volumes",
-    workloads: "archive,transactions,table,retention,queue",
+    workloads: "archive,transactions,table,retention,queue,delays,ledger",
     faults: "upgrade,finalize,shutdown,wipe,restore,rotate,add,decommission",
     ...{ isSecure: true, isThrottled: true, waitsForHealth: true, recoveryMsMax: 300_000 },
     // Every timeout has its default. Only background work runs more often.

@@ -202,12 +202,13 @@ export class Access {
     member: Member,
     request: string,
     username = "admin",
-    init: RequestInit = {},
+    init: RequestInit & { headers?: Record<string, string> } = {},
   ): Promise<Response> {
     const [method = "", path = ""] = request.split(" ");
     const headers = {
       ...(this.members.pki && basic({ username, password: passwordOf(username) })),
       ...(init.body && { "content-type": "application/json" }),
+      ...init.headers,
     };
     return fetch(this.#urlOf(member) + path, { ...init, method, headers, tls: { ca: this.ca } });
   }

@@ -1,6 +1,6 @@
 // Many records wait for a year, and 100 schedules fire, while short delays are sent and some canceled. Each
-// short one must be appended once and not early, unless its cancel was confirmed. In the end all data
-// directories are deleted, and a cluster that is restored from the bucket must have what was waiting.
+// short one must be appended once and not early, unless its cancel was confirmed. With `restores`, all data
+// directories are deleted in the end, and a cluster that is restored from the bucket must have what was waiting.
 
 import { deepStrictEqual, ok, strictEqual } from "node:assert";
 import { elementAt } from "../../../../src/base/arrays.ts";
@@ -33,7 +33,7 @@ function scheduleCountsOf(found: Awaited<ReturnType<typeof readDeliveries>>): nu
   return range(scheduleCount).map((i) => found.get(`schedule-${i}`)?.length ?? 0);
 }
 
-export async function startDelays(fixture: Fixture): Promise<Workload> {
+export async function startDelays(fixture: Fixture, restores = false): Promise<Workload> {
   const { access, members, tasks, plan, bucket, cleanup } = fixture;
   const waitingCount = plan.sizes.records ?? 10_000;
   const client = cleanup.use(access.client("admin"));
@@ -58,7 +58,7 @@ export async function startDelays(fixture: Fixture): Promise<Workload> {
     sent.set(id, isCanceled ? null : deliverAt);
   };
   const stops = [
-    tasks.repeat("the short delays", 50, async () => {
+    tasks.repeat("the short delays", plan.sizes.restMs ?? 50, async () => {
       const first = sent.size;
       await Promise.all(range(20).map((i) => sendShort(first + i)));
     }),
@@ -105,6 +105,7 @@ export async function startDelays(fixture: Fixture): Promise<Workload> {
     },
 
     async afterAll() {
+      if (!restores) return;
       // The bucket catches up only while the schedules write nothing.
       await access.admin.configure({ topic }, { "pyralog.delay.paused": true });
       await access.waitForMetadata();

@@ -1,6 +1,6 @@
 // Writers race to withdraw from a few accounts with conditional writes, through the client and over HTTP.
 // Each keeps its balances and versions until a conflict, so versions outlive their leaders.
-// They also use accounts that were opened before the run, `sizes.keys` of them, which only the index finds.
+// They also use accounts that were opened before the run, `sizes.accounts` of them, which only the index finds.
 //
 // No account may be overdrawn, every record must follow the one that its writer saw last, and the log must
 // have each acknowledged record once and none that had a conflict. Every conflict must be real.
@@ -9,7 +9,6 @@ import { deepEqual, ok } from "node:assert/strict";
 import { elementAt } from "../../../../src/base/arrays.ts";
 import { type Client, ConflictError, UnreachableError } from "../../../../src/client/client.ts";
 import { SimRandom } from "../../../sim/random.ts";
-import { ports } from "../cluster/members.ts";
 import { waitFor, waitForGrowth } from "../tasks.ts";
 import type { Fixture, Workload } from "../workload.ts";
 
@@ -79,7 +78,7 @@ export async function startLedger({
   const topics = clients.map((client) => client.topic<Entry>(name));
   await elementAt(topics, 0).declare({ partitions: 3, orderBy: "key" });
   await access.waitForMetadata();
-  const oldCount = plan.sizes.keys ?? defaultOldAccounts;
+  const oldCount = plan.sizes.accounts ?? defaultOldAccounts;
   const remembered = await openAccounts(elementAt(clients, 0), oldCount);
   const random = new SimRandom(seed);
   const oldNumbers = Array.from({ length: rememberedCount }, () => random.below(oldCount));
@@ -88,11 +87,17 @@ export async function startLedger({
   let lastId = 0;
 
   const post = async (key: string, value: Entry, version: string): Promise<Outcome> => {
-    const headers = { "content-type": "application/json", "idempotency-key": `${value.id}` };
+    const request = `POST /v1/topics/${name}/records?ifVersion=${version}`;
+    const init = {
+      headers: { "idempotency-key": `${value.id}` },
+      body: JSON.stringify({ key, value }),
+    };
     for (; ; await Bun.sleep(100)) {
-      const url = `http://${random.pick(members.all).host}:${ports.http}/v1/topics/${name}/records?ifVersion=${version}`;
-      const init = { method: "POST", headers, body: JSON.stringify({ key, value }) };
-      const result = await fetch(url, { ...init, signal: AbortSignal.timeout(5000) })
+      const result = await access
+        .fetch(random.pick(members.all), request, "admin", {
+          ...init,
+          signal: AbortSignal.timeout(5000),
+        })
         .then(async (response) => ({ status: response.status, text: await response.text() }))
         .catch(() => null);
       if (result === null) continue;
@@ -124,7 +129,7 @@ export async function startLedger({
     // Only this writer uses its own accounts, so they have old versions and must never conflict.
     const shared = Array.from({ length: accountCount }, (_, i) => `shared-${i}`);
     const own = Array.from({ length: accountCount }, (_, i) => `own-${writer}-${i}`);
-    return tasks.repeat("a writer of the ledger", 50, async () => {
+    return tasks.repeat("a writer of the ledger", plan.sizes.restMs ?? 50, async () => {
       const old = random.below(random.pick([rememberedCount, oldCount]));
       oldNumbers.push(old);
       await Promise.all(

@@ -103,7 +103,8 @@ async function start({ access, members, tasks, logFolder }: Fixture): Promise<Wo
     })),
     waitForProgress: () => waitForGrowth("events arrive", doneCount, 300),
     async beforeFault(_, fault) {
-      if (fault === "roll" || fault === "shutdown") rolls.push({ from: Date.now(), to: Infinity });
+      if (["roll", "shutdown", "upgrade", "rollback"].includes(fault))
+        rolls.push({ from: Date.now(), to: Infinity });
     },
     async afterFault() {
       const roll = rolls.at(-1);

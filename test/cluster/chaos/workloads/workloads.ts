@@ -73,8 +73,9 @@ export const workloadKinds: Readonly<Record<string, WorkloadKind>> = {
     needs: ["plaintext"],
     settings: () => ({ "kafka.offsets_topic_num_partitions": 1 }),
   },
-  delays: {
-    start: startDelays,
+  delays: { start: startDelays, needs: ["bucket"] },
+  "restored-delays": {
+    start: (fixture) => startDelays(fixture, true),
     needs: ["plaintext", "bucket"],
     settings: () => ({ "storage.remote.upload_interval_ms": 1000 }),
   },
@@ -101,7 +102,7 @@ export const workloadKinds: Readonly<Record<string, WorkloadKind>> = {
   standby: { start: Standby.start, needs: ["security"] },
   hostile: { start: Hostile.start, needs: ["security"] },
   alerts: { start: startAlerts, needs: ["plaintext"], install: () => needPrometheus("prometheus") },
-  ledger: { start: startLedger, needs: ["plaintext"] },
+  ledger: { start: startLedger },
   moves: { start: startMoves },
   resources: { start: startResources },
 };
