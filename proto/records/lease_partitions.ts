@@ -43,9 +43,10 @@ export const LeasePartitions = api("LeasePartitions", {
     detail: string,
     /** False if the action's condition did not hold. */
     isApplied: bool,
-    /** For `lease`: the member that holds the partitions, and the end of the lease in Unix ms. */
+    /** Always empty and 0. They keep their places in the encoding. */
     memberId: string,
     memberEpoch: int32,
+    /** For `lease`: the end of the lease in Unix ms. */
     expiresAt: int64,
     /** For `list`. The offset is -1 if none is committed. */
     free: array({ partition: int32, offset: int64 }),

@@ -235,7 +235,6 @@ async function claim(
     group,
     topic: topic.name,
     topicId: topic.id,
-    member: { id: response.memberId, epoch: response.memberEpoch },
     token,
     expiresAt: response.expiresAt,
     ends: partitions.map(({ partition, end }) => ({ partition, offset: end })),

@@ -20,8 +20,6 @@ const leaseSchema = Type.Object({
   group: Type.String(),
   topic: Type.String(),
   topicId: Type.String(),
-  /** Never read, but a node of feature level 8 accepts no lease without it. */
-  member: Type.Optional(Type.Object({ id: Type.String(), epoch: natural })),
   token: Type.String({ maxLength: 16 }),
   /** Unix ms. */
   expiresAt: natural,

@@ -271,13 +271,13 @@ class LeaseTable {
 
   grant({ partitions: ranges, token, leaseMs }: LeaseRequest, principal: string): LeaseResponse {
     const { cluster, operation } = this.#writer;
-    const { id: memberId, current } = this.#http.member;
+    const memberId = this.#http.member.id;
     const expiresAt = Math.floor(operation.wall) + leaseMs;
     const user = principal.replace(/^User:/, "");
     const holder = cluster.users.get(user) === undefined ? null : { token, user };
     const response = this.commit(ranges, "start", `${memberId} ${token} ${expiresAt}`);
     if (response.isApplied) for (const { partition } of ranges) this.#moveToBack(partition, holder);
-    return { ...response, memberId, memberEpoch: current.epoch, expiresAt };
+    return { ...response, expiresAt };
   }
 
   /** Commits one bound of each range. Without `metadata`, that ends the partitions' leases. */
