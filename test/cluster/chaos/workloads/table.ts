@@ -215,11 +215,14 @@ export class Tables implements Workload {
   /** The reported size of all replicas, or the size of all chunk files if that is larger. */
   async #storedBytes(): Promise<number> {
     let [reported, inFiles] = [0, 0];
-    for (const topic of this.topics)
+    for (const topic of this.topics) {
       for (const { bytes } of await this.#client.admin.sizes(topic)) reported += bytes;
-    for (const { server } of this.#fixture.members.all)
-      for (const file of new Bun.Glob("chunks/*").scanSync({ cwd: server.dataDir, absolute: true }))
-        inFiles += statSync(file, { throwIfNoEntry: false })?.size ?? 0;
+      const chunks = new Bun.Glob(`chunks/${(await this.#client.admin.topic(topic)).topicId}.*`);
+      for (const { server } of this.#fixture.members.all)
+        for (const file of chunks.scanSync({ cwd: server.dataDir, absolute: true }))
+          inFiles += statSync(file, { throwIfNoEntry: false })?.size ?? 0;
+    }
+    ok(inFiles > 0, "the tables have no chunk");
     return Math.max(reported, inFiles);
   }
 }
