@@ -388,7 +388,9 @@ export class ChunkReplicas implements PartitionFeature {
       isSettled = false;
       const isRun = isRunId(name);
       if (chunk !== undefined && state === "missing" && !isRun) this.#leaveIsr(slot, chunk);
-      if (state === "busy" || this.#env.now < retryAt) continue;
+      // The long backoff of a lost file is for its next pull, and must not keep a partial copy.
+      const isLostGarbage = state === "lost" && chunk === undefined;
+      if (state === "busy" || (this.#env.now < retryAt && !isLostGarbage)) continue;
       const newer = isRun ? undefined : lost.find((each) => compareIds(each, name) > 0);
       if (chunk === undefined && this.#keepFor(slot, newer)) continue;
       if (chunk === undefined && (canDelete || isRun) && this.#canStart("pass"))
