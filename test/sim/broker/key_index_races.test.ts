@@ -2,7 +2,7 @@
 
 import { expect, spyOn, test } from "bun:test";
 import type { FetchResponse } from "../../../proto/kafka/01_fetch.ts";
-import { noBytes } from "../../../src/base/arrays.ts";
+import { elementAt, noBytes } from "../../../src/base/arrays.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { keyIndexConfig } from "../../../src/contracts/operations/keys.ts";
 import { batchesOf } from "../../../src/wire/batch.ts";
@@ -128,6 +128,20 @@ test("key index: a merge that finds a run missing has it built again", () => {
   table.wait(10_000);
   expect(runsOf(cluster)).toMatchObject([{ start: 0, end: 40, count: 40 }]);
   expect(read(cluster, "k3 k35").offsets).toEqual([3, 35]);
+});
+
+test("key index: the partial copy of a lost run is deleted as soon as the run is replaced", () => {
+  const table = new Table(uncompacted, 3, smallRuns);
+  const { cluster, leader } = table;
+  fill(cluster, 10);
+  const partialCopy = `${elementAt(runFilesOf(leader), 0)[0]}.tmp`;
+  for (const node of cluster.nodes.values()) deleteRunFiles(node);
+  const { files } = cluster.restart(elementAt(table.followers, 0).machine.id).machine.drive.chunks;
+  table.wait(3000);
+  files.set(partialCopy, new Uint8Array(1));
+  expect(read(cluster, "k3").offsets).toEqual([3]);
+  table.wait(3000);
+  expect(files.has(partialCopy)).toBe(false);
 });
 
 test("key index: concurrent readers share the load of the tail", () => {
