@@ -278,8 +278,10 @@ function watchUnfences(scenario: Scenario) {
           if (image.slotTopic(slot) === undefined || image.targetOf(slot) === first) continue;
           scenario.count("unfencedReplicas");
           if (image.gaps.find(slot, node) !== undefined) continue;
+          // The leader reports the misses of its own epochs, also of those that it has ended itself.
+          const since = image.leaderSinceOf(slot);
           for (const batch of missingBatches(cluster, slot, image.targetStartOf(slot)))
-            if (batch.node === node && batch.epoch >= first)
+            if (batch.node === node && batch.epoch >= first && batch.epoch < since)
               fail(`ISR: ${batch.description}, but was unfenced without a gap`);
         }
       }
