@@ -81,8 +81,11 @@ async function measureMillion(): Promise<void> {
       { ...options, step: "resume" },
     );
     const [start, lookup] = times.split(" ").map((time) => Number(time) - crashedAt);
+    const indexed = megabytes() - before;
+    // The scan leaves garbage, which an idle node collects.
+    await Bun.sleep(10_000);
     console.log(
-      `million: after a crash, the node was ready in ${readyAt - crashedAt} ms, a job started in ${start} ms, and lookups worked in ${lookup} ms; the queue took ${megabytes() - before} MB`,
+      `million: after a crash, the node was ready in ${readyAt - crashedAt} ms, a job started in ${start} ms, and lookups worked in ${lookup} ms; the queue took ${indexed} MB, and ${megabytes() - before} MB ten seconds later`,
     );
   }
 }

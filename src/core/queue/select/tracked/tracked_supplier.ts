@@ -27,7 +27,7 @@ const rereadBytes = 128 * 1024;
 /** Fetches get the error of a read for this long, while it is repeated. */
 const failureMs = 1000;
 /** After a load, deliveries wait this long for the scan, because a later job may have a higher priority. */
-const startMs = 2000;
+const startMs = 500;
 
 /** Returns why the group cannot track the topic's jobs, or null. */
 export function checkTrackedTopic(group: string, { name, slots }: Topic) {
