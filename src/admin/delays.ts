@@ -10,6 +10,7 @@ import {
   everyMsMin,
   type ScheduleRule,
   validateDelayId,
+  delayIdBytesMax,
 } from "../contracts/log/delays.ts";
 import { textHeader, textOf, unwrap } from "../wire/delayed_records.ts";
 import { type NewRecord, type RecordHeader, readPayload } from "../wire/records.ts";
@@ -81,11 +82,14 @@ export interface DelayCounts {
 }
 
 const encoder = new TextEncoder();
+/** Has room for one character more than the longest ID. */
+const idBytes = new Uint8Array(delayIdBytesMax + 4);
 const reservedNames: ReadonlySet<string> = new Set(Object.values(DelayHeader));
 
 /** Returns why the text cannot be an ID, or null. */
 export function validateId(id: string): string | null {
-  return id.isWellFormed() ? validateDelayId(encoder.encode(id)) : "an ID must be valid Unicode";
+  if (!id.isWellFormed()) return "an ID must be valid Unicode";
+  return validateDelayId(idBytes.subarray(0, encoder.encodeInto(id, idBytes).written));
 }
 
 function validateOptions(options: DelayOptions): string | null {

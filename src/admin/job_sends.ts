@@ -3,8 +3,6 @@
 
 import { ErrorCode } from "../base/error_code.ts";
 import { type IfExists, JobHeader } from "../contracts/log/jobs.ts";
-import { textHeader } from "../wire/delayed_records.ts";
-import type { RecordHeader } from "../wire/records.ts";
 import { validateId } from "./delays.ts";
 import { checkResult } from "./endpoint.ts";
 import { type JobHost, lookUpDelayedJob, trackingRemedy } from "./jobs.ts";
@@ -67,13 +65,16 @@ export function validateJob(
 }
 
 /** A delay topic adds the header of the ID itself. */
-export function jobHeadersOf(options: JobOptions, timing: JobTiming): RecordHeader[] {
+export function jobHeadersOf(
+  options: JobOptions,
+  timing: JobTiming,
+): [name: string, text: string][] {
   const { id, ifExists = timing === "delayed" ? "replace" : "skip" } = options;
-  const headers: RecordHeader[] = [];
-  if (id !== undefined && timing === "now") headers.push(textHeader(JobHeader.id, id));
-  if (id !== undefined) headers.push(textHeader(JobHeader.ifExists, ifExists));
+  const headers: [string, string][] = [];
+  if (id !== undefined && timing === "now") headers.push([JobHeader.id, id]);
+  if (id !== undefined) headers.push([JobHeader.ifExists, ifExists]);
   for (const name of ["priority", "attempts", "backoffMs"] as const)
-    if (options[name] !== undefined) headers.push(textHeader(JobHeader[name], options[name]));
+    if (options[name] !== undefined) headers.push([JobHeader[name], `${options[name]}`]);
   return headers;
 }
 

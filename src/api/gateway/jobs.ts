@@ -15,6 +15,7 @@ import { elementAt } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { delayTopicOf } from "../../contracts/log/delays.ts";
 import { numberAt, RecordList } from "../../record_codec/record_codec.ts";
+import { textHeader } from "../../wire/delayed_records.ts";
 import { writeDelayed } from "./delayed_writes.ts";
 import { adminProblem, Problem, problemOf } from "./problems.ts";
 import type { WriteOptions } from "./record_write.ts";
@@ -72,7 +73,13 @@ export async function sendJob(
   if (error !== null) throw new Problem("validation", `${error}. Then send the job again.`);
   const record = given.recordAt(0);
   const records = new RecordList().add(
-    { ...record, headers: [...record.headers, ...jobHeadersOf(options, timing)] },
+    {
+      ...record,
+      headers: [
+        ...record.headers,
+        ...jobHeadersOf(options, timing).map((pair) => textHeader(...pair)),
+      ],
+    },
     numberAt(given.partitions, 0),
   );
   const none = { id: id ?? null, partition: null, offset: null, deliverAt: null };

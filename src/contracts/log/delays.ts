@@ -55,7 +55,7 @@ export const DelayHeader = {
   id: "pyralog-id",
 } as const;
 
-const delayIdBytesMax = 256;
+export const delayIdBytesMax = 256;
 /** In 1973. A lower number is a time in seconds, whose record would be delivered at once, so early. */
 export const deliverAtMin = 1e11;
 /** The last millisecond of the year 9999. */

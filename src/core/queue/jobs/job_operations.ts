@@ -103,10 +103,14 @@ function trackedAt({ tracked, loaded }: OpenedQueue, offsets: readonly number[])
 }
 
 /** See ConfirmJobs. A queue without tracking keeps every job. */
-export function findDuplicates(queue: OpenedQueue, offsets: readonly number[]): number[] {
-  return trackedAt(queue, offsets).map((job) =>
-    queue.tracked === null ? 0 : job === undefined ? -1 : Number(job.state === JobState.duplicate),
-  );
+export function findDuplicates({ tracked }: OpenedQueue, offsets: readonly number[]): number[] {
+  if (tracked === null) return offsets.map(() => 0);
+  const outcomes = tracked.outcomes.ofOffsets(offsets.filter((at) => !tracked.isUnfinished(at)));
+  return offsets.map((offset) => {
+    const outcome = outcomes.get(offset);
+    if (outcome !== undefined) return Number(outcome.state === JobState.duplicate);
+    return tracked.isUnfinished(offset) ? 0 : -1;
+  });
 }
 
 export function* alterJobs(

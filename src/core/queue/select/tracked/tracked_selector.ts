@@ -521,7 +521,7 @@ export class TrackedSelector extends Selector {
         const job = this.#active.get(offset);
         if (job !== undefined && isHeldBy(job.attempt, holder))
           held.push([job, type, acknowledgment]);
-        else if (!isRepeatable || type === AcknowledgeType.renew || this.#isUnfinished(offset))
+        else if (!isRepeatable || type === AcknowledgeType.renew || this.isUnfinished(offset))
           return ErrorCode.INVALID_RECORD_STATE;
         else if (type === AcknowledgeType.accept) repeatedAccepts.push(offset);
       }
@@ -540,7 +540,8 @@ export class TrackedSelector extends Selector {
     return ErrorCode.NONE;
   }
 
-  #isUnfinished(offset: number): boolean {
+  /** False for an offset that is not scanned yet. */
+  isUnfinished(offset: number): boolean {
     return this.#waiting.has(offset) || this.#lanes.table.find(offset) !== none;
   }
 
