@@ -2,7 +2,7 @@ import { expect, test } from "bun:test";
 import { setImmediate as endTurn } from "node:timers/promises";
 import { Attribute } from "../../../contracts/log/batch_summary.ts";
 import { batchHeaderBytes } from "../../../wire/batch.ts";
-import { batchesAfterOther, TransactionWindow } from "./transaction_window.ts";
+import { batchesAfterMarker, TransactionWindow } from "./transaction_window.ts";
 
 function batchOf(attributes: number, producer = 1): Uint8Array {
   const batch = Buffer.alloc(batchHeaderBytes);
@@ -25,18 +25,20 @@ function createWindow() {
 
 test("transaction window: a marker, a plain batch and a small transaction never wait", () => {
   const { window } = createWindow();
-  const small = [...Array.from({ length: batchesAfterOther }, () => open), marker];
+  const small = [...Array.from({ length: batchesAfterMarker }, () => open), marker];
   const batches = [...small, ...small, batchOf(0), ...small];
   expect(batches.filter((batch) => window.onAppend(batch))).toEqual([]);
 });
 
 test("transaction window: the batches of a producer that does not wait share their writes", async () => {
   const { window, nextStart } = createWindow();
-  for (let i = 0; i < batchesAfterOther; i += 1) window.onAppend(open);
+  for (let i = 0; i < batchesAfterMarker; i += 1) window.onAppend(open);
   for (let round = 0; round < 5; round += 1) {
     const started = nextStart();
     expect(window.onAppend(open)).toBe(true);
     await endTurn();
+    // The coordinator adds the next partition to the transaction.
+    expect(window.onAppend(batchOf(0))).toBe(false);
     expect(window.onAppend(open)).toBe(true);
     await started;
   }

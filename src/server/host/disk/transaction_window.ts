@@ -9,8 +9,11 @@ import { Attribute } from "../../../contracts/log/batch_summary.ts";
 import { batchProducerId } from "../../../wire/batch.ts";
 
 const transactionWindowMs = 3;
-/** After any other batch, such as a marker, this many do not wait. So a small transaction never waits. */
-export const batchesAfterOther = 4;
+/**
+ * After a marker, this many batches do not wait, so a small transaction is not delayed. Plain writes must not
+ * have that effect, because the coordinator makes one for each partition that joins a transaction.
+ */
+export const batchesAfterMarker = 4;
 const penaltyMax = 255;
 /** The low byte of a batch's attributes. */
 const attributesAt = 22;
@@ -27,7 +30,7 @@ export class TransactionWindow {
   readonly #startWrite: () => void;
   #window: Window | null = null;
   /** The transactional batches that must pass before the next window opens. */
-  #skips = batchesAfterOther;
+  #skips = batchesAfterMarker;
   /** What `#skips` was set to by the latest window. It doubles with each useless one. */
   #penalty = 0;
 
@@ -39,7 +42,7 @@ export class TransactionWindow {
   onAppend(batch: Uint8Array): boolean {
     const kind = (batch[attributesAt] ?? 0) & (Attribute.transactional | Attribute.control);
     if (kind !== Attribute.transactional) {
-      if (this.#skips < batchesAfterOther) this.#skips = batchesAfterOther;
+      if (kind !== 0) this.#skips = Math.max(this.#skips, batchesAfterMarker);
       return false;
     }
     if (this.#window === null && this.#skips > 0) {
