@@ -202,7 +202,7 @@ export class Access {
     member: Member,
     request: string,
     username = "admin",
-    init: RequestInit & { headers?: Record<string, string> } = {},
+    init: Omit<RequestInit, "headers"> & { headers?: Record<string, string> } = {},
   ): Promise<Response> {
     const [method = "", path = ""] = request.split(" ");
     const headers = {
