@@ -268,7 +268,7 @@ test("tracked selector: a lock that is never sent uses neither an attempt nor th
   const { state, rules } = queue;
   const locked = queue.lock(9);
   expect([locked.length, state.send(locked, rules, 90)]).toEqual([2, false]);
-  state.unlock(locked, 0, rules, 0);
+  state.unlock(locked, rules, 0);
   expect([state.toStored().ordered?.retried, state.describe(0, null, rules)?.state]).toEqual([
     0,
     JobState.waiting,
@@ -323,14 +323,30 @@ test("tracked selector: the cache evicts its oldest records, and a delivery ends
   expect(state.acquire(new Delivery("a", 9, true), 4, rules, 0)).toHaveLength(2);
 });
 
-test("tracked selector: a lock that has ended is not taken back, and a late refund frees nothing", () => {
-  const queue = new Queue(jobs(1), { rateLimitMax: 1, rateLimitPerMs: 50 });
+test.each([
+  [50, 55],
+  [60_000, 60_250],
+])(
+  "tracked selector: with a period of %d ms, a job counts from its lock until %d ms after it was sent",
+  (rateLimitPerMs, waitMs) => {
+    const queue = new Queue(jobs(4), { rateLimitMax: 2, rateLimitPerMs, lockMs: 1e6 });
+    const { state, rules } = queue;
+    const locked = queue.lock(9);
+    const sentAt = 2 * rateLimitPerMs;
+    expect([state.lockRoom(rules, sentAt), state.send(locked, rules, sentAt)]).toEqual([0, true]);
+    expect(state.nextDeadline).toBe(sentAt + waitMs);
+    expect([waitMs - 1, waitMs].map((ms) => state.lockRoom(rules, sentAt + ms))).toEqual([0, 2]);
+  },
+);
+
+test("tracked selector: a lock that has ended is not taken back", () => {
+  const queue = new Queue(jobs(1), { rateLimitMax: 2, rateLimitPerMs: 50 });
   const { state, rules } = queue;
   const locked = queue.lock(1);
   state.expire(rules, (queue.now = 100));
   expect(queue.take()).toEqual([0]);
-  state.unlock(locked, 0, rules, 100);
-  expect([state.inFlightCount, state.lockRoom(rules, 100)]).toEqual([1, 0]);
+  state.unlock(locked, rules, 100);
+  expect([state.inFlightCount, state.lockRoom(rules, 100)]).toEqual([1, 1]);
   const beyond = { firstOffset: 1, lastOffset: 1, acknowledgeTypes: [accept] };
   expect(state.acknowledge("a", [beyond], rules, 100, true)).toBe(ErrorCode.INVALID_RECORD_STATE);
 });

@@ -476,7 +476,7 @@ export class TrackedSelector extends Selector {
       delivery.room = isAlone ? 0 : delivery.room - 1;
       delivery.count += 1;
     }
-    this.#rate.add(locked.length, now);
+    this.#rate.onLocked(locked.length);
     this.isDirty ||= locked.length > 0;
     return locked.sort((a, b) => a.job.offset - b.job.offset);
   }
@@ -487,13 +487,14 @@ export class TrackedSelector extends Selector {
       return false;
     for (const { job, lock } of locked)
       job.attempt = transition(lock, { kind: "send" }, rules, now);
+    this.#rate.onSent(locked.length, now);
     return true;
   }
 
-  /** Takes back the locks of jobs that were acquired at `lockedAt` and not sent, unless they have ended. */
-  unlock(locked: readonly LockedJob[], lockedAt: number, rules: DeliveryRules, now: number): void {
+  /** Takes back the locks of jobs that were acquired and not sent, unless they have ended. */
+  unlock(locked: readonly LockedJob[], rules: DeliveryRules, now: number): void {
+    this.#rate.onUnlocked(locked.length);
     for (const { job, record, lock } of locked) {
-      this.#rate.refund(lockedAt);
       if (job.attempt !== lock) continue;
       this.#apply(job, { kind: "put-back" }, rules, now);
       this.cache.add(record);

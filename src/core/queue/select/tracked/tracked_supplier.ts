@@ -127,12 +127,16 @@ export class TrackedSupplier implements Supplier {
 
   readonly #lock = (delivery: Delivery, bytesMax: number): Locked | null => {
     const { host } = this.#supplies;
-    const [state, partition, lockedAt] = [this.#state, this.#partition, host.now];
-    const locked = state.acquire(delivery, bytesMax, partition.rules, lockedAt);
+    const [state, partition] = [this.#state, this.#partition];
+    const locked = state.acquire(delivery, bytesMax, partition.rules, host.now);
     if (locked.length === 0) return null;
-    const send = (): boolean => state.send(locked, partition.rules, host.now);
+    const send = (): boolean => {
+      // The rate window gets a deadline.
+      if (partition.rules.rateLimitMax > 0) partition.markChanged();
+      return state.send(locked, partition.rules, host.now);
+    };
     const undo = (): void => {
-      state.unlock(locked, lockedAt, partition.rules, host.now);
+      state.unlock(locked, partition.rules, host.now);
       partition.markChanged();
     };
     const { records, ranges } = acquisitionOf(locked);
