@@ -387,6 +387,13 @@ test("quotas: HTTP and RPC get 429, and an open stream pauses and resumes in ord
   void writer.write('{"value":"first"}\n');
   const headers = { ...basic(user), ...linesType };
   const acks = await fetch(url, { method: "POST", headers, body: upload.readable });
+  let received = "";
+  const reading = (async () => {
+    for await (const text of acks.body?.pipeThrough(new TextDecoderStream()) ?? [])
+      received += text;
+  })();
+  // A write is charged when it completes, and the first line alone would exceed the quota.
+  await until("the first line is stored", () => received.includes('"offset":0'));
   await setRate(10);
   expect((await http(user, "POST", url, records("x".repeat(10_000)))).status).toBe(200);
   expect((await http(user, "GET", `${url}?from=-1`)).status).toBe(200);
@@ -403,7 +410,8 @@ test("quotas: HTTP and RPC get 429, and an open stream pauses and resumes in ord
   expect((await http(admin, "POST", url, records("unlimited"))).status).toBe(200);
   await setRate(null);
   await writer.close();
-  expect((await acks.text()).match(/(?<="offset":)\d+/g)).toEqual(["0", "3", "4", "5"]);
+  await reading;
+  expect(received.match(/(?<="offset":)\d+/g)).toEqual(["0", "3", "4", "5"]);
 });
 
 test("quotas: request time and connection rate are limited", async () => {
