@@ -215,15 +215,13 @@ test("registry: a task does not fail for memory that the data thread took meanwh
 
 test("registry: a task is stopped at its memory limit while the data thread is busy", async () => {
   const worker = new SchemaWorker({ growthBytesMax: 16e6, taskMsMax: 60_000 });
-  const fields = [{ name: "a", type: "string", default: "x".repeat(400_000) }];
-  const schema = source("AVRO", { type: "record", name: "R", fields });
-  const encode = (count: number) =>
-    worker.runnerFor("a")("encode", schema, new Array(count).fill("{}"), null);
-  await encode(1);
+  const encode = (schema: Source) => worker.runnerFor("a")("encode", schema, ["1"], null);
+  await encode(source("JSON", { type: "integer" }));
   await new Promise(setImmediate);
   const before = process.memoryUsage.rss();
-  const failure = encode(1000).catch(String);
-  // The event loop does not run meanwhile. Unchecked, the task takes 400 MB.
+  // The task has no end, because the memory that earlier tests still free could hide a bounded growth.
+  const failure = encode(exponential).catch(String);
+  // The event loop does not run meanwhile.
   for (let i = 0; i < 100; i += 1) {
     Bun.sleepSync(20);
     expect(process.memoryUsage.rss() - before).toBeLessThan(200e6);
