@@ -1,5 +1,6 @@
 // Executables of earlier releases, built from the history of the repository.
 
+import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { cached, root, run } from "./tools.ts";
 
@@ -7,7 +8,12 @@ export function buildRelease(commit: string): string {
   return cached(`pyralog-${commit}`, (scratch) => {
     run(["git", "clone", "--quiet", "--no-checkout", root, "."], scratch);
     run(["git", "checkout", "--quiet", commit], scratch);
-    run([process.execPath, "run", "build"], scratch);
+    // A release builds only with its own version of Bun.
+    const { packageManager } = JSON.parse(readFileSync(join(scratch, "package.json"), "utf8"));
+    run(
+      ["env", "-u", "PYRALOG_ZIG", process.execPath, "x", packageManager, "run", "build"],
+      scratch,
+    );
     return join(scratch, "dist/pyralog");
   });
 }
