@@ -16,6 +16,7 @@ import { ErrorCode } from "../../base/error_code.ts";
 import { PostponeScope } from "../../contracts/log/jobs.ts";
 import { AcknowledgeType, postponeType } from "../../contracts/log/share.ts";
 import { activeNow } from "../network/clock.ts";
+import { msUntilBeat } from "./beat.ts";
 import { DisplacedJobs } from "./displaced_jobs.ts";
 import { KafkaError, UnreachableError } from "../errors.ts";
 import {
@@ -80,7 +81,7 @@ const waitMsMax = 1000;
  * other jobs, and may have no room when the fetch returns; and if it has none.
  */
 const [pollMsHolding, pollMsBusy, pollMsIdle] = [100, 500, 5000];
-/** Replaces `pollMsIdle` in a cluster that reports waits and failed nodes (README.md). */
+/** The longest wait, which replaces `pollMsIdle` in a cluster that reports waits and failed nodes (README.md). */
 const pollMsLong = 30_000;
 /** Outcomes that no fetch carries are sent at most this often, so that they share requests. An ordered queue's cannot wait. */
 const outcomeIntervalMs = 20;
@@ -376,7 +377,8 @@ export class QueueWorker {
     const emptyMs = this.#isIdle && isPyralog ? pollMsIdle : pollMsBusy;
     // The worker counts a lock's time from its request, or from `pollMsIdle` before the response.
     const canWaitLong = isPyralog && this.#membership.nodesDigest !== 0 && lockMs >= 3 * pollMsIdle;
-    if (heldCount === 0 && this.#isIdle && canWaitLong) return pollMsLong;
+    if (heldCount === 0 && this.#isIdle && canWaitLong)
+      return pollMsLong - pollMsIdle + msUntilBeat(pollMsIdle);
     return Math.min(heldCount > 0 ? pollMsHolding : emptyMs, lockMs / 6);
   }
 

@@ -12,6 +12,7 @@ import type { Network } from "../network/network.ts";
 import type { PartitionId } from "../consumer/offsets.ts";
 import { check } from "../network/responses.ts";
 import { heartbeatRetryMs, type RetryPolicy } from "../consumer/retry_policy.ts";
+import { msUntilBeat } from "./beat.ts";
 
 export interface SharedPartition extends PartitionId {
   readonly topicId: TopicId;
@@ -96,7 +97,7 @@ export class ShareMembership {
         reported = inputs;
       });
       const { promise, resolve } = Promise.withResolvers<void>();
-      const timer = setTimeout(resolve, response.heartbeatIntervalMs);
+      const timer = setTimeout(resolve, msUntilBeat(response.heartbeatIntervalMs));
       this.#wake = resolve;
       await promise;
       clearTimeout(timer);

@@ -508,11 +508,12 @@ test(
       requests.mock.calls
         .filter(([api]) => api.name === "ShareFetch")
         .map(([, , request]) => (request as ShareFetchRequest).maxWaitMs);
+    const isIdle = () => (waits().at(-1) ?? 0) > 25_000;
     const attempts: number[] = [];
     const worker = start((signal) => queue.work((job) => attempts.push(job.attempt), { signal }));
-    await until("the worker is idle", () => waits().at(-1) === 30_000);
+    await until("the worker is idle", isIdle);
     await queue.send(1);
-    await until("it is idle again", () => attempts.length === 1 && waits().at(-1) === 30_000);
+    await until("it is idle again", () => attempts.length === 1 && isIdle());
     const count = waits().length;
     await worker.stop();
     expect([waits().slice(count), attempts]).toEqual([[0], [1]]);
