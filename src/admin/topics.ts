@@ -1,7 +1,7 @@
 // Topics and their partitions.
 
 import { ErrorCode } from "../base/error_code.ts";
-import { keyedTopicConfigs } from "../contracts/operations/keys.ts";
+import { keyedTopicConfigs, keyPartitionerConfig } from "../contracts/operations/keys.ts";
 import { none, offset, partitionIndex } from "../base/ids.ts";
 import { lossOfDeleting } from "../contracts/log/internal_topics.ts";
 import { configValuesOf } from "./configs.ts";
@@ -31,7 +31,8 @@ export interface CreatedTopic {
 export async function createTopic(node: Endpoint, topic: NewTopic): Promise<CreatedTopic> {
   const { name, partitions = -1, replicas = -1, dryRun = false } = topic;
   const given = topic.configs ?? {};
-  const configs = configValuesOf(topic.orderBy === "key" ? keyedTopicConfigs(given) : given);
+  const isKeyed = topic.orderBy === "key" || given[keyPartitionerConfig] === "murmur2";
+  const configs = configValuesOf(isKeyed ? keyedTopicConfigs(given) : given);
   const { topics } = await node.call("CreateTopics", {
     topics: [
       { name, numPartitions: partitions, replicationFactor: replicas, assignments: [], configs },

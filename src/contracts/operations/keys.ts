@@ -58,7 +58,7 @@ export function describeUnkeyed(topic: string): string {
 }
 
 /**
- * The configs of a topic that is created with `orderBy: "key"`. A key's history would be incomplete after
+ * The configs of a new topic whose keys have one partition each. A key's history would be incomplete after
  * the cluster's default retention, so the topic keeps its records unless its creator has set a retention.
  */
 export function keyedTopicConfigs<Value>(

@@ -245,7 +245,11 @@ test("key reads: a new keyed topic keeps its records, and an existing one its re
       ?.value;
   };
   await create("existing", 1);
-  expect(await retentionOf("kept")).toBe("-1");
+  await client.admin.createTopic({
+    name: "by-config",
+    configs: { "pyralog.key.partitioner": "murmur2" },
+  });
+  expect([await retentionOf("kept"), await retentionOf("by-config")]).toEqual(["-1", "-1"]);
   expect(await retentionOf("bounded", { "retention.ms": 5000 })).toBe("5000");
   expect(await retentionOf("existing")).toBe("604800000");
 });
