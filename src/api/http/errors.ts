@@ -107,12 +107,17 @@ function describeBound({
   }
 }
 
+function describeUnion(schema: TSchema): string {
+  if (!KindGuard.IsUnion(schema) || !schema.anyOf.every(KindGuard.IsLiteral))
+    return schema.description ?? "See /docs.";
+  return `Use one of ${schema.anyOf.map((each) => JSON.stringify(each["const"])).join(", ")}.`;
+}
+
 function describeError({ type, path, schema, message }: ValueError, subject: string): string {
   const names = path.split("/").slice(1);
   const field = path === "" ? subject : `"${names.join(".")}" in ${subject}`;
   if (type === ValueErrorType.ObjectRequiredProperty) return `${field} is required. See /docs.`;
-  if (type === ValueErrorType.Union)
-    return `${field} is invalid. ${schema.description ?? "See /docs."}`;
+  if (type === ValueErrorType.Union) return `${field} is invalid. ${describeUnion(schema)}`;
   if (type !== ValueErrorType.ObjectAdditionalProperties)
     return `${field} is invalid. ${describeBound({ type, schema, message })}.`;
   const allowed = KindGuard.IsObject(schema) ? Object.keys(schema.properties) : [];
