@@ -5,6 +5,7 @@ import {
   type RequestOf,
   type ResponseOf,
   api,
+  array,
   bytes,
   int16,
   int32,
@@ -31,6 +32,8 @@ export const CancelDelayedByKey = api("CancelDelayedByKey", {
     errorCode: int16,
     errorMessage: string.nullable(),
     canceledCount: int32,
+    /** The IDs of the canceled records. The response to a retry lacks those of the first attempt. */
+    ids: array(bytes),
     /** Where the next request continues, or -1 at the end. */
     nextOffset: int64,
   },

@@ -6,7 +6,7 @@ import {
   type ResponseOf,
   api,
   array,
-  bool,
+  bytes,
   int8,
   int16,
   int32,
@@ -20,14 +20,14 @@ export const AlterJobs = api("AlterJobs", {
   versions: [0, 0],
   flexible: 0,
   request: {
-    /** It must have IDs, offsets or a key. */
+    /** It must have IDs, offsets or a key, unless the request has `delayedIds`. */
     ...jobSelection,
     /** A `JobAction`. It leaves the jobs alone that are in another state. */
     action: int8,
     /** For the dead letter of a rejected job. If it is empty, the job's last error is used. */
     reason: string,
-    /** The caller has canceled a delayed job of each ID, and the queue records that as the ID's outcome. */
-    wereDelayed: bool,
+    /** The caller has canceled a delayed job of each of these IDs. The queue records that as their outcome. */
+    delayedIds: array(bytes),
   },
   response: {
     errorCode: int16,

@@ -1,5 +1,6 @@
 // Retries, rejects and cancels single jobs, or the jobs of one key (ADR 305).
 
+import type { AlterJobsRequest } from "../../proto/kafka/1071_alter_jobs.ts";
 import { JobAction } from "../contracts/log/jobs.ts";
 import { deadLetterMessageCharsMax } from "../limits/limits.ts";
 import { abbreviate } from "../text/abbreviate.ts";
@@ -40,37 +41,47 @@ export async function alterJobs(
     reason: abbreviate(reason, deadLetterMessageCharsMax).toWellFormed(),
   };
   let count = 0;
+  let delayedIds: readonly Uint8Array[] = [];
   if (action === "cancel" && offset === undefined && (await host.hasDelays(queue.topic))) {
     const { isTracked } = await describeTracking(host, queue);
     // A request that fails in an untracked queue must not have canceled some of its jobs.
     if (isTracked || id !== undefined) count = await cancelDelayedJobs(host, queue, selection);
     if (!isTracked && count > 0) return count;
+    if (count > 0) delayedIds = fields.ids;
     // No job has the empty ID, so this waits for the jobs that are in flight to the queue.
     if (isTracked) await lookUpDelayedJob(host, queue.topic, "");
   }
-  const wereDelayed = count > 0;
   for (const partition of partitions)
     for (let fromOffset = 0; fromOffset >= 0;) {
-      const request = { ...selectAll(queue, partition), ...fields, fromOffset, wereDelayed };
-      const { counts, nextOffset } = await host.atLeader({ ...queue, partition }, async (node) =>
-        checkResult(
-          node,
-          await requireJobs(node).call("AlterJobs", request),
-          `queue ${queue.topic}`,
-        ),
-      );
+      const request = { ...fields, fromOffset, delayedIds };
+      const { counts, nextOffset } = await send(host, queue, partition, request);
       for (const each of counts) count += each;
       fromOffset = key === null ? -1 : nextOffset;
     }
   return count;
 }
 
+function send(
+  host: JobHost,
+  queue: QueueId,
+  partition: number,
+  fields: Partial<AlterJobsRequest> & Pick<AlterJobsRequest, "action" | "reason" | "delayedIds">,
+) {
+  const request = { ...selectAll(queue, partition), ...fields };
+  return host.atLeader({ ...queue, partition }, async (node) =>
+    checkResult(node, await requireJobs(node).call("AlterJobs", request), `queue ${queue.topic}`),
+  );
+}
+
 /** It comes first, because a job moves from the delay topic to the queue and never back. */
-function cancelDelayedJobs(host: JobHost, { topic }: QueueId, { id = "", key }: JobSelection) {
-  const token = newCancelToken();
+function cancelDelayedJobs(host: JobHost, queue: QueueId, { id = "", key }: JobSelection) {
+  const [{ topic }, token] = [queue, newCancelToken()];
+  // Without an outcome, a lookup would report an earlier job of the ID.
+  const storeOutcomes = (delayedIds: readonly Uint8Array[]) =>
+    send(host, queue, 0, { action: JobAction.cancel, reason: "", delayedIds });
   return atDelayLeader(host, topic, async (node) =>
     key === undefined
       ? Number((await cancelDelayed(node, topic, [id], token))[0] === true)
-      : cancelDelayedByKey(node, topic, key),
+      : cancelDelayedByKey(node, topic, key, storeOutcomes),
   );
 }

@@ -161,6 +161,13 @@ test("jobs: a limited queue's worker holds no job that it cannot start", async (
   expect(out).toMatch(/Limits +100 per 1 ?m\w*, fair by key/);
 }, 30_000);
 
+test("jobs: a wrong choice over HTTP lists the right ones", async () => {
+  const { post } = await newQueue();
+  expect((await post("jobs?id=a&ifExists=never", { value: 1 })).body.detail).toEndWith(
+    'is invalid. Use one of "skip", "rerun", "replace".',
+  );
+}, 30_000);
+
 test("jobs: untilEmpty waits for a rate limit", async () => {
   const { queue } = await newQueue({ rateLimit: { max: 2, perMs: 200 } });
   await Promise.all(range(6).map((i) => queue.send(i)));
@@ -169,16 +176,22 @@ test("jobs: untilEmpty waits for a rate limit", async () => {
   expect(values).toEqual(range(6));
 }, 30_000);
 
-test("jobs: a delayed job that is canceled does not show the outcome of an earlier one", async () => {
-  const { queue, read, cli } = await newQueue();
-  await queue.send(1, { id: "a" });
-  await queue.work(() => {}, { untilEmpty: true });
-  await queue.send(2, { id: "a", delayMs: hourMs });
-  expect(await queue.cancel({ id: "a" })).toBe(true);
-  expect(await rejectionOf(queue.result({ id: "a" }))).toMatchObject({ kind: "canceled" });
-  expect((await read("jobs/a")).body).toMatchObject({ state: "canceled", offset: null });
-  expect((await cli("get", "a")).out).toContain("canceled");
-}, 30_000);
+test.each(["id", "key"])(
+  "jobs: a delayed job that is canceled by %s does not show the outcome of an earlier one",
+  async (by) => {
+    const { queue, read, cli } = await newQueue();
+    await queue.send(1, { id: "a" });
+    await queue.work(() => {}, { untilEmpty: true });
+    await queue.send(2, { id: "a", key: "k", delayMs: hourMs });
+    expect(
+      Number(await (by === "id" ? queue.cancel({ id: "a" }) : queue.cancel({ key: "k" }))),
+    ).toBe(1);
+    expect(await rejectionOf(queue.result({ id: "a" }))).toMatchObject({ kind: "canceled" });
+    expect((await read("jobs/a")).body).toMatchObject({ state: "canceled", offset: null });
+    expect((await cli("get", "a")).out).toContain("canceled");
+  },
+  30_000,
+);
 
 test("jobs: a postponement uses no attempt, and a paused queue delivers nothing", async () => {
   const { queue, post, receive } = await newQueue({ attempts: 1 });

@@ -219,7 +219,7 @@ test("tracked queue: a delivery, a lookup and a cancel wait for a save (rules 1 
     fromOffset: 0,
   };
   const calls = [
-    node.send("AlterJobs", 0, { ...request, action: 2, reason: "" }, 7),
+    node.send("AlterJobs", 0, { ...request, action: 2, reason: "", delayedIds: [] }, 7),
     node.send("DescribeJobs", 0, { ...request, states: 0, limit: 1, includesRecords: false }, 8),
   ];
   cluster.tick(200, 50);
@@ -652,7 +652,7 @@ test("tracked queue: the cancel of a delayed job is stored as the outcome of its
     true,
     NONE,
   ]);
-  alterJobs(cluster, "cancel", { ids: [bytesOf("a")], wereDelayed: true });
+  alterJobs(cluster, "cancel", { delayedIds: [bytesOf("a")] });
   reload(cluster);
   expect(statesOf(lookUp(cluster, "a"))).toBe("-1:canceled");
 });

@@ -16,7 +16,11 @@ import { readPayload } from "../../../wire/records.ts";
 import { confirm, type Found, serveDelays, validateListingLevel } from "../../queue/queue.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
-const empty = { canceledCount: 0, nextOffset: -1 };
+const empty: Omit<Response, "errorCode" | "errorMessage"> = {
+  canceledCount: 0,
+  ids: [],
+  nextOffset: -1,
+};
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
   const { topic, token } = call.request;
@@ -43,7 +47,7 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
           return confirm(
             broker,
             partition,
-            { canceledCount: known.length, nextOffset: fromOffset },
+            { canceledCount: known.length, ids: [], nextOffset: fromOffset },
             done,
           );
         // A record that was replaced during the scan may have another key now.
@@ -51,7 +55,7 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
           const id = readPayload(payload).key ?? noBytes;
           return table.select(id) === offset ? [id] : [];
         });
-        const result = { canceledCount: ids.length, nextOffset: found.nextOffset };
+        const result = { canceledCount: ids.length, ids, nextOffset: found.nextOffset };
         if (ids.length === 0) return confirm(broker, partition, result, done);
         partition.cancel(ids, token, owner, (code) =>
           done(typeof code === "number" ? code : result),

@@ -9,7 +9,7 @@ import type {
 } from "../../../../proto/kafka/1071_alter_jobs.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
-import { JobAction } from "../../../contracts/log/jobs.ts";
+import { JobAction, jobsPerRequestMax } from "../../../contracts/log/jobs.ts";
 import { alterJobs as alter } from "../../queue/queue.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { withOwnBytes } from "./job_requests.ts";
@@ -23,7 +23,8 @@ const blank: Response = {
 };
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
-  const request = withOwnBytes(call.request);
+  const delayedIds = call.request.delayedIds.map((id) => new Uint8Array(id));
+  const request = { ...withOwnBytes(call.request), delayedIds };
   const { groupId, ids, offsets, key, action } = request;
   const reply = (fields: Partial<Response>): void => broker.reply(call, { ...blank, ...fields });
   const invalid = (errorMessage: string) =>
@@ -33,8 +34,10 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
   if (!Object.values<number>(JobAction).includes(action))
     return invalid(`action ${action} is unknown`);
   const count = ids.length + offsets.length;
-  if (count > 0 === (key !== null))
+  if (key === null ? count + delayedIds.length === 0 : count > 0)
     return invalid("select jobs either by IDs and offsets, or by a key");
+  if (delayedIds.length > jobsPerRequestMax)
+    return invalid(`a request may name up to ${jobsPerRequestMax} delayed jobs`);
   broker.shares.jobs.serve(
     call,
     { ...request, needsTracking: ids.length > 0 || action === JobAction.cancel },

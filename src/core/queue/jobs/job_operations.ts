@@ -115,7 +115,7 @@ export function findDuplicates({ tracked }: OpenedQueue, offsets: readonly numbe
 
 export function* alterJobs(
   queue: OpenedQueue,
-  { action, reason, ids, offsets, key, fromOffset, wereDelayed }: AlterJobsRequest,
+  { action, reason, ids, offsets, key, fromOffset, delayedIds }: AlterJobsRequest,
 ): Steps<{ readonly counts: number[]; readonly nextOffset: number } | JobsError> {
   const { state, tracked, loaded, supplies } = queue;
   const alter = (offset: number): boolean => {
@@ -128,8 +128,9 @@ export function* alterJobs(
     else state.reject(offset, reason || job.error, loaded.rules, now);
     return true;
   };
-  if (ids.length + offsets.length > 0) {
-    for (const id of wereDelayed ? ids : []) tracked?.markCanceled(id);
+  for (const id of delayedIds) tracked?.markCanceled(id);
+  if (delayedIds.length > 0) loaded.markChanged();
+  if (key === null) {
     const counts = [
       ...ids.map((id) => tracked?.offsetsOf(id).filter(alter).length ?? 0),
       ...offsets.map((offset) => Number(alter(offset))),
