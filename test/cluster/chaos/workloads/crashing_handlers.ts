@@ -106,6 +106,12 @@ async function start(fixture: Fixture): Promise<Workload> {
       await waitFor("the crashing group handles records", () => doneCount() > before);
     },
     async finish() {
+      // In a short run, every crash can have coincided with a fault.
+      await waitFor("a process has crashed without a failover", () =>
+        all.some(
+          ({ killedAt }) => killedAt + takeoverMsMax < Date.now() && !isNear(changes, killedAt),
+        ),
+      );
       await Promise.all([stopProducer(), stopKillers()]);
       await waitFor("the crashing group has no lag", async () => {
         const lags = await client.admin.groups.lag(role);
@@ -130,15 +136,18 @@ function eventsOf({ child }: Process) {
   }));
 }
 
+/** A member needs a moment to reach a new coordinator. */
+function isNear(changes: readonly Change[], killedAt: number): boolean {
+  return changes.some(({ from, to }) => to >= killedAt - 3000 && from <= killedAt + takeoverMsMax);
+}
+
 function checkTakeovers(all: readonly Process[], changes: readonly Change[]): string {
   const assignments = all.flatMap(eventsOf).filter(({ isAssigned }) => isAssigned);
   const crashed = all.filter(({ killedAt }) => killedAt < Infinity);
   const waitsMs: number[] = [];
   for (const process of crashed) {
     const { killedAt } = process;
-    // A member needs a moment to reach a new coordinator.
-    if (changes.some(({ from, to }) => to >= killedAt - 3000 && from <= killedAt + takeoverMsMax))
-      continue;
+    if (isNear(changes, killedAt)) continue;
     const held = [...Map.groupBy(eventsOf(process), ({ partition }) => partition).values()]
       .map((events) => elementAt(events, events.length - 1))
       .filter(({ isAssigned }) => isAssigned);
