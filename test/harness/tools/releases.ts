@@ -10,10 +10,8 @@ export function buildRelease(commit: string): string {
     run(["git", "checkout", "--quiet", commit], scratch);
     // A release builds only with its own version of Bun.
     const { packageManager } = JSON.parse(readFileSync(join(scratch, "package.json"), "utf8"));
-    run(
-      ["env", "-u", "PYRALOG_ZIG", process.execPath, "x", packageManager, "run", "build"],
-      scratch,
-    );
+    const bun = ["npx", "-y", "--allow-scripts=bun", packageManager];
+    run(["env", "-u", "PYRALOG_ZIG", ...bun, "run", "build"], scratch);
     return join(scratch, "dist/pyralog");
   });
 }
