@@ -1,5 +1,5 @@
 // The options of a job, which an ordinary write carries as headers, and what its sender asks the queue before
-// and after that write (ADR 305).
+// and after that write (ADR 327).
 
 import { ErrorCode } from "../base/error_code.ts";
 import { type IfExists, JobHeader } from "../contracts/log/jobs.ts";

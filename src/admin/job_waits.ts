@@ -1,4 +1,4 @@
-// Waits for the outcomes of a queue's jobs by polling, so that no failover can lose an event (ADR 305). One
+// Waits for the outcomes of a queue's jobs by polling, so that no failover can lose an event (ADR 328). One
 // request covers all awaited jobs.
 
 import { isFinished } from "../text/job_summary.ts";

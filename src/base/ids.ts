@@ -42,7 +42,7 @@ export type TopicId = Branded<string, "TopicId">;
 export const keyedProducerIdMin = 2 ** 52;
 /** The outbox of a delay topic takes its producer ids from here up to `keyedProducerIdMin` (ADR 239). */
 export const outboxProducerIdMin = 2 ** 51;
-/** The sequence of such a batch if added partitions cannot move it, so that no leader fences it (ADR 163). */
+/** The sequence of such a batch if added partitions cannot move it, so that no leader fences it (ADR 324). */
 export const fixedPartitionSequence = 0;
 /** A client that chose such an id could block the key of another principal. */
 export const reservedProducerIdMessage =

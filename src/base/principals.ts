@@ -10,7 +10,7 @@ const linkType = "Link:";
 
 /**
  * The principal of everyone who holds a link that this user has made. It has pools and quotas of its
- * own, so that strangers cannot use up those of the user (ADR 170).
+ * own, so that strangers cannot use up those of the user (ADR 325).
  */
 export function linkPrincipalOf(user: string): string {
   return linkType + user;

@@ -1,5 +1,5 @@
 // Makes signed links (ADR 170). Only the HTTP API has that request, so this is the client's one use of
-// HTTP, with the same login and TLS settings as its Kafka connections (ADR 170).
+// HTTP, with the same login and TLS settings as its Kafka connections (ADR 326).
 
 import type { IncomingMessage } from "node:http";
 import type { RequestOptions } from "node:https";

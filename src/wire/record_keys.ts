@@ -79,7 +79,7 @@ export function placementOf(
   at: number,
 ): KeyPlacement | null {
   if (!isKeyed) return null;
-  // The leader recognizes or fences a batch for an earlier partition count, and never stores it (ADR 163).
+  // The leader recognizes or fences a batch for an earlier partition count, and never stores it (ADR 324).
   const isProbe =
     f64At(summaries, at + BatchSummary.producerId) >= keyedProducerIdMin &&
     f64At(summaries, at + BatchSummary.baseSequence) !== fixedPartitionSequence &&

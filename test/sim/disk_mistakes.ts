@@ -37,7 +37,7 @@ export const diskMistakes: Readonly<Record<string, Mistake>> = {
     for (const each of cluster.nodes) cluster.clock.schedule(random.below(300), () => each.start());
   },
 
-  /** Any node fails while the restored one repairs itself, and may be rebuilt or drained (ADR 130). */
+  /** Any node fails while the restored one repairs itself, and may be rebuilt or drained (ADR 323). */
   restoreAndFailure(scenario, other, oldSnapshot) {
     const { cluster, random } = scenario;
     setRepairRate(scenario, "1");

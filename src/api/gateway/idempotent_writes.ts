@@ -1,5 +1,5 @@
 // Stores each record of a write with an Idempotency-Key once, although added partitions move its key
-// between two attempts (ADR 163).
+// between two attempts (ADR 324).
 //
 // Each addition starts a generation of the topic. A leader recognizes a batch of any generation that it
 // has stored, but fences a new batch of an earlier one. Every attempt goes through the generations that

@@ -1,4 +1,4 @@
-// Asks the nodes for the addresses of their HTTP API (ADR 170).
+// Asks the nodes for the addresses of their HTTP API (ADR 326).
 
 import { isLoopback, parseAddress } from "../../base/address.ts";
 import { apis } from "../../wire/apis.ts";

@@ -1,6 +1,6 @@
 // When replicas' reports that they lack something may be believed (ADR 130). Epoch recovery, timestamp
 // lookups and the search for a producer snapshot cannot know whether that thing has ever existed. Repair
-// and the producer loader know that a hole was committed, so they count only proven reports (ADR 130).
+// and the producer loader know that a hole was committed, so they count only proven reports (ADR 323).
 
 import type { NodeId } from "../../base/ids.ts";
 

@@ -410,7 +410,7 @@ export class Repair {
 
   /**
    * Whether no peer can have a batch that the digests lack. Its offsets are committed, so it was on W
-   * nodes of its copyset, and a proven one lacks it only if it has given it up before (ADR 130). If this
+   * nodes of its copyset, and a proven one lacks it only if it has given it up before (ADR 323). If this
    * node is known to have lost batches, every peer has to respond.
    */
   private areHolesLost(window: RepairWindow): boolean {

@@ -1,4 +1,4 @@
-// The HTTP address that a node gives its clients (ADR 170).
+// The HTTP address that a node gives its clients (ADR 326).
 
 import { isWildcard, parseAddress } from "../../base/address.ts";
 import type { HttpEndpoint } from "../../contracts/host/node_contract.ts";

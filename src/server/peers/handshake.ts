@@ -13,7 +13,7 @@
 // With TLS, the HMACs also cover a value that is unique to the TLS session. The holder of another
 // certificate from the same CA therefore cannot relay the handshake and read the traffic.
 //
-// A hash of `cluster.name` takes the place of eight bytes of the hello's nonce (ADR 18). A node that does
+// A hash of `cluster.name` takes the place of eight bytes of the hello's nonce (ADR 321). A node that does
 // not compare names sees only a nonce, and its own hello looks like that of a node without a name.
 
 import { createHash, createHmac, timingSafeEqual } from "node:crypto";

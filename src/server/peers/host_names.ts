@@ -1,4 +1,4 @@
-// What the host name of a peer address stands for (ADR 18).
+// What the host name of a peer address stands for (ADR 320).
 
 import { isIP } from "node:net";
 import { unmapAddress } from "../../base/address.ts";

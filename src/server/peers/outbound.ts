@@ -4,7 +4,7 @@
 //   waiting -> [resolving] -> connecting -> handshaking -> up -> waiting ...        any -> removed
 //
 // Only the handshake identifies a node. A name can lead to any node for a while, including this one,
-// so no result of an attempt is final (ADR 18).
+// so no result of an attempt is final (ADR 320).
 
 import { connect as connectTcp, isIP } from "node:net";
 import type { Socket } from "bun";

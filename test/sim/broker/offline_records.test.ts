@@ -1,4 +1,4 @@
-// Committed records that only an offline node has (ADR 130). In most tests, node 2 is restored from an
+// Committed records that only an offline node has (ADR 323). In most tests, node 2 is restored from an
 // earlier copy, node 3 lags, and node 1 fails before either has copied the records from it.
 
 import { expect, test } from "bun:test";

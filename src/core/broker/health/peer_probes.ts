@@ -3,7 +3,7 @@
 // that have not responded yet. A new miss makes it ping all peers.
 //
 // It also counts the rounds in which the control thread has had no connection to a peer. A pong lists
-// the peers that its sender misses on either port, so every node knows all missing links (ADR 18).
+// the peers that its sender misses on either port, so every node knows all missing links (ADR 320).
 //
 // A pong also has its sender's clock. While the cluster's time is uncertain, the peers whose clocks are
 // unknown are pinged between the rounds.

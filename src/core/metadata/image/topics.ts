@@ -63,7 +63,7 @@ export class Topic {
   slots: Int32Array;
   /**
    * Each time that partitions were added, oldest first: the count before, and the time in Unix ms. Their
-   * number is the topic's generation, which decides where a write with an idempotency key goes (ADR 163).
+   * number is the topic's generation, which decides where a write with an idempotency key goes (ADR 324).
    */
   growths: readonly { readonly fromCount: number; readonly wall: number }[] = [];
   /**

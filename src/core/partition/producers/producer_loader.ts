@@ -9,7 +9,7 @@
 //   fetching    it waits for a page of headers, from the local replica first
 //
 // Invariants: the table is the state after every batch below the cursor, except those that were trimmed
-// or lost; the cursor passes a hole only if no offline node can have the batch (ADR 130); a load holds
+// or lost; the cursor passes a hole only if no offline node can have the batch (ADR 323); a load holds
 // one page and one request per replica.
 
 import { assert } from "../../../base/assert.ts";

@@ -460,7 +460,7 @@ export class Reads implements PartitionFeature {
     if (epochs.divergedTo !== undefined && part.limit > this.#highWatermarkOf(part.slot))
       return done(empty("failed", part));
     const isUnclean = first.abandoned !== undefined;
-    // Repair has compared this hole with the other replicas, so an offline one cannot fill it (ADR 130).
+    // Repair has compared this hole with the other replicas, so an offline one cannot fill it (ADR 323).
     const isGivenUp =
       isUnclean && status === "absent" && this.#lookups.hasEveryBatch(part.slot, [first]);
     const peers = withoutAbandoned(first, this.#peersOf(first.placement, part.offset)).filter(

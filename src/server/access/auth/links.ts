@@ -16,7 +16,7 @@ import type { Identity, LoginFailure } from "./identity.ts";
 export interface LinkScope {
   readonly topic: string;
   readonly key?: string | undefined;
-  /** With this, it allows no records, and only the state, progress and result of one ID (ADR 305). */
+  /** With this, it allows no records, and only the state, progress and result of one ID (ADR 170). */
   readonly job?: { readonly group: string; readonly id: string } | undefined;
 }
 
