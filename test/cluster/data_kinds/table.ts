@@ -303,7 +303,7 @@ ${rows.map(({ title, cells }) => line([title, ...kinds.map((kind) => textOf(cell
 | Outcome | Meaning |
 |:--|:--|
 | kept | The data is unchanged, or the other cluster has all of it. |
-| removed | The command first says what it would remove, and how much. Kafka's own tools do not say that. |
+| removed | The data is deleted. A command of the CLI first says what it would remove, and how much. The HTTP API and Kafka's own tools do not ask, and neither the console nor the HTTP API counts the unfinished jobs before a trim or a topic's deletion. |
 | refused | The command fails, and changes nothing. |
 | not copied | The data stays where it is, and the copy lacks it. |
 | hidden | The user can no longer read the data. |

@@ -19,7 +19,7 @@ const name = "jobs";
 const [tenantCount, workerCount, workerConcurrency, lockMs] = [100, 2, 10, 6000];
 const rateLimit = { max: 100, perMs: 1000 };
 const concurrencyPerKey = 2;
-/** A fault can hold up a delivery for longer than the margin, and this many jobs can be on their way. */
+/** A fault can hold up a delivery for longer than the margin, and this many jobs can be in flight. */
 const slotCount = workerCount * workerConcurrency;
 
 /** Times are Unix ms. */
