@@ -74,7 +74,7 @@ export const jobSchema = model("Job", {
   finishedAt: nullable(timeSchema),
   deliverAt: nullable(timeSchema, "Of a delayed job."),
   isSchedule: Type.Boolean(),
-  hasValue: Type.Boolean({
+  hasRecord: Type.Boolean({
     description: "False if retention has deleted the job's record, or the record exceeds 1 MiB.",
   }),
   ...{ key, keyBase64, value, valueBase64, headers },
@@ -102,7 +102,7 @@ export function writeJob(out: JsonWriter, job: StoredJob): JsonWriter {
     timestamp: isoTime(job.timestamp ?? -1),
     finishedAt: isoTime(job.finishedAt ?? -1),
     deliverAt: isoTime(job.deliverAt ?? -1),
-    ...{ isSchedule: job.schedule !== null, hasValue: record !== null },
+    ...{ isSchedule: job.schedule !== null, hasRecord: record !== null },
   };
   out.writeText(
     `{"id":${JSON.stringify(id)},${renderProgress(job)},${JSON.stringify(fields).slice(1, -1)}`,

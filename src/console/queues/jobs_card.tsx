@@ -164,7 +164,7 @@ function Details({ queue, job }: { queue: Queue; job: Job }) {
           <Code text={JSON.stringify(result, null, 2)} isJson />
         </Card>
       )}
-      {job.hasValue && (
+      {job.hasRecord && (
         <Card title={value.kind === "binary" ? "Value in base64" : "Value"}>
           <Code
             text={value.kind === "json" ? indentJson(value.text) : value.text}

@@ -50,6 +50,20 @@ test("http: operations and objects have names, and integers have a width", async
   expect(body.components.schemas.ConsumerRecord.properties.offset.format).toBe("int64");
 });
 
+test("http: no field has the name of a method that Go's generator makes for another field", async () => {
+  const { body } = await get(`${base}/openapi.json`);
+  const models = Object.entries<{ properties?: object }>(body.components.schemas);
+  const clashes = models.flatMap(([model, { properties = {} }]) => {
+    const names = Object.keys(properties).map((name) => name.toLowerCase());
+    return names
+      .filter((name) =>
+        ["has", "get", "set", "unset"].some((verb) => names.some((other) => name === verb + other)),
+      )
+      .map((name) => `${model}.${name}`);
+  });
+  expect(clashes).toEqual([]);
+});
+
 test("http: every integer in a request has a range, because its width is not validated", async () => {
   const { body } = await get(`${base}/openapi.json`);
   const unbounded: string[] = [];
