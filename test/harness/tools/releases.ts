@@ -10,8 +10,10 @@ export function buildRelease(commit: string): string {
     run(["git", "checkout", "--quiet", commit], scratch);
     // A release builds only with its own version of Bun.
     const { packageManager } = JSON.parse(readFileSync(join(scratch, "package.json"), "utf8"));
-    const bun = ["npx", "-y", "--allow-scripts=bun", packageManager];
-    run(["env", "-u", "PYRALOG_ZIG", ...bun, "run", "build"], scratch);
+    const bun = ["env", "-u", "PYRALOG_ZIG", "npx", "-y", "--allow-scripts=bun", packageManager];
+    // Without packages of its own, its scripts would find the Bun in this repository's.
+    run([...bun, "install", "--frozen-lockfile"], scratch);
+    run([...bun, "run", "build"], scratch);
     return join(scratch, "dist/pyralog");
   });
 }
