@@ -34,6 +34,12 @@ async function fill(server: Server): Promise<void> {
   expect((await work(server, "a")).sort()).toEqual(["a1#1", "b1#1", "b2#1"]);
 }
 
+async function expectWaitingKey(server: Server): Promise<void> {
+  expect(await work(server)).toEqual([]);
+  expect(await cli(["group", "retry", "hooks", "-b", server.address])).toMatchObject({ code: 0 });
+  expect(await work(server)).toEqual(["a1#2", "a2#1", "a3#1"]);
+}
+
 test("ordered queue: after a recovery, a key still waits, and no finished job runs again", async () => {
   await using stack = new AsyncDisposableStack();
   const server = stack.adopt(await Server.start(options), (each) => each.dispose());
@@ -47,12 +53,10 @@ test("ordered queue: after a recovery, a key still waits, and no finished job ru
     code: 0,
   });
   await server.start();
-  expect(await work(server)).toEqual([]);
-  expect(await cli(["group", "retry", "hooks", "-b", server.address])).toMatchObject({ code: 0 });
-  expect(await work(server)).toEqual(["a1#2", "a2#1", "a3#1"]);
+  await expectWaitingKey(server);
 }, 120_000);
 
-test("ordered queue: after a promotion, the jobs from the oldest unfinished one run in order", async () => {
+test("ordered queue: after a promotion, a key still waits, and no finished job runs again", async () => {
   await using stack = new AsyncDisposableStack();
   const start = async () => stack.adopt(await Server.start(options), (each) => each.dispose());
   const [source, destination] = await Promise.all([start(), start()]);
@@ -71,6 +75,5 @@ test("ordered queue: after a promotion, the jobs from the oldest unfinished one 
     ["hooks", "dlq.hooks"].every((topic) => mirror.err.includes(`mirroring ${topic}`)),
   );
   expect(await cli(["mirror", "promote", ...sides])).toMatchObject({ code: 0 });
-  const byKey = Object.groupBy(await work(destination), (run) => run.charAt(0));
-  expect(byKey).toEqual({ a: ["a1#1", "a2#1", "a3#1"], b: ["b1#1", "b2#1"] });
+  await expectWaitingKey(destination);
 }, 120_000);
