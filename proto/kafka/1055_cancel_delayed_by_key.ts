@@ -32,7 +32,7 @@ export const CancelDelayedByKey = api("CancelDelayedByKey", {
     errorCode: int16,
     errorMessage: string.nullable(),
     canceledCount: int32,
-    /** The IDs of the canceled records. The response to a retry lacks those of the first attempt. */
+    /** The canceled IDs, if the caller may read the topic. A retry does not get those of the first attempt. */
     ids: array(bytes),
     /** Where the next request continues, or -1 at the end. */
     nextOffset: int64,

@@ -111,20 +111,20 @@ export async function scanDelayed(
 /**
  * Cancels the waiting records and schedules that would be delivered with this key, and returns their number.
  * It reads all waiting records. After an error, some may be canceled, and the call can be repeated.
- * `onCanceled` gets the IDs that one request has canceled.
+ * It adds the canceled IDs that it learns to `ids`.
  */
 export async function cancelDelayedByKey(
   leader: Endpoint,
   topic: string,
   key: Uint8Array,
-  onCanceled?: (ids: readonly Uint8Array[]) => Promise<unknown>,
+  ids?: Uint8Array[],
 ): Promise<number> {
   let count = 0;
   for (let fromOffset = 0; fromOffset >= 0;) {
     const token = topicId(newCancelToken());
     const response = await leader.call("CancelDelayedByKey", { topic, token, key, fromOffset });
     count += checkResult(leader, response, `topic ${topic}`).canceledCount;
-    if (response.ids.length > 0) await onCanceled?.(response.ids);
+    ids?.push(...response.ids.map((id) => new Uint8Array(id)));
     fromOffset = response.nextOffset;
   }
   return count;

@@ -1,7 +1,7 @@
 // Retries, rejects and cancels single jobs, or the jobs of one key (ADR 305).
 
 import type { AlterJobsRequest } from "../../proto/kafka/1071_alter_jobs.ts";
-import { JobAction } from "../contracts/log/jobs.ts";
+import { JobAction, jobsPerRequestMax } from "../contracts/log/jobs.ts";
 import { deadLetterMessageCharsMax } from "../limits/limits.ts";
 import { abbreviate } from "../text/abbreviate.ts";
 import { cancelDelayedByKey } from "./delay_listing.ts";
@@ -41,19 +41,25 @@ export async function alterJobs(
     reason: abbreviate(reason, deadLetterMessageCharsMax).toWellFormed(),
   };
   let count = 0;
-  let delayedIds: readonly Uint8Array[] = [];
+  const delayedIds: Uint8Array[] = [];
   if (action === "cancel" && offset === undefined && (await host.hasDelays(queue.topic))) {
     const { isTracked } = await describeTracking(host, queue);
     // A request that fails in an untracked queue must not have canceled some of its jobs.
-    if (isTracked || id !== undefined) count = await cancelDelayedJobs(host, queue, selection);
+    if (isTracked || id !== undefined)
+      count = await cancelDelayedJobs(host, queue, selection, delayedIds);
     if (!isTracked && count > 0) return count;
-    if (count > 0) delayedIds = fields.ids;
+    if (count > 0) delayedIds.push(...fields.ids);
     // No job has the empty ID, so this waits for the jobs that are in flight to the queue.
     if (isTracked) await lookUpDelayedJob(host, queue.topic, "");
   }
+  // Without an outcome, a lookup would report an earlier job of the ID. The last ones go with the action.
+  while (delayedIds.length > jobsPerRequestMax) {
+    const outcomes = { delayedIds: delayedIds.splice(-jobsPerRequestMax) };
+    await send(host, queue, 0, { action: JobAction.cancel, reason: "", ...outcomes });
+  }
   for (const partition of partitions)
     for (let fromOffset = 0; fromOffset >= 0;) {
-      const request = { ...fields, fromOffset, delayedIds };
+      const request = { ...fields, fromOffset, delayedIds: delayedIds.splice(0) };
       const { counts, nextOffset } = await send(host, queue, partition, request);
       for (const each of counts) count += each;
       fromOffset = key === null ? -1 : nextOffset;
@@ -74,14 +80,16 @@ function send(
 }
 
 /** It comes first, because a job moves from the delay topic to the queue and never back. */
-function cancelDelayedJobs(host: JobHost, queue: QueueId, { id = "", key }: JobSelection) {
-  const [{ topic }, token] = [queue, newCancelToken()];
-  // Without an outcome, a lookup would report an earlier job of the ID.
-  const storeOutcomes = (delayedIds: readonly Uint8Array[]) =>
-    send(host, queue, 0, { action: JobAction.cancel, reason: "", delayedIds });
+function cancelDelayedJobs(
+  host: JobHost,
+  { topic }: QueueId,
+  { id = "", key }: JobSelection,
+  idsOfKey: Uint8Array[],
+) {
+  const token = newCancelToken();
   return atDelayLeader(host, topic, async (node) =>
     key === undefined
       ? Number((await cancelDelayed(node, topic, [id], token))[0] === true)
-      : cancelDelayedByKey(node, topic, key, storeOutcomes),
+      : cancelDelayedByKey(node, topic, key, idsOfKey),
   );
 }

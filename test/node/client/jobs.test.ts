@@ -193,6 +193,17 @@ test.each(["id", "key"])(
   30_000,
 );
 
+test("jobs: a cancel by key stores the outcomes of more delayed jobs than one request can name", async () => {
+  const { queue } = await newQueue();
+  const ids = range(2100).map(String);
+  await Promise.all(ids.map((id) => queue.send(1, { id, key: "k", delayMs: hourMs })));
+  expect(await queue.cancel({ key: "k" })).toBe(2100);
+  const jobs = await Promise.all(
+    ids.filter((_, i) => i % 99 === 0).map((id) => queue.lookUp({ id })),
+  );
+  expect(new Set(jobs.map((job) => job?.state))).toEqual(new Set(["canceled"]));
+}, 30_000);
+
 test("jobs: a postponement uses no attempt, and a paused queue delivers nothing", async () => {
   const { queue, post, receive } = await newQueue({ attempts: 1 });
   await queue.send(1);

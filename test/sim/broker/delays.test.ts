@@ -253,6 +253,17 @@ test("delays: only the ACLs of the target count, and Write creates the delay top
     [denied, 0, denied],
     [denied, denied, denied],
   ]);
+  const cancelByKey = (user: string, token: string) => {
+    const headers = [textHeader(DelayHeader.delayMs, 1e6), textHeader(DelayHeader.key, "k")];
+    const batch = buildBatch([{ key: bytesOf("a"), value: noBytes, timestamp: -1, headers }]);
+    as(user, "Produce", 9, produceRequest(batch, { name }));
+    const request = { topic: "t", token: token.repeat(22), key: bytesOf("k"), fromOffset: 0 };
+    return as(user, "CancelDelayedByKey", 0, request);
+  };
+  expect([cancelByKey("writer", "Q"), cancelByKey("ANONYMOUS", "g")]).toMatchObject([
+    { canceledCount: 1, ids: [] },
+    { canceledCount: 1, ids: [bytesOf("a")] },
+  ]);
 });
 
 test("delays: a delay topic needs its target", () => {

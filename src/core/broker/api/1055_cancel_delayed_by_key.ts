@@ -55,7 +55,9 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
           const id = readPayload(payload).key ?? noBytes;
           return table.select(id) === offset ? [id] : [];
         });
-        const result = { canceledCount: ids.length, ids, nextOffset: found.nextOffset };
+        const { nextOffset } = found;
+        const mayRead = broker.image.authorizer.isAllowed(call, "Read", "Topic", topic);
+        const result = { canceledCount: ids.length, ids: mayRead ? ids : [], nextOffset };
         if (ids.length === 0) return confirm(broker, partition, result, done);
         partition.cancel(ids, token, owner, (code) =>
           done(typeof code === "number" ? code : result),
