@@ -339,6 +339,13 @@ test.each([
   },
 );
 
+test("tracked selector: jobs that are sent close together count until a period after the last one", () => {
+  const queue = new Queue(jobs(4), { rateLimitMax: 2, rateLimitPerMs: 1000, lockMs: 1e6 });
+  const { state, rules } = queue;
+  for (const sentAt of [0, 20]) expect(state.send(queue.lock(1), rules, sentAt)).toBe(true);
+  expect([1119, 1120].map((now) => state.lockRoom(rules, now))).toEqual([0, 2]);
+});
+
 test("tracked selector: a lock that has ended is not taken back", () => {
   const queue = new Queue(jobs(1), { rateLimitMax: 2, rateLimitPerMs: 50 });
   const { state, rules } = queue;
