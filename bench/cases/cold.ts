@@ -11,6 +11,7 @@ import { readdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { elementAt } from "../../src/base/arrays.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
+import { leaderRebalanceIntervalMs } from "../../src/limits/limits.ts";
 import { countReads, Volume } from "../../test/cluster/chaos/volume.ts";
 import { cloudLimits } from "../../test/harness/disks/throttled_device.ts";
 import * as api from "../../test/harness/kafka/apis.ts";
@@ -36,6 +37,8 @@ const perSecond = { steps: 20, stepMs: 50 };
 const probeBytes = 10;
 const loadBeforeFaultMs = 2000;
 const inSyncMsMax = 1_800_000;
+/** A leader that resigned while the volumes stalled gets its partitions back at the periodic election. */
+const leadershipMsMax = 2 * leaderRebalanceIntervalMs;
 
 class ColdCluster {
   readonly name: string;
@@ -156,11 +159,12 @@ class ColdCluster {
   /** Waits until a node leads its share. It is not the controller, whose election is random. */
   async #chooseVictim(): Promise<Member> {
     const id = (await controllerOf(this.#system)) === 3 ? 2 : 3;
-    await until(`node ${id} leads a third of the partitions`, async () => {
+    const leadsShare = async () => {
       await Bun.sleep(200);
       const partitions = await this.producer.refreshMetadata();
       return partitions.filter(({ leader }) => leader === id).length >= 0.32 * partitionCount;
-    });
+    };
+    await until(`node ${id} leads a third of the partitions`, leadsShare, leadershipMsMax);
     return elementAt(this.#system.members, id - 1);
   }
 
