@@ -236,7 +236,7 @@ ${sizingSections(measured)}## Other figures
 
 ${measured.source} [The results](../${resultsPath}) have every round, and the commit that it measured.
 
-The systems take turns, and a run has at least three rounds unless noted. If the same code ran more than once, the figure covers the rounds of all its runs. Before the rounds, each system runs the workload until it has compiled its code and its rate has stopped rising, or until a time limit. Producers use \`acks=all\`. Three nodes keep three replicas, with \`min.insync.replicas=2\`. Kafka runs in combined KRaft mode, with the JVM flags and the 1 GB heap of its start script. In the runs of version 0.9.0, its JVM was Java 17. CPU time excludes the kernel's writeback and the threads of the JIT compilers, which on Bun also do a part of the garbage collection. The disk is virtual, and a benchmark cannot verify that it honors fsync.
+The systems take turns, and a run has at least three rounds unless noted. If the same code ran more than once, the figure covers the rounds of all its runs. Before the rounds, each system runs the workload until it has compiled its code and its rate has stopped rising, or until a time limit. Producers use \`acks=all\`. Three nodes keep three replicas, with \`min.insync.replicas=2\`. Kafka runs on Java 25 in combined KRaft mode, with the JVM flags and the 1 GB heap of its start script. CPU time excludes the kernel's writeback and the threads of the JIT compilers, which on Bun also do a part of the garbage collection. The disk is virtual, and a benchmark cannot verify that it honors fsync.
 
 ${handWrittenPart(published)}`;
 }

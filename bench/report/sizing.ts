@@ -55,7 +55,7 @@ ${ceilingTable(measured)}
 
 Each consumer of a backlog adds ${format(costOf(measured, "consume/1") * 100, 2)} ms of that thread per 100 MB. [Capacity planning](capacity.md) sizes a cluster from these figures.
 
-These are the rates of warm nodes. A node is slower while it still compiles its code: with one 16 KiB batch per request, three new nodes together took ${format(measured.median("first-load/3", "records_per_s"))} records/s.
+These are the rates after the warm-up, which the [first table](#on-a-local-disk) marks where it was too short. A node is slower while it still compiles its code: with one 16 KiB batch per request, three new nodes together took ${format(measured.median("first-load/3", "records_per_s"))} records/s.
 
 ## Direct I/O
 

@@ -65,7 +65,7 @@ function millionWrites(measured: Measurements): Target {
       ["over HTTP", rate(http) >= 1e6],
       ["with single records", rate(single) >= 1e6],
     ]),
-    `Warm nodes take these Kafka records of 100 B per second: ${listOf(rates)}. [Direct I/O](../docs/performance.md#direct-io) has its own rates. Over HTTP, they take ${summarize(measured.samples(http, "records_per_s"))} JSON records of 250 B, at 1,000 per request. With one Kafka record per request, they take ${format(rate(single))}.`,
+    `After their warm-up, the nodes take these Kafka records of 100 B per second: ${listOf(rates)}. [Direct I/O](../docs/performance.md#direct-io) has its own rates. Over HTTP, they take ${summarize(measured.samples(http, "records_per_s"))} JSON records of 250 B, at 1,000 per request. With one Kafka record per request, they take ${format(rate(single))}.`,
   ];
 }
 
@@ -140,7 +140,7 @@ function coordinatorTargets(measured: Measurements): Target[] {
     [
       "99% less disk I/O on a coordinator-only leader",
       metIf(leaderMb <= 0.01 * replicaMb),
-      `In one run, its disk wrote ${format(leaderMb)} MB instead of ${format(replicaMb)} MB. All disks together wrote ${format(clusterMb)} instead of ${format(defaultMb)} MB.`,
+      `Its disk wrote ${format(leaderMb)} MB instead of ${format(replicaMb)} MB. All disks together wrote ${format(clusterMb)} instead of ${format(defaultMb)} MB.`,
     ],
     [
       "100 to 500 partitions per coordinator-only node ‡",
