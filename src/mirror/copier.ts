@@ -156,7 +156,7 @@ export class Copier {
       this.#fail(part, fetchErrorOf(errorCode || ErrorCode.OFFSET_OUT_OF_RANGE, part.offset));
       return [];
     }
-    copy.onSourceRange({ start, end });
+    copy.onSourceRange({ start, end }, part.requestedAt, response.lastStableOffset);
     const records = response.records ?? noBytes;
     const converted = convertBatches({ ...response, records }, copy.sentTo);
     // A source without records still has a position. Its next batch starts there.
@@ -166,6 +166,12 @@ export class Copier {
     if (last === undefined) {
       if (converted.error === null) copy.onCopied(copy.end);
       else this.#fail(part, new Error(converted.error));
+      return [];
+    }
+    try {
+      copy.checkTombstones();
+    } catch (error) {
+      this.#fail(part, error);
       return [];
     }
     copy.sentTo = batchEndOffset(viewOf(last), 0);
@@ -261,5 +267,6 @@ function withSizeAdvice(error: unknown, appends: readonly Append[]): unknown {
 function partOf(copy: PartitionCopy) {
   const { topic, partition, attempt, epoch, sentTo, skipTo } = copy;
   const offset = Math.max(sentTo, skipTo);
-  return { copy, attempt, topic, partition, topicId: copy.of.sourceId, offset, epoch };
+  const [topicId, requestedAt] = [copy.of.sourceId, Date.now()];
+  return { copy, attempt, topic, partition, topicId, offset, epoch, requestedAt };
 }

@@ -3,6 +3,7 @@
 //
 //   resuming --resume--> copying --fail--> resuming
 //   resuming --other records at the same offsets--> diverged
+//   resuming, copying --tombstones may be missing--> diverged
 //
 // Invariant while copying: end <= sentTo, and the offsets between them are in flight.
 
@@ -36,6 +37,8 @@ const quietFailureMs = 10_000;
 const stoppedRetryMs = 10_000;
 /** A shorter delete.retention.ms would stop a partition at every restart. */
 const tombstoneMsMin = 60_000;
+/** A copy that is behind remembers this many ends of the source per delete.retention.ms. */
+const targetsPerRetention = 20;
 const startOver = "delete the topic in the destination to copy it again";
 
 /** Another mirror has appended first, or the topic was just promoted. */
@@ -72,8 +75,12 @@ export class PartitionCopy implements PartitionId {
   /** Why the copy is stopped, or has been failing for a while. */
   error: string | null = null;
   readonly #log: Log;
-  /** A high watermark of the source and when it was seen, until the copy reaches it. */
-  #target: { readonly end: number; readonly at: number } | null = null;
+  /** High watermarks of the source and when they were seen, oldest first, until the copy reaches them. */
+  readonly #targets: { readonly end: number; readonly at: number }[] = [];
+  /** When `sourceEnd` was requested. A process that was paused reads the response much later. */
+  #sourceEndAt = 0;
+  /** When the copy last needed no tombstone: it was empty, had all committed records, or allowed a gap. */
+  #exemptAt = 0;
   /** The source may have other records from this offset on. */
   #suspectFrom = Infinity;
   #failures = 0;
@@ -104,8 +111,9 @@ export class PartitionCopy implements PartitionId {
     if (this.end >= 0 && copy.end > this.end) this.clearFailure();
     [this.start, this.end] = [copy.start, copy.end];
     const { leaderEpoch } = await this.#sourceMetadata(clusters);
+    const requestedAt = Date.now();
     const original = await source.range(this);
-    this.onSourceRange(original);
+    this.onSourceRange(original, requestedAt);
     // Leader epochs are not enough: a source that was restored from a backup uses them again.
     this.suspect(Math.min(copy.end, original.end));
     if (original.end < copy.end) {
@@ -116,7 +124,8 @@ export class PartitionCopy implements PartitionId {
     await this.#compare(clusters, Math.max(original.start, copy.start));
     [this.#suspectFrom, this.epoch] = [Infinity, leaderEpoch];
     if (copy.end < original.start) await this.#checkGap(clusters, original.start);
-    if (copy.end < original.end) this.#checkTombstones();
+    if (copy.end === 0) this.#exemptAt = requestedAt;
+    this.checkTombstones();
     [this.sentTo, this.skipTo] = [copy.end, original.start];
     this.sourceLeader = await leaderOf(source.network, this);
     this.destinationLeader = await leaderOf(destination.network, this);
@@ -155,19 +164,29 @@ export class PartitionCopy implements PartitionId {
     );
   }
 
-  /** A key whose tombstone is missed would keep its old value in the destination. */
-  #checkTombstones(): void {
-    const { isCompacted, isFirstCopy, tombstoneMs } = this.of;
-    if (!isCompacted || isFirstCopy || this.end === 0) return;
-    if (Date.now() - this.syncedAt > Math.max(tombstoneMs, tombstoneMsMin))
-      this.#onLoss(
-        "the copy is further behind than delete.retention.ms, so the source may have removed tombstones",
-      );
+  /**
+   * Throws if the source may have removed a tombstone that the copy lacks, whose key would keep its
+   * old value in the destination. Call it before copying what a fetch has returned.
+   */
+  checkTombstones(): void {
+    const behindMs = Date.now() - Math.max(this.syncedAt, this.#exemptAt);
+    if (!this.of.isCompacted || behindMs <= this.#tombstoneMs) return;
+    // A retry would pass once the config is raised, which brings no tombstone back.
+    if (!this.of.allowsGaps) this.state = "diverged";
+    this.#onLoss(
+      "the copy is further behind than delete.retention.ms, so the source may have removed tombstones",
+      `raise that config in the source, and ${startOver}; or `,
+    );
+    this.#exemptAt = Date.now();
   }
 
-  #onLoss(lost: string): void {
+  get #tombstoneMs(): number {
+    return Math.max(this.of.tombstoneMs, tombstoneMsMin);
+  }
+
+  #onLoss(lost: string, remedy = ""): void {
     if (!this.of.allowsGaps)
-      throw new Error(`${lost}; to continue without them, add --allow-gaps ${this.topic}`);
+      throw new Error(`${lost}; ${remedy}to continue without them, add --allow-gaps ${this.topic}`);
     this.#log(`${lost}; continuing because of --allow-gaps`);
   }
 
@@ -176,18 +195,25 @@ export class PartitionCopy implements PartitionId {
     this.#suspectFrom = Math.min(this.#suspectFrom, offset);
   }
 
-  onSourceRange({ start, end }: OffsetRange): void {
-    [this.sourceStart, this.sourceEnd] = [start, end];
-    this.#target ??= { end, at: Date.now() };
+  /** `at` is when the range was requested. Compaction never passes the last stable offset. */
+  onSourceRange({ start, end }: OffsetRange, at: number, lastStableOffset = end): void {
+    [this.sourceStart, this.sourceEnd, this.#sourceEndAt] = [start, end, at];
+    if (this.end === lastStableOffset) this.#exemptAt = at;
+    const last = this.#targets.at(-1);
+    const intervalMs = this.#tombstoneMs / targetsPerRetention;
+    const isDue = last === undefined || at - last.at >= intervalMs;
+    if (isDue && this.#targets.length <= targetsPerRetention) this.#targets.push({ end, at });
   }
 
   /** The destination has acknowledged everything below `end`. */
   onCopied(end: number): void {
     this.end = end;
     this.clearFailure();
-    if (this.#target === null || end < this.#target.end) return;
-    this.syncedAt = end >= this.sourceEnd ? Date.now() : this.#target.at;
-    [this.#target, this.hasCaughtUp] = [null, true];
+    const reached = this.#targets.findLastIndex((target) => target.end <= end);
+    const target = this.#targets.splice(0, reached + 1).at(-1);
+    if (target === undefined) return;
+    this.syncedAt = end >= this.sourceEnd ? this.#sourceEndAt : target.at;
+    this.hasCaughtUp = true;
   }
 
   clearFailure(): void {

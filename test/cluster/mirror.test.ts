@@ -1,7 +1,7 @@
 // `pyralog mirror` between two Pyralog nodes: following the source, the errors that stop a partition,
 // and the failover of a standby. test/compat/migration.long.test.ts covers the planned cutover.
 
-import { afterAll, afterEach, beforeAll, expect, spyOn, test } from "bun:test";
+import { afterAll, afterEach, beforeAll, expect, setSystemTime, spyOn, test } from "bun:test";
 import { randomBytes } from "node:crypto";
 import { cpSync, rmSync } from "node:fs";
 import { viewOf } from "../../src/base/arrays.ts";
@@ -249,6 +249,45 @@ test("mirror: what the source deletes while the mirror is down stops a synced pa
   await untilStopped("down-empty", "deleted offsets 0 to 1");
   await untilStopped("down-table", "may have removed tombstones");
 }, 120_000);
+
+test.each([
+  ["stops", false, 1],
+  ["continues with --allow-gaps", true, 2],
+])(
+  "mirror: a running first copy that outlasts delete.retention.ms %s",
+  async (_, allowsGaps, end) => {
+    await using original = new Cluster({ bootstrap: [from.server.address] });
+    await using standby = new Cluster({ bootstrap: [to.server.address] });
+    const clusters = { source: original, destination: standby };
+    const name = `outlasted-${end}`;
+    await source.admin.createTopic({ name, configs: { "cleanup.policy": "compact" } });
+    await destination.admin.createTopic({ name, configs: { [mirrorSourceConfig]: "a/b" } });
+    const topic = {
+      name,
+      sourceId: (await original.network.topic(name)).topicId,
+      destinationId: (await standby.network.topic(name)).topicId,
+      ...{ allowsGaps, isCompacted: true, tombstoneMs: 86_400_000, isFirstCopy: true },
+    };
+    const lines: string[] = [];
+    const copy = new PartitionCopy(topic, 0, 0, (line) => lines.push(line));
+    const copyUntil = async (isDone: () => boolean) => {
+      const stop = new AbortController();
+      const copier = new Copier(clusters, Infinity, stop.signal);
+      copier.copies.add(copy);
+      const copying = copier.run();
+      await until("the copy continues or stops", isDone).finally(() => stop.abort());
+      await copying;
+    };
+    await produce(source, name, "a");
+    await copyUntil(() => copy.end === 1);
+    await produce(source, name, "b");
+    setSystemTime(Date.now() + 2 * topic.tombstoneMs);
+    await copyUntil(() => copy.isStopped || copy.end === 2).finally(() => setSystemTime());
+    expect(copy).toMatchObject({ end, isStopped: !allowsGaps });
+    expect(lines).toEqual([expect.stringContaining("may have removed tombstones")]);
+  },
+  120_000,
+);
 
 test("mirror: a topic that a client has created in the destination is never taken for a copy", async () => {
   for (const name of ["pair-copied", "pair-taken"]) {

@@ -59,7 +59,7 @@ export function addMirror(program: Command): void {
     .option("--shard <n/count>", "copy only this share of the topics, such as 1/3")
     .option(
       "--allow-gaps <patterns>",
-      "topics that continue if the source deletes uncopied records",
+      "topics that continue if the source deletes uncopied records or tombstones",
     );
   run.action(async () => (await load()).run(flagsOf(run)));
 

@@ -1,7 +1,8 @@
 // What `pyralog mirror` and the nodes of its destination share.
 //
 // The mirror reports on each topic by committing offset -1 for partition 0 to `mirrorGroup`, with a
-// `MirrorReport` as the metadata. The reports are only displayed; no copy depends on them (ADR 322).
+// `MirrorReport` as the metadata. A copy resumes from the destination's log (ADR 322), and learns from the
+// report only how long it has been behind.
 
 /** The topic config that marks a mirrored topic. Its value is CLUSTER_ID/TOPIC_ID of the source. */
 export const mirrorSourceConfig = "pyralog.mirror.source";
