@@ -189,7 +189,7 @@ ${tableOf(local)}
 The rows use these workloads:
 
 - **Steady load** is closest to an ordinary application. Java clients with default settings write 10,000 records of 1 KB per second to 100 partitions, and one consumer group reads them. The p99 is the time within which 99% of the records get from the producer to the consumer. In the row with transactions, the producer commits every 100 ms.
-- **Batches** measure the highest write rate. Four producers send prepared batches of 100-byte records as fast as the servers accept them. A request carries one batch, unless the row says otherwise. Real producers put the batches of several partitions into one request when they are busy. In the row with TLS, both the producers and the nodes use TLS with client certificates.
+- **Batches** measure the highest write rate. Four producers send prepared batches of 100-byte records as fast as the servers accept them. A request carries one batch, unless the row says otherwise. Real producers put the batches of several partitions into one request when they are busy. In the row with TLS, both the producers and the nodes use TLS with client certificates. With 1 MB batches, the disk limits Pyralog but not Kafka, which does not wait for it. On a machine with faster cores and an unsteady disk, the ratio of those two rows was about 0.3.
 - **Produce latency** is the time until a single record is acknowledged, at 500 writes per second. The p50 is the median.
 - **Backlog** is one consumer that reads 200 MB of recent records from 50 partitions. In the second of these rows, a proxy adds a delay of 50 ms, and the proxy also limits the rate.
 
