@@ -23,7 +23,8 @@ export interface Application {
   readonly mustStayUp?: true;
 }
 
-const flinkVersion = "2.3.1";
+/** The Kafka connector has no build for 2.4, and flink-connector-base none for 2.3.1. */
+const flinkVersion = "2.3.0";
 
 export function libsOf(...artifacts: [Artifact, ...Artifact[]]): string {
   const [[, name, version]] = artifacts;

@@ -5,11 +5,13 @@ import { join } from "node:path";
 import { Client } from "../../../src/client/client.ts";
 import { Child, removeScratchDir, scratchDir, waitUntil } from "../../harness/process/child.ts";
 import { Cluster } from "../../harness/servers/cluster.ts";
-import { kafkaVersion, mavenLibs } from "../../harness/tools/kafka_jars.ts";
+import { mavenLibs } from "../../harness/tools/kafka_jars.ts";
 import { root } from "../../harness/tools/tools.ts";
 import { java } from "./applications.ts";
 
 const icebergVersion = "1.12.0";
+/** The sink needs the class AppInfoParser, which Kafka 4.4 has moved. */
+const connectVersion = "4.3.1";
 const deadlineMs = 180_000;
 
 /** Of the latest snapshot. The files are missing before the first commit, and briefly during each. */
@@ -23,12 +25,12 @@ async function countRows(table: string): Promise<number> {
 }
 
 test("iceberg: the sink's table has each of 100,000 records once after node kills", async () => {
-  const libs = mavenLibs(`iceberg-${icebergVersion}`, [
+  const libs = mavenLibs(`iceberg-${icebergVersion}-${connectVersion}`, [
     ["org.apache.iceberg", "iceberg-kafka-connect", icebergVersion],
     ["org.apache.iceberg", "iceberg-parquet", icebergVersion],
     ["org.apache.iceberg", "iceberg-orc", icebergVersion],
     ["org.apache.hadoop", "hadoop-client-runtime", "3.5.0"],
-    ["org.apache.kafka", "connect-runtime", kafkaVersion],
+    ["org.apache.kafka", "connect-runtime", connectVersion],
     ["org.slf4j", "slf4j-simple", "2.0.20"],
   ]);
   const command = await java("IcebergApp", libs);

@@ -15,15 +15,15 @@ import type { Fixture, Workload } from "../workload.ts";
 import { Application } from "./application.ts";
 
 const partitionCount = 12;
-/** The last version for which confluent-kafka 1.9 has a wheel. */
-const pythonVersion = "3.10";
+/** By version of confluent-kafka. Python 3.10 is the last for which 1.9 has a wheel. */
+const pythonVersions = { "1.9.2": "3.10", "2.2.0": "3.10", "2.5.3": "3.10", "2.17.0": "3.14" };
 /** This client accepts a leader only with a higher epoch. A second one starts on a cut-off node. */
 const [strictClient, lateClient] = ["confluent-kafka-2.5.3", "confluent-kafka-2.5.3-late"];
 
 /** Returns the command of each client. */
 export async function installClientVersions(): Promise<Record<string, string[]>> {
   const commands: Record<string, string[]> = {};
-  for (const version of ["1.9.2", "2.2.0", "2.5.3", "2.17.0"]) {
+  for (const [version, pythonVersion] of Object.entries(pythonVersions)) {
     const python = olderPython(pythonVersion, [`confluent-kafka==${version}`]);
     commands[`confluent-kafka-${version}`] = [...python, join(import.meta.dir, "round_trip.py")];
   }
