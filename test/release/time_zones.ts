@@ -1,5 +1,5 @@
 // Compares the time zone rules of schedules with the latest IANA release, for each day of the next two years.
-// It fails if a zone differs that the guide does not name, or if the guide has another version. A newer Bun
+// It fails if a zone differs that the manual does not name, or if the manual has another version. A newer Bun
 // may have newer rules. It needs Python with pip.
 //
 //   bun run time-zones
@@ -11,7 +11,7 @@ import { $ } from "bun";
 import { timeZoneRulesVersion } from "../../src/contracts/operations/time_zones.ts";
 import { calendar } from "../../src/server/host/cron.ts";
 
-const guidePath = "docs/jobs/schedules.md";
+const pagePath = "docs/reference/delays.md";
 const days = Array.from({ length: 730 }, (_, day) => Date.now() + day * 86_400_000);
 
 /** Without a search path, zoneinfo reads the package instead of the system's files. */
@@ -32,9 +32,9 @@ async function latestRules(): Promise<{ version: string; zones: Record<string, n
 }
 
 const { version, zones } = await latestRules();
-const guide = await Bun.file(join(import.meta.dir, "../..", guidePath)).text();
+const page = await Bun.file(join(import.meta.dir, "../..", pagePath)).text();
 console.log(`${Object.keys(zones).length} zones: ${timeZoneRulesVersion} against ${version}`);
-const missing = guide.includes(timeZoneRulesVersion) ? [] : [timeZoneRulesVersion];
+const missing = page.includes(timeZoneRulesVersion) ? [] : [timeZoneRulesVersion];
 for (const [name, offsets] of Object.entries(zones)) {
   const isKnown = calendar.validate("@daily", name) === null;
   const wrong = days.filter(
@@ -43,9 +43,9 @@ for (const [name, offsets] of Object.entries(zones)) {
   if (wrong.length === 0) continue;
   const dates = [wrong[0], wrong.at(-1)].map((ms) => new Date(ms ?? 0).toISOString().slice(0, 10));
   console.log(`${name} differs on ${wrong.length} days, from ${dates.join(" to ")}`);
-  if (!guide.includes(`\`${name}\``)) missing.push(name);
+  if (!page.includes(`\`${name}\``)) missing.push(name);
 }
 if (missing.length > 0) {
-  console.error(`update Bun, or name these in ${guidePath}: ${missing.join(", ")}`);
+  console.error(`update Bun, or name these in ${pagePath}: ${missing.join(", ")}`);
   process.exitCode = 1;
 }

@@ -193,12 +193,21 @@ export const intendedDifferences: readonly IntendedDifference[] = [
       (d.command.startsWith("Describe(4)") && Object(d.kafka).readOnly === true),
   },
   {
-    title: "The most and the fewest attempts of a share group",
-    behavior:
-      "`group.share.max.delivery.count.limit` defaults to 25, and a group can have a `share.delivery.count.limit` of 1. In Kafka, the default is 10, and the lowest limit is 2.",
-    reason:
-      "A queue needs that many attempts to retry a job for days, and some jobs must not be retried at all.",
+    title: "The most attempts of a share group",
+    behavior: "`group.share.max.delivery.count.limit` defaults to 25. In Kafka, the default is 10.",
+    reason: "A queue needs that many attempts to retry a job for days.",
     matches: (d) => d.path.includes("/configs/group.share.max.delivery.count.limit/"),
+  },
+  {
+    title: "The fewest attempts of a share group",
+    behavior:
+      "A group can have a `share.delivery.count.limit` of 1. In Kafka, the lowest limit is 2.",
+    reason: "Some jobs must not be retried at all.",
+    endsSequence: true,
+    example: { family: "configs", seed: 812408092 },
+    matches: (d) =>
+      hasErrors(d, "INVALID_CONFIG", "NONE") &&
+      d.command.includes('{"name":"share.delivery.count.limit","value":"1"}'),
   },
   {
     title: "Validation of dynamic broker configs",
