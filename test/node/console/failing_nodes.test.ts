@@ -212,6 +212,11 @@ test("console: a rebalance and a drain say why they cannot finish", async () => 
   await ui.see(/Node 3 cannot finish draining.*only 2 other nodes are active/);
   await ui.click("Undrain");
   await ui.submit();
+  // The next test ends the quorum, and this node then keeps the state that it has.
+  await ui.page
+    .getByText(/cannot finish draining/)
+    .first()
+    .waitFor({ state: "hidden" });
 });
 
 test("console: with two nodes down, topics are unavailable and the past traffic remains", async () => {
