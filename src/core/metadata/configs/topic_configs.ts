@@ -54,7 +54,7 @@ const minuteMs = 60_000;
 const hourMs = 3_600_000;
 const throttledReplicas: ValueRule = {
   kind: "pattern",
-  pattern: /^(\*|(\d+:\d+)?(,(\d+:\d+)?)*)$/,
+  pattern: /^(,*\*,*|(\d+:\d+)?(,(\d+:\d+)?)*)$/,
   expected: "'*' or a list of partition:broker pairs",
 };
 
