@@ -14,7 +14,8 @@ interface FieldDifference {
   readonly errorCode: unknown;
 }
 
-export interface Difference extends FieldDifference, Pick<Exchange, "api" | "version"> {
+/** Its `response` is Kafka's, unless only Pyralog has one. */
+export interface Difference extends FieldDifference, Exchange {
   /** The command as it is printed: its name, then its arguments as JSON. */
   readonly command: string;
   /** All commands so far, one per line. */

@@ -70,8 +70,9 @@ export const intendedDifferences: readonly IntendedDifference[] = [
         d.path === "/memberEpoch" &&
         d.pyralog === Number(d.kafka) + 1) ||
       (/^Leave.*\n((Offset|ConsumerGroupDescribe).*\n)*Join .*"topics":\[\]/m.test(d.history) &&
-        d.path.endsWith("/targetAssignment/topicPartitions/$t") &&
-        d.kafka === undefined),
+        ((d.path.endsWith("/targetAssignment/topicPartitions/$t") && d.kafka === undefined) ||
+          // A classic member's assignment without partitions has 10 bytes.
+          (d.api === "SyncGroup" && String(d.kafka).startsWith("10 bytes")))),
   },
   {
     title: "A classic heartbeat detects new partitions",
@@ -133,6 +134,21 @@ export const intendedDifferences: readonly IntendedDifference[] = [
       d.path.endsWith("/startOffset") &&
       Number(d.kafka) >= 0 &&
       Number(d.kafka) < Number(d.pyralog),
+  },
+  {
+    title: "A share fetch that redeliveries have filled",
+    behavior:
+      "If redelivered records reach `maxRecords`, the response has no new records. Kafka can add the rest of a batch of which a part was acquired before.",
+    reason: "The member requested no more, and the next fetch returns those records.",
+    endsSequence: true,
+    example: { family: "share-groups", seed: 135543029 },
+    matches: (d) => {
+      if (d.api !== "ShareFetch" || d.pyralog !== undefined) return false;
+      const { acquired } = d.response as { acquired: { deliveryCount: number }[] };
+      const redeliveries = acquired.filter(({ deliveryCount }) => deliveryCount > 1).length;
+      const maxRecords = Number(/"maxRecords":(\d+)/.exec(d.command)?.[1]);
+      return Object(d.kafka).deliveryCount === 1 && redeliveries >= maxRecords;
+    },
   },
   {
     title: "Batches that contradict themselves",
@@ -258,7 +274,7 @@ export const intendedDifferences: readonly IntendedDifference[] = [
     example: { family: "transactions", seed: 355 },
     matches: (d) =>
       (hasErrors(d, "OUT_OF_ORDER_SEQUENCE_NUMBER", "NONE") &&
-        /("isTransactional":true.*"isTransactional":false.*"isTransactional":\w+|Produce [^\n]*"next-epoch".*"isTransactional":true)\}$/s.test(
+        /("isTransactional":true.*"isTransactional":false.*"isTransactional":\w+|Produce [^\n]*"next-epoch".*"isTransactional":true(.*"isTransactional":false)?)\}$/s.test(
           d.history,
         )) ||
       // Both servers reject a plain batch in an open transaction, but Kafka first checks that state.
@@ -282,7 +298,11 @@ export const intendedDifferences: readonly IntendedDifference[] = [
     endsSequence: true,
     example: { family: "transactions", seed: 148 },
     matches: (d) =>
-      d.api === "TxnOffsetCommit" && hasErrors(d, "NONE", "INVALID_PRODUCER_ID_MAPPING"),
+      d.api === "TxnOffsetCommit" &&
+      (hasErrors(d, "NONE", "INVALID_PRODUCER_ID_MAPPING") ||
+        // Kafka goes on to check the group's member.
+        (d.command.includes('"unknown-id"') &&
+          hasErrors(d, "UNKNOWN_MEMBER_ID", "INVALID_PRODUCER_ID_MAPPING"))),
   },
   {
     title: "Specific errors",
