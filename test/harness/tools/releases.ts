@@ -18,7 +18,7 @@ export function buildRelease(commit: string): string {
   });
 }
 
-export const previousRelease = { version: "0.9.0", commit: "ce057028", featureLevel: 9 };
+export const previousRelease = { version: "0.10.0", commit: "5c2bae1a", featureLevel: 10 };
 
 /** PYRALOG_PREVIOUS_BIN saves the build. */
 export function previousExecutable(): string {

@@ -13,11 +13,10 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { MetadataView } from "../image/metadata_view.ts";
 import { errorResult, type Plan, success } from "./plan_result.ts";
 
-/** The name of the level in ApiVersions and UpdateFeatures. */
 /** The highest feature level that this version can read and write. */
-export const featureLevelMax = 10;
+export const featureLevelMax = 11;
 /** The lowest level at which this version runs, which is that of the previous release. */
-export const featureLevelMin = 9;
+export const featureLevelMin = 10;
 /**
  * A journal may have the records of any earlier level, which apply by the rules of that level.
  * Below this one, a prefix folds no epochs (ADR 43) and a reassignment moves no single ones (ADR 97).
