@@ -529,6 +529,8 @@ export class ControlNode {
       if (raft.last < index) return false;
       this.#replica.append(records, base, { index, term: raft.term });
     }
+    // A command that the controller has repeated changes nothing, and is not logged again.
+    if (records.length === 0 && proposal.request === internalRequest) return true;
     this.#proposals.addPlanned(proposal, outcome, raft.last, raft.term, raft.applied);
     if (outcome.kind === "register" && outcome.result.code === ErrorCode.NONE)
       this.#logRegistration(proposal.command, outcome.result.message);
@@ -571,7 +573,8 @@ export class ControlNode {
   }
 
   #respond(proposer: Proposer, outcome: Outcome | null, index: Index): void {
-    if (proposer.request === internalRequest) return;
+    if (proposer.request === internalRequest)
+      return outcome?.kind === "rejected" ? undefined : proposer.onCommitted?.();
     if (proposer.node === null) {
       assert(outcome !== null, "a local proposal always has an outcome");
       if (outcome.kind === "register") this.#replica.startPublishing();
@@ -682,13 +685,15 @@ export class ControlNode {
     if (this.#leaderTerm === 0 || this.#replica.isLoading) return;
     for (const command of this.#membership.pollCommands(this.image)) {
       const { kind, node } = command;
-      if (kind === "fence" && this.#membership.stopping.has(node))
-        this.#out.log("info", "node-stopped", { node });
-      else if (kind === "fence")
-        this.#out.log("warn", "node-fenced", { node, ...this.#membership.describeFailure(node) });
-      else if (kind === "unfence") this.#out.log("info", "node-unfenced", { node });
-      else this.#out.log("warn", "node-lost", { node, ...this.#membership.describeFailure(node) });
-      this.#proposals.add(internalProposer, command, this.#now);
+      const failure = { node, ...this.#membership.describeFailure(node) };
+      const isStopping = this.#membership.stopping.has(node);
+      const onCommitted = (): void => {
+        if (kind === "unfence") this.#out.log("info", "node-unfenced", { node });
+        else if (kind !== "fence") this.#out.log("warn", "node-lost", failure);
+        else if (isStopping) this.#out.log("info", "node-stopped", { node });
+        else this.#out.log("warn", "node-fenced", failure);
+      };
+      this.#proposals.add({ ...internalProposer, onCommitted }, command, this.#now);
     }
     const transfer = this.#membership.pollLeaderTransfers(this.image);
     if (transfer !== null) {

@@ -16,6 +16,8 @@ export interface Proposer {
   readonly node: NodeId | null;
   readonly bootId: number;
   readonly request: number;
+  /** Logs a command of the controller itself. A controller that is cut off commits nothing. */
+  readonly onCommitted?: () => void;
 }
 
 /** The `request` of a command that the controller proposes itself. Its outcome is dropped. */

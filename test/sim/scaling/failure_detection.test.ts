@@ -80,6 +80,14 @@ test("a paused controller keeps its role until the election timeout, and no node
   expect(cluster.fenced).toEqual([]);
 });
 
+test("a controller that is cut off logs no fence, because it commits none", () => {
+  const cluster = new RingCluster(3).start();
+  const victim = cluster.controllerId;
+  cluster.network.partition([victim], [1, 2, 3], "both");
+  cluster.runFor(3000);
+  expect(cluster.fenced).toEqual([victim]);
+});
+
 test("heartbeat ring: fences nodes that are cut off together with their monitors", () => {
   const cluster = new RingCluster(25).start();
   const ids = cluster.nodes.map(({ id }) => id);
