@@ -216,6 +216,7 @@ export const suites: readonly Suite[] = [
     `${otherModules} test/runner/*.test.ts test/runner/coverage test/harness`,
     { ...library, ...sharesProcess },
   ),
+  plain.files("models", "the runner of the models", "test/models", executable),
   plain.files("kafka", "the Kafka protocol", "test/node/kafka", executable),
   plain.files("authentication", "logins and listeners", "test/node/authentication", executable),
   plain.files("server", "startup, shutdown, reload and TLS", "test/node/server", {
