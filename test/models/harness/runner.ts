@@ -61,12 +61,12 @@ export async function runSeed<State, System>(
       if (view === failure.view) throw error;
     }
   });
-  const { failed, errorInstance } = await fc.check(property, { seed, numRuns: 1, plugins: [fc.unbiased()] });
-  const text =
-    errorInstance instanceof DifferenceError ? errorInstance.message : Bun.inspect(errorInstance);
-  return {
-    script: original?.script ?? [],
-    met: original?.met ?? new Set(),
-    failure: failed ? text : null,
-  };
+  let text: string | null = null;
+  try {
+    await fc.assert(property, { seed, numRuns: 1, plugins: [fc.unbiased()] });
+  } catch (error) {
+    const cause = error instanceof Error ? (error.cause ?? error) : error;
+    text = cause instanceof DifferenceError ? cause.message : Bun.inspect(cause);
+  }
+  return { script: original?.script ?? [], met: original?.met ?? new Set(), failure: text };
 }
