@@ -238,13 +238,13 @@ const TopicRecord = record("TopicRecord", {
   pendingReplicationFactor: int16.tag(0),
   /** In snapshots and restores: `Topic.growths`. */
   growths: array({ fromCount: int32, wall: int64 }).tag(1),
-  /** A recovery or a restore has brought the topic back. Needs feature level 9. */
+  /** A recovery or a restore has brought the topic back. */
   isRecovered: bool.tag(2),
-  /** Index in `singleReplicaOrigins`. Needs feature level 9. */
+  /** Index in `singleReplicaOrigins`. */
   singleReplica: int8.tag(3),
-  /** In snapshots and restores: the topic is keyed, but was not always. Needs feature level 9. */
+  /** In snapshots and restores: the topic is keyed, but was not always. */
   wasKeyedLater: bool.tag(4),
-  /** In snapshots and restores: `Topic.recovery`. Needs feature level 10. */
+  /** In snapshots and restores: `Topic.recovery`. */
   recovery: struct({ mark: string, previousMark: string, ends: array(int64) })
     .nullable()
     .tag(9)

@@ -40,10 +40,8 @@ export const deliveryState = {
   /** A stored record has either this or `runs`. See `packRuns`. */
   packedRuns: array(int16).tag(0),
   deletedCount: int64.tag(1),
-  /** These two need feature level 9. */
   backoffs: struct({ count: int32, end: int64 }).nullable().default(null).tag(2),
   locks: array({ from: int64, to: int64, holder: string }).tag(3),
-  /** Needs feature level 9, like the config that selects it. */
   ordered: struct({
     ...{ scanOffset: int64, unfinished: int64, retried: int32, archiving: int32 },
     ...{ keys: bytes, holders: array(string) },
@@ -51,7 +49,6 @@ export const deliveryState = {
     .nullable()
     .default(null)
     .tag(20),
-  /** Needs feature level 10. */
   tracked: struct({ secret: array(int32), replayOffset: int64, recovery: int64 })
     .nullable()
     .default(null)
@@ -68,7 +65,7 @@ export const shareRecordTypes = {
     { group: string },
     {
       epoch: int32,
-      /** About when it last had a worker, in Unix ms. 0 unless it has had a hold, which needs feature level 9. */
+      /** About when it last had a worker, in Unix ms. 0 unless it has had a hold. */
       usedAt: int64.tag(0),
       /** In Unix ms. 0 in a record that lacks it, and 1 once `OldQueues` has examined such a group. */
       createdAt: int64.tag(1),
@@ -99,13 +96,13 @@ export const shareRecordTypes = {
       partitionCount: int32,
       ...fence,
       ...deliveryState,
-      /** The process that has loaded the state and not sent its last save, or 0. Needs feature level 9. */
+      /** The process that has loaded the state and not sent its last save, or 0. */
       bootId: int64.tag(10),
     },
   ),
   /**
-   * One page of a partition's backoffs (src/core/queue/store/backoff_page.ts), which needs feature level 9.
-   * A page with a negative number belongs to a tracked queue, and needs feature level 10.
+   * One page of a partition's backoffs (src/core/queue/store/backoff_page.ts).
+   * A page with a negative number belongs to a tracked queue.
    */
   "share-backoffs": recordType(
     "Backoffs",

@@ -64,7 +64,7 @@ export const shareTables = {
   "share-survey": table(3, "ShareSurvey", {
     request: int64,
     group: string,
-    /** A partition can name another group, which needs feature level 10. */
+    /** A partition can name another group. */
     partitions: array({ topicId: uuid, partition: partitionIndex, group: string.tag(0) }),
   }),
   /** In request order. `end` is the high watermark, or -1 if the partition is not open there. */
@@ -82,7 +82,7 @@ export const shareTables = {
   "dead-letters-written": table(6, "DeadLettersWritten", response),
   /** From the coordinator to a leader: load this state, because its dead letters are not written yet. */
   "share-resume": table(7, "ShareResume", { group: string, owner: string, stateId: string }),
-  /** From a leader that is about to apply retention to a topic with holds, which need feature level 9. */
+  /** From a leader that is about to apply retention to a topic with holds. */
   "share-find-holder": table(8, "ShareFindHolder", { request: int64, group: string }),
   "share-holder": table(9, "ShareHolder", {
     ...response,
@@ -91,13 +91,13 @@ export const shareTables = {
     isAbandoned: bool,
     isTrial: bool.tag(0),
   }),
-  /** From the coordinator to a leader: end the backoffs of this state. Needs feature level 9. */
+  /** From the coordinator to a leader: end the backoffs of this state. */
   "share-retry": table(10, "ShareRetry", { request: int64, group: string, owner: string }),
   "share-retried": table(11, "ShareRetried", { ...response, count: int32 }),
-  /** From a leader to the group's coordinator, for a suspect. It may be repeated. Needs feature level 10. */
+  /** From a leader to the group's coordinator, for a suspect. It may be repeated. */
   "share-claim-turn": table(12, "ShareClaimTurn", { group: string, claim: int64, isClaimed: bool }),
   "share-turn": table(13, "ShareTurn", { group: string, claim: int64, isGranted: bool }),
-  /** Like `share-retry`, but has the leader create the state and track its jobs. Needs feature level 10. */
+  /** Like `share-retry`, but has the leader create the state and track its jobs. */
   "share-track": table(14, "ShareTrack", { request: int64, group: string, owner: string }),
 };
 

@@ -110,10 +110,7 @@ function validateOptions(options: DelayOptions): string | null {
   return id === undefined ? null : validateId(id);
 }
 
-/**
- * Returns the record that makes `record` wait, or what is wrong. `now` is Unix ms, and matters only to a
- * leader that does not know the header of a relative delay.
- */
+/** Returns the record that makes `record` wait, or what is wrong. `now` is Unix ms. */
 export function toDelayedRecord(
   record: NewRecord,
   options: DelayOptions,
@@ -129,10 +126,11 @@ export function toDelayedRecord(
   // A handler may send on the headers of a record that was delayed before.
   const headers = (record.headers ?? []).filter(({ key }) => !reservedNames.has(key));
   if (record.key !== null) headers.push({ key: DelayHeader.key, value: record.key });
-  if (deliverAt !== null) headers.push(textHeader(DelayHeader.deliverAt, deliverAt));
   if (delayMs !== undefined) headers.push(textHeader(DelayHeader.delayMs, Math.ceil(delayMs)));
-  else if (deliverAt !== null && (everyMs ?? cron) !== undefined)
-    headers.push(textHeader(DelayHeader.startAt, deliverAt));
+  else if (deliverAt !== null) {
+    headers.push(textHeader(DelayHeader.deliverAt, deliverAt));
+    if ((everyMs ?? cron) !== undefined) headers.push(textHeader(DelayHeader.startAt, deliverAt));
+  }
   if (partition !== undefined) headers.push(textHeader(DelayHeader.partition, partition));
   if (everyMs !== undefined) headers.push(textHeader(DelayHeader.everyMs, everyMs));
   if (cron !== undefined) headers.push(textHeader(DelayHeader.cron, cron));

@@ -108,7 +108,7 @@ function invalidRequest(host: Pick<JobHost, "errorOf">, message: string): Error 
 /** Throws if the node is Apache Kafka, or an older Pyralog. */
 export function requireJobs(node: Endpoint): Endpoint {
   if (node.newestVersion("DescribeJobs") >= 0) return node;
-  const message = 'this needs Pyralog 0.10.0 on every node, and "pyralog cluster upgrade finalize"';
+  const message = "this needs Pyralog 0.10.0 or later";
   throw node.errorOf(ErrorCode.POLICY_VIOLATION, "jobs", message);
 }
 

@@ -84,8 +84,7 @@ export async function listQueues(
 }
 
 function needsUpgrade(node: Endpoint): Error {
-  const message =
-    'listing queues needs Pyralog 0.10.0 on every node, and "pyralog cluster upgrade finalize"';
+  const message = "listing queues needs Pyralog 0.10.0 or later";
   return node.errorOf(ErrorCode.INVALID_REQUEST, "queues", message);
 }
 

@@ -35,7 +35,7 @@ import {
 } from "./obstacles.ts";
 import { savePromotions } from "./ownership.ts";
 import { comparedOffsets, type Log } from "./partition_copy.ts";
-import { copyQueueConfigs, liftUnmarkedLimits } from "./queue_configs.ts";
+import { copyQueueConfigs } from "./queue_configs.ts";
 import { findUnpaused } from "./delays.ts";
 
 export interface PromotedPartition extends PartitionId {
@@ -236,11 +236,6 @@ export async function failOver(
         if (error) throw error;
       }),
     );
-  await liftUnmarkedLimits(
-    destination,
-    topics.map(({ name }) => name),
-    log,
-  );
   return makeWritable(
     destination,
     topics,

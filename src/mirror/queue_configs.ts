@@ -6,13 +6,7 @@ import { KafkaError } from "../client/client.ts";
 import { QueueConfig } from "../contracts/log/share.ts";
 import { copiedDefaultOf, copiedDefaultsConfig } from "../contracts/operations/mirror.ts";
 import { formatHold, holdsConfig, parseHolds } from "../contracts/operations/queue_holds.ts";
-import {
-  type Cluster,
-  type Clusters,
-  forEachConcurrently,
-  messageOf,
-  type Selector,
-} from "./cluster.ts";
+import { type Clusters, forEachConcurrently, messageOf, type Selector } from "./cluster.ts";
 import { type ConfigOverrides, valueOf } from "./configs.ts";
 import type { Log } from "./partition_copy.ts";
 
@@ -113,36 +107,6 @@ export async function copyQueueConfigs(
         });
   });
   return errors.sort().join("\n") || null;
-}
-
-/**
- * Before a failover, turns off the limits that would delete unfinished jobs although the source has kept
- * them. A standby that cannot mark a copied default has no way to tell it from a limit of the topic.
- */
-export async function liftUnmarkedLimits(
-  destination: Cluster,
-  topics: readonly string[],
-  log: Log,
-): Promise<void> {
-  const { admin } = destination;
-  await forEachConcurrently([...(await destination.configs(topics))], async ([topic, configs]) => {
-    const limits = retentionConfigs.filter(
-      (name) => !isDefault(configs, name) && Number(valueOf(configs, name)) >= 0,
-    );
-    if (limits.length === 0 || valueOf(configs, holdsConfig) === "") return;
-    const marks = limits.map((name) => copiedDefaultOf(name, valueOf(configs, name))).join();
-    try {
-      return await admin.configureTopic(topic, { [copiedDefaultsConfig]: marks }, true);
-    } catch (error) {
-      if (!isUnsupported(error)) throw error;
-    }
-    const before = limits.map((name) => `${name}=${valueOf(configs, name)}`).join(" and ");
-    // The old values come first, because a repeated command would not find them.
-    log(
-      `warning: turning off ${before} of ${topic}, which could delete unfinished jobs, because the standby's upgrade is not finalized; remove the setting to get this cluster's default, which spares them`,
-    );
-    await admin.configureTopic(topic, Object.fromEntries(limits.map((name) => [name, "-1"])));
-  });
 }
 
 /** Whether the cluster's release or feature level lacks a config. */

@@ -19,7 +19,6 @@ import { appendBatches, Cluster } from "../../src/mirror/cluster.ts";
 import { valueOf } from "../../src/mirror/configs.ts";
 import { commitPositions, noGroups } from "../../src/mirror/group_offsets.ts";
 import { findObstacles } from "../../src/mirror/obstacles.ts";
-import { failOver } from "../../src/mirror/promotion.ts";
 import { copyQueueConfigs } from "../../src/mirror/queue_configs.ts";
 import { rollBack } from "../../src/mirror/rollback.ts";
 import { convertBatches } from "../../src/wire/mirrored_batches.ts";
@@ -209,34 +208,6 @@ test("cutover: a source that cannot extend a Deny to dead letters does not preve
   expect(await copy("rollback")).toBeNull();
   expect(valueOf(await old.admin.topicConfigs("dlq.jobs"), name)).toBe("jobs,later");
   expect(warnings).toEqual([expect.stringContaining("only once its upgrade is finalized")]);
-});
-
-test("cutover: a standby that cannot mark a copied default keeps the jobs of its queues", async () => {
-  const { cluster, admin } = next;
-  const [held, limit] = [{ "pyralog.queue.holds": "g" }, { "retention.ms": "1000" }];
-  const warnings: string[] = [];
-  const retentionAfterFailover = async (name: string, configs: Record<string, string>) => {
-    const source = "cluster/topic";
-    await admin.createTopic({ name, configs: { ...configs, [mirrorSourceConfig]: source } });
-    await failOver(cluster, [{ ...(await admin.topic(name)), source }], 0, (line) =>
-      warnings.push(line),
-    );
-    return valueOf(await admin.topicConfigs(name), "retention.ms");
-  };
-  expect(await retentionAfterFailover("explicit", { ...held, ...limit })).toBe("1000");
-  const configure = cluster.admin.configureTopic.bind(cluster.admin);
-  using _level9 = spyOn(cluster.admin, "configureTopic").mockImplementation(
-    (name, changes, ...rest) =>
-      changes["pyralog.mirror.defaults"]
-        ? Promise.reject(new KafkaError(ErrorCode.INVALID_CONFIG, name))
-        : configure(name, changes, ...rest),
-  );
-  expect([
-    await retentionAfterFailover("unheld", limit),
-    await retentionAfterFailover("inherited", held),
-    await retentionAfterFailover("unmarked", { ...held, ...limit }),
-  ]).toEqual(["1000", `${200 * 3_600_000}`, "-1"]);
-  expect(warnings).toEqual([expect.stringContaining("retention.ms=1000 of unmarked")]);
 });
 
 test("cutover: the copied progress of a redrive outlasts the retention of offsets", async () => {

@@ -58,7 +58,6 @@ export class Gateway {
   readonly log: Log;
   readonly version: string;
   readonly authorizer: Authorizer;
-  readonly featureLevel: () => number;
   readonly clusterId: () => string;
   /** -1 if the topic has been deleted. */
   readonly leaderEpochOf: (topic: Topic, partition: number) => number;
@@ -104,7 +103,6 @@ export class Gateway {
     this.version = settings.version;
     this.authorizer = image.authorizer;
     this.clusterId = () => image.clusterId;
-    this.featureLevel = () => image.featureLevel;
     this.leaderOf = (slot) => image.leaderOf(slot);
     this.leaderEpochOf = (topic, partition) => {
       const slot = image.topicById(topic.id)?.slotOf(partition);

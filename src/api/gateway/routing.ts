@@ -5,8 +5,7 @@ import { ErrorCode } from "../../base/error_code.ts";
 import type { NodeId, Slot } from "../../base/ids.ts";
 import { type ClusterImage, type Topic } from "../../core/metadata/metadata.ts";
 import type { RequestBody, RequestName, ResponseBody } from "../../server/requests/request.ts";
-import { delayMovesLevel, delayTopicOf } from "../../contracts/log/delays.ts";
-import { jobsLevel } from "../../contracts/log/jobs.ts";
+import { delayTopicOf } from "../../contracts/log/delays.ts";
 
 /** Used only to choose a node. Nothing read from it is returned to a client. */
 export interface Topology {
@@ -108,11 +107,9 @@ function byGroupId<Q extends { readonly groupId: string }>() {
   };
 }
 
-/** Below `level`, the leader may not know the API, and this node rejects the request. */
-function byDelayTopic<Q extends { readonly topic: string }>(level = 0) {
+function byDelayTopic<Q extends { readonly topic: string }>() {
   return {
     split(topology: Topology, body: Q): Parts<Q> {
-      if (topology.image.featureLevel < level) return [[topology.self, body]];
       const slot = topology.image.topicByName(delayTopicOf(body.topic))?.slotOf(0);
       return [[leaderOf(topology, slot), body]];
     },
@@ -120,11 +117,9 @@ function byDelayTopic<Q extends { readonly topic: string }>(level = 0) {
   };
 }
 
-/** Below `jobsLevel`, the leader may not know the API, and this node rejects the request. */
 function byQueuePartition<Q extends { readonly topic: string; readonly partition?: number }>() {
   return {
     split(topology: Topology, body: Q): Parts<Q> {
-      if (topology.image.featureLevel < jobsLevel) return [[topology.self, body]];
       const slot = topology.image.topicByName(body.topic)?.slotOf(body.partition ?? 0);
       return [[leaderOf(topology, slot), body]];
     },
@@ -215,8 +210,8 @@ export const routes: { readonly [N in RequestName]?: Route<N> } = {
   LookUpDelayed: byDelayTopic(),
   CancelDelayed: byDelayTopic(),
   ListSchedules: byDelayTopic(),
-  ListDelayed: byDelayTopic(delayMovesLevel),
-  CancelDelayedByKey: byDelayTopic(delayMovesLevel),
+  ListDelayed: byDelayTopic(),
+  CancelDelayedByKey: byDelayTopic(),
   OffsetFetch: {
     split: (topology, body) => toCoordinator(topology, only(body.groups).groupId, body),
     entries: ({ groups }) => groups,

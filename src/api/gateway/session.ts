@@ -15,7 +15,6 @@ import {
   type PartitionIndex,
 } from "../../base/ids.ts";
 import { internalCaller } from "../../contracts/host/node_contract.ts";
-import { queueGuardsLevel } from "../../contracts/log/share.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import { changesState } from "../../core/node/node.ts";
 import { auditBacklogBytesMax } from "../../limits/limits.ts";
@@ -163,8 +162,6 @@ export class Session extends RequestScope implements Endpoint, Cluster {
   }
 
   newestVersion(api: ApiName): number {
-    // It goes to every node, and one of an older release would not know it.
-    if (api === "ListQueues" && this.gateway.featureLevel() < queueGuardsLevel) return -1;
     return apis[api].versions[1];
   }
 

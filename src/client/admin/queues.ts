@@ -77,7 +77,7 @@ export class Queues {
     const declare = async (node: Connection): Promise<admin.DeclaredQueue> => {
       if (node.newestVersion("DeclareQueue") < 0)
         throw new UsageError(
-          `queue ${topic}: ${node.address} cannot declare queues; use Pyralog 0.9.0 or later`,
+          `queue ${topic}: ${node.address} cannot declare queues; use Pyralog 0.10.0 or later`,
         );
       return admin.declareQueue(node, id, settings);
     };

@@ -119,7 +119,7 @@ export async function sendDelayed(
 function explainCreation(error: KafkaError, topic: string): KafkaError {
   const reasons: Readonly<Record<number, string>> = {
     [ErrorCode.POLICY_VIOLATION]:
-      'cannot have delayed records; after an upgrade, run "pyralog cluster upgrade finalize", and otherwise check that the cluster has room for another partition',
+      "cannot have delayed records; check that the cluster has room for another partition",
     [ErrorCode.INVALID_TOPIC_EXCEPTION]:
       "needs a name of at most 239 characters for delayed records",
   };

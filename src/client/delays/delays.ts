@@ -172,9 +172,7 @@ export class Delays {
         const leader = found?.partitions[0]?.leader ?? -1;
         const node = await (leader < 0 ? network.any() : network.node(leader));
         if (node.newestVersion(api) < 0)
-          throw new UsageError(
-            `${node.address} has no API ${api}; use Pyralog ${api === "ListDelayed" ? "0.10.0" : "0.9.0"} or later`,
-          );
+          throw new UsageError(`${node.address} has no API ${api}; use Pyralog 0.10.0 or later`);
         return await use(node);
       } catch (error) {
         network.invalidate(name);

@@ -258,7 +258,7 @@ class Lane {
     // Any other broker would skip the conditions, and store the records.
     if (!connection.supportsLevel(extensionsLevel))
       throw new UsageError(
-        `send: ${connection.address} ignores ifVersion; use Pyralog 0.9.0 or later`,
+        `send: ${connection.address} ignores ifVersion; use Pyralog 0.10.0 or later`,
       );
     const records = buildBatch(
       writes.map(({ record }) => record),

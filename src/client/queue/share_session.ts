@@ -8,7 +8,7 @@
 import { elementAt } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { type Offset, offset as offsetOf, partitionIndex, type TopicId } from "../../base/ids.ts";
-import { jobsLevel, PostponeScope } from "../../contracts/log/jobs.ts";
+import { PostponeScope } from "../../contracts/log/jobs.ts";
 import {
   AcknowledgeType,
   AcquireMode,
@@ -422,7 +422,7 @@ export class ShareSession {
     if (result.acquiredRecords.length === 0) return;
     const { records, leaderEpoch } = recordsIn(source, result);
     const receivedAt = performance.now();
-    const canPostpone = this.connection.supportsLevel(jobsLevel);
+    const canPostpone = this.isPyralog;
     this.#noteLock(lockedAt);
     for (const range of result.acquiredRecords)
       for (let offset = range.firstOffset; offset <= range.lastOffset; offset += 1) {

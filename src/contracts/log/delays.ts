@@ -1,9 +1,6 @@
 // The public format of delayed records (ADR 239). A record that waits for topic T is stored in the only
 // partition of the compacted topic `__delayed.T`. Its key there is its ID, and a tombstone cancels it.
 
-/** An older node cannot be asked for a listing, and would deliver the header of a moved record. */
-export const delayMovesLevel = 10;
-
 const prefix = "__delayed.";
 
 export function delayTopicOf(target: string): string {
@@ -34,7 +31,7 @@ export const fixedDelayConfigs: ReadonlyMap<string, string> = new Map([
 export const DelayHeader = {
   /** Unix ms. The delivered record has it too. */
   deliverAt: "pyralog-deliver-at",
-  /** The leader replaces it with a due time. It overrides `deliverAt`, which an older leader needs. */
+  /** The leader replaces it with a due time. It overrides `deliverAt`. */
   delayMs: "pyralog-delay-ms",
   /** Unix ms. A schedule is not due before it, and starts over when it changes. */
   startAt: "pyralog-start-at",
@@ -86,9 +83,7 @@ export interface Arming {
 export interface Calendar {
   /** Returns why a new schedule cannot have this expression or zone, or null. */
   validate(expression: string, timeZone: string): string | null;
-  /** Whether the expression needs no extension of the syntax, so that every release can evaluate it. */
-  isBasic(expression: string, timeZone: string): boolean;
-  /** The first match after `after`, or null. It also evaluates a basic expression that is not valid. */
+  /** The first match after `after`, or null. It also evaluates a stored expression that is no longer valid. */
   nextTime(expression: string, timeZone: string, after: number): number | null;
   /** In ms, and 0 for an unknown zone. */
   utcOffsetAt(timeZone: string, time: number): number;

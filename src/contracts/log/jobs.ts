@@ -1,8 +1,5 @@
 // The vocabulary of single jobs that nodes and clients have in common (ADR 300).
 
-/** The feature level of everything in this file. */
-export const jobsLevel = 10;
-
 /**
  * The options of a job in a tracked queue. Numbers are decimal text. Of several headers with one name, the
  * last counts. The leader ignores a malformed value.

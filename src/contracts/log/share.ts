@@ -7,7 +7,7 @@ export const AcknowledgeType = { gap: 0, accept: 1, release: 2, reject: 3, renew
 
 /** A Pyralog extension: releases a record that no worker has seen, without counting the delivery. */
 export const putBackType = -1;
-/** A Pyralog extension: releases a record for `delayMs`, without counting the delivery. Needs `jobsLevel`. */
+/** A Pyralog extension: releases a record for `delayMs`, without counting the delivery. */
 export const postponeType = -2;
 
 /** From this delivery on, a record that its last holder abandoned may be what crashes the workers. */
@@ -46,9 +46,6 @@ export const QueueConfig = {
   acceptsDeadLetters: "errors.deadletterqueue.group.enable",
   deadLetterSources: "pyralog.dead.letter.sources",
 } as const;
-
-/** The feature level of the configs `allowsCompaction` and `deadLetterSources`, and of listings of queues. */
-export const queueGuardsLevel = 10;
 
 /** A `rejected` or `exhausted` record is waiting for its dead letter. Kafka calls both Archiving. */
 export const RecordState = {

@@ -46,8 +46,6 @@ export type DisasterRecoveryResult =
 export const retentionPausedConfig = "pyralog.retention.paused";
 export const resumeRetentionCommand = `pyralog cluster config --unset ${retentionPausedConfig}`;
 
-export const recoveryMarkLevel = 10;
-
 /** What a topic remembers of a recovery or a restore, after which new records reuse lost offsets (ADR 164). */
 export interface Recovery {
   /** Identifies this recovery in the positions that readers get afterward. */

@@ -5,8 +5,6 @@ import type { TopicId } from "../../base/ids.ts";
 export const keyPartitionerConfig = "pyralog.key.partitioner";
 
 export const keyIndexConfig = "pyralog.key.index";
-/** From this feature level on, nodes keep indexes of keys, and ask each other how keys are placed. */
-export const keysLevel = 10;
 
 export const partitionerRemedy =
   "set partitioner=murmur2_random in librdkafka-based clients, or use the murmur2 partitioner of your client";

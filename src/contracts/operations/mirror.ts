@@ -12,7 +12,6 @@ export const mirrorGroup = "pyralog-mirror";
 
 /** The topic config that lists the retention limits which a mirror has copied from the source's defaults. */
 export const copiedDefaultsConfig = "pyralog.mirror.defaults";
-export const copiedDefaultsLevel = 10;
 
 /** An element of that list. It has the value, so that a limit which an operator changes later is explicit. */
 export function copiedDefaultOf(name: string, value: string): string {

@@ -109,7 +109,7 @@ export {
 } from "./image/replica_states.ts";
 export { snapshotRecords, snapshotSteps } from "./image/snapshot.ts";
 export { needsTracking } from "./configs/share_rules.ts";
-export { topicConfigs, validateConfigLevels } from "./configs/topic_configs.ts";
+export { topicConfigs } from "./configs/topic_configs.ts";
 export { isInternalTopic, schemasTopic, validateTopicName } from "./image/topic_names.ts";
 export { Topic } from "./image/topics.ts";
 export {

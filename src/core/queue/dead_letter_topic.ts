@@ -6,7 +6,7 @@ import { type Steps, waitFor } from "../../base/steps.ts";
 import { auditAutoCreation } from "../../contracts/access/auto_creation.ts";
 import type { CommandResult, ConfigChange } from "../../contracts/host/commands.ts";
 import { internalCaller } from "../../contracts/host/node_contract.ts";
-import { QueueConfig, queueGuardsLevel } from "../../contracts/log/share.ts";
+import { QueueConfig } from "../../contracts/log/share.ts";
 import {
   ConfigResource,
   listOf,
@@ -91,7 +91,6 @@ export function* addSource(
   topic: Topic,
   source: Topic,
 ): Steps<string | null> {
-  if (host.image.featureLevel < queueGuardsLevel) return null;
   const known = new Set(listOf(topic.configs.deadLetterSources));
   const value = sourcesOf(host.image, source.name)
     .filter((each) => !known.has(each))

@@ -15,7 +15,7 @@ import { type Steps, waitFor } from "../../base/steps.ts";
 import type { Action } from "../../contracts/access/acls.ts";
 import type { CommandResult, ConfigChange } from "../../contracts/host/commands.ts";
 import type { Call } from "../../contracts/host/node_contract.ts";
-import { QueueConfig, queueGuardsLevel } from "../../contracts/log/share.ts";
+import { QueueConfig } from "../../contracts/log/share.ts";
 import { keyPartitionerConfig } from "../../contracts/operations/keys.ts";
 import { ownerOf } from "../../limits/memory_plan.ts";
 import { type Operation, planReset, type Shard } from "../coordinator/coordinator.ts";
@@ -29,7 +29,6 @@ import {
   isInternalTopic,
   loggedOut,
   needsTracking,
-  validateConfigLevels,
   validateTopicName,
 } from "../metadata/metadata.ts";
 import { sourcesOf, validateDeadLetterName, validateDeadLetterTopic } from "./dead_letter_topic.ts";
@@ -143,14 +142,11 @@ export class Declaration {
       changes.delete(QueueConfig.order);
     const allowed =
       given.get(QueueConfig.allowsCompaction) ?? own.get(QueueConfig.allowsCompaction);
-    // Until the choice can be stored, it counts only for the request that has it.
-    if (image.featureLevel < queueGuardsLevel) changes.delete(QueueConfig.allowsCompaction);
     const partitioner = valuesOf(request.topicConfigs).get(keyPartitionerConfig)?.trim();
     if (this.#isOrdered(request) && (partitioner ?? "murmur2") !== "murmur2")
       return invalid(`a queue that is ordered by key needs ${keyPartitionerConfig}=murmur2`);
     const topicConfigs = this.#topicConfigsAfter(request);
     const problem =
-      validateConfigLevels(image.featureLevel, changes) ??
       image.configs.validateGroupConfigs(new Map([...own, ...changes])) ??
       image.configs.validateTopicConfigs(topicConfigs) ??
       (isTracked(new Map([...own, ...changes])) ? this.#validateTracking(request) : null) ??
@@ -311,9 +307,8 @@ export class Declaration {
   /** A group that an operator has set up by hand keeps Kafka's behavior, and `doctor` names it. */
   #validateFirstUse(): string | null {
     if (this.#groupConfigs.has(QueueConfig.deadLetterTopic)) return null;
-    const { configs, featureLevel } = this.#host.image;
-    if (featureLevel < queueGuardsLevel || configs.shareRules(this.group).allowsCompaction)
-      return null;
+    const { configs } = this.#host.image;
+    if (configs.shareRules(this.group).allowsCompaction) return null;
     return this.#validateCleanup(configs.of(ConfigResource.topic, this.#topic));
   }
 
@@ -324,8 +319,7 @@ export class Declaration {
     const topic = image.topicByName(name);
     if (topic === undefined) {
       const initial = new Map(configs).set(QueueConfig.acceptsDeadLetters, "true");
-      if (image.featureLevel >= queueGuardsLevel)
-        initial.set(QueueConfig.deadLetterSources, sourcesOf(image, this.#topic).join());
+      initial.set(QueueConfig.deadLetterSources, sourcesOf(image, this.#topic).join());
       return yield* this.#create(name, layout, initial);
     }
     if (!topic.configs.acceptsDeadLetters || !this.#isAllowed(["AlterConfigs", "Topic", name]))

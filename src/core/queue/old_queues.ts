@@ -7,7 +7,7 @@
 
 import { ErrorCode } from "../../base/error_code.ts";
 import { run, type Steps, waitFor } from "../../base/steps.ts";
-import { QueueConfig, queueGuardsLevel } from "../../contracts/log/share.ts";
+import { QueueConfig } from "../../contracts/log/share.ts";
 import { nodeOwner } from "../../limits/memory_plan.ts";
 import type { Shard } from "../coordinator/coordinator.ts";
 import { ConfigResource, holdOperations, type Topic } from "../metadata/metadata.ts";
@@ -27,8 +27,8 @@ export class OldQueues {
   }
 
   tick(): void {
-    const { groups, image, now } = this.#host;
-    if (now < this.#nextAt || image.featureLevel < queueGuardsLevel) return;
+    const { groups, now } = this.#host;
+    if (now < this.#nextAt) return;
     this.#nextAt = now + intervalMs;
     for (const shard of groups.loadedShards) {
       if (this.#started.has(shard)) continue;

@@ -12,7 +12,7 @@ import {
   type TopicId,
 } from "../../base/ids.ts";
 import type { Call } from "../../contracts/host/node_contract.ts";
-import { countRecords, queueGuardsLevel, type StoredState } from "../../contracts/log/share.ts";
+import { countRecords, type StoredState } from "../../contracts/log/share.ts";
 import type { Shard } from "../coordinator/coordinator.ts";
 import { countdown, shareEnvelope } from "../coordinator/groups.ts";
 import { isOnline } from "../partition/partition.ts";
@@ -134,11 +134,7 @@ export function survey(
     const epoch = image.epochOf(slot);
     return { ...each, slot, topic: topic.name, epoch, logStart: image.logStartOf(slot) };
   });
-  // Below this level, a leader may know only the group of the whole request.
-  const mixesGroups = image.featureLevel >= queueGuardsLevel;
-  const requests = Map.groupBy(known, ({ slot, group }) =>
-    mixesGroups ? image.leaderOf(slot) : `${image.leaderOf(slot)} ${group}`,
-  );
+  const requests = Map.groupBy(known, ({ slot }) => image.leaderOf(slot));
   const results = new Map<string, PartitionProgress[]>();
   const finishOne = countdown(requests.size, () => {
     for (const each of results.values())

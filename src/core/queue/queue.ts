@@ -5,7 +5,7 @@ export { validateDeadLetterTopic } from "./dead_letter_topic.ts";
 export type { Schedule } from "./delays/schedules.ts";
 export { Delays } from "./delays/delays.ts";
 export type { Found } from "./delays/listing.ts";
-export { confirm, serveDelays, validateListingLevel } from "./delays/requests.ts";
+export { confirm, serveDelays } from "./delays/requests.ts";
 export { retryPartitions } from "./early_retries.ts";
 export type { FetchedPartition } from "./fetch/pending_fetch.ts";
 export { partitionKey, type ShareSession } from "./fetch/share_sessions.ts";

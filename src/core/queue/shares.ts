@@ -10,7 +10,7 @@ import { elementAt } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import type { NodeId, PartitionIndex, Slot, TopicId } from "../../base/ids.ts";
 import type { Call } from "../../contracts/host/node_contract.ts";
-import { jobsLevel, PostponeScope, progressBytesMax } from "../../contracts/log/jobs.ts";
+import { PostponeScope, progressBytesMax } from "../../contracts/log/jobs.ts";
 import { AcknowledgeType, postponeType, ShareSessionEpoch } from "../../contracts/log/share.ts";
 import { ownerOf } from "../../limits/memory_plan.ts";
 import { isRejected } from "../../wire/rejection.ts";
@@ -188,7 +188,7 @@ export class Shares implements PartitionFeature {
     const rules = found?.rules ?? this.#host.image.configs.shareRules(group);
     const reason =
       validate(target.batches, call.request.isRenewAck) ??
-      validatePostponements(target.batches, this.#host.image.featureLevel, rules);
+      validatePostponements(target.batches, rules);
     if (reason !== null) return done(ErrorCode.INVALID_REQUEST, reason);
     // Without session epochs, a client may repeat a request.
     const isRepeatable = call.request.shareSessionEpoch === ShareSessionEpoch.sessionless;
@@ -342,13 +342,10 @@ function withOwnBytes(batch: Acknowledgment): Acknowledgment {
 
 function validatePostponements(
   batches: readonly Acknowledgment[],
-  level: number,
   { isTracked }: ShareRules,
 ): string | null {
   for (const { acknowledgeTypes, delayMs = -1, postponeScope = PostponeScope.job } of batches) {
     if (!acknowledgeTypes.includes(postponeType)) continue;
-    if (level < jobsLevel)
-      return `Postponing a job needs feature level ${jobsLevel}; run "pyralog cluster upgrade finalize".`;
     if (delayMs < 0 || !Object.values<number>(PostponeScope).includes(postponeScope))
       return "A postponement needs a delay and a known scope.";
     if (postponeScope !== PostponeScope.job && !isTracked)

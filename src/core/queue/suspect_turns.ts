@@ -27,8 +27,6 @@ interface Claimant {
   readonly expiresAt: number;
 }
 
-/** Below this feature level, each node grants the turns of its own partitions. */
-const turnsLevel = 10;
 const repeatMs = 1000;
 const grantMs = 2000;
 /** A claim that is not repeated ends after this long, and so after its last grant. */
@@ -76,7 +74,7 @@ export class SuspectTurns {
 
   #send({ group, slot }: LoadedPartition, claim: Claim, isClaimed: boolean): void {
     const { groups, image, settings, now } = this.#host;
-    const shard = image.featureLevel >= turnsLevel ? groups.slotOf(group) : undefined;
+    const shard = groups.slotOf(group);
     claim.sentAt = now;
     const node = shard === undefined ? settings.nodeId : image.leaderOf(shard);
     this.#post(node, slot, { kind: "share-claim-turn", group, claim: claim.id, isClaimed });

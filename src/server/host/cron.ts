@@ -95,8 +95,6 @@ export const calendar: Calendar = {
     return typeof parsed === "string" ? parsed : null;
   },
 
-  isBasic: (expression, timeZone) => nextBasicTime(expression, timeZone, 0) !== null,
-
   nextTime(expression, timeZone, after) {
     const parsed = parseCached(expression, timeZone);
     if (typeof parsed === "string") return nextBasicTime(expression, timeZone, after);

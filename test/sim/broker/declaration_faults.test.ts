@@ -90,8 +90,8 @@ test("declarations: a queue can do without a dead-letter topic, but not with one
   });
 });
 
-test("declarations: a first use fails until the group has its configs, also below feature level 10", () => {
-  const cluster = startQueue({}, 1, { featureLevel: 9 });
+test("declarations: a first use fails until the group has its configs", () => {
+  const cluster = startQueue({}, 1);
   {
     using _failing = failProposals(cluster.node(1), /"resource":"group"/);
     expect(use(cluster)).toBe(REQUEST_TIMED_OUT);

@@ -55,19 +55,12 @@ test("delays: ten times the backlog in random order costs about as many reads fo
   expect(await costOf(10_000)).toBeLessThan(1.5 * (await costOf(1000)));
 });
 
-test("delays: nothing is moved before the upgrade is finalized", async () => {
-  const fixture = new DelayFixture(1, { ...small, windowBytes: 20_000 }, { featureLevel: 9 });
-  expect(await drain(fixture, 1500)).toBeGreaterThan(2000);
-  for (const list of [
-    listDelayed(fixture.endpoint, "t"),
-    cancelDelayedByKey(fixture.endpoint, "t", bytesOf("k")),
-  ])
-    await expect(list).rejects.toThrow("pyralog cluster upgrade finalize");
-});
-
 test("delays: idle topics leave the window to a busy one", async () => {
   const costOf = (idleCount: number) => {
-    const fixture = new DelayFixture(1, small, { ...withState(16e6), featureLevel: 9 });
+    const fixture = new DelayFixture(1, small, withState(16e6));
+    // A nearly full disk stops the moves, which would hide the cost of a small window.
+    const { disk } = fixture.cluster.node(1).node.broker.partitions;
+    spyOn(disk, "isNearlyFull").mockReturnValue(true);
     for (let i = 0; i < idleCount; i += 1) {
       fixture.create(`idle${i}`);
       fixture.send([{ id: "a", due: fixture.cluster.wall + dayMs }], `idle${i}`);

@@ -102,12 +102,6 @@ test("key index: a config turns it on for an existing topic and off again, and r
   expect([runsOf(cluster), runFilesOf(table.leader)]).toEqual([[], []]);
 });
 
-test("key index: it waits for feature level 10", () => {
-  const { cluster } = new Table(uncompacted, 1, { ...smallRuns, featureLevel: 9 });
-  fill(cluster, 50);
-  expect([runsOf(cluster), read(cluster, "k3").offsets]).toEqual([[], [3]]);
-});
-
 test("key index: it does not grow with the records that compaction has removed", () => {
   const table = new Table({ ...keyed, "delete.retention.ms": "0" }, 1, smallRuns);
   const { cluster } = table;

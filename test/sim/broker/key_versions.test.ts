@@ -121,13 +121,6 @@ function startKeying(node: ScriptedNode, resourceName = "t") {
   return () => response().responses[0]?.errorCode;
 }
 
-test("key placement: before feature level 10, a node examines only the partitions that it leads", () => {
-  const cluster = startCluster(3, {}, { featureLevel: 9 });
-  const leader = leaderOf(cluster, "t", misplace(cluster));
-  expect(startKeying(leader)()).toBe(ErrorCode.INVALID_CONFIG);
-  expect(startKeying(cluster.node((leader.machine.id % 3) + 1))()).toBe(ErrorCode.NONE);
-});
-
 test("key placement: a record from before the topic grew is not misplaced", () => {
   const cluster = startCluster();
   const index = partitionOfKey(key, 3);

@@ -136,15 +136,6 @@ test("declarations: a queue's topic is compacted only if every queue accepts tha
   expect(declare(cluster, { groupConfigs: withdrawn }).errorCode).toBe(ErrorCode.INVALID_CONFIG);
 });
 
-test("declarations: below feature level 10, a queue stores no config that an older node lacks", () => {
-  const cluster = startQueue({}, 1, { featureLevel: 9 });
-  expect(declare(cluster, { topicConfigs: [compact] }).errorCode).toBe(ErrorCode.INVALID_CONFIG);
-  expect(declare(cluster, { topicConfigs: [compact], groupConfigs: [consent] }).errorCode).toBe(0);
-  expect(configsOf(cluster)).not.toHaveProperty([consent.name]);
-  expect(cluster.image.topicByName("dlq.g")?.configs.deadLetterSources).toBe("");
-  expect(configure(cluster, { [consent.name]: "true" })).toBe(ErrorCode.INVALID_CONFIG);
-});
-
 test("declarations: a dead-letter topic lists the topics of its jobs, and cannot forget one", () => {
   const cluster = startQueue({});
   const sources = () => cluster.image.topicByName("dlq.g")?.configs.deadLetterSources;

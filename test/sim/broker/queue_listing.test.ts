@@ -15,11 +15,8 @@ import {
 } from "./share_requests.ts";
 import { begin } from "./transaction_requests.ts";
 
-test.each([
-  [10, 3],
-  [9, 60],
-])("queue listing: at feature level %i, 20 queues take %i surveys", (featureLevel, surveyCount) => {
-  const cluster = startQueue({}, 3, { featureLevel });
+test("queue listing: 20 queues take one survey of each leader", () => {
+  const cluster = startQueue({}, 3);
   const groups = Array.from({ length: 20 }, (_, i) => `g${i}`);
   for (const groupId of groups) declare(cluster, { groupId });
   const index = otherPartition(cluster);
@@ -31,7 +28,7 @@ test.each([
     const message = value as ReturnType<typeof shareCodec.decode>;
     return isRejected(message) ? "" : message.kind;
   });
-  expect(kinds.filter((kind) => kind === "share-survey")).toHaveLength(surveyCount);
+  expect(kinds.filter((kind) => kind === "share-survey")).toHaveLength(3);
   expect(response).toMatchObject({ errorCode: ErrorCode.NONE, servedShardCount: 1, shardCount: 1 });
   expect(response.groups.map(({ partitions }) => partitions[index])).toMatchObject(
     groups.map((_, i) => ({ lag: 30, inFlight: i + 1 })),

@@ -21,8 +21,8 @@ const bytesOf = (text: string) => new TextEncoder().encode(text);
 /** Null is a cancel. */
 type Headers = Partial<Record<keyof typeof DelayHeader, string | number>> | null;
 
-function start(options: { featureLevel?: number } = {}): ScriptedCluster {
-  const cluster = new ScriptedCluster(1, options);
+function start(): ScriptedCluster {
+  const cluster = new ScriptedCluster(1);
   for (const topic of ["t", name]) {
     const layout = { partitions: 1, replicationFactor: 1, assignments: [] };
     const topics = [{ name: topic, ...layout, configs: [], internal: false }];
@@ -169,13 +169,6 @@ test("schedules: an import keeps a next time that has passed", () => {
   produceBatch(cluster.node(1), buildBatch([restored.record]), { name });
   cluster.tick(100);
   expect(delivered(cluster)).toEqual([["pyralog-id=a", `pyralog-deliver-at=${delayed.deliverAt}`]]);
-});
-
-test("schedules: an expression that an older node would delete needs a finalized upgrade", () => {
-  const cluster = start({ featureLevel: 9 });
-  for (const cron of ["0 9 L * *", "0 9 * * SAT-SUN", "0 0 9 * * *", "0 9 ? * MON"])
-    expect(send(cluster, { cron })).toContain("pyralog cluster upgrade finalize");
-  expect(send(cluster, { cron: "0 9 * JUL WED" })).toBeNumber();
 });
 
 test.each<[Headers, string]>([

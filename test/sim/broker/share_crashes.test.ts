@@ -111,8 +111,7 @@ for (const order of ["none", "key"]) {
   });
 
   test(`crashes: a last attempt that a neighbor has killed is repeated (order ${order})`, () => {
-    // Before the upgrade is finalized, each node grants its own turns.
-    const { receiveAll, work } = startWide({ featureLevel: 9 }, 1);
+    const { receiveAll, work } = startWide({}, 1);
     for (const { settle } of receiveAll()) settle(AcknowledgeType.release);
     expect(work()).toEqual(onlyCulprit);
   });

@@ -38,7 +38,7 @@ import {
 import { leaderOf } from "./transaction_requests.ts";
 
 const { release } = AcknowledgeType;
-const { NONE, INVALID_REQUEST, INVALID_CONFIG, POLICY_VIOLATION } = ErrorCode;
+const { NONE, INVALID_REQUEST, INVALID_CONFIG } = ErrorCode;
 const hourMs = 3_600_000;
 const key = (name: string) => keyIn(0, name);
 const jobsOf = (names: Iterable<string>) => Array.from(names, (name) => ({ key: key(name) }));
@@ -214,34 +214,4 @@ test("single jobs: a listing fails if the log cannot be read", () => {
   reads.mockImplementation(corruptRead);
   expect(describeJobs(cluster).errorCode).toBe(ErrorCode.CORRUPT_MESSAGE);
   expect(describeJobs(cluster, { offsets: [0] }).errorCode).toBe(ErrorCode.CORRUPT_MESSAGE);
-});
-
-test("single jobs: everything waits for the upgrade, and no page has an error before it", () => {
-  const cluster = startQueue({}, 1, { featureLevel: 9 });
-  declare(cluster);
-  enqueue(cluster, 1);
-  const worker = new Worker(cluster, "1");
-  const remedy = expect.stringContaining("upgrade finalize");
-  expect(describeJobs(cluster)).toMatchObject({
-    errorCode: POLICY_VIOLATION,
-    errorMessage: remedy,
-  });
-  for (const [name, value] of [
-    [QueueConfig.attempts, "1"],
-    [QueueConfig.paused, "true"],
-    [QueueConfig.tracksJobs, "true"],
-  ] as const)
-    expect(declare(cluster, { groupConfigs: [{ name, value }] })).toMatchObject({
-      errorCode: INVALID_CONFIG,
-      errorMessage: remedy,
-    });
-  expect([worker.take(), settle(worker, 0, postponeType, { delayMs: 1 })]).toEqual([
-    "0-0",
-    INVALID_REQUEST,
-  ]);
-  const [loaded] = worker.node.node.broker.shares.loaded.all();
-  using pages = spyOn(loaded?.state ?? expect.unreachable(), "takePages");
-  expect(settle(worker, 0, release, { failure: "secret" })).toBe(NONE);
-  const [page] = pages.mock.results.flatMap(({ value }) => value as { bytes: Uint8Array }[]);
-  expect(textOf(page?.bytes)).not.toContain("secret");
 });

@@ -1,7 +1,6 @@
 // The total lag of many groups, with a few requests to each node instead of several for each group.
 
 import {
-  describeShareProgress,
   fetchOffsetsOfGroups,
   type GroupSummary,
   type PartitionId,
@@ -11,7 +10,6 @@ import {
 import { partitionIndex } from "../../../base/ids.ts";
 import { gatewayElementBytes } from "../../../limits/limits.ts";
 import { type NodePoll, pollNodes } from "../node_poll.ts";
-import { Problem } from "../problems.ts";
 import type { Session } from "../session.ts";
 
 interface LagTotal {
@@ -74,7 +72,7 @@ export async function collectLagTotals(
       }
     }
   }
-  const queues = await describeQueues(session, poll, groups);
+  const queues = await describeQueues(poll, groups);
   await addEnds(session, poll, ends, [...queues.values()].flat());
   for (const [group, started] of queues)
     totals.set(
@@ -85,31 +83,16 @@ export async function collectLagTotals(
 }
 
 /** Returns each share group's partitions that have a start offset. Only its coordinator knows their lag. */
-async function describeQueues(session: Session, poll: NodePoll, groups: readonly GroupSummary[]) {
+async function describeQueues(poll: NodePoll, groups: readonly GroupSummary[]) {
   const wanted = new Set(groups.flatMap(({ group, type }) => (type === "share" ? group : [])));
   const found = new Map<string, ShareProgress>();
-  const add = (group: string, partitions: ShareProgress): void => {
-    const started = partitions.filter(({ startOffset }) => startOffset >= 0);
-    if (wanted.has(group)) found.set(group, started);
-  };
   if (wanted.size === 0) return found;
-  if (session.newestVersion("ListQueues") >= 0) {
-    const listings = await poll.request("ListQueues", () => ({
-      name: null,
-      includeRelated: false,
-    }));
-    for (const { response } of listings)
-      for (const { groupId, partitions } of response.groups) add(groupId, partitions);
-    return found;
-  }
-  // During an upgrade, a coordinator may be unable to list its queues.
-  for (const group of wanted) {
-    const progress = await describeShareProgress(session, group).catch((error: unknown) => {
-      if (error instanceof Problem) return null;
-      throw error;
-    });
-    if (progress !== null) add(group, progress);
-  }
+  const listings = await poll.request("ListQueues", () => ({ name: null, includeRelated: false }));
+  for (const { response } of listings)
+    for (const { groupId, partitions } of response.groups) {
+      const started = partitions.filter(({ startOffset }) => startOffset >= 0);
+      if (wanted.has(groupId)) found.set(groupId, started);
+    }
   return found;
 }
 

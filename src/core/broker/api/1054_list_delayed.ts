@@ -12,7 +12,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { listedRecordsMax } from "../../../contracts/log/delays.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
-import { confirm, type Found, serveDelays, validateListingLevel } from "../../queue/queue.ts";
+import { confirm, type Found, serveDelays } from "../../queue/queue.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 const empty: Found = { records: [], nextOffset: -1, isTruncated: false };
@@ -20,16 +20,14 @@ const empty: Found = { records: [], nextOffset: -1, isTruncated: false };
 function handle(broker: Broker, call: Call<Request, Response>): void {
   const { request } = call;
   const { topic, key, fromOffset } = request;
-  const errorMessage = validateListingLevel(broker, call, topic);
   const respond = (errorCode: number, found: Found): void => {
     const records = found.records.map(({ due, order, payload }) => ({
       deliverAt: due,
       order,
       payload,
     }));
-    broker.reply(call, { ...found, errorCode, errorMessage, records });
+    broker.reply(call, { ...found, errorCode, errorMessage: null, records });
   };
-  if (errorMessage !== null) return respond(ErrorCode.POLICY_VIOLATION, empty);
   const after = { due: request.afterDeliverAt, order: request.afterOrder, offset: Infinity };
   const until = { due: request.untilDeliverAt, order: request.untilOrder, offset: Infinity };
   const query = {

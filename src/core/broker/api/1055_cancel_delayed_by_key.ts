@@ -13,7 +13,7 @@ import type { Call } from "../../../contracts/host/node_contract.ts";
 import { cancelsPerRequestMax } from "../../../contracts/log/delays.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
 import { readPayload } from "../../../wire/records.ts";
-import { confirm, type Found, serveDelays, validateListingLevel } from "../../queue/queue.ts";
+import { confirm, type Found, serveDelays } from "../../queue/queue.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 const empty: Omit<Response, "errorCode" | "errorMessage"> = {
@@ -24,10 +24,8 @@ const empty: Omit<Response, "errorCode" | "errorMessage"> = {
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
   const { topic, token } = call.request;
-  const errorMessage = validateListingLevel(broker, call, topic);
   const respond = (errorCode: number, result: typeof empty): void =>
-    broker.reply(call, { errorCode, errorMessage, ...result });
-  if (errorMessage !== null) return respond(ErrorCode.POLICY_VIOLATION, empty);
+    broker.reply(call, { errorCode, errorMessage: null, ...result });
   const [key, fromOffset] = [
     new Uint8Array(call.request.key),
     Math.max(0, call.request.fromOffset),

@@ -3,16 +3,10 @@
 // topic and write them back.
 
 import { copysetStrategies } from "../../../contracts/log/copyset.ts";
-import { jobsLevel } from "../../../contracts/log/jobs.ts";
-import { QueueConfig, queueGuardsLevel } from "../../../contracts/log/share.ts";
-import {
-  keyIndexConfig,
-  keysLevel,
-  keyPartitionerConfig,
-} from "../../../contracts/operations/keys.ts";
+import { QueueConfig } from "../../../contracts/log/share.ts";
+import { keyIndexConfig, keyPartitionerConfig } from "../../../contracts/operations/keys.ts";
 import {
   copiedDefaultsConfig,
-  copiedDefaultsLevel,
   mirrorPromotionConfig,
   mirrorSourceConfig,
 } from "../../../contracts/operations/mirror.ts";
@@ -481,38 +475,25 @@ export const topicConfigByName: ReadonlyMap<string, ConfigSpec> = new Map(
 );
 
 /**
- * The configs that turn on a feature, with the feature level that each needs, or 0. They survive a
- * request that replaces all configs of a topic or group, because the tool that sends it does not know them.
+ * The configs that turn on a feature. They survive a request that replaces all configs of a topic or
+ * group, because the tool that sends it does not know them.
  */
-export const featureConfigs: ReadonlyMap<string, number> = new Map([
-  [QueueConfig.acquireMode, 0],
-  [QueueConfig.order, 0],
-  [QueueConfig.allowsCompaction, queueGuardsLevel],
-  [QueueConfig.deadLetterSources, queueGuardsLevel],
-  [QueueConfig.paused, jobsLevel],
-  [QueueConfig.tracksJobs, jobsLevel],
-  [QueueConfig.fairBy, jobsLevel],
-  [QueueConfig.concurrency, jobsLevel],
-  [QueueConfig.concurrencyPerKey, jobsLevel],
-  [QueueConfig.rateLimitMax, jobsLevel],
-  [QueueConfig.rateLimitPerMs, jobsLevel],
-  [holdsConfig, 0],
-  [copiedDefaultsConfig, copiedDefaultsLevel],
-  [delayBytesMaxConfig, 0],
-  [delayPausedConfig, 0],
-  [keyIndexConfig, keysLevel],
-  [keyPartitionerConfig, 0],
+export const featureConfigs: ReadonlySet<string> = new Set([
+  QueueConfig.acquireMode,
+  QueueConfig.order,
+  QueueConfig.allowsCompaction,
+  QueueConfig.deadLetterSources,
+  QueueConfig.paused,
+  QueueConfig.tracksJobs,
+  QueueConfig.fairBy,
+  QueueConfig.concurrency,
+  QueueConfig.concurrencyPerKey,
+  QueueConfig.rateLimitMax,
+  QueueConfig.rateLimitPerMs,
+  holdsConfig,
+  copiedDefaultsConfig,
+  delayBytesMaxConfig,
+  delayPausedConfig,
+  keyIndexConfig,
+  keyPartitionerConfig,
 ]);
-
-/** Returns an error message if these configs need a higher feature level, otherwise null. */
-export function validateConfigLevels(
-  level: number,
-  configs: ReadonlyMap<string, string>,
-): string | null {
-  for (const [name, needed] of featureConfigs)
-    if (level < needed && configs.has(name))
-      return `${name} needs feature level ${needed}; run "pyralog cluster upgrade finalize"`;
-  return level < jobsLevel && Number(configs.get(QueueConfig.attempts)) === 1
-    ? `a single attempt needs feature level ${jobsLevel}; run "pyralog cluster upgrade finalize"`
-    : null;
-}

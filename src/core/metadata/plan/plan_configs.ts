@@ -26,7 +26,7 @@ import {
   excessCharsOf,
   specOf,
 } from "../configs/configs.ts";
-import { featureConfigs, validateConfigLevels } from "../configs/topic_configs.ts";
+import { featureConfigs } from "../configs/topic_configs.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { configsWeightOf } from "../metadata_weights.ts";
 import { singleReplicaConfig } from "../configs/broker_configs.ts";
@@ -175,10 +175,6 @@ function planChange(image: ClusterImage, change: ConfigChange, added: number): C
       );
     }
   }
-  // Tools write back the defaults that they have read, which an older node would not know.
-  for (const [name, level] of featureConfigs)
-    if (image.featureLevel < level && after.get(name) === specOf(resource, name)?.default)
-      after.delete(name);
   const changes = difference(before, after);
   if (after.size > configsPerResourceMax) return tooManyConfigs;
   const result = validateValues(image, change, after) ?? validateResource(image, change, added);
@@ -259,7 +255,6 @@ function validateValues(
       return invalid(
         ErrorCode.INVALID_CONFIG,
         image.configs.validateTopicConfigs(after) ??
-          validateConfigLevels(image.featureLevel, after) ??
           validateDelayConfigs(change.name, after) ??
           validateMirrorChange(image, change.name, after) ??
           validateQueueChange(image, change.name, after) ??
@@ -268,11 +263,7 @@ function validateValues(
     }
     case "group":
       if (change.name === "") return invalid(ErrorCode.INVALID_REQUEST, "The group ID is empty");
-      return invalid(
-        ErrorCode.INVALID_CONFIG,
-        image.configs.validateGroupConfigs(after) ??
-          validateConfigLevels(image.featureLevel, after),
-      );
+      return invalid(ErrorCode.INVALID_CONFIG, image.configs.validateGroupConfigs(after));
     case "client-metrics":
       if (change.name === "")
         return invalid(ErrorCode.INVALID_REQUEST, "The subscription name is empty");

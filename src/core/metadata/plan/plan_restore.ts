@@ -17,7 +17,7 @@ import type { Random } from "../../../base/random.ts";
 import { inheritRemoteLog, remoteChangesOf } from "../../../contracts/log/remote_log.ts";
 import { ConfigResource } from "../configs/configs.ts";
 import { pauseRetention } from "../configs/recovered_retention.ts";
-import { recoveryMarkLevel, recoveryOf } from "../../../contracts/operations/disaster_recovery.ts";
+import { recoveryOf } from "../../../contracts/operations/disaster_recovery.ts";
 import type { ClusterImage } from "../image/image.ts";
 import type { PartitionState } from "../image/partition_table.ts";
 import { snapshotRecords } from "../image/snapshot.ts";
@@ -170,10 +170,7 @@ function* topicUnits(
   const origin = topic.replicationFactor === 1 ? topic.singleReplica : "unknown";
   const slots = [...topic.partitionSlots()];
   const ends = slots.map((slot) => source.remoteEndOf(slot));
-  const recovery =
-    target.featureLevel >= recoveryMarkLevel
-      ? recoveryOf(target.clusterId, topic.recovery, ends)
-      : null;
+  const recovery = recoveryOf(target.clusterId, topic.recovery, ends);
   for (let first = 0; first < slots.length; first += partitionsPerRecord) {
     const added = slots.slice(first, first + partitionsPerRecord);
     const { assignments, ...placements } = assignRoundRobin(target, rules, added.length, random);

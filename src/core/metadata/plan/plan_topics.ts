@@ -24,7 +24,6 @@ import { MetadataSpace } from "./metadata_space.ts";
 import { ConfigSpace } from "./plan_configs.ts";
 import { leaderCandidates } from "./plan_partitions.ts";
 import { excessCharsOf, internalTopicLayout } from "../configs/configs.ts";
-import { validateConfigLevels } from "../configs/topic_configs.ts";
 import { keyPartitionerConfig } from "../../../contracts/operations/keys.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { storageNodes } from "../placement/node_roles.ts";
@@ -263,8 +262,7 @@ function validateConfigs(image: ClusterImage, topic: TopicToCreate): CommandResu
     const message = `Null value not supported for: ${nulls.join(", ")}`;
     return { code: ErrorCode.INVALID_CONFIG, message };
   }
-  const error =
-    image.configs.validateTopicConfigs(values) ?? validateConfigLevels(image.featureLevel, values);
+  const error = image.configs.validateTopicConfigs(values);
   return error === null ? null : { code: ErrorCode.INVALID_CONFIG, message: error };
 }
 

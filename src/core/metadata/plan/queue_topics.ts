@@ -1,6 +1,6 @@
 // The changes of a topic's configs that its queues rule out.
 
-import { QueueConfig, queueGuardsLevel } from "../../../contracts/log/share.ts";
+import { QueueConfig } from "../../../contracts/log/share.ts";
 import { keyPartitionerConfig } from "../../../contracts/operations/keys.ts";
 import { listOf } from "../configs/config_spec.ts";
 import { parseHolds } from "../configs/queue_holds.ts";
@@ -26,8 +26,7 @@ export function validateQueueChange(
 
   // A mirror follows its source, which has applied this rule.
   const startsCompaction = next.compacts && !before.compacts && !before.isMirrored;
-  const isGuarded = startsCompaction && image.featureLevel >= queueGuardsLevel;
-  const unwilling = isGuarded && findQueue((rules) => !rules.allowsCompaction);
+  const unwilling = startsCompaction && findQueue((rules) => !rules.allowsCompaction);
   if (unwilling)
     return `Compaction would delete unfinished jobs of queue ${unwilling}; to accept that, first declare the queue with allowCompaction (--allow-compaction)`;
 

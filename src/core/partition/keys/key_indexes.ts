@@ -12,7 +12,6 @@ import { Signal, type Steps } from "../../../base/steps.ts";
 import type { ChunkName, KeyQuery } from "../../../contracts/host/chunk_tasks.ts";
 import { type KeyRun, runOffsetsMax, toRunId } from "../../../contracts/log/key_index.ts";
 import { compareIds, localEndOf } from "../../../contracts/log/prefix.ts";
-import { keysLevel } from "../../../contracts/operations/keys.ts";
 import type { Holding } from "../../../limits/budget.ts";
 import { nodeOwner } from "../../../limits/memory_plan.ts";
 import { portionOf } from "../../../limits/portions.ts";
@@ -93,7 +92,6 @@ export class KeyIndexes implements PartitionFeature {
   /** Least recently used first. */
   readonly #tails = new Map<Slot, { readonly tail: KeyTail; readonly memory: Holding }>();
   #tailBytes = 0;
-  #featureLevel = 0;
 
   constructor(env: Environment, logs: Logs) {
     this.#env = env;
@@ -109,9 +107,7 @@ export class KeyIndexes implements PartitionFeature {
 
   #isIndexed({ configs, internal, delayTarget }: Topic): boolean {
     const isWanted = configs.hasKeyIndex ?? (configs.isKeyed && !configs.hasHolds);
-    return (
-      isWanted && !internal && delayTarget === null && this.#env.image.featureLevel >= keysLevel
-    );
+    return isWanted && !internal && delayTarget === null;
   }
 
   /** Returns the index, if possible with a tail up to the high watermark. Requires `has`. */
@@ -259,14 +255,7 @@ export class KeyIndexes implements PartitionFeature {
   }
 
   tick(): void {
-    const { image } = this.#env;
     const scheduler = this.#scheduler;
-    // Finalizing an upgrade changes no partition.
-    if (this.#featureLevel !== image.featureLevel) {
-      this.#featureLevel = image.featureLevel;
-      for (const topic of image.topics())
-        if (this.#isIndexed(topic)) for (const slot of topic.partitionSlots()) this.onChange(slot);
-    }
     this.ticked.notify();
     for (const offers of this.#offers.values()) offers.tick();
     if (scheduler.queue.size === 0 || !this.#logs.chunks.isListed) return;

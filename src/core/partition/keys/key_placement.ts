@@ -10,11 +10,7 @@ import { run, type Steps, waitFor } from "../../../base/steps.ts";
 import type { CommandResult } from "../../../contracts/host/commands.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import type { HealthReason } from "../../../contracts/operations/health.ts";
-import {
-  keyPartitionerConfig,
-  keysLevel,
-  partitionerRemedy,
-} from "../../../contracts/operations/keys.ts";
+import { keyPartitionerConfig, partitionerRemedy } from "../../../contracts/operations/keys.ts";
 import { nodeOwner } from "../../../limits/memory_plan.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import type { Environment } from "../environment.ts";
@@ -94,7 +90,7 @@ export class KeyPlacement implements PartitionFeature {
     if (image.slotTopic(slot) !== topic) return false;
     const leader = image.leaderOf(slot);
     if (leader === settings.nodeId) return yield* this.#isMisplaced(slot);
-    if (image.featureLevel < keysLevel || image.nodeOf(leader) === undefined) return false;
+    if (image.nodeOf(leader) === undefined) return false;
     const response = yield* this.#logs.peers.requests.call<MessageOf<"placement-response">>(
       leader,
       "placement-response",

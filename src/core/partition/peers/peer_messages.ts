@@ -73,7 +73,6 @@ const chunkQuery = union({
   "max-timestamp": { from: numberAt(32), value: timestamp },
   producers: {},
   file: { from: numberAt(32), bytesMax: integer(0) },
-  // These need feature level 10.
   "keys-from": keyQuery,
   "keys-before": keyQuery,
   entries: { from: numberAt(32), bytesMax: integer(0) },
@@ -209,12 +208,12 @@ export const messageTables = {
 
   // Type 42 is a frame of several messages (row_frames.ts).
 
-  // keys/key_placement.ts. They need feature level 10.
+  // keys/key_placement.ts.
   "placement-request": { type: 80, fields: { request } },
   /** Whether the partition's recent records have a key that murmur2 puts elsewhere. */
   "placement-response": { type: 81, fields: { request, isMisplaced: flag } },
 
-  /** From the leader of a delay partition to that of its target. They need feature level 9. */
+  /** From the leader of a delay partition to that of its target. */
   "due-batches": { type: 60, fields: { request, batches: payload } },
   "due-appended": { type: 61, fields: { request, code: integer(-1) } },
 };

@@ -7,14 +7,13 @@
 
 import { hasBytesAt, viewOf } from "../../../base/arrays.ts";
 import type { Steps } from "../../../base/steps.ts";
-import { delayMovesLevel } from "../../../contracts/log/delays.ts";
 import { batchesOf, batchHeaderBytes, batchRecordsCount } from "../../../wire/batch.ts";
 import { textOf } from "../../../wire/delayed_records.ts";
 import { buildBatch, readRecords, type RecordHeader } from "../../../wire/records.ts";
 import { isRejected } from "../../../wire/rejection.ts";
 import type { DelayLog } from "./delay_log.ts";
 import type { DelayState } from "./delay_state.ts";
-import { canMove, moveRecords } from "./moves.ts";
+import { moveRecords } from "./moves.ts";
 import type { Page } from "./pages.ts";
 
 /** The keys start with 0, like those of the outbox, but have other sizes. */
@@ -30,7 +29,6 @@ const soonMs = 10_000;
 /** Returns the offset from which to load a log that ends at `end`. It searches backward. */
 export function* findLoadStart(log: DelayLog, end: number): Steps<number> {
   const { image } = log.host;
-  if (image.featureLevel < delayMovesLevel) return 0;
   for (let searchedFrom = end, count = 64; end - count > image.logStartOf(log.slot); count *= 8) {
     for (let at = end - count; at < searchedFrom;) {
       const read = yield* log.read(at, end);
@@ -71,7 +69,7 @@ export class Checkpoints {
     const { host, shared } = this.#log;
     const hasGrown = this.#state.pages.position - this.#writtenAt >= shared.limits.checkpointBytes;
     const isNeeded = hasGrown || this.#isTooOld(this.#loadFrom);
-    return isNeeded && host.now >= this.#retryAt && canMove(this.#log);
+    return isNeeded && host.now >= this.#retryAt && this.#log.canRewrite;
   }
 
   #isTooOld(position: number): boolean {

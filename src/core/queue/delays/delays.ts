@@ -177,9 +177,8 @@ export class Delays implements PartitionFeature, SharedDelays {
     const clockProblem = clock.stamp - clock.time > clockToleranceMs ? clockProblemOf(clock) : null;
     // A delay that counted from the last tick would end early.
     const stamp = clock.catchUp(effects.clockLagMs());
-    const { featureLevel, configs } = this.#host.image;
-    const storableBytes = configs.storableBatchBytes;
-    const scope = { effects, state, target, batchBytesMax, storableBytes, featureLevel, stamp };
+    const storableBytes = this.#host.image.configs.storableBatchBytes;
+    const scope = { effects, state, target, batchBytesMax, storableBytes, stamp };
     const admitted = admitBatch({ ...scope, clockProblem }, batch);
     if ("code" in admitted) return admitted;
     const problem = this.#checkLimits(

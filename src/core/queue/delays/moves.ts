@@ -2,7 +2,7 @@
 // the old one like any other with its ID. A header keeps its place among the records with its due time.
 
 import type { Steps } from "../../../base/steps.ts";
-import { DelayHeader, delayMovesLevel } from "../../../contracts/log/delays.ts";
+import { DelayHeader } from "../../../contracts/log/delays.ts";
 import { textHeader } from "../../../wire/delayed_records.ts";
 import { BatchBuilder, readPayload, type RecordHeader } from "../../../wire/records.ts";
 import type { DelayLog } from "./delay_log.ts";
@@ -14,11 +14,7 @@ import { compare } from "./pages.ts";
 /** Covers the framing of a record, and the headers that a move adds. */
 const overheadBytes = 80;
 
-export function canMove(log: DelayLog): boolean {
-  return log.host.image.featureLevel >= delayMovesLevel && log.canRewrite;
-}
-
-/** Sorts the records, and appends those that are still waiting. Requires `canMove`. */
+/** Sorts the records, and appends those that are still waiting. Requires `log.canRewrite`. */
 export function* moveRecords(log: DelayLog, state: DelayState, records: DueRecord[]): Steps {
   yield* rewrite(log, state, records.sort(compare), ({ order }, headers) => [
     ...withoutOrder(headers),

@@ -8,7 +8,7 @@ import type { Steps } from "../../../base/steps.ts";
 import { type DelayLog, sizeOf } from "./delay_log.ts";
 import type { DelayState } from "./delay_state.ts";
 import { type DueRecord, recordOverheadBytes } from "./due_window.ts";
-import { canMove, moveRecords } from "./moves.ts";
+import { moveRecords } from "./moves.ts";
 import { isBefore, last, type Page } from "./pages.ts";
 
 /** A move costs about as much as this many reads. Fewer pages than this are not worth sorting. */
@@ -34,7 +34,12 @@ export function* refill(scope: RefillScope, first: Page): Steps {
     const batches = yield* log.readPages(pages);
     const readBytes = sizeOf(pages);
     const isPoor = readsPerMove * state.fill(pages, batches) < readBytes;
-    if (isPoor && pages.some(({ mark }) => mark !== last) && canMove(log) && memory.lendRun(log)) {
+    if (
+      isPoor &&
+      pages.some(({ mark }) => mark !== last) &&
+      log.canRewrite &&
+      memory.lendRun(log)
+    ) {
       for (const record of state.waitingIn(batches)) {
         run.records.push(record);
         run.bytes += record.payload.length + recordOverheadBytes;

@@ -1,8 +1,7 @@
 // Finds the delay partition that a request about a topic's waiting records is for.
 
 import { ErrorCode } from "../../../base/error_code.ts";
-import type { Call } from "../../../contracts/host/node_contract.ts";
-import { delayMovesLevel, delayTopicOf } from "../../../contracts/log/delays.ts";
+import { delayTopicOf } from "../../../contracts/log/delays.ts";
 import { lookupWaitMsMax } from "../../../limits/limits.ts";
 import { type DelayHost, whenEndCommitted } from "./delay_host.ts";
 import type { DelayPartition } from "./delay_partition.ts";
@@ -44,18 +43,6 @@ export function serveDelays<T extends object | null>(
   // A leader that is cut off commits nothing, and does not learn that it has been replaced.
   timeouts.set(done, host.now + lookupWaitMsMax);
   work(partition, done, () => !isAnswered);
-}
-
-/** Returns why the gateway cannot forward this request for a listing to a leader yet, or null. */
-export function validateListingLevel(
-  { image }: DelayHost,
-  call: Call,
-  topic: string,
-): string | null {
-  const hasDelays = image.topicByName(delayTopicOf(topic)) !== undefined;
-  return image.featureLevel >= delayMovesLevel || call.isKafkaConnection === true || !hasDelays
-    ? null
-    : `listing waiting records needs feature level ${delayMovesLevel}; run "pyralog cluster upgrade finalize"`;
 }
 
 /** Passes on what was read from the state, once that is committed and no later leader can have changed it. */

@@ -19,8 +19,6 @@ export interface Schedule {
   readonly arming: Arming;
 }
 
-/** An older node deletes a schedule whose expression it cannot parse. */
-const cronExtensionsLevel = 10;
 const cronCharsMax = 200;
 /** A start that has passed this recently means "now" to its sender. */
 const startGraceMs = 60_000;
@@ -89,7 +87,6 @@ export function rearmed(
 
 export interface DeclarationScope {
   readonly effects: CalendarEffects;
-  readonly featureLevel: number;
   /** The upper end of the cluster's time. */
   readonly stamp: number;
 }
@@ -101,7 +98,7 @@ export interface DeclarationScope {
  * schedule at every start would postpone an interval, and skip a time that is due but not delivered yet.
  */
 export function declare(
-  { effects, featureLevel, stamp }: DeclarationScope,
+  { effects, stamp }: DeclarationScope,
   rule: ScheduleRule,
   { startAt, delayMs, deliverAt, arming }: Unwrapped,
   existing: Omit<Schedule, "id"> | null,
@@ -116,8 +113,6 @@ export function declare(
   if (cron !== null && timeZone !== null) {
     const error = isKnown || isCopy ? null : effects.calendar.validate(cron, timeZone);
     if (error !== null) return invalidCron(cron, error);
-    if (featureLevel < cronExtensionsLevel && !effects.calendar.isBasic(cron, timeZone))
-      return `the cron expression "${cron}" needs feature level ${cronExtensionsLevel}; run "pyralog cluster upgrade finalize"`;
   }
   if (isCopy) return { rule, due: deliverAt, arming };
   const start = startAt ?? (delayMs === null ? deliverAt : stamp + delayMs);

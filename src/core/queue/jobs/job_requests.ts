@@ -8,7 +8,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { Slot } from "../../../base/ids.ts";
 import { run, Signal, type Steps, waitFor } from "../../../base/steps.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
-import { jobsLevel, jobsPerRequestMax } from "../../../contracts/log/jobs.ts";
+import { jobsPerRequestMax } from "../../../contracts/log/jobs.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
 import { truncateGroupId } from "../../coordinator/groups.ts";
 import { PageReader } from "../select/page_reader.ts";
@@ -96,11 +96,6 @@ export class JobRequests {
   #locate({ topic: name, partition, ids, offsets, ...target }: JobsTarget): Slot | JobsError {
     const { image, partitions } = this.#supplies.host;
     const fail = (errorCode: number, errorMessage: string) => ({ errorCode, errorMessage });
-    if (image.featureLevel < jobsLevel)
-      return fail(
-        ErrorCode.POLICY_VIOLATION,
-        `requests about single jobs need feature level ${jobsLevel}; run "pyralog cluster upgrade finalize"`,
-      );
     const topic = image.topicByName(name);
     const slot = topic?.slotOf(partition);
     if (topic === undefined || slot === undefined)

@@ -143,7 +143,7 @@ describe.each(Object.entries(kinds))("selector %s:", (kind, open) => {
         const { state } = opened;
         const summary = { count: state.backoffs.size, end: state.backoffs.endOffset };
         const stored = { ...state.toStored(), locks: state.locksOf(() => true), backoffs: summary };
-        for (const page of state.takePages(now, now, true)) pages.set(page.id, page.bytes);
+        for (const page of state.takePages(now, now)) pages.set(page.id, page.bytes);
         const all = Array.from(pages, ([id, page]) => ({ id, bytes: page }));
         const backoffs = Backoffs.load(
           all.filter(({ id }) => id >= 0),

@@ -247,8 +247,8 @@ export abstract class Selector {
   }
 
   /** The pages that have changed since the last call. See `Backoffs.takeChanges`. */
-  takePages(now: number, stamp: number, keepsDetails: boolean): StoredPage[] {
-    return this.backoffs.takeChanges(now, stamp, keepsDetails);
+  takePages(now: number, stamp: number): StoredPage[] {
+    return this.backoffs.takeChanges(now, stamp);
   }
 
   /** Returns undefined if the job is finished. A record that the log lacks can appear as waiting. */

@@ -76,16 +76,10 @@ export function decodeNumbers(bytes: Uint8Array): number[] {
   return numbers;
 }
 
-/** `stamp` is the time at the monotonic `now`, in Unix ms. Errors and scopes need `jobsLevel`. */
-export function encodePage(
-  entries: readonly Backoff[],
-  now: number,
-  stamp: number,
-  keepsDetails = true,
-): Uint8Array {
+/** `stamp` is the time at the monotonic `now`, in Unix ms. */
+export function encodePage(entries: readonly Backoff[], now: number, stamp: number): Uint8Array {
   if (entries.length === 0) return new Uint8Array(0);
-  const hasDetails =
-    keepsDetails && entries.some(({ failure, scope }) => failure || scope !== undefined);
+  const hasDetails = entries.some(({ failure, scope }) => failure || scope !== undefined);
   const numbers = [Math.max(0, stamp)];
   const failures = new Map<string, number>();
   if (hasDetails) {

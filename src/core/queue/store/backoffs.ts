@@ -227,10 +227,10 @@ export class Backoffs {
   }
 
   /** The pages to store. A removed one has no bytes. `stamp` is the time at `now`, and is not behind. */
-  takeChanges(now: number, stamp: number, keepsDetails = true): StoredPage[] {
+  takeChanges(now: number, stamp: number): StoredPage[] {
     const changes = Array.from(this.#changed, ([id, page]) => ({
       id,
-      bytes: encodePage(page?.entries ?? [], now, stamp, keepsDetails),
+      bytes: encodePage(page?.entries ?? [], now, stamp),
     }));
     this.#changed.clear();
     return changes;

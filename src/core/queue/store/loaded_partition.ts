@@ -23,7 +23,6 @@ import {
   type StoredLock,
   truncateState,
 } from "../../../contracts/log/share.ts";
-import { jobsLevel } from "../../../contracts/log/jobs.ts";
 import { batchEndOffset } from "../../../wire/batch.ts";
 import { noBytes, viewOf } from "../../../base/arrays.ts";
 import { findRecord } from "../../../wire/records.ts";
@@ -239,7 +238,7 @@ export class LoadedPartition {
   }
 
   #encode(state: Selector, locks: readonly StoredLock[]): Changes {
-    const { now, partitions, image } = this.#host;
+    const { now, partitions } = this.#host;
     const { backoffs } = state;
     const stored = {
       ordered: null,
@@ -249,7 +248,7 @@ export class LoadedPartition {
       locks,
     };
     const summary = { count: backoffs.size, end: backoffs.endOffset };
-    const changed = state.takePages(now, partitions.clock.stamp, image.featureLevel >= jobsLevel);
+    const changed = state.takePages(now, partitions.clock.stamp);
     const removed = this.#stalePageIds.map((id) => ({ id, bytes: noBytes }));
     this.#stalePageIds = [];
     return {

@@ -245,7 +245,7 @@ export class TrackedSelector extends Selector {
   }
 
   override takePages(now: number, stamp: number): StoredPage[] {
-    return [...super.takePages(now, stamp, true), ...this.#pages.takeChanges(now, stamp)];
+    return [...super.takePages(now, stamp), ...this.#pages.takeChanges(now, stamp)];
   }
 
   locksOf(): never[] {
