@@ -35,7 +35,7 @@ type Request<Name extends ApiName> = Draft<RequestOf<(typeof apis)[Name]>>;
 /** Null if the connection failed, in which case the request may or may not have taken effect. */
 type Response<Name extends ApiName> = ResponseOf<(typeof apis)[Name]> | null;
 
-export const clientAddress = 0;
+const clientAddress = 0;
 
 const retriableErrors: ReadonlySet<number> = new Set([
   ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
@@ -215,11 +215,12 @@ export class Connection implements ClientConnection {
     };
     const exchange = { api, call, done, reservation: null, response: null };
     this.#pending.push(exchange);
-    const arrive = (): void => {
-      this.#unread.push({ exchange, bytes });
-      if (this.#unread.length === 1) this.#read();
-    };
-    this.#toServer.send(() => server.loop.run(arrive), bytes.byteLength);
+    this.#toServer.send(() =>
+      server.loop.run(() => {
+        this.#unread.push({ exchange, bytes });
+        if (this.#unread.length === 1) this.#read();
+      }),
+    );
   }
 
   #read(): void {
@@ -272,7 +273,7 @@ export class Connection implements ClientConnection {
       this.#toClient.send(() => {
         responses.charge(this.owner, -bytes.byteLength);
         done(decodeMessage(api.response, version, bytes));
-      }, bytes.byteLength);
+      });
     }
   }
 
@@ -291,7 +292,7 @@ export class Connection implements ClientConnection {
   }
 
   onServerExit(): void {
-    for (const { done } of this.#pending.splice(0)) this.#toClient.send(() => done(null), 0);
+    for (const { done } of this.#pending.splice(0)) this.#toClient.send(() => done(null));
   }
 }
 

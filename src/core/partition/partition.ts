@@ -524,7 +524,7 @@ export class Partitions {
   tick(intervalMs: number | undefined): void {
     const { now, effects } = this.#env;
     this.roles.expireWaiters();
-    this.peers.tick(intervalMs ?? Infinity);
+    this.peers.requests.tick();
     if (this.roles.replicator === null) return;
     this.diskWatch.tick(now, intervalMs ?? Infinity, {
       staged: this.#host.staged,

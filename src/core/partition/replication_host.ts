@@ -10,7 +10,6 @@ import {
   type Slot,
   type LogPosition,
 } from "../../base/ids.ts";
-import type { PeerWait } from "../../base/link_progress.ts";
 import { creditRequiredMax, sealsPerCommandMax } from "../../limits/limits.ts";
 import type { Command } from "../../contracts/host/commands.ts";
 import type { ReplicaBatch, ReadPurpose } from "../../contracts/log/replica_batch.ts";
@@ -81,10 +80,6 @@ export class ReplicationHost implements ReplicationEffects {
 
   canSend(to: NodeId, bytes: number): boolean {
     return this.#peers.canSend(to, bytes);
-  }
-
-  watch(to: NodeId, previous?: PeerWait | null): PeerWait | null {
-    return this.#peers.watch(to, previous);
   }
 
   append(

@@ -288,9 +288,8 @@ export class DeadLetters {
       timeoutMs,
       send: () => {
         const message = { kind: "dead-letters", request: request.id, ...letters } as const;
-        if (image.slotTopic(slot) === undefined) return;
-        partitions.peers.send(image.leaderOf(slot), shareEnvelope(slot, message));
-        request.watch(image.leaderOf(slot));
+        if (image.slotTopic(slot) !== undefined)
+          partitions.peers.send(image.leaderOf(slot), shareEnvelope(slot, message));
       },
       onResponse: (_, { code }: ShareMessage<"dead-letters-written">) => {
         request.end();

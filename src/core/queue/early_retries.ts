@@ -34,9 +34,7 @@ export function retryPartitions(
       route: () => (isDeleted() ? -1 : image.epochOf(slot)),
       send: () => {
         const message = { kind, request: request.id, group, owner } as const;
-        if (isDeleted()) return;
-        partitions.peers.send(image.leaderOf(slot), shareEnvelope(slot, message));
-        request.watch(image.leaderOf(slot));
+        if (!isDeleted()) partitions.peers.send(image.leaderOf(slot), shareEnvelope(slot, message));
       },
       onResponse: (_, response: ShareMessage<"share-retried">) => {
         if (response.code !== ErrorCode.NONE) return;

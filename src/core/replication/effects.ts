@@ -4,7 +4,6 @@
 import type { Gap, VerifiedOffset } from "../../contracts/log/epochs.ts";
 import type { ReplicaBatch, ReadPurpose } from "../../contracts/log/replica_batch.ts";
 import type { LeaderEpoch, NodeId, Offset, Slot, LogPosition } from "../../base/ids.ts";
-import type { PeerWait } from "../../base/link_progress.ts";
 import type { PeerMessage } from "./messages.ts";
 
 /** Receives the outcome of one produced batch, exactly once. */
@@ -67,8 +66,6 @@ export interface ReplicationEffects {
   send(to: NodeId, message: PeerMessage): void;
   /** False if the send buffer for another node would drop a batch of this size. */
   canSend(to: NodeId, bytes: number): boolean;
-  /** Follows the message that was just sent to the node. Null if that has used no link. */
-  watch(to: NodeId, previous?: PeerWait | null): PeerWait | null;
   /**
    * Stages a batch and returns the log position after it. A batch that is already stored returns
    * its existing position, so a retry is acknowledged only once the original is durable. Returns

@@ -30,10 +30,10 @@ import {
 import { type EpochRecord, epochRecord, type PartitionEpochs } from "../../contracts/log/epochs.ts";
 import { type LeaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
 import {
-  arrivingMsMax,
   batchOverheadBytes,
   diskStallMs,
   tightQuorumResignAfterMs,
+  transferBytesPerMs,
 } from "../../limits/limits.ts";
 import type { AppendWaiter, ReplicationEffects } from "./effects.ts";
 import type { MessageOf } from "./messages.ts";
@@ -48,6 +48,8 @@ interface InFlight {
   /** Null if this node is the sole replica and has already staged the batch. */
   readonly batch: Uint8Array | null;
   readonly bytes: number;
+  /** The time to send this batch and those that were in flight before it, on a slow network. */
+  readonly queueMs: number;
   /** How long the write quorum took. The other members may take as long again before they lag. */
   commitMs: number;
   readonly waiter: AppendWaiter | null;
@@ -61,8 +63,6 @@ interface InFlight {
   marks: number[];
   firstSentAt: number;
   sentAt: number;
-  /** Its timeouts count from here; see `SendWindows.progressAt`. At least `firstSentAt`. */
-  progressAt: number;
 }
 
 /**
@@ -221,6 +221,7 @@ export class Leader {
       checksum,
       batch,
       bytes,
+      queueMs: this.transferMs(this.bytesInFlight + bytes),
       commitMs: 0,
       waiter,
       epoch,
@@ -230,7 +231,6 @@ export class Leader {
       marks: unsentMarks(placement),
       firstSentAt: now,
       sentAt: now,
-      progressAt: now,
     };
     this.window.push(entry);
     this.bytesInFlight += bytes;
@@ -310,8 +310,7 @@ export class Leader {
       const oldest = elementAt(this.window, 0);
       if (bitCount(oldest.acks) < oldest.placement.table.width) {
         const isOverdue =
-          now - oldest.progressAt >= laggingMs + 2 * oldest.commitMs ||
-          now - oldest.firstSentAt >= arrivingMsMax ||
+          now - oldest.firstSentAt >= laggingMs + oldest.queueMs + 2 * oldest.commitMs ||
           this.bytesHeld > laggingBytesMax ||
           this.heldSize > heldBytesMax;
         if (!isOverdue && this.isAwaited(oldest)) return;
@@ -390,16 +389,13 @@ export class Leader {
     }
   }
 
-  /** Probes the members that have not acknowledged the batch, and notes its progress toward them. */
   private probe(entry: InFlight, now: number, effects: ReplicationEffects): void {
     const { table } = entry.placement;
-    const { copyset, progressAt } = entry;
+    const { copyset } = entry;
     for (let position = 0; position < table.width; position += 1) {
       if ((entry.acks & (1 << position)) !== 0) continue;
       const to = memberAt(table, copyset, position);
       const mark = elementAt(entry.marks, position);
-      const linkAt = this.windows.progressAt(to, mark, progressAt, now);
-      entry.progressAt = Math.max(entry.progressAt, linkAt);
       // An unsent batch waits for those of other partitions, whose leaders may have dropped them.
       const isWaiting = mark === unsent && entry.end > this.highWatermark;
       this.windows.probe(
@@ -440,7 +436,10 @@ export class Leader {
       if (now - entry.sentAt < this.limits.probeMs) continue;
       this.probe(entry, now, effects);
       // Back off exponentially: the member may keep dropping the batch.
-      const backoffMs = Math.max(this.limits.resendMs, entry.sentAt - entry.firstSentAt);
+      const backoffMs = Math.max(
+        this.limits.resendMs + entry.queueMs,
+        entry.sentAt - entry.firstSentAt,
+      );
       if (now - entry.sentAt < backoffMs) continue;
       this.transmit(entry, now, effects);
       hasResent = true;
@@ -465,8 +464,13 @@ export class Leader {
   /** Whether commits have stalled, and the write quorum is not working through a queue either. */
   isBelowQuorum(now: number): boolean {
     if (this.next === this.highWatermark || !this.isAppending || this.isSoleReplica) return false;
-    const { progressAt, placement, base, acks, marks } = elementAt(this.window, this.committedCount);
-    if (now - Math.max(this.committedAt, progressAt) < this.limits.leaderResignAfterMs) return false;
+    // Allow for sending the batch, the resend timeout, and sending it again.
+    const { bytes, queueMs, placement, base, acks, marks } = elementAt(
+      this.window,
+      this.committedCount,
+    );
+    const transfersMs = 2 * this.transferMs(bytes) + queueMs;
+    if (now - this.committedAt < this.limits.leaderResignAfterMs + transfersMs) return false;
     // The batch may only be waiting for those of other partitions, as it would on any leader.
     const advancing = copysetAt(placement, base).filter(
       (node, at) =>
@@ -508,16 +512,16 @@ export class Leader {
     const oldest = elementAt(this.window, 0);
     const ageMs = now - oldest.firstSentAt;
     if (ageMs < ageMsMin) return;
-    // A member on a much slower link stays in the ISR for a while, but producers must not wait for it.
-    const isFarBehind = ageMs > this.limits.laggingMs + 2 * oldest.commitMs + this.limits.resendMs;
-    for (const node of unacknowledgedBy(oldest))
-      if (isFarBehind) observer.onMissed(node);
-      else observer.onBehind(node, this.heldSize, ageMs);
+    for (const node of unacknowledgedBy(oldest)) observer.onBehind(node, this.heldSize, ageMs);
   }
 
   /** Whether the tick at `now` found that new batches could only wait for an offline replica. */
   isQuorumOffline(now: number): boolean {
     return this.quorumOfflineAt === now;
+  }
+
+  private transferMs(bytes: number): number {
+    return this.isSoleReplica ? 0 : Math.floor(bytes / transferBytesPerMs);
   }
 
   release(now: number, effects: ReplicationEffects): void {
@@ -615,7 +619,6 @@ export class Leader {
       entry.acks = 0;
       entry.marks = unsentMarks(next.placement);
       entry.firstSentAt = now;
-      entry.progressAt = now;
       this.transmit(entry, now, effects);
     }
     return true;
@@ -656,8 +659,7 @@ export class Leader {
     if (epoch !== this.epoch) return;
     const { to = 0, mark = unsent, firstAt = -Infinity } = this.missed.get(from) ?? {};
     // A slow member first gets time to store what it was sent, or repair would pull that again.
-    const progressAt = this.windows.progressAt(from, mark, firstAt, now);
-    if (now - progressAt < this.limits.gapRecoveredMs && this.windows.isPending(from, mark))
+    if (now - firstAt < this.limits.gapRecoveredMs && this.windows.isPending(from, mark))
       return this.windows.probe(from, slot, mark, now, effects);
     // Otherwise the next batch would be dropped as soon as the others have committed it.
     this.lagging = this.lagging.filter((node) => node !== from);

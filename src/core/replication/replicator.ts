@@ -183,7 +183,7 @@ export class Replicator {
     return this.windows
       .peers()
       .some(
-        (node) => this.restarts.isResponsive(node) && this.windows.isAwaited(node, this.now),
+        (node) => this.restarts.isResponsive(node) && this.windows.stalledMs(node, this.now) > 0,
       );
   }
 
@@ -515,7 +515,6 @@ export class Replicator {
     this.reads.tick(elapsedMs, effects);
     this.tickedAt = time;
     const { now } = this;
-    this.windows.tick(now);
     if (this.busy.length > 0) this.tickLeaders(lastTick, effects, heldBytesMax);
     for (const node of this.offline) this.windows.clearWaiting(node);
     if (this.pace.pollRetry(now)) this.recover(now, effects);

@@ -178,10 +178,6 @@ export class Recorder implements ReplicationEffects {
     replicator.onDiskProgress(store.written as LogPosition, store.durable as LogPosition, this);
   }
 
-  watch(): null {
-    return null;
-  }
-
   canSend(): boolean {
     return true;
   }

@@ -425,10 +425,6 @@ export class DataThread implements Effects {
     return crc32c(bytes, start, end);
   }
 
-  get linkMeter(): Transport {
-    return this.transport;
-  }
-
   canTransmit(): boolean {
     return true;
   }

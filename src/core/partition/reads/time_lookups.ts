@@ -134,10 +134,9 @@ export class TimeLookups implements PartitionFeature {
       responses: ["lookup-response"],
       resendMs: retryIntervalMs,
       send: () => {
-        const waitedMs = this.#env.now - request.startedAt - request.delayMs();
         for (const to of advance()) {
           if (replicas.get(to) === "reading") continue;
-          if (waitedMs >= lookupWaitMsMax) return finish(null);
+          if (this.#env.now - request.startedAt >= lookupWaitMsMax) return finish(null);
           if (to === settings.nodeId) replicas.set(to, "reading");
           this.#peers.send(to, {
             kind: "lookup-request",
@@ -145,7 +144,6 @@ export class TimeLookups implements PartitionFeature {
             ownerHash,
             ...query,
           });
-          request.watch(to);
         }
       },
       onResponse: (node, { isConclusive, isProven, batch }: MessageOf<"lookup-response">) => {

@@ -25,9 +25,8 @@ export function* findHolder(host: ShareHost, group: string, slot: Slot): Steps<H
       send: () => {
         const shard = groups.slotOf(group);
         const message = { kind: "share-find-holder", request: request.id, group } as const;
-        if (shard === undefined || image.slotTopic(slot) === undefined) return;
-        partitions.peers.send(image.leaderOf(shard), shareEnvelope(slot, message));
-        request.watch(image.leaderOf(shard));
+        if (shard !== undefined && image.slotTopic(slot) !== undefined)
+          partitions.peers.send(image.leaderOf(shard), shareEnvelope(slot, message));
       },
       onResponse: (_, message: Response) => {
         if (message.code !== ErrorCode.NONE) return;
