@@ -2,7 +2,7 @@
 // change that file instead.
 
 /** The `pyralog_abi_hash()` of a compatible library. */
-export const abiHash = 0x41f51f91;
+export const abiHash = 0xb1a1bb1d;
 
 export const Status = {
   ok: 0,
@@ -205,6 +205,16 @@ export const layouts = {
     is_window_full: 4,
     size: 8,
   },
+  SocketStatistics: {
+    round_trip_us: 0,
+    acked_bytes: 8,
+    sent_segments: 16,
+    retransmitted_segments: 24,
+    unsent_bytes: 32,
+    unacked_bytes: 40,
+    busy_us: 48,
+    size: 56,
+  },
   ByteCount: {
     bytes: 0,
     pad: 4,
@@ -387,6 +397,11 @@ export const symbols = {
   },
   // pyralog_socket_delivery(socket, out)
   pyralog_socket_delivery: {
+    args: ["i32", "buffer"],
+    returns: "i32",
+  },
+  // pyralog_socket_statistics(socket, out)
+  pyralog_socket_statistics: {
     args: ["i32", "buffer"],
     returns: "i32",
   },

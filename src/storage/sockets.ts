@@ -56,3 +56,38 @@ export function deliveryOf(socket: number): { ackedBytes: number; isWindowFull: 
   library().pyralog_socket_delivery(socket, delivery);
   return { ackedBytes: delivery[0] ?? 0, isWindowFull: delivery[1] === 1 };
 }
+
+/** What TCP has measured on a connection. The counters start when the connection opens. */
+export interface SocketStatistics {
+  /** Smoothed. */
+  readonly roundTripMs: number;
+  readonly ackedBytes: number;
+  /** Segments with data, including the retransmitted ones. Wraps around at 2^32. */
+  readonly sentSegments: number;
+  readonly retransmittedSegments: number;
+  /** Bytes that wait in the kernel and have not been sent once. */
+  readonly unsentBytes: number;
+  /** Bytes in the kernel that the peer has not acknowledged, sent or not. */
+  readonly unackedBytes: number;
+  /** How long bytes were in flight or waiting, except while the peer's receive window was full. */
+  readonly busyMs: number;
+}
+
+const statistics = new DataView(new ArrayBuffer(layouts.SocketStatistics.size));
+
+/** Reads TCP_INFO. Returns null on an error, and except on Linux. */
+export function statisticsOf(socket: number): SocketStatistics | null {
+  library().pyralog_socket_statistics(socket, statistics);
+  const layout = layouts.SocketStatistics;
+  const read = (position: number): number => statistics.getFloat64(position, true);
+  if (read(layout.round_trip_us) === 0) return null;
+  return {
+    roundTripMs: read(layout.round_trip_us) / 1000,
+    ackedBytes: read(layout.acked_bytes),
+    sentSegments: read(layout.sent_segments),
+    retransmittedSegments: read(layout.retransmitted_segments),
+    unsentBytes: read(layout.unsent_bytes),
+    unackedBytes: read(layout.unacked_bytes),
+    busyMs: read(layout.busy_us) / 1000,
+  };
+}

@@ -22,7 +22,14 @@ export { library, libraryPath } from "./library.ts";
 export { resolveLibrary } from "./load.ts";
 export { libcNames } from "./load.ts";
 export { Status } from "./abi.gen.ts";
-export { deliveryOf, receiveFrom, sendTo, setUserTimeout } from "./sockets.ts";
+export {
+  deliveryOf,
+  receiveFrom,
+  sendTo,
+  setUserTimeout,
+  type SocketStatistics,
+  statisticsOf,
+} from "./sockets.ts";
 export {
   type Completion,
   CompletionKind,

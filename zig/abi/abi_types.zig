@@ -253,6 +253,17 @@ pub const SocketDelivery = extern struct {
     is_window_full: u32,
 };
 
+/// See `Statistics` in zig/os/sockets.zig.
+pub const SocketStatistics = extern struct {
+    round_trip_us: f64,
+    acked_bytes: f64,
+    sent_segments: f64,
+    retransmitted_segments: f64,
+    unsent_bytes: f64,
+    unacked_bytes: f64,
+    busy_us: f64,
+};
+
 pub const ByteCount = extern struct {
     bytes: u32,
     pad: u32 = 0,

@@ -9,7 +9,7 @@
 #include <stdint.h>
 
 /* The pyralog_abi_hash() of a compatible library. */
-#define PYRALOG_ABI_HASH 0x41f51f91u
+#define PYRALOG_ABI_HASH 0xb1a1bb1du
 
 typedef int32_t pyralog_status;
 
@@ -372,6 +372,25 @@ static_assert(offsetof(struct pyralog_socket_delivery, acked_bytes) == 0, "offse
 static_assert(offsetof(struct pyralog_socket_delivery, is_window_full) == 4, "offset");
 static_assert(sizeof(struct pyralog_socket_delivery) == 8, "size");
 
+struct pyralog_socket_statistics {
+  double round_trip_us;
+  double acked_bytes;
+  double sent_segments;
+  double retransmitted_segments;
+  double unsent_bytes;
+  double unacked_bytes;
+  double busy_us;
+};
+
+static_assert(offsetof(struct pyralog_socket_statistics, round_trip_us) == 0, "offset");
+static_assert(offsetof(struct pyralog_socket_statistics, acked_bytes) == 8, "offset");
+static_assert(offsetof(struct pyralog_socket_statistics, sent_segments) == 16, "offset");
+static_assert(offsetof(struct pyralog_socket_statistics, retransmitted_segments) == 24, "offset");
+static_assert(offsetof(struct pyralog_socket_statistics, unsent_bytes) == 32, "offset");
+static_assert(offsetof(struct pyralog_socket_statistics, unacked_bytes) == 40, "offset");
+static_assert(offsetof(struct pyralog_socket_statistics, busy_us) == 48, "offset");
+static_assert(sizeof(struct pyralog_socket_statistics) == 56, "size");
+
 struct pyralog_byte_count {
   uint32_t bytes;
   uint32_t pad;
@@ -567,6 +586,9 @@ pyralog_status pyralog_socket_send(
 pyralog_status pyralog_socket_delivery(
     int32_t socket,
     struct pyralog_socket_delivery *out);
+pyralog_status pyralog_socket_statistics(
+    int32_t socket,
+    struct pyralog_socket_statistics *out);
 pyralog_status pyralog_socket_set_user_timeout(
     int32_t socket,
     uint32_t timeout_ms);

@@ -50,13 +50,73 @@ const TcpInfo = extern struct {
     snd_mss: u32,
     skipped_20: u32,
     unacked: u32,
-    skipped_28: [92]u8,
+    skipped_28: [40]u8,
+    rtt: u32,
+    skipped_72: [28]u8,
+    total_retrans: u32,
+    skipped_104: [16]u8,
     bytes_acked: u64,
     skipped_128: [16]u8,
     notsent_bytes: u32,
-    skipped_148: [80]u8,
+    skipped_148: [8]u8,
+    data_segs_out: u32,
+    skipped_160: u64,
+    busy_time: u64,
+    rwnd_limited: u64,
+    skipped_184: [44]u8,
     snd_wnd: u32,
+
+    comptime {
+        std.debug.assert(@offsetOf(TcpInfo, "snd_wnd") == 228);
+    }
+
+    /// What the platform does not report stays zero, except for the window, which stays open.
+    fn read(socket: i32) TcpInfo {
+        var info = std.mem.zeroes(TcpInfo);
+        info.snd_wnd = std.math.maxInt(u32);
+        if (builtin.os.tag != .linux) return info;
+        var length: c.socklen_t = @sizeOf(TcpInfo);
+        _ = c.getsockopt(socket, c.IPPROTO.TCP, std.os.linux.TCP.INFO, &info, &length);
+        return info;
+    }
 };
+
+/// What TCP has measured on a connection. The counters start when it opens.
+pub const Statistics = struct {
+    /// Smoothed, and 0 where the platform does not report it.
+    round_trip_us: u32 = 0,
+    acked_bytes: u64 = 0,
+    /// Segments with data, including the retransmitted ones.
+    sent_segments: u32 = 0,
+    retransmitted_segments: u32 = 0,
+    /// Bytes that wait in the kernel and have not been sent once.
+    unsent_bytes: u32 = 0,
+    /// Bytes in the kernel that the peer has not acknowledged, sent or not.
+    unacked_bytes: u32 = 0,
+    /// How long bytes were in flight or waiting, except while the peer's receive window was full.
+    busy_us: u64 = 0,
+};
+
+pub fn statistics(socket: i32) Statistics {
+    const info = TcpInfo.read(socket);
+    return .{
+        .round_trip_us = info.rtt,
+        .acked_bytes = info.bytes_acked,
+        .sent_segments = info.data_segs_out,
+        .retransmitted_segments = info.total_retrans,
+        .unsent_bytes = info.notsent_bytes,
+        .unacked_bytes = unacked_bytes_of(socket),
+        .busy_us = info.busy_time -| info.rwnd_limited,
+    };
+}
+
+/// Reads SIOCOUTQ, which has the number of TIOCOUTQ.
+fn unacked_bytes_of(socket: i32) u32 {
+    if (builtin.os.tag != .linux) return 0;
+    var bytes: u32 = 0;
+    _ = std.os.linux.ioctl(socket, std.os.linux.T.IOCOUTQ, @intFromPtr(&bytes));
+    return bytes;
+}
 
 pub const Delivery = struct {
     /// The bytes that the peer's kernel has acknowledged, whether or not its process has read them.
@@ -67,13 +127,10 @@ pub const Delivery = struct {
 
 /// Reads TCP_INFO. What the platform does not report stays zero.
 pub fn delivery(socket: i32) Delivery {
-    if (builtin.os.tag != .linux) return .{};
-    var info = std.mem.zeroes(TcpInfo);
-    var length: c.socklen_t = @sizeOf(TcpInfo);
-    if (c.getsockopt(socket, c.IPPROTO.TCP, std.os.linux.TCP.INFO, &info, &length) != 0) return .{};
+    const info = TcpInfo.read(socket);
     return .{
         .acked_bytes = info.bytes_acked,
-        .is_window_full = length == @sizeOf(TcpInfo) and info.unacked == 0 and
+        .is_window_full = info.unacked == 0 and
             info.snd_wnd < @min(info.notsent_bytes, info.snd_mss),
     };
 }
