@@ -1,9 +1,16 @@
 // What an import needs from a topic's configs, and how it restores a waiting record (ADR 290).
 
-import { DelayHeader } from "../contracts/log/delays.ts";
+import {
+  type Calendar,
+  DelayHeader,
+  describeOversized,
+  stepBytesOf,
+} from "../contracts/log/delays.ts";
+import { nextTimeOf } from "../contracts/log/schedule_rules.ts";
 import { keyPartitionerConfig } from "../contracts/operations/keys.ts";
+import { batchHeaderBytes } from "../wire/batch.ts";
 import { ownRulesOf } from "../wire/record_validation.ts";
-import type { NewRecord } from "../wire/records.ts";
+import { BatchBuilder, type NewRecord } from "../wire/records.ts";
 import type { ConfigEntry } from "./configs.ts";
 import { type DelayedRecord, type DelayOptions, toDelayedRecord } from "./delays.ts";
 
@@ -38,15 +45,40 @@ const delayedFields: ReadonlyMap<string, string> = new Map([
   ["timeZone", "string"],
 ]);
 
-/**
- * Returns the record for the delay topic, or what is wrong. `delayed` is that field of an export's line.
- * `now` is Unix ms.
- */
+interface RestoreScope {
+  readonly calendar: Calendar;
+  /** Unix ms. */
+  readonly now: number;
+  /** The topic's max.message.bytes. Without it, the size of a schedule is not checked. */
+  readonly batchBytesMax?: number;
+}
+
+/** Returns why the leader of the delay topic would reject the schedule, or null. */
+function findScheduleProblem(
+  { record }: DelayedRecord,
+  { everyMs, cron, timeZone }: DelayOptions,
+  scope: RestoreScope,
+): string | null {
+  const rule = {
+    everyMs: everyMs ?? null,
+    cron: cron ?? null,
+    timeZone: cron === undefined ? null : (timeZone ?? "UTC"),
+  };
+  const next = nextTimeOf(scope, rule, scope.now, scope.now);
+  if (typeof next === "string") return next;
+  const { batchBytesMax = Infinity } = scope;
+  const batch = new BatchBuilder();
+  batch.add(record);
+  const stepBytes = stepBytesOf(batch.position - batchHeaderBytes, record.key?.length ?? 0, true);
+  return stepBytes > batchBytesMax ? describeOversized(true, batchBytesMax) : null;
+}
+
+/** Returns the record for the delay topic, or what is wrong. `delayed` is that field of an export's line. */
 export function restoreWaiting(
   record: NewRecord,
   delayed: object,
   partition: number | undefined,
-  now: number,
+  scope: RestoreScope,
 ): DelayedRecord | string {
   const given = Object.entries(delayed).filter(([, value]) => value !== null);
   for (const [name, value] of given) {
@@ -57,9 +89,11 @@ export function restoreWaiting(
   const options: DelayOptions = Object.fromEntries(given);
   if (options.id === undefined || options.deliverAt === undefined)
     return '"delayed" needs the fields id and deliverAt';
-  const restored = toDelayedRecord(record, { ...options, partition }, now);
+  const restored = toDelayedRecord(record, { ...options, partition }, scope.now);
   if (typeof restored === "string" || (options.everyMs ?? options.cron) === undefined)
     return restored;
+  const problem = findScheduleProblem(restored, options, scope);
+  if (problem !== null) return problem;
   // The time is the schedule's next one, and counts even if it has passed. It is not a start.
   const headers = [...restored.record.headers, { key: DelayHeader.armed, value: null }];
   return { ...restored, record: { ...restored.record, headers } };

@@ -12,8 +12,7 @@ export async function run(argv: readonly string[], dependencies: CliDependencies
   if (versionWords.has(argv[0] ?? "")) {
     // console.log, because initializing process.stdout would take longer than the whole command.
     console.log(`pyralog ${dependencies.version}`);
-    const rules = process.platform === "darwin" ? "of macOS" : timeZoneRulesVersion;
-    if (argv[0] === "version") console.log(`time zone rules ${rules}`);
+    if (argv[0] === "version") console.log(`time zone rules ${timeZoneRulesVersion}`);
     return 0;
   }
   const { parse } = await import("./parse.ts");

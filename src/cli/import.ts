@@ -2,6 +2,7 @@
 // or not at all (ADR 290).
 
 import { importRulesOf, restoreWaiting } from "../admin/admin.ts";
+import { calendar } from "../calendar/calendar.ts";
 import { type Client, KafkaError } from "../client/client.ts";
 import {
   describeCounts,
@@ -82,7 +83,14 @@ class Checker {
     records.truncate(0, 0);
     addLine(line, this.#location, records);
     const delayed = records.delays[0];
-    const restored = delayed && restoreWaiting(records.recordAt(0), delayed, undefined, Date.now());
+    const { batchBytesMax } = this.#target;
+    const restored =
+      delayed &&
+      restoreWaiting(records.recordAt(0), delayed, undefined, {
+        calendar,
+        now: Date.now(),
+        batchBytesMax,
+      });
     const problem = this.#check.add(records, 0, this.lineCount) ?? restored;
     if (typeof problem === "string") this.#failure ??= this.#rejection(this.lineCount, problem);
   }

@@ -3,6 +3,7 @@
 
 import { restoreWaiting } from "../admin/admin.ts";
 import { assert } from "../base/assert.ts";
+import { calendar } from "../calendar/calendar.ts";
 import type { Client, Producer, ProducerOptions } from "../client/client.ts";
 import { delayTopicOf } from "../contracts/log/delays.ts";
 import { numberAt, RecordList, unset } from "../record_codec/record_codec.ts";
@@ -73,7 +74,8 @@ export class ImportBuffer {
       value: view.value?.slice() ?? null,
       headers: view.headers.map(({ key, value }) => ({ key, value: value?.slice() ?? null })),
     };
-    const restored = restoreWaiting(record, delayed, own === unset ? undefined : own, Date.now());
+    const scope = { calendar, now: Date.now() };
+    const restored = restoreWaiting(record, delayed, own === unset ? undefined : own, scope);
     assert(typeof restored !== "string", "the line has been checked");
     this.#waiting.push({ topic: delayTopicOf(this.#topic), partition: 0, ...restored.record });
   }

@@ -10,6 +10,7 @@ import {
   type Delivered,
   type OnDelivery,
 } from "../client/client.ts";
+import { findSecondsProblem } from "../text/time.ts";
 import { headersOfText } from "../text/value_type.ts";
 import { deliveryTimeoutMs, type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
@@ -77,6 +78,8 @@ export async function produce(
   const partition = options.partition === undefined ? null : parseCount(options.partition, "-p");
   const timestamp =
     options.timestamp === undefined ? null : parseCount(options.timestamp, "--timestamp");
+  const inSeconds = timestamp === null ? null : findSecondsProblem(timestamp);
+  if (inSeconds !== null) throw usageError(`--timestamp ${inSeconds}`);
   const delay = parseDelay(options);
   if (delay !== null && timestamp !== null)
     throw usageError(

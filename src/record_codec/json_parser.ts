@@ -12,6 +12,7 @@ import { jsonDepthMax, jsonHeadersMax, jsonRecordsMax } from "../limits/limits.t
 import { abbreviate } from "../text/abbreviate.ts";
 import { afterWhitespace, JsonScanner, spells } from "../text/json_scanner.ts";
 import { nearest } from "../text/suggestion.ts";
+import { findSecondsProblem } from "../text/time.ts";
 import { varintBytes } from "./byte_writer.ts";
 import { digitsAt, parseTimeAt, timeMsMax } from "./iso_time.ts";
 import {
@@ -485,6 +486,8 @@ class Parser {
     let number = digitsAt(this.#json, start, ofRecord.end(field) - start);
     // Such as -1, 1.0 or 1e3. Any other kind of value is NaN.
     if (Number.isNaN(number)) number = Number(this.#textOf(ofRecord, field)) + 0;
+    const inSeconds = field === timestamp ? findSecondsProblem(number) : null;
+    if (inSeconds !== null) return this.#fail(field, `${inSeconds}, or use RFC 3339`);
     if (Number.isInteger(number) && number >= min && number <= max) return number;
     const remedy =
       field === timestamp

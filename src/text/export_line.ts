@@ -1,6 +1,8 @@
 // The lines of an export, which `pyralog export` and the console write (ADR 353). A key or value that is
 // UTF-8 is a string, and any other is base64. The parser of record_codec restores the same bytes.
 
+import { findSecondsProblem } from "./time.ts";
+
 type Bytes = Uint8Array | null;
 
 interface Contents {
@@ -51,9 +53,15 @@ function formatField(name: "key" | "value", bytes: Bytes): string {
   return text === null ? `"${name}Base64":"${bytes.toBase64()}"` : `"${name}":${text}`;
 }
 
+/** An import would take a time from the early 1970s for one in seconds, unless it is written as a date. */
+function unambiguous(head: Origin & Place): object {
+  if (!("timestamp" in head) || findSecondsProblem(head.timestamp) === null) return head;
+  return { ...head, timestamp: new Date(head.timestamp).toISOString() };
+}
+
 /** Returns the line without its newline. */
 export function formatExportLine(head: Origin & Place, { key, value, headers }: Contents): string {
-  const fields = `${JSON.stringify(head).slice(0, -1)},${formatField("key", key)},${formatField("value", value)}`;
+  const fields = `${JSON.stringify(unambiguous(head)).slice(0, -1)},${formatField("key", key)},${formatField("value", value)}`;
   if (headers.length === 0) return `${fields}}`;
   const list = headers.map(
     (header) => `{"name":${JSON.stringify(header.key)},${formatField("value", header.value)}}`,

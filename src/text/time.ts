@@ -38,3 +38,16 @@ export function parseTime(text: string, defaultZone: "Z" | null = null): number 
   }
   return ms >= 0 ? ms : "is before 1970";
 }
+
+/** As seconds, these numbers are times from 1973 on. As milliseconds, they are times up to 1973. */
+const secondsMin = 1e8;
+const secondsEnd = 1e11;
+
+/**
+ * Returns the rest of a sentence about a number that is evidently a time in seconds instead of
+ * milliseconds, or null. Lower numbers are the times of a test.
+ */
+export function findSecondsProblem(time: number): string | null {
+  if (!(time >= secondsMin && time < secondsEnd)) return null;
+  return `must be in milliseconds since 1970, not in seconds. Write ${Math.round(time * 1000)} instead of ${time}`;
+}

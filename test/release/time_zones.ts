@@ -1,6 +1,5 @@
 // Compares the time zone rules of schedules with the latest IANA release, for each day of the next two years.
-// It fails if a zone differs that the manual does not name, or if the manual has another version. A newer Bun
-// may have newer rules. It needs Python with pip.
+// It fails if a zone differs. It needs Python with pip.
 //
 //   bun run time-zones
 
@@ -9,9 +8,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { $ } from "bun";
 import { timeZoneRulesVersion } from "../../src/contracts/operations/time_zones.ts";
-import { calendar } from "../../src/server/host/cron.ts";
+import { calendar } from "../../src/calendar/calendar.ts";
 
-const pagePath = "docs/reference/delays.md";
 const days = Array.from({ length: 730 }, (_, day) => Date.now() + day * 86_400_000);
 
 /** Without a search path, zoneinfo reads the package instead of the system's files. */
@@ -32,9 +30,7 @@ async function latestRules(): Promise<{ version: string; zones: Record<string, n
 }
 
 const { version, zones } = await latestRules();
-const page = await Bun.file(join(import.meta.dir, "../..", pagePath)).text();
 console.log(`${Object.keys(zones).length} zones: ${timeZoneRulesVersion} against ${version}`);
-const missing = page.includes(timeZoneRulesVersion) ? [] : [timeZoneRulesVersion];
 for (const [name, offsets] of Object.entries(zones)) {
   const isKnown = calendar.validate("@daily", name) === null;
   const wrong = days.filter(
@@ -43,9 +39,6 @@ for (const [name, offsets] of Object.entries(zones)) {
   if (wrong.length === 0) continue;
   const dates = [wrong[0], wrong.at(-1)].map((ms) => new Date(ms ?? 0).toISOString().slice(0, 10));
   console.log(`${name} differs on ${wrong.length} days, from ${dates.join(" to ")}`);
-  if (!page.includes(`\`${name}\``)) missing.push(name);
-}
-if (missing.length > 0) {
-  console.error(`update Bun, or name these in ${pagePath}: ${missing.join(", ")}`);
   process.exitCode = 1;
 }
+if (process.exitCode === 1) console.error("update moment-timezone and timeZoneRulesVersion");

@@ -74,7 +74,7 @@ const sandbox = { needs: ["build", "archive"], lock: "sandbox" } as const;
 const devPorts = { ...executable, lock: "dev-ports" } as const;
 const pureModules = "src/{admin,base,contracts,core,limits,text,wire}";
 const otherModules =
-  "src/{api,cli,client,console,mirror,object_store,platform,record_codec,registry,server,storage}";
+  "src/{api,calendar,cli,client,console,mirror,object_store,platform,record_codec,registry,server,storage}";
 /** `zig build test` prints stack traces, but first compiles its build runner. */
 const zigTests = `zig test zig/tests.zig -lc -fllvm -fstrip ${targetFlags().join(" ")}`;
 const prepare = "bun test/runner/prepare.ts";

@@ -4,6 +4,7 @@
 import { Type } from "@sinclair/typebox";
 import { Packr } from "msgpackr/index-no-eval";
 import { jsonDepthMax, jsonHeadersMax, jsonRecordsMax } from "../../limits/limits.ts";
+import { findSecondsProblem } from "../../text/time.ts";
 import { Problem } from "../gateway/problems.ts";
 import { validator } from "./errors.ts";
 import { nullable, strictObject } from "./schemas.ts";
@@ -124,12 +125,19 @@ export function parseMsgpackBody(body: Uint8Array, into: RecordList): void {
     : [validateRecord(parsed, "the record")];
   into.side.reserve(body.length);
   for (const { key = null, value, headers = [], timestamp: time, partition } of records) {
-    const timestamp =
-      typeof time === "string" ? timeOf(time, `record ${into.count}`) : (time ?? -1);
+    const timestamp = timestampOf(time ?? -1, into.count);
     const pairs = headers.map((each) => ({
       key: checkHeaderKey(each.key),
       value: each.value ?? null,
     }));
     into.add({ key, value, headers: pairs, timestamp }, partition);
   }
+}
+
+function timestampOf(time: string | number, index: number): number {
+  if (typeof time === "string") return timeOf(time, `record ${index}`);
+  const inSeconds = findSecondsProblem(time);
+  if (inSeconds === null) return time;
+  const detail = `record ${index}: the timestamp ${inSeconds}.`;
+  throw new Problem("validation", detail, { pointer: "/timestamp" });
 }

@@ -2,6 +2,7 @@
 
 import { restoreWaiting } from "../../admin/admin.ts";
 import { elementAt } from "../../base/arrays.ts";
+import { calendar } from "../../calendar/calendar.ts";
 import { delayTopicOf } from "../../contracts/log/delays.ts";
 import type { RecordPart } from "../../contracts/log/schema_frame.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
@@ -133,6 +134,7 @@ export class Upload {
     checkSourceCounts(topic, records, this.#options);
     const { partitionChoice, partition: fallback } = this.#options;
     const now = this.#session.gateway.wallMs();
+    const scope = { calendar, now, batchBytesMax: topic.maxMessageBytes };
     return records.delays.flatMap((delayed = {}, i) => {
       const own = partitionChoice === "by-key" ? unset : numberAt(records.partitions, i);
       const line = elementAt(numbers, i);
@@ -140,7 +142,7 @@ export class Upload {
         records.recordAt(i),
         delayed,
         own === unset ? fallback : own,
-        now,
+        scope,
       );
       if (typeof restored !== "string") return [{ ...restored, line }];
       problems.set(line, invalid(restored));

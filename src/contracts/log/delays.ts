@@ -100,3 +100,17 @@ export function validateDelayId(bytes: Uint8Array): string | null {
     ? `an ID must have 1 to ${delayIdBytesMax} bytes, and must not start with a zero byte`
     : null;
 }
+
+/** Covers the framing of a step and of an outbox record, and the headers that a delivery adds. */
+const stepOverheadBytes = 320;
+
+/** The most that a record adds to the batch that delivers it. `size` is that of its key, value and headers. */
+export function stepBytesOf(size: number, idSize: number, isSchedule: boolean): number {
+  return (isSchedule ? 2 * size : size) + idSize + stepOverheadBytes;
+}
+
+/** Says why a record is rejected whose `stepBytesOf` exceed `batchBytesMax`. */
+export function describeOversized(isSchedule: boolean, batchBytesMax: number): string {
+  const part = isSchedule ? "twice the record of a schedule" : "a delayed record";
+  return `${part} must be about 500 bytes smaller than max.message.bytes (${batchBytesMax})`;
+}

@@ -1,4 +1,4 @@
 // The time zone rules with which schedules are computed (ADR 349).
 
-/** The IANA release in Bun's ICU, which has no call that returns it. On macOS, Bun uses the system's ICU. */
-export const timeZoneRulesVersion = "2026e";
+/** The IANA release in moment-timezone. It is repeated here, so that `pyralog version` need not load the rules. */
+export const timeZoneRulesVersion = "2026f";

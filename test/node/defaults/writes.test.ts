@@ -2,6 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { randomBytes } from "node:crypto";
+import { pack } from "msgpackr";
 import { join } from "node:path";
 import * as fc from "fast-check";
 import { produce } from "../../../src/console/records/produce.ts";
@@ -233,8 +234,7 @@ test("defaults: with an expected offset, an invalid record fails the whole write
 
 rule("a record that has already expired is rejected", writers, async ({ write }) => {
   const topic = await node().newTopic();
-  const inSeconds = Math.floor(Date.now() / 1000);
-  const timestamps = [Date.now() - 6 * dayMs, Date.now() - 8 * dayMs, inSeconds];
+  const timestamps = [Date.now() - 6 * dayMs, Date.now() - 8 * dayMs, 1];
   const records = timestamps.map((timestamp, value) => ({ key: "k", value, timestamp }));
   expect(await messageOf(write(node(), topic, records))).toContain("retention.ms");
   const isImport = [writers.cli.write, writers.console.write].includes(write);
@@ -261,6 +261,24 @@ test("defaults: an import stores nothing if its oldest record has expired, and c
   await node().client.admin.configure({ topic }, { "retention.ms": "-1" });
   expect(await node().cli(["import", topic], { input })).toMatchObject({ code: 0 });
   expect(await valuesOf(topic)).toEqual([0, 1, 2, 3]);
+});
+
+test("defaults: a timestamp in seconds is rejected, but an export from 1970 can be imported", async () => {
+  const topic = await node().newTopic({ config: { "retention.ms": "-1" } });
+  const record = { value: "1", timestamp: 1_800_000_000 };
+  const packed = pack({ ...record, value: Buffer.from("1") });
+  const errors = [
+    (await node().http("POST", pathOf(topic), record)).body.detail,
+    (await node().http("POST", pathOf(topic), packed, { "content-type": "application/msgpack" }))
+      .body.detail,
+    (await node().cli(["produce", topic, "1", "--timestamp", "1800000000"])).err,
+  ];
+  expect(errors).toEqual(errors.map(() => expect.stringContaining("not in seconds")));
+  const input = jsonLines([{ value: 1, timestamp: new Date(record.timestamp).toISOString() }]);
+  expect(await node().cli(["import", topic], { input })).toMatchObject({ code: 0 });
+  const { out } = await node().cli(["export", topic]);
+  expect(await node().cli(["import", topic], { input: out })).toMatchObject({ code: 0 });
+  expect(await valuesOf(topic)).toEqual([1, 1]);
 });
 
 test("defaults: a Kafka producer may write a record that has already expired", async () => {
@@ -342,11 +360,22 @@ rule("an import stores nothing if the topic would reject one line", fileImporter
       .id;
   const frame = Uint8Array.of(0, 0, 0, 0, await register("numbers"), 0);
   const good = { key: "a", valueBase64: frame.toBase64() };
+  const scheduleOf = (rule: object) => ({
+    value: 1,
+    delayed: { id: "a", deliverAt: 4e12, ...rule },
+  });
   const cases: [config: Record<string, string>, last: object | string, reason: string][] = [
     [{}, '{"value":', "malformed JSON"],
     [{}, { ...good, partition: 2, partitionCount: 2 }, "has partitions 0 to 1, not 2"],
     [{}, { ...good, timestamp: 1 }, "retention.ms"],
     [{}, { ...good, delayed: { id: "a" } }, "needs the fields id and deliverAt"],
+    [{ "retention.ms": "-1" }, { ...good, timestamp: 1_800_000_000 }, "Write 1800000000000"],
+    [{ "retention.ms": "-1" }, { ...good, timestamp: 1_800_000_000.5 }, "not in seconds"],
+    [{}, scheduleOf({ cron: "0 9 32 * *" }), "not a valid day of the month"],
+    [{}, scheduleOf({ cron: "0 9 30 2 *" }), "matches no date"],
+    [{}, scheduleOf({ cron: "@daily", timeZone: "Berlin" }), "not an IANA time zone"],
+    [{}, scheduleOf({ everyMs: 1e15 }), "after the year 9999"],
+    [{}, { ...scheduleOf({ everyMs: 1000 }), value: "x".repeat(600_000) }, "twice the record"],
     [{ "cleanup.policy": "compact" }, { value: 1 }, "requires a key"],
     [{ "max.message.bytes": "1000" }, { valueBase64: randomBytes(1000).toBase64() }, "is 1000"],
     [{ "pyralog.key.partitioner": "murmur2" }, { ...good, partition: 1 }, "belongs in partition 0"],

@@ -22,6 +22,7 @@ export const modules: Readonly<Record<string, readonly string[]>> = {
   node: [...shared, "broker", "controller"],
   disaster_recovery: [...shared, "wire", "metadata", "partition", "coordinator", "controller"],
   platform: [],
+  calendar: shared,
   supervision: shared,
   storage: shared,
   record_codec: [...shared, "wire", "storage"],
@@ -34,14 +35,17 @@ export const modules: Readonly<Record<string, readonly string[]>> = {
   server: [
     ...shared,
     ...["wire", "metadata", "broker", "node", "disaster_recovery"],
-    ...["admin", "storage", "registry", "object_store", "platform", "supervision"],
+    ...["admin", "storage", "registry", "object_store", "platform", "supervision", "calendar"],
   ],
   api: [
     ...shared,
     ...["wire", "metadata", "broker", "node"],
-    ...["admin", "record_codec", "storage", "registry", "server"],
+    ...["admin", "record_codec", "storage", "registry", "calendar", "server"],
   ],
-  cli: [...shared, "admin", "record_codec", "client", "mirror", "platform", "supervision"],
+  cli: [
+    ...shared,
+    ...["admin", "record_codec", "client", "mirror", "platform", "supervision", "calendar"],
+  ],
   console: shared,
   main: [...shared, "server", "api", "cli", "console"],
 };

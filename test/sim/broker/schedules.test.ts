@@ -6,7 +6,7 @@ import { restoreWaiting } from "../../../src/admin/admin.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { DelayHeader } from "../../../src/contracts/log/delays.ts";
 import { correctedTimeOf } from "../../../src/core/queue/delays/schedules.ts";
-import { calendar } from "../../../src/server/host/cron.ts";
+import { calendar } from "../../../src/calendar/calendar.ts";
 import { batchesOf } from "../../../src/wire/batch.ts";
 import { textHeader, textOf } from "../../../src/wire/delayed_records.ts";
 import { buildBatch, readBatch } from "../../../src/wire/records.ts";
@@ -164,7 +164,7 @@ test("schedules: an import keeps a next time that has passed", () => {
   const cluster = start();
   const delayed = { id: "a", cron: "0 9 1 1 *", deliverAt: cluster.wall - day };
   const record = { key: null, value: bytesOf("v"), timestamp: -1 };
-  const restored = restoreWaiting(record, delayed, undefined, cluster.wall);
+  const restored = restoreWaiting(record, delayed, undefined, { calendar, now: cluster.wall });
   if (typeof restored === "string") throw new Error(restored);
   produceBatch(cluster.node(1), buildBatch([restored.record]), { name });
   cluster.tick(100);

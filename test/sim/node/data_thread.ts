@@ -46,7 +46,7 @@ import { Transport } from "./transport.ts";
 import { scramKeys } from "../../../src/server/access/auth/scram.ts";
 import type { RemoteTask, RestoreOptions } from "../../../src/contracts/host/remote_tasks.ts";
 import { RemoteTasks } from "../../../src/server/background/tiered_storage/remote_tasks.ts";
-import { calendar } from "../../../src/server/host/cron.ts";
+import { calendar } from "../../../src/calendar/calendar.ts";
 
 /** How often data is synced when no topic asks for it. */
 const backgroundSyncMs = 500;

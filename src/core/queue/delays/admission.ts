@@ -10,6 +10,8 @@ import {
   DelayHeader,
   deliverAtMax,
   deliverAtMin,
+  describeOversized,
+  stepBytesOf,
   validateDelayId,
 } from "../../../contracts/log/delays.ts";
 import {
@@ -28,7 +30,6 @@ import type { Topic } from "../../metadata/metadata.ts";
 import type { DelayState } from "./delay_state.ts";
 import { idText } from "./open_transactions.ts";
 import { type DeclarationScope, declare, type Schedule } from "./schedules.ts";
-import { stepBytesOf } from "./step.ts";
 
 interface Admitted {
   /** The client's batch, or a copy in which each record has its due time. */
@@ -85,8 +86,7 @@ export function admitBatch(scope: AdmissionScope, batch: Uint8Array): Admitted |
     addedBytes += size;
     const { schedule } = record;
     if (stepBytesOf(size, id.length, schedule !== null) > scope.batchBytesMax) {
-      const part = schedule === null ? "a delayed record" : "twice the record of a schedule";
-      const message = `${part} must be about 500 bytes smaller than max.message.bytes (${scope.batchBytesMax})`;
+      const message = describeOversized(schedule !== null, scope.batchBytesMax);
       return rejection(ErrorCode.MESSAGE_TOO_LARGE, message, index);
     }
     // A schedule is corrected once the clocks agree, but a single record would stay late.

@@ -1,6 +1,7 @@
 // Corrects the due times of schedules that were computed with a wrong clock or with older time zone rules.
 // The leader checks all schedules after its load, and whenever the cluster's time has gone back.
 
+import { nextTimeOf } from "../../../contracts/log/schedule_rules.ts";
 import { assert } from "../../../base/assert.ts";
 import type { Steps } from "../../../base/steps.ts";
 import type { Effects } from "../../../contracts/host/node_contract.ts";
@@ -11,7 +12,7 @@ import type { DelayState } from "./delay_state.ts";
 import { rewrite, withoutOrder } from "./moves.ts";
 import type { Page } from "./pages.ts";
 import type { StoredSchedule } from "./schedule_table.ts";
-import { correctedTimeOf, nextTimeOf, rearmed } from "./schedules.ts";
+import { correctedTimeOf, rearmed } from "./schedules.ts";
 
 /**
  * A single machine cannot tell whether its clock was ahead or is behind now. So a time that a clock has

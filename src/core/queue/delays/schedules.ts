@@ -1,12 +1,8 @@
 // When a schedule is due (ADR 275). All times are Unix ms.
 
 import type { Effects } from "../../../contracts/host/node_contract.ts";
-import {
-  type Arming,
-  deliverAtMax,
-  everyMsMin,
-  type ScheduleRule,
-} from "../../../contracts/log/delays.ts";
+import type { Arming, ScheduleRule } from "../../../contracts/log/delays.ts";
+import { invalidCron, nextTimeOf } from "../../../contracts/log/schedule_rules.ts";
 import { armedHeaders, textOf, type Unwrapped, unwrap } from "../../../wire/delayed_records.ts";
 import type { NewRecord, RecordHeader } from "../../../wire/records.ts";
 
@@ -19,7 +15,6 @@ export interface Schedule {
   readonly arming: Arming;
 }
 
-const cronCharsMax = 200;
 /** A start that has passed this recently means "now" to its sender. */
 const startGraceMs = 60_000;
 const hourMs = 3_600_000;
@@ -34,35 +29,6 @@ export function scheduleOf(record: NewRecord): Schedule | null {
 
 function isSameRule(a: ScheduleRule, b: ScheduleRule): boolean {
   return a.everyMs === b.everyMs && a.cron === b.cron && a.timeZone === b.timeZone;
-}
-
-/**
- * Returns the rule's first time after `time`, or why it has none. So all times that an outage has
- * passed count as one. An interval stays in step with `previous`.
- */
-export function nextTimeOf(
-  { calendar }: CalendarEffects,
-  { everyMs, cron, timeZone }: ScheduleRule,
-  previous: number,
-  time: number,
-): number | string {
-  if (everyMs !== null && timeZone === null) {
-    if (!(everyMs >= everyMsMin))
-      return `the interval must be a whole number of at least ${everyMsMin} ms`;
-    const next = previous + (Math.floor((time - previous) / everyMs) + 1) * everyMs;
-    return next <= deliverAtMax ? next : "the interval ends after the year 9999";
-  }
-  if (everyMs !== null || cron === null || timeZone === null)
-    return "a schedule has either an interval, or a cron expression with an optional time zone";
-  if (cron.length + timeZone.length > cronCharsMax)
-    return `a cron expression and its time zone have at most ${cronCharsMax} characters`;
-  const next = calendar.nextTime(cron, timeZone, time);
-  if (next !== null && next <= deliverAtMax) return next;
-  return invalidCron(cron, calendar.validate(cron, timeZone) ?? "it matches no date");
-}
-
-function invalidCron(cron: string, reason: string): string {
-  return `the cron expression "${cron}" is invalid: ${reason}`;
 }
 
 function armingOf(

@@ -5,7 +5,8 @@
 import { outboxProducerIdMin } from "../../../base/ids.ts";
 import type { Random } from "../../../base/random.ts";
 import type { Effects } from "../../../contracts/host/node_contract.ts";
-import { DelayHeader } from "../../../contracts/log/delays.ts";
+import { DelayHeader, stepBytesOf } from "../../../contracts/log/delays.ts";
+import { nextTimeOf } from "../../../contracts/log/schedule_rules.ts";
 import { textHeader, unwrap } from "../../../wire/delayed_records.ts";
 import { partitionOfKey } from "../../../wire/murmur2.ts";
 import { BatchBuilder, readPayload } from "../../../wire/records.ts";
@@ -14,20 +15,13 @@ import type { DelayState } from "./delay_state.ts";
 import { withoutOrder } from "./moves.ts";
 import { idText } from "./open_transactions.ts";
 import { outboxKey } from "./outbox.ts";
-import { nextTimeOf, rearmed } from "./schedules.ts";
+import { rearmed } from "./schedules.ts";
 
-/** Covers the framing of a step and of an outbox record, and the headers that a delivery adds. */
-const overheadBytes = 320;
 const outboxTombstoneBytes = 40;
 /** A queue's worker takes whole batches, so records without a key move on after this many bytes. */
 const stickyBytes = 32 * 1024;
 /** A lane gets a new producer before its sequence could wrap. */
 const sequenceMax = 2 ** 30;
-
-/** The most that a record of `size` bytes adds to a step. */
-export function stepBytesOf(size: number, idSize: number, isSchedule: boolean): number {
-  return (isSchedule ? 2 * size : size) + idSize + overheadBytes;
-}
 
 export interface StepScope {
   readonly effects: Effects;
