@@ -24,6 +24,7 @@ test {
     _ = @import("store/write/io_choice.zig");
     _ = @import("store/write/prezero.zig");
     _ = @import("store/tests/extent_test.zig");
+    _ = @import("store/tests/failed_sync_test.zig");
     _ = @import("store/tests/fault_test.zig");
     _ = @import("store/tests/format_test.zig");
     _ = @import("store/format/frame.zig");

@@ -3,6 +3,9 @@
 //!
 //! Any subset of the sectors written since the last successful sync may survive. Of a directory's
 //! unsynced changes, only a prefix survives, because file systems journal them in order.
+//!
+//! A failed sync behaves as on Linux: the page cache keeps the bytes and marks them clean, so reads
+//! return them, and no later sync writes them (Rebello and others, USENIX ATC 2020).
 
 const std = @import("std");
 const assert = std.debug.assert;
@@ -21,6 +24,8 @@ const Block = struct {
     durable: ?*Bytes = null,
     /// One bit per sector that was written since the last sync.
     dirty: u8 = 0,
+    /// The sectors of a failed sync. They reach the disk only if the block is written again.
+    failed: u8 = 0,
     /// Whether the block is in the page cache.
     cached: bool = false,
 };
@@ -41,12 +46,14 @@ pub const Inode = struct {
     locked_by: ?i32 = null,
     /// Valid only while the disk looks for inodes to free.
     is_referenced: bool = false,
-    /// Whether writes use direct I/O.
+    /// Whether the current write uses direct I/O.
     is_direct: bool = false,
     /// Number of partial writes to uncached blocks, each of which needs a read-modify-write.
     read_modify_writes: u64 = 0,
     /// Bytes that fail every read.
     bad_range: ?Range = null,
+    /// The number of failed syncs. Each descriptor that is open at the time reports a failure once.
+    sync_failures: u32 = 0,
 
     pub fn deinit(inode: *Inode) void {
         for (inode.blocks.items) |*block| inode.free(block);
@@ -106,6 +113,8 @@ pub const Inode = struct {
             if (untouched and std.mem.allEqual(u8, chunk, 0)) continue;
             const target = try inode.make_writable(block);
             @memcpy(target[start..][0..chunk.len], chunk);
+            block.dirty |= block.failed;
+            block.failed = 0;
             const end = start + chunk.len - 1;
             for (start / sector_size..end / sector_size + 1) |sector| {
                 block.dirty |= @as(u8, 1) << @intCast(sector);
@@ -123,7 +132,10 @@ pub const Inode = struct {
 
     /// Evicts clean blocks from the page cache.
     pub fn evict(inode: *Inode) void {
-        for (inode.blocks.items) |*block| block.cached = block.dirty != 0;
+        for (inode.blocks.items) |*block| {
+            block.cached = block.dirty != 0;
+            if (block.failed != 0) inode.persist(block, .durable);
+        }
     }
 
     /// Simulates bit rot: flips one bit in both the current and the durable content.
@@ -155,6 +167,7 @@ pub const Inode = struct {
             const target = try inode.make_writable(block);
             @memset(target[start..], 0);
             block.dirty = 0xff;
+            block.failed = 0;
         }
         inode.size_current = size;
     }
@@ -182,12 +195,15 @@ pub const Inode = struct {
         const blocks = inode.blocks.items;
         const first: usize = @intCast(range.start / block_size);
         const end = (@min(range.end, inode.size_current) + block_size - 1) / block_size;
-        for (blocks[first..@max(first, @min(blocks.len, end))]) |*block| inode.persist(block, .current);
+        for (blocks[first..@max(first, @min(blocks.len, end))]) |*block| {
+            if (block.failed == 0) inode.persist(block, .current);
+        }
     }
 
     /// Makes `view` both the current and the durable content of the block.
     fn persist(inode: *Inode, block: *Block, view: View) void {
         block.dirty = 0;
+        block.failed = 0;
         if (block.current == block.durable) return;
         const survivor, const dropped = switch (view) {
             .current => .{ block.current, block.durable },
@@ -198,10 +214,21 @@ pub const Inode = struct {
         block.durable = survivor;
     }
 
-    /// Simulates a failed sync. Some sectors reach the disk; the rest are lost because the kernel
-    /// marks them clean. Later reads return what is on disk.
-    pub fn fail_sync(inode: *Inode, random: std.Random) void {
-        inode.crash(.subset, random);
+    /// Simulates a failed sync. Each dirty sector reaches the disk with probability 1/2.
+    pub fn fail_sync(inode: *Inode, random: std.Random) Allocator.Error!void {
+        inode.sync_failures += 1;
+        const count: usize = @intCast((inode.size_current + block_size - 1) / block_size);
+        for (inode.blocks.items[0..count]) |*block| {
+            if (block.dirty == 0) continue;
+            var torn = block.*;
+            torn.current = try inode.allocator.create(Bytes);
+            torn.current.?.* = block.current.?.*;
+            inode.tear(&torn, random);
+            inode.persist(&torn, .current);
+            block.durable = torn.durable;
+            block.failed = block.dirty;
+            block.dirty = 0;
+        }
     }
 
     /// Simulates a power failure, discarding unsynced data according to `keep`.
@@ -218,7 +245,7 @@ pub const Inode = struct {
                 continue;
             }
             const position = @as(u64, index) * block_size;
-            const drop = keep == .none or (keep == .subset and position >= size_current);
+            const drop = keep == .none or block.failed != 0 or (keep == .subset and position >= size_current);
             if (!drop and keep == .subset) inode.tear(block, random);
             inode.persist(block, if (drop) .durable else .current);
         }

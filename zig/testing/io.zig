@@ -43,7 +43,7 @@ pub const Site = enum {
 };
 
 pub const Fault = enum {
-    /// The call fails. A failed sync permanently loses a random subset of the dirty sectors.
+    /// The call fails. A failed sync leaves a random subset of the dirty sectors only in the page cache.
     io,
     no_space,
     /// A prefix is written, then the call fails.
@@ -103,6 +103,12 @@ pub const IoHook = struct {
     call: *const fn (context: *anyopaque) void,
 };
 
+const DescriptorState = struct {
+    is_direct: bool = false,
+    /// How many of its file's failed syncs the descriptor no longer has to report.
+    reported_failures: u32,
+};
+
 pub const Disk = struct {
     allocator: Allocator,
     options: Options,
@@ -112,6 +118,8 @@ pub const Disk = struct {
     inodes: std.ArrayList(*Inode) = .empty,
     /// Indexed by descriptor; null once closed. Descriptors are never reused.
     descriptors: std.ArrayList(?*Inode) = .empty,
+    /// Also indexed by descriptor.
+    states: std.ArrayList(DescriptorState) = .empty,
     /// Faults per million calls.
     rates: std.EnumArray(Site, Rates) = .initFill(.initFill(0)),
     scheduled: [scheduled_max]ScheduledFault = undefined,
@@ -146,6 +154,7 @@ pub const Disk = struct {
         for (disk.inodes.items) |inode| inode.deinit();
         disk.inodes.deinit(disk.allocator);
         disk.descriptors.deinit(disk.allocator);
+        disk.states.deinit(disk.allocator);
         disk.names.deinit();
     }
 
@@ -313,6 +322,10 @@ pub const Disk = struct {
         return disk.descriptors.items[@intCast(file.fd)] orelse error.Io;
     }
 
+    fn state_of(disk: *Disk, file: File) *DescriptorState {
+        return &disk.states.items[@intCast(file.fd)];
+    }
+
     fn check_capacity(disk: *Disk, inode: *const Inode, size: u64) Error!void {
         if (size <= inode.size_current) return;
         if (disk.used_bytes() + (size - inode.size_current) > disk.options.capacity) return error.NoSpace;
@@ -345,9 +358,9 @@ pub const Faulty = struct {
             try check_parent(disk, path);
         }
         const inode = if (found) |name| name.inode.? else create(disk, path) catch unreachable;
-        if (mode != .read and mode != .read_direct) inode.is_direct = false;
         const fd: i32 = @intCast(disk.descriptors.items.len);
         disk.descriptors.append(disk.allocator, inode) catch @panic("out of memory");
+        disk.states.append(disk.allocator, .{ .reported_failures = inode.sync_failures }) catch @panic("out of memory");
         return .{ .fd = fd };
     }
 
@@ -416,6 +429,7 @@ pub const Faulty = struct {
         const fault = try disk.begin_call(.pwrite, inode.name);
         try disk.check_capacity(inode, position + bytes.len);
         if (bytes.len == 0) return;
+        inode.is_direct = disk.state_of(file).is_direct;
         if (inode.is_direct) assert(position % layer.direct_bytes == 0 and bytes.len % layer.direct_bytes == 0);
         const kind = fault orelse return write(inode, bytes, position);
         switch (kind) {
@@ -450,16 +464,17 @@ pub const Faulty = struct {
         defer disk.mutex.unlock();
 
         assert(disk.options.direct_support != .none);
-        const inode = try disk.inode_of(file);
-        disk.mode_changes += @intFromBool(inode.is_direct != is_on);
-        inode.is_direct = is_on;
+        _ = try disk.inode_of(file);
+        disk.mode_changes += @intFromBool(disk.state_of(file).is_direct != is_on);
+        disk.state_of(file).is_direct = is_on;
     }
 
     fn is_direct(io: *Faulty, file: File) Error!bool {
         const disk = io.lock_disk();
         defer disk.mutex.unlock();
 
-        return (try disk.inode_of(file)).is_direct;
+        _ = try disk.inode_of(file);
+        return disk.state_of(file).is_direct;
     }
 
     pub fn pwritev(
@@ -502,10 +517,12 @@ pub const Faulty = struct {
         const inode = try disk.inode_of(file);
         if (try disk.begin_call(site, inode.name)) |fault| {
             assert(fault == .io);
-            inode.fail_sync(disk.prng.random());
-            return error.Io;
-        }
-        inode.sync(range);
+            inode.fail_sync(disk.prng.random()) catch @panic("out of memory");
+        } else inode.sync(range);
+        const reported = &disk.state_of(file).reported_failures;
+        if (reported.* == inode.sync_failures) return;
+        reported.* = inode.sync_failures;
+        return error.Io;
     }
 
     pub fn allocate(io: *Faulty, file: File, size_new: u64) Error!void {

@@ -102,7 +102,7 @@ test "disk: a process kill keeps written data and releases locks" {
     try testing.expect(!std.mem.eql(u8, &ids[0], &ids[1]));
 }
 
-test "disk: retrying a failed sync does not recover the lost sectors (100 seeds)" {
+test "disk: a failed sync leaves its sectors in the cache, and a retry does not write them (100 seeds)" {
     var lost: u32 = 0;
     for (0..100) |seed| {
         var disk: Disk = .init(testing.allocator, .{ .seed = seed });
@@ -115,7 +115,8 @@ test "disk: retrying a failed sync does not recover the lost sectors (100 seeds)
         disk.schedule_fault(.{ .site = .sync_data, .fault = .io, .suffix = "f" });
         try testing.expectError(error.Io, io.sync_data(file));
         try io.sync_data(file);
-        disk.power_failure(.none);
+        try testing.expectEqualSlices(u8, &@as([4096]u8, @splat('a')), try read_file(&io, "f", &bytes));
+        if (seed % 2 == 0) disk.power_failure(.all) else disk.evict();
         const after = try read_file(&io, "f", &bytes);
         if (after.len < bytes.len or !std.mem.allEqual(u8, after, 'a')) lost += 1;
     }

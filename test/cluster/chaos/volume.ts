@@ -124,6 +124,12 @@ export class Volume {
     return this.#device.traffic();
   }
 
+  /** See `ThrottledDevice.setFailing`. */
+  setFailing(isFailing: boolean): void {
+    if (this.#device === undefined) throw new Error("only a mounted volume with limits can fail");
+    this.#device.setFailing(isFailing);
+  }
+
   /** Over all mounts. Zero without limits. */
   totalReads(): Pick<Traffic, "reads" | "readBytes"> {
     const { reads = 0, readBytes = 0 } = this.#device?.traffic() ?? {};

@@ -2,8 +2,10 @@
 //
 // A FUSE file system that serves IMAGE as the file "disk", at the speed of a network volume. Reads and
 // writes share both limits. An operation is up to 256 KiB, and adjacent requests count as one. The file
-// "traffic" has the totals as JSON.
+// "traffic" has the totals as JSON. While the file IMAGE.failing exists, a write that contains the text
+// "<fail this write>" fails with EIO.
 
+#define _GNU_SOURCE
 #define FUSE_USE_VERSION 31
 #define _FILE_OFFSET_BITS 64
 #include <errno.h>
@@ -28,7 +30,10 @@ static const size_t operation_bytes = 256 << 10;
 // An idle device saves up this much time for a burst.
 static const double burst_s = 0.05;
 
+static const char failing_text[] = "<fail this write>";
+
 static int image;
+static char *failing_path;
 static double iops, bytes_per_s;
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static struct direction reads = {.latency_s = 0.0005}, writes = {.latency_s = 0.0008};
@@ -91,6 +96,8 @@ static int on_read(const char *path, char *out, size_t size, off_t position,
 static int on_write(const char *path, const char *in, size_t size, off_t position,
                     struct fuse_file_info *file) {
   if (strcmp(path, "/disk") != 0) return -EACCES;
+  if (access(failing_path, F_OK) == 0 && memmem(in, size, failing_text, sizeof failing_text - 1))
+    return -EIO;
   struct timespec due = schedule(&writes, position, size);
   return complete(due, pwrite(image, in, size, position));
 }
@@ -107,6 +114,7 @@ int main(int argc, char **argv) {
     perror(argv[1]);
     return 1;
   }
+  if (asprintf(&failing_path, "%s.failing", argv[1]) < 0) return 1;
   iops = atof(argv[3]);
   bytes_per_s = atof(argv[4]);
   struct fuse_operations operations = {

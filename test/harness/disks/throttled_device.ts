@@ -1,7 +1,15 @@
 // A block device with the limits and the latency of a network volume, which stores its blocks in an
 // image file and counts its traffic. `Volume` in test/cluster/chaos/volume.ts puts a file system on it.
 
-import { existsSync, mkdirSync, readFileSync, renameSync, rmdirSync } from "node:fs";
+import {
+  existsSync,
+  mkdirSync,
+  readFileSync,
+  renameSync,
+  rmdirSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
 import { join } from "node:path";
 import { cacheDir, installPackages, needTool, root, run } from "../tools/tools.ts";
 
@@ -32,17 +40,22 @@ export function compileThrottledDevice(): string {
   return program;
 }
 
+/** See `setFailing`. throttled_device.c has the same text. */
+export const failingText = "<fail this write>";
+
 const attached = new Set<ThrottledDevice>();
 
 export class ThrottledDevice {
   /** The loop device, such as /dev/loop3. */
   readonly path: string;
   readonly #folder: string;
+  readonly #failingPath: string;
 
   /** Requires root. */
   constructor(image: string, { iops, bytesPerSecond }: DeviceLimits) {
     const program = compileThrottledDevice();
     this.#folder = `${image}.fuse`;
+    this.#failingPath = `${image}.failing`;
     mkdirSync(this.#folder);
     run([program, image, this.#folder, `${iops}`, `${bytesPerSecond}`], root);
     const disk = join(this.#folder, "disk");
@@ -66,9 +79,16 @@ export class ThrottledDevice {
     return JSON.parse(readFileSync(join(this.#folder, "traffic"), "utf8")) as Traffic;
   }
 
+  /** Fails the writes that contain `failingText`. The file system's own journal keeps working. */
+  setFailing(isFailing: boolean): void {
+    if (isFailing) writeFileSync(this.#failingPath, "");
+    else rmSync(this.#failingPath, { force: true });
+  }
+
   /** The device and its process go away once no file system is mounted on it. */
   detach(): void {
     attached.delete(this);
+    this.setFailing(false);
     run(["losetup", "--detach", this.path], root);
     this.#unmount();
   }

@@ -8,6 +8,9 @@ const segments = @import("../segments.zig");
 /// The output of a merge has this name until it is complete.
 pub const merge_output_name = "merge.new";
 
+/// `rewrite` copies this much at a time, which stays in the processor's cache.
+const rewrite_bytes_max = 256 << 10;
+
 pub fn SegmentFileType(comptime Store: type) type {
     return struct {
         pub fn header_of(store: *const Store, file_id: u32, segment: *const segments.Segment) frame.SegmentHeader {
@@ -33,6 +36,27 @@ pub fn SegmentFileType(comptime Store: type) type {
             @memcpy(block[frame.segment_header_copy..][0..bytes.len], bytes);
             try store.io.pwrite(file, &block, 0);
             try store.io.sync(file);
+        }
+
+        /// Opens a descriptor for a sync on another thread than the writer's. Linux reports a failed
+        /// write once per descriptor, so a sync on the writer's own could take an error from the writer,
+        /// which would then acknowledge the lost frames.
+        pub fn open_for_sync(store: *Store, file_id: u32) io_layer.Error!io_layer.File {
+            var buffer: Store.PathBuffer = undefined;
+            return store.io.open(store.path_of(&buffer, "{d:0>10}.seg", .{file_id}), .read_write);
+        }
+
+        /// Writes the bytes in [start, end) of a segment again, so that the next sync stores them. After
+        /// a failed sync, Linux keeps them in the page cache as if they were on disk. Only for recovery.
+        pub fn rewrite(store: *Store, file: io_layer.File, start: u64, end: u64) io_layer.Error!void {
+            const buffer = store.reader.scratch[0..@min(store.reader.scratch_bytes, rewrite_bytes_max)];
+            var at = start;
+            while (at < end) {
+                const count = try store.io.pread(file, buffer[0..@min(buffer.len, end - at)], at);
+                if (count == 0) return;
+                try store.io.pwrite(file, buffer[0..count], at);
+                at += count;
+            }
         }
 
         /// Marks a segment file as no longer part of the log.

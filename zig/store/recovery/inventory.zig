@@ -19,6 +19,10 @@ pub fn InventoryType(comptime Store: type) type {
 
         /// Returns the checkpoint's log position, or 0 if there is no checkpoint.
         pub fn load(store: *Store) OpenError!u64 {
+            // The previous process may have ended before the name of a segment, an index, the checkpoint or
+            // a snapshot was durable.
+            var buffer: Store.PathBuffer = undefined;
+            try store.io.sync_dir(store.path_z(&buffer));
             const has_merge_output = try find_files(store);
             const position = try Store.Checkpoint.read(store, store, restore_listed);
             try adopt_indexed(store, position orelse 0);
@@ -32,7 +36,7 @@ pub fn InventoryType(comptime Store: type) type {
                 }
             }
             if (has_merge_output) try SegmentFile.delete_merge_output(store);
-            try delete_retired(store);
+            while (store.segments.first_in(.retired)) |file_id| try SegmentFile.delete(store, file_id);
             return position orelse 0;
         }
 
@@ -42,14 +46,6 @@ pub fn InventoryType(comptime Store: type) type {
                 if (segment.state == .foreign and segment.health != .intact) return true;
             }
             return false;
-        }
-
-        fn delete_retired(store: *Store) io_layer.Error!void {
-            if (store.segments.first_in(.retired) == null) return;
-            // The previous process may have crashed before the checkpoint's name was durable.
-            var buffer: Store.PathBuffer = undefined;
-            try store.io.sync_dir(store.path_z(&buffer));
-            while (store.segments.first_in(.retired)) |file_id| try SegmentFile.delete(store, file_id);
         }
 
         /// Returns whether there is an incomplete merge output.

@@ -9,6 +9,10 @@
 //!    because writes are sequential and the page cache survived. After a power loss, any subset of
 //!    the unsynced writes may survive, so it is a torn tail.
 //!
+//! A restart without a reboot reads the page cache, which may hold bytes that a failed sync never stored
+//! and that no later sync will. So recovery writes everything past the durable position again before it
+//! verifies and syncs it, and also the header of each segment that has no durable frame.
+//!
 //! An I/O error may pass, and the offsets of a batch that recovery misses are assigned again. So recovery
 //! fails if such an error hides batches after the checkpoint that no index lists, or their stream's name.
 
@@ -65,6 +69,7 @@ pub fn RecoveryType(comptime Store: type) type {
                 recovery.end = recovery.durable;
             } else {
                 try recovery.find_end();
+                try recovery.store_tail();
                 try recovery.discard_torn_tail();
             }
             try recovery.replay_all();
@@ -236,6 +241,21 @@ pub fn RecoveryType(comptime Store: type) type {
             recovery.invalid_count += 1;
         }
 
+        /// Makes the bytes between the durable position and the last frame durable. From here on, the
+        /// page cache and the disk agree about them, whatever is evicted.
+        fn store_tail(recovery: *Recovery) OpenError!void {
+            const store = recovery.store;
+            const table = &store.segments;
+            for (table.live[0..table.live_count]) |file_id| {
+                const segment = &table.segments[file_id];
+                const file = segment.file orelse continue;
+                const durable = recovery.durable -| segment.first_position;
+                const start = if (durable > frame.segment_header_bytes) durable else 0;
+                try SegmentFile.rewrite(store, file, start, @min(recovery.end -| segment.first_position, segment.bytes));
+                try store.io.sync_data(file);
+            }
+        }
+
         /// Sets the end of the log by applying the rules at the top of this file.
         fn discard_torn_tail(recovery: *Recovery) OpenError!void {
             const store = recovery.store;
@@ -332,6 +352,8 @@ pub fn RecoveryType(comptime Store: type) type {
                 if (next == file_id) {
                     try recovery.open_file(file_id);
                     if (segment.file != null) {
+                        // The writer syncs the whole file with its first group.
+                        try SegmentFile.rewrite(store, segment.file.?, 0, frame.segment_header_bytes);
                         recovery.assign_table(file_id);
                         store.next_file_id = file_id;
                         continue;
@@ -477,14 +499,10 @@ pub fn RecoveryType(comptime Store: type) type {
             segment.file = null;
         }
 
-        /// Syncs the recovered tail and reopens the log there. After a process crash, the tail may
-        /// exist only in the page cache.
+        /// Reopens the log at its end.
         fn finish(recovery: *Recovery) OpenError!void {
             const store = recovery.store;
             const table = &store.segments;
-            for (table.live[0..table.live_count]) |file_id| {
-                if (table.segments[file_id].file) |file| try store.io.sync_data(file);
-            }
             if (table.live_count == 0) return recovery.open_first();
             const file_id = table.live[table.live_count - 1];
             const segment = &table.segments[file_id];
@@ -527,6 +545,8 @@ pub fn RecoveryType(comptime Store: type) type {
             if (segment.state == .ready) {
                 try recovery.open_file(file_id);
                 if (segment.file == null) return error.Corrupt;
+                try SegmentFile.rewrite(store, segment.file.?, 0, frame.segment_header_bytes);
+                try store.io.sync_data(segment.file.?);
             } else {
                 segment.* = .blank(file_id);
                 segment.state = .preparing;

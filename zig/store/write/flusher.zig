@@ -8,6 +8,7 @@ const std = @import("std");
 const assert = std.debug.assert;
 const wakeup_module = @import("../../os/wakeup.zig");
 const io_layer = @import("../../os/io.zig");
+const SegmentFileType = @import("../format/segment_file.zig").SegmentFileType;
 const stdx = @import("../../os/stdx.zig");
 
 pub fn FlusherType(comptime Store: type) type {
@@ -76,18 +77,16 @@ pub fn FlusherType(comptime Store: type) type {
         fn sync(store: *Store, position: u64) io_layer.Error!void {
             const flusher = &store.flusher;
             if (store.durable.load(.seq_cst) >= position) return;
-            const file = blk: {
+            const file_id = blk: {
                 store.lock.lock();
                 defer store.lock.unlock();
 
                 // `position` is exclusive, so look up the byte before it.
                 const segment = store.segment_at(position - 1) orelse return;
-                flusher.file_id = segment.file_id;
                 // A segment that was sealed in the meantime is already durable.
-                break :blk segment.file orelse {
-                    flusher.file_id = null;
-                    return;
-                };
+                if (segment.file == null) return;
+                flusher.file_id = segment.file_id;
+                break :blk segment.file_id;
             };
             defer {
                 store.lock.lock();
@@ -95,9 +94,15 @@ pub fn FlusherType(comptime Store: type) type {
                 store.lock.unlock();
             }
 
+            // Nothing is lost yet if this fails, and the writer requests the sync again.
+            const file = SegmentFileType(Store).open_for_sync(store, file_id) catch return;
+            defer store.io.close(file);
+
             const start_ns = store.io.now_ns();
             try store.io.sync_data(file);
             const spent_ns = store.io.now_ns() - start_ns;
+            // The writer may have met an error before this descriptor was open.
+            if (store.has_failed()) return;
             store.raise_durable(position);
             store.pacer.record(.{ .start_ns = start_ns, .end_ns = start_ns + spent_ns });
             _ = flusher.syncs.fetchAdd(1, .monotonic);

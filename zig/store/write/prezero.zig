@@ -10,6 +10,7 @@ const assert = std.debug.assert;
 const io_layer = @import("../../os/io.zig");
 const limits = @import("../limits.zig");
 const memory = @import("../../os/memory.zig");
+const SegmentFileType = @import("../format/segment_file.zig").SegmentFileType;
 const stdx = @import("../../os/stdx.zig");
 
 const chunk_bytes: u32 = 256 << 10;
@@ -113,11 +114,14 @@ pub fn PrezeroType(comptime Store: type) type {
             const file = claim(store) orelse return false;
             defer prezero.busy.store(false, .seq_cst);
 
+            const sync_file = try SegmentFileType(Store).open_for_sync(store, prezero.file_id);
+            defer store.io.close(sync_file);
+
             const bytes = prezero.zeros[0 .. prezero.end - prezero.start];
             try store.io.pwrite(file, bytes, prezero.start);
             // Otherwise the writer's next sync would have to flush the zeros.
-            store.io.sync_data(file) catch |failure| {
-                // The error may concern the writer's pages, and the kernel reports it only once.
+            store.io.sync_data(sync_file) catch |failure| {
+                // The error may concern the writer's pages.
                 store.fail(failure);
                 return failure;
             };
