@@ -37,7 +37,7 @@ export function elementAt<T>(array: ArrayLike<T>, index: number): T {
 
 /**
  * Binary search: `isLeading` must hold for a prefix of the indexes below `length`. Returns the length
- * of that prefix. Searches that run per batch use their own loop, which allocates no closure.
+ * of that prefix.
  */
 export function countLeading(length: number, isLeading: (index: number) => boolean): number {
   let low = 0;

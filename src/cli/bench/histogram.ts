@@ -7,6 +7,7 @@ import {
   encodeIntoCompressedBase64,
   type Histogram,
 } from "hdr-histogram-js";
+import { countLeading } from "../../base/arrays.ts";
 
 /** Larger values are clamped to this. */
 const microsecondsMax = 600_000_000;
@@ -87,15 +88,11 @@ export class Latencies {
 
 /** Counts the values below `bound` by binary search over percentiles. */
 function countBelow(histogram: Histogram, bound: number): number {
-  let low = 0;
-  let high = histogram.totalCount;
-  while (low < high) {
-    const middle = Math.floor((low + high + 1) / 2);
-    const percent = (middle / histogram.totalCount) * 100;
-    if (histogram.getValueAtPercentile(percent) < bound) low = middle;
-    else high = middle - 1;
-  }
-  return low;
+  const { totalCount } = histogram;
+  return countLeading(
+    totalCount,
+    (i) => histogram.getValueAtPercentile(((i + 1) / totalCount) * 100) < bound,
+  );
 }
 
 function label(ms: number): string {

@@ -69,15 +69,8 @@ export class EpochStarts {
 
   /** The number of epochs that start at or below the offset. */
   countStartedBy(at: number): number {
-    // Repair and reads call this for each batch.
     const { words, firstRow } = this;
-    let low = 0;
-    for (let high = this.count; low < high;) {
-      const middle = (low + high) >>> 1;
-      if (elementAt(words, (firstRow + middle) * rowWords + 2) <= at) low = middle + 1;
-      else high = middle;
-    }
-    return low;
+    return countLeading(this.count, (i) => elementAt(words, (firstRow + i) * rowWords + 2) <= at);
   }
 
   with(newest: EpochStart): EpochStarts {

@@ -8,7 +8,7 @@
 // An entry can also be a manifest, which stands for a run of chunks and lists them in the bucket
 // (ADR 43). Only the remote worker looks inside.
 
-import { elementAt } from "../../base/arrays.ts";
+import { countLeading, elementAt } from "../../base/arrays.ts";
 import type { ChunkId } from "../host/chunk_tasks.ts";
 import { type Chunk, totalBatchBytes, totalBytes } from "./prefix.ts";
 
@@ -76,13 +76,7 @@ const chunksPerChange = 4096;
 
 /** Returns the index of the first chunk that ends above `offset`, or the number of chunks. */
 export function chunkIndexAt(chunks: readonly Chunk[], offset: number): number {
-  let [low, high] = [0, chunks.length];
-  while (low < high) {
-    const middle = (low + high) >>> 1;
-    if (elementAt(chunks, middle).end > offset) high = middle;
-    else low = middle + 1;
-  }
-  return low;
+  return countLeading(chunks.length, (i) => elementAt(chunks, i).end <= offset);
 }
 
 export function isManifest({ level }: RemoteChunk): boolean {

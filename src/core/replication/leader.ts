@@ -12,7 +12,7 @@
 // batches that W distinct members of their copyset have stored; a bump is proposed exactly at the high
 // watermark; nothing commits while frozen.
 
-import { dropFirst, elementAt } from "../../base/arrays.ts";
+import { countLeading, dropFirst, elementAt } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
 import {
   blockOf,
@@ -274,14 +274,7 @@ export class Leader {
 
   /** Returns the index of the first batch at or above `base`, or the window's length. */
   private indexOf(base: Offset): number {
-    let low = 0;
-    let high = this.window.length;
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      if (elementAt(this.window, middle).base < base) low = middle + 1;
-      else high = middle;
-    }
-    return low;
+    return countLeading(this.window.length, (i) => elementAt(this.window, i).base < base);
   }
 
   private commit(now: number): void {

@@ -2,7 +2,7 @@
 // constant size. A summary lists the first batches, merges the following ones into runs, and omits
 // the rest. A run is a sequence of batches without a hole that have the same copyset.
 
-import { f64At } from "../../base/arrays.ts";
+import { countLeading, f64At } from "../../base/arrays.ts";
 import { copysetIndex, type Placement } from "../../contracts/log/copyset.ts";
 import { digestStride, type MessageOf } from "./messages.ts";
 
@@ -68,14 +68,12 @@ export function summarize(
  * has neither. A digest is in offset order.
  */
 export function countAt({ digest, runsFrom }: MemberTail, at: number): number {
-  let [low, high] = [0, digest.length / digestStride];
-  while (low < high) {
-    const middle = (low + high) >>> 1;
-    if (f64At(digest, middle * digestStride) <= at) low = middle + 1;
-    else high = middle;
-  }
-  if (low === 0) return 0;
-  const index = (low - 1) * digestStride;
+  const count = countLeading(
+    digest.length / digestStride,
+    (i) => f64At(digest, i * digestStride) <= at,
+  );
+  if (count === 0) return 0;
+  const index = (count - 1) * digestStride;
   const base = f64At(digest, index);
   if (base !== at && base < runsFrom) return 0;
   return Math.max(0, base + f64At(digest, index + 1) - at);

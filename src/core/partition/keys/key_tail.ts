@@ -3,7 +3,7 @@
 //
 // A lookup compares every digest. The engine does that several at a time, and a tail is short.
 
-import { elementAt, ensureCapacity, f64At } from "../../../base/arrays.ts";
+import { countLeading, elementAt, ensureCapacity, f64At } from "../../../base/arrays.ts";
 import { Signal, type Steps } from "../../../base/steps.ts";
 import type { KeyQuery } from "../../../contracts/host/chunk_tasks.ts";
 import type { RecordScan } from "../record_scan.ts";
@@ -75,13 +75,7 @@ export class KeyTail {
 
   /** The number of entries below the offset. */
   #rankOf(offset: number): number {
-    let [low, high] = [0, this.#count];
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      if (f64At(this.#offsets, middle) < offset) low = middle + 1;
-      else high = middle;
-    }
-    return low;
+    return countLeading(this.#count, (i) => f64At(this.#offsets, i) < offset);
   }
 
   #append(pairs: readonly number[]): void {

@@ -6,7 +6,7 @@
 //   batch      0 base offset float64   8 timestamp float64   16 next older batch int32
 //             20 first sequence       24 records uint32
 
-import { f64At, freeBuffer, i32At } from "../../../base/arrays.ts";
+import { countLeading, f64At, freeBuffer, i32At } from "../../../base/arrays.ts";
 
 /** What a cell costs, with the spare capacity of the buffer. A producer also has an index entry. */
 export const cellBytes = 36;
@@ -75,14 +75,7 @@ export class ProducerRows {
 
   /** Of the first producer with this id or a higher one. */
   positionOf(id: number): number {
-    let low = 0;
-    let high = this.count;
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      if (this.wide(this.rowAt(middle), Wide.id) < id) low = middle + 1;
-      else high = middle;
-    }
-    return low;
+    return countLeading(this.count, (i) => this.wide(this.rowAt(i), Wide.id) < id);
   }
 
   /** Adds a producer that is not in the table. Its other fields are unset. */

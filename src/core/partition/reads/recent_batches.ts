@@ -2,7 +2,7 @@
 // that a caught-up consumer needs no read from a peer. Eviction is first in, first out across all
 // partitions.
 
-import { elementAt, noBytes } from "../../../base/arrays.ts";
+import { countLeading, elementAt, noBytes } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import type { Slot } from "../../../base/ids.ts";
 import type { Budget } from "../../../limits/budget.ts";
@@ -137,12 +137,7 @@ export class RecentBatches {
 
 /** Returns the index of the batch that contains the offset, or -1 if it was evicted. */
 function indexOf(tail: Tail, offset: number): number {
-  let low = tail.head;
-  let high = tail.bases.length;
-  while (low < high) {
-    const middle = (low + high) >>> 1;
-    if (elementAt(tail.bases, middle) <= offset) low = middle + 1;
-    else high = middle;
-  }
-  return low === tail.head ? -1 : low - 1;
+  const { head, bases } = tail;
+  const count = countLeading(bases.length - head, (i) => elementAt(bases, head + i) <= offset);
+  return count === 0 ? -1 : head + count - 1;
 }

@@ -302,14 +302,11 @@ export class Backoffs {
 
   /** The first page that has an entry at or after the offset, or the number of pages. */
   #pageIndexOf(offset: number): number {
-    let [low, high] = [0, this.#pages.length];
-    while (low < high) {
-      const middle = (low + high) >> 1;
-      const last = elementAt(this.#pages, middle).entries.at(-1)?.offset ?? Infinity;
-      if (last < offset) low = middle + 1;
-      else high = middle;
-    }
-    return low;
+    const pages = this.#pages;
+    return countLeading(
+      pages.length,
+      (i) => (elementAt(pages, i).entries.at(-1)?.offset ?? Infinity) < offset,
+    );
   }
 }
 

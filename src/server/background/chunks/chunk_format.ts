@@ -8,6 +8,7 @@
 // Blocks have their own checksum because a batch's CRC covers neither its offset nor its length.
 
 import {
+  countLeading,
   elementAt,
   ensureCapacity,
   f64At,
@@ -282,13 +283,8 @@ export class ChunkReader {
   /** The blocks of batches, from the first that ends after the offset. */
   *#blocksAfter(offset: number): Generator<Block> {
     const count = this.#index.length / 4 - 1;
-    let [low, high] = [0, count];
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      if (this.#blockAt(middle).endOffset > offset) high = middle;
-      else low = middle + 1;
-    }
-    for (let i = low; i < count; i += 1) yield this.#blockAt(i);
+    const first = countLeading(count, (i) => this.#blockAt(i).endOffset <= offset);
+    for (let i = first; i < count; i += 1) yield this.#blockAt(i);
   }
 
   #blockAt(i: number): Block {

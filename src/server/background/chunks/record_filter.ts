@@ -5,7 +5,14 @@
 // batch that loses some of its records is compressed again with its own codec, or stored uncompressed
 // if it is large and that would enlarge it.
 
-import { elementAt, ensureCapacity, i32At, u8At, viewOf } from "../../../base/arrays.ts";
+import {
+  countLeading,
+  elementAt,
+  ensureCapacity,
+  i32At,
+  u8At,
+  viewOf,
+} from "../../../base/arrays.ts";
 import { Attribute, Codec } from "../../../contracts/log/batch_summary.ts";
 import type { AbortedRange, CleanerTask } from "../../../contracts/host/chunk_tasks.ts";
 import { batchBytesMax, decompressedBatchBytesMax } from "../../../limits/limits.ts";
@@ -254,15 +261,8 @@ export class RecordFilter {
     if ((batchAttributes(header, 0) & Attribute.transactional) === 0) return false;
     const ranges = this.#aborted.get(batchProducerId(header, 0)) ?? [];
     const base = batchBaseOffset(header, 0);
-    let [low, high] = [0, ranges.length];
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      const { firstOffset, lastOffset } = elementAt(ranges, middle);
-      if (base < firstOffset) high = middle;
-      else if (base > lastOffset) low = middle + 1;
-      else return true;
-    }
-    return false;
+    const next = ranges[countLeading(ranges.length, (i) => elementAt(ranges, i).lastOffset < base)];
+    return next !== undefined && next.firstOffset <= base;
   }
 }
 

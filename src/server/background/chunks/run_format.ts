@@ -9,7 +9,7 @@
 // Digests are uniform, so a search guesses its page from the digest, and takes two or three reads. A run
 // therefore needs neither a directory nor a filter, and an idle one takes no memory.
 
-import { f64At, viewOf } from "../../../base/arrays.ts";
+import { countLeading, f64At, viewOf } from "../../../base/arrays.ts";
 import type { ChunkName, ChunkTask, RunQuery } from "../../../contracts/host/chunk_tasks.ts";
 import { runPageBytes } from "../../../contracts/log/key_index.ts";
 import { nativeCrc32c } from "../../../storage/storage.ts";
@@ -89,13 +89,10 @@ class Page {
 
   /** The number of entries that sort before this one. */
   rankOf(digest: number, offset: number): number {
-    let [low, high] = [0, this.count];
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      if ((this.digestAt(middle) - digest || this.offsetAt(middle) - offset) < 0) low = middle + 1;
-      else high = middle;
-    }
-    return low;
+    return countLeading(
+      this.count,
+      (i) => (this.digestAt(i) - digest || this.offsetAt(i) - offset) < 0,
+    );
   }
 }
 

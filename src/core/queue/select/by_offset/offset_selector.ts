@@ -8,7 +8,7 @@
 // first is not finished; the last has never been delivered. Finished ranges merge, so there are about two
 // ranges per unfinished record at most, however far a slow record falls behind.
 
-import { elementAt } from "../../../../base/arrays.ts";
+import { countLeading, elementAt } from "../../../../base/arrays.ts";
 import { assert } from "../../../../base/assert.ts";
 import { ErrorCode } from "../../../../base/error_code.ts";
 import {
@@ -409,13 +409,8 @@ export class OffsetSelector extends Selector {
 
   /** The range that contains the offset, or the first if the offset is below it. */
   #indexOf(offset: number): number {
-    let [low, high] = [0, this.#ranges.length - 1];
-    while (low < high) {
-      const middle = (low + high) >> 1;
-      if (elementAt(this.#ranges, middle).to <= offset) low = middle + 1;
-      else high = middle;
-    }
-    return low;
+    const ranges = this.#ranges;
+    return countLeading(ranges.length - 1, (i) => elementAt(ranges, i).to <= offset);
   }
 }
 
