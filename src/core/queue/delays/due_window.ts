@@ -10,6 +10,7 @@
 
 import { elementAt, noBytes } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
+import { Heap } from "../../../base/heap.ts";
 import type { RecordCursor } from "../../../wire/batch.ts";
 import { compare, copyOf, isBefore, last, type Page, type Pages, type Place } from "./pages.ts";
 
@@ -34,8 +35,8 @@ export class DueWindow {
   readonly #records = new Map<number, DueRecord>();
   /** By offset: the due records whose IDs an open transaction has written. They leave room for others. */
   readonly #held = new Map<number, { readonly id: string; readonly place: Place }>();
-  /** A binary heap. It lacks the records that were taken, and may have some that have left. */
-  #heap: DueRecord[] = [];
+  /** It lacks the records that were taken, and may have some that have left. */
+  readonly #heap = new Heap<DueRecord>({ isBefore: (a, b) => compare(a, b) < 0 });
   /** The due time at which the last refill started, and whether the window has overflowed since. */
   #refillFrom = Infinity;
   #hasEvicted = false;
@@ -72,7 +73,7 @@ export class DueWindow {
     if (this.#held.size > 0) this.#held.delete(record.offset);
     if (!isBefore(record, this.#latest)) this.#latest = record;
     this.memoryBytes += record.payload.length + recordOverheadBytes;
-    this.#push(record);
+    this.#heap.add(record);
   }
 
   /** The record was delivered, replaced or canceled. */
@@ -81,7 +82,7 @@ export class DueWindow {
     const record = this.#records.get(offset);
     if (record === undefined) return void this.#held.delete(offset);
     this.#unload(record);
-    if (this.#heap.length > 2 * this.#records.size + 64) this.#reorder();
+    if (this.#heap.size > 2 * this.#records.size + 64) this.#heap.reset(this.#sorted());
   }
 
   #unload(record: DueRecord): void {
@@ -107,7 +108,7 @@ export class DueWindow {
     const pages = this.#pages;
     for (const record of this.#records.values())
       if (!isBefore(record, pages.at(record.offset).mark)) this.#unload(record);
-    this.#reorder();
+    this.#heap.reset(this.#sorted());
   }
 
   #lowerMark(place: Place): void {
@@ -119,16 +120,17 @@ export class DueWindow {
   trim(bytesMax: number): void {
     if (this.memoryBytes <= bytesMax || this.#records.size === 1) return;
     this.#hasEvicted = true;
-    this.#reorder();
+    const sorted = this.#sorted();
     let keptCount = 0;
     for (let bytes = 0; bytes < 0.75 * bytesMax; keptCount += 1)
-      bytes += elementAt(this.#heap, keptCount).payload.length + recordOverheadBytes;
-    for (const record of this.#heap.splice(keptCount)) {
+      bytes += elementAt(sorted, keptCount).payload.length + recordOverheadBytes;
+    for (const record of sorted.splice(keptCount)) {
       if (isBefore(record, this.cutoff)) this.cutoff = copyOf(record);
       this.#lowerMark(record);
       this.#unload(record);
     }
-    this.#latest = elementAt(this.#heap, keptCount - 1);
+    this.#heap.reset(sorted);
+    this.#latest = elementAt(sorted, keptCount - 1);
   }
 
   /** Returns the page to read next, if any. It may start a refill. */
@@ -174,36 +176,16 @@ export class DueWindow {
   }
 
   get #first(): DueRecord | undefined {
-    while (this.#heap[0]?.payload === noBytes) this.take();
-    return this.#heap[0];
+    while (this.#heap.first?.payload === noBytes) this.take();
+    return this.#heap.first;
   }
 
   /** Skips the record that `peek` has returned. The caller then ends it, or holds it. */
   take(): void {
-    const heap = this.#heap;
-    const moved = heap.pop();
-    if (moved === undefined || heap.length === 0) return;
-    let at = 0;
-    for (let child = 1; child < heap.length; child = 2 * at + 1) {
-      const right = heap[child + 1];
-      if (right !== undefined && compare(right, elementAt(heap, child)) < 0) child += 1;
-      if (compare(moved, elementAt(heap, child)) < 0) break;
-      heap[at] = elementAt(heap, child);
-      at = child;
-    }
-    heap[at] = moved;
+    this.#heap.removeAt(0);
   }
 
-  #push(record: DueRecord): void {
-    const heap = this.#heap;
-    let at = heap.length;
-    for (; at > 0 && compare(record, elementAt(heap, (at - 1) >> 1)) < 0; at = (at - 1) >> 1)
-      heap[at] = elementAt(heap, (at - 1) >> 1);
-    heap[at] = record;
-  }
-
-  /** Rebuilds the heap from the records in the window. A sorted array is a heap. */
-  #reorder(): void {
-    this.#heap = [...this.#records.values()].sort(compare);
+  #sorted(): DueRecord[] {
+    return [...this.#records.values()].sort(compare);
   }
 }

@@ -4,6 +4,7 @@
 
 import { countLeading, elementAt } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
+import { Heap } from "../../../base/heap.ts";
 
 /** A place in the order of delivery. */
 export interface Place {
@@ -56,8 +57,11 @@ export class Pages {
   readonly #pageBytes: number;
   /** In offset order. Only the last one may be unused. */
   readonly #pages: Page[] = [];
-  /** A binary heap of the same pages, by mark. */
-  readonly #heap: Page[] = [];
+  /** The same pages, by mark. */
+  readonly #heap = new Heap<Page>({
+    isBefore: (a, b) => isBefore(a.mark, b.mark),
+    onPlace: (page, index) => void (page.rank = index),
+  });
   /** The last page, while it may grow. */
   #open: Page | null = null;
 
@@ -71,7 +75,7 @@ export class Pages {
 
   /** The page with the lowest mark. */
   get lowest(): Page | undefined {
-    return this.#heap[0];
+    return this.#heap.first;
   }
 
   /** Call for every batch in offset order, before its offsets are retained. */
@@ -86,10 +90,10 @@ export class Pages {
       open.bytes += bytes;
       return;
     }
-    const rank = this.#heap.length;
+    const rank = this.#heap.size;
     this.#open = { start: base, end, position, bytes, useCount: 0, mark: last, lastDue: 0, rank };
     this.#pages.push(this.#open);
-    this.#heap.push(this.#open);
+    this.#heap.add(this.#open);
   }
 
   #indexOf(offset: number): number {
@@ -149,33 +153,13 @@ export class Pages {
 
   #remove(index: number): void {
     const page = elementAt(this.#pages.splice(index, 1), 0);
-    const moved = this.#heap.pop();
-    if (moved !== undefined && moved !== page) this.#sift(moved, page.rank);
+    this.#heap.removeAt(page.rank);
     page.rank = -1;
     if (page === this.#open) this.#open = null;
   }
 
   setMark(page: Page, mark: Place): void {
     page.mark = mark;
-    if (page.rank >= 0) this.#sift(page, page.rank);
-  }
-
-  /** Puts the page into the heap, starting from the free index `at`. */
-  #sift(page: Page, at: number): void {
-    const heap = this.#heap;
-    const markAt = (index: number): Place => heap[index]?.mark ?? last;
-    for (;;) {
-      const parent = (at - 1) >> 1;
-      const child = 2 * at + (isBefore(markAt(2 * at + 2), markAt(2 * at + 1)) ? 2 : 1);
-      const rises = at > 0 && isBefore(page.mark, markAt(parent));
-      if (!rises && !isBefore(markAt(child), page.mark)) break;
-      const next = rises ? parent : child;
-      const other = elementAt(heap, next);
-      heap[at] = other;
-      other.rank = at;
-      at = next;
-    }
-    heap[at] = page;
-    page.rank = at;
+    if (page.rank >= 0) this.#heap.update(page.rank);
   }
 }

@@ -1,7 +1,5 @@
-// The keys of an ordered group that have unfinished records: one cursor for each, and a heap of those that
-// are ready.
+// The keys of an ordered group that have unfinished records: one cursor for each.
 
-import { elementAt } from "../../../../base/arrays.ts";
 import { type Attempt, undelivered } from "../../attempt.ts";
 
 /** A copy of one record, from which a response can be built without a read. */
@@ -70,46 +68,4 @@ export function digestIn(page: KeyPage): number {
 
 export function digestOfOffset(offset: number): number {
   return -1 - offset;
-}
-
-/** A binary heap. A key's offset must not change while it is in the heap. */
-export class KeysByOffset {
-  readonly #keys: KeyCursor[] = [];
-
-  get size(): number {
-    return this.#keys.length;
-  }
-
-  get first(): KeyCursor | undefined {
-    return this.#keys[0];
-  }
-
-  clear(): void {
-    this.#keys.length = 0;
-  }
-
-  add(key: KeyCursor): void {
-    const keys = this.#keys;
-    let at = keys.length;
-    for (let up = (at - 1) >> 1; at > 0; at = up, up = (at - 1) >> 1) {
-      const parent = elementAt(keys, up);
-      if (parent.offset <= key.offset) break;
-      keys[at] = parent;
-    }
-    keys[at] = key;
-  }
-
-  removeFirst(): void {
-    const keys = this.#keys;
-    const key = keys.pop();
-    if (key === undefined || keys.length === 0) return;
-    let at = 0;
-    for (let down = 1; down < keys.length; at = down, down = 2 * at + 1) {
-      if ((keys[down + 1]?.offset ?? Infinity) < elementAt(keys, down).offset) down += 1;
-      const child = elementAt(keys, down);
-      if (key.offset <= child.offset) break;
-      keys[at] = child;
-    }
-    keys[at] = key;
-  }
 }

@@ -14,6 +14,7 @@
 import { elementAt } from "../../../../base/arrays.ts";
 import { assert } from "../../../../base/assert.ts";
 import { ErrorCode } from "../../../../base/error_code.ts";
+import { Heap } from "../../../../base/heap.ts";
 import { AcknowledgeType, type DeliveryState } from "../../../../contracts/log/share.ts";
 import { shareBackoffsMax, shareLocksMax } from "../../../../limits/limits.ts";
 import {
@@ -40,7 +41,6 @@ import {
   digestOfOffset,
   KeyCursor,
   type KeyPage,
-  KeysByOffset,
 } from "./key_cursor.ts";
 import { backoffKeyOf, keyOfBackoff, packKeys, unpackKeys } from "./stored_keys.ts";
 
@@ -68,7 +68,8 @@ export class KeySelector extends Selector {
   readonly #active = new Set<KeyCursor>();
   /** The keys whose head has been acquired, by its offset. */
   readonly #delivered = new Map<number, KeyCursor>();
-  readonly #ready = new KeysByOffset();
+  /** A key's offset must not change while the key is in this heap. */
+  readonly #ready = new Heap<KeyCursor>({ isBefore: (a, b) => a.offset < b.offset });
   /** In the order in which they became unread. */
   readonly #unread = new Set<KeyCursor>();
   /** The sum of the counts of the keys in backoff. */
@@ -281,7 +282,7 @@ export class KeySelector extends Selector {
   dropCache(): void {
     this.cache.swept.clear();
     if (this.cache.bytes === 0) return;
-    this.#ready.clear();
+    this.#ready.reset();
     for (const key of this.#keys.values()) {
       this.cache.evict(key);
       if (key.attempt.kind === "available") this.#unread.add(key);
@@ -322,7 +323,7 @@ export class KeySelector extends Selector {
       const isAlone = isWhole || halvingsOf(attempt, rules) > 0;
       room -= header.length + bytes.length;
       if (delivery.count > 0 && (isAlone || room < 0)) break;
-      this.#ready.removeFirst();
+      this.#ready.removeAt(0);
       const lock = transition(attempt, event, rules, now);
       locked.push({ key, record: this.cache.takeHead(key), lock });
       key.wasAcquired = true;

@@ -8,6 +8,7 @@
 
 import { elementAt, f64At, i32At } from "../../../../base/arrays.ts";
 import { assert } from "../../../../base/assert.ts";
+import { sift } from "../../../../base/heap.ts";
 import { priorityDefault, priorityLast } from "../../../../contracts/log/jobs.ts";
 import { type JobOptions, none } from "./job_options.ts";
 import { JobTable, Phase } from "./job_table.ts";
@@ -55,6 +56,10 @@ export class Lanes {
   readonly #postponed = new Set<number>();
   #heap = new Int32Array(0);
   #heapSize = 0;
+  readonly #order = {
+    isBefore: (a: number, b: number) => this.#isBefore(a, b),
+    onPlace: (row: number, index: number) => void (this.#places[row] = index + 1),
+  };
   /** For the first row of a lane: its index in the heap plus 1, or 0; and its rank. */
   #places = new Int32Array(0);
   #ranks = new Float64Array(0);
@@ -280,17 +285,7 @@ export class Lanes {
   }
 
   #sift(row: number, from: number): void {
-    const heap = this.#heap;
-    let at = from;
-    for (; at > 0 && this.#isBefore(row, i32At(heap, (at - 1) >> 1)); at = (at - 1) >> 1)
-      this.#put(i32At(heap, (at - 1) >> 1), at);
-    for (let down = 2 * at + 1; down < this.#heapSize; at = down, down = 2 * at + 1) {
-      const hasSibling = down + 1 < this.#heapSize;
-      if (hasSibling && this.#isBefore(i32At(heap, down + 1), i32At(heap, down))) down += 1;
-      if (!this.#isBefore(i32At(heap, down), row)) break;
-      this.#put(i32At(heap, down), at);
-    }
-    this.#put(row, at);
+    sift(this.#heap, this.#heapSize, row, from, this.#order);
   }
 
   #put(row: number, at: number): void {
