@@ -3,6 +3,7 @@
 // retried if it is marked `atMostOnce`.
 
 import { assert } from "../../base/assert.ts";
+import { exponentialBackoffMs } from "../../base/backoff.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import type { NodeId } from "../../base/ids.ts";
 import {
@@ -47,14 +48,14 @@ export function isRetriableFailure(reason: FailureReason, { atMostOnce }: ApiReq
 /** The delays between the attempts of a request, from its first failure on. */
 export class Backoff {
   readonly #deadline = performance.now() + retryMsMax;
-  #delayMs = backoffMsMin / 2;
+  #retryCount = 0;
 
   get isExhausted(): boolean {
     return performance.now() >= this.#deadline;
   }
 
   nextDelayMs(): number {
-    return (this.#delayMs = Math.min(2 * this.#delayMs, backoffMsMax));
+    return exponentialBackoffMs(backoffMsMin, this.#retryCount++, backoffMsMax);
   }
 }
 

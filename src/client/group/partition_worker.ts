@@ -4,6 +4,7 @@
 // No handler starts before the partition's current crash mark is committed.
 
 import { viewOf } from "../../base/arrays.ts";
+import { exponentialBackoffMs } from "../../base/backoff.ts";
 import { batchLeaderEpoch } from "../../wire/batch.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { firstSoloRun } from "../../contracts/log/crash_mark.ts";
@@ -299,8 +300,8 @@ export class PartitionWorker {
     const { attempts = 5, backoffMs = 1000, maxBackoffMs = Math.max(30_000, backoffMs) } = options;
     if (this.state === "lost") return;
     if (canRetry(error) && ++this.#failureCount < attempts) {
-      const doublings = Math.min(this.#failureCount - 1, 31);
-      return this.#pause(retryDelayOf(error) ?? Math.min(backoffMs * 2 ** doublings, maxBackoffMs));
+      const delayMs = exponentialBackoffMs(backoffMs, this.#failureCount - 1, maxBackoffMs);
+      return this.#pause(retryDelayOf(error) ?? delayMs);
     }
     if (deadLetters === null) throw error;
     do {

@@ -3,6 +3,7 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { formatAddress } from "../../base/address.ts";
+import { exponentialBackoffMs } from "../../base/backoff.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { noTopicId } from "../../base/ids.ts";
 import type { RequestOf, ResponseOf } from "../../../proto/schema.ts";
@@ -597,7 +598,7 @@ function invalidatesCache(error: unknown): boolean {
 
 /** Exponential backoff up to one second, with ±17% jitter. */
 export function backoffMs(attempts: number, random = Math.random()): number {
-  const base = Math.min(backoffMsMin * 2 ** attempts, backoffMsMax);
+  const base = exponentialBackoffMs(backoffMsMin, attempts, backoffMsMax);
   return base * (0.83 + random / 3);
 }
 

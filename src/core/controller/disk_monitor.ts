@@ -8,6 +8,7 @@
 // A node repeats a slow report until its disk has been fast for a while, and for twice as long
 // after each relapse. So the delay survives a change of controller.
 
+import { exponentialBackoffMs } from "../../base/backoff.ts";
 import type { NodeId } from "../../base/ids.ts";
 import {
   diskRecoveryMsMin,
@@ -30,7 +31,7 @@ export class DiskReport {
   #peakUntil = 0;
   /** The report is at least `diskSlowMs` until then. */
   #slowUntil = -Infinity;
-  #holdMs = diskRecoveryMsMin;
+  #flaps = 0;
 
   /** `waitMs` is how long the oldest pending operation has waited so far. Returns the report. */
   sample(waitMs: number, now: number): number {
@@ -39,10 +40,10 @@ export class DiskReport {
       this.#peakUntil = now + diskRecoveryMsMin;
     }
     if (waitMs >= diskSlowMs) {
-      if (now - this.#slowUntil >= flapWindowMs) this.#holdMs = diskRecoveryMsMin;
-      else if (now >= this.#slowUntil)
-        this.#holdMs = Math.min(2 * this.#holdMs, leadershipBackoffMsMax);
-      this.#slowUntil = now + this.#holdMs;
+      if (now - this.#slowUntil >= flapWindowMs) this.#flaps = 0;
+      else if (now >= this.#slowUntil) this.#flaps += 1;
+      this.#slowUntil =
+        now + exponentialBackoffMs(diskRecoveryMsMin, this.#flaps, leadershipBackoffMsMax);
     }
     if (now < this.#slowUntil) return Math.max(this.#peakMs, diskSlowMs);
     return this.#peakMs < reportedMsMin ? 0 : this.#peakMs;

@@ -23,6 +23,7 @@
 //
 // Time during which this thread itself was paused does not count against other nodes.
 
+import { exponentialBackoffMs } from "../../base/backoff.ts";
 import { isOffline, type NodeState } from "../../contracts/host/commands.ts";
 import type { NodeId } from "../../base/ids.ts";
 import {
@@ -276,7 +277,7 @@ export class FailureDetector {
   /** Whether the node has been stable for long enough to regain its leaderships. */
   isStable(node: NodeId, now: number): boolean {
     const { flaps } = this.#healthOf(node, now);
-    const holdMs = Math.min(leadershipBackoffMsMin * 2 ** flaps, leadershipBackoffMsMax);
+    const holdMs = exponentialBackoffMs(leadershipBackoffMsMin, flaps, leadershipBackoffMsMax);
     const isRunning = this.heartbeatAgeMs(node, now) < this.#timeoutMs;
     return isRunning && this.isAlive(node, now) && this.#stableMs(node, now) >= holdMs;
   }

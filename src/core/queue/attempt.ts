@@ -4,6 +4,7 @@
 // delivery without an outcome makes a dead letter only if it was isolated.
 
 import { assert } from "../../base/assert.ts";
+import { exponentialBackoffMs } from "../../base/backoff.ts";
 import { RecordState, suspectDeliveries } from "../../contracts/log/share.ts";
 
 /** From the group's configs. */
@@ -237,7 +238,9 @@ function locked(
 
 /** The delay after the failure of delivery number `count`. `delayMs` is the worker's choice, or negative. */
 export function backoffMsOf(count: number, rules: DeliveryRules, delayMs = -1): number {
-  return delayMs >= 0 ? delayMs : Math.min(rules.backoffMs * 2 ** (count - 1), rules.backoffMsMax);
+  return delayMs >= 0
+    ? delayMs
+    : exponentialBackoffMs(rules.backoffMs, count - 1, rules.backoffMsMax);
 }
 
 /** Whether the job's next delivery is its last, and must be isolated. */

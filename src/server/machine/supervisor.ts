@@ -4,6 +4,7 @@
 // The machine stops when it gets a signal, when a node is shut down, when no node is left running, or
 // when a node cannot start for a reason that only the operator can fix.
 
+import { exponentialBackoffMs } from "../../base/backoff.ts";
 import type {
   StopCause,
   SupervisedMessage,
@@ -34,7 +35,8 @@ interface Child {
   /** Why the node is not ready. Null until its current process serves requests. */
   reasons: readonly string[] | null;
   hasEverServed: boolean;
-  delayMs: number;
+  /** The exits since it last ran for `restartDelayMs.max`. */
+  exitCount: number;
 }
 
 /** Runs `command` once for each node until the machine stops, and returns the exit code. */
@@ -73,7 +75,7 @@ class Supervisor {
     this.#env = { ...process.env, ...(needsSecret && { PYRALOG_CLUSTER_SECRET: secret }) };
     this.#children = config.machineNodes.map(({ id }, index) => ({
       ...{ node: id, index, process: null, reasons: null },
-      ...{ hasEverServed: false, delayMs: restartDelayMs.min },
+      ...{ hasEverServed: false, exitCount: 0 },
     }));
     for (const child of this.#children) this.#start(child);
   }
@@ -138,10 +140,11 @@ class Supervisor {
       if (isLast) this.stopped.resolve(this.#exitCode);
       return;
     }
-    if (uptimeMs >= restartDelayMs.max) child.delayMs = restartDelayMs.min;
-    this.#log.error("node-exited", { node: child.node, code, restartMs: child.delayMs });
-    setTimeout(() => this.#start(child), child.delayMs);
-    child.delayMs = Math.min(2 * child.delayMs, restartDelayMs.max);
+    const { min, max } = restartDelayMs;
+    if (uptimeMs >= max) child.exitCount = 0;
+    const restartMs = exponentialBackoffMs(min, child.exitCount++, max);
+    this.#log.error("node-exited", { node: child.node, code, restartMs });
+    setTimeout(() => this.#start(child), restartMs);
     this.#publishStatuses();
   }
 

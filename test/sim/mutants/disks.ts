@@ -139,7 +139,7 @@ export const diskBugs: readonly ScriptedBug[] = [
   {
     name: "disk-relapse-not-penalized",
     description: "a disk that stalls again and again regains its leaderships as soon as before",
-    edits: [["src/core/controller/disk_monitor.ts", "2 * this.#holdMs", "this.#holdMs"]],
+    edits: [["src/core/controller/disk_monitor.ts", "this.#flaps += 1", "this.#flaps = 0"]],
     test: [tests, "later after a relapse"],
     violation: failedExpectation,
   },

@@ -18,6 +18,7 @@
 // commit that removed the key's older records.
 
 import { viewOf } from "../../../base/arrays.ts";
+import { exponentialBackoffMs } from "../../../base/backoff.ts";
 import type { ChunkId } from "../../../contracts/host/chunk_tasks.ts";
 import type { ChunkAck, RetentionLimits } from "../../../contracts/host/commands.ts";
 import { type Offset, offset, type Slot } from "../../../base/ids.ts";
@@ -114,8 +115,8 @@ const bytesPerAborted = 256;
 const busyBackoffMs = 2_000;
 /** Tombstone ages are committed this often, which bounds what a restart loses. */
 const ageCommitIntervalMs = 3_600_000;
-/** A failing partition backs off for up to 2^this visits. */
-const backoffExponentMax = 5;
+/** A failing partition backs off for up to this many visits. */
+const backoffVisitsMax = 32;
 
 export class Cleaner implements PartitionFeature, PassHost {
   readonly messages: MessageHandlers = {
@@ -374,7 +375,8 @@ export class Cleaner implements PartitionFeature, PassHost {
       steps: this.#visit(led, appliesRetention),
       isStale: () => led.pass !== null && (led.pass.isStale || !led.topic.compacts),
       cleanup: this.#endVisit(led),
-      backoffMs: (failures) => this.#backoffMs * 2 ** Math.min(failures - 1, backoffExponentMax),
+      backoffMs: (failures) =>
+        exponentialBackoffMs(this.#backoffMs, failures - 1, backoffVisitsMax * this.#backoffMs),
       onFailure: (because) => {
         this.stats.failedPasses += 1;
         logPartition(this.env, led.slot, "warn", "compaction-failed", { because });

@@ -7,6 +7,7 @@
 // A job writes one run, offers it to its replicas and commits it in the metadata. It reads the log like any
 // consumer, so it works the same on every copyset strategy, in chunks and in the bucket.
 
+import { exponentialBackoffMs } from "../../../base/backoff.ts";
 import type { Slot } from "../../../base/ids.ts";
 import { Signal, type Steps } from "../../../base/steps.ts";
 import type { ChunkName, KeyQuery } from "../../../contracts/host/chunk_tasks.ts";
@@ -399,7 +400,7 @@ export class KeyIndexes implements PartitionFeature {
   #start(led: Led, steps: Steps<JobError>, onEnd = () => {}): void {
     this.#scheduler.start(led, {
       steps,
-      backoffMs: (failures) => Math.min(backoffMsMax, 250 * 2 ** failures),
+      backoffMs: (failures) => exponentialBackoffMs(250, failures, backoffMsMax),
       onFailure: (because) => {
         // The job may have been for a tail that was due by its size.
         led.unindexedBytes = runLogBytes;

@@ -4,6 +4,7 @@
 // A change costs an epoch. So the size may be off by a factor of four, and a partition whose records
 // keep changing waits twice as long after each change.
 
+import { exponentialBackoffMs } from "../../../base/backoff.ts";
 import type { Offset, Slot } from "../../../base/ids.ts";
 import { blockBytes, blockResizeMsMax, blockResizeMsMin } from "../../../limits/limits.ts";
 import type { PartitionName } from "../../../contracts/host/commands.ts";
@@ -22,7 +23,8 @@ interface Sample {
   bytes: number;
   batches: number;
   resizedAt: number;
-  holdMs: number;
+  /** The resizes in quick succession. Each one doubles the time until the next. */
+  flaps: number;
 }
 
 interface Logs {
@@ -49,7 +51,7 @@ export class BlockSizes implements PartitionFeature {
       this.#samples.delete(slot);
     else if (!this.#samples.has(slot)) {
       const from = this.#logs.highWatermarkOf(slot);
-      this.#samples.set(slot, { from, bytes: 0, batches: 0, resizedAt: -Infinity, holdMs: 0 });
+      this.#samples.set(slot, { from, bytes: 0, batches: 0, resizedAt: -Infinity, flaps: 0 });
     }
   }
 
@@ -88,12 +90,10 @@ export class BlockSizes implements PartitionFeature {
     Object.assign(sample, { from: end, bytes: 0, batches: 0 });
     const current = image.placementOf(slot).shift;
     const sinceMs = now - sample.resizedAt;
-    if (offsets === 0 || sinceMs < sample.holdMs) return null;
+    const holdMs = exponentialBackoffMs(blockResizeMsMin, sample.flaps, blockResizeMsMax);
+    if (offsets === 0 || sinceMs < holdMs) return null;
     if (current >= least && Math.abs(shift - current) < 2) return null;
-    sample.holdMs =
-      sinceMs > 2 * blockResizeMsMax
-        ? blockResizeMsMin
-        : Math.min(2 * sample.holdMs, blockResizeMsMax);
+    sample.flaps = sinceMs > 2 * blockResizeMsMax ? 0 : sample.flaps + 1;
     sample.resizedAt = now;
     return shift;
   }

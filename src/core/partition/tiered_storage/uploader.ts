@@ -2,6 +2,7 @@
 // has the cleaner offload the chunks that are past local retention, uploads what is due, and folds old
 // chunks into a manifest.
 
+import { exponentialBackoffMs } from "../../../base/backoff.ts";
 import type { RetentionLimits } from "../../../contracts/host/commands.ts";
 import { storedFraction } from "../../../contracts/log/copyset.ts";
 import { type Offset, offset, type Slot } from "../../../base/ids.ts";
@@ -63,10 +64,10 @@ type Led = LedPartition & Tiered;
 export const urlNotSet = "storage.remote.url is not set on this node";
 
 const roundIntervalMsMax = 1_000;
-/** A failing partition backs off for up to 2^this rounds. */
-const backoffExponentMax = 4;
+/** A failing partition backs off for up to this many rounds. */
+const backoffRoundsMax = 16;
 /** In rounds. It exceeds the longest backoff of the partition. */
-const manifestBackoffRounds = 2 * 2 ** backoffExponentMax;
+const manifestBackoffRounds = 2 * backoffRoundsMax;
 /** After a small upload, a partition waits one round, and one more for this much of its snapshot. */
 const snapshotBytesPerRound = 256 * 1024;
 /** segment.bytes cannot make a chunk smaller than this multiple of its producer snapshot. */
@@ -330,8 +331,10 @@ export class Uploader implements PartitionFeature, UploadHost {
   #start(led: Led, settings: RemoteSettings, steps: Steps<JobError>): void {
     this.#scheduler.start(led, {
       steps,
-      backoffMs: (failures) =>
-        roundIntervalOf(settings) * 2 ** Math.min(failures - 1, backoffExponentMax),
+      backoffMs: (failures) => {
+        const roundMs = roundIntervalOf(settings);
+        return exponentialBackoffMs(roundMs, failures - 1, backoffRoundsMax * roundMs);
+      },
       onFailure: (because) => {
         this.io.stats.failedUploads += 1;
         if (led.failures === 1)
