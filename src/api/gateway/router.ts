@@ -6,6 +6,7 @@ import { assert } from "../../base/assert.ts";
 import { exponentialBackoffMs } from "../../base/backoff.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { isNotReady, isUnknownTopicCode } from "../../base/retriable.ts";
 import {
   type ApiRequest,
   type FailureReason,
@@ -21,24 +22,9 @@ export const retryMsMax = 5000;
 const backoffMsMin = 25;
 const backoffMsMax = 400;
 
-/** The request was not executed and may succeed on another node, or shortly. */
-const retriableCodes: ReadonlySet<number> = new Set([
-  ErrorCode.LEADER_NOT_AVAILABLE,
-  ErrorCode.NOT_LEADER_OR_FOLLOWER,
-  ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
-  ErrorCode.COORDINATOR_NOT_AVAILABLE,
-  ErrorCode.NOT_COORDINATOR,
-  ErrorCode.CONCURRENT_TRANSACTIONS,
-  ErrorCode.OFFSET_NOT_AVAILABLE,
-]);
-/** From a peer, these mean that it or this node has not applied the newest metadata yet. */
-const staleMetadataCodes: ReadonlySet<number> = new Set([
-  ErrorCode.UNKNOWN_TOPIC_ID,
-  ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
-]);
-
+/** From a peer, an unknown topic means that it or this node has not applied the newest metadata yet. */
 export function isRetriableCode(code: number, isFromPeer: boolean): boolean {
-  return retriableCodes.has(code) || (isFromPeer && staleMetadataCodes.has(code));
+  return isNotReady(code) || (isFromPeer && isUnknownTopicCode(code));
 }
 
 export function isRetriableFailure(reason: FailureReason, { atMostOnce }: ApiRequest): boolean {

@@ -11,6 +11,7 @@ import type { UseQueueRequest } from "../../../proto/kafka/1032_use_queue.ts";
 import { elementAt } from "../../base/arrays.ts";
 import { ErrorCode, errorNameOf } from "../../base/error_code.ts";
 import { partitionIndex, type TopicId } from "../../base/ids.ts";
+import { isRetriable } from "../../base/retriable.ts";
 import { type Steps, waitFor } from "../../base/steps.ts";
 import type { Action } from "../../contracts/access/acls.ts";
 import type { CommandResult, ConfigChange } from "../../contracts/host/commands.ts";
@@ -54,11 +55,6 @@ export interface Known {
 }
 
 const defaultLayout: Layout = { partitions: -1, replicationFactor: -1 };
-const transientCodes: readonly number[] = [
-  ErrorCode.REQUEST_TIMED_OUT,
-  ErrorCode.THROTTLING_QUOTA_EXCEEDED,
-  ErrorCode.NOT_CONTROLLER,
-];
 
 export class Declaration {
   readonly group: string;
@@ -301,7 +297,7 @@ export class Declaration {
       !hasTopic || wasHeld ? yield* this.#hold() : null,
     ];
     // The worker can run without either, but must retry what may succeed later.
-    return optional.find((each) => each !== null && transientCodes.includes(each.code)) ?? null;
+    return optional.find((each) => each !== null && isRetriable(each.code)) ?? null;
   }
 
   /** A group that an operator has set up by hand keeps Kafka's behavior, and `doctor` names it. */

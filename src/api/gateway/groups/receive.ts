@@ -8,6 +8,7 @@ import { checkResult, useQueue } from "../../../admin/admin.ts";
 import { elementAt, viewOf } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type NodeId, type PartitionIndex, partitionIndex, slot } from "../../../base/ids.ts";
+import { isStale } from "../../../base/retriable.ts";
 import { decodedBytesMax, decodedHeadersMax } from "../../../limits/limits.ts";
 import {
   AcknowledgeType,
@@ -58,13 +59,6 @@ const startedMax = 1000;
 /** By group and topic, least recently used first: the leader of this node's latest delivery. */
 const lastLeaders = new Map<number, NodeId>();
 const lastLeadersMax = 10_000;
-/** A partition with one of these errors does not keep the others from being read. */
-const transientCodes: ReadonlySet<number> = new Set([
-  ErrorCode.NOT_LEADER_OR_FOLLOWER,
-  ErrorCode.UNKNOWN_TOPIC_ID,
-  ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
-  ErrorCode.KAFKA_STORAGE_ERROR,
-]);
 /** The coordinator may be moving, or may not know a new topic yet. */
 const transientSlugs: ReadonlySet<string> = new Set([
   "coordinator-loading",
@@ -341,7 +335,8 @@ export class Receive {
         `in partition ${partition} of "${this.#topicName}", ${message}.`,
         { kafkaCode: code, partition },
       );
-    else if (transientCodes.has(code)) this.#failure = problemOf(code, detail);
+    // Such a partition does not keep the others from being read.
+    else if (isStale(code)) this.#failure = problemOf(code, detail);
     else throw problemOf(code, detail);
   }
 

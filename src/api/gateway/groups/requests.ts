@@ -2,6 +2,7 @@
 
 import { ErrorCode } from "../../../base/error_code.ts";
 import { none, offset } from "../../../base/ids.ts";
+import { isCoordinatorUnavailable } from "../../../base/retriable.ts";
 import type { Topic } from "../../../core/metadata/metadata.ts";
 import type { RequestBody } from "../../../server/requests/request.ts";
 import { partitionsIn } from "../routing.ts";
@@ -17,11 +18,6 @@ interface Result {
 const retentionUntil = 4;
 const coordinatorTimeoutMs = 5000;
 const coordinatorBackoffMs = 20;
-const retriableErrors: ReadonlySet<number | undefined> = new Set([
-  ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
-  ErrorCode.COORDINATOR_NOT_AVAILABLE,
-  ErrorCode.NOT_COORDINATOR,
-]);
 
 /**
  * Waits until the group's coordinator has loaded, and returns its DescribeGroups result. The first
@@ -30,7 +26,9 @@ const retriableErrors: ReadonlySet<number | undefined> = new Set([
 export async function awaitCoordinator(session: Session, group: string) {
   const deadline = performance.now() + coordinatorTimeoutMs;
   const canRetry = (result?: Result) =>
-    retriableErrors.has(result?.errorCode) && performance.now() < deadline;
+    result !== undefined &&
+    isCoordinatorUnavailable(result.errorCode) &&
+    performance.now() < deadline;
   for (;;) {
     const { coordinators } = await session.request("FindCoordinator", {
       key: "",

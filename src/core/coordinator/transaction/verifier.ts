@@ -6,6 +6,7 @@ import type { TransactionMessage } from "../../../../proto/records/transaction_m
 import { elementAt } from "../../../base/arrays.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId, type Slot } from "../../../base/ids.ts";
+import { isCoordinatorUnavailable } from "../../../base/retriable.ts";
 import type { CoordinatorHost } from "../runtime/shard_log.ts";
 import type { MessageOrder } from "./message_order.ts";
 import { responseTimeoutMs, retryBackoffMs, send } from "./messages.ts";
@@ -19,12 +20,6 @@ const verificationTimeoutMs = 5000;
  * its requests alternate with those of other owners.
  */
 export const noMemoryCode = ErrorCode.KAFKA_STORAGE_ERROR;
-
-const retriableCodes = new Set<number>([
-  ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
-  ErrorCode.COORDINATOR_NOT_AVAILABLE,
-  ErrorCode.NOT_COORDINATOR,
-]);
 
 interface Verification {
   readonly shard: Slot;
@@ -97,7 +92,7 @@ export class Verifier {
         const isStale =
           codes.includes(ErrorCode.NONE) &&
           !this.#order.admit("verification", producer.producerId, stateOffset);
-        if (isStale || retriableCodes.has(elementAt(codes, 0)))
+        if (isStale || isCoordinatorUnavailable(elementAt(codes, 0)))
           request.resendAt = this.#host.now + retryBackoffMs;
         else if (codes.includes(noMemoryCode)) fail();
         else finish((index) => elementAt(codes, index));

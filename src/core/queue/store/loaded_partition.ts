@@ -12,6 +12,7 @@ import type { ShareMessage } from "../../../../proto/records/share_messages.ts";
 import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { type Offset, offset, type Slot } from "../../../base/ids.ts";
+import { isCoordinatorUnavailable } from "../../../base/retriable.ts";
 import { run, type Steps, waitFor } from "../../../base/steps.ts";
 import type { ReadOutcome } from "../../../contracts/host/node_contract.ts";
 import {
@@ -52,13 +53,6 @@ const requestCost = 200;
 const retryBackoffMs = 100;
 /** How long a load waits for the last save of the previous leader, which may be frozen or cut off. */
 const lastSaveWaitMs = 3000;
-
-const retriableCodes: ReadonlySet<number> = new Set([
-  ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
-  ErrorCode.COORDINATOR_NOT_AVAILABLE,
-  ErrorCode.NOT_COORDINATOR,
-  ErrorCode.REBALANCE_IN_PROGRESS,
-]);
 
 function latestOf(pages: readonly StoredPage[]): StoredPage[] {
   return [...new Map(pages.map((page) => [page.id, page])).values()];
@@ -438,7 +432,11 @@ export class LoadedPartition {
           this.#awaitingSince = this.#host.now;
           request.deadline += lastSaveWaitMs;
         }
-        if (isEarly || retriableCodes.has(response.code))
+        if (
+          isEarly ||
+          isCoordinatorUnavailable(response.code) ||
+          response.code === ErrorCode.REBALANCE_IN_PROGRESS
+        )
           request.resendAt = this.#host.now + retryBackoffMs;
         else finish(response);
       },
