@@ -88,6 +88,8 @@ export const DescribeHealth = api("DescribeHealth", {
     }).tag(3),
     /** Completes "the node is ..." if the node is open to its network, and is otherwise empty. */
     openPorts: string.tag(4),
+    /** One for each reason with `oversizedBatchCode`. `partition` is "topic/partition". */
+    oversizedBatches: array({ partition: string, offset: int64, reason: string }).tag(5),
   },
 });
 export type DescribeHealthRequest = RequestOf<typeof DescribeHealth>;

@@ -23,14 +23,16 @@ export async function describeOversizedBatch(
   try {
     const [connection, api] = [await network.node(node), apis.DescribeHealth];
     const body = { includeCluster: false };
-    const { reasons } = await connection.request(api, connection.versionOf(api), body);
-    const batches = reasons.flatMap(({ code, message }) => {
-      const [, name, base, reason] =
-        /(\S+) at offset (\d+) cannot be served: (.*)/.exec(message) ?? [];
-      const isMatch = code === oversizedBatchCode && name === partition && Number(base) <= offset;
-      return isMatch ? [{ base: Number(base), reason }] : [];
-    });
-    return batches.sort((a, b) => b.base - a.base)[0]?.reason ?? null;
+    const health = await connection.request(api, connection.versionOf(api), body);
+    // A node that lacks the list has only messages, each of which names its partition.
+    if (health.oversizedBatches.length === 0) {
+      const reasons = health.reasons.filter(({ code }) => code === oversizedBatchCode);
+      return reasons.map(({ message }) => message).join("; ") || null;
+    }
+    const batches = health.oversizedBatches.filter(
+      (batch) => batch.partition === partition && batch.offset <= offset,
+    );
+    return batches.sort((a, b) => b.offset - a.offset)[0]?.reason ?? null;
   } catch (error) {
     if (error instanceof KafkaError || error instanceof UnreachableError) return null;
     throw error;

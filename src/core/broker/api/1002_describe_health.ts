@@ -34,6 +34,7 @@ function respond(broker: Broker, call: HealthCall, scope: "cluster" | "local"): 
     ...health.repairProgress(),
     cluster: call.request.includeCluster ? clusterHealth.describe() : null,
     openPorts: settings.openPorts ?? "",
+    oversizedBatches: health.oversizedBatches(),
     problems: clusterHealth.problems(scope),
     pools: [
       ...Object.entries(broker.budgets).map(([name, budget]) => ({

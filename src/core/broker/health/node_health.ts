@@ -124,6 +124,16 @@ export class NodeHealth {
     return this.#isLimbo || this.#isUnproven || this.#host.partitions.isr.outOfSync.size > 0;
   }
 
+  /** The batches that clients have recently requested, and that this node has no memory to serve. */
+  oversizedBatches(): { partition: string; offset: number; reason: string }[] {
+    const { image, oversized } = this.#host;
+    return Array.from(oversized.requested().take(oversizedReasonsMax), (batch) => ({
+      partition: nameOf(image, batch.slot),
+      offset: batch.offset,
+      reason: batch.reason,
+    }));
+  }
+
   repairProgress() {
     const { isr, chunks, replication } = this.#host.partitions;
     const { partitions = 0, offsets = 0 } = replication?.repair.backlog() ?? {};
@@ -291,11 +301,11 @@ export class NodeHealth {
       const where = nodes.size === 0 ? "" : `; waiting for node ${[...nodes].join(" or ")}`;
       yield reason(problem.code, "unavailable", message + where, problem.remedy);
     }
-    for (const batch of this.#host.oversized.requested().take(oversizedReasonsMax))
+    for (const batch of this.oversizedBatches())
       yield reason(
         oversizedBatchCode,
         "unavailable",
-        `${nameOf(image, batch.slot)} at offset ${batch.offset} cannot be served: ${batch.reason}`,
+        `${batch.partition} at offset ${batch.offset} cannot be served: ${batch.reason}`,
         "restart the nodes with that limit, or move the consumers past the batch",
       );
     for (const name of longLivedPools) {
