@@ -9,6 +9,7 @@ import {
   api,
   array,
   bool,
+  float64,
   int16,
   int32,
   int64,
@@ -90,6 +91,14 @@ export const DescribeHealth = api("DescribeHealth", {
     openPorts: string.tag(4),
     /** One for each reason with `oversizedBatchCode`. `partition` is "topic/partition". */
     oversizedBatches: array({ partition: string, offset: int64, reason: string }).tag(5),
+    /** To the connected peers. Empty except on Linux. */
+    links: array({
+      peer: int32,
+      roundTripMs: float64,
+      bytesPerSecond: int64,
+      retransmittedRatio: float64,
+      slowMs: int64,
+    }).tag(6),
   },
 });
 export type DescribeHealthRequest = RequestOf<typeof DescribeHealth>;

@@ -8,7 +8,7 @@ function warningsOf(limits: readonly (number | null)[]): string[] {
   const responses = limits.map((limit, nodeId) => {
     const sizes = limit === null ? [] : Object.entries(planMemory(limit).pools);
     const pools = sizes.map(([name, capacity]) => ({ name, capacity, holders: [] }));
-    return { nodeId, reasons: [], problems: [], pools, openPorts: "" };
+    return { nodeId, reasons: [], problems: [], pools, links: [], openPorts: "" };
   });
   const nodes = limits.map((_, node) => ({ node, state: "active" }));
   const cluster = { nodes, reasons: [], partitions: { unavailable: 0 } };
@@ -36,6 +36,7 @@ test("health: offline nodes come first, and explain only the reasons that they c
   const nodes = states.map((state, i) => ({ node: i + 1, state }));
   const responses = [1, 2].map((nodeId) => ({
     ...{ nodeId, problems: [], pools: [], openPorts: "" },
+    links: [],
     reasons: [reason("no-controller", nodeId), ...(nodeId === 1 ? [reason("disk-full", 1)] : [])],
   }));
   const combine = (controllerId: number) =>
@@ -52,4 +53,23 @@ test("health: offline nodes come first, and explain only the reasons that they c
   ]);
   // A controller still hears from nodes 3 and 4, so only this client cannot reach them.
   expect(combine(1).outage?.nodes).toEqual([5]);
+});
+
+test("health: a link that stays slow gets a warning, and leaves the status alone", () => {
+  const link = { roundTripMs: 212.4, bytesPerSecond: 600_000, retransmittedRatio: 0.012 };
+  const responses = [2000, 9000, 4000].map((slowMs, i) => ({
+    nodeId: i + 1,
+    reasons: [],
+    problems: [],
+    pools: [],
+    openPorts: "",
+    links: [{ ...link, peer: 4, slowMs }],
+  }));
+  const nodes = responses.map(({ nodeId }) => ({ node: nodeId, state: "active" }));
+  const report = combineHealth({ nodes, reasons: [], partitions: {} } as never, responses as never);
+  expect(report.status).toBe("healthy");
+  expect(report.nodes.map(({ links }) => links[0]?.isSlow)).toEqual([false, true, true]);
+  expect(report.warnings.map(({ message }) => message)).toEqual([
+    "the link from node 2 to node 4 works but is slow, like 1 other link: 4.8 Mbit/s, a round trip of 212 ms, and 1.2% retransmitted",
+  ]);
 });

@@ -3,8 +3,14 @@
 import type { DescribeHealthResponse } from "../../proto/kafka/1002_describe_health.ts";
 import { isOffline } from "../contracts/host/commands.ts";
 import { largestBatchesOf, type NodePools } from "../contracts/operations/batch_limits.ts";
-import { type HealthReason, openToNetwork, statusOf } from "../contracts/operations/health.ts";
-import { nodeList } from "../text/plural.ts";
+import {
+  type HealthReason,
+  openToNetwork,
+  slowLinkMsMin,
+  statusOf,
+} from "../contracts/operations/health.ts";
+import { formatLinkRate, formatRetransmitted, formatRoundTrip } from "../text/link_summary.ts";
+import { nodeList, plural } from "../text/plural.ts";
 import { explainOutage } from "./outage.ts";
 
 type ClusterView = NonNullable<DescribeHealthResponse["cluster"]>;
@@ -59,6 +65,10 @@ export function combineHealth(cluster: ClusterView, responses: readonly Describe
       repairRemainingChunkBytes: known(response?.repairRemainingChunkBytes),
       repairedBytes: known(response?.repairedBytes),
       pools: (response?.pools ?? []).map((pool) => ({ ...pool, holders: [...pool.holders] })),
+      links: (response?.links ?? []).map(({ slowMs, ...link }) => ({
+        ...link,
+        isSlow: slowMs >= slowLinkMsMin,
+      })),
     };
   });
   reasons.push(...cluster.reasons);
@@ -72,7 +82,11 @@ export function combineHealth(cluster: ClusterView, responses: readonly Describe
     /** The offline nodes first, and then the most severe. */
     reasons: explained.reasons.map((reason) => ({ ...reason, node: known(reason.node) })),
     /** They do not affect the status, because the operator may have chosen what causes them. */
-    warnings: [...findOpenNodes(responses), ...compareLargestBatches(nodes)],
+    warnings: [
+      ...findOpenNodes(responses),
+      ...compareLargestBatches(nodes),
+      ...findSlowLinks(responses),
+    ],
     partitions: { ...cluster.partitions, unavailable },
     problems,
     nodes,
@@ -89,6 +103,25 @@ function findOpenNodes(responses: readonly DescribeHealthResponse[]) {
       remedy: openToNetwork.remedy,
     }),
   );
+}
+
+/** One warning, with the link that has been slow for the longest time. A missing link is a reason. */
+function findSlowLinks(responses: readonly DescribeHealthResponse[]) {
+  const [link, ...others] = responses
+    .flatMap(({ nodeId, links }) => links.map((each) => ({ node: nodeId, ...each })))
+    .filter(({ slowMs }) => slowMs >= slowLinkMsMin)
+    .sort((a, b) => b.slowMs - a.slowMs);
+  if (link === undefined) return [];
+  const figures = `${formatLinkRate(link.bytesPerSecond)}, a round trip of ${formatRoundTrip(link.roundTripMs)}, and ${formatRetransmitted(link.retransmittedRatio)} retransmitted`;
+  const more = others.length === 0 ? "" : `, like ${plural(others.length, "other link")}`;
+  return [
+    {
+      code: "slow-link",
+      message: `the link from node ${link.node} to node ${link.peer} works but is slow${more}: ${figures}`,
+      remedy:
+        'compare the links with "pyralog cluster links", then add bandwidth, find the packet loss, or write less',
+    },
+  ];
 }
 
 /** The default limit follows the memory that the kernel reports, which varies among equal machines. */

@@ -8,6 +8,7 @@ import type { Log } from "./observability/log.ts";
 import { isOffline } from "../contracts/host/commands.ts";
 import { traceparentLength } from "./observability/tracing/trace_frame.ts";
 import { PeerRequests } from "./requests/peer_requests.ts";
+import { linkSampleMs, LinkStatistics } from "./peers/link_statistics.ts";
 import { PeerTransport, type PeerSelf, type PeerSink } from "./peers/peers.ts";
 import type { PeerCredentials } from "./config/security.ts";
 
@@ -27,6 +28,7 @@ export class DataPeers implements PeerSink, PeerNetwork {
   readonly requests: PeerRequests;
   readonly #peers: PeerTransport;
   readonly #host: Host;
+  readonly #linkTimer: Timer;
   #unflushedBytes = 0;
   #isFlushScheduled = false;
   #isExpedited = false;
@@ -45,6 +47,11 @@ export class DataPeers implements PeerSink, PeerNetwork {
     });
     this.requests = new PeerRequests(this.#peers, host.budgets, host.slices);
     host.peers = this;
+    const statistics = new LinkStatistics();
+    this.#linkTimer = setInterval(() => {
+      const links = statistics.add(this.#peers.sampleConnections(), performance.now());
+      host.input({ kind: "links", links });
+    }, linkSampleMs).unref();
   }
 
   get port(): number {
@@ -144,6 +151,7 @@ export class DataPeers implements PeerSink, PeerNetwork {
   }
 
   close(): void {
+    clearInterval(this.#linkTimer);
     this.#write();
     this.#peers.close();
   }

@@ -5,6 +5,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import dashboard from "../../release/packaging/monitoring/dashboard.json" with { type: "json" };
 import { Client, PermanentError } from "../../src/client/client.ts";
+import { cli } from "../harness/process/cli.ts";
 import { Cluster } from "../harness/servers/cluster.ts";
 import { needPrometheus, Prometheus } from "../harness/tools/monitoring.ts";
 import { root, run } from "../harness/tools/tools.ts";
@@ -135,6 +136,26 @@ test("metrics: a node reports the weight of the metadata and its limit", async (
   expect(metrics.get("pyralog_metadata_weight_limit_bytes")).toBe(
     Math.floor(0.2 * (metrics.get("pyralog_memory_limit_bytes") ?? 0)),
   );
+});
+
+test("links: the metrics and the CLI show each peer's link [Linux: TCP_INFO]", async () => {
+  const sentBytes = async () =>
+    (await cluster.metrics(1)).get('pyralog_peer_sent_bytes_total{peer="2"}') ?? 0;
+  const before = await sentBytes();
+  await client.admin.createTopic({ name: "links", partitions: 3 });
+  const value = crypto.getRandomValues(new Uint8Array(60_000));
+  for (const partition of [0, 1, 2])
+    await client.producer().send({ topic: "links", partition, value });
+  await until("the bytes are counted", async () => (await sentBytes()) >= before + value.length);
+  const metrics = await cluster.metrics(1);
+  expect(metrics.get('pyralog_peer_round_trip_seconds{peer="3"}')).toBeGreaterThan(0);
+  expect(metrics.get('pyralog_peer_sent_segments_total{peer="3"}')).toBeGreaterThan(0);
+
+  const env = { PYRALOG_HTTP: `http://${addressOf(1)}` };
+  const { out } = await cli(["cluster", "links", "3", "-o", "table"], { env });
+  const rows = out.matchAll(/^ *(\d) +(\d) +[\d.]+ ms +[\d.]+ [kM]bit\/s +[\d.]+% +\w+$/gm);
+  expect(Array.from(rows, ([, from, to]) => `${from}>${to}`)).toEqual(["1>3", "2>3", "3>1", "3>2"]);
+  expect((await cli(["cluster", "links", "4"], { env })).err).toContain("node 4 does not exist");
 });
 
 test("alerts: each has a runbook section and a test, and uses metrics that exist", async () => {

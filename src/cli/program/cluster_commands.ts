@@ -10,7 +10,7 @@ export function addCluster(program: Command): void {
     .command("cluster")
     .description("list, configure, rebalance, stop, drain and remove nodes")
     .option(...http);
-  examples(parent, "pyralog cluster", "pyralog cluster drain 3");
+  examples(parent, "pyralog cluster", "pyralog cluster links", "pyralog cluster drain 3");
   parent.addHelpText(
     "after",
     "\nColumns:\n" +
@@ -19,6 +19,13 @@ export function addCluster(program: Command): void {
       "  REPLICAS  partitions with any records on the node; at 0 it is safe to remove",
   );
   parent.action(async () => (await import("../cluster.ts")).nodes(globals(parent), format(parent)));
+  const links = parent
+    .command("links")
+    .description("show the round trip, rate and retransmissions between the nodes")
+    .argument("[node]", "only the links from and to this node");
+  links.action(async (node?: string) =>
+    (await import("../links.ts")).links(globals(links), format(links), node),
+  );
   for (const [kind, description] of [
     ["drain", "move all replicas off a node before removing it"],
     ["undrain", "allow partitions on a drained node again"],

@@ -1,10 +1,12 @@
 // One node: what it is doing, and its broker configs.
 
 import { useMemo } from "preact/hooks";
+import { formatLinkRate, formatRetransmitted, formatRoundTrip } from "../../text/link_summary.ts";
 import { useApi, useList } from "../api/queries.ts";
 import { request } from "../api/request.ts";
 import { ConfigTable, type Scope } from "../topics/config_tab.tsx";
 import { figureColumn, type Topic, useTopicStats } from "../topics/stats.tsx";
+import type { Column } from "../ui/columns.tsx";
 import { bytes, count, sum, unknown } from "../ui/format.ts";
 import { Badge, Card, Empty, Loaded, Meter, Page, State, Stats, Tabs } from "../ui/layout.tsx";
 import { href } from "../ui/location.ts";
@@ -148,6 +150,47 @@ function Pools({ pools }: { readonly pools: NonNullable<NodeHealth>["pools"] }) 
   );
 }
 
+function Links({ links }: { readonly links: NonNullable<NodeHealth>["links"] }) {
+  return (
+    <Card title="Links to other nodes">
+      <Table
+        label="Links"
+        rows={links}
+        keyOf={(row) => String(row.peer)}
+        columns={(column) => [
+          {
+            title: "Peer",
+            sortBy: (row) => row.peer,
+            cell: ({ peer, isSlow }) => (
+              <>
+                <a href={href("nodes", peer)}>Node {peer}</a>{" "}
+                {isSlow && <Badge tone="warn">slow</Badge>}
+              </>
+            ),
+          },
+          linkColumn("Round trip", "roundTripMs", formatRoundTrip),
+          column.optional(linkColumn("Sending", "bytesPerSecond", formatLinkRate), 1),
+          column.optional(linkColumn("Retransmitted", "retransmittedRatio", formatRetransmitted)),
+        ]}
+      />
+    </Card>
+  );
+}
+
+function linkColumn<K extends string>(
+  title: string,
+  name: K,
+  format: (value: number) => string,
+): Column<Readonly<Record<K, number>>> {
+  return {
+    title,
+    width: 140,
+    kind: "number",
+    sortBy: (row) => row[name],
+    cell: (row) => format(row[name]),
+  };
+}
+
 function NodeDetails({ node, tab }: { readonly node: Node; readonly tab: string }) {
   const cluster = useHealth(2000).data;
   const health = cluster?.nodes.find((each) => each.node === node.node);
@@ -201,6 +244,7 @@ function NodeDetails({ node, tab }: { readonly node: Node; readonly tab: string 
               {(all) => <Replicas topics={all} />}
             </Loaded>
           </Card>
+          {health !== undefined && health.links.length > 0 && <Links links={health.links} />}
           {pools.length > 0 && <Pools pools={pools} />}
         </>
       )}

@@ -4,6 +4,7 @@
 // Effects are method calls rather than objects, which avoids an allocation for each. The host
 // performs or queues them, and never calls back into the node during a step.
 
+import type { PeerLink } from "../operations/health.ts";
 import { internalPrincipal } from "../../base/principals.ts";
 import type { Calendar } from "../log/delays.ts";
 import type { VerifiedOffset } from "../log/epochs.ts";
@@ -271,6 +272,8 @@ export type Input =
   | { readonly kind: "configured"; readonly configs: ReadonlyMap<string, string | null> }
   /** The node has loaded its TLS certificates, and the first of them expires at this Unix time. */
   | { readonly kind: "certificates"; readonly expiresAt: number }
+  /** The latest measurements of the connected peers' links. Only reports use them. */
+  | { readonly kind: "links"; readonly links: readonly PeerLink[] }
   /** The outcome of a proposal, delivered after this node has applied its metadata entry. */
   | { readonly kind: "proposed"; readonly request: number; readonly outcome: Outcome }
   /** Committed metadata, to be applied in order: one Kafka record batch per index range. */

@@ -26,6 +26,28 @@ export interface HealthReason {
   readonly remedy: string;
 }
 
+/** The longest round trip between two nodes that is tested with the default timeouts. */
+export const roundTripMsMax = 150;
+/** A link that is slow for less than this only carries a burst. */
+export const slowLinkMsMin = 3000;
+
+/** What TCP has measured on a node's replication connection to a peer, in that direction. */
+export interface PeerLink {
+  readonly peer: number;
+  /** Smoothed. It includes the time in the network's queues. */
+  readonly roundTripMs: number;
+  /** Acknowledged over the last five seconds. */
+  readonly bytesPerSecond: number;
+  /** The part of the segments of the last five seconds that were retransmissions. */
+  readonly retransmittedRatio: number;
+  /** How long the link has been full, or its round trip above `roundTripMsMax`. Otherwise 0. */
+  readonly slowMs: number;
+  /** These three count from the start of the node. */
+  readonly sentBytes: number;
+  readonly sentSegments: number;
+  readonly retransmittedSegments: number;
+}
+
 /** The warning about `security.trusted_network`. The operator has chosen that, so it is not a reason. */
 export const openToNetwork = {
   code: "open-to-network",

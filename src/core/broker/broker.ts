@@ -209,6 +209,9 @@ export class Broker implements Environment, PartitionListener {
       case "certificates":
         this.health.certificatesExpireAt = input.expiresAt;
         return;
+      case "links":
+        this.health.links = input.links;
+        return;
       case "proposed":
         return this.proposals.complete(input.request, input.outcome);
       case "metadata":

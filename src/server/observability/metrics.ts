@@ -22,6 +22,7 @@ import {
   gauge,
 } from "./metric_sources.ts";
 import { storageMetrics, cleanerMetrics, remoteMetrics } from "./storage_metrics.ts";
+import { linkMetrics } from "./link_metrics.ts";
 import { mirrorMetrics } from "./mirror_metrics.ts";
 import { shareMetrics } from "./share_metrics.ts";
 import { processMetrics } from "./process_metrics.ts";
@@ -39,6 +40,7 @@ export function createRegistry(sources: MetricSources): Registry {
     clusterMetrics,
     healthMetrics,
     repairMetrics,
+    linkMetrics,
     storageMetrics,
     cleanerMetrics,
     remoteMetrics,

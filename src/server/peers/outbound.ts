@@ -108,6 +108,10 @@ export class OutboundConnection implements FrameSink {
     return this.#address;
   }
 
+  get socket(): Socket<unknown> | null {
+    return this.#socket;
+  }
+
   expect(node: NodeId | null): void {
     const isNew = node !== this.#address.node;
     this.#address = { ...this.#address, node };

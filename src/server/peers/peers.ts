@@ -19,6 +19,9 @@ import type { DisconnectReason, PeerAddress, PeerOptions, PeerSelf, PeerSink } f
 import { appendChecksum, checksumBytes, stripChecksum } from "./checksum.ts";
 import { InboundConnection, type InboundOwner, type InboundSocket } from "./inbound.ts";
 import { incompatibility, type Channel, type Identity } from "./handshake.ts";
+import type { ConnectionSample } from "./link_statistics.ts";
+import { statisticsOf } from "../../storage/storage.ts";
+import { descriptorOf } from "../runtime/descriptor.ts";
 import { isLocal } from "../runtime/local_address.ts";
 import { OutboundConnection, type OutboundOwner } from "./outbound.ts";
 import type { PeerCredentials } from "../config/security.ts";
@@ -229,6 +232,14 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
   /** Whether the peer's kernel has acknowledged bytes since the previous call. */
   pollHost(node: NodeId): boolean {
     return this.#up.get(node)?.pollHost() ?? false;
+  }
+
+  /** Reads what TCP has measured on each outbound connection. Empty except on Linux. */
+  sampleConnections(): readonly ConnectionSample[] {
+    return [...this.#up].flatMap(([peer, { socket }]) => {
+      const statistics = socket && statisticsOf(descriptorOf(socket));
+      return socket && statistics ? { peer, connection: socket, statistics } : [];
+    });
   }
 
   /** Returns the peer's identity if the outbound connection is up. */

@@ -295,6 +295,7 @@ export class FakeCluster {
       },
       ...{ diskTotalBytes: 0, diskFreeBytes: 0, outOfSyncReplicas: 0, repairPartitions: 0 },
       ...{ repairRemainingOffsets: 0, repairRemainingChunkBytes: 0, repairedBytes: 0 },
+      links: [],
       cluster: {
         controllerId: 0,
         reasons: [],

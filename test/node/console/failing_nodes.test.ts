@@ -116,6 +116,7 @@ test("console: a node shows what it does, and hides the configs without effect",
   await ui.see(/^0$/, stat("Out of sync"));
   for (const name of ["Disk", "Memory pools"]) await ui.see(/of [\d.]+ [MGT]iB/, stat(name));
   await ui.see("In sync", row("large"));
+  await ui.see(/[\d.]+ ms.*bit\/s/s, row("Node 1"));
   await ui.page.getByRole("link", { name: "Configuration" }).click();
   await ui.see("log.cleanup.policy");
   expect(await ui.page.getByText("No effect:").count()).toBe(0);

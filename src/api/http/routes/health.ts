@@ -109,6 +109,18 @@ const healthSchema = model("ClusterHealth", {
             "The memory pools and the `metadata` in bytes, and the count of `descriptors`.",
         },
       ),
+      links: Type.Array(
+        model("PeerLink", {
+          peer: nodeSchema,
+          roundTripMs: Type.Number({ description: "Smoothed by TCP." }),
+          bytesPerSecond: Type.Integer({ description: "Sent over the last five seconds." }),
+          retransmittedRatio: Type.Number({ description: "Of the segments of that time." }),
+          isSlow: Type.Boolean({
+            description: "For 3 s, the link has been full or its round trip above 150 ms.",
+          }),
+        }),
+        { description: "The node's replication connections to its peers. Empty except on Linux." },
+      ),
     }),
   ),
 });

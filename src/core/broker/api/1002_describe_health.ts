@@ -35,6 +35,7 @@ function respond(broker: Broker, call: HealthCall, scope: "cluster" | "local"): 
     cluster: call.request.includeCluster ? clusterHealth.describe() : null,
     openPorts: settings.openPorts ?? "",
     oversizedBatches: health.oversizedBatches(),
+    links: health.links,
     problems: clusterHealth.problems(scope),
     pools: [
       ...Object.entries(broker.budgets).map(([name, budget]) => ({

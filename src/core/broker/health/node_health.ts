@@ -3,7 +3,7 @@
 
 import { isOffline } from "../../../contracts/host/commands.ts";
 import { oversizedBatchCode } from "../../../contracts/operations/batch_limits.ts";
-import type { HealthReason } from "../../../contracts/operations/health.ts";
+import type { HealthReason, PeerLink } from "../../../contracts/operations/health.ts";
 import {
   localProblems,
   type PartitionProblem,
@@ -72,6 +72,7 @@ class StalledSlots {
 export class NodeHealth {
   /** Unix ms. */
   certificatesExpireAt = Infinity;
+  links: readonly PeerLink[] = [];
   readonly #host: Host;
   #sampledAt = 0;
   /** The progress of repair, and for how many samples it has not changed. */

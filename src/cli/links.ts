@@ -1,0 +1,39 @@
+// `pyralog cluster links`: what TCP has measured between the nodes. Each node reports its own
+// connections as part of its health.
+
+import { formatLinkRate, formatRetransmitted, formatRoundTrip } from "../text/link_summary.ts";
+import { nodeList } from "../text/plural.ts";
+import type { ClusterHealth } from "../admin/admin.ts";
+import { callApi, checkNodeId, type ClusterTarget, findHttpAddress } from "./cluster.ts";
+import { CommandError, CommandExit } from "./command_error.ts";
+import { colorize, type Format, printMessage, show } from "./terminal.ts";
+
+export async function links(target: ClusterTarget, format: Format, node?: string): Promise<void> {
+  const only = node === undefined ? null : Number(checkNodeId(node));
+  const address = await findHttpAddress(target);
+  const { nodes } = await callApi<ClusterHealth>(target, address, "/v1/cluster/health");
+  if (only !== null && !nodes.some((each) => each.node === only))
+    throw new CommandError(
+      CommandExit.notFound,
+      `node ${only} does not exist`,
+      "list the nodes: pyralog cluster",
+    );
+  const rows = nodes
+    .flatMap((each) => each.links.map((link) => ({ node: each.node, ...link })))
+    .filter((row) => only === null || row.node === only || row.peer === only);
+  await show(format, rows, rows, [
+    { header: "FROM", value: (row) => row.node },
+    { header: "TO", value: ({ peer }) => peer },
+    { header: "ROUND TRIP", value: ({ roundTripMs }) => formatRoundTrip(roundTripMs) },
+    { header: "RATE", value: ({ bytesPerSecond }) => formatLinkRate(bytesPerSecond) },
+    { header: "RETRANSMITTED", value: (row) => formatRetransmitted(row.retransmittedRatio) },
+    { header: "STATE", value: ({ isSlow }) => (isSlow ? colorize("yellow", "slow") : "connected") },
+  ]);
+  const silent = nodes.filter(
+    (each) => each.links.length === 0 && (only ?? each.node) === each.node,
+  );
+  if (nodes.length > 1 && silent.length > 0)
+    printMessage(
+      `no links are reported by ${nodeList(silent.map((each) => each.node))}; a node must be online, connected, on Linux and at least 0.11.0`,
+    );
+}

@@ -1,0 +1,18 @@
+// The figures of a link between two nodes, as health, the CLI and the console show them.
+
+const rounded = new Intl.NumberFormat("en-US", { maximumSignificantDigits: 3 });
+
+export function formatRoundTrip(ms: number): string {
+  return `${rounded.format(ms)} ms`;
+}
+
+/** In bits, which is how networks are sold. */
+export function formatLinkRate(bytesPerSecond: number): string {
+  const kilobits = (8 * bytesPerSecond) / 1000;
+  if (kilobits < 1000) return `${rounded.format(kilobits)} kbit/s`;
+  return `${rounded.format(kilobits / 1000)} Mbit/s`;
+}
+
+export function formatRetransmitted(ratio: number): string {
+  return `${(100 * ratio).toFixed(1)}%`;
+}
