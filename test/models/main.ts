@@ -4,7 +4,9 @@ import { parseArgs } from "node:util";
 import { runSeed } from "./harness/runner.ts";
 import type { Subject } from "./harness/subject.ts";
 
-const subjects: Readonly<Record<string, () => Promise<Subject<unknown, unknown>>>> = {};
+const subjects: Readonly<Record<string, () => Promise<Subject<unknown, unknown>>>> = {
+  keys: async () => (await import("./keys/subject.ts")).keyedTopic,
+};
 
 const usage = `usage: bun run models ${Object.keys(subjects).join(" | ")} [OPTION]...
   --seed S        the seed of the first sequence; the next ones count up (default: a new one)

@@ -17,6 +17,7 @@ import { plainPrograms } from "../harness/tier.ts";
 import { commandCounts, type Counts, junitCounts, junitNames, zigCounts } from "./counts.ts";
 import { isTagged, type Job, linuxTag, namePatternOf } from "./jobs.ts";
 import { schedule } from "./scheduler.ts";
+import { timedJobMinutes } from "./suites.ts";
 
 const failureLinesMax = 150;
 const causeLinesMax = 6;
@@ -67,7 +68,10 @@ function commandOf(
   isLinux: boolean,
 ): readonly string[] {
   if (job.suite.kind === "command") {
-    const [program, ...args] = job.suite.command.replace("$SEED", `${seed}`).split(" ");
+    const [program, ...args] = job.suite.command
+      .replace("$SEED", `${seed}`)
+      .replace("$MINUTES", `${timedJobMinutes}`)
+      .split(" ");
     return [program === "zig" ? tools.zig : tools.bun, ...args];
   }
   const ofTier = namePatternOf(job);

@@ -4,10 +4,10 @@ import { availableParallelism } from "node:os";
 import { parseArgs } from "node:util";
 import { SetupError } from "../../release/build/progress.ts";
 import { runMain } from "../../release/build/toolchain.ts";
-import { longJobs, withSetup } from "./jobs.ts";
+import { type Job, longJobs, withSetup } from "./jobs.ts";
 import { leastRecentFirst, PassRecord } from "./passes.ts";
 import { runAndReport } from "./runner.ts";
-import { suites } from "./suites.ts";
+import { suites, timedJobMinutes } from "./suites.ts";
 
 const usage = `usage: bun run soak --minutes N [--skip SUITE]... [SUITE | FILE | FOLDER]...
   --minutes N   start no job that would end later if it took as long as last time
@@ -36,6 +36,16 @@ function parseOptions() {
   }
 }
 
+function isTimed({ suite }: Job): boolean {
+  return suite.kind === "command" && suite.command.includes("$MINUTES");
+}
+
+function withMinutes(job: Job, minutes: number): Job {
+  if (job.suite.kind !== "command") return job;
+  const command = job.suite.command.replace("$MINUTES", String(minutes));
+  return { ...job, suite: { ...job.suite, command } };
+}
+
 await runMain(async () => {
   const { minutes, skip, list, filters } = parseOptions();
   const record = new PassRecord();
@@ -46,9 +56,16 @@ await runMain(async () => {
   }
   const passes = record.read();
   const endMs = performance.now() + minutes * 60_000;
-  const select = () => withSetup(suites, leastRecentFirst(jobs, passes));
+  const timed = new Set(jobs.filter(isTimed).map(({ target }) => target));
+  const jobMinutes = Math.max(minutes / jobs.length, Math.min(minutes / 2, timedJobMinutes));
+  const secondsOf = (target: string) => (timed.has(target) ? 0 : (passes[target]?.seconds ?? 0));
+  const select = () =>
+    withSetup(
+      suites,
+      leastRecentFirst(jobs, passes).map((job) => withMinutes(job, jobMinutes)),
+    );
   return await runAndReport(select, Math.ceil(Math.min(4, availableParallelism()) / 2), {
-    mayStart: ({ target }) => performance.now() + 1000 * (passes[target]?.seconds ?? 0) < endMs,
+    mayStart: ({ target }) => performance.now() + 1000 * secondsOf(target) < endMs,
     onPassed: (job, seconds) => record.save(job, seconds),
     onFailed: (job) => record.saveFailure(job),
     summarize: () => record.summarize(jobs),

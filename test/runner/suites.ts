@@ -6,6 +6,8 @@ import { presets } from "../cluster/chaos/presets.ts";
 import type { Tier } from "../harness/tier.ts";
 import { previousRelease } from "../harness/tools/releases.ts";
 
+export const timedJobMinutes = 5;
+
 interface SuiteOptions {
   readonly name: string;
   readonly description: string;
@@ -45,7 +47,10 @@ function suitesOf(tier: Suite["tier"]) {
         .map((path) => (path.endsWith(".ts") ? path : `${path}/**/*.test.ts`));
       return { kind: "files", tier, name, description, patterns, ...options };
     },
-    /** Runs one `bun` or `zig` command, split at spaces. In the long tier, `$SEED` is new in each run. */
+    /**
+     * Runs one `bun` or `zig` command, split at spaces. In the long tier, `$SEED` is new in each run, and
+     * `$MINUTES` is the job's part of a soak, or else `timedJobMinutes`.
+     */
     command: (name: string, description: string, command: string, options?: Options): Suite => {
       return { kind: "command", tier, name, description, command, ...options };
     },
@@ -216,6 +221,12 @@ export const suites: readonly Suite[] = [
     `${otherModules} test/runner/*.test.ts test/runner/coverage test/harness`,
     { ...library, ...sharesProcess },
   ),
+  system.command(
+    "models-keys",
+    "fixed sequences against the model of a keyed topic",
+    "bun run models keys --seed 1 --sequences 12 --minutes 0.6",
+    executable,
+  ),
   plain.files("models", "the runner of the models", "test/models", executable),
   plain.files("kafka", "the Kafka protocol", "test/node/kafka", executable),
   plain.files("authentication", "logins and listeners", "test/node/authentication", executable),
@@ -243,6 +254,12 @@ export const suites: readonly Suite[] = [
     cpuBound,
   ),
   ...seedRuns,
+  long.command(
+    "models-keys-soak",
+    "new sequences against the model of a keyed topic",
+    "bun run models keys --seed $SEED --minutes $MINUTES",
+    executable,
+  ),
   long.command(
     "planted-changed",
     "the planted bugs in files that have changed since the previous release",

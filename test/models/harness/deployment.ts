@@ -145,12 +145,17 @@ export class Deployment {
   }
 
   /** Exports the topics, moves to an empty node, lets `create` make the topics there, and imports. */
-  async exportImport(topics: readonly string[], create: () => Promise<unknown>): Promise<void> {
+  async exportImport(
+    topics: readonly string[],
+    create: () => Promise<unknown>,
+    importFlags: readonly string[] = [],
+  ): Promise<void> {
     const files = await Promise.all(topics.map((topic) => run(this.#node, ["export", topic])));
     await this.#moveTo(await startNode(this.#nodes));
     await create();
     for (const [index, topic] of topics.entries())
-      if (files[index] !== "") await run(this.#node, ["import", topic, "-"], files[index]);
+      if (files[index] !== "")
+        await run(this.#node, ["import", topic, "-", ...importFlags], files[index]);
   }
 
   async promote(isCopied?: IsCopied): Promise<void> {
