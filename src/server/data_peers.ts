@@ -7,7 +7,7 @@ import { holdJit } from "./runtime/jit.ts";
 import type { Log } from "./observability/log.ts";
 import { isOffline } from "../contracts/host/commands.ts";
 import { traceparentLength } from "./observability/tracing/trace_frame.ts";
-import { PeerRequests } from "./requests/peer_requests.ts";
+import { ForwardedRequests } from "./requests/forwarded_requests.ts";
 import { linkSampleMs, LinkStatistics } from "./peers/link_statistics.ts";
 import { PeerTransport, type PeerSelf, type PeerSink } from "./peers/peers.ts";
 import type { PeerCredentials } from "./config/security.ts";
@@ -25,7 +25,7 @@ export interface DataPeersOptions {
 }
 
 export class DataPeers implements PeerSink, PeerNetwork {
-  readonly requests: PeerRequests;
+  readonly requests: ForwardedRequests;
   readonly #peers: PeerTransport;
   readonly #host: Host;
   readonly #linkTimer: Timer;
@@ -45,7 +45,7 @@ export class DataPeers implements PeerSink, PeerNetwork {
       budget: host.budgets.replication,
       log,
     });
-    this.requests = new PeerRequests(this.#peers, host.budgets, host.slices);
+    this.requests = new ForwardedRequests(this.#peers, host.budgets, host.slices);
     host.peers = this;
     const statistics = new LinkStatistics();
     this.#linkTimer = setInterval(() => {

@@ -41,7 +41,7 @@ import { MemoryWatch } from "./runtime/memory_watch.ts";
 import { sizeBatchWorkers } from "./validation/task_scheduler.ts";
 import { PeriodicGc } from "./runtime/periodic_gc.ts";
 import { Dispatcher } from "./requests/dispatcher.ts";
-import type { PeerRequests } from "./requests/peer_requests.ts";
+import type { ForwardedRequests } from "./requests/forwarded_requests.ts";
 import { Host } from "./host/host.ts";
 import {
   createLog,
@@ -110,7 +110,7 @@ class Node {
   readonly #importApi: LoadApi;
   #apiLoad: Promise<Api> | null = null;
   #api: Api | null = null;
-  #peerRequests: PeerRequests | null = null;
+  #peerRequests: ForwardedRequests | null = null;
   #dataPeers: DataPeers | null = null;
   #metrics: Promise<Registry> | null = null;
   readonly #loopMonitor: EventLoopMonitor;

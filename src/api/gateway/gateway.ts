@@ -18,7 +18,7 @@ import type { Log } from "../../server/observability/log.ts";
 import type { ClientQuotas } from "../../server/access/quotas/client_quotas.ts";
 import { hasHeadroom, reserve } from "../../server/process/reservations.ts";
 import type { Dispatcher } from "../../server/requests/dispatcher.ts";
-import type { PeerRequests } from "../../server/requests/peer_requests.ts";
+import type { ForwardedRequests } from "../../server/requests/forwarded_requests.ts";
 import { estimateSize } from "../../server/requests/request.ts";
 import { expireBodies, type PendingBody } from "./bodies.ts";
 import { fetchChargeMaxOf } from "./fetch_memory.ts";
@@ -97,7 +97,7 @@ export class Gateway {
   #endOfTurn: Promise<void> | null = null;
 
   /** `peers` is null if the node has no peer listener. */
-  constructor(host: Host, dispatcher: Dispatcher, peers: PeerRequests | null, log: Log) {
+  constructor(host: Host, dispatcher: Dispatcher, peers: ForwardedRequests | null, log: Log) {
     const { image, settings, groups, transactions } = host.node.broker;
     this.log = log;
     this.version = settings.version;

@@ -16,6 +16,7 @@ import type { ApiName } from "../../wire/apis.ts";
 import { readMetadata } from "../../wire/metadata_records.ts";
 import { Groups } from "../coordinator/groups.ts";
 import { Transactions } from "../coordinator/transactions.ts";
+import { Delays } from "../delays/delays.ts";
 import { ClusterImage, type MetadataChange } from "../metadata/metadata.ts";
 import {
   ClientLookups,
@@ -24,6 +25,7 @@ import {
   type PartitionListener,
   Partitions,
 } from "../partition/partition.ts";
+import { Shares } from "../queue/queue.ts";
 import { Access, type RulesByKey } from "./access/access.ts";
 import { ClientProposals } from "./client_proposals.ts";
 import { type Expiring, ExpiringRequests } from "./expiring_requests.ts";
@@ -38,7 +40,6 @@ import { MetadataBarrier } from "./metadata_barrier.ts";
 import { ProducerIds } from "./producer_ids.ts";
 import { Handover } from "./rebalance/handover.ts";
 import { Rebalancer } from "./rebalance/rebalancer.ts";
-import { Delays, Shares } from "../queue/queue.ts";
 import { TopicCounts } from "./topic_counts.ts";
 import { TransactionalBatches } from "./produce/transactional_batches.ts";
 

@@ -81,7 +81,7 @@ import { FullnessReporter } from "./striping/fullness.ts";
 import { UnownedBatches } from "./striping/unowned_batches.ts";
 import { UncleanElections } from "./unclean_elections.ts";
 import { TimeLookups } from "./reads/time_lookups.ts";
-import { ClusterClock } from "./retention/cluster_clock.ts";
+import { ClusterClock } from "./cluster_clock.ts";
 import { RetentionHolds } from "./retention/holds.ts";
 import { Retention } from "./retention/retention.ts";
 import { SpanReads } from "./retention/span_reads.ts";
@@ -95,7 +95,7 @@ import { type OnReady, Roles } from "./roles.ts";
 import { WriteWindow } from "./write_window.ts";
 
 export { ClientLookups, lookupWeightMax } from "./reads/client_lookups.ts";
-export { clockToleranceMs } from "./retention/cluster_clock.ts";
+export { clockToleranceMs } from "./cluster_clock.ts";
 export type { Holder } from "./retention/holds.ts";
 export { KeyFetch } from "./keys/key_fetch.ts";
 export type { CommitWaiter } from "./commit_waiters.ts";

@@ -39,7 +39,7 @@ import {
   groupDefaults,
   type Values,
 } from "./queue_defaults.ts";
-import { retryPartitions } from "./early_retries.ts";
+import { retryPartitions } from "./leader_commands.ts";
 import { checkTrackedTopic } from "./select/tracked/tracked_supplier.ts";
 import type { ShareHost } from "./share_host.ts";
 

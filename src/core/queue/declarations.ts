@@ -12,7 +12,7 @@ import type { Call } from "../../contracts/host/node_contract.ts";
 import { ownerOf } from "../../limits/memory_plan.ts";
 import { holdOperations } from "../metadata/metadata.ts";
 import { Declaration, type Failure, type Known } from "./declaration.ts";
-import { checkOrderedTopic } from "./select/by_key/keyed_topic.ts";
+import { checkOrderedTopic } from "./select/topic_checks.ts";
 import type { ShareHost } from "./share_host.ts";
 
 type Done = (result: CommandResult) => void;

@@ -1,4 +1,4 @@
-// Applies resets.ts to the state that a group's coordinator has stored.
+// Applies select/reset_state.ts to the state that a group's coordinator has stored.
 
 import { ErrorCode } from "../../base/error_code.ts";
 import type { PartitionIndex, TopicId } from "../../base/ids.ts";
@@ -6,7 +6,7 @@ import { coveredEnd, runsOf } from "../../contracts/log/share.ts";
 import type { JobEffect } from "../../text/job_effect.ts";
 import { type Operation, planReset, type Shard } from "../coordinator/coordinator.ts";
 import type { ClusterImage } from "../metadata/metadata.ts";
-import { effectOfReset, type PagedState, skipTo } from "./resets.ts";
+import { effectOfReset, type PagedState, skipTo } from "./select/reset_state.ts";
 
 interface PartitionKey {
   readonly topicId: TopicId;

@@ -23,7 +23,7 @@ import type { FetchDone } from "./fetch/pending_fetch.ts";
 import type { PartitionFeature } from "../partition/partition.ts";
 import { DeadLetters } from "./dead_letters.ts";
 import { Declarations } from "./declarations.ts";
-import { onRetry } from "./early_retries.ts";
+import { onRetry } from "./leader_commands.ts";
 import { JobRequests } from "./jobs/job_requests.ts";
 import { findHolder, onFindHolder } from "./store/holders.ts";
 import type { LoadedPartition } from "./store/loaded_partition.ts";

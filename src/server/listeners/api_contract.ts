@@ -10,7 +10,7 @@ import type { Host } from "../host/host.ts";
 import type { Log } from "../observability/log.ts";
 import type { LoadedRegistry } from "../observability/metric_sources.ts";
 import type { Dispatcher } from "../requests/dispatcher.ts";
-import type { PeerRequests } from "../requests/peer_requests.ts";
+import type { ForwardedRequests } from "../requests/forwarded_requests.ts";
 import type { SchemaSource } from "../validation/schema_validation.ts";
 import type { BoundEndpoint } from "./kafka/listener.ts";
 
@@ -19,7 +19,7 @@ export interface ApiHost {
   readonly host: Host;
   readonly dispatcher: Dispatcher;
   /** Null if the node has no peer listener. */
-  readonly peers: PeerRequests | null;
+  readonly peers: ForwardedRequests | null;
   readonly log: Log;
 }
 

@@ -8,7 +8,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { isOffline, type Outcome } from "../../contracts/host/commands.ts";
 import { internalCaller } from "../../contracts/host/node_contract.ts";
 import type { ClusterImage } from "../../core/metadata/metadata.ts";
-import type { PeerRequests } from "./peer_requests.ts";
+import type { ForwardedRequests } from "./forwarded_requests.ts";
 
 /** Keeps the delay that a paused node causes below a second. */
 const waitMsMax = 900;
@@ -30,12 +30,12 @@ interface Peer {
 
 export class TopicChanges {
   readonly #image: Pick<ClusterImage, "nodes" | "settings">;
-  readonly #requests: Pick<PeerRequests, "send">;
+  readonly #requests: Pick<ForwardedRequests, "send">;
   readonly #peers = new Map<NodeId, Peer>();
 
   constructor(
     image: Pick<ClusterImage, "nodes" | "settings">,
-    requests: Pick<PeerRequests, "send">,
+    requests: Pick<ForwardedRequests, "send">,
   ) {
     this.#image = image;
     this.#requests = requests;

@@ -5,7 +5,7 @@ import { afterEach, expect, spyOn, test } from "bun:test";
 import type { Send } from "../../../src/api/gateway/router.ts";
 import { Writer } from "../../../src/api/gateway/writer.ts";
 import { nodeId } from "../../../src/base/ids.ts";
-import { ClusterClock } from "../../../src/core/partition/retention/cluster_clock.ts";
+import { ClusterClock } from "../../../src/core/partition/cluster_clock.ts";
 import { Dispatcher } from "../../../src/server/requests/dispatcher.ts";
 import { RetriedWrites } from "../../harness/retried_writes.ts";
 import { until } from "../../harness/until.ts";

@@ -11,7 +11,7 @@ const exemptModule = "src/platform";
 
 /** In these modules, every line must be covered or be an assertion. */
 export function isStrict(path: string): boolean {
-  return /^src\/core\/(raft|replication|coordinator|queue|partition\/(producers|retention|keys))\//.test(
+  return /^src\/core\/(raft|replication|coordinator|queue|delays|partition\/(producers|retention|keys|cluster_clock))[/.]/.test(
     path,
   );
 }

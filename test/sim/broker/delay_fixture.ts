@@ -5,7 +5,7 @@ import type { InitProducerIdResponse } from "../../../proto/kafka/22_init_produc
 import type { Endpoint } from "../../../src/admin/admin.ts";
 import { Attribute } from "../../../src/contracts/log/batch_summary.ts";
 import { DelayHeader } from "../../../src/contracts/log/delays.ts";
-import { defaultLimits } from "../../../src/core/queue/delays/delay_log.ts";
+import { defaultLimits } from "../../../src/core/delays/delay_log.ts";
 import { batchesOf } from "../../../src/wire/batch.ts";
 import { textHeader, textOf } from "../../../src/wire/delayed_records.ts";
 import { type BatchOptions, buildBatch, readBatch } from "../../../src/wire/records.ts";

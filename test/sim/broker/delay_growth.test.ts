@@ -12,7 +12,7 @@ import {
   scanDelayed,
 } from "../../../src/admin/admin.ts";
 import type { MetadataResponse } from "../../../proto/kafka/03_metadata.ts";
-import { DelayPartition } from "../../../src/core/queue/delays/delay_partition.ts";
+import { DelayPartition } from "../../../src/core/delays/delay_partition.ts";
 import { planMemory } from "../../../src/limits/memory_plan.ts";
 import { SimRandom } from "../random.ts";
 import { batchOf, produceBatch } from "./data_requests.ts";

@@ -7,7 +7,7 @@ import { noBytes } from "../../../src/base/arrays.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { DelayHeader } from "../../../src/contracts/log/delays.ts";
 import { Reads } from "../../../src/core/partition/reads/reads.ts";
-import { DueWindow } from "../../../src/core/queue/delays/due_window.ts";
+import { DueWindow } from "../../../src/core/delays/due_window.ts";
 import { delayProblems } from "../../../src/core/broker/health/delay_health.ts";
 import { lookupWaitMsMax } from "../../../src/limits/limits.ts";
 import { batchesOf } from "../../../src/wire/batch.ts";

@@ -5,7 +5,7 @@ import type { ListSchedulesResponse } from "../../../proto/kafka/1053_list_sched
 import { restoreWaiting } from "../../../src/admin/admin.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { DelayHeader } from "../../../src/contracts/log/delays.ts";
-import { correctedTimeOf } from "../../../src/core/queue/delays/schedules.ts";
+import { correctedTimeOf } from "../../../src/core/delays/schedules.ts";
 import { calendar } from "../../../src/calendar/calendar.ts";
 import { batchesOf } from "../../../src/wire/batch.ts";
 import { textHeader, textOf } from "../../../src/wire/delayed_records.ts";

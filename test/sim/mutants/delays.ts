@@ -2,8 +2,8 @@
 
 import type { PlantedBug, ScriptedBug } from "./plant.ts";
 
-const folder = "src/core/queue/delays";
-const clock = "src/core/partition/retention/cluster_clock.ts";
+const folder = "src/core/delays";
+const clock = "src/core/partition/cluster_clock.ts";
 const tests = "test/sim/broker/delays.test.ts";
 const calm = { nodes: 3, replicationFactor: 3, faults: "", workloads: "", delays: 1 };
 const failing = { ...calm, faults: "crash", durationMs: 4000, faultIntervalMs: 250 };

@@ -97,7 +97,7 @@ export const jobBugs: readonly PlantedBug[] = [
   {
     name: "jobs-redrive-keeps-if-exists",
     description: "a redriven job is dropped, or replaces a newer one (rule 9)",
-    edits: [["src/admin/job_sends.ts", "key === JobHeader.ifExists", "false"]],
+    edits: [["src/admin/job_protocol/job_sends.ts", "key === JobHeader.ifExists", "false"]],
     violation: /J9/,
     overrides: busy,
   },
@@ -113,7 +113,7 @@ export const jobBugs: readonly PlantedBug[] = [
     description: "the scan takes the jobs of an aborted transaction",
     edits: [
       [
-        "src/core/queue/select/by_key/key_page.ts",
+        "src/core/queue/select/record_page.ts",
         "abortedByProducer(range.aborted)",
         "abortedByProducer([])",
       ],

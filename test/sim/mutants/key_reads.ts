@@ -33,7 +33,7 @@ export const keyReadBugs: readonly PlantedBug[] = [
     name: "indexed-key-is-unchanged",
     description: "the check of an old version ignores what the index has found",
     edits: [
-      [`${folder}/key_scan.ts`, "if (isStored) lookup.last = last;", "lookup.exactFrom = 0;"],
+      [`${folder}/version_scan.ts`, "if (isStored) lookup.last = last;", "lookup.exactFrom = 0;"],
     ],
     violation: /V1:/,
     overrides: { ...reads, keyReads: 0, conditionalWrites: 1, workloads: "" },

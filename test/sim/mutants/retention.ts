@@ -78,7 +78,7 @@ export const retentionBugs: readonly PlantedBug[] = [
   {
     name: "retention-by-own-clock",
     description: "records expire by the leader's clock",
-    edits: [[`${folder}/cluster_clock.ts`, "this.time = lower;", "this.time = own;"]],
+    edits: [["src/core/partition/cluster_clock.ts", "this.time = lower;", "this.time = own;"]],
     violation,
     overrides: { ...quiet, faults: "clockJump" },
   },

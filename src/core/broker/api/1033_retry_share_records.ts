@@ -1,5 +1,5 @@
 // RetryShareRecords (1033), v0, a Pyralog extension: ends the backoffs of a share group. The group's
-// coordinator serves it, and queue/early_retries.ts forwards it to the leaders.
+// coordinator serves it, and queue/leader_commands.ts forwards it to the leaders.
 //
 // Errors: coordinator errors, INVALID_GROUP_ID, GROUP_ID_NOT_FOUND (also for a group of another type),
 // UNKNOWN_TOPIC_OR_PARTITION, TOPIC_AUTHORIZATION_FAILED,

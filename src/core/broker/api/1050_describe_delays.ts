@@ -8,8 +8,8 @@ import type {
   DescribeDelaysResponse as Response,
 } from "../../../../proto/kafka/1050_describe_delays.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
+import { serveDelays } from "../../delays/delays.ts";
 import { type Broker, defineHandler } from "../broker.ts";
-import { serveDelays } from "../../queue/queue.ts";
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
   const { topic } = call.request;

@@ -8,8 +8,8 @@ import type {
   LookUpDelayedResponse as Response,
 } from "../../../../proto/kafka/1051_look_up_delayed.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
+import { confirm, serveDelays } from "../../delays/delays.ts";
 import { type Broker, defineHandler } from "../broker.ts";
-import { confirm, serveDelays } from "../../queue/queue.ts";
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
   const id = new Uint8Array(call.request.id);

@@ -10,10 +10,10 @@ import type {
 } from "../../../../proto/kafka/1052_cancel_delayed.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
+import { serveDelays } from "../../delays/delays.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { cancelsPerRequestMax, validateDelayId } from "../../../contracts/log/delays.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
-import { serveDelays } from "../../queue/queue.ts";
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
   const { topic, token, records } = call.request;

@@ -8,8 +8,8 @@ import type {
   ListSchedulesResponse as Response,
 } from "../../../../proto/kafka/1053_list_schedules.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
+import { confirm, type Schedule, serveDelays } from "../../delays/delays.ts";
 import { type Broker, defineHandler } from "../broker.ts";
-import { confirm, type Schedule, serveDelays } from "../../queue/queue.ts";
 
 const pageSize = 1000;
 

@@ -12,7 +12,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { listedRecordsMax } from "../../../contracts/log/delays.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
-import { confirm, type Found, serveDelays } from "../../queue/queue.ts";
+import { confirm, type Found, serveDelays } from "../../delays/delays.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 const empty: Found = { records: [], nextOffset: -1, isTruncated: false };

@@ -13,7 +13,7 @@ import type { Call } from "../../../contracts/host/node_contract.ts";
 import { cancelsPerRequestMax } from "../../../contracts/log/delays.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
 import { readPayload } from "../../../wire/records.ts";
-import { confirm, type Found, serveDelays } from "../../queue/queue.ts";
+import { confirm, type Found, serveDelays } from "../../delays/delays.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 
 const empty: Omit<Response, "errorCode" | "errorMessage"> = {

@@ -2,7 +2,7 @@
 
 import { delayPausedConfig } from "../../../contracts/log/delays.ts";
 import type { HealthReason } from "../../../contracts/operations/health.ts";
-import type { Delays } from "../../queue/queue.ts";
+import type { Delays } from "../../delays/delays.ts";
 
 /** Enough for a failover, or for working off a few million records that are due at once. */
 const lateMs = 30_000;

@@ -12,6 +12,7 @@ import type { NodeId, Slot } from "../../../base/ids.ts";
 import { plural, pluralWithExample } from "../../../text/plural.ts";
 import { totalBytes } from "../../../contracts/log/prefix.ts";
 import { abbreviate } from "../../../text/abbreviate.ts";
+import type { Delays } from "../../delays/delays.ts";
 import {
   clockToleranceMs,
   type Environment,
@@ -23,8 +24,8 @@ import {
   metadataWeightMaxOf,
   totalMetadataWeightOf,
 } from "../../metadata/metadata.ts";
+import type { Shares } from "../../queue/queue.ts";
 import { type Availability, sampleMs, stallSamples } from "./availability.ts";
-import type { Delays, Shares } from "../../queue/queue.ts";
 import { type ClusterHealth, nameOf } from "./cluster_health.ts";
 import type { PeerProbes } from "./peer_probes.ts";
 import { queueProblems } from "./queue_health.ts";

@@ -43,7 +43,7 @@ import type { Reads } from "../reads/reads.ts";
 import { sampleSize } from "../sample_size.ts";
 import { interrupted, type JobError, type LedPartition, Scheduler } from "../scheduler.ts";
 import type { RemoteIo } from "../tiered_storage/remote_io.ts";
-import type { ClusterClock } from "../retention/cluster_clock.ts";
+import type { ClusterClock } from "../cluster_clock.ts";
 import type { SpanReads } from "../retention/span_reads.ts";
 import type { ChunkReplicas } from "./chunk_replicas.ts";
 import { DirtyTail } from "./dirty_tail.ts";

@@ -50,7 +50,7 @@ import type { PeerChannel } from "../peers/peer_channel.ts";
 import { replayRuns } from "../producers/header_replay.ts";
 import type { ProducerStates } from "../producers/producer_state.ts";
 import { ProducerTable } from "../producers/producers.ts";
-import type { ClusterClock } from "../retention/cluster_clock.ts";
+import type { ClusterClock } from "../cluster_clock.ts";
 import type { Reads } from "../reads/reads.ts";
 import type { JobError } from "../scheduler.ts";
 import type { JobMemory } from "../job_memory.ts";

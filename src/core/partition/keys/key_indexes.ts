@@ -2,7 +2,7 @@
 //
 //   run_plan.ts     which runs to merge or build again     index_view.ts   lookups in runs and the tail
 //   run_files.ts    reads, writes and merges runs          key_tail.ts     the keys after the last run
-//   key_fetch.ts    a Fetch of some keys                   key_scan.ts     the check of an old version
+//   key_fetch.ts    a Fetch of some keys                   version_scan.ts the check of an old version
 //
 // A job writes one run, offers it to its replicas and commits it in the metadata. It reads the log like any
 // consumer, so it works the same on every copyset strategy, in chunks and in the bucket.

@@ -25,7 +25,7 @@ import type {
 import type { RecordScan, RecordScans } from "../record_scan.ts";
 import { checkConditions, type Verdict } from "./conditions.ts";
 import type { KeyIndexes } from "./key_indexes.ts";
-import { scanKeys } from "./key_scan.ts";
+import { scanKeys } from "./version_scan.ts";
 import { KeyTable } from "./key_table.ts";
 import { type LogBounds, RecentKeys } from "./recent_keys.ts";
 

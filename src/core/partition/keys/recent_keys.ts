@@ -3,7 +3,7 @@
 //   log start            lookup.from        table.from                 log end
 //       | unknown            | one key          | all keys                |
 //
-// Appends extend the knowledge to the right, and reads of the log (key_scan.ts) to the left. When the
+// Appends extend the knowledge to the right, and reads of the log (version_scan.ts) to the left. When the
 // table is full, it forgets its older half. A key that a condition waits for has a lookup, which can
 // reach further back than the table.
 //

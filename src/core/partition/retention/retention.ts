@@ -3,7 +3,6 @@
 //
 //   span_reads.ts          the times and sizes of the committed log, from the replicas' indexes
 //   size_count.ts          the count for retention.bytes
-//   cluster_clock.ts       the time by which records expire
 //   holds.ts               keeps the unfinished jobs of queues
 //   trim_proposals.ts      commits the new log start offsets, unless their reasons no longer hold
 //
@@ -20,7 +19,7 @@ import { rejectDeletion } from "../deletion_checks.ts";
 import { type Environment, logPartition } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";
 import type { Reads } from "../reads/reads.ts";
-import type { ClusterClock } from "./cluster_clock.ts";
+import type { ClusterClock } from "../cluster_clock.ts";
 import type { RetentionHolds } from "./holds.ts";
 import { SizeCount } from "./size_count.ts";
 import type { SpanReads } from "./span_reads.ts";

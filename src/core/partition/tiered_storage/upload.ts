@@ -24,7 +24,7 @@ import type { JobMemory } from "../job_memory.ts";
 import { replayRuns } from "../producers/header_replay.ts";
 import type { ProducerStates } from "../producers/producer_state.ts";
 import { ProducerTable } from "../producers/producers.ts";
-import type { ClusterClock } from "../retention/cluster_clock.ts";
+import type { ClusterClock } from "../cluster_clock.ts";
 import type { Reads } from "../reads/reads.ts";
 import type { StableRange } from "../transactions/transaction_index.ts";
 import type { ChunkReplicas } from "../compaction/chunk_replicas.ts";

@@ -7,7 +7,7 @@ import type {
 import type { AlterJobsRequest } from "../../../../proto/kafka/1071_alter_jobs.ts";
 import type { Steps } from "../../../base/steps.ts";
 import { JobAction, JobState, jobsPerRequestMax } from "../../../contracts/log/jobs.ts";
-import type { RecordPage } from "../select/by_key/key_page.ts";
+import type { RecordPage } from "../select/record_page.ts";
 import { type JobView, jobView } from "../select/selector.ts";
 import { readJobHeaders } from "../select/tracked/job_options.ts";
 import { isJobsError, type JobsError, type OpenedQueue } from "./job_requests.ts";

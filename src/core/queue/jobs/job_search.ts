@@ -5,7 +5,7 @@ import { hasBytesAt } from "../../../base/arrays.ts";
 import type { Steps } from "../../../base/steps.ts";
 import { JobState, jobsPerRequestMax } from "../../../contracts/log/jobs.ts";
 import { digestOfKey } from "../../../wire/record_keys.ts";
-import { RecordPage } from "../select/by_key/key_page.ts";
+import { RecordPage } from "../select/record_page.ts";
 import type { JobView } from "../select/selector.ts";
 import { isJobsError, type JobsError, type OpenedQueue } from "./job_requests.ts";
 

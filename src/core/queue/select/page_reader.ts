@@ -4,7 +4,7 @@ import { ErrorCode } from "../../../base/error_code.ts";
 import type { Steps } from "../../../base/steps.ts";
 import type { RecordScan, StableRange } from "../../partition/partition.ts";
 import { readableRange } from "./batches.ts";
-import { pageOf, RecordPage } from "./by_key/key_page.ts";
+import { pageOf, RecordPage } from "./record_page.ts";
 import {
   type Failure,
   oversized,

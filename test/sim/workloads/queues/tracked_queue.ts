@@ -2,7 +2,7 @@
 // arrive directly, in transactions, from the delay topic and from redrives. An operator cancels them, looks
 // them up, trims the log, and in the end resets the queue. checkers/job_model.ts has the invariants.
 
-import { isIfExistsHeader } from "../../../../src/admin/job_sends.ts";
+import { isIfExistsHeader } from "../../../../src/admin/job_protocol/job_sends.ts";
 import { ErrorCode } from "../../../../src/base/error_code.ts";
 import { topicId } from "../../../../src/base/ids.ts";
 import { Attribute } from "../../../../src/contracts/log/batch_summary.ts";
@@ -240,7 +240,7 @@ class Users {
     const id = encoder.encode(text);
     const span: Span = { sentAt: this.#now, endedAt: Infinity };
     if (this.#hasDelays) {
-      // As in admin/job_actions.ts: the lookup waits for the jobs that are in flight to the queue.
+      // As in job_actions.ts: the lookup waits for the jobs that are in flight to the queue.
       const node = client.guessLeader(delayTopic, 0);
       const cancel = { topic: name, token: topicId(random.id()), records: [{ id }] };
       if ((yield* client.request(node, "CancelDelayed", 0, cancel))?.errorCode !== 0) return;

@@ -5,7 +5,7 @@ import { run } from "../../../../base/steps.ts";
 import { coveredEnd, type DeliveryState, RecordState } from "../../../../contracts/log/share.ts";
 import { PageReader } from "../page_reader.ts";
 import type { Failure, SuppliedPartition, Supplies } from "../supplier.ts";
-import { RecordPage } from "./key_page.ts";
+import { RecordPage } from "../record_page.ts";
 import type { KeySelector } from "./key_selector.ts";
 
 type Run = DeliveryState["runs"][number];

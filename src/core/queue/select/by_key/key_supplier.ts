@@ -26,9 +26,9 @@ import {
 } from "../supplier.ts";
 import type { CachedRecord } from "./key_cursor.ts";
 import { KeyHandover } from "./key_handover.ts";
-import { pageOf, RecordPage } from "./key_page.ts";
+import { pageOf, RecordPage } from "../record_page.ts";
 import type { KeySelector, LockedRecord } from "./key_selector.ts";
-import { checkOrderedTopic } from "./keyed_topic.ts";
+import { checkOrderedTopic } from "../topic_checks.ts";
 
 const cacheBytesMax = 32 * 1024 * 1024;
 /** A read returns this much, or one batch. */

@@ -6,7 +6,7 @@ import { run } from "../../../../base/steps.ts";
 import { QueueConfig } from "../../../../contracts/log/share.ts";
 import { truncateGroupId } from "../../../coordinator/groups.ts";
 import type { Topic } from "../../../metadata/metadata.ts";
-import { RecordPage } from "../by_key/key_page.ts";
+import { RecordPage } from "../record_page.ts";
 import { acquisitionOf } from "../by_key/key_supplier.ts";
 import { PageReader } from "../page_reader.ts";
 import type { Delivery } from "../selector.ts";
