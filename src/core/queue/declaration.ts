@@ -39,8 +39,8 @@ import {
   groupDefaults,
   type Values,
 } from "./queue_defaults.ts";
-import { retryPartitions } from "./leader_commands.ts";
-import { checkTrackedTopic } from "./select/tracked/tracked_supplier.ts";
+import { startTracking } from "./leader_commands.ts";
+import { checkTrackedTopic } from "./select/topic_checks.ts";
 import type { ShareHost } from "./share_host.ts";
 
 /** Null on success. */
@@ -269,12 +269,9 @@ export class Declaration {
     const topic = this.#host.image.topicByName(this.#topic);
     const slot = topic?.isMirrored === false ? topic.slotOf(0) : undefined;
     if (slot === undefined) return null;
-    const failedCount = yield* waitFor<number>((done) => {
-      const owner = ownerOf(this.#call);
-      retryPartitions(this.#host, this.group, owner, [slot], (_, n) => done(n), "share-track");
-    });
+    if (yield* startTracking(this.#host, this.group, ownerOf(this.#call), slot)) return null;
     const message = `the leader of topic ${this.#topic} is unavailable, so tracking has not started; check "pyralog health", and declare the queue again`;
-    return failedCount === 0 ? null : { code: ErrorCode.REQUEST_TIMED_OUT, message };
+    return { code: ErrorCode.REQUEST_TIMED_OUT, message };
   }
 
   *use({ hasTopic, wasHeld, topicIds }: Known): Steps<Failure> {

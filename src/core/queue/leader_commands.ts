@@ -1,5 +1,8 @@
-// Ends the backoffs of a share group at an operator's request. The coordinator knows which partitions have
-// any, and their leaders end them and save that. A declaration has the leader start tracking in the same way.
+// The two commands that a group's coordinator gives the leaders of its partitions. Each leader loads the
+// state, changes it and responds after the save. The coordinator resends a command until it succeeds.
+//
+//   share-retry   ends all backoffs, at an operator's request
+//   share-track   creates the state and starts tracking, for a declaration
 
 import type { ShareMessage } from "../../../proto/records/share_messages.ts";
 import { ErrorCode } from "../../base/error_code.ts";
@@ -12,16 +15,46 @@ import { resendMs, type ShareHost, timeoutMs } from "./share_host.ts";
 
 const trackResendMs = 200;
 
-/** The coordinator's side. `done` gets the number of records, and that of the partitions that failed. */
-export function retryPartitions(
-  { image, partitions }: ShareHost,
+type Command = ShareMessage<"share-retry" | "share-track">;
+
+interface Result {
+  readonly code: number;
+  /** The backoffs that have ended. */
+  readonly count: number;
+}
+
+/** `done` gets the number of backoffs that have ended, and that of the partitions that failed. */
+export function endBackoffs(
+  host: ShareHost,
   group: string,
   owner: string,
   slots: readonly Slot[],
   done: (count: number, failedCount: number) => void,
-  kind: "share-retry" | "share-track" = "share-retry",
 ): void {
-  let [count, failedCount] = [0, 0];
+  sendToLeaders(host, { kind: "share-retry", group, owner }, slots, done);
+}
+
+/** Returns false if the partition's leader is unavailable. */
+export function startTracking(
+  host: ShareHost,
+  group: string,
+  owner: string,
+  slot: Slot,
+): Steps<boolean> {
+  const command = { kind: "share-track", group, owner } as const;
+  return waitFor<boolean>((done) =>
+    sendToLeaders(host, command, [slot], (_, failedCount) => done(failedCount === 0)),
+  );
+}
+
+function sendToLeaders(
+  { image, partitions }: ShareHost,
+  { kind, group, owner }: Pick<Command, "kind" | "group" | "owner">,
+  slots: readonly Slot[],
+  done: (count: number, failedCount: number) => void,
+): void {
+  let count = 0;
+  let failedCount = 0;
   const finishOne = countdown(slots.length, () => done(count, failedCount));
   for (const slot of slots) {
     const isDeleted = (): boolean => image.slotTopic(slot) === undefined;
@@ -52,15 +85,15 @@ export function retryPartitions(
 }
 
 /** The leader's side. */
-export function onRetry(
+export function onLeaderCommand(
   host: ShareHost,
   all: LoadedPartitions,
   from: NodeId,
   slot: Slot,
-  message: ShareMessage<"share-retry" | "share-track">,
+  message: Command,
 ): void {
   const { request, group, owner } = message;
-  function* track(): Steps<{ code: number; count: number }> {
+  function* track(): Steps<Result> {
     const loaded = yield* waitFor<LoadedPartition | number>((done) =>
       all.whenLoaded(group, slot, owner, done, true),
     );
@@ -71,7 +104,7 @@ export function onRetry(
     loaded.advance();
     return { code: yield* waitFor<number>((done) => void loaded.sync(done)), count: 0 };
   }
-  function* retry(): Steps<{ code: number; count: number }> {
+  function* retry(): Steps<Result> {
     const loaded = yield* waitFor<LoadedPartition | number>((done) =>
       all.whenLoaded(group, slot, owner, done),
     );

@@ -2,12 +2,11 @@
 // The broker's handlers call this module, which sees the broker as `ShareHost`.
 
 export { validateDeadLetterTopic } from "./dead_letter_topic.ts";
-export { retryPartitions } from "./leader_commands.ts";
+export { endBackoffs } from "./leader_commands.ts";
 export type { FetchedPartition } from "./fetch/pending_fetch.ts";
 export { partitionKey, type ShareSession } from "./fetch/share_sessions.ts";
 export { alterJobs, describeJobs, findDuplicates, unknownJob } from "./jobs/job_operations.ts";
 export { isJobsError } from "./jobs/job_requests.ts";
-export { TrackedSelector } from "./select/tracked/tracked_selector.ts";
 export { describeProgress, type PartitionProgress, storedPartitions, survey } from "./progress.ts";
 export { timeoutMs } from "./share_host.ts";
 export { type Acknowledged, type OnFetched, Shares } from "./shares.ts";

@@ -23,7 +23,7 @@ import type { FetchDone } from "./fetch/pending_fetch.ts";
 import type { PartitionFeature } from "../partition/partition.ts";
 import { DeadLetters } from "./dead_letters.ts";
 import { Declarations } from "./declarations.ts";
-import { onRetry } from "./leader_commands.ts";
+import { onLeaderCommand } from "./leader_commands.ts";
 import { JobRequests } from "./jobs/job_requests.ts";
 import { findHolder, onFindHolder } from "./store/holders.ts";
 import type { LoadedPartition } from "./store/loaded_partition.ts";
@@ -312,7 +312,7 @@ export class Shares implements PartitionFeature {
         return onFindHolder(this.#host, from, slot, message);
       case "share-retry":
       case "share-track":
-        return onRetry(this.#host, this.loaded, from, slot, message);
+        return onLeaderCommand(this.#host, this.loaded, from, slot, message);
       case "share-resume":
         if (this.#host.partitions.isLeader(slot))
           this.loaded.open(message.group, slot, message.owner, message.stateId);

@@ -98,6 +98,16 @@ function checkFolders(path: string, target: string): string | null {
   return `${folder} may not import ${to?.join("/")}`;
 }
 
+const selectFolder = "src/core/queue/select/";
+
+/** A selector's folder is private to that selector, and to the files at the top of select/. */
+function checkSelectors(path: string, target: string): string | null {
+  if (!target.startsWith(selectFolder)) return null;
+  const [from, to] = [path, target].map((each) => each.slice(0, each.lastIndexOf("/") + 1));
+  if (to === selectFolder || from === selectFolder || from === to) return null;
+  return `${to} is private; add what is needed to Selector, or to a file at the top of select/`;
+}
+
 const core = [
   "controller",
   ...shared,
@@ -234,7 +244,8 @@ function checkImport(
       : module === "server" && other === "server"
   )
     return checkFolders(path, target);
-  if (other === module || (isTypeOnly && typeOnly(module, target))) return null;
+  if (other === module) return checkSelectors(path, target);
+  if (isTypeOnly && typeOnly(module, target)) return null;
   if (target.startsWith("proto/records/") && recordModules.has(module)) return null;
   if (!modules[module]?.includes(other)) {
     return `${module} may not import ${other}; emit an effect or move the type to contracts/`;

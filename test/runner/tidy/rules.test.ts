@@ -21,6 +21,12 @@ describe("tidy: modules", () => {
       'import { x } from "../cluster/cluster.ts";',
       "raft may not import cluster",
     ],
+    ["src/core/queue/a.ts", 'import { x } from "./select/tracked/lanes.ts";', "is private"],
+    [
+      "src/core/queue/select/tracked/a.ts",
+      'import type { X } from "../by_key/b.ts";',
+      "is private",
+    ],
     ["src/base/a.ts", 'import type { X } from "../raft/raft.ts";', "base may not import raft"],
     ["src/server/a.ts", 'import { x } from "../cli/cli.ts";', "server may not import cli"],
     [
@@ -72,6 +78,9 @@ describe("tidy: modules", () => {
     ["src/core/broker/a.test.ts", 'import { test } from "bun:test";\nawait 0;'],
     ["src/core/node/data.ts", 'import { entries } from "../broker/apis.ts";'],
     ["src/storage/a.ts", 'import { dlopen } from "bun:ffi";'],
+    ["src/core/queue/select/a.ts", 'import { x } from "./tracked/lanes.ts";'],
+    ["src/core/queue/select/tracked/a.ts", 'import { x } from "../selector.ts";'],
+    ["src/core/queue/a.ts", 'import { x } from "./select/selector.ts";'],
     ["src/server/a.ts", 'import pino from "pino";'],
     ["src/cli/a.ts", 'import type { Api } from "../api/http/app.ts";'],
     ["src/main.ts", 'const { start } = await import("./server/start.ts");'],

@@ -15,6 +15,7 @@
 //   J11 A job of an aborted transaction never starts, and is no cause under J3.
 //   J12 No job in the scope of a postponement starts before the postponed job is due.
 //   J13 When a worker gets a job with a live lock, the group's coordinator has that lock (rule 1).
+//   J14 At each delivery, every leader has each job in exactly one place (`JobPlaces.check`).
 
 import { JobHeader, JobState, PostponeScope } from "../../../src/contracts/log/jobs.ts";
 import { AcknowledgeType } from "../../../src/contracts/log/share.ts";
@@ -97,6 +98,7 @@ export class JobModel {
     const { concurrency, concurrencyPerKey, rateLimitMax, rateLimitPerMs } = this.#limits;
     const id = idOf(acquired.record);
     job.check(!this.#reports.has(job.offset), "J2", () => "started after it had finished");
+    this.#checkPlaces();
     this.#checkStored(delivery);
     const live = this.#deliveries.filter((each) => this.#queue.isLive(each));
     const last = this.#deliveries.findLast(
@@ -122,6 +124,12 @@ export class JobModel {
     }
     this.#deliveries.push(delivery);
     this.#scenario.count("trackedDeliveries");
+  }
+
+  #checkPlaces(): void {
+    for (const { process } of this.#scenario.cluster.nodes)
+      for (const { state } of process?.data.node.broker.shares.loaded.all() ?? [])
+        state?.tracked?.checkPlaces();
   }
 
   #checkStored({ job }: Delivery): void {

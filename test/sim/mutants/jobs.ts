@@ -3,6 +3,7 @@
 import type { PlantedBug, ScriptedBug } from "./plant.ts";
 
 const selector = "src/core/queue/select/tracked/tracked_selector.ts";
+const places = "src/core/queue/select/tracked/job_places.ts";
 const lanes = "src/core/queue/select/tracked/lanes.ts";
 const requests = "src/core/queue/jobs/job_requests.ts";
 const tests = "test/sim/broker/tracked_queue.test.ts";
@@ -53,8 +54,8 @@ export const jobBugs: readonly PlantedBug[] = [
     edits: [
       [
         selector,
-        "this.#waiting.add(offset); this.#lanes.add(offset, job",
-        'if (ifExists === "skip") return false; this.#waiting.add(offset); this.#lanes.add(offset, job',
+        'this.#places.move(offset, { kind: "waiting", options: job',
+        'if (ifExists === "skip") return false; this.#places.move(offset, { kind: "waiting", options: job',
       ],
     ],
     violation: /J3/,
@@ -124,9 +125,18 @@ export const jobBugs: readonly PlantedBug[] = [
   {
     name: "jobs-postpone-ignores-scope",
     description: "jobs start while another has postponed their queue",
-    edits: [[selector, "this.#postponing.size > 0 ? 0 : Math.max(0, room)", "Math.max(0, room)"]],
+    edits: [
+      [selector, "this.#places.isQueuePostponed ? 0 : Math.max(0, room)", "Math.max(0, room)"],
+    ],
     violation: /J12/,
     overrides: busy,
+  },
+  {
+    name: "jobs-have-two-places",
+    description: "a job that starts keeps the bit that has it as waiting",
+    edits: [[places, "this.#waiting.delete(offset);", "return;"]],
+    violation: /a scanned job has one place|a waiting job has a row/,
+    overrides: calm,
   },
   {
     name: "jobs-cancel-before-scan",

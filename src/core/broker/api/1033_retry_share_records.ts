@@ -14,7 +14,7 @@ import type { Call } from "../../../contracts/host/node_contract.ts";
 import { countRecords } from "../../../contracts/log/share.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
 import { type Broker, defineHandler } from "../broker.ts";
-import { retryPartitions } from "../../queue/queue.ts";
+import { endBackoffs } from "../../queue/queue.ts";
 import { checkGroupId, groupErrorOf } from "./share_requests.ts";
 
 function handle(broker: Broker, call: Call<Request, Response>): void {
@@ -47,7 +47,7 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
       if (topics.some(({ name }) => access.check(call, "Topic", name) !== null))
         return fail(ErrorCode.TOPIC_AUTHORIZATION_FAILED, "Each of the group's topics needs Read.");
       const slots = topics.flatMap((each) => each.slots);
-      retryPartitions(broker, groupId, ownerOf(call), slots, (count, failedCount) => {
+      endBackoffs(broker, groupId, ownerOf(call), slots, (count, failedCount) => {
         if (failedCount === 0)
           return broker.reply(call, { errorCode: ErrorCode.NONE, errorMessage: null, count });
         const errorMessage = `${failedCount} of ${slots.length} partitions with waiting jobs are unavailable; the others have been retried.`;

@@ -26,7 +26,6 @@ import {
   type OnFetched,
   partitionKey,
   timeoutMs,
-  TrackedSelector,
 } from "../../queue/queue.ts";
 import { endpointsOf } from "./leader_hints.ts";
 import { hasTooManyPartitions } from "./session_requests.ts";
@@ -171,7 +170,7 @@ function responseOf(
       rules.rateLimitMax > 0 &&
       !rules.isPaused &&
       [...broker.shares.loaded.inGroup(group)].some(
-        ({ state }) => state instanceof TrackedSelector && state.hasNext(rules),
+        ({ state }) => state?.tracked?.hasNext(rules) === true,
       ),
   };
 }

@@ -4,7 +4,7 @@ import type { Slot } from "../../../base/ids.ts";
 import type { HealthReason } from "../../../contracts/operations/health.ts";
 import { truncateGroupId } from "../../coordinator/groups.ts";
 import type { Environment, Partitions } from "../../partition/partition.ts";
-import { type Shares, TrackedSelector } from "../../queue/queue.ts";
+import type { Shares } from "../../queue/queue.ts";
 import { sampleMs, stallSamples } from "./availability.ts";
 import { nameOf } from "./cluster_health.ts";
 
@@ -45,9 +45,8 @@ export function* queueProblems({
     };
   const crowded = [...shares.loaded.all()].filter(
     ({ state, slot }) =>
-      state instanceof TrackedSelector &&
-      state.isTableFull &&
-      state.readOffset < partitions.highWatermarkOf(slot),
+      state?.tracked?.isTableFull === true &&
+      state.tracked.readOffset < partitions.highWatermarkOf(slot),
   );
   for (const { group, slot } of oneForEachGroup(crowded))
     yield {

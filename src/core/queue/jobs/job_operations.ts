@@ -7,9 +7,9 @@ import type {
 import type { AlterJobsRequest } from "../../../../proto/kafka/1071_alter_jobs.ts";
 import type { Steps } from "../../../base/steps.ts";
 import { JobAction, JobState, jobsPerRequestMax } from "../../../contracts/log/jobs.ts";
+import { readJobHeaders } from "../select/job_headers.ts";
+import { type JobView, jobView } from "../select/job_view.ts";
 import type { RecordPage } from "../select/record_page.ts";
-import { type JobView, jobView } from "../select/selector.ts";
-import { readJobHeaders } from "../select/tracked/job_options.ts";
 import { isJobsError, type JobsError, type OpenedQueue } from "./job_requests.ts";
 import { LogCursor, searchJobs } from "./job_search.ts";
 
@@ -90,11 +90,9 @@ function* lookUpJobs(
   return { jobs, nextOffset: -1 };
 }
 
-function trackedAt({ tracked, loaded }: OpenedQueue, offsets: readonly number[]) {
+function trackedAt({ state, tracked, loaded }: OpenedQueue, offsets: readonly number[]) {
   const unfinished = offsets.map((offset) =>
-    tracked && offset < tracked.scanOffset
-      ? tracked.describe(offset, null, loaded.rules)
-      : undefined,
+    tracked && offset < tracked.scanOffset ? state.describe(offset, null, loaded.rules) : undefined,
   );
   const isOpen = (job: JobView | undefined): boolean =>
     ((job?.state ?? 0) & unfinishedStates) !== 0;

@@ -14,8 +14,8 @@ import { truncateGroupId } from "../../coordinator/groups.ts";
 import { PageReader } from "../select/page_reader.ts";
 import type { Selector } from "../select/selector.ts";
 import type { Supplies } from "../select/supplier.ts";
-import { TrackedSelector } from "../select/tracked/tracked_selector.ts";
-import { checkTrackedTopic } from "../select/tracked/tracked_supplier.ts";
+import { checkTrackedTopic } from "../select/topic_checks.ts";
+import type { TrackedJobs } from "../select/tracked_jobs.ts";
 import { timeoutMs } from "../share_host.ts";
 import type { LoadedPartition } from "../store/loaded_partition.ts";
 import type { LoadedPartitions } from "../store/loaded_partitions.ts";
@@ -39,7 +39,7 @@ export interface JobsTarget {
 export interface OpenedQueue {
   readonly loaded: LoadedPartition;
   readonly state: Selector;
-  readonly tracked: TrackedSelector | null;
+  readonly tracked: TrackedJobs | null;
   readonly reader: PageReader;
   readonly supplies: Supplies;
   /** The end of the log when the request arrived. */
@@ -141,7 +141,7 @@ export class JobRequests {
     yield (resume) => host.work.run(owner, this, requestCost, resume);
     const { state } = loaded;
     if (state === null) return notLeader;
-    const tracked = state instanceof TrackedSelector ? state : null;
+    const { tracked } = state;
     const isStale = (): boolean => loaded.state !== state;
     const reader = new PageReader(supplies, loaded, owner, () => !isStale());
     const result = yield* waitFor<T | JobsError>((done) =>
@@ -168,13 +168,14 @@ export class JobRequests {
       const { state, rules, group, slot } = loaded;
       if (state === null) return notLeader;
       let cause = "it is not tracked until the jobs that are running have ended";
-      if (state instanceof TrackedSelector) {
-        const position = ids.length > 0 ? state.readOffset : state.scanOffset;
+      const { tracked } = state;
+      if (tracked !== null) {
+        const position = ids.length > 0 ? tracked.readOffset : tracked.scanOffset;
         if (position >= needed) return null;
         const isBlocked =
           rules.isReadCommitted && position >= host.partitions.transactions.lastStableOf(slot);
-        if (isOptional && (isBlocked || state.isTableFull)) return null;
-        if (state.isTableFull)
+        if (isOptional && (isBlocked || tracked.isTableFull)) return null;
+        if (tracked.isTableFull)
           cause = "more jobs wait than fit in memory; add workers or raise server.memory_limit";
         else if (isBlocked) cause = `an open transaction at offset ${position} holds back its jobs`;
         else cause = `its leader has read its jobs only up to offset ${position} of ${needed}`;

@@ -5,8 +5,8 @@ import { hasBytesAt } from "../../../base/arrays.ts";
 import type { Steps } from "../../../base/steps.ts";
 import { JobState, jobsPerRequestMax } from "../../../contracts/log/jobs.ts";
 import { digestOfKey } from "../../../wire/record_keys.ts";
+import type { JobView } from "../select/job_view.ts";
 import { RecordPage } from "../select/record_page.ts";
-import type { JobView } from "../select/selector.ts";
 import { isJobsError, type JobsError, type OpenedQueue } from "./job_requests.ts";
 
 const readsMax = 32;

@@ -1,4 +1,4 @@
-// Turns a read into a page of records for an ordered group, and iterates over their keys.
+// Turns a read into a page of records for an ordered or tracked queue, and iterates over their keys.
 
 import { freeBuffer, noBytes, viewOf } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
@@ -23,6 +23,7 @@ import {
   isDeliverable,
   lastOffsetIn,
 } from "./batches.ts";
+import type { CachedRecord, KeyPage } from "./cached_records.ts";
 import {
   type Failure,
   oversized,
@@ -30,7 +31,6 @@ import {
   type Supplies,
   unreadable,
 } from "./supplier.ts";
-import type { CachedRecord, KeyPage } from "./by_key/key_cursor.ts";
 
 interface PageBatch {
   /** Uncompressed. */

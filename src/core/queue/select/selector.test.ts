@@ -12,9 +12,9 @@ import {
 import { type DeliveryRules, isLastSuspect } from "../attempt.ts";
 import type { StoredPage } from "../store/backoff_page.ts";
 import { Backoffs } from "../store/backoffs.ts";
-import type { KeyPage } from "./by_key/key_cursor.ts";
 import { KeySelector } from "./by_key/key_selector.ts";
 import { OffsetSelector } from "./by_offset/offset_selector.ts";
+import type { KeyPage } from "./cached_records.ts";
 import {
   type AcquiredRange,
   addAcquired,
@@ -134,7 +134,9 @@ describe.each(Object.entries(kinds))("selector %s:", (kind, open) => {
         { holder = "a", isRepeatable = false, failure = "", delayMs = -1 } = {},
       ) => {
         const batch = { firstOffset, lastOffset, acknowledgeTypes: [type], failure, delayMs };
-        return opened.state.acknowledge(holder, [batch], rules, now, isRepeatable);
+        const code = opened.state.acknowledge(holder, [batch], rules, now, isRepeatable);
+        opened.state.tracked?.checkPlaces();
+        return code;
       },
       wait: (ms: number): number => opened.state.expire(rules, (now += ms)),
       isolate: (): void => opened.state.isolateNext(rules, now),
@@ -154,6 +156,7 @@ describe.each(Object.entries(kinds))("selector %s:", (kind, open) => {
           (each) => isLastSuspect(each, rules),
         );
         opened = open(stored, rules, now, backoffs, all);
+        opened.state.tracked?.checkPlaces();
       },
     };
   }

@@ -23,6 +23,8 @@ import {
 } from "../attempt.ts";
 import type { Backoff, StoredPage } from "../store/backoff_page.ts";
 import type { Backoffs } from "../store/backoffs.ts";
+import { type JobView, jobView } from "./job_view.ts";
+import type { TrackedJobs } from "./tracked_jobs.ts";
 
 export type SelectorKind = "by-offset" | "by-key" | "tracked";
 
@@ -55,32 +57,6 @@ export interface Acknowledgment {
   /** Only a tracked queue keeps these. They must not be views of a request. */
   readonly result?: Uint8Array | null;
   readonly progress?: Uint8Array | null;
-}
-
-/** One job, as DescribeJobs reports it. */
-export interface JobView {
-  readonly offset: number;
-  readonly state: number;
-  readonly attempt: number;
-  readonly attemptsMax: number;
-  readonly priority: number;
-  readonly error: string;
-  /** Of a retrying job, in monotonic ms. */
-  readonly dueAt: number;
-  readonly postponeScope: number;
-  readonly behind: number;
-  readonly finishedAt: number;
-  readonly progress: Uint8Array | null;
-  readonly result: Uint8Array | null;
-  readonly droppedResultBytes: number;
-}
-
-export function jobView(offset: number, state: number): JobView {
-  return {
-    ...{ offset, state, attempt: 0, attemptsMax: 0, priority: 0, error: "", dueAt: -Infinity },
-    ...{ postponeScope: -1, behind: 0, finishedAt: -1 },
-    ...{ progress: null, result: null, droppedResultBytes: 0 },
-  };
 }
 
 /** Of an unfinished job. */
@@ -219,7 +195,7 @@ export abstract class Selector {
     rules: DeliveryRules,
     now: number,
   ): number;
-  /** Applies `retry` or `isolate` to a record that was taken from the backoffs. */
+  /** Takes a record out of the backoffs, and applies `retry` or `isolate`. */
   protected abstract endBackoff(
     entry: Backoff,
     event: Event,
@@ -239,6 +215,11 @@ export abstract class Selector {
   /** False only if the record, which has been delivered, has another key. */
   protected mayHaveKey(_offset: number, _digest: number): boolean {
     return true;
+  }
+
+  /** Null unless the queue is tracked. */
+  get tracked(): TrackedJobs | null {
+    return null;
   }
 
   /** The IDs of its pages, other than those of backoffs. They are negative. */
@@ -292,7 +273,7 @@ export abstract class Selector {
 
   /** Makes a retrying job wait for its dead letter. */
   reject(offset: number, reason: string, rules: DeliveryRules, now: number): void {
-    const entry = this.backoffs.takeAt(offset);
+    const entry = this.backoffs.get(offset);
     if (entry !== undefined) this.endBackoff(entry, { kind: "retry" }, rules, now);
     const failure = abbreviate(reason, deadLetterMessageCharsMax);
     this.dismiss(offset, { kind: "dismiss", failure }, rules, now);
@@ -311,7 +292,7 @@ export abstract class Selector {
 
   /** Makes the next last suspect available, unless one has the turn. The partition must have its queue's turn. */
   isolateNext(rules: DeliveryRules, now: number): void {
-    const entry = this.isolatedCount === 0 ? this.backoffs.takeSuspect() : undefined;
+    const entry = this.isolatedCount === 0 ? this.backoffs.dueSuspect : undefined;
     if (entry !== undefined) this.endBackoff(entry, { kind: "isolate" }, rules, now);
   }
 
@@ -355,9 +336,7 @@ export abstract class Selector {
     key: Backoff["key"],
     rules: DeliveryRules,
   ): void {
-    const { count, wasAbandoned, dueAt, failure, scope } = attempt;
-    const isSuspect = isLastSuspect(attempt, rules);
-    this.backoffs.add({ offset, count, wasAbandoned, dueAt, key, isSuspect, failure, scope });
+    this.backoffs.add(backoffOf(offset, attempt, key, rules));
   }
 
   /** Adds records in this state to the counts, or removes them if `records` is negative. */
@@ -373,6 +352,17 @@ export abstract class Selector {
     assert(this.inFlightCount >= 0 && this.archivingCount >= 0, "no record is counted twice");
     assert(this.isolatedCount === 0 || this.isolatedCount === 1, "one suspect has the turn");
   }
+}
+
+export function backoffOf(
+  offset: number,
+  attempt: InBackoff,
+  key: Backoff["key"],
+  rules: DeliveryRules,
+): Backoff {
+  const { count, wasAbandoned, dueAt, failure, scope } = attempt;
+  const isSuspect = isLastSuspect(attempt, rules);
+  return { offset, count, wasAbandoned, dueAt, key, isSuspect, failure, scope };
 }
 
 export function attemptOf({ count, wasAbandoned, dueAt, failure, scope }: Backoff): InBackoff {

@@ -95,6 +95,11 @@ export class Backoffs {
     return this.#dueSuspects.size > 0;
   }
 
+  get dueSuspect(): Backoff | undefined {
+    const [offset] = this.#dueSuspects;
+    return offset === undefined ? undefined : this.get(offset);
+  }
+
   /** How many of the entries count as locks, and so keep new records from being delivered. */
   excess(isMemoryShort: boolean): number {
     const exemptMax = isMemoryShort ? 0 : shareBackoffsMax;
@@ -198,12 +203,6 @@ export class Backoffs {
     this.#mayHaveDue = taken.length === countMax;
     this.#joinPages();
     return taken;
-  }
-
-  /** Removes and returns a suspect that is due. */
-  takeSuspect(): Backoff | undefined {
-    const [offset] = this.#dueSuspects;
-    return offset === undefined ? undefined : this.takeAt(offset);
   }
 
   /** Removes and returns the entry at an offset, if there is one. */

@@ -11,7 +11,8 @@
 import { countLeading, dropFirst, elementAt } from "../../../../base/arrays.ts";
 import { assert } from "../../../../base/assert.ts";
 import { hasFailed } from "../../attempt.ts";
-import type { CachedRecord, KeyCursor } from "./key_cursor.ts";
+import type { CachedRecord } from "../cached_records.ts";
+import type { KeyCursor } from "./key_cursor.ts";
 
 /** The objects of a cached record. */
 const cachedRecordBytes = 160;

@@ -1,34 +1,7 @@
 // The keys of an ordered group that have unfinished records: one cursor for each.
 
 import { type Attempt, undelivered } from "../../attempt.ts";
-
-/** A copy of one record, from which a response can be built without a read. */
-export interface CachedRecord {
-  readonly offset: number;
-  /** Of its batch. */
-  readonly baseOffset: number;
-  readonly header: Uint8Array;
-  /** The uncompressed record. If `isWhole`, the batch as it is stored, which is much smaller. */
-  readonly bytes: Uint8Array;
-  readonly isWhole: boolean;
-}
-
-/** Iterates over the records to deliver in the offsets [from, to). */
-export interface KeyPage {
-  readonly from: number;
-  readonly to: number;
-  /** Of the current record, or `to` after the last one. */
-  readonly offset: number;
-  /** Negative if the record has no key. */
-  readonly digest: number;
-  readonly size: number;
-  /** How many of the offsets [from, to) are in batches that are not delivered, such as markers. */
-  countIgnored?(from: number, to: number): number;
-  /** A view of the record's headers, from their count on. They are not validated. */
-  headers?(): Uint8Array;
-  copy(): CachedRecord;
-  next(): void;
-}
+import type { CachedRecord, KeyPage } from "../cached_records.ts";
 
 /** The key's records from `offset` on are unfinished, and those before it are finished. */
 export class KeyCursor {

@@ -8,10 +8,10 @@ import {
   truncateState,
 } from "../../../../contracts/log/share.ts";
 import { Backoffs } from "../../store/backoffs.ts";
+import type { KeyPage } from "../cached_records.ts";
 import { type LockedRecord, KeySelector } from "./key_selector.ts";
 import type { DeliveryRules } from "../../attempt.ts";
 import { Delivery } from "../selector.ts";
-import type { KeyPage } from "./key_cursor.ts";
 import { keyOfBackoff } from "./stored_keys.ts";
 
 const { accept, release, reject, renew } = AcknowledgeType;

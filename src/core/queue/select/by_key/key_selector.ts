@@ -31,17 +31,12 @@ import {
 } from "../../attempt.ts";
 import type { Backoff } from "../../store/backoff_page.ts";
 import type { Backoffs } from "../../store/backoffs.ts";
+import type { CachedRecord, KeyPage } from "../cached_records.ts";
 import { DeadRanges } from "../dead_ranges.ts";
 import { type Acknowledgment, type ArchivingRecord, type Delivery, Selector } from "../selector.ts";
 import { FinishedRanges } from "./finished_ranges.ts";
 import { KeyCache } from "./key_cache.ts";
-import {
-  type CachedRecord,
-  digestIn,
-  digestOfOffset,
-  KeyCursor,
-  type KeyPage,
-} from "./key_cursor.ts";
+import { digestIn, digestOfOffset, KeyCursor } from "./key_cursor.ts";
 import { backoffKeyOf, keyOfBackoff, packKeys, unpackKeys } from "./stored_keys.ts";
 
 export interface LockedRecord {
@@ -155,11 +150,17 @@ export class KeySelector extends Selector {
   takeRetries(count: number, rules: DeliveryRules, now: number): void {
     const room = Math.min(count - this.#unread.size, this.#activeRoom(rules));
     for (const entry of this.backoffs.takeDue(room))
-      this.endBackoff(entry, { kind: "retry" }, rules, now);
+      this.#resume(entry, { kind: "retry" }, rules, now);
   }
 
   /** Needs no save, because the stored page also says that the key is due. */
-  protected endBackoff({ offset }: Backoff, event: Event, rules: DeliveryRules, now: number): void {
+  protected endBackoff(entry: Backoff, event: Event, rules: DeliveryRules, now: number): void {
+    this.backoffs.takeAt(entry.offset);
+    this.#resume(entry, event, rules, now);
+  }
+
+  /** For an entry that was taken from the backoffs. */
+  #resume({ offset }: Backoff, event: Event, rules: DeliveryRules, now: number): void {
     const key = this.#headAt(offset);
     this.#setAttempt(key, transition(key.attempt, event, rules, now));
   }
@@ -294,7 +295,7 @@ export class KeySelector extends Selector {
     if (logStart <= this.#logStart) return;
     this.#logStart = logStart;
     for (const entry of this.backoffs.takeBelow(logStart))
-      this.endBackoff(entry, { kind: "retry" }, rules, now);
+      this.#resume(entry, { kind: "retry" }, rules, now);
     const behind = [...this.#active].filter(({ offset }) => offset < logStart);
     if (behind.length > 0) this.dropCache();
     for (const key of behind) if (key.attempt.kind === "available") this.#moveHead(key, key.offset);

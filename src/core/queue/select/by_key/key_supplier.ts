@@ -4,17 +4,14 @@
 // and those take turns. The scan keeps its page until it has used it up, because every record that it
 // takes early would be part of each save.
 
-import { concatBytes, elementAt } from "../../../../base/arrays.ts";
 import { run, type Steps } from "../../../../base/steps.ts";
 import type { ReadOutcome } from "../../../../contracts/host/node_contract.ts";
-import { Codec } from "../../../../contracts/log/batch_summary.ts";
-import { replaceRecords } from "../../../../wire/batch.ts";
 import type { DeliveryState } from "../../../../contracts/log/share.ts";
 import type { RecordScan, StableRange } from "../../../partition/partition.ts";
 import { readableRange } from "../batches.ts";
-import { type AcquiredRange, addAcquired, type Delivery } from "../selector.ts";
+import { acquisitionOf } from "../cached_records.ts";
+import type { Delivery } from "../selector.ts";
 import {
-  type Acquisition,
   type Demand,
   type Failure,
   type Locked,
@@ -24,10 +21,9 @@ import {
   type Supplier,
   type Supplies,
 } from "../supplier.ts";
-import type { CachedRecord } from "./key_cursor.ts";
 import { KeyHandover } from "./key_handover.ts";
 import { pageOf, RecordPage } from "../record_page.ts";
-import type { KeySelector, LockedRecord } from "./key_selector.ts";
+import type { KeySelector } from "./key_selector.ts";
 import { checkOrderedTopic } from "../topic_checks.ts";
 
 const cacheBytesMax = 32 * 1024 * 1024;
@@ -212,22 +208,4 @@ export class KeySupplier implements Supplier {
     } else this.#page = page;
     this.#charge();
   }
-}
-
-/** Each batch keeps its offsets and has only the locked records, like a compacted one. */
-export function acquisitionOf(locked: readonly Omit<LockedRecord, "key">[]): Acquisition {
-  const ranges: AcquiredRange[] = [];
-  const groups: CachedRecord[][] = [];
-  for (const { record, lock } of locked) {
-    addAcquired(ranges, record.offset, record.offset + 1, lock);
-    const group = groups.at(-1);
-    if (group?.[0]?.baseOffset === record.baseOffset) group.push(record);
-    else groups.push([record]);
-  }
-  const batches = groups.map((group) => {
-    const { header, bytes, isWhole } = elementAt(group, 0);
-    const section = group.map((each) => each.bytes);
-    return isWhole ? bytes : replaceRecords(header, section, Codec.none, { count: group.length });
-  });
-  return { records: batches.length === 1 ? elementAt(batches, 0) : concatBytes(batches), ranges };
 }

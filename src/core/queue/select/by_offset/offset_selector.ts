@@ -165,11 +165,17 @@ export class OffsetSelector extends Selector {
     if (isCrowded && this.#lockCount < rules.locksMax) return;
     const room = Math.min(readyRetriesMax - readyCount, rules.locksMax - this.#unfinishedCount);
     for (const entry of this.backoffs.takeDue(room))
-      this.endBackoff(entry, { kind: "retry" }, rules, now);
+      this.#resume(entry, { kind: "retry" }, rules, now);
   }
 
   /** Needs no save, because the stored page also says that the record is due. */
   protected endBackoff(entry: Backoff, event: Event, rules: DeliveryRules, now: number): void {
+    this.backoffs.takeAt(entry.offset);
+    this.#resume(entry, event, rules, now);
+  }
+
+  /** For an entry that was taken from the backoffs. */
+  #resume(entry: Backoff, event: Event, rules: DeliveryRules, now: number): void {
     const { offset } = entry;
     const { from } = elementAt(this.#ranges, 0);
     if (offset < from) this.#ranges.unshift({ from: offset, to: from, attempt: finished });

@@ -1,6 +1,6 @@
 // The records of a tracked queue's jobs that are likely to start soon, by offset.
 
-import type { CachedRecord } from "../by_key/key_cursor.ts";
+import type { CachedRecord } from "../cached_records.ts";
 
 /** The objects of a cached record. */
 const overheadBytes = 200;

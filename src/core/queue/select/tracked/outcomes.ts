@@ -10,7 +10,7 @@
 import { concatBytes, elementAt, viewOf } from "../../../../base/arrays.ts";
 import { JobState, resultBytesMax, TrackedPageKind } from "../../../../contracts/log/jobs.ts";
 import type { StoredPage } from "../../store/backoff_page.ts";
-import { type JobView, jobView } from "../selector.ts";
+import { type JobView, jobView } from "../job_view.ts";
 import { type IdDigest, none } from "./job_options.ts";
 import { newPage, pageHeaderBytes, type Pages, pagesOfKind } from "./pages.ts";
 

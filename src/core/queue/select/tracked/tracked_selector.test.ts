@@ -13,9 +13,9 @@ import {
 } from "../../../../contracts/log/share.ts";
 import { textHeader } from "../../../../wire/delayed_records.ts";
 import { Backoffs } from "../../store/backoffs.ts";
-import type { KeyPage } from "../by_key/key_cursor.ts";
+import type { KeyPage } from "../cached_records.ts";
+import { readJobHeaders } from "../job_headers.ts";
 import { Delivery } from "../selector.ts";
-import { readJobHeaders } from "./job_options.ts";
 import { type LockedJob, type TrackedRules, TrackedSelector } from "./tracked_selector.ts";
 
 const { accept, release, reject } = AcknowledgeType;
@@ -24,6 +24,8 @@ const defaults: TrackedRules = {
   ...{ deadLetterTopic: "", isDeclared: true, isOrdered: false, isFair: false },
   ...{ concurrency: 0, concurrencyPerKey: 0, rateLimitMax: 0, rateLimitPerMs: 1000 },
 };
+/** A check visits all jobs, and some tests scan after each of thousands. */
+const checkedJobsMax = 500;
 const bytes = new Uint8Array(1);
 const idOf = (id: number) => new Uint8Array(Buffer.from(`${id}`));
 
@@ -85,7 +87,9 @@ class Queue {
       if (page.length === 0) this.#pages.delete(id);
       else this.#pages.set(id, page);
     this.log.length = end;
+    this.state.checkPlaces();
     this.state = this.load(stored);
+    this.state.checkPlaces();
   }
 
   #pageFrom(from: number): KeyPage {
@@ -109,6 +113,7 @@ class Queue {
     state.limitRows(() => true);
     state.prepare(rules, this.now);
     state.scan(this.#pageFrom(state.readOffset), rules);
+    if (this.log.length <= checkedJobsMax) state.checkPlaces();
   }
 
   lock(count: number): LockedJob[] {
@@ -200,6 +205,7 @@ test.each([1, 2, 3, 4, 5, 6])(
           concurrencyPerKey: random.below(3),
         };
       queue.now += Number(random.below(10) === 0);
+      queue.state.checkPlaces();
       expect(queue.state.toStored().ordered?.unfinished).toBe(model.size);
     }
   },

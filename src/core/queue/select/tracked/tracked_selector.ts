@@ -1,14 +1,12 @@
 // Reads every job when it is committed, so that jobs can have IDs, priorities and limits (ADR 300). It stores
 // its locks. README.md lists the rules that the comments here refer to.
 //
-// Invariant: every offset below the scan offset is in exactly one of four places, and one save moves it
-// between them. It is *waiting*, and has a bit; it is in `backoffs`; it is *active*; or it is finished. The
-// table has a row for each unfinished job, except for the waiting ones from `#indexedTo` on.
+// This file decides where a job goes, and `JobPlaces` records that.
 
 import { elementAt, noBytes } from "../../../../base/arrays.ts";
 import { assert } from "../../../../base/assert.ts";
 import { ErrorCode } from "../../../../base/error_code.ts";
-import { type IfExists, JobState, PostponeScope } from "../../../../contracts/log/jobs.ts";
+import { type IfExists, JobState } from "../../../../contracts/log/jobs.ts";
 import {
   AcknowledgeType,
   coveredEnd,
@@ -31,15 +29,18 @@ import {
 } from "../../attempt.ts";
 import type { Backoff, StoredPage } from "../../store/backoff_page.ts";
 import type { Backoffs } from "../../store/backoffs.ts";
-import type { CachedRecord, KeyPage } from "../by_key/key_cursor.ts";
+import type { CachedRecord, KeyPage } from "../cached_records.ts";
+import { readJobHeaders } from "../job_headers.ts";
+import type { JobView } from "../job_view.ts";
 import {
   type Acknowledgment,
   type ArchivingRecord,
   attemptOf,
+  backoffOf,
   type Delivery,
-  type JobView,
   Selector,
 } from "../selector.ts";
+import type { TrackedJobs } from "../tracked_jobs.ts";
 import { JobCache } from "./job_cache.ts";
 import {
   IdHash,
@@ -47,16 +48,16 @@ import {
   noId,
   none,
   packOptions,
-  readJobHeaders,
   rulesOf,
   unpackOptions,
 } from "./job_options.ts";
+import { finishedPlace, JobPlaces, rowsMin } from "./job_places.ts";
 import { Phase } from "./job_table.ts";
-import { type LaneRules, Lanes, rowBytes } from "./lanes.ts";
+import { type LaneRules, rowBytes } from "./lanes.ts";
 import { Outcomes } from "./outcomes.ts";
 import { Pages } from "./pages.ts";
 import { type RateRules, RateWindow } from "./rate_window.ts";
-import { type ActiveJob, activeJobsOf, isRetrying, summarize } from "./stored_jobs.ts";
+import { type ActiveJob, activeJobsOf, summarize } from "./stored_jobs.ts";
 import { WaitingOffsets } from "./waiting_offsets.ts";
 
 /** A `concurrency` of 0 is no limit. */
@@ -79,15 +80,12 @@ export interface LockedJob {
 
 /** A scan that changes nothing else is stored after this many offsets, to spare the next leader. */
 const scanSaveOffsets = 100_000;
-/** The table may have this many rows even if memory is short. */
-const rowsMin = 1024;
 /** More than a read has records. */
 const rowsAheadMax = 256 * 1024;
 /** A listing by key passes at most this many other jobs without a read. */
 const searchMax = 20_000;
-const activeBytes = 384;
 
-export class TrackedSelector extends Selector {
+export class TrackedSelector extends Selector implements TrackedJobs {
   readonly kind = "tracked";
   scanOffset: number;
   readonly cache = new JobCache();
@@ -95,21 +93,11 @@ export class TrackedSelector extends Selector {
   readonly #tracking: NonNullable<DeliveryState["tracked"]>;
   readonly #hash: IdHash;
   readonly #pages: Pages;
-  readonly #waiting: WaitingOffsets;
+  readonly #places: JobPlaces;
   readonly #rate: RateWindow;
-  readonly #active = new Map<number, ActiveJob>();
-  #lanes: Lanes;
+  /** The waiting jobs below this offset have rows. */
   #indexedTo: number;
   #rowsMax = rowsMin;
-  /** The backoffs of another selector, until their jobs are indexed. Their jobs are stored as waiting. */
-  readonly #inherited = new Map<number, InBackoff>();
-  /** The offsets of the jobs that have postponed the whole queue, and are not due. */
-  readonly #postponing = new Set<number>();
-  /** Offsets in `backoffs` that may have become due. */
-  readonly #due = new Set<number>();
-  /** The entries of `backoffs` that were only put back. */
-  #putBackCount = 0;
-  #progressBytes = 0;
   #deadCount: number;
   #savedScanOffset: number;
 
@@ -128,67 +116,56 @@ export class TrackedSelector extends Selector {
     this.#deadCount = stored.deadCount;
     this.#tracking = tracking;
     this.#hash = new IdHash(tracking.secret);
-    this.#lanes = new Lanes(elementAt(tracking.secret, 0), rules);
     this.#pages = new Pages(pages);
-    this.#waiting = new WaitingOffsets(this.#pages, pages, startOffset, end);
+    const waiting = new WaitingOffsets(this.#pages, pages, startOffset, end);
     this.outcomes = new Outcomes(this.#pages, pages, end, wall);
     this.#rate = new RateWindow(this.#pages, pages, now, time);
     this.#rate.room(rules, now);
-    backoffs.onDue = (offset) => void this.#due.add(offset);
-    if (stored.tracked && stored.ordered) this.#load(stored.ordered, startOffset, rules, now);
-    else this.#inherit(stored, now);
-  }
-
-  #load(
-    summary: NonNullable<DeliveryState["ordered"]>,
-    startOffset: number,
-    rules: DeliveryRules,
-    now: number,
-  ): void {
-    for (const entry of [...this.backoffs]) {
-      const options = unpackOptions(entry.key);
-      const isSuspect = isLastSuspect(entry, rulesOf(options, rules));
-      if (isSuspect !== (entry.isSuspect ?? false)) this.backoffs.replace({ ...entry, isSuspect });
-      this.#enterBackoff(this.#lanes.add(entry.offset, options, Phase.backoff), entry);
-      if (entry.dueAt <= now && !isSuspect) this.#due.add(entry.offset);
+    const summary = stored.tracked ? stored.ordered : null;
+    // The backoffs of another selector lack the options of their jobs.
+    const inherited = summary ? [] : backoffs.takeBelow(Infinity);
+    for (const entry of [...backoffs]) {
+      const isSuspect = isLastSuspect(entry, rulesOf(unpackOptions(entry.key), rules));
+      if (isSuspect !== (entry.isSuspect ?? false)) backoffs.replace({ ...entry, isSuspect });
     }
+    const seed = elementAt(tracking.secret, 0);
+    const tally = (attempt: Attempt, change: number): void => this.tally(attempt, change);
+    this.#places = new JobPlaces({ seed, rules, waiting, backoffs, tally }, now);
+    if (!summary) this.#inherit(stored, inherited, now);
     // A truncation may have lowered the scan offset.
-    for (const job of activeJobsOf(summary, startOffset, now + rules.lockMs))
-      if (job.offset < this.scanOffset) {
-        const row = this.#lanes.add(job.offset, job.options, Phase.backoff);
-        this.#settle(row, job, job.attempt, rules, now);
-      }
+    for (const job of summary ? activeJobsOf(summary, startOffset, now + rules.lockMs) : [])
+      if (job.offset < end) this.#place(job, rules, now);
   }
 
   /** Takes over from another selector, whose runs may have the jobs in backoff as finished. */
-  #inherit({ startOffset, runs }: DeliveryState, now: number): void {
-    const entries = this.backoffs.takeBelow(Infinity);
-    for (const entry of entries) this.#inherited.set(entry.offset, attemptOf(entry));
-    const offsets = entries.map(({ offset }) => offset);
+  #inherit({ startOffset, runs }: DeliveryState, entries: readonly Backoff[], now: number): void {
+    const attempts = new Map(entries.map((entry) => [entry.offset, attemptOf(entry)]));
+    const offsets = [...attempts.keys()];
     let from = startOffset;
     for (const { length, state, count } of runs) {
       for (let at = from; state !== RecordState.finished && at < from + length; at += 1) {
-        if (this.#inherited.has(at)) continue;
+        if (attempts.has(at)) continue;
         offsets.push(at);
         if (count > 0)
-          this.#inherited.set(at, { kind: "backoff", count, wasAbandoned: false, dueAt: now });
+          attempts.set(at, { kind: "backoff", count, wasAbandoned: false, dueAt: now });
       }
       from += length;
     }
-    for (const offset of offsets.sort((a, b) => a - b)) this.#waiting.add(offset);
+    for (const offset of offsets.sort((a, b) => a - b))
+      this.#places.move(offset, { kind: "waiting", options: null });
+    for (const [offset, attempt] of attempts) this.#places.inherit(offset, attempt);
+  }
+
+  override get tracked(): TrackedJobs {
+    return this;
   }
 
   get rangeCount(): number {
-    const objectBytes = activeBytes * (this.#active.size + this.#inherited.size / 4);
-    const pageBytes = this.#waiting.bytes + this.outcomes.bytes;
-    const keyBytes = 64 * this.backoffs.size;
-    return Math.ceil(
-      (this.#lanes.bytes + pageBytes + objectBytes + keyBytes + this.#progressBytes) / 128,
-    );
+    return Math.ceil((this.#places.bytes + this.outcomes.bytes) / 128);
   }
 
   get canSwitch(): boolean {
-    return this.#waiting.count + this.backoffs.size + this.#active.size === 0;
+    return this.#places.unfinishedCount === 0;
   }
 
   override get nextDeadline(): number {
@@ -201,28 +178,29 @@ export class TrackedSelector extends Selector {
 
   /** The jobs that could start if there were no limits, and their lanes. */
   get queued(): { readonly jobCount: number; readonly laneCount: number } {
-    return this.#lanes;
+    return this.#places.lanes;
   }
 
   /** Where `scan` continues. A new leader indexes the waiting jobs before it scans further (rule 3). */
   get readOffset(): number {
-    return Math.min(this.scanOffset, this.#waiting.next(this.#indexedTo));
+    return Math.min(this.scanOffset, this.#places.waiting.next(this.#indexedTo));
   }
 
   /** Whether the table has too little room for another read, and no memory to grow. */
   get isTableFull(): boolean {
-    return this.#lanes.table.count >= (15 / 16) * this.#rowsMax;
+    return this.#places.table.count >= (15 / 16) * this.#rowsMax;
   }
 
   /** Lets the table grow only while half as much again stays free, for sessions, locks and other queues. */
   limitRows(canCharge: (bytes: number) => boolean): void {
-    const { capacity } = this.#lanes.table;
+    const { capacity } = this.#places.table;
     let rows = Math.max(rowsMin, capacity);
-    const wanted = Math.max(rowsAheadMax + capacity, this.#waiting.count);
+    const wanted = Math.max(rowsAheadMax + capacity, this.#places.waiting.count);
     while (rows < wanted && canCharge(rowBytes * (3 * rows - capacity))) rows *= 2;
     this.#rowsMax = rows;
     // After a load, this spares the table from doubling again and again.
-    if (this.#waiting.count > rowsMin) this.#lanes.reserve(Math.min(rows, this.#waiting.count));
+    if (this.#places.waiting.count > rowsMin)
+      this.#places.reserve(Math.min(rows, this.#places.waiting.count));
   }
 
   isFull({ locksMax }: DeliveryRules): boolean {
@@ -232,13 +210,13 @@ export class TrackedSelector extends Selector {
   toStored(): DeliveryState {
     const { size, firstOffset } = this.backoffs;
     const others = {
-      count: this.#waiting.count + size,
-      retriedCount: size - this.#putBackCount,
-      firstOffset: Math.min(firstOffset, this.#waiting.next(0)),
+      count: this.#places.waiting.count + size,
+      retriedCount: this.#places.retryingCount,
+      firstOffset: Math.min(firstOffset, this.#places.waiting.next(0)),
     };
     this.#savedScanOffset = this.scanOffset;
     return {
-      ...summarize([...this.#active.values()], others, this.scanOffset),
+      ...summarize([...this.#places.active.values()], others, this.scanOffset),
       ...{ runs: [], deadCount: this.#deadCount, deletedCount: this.deletedCount },
       tracked: this.#tracking,
     };
@@ -252,7 +230,6 @@ export class TrackedSelector extends Selector {
     return [];
   }
 
-  /** Has the next save include what the scan has decided, before that is reported (rule 2). */
   storeScan(): void {
     this.isDirty ||= this.scanOffset > this.#savedScanOffset;
   }
@@ -264,34 +241,16 @@ export class TrackedSelector extends Selector {
 
   /** Applies changed limits, and queues the jobs that have become due. Call it before choosing jobs. */
   prepare(rules: TrackedRules, now: number): void {
-    const { table, rules: known } = this.#lanes;
-    const isSame =
-      known.isOrdered === rules.isOrdered &&
-      known.isFair === rules.isFair &&
-      known.concurrencyPerKey === rules.concurrencyPerKey;
-    const count = Math.max(table.count, this.#waiting.count);
-    if (!isSame || (table.capacity > rowsMin && 16 * count < table.capacity)) this.#rebuild(rules);
-    this.backoffs.advance(now);
-    for (const offset of this.#due) {
-      const row = this.#lanes.table.find(offset);
-      if (row === none || this.#lanes.table.phaseAt(row) !== Phase.backoff) continue;
-      const entry = this.backoffs.get(offset);
-      if (entry === undefined || entry.dueAt > now || entry.isSuspect) continue;
-      this.#postponing.delete(offset);
-      this.#lanes.setPhase(row, Phase.due);
-    }
-    if (this.#due.size > 0) this.#due.clear();
+    this.#places.applyRules(rules);
+    this.#places.queueDue(now);
   }
 
-  /** Also frees the memory of a table that has become mostly empty. */
-  #rebuild(rules: LaneRules): void {
-    const old = this.#lanes;
-    this.#lanes = new Lanes(elementAt(this.#tracking.secret, 0), rules);
-    for (const offset of old.table.allOffsets()) {
-      const row = old.table.find(offset);
-      const [options, phase] = [old.table.optionsAt(row), old.table.phaseAt(row)];
-      this.#lanes.add(offset, options, phase, old.isPostponing(row));
-    }
+  checkPlaces(): void {
+    this.#places.check(this.#indexedTo, this.scanOffset);
+    const kinds = Array.from(this.#places.active.values(), ({ attempt }) => attempt.kind);
+    const countOf = (kind: Attempt["kind"]): number => kinds.filter((each) => each === kind).length;
+    assert(this.inFlightCount === countOf("acquired"), "the running jobs are counted");
+    assert(this.archivingCount === countOf("archiving"), "the archiving jobs are counted");
   }
 
   /** Takes the records of a page from `readOffset` on, as far as the table has room. */
@@ -299,12 +258,12 @@ export class TrackedSelector extends Selector {
     const [from, scanned] = [this.readOffset, this.scanOffset];
     assert(page.from <= from, "a scan leaves no gap");
     let keptCount = 0;
-    let expected = this.#waiting.next(from);
-    for (; page.offset < page.to && this.#lanes.table.count < this.#rowsMax; page.next()) {
+    let expected = this.#places.waiting.next(from);
+    for (; page.offset < page.to && this.#places.table.count < this.#rowsMax; page.next()) {
       const { offset } = page;
       expected = this.#deleteMissing(expected, Math.min(offset, scanned));
       if (offset < from || (offset < scanned && offset !== expected)) continue;
-      if (offset < scanned) expected = this.#waiting.next(offset + 1);
+      if (offset < scanned) expected = this.#places.waiting.next(offset + 1);
       const { id, ifExists, priority, attempts, backoffMs } = readJobHeaders(
         page.headers?.() ?? noBytes,
       );
@@ -331,26 +290,21 @@ export class TrackedSelector extends Selector {
    */
   #deleteMissing(first: number, to: number): number {
     let at = first;
-    for (; at < to; at = this.#waiting.next(at + 1)) this.#delete(at, this.isCompacted);
+    for (; at < to; at = this.#places.waiting.next(at + 1)) this.#delete(at, this.isCompacted);
     return at;
   }
 
   /** For a job that an earlier leader has scanned, and decided to keep. */
   #index(offset: number, job: JobOptions, rules: DeliveryRules): void {
-    const attempt = this.#inherited.get(offset);
-    this.#inherited.delete(offset);
-    // An attempt would let the job pass earlier ones of its ID or key.
-    const isFirst = attempt !== undefined && this.#lanes.isFirst(job);
-    const row = this.#lanes.add(offset, job, Phase.waiting);
-    if (!isFirst) return;
-    this.#waiting.delete(offset);
-    this.#wait(row, job, attempt, rules);
+    const attempt = this.#places.index(offset, job);
+    if (attempt === undefined) return;
+    this.#backOff(offset, job, attempt, rules);
     this.isDirty = true;
   }
 
   /** Returns false if the job is a duplicate. */
   #admit(offset: number, job: JobOptions, ifExists: IfExists | undefined): boolean {
-    const { table } = this.#lanes;
+    const { table } = this.#places;
     const last = ifExists === undefined ? none : table.lastOf(job);
     if (last !== none && ifExists === "replace") this.#cancelAll(table.allOf(job));
     else if (last !== none && table.offsetAt(last) >= this.#tracking.replayOffset) {
@@ -361,8 +315,7 @@ export class TrackedSelector extends Selector {
         return false;
       }
     }
-    this.#waiting.add(offset);
-    this.#lanes.add(offset, job, Phase.waiting);
+    this.#places.move(offset, { kind: "waiting", options: job });
     return true;
   }
 
@@ -371,7 +324,8 @@ export class TrackedSelector extends Selector {
    * gets an equal part of the cache.
    */
   reread(page: KeyPage): void {
-    const { table, rules, laneCount } = this.#lanes;
+    const { table, lanes } = this.#places;
+    const { rules, laneCount } = lanes;
     const { cache } = this;
     const takesTurns = rules.isFair || rules.isOrdered || rules.concurrencyPerKey > 0;
     const keyBytesMax = takesTurns ? cache.bytesMax / (2 * laneCount) : Infinity;
@@ -395,18 +349,15 @@ export class TrackedSelector extends Selector {
   }
 
   #isQueued(row: number): boolean {
-    const phase = row === none ? none : this.#lanes.table.phaseAt(row);
+    const phase = row === none ? none : this.#places.table.phaseAt(row);
     return phase === Phase.waiting || phase === Phase.due;
   }
 
   trim(logStart: number): void {
-    for (let at = this.#waiting.next(0); at < logStart; at = this.#waiting.next(at))
+    for (let at = this.#places.waiting.next(0); at < logStart; at = this.#places.waiting.next(at))
       this.#delete(at, true);
-    for (const entry of this.backoffs.takeBelow(logStart)) {
-      this.#leaveBackoff(entry);
-      this.#delete(entry.offset, true);
-    }
-    for (const { offset, attempt } of this.isolatedCount > 0 ? this.#active.values() : [])
+    this.#places.finishBackoffsBelow(logStart, (offset) => this.#delete(offset, true));
+    for (const { offset, attempt } of this.isolatedCount > 0 ? this.#places.active.values() : [])
       if (offset < logStart && attempt.kind === "available") this.#delete(offset, true);
     if (this.scanOffset >= logStart) return;
     this.deletedCount += logStart - this.scanOffset;
@@ -415,8 +366,7 @@ export class TrackedSelector extends Selector {
   }
 
   #delete(offset: number, isCounted: boolean): void {
-    this.#leave(offset);
-    this.#remove(offset);
+    this.#finish(offset);
     if (isCounted) this.deletedCount += 1;
   }
 
@@ -427,18 +377,17 @@ export class TrackedSelector extends Selector {
       (rules.concurrency || Infinity) - this.inFlightCount,
       this.#rate.room(rules, now),
     );
-    return this.#postponing.size > 0 ? 0 : Math.max(0, room);
+    return this.#places.isQueuePostponed ? 0 : Math.max(0, room);
   }
 
-  /** Whether a job waits only for a worker, or for a limit of the whole queue. */
   hasNext(rules: DeliveryRules): boolean {
-    return this.#postponing.size === 0 && this.nextOffset(rules) < Infinity;
+    return !this.#places.isQueuePostponed && this.nextOffset(rules) < Infinity;
   }
 
   /** The offset of the job that starts next, or Infinity. */
   nextOffset(rules: DeliveryRules): number {
-    const row = this.isFull(rules) ? this.#lanes.firstDue : this.#lanes.first;
-    return row === none ? Infinity : this.#lanes.table.offsetAt(row);
+    const row = this.isFull(rules) ? this.#places.lanes.firstDue : this.#places.lanes.first;
+    return row === none ? Infinity : this.#places.table.offsetAt(row);
   }
 
   /**
@@ -448,7 +397,7 @@ export class TrackedSelector extends Selector {
   acquire(delivery: Delivery, bytesMax: number, rules: TrackedRules, now: number): LockedJob[] {
     const { holder, confirmsStarts } = delivery;
     const event = { kind: "acquire", holder, confirmsStarts, isInDoubt: true } as const;
-    const { table } = this.#lanes;
+    const { table } = this.#places;
     const locked: LockedJob[] = [];
     const countMax = this.lockRoom(rules, now);
     for (let room = bytesMax; delivery.room > 0 && locked.length < countMax;) {
@@ -461,7 +410,7 @@ export class TrackedSelector extends Selector {
       const entry = table.phaseAt(row) === Phase.due ? this.backoffs.get(offset) : undefined;
       const attempt = entry
         ? transition(attemptOf(entry), { kind: "retry" }, own, now)
-        : (this.#active.get(offset)?.attempt ?? undelivered);
+        : (this.#places.active.get(offset)?.attempt ?? undelivered);
       assert(attempt.kind === "available", "a job in a lane is available");
       const isAlone = record.isWhole || halvingsOf(attempt, own) > 0;
       room -= record.header.length + record.bytes.length;
@@ -469,9 +418,8 @@ export class TrackedSelector extends Selector {
       assert(table.isFirstOfId(row), "only the first job of an ID starts");
       const lock = transition(attempt, event, own, now);
       const job = { offset, options, attempt: lock, failure: entry?.failure ?? "", progress: null };
-      this.#leave(offset);
       this.cache.delete(offset);
-      this.#settle(row, job, lock, rules, now);
+      this.#places.move(offset, { kind: "active", job });
       locked.push({ job, record, lock });
       delivery.room = isAlone ? 0 : delivery.room - 1;
       delivery.count += 1;
@@ -519,7 +467,7 @@ export class TrackedSelector extends Selector {
         return ErrorCode.INVALID_RECORD_STATE;
       for (let offset = firstOffset; offset <= lastOffset; offset += 1) {
         const type = elementAt(types, types.length === 1 ? 0 : offset - firstOffset);
-        const job = this.#active.get(offset);
+        const job = this.#places.active.get(offset);
         if (job !== undefined && isHeldBy(job.attempt, holder))
           held.push([job, type, acknowledgment]);
         else if (!isRepeatable || type === AcknowledgeType.renew || this.isUnfinished(offset))
@@ -532,18 +480,14 @@ export class TrackedSelector extends Selector {
       return ErrorCode.INVALID_RECORD_STATE;
     for (const [job, type, acknowledgment] of held) {
       const { progress = null, result = null } = acknowledgment;
-      if (progress !== null && !this.isMemoryShort) {
-        this.#progressBytes += progress.length - (job.progress?.length ?? 0);
-        job.progress = progress;
-      }
+      if (progress !== null && !this.isMemoryShort) this.#places.setProgress(job, progress);
       this.#apply(job, this.eventOf(type, acknowledgment), rules, now, result);
     }
     return ErrorCode.NONE;
   }
 
-  /** False for an offset that is not scanned yet. */
   isUnfinished(offset: number): boolean {
-    return this.#waiting.has(offset) || this.#lanes.table.find(offset) !== none;
+    return this.#places.waiting.has(offset) || this.#places.table.find(offset) !== none;
   }
 
   protected endLocks(
@@ -552,7 +496,7 @@ export class TrackedSelector extends Selector {
     now: number,
   ): number {
     let deadline = Infinity;
-    for (const job of [...this.#active.values()]) {
+    for (const job of [...this.#places.active.values()]) {
       if (job.attempt.kind !== "acquired") continue;
       if (isEnded(job.attempt)) this.#apply(job, { kind: "abandon" }, rules, now);
       else deadline = Math.min(deadline, job.attempt.until);
@@ -565,13 +509,12 @@ export class TrackedSelector extends Selector {
     const { offset, failure = "" } = entry;
     const attempt = transition(attemptOf(entry), event, rules, now);
     const job = { offset, options: unpackOptions(entry.key), attempt, failure, progress: null };
-    this.#leaveBackoff(entry);
-    this.#activate(this.#lanes.table.find(offset), job, Phase.due);
+    this.#places.move(offset, { kind: "active", job });
   }
 
   archiving(countMax: number): ArchivingRecord[] {
     const records = [];
-    for (const { offset, attempt } of this.#active.values())
+    for (const { offset, attempt } of this.#places.active.values())
       if (attempt.kind === "archiving") records.push({ ...attempt, offset });
     return records.sort((a, b) => a.offset - b.offset).slice(0, countMax);
   }
@@ -585,7 +528,7 @@ export class TrackedSelector extends Selector {
   }
 
   #activeAt(offset: number): ActiveJob {
-    const job = this.#active.get(offset);
+    const job = this.#places.active.get(offset);
     assert(job !== undefined, "the job is active");
     return job;
   }
@@ -614,70 +557,32 @@ export class TrackedSelector extends Selector {
       this.#addOutcome(offset, options, JobState.dead, attempt.count, error);
     }
     if (next.kind === "dead") this.#deadCount += 1;
-    this.#leave(offset);
     const kept = event.kind === "put-back" ? job.failure : failure;
-    this.#settle(this.#lanes.table.find(offset), { ...job, failure: kept }, next, rules, now);
+    this.#place({ offset, options, attempt: next, failure: kept, progress: null }, rules, now);
     job.attempt = finished;
   }
 
-  /** Puts a job that is in none of the four places into the one for `attempt`. */
-  #settle(row: number, job: ActiveJob, attempt: Attempt, rules: DeliveryRules, now: number): void {
-    const { offset, options, failure } = job;
-    if (attempt.kind === "finished" || attempt.kind === "dead") return this.#remove(offset);
-    if (attempt.kind === "backoff") return this.#wait(row, options, attempt, rules);
+  /** Moves a job to the place for its attempt. */
+  #place(job: ActiveJob, rules: DeliveryRules, now: number): void {
+    const { offset, options, attempt, failure } = job;
+    if (attempt.kind === "finished" || attempt.kind === "dead") return this.#finish(offset);
+    if (attempt.kind === "backoff") return this.#backOff(offset, options, attempt, rules);
     if (attempt.kind === "available" && !attempt.isIsolated) {
       const { count, wasAbandoned } = attempt;
       const due = { kind: "backoff", count, wasAbandoned, dueAt: now, failure } as const;
-      return this.#wait(row, options, due, rules);
+      return this.#backOff(offset, options, due, rules);
     }
-    job.attempt = attempt;
-    job.progress = null;
-    const ended = attempt.kind === "archiving" ? Phase.archiving : Phase.due;
-    this.#activate(row, job, attempt.kind === "acquired" ? Phase.running : ended);
+    this.#places.move(offset, { kind: "active", job });
   }
 
-  #activate(row: number, job: ActiveJob, phase: number): void {
-    this.#active.set(job.offset, job);
-    this.tally(job.attempt, 1);
-    this.#lanes.setPhase(row, phase);
+  #backOff(offset: number, options: JobOptions, attempt: InBackoff, rules: DeliveryRules): void {
+    const entry = backoffOf(offset, attempt, packOptions(options), rulesOf(options, rules));
+    this.#places.move(offset, { kind: "backoff", entry });
   }
 
-  #wait(row: number, options: JobOptions, attempt: InBackoff, rules: DeliveryRules): void {
-    const offset = this.#lanes.table.offsetAt(row);
-    this.addBackoff(offset, attempt, packOptions(options), rulesOf(options, rules));
-    this.#enterBackoff(row, attempt);
-  }
-
-  #enterBackoff(row: number, entry: Pick<Backoff, "count" | "scope">): void {
-    if (!isRetrying(entry)) this.#putBackCount += 1;
-    if (entry.scope === PostponeScope.queue) this.#postponing.add(this.#lanes.table.offsetAt(row));
-    this.#lanes.setPhase(row, Phase.backoff, entry.scope === PostponeScope.key);
-  }
-
-  #leaveBackoff(entry: Backoff): void {
-    if (!isRetrying(entry)) this.#putBackCount -= 1;
-    this.#postponing.delete(entry.offset);
-  }
-
-  /** Takes a job out of its place. It keeps its row. */
-  #leave(offset: number): void {
-    const job = this.#active.get(offset);
-    if (job !== undefined) {
-      this.#active.delete(offset);
-      this.tally(job.attempt, -1);
-      this.#progressBytes -= job.progress?.length ?? 0;
-    } else if (this.#waiting.has(offset)) this.#waiting.delete(offset);
-    else {
-      const entry = this.backoffs.takeAt(offset);
-      if (entry !== undefined) this.#leaveBackoff(entry);
-    }
-  }
-
-  #remove(offset: number): void {
-    const row = this.#lanes.table.find(offset);
-    if (row !== none) this.#lanes.remove(row);
+  #finish(offset: number): void {
+    this.#places.move(offset, finishedPlace);
     this.cache.delete(offset);
-    this.#inherited.delete(offset);
     this.isDirty = true;
   }
 
@@ -686,35 +591,32 @@ export class TrackedSelector extends Selector {
     this.outcomes.add(...outcome);
   }
 
-  /** Finishes a job that is waiting or retrying. A running job is left alone (rule 7). */
   cancel(offset: number): boolean {
-    const { table } = this.#lanes;
+    const { table } = this.#places;
     const row = table.find(offset);
-    if (row === none ? !this.#waiting.has(offset) : table.phaseAt(row) >= Phase.running)
+    if (row === none ? !this.#places.waiting.has(offset) : table.phaseAt(row) >= Phase.running)
       return false;
-    const count = this.backoffs.get(offset)?.count ?? this.#active.get(offset)?.attempt.count ?? 0;
+    const count =
+      this.backoffs.get(offset)?.count ?? this.#places.active.get(offset)?.attempt.count ?? 0;
     this.#addOutcome(offset, row === none ? noId : table.optionsAt(row), JobState.canceled, count);
     this.#delete(offset, false);
     return true;
   }
 
-  /** Records the outcome of a job that was canceled before it reached the log. */
   markCanceled(id: Uint8Array): void {
     this.#addOutcome(none, this.#hash.digestOf(id), JobState.canceled, 0);
     this.isDirty = true;
   }
 
   #cancelAll(rows: readonly number[]): void {
-    for (const row of rows) this.cancel(this.#lanes.table.offsetAt(row));
+    for (const row of rows) this.cancel(this.#places.table.offsetAt(row));
   }
 
-  /** The unfinished jobs of an ID, first to last. The table must be complete. */
   offsetsOf(id: Uint8Array, countMax = Infinity): number[] {
-    const { table } = this.#lanes;
+    const { table } = this.#places;
     return table.allOf(this.#hash.digestOf(id), countMax).map((row) => table.offsetAt(row));
   }
 
-  /** For each ID, its first job that may still run, or else its latest outcome. */
   lookUp(ids: readonly Uint8Array[], rules: DeliveryRules): (JobView | undefined)[] {
     const unfinished = ids.map((id) =>
       this.offsetsOf(id, 2)
@@ -727,36 +629,36 @@ export class TrackedSelector extends Selector {
   }
 
   override describe(offset: number, digest: number | null, rules: DeliveryRules) {
-    const { table } = this.#lanes;
+    const { table } = this.#places;
     const row = table.find(offset);
     const options = row === none ? null : table.optionsAt(row);
     const view = super.describe(offset, digest, options ? rulesOf(options, rules) : rules);
-    const job = this.#active.get(offset);
+    const job = this.#places.active.get(offset);
     if (view === undefined || options === null) return view;
     const error = view.error || (job?.failure ?? "");
-    const behind = this.#lanes.countBehind(row);
+    const behind = this.#places.lanes.countBehind(row);
     return { ...view, error, behind, priority: options.priority, progress: job?.progress ?? null };
   }
 
   protected attemptAt(offset: number): Attempt {
-    const isWaiting = offset >= this.scanOffset || this.#waiting.has(offset);
-    return this.#active.get(offset)?.attempt ?? (isWaiting ? undelivered : finished);
+    const isWaiting = offset >= this.scanOffset || this.#places.waiting.has(offset);
+    return this.#places.active.get(offset)?.attempt ?? (isWaiting ? undelivered : finished);
   }
 
   protected activeOffsets(): Iterable<number> {
-    return this.#active.keys();
+    return this.#places.active.keys();
   }
 
   protected override mayHaveKey(offset: number, digest: number): boolean {
-    const row = this.#lanes.table.find(offset);
-    return row === none || this.#lanes.table.keyAt(row) === digest;
+    const row = this.#places.table.find(offset);
+    return row === none || this.#places.table.keyAt(row) === digest;
   }
 
   nextWaiting(from: number, digest: number | null): number {
-    let at = this.#waiting.next(from);
+    let at = this.#places.waiting.next(from);
     for (let i = 0; i < searchMax && at < Infinity; i += 1) {
       if (digest === null || this.mayHaveKey(at, digest)) break;
-      at = this.#waiting.next(at + 1);
+      at = this.#places.waiting.next(at + 1);
     }
     return Math.min(at, Math.max(from, this.scanOffset));
   }

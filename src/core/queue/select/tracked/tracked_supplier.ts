@@ -1,13 +1,9 @@
 // Reads the log for one tracked partition. The *scan* follows the end of the log, with or without fetches. A
 // second read gets the record of the next job, if the cache has had no room for it.
 
-import { ErrorCode } from "../../../../base/error_code.ts";
 import { run } from "../../../../base/steps.ts";
-import { QueueConfig } from "../../../../contracts/log/share.ts";
-import { truncateGroupId } from "../../../coordinator/groups.ts";
-import type { Topic } from "../../../metadata/metadata.ts";
+import { acquisitionOf } from "../cached_records.ts";
 import { RecordPage } from "../record_page.ts";
-import { acquisitionOf } from "../by_key/key_supplier.ts";
 import { PageReader } from "../page_reader.ts";
 import type { Delivery } from "../selector.ts";
 import type {
@@ -19,6 +15,7 @@ import type {
   Supplier,
   Supplies,
 } from "../supplier.ts";
+import { checkTrackedTopic } from "../topic_checks.ts";
 import type { TrackedSelector } from "./tracked_selector.ts";
 
 const cacheBytesMax = 32 * 1024 * 1024;
@@ -28,13 +25,6 @@ const rereadBytes = 128 * 1024;
 const failureMs = 1000;
 /** After a load, deliveries wait this long for the scan, because a later job may have a higher priority. */
 const startMs = 500;
-
-/** Returns why the group cannot track the topic's jobs, or null. */
-export function checkTrackedTopic(group: string, { name, slots }: Topic) {
-  if (slots.length === 1) return null;
-  const message = `group ${truncateGroupId(group)} has ${QueueConfig.tracksJobs}=true, which needs a topic with one partition, and ${name} has ${slots.length}; use several queues instead`;
-  return { code: ErrorCode.INVALID_CONFIG, message };
-}
 
 export class TrackedSupplier implements Supplier {
   readonly #supplies: Supplies;
