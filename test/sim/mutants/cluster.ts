@@ -392,7 +392,7 @@ export const clusterBugs: readonly PlantedBug[] = [
     description: "a leader serves a fetch that names one of its own older epochs",
     edits: [
       [
-        "src/core/broker/fetch/fetches.ts",
+        "src/core/broker/fetch/fetch_validation.ts",
         "image.epochOf(part.slot as Slot)",
         "image.leaderSinceOf(part.slot as Slot)",
       ],

@@ -79,7 +79,7 @@ export const transactionBugs: readonly PlantedBug[] = [
     description: "a response lists only the aborted transactions whose marker it contains",
     edits: [
       [
-        "src/core/broker/fetch/fetches.ts",
+        "src/core/broker/fetch/stable_ranges.ts",
         "({ firstOffset }) => firstOffset < to",
         "({ lastOffset }) => lastOffset < to",
       ],
@@ -171,8 +171,8 @@ export const transactionBugs: readonly PlantedBug[] = [
     edits: [
       [partition, "overlapping(aborted, from, lastStable)", "overlapping(aborted, at, lastStable)"],
       [
-        "src/core/broker/fetch/fetches.ts",
-        "range.aborted[0].lastOffset < this.#broker.image.prefixOf(slot).end",
+        "src/core/broker/fetch/stable_ranges.ts",
+        "range.aborted[0].lastOffset < broker.image.prefixOf(slot).end",
         "false",
       ],
       [partition, "index.prune(image.tailStartOf(slot), ", "index.prune(0, "],

@@ -3,8 +3,9 @@
 // A fetch reads its partitions up to their high watermarks in one effect. It completes when
 // min_bytes are available, a partition fails or max_wait_ms expires. Otherwise it parks until a
 // high watermark advances. Records are valid only during the step that delivers them, so a parked
-// fetch holds none. A read_committed fetch stops at the last stable offset. An incremental fetch skips
-// the idle partitions of its session (fetch_sessions.ts).
+// fetch holds none. Each read starts with the checks of fetch_validation.ts. A read_committed fetch stops at
+// the last stable offset (stable_ranges.ts). An incremental fetch skips the idle partitions of its session
+// (fetch_sessions.ts).
 
 import { partitionCost, type WorkQueue } from "../../../limits/work_queue.ts";
 import { elementAt, viewOf } from "../../../base/arrays.ts";
@@ -12,15 +13,7 @@ import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import { parkLongPoll } from "../../../contracts/host/parked_requests.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
-import {
-  none,
-  noTopicId,
-  type Offset,
-  offset,
-  type Slot,
-  slot as slotOf,
-  type TopicId,
-} from "../../../base/ids.ts";
+import { none, offset, type Slot, slot as slotOf, type TopicId } from "../../../base/ids.ts";
 import {
   fetchBytesMax,
   fetchSessionsMax,
@@ -32,19 +25,23 @@ import { ownerOf } from "../../../limits/memory_plan.ts";
 import type { ReadOutcome, ReadPart } from "../../../contracts/host/node_contract.ts";
 import type { FetchResponse } from "../../../../proto/kafka/01_fetch.ts";
 import type { Random } from "../../../base/random.ts";
-import {
-  type Environment,
-  type OversizedBatches,
-  oversizedErrorCode,
-  type Partitions,
-  type StableRange,
-} from "../../partition/partition.ts";
-import type { Access } from "../access/access.ts";
+import { type OversizedBatches, oversizedErrorCode } from "../../partition/partition.ts";
 import type { TopicCounts } from "../topic_counts.ts";
 import { endpointsOf } from "../api/leader_hints.ts";
 import type { MetadataChange } from "../../metadata/metadata.ts";
 import { type FetchCall, FetchJob } from "./fetch_job.ts";
 import { type FetchPartition, hasChanged } from "./fetch_partition.ts";
+import {
+  isRecovering,
+  isDenied,
+  resolve,
+  isBeyondEnd,
+  validatePartition,
+  rejectOldEpoch,
+  isAhead,
+  isFromReplica,
+  type ValidationHost,
+} from "./fetch_validation.ts";
 import { type PartitionResponse, partitionResponse } from "./partition_response.ts";
 import { type FetchSession, FetchSessions } from "./fetch_sessions.ts";
 import {
@@ -56,10 +53,9 @@ import {
 import { run } from "../../../base/steps.ts";
 import { keyFetchOf, selectKeys } from "./key_selection.ts";
 import { IsolationLevel } from "../../../wire/markers.ts";
+import { limitOf, chargeAborted, releaseAborted, narrowRanges } from "./stable_ranges.ts";
 
-interface FetchHost extends Environment {
-  readonly partitions: Partitions;
-  readonly access: Access;
+interface FetchHost extends ValidationHost {
   readonly work: WorkQueue;
   readonly oversized: OversizedBatches;
   readonly random: Random;
@@ -75,11 +71,6 @@ const rackIdCharsMax = 255;
 
 /** Once a step has visited this many waiting fetches, its further wakes are merged by partition. */
 export const immediateVisitsMax = 1000;
-
-/** The charge for an entry in a list of aborted transactions. The lists share the entries. */
-const abortedEntryBytes = 16;
-/** A list of this length is covered by the request's charge for the partition. */
-const unchargedAbortedMax = 16;
 
 export class Fetches {
   readonly #broker: FetchHost;
@@ -210,7 +201,7 @@ export class Fetches {
       job.isDone = true;
       if (job.session !== null) job.session.poll = null;
       this.#unpark(job);
-      this.#releaseAborted(job);
+      releaseAborted(this.#broker, job);
       // A read in flight keeps the job, for which nothing is charged any more.
       [job.ranges, job.preferred, job.session, job.parts] = [null, null, null, []];
     }
@@ -224,15 +215,6 @@ export class Fetches {
     this.#broker.work.run(ownerOf(call), call.connection, partitionCost * count, read);
   };
 
-  /**
-   * Whether this node leads the partition but is still recovering its log end. That can take any
-   * time, so a fetch treats it like waiting for records and reads its other partitions meanwhile.
-   */
-  #isRecovering(slot: Slot): boolean {
-    const { partitions } = this.#broker;
-    return !partitions.isOpen(slot) && partitions.isLeader(slot) && !partitions.isLocal(slot);
-  }
-
   /** Partitions open lazily. The fetch continues once all of its partitions are open. */
   #whenAllOpen(job: FetchJob, then: () => void): void {
     const broker = this.#broker;
@@ -242,53 +224,13 @@ export class Fetches {
       if (pending === 0) then();
     };
     for (const part of this.#select(job)) {
-      this.#resolve(part, job.call);
+      resolve(broker, part, job.call);
       const slot = part.slot as Slot; // proof: set by resolve
-      if (slot < 0 || broker.partitions.isOpen(slot) || this.#isRecovering(slot)) continue;
+      if (slot < 0 || broker.partitions.isOpen(slot) || isRecovering(broker, slot)) continue;
       pending += 1;
       broker.partitions.whenOpen(slot, opened);
     }
     opened();
-  }
-
-  /** Nodes do not replicate with Fetch, so a replica id changes only the required permission. */
-  #isDenied(part: FetchPartition, call: FetchCall, topic = this.#topicOf(part)): boolean {
-    const { access } = this.#broker;
-    const name = part.id === noTopicId ? part.name : topic?.name;
-    if (name === undefined) return false;
-    return (
-      (isFromReplica(call) ? access.check(call, "Cluster") : access.check(call, "Topic", name)) !==
-      null
-    );
-  }
-
-  #topicOf({ id, name }: FetchPartition) {
-    const { image } = this.#broker;
-    return id === noTopicId ? image.topicByName(name) : image.topicById(id);
-  }
-
-  /** Runs before every read, so a long poll returns nothing that was written after a revocation. */
-  #resolve(part: FetchPartition, call: FetchCall): void {
-    const topic = this.#topicOf(part);
-    if (this.#isDenied(part, call, topic)) {
-      part.slot = -1;
-      part.code = ErrorCode.TOPIC_AUTHORIZATION_FAILED;
-      return;
-    }
-    const slot = topic?.slots[part.partition];
-    part.slot = slot ?? -1;
-    if (slot !== undefined) part.code = ErrorCode.NONE;
-    else
-      part.code =
-        part.id !== noTopicId && topic === undefined
-          ? ErrorCode.UNKNOWN_TOPIC_ID
-          : ErrorCode.UNKNOWN_TOPIC_OR_PARTITION;
-  }
-
-  /** A local partition has no other node that could have taken it over. */
-  #isBeyondEnd({ slot, code, fetchOffset, logStart }: FetchPartition): boolean {
-    if (code !== ErrorCode.OFFSET_OUT_OF_RANGE || fetchOffset < logStart) return false;
-    return !this.#broker.partitions.isLocal(slot as Slot); // proof: a validated partition
   }
 
   /** The offset may be one of a successor, and OFFSET_OUT_OF_RANGE would make the consumer reset. */
@@ -305,7 +247,7 @@ export class Fetches {
     this.#unpark(job);
     job.newBytes = 0;
     job.availableBytes = 0;
-    this.#releaseAborted(job);
+    releaseAborted(broker, job);
     job.ranges = null;
     const requested: FetchPartition[] = [];
     const reads: ReadPart[] = [];
@@ -313,9 +255,9 @@ export class Fetches {
     job.parts = this.#select(job);
     job.keyFetch = keyFetchOf(broker, job);
     for (const part of job.parts) {
-      this.#validatePartition(part, job);
-      if (part.slot >= 0 && this.#isRecovering(part.slot as Slot)) continue; // proof: not negative
-      if (this.#isBeyondEnd(part)) {
+      validatePartition(broker, part, job);
+      if (part.slot >= 0 && isRecovering(broker, part.slot as Slot)) continue; // proof: not negative
+      if (isBeyondEnd(broker, part)) {
         if (job.isMetadataCurrent === null) return this.#confirmLeadership(job);
         if (!job.isMetadataCurrent) part.code = ErrorCode.NOT_LEADER_OR_FOLLOWER;
       }
@@ -324,9 +266,9 @@ export class Fetches {
         failed = true;
         continue;
       }
-      const limit = this.#limitOf(part, job);
+      const limit = limitOf(broker, part, job);
       if (part.fetchOffset >= limit && this.#isIdle(part, job)) job.session?.markIdle(part);
-      if (job.ranges !== null && !this.#chargeAborted(job, job.ranges, part)) continue;
+      if (job.ranges !== null && !chargeAborted(broker, job, job.ranges, part)) continue;
       if (part.fetchOffset >= limit) continue;
       const slot = part.slot as Slot; // proof: a validated partition
       // The fetch still waits for its other partitions, or the client would repeat it at once.
@@ -359,16 +301,16 @@ export class Fetches {
       // return their offsets, so they are checked too.
       if (
         authorizer.version !== aclVersion &&
-        job.parts.some((part) => part.slot >= 0 && this.#isDenied(part, job.call))
+        job.parts.some((part) => part.slot >= 0 && isDenied(broker, part, job.call))
       )
         return this.#read(job);
       for (const [i, part] of requested.entries())
         failed = this.#onRead(job, part, outcomes[i]) || failed;
-      if (job.ranges !== null && !this.#narrowRanges(job.ranges, requested, outcomes)) {
+      if (job.ranges !== null && !narrowRanges(broker, job.ranges, requested, outcomes)) {
         for (const part of requested) part.records = null;
         return this.#read(job);
       }
-      this.#releaseAborted(job);
+      releaseAborted(broker, job);
       job.availableBytes = availableBytes(job, requested, outcomes, reads);
       // A first batch is returned whatever its size, so shrinking the reads does not bound the pool.
       if (limitRecords(requested, job.bytesMax) > readBytesMin && this.#hasUnreadResponses(job)) {
@@ -415,92 +357,11 @@ export class Fetches {
     return rackId === "" || partitions.followerFetch.nearerReplicas(slot, rackId).length === 0;
   }
 
-  /** The offset below which a valid partition may be read. */
-  #limitOf(part: FetchPartition, job: FetchJob): number {
-    const { partitions, image } = this.#broker;
-    const slot = part.slot as Slot; // proof: a validated partition
-    if (!image.isTransactional(slot)) return part.highWatermark;
-    const { transactions, followerFetch } = partitions;
-    const from = part.fetchOffset;
-    const isCommitted = job.call.request.isolationLevel === IsolationLevel.read_committed;
-    const lastStable = transactions.lastStableOf(slot);
-    // A read by index looks up the aborted transactions of the few batches that it returns.
-    const range =
-      isCommitted && (job.keyFetch === null || lastStable < 0)
-        ? transactions.stableRange(slot, from, undefined, ownerOf(job.call))
-        : { from, to: isCommitted ? lastStable : part.highWatermark, lastStable, aborted: [] };
-    // As during epoch recovery, the fetch waits and reads its other partitions meanwhile.
-    if (
-      range === null ||
-      (from >= range.to && !partitions.isOpen(slot) && !followerFetch.follow(slot))
-    ) {
-      part.code = ErrorCode.OFFSET_NOT_AVAILABLE;
-      part.highWatermark = -1;
-      return 0;
-    }
-    (job.ranges ??= new Map()).set(part, range);
-    return range.to;
-  }
-
-  /**
-   * Charges the partition's aborted transactions until the read ends. Returns false if they do not
-   * fit. The fetch then leaves the partition to the client's next fetch, and does not wait long. The
-   * first list always fits, so that a consumer makes progress.
-   */
-  #chargeAborted(
-    job: FetchJob,
-    ranges: Map<FetchPartition, StableRange>,
-    part: FetchPartition,
-  ): boolean {
-    const range = ranges.get(part);
-    if (range === undefined || range.aborted.length <= unchargedAbortedMax) return true;
-    const { budgets, now } = this.#broker;
-    const owner = ownerOf(job.call);
-    const bytes = range.aborted.length * abortedEntryBytes;
-    if (job.abortedBytes > 0 && !budgets.responses.canCharge(owner, bytes)) {
-      ranges.set(part, { ...range, aborted: [] });
-      job.deadline = Math.min(job.deadline, now + retryIntervalMs);
-      return false;
-    }
-    budgets.responses.charge(owner, bytes);
-    job.abortedBytes += bytes;
-    return true;
-  }
-
-  #releaseAborted(job: FetchJob): void {
-    if (job.abortedBytes === 0) return;
-    this.#broker.budgets.responses.charge(ownerOf(job.call), -job.abortedBytes);
-    job.abortedBytes = 0;
-  }
-
-  /**
-   * Keeps only the aborted transactions that overlap what was read. Returns false if one was compacted
-   * during the read: without its marker, the client would skip the producer's later records too.
-   */
-  #narrowRanges(
-    ranges: Map<FetchPartition, StableRange>,
-    parts: readonly FetchPartition[],
-    outcomes: readonly ReadOutcome[],
-  ): boolean {
-    for (const [i, part] of parts.entries()) {
-      const range = ranges.get(part);
-      if (range?.aborted[0] === undefined) continue;
-      const slot = part.slot as Slot; // proof: read from it
-      if (range.aborted[0].lastOffset < this.#broker.image.prefixOf(slot).end) return false;
-      const to = elementAt(outcomes, i).nextOffset;
-      ranges.set(part, {
-        ...range,
-        aborted: range.aborted.filter(({ firstOffset }) => firstOffset < to),
-      });
-    }
-    return true;
-  }
-
   /** Stores the outcome of a read. Returns true if it is an error. */
   #onRead(job: FetchJob, part: FetchPartition, outcome: ReadOutcome | undefined): boolean {
     assert(outcome !== undefined, "a read returns an outcome for each part");
     // A read from a peer or the bucket can outlast the epoch.
-    if (this.#rejectOldEpoch(part)) return true;
+    if (rejectOldEpoch(this.#broker, part)) return true;
     switch (outcome.status) {
       case "ok":
         if (job.acceptsLoneEmptyBatch || outcome.records.byteLength !== batchHeaderBytes)
@@ -538,101 +399,12 @@ export class Fetches {
     return false;
   }
 
-  #validatePartition(part: FetchPartition, job: FetchJob): void {
-    const { rackId } = job.call.request;
-    const { partitions, image } = this.#broker;
-    this.#resolve(part, job.call);
-    part.highWatermark = -1;
-    part.logStart = -1;
-    part.divergence = null;
-    if (part.slot < 0) return;
-    const slot = part.slot as Slot; // proof: set by resolve
-    if (this.#isRecovering(slot)) {
-      part.code = ErrorCode.OFFSET_NOT_AVAILABLE;
-      return;
-    }
-    if (!partitions.isOpen(slot)) {
-      const isLeader = this.#broker.partitions.isLeader(slot);
-      // A client that sends neither a rack nor a leader epoch did not mean to fetch from a
-      // follower.
-      const allowsFollower = rackId !== "" || part.currentLeaderEpoch >= 0;
-      if (isLeader || !allowsFollower || !partitions.isStored(slot)) {
-        part.code = isLeader ? ErrorCode.KAFKA_STORAGE_ERROR : ErrorCode.NOT_LEADER_OR_FOLLOWER;
-        return;
-      }
-    }
-    if (part.currentLeaderEpoch > image.epochOf(slot)) {
-      part.code = ErrorCode.UNKNOWN_LEADER_EPOCH;
-      return;
-    }
-    if (this.#rejectOldEpoch(part)) return;
-    part.logStart = partitions.logStartOf(slot);
-    if (!partitions.isOpen(slot)) return this.#validateFollowerRead(part, slot);
-    part.highWatermark = partitions.highWatermarkOf(slot);
-    const end = partitions.endOf(slot);
-    if (part.lastFetchedEpoch >= 0 && this.#checkDivergence(part, slot, end)) return;
-    if (part.fetchOffset < part.logStart || part.fetchOffset > end) {
-      part.code = ErrorCode.OFFSET_OUT_OF_RANGE;
-      return;
-    }
-    if (rackId === "") return;
-    const near = partitions.followerFetch.preferredReplica(slot, rackId, job.call.connection);
-    if (near !== none) (job.preferred ??= new Map()).set(part, near);
-  }
-
-  /**
-   * Returns true if the fetch is fenced. An older epoch of the same leader is fenced too, although
-   * nothing was truncated, because librdkafka validates its position (KIP-320) while a fetch is in
-   * flight:
-   *
-   * 1. A consumer at offset 100 of epoch 4 learns of epoch 5, and requests the end of epoch 4.
-   * 2. Its earlier fetch returns offsets 100 to 109, of epoch 5.
-   * 3. The end, 100, is now below its position, so it infers a truncation and reads them again.
-   */
-  #rejectOldEpoch(part: FetchPartition): boolean {
-    const epoch = this.#broker.image.epochOf(part.slot as Slot); // proof: a resolved partition
-    if (part.currentLeaderEpoch < 0 || part.currentLeaderEpoch >= epoch) return false;
-    part.code = ErrorCode.FENCED_LEADER_EPOCH;
-    return true;
-  }
-
-  /** A follower's high watermark lags, so it never reports a higher offset as out of range. */
-  #validateFollowerRead(part: FetchPartition, slot: Slot): void {
-    const { partitions } = this.#broker;
-    const highWatermark = partitions.highWatermarkOf(slot);
-    part.highWatermark = highWatermark;
-    if (part.lastFetchedEpoch >= 0 && this.#checkDivergence(part, slot, highWatermark)) return;
-    if (part.fetchOffset < part.logStart) part.code = ErrorCode.OFFSET_OUT_OF_RANGE;
-    else if (part.fetchOffset >= highWatermark && !partitions.followerFetch.follow(slot))
-      part.code = ErrorCode.OFFSET_NOT_AVAILABLE;
-  }
-
-  /** Whether the consumer has already read past this follower's high watermark. */
-  #isAhead({ slot, code, fetchOffset, highWatermark }: FetchPartition): boolean {
-    if (code !== ErrorCode.NONE || fetchOffset <= highWatermark) return false;
-    return !this.#broker.partitions.isOpen(slot as Slot); // proof: a validated partition
-  }
-
-  /**
-   * Detects that the client has read past the end of its last epoch and must truncate (KIP-595).
-   */
-  #checkDivergence(part: FetchPartition, slot: Slot, end: Offset): boolean {
-    const last = this.#broker.image.epochEnd(slot, part.lastFetchedEpoch, end);
-    if (last.epoch === part.lastFetchedEpoch && part.fetchOffset <= last.end) return false;
-    if (last.epoch < 0 || last.end < 0) {
-      part.code = ErrorCode.OFFSET_OUT_OF_RANGE;
-      return true;
-    }
-    part.divergence = last;
-    return true;
-  }
-
   #completeOrPark(job: FetchJob, failed: boolean): void {
-    this.#releaseAborted(job);
+    releaseAborted(this.#broker, job);
     const isLate = this.#broker.now >= job.deadline;
     if (isLate)
       for (const part of job.parts)
-        if (this.#isAhead(part)) part.code = ErrorCode.OFFSET_NOT_AVAILABLE;
+        if (isAhead(this.#broker, part)) part.code = ErrorCode.OFFSET_NOT_AVAILABLE;
     if (failed || isLate || job.availableBytes >= job.bytesMin || job.partitionCount === 0)
       this.#respond(job);
     else this.#park(job);
@@ -758,10 +530,6 @@ function limitRecords(parts: readonly FetchPartition[], bytesMax: number): numbe
     else total += bytes;
   }
   return total;
-}
-
-function isFromReplica({ request }: FetchCall): boolean {
-  return request.replicaId >= 0 || request.replicaState.replicaId >= 0;
 }
 
 function removeFrom<K>(lists: Map<K, FetchJob[]>, key: K, job: FetchJob): void {
