@@ -1,49 +1,23 @@
 // The control thread's state machine, which replicates cluster metadata with Raft. The Raft leader
 // is the controller. It plans each command into a log entry, and the proposing node returns the
-// outcome once it has applied that entry. A single node runs the same code with one voter.
+// outcome once it has applied that entry (command_intake.ts). A single node runs the same code with
+// one voter.
 //
 //   startup    snapshot-read, replay..., start; then proposals and messages
 //   proposal   [forward to the controller] -> plan -> entry -> committed(bytes) -> outcome
 //   snapshot   after `snapshotAfterBytes` of entries: ticks -> snapshot -> snapshot-done -> trim
 //
 // Invariants: an outcome is delivered after the metadata that it depends on; a committed entry is
-// durable on a majority of voters; a command is planned only when the store can accept it.
+// durable on a majority of voters.
 
-import { noBytes } from "../../base/arrays.ts";
 import { assert } from "../../base/assert.ts";
-import type { Command, Outcome, QuorumMember } from "../../contracts/host/commands.ts";
-import { ErrorCode } from "../../base/error_code.ts";
-import {
-  type MemberId,
-  metadataIndex,
-  type NodeId,
-  none,
-  type LogPosition,
-} from "../../base/ids.ts";
-import {
-  commandBytesMax,
-  metadataEntryBytesMax,
-  planningWorkPerTick,
-} from "../../limits/limits.ts";
+import type { MemberId, NodeId, LogPosition } from "../../base/ids.ts";
 import type { ControllerState, QuorumState } from "../../contracts/host/node_contract.ts";
-import { Random } from "../../base/random.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
-import {
-  type ClusterImage,
-  findDiskConflict,
-  findIdConflict,
-  isBulk,
-  type MetadataChange,
-  plan,
-  planningWorkOf,
-  planRestore,
-  tooLarge,
-  validateUnregister,
-} from "../metadata/metadata.ts";
+import { type ClusterImage, findDiskConflict, type MetadataChange } from "../metadata/metadata.ts";
 import {
   type Configuration,
   type Entry,
-  type Index,
   emptyConfiguration,
   Raft,
   type RaftEffects,
@@ -51,32 +25,16 @@ import {
   type SnapshotMetadata,
   type Term,
 } from "../raft/raft.ts";
-import { decodeMetadata, encodeMetadata } from "../../wire/metadata_records.ts";
 import { type DecodeRejection, isRejected } from "../../wire/rejection.ts";
-import { tryEncode } from "../../wire/writer.ts";
-import {
-  type CommandRequest,
-  type ControlMessage,
-  decodeControl,
-  encodeControl,
-} from "./control_codec.ts";
-import { decodeCommand, decodeOutcome, encodeCommand, encodeOutcome } from "./command_codec.ts";
+import { CommandIntake } from "./command_intake.ts";
+import { type ControlMessage, decodeControl, encodeControl } from "./control_codec.ts";
 import type { ControlEffects, ControlInput, ControlOptions } from "./control_contract.ts";
 import { Bootstrap } from "./bootstrap.ts";
 import { Discovery } from "./discovery.ts";
 import { Journal, type Origin } from "./journal.ts";
 import { Membership } from "./cluster_membership.ts";
 import { historyOf, MetadataReplica } from "./metadata_replica.ts";
-import {
-  type Proposer,
-  duplicateNode,
-  internalProposer,
-  internalRequest,
-  type Proposal,
-  Proposals,
-  timedOut,
-  unknownCommand,
-} from "./proposals.ts";
+import { internalProposer, type Proposals } from "./proposals.ts";
 import { initialConfiguration } from "./raft_values.ts";
 import { Reachability } from "./reachability.ts";
 import { Snapshots } from "./snapshots.ts";
@@ -86,9 +44,6 @@ export { encodeImage } from "./image_codec.ts";
 export type * from "./control_contract.ts";
 export { controlLimits, controlLimitsOf } from "./control_contract.ts";
 
-/** Keeps the control thread's random streams separate from the data thread's. */
-const randomStream = 0x10000;
-
 export class ControlNode {
   /** A peer has reported that this data directory can never rejoin the cluster. */
   isRemoved = false;
@@ -97,10 +52,8 @@ export class ControlNode {
   readonly #journal: Journal;
   readonly #replica: MetadataReplica;
   readonly #snapshots: Snapshots;
+  readonly #intake: CommandIntake;
   readonly #proposals: Proposals;
-  /** Proposals waiting for Raft to confirm leadership, by read request. */
-  readonly #reads = new Map<number, Proposal>();
-  #lastRead = 0;
   /** Null until this node has bootstrapped or joined a cluster. */
   #raft: Raft | null = null;
   #startupSnapshot: SnapshotMetadata | null = null;
@@ -110,9 +63,6 @@ export class ControlNode {
   });
   readonly #membership: Membership;
   readonly #reachability: Reachability;
-  #random: Random | null = null;
-  /** The `planningWorkOf` of the commands since the last tick. */
-  #planningWork = 0;
   #now = 0;
   #wall = 0;
   /** The term in which this node is the controller, or 0. */
@@ -135,9 +85,20 @@ export class ControlNode {
     });
     this.#membership = new Membership(settings.nodeId, options);
     this.#reachability = new Reachability(settings.nodeId, options.electionTimeoutMs);
-    this.#proposals = new Proposals((proposer, outcome, index) =>
-      this.#respond(proposer, outcome, index),
-    );
+    this.#intake = new CommandIntake({
+      settings,
+      member: options.member,
+      journal: this.#journal,
+      replica: this.#replica,
+      discovery: this.#discovery,
+      membership: this.#membership,
+      raft: () => this.#raft,
+      effects: () => this.#out,
+      stepRaft: (input) => this.#stepRaft(input),
+      sendToNode: (node, message) => this.#sendToNode(node, message),
+      logMalformed: (from, rejection) => this.#logMalformed(from, rejection),
+    });
+    this.#proposals = this.#intake.proposals;
   }
 
   get image(): ClusterImage {
@@ -220,6 +181,8 @@ export class ControlNode {
     // The first job of a new controller is usually to fence the previous one.
     if (this.#leaderTerm > termBefore) this.#maintainMembership();
     this.#processProposals();
+    if (this.#raft !== null)
+      this.#snapshots.takeIfDue(this.#replica, this.#raft, this.#now, this.#wall, effects);
     if (this.#discovery.hasPeerChanges)
       effects.setPeers(this.#discovery.pollPeers(this.#settings.nodeId));
     this.#effects = null;
@@ -251,14 +214,8 @@ export class ControlNode {
         return void this.#membership.stopping.add(this.#settings.nodeId);
       case "leave":
         return this.#transferLeadership();
-      case "propose": {
-        const proposer = { node: null, bootId: this.#settings.bootId, request: input.request };
-        // Bounds the planning work, and the messages to and from the active controller.
-        const encoded = tryEncode(() => encodeCommand(input.command));
-        if (encoded === null || encoded.byteLength > commandBytesMax)
-          return this.#respond(proposer, tooLarge, 0);
-        return this.#proposals.add(proposer, input.command, this.#now);
-      }
+      case "propose":
+        return this.#intake.propose(input.request, input.command);
       case "appended": {
         const newest = this.#journal.onProgress(input.durable, input.credit, this.#append);
         if (newest > 0) this.#stepRaft({ kind: "persisted", position: newest as LogPosition }); // proof: from the journal
@@ -266,7 +223,9 @@ export class ControlNode {
       }
       case "snapshot-done":
       case "snapshot-failed":
-        return this.#onSnapshotWritten(input.index, input.kind === "snapshot-done");
+        return this.#snapshots.onWritten(input, this.#replica, this.#out, (each) =>
+          this.#stepRaft(each),
+        );
       case "servers-discovered":
         return this.#discovery.bootstrap?.setServers(input.nodes);
       case "peer-up":
@@ -369,13 +328,17 @@ export class ControlNode {
     },
     persist: (write) => this.#journal.write(write, this.#append),
     apply: (entry) => this.#apply(entry),
-    receiveChunk: (mark, position, chunk) => this.#receiveSnapshotChunk(mark, position, chunk),
-    restore: (mark) => this.#restore(mark),
+    receiveChunk: (mark, position, chunk) =>
+      this.#snapshots.receive(mark, position, chunk, this.#now, this.#out),
+    restore: (mark) => {
+      this.#proposals.abandon();
+      this.#snapshots.restore(mark, this.#replica, this.#out);
+    },
     trim: (index) => this.#out.trim(this.#journal.trim(index)),
     // Outcomes are delivered from `#apply`.
     outcome: () => {},
-    readable: (request) => this.#completeRead(request, true),
-    readRejected: (request) => this.#completeRead(request, false),
+    readable: (request) => this.#intake.completeRead(request, true),
+    readRejected: (request) => this.#intake.completeRead(request, false),
     log: (level, event, fields) => this.#out.log(level, event, fields),
   };
 
@@ -406,189 +369,10 @@ export class ControlNode {
     this.#membership.onNodeChange(change.node, this.image.nodeOf(change.node));
   }
 
-  // Proposals.
-
   #processProposals(): void {
-    const { leader } = this;
-    if (this.#raft !== null && this.#leaderTerm > 0) this.#plan(this.#raft);
-    else this.#proposals.forward(leader, (proposal) => this.#forward(leader, proposal));
-    if (this.#raft !== null) this.#snapshotIfDue(this.#raft);
-  }
-
-  #forward(leader: NodeId | null, { bootId, request, command }: Proposal): boolean {
-    if (leader === null) return false;
-    const isRolledBack = command.kind === "register" && this.#raft?.hasLostEntries === true;
-    if (isRolledBack)
-      this.#out.log("warn", "disk-rolled-back", { node: command.node, reason: rolledBackMessage });
-    this.#sendToNode(leader, {
-      kind: "command-request",
-      bootId,
-      request,
-      // The node needs the same repair as after a failed fsync.
-      command: encodeCommand(
-        isRolledBack ? { ...command, failedBoot: command.bootCount } : command,
-      ),
-    });
-    return true;
-  }
-
-  /** Plans queued proposals until the store is full. */
-  #plan(raft: Raft): void {
-    if (this.#replica.isLoading) return;
-    const { waiting } = this.#proposals;
-    const deferred: Proposal[] = [];
-    let count = 0;
-    for (const proposal of waiting) {
-      const mustWait = this.#planningWork >= planningWorkPerTick && isBulk(proposal.command);
-      if (mustWait || this.#removeOldMember(raft, proposal)) deferred.push(proposal);
-      else if (!this.#accept(raft, proposal)) break;
-      count += 1;
-    }
-    waiting.splice(0, count, ...deferred);
-  }
-
-  /**
-   * Before a node registers with a new disk or is unregistered, its old member ID must leave the
-   * Raft group so that it can never vote again. Returns true if the proposal must wait for that.
-   * The new disk takes over the vote in the same change. Otherwise the node would look recovered
-   * while two voters remain, and one more failure would end the quorum.
-   */
-  #removeOldMember(raft: Raft, { command }: Proposal): boolean {
-    if (command.kind !== "register" && command.kind !== "unregister") return false;
-    if (command.kind === "unregister" && validateUnregister(this.image, command) !== null)
-      return false;
-    if (command.kind === "register" && findIdConflict(this.image, command) !== null) return false;
-    const old = this.image.nodeOf(command.node)?.memberId;
-    if (old === undefined || (command.kind === "register" && command.diskId === old)) return false;
-    const { voters, learners, outgoing } = raft.configuration;
-    // A connected member is not removed. Planning rejects the conflicting command instead.
-    const isUsed = old === this.#options.member || this.#discovery.nodeByMember.has(old);
-    if (isUsed || ![...voters, ...learners, ...outgoing].includes(old)) return false;
-    const isNewVoter = (member: MemberId): boolean =>
-      command.kind === "register" && member === command.diskId && voters.includes(old);
-    this.#stepRaft({
-      kind: "change",
-      request: 0,
-      voters: [...voters.filter((member) => member !== old), ...learners.filter(isNewVoter)],
-      learners: learners.filter((member) => member !== old && !isNewVoter(member)),
-    });
-    return true;
-  }
-
-  /** If two running processes have the same node ID, the one that registered first wins. */
-  #isDuplicateNode({ command }: Proposal): boolean {
-    if (command.kind !== "register") return false;
-    const old = this.image.nodeOf(command.node)?.memberId;
-    return old !== undefined && old !== command.diskId && this.#discovery.nodeByMember.has(old);
-  }
-
-  /**
-   * Returns false if the log cannot accept the entry now. The proposal is then planned again later.
-   */
-  #accept(raft: Raft, proposal: Proposal): boolean {
-    if (this.#isDuplicateNode(proposal)) {
-      this.#respond(proposal, duplicateNode, 0);
-      return true;
-    }
-    const hasRoom = (bytes: number) => this.#journal.canAccept(bytes) && raft.canPropose(bytes);
-    // Every input gets here while the proposal waits, and planning a large one takes milliseconds.
-    if (proposal.entryBytes !== undefined && !hasRoom(proposal.entryBytes)) return false;
-    // Seeding with the metadata index keeps successive controllers from repeating topic IDs.
-    this.#random ??= new Random(this.#settings.seed, randomStream + this.image.index);
-    let { command } = proposal;
-    if (isBulk(command))
-      for (const work of planningWorkOf(this.image, command)) this.#planningWork += work;
-    if (command.kind === "resigns") {
-      const { disks } = this.#membership;
-      const resigns = command.resigns.filter((each) => !disks.isWaitingForDisks(this.image, each));
-      command = { ...command, resigns };
-    }
-    if (command.kind === "describe-quorum") {
-      // Partition leaders use this as a read barrier, so a deposed controller must not respond.
-      this.#reads.set(++this.#lastRead, proposal);
-      this.#stepRaft({ kind: "read", request: this.#lastRead });
-      return true;
-    }
-    const { records, outcome, validated } =
-      command.kind === "restore"
-        ? planRestore(this.image, decodeMetadata(command.records))
-        : plan(this.image, command, this.#random);
-    const base = metadataIndex(this.image.index + 1);
-    const planned = validated ?? records;
-    const payload =
-      planned.length === 0 ? noBytes : tryEncode(() => encodeMetadata(planned, base, this.#wall));
-    if (payload === null || payload.byteLength > metadataEntryBytesMax) {
-      this.#respond(proposal, tooLarge, 0);
-      return true;
-    }
-    if (records.length > 0) {
-      proposal.entryBytes = payload.byteLength;
-      if (!hasRoom(payload.byteLength)) return false;
-      const index = raft.last + 1;
-      this.#stepRaft({ kind: "propose", request: index, payload });
-      if (raft.last < index) return false;
-      this.#replica.append(records, base, { index, term: raft.term });
-    }
-    // A command that the controller has repeated changes nothing, and is not logged again.
-    if (records.length === 0 && proposal.request === internalRequest) return true;
-    this.#proposals.addPlanned(proposal, outcome, raft.last, raft.term, raft.applied);
-    if (outcome.kind === "register" && outcome.result.code === ErrorCode.NONE)
-      this.#logRegistration(proposal.command, outcome.result.message);
-    return true;
-  }
-
-  #completeRead(request: number, isConfirmed: boolean): void {
-    const proposal = this.#reads.get(request);
-    assert(proposal !== undefined && this.#raft !== null, "a read completes once");
-    this.#reads.delete(request);
-    if (isConfirmed) this.#respond(proposal, this.#describe(this.#raft), this.#raft.applied);
-    else this.#respond(proposal, timedOut("the controller could not confirm its leadership"), 0);
-  }
-
-  #describe(raft: Raft): Outcome {
-    const nodes = new Map([...this.image.nodes()].map(({ memberId, node }) => [memberId, node]));
-    const progressOf = (member: MemberId): QuorumMember => ({
-      member,
-      node: nodes.get(member) ?? none,
-      end: raft.matchOf(member) + 1,
-    });
-    const { voters, learners } = raft.configuration;
-    return {
-      kind: "describe-quorum",
-      leader: this.#settings.nodeId,
-      term: raft.term,
-      committed: raft.commit + 1,
-      voters: voters.map(progressOf),
-      learners: learners.map(progressOf),
-    };
-  }
-
-  #logRegistration(command: Command, warning: string | null): void {
-    if (command.kind !== "register") return;
-    const { index, partitionCount } = this.image;
-    const fields = { node: command.node, incarnation: index, partitions: partitionCount };
-    this.#out.log("info", "registered", fields);
-    if (warning !== null)
-      this.#out.log("warn", "disk-rolled-back", { node: command.node, reason: warning });
-  }
-
-  #respond(proposer: Proposer, outcome: Outcome | null, index: Index): void {
-    if (proposer.request === internalRequest)
-      return outcome?.kind === "rejected" ? undefined : proposer.onCommitted?.();
-    if (proposer.node === null) {
-      assert(outcome !== null, "a local proposal always has an outcome");
-      if (outcome.kind === "register") this.#replica.startPublishing();
-      return this.#out.outcome(proposer.request, outcome);
-    }
-    const { bootId, request } = proposer;
-    const bytes = outcome === null ? null : encodeOutcome(outcome);
-    this.#sendToNode(proposer.node, {
-      kind: "command-response",
-      bootId,
-      request,
-      index,
-      outcome: bytes,
-    });
+    const raft = this.#raft;
+    if (raft !== null && this.#leaderTerm > 0) this.#intake.plan(raft);
+    else this.#intake.forward(this.leader);
   }
 
   // Peers.
@@ -597,7 +381,7 @@ export class ControlNode {
     assert(now >= this.#now, "monotonic time does not go backward");
     this.#now = now;
     this.#wall = wall;
-    this.#planningWork = 0;
+    this.#intake.tick(now, wall);
     if (this.#raft !== null && this.#leaderTerm === 0) this.#replica.dropOverwritten(this.#raft);
     this.#replica.tick();
     if (this.#raft !== null) this.#snapshots.dropOvertaken(this.#raft.applied);
@@ -792,14 +576,9 @@ export class ControlNode {
       case "heartbeat-late":
         return this.#membership.onLateReport(message.node);
       case "command-request":
-        return this.#handleCommandRequest(from, message);
-      case "command-response": {
-        if (message.bootId !== this.#settings.bootId) return;
-        const { request, index } = message;
-        const outcome = message.outcome === null ? null : decodeOutcome(message.outcome);
-        if (isRejected(outcome)) return this.#logMalformed(from, outcome);
-        return this.#proposals.onResponse(request, outcome, index, this.#raft?.applied ?? 0);
-      }
+        return this.#intake.onRequest(from, message);
+      case "command-response":
+        return this.#intake.onResponse(from, message);
       default:
         // A copy of a member's disk must not vote or acknowledge in its name.
         if (this.#discovery.isCopy(from, message.from)) return;
@@ -807,47 +586,8 @@ export class ControlNode {
     }
   }
 
-  #handleCommandRequest(from: NodeId, { bootId, request, command }: CommandRequest): void {
-    const proposer = { node: from, bootId, request };
-    const decoded = decodeCommand(command);
-    // A registering node has not sent heartbeats yet and must not be fenced for that.
-    if (!isRejected(decoded) && decoded.kind === "register") this.#membership.onProcessStart(from);
-    if (!isRejected(decoded)) return this.#proposals.add(proposer, decoded, this.#now);
-    this.#logMalformed(from, decoded);
-    this.#respond(proposer, unknownCommand, 0);
-  }
-
   #logMalformed(from: NodeId, { reason }: DecodeRejection): void {
     this.#out.log("error", "peer-message-unreadable", { from, reason });
-  }
-
-  // Snapshots.
-
-  #snapshotIfDue(raft: Raft): void {
-    if (this.#snapshots.isDue(this.#replica, raft, this.#now))
-      this.#snapshots.take(this.#replica, raft, this.#wall, this.#out);
-  }
-
-  #onSnapshotWritten(index: Index, isDurable: boolean): void {
-    if (!isDurable) this.#out.log("error", "snapshot-failed", { index });
-    const input = this.#snapshots.onWritten(index, isDurable);
-    if (input === null) return;
-    this.#stepRaft(input);
-    // Release the snapshot even if the log caught up meanwhile and it was not restored.
-    if (input.kind === "snapshot-installed") this.#snapshots.takeIncoming(this.#replica);
-  }
-
-  #receiveSnapshotChunk(mark: SnapshotMetadata, position: number, chunk: Uint8Array): void {
-    const complete = this.#snapshots.receive(mark, position, chunk, this.#now, this.#out);
-    if (complete !== null) this.#out.snapshot(mark.index, complete);
-  }
-
-  #restore(mark: SnapshotMetadata): void {
-    const bytes = this.#snapshots.takeIncoming(this.#replica);
-    assert(bytes !== null, "a restored snapshot was received first");
-    this.#proposals.abandon();
-    this.#replica.restore(bytes);
-    this.#out.log("info", "metadata-restored", { index: mark.index });
   }
 
   #fatal(event: string, reason: string): void {
@@ -863,9 +603,6 @@ const removedFields = {
 };
 const tornJournalMessage =
   "the latest journal record is corrupt, so this node's Raft vote is unknown; if the cluster has other voters, restart this node with an empty data directory and cluster.replace_node = true";
-
-const rolledBackMessage =
-  "this disk lacks metadata that it has acknowledged, so it was restored or ignores fsync; the node repairs its replicas from the others";
 
 const divergedMessage =
   'this node has committed metadata that the controller lacks, because disks were restored to an earlier time; keep this data directory for "pyralog recover --from", and start the node with an empty one and cluster.replace_node = true';

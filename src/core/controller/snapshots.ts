@@ -57,7 +57,7 @@ export class Snapshots {
     return this.#building !== null;
   }
 
-  isDue(replica: MetadataReplica, raft: Raft, now: number): boolean {
+  #isDue(replica: MetadataReplica, raft: Raft, now: number): boolean {
     // A large image would otherwise be encoded all the time, and a small one be dwarfed by its log.
     const inProportion = Math.max(metadataLogBytesMin, 4 * raft.snapshotBytes);
     const afterBytes = Math.max(
@@ -88,8 +88,15 @@ export class Snapshots {
     return this.#incoming !== null && now - this.#incoming.receivedAt < incomingSnapshotMs;
   }
 
-  /** Starts a snapshot of the applied entries. */
-  take(replica: MetadataReplica, raft: Raft, wall: number, store: SnapshotStore): void {
+  /** Starts a snapshot of the applied entries, if the log has grown enough. */
+  takeIfDue(
+    replica: MetadataReplica,
+    raft: Raft,
+    now: number,
+    wall: number,
+    store: SnapshotStore,
+  ): void {
+    if (!this.#isDue(replica, raft, now)) return;
     const { index, term, configuration } = raft.appliedMetadata;
     const header = snapshotBytes(index, term, configuration, noBytes);
     const work = this.#build(historyOf(store.readSnapshot(), raft, index), header, wall);
@@ -115,8 +122,22 @@ export class Snapshots {
     store.log("info", "snapshot", { index, bytes: step.value.byteLength });
   }
 
-  /** Handles the result of a snapshot write and returns the input for Raft, if any. */
-  onWritten(index: Index, isDurable: boolean): RaftInput | null {
+  /** Reports the result of a snapshot write to Raft, which may call `restore`. */
+  onWritten(
+    { kind, index }: { readonly kind: "snapshot-done" | "snapshot-failed"; readonly index: Index },
+    replica: MetadataReplica,
+    store: SnapshotStore,
+    stepRaft: (input: RaftInput) => void,
+  ): void {
+    if (kind === "snapshot-failed") store.log("error", "snapshot-failed", { index });
+    const input = this.#endWrite(index, kind === "snapshot-done");
+    if (input === null) return;
+    stepRaft(input);
+    // Release the snapshot even if the log caught up meanwhile and it was not restored.
+    if (input.kind === "snapshot-installed") this.#takeIncoming(replica);
+  }
+
+  #endWrite(index: Index, isDurable: boolean): RaftInput | null {
     if (this.#incoming?.mark.index === index) {
       if (isDurable) return { kind: "snapshot-installed", index };
       this.#incoming = null;
@@ -151,13 +172,14 @@ export class Snapshots {
     this.#outgoing = null;
   }
 
+  /** Starts to write the snapshot after its last chunk. */
   receive(
     mark: SnapshotMetadata,
     position: number,
     chunk: Uint8Array,
     now: number,
     store: SnapshotStore,
-  ): Uint8Array | null {
+  ): void {
     if (mark.bytes > metadataSnapshotBytesMax) {
       if (mark.index !== this.#rejectedIndex)
         store.log("error", "snapshot-too-large", {
@@ -166,7 +188,7 @@ export class Snapshots {
           remedy: 'this node cannot catch up until the metadata shrinks; see "pyralog health"',
         });
       this.#rejectedIndex = mark.index;
-      return null;
+      return;
     }
     // This node's own snapshot would be older, and must not replace the received one.
     this.#building = null;
@@ -177,11 +199,11 @@ export class Snapshots {
         receivedAt: now,
         isComplete: false,
       };
-    if (this.#incoming === null) return null;
+    if (this.#incoming === null) return;
     this.#incoming.receivedAt = now;
     this.#incoming.bytes.set(chunk, position);
     this.#incoming.isComplete = position + chunk.byteLength === mark.bytes;
-    return this.#incoming.isComplete ? this.#incoming.bytes : null;
+    if (this.#incoming.isComplete) store.snapshot(mark.index, this.#incoming.bytes);
   }
 
   /** Releases a partial snapshot once the log has caught up with it, since Raft accepts no more of it. */
@@ -190,8 +212,16 @@ export class Snapshots {
       this.#incoming = null;
   }
 
+  /** Replaces the image with the received snapshot. */
+  restore({ index }: SnapshotMetadata, replica: MetadataReplica, store: SnapshotStore): void {
+    const bytes = this.#takeIncoming(replica);
+    assert(bytes !== null, "a restored snapshot was received first");
+    replica.restore(bytes);
+    store.log("info", "metadata-restored", { index });
+  }
+
   /** Returns and releases the received snapshot. */
-  takeIncoming(replica: MetadataReplica): Uint8Array | null {
+  #takeIncoming(replica: MetadataReplica): Uint8Array | null {
     const bytes = this.#incoming?.bytes ?? null;
     this.#incoming = null;
     this.#logSizeAtSnapshot = replica.logSize;

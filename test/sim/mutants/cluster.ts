@@ -278,7 +278,7 @@ export const clusterBugs: readonly PlantedBug[] = [
     name: "lost-disk-keeps-its-vote",
     description: "a replaced disk stays in the Raft configuration",
     edits: [
-      ["src/core/controller/controller.ts", "this.#removeOldMember(raft, proposal)", "false"],
+      ["src/core/controller/command_intake.ts", "this.#removeOldMember(raft, proposal)", "false"],
     ],
     violation: /lost disk is still a voter/,
     overrides: { nodes: 3, faults: "diskLoss", workloads: "" },
@@ -321,9 +321,9 @@ export const clusterBugs: readonly PlantedBug[] = [
     description: "a deposed controller confirms that stale metadata is current",
     edits: [
       [
-        "src/core/controller/controller.ts",
-        'this.#stepRaft({ kind: "read", request: this.#lastRead });',
-        "this.#proposals.addPlanned(proposal, this.#describe(raft), raft.last, raft.term, raft.applied);",
+        "src/core/controller/command_intake.ts",
+        'this.#host.stepRaft({ kind: "read", request: this.#lastRead });',
+        "this.proposals.addPlanned(proposal, this.#describe(raft), raft.last, raft.term, raft.applied);",
       ],
     ],
     violation: /barrier with stale metadata/,
