@@ -1,5 +1,5 @@
 // DeclareQueue (1031), v0, a Pyralog extension: creates or updates a queue, and returns its settings. The
-// group's coordinator serves it, and core/queue/declaration.ts has the rules.
+// group's coordinator serves it, and core/queue/declaration/plan.ts has the rules.
 //
 // Errors: coordinator errors, INVALID_GROUP_ID, INVALID_REQUEST (a group of another type), and those of
 // CreateTopics, CreatePartitions and IncrementalAlterConfigs.

@@ -1,5 +1,5 @@
 // UseQueue (1032), v0, a Pyralog extension: gives a worker's share group the defaults of a declared queue.
-// The group's coordinator serves it, and core/queue/declaration.ts has the rules.
+// The group's coordinator serves it, and core/queue/declaration/plan.ts has the rules.
 //
 // Errors: coordinator errors, INVALID_GROUP_ID, INVALID_REQUEST (a group of another type),
 // UNKNOWN_TOPIC_OR_PARTITION, REQUEST_TIMED_OUT, THROTTLING_QUOTA_EXCEEDED, POLICY_VIOLATION (too many configs).

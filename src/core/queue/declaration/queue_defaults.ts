@@ -2,9 +2,9 @@
 // default applies only to a config that is not set, so each can be turned off explicitly. The exception is
 // the size limit of a dead-letter topic, which grows with that of the queue's topic.
 
-import { QueueConfig } from "../../contracts/log/share.ts";
-import { deadLetterRoomBytes, topicNameMax } from "../../limits/limits.ts";
-import { type ClusterImage, ConfigResource } from "../metadata/metadata.ts";
+import { QueueConfig } from "../../../contracts/log/share.ts";
+import { deadLetterRoomBytes, topicNameMax } from "../../../limits/limits.ts";
+import { type ClusterImage, ConfigResource } from "../../metadata/metadata.ts";
 
 export type Values = ReadonlyMap<string, string>;
 

@@ -2,18 +2,18 @@
 // the group has read the topic. It makes one declaration of a group at a time, so that a default cannot
 // overwrite a setting.
 
-import type { DeclareQueueRequest } from "../../../proto/kafka/1031_declare_queue.ts";
-import type { UseQueueRequest } from "../../../proto/kafka/1032_use_queue.ts";
-import { elementAt } from "../../base/arrays.ts";
-import { ErrorCode } from "../../base/error_code.ts";
-import { run, type Steps, waitFor } from "../../base/steps.ts";
-import type { CommandResult } from "../../contracts/host/commands.ts";
-import type { Call } from "../../contracts/host/node_contract.ts";
-import { ownerOf } from "../../limits/memory_plan.ts";
-import { holdOperations } from "../metadata/metadata.ts";
-import { Declaration, type Failure, type Known } from "./declaration.ts";
-import { checkOrderedTopic } from "./select/topic_checks.ts";
-import type { ShareHost } from "./share_host.ts";
+import type { DeclareQueueRequest } from "../../../../proto/kafka/1031_declare_queue.ts";
+import type { UseQueueRequest } from "../../../../proto/kafka/1032_use_queue.ts";
+import { elementAt } from "../../../base/arrays.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import { run, type Steps, waitFor } from "../../../base/steps.ts";
+import type { CommandResult } from "../../../contracts/host/commands.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
+import { ownerOf } from "../../../limits/memory_plan.ts";
+import { holdOperations } from "../../metadata/metadata.ts";
+import { Declaration, type Failure, type Known } from "./executor.ts";
+import { checkOrderedTopic } from "../select/topic_checks.ts";
+import type { ShareHost } from "../share_host.ts";
 
 type Done = (result: CommandResult) => void;
 

@@ -5,14 +5,14 @@
 //   happens once, so no later change of the configs can earn a hold.
 // - A dead-letter topic gets the names of the topics whose jobs it may hold already.
 
-import { ErrorCode } from "../../base/error_code.ts";
-import { run, type Steps, waitFor } from "../../base/steps.ts";
-import { QueueConfig } from "../../contracts/log/share.ts";
-import { nodeOwner } from "../../limits/memory_plan.ts";
-import type { Shard } from "../coordinator/coordinator.ts";
-import { ConfigResource, holdOperations, type Topic } from "../metadata/metadata.ts";
-import { addSource, alterTopic } from "./dead_letter_topic.ts";
-import type { ShareHost } from "./share_host.ts";
+import { ErrorCode } from "../../../base/error_code.ts";
+import { run, type Steps, waitFor } from "../../../base/steps.ts";
+import { QueueConfig } from "../../../contracts/log/share.ts";
+import { nodeOwner } from "../../../limits/memory_plan.ts";
+import type { Shard } from "../../coordinator/coordinator.ts";
+import { ConfigResource, holdOperations, type Topic } from "../../metadata/metadata.ts";
+import { addSource, alterTopic } from "../dead_letter_topic.ts";
+import type { ShareHost } from "../share_host.ts";
 
 const intervalMs = 1000;
 

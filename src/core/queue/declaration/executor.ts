@@ -6,21 +6,21 @@
 //
 // An explicit declaration fails unless the queue keeps its jobs, or the caller accepts their loss (ADR 265).
 
-import type { DeclareQueueRequest } from "../../../proto/kafka/1031_declare_queue.ts";
-import type { UseQueueRequest } from "../../../proto/kafka/1032_use_queue.ts";
-import { elementAt } from "../../base/arrays.ts";
-import { ErrorCode, errorNameOf } from "../../base/error_code.ts";
-import { partitionIndex, type TopicId } from "../../base/ids.ts";
-import { isRetriable } from "../../base/retriable.ts";
-import { type Steps, waitFor } from "../../base/steps.ts";
-import type { Action } from "../../contracts/access/acls.ts";
-import type { CommandResult, ConfigChange } from "../../contracts/host/commands.ts";
-import type { Call } from "../../contracts/host/node_contract.ts";
-import { QueueConfig } from "../../contracts/log/share.ts";
-import { keyPartitionerConfig } from "../../contracts/operations/keys.ts";
-import { ownerOf } from "../../limits/memory_plan.ts";
-import { type Operation, planReset, type Shard } from "../coordinator/coordinator.ts";
-import { truncateGroupId } from "../coordinator/groups.ts";
+import type { DeclareQueueRequest } from "../../../../proto/kafka/1031_declare_queue.ts";
+import type { UseQueueRequest } from "../../../../proto/kafka/1032_use_queue.ts";
+import { elementAt } from "../../../base/arrays.ts";
+import { ErrorCode, errorNameOf } from "../../../base/error_code.ts";
+import { partitionIndex, type TopicId } from "../../../base/ids.ts";
+import { isRetriable } from "../../../base/retriable.ts";
+import { type Steps, waitFor } from "../../../base/steps.ts";
+import type { Action } from "../../../contracts/access/acls.ts";
+import type { CommandResult, ConfigChange } from "../../../contracts/host/commands.ts";
+import type { Call } from "../../../contracts/host/node_contract.ts";
+import { QueueConfig } from "../../../contracts/log/share.ts";
+import { keyPartitionerConfig } from "../../../contracts/operations/keys.ts";
+import { ownerOf } from "../../../limits/memory_plan.ts";
+import { type Operation, planReset, type Shard } from "../../coordinator/coordinator.ts";
+import { truncateGroupId } from "../../coordinator/groups.ts";
 import {
   type BulkCommand,
   ConfigResource,
@@ -31,17 +31,21 @@ import {
   loggedOut,
   needsTracking,
   validateTopicName,
-} from "../metadata/metadata.ts";
-import { sourcesOf, validateDeadLetterName, validateDeadLetterTopic } from "./dead_letter_topic.ts";
+} from "../../metadata/metadata.ts";
+import {
+  sourcesOf,
+  validateDeadLetterName,
+  validateDeadLetterTopic,
+} from "../dead_letter_topic.ts";
 import {
   deadLetterDefaults,
   defaultDeadLetterTopic,
   groupDefaults,
   type Values,
 } from "./queue_defaults.ts";
-import { startTracking } from "./leader_commands.ts";
-import { checkTrackedTopic } from "./select/topic_checks.ts";
-import type { ShareHost } from "./share_host.ts";
+import { startTracking } from "../leader_commands.ts";
+import { checkTrackedTopic } from "../select/topic_checks.ts";
+import type { ShareHost } from "../share_host.ts";
 
 /** Null on success. */
 export type Failure = CommandResult | null;
