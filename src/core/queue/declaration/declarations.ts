@@ -11,7 +11,15 @@ import type { CommandResult } from "../../../contracts/host/commands.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
 import { holdOperations } from "../../metadata/metadata.ts";
-import { Declaration, type Failure, type Known } from "./executor.ts";
+import { Executor } from "./executor.ts";
+import {
+  type Failure,
+  type Known,
+  type Plan,
+  planDeclaration,
+  planFirstUse,
+  validateDeclaration,
+} from "./plan.ts";
 import { checkOrderedTopic } from "../select/topic_checks.ts";
 import type { ShareHost } from "../share_host.ts";
 
@@ -31,11 +39,11 @@ export class Declarations {
   }
 
   declare(call: Call<DeclareQueueRequest>, done: Done): void {
-    const declaration = new Declaration(this.#host, call, true);
+    const executor = new Executor(this.#host, call, true);
     // An invalid request must not leave a group behind.
-    const plan = declaration.plan(call.request);
-    if ("code" in plan) return done(plan);
-    this.#start(declaration, (known) => declaration.declare(call.request, known), done);
+    const changes = validateDeclaration(executor, call.request);
+    if ("code" in changes) return done(changes);
+    this.#start(executor, (known) => planDeclaration(executor, call.request, known), done);
   }
 
   use(call: Call<UseQueueRequest>, done: Done): void {
@@ -49,8 +57,8 @@ export class Declarations {
       });
     const unordered = checkOrderedTopic(image, groupId, found);
     if (unordered !== null) return done(unordered);
-    const declaration = new Declaration(this.#host, call, false);
-    this.#start(declaration, (known) => declaration.use(known), done);
+    const executor = new Executor(this.#host, call, false);
+    this.#start(executor, (known) => planFirstUse(executor, known), done);
   }
 
   /** The topics in which the group has a hold. */
@@ -88,10 +96,12 @@ export class Declarations {
     );
   }
 
-  #start(declaration: Declaration, stepsOf: (known: Known) => Steps<Failure>, done: Done): void {
-    run(declaration.openGroup(), (known) =>
-      "code" in known ? done(known) : this.#enqueue(declaration.group, stepsOf(known), done),
-    );
+  #start(executor: Executor, planOf: (known: Known) => Plan | CommandResult, done: Done): void {
+    run(executor.openGroup(), (known) => {
+      if ("code" in known) return done(known);
+      const steps = executor.run(() => planOf(known));
+      this.#enqueue(executor.group, steps, done);
+    });
   }
 
   #enqueue(group: string, steps: Steps<Failure>, done: Done): void {
