@@ -67,7 +67,7 @@ export interface Checker extends Observer {
 }
 
 /** Each run has producers, plus a random subset of these. */
-const workloads: Readonly<Record<string, Workload>> = {
+export const workloads: Readonly<Record<string, Workload>> = {
   consumers,
   deleteRecords,
   fetchSessions,
@@ -84,6 +84,16 @@ const workloads: Readonly<Record<string, Workload>> = {
   share,
   retention,
 };
+
+/** Each of these runs if the parameter of its name is 1. */
+export const optionalWorkloads = [
+  ["heldQueue", heldQueue],
+  ["conditionalWrites", conditionalWrites],
+  ["keyReads", keyReads],
+  ["orderedQueue", orderedQueue],
+  ["trackedQueue", trackedQueue],
+  ["delays", delays],
+] as const;
 
 const checkers: readonly ((scenario: Scenario) => Checker)[] = [
   checkMetadata,
@@ -108,12 +118,8 @@ function* startWorkloads(scenario: Scenario): Task {
   if (scenario.parameters.strategy !== "per_partition")
     scenario.spawn("disk space", fillDisks(scenario));
   for (const name of scenario.parameters.workloads) workloads[name]?.(scenario);
-  if (scenario.parameters.heldQueue === 1) heldQueue(scenario);
-  if (scenario.parameters.conditionalWrites === 1) conditionalWrites(scenario);
-  if (scenario.parameters.keyReads === 1) keyReads(scenario);
-  if (scenario.parameters.orderedQueue === 1) orderedQueue(scenario);
-  if (scenario.parameters.trackedQueue === 1) trackedQueue(scenario);
-  if (scenario.parameters.delays === 1) delays(scenario);
+  for (const [name, start] of optionalWorkloads)
+    if (scenario.parameters[name] === 1) start(scenario);
 }
 
 /** Runs one seed and returns its counters. Throws on a violation. */

@@ -88,3 +88,18 @@ test("cluster clock: what was stamped before a jump forward still gets its whole
   tick(-2 * dayMs, 0, 0);
   expect(clock.timeBefore(dayMs)).toBe(startMs + env.now - dayMs);
 });
+
+test("cluster clock: the nodes of one machine have one vote", () => {
+  const { clock, tick } = start([0, 1, 2, 2, 2]);
+  expect(tick(0, 0, dayMs, dayMs, dayMs)).toEqual([0, 0]);
+  expect(clock.skewMs).toBe(0);
+});
+
+test("cluster clock: a corrected clock is trusted again", () => {
+  const { tick, stop } = start();
+  tick(0, dayMs, 0);
+  for (let i = 0; i < 4; i += 1) tick(0, 0, 0);
+  stop(2);
+  // The same error again is no longer known, so two clocks can only bound the time.
+  expect(tick(0, dayMs)).toEqual([0, dayMs]);
+});

@@ -4,8 +4,11 @@ import { expect, spyOn, test } from "bun:test";
 import type { FetchResponse } from "../../../proto/kafka/01_fetch.ts";
 import { elementAt, noBytes } from "../../../src/base/arrays.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
+import { run } from "../../../src/base/steps.ts";
 import { keyIndexConfig } from "../../../src/contracts/operations/keys.ts";
+import type { IndexView } from "../../../src/core/partition/keys/index_view.ts";
 import { batchesOf } from "../../../src/wire/batch.ts";
+import { digestOfKey } from "../../../src/wire/record_keys.ts";
 import { buildBatch, readBatch, type StoredRecord } from "../../../src/wire/records.ts";
 import type { ScriptedCluster, ScriptedNode } from "../scripted.ts";
 import { slot, Table } from "./compaction_fixture.ts";
@@ -153,6 +156,44 @@ test("key index: concurrent readers share the load of the tail", () => {
   leader.releaseReads();
   expect(results.map((result) => result())).toEqual([[[0, 1]], [[0, 2]]]);
   expect(reads.mock.calls.filter(([, client]) => client === undefined)).toHaveLength(1);
+});
+
+test("key index: a view does not trust a tail whose start a run has replaced", () => {
+  const { cluster } = new Table(uncompacted, 1, smallRuns);
+  const { keyIndexes } = partitionsOf(cluster);
+  const viewOf = keyIndexes.view.bind(keyIndexes);
+  const views: IndexView[] = [];
+  using _view = spyOn(keyIndexes, "view").mockImplementation(function* (viewed) {
+    views.push(yield* viewOf(viewed));
+    return elementAt(views, views.length - 1);
+  });
+  /** Searches with the view of the first read. */
+  const find = () => {
+    const probes = [{ digest: digestOfKey(Buffer.from("k1")), bound: 0 }];
+    const results: unknown[] = [];
+    run(elementAt(views, 0).findFrom(probes, 0, 5, 10), (result) => void results.push(result));
+    return results[0];
+  };
+  fill(cluster, 5);
+  read(cluster, "k1");
+  expect(find()).toEqual({ offsets: [1], to: 5 });
+  fill(cluster, 10);
+  expect([runsOf(cluster).length, read(cluster, "k1").offsets]).toEqual([1, [1]]);
+  expect(find()).toEqual({ offsets: [], to: 0 });
+});
+
+test("key index: an abort hides only the records of its own producer", () => {
+  const cluster = startIndexed();
+  const aborting = new TestProducer(cluster, 2, "aborting");
+  const committing = new TestProducer(cluster, 2, "committing");
+  for (const producer of [aborting, committing]) {
+    producer.hasKeys = true;
+    producer.produce();
+  }
+  committing.end("commit");
+  aborting.end("abort");
+  cluster.tick(100, 50);
+  expect(read(cluster, "0").offsets).toEqual([1]);
 });
 
 test("key index: a read returns no record after its node has lost the partition", () => {

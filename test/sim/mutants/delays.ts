@@ -102,7 +102,23 @@ export const delayBugs: readonly PlantedBug[] = [
   },
 ];
 
+const clockTests = "src/core/partition/retention/cluster_clock.test.ts";
+
 export const scriptedDelayBugs: readonly ScriptedBug[] = [
+  {
+    name: "clock-vote-per-node",
+    description: "a machine with several nodes has a vote for each",
+    edits: [[clock, "clocks.set(this.#env.image.machineOf(node),", "clocks.set(node,"]],
+    violation: /toEqual/,
+    test: [clockTests, "the nodes of one machine have one vote"],
+  },
+  {
+    name: "clock-error-never-forgotten",
+    description: "a corrected clock keeps its old error",
+    edits: [[clock, "else errors.delete(machine);", ""]],
+    violation: /toEqual/,
+    test: [clockTests, "a corrected clock is trusted again"],
+  },
   {
     name: "delay-outbox-sent-before-commit",
     description: "an outbox entry is delivered before its step has committed",

@@ -182,4 +182,18 @@ export const scriptedJobBugs: readonly ScriptedBug[] = [
     test: [tests, "a rate limit holds"],
     violation: failed,
   },
+  {
+    name: "jobs-rebuild-ends-postponement",
+    description: "a postponed key starts jobs after a limit has changed",
+    edits: [[selector, "old.isPostponing(row)", "false"]],
+    test: ["src/core/queue/select/tracked/tracked_selector.test.ts", "a key stays postponed"],
+    violation: failed,
+  },
+  {
+    name: "jobs-short-id-digest",
+    description: "IDs are compared by 32 bits of their digests",
+    edits: [["src/core/queue/select/tracked/job_table.ts", "this.#ids[row] !== id || ", ""]],
+    test: ["src/core/queue/select/tracked/job_table.test.ts", "is another ID"],
+    violation: failed,
+  },
 ];

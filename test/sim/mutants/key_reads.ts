@@ -1,6 +1,6 @@
 // Planted bugs in the index of keys.
 
-import type { PlantedBug } from "./plant.ts";
+import type { PlantedBug, ScriptedBug } from "./plant.ts";
 
 const folder = "src/core/partition/keys";
 const reads = { keyReads: 1, portions: "small", durability: "fsync", nodes: 3, faults: "" };
@@ -37,5 +37,24 @@ export const keyReadBugs: readonly PlantedBug[] = [
     ],
     violation: /V1:/,
     overrides: { ...reads, keyReads: 0, conditionalWrites: 1, workloads: "" },
+  },
+];
+
+const races = "test/sim/broker/key_index_races.test.ts";
+
+export const scriptedKeyReadBugs: readonly ScriptedBug[] = [
+  {
+    name: "abort-matches-any-producer",
+    description: "a read by key omits a committed record inside another producer's aborted range",
+    edits: [[`${folder}/key_fetch.ts`, "each.producerId === batchProducerId(batch, 0) &&", ""]],
+    violation: /toEqual/,
+    test: [races, "an abort hides only the records of its own producer"],
+  },
+  {
+    name: "replaced-tail-is-trusted",
+    description: "a read by key searches a tail whose start another reader has dropped",
+    edits: [[`${folder}/key_indexes.ts`, "tail.start <= from ?", "true ?"]],
+    violation: /toEqual/,
+    test: [races, "a view does not trust a tail"],
   },
 ];

@@ -5,6 +5,7 @@ import { bugNamed } from "./catalog.ts";
 import { diskBugs } from "./disks.ts";
 import { availabilityBugs } from "./availability.ts";
 import { idempotencyKeyBugs } from "./idempotency_keys.ts";
+import { scriptedKeyReadBugs } from "./key_reads.ts";
 import { leavingBugs } from "./leaving.ts";
 import type { ScriptedBug } from "./plant.ts";
 import { quorumBugs } from "./quorum.ts";
@@ -50,6 +51,7 @@ export const scriptedBugs: readonly ScriptedBug[] = [
   ...scriptedMirrorBugs,
   ...scriptedShareBugs,
   ...scriptedJobBugs,
+  ...scriptedKeyReadBugs,
   ...scriptedLeaseBugs,
   ...scriptedDelayBugs,
   ...idempotencyKeyBugs,

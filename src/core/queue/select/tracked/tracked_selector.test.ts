@@ -4,10 +4,11 @@ import { expect, test } from "bun:test";
 import { concatBytes, elementAt } from "../../../../base/arrays.ts";
 import { ErrorCode } from "../../../../base/error_code.ts";
 import { Random } from "../../../../base/random.ts";
-import { JobHeader, JobState } from "../../../../contracts/log/jobs.ts";
+import { JobHeader, JobState, PostponeScope } from "../../../../contracts/log/jobs.ts";
 import {
   AcknowledgeType,
   type DeliveryState,
+  postponeType,
   RecordState,
   truncateState,
 } from "../../../../contracts/log/share.ts";
@@ -299,6 +300,23 @@ test("tracked selector: in a fair queue, a key with 1,000 jobs in backoff starts
   );
   for (let i = 0; i < 1001; i += 1) queue.settle(queue.take()[0] ?? -1, release, 1000);
   expect(queue.take()).toEqual([]);
+});
+
+test("tracked selector: a key stays postponed when a limit changes", () => {
+  const queue = new Queue([{ key: 1 }, { key: 1 }, { key: 2 }]);
+  expect(queue.take()).toEqual([0]);
+  const postponement = {
+    firstOffset: 0,
+    lastOffset: 0,
+    acknowledgeTypes: [postponeType],
+    delayMs: 50,
+    postponeScope: PostponeScope.key,
+  };
+  expect(queue.state.acknowledge("a", [postponement], queue.rules, queue.now)).toBe(0);
+  queue.rules = { ...queue.rules, concurrencyPerKey: 5 };
+  expect([queue.take(), queue.take()]).toEqual([[2], []]);
+  queue.now = 50;
+  expect([queue.take(), queue.take()]).toEqual([[0], [1]]);
 });
 
 test("tracked selector: a suspect that has the turn survives a load, and can be canceled or trimmed", () => {
