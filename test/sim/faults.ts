@@ -160,12 +160,11 @@ export const faults = {
   /** The wall clock steps in either direction, or the monotonic clock jumps forward. */
   clockJump(node, scenario) {
     const { random } = scenario;
-    if (random.chance(500)) node.wallSkewMs = random.below(120_000) - 60_000;
+    if (random.chance(500)) node.setWallSkew(random.below(120_000) - 60_000);
     else {
       node.monotonicSkewMs += random.below(5000);
       scenario.monotonicJumpAt = scenario.cluster.clock.now;
     }
-    node.wallSkewMsMax = Math.max(node.wallSkewMsMax, node.wallSkewMs);
     return noRepair;
   },
 

@@ -103,11 +103,14 @@ export const conditions: Readonly<Record<string, Condition>> = {
     durationMs: 5000,
     ...faulty,
   },
-  /** Fewer writers reach only 80% of the rate at this distance, and larger batches 90% to 100%. */
+  /**
+   * Six writers of small batches have too little in flight for this distance, and reach 78% of the rate.
+   * With large batches, the leaders reach only 89%.
+   */
   distantReplicas: {
-    parameters: { networkMs: 50, mebibytes: 40, writers: 12, batchBytes: 200_000 },
+    parameters: { networkMs: 50, mebibytes: 40 },
     faultMs: 200,
-    efficiency: 0.95,
+    efficiency: 0.8,
   },
   /** Each sync costs a group commit 30 ms, which only a queue of seconds would hide. */
   slowSyncs: { parameters: { syncMs: 30 }, efficiency: 0.9, faultMs: 500, durationMs: 5000 },

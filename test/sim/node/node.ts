@@ -54,6 +54,8 @@ export class SimNode {
   wallSkewMs = 0;
   /** The furthest that the wall clock has been ahead. */
   wallSkewMsMax = 0;
+  /** The calls of `setWallSkew` that have changed the clock. `atMs` is the true Unix time. */
+  readonly wallSteps: { readonly atMs: number; readonly skewMs: number }[] = [];
   /** The broker configs in which the next process differs from the other nodes. */
   readonly file = new Map<string, string>();
   diskDelayMs = 0;
@@ -85,6 +87,14 @@ export class SimNode {
   /** The process's monotonic clock. */
   get nowMs(): number {
     return Math.floor(this.cluster.clock.now - this.#startedAtMs) + this.monotonicSkewMs;
+  }
+
+  /** Steps the wall clock to this distance from the true time. */
+  setWallSkew(ms: number): void {
+    if (ms !== this.wallSkewMs)
+      this.wallSteps.push({ atMs: this.wallMs - this.wallSkewMs, skewMs: ms });
+    this.wallSkewMs = ms;
+    this.wallSkewMsMax = Math.max(this.wallSkewMsMax, ms);
   }
 
   get wallMs(): number {

@@ -3,7 +3,8 @@
 //
 //   D1  No record is in its topic before its due time, unless two machines' clocks have been that far ahead.
 //   D2  A committed record that was neither replaced nor canceled is appended.
-//   D3  No record is appended twice. No time of a schedule fires twice, unless those clocks were set back.
+//   D3  No record is appended twice. A time of a schedule fires again only if those clocks were set back
+//       across it by more than the tolerance, and then once for each step of a clock.
 //   D4  A record is never appended if its cancel has returned true, or its transaction was aborted.
 //   D5  With `wrongClock`, a batch that is sent again is not stored again.
 
@@ -11,6 +12,7 @@ import { ErrorCode } from "../../../src/base/error_code.ts";
 import { topicId } from "../../../src/base/ids.ts";
 import { Attribute } from "../../../src/contracts/log/batch_summary.ts";
 import { DelayHeader, delayTopicOf } from "../../../src/contracts/log/delays.ts";
+import { clockToleranceMs } from "../../../src/core/partition/partition.ts";
 import { batchesOf } from "../../../src/wire/batch.ts";
 import { textHeader, textOf, unwrap } from "../../../src/wire/delayed_records.ts";
 import { buildBatch, type NewRecord, readBatch, readPayload } from "../../../src/wire/records.ts";
@@ -76,10 +78,7 @@ function* misleadClock(scenario: Scenario): Task {
   const wrong = cluster.nodes.filter(({ id }) => cluster.options.machineOf(id) === machine);
   const others = cluster.nodes.filter((node) => !wrong.includes(node));
   const setClock = (hours = random.pick([-720, -50, -3, 0, 3, 50, 720])): void => {
-    for (const node of wrong) {
-      node.wallSkewMs = hours * 3_600_000;
-      node.wallSkewMsMax = Math.max(node.wallSkewMsMax, node.wallSkewMs);
-    }
+    for (const node of wrong) node.setWallSkew(hours * 3_600_000);
     scenario.count("wrongClocks");
   };
   while (scenario.isActive) {
@@ -127,8 +126,8 @@ class Target {
   readonly #scenario: Scenario;
   readonly #client: Client;
   readonly #positions = Array.from({ length: partitionCount }, () => 0);
-  /** By value, or for the schedule by due time. */
-  readonly #seen = new Set<string>();
+  /** How often each record was read: by value, or for the schedule by due time. */
+  readonly #seen = new Map<string, number>();
 
   constructor(scenario: Scenario) {
     this.#scenario = scenario;
@@ -168,11 +167,22 @@ class Target {
     const earlyMs = (this.notBefore.get(value) ?? due) - trueTimeOf(scenario);
     if (earlyMs > this.#aheadMsMax) fail(`D1: ${value} was appended ${earlyMs} ms early`);
     const identity = value === "tick" ? `tick ${due}` : value;
-    const mayRepeat = value === "tick" && this.#aheadMsMax > 0;
-    if (this.#seen.has(identity) && !mayRepeat) fail(`D3: ${identity} was appended twice`);
-    this.#seen.add(identity);
+    const count = this.#seen.get(identity) ?? 0;
+    if (count > (value === "tick" ? this.#repeatsMaxOf(due) : 0))
+      fail(`D3: ${identity} was appended ${count + 1} times`);
+    this.#seen.set(identity, count + 1);
     scenario.count(value === "tick" ? "scheduleTicks" : "delayedRecords");
     scenario.onProgress("delays");
+  }
+
+  /** The leader rearms a schedule only after a rewind beyond `clockToleranceMs` (ADR 270). */
+  #repeatsMaxOf(due: number): number {
+    const steps = this.#scenario.cluster.nodes.flatMap(({ wallSteps }) => wallSteps);
+    const aheadMs = this.#aheadMsMax;
+    const behindMs = -Math.min(0, ...steps.map(({ skewMs }) => skewMs));
+    if (aheadMs === 0 || aheadMs + behindMs <= clockToleranceMs) return 0;
+    const earliestMs = Math.min(...steps.map(({ atMs }) => atMs)) - behindMs;
+    return due > earliestMs ? steps.length : 0;
   }
 
   /** With fewer than three machines, a node may have no second opinion. */
