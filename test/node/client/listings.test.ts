@@ -55,11 +55,16 @@ test("cli: group list shows each lag", async () => {
 });
 
 test("http: one listing has the diagnosis of every group", async () => {
-  const { items } = (await get(`${node.base()}/v1/groups?diagnose=true&limit=1000`)).body;
+  const list = async () =>
+    (await get(`${node.base()}/v1/groups?diagnose=true&limit=1000`)).body.items;
+  const items = await list();
   expect(items.filter((each: object) => "diagnosis" in each)).toHaveLength(152);
-  for (const { group, diagnosis } of [items[0], items[2], items.at(-1)]) {
-    const report = (await get(`${node.base()}/v1/groups/${group}/lag`)).body;
-    expect(report).toMatchObject({ ...diagnosis, seconds: report.seconds });
-  }
+  // A new sample of the lag between two requests can change the trend.
+  for (const index of [0, 2, -1])
+    await until("a group's own report equals its diagnosis in the listing", async () => {
+      const { group, diagnosis } = (await list()).at(index);
+      const report = (await get(`${node.base()}/v1/groups/${group}/lag`)).body;
+      return Bun.deepMatch({ ...diagnosis, seconds: report.seconds }, report);
+    });
   expect(items[2].diagnosis).toMatchObject({ lag: 3, causes: [{ code: "no-members" }] });
 });
