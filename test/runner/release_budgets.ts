@@ -12,6 +12,7 @@ export const releaseBudgets: readonly Readonly<Record<string, number>>[] = [
     seeds: 390,
     "planted-changed": 440,
     "coverage-strict": 190,
+    "seeds-wrong-clock": 330,
   },
   {
     "test/release/golden/rolling_upgrade.long.test.ts": 130,
@@ -23,6 +24,8 @@ export const releaseBudgets: readonly Readonly<Record<string, number>>[] = [
     "chaos-delays-small": 40,
     "chaos-tiered-small": 50,
     "long-powercut": 30,
+    "long-kill": 90,
+    "long-exactly-once": 360,
     "long-differential": 70,
     "time-zones": 20,
   },

@@ -320,11 +320,16 @@ export const suites: readonly Suite[] = [
       needs: ["build", "kafka-jars"],
     },
   ),
-  long.command(
-    "long-exactly-once",
-    "transactional applications under kills",
-    "bun run exactly-once",
-    { ...machine, needs: ["build", "kafka-jars", "confluent"] },
+  ...[
+    ["long-exactly-once", "per_partition"],
+    ["long-exactly-once-striped", "per_record_hybrid per_record_coordinator"],
+  ].map(([name = "", strategies]) =>
+    long.command(
+      name,
+      `transactional applications under kills (${strategies})`,
+      `bun run exactly-once --strategies ${strategies}`,
+      { ...machine, needs: ["build", "kafka-jars", "confluent"] },
+    ),
   ),
   ...chaosPresets,
   long.command(

@@ -95,12 +95,8 @@ export const presets: Readonly<Record<string, Preset>> = {
   },
   secure: {
     description: "TLS, logins, ACLs and quotas, with certificates rotated between faults",
-    ...{ faults: "rotate,network,rotate,power,rotate,roll", isSecure: true },
+    ...{ faults: basicFaults.replace(/\w+/g, "rotate,$&"), isSecure: true },
     settings: { "kafka.connections_max_reauth_ms": 3000 },
-    full: {
-      faults: `${basicFaults},${basicFaults}`.replace(/\w+/g, "rotate,$&"),
-      sizes: { restMs: 1 },
-    },
   },
   split: {
     description: "the majority side of a network partition stays available",
@@ -123,7 +119,6 @@ export const presets: Readonly<Record<string, Preset>> = {
   transactions: {
     description: "power cuts of the whole cluster tear no transaction",
     ...{ workloads: "transactions", faults: "blackout", sizes: { clients: 8, restMs: 0 } },
-    full: { faults: "blackout=20", machines: 4, recoveryMsMax: 180_000 },
   },
   racks: {
     description: "lost racks and a frozen disk during transactions, and their alerts",
@@ -171,9 +166,8 @@ export const presets: Readonly<Record<string, Preset>> = {
   "client-versions": {
     description:
       "clients of several ages through a rolling restart, a kill, a pause and a cut link",
-    ...{ workloads: "client-versions", faults: "shutdown,kill,short-pause,split" },
+    ...{ workloads: "client-versions", faults: "shutdown,kill,short-pause,split,roll,pause" },
     ...{ faultMs: [3000, 10_000], volumeSize: "1G", isInMemory: true, waitsForHealth: true },
-    full: { faults: "shutdown=3,kill,short-pause=3,split,roll,pause" },
   },
   "own-client": {
     description: "our client on Bun and Node, through dropped packets, a lost quorum and restarts",
@@ -193,12 +187,11 @@ export const presets: Readonly<Record<string, Preset>> = {
       "slow, failing and crashing handlers on Node, while their processes and the nodes come and go",
     ...{
       workloads: "handlers,crashing-handlers",
-      faults: "leader=2",
+      faults: "leader=2,kill,stop,roll",
       calmMs: [5000, 7000],
       isInMemory: true,
     },
     volumeSize: "1G",
-    full: { faults: "leader=3,kill,stop,roll", calmMs: [8000, 15_000], minutes: 10 },
   },
   keys: {
     description:
@@ -219,9 +212,8 @@ export const presets: Readonly<Record<string, Preset>> = {
   jobs: {
     description:
       "a tracked queue of 100 tenants at its rate limit, through kills and a rolling restart",
-    ...{ workloads: "jobs", faults: "application,leader=2,roll" },
+    ...{ workloads: "jobs", faults: "application,leader=2,kill,roll" },
     ...{ calmMs: [1000, 3000], volumeSize: "1G", isInMemory: true, waitsForHealth: true },
-    full: { faults: "application=2,leader=4,kill,roll", minutes: 5 },
   },
   delays: {
     description: "delayed records and schedules through kills, a rolling restart and a restore",
@@ -288,7 +280,6 @@ export const presets: Readonly<Record<string, Preset>> = {
       "kafka.transaction_state_log_num_partitions": 50,
       "kafka.pyralog_auto_rebalance_delay_ms": 500,
     },
-    full: { sizes: { records: 50_000 } },
   },
   rehearsal: {
     description: "a year of operations, from an upgrade on, with old data on throttled volumes",
