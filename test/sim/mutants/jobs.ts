@@ -185,7 +185,7 @@ export const scriptedJobBugs: readonly ScriptedBug[] = [
   {
     name: "jobs-rebuild-ends-postponement",
     description: "a postponed key starts jobs after a limit has changed",
-    edits: [[selector, "old.isPostponing(row)", "false"]],
+    edits: [["src/core/queue/select/tracked/job_places.ts", "old.isPostponing(row)", "false"]],
     test: ["src/core/queue/select/tracked/tracked_selector.test.ts", "a key stays postponed"],
     violation: failed,
   },
