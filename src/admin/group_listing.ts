@@ -11,7 +11,6 @@ import {
   type EndsOf,
   type GroupLag,
   type GroupSummary,
-  listGroups,
 } from "./groups.ts";
 import { PartitionMap } from "./partition_map.ts";
 
@@ -21,28 +20,31 @@ const groupsPerRequest = 100;
 const manyGroupsVersion = 8;
 const namedTopicsVersion = 9;
 
-/** Yields the offsets of the groups that one request covers. It omits a group that has an error. */
-export async function* fetchOffsetsOfGroups(
+/** Divides groups into those that one request covers. */
+export function pagesOf<T>(groups: readonly T[]): T[][] {
+  return Array.from({ length: Math.ceil(groups.length / groupsPerRequest) }, (_, i) =>
+    groups.slice(i * groupsPerRequest, (i + 1) * groupsPerRequest),
+  );
+}
+
+/** Returns the offsets of one page of groups. It omits a group that has an error. */
+export async function fetchOffsetsOfPage(
   ids: readonly string[],
   send: (body: OffsetFetchRequest, versionMax: number) => Promise<OffsetFetchResponse | undefined>,
-): AsyncGenerator<Map<string, CommittedOffset[]>> {
-  for (let i = 0; i < ids.length; i += groupsPerRequest) {
-    const groups = ids
-      .slice(i, i + groupsPerRequest)
-      .map((groupId) => ({ groupId, memberId: null, memberEpoch: -1, topics: null }));
-    const body = { groupId: "", topics: [], groups, requireStable: false };
-    const found = (await send(body, namedTopicsVersion))?.groups.filter(isSuccess);
-    yield new Map(
-      found?.map(({ groupId, topics }) => [
-        groupId,
-        topics.flatMap(({ name: topic, partitions }) =>
-          partitions.flatMap(({ partitionIndex: partition, committedOffset: offset, metadata }) =>
-            offset < 0 ? [] : { topic, partition, offset, metadata: metadata ?? "" },
-          ),
+): Promise<Map<string, CommittedOffset[]>> {
+  const groups = ids.map((groupId) => ({ groupId, memberId: null, memberEpoch: -1, topics: null }));
+  const body = { groupId: "", topics: [], groups, requireStable: false };
+  const found = (await send(body, namedTopicsVersion))?.groups.filter(isSuccess);
+  return new Map(
+    found?.map(({ groupId, topics }) => [
+      groupId,
+      topics.flatMap(({ name: topic, partitions }) =>
+        partitions.flatMap(({ partitionIndex: partition, committedOffset: offset, metadata }) =>
+          offset < 0 ? [] : { topic, partition, offset, metadata: metadata ?? "" },
         ),
-      ]),
-    );
-  }
+      ),
+    ]),
+  );
 }
 
 function isSuccess({ errorCode }: { readonly errorCode: number }): boolean {
@@ -84,17 +86,22 @@ export interface PendingLag {
   compute(endsOf: EndsOf): Promise<GroupLag[]>;
 }
 
-/** Describes the wanted groups that the node coordinates. It omits those that need a request of their own. */
-export async function listPendingLags(node: Endpoint, wanted: ReadonlySet<string>) {
+/** Describes groups that the node has listed. It omits those that need a request of their own. */
+export async function listPendingLags(node: Endpoint, groups: readonly GroupSummary[]) {
+  if (node.newestVersion("OffsetFetch") < manyGroupsVersion) return [];
+  const consumers = groups.filter(({ type }) => type !== "share");
+  const queues = new Set(groups.flatMap(({ group, type }) => (type === "share" ? group : [])));
+  return (await Promise.all([consumerLagsOf(node, consumers), queueLagsOf(node, queues)])).flat();
+}
+
+async function consumerLagsOf(node: Endpoint, groups: readonly GroupSummary[]) {
   const pending: PendingLag[] = [];
-  if (node.newestVersion("OffsetFetch") < manyGroupsVersion) return pending;
-  const own = (await listGroups(node)).groups.filter(({ group }) => wanted.has(group));
-  const consumers = own.filter(({ type }) => type !== "share");
-  const ids = consumers.map(({ group }) => group);
-  for await (const offsets of fetchOffsetsOfGroups(ids, (...args) =>
-    node.call("OffsetFetch", ...args),
-  )) {
-    const assignments = await assignmentsOf(node, consumers.splice(0, groupsPerRequest));
+  for (const page of pagesOf(groups)) {
+    const ids = page.map(({ group }) => group);
+    const [offsets, assignments] = await Promise.all([
+      fetchOffsetsOfPage(ids, (...args) => node.call("OffsetFetch", ...args)),
+      assignmentsOf(node, page),
+    ]);
     for (const [group, committed] of offsets) {
       const assigned = assignments.get(group);
       if (assigned === undefined) continue;
@@ -102,13 +109,20 @@ export async function listPendingLags(node: Endpoint, wanted: ReadonlySet<string
       pending.push({ group, partitions: [...committed, ...assigned], compute });
     }
   }
-  // Only the coordinator of a share group knows how many records are unfinished.
-  if (own.every(({ type }) => type !== "share") || node.newestVersion("ListQueues") < 0)
-    return pending;
-  const { groups } = await node.call("ListQueues", { name: null, includeRelated: false });
-  for (const { groupId: group, partitions } of groups.filter(({ groupId }) => wanted.has(groupId)))
-    pending.push({ group, partitions, compute: (endsOf) => computeShareLag(partitions, endsOf) });
   return pending;
+}
+
+/** Only the coordinator of a share group knows how many records are unfinished. */
+async function queueLagsOf(node: Endpoint, wanted: ReadonlySet<string>): Promise<PendingLag[]> {
+  if (wanted.size === 0 || node.newestVersion("ListQueues") < 0) return [];
+  const { groups } = await node.call("ListQueues", { name: null, includeRelated: false });
+  return groups
+    .filter(({ groupId }) => wanted.has(groupId))
+    .map(({ groupId: group, partitions }) => ({
+      group,
+      partitions,
+      compute: (endsOf) => computeShareLag(partitions, endsOf),
+    }));
 }
 
 /** Requests the end of each partition once. */

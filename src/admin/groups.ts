@@ -1,7 +1,9 @@
 // Consumer groups: members, committed offsets and lag.
 
+import type { ResponseOf } from "../../proto/schema.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { noTopicId, partitionIndex } from "../base/ids.ts";
+import type { apis } from "../wire/apis.ts";
 import { assignmentOf, createAssignmentBudget, describedPartitions } from "../wire/assignment.ts";
 import { checkResult, type Endpoint, keyOf, type PartitionId } from "./endpoint.ts";
 import { PartitionMap } from "./partition_map.ts";
@@ -80,10 +82,28 @@ export async function listGroups(
 
 /** Describes a classic, a KIP-848 or a share group. Fails with GROUP_ID_NOT_FOUND. */
 export async function describeGroup(node: Endpoint, group: string): Promise<GroupDescription> {
-  const request = { groups: [group], includeAuthorizedOperations: false };
-  const [result] = (await node.call("DescribeGroups", request)).groups;
-  // DescribeGroups reports a KIP-848 group as missing.
-  if (result?.groupState === "Dead") return describeConsumerGroup(node, group);
+  // Each API reports a group of another type as missing. Sending all three at once saves two round trips.
+  const includeAuthorizedOperations = false;
+  const request = { groupIds: [group], includeAuthorizedOperations };
+  const [classic, consumer, share] = await Promise.all([
+    node.call("DescribeGroups", { groups: [group], includeAuthorizedOperations }),
+    node.newestVersion("ConsumerGroupDescribe") < 0
+      ? null
+      : node.call("ConsumerGroupDescribe", request),
+    node.newestVersion("ShareGroupDescribe") < 0 ? null : node.call("ShareGroupDescribe", request),
+  ]);
+  if (classic.groups[0]?.groupState !== "Dead") return classicGroupOf(node, group, classic);
+  if (consumer === null) throw node.errorOf(ErrorCode.GROUP_ID_NOT_FOUND, `group ${group}`, null);
+  return consumer.groups[0]?.errorCode === ErrorCode.GROUP_ID_NOT_FOUND && share !== null
+    ? shareGroupOf(node, group, share)
+    : consumerGroupOf(node, group, consumer);
+}
+
+function classicGroupOf(
+  node: Endpoint,
+  group: string,
+  { groups: [result] }: ResponseOf<typeof apis.DescribeGroups>,
+): GroupDescription {
   const found = checkResult(node, result, `group ${group}`);
   // The group's leader chooses the assignments, so one limit covers all members.
   const budget = createAssignmentBudget();
@@ -104,14 +124,11 @@ export async function describeGroup(node: Endpoint, group: string): Promise<Grou
   };
 }
 
-async function describeConsumerGroup(node: Endpoint, group: string): Promise<GroupDescription> {
-  if (node.newestVersion("ConsumerGroupDescribe") < 0)
-    throw node.errorOf(ErrorCode.GROUP_ID_NOT_FOUND, `group ${group}`, null);
-  const request = { groupIds: [group], includeAuthorizedOperations: false };
-  const { groups } = await node.call("ConsumerGroupDescribe", request);
-  const isOther = groups[0]?.errorCode === ErrorCode.GROUP_ID_NOT_FOUND;
-  if (isOther && node.newestVersion("ShareGroupDescribe") >= 0)
-    return describeShareGroup(node, group);
+function consumerGroupOf(
+  node: Endpoint,
+  group: string,
+  { groups }: ResponseOf<typeof apis.ConsumerGroupDescribe>,
+): GroupDescription {
   const found = checkResult(node, groups[0], `group ${group}`);
   return {
     group,
@@ -133,9 +150,11 @@ async function describeConsumerGroup(node: Endpoint, group: string): Promise<Gro
   };
 }
 
-async function describeShareGroup(node: Endpoint, group: string): Promise<GroupDescription> {
-  const request = { groupIds: [group], includeAuthorizedOperations: false };
-  const { groups } = await node.call("ShareGroupDescribe", request);
+function shareGroupOf(
+  node: Endpoint,
+  group: string,
+  { groups }: ResponseOf<typeof apis.ShareGroupDescribe>,
+): GroupDescription {
   const found = checkResult(node, groups[0], `group ${group}`);
   return {
     group,

@@ -80,10 +80,13 @@ export async function explainLag(
   const { group: groupId, members } = group;
   if (group.type === "share") return explainShareLag(cluster, group, endsOf, limits);
   const [committed, progress] = await cluster.atCoordinator(groupId, async (node) => {
-    const offsets = await fetchOffsets(node, groupId);
-    if (node.newestVersion("DescribeProgress") < 0) return [offsets, null] as const;
-    const response = await node.call("DescribeProgress", { groupId });
-    return [offsets, checkResult(node, response, `group ${groupId}`)] as const;
+    const [offsets, response] = await Promise.all([
+      fetchOffsets(node, groupId),
+      node.newestVersion("DescribeProgress") < 0
+        ? null
+        : node.call("DescribeProgress", { groupId }),
+    ]);
+    return [offsets, response && checkResult(node, response, `group ${groupId}`)] as const;
   });
   const assigned = members.flatMap((member) => member.assigned);
   const positions = positionsOf(committed, assigned);
@@ -176,7 +179,15 @@ async function explainShareLag(
   const backlogs = mergeBacklogs(responses ?? [], offsets);
   const progressOf = PartitionMap.of(progress);
   await limits.pause();
-  const lags = await computeShareLag(progress, endsOf);
+  const lags = await computeShareLag(progress, async (all) => {
+    if (responses === null) return endsOf(all);
+    const ends = new PartitionMap<number | null>();
+    for (const id of all) {
+      const found = backlogs.get(id);
+      if (found !== undefined) ends.set(id, found.backlog?.end ?? null);
+    }
+    return ends;
+  });
   await limits.pause();
   const partitions = lags.map((each) => {
     const found = progressOf.get(each);

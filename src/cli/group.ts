@@ -8,9 +8,8 @@ import {
   IncompleteListError,
   KafkaError,
   type LagReport,
-  totalLag,
 } from "../client/client.ts";
-import { parseResetTarget, resetTargetForms, withoutRedriveGroups } from "../admin/admin.ts";
+import { parseResetTarget, resetTargetForms } from "../admin/admin.ts";
 import { QueueConfig } from "../contracts/log/share.ts";
 import { type Target, withClient } from "./connect.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
@@ -31,10 +30,7 @@ export async function list(target: Target, format: Format): Promise<void> {
   await withClient(target, async (client) => {
     const { groups } = client.admin;
     try {
-      const all = withoutRedriveGroups(await groups.list());
-      const lags = await groups.lags(all.map(({ group }) => group));
-      const rows = all.map((each) => ({ ...each, lag: totalLag(lags.get(each.group) ?? []) }));
-      await showGroups(format, rows);
+      await showGroups(format, await groups.listWithLags());
     } catch (error) {
       // Skip the lag, which would need the unreachable nodes.
       if (error instanceof IncompleteListError)

@@ -35,6 +35,7 @@ export class ImportBuffer {
       ...options,
       allowAutoTopicCreation: false,
       compressesOversized: true,
+      timesOutOnlyIfStalled: true,
     });
     this.#delayProducer = client.producer(options);
     this.#topic = topic;

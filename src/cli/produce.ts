@@ -99,6 +99,7 @@ export async function produce(
       acks,
       compression,
       deliveryTimeoutMs,
+      timesOutOnlyIfStalled: true,
       // The topic exists, but its delay topic may not.
       allowAutoTopicCreation: delay !== null,
     });

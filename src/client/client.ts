@@ -138,10 +138,15 @@ export type {
 /** An awaited send should not linger. Concurrent sends still share batches. */
 const topicProducer: ProducerOptions = { lingerMs: 0 };
 /**
- * A fetch of one job transfers the job's whole batch, so batches are small. A topic that a send had
- * created would have no retry settings.
+ * A fetch of one job reads the job's whole batch, so batches are as small as the distance allows. A topic
+ * that a send had created would have no retry settings.
  */
-const queueProducer = { ...topicProducer, batchBytes: 32 * 1024, allowAutoTopicCreation: false };
+const queueProducer = {
+  ...topicProducer,
+  batchBytes: 32 * 1024,
+  growsBatches: true,
+  allowAutoTopicCreation: false,
+};
 
 /**
  * The connection to one cluster. A process needs only one.

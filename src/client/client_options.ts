@@ -27,7 +27,10 @@ export interface ClientOptions {
   readonly clientId?: string;
   /** Time to connect and, if there are other nodes to try, for the first response. Default 5 s. */
   readonly connectTimeoutMs?: number;
-  /** Time to wait for a response, in addition to any long-poll wait. Default 30 s. */
+  /**
+   * How long a request and its response may make no progress, in addition to any long-poll wait. A transfer
+   * over a slow link can take longer. Default 30 s.
+   */
   readonly requestTimeoutMs?: number;
   /**
    * How long to retry while nodes are unreachable or leaders change. Default 30 s. For a consumer

@@ -1,10 +1,16 @@
 // Declares topics. Every step is safe to repeat, also from several processes at once.
 
-import type { DeclaredQueue, QueueSettings } from "../admin/admin.ts";
+import {
+  configValuesOf,
+  type DeclaredQueue,
+  describeConfigs,
+  type QueueSettings,
+} from "../admin/admin.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { keyPartitionerConfig } from "../contracts/operations/keys.ts";
 import type { Admin } from "./admin/admin.ts";
 import { KafkaError } from "./errors.ts";
+import type { Network } from "./network/network.ts";
 
 export type { DeclaredQueue, QueueSettings };
 export interface TopicSettings extends Pick<QueueSettings, "partitions" | "replicas" | "configs"> {
@@ -13,6 +19,11 @@ export interface TopicSettings extends Pick<QueueSettings, "partitions" | "repli
    * A new topic keeps its records forever, unless `configs` has a retention.
    */
   readonly orderBy?: "key" | undefined;
+}
+
+interface Host {
+  readonly admin: Admin;
+  readonly network: Network;
 }
 
 function hasCode(error: unknown, code: number): error is KafkaError {
@@ -32,12 +43,39 @@ async function create(admin: Admin, name: string, settings: TopicSettings): Prom
   }
 }
 
+/**
+ * Whether the topic is known to exist with these settings, as it does at most starts of a service. After an
+ * error, the other steps of the declaration retry or report it.
+ */
+async function isDeclared(host: Host, name: string, settings: TopicSettings): Promise<boolean> {
+  const { partitions = 1, configs, orderBy } = settings;
+  const wanted = configValuesOf({
+    ...configs,
+    ...(orderBy && { [keyPartitionerConfig]: "murmur2" }),
+  });
+  const describe = async () => describeConfigs(await host.network.any(), { topic: name });
+  const [topic, entries] = await Promise.all([
+    host.admin.findTopic(name),
+    // A user may be allowed to change the configs, and not to read them.
+    wanted.length === 0 ? [] : describe().catch(() => []),
+  ]);
+  const own = entries.filter(({ source }) => source === "topic");
+  return (
+    (topic?.partitions.length ?? 0) >= partitions &&
+    wanted.every((config) =>
+      own.some((each) => each.name === config.name && each.value === config.value),
+    )
+  );
+}
+
 export async function declareTopic(
-  admin: Admin,
+  host: Host,
   name: string,
   settings: TopicSettings,
 ): Promise<void> {
   const { partitions = 1, configs = {} } = settings;
+  const { admin } = host;
+  if (await isDeclared(host, name, settings)) return;
   if (await create(admin, name, settings)) return;
   if (Object.keys(configs).length > 0) await admin.configure({ topic: name }, configs);
   await grow(admin, name, partitions);

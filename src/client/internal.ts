@@ -7,6 +7,7 @@ export { toDelayed } from "./delays/delayed_sends.ts";
 export { isTransient } from "./errors.ts";
 export { type FetchedBatch, recordsOf } from "./records/fetched_batch.ts";
 export { commitOffsets } from "./group/group_offsets.ts";
+export { nextFetchBytes } from "./network/fetch_size.ts";
 export { backoffMs, Network, networkOptionsOf } from "./network/network.ts";
 export { atLeader, leaderOf, listOffsets } from "./consumer/offsets.ts";
 export { recordBytes } from "./producer/partition_queue.ts";

@@ -287,7 +287,7 @@ export class Topic<T, Input = T> extends Destination<T, Input> {
    */
   declare(settings: TopicSettings = {}): Promise<void> {
     checkOptions("declare", settings, topicRules);
-    return declareTopic(this.host.admin, this.name, settings);
+    return declareTopic(this.host, this.name, settings);
   }
 
   /**

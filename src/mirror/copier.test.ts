@@ -1,4 +1,4 @@
-import { expect, test } from "bun:test";
+import { expect, mock, test } from "bun:test";
 import { ErrorCode } from "../base/error_code.ts";
 import { noTopicId } from "../base/ids.ts";
 import type { Clusters } from "./cluster.ts";
@@ -10,7 +10,8 @@ test("mirror: a batch that the source cannot serve stops its partition with a re
   const partitions = [{ partitionIndex: 0, errorCode, divergingEpoch: { endOffset: -1 } }];
   const connection = {
     newestVersion: () => 12,
-    call: async () => ({ errorCode: 0, responses: [{ topic: "t", partitions }] }),
+    lastFetch: { bytes: 1_000_000, ms: 4000 },
+    call: mock(async () => ({ errorCode: 0, responses: [{ topic: "t", partitions }] })),
   };
   const cluster = { network: { node: async () => connection, invalidate: () => {} } };
   const clusters = { source: cluster, destination: cluster } as unknown as Clusters;
@@ -24,6 +25,12 @@ test("mirror: a batch that the source cannot serve stops its partition with a re
   const copier = new Copier(clusters, Infinity, stop.signal);
   copier.copies.add(copy);
   await copier.run();
+  // The fetch was sized for one second of its link.
+  expect(connection.call).toHaveBeenCalledWith(
+    "Fetch",
+    expect.objectContaining({ maxBytes: 250_000 }),
+    12,
+  );
   expect(copy).toMatchObject({
     isStopped: true,
     sentTo: 7,

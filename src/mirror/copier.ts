@@ -7,6 +7,7 @@ import { elementAt, noBytes, viewOf } from "../base/arrays.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { FairQueue } from "../limits/fair_queue.ts";
 import { KafkaError, UnreachableError } from "../client/client.ts";
+import { nextFetchBytes } from "../client/internal.ts";
 import { oversizedBatchCode } from "../contracts/operations/batch_limits.ts";
 import { batchEndOffset } from "../wire/batch.ts";
 import { buildGap, convertBatches } from "../wire/mirrored_batches.ts";
@@ -135,9 +136,10 @@ export class Copier {
 
   async #fetch(node: number, parts: readonly ReturnType<typeof partOf>[]): Promise<Fetched[]> {
     const share = Math.max(mebibyte, allFetchesBytesMax / Math.max(1, this.#loops.size));
-    const maxBytes = Math.ceil(Math.min(fetchBytesMax, share, this.#bytesPerSecond / 4));
-    const partitionBytes = Math.ceil(maxBytes / Math.min(8, parts.length));
+    const bytesMax = Math.ceil(Math.min(fetchBytesMax, share, this.#bytesPerSecond / 4));
+    const partitionBytes = Math.ceil(bytesMax / Math.min(8, parts.length));
     const connection = await this.#clusters.source.network.node(node, "fetch mirror");
+    const maxBytes = Math.min(bytesMax, nextFetchBytes(connection.lastFetch));
     return fetchBatches(connection, parts, { maxWaitMs: 500, maxBytes, partitionBytes });
   }
 

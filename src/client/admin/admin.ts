@@ -120,7 +120,11 @@ export class Admin {
     ),
   };
   /** Changes the given configs of a topic or of brokers, and leaves the rest. */
-  readonly configure = this.#atController(admin.alterConfigs, checkConfigChange);
+  readonly configure = this.#atController(
+    (...args: Parameters<typeof admin.alterConfigs>) =>
+      admin.alterConfigs(...args).finally(() => this.#recordChange()),
+    checkConfigChange,
+  );
   /** Consumer groups and their offsets. */
   readonly groups: Groups;
   /** Work queues, with their settings and jobs. */
@@ -130,6 +134,8 @@ export class Admin {
   /** The records that wait for their due time. */
   readonly delays: Delays;
   readonly #network: Network;
+  /** When this client last deleted a topic or changed configs, in monotonic ms. */
+  #changedAt = -Infinity;
 
   constructor(network: Network) {
     this.#network = network;
@@ -229,7 +235,25 @@ export class Admin {
     const request = (node: Endpoint) => admin.deleteTopic(node, name, options.force);
     await this.#network
       .atController(tolerateRepeat(request, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, () => {}))
-      .finally(() => this.#network.invalidate(name));
+      .finally(() => {
+        this.#recordChange();
+        this.#network.invalidate(name);
+      });
+  }
+
+  #recordChange(): void {
+    this.#changedAt = performance.now();
+  }
+
+  /**
+   * Looks a topic up once, for a declaration. Returns null if the topic is missing, if the lookup fails, or if
+   * the node may lag: it has no controller, or may have yet to learn of a change by this client.
+   * @internal
+   */
+  async findTopic(name: string): Promise<TopicMetadata | null> {
+    if (performance.now() - this.#changedAt < propagationMsMax) return null;
+    const found = await this.#network.cluster([name], undefined, 0).catch(() => null);
+    return found === null || found.controller < 0 ? null : (found.topics[0] ?? null);
   }
 
   /** Raises the number of partitions to `count`. */

@@ -6,7 +6,7 @@ import { checkOptions, int32From, text } from "../arguments/arguments.ts";
 import { commitOffsets } from "../group/group_offsets.ts";
 import { check, tolerateRepeat } from "../network/responses.ts";
 import { KafkaError, shareAcrossCopies } from "../errors.ts";
-import type { Network } from "../network/network.ts";
+import type { Network, TopicMetadata } from "../network/network.ts";
 import { listOffsets, type PartitionId, type PartitionOffset, Time } from "../consumer/offsets.ts";
 import {
   type CommittedOffset,
@@ -54,24 +54,48 @@ export class Groups {
    * @throws IncompleteListError if a coordinator is unavailable.
    */
   async list(): Promise<readonly GroupSummary[]> {
-    return this.#network.withRetries(async () => {
-      const responses = await this.#network.eachNode(async (node, id) => {
+    return (await this.#list()).found;
+  }
+
+  /** For the CLI: like `list` and `lags`, in fewer round trips. It leaves out the groups of redrives. @internal */
+  async listWithLags(): Promise<readonly (GroupSummary & { readonly lag: number | null })[]> {
+    // The groups' topics are not known yet, and looking them up later would take another round trip.
+    const [{ found, byNode }, { topics }] = await Promise.all([
+      this.#list(),
+      this.#network.cluster(),
+    ]);
+    const groups = admin.withoutRedriveGroups(found);
+    const wanted = new Set(groups.map(({ group }) => group));
+    const lags = await this.#lagsOf(wanted, async (_, id) => byNode.get(id) ?? [], topics);
+    return groups.map((each) => ({ ...each, lag: admin.totalLag(lags.get(each.group) ?? []) }));
+  }
+
+  #list() {
+    const network = this.#network;
+    return network.withRetries(async () => {
+      const listings = network.eachNode(async (node, id) => {
         // A node omits, without an error, the groups of a partition that it has yet to get or has just lost.
-        const before = await this.#network.partitionsAt(node, offsetsTopic);
-        const response = await admin.listGroups(node);
-        const after = await this.#network.partitionsAt(node, offsetsTopic);
+        // It runs the requests of a connection one after the other.
+        const [before, response, after] = await Promise.all([
+          network.partitionsAt(node, offsetsTopic),
+          admin.listGroups(node),
+          network.partitionsAt(node, offsetsTopic),
+        ]);
         const hasLed = (partition: number): boolean =>
           before[partition]?.leader === id &&
           before[partition].leaderEpoch === after[partition]?.leaderEpoch;
         return { id, hasLed, ...response };
       });
+      const [responses, { topics }] = await Promise.all([
+        listings,
+        network.cluster([offsetsTopic]),
+      ]);
       const found = [
         ...new Map(
           responses.flatMap(({ groups }) => groups.map((each) => [each.group, each] as const)),
         ).values(),
       ].sort((a, b) => (a.group < b.group ? -1 : 1));
       const successful = responses.filter(({ errorCode }) => errorCode === ErrorCode.NONE);
-      const { topics } = await this.#network.cluster([offsetsTopic]);
       const partitions = topics.flatMap((topic) => topic.partitions);
       // The topic is hidden from a user who may not describe it.
       if (partitions.length === 0)
@@ -82,7 +106,7 @@ export class Groups {
       );
       if (missing.length > 0)
         throw new IncompleteListError(found, missing.length, partitions.length);
-      return found;
+      return { found, byNode: new Map(responses.map(({ id, groups }) => [id, groups])) };
     });
   }
 
@@ -113,10 +137,20 @@ export class Groups {
   }
 
   /** Like `lag` for each of the groups, with a few requests for every hundred of them. */
-  async lags(groups: readonly string[]): Promise<ReadonlyMap<string, readonly GroupLag[]>> {
-    const wanted = new Set(groups);
-    const pending = await this.#network.eachNode((node) => admin.listPendingLags(node, wanted));
-    const lags = await admin.computeLags(pending.flat(), (all) => this.#endsOf(all));
+  lags(groups: readonly string[]): Promise<ReadonlyMap<string, readonly GroupLag[]>> {
+    return this.#lagsOf(new Set(groups), async (node) => (await admin.listGroups(node)).groups);
+  }
+
+  async #lagsOf(
+    wanted: ReadonlySet<string>,
+    groupsAt: (node: admin.Endpoint, id: number) => Promise<readonly GroupSummary[]>,
+    topics?: readonly TopicMetadata[],
+  ): Promise<ReadonlyMap<string, readonly GroupLag[]>> {
+    const pending = await this.#network.eachNode(async (node, id) => {
+      const own = (await groupsAt(node, id)).filter(({ group }) => wanted.has(group));
+      return admin.listPendingLags(node, own);
+    });
+    const lags = await admin.computeLags(pending.flat(), (all) => this.#endsOf(all, topics));
     // This follows a coordinator that has moved, or throws the group's error.
     for (const group of wanted) if (!lags.has(group)) lags.set(group, await this.lag(group));
     return lags;
@@ -124,6 +158,7 @@ export class Groups {
 
   /** Like `lag`, with its age, trend and causes. For Apache Kafka, these are null or empty. */
   explainLag(group: GroupDescription): Promise<admin.LagReport> {
+    for (const { id } of this.#network.nodes) this.#network.connectAhead(id);
     return admin.explainLag(this.#network, group, (all) => this.#endsOf(all));
   }
 
@@ -138,8 +173,14 @@ export class Groups {
     return this.#network.atCoordinator(group, (node) => admin.describeShareProgress(node, group));
   }
 
-  async #endsOf(all: readonly PartitionId[]): Promise<admin.PartitionMap<number | null>> {
-    const { topics } = await this.#network.cluster([...new Set(all.map((each) => each.topic))]);
+  /** `known` is the metadata of the same operation, which spares a lookup if it has every topic. */
+  async #endsOf(
+    all: readonly PartitionId[],
+    known: readonly TopicMetadata[] = [],
+  ): Promise<admin.PartitionMap<number | null>> {
+    const names = new Set(all.map((each) => each.topic));
+    let topics: readonly TopicMetadata[] = known.filter(({ name }) => names.has(name));
+    if (topics.length < names.size) ({ topics } = await this.#network.cluster([...names]));
     const ends = new admin.PartitionMap<number | null>();
     const online: PartitionId[] = [];
     for (const { name: topic, partitions } of topics)

@@ -6,10 +6,12 @@ import { checkArgument, checkOptions, groupName, topicName } from "../arguments/
 import { queueRules } from "../arguments/declaration_rules.ts";
 import { KafkaError, UsageError } from "../errors.ts";
 import type { Connection } from "../network/connection.ts";
-import type { Network } from "../network/network.ts";
+import type { Network, TopicMetadata } from "../network/network.ts";
 import { QueueJobs } from "../queue/queue_jobs.ts";
 
 interface TopicWaiter {
+  /** @internal */
+  findTopic(name: string): Promise<TopicMetadata | null>;
   waitForTopic(name: string, partitions: number): Promise<unknown>;
 }
 
@@ -81,12 +83,15 @@ export class Queues {
         );
       return admin.declareQueue(node, id, settings);
     };
+    // If the topic exists already, this lookup spares the wait for it.
+    const existing = this.#admin.findTopic(topic);
     const queue = await this.#network.atCoordinator(group, declare).catch((cause: unknown) => {
       const isUsage = cause instanceof KafkaError && usageCodes.includes(cause.code);
       throw isUsage ? new UsageError(cause.message, { cause }) : cause;
     });
     this.#jobs.get(`${topic} ${group}`)?.forgetTracking();
-    await this.#admin.waitForTopic(topic, queue.partitions);
+    if (((await existing)?.partitions.length ?? 0) < queue.partitions)
+      await this.#admin.waitForTopic(topic, queue.partitions);
     return queue;
   }
 }

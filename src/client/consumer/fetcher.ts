@@ -256,6 +256,7 @@ export class Fetcher {
   }
 
   async #lookUpPositions({ node, partitions }: FetchGroup): Promise<void> {
+    if (this.#state === "fetching") this.#network.connectAhead(node, this.#purpose);
     const list = (queries: readonly TimeQuery[]) =>
       listOffsetsAt(this.#network, node, queries, this.#options.isolation);
     const [starts, ends] = await Promise.all([

@@ -22,7 +22,7 @@ import { type Position, positionsOf } from "../consumer/fetched_partition.ts";
 import { Fetcher } from "../consumer/fetcher.ts";
 import { commitOffsets } from "./group_offsets.ts";
 import { GroupStart } from "./group_start.ts";
-import type { Network } from "../network/network.ts";
+import type { Network, TopicMetadata } from "../network/network.ts";
 import { keyOf, type PartitionId } from "../consumer/offsets.ts";
 import { type ConsumeOptions, type PartitionHost, PartitionWorker } from "./partition_worker.ts";
 import { RetryPolicy } from "../consumer/retry_policy.ts";
@@ -239,17 +239,29 @@ export class GroupWorker {
   }
 
   async #lookUpStarts(assigned: readonly GroupPartition[]) {
-    const { topics } = await this.#network.cluster(this.#membership.subscription.topics);
-    const byId = new Map(topics.map((topic) => [topic.topicId, topic]));
-    const partitions = assigned.map(({ topicId, partition }) => {
-      const topic = byId.get(topicId);
-      if (topic?.partitions[partition] !== undefined)
+    const network = this.#network;
+    const names = this.#membership.subscription.topics;
+    const withNames = (topics: readonly TopicMetadata[]) => {
+      const byId = new Map(topics.map((topic) => [topic.topicId, topic]));
+      return assigned.flatMap(({ topicId, partition }) => {
+        const topic = byId.get(topicId);
+        if (topic?.partitions[partition] === undefined) return [];
+        // The offsets are looked up at the leader next.
+        network.connectAhead(topic.partitions[partition].leader);
         return { topic: topic.name, topicId, partition };
-      // Either this node's metadata or the assignment is behind.
-      throw new KafkaError(ErrorCode.UNKNOWN_TOPIC_ID, `topic ${topicId}`);
-    });
-    await this.#host.fetcher.loadTopics([...new Set(partitions.map(({ topic }) => topic))]);
-    return this.#start.assignmentsOf(partitions, this.#membership);
+      });
+    };
+    let partitions = withNames(names.flatMap((name) => network.cachedTopic(name) ?? []));
+    if (partitions.length < assigned.length)
+      partitions = withNames((await network.cluster(names)).topics);
+    // Either this node's metadata or the assignment is behind.
+    if (partitions.length < assigned.length)
+      throw new KafkaError(ErrorCode.UNKNOWN_TOPIC_ID, `topic ${names.join()}`);
+    const [, starts] = await Promise.all([
+      this.#host.fetcher.loadTopics([...new Set(partitions.map(({ topic }) => topic))]),
+      this.#start.assignmentsOf(partitions, this.#membership),
+    ]);
+    return starts;
   }
 
   /** Lines up those of the partitions that have work, and fills the free slots. */

@@ -1,6 +1,8 @@
 import { afterEach, describe, expect, test } from "bun:test";
 import { rejectionOf } from "../../../test/harness/rejection.ts";
 import { readFileSync } from "node:fs";
+import { once } from "node:events";
+import { type AddressInfo, createServer } from "node:net";
 import { join } from "node:path";
 import { removeScratchDir, scratchDir } from "../../../test/harness/process/child.ts";
 import { needTool, run } from "../../../test/harness/tools/tools.ts";
@@ -153,6 +155,44 @@ describe("client: a connection", () => {
     }
     expect(connection.isClosed).toBe(true);
   });
+
+  test("client: later requests do not extend the timeout of a dead connection", async () => {
+    const address = startServer((id, key) => (key === 18 ? versions(id) : null));
+    const connection = await Connection.open(address, options);
+    const error = rejectionOf(connection.request(apis.ListGroups, 5, listRequest));
+    while (!connection.isClosed) {
+      await connection.sendWithoutResponse(apis.ListGroups, 5, listRequest).catch(() => {});
+      await Bun.sleep(10);
+    }
+    expect((await error).message).toContain("ListGroups request timed out");
+  });
+
+  test("client: a request does not time out while the node is reading it", async () => {
+    const requestTimeoutMs = 1500;
+    // Far more than the kernel buffers.
+    const authBytes = new Uint8Array(64 * 2 ** 20);
+    const server = createServer((socket) => {
+      const startedAt = performance.now();
+      let count = 0;
+      socket.on("error", () => {});
+      socket.on("data", (chunk: Buffer) => {
+        if (count === 0) socket.write(versions(1));
+        count += chunk.length;
+        const aheadMs = count / 10_000 - (performance.now() - startedAt);
+        if (count > authBytes.length) socket.end();
+        else if (aheadMs > 0 && performance.now() - startedAt < 1.5 * requestTimeoutMs) {
+          socket.pause();
+          setTimeout(() => socket.resume(), aheadMs);
+        }
+      });
+    }).listen(0, "127.0.0.1");
+    await once(server, "listening");
+    const address = `127.0.0.1:${(server.address() as AddressInfo).port}`;
+    const connection = await Connection.open(address, { ...options, requestTimeoutMs });
+    const error = await rejectionOf(connection.request(apis.SaslAuthenticate, 1, { authBytes }));
+    server.close();
+    expect(error.message).toContain("the node closed the connection");
+  }, 20_000);
 
   test("client: an out-of-order or malformed response closes the connection", async () => {
     const misordered = startServer((id, key) => (key === 18 ? versions(id) : groups(id + 1, "x")));

@@ -1,22 +1,18 @@
 // A connection to one node. Requests are pipelined and responses arrive in request order, so one
-// timeout closes the whole connection. `open` negotiates API versions first.
+// timeout closes the whole connection. A timeout counts from the last byte that has moved (ADR 365).
+//
+// `open` negotiates API versions and logs in. Requests may be sent once `usable` has resolved, which can be a
+// round trip earlier (ADR 366). None of them returns before `open` has succeeded.
 
 import { connect, isIP, type Socket } from "node:net";
 import { type ConnectionOptions as TlsConnectOptions, connect as connectTls } from "node:tls";
 import { version as softwareVersion } from "../../../package.json" with { type: "json" };
-import { assert } from "../../base/assert.ts";
 import { ErrorCode } from "../../base/error_code.ts";
-import { featureName } from "../../contracts/operations/features.ts";
-import { responseBytesMax } from "../../limits/limits.ts";
+import { extensionsLevel } from "../../contracts/operations/features.ts";
 import type { Api, Fields, Struct } from "../../../proto/schema.ts";
-import { type AnyApi, type ApiName, apis } from "../../wire/apis.ts";
+import { type AnyApi, type ApiName, apis, isFetch } from "../../wire/apis.ts";
 import { decodeResponse } from "../../wire/codec.ts";
-import {
-  decodeResponseHeader,
-  encodeRequestFrame,
-  framePrefixBytes,
-  frameSize,
-} from "../../wire/frame.ts";
+import { decodeResponseHeader, encodeRequestFrame } from "../../wire/frame.ts";
 import { DecodeRejection } from "../../wire/rejection.ts";
 import { Writer } from "../../wire/writer.ts";
 import { fieldOf } from "../arguments/arguments.ts";
@@ -30,6 +26,10 @@ import {
   UnreachableError,
   UsageError,
 } from "../errors.ts";
+import type { Transfer } from "./fetch_size.ts";
+import { FrameDecoder } from "./frame_decoder.ts";
+import { type NodeVersions, noVersions, versionsOf } from "./node_versions.ts";
+import { Outbox } from "./outbox.ts";
 import { check } from "./responses.ts";
 import type { SaslOptions } from "./sasl.ts";
 import { type Endpoint } from "../../admin/admin.ts";
@@ -55,7 +55,7 @@ export interface ConnectionOptions {
   /** Sent in every request header. */
   readonly clientId: string;
   readonly connectTimeoutMs: number;
-  /** Time to wait for a response, in addition to any long-poll wait. */
+  /** How long a request and its response may make no progress, in addition to any long-poll wait. */
   readonly requestTimeoutMs: number;
   /** False means plaintext. */
   readonly tls: boolean | TlsOptions;
@@ -70,6 +70,8 @@ const sweepMs = 250;
 const overdueMs = 1000;
 /** The part of a session's lifetime after which the client authenticates again (KIP-368). */
 const sessionUsedMax = 0.8;
+/** What may follow the last message of a login. Until the node has checked that, it accepts little. */
+const earlyBytesMax = 4096;
 const softwareName = "pyralog-client";
 
 interface PendingRequest {
@@ -77,6 +79,8 @@ interface PendingRequest {
   readonly version: number;
   readonly correlationId: number;
   readonly sentAt: number;
+  /** The position in the outgoing stream after its last byte. */
+  readonly end: number;
   /** How long the request allows the broker to wait for records. */
   waitMs: number;
   readonly timeoutMs: number;
@@ -99,10 +103,25 @@ export class Connection implements Endpoint {
   readonly closeListeners = new Set<() => void>();
   /** When the last bytes arrived. Monotonic ms. */
   receivedAt = -Infinity;
+  /** The last response to a Fetch or ShareFetch. */
+  lastFetch: Transfer = { bytes: 0, ms: 0 };
+  /** The shortest time that a response has taken. */
+  roundTripMs = Infinity;
+  /** What the node supports. Until it has responded to ApiVersions, this is the assumption of `open`. */
+  versions = noVersions;
+  /** `open` has succeeded. */
+  isEstablished = false;
+  readonly #usable = Promise.withResolvers<Connection>();
+  readonly #established = Promise.withResolvers<void>();
   /** When the last request was queued, or else when the connection attempt began. */
   #sentAt = activeNow();
-  /** When the last whole response arrived. A request's timeout begins when it is the next in line. */
-  #respondedAt = -Infinity;
+  /**
+   * When the kernel last accepted bytes of the oldest request, or bytes ahead of it. It also accepts later
+   * requests on a dead connection, so those do not count.
+   */
+  #writtenAt = -Infinity;
+  /** When the first bytes of the next response arrived. */
+  #responseStartedAt = 0;
   /** Fails the connection attempt. Null unless one is in progress. */
   #abortConnect: ((error: Error) => void) | null = null;
   readonly #options: ConnectionOptions;
@@ -112,10 +131,7 @@ export class Connection implements Endpoint {
   readonly #slotWaiters: (() => void)[] = [];
   readonly #drainWaiters: (() => void)[] = [];
   #socket: Socket | null = null;
-  /** Requests that the kernel has not accepted in full. */
-  #unwrittenCount = 0;
-  #versions: ReadonlyMap<number, readonly [min: number, max: number]> = new Map();
-  #supportedLevel = 0;
+  #outbox: Outbox | null = null;
   #correlationId = 0;
   /** A broker that throttles this client does not read its requests, so they must not time out. */
   #throttledUntil = -Infinity;
@@ -133,6 +149,8 @@ export class Connection implements Endpoint {
   constructor(address: string, options: ConnectionOptions) {
     this.address = address;
     this.#options = options;
+    // The caller of `open` gets the error in any case.
+    void Promise.allSettled([this.#usable.promise, this.#established.promise]);
   }
 
   static open(address: string, options: ConnectionOptions): Promise<Connection> {
@@ -146,29 +164,57 @@ export class Connection implements Endpoint {
     }, sweepMs);
   }
 
-  /** Connects, negotiates API versions and logs in. `close` interrupts it. */
-  async open(versionsTimeoutMs = this.timeoutMs): Promise<Connection> {
+  /**
+   * Connects, negotiates API versions and logs in. `close` interrupts it. With `assumed` versions, nothing
+   * waits for the negotiation.
+   */
+  async open(
+    versionsTimeoutMs = this.timeoutMs,
+    assumed: NodeVersions | null = null,
+  ): Promise<Connection> {
     Connection.#watch(this);
     try {
       await this.#connect();
-      await this.#negotiate(versionsTimeoutMs);
-      await this.#authenticate();
+      this.versions = assumed ?? noVersions;
+      const negotiated = this.#negotiate(versionsTimeoutMs);
+      if (assumed === null) await negotiated;
+      await Promise.all([negotiated, this.#authenticate()]);
     } catch (error) {
       this.close();
+      this.#usable.reject(error);
+      this.#established.reject(error);
       throw error;
     }
+    this.isEstablished = true;
+    this.#outbox?.allowOnly(Infinity);
+    this.#usable.resolve(this);
+    this.#established.resolve();
     return this;
+  }
+
+  /** Resolves once requests can be sent. If `open` fails, this or those requests reject with its error. */
+  get usable(): Promise<Connection> {
+    return this.#usable.promise;
   }
 
   /** When the client began to wait for the node, in monotonic ms. Infinite if it is not waiting. */
   get waitingSince(): number {
-    const isBlocked = this.#abortConnect !== null || (this.#unwrittenCount > 0 && !this.isClosed);
+    const isBlocked = this.#abortConnect !== null || this.#hasUnwritten;
     return this.#pending[0]?.sentAt ?? (isBlocked ? this.#sentAt : Infinity);
   }
 
+  get #hasUnwritten(): boolean {
+    return this.#outbox?.isEmpty === false && !this.isClosed;
+  }
+
+  /** For how long the oldest request has made no progress. Negative if the client is not waiting. */
+  get #silentMs(): number {
+    return activeNow() - Math.max(this.waitingSince, this.#writtenAt, this.receivedAt);
+  }
+
   get isOverdue(): boolean {
-    const since = Math.max(this.waitingSince, this.receivedAt, this.#throttledUntil);
-    return activeNow() - since >= overdueMs + (this.#pending[0]?.waitMs ?? 0);
+    const silentMs = Math.min(this.#silentMs, activeNow() - this.#throttledUntil);
+    return silentMs >= overdueMs + (this.#pending[0]?.waitMs ?? 0);
   }
 
   /** Call it after a request that ends the long poll in flight, whose response is then due. */
@@ -204,11 +250,11 @@ export class Connection implements Endpoint {
    * what the cluster's finalized level does not allow yet.
    */
   supportsLevel(level: number): boolean {
-    return this.#supportedLevel >= level;
+    return this.versions.level >= level;
   }
 
   supports(api: AnyApi): boolean {
-    return this.#versions.has(api.key);
+    return this.versions.ranges.has(api.key);
   }
 
   /**
@@ -216,7 +262,7 @@ export class Connection implements Endpoint {
    * @throws KafkaError UNSUPPORTED_VERSION if there is none.
    */
   versionOf(api: AnyApi, cap = api.versions[1]): number {
-    const supported = this.#versions.get(api.key);
+    const supported = this.versions.ranges.get(api.key);
     const version = Math.min(cap, api.versions[1], supported?.[1] ?? -1);
     if (supported === undefined || version < Math.max(api.versions[0], supported[0])) {
       throw new KafkaError(ErrorCode.UNSUPPORTED_VERSION, `${api.name} at ${this.address}`);
@@ -260,7 +306,9 @@ export class Connection implements Endpoint {
       this.#slotWaiters.push(resolve);
       await promise;
     }
-    return this.#inSession(() => this.#sendRequest(api, version, value, timeoutMs));
+    const response = this.#inSession(() => this.#sendRequest(api, version, value, timeoutMs));
+    // With SCRAM, the node has yet to prove its identity.
+    return this.isEstablished ? response : response.finally(() => this.#established.promise);
   }
 
   /** Calls `send` immediately, unless the SASL session must be renewed first. */
@@ -277,27 +325,38 @@ export class Connection implements Endpoint {
     return send();
   }
 
+  /** Only Pyralog is known to read a request that arrives during a login. */
   async #authenticate(): Promise<void> {
     const { sasl } = this.#options;
-    if (sasl === undefined) return;
+    if (sasl === undefined) return this.#usable.resolve(this);
     const { runExchange } = await import("./sasl.ts");
-    const { mechanism } = sasl;
-    const { errorCode, mechanisms } = await this.#sendRequest(apis.SaslHandshake, 1, { mechanism });
-    check(
-      errorCode,
-      this.address,
-      `the listener accepts ${mechanisms.join(", ") || "no SASL mechanism"}`,
-    );
-    const version = this.versionOf(apis.SaslAuthenticate);
-    await runExchange(sasl, async (message) => {
+    const canPipeline = this.supportsLevel(extensionsLevel);
+    const handshake = this.#selectMechanism(sasl.mechanism);
+    if (!canPipeline) await handshake;
+    const exchange = runExchange(sasl, async (message, isLast) => {
+      // The last message has the credentials.
+      if (isLast) await handshake;
       const sentAt = performance.now();
+      const version = this.versionOf(apis.SaslAuthenticate);
       const request = { authBytes: Buffer.from(message) };
-      const response = await this.#sendRequest(apis.SaslAuthenticate, version, request);
+      const sent = this.#sendRequest(apis.SaslAuthenticate, version, request);
+      if (isLast && canPipeline && !this.isEstablished) {
+        this.#outbox?.allowOnly(earlyBytesMax);
+        this.#usable.resolve(this);
+      }
+      const response = await sent;
       check(response.errorCode, this.address, response.errorMessage);
       if (response.sessionLifetimeMs > 0)
         this.#reauthenticateAt = sentAt + response.sessionLifetimeMs * sessionUsedMax;
       return Buffer.from(response.authBytes).toString();
     });
+    await Promise.all([handshake, exchange]);
+  }
+
+  async #selectMechanism(mechanism: string): Promise<void> {
+    const { errorCode, mechanisms } = await this.#sendRequest(apis.SaslHandshake, 1, { mechanism });
+    const accepted = mechanisms.join(", ") || "no SASL mechanism";
+    check(errorCode, this.address, `the listener accepts ${accepted}`);
   }
 
   /** For Produce with acks=0. Resolves once the socket has accepted the bytes. */
@@ -310,7 +369,8 @@ export class Connection implements Endpoint {
       this.#throwIfClosed();
       this.#send(api, version, value);
     });
-    while (this.#unwrittenCount > 0 && !this.isClosed) {
+    if (!this.isEstablished) await this.#established.promise;
+    while (this.#hasUnwritten) {
       const { promise, resolve } = Promise.withResolvers<void>();
       this.#drainWaiters.push(resolve);
       await promise;
@@ -339,6 +399,7 @@ export class Connection implements Endpoint {
       version,
       correlationId,
       sentAt: this.#sentAt,
+      end: this.#outbox?.end ?? 0,
       waitMs: Number(value["maxWaitMs"] ?? 0),
       timeoutMs,
       complete: (bytes, supported, bodyStart) => {
@@ -372,13 +433,13 @@ export class Connection implements Endpoint {
     encodeRequestFrame(api, version, this.#correlationId, clientId, writer, value);
     writer.fillHoles();
     this.#sentAt = activeNow();
-    this.#unwrittenCount += 1;
-    this.#socket?.write(writer.written(), (error) => {
-      if (error) return this.#fail(this.#disconnectError());
-      this.#unwrittenCount -= 1;
-      if (this.#unwrittenCount === 0) for (const resume of this.#drainWaiters.splice(0)) resume();
-    });
+    this.#outbox?.add(writer.written());
     return this.#correlationId;
+  }
+
+  #onAccepted(position: number): void {
+    if (position < (this.#pending[0]?.end ?? Infinity)) this.#writtenAt = activeNow();
+    if (!this.#hasUnwritten) for (const resume of this.#drainWaiters.splice(0)) resume();
   }
 
   async #connect(): Promise<void> {
@@ -396,6 +457,10 @@ export class Connection implements Endpoint {
     try {
       const socket = openSocket(parsed, tls);
       this.#socket = socket;
+      this.#outbox = new Outbox(socket, {
+        onAccepted: (position) => this.#onAccepted(position),
+        onError: () => this.#fail(this.#disconnectError()),
+      });
       socket.once(tls === false ? "connect" : "secureConnect", resolve);
       socket.on("data", (chunk: Uint8Array) => this.#receive(chunk));
       // A close event follows each error. Once connected, a reset means the same as any other close.
@@ -436,23 +501,18 @@ export class Connection implements Endpoint {
     let response = await this.#sendRequest(apis.ApiVersions, 3, request, timeoutMs);
     // A broker that does not support this version responds in the v0 format.
     if (response.errorCode === ErrorCode.UNSUPPORTED_VERSION) {
+      this.versions = noVersions;
       response = await this.#sendRequest(apis.ApiVersions, 0, request, timeoutMs);
     }
     if (response.errorCode !== ErrorCode.NONE) {
       throw new KafkaError(response.errorCode, `ApiVersions at ${this.address}`);
     }
-    this.#supportedLevel =
-      response.supportedFeatures.find(({ name }) => name === featureName)?.maxVersion ?? 0;
-    this.#versions = new Map(
-      response.apiKeys.map(({ apiKey, minVersion, maxVersion }) => [
-        apiKey,
-        [minVersion, maxVersion] as const,
-      ]),
-    );
+    this.versions = versionsOf(response);
   }
 
   #receive(chunk: Uint8Array): void {
     this.receivedAt = activeNow();
+    if (!this.#input.isInFrame) this.#responseStartedAt = this.receivedAt;
     this.#input.push(chunk);
     for (;;) {
       const frame = this.#input.next();
@@ -475,7 +535,10 @@ export class Connection implements Endpoint {
       this.#fail(new UnreachableError(this.address, "sent an unexpected response"));
       return;
     }
-    this.#respondedAt = this.receivedAt;
+    this.roundTripMs = Math.min(this.roundTripMs, this.receivedAt - pending.sentAt);
+    if (isFetch(pending.api.key))
+      this.lastFetch = { bytes: frame.length, ms: this.receivedAt - this.#responseStartedAt };
+    this.#responseStartedAt = this.receivedAt;
     this.#slotWaiters.shift()?.();
     this.#mayNeedLogin = pending.api === apis.ApiVersions && this.#options.sasl === undefined;
     this.#isNew &&= loginApis.includes(pending.api);
@@ -496,7 +559,7 @@ export class Connection implements Endpoint {
     if (this.isOverdue) this.onOverdue();
     const first = this.#pending[0];
     if (first === undefined) return;
-    if (activeNow() < Math.max(first.sentAt, this.#respondedAt) + first.timeoutMs) return;
+    if (this.#silentMs < first.timeoutMs) return;
     if (activeNow() < this.#throttledUntil + this.#options.requestTimeoutMs) return;
     this.onTimeout();
     this.#fail(new UnreachableError(this.address, `${first.api.name} request timed out`));
@@ -513,63 +576,6 @@ export class Connection implements Endpoint {
     for (const resume of this.#slotWaiters.splice(0)) resume();
     for (const resume of this.#drainWaiters.splice(0)) resume();
     for (const listener of this.closeListeners) listener();
-  }
-}
-
-/**
- * A TLS listener responds to plaintext with an alert that starts with these bytes (RFC 8446, 5.1).
- */
-const tlsAlert = 0x15;
-const tlsMajor = 3;
-
-/**
- * Splits incoming bytes into frames. Each frame has its own buffer, so views into it stay valid.
- */
-class FrameDecoder {
-  readonly #head = new Uint8Array(framePrefixBytes);
-  #headFilled = 0;
-  #body: Uint8Array | null = null;
-  #bodyFilled = 0;
-  #chunk: Uint8Array = new Uint8Array(0);
-
-  push(chunk: Uint8Array): void {
-    assert(this.#chunk.length === 0, "a chunk is consumed before the next one is pushed");
-    this.#chunk = chunk;
-  }
-
-  /**
-   * Returns the next frame without its length prefix, or null if incomplete. A TLS alert and an HTTP
-   * response are recognized.
-   */
-  next(): Uint8Array | "invalid" | "tls" | "http" | null {
-    while (this.#chunk.length > 0) {
-      if (this.#body === null) {
-        this.#headFilled += this.#fill(this.#head, this.#headFilled);
-        if (this.#headFilled < framePrefixBytes) return null;
-        const size = frameSize(this.#head, 0, framePrefixBytes, responseBytesMax);
-        if (size < framePrefixBytes + 4) {
-          this.#chunk = this.#chunk.subarray(this.#chunk.length);
-          if (String.fromCharCode(...this.#head) === "HTTP") return "http";
-          return this.#head[0] === tlsAlert && this.#head[1] === tlsMajor ? "tls" : "invalid";
-        }
-        this.#body = new Uint8Array(size - framePrefixBytes);
-        this.#bodyFilled = 0;
-        this.#headFilled = 0;
-      }
-      this.#bodyFilled += this.#fill(this.#body, this.#bodyFilled);
-      if (this.#bodyFilled < this.#body.length) return null;
-      const frame = this.#body;
-      this.#body = null;
-      return frame;
-    }
-    return null;
-  }
-
-  #fill(target: Uint8Array, filled: number): number {
-    const count = Math.min(target.length - filled, this.#chunk.length);
-    target.set(this.#chunk.subarray(0, count), filled);
-    this.#chunk = this.#chunk.subarray(count);
-    return count;
   }
 }
 

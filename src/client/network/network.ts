@@ -3,6 +3,7 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { formatAddress } from "../../base/address.ts";
+import { elementAt } from "../../base/arrays.ts";
 import { exponentialBackoffMs } from "../../base/backoff.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { noTopicId } from "../../base/ids.ts";
@@ -22,6 +23,7 @@ import {
   UsageError,
 } from "../errors.ts";
 import { Failover, type Role } from "./failover.ts";
+import { canServe, lookupVersions, type NodeVersions } from "./node_versions.ts";
 
 export interface NetworkOptions extends ConnectionOptions {
   /** Bootstrap servers as `host:port`. */
@@ -118,12 +120,20 @@ interface PooledConnection {
   readonly connection: Connection;
   readonly role: Role;
   readonly opened: Promise<Connection>;
+  /** Resolves once any request may be sent, which can be before the node has responded. */
+  readonly usable: Promise<Connection>;
 }
 
 export class Network {
   readonly options: NetworkOptions;
   /** A node has responded to Metadata, so the addresses and the credentials are right. */
   hasReachedCluster = false;
+  /** To the node that has last responded to Metadata, or 0. */
+  roundTripMs = 0;
+  /** What every node of the cluster supports, if a node has said so. */
+  #commonVersions: NodeVersions | null = null;
+  /** The client's first connection. */
+  #first: PooledConnection | null = null;
   /** By purpose and address. */
   readonly #connections = new Map<string, PooledConnection>();
   readonly #failover = new Failover({
@@ -299,7 +309,7 @@ export class Network {
       addresses.add(this.#slowAddress);
     for (const address of addresses) {
       try {
-        const connection = await this.#open("admin", address);
+        const connection = await this.#open("admin", address).opened;
         this.#preferredAddress = address;
         return connection;
       } catch (error) {
@@ -310,6 +320,27 @@ export class Network {
     throw last;
   }
 
+  /**
+   * Runs `use`, which sends Metadata, FindCoordinator or InitProducerId, against `any` node. A new client
+   * sends these before its first node has responded (ADR 366), and repeats them if that node cannot serve them.
+   */
+  async lookUpAtAny<T>(use: (connection: Connection) => Promise<T>): Promise<T> {
+    const { connection } = this.#first ?? this.#open("admin", elementAt(this.options.bootstrap, 0));
+    if (connection.isEstablished || connection.isClosed) return use(await this.any());
+    const early = connection.usable.then(use);
+    early.catch(() => {});
+    const [reached] = await Promise.allSettled([this.any()]);
+    const isTooOld =
+      this.options.sasl === undefined &&
+      connection.receivedAt > -Infinity &&
+      !canServe(connection.versions, lookupVersions);
+    if (isTooOld) connection.close();
+    else if (reached.status === "rejected") throw reached.reason;
+    else if (reached.value === connection) return early;
+    return use(await this.any());
+  }
+
+  /** The node may not have responded yet, so a request on the connection can be the first to fail. */
   async node(id: number, purpose: Purpose = "admin"): Promise<Connection> {
     let node = this.#nodes.get(id);
     if (node === undefined) {
@@ -323,32 +354,46 @@ export class Network {
         "not found in the cluster metadata",
       );
     }
-    return this.#open(purpose, node.address);
+    return this.#open(purpose, node.address).usable;
   }
 
   /**
-   * Sends a request to every node. Unreachable nodes are omitted from the result.
+   * Sends a request to every node. Unreachable nodes are omitted from the result. The known nodes get it while
+   * their list is refreshed, so `send` must change nothing.
    * @throws UnreachableError if no node responds.
    */
   async eachNode<T>(
     send: (connection: Connection, id: number) => Promise<T>,
   ): Promise<readonly T[]> {
-    await this.cluster([]);
-    const errors: UnreachableError[] = [];
-    const requests = this.nodes.map(({ id }) =>
-      this.withRetries(async () => {
-        try {
-          return [await send(await this.node(id), id)];
-        } catch (error) {
-          if (!(error instanceof UnreachableError)) throw error;
-          errors.push(error);
-          return [];
-        }
-      }),
-    );
-    const responses = (await Promise.all(requests)).flat();
-    if (responses.length === 0 && errors[0] !== undefined) throw errors[0];
+    const start = (id: number): Promise<PromiseSettledResult<T | UnreachableError>[]> =>
+      Promise.allSettled([
+        this.withRetries(async () => {
+          try {
+            return await send(await this.node(id), id);
+          } catch (error) {
+            if (error instanceof UnreachableError) return error;
+            throw error;
+          }
+        }),
+      ]);
+    const listed = this.cluster([]);
+    const started = new Map(this.nodes.map(({ id, address }) => [`${id} ${address}`, start(id)]));
+    const { nodes } = await listed;
+    const requests = nodes.map(({ id, address }) => started.get(`${id} ${address}`) ?? start(id));
+    const responses: T[] = [];
+    let unreachable: UnreachableError | null = null;
+    for (const result of (await Promise.all(requests)).flat()) {
+      if (result.status === "rejected") throw result.reason;
+      if (result.value instanceof UnreachableError) unreachable ??= result.value;
+      else responses.push(result.value);
+    }
+    if (responses.length === 0 && unreachable !== null) throw unreachable;
     return responses;
+  }
+
+  /** Begins to connect to a known node, for a request that will follow. That request reports any error. */
+  connectAhead(id: number, purpose: Purpose = "admin"): void {
+    if (this.#nodes.has(id)) this.node(id, purpose).catch(() => {});
   }
 
   /** The partitions of a topic as this connection's node sees them. Empty if it reports no such topic. */
@@ -377,8 +422,7 @@ export class Network {
   ): Promise<T> {
     const key = `${kind} ${id}`;
     return this.withRetries(async () => {
-      const node =
-        this.#coordinators.get(key) ?? (await this.#findCoordinator(await this.any(), kind, id));
+      const node = this.#coordinators.get(key) ?? (await this.#lookUpCoordinator(kind, id));
       const awaited = { kind, id, node };
       this.#awaitedCoordinators.add(awaited);
       try {
@@ -407,7 +451,7 @@ export class Network {
   /** See `FailoverHost`. */
   async #lookUpRoles(address: string, suspects: ReadonlySet<string>): Promise<string[] | null> {
     const isSuspect = (node: number) => suspects.has(this.#nodes.get(node)?.address ?? "");
-    const connection = await this.#open("admin", address);
+    const connection = await this.#open("admin", address).opened;
     const names = [...this.#usedTopics].filter((name) =>
       this.cachedTopic(name)?.partitions.some(({ leader }) => isSuspect(leader)),
     );
@@ -428,6 +472,15 @@ export class Network {
   #recordLoss(role: Role, node: number): void {
     const address = this.#nodes.get(node)?.address;
     if (address !== undefined) this.#failover.recordLoss(role, address);
+  }
+
+  /** A new client also needs the coordinator's address. */
+  async #lookUpCoordinator(kind: CoordinatorKind, id: string): Promise<number> {
+    const [, node] = await Promise.all([
+      this.#nodes.size === 0 ? this.#metadata([]) : null,
+      this.lookUpAtAny((connection) => this.#findCoordinator(connection, kind, id)),
+    ]);
+    return node;
   }
 
   async #findCoordinator(
@@ -457,7 +510,9 @@ export class Network {
 
   async #lookUp(name: string, mayCreate = false): Promise<TopicMetadata> {
     const before = this.#topics.get(name)?.topic;
-    const response = await this.#metadataAt(await this.any(), [name], undefined, mayCreate);
+    const response = await this.lookUpAtAny((node) =>
+      this.#metadataAt(node, [name], undefined, mayCreate),
+    );
     const topic = response.topics[0];
     if (topic === undefined) throw new KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR, `topic ${name}`);
     if (topic.errorCode !== ErrorCode.NONE) {
@@ -496,7 +551,7 @@ export class Network {
   }
 
   async #metadata(names: readonly string[] | null, timeoutMs?: number): Promise<MetadataResponse> {
-    return this.#metadataAt(await this.any(), names, timeoutMs);
+    return this.lookUpAtAny((node) => this.#metadataAt(node, names, timeoutMs));
   }
 
   async #metadataAt(
@@ -509,6 +564,8 @@ export class Network {
     const request = { ...metadataRequest(names), allowAutoTopicCreation };
     const response = await connection.request(apis.Metadata, version, request, timeoutMs);
     this.hasReachedCluster = true;
+    this.roundTripMs = connection.roundTripMs;
+    this.#commonVersions = connection.versions.isCommon ? connection.versions : null;
     for (const id of this.#nodes.keys())
       if (!response.brokers.some(({ nodeId }) => nodeId === id)) this.#recordLoss("node", id);
     this.#nodes.clear();
@@ -533,20 +590,28 @@ export class Network {
     return response;
   }
 
-  async #open(purpose: Purpose, address: string): Promise<Connection> {
+  #open(purpose: Purpose, address: string): PooledConnection {
     if (this.#closed) throw new UsageError("the client is closed");
     const key = `${purpose} ${address}`;
     const cached = this.#connections.get(key);
-    if (cached !== undefined && !cached.connection.isClosed) return cached.opened;
+    if (cached !== undefined && !cached.connection.isClosed) return cached;
     const timedOutAt = this.#timedOutAt.get(address) ?? -Infinity;
     if (this.#isInOutage && performance.now() - timedOutAt < unresponsiveMs)
       throw new UnreachableError(address, "did not respond to the last connection attempt");
     const connection = new Connection(address, this.options);
     connection.onTimeout = () => this.#onTimeout(connection);
     connection.onOverdue = () => this.#failover.check(connection);
-    const opened = this.#connect(connection);
-    this.#connections.set(key, { connection, role: roleOf(purpose), opened });
-    return opened;
+    const isGuess = this.#first === null && this.options.sasl === undefined;
+    // A node that has lost a connection may be frozen, and a write to it would be in doubt for nothing.
+    const common = cached === undefined && !this.#isInOutage ? this.#commonVersions : null;
+    const opened = this.#connect(connection, isGuess ? lookupVersions : common);
+    // The error also reaches a caller that waits only for `usable`.
+    opened.catch(() => {});
+    const usable = isGuess ? opened : connection.usable;
+    const pooled = { connection, role: roleOf(purpose), opened, usable };
+    this.#connections.set(key, pooled);
+    this.#first ??= pooled;
+    return pooled;
   }
 
   /**
@@ -566,13 +631,13 @@ export class Network {
   }
 
   /** A frozen node accepts connections, and would hold each request for its whole timeout. */
-  async #connect(connection: Connection): Promise<Connection> {
+  async #connect(connection: Connection, assumed: NodeVersions | null): Promise<Connection> {
     const { bootstrap, connectTimeoutMs, requestTimeoutMs } = this.options;
     if (!this.#isInOutage) {
       // Giving up early helps only if there is another node to try.
       const isOnlyNode = bootstrap.length === 1 && this.#nodes.size <= 1;
       const timeoutMs = Math.min(requestTimeoutMs, isOnlyNode ? Infinity : connectTimeoutMs);
-      return connection.open(timeoutMs);
+      return connection.open(timeoutMs, assumed);
     }
     const startedAt = performance.now();
     try {

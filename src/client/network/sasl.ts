@@ -25,16 +25,16 @@ export type SaslOptions =
     };
 
 /** Sends one SASL message and returns the server's response. */
-type Send = (message: string) => Promise<string>;
+type Send = (message: string, isLast: boolean) => Promise<string>;
 
 export async function runExchange(options: SaslOptions, send: Send): Promise<void> {
   if (options.mechanism === "OAUTHBEARER") {
-    const error = await send(`n,,\u0001auth=Bearer ${await options.token()}\u0001\u0001`);
+    const error = await send(`n,,\u0001auth=Bearer ${await options.token()}\u0001\u0001`, true);
     if (error !== "") throw failure(`the token was rejected: ${error}`);
     return;
   }
   const mechanism = findScramMechanism(options.mechanism);
-  if (mechanism === undefined) await send(`\0${options.username}\0${options.password}`);
+  if (mechanism === undefined) await send(`\0${options.username}\0${options.password}`, true);
   else await scram(mechanism, options, send);
 }
 
@@ -47,7 +47,7 @@ async function scram(
     createHmac(mechanism.hash, key).update(text).digest();
   const clientNonce = `r=${randomBytes(24).toString("hex")}`;
   const bare = `n=${username.replaceAll("=", "=3D").replaceAll(",", "=2C")},${clientNonce}`;
-  const serverFirst = await send(`n,,${bare}`);
+  const serverFirst = await send(`n,,${bare}`, false);
   const [nonce = "", salt = "", count = ""] = serverFirst.split(",", 3);
   if (!nonce.startsWith(clientNonce)) throw failure("the server changed the SCRAM nonce");
   // Too few iterations would make the proof easy to crack, and too many would stall the client.
@@ -63,7 +63,8 @@ async function scram(
   const clientKey = hmac(salted, "Client Key");
   const signature = hmac(createHash(mechanism.hash).update(clientKey).digest(), transcript);
   const proof = Buffer.from(clientKey.map((byte, i) => byte ^ signature.readUInt8(i)));
-  const [verifier] = (await send(`${withoutProof},p=${proof.toString("base64")}`)).split(",", 1);
+  const serverFinal = await send(`${withoutProof},p=${proof.toString("base64")}`, true);
+  const [verifier] = serverFinal.split(",", 1);
   if (verifier !== `v=${hmac(hmac(salted, "Server Key"), transcript).toString("base64")}`)
     throw failure("the server's SCRAM signature is invalid");
 }

@@ -115,6 +115,8 @@ export class PartitionQueue {
   #isKnownToLeader = false;
   /** End of the retry backoff, in monotonic ms. */
   notBefore = 0;
+  /** When the batches were last seen waiting only for a link that was moving, in monotonic ms. */
+  movedAt = -Infinity;
 
   constructor(topic: string, partition: number, identity: Identity, usage: BufferUsage) {
     this.#usage = usage;
@@ -146,6 +148,11 @@ export class PartitionQueue {
   /** Last Kafka error code of the oldest batch, or 0. */
   get lastError(): number {
     return (this.#inFlight[0] ?? this.#ready[0])?.lastError ?? 0;
+  }
+
+  /** Whether an attempt to send the oldest batch has failed. */
+  get hasFailed(): boolean {
+    return this.lastError !== 0 || (this.#inFlight[0] ?? this.#ready[0])?.isInDoubt === true;
   }
 
   /** Returns when the open batch's linger time expires, or null if there is no open batch. */

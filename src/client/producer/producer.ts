@@ -68,8 +68,11 @@ export class Producer {
     this.#sender.hasGivenTimestamps ||= record.timestamp !== undefined;
     buffer.recordCount += 1;
     let topic = topics.get(record.topic);
-    if (topic === undefined)
-      topics.set(record.topic, (topic = new ProducerTopic(record.topic, this.#sender)));
+    if (topic === undefined) {
+      topic = new ProducerTopic(record.topic, this.#sender);
+      topics.set(record.topic, topic);
+      this.#sender.onTopicAdded();
+    }
     topic.add(encoded, record, onDelivery);
   }
 

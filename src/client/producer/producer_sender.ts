@@ -12,7 +12,7 @@ import { apis } from "../../wire/apis.ts";
 import { batchCodec } from "../../wire/batch.ts";
 import { requestOwnRules } from "../../wire/record_validation.ts";
 import { activeNow } from "../network/clock.ts";
-import { compressBatch } from "../records/compression.ts";
+import { type Compression, compressBatch } from "../records/compression.ts";
 import type { Connection } from "../network/connection.ts";
 import {
   codeName,
@@ -24,13 +24,22 @@ import {
 } from "../errors.ts";
 import { backoffMs, type Network } from "../network/network.ts";
 import { keyOf } from "../consumer/offsets.ts";
-import { type Batch, type Identity, noIdentity, type PartitionQueue } from "./partition_queue.ts";
+import {
+  type Batch,
+  batchesInFlightMax,
+  type Identity,
+  noIdentity,
+  type PartitionQueue,
+} from "./partition_queue.ts";
 import type { ProducerOptions } from "./producer_options.ts";
 import { ProducerBuffer, type Stored } from "./producer_buffer.ts";
 import type { ProducerTopic } from "./producer_topic.ts";
 
 const requestsPerLeaderMax = 5;
 const requestBytesMax = 8 * 1024 * 1024;
+/** Where batches grow, those in flight to a partition carry 12.5 MB/s, up to a round trip of 200 ms. */
+const windowBytesPerMs = 12_500;
+const grownBatchBytesMax = 512 * 1024;
 const initBackoffMs = 250;
 const unacknowledged: Stored = { baseOffset: -1, logAppendTimeMs: -1, keyedLog: null };
 const acksOf = { all: -1, leader: 1, none: 0 } as const;
@@ -65,6 +74,8 @@ export class ProducerSender {
   #immediate: NodeJS.Immediate | undefined;
   /** The Produce requests in flight, to all leaders. */
   #requestCount = 0;
+  /** The moving average of their duration. Null before the first response. */
+  #latencyMs: number | null = null;
 
   constructor(network: Network, options: Required<ProducerOptions>) {
     this.network = network;
@@ -75,6 +86,28 @@ export class ProducerSender {
 
   get queues(): PartitionQueue[] {
     return [...this.topics.values()].flatMap(({ queues }) => [...queues.values()]);
+  }
+
+  /**
+   * The size at which a batch is closed. A leader deduplicates only five batches, so they must be larger to
+   * keep a longer round trip busy.
+   */
+  get batchBytes(): number {
+    const { batchBytes, growsBatches } = this.options;
+    if (!growsBatches) return batchBytes;
+    // A write takes a round trip to the leader, and one to its followers.
+    const latencyMs = this.#latencyMs ?? 2 * this.network.roundTripMs;
+    const needed = (windowBytesPerMs * latencyMs) / batchesInFlightMax;
+    return Math.max(batchBytes, Math.min(needed, grownBatchBytesMax));
+  }
+
+  get compression(): Compression {
+    return this.options.compression;
+  }
+
+  /** Requests the first producer ID beside the first topic's metadata. */
+  onTopicAdded(): void {
+    if (this.#needsIdentity && this.identity === noIdentity) this.#initProducerId();
   }
 
   /**
@@ -109,15 +142,16 @@ export class ProducerSender {
       for (const queue of topic.queues.values()) {
         const oldest = queue.oldest;
         if (oldest === null) continue;
+        const leader = topic.leaders[queue.partition]?.leader ?? -1;
+        const watchAt = oldest + this.options.deliveryTimeoutMs / 2;
         if (queue.partition >= topic.leaders.length) this.#failRemoved(queue, topic.leaders.length);
-        else this.#expire(queue, now - this.options.deliveryTimeoutMs);
+        else if (now >= watchAt) this.#expireUnlessMoving(queue, leader, now);
         if (queue.isEmpty) continue;
-        next = Math.min(next, Math.max(now + 100, oldest + this.options.deliveryTimeoutMs + 1));
+        next = Math.min(next, Math.max(now + 100, watchAt));
         const dueAt = this.#dueAt(queue);
         if (dueAt > now) next = Math.min(next, dueAt);
         if (dueAt > now && !queue.hasReady) continue;
         if (queue.notBefore > now) next = Math.min(next, queue.notBefore);
-        const leader = topic.leaders[queue.partition]?.leader ?? -1;
         if (leader >= 0) {
           const queues = byLeader.get(leader);
           if (queues === undefined) byLeader.set(leader, [queue]);
@@ -127,10 +161,10 @@ export class ProducerSender {
         else next = Math.min(next, topic.requestedAt + 101);
       }
     }
-    if (this.#needsIdentity) this.#initProducerId();
-    else
+    if (!this.#needsIdentity)
       for (const [id, queues] of byLeader)
         next = Math.min(next, this.#sendToLeader(id, queues, now));
+    else if (this.queues.some(({ isEmpty }) => !isEmpty)) this.#initProducerId();
     this.#wake(next);
   }
 
@@ -196,8 +230,11 @@ export class ProducerSender {
   #send(leader: Leader, connection: Connection, batches: Batches): void {
     leader.inFlight += 1;
     this.#requestCount += 1;
+    const sentAt = activeNow();
     this.#request(connection, batches)
       .then((responses) => {
+        const ms = activeNow() - sentAt;
+        this.#latencyMs = 0.75 * (this.#latencyMs ?? ms) + 0.25 * ms;
         // All batches of a request get the same jitter, so that they share a request again.
         const jitter = Math.random();
         for (const [i, [queue, batch]] of batches.entries()) {
@@ -206,7 +243,7 @@ export class ProducerSender {
           else this.#handleResponse(queue, batch, response, retryAt(batch, jitter));
         }
       })
-      .catch((error: unknown) => this.#handleFailure(batches, error))
+      .catch((error: unknown) => this.#handleFailure(connection, batches, error))
       .finally(() => {
         leader.inFlight -= 1;
         this.#requestCount -= 1;
@@ -312,12 +349,13 @@ export class ProducerSender {
     return batch.bytes !== bytes;
   }
 
-  #handleFailure(batches: Batches, error: unknown): void {
+  #handleFailure(connection: Connection, batches: Batches, error: unknown): void {
     const jitter = Math.random();
     for (const [queue, batch] of batches) {
-      if (error instanceof UnreachableError) {
+      // A login can fail at a node that has yet to learn of the user.
+      if (error instanceof UnreachableError || !connection.isEstablished) {
         this.topics.get(queue.topic)?.reload();
-        queue.retry(batch, true, retryAt(batch, jitter));
+        queue.retry(batch, error instanceof UnreachableError, retryAt(batch, jitter));
       } else this.#reject(queue, batch, error);
     }
   }
@@ -359,6 +397,15 @@ export class ProducerSender {
     if (batch.isInDoubt) this.#needsIdentity ||= this.options.acks === "all";
   }
 
+  /** A backlog can take a slow link longer than the delivery timeout. */
+  #expireUnlessMoving(queue: PartitionQueue, leaderId: number, now: number): void {
+    const { deliveryTimeoutMs, timesOutOnlyIfStalled } = this.options;
+    const leader = this.#leaders.get(leaderId);
+    const isMoving = leader !== undefined && leader.inFlight > 0 && !leader.connection?.isOverdue;
+    if (timesOutOnlyIfStalled && isMoving && !queue.hasFailed) queue.movedAt = now;
+    if (now - queue.movedAt > deliveryTimeoutMs) this.#expire(queue, now - deliveryTimeoutMs);
+  }
+
   /** Fails the batches that were created before `before`, and are not in flight. */
   #expire(queue: PartitionQueue, before: number, error?: KafkaError): void {
     if ((queue.openUntil(0) ?? Infinity) < before) queue.seal(this.options.compression);
@@ -386,7 +433,6 @@ export class ProducerSender {
    */
   #initProducerId(): void {
     if (this.#isInitializing || this.queues.some(({ inFlight }) => inFlight > 0)) return;
-    if (this.queues.every(({ isEmpty }) => isEmpty)) return;
     this.#isInitializing = true;
     newIdentity(this.network)
       .then((identity) => {
@@ -413,13 +459,16 @@ export class ProducerSender {
 }
 
 export async function newIdentity(network: Network): Promise<Identity> {
-  const connection = await network.withRetries(() => network.any());
-  const { errorCode, producerId, producerEpoch } = await connection.call("InitProducerId", {
-    transactionalId: null,
-    transactionTimeoutMs: 60_000,
-    producerId: none,
-    producerEpoch: -1,
-  });
+  const { errorCode, producerId, producerEpoch } = await network.withRetries(() =>
+    network.lookUpAtAny((connection) =>
+      connection.call("InitProducerId", {
+        transactionalId: null,
+        transactionTimeoutMs: 60_000,
+        producerId: none,
+        producerEpoch: -1,
+      }),
+    ),
+  );
   if (errorCode !== ErrorCode.NONE) throw new KafkaError(errorCode, "InitProducerId");
   return { producerId, producerEpoch };
 }

@@ -3,6 +3,7 @@
 import { partitionOfKey } from "../../wire/murmur2.ts";
 import type { BatchOptions, NewRecord } from "../../wire/records.ts";
 import { activeNow } from "../network/clock.ts";
+import type { Compression } from "../records/compression.ts";
 import { type EncodedRecords, planBatches } from "../records/encoded_records.ts";
 import { UsageError } from "../errors.ts";
 import type { Network, PartitionMetadata, TopicMetadata } from "../network/network.ts";
@@ -24,6 +25,8 @@ interface Sender {
   readonly buffer: ProducerBuffer;
   readonly topics: Map<string, ProducerTopic>;
   readonly identity: Identity;
+  readonly batchBytes: number;
+  readonly compression: Compression;
   pump(): void;
   onRecordAdded(now: number): void;
 }
@@ -74,7 +77,7 @@ export class ProducerTopic {
 
   /** Returns false, and adds nothing, if a record would have to wait for metadata. */
   tryAddAll(records: EncodedRecords, onDelivery: OnDelivery): boolean {
-    const { batchBytes, compression } = this.#sender.options;
+    const { batchBytes, compression } = this.#sender;
     const now = activeNow();
     this.#refresh(now);
     const count = this.leaders.length;
@@ -158,14 +161,13 @@ export class ProducerTopic {
   }
 
   #append(record: NewRecord, named: number | undefined, onDone: OnDelivery | null, now: number) {
-    const { options } = this.#sender;
     const bytes = recordBytes(record);
     const partition =
       named ??
       (record.key === null
         ? this.#sticky.pick(this.#usable, bytes)
         : partitionOfKey(record.key, this.leaders.length));
-    if (this.#queueOf(partition).add(record, bytes, onDone, options, now)) this.#sender.pump();
+    if (this.#queueOf(partition).add(record, bytes, onDone, this.#sender, now)) this.#sender.pump();
     else this.#sender.onRecordAdded(now);
   }
 

@@ -2,13 +2,13 @@
 // event and on a timer: it starts jobs, and gives each idle leader's session its next request.
 //
 //   waiting -> running     a slot is free
-//   waiting -> put back    it has waited for `waitMsMax`, or the worker stops
+//   waiting -> put back    it has waited for too long, or the worker stops
 //   running -> accepted | released | rejected | postponed
 //   any     -> lost        its lock has ended
 //
 // A job outlives its session and its leader: displaced_jobs.ts has it until a session adopts it.
 //
-// The worker holds `concurrency` jobs, and as many more as it expects to start within `prefetchMs`. The
+// The worker holds `concurrency` jobs, and as many more as it expects to start soon (prefetch.ts). The
 // leaders with a backlog share that room in turn. The others each get a long poll for all of it, so the
 // worker can get more jobs than it has room for, and then puts some back.
 
@@ -35,6 +35,7 @@ import type { PartitionId } from "../consumer/offsets.ts";
 import type { ConsumedRecord } from "../records/records.ts";
 import { JobAttempt, priorityOf, warnUntracked } from "./job_attempt.ts";
 import { PartitionWindow } from "./partition_window.ts";
+import { lateMs, Prefetch } from "./prefetch.ts";
 import { RetryPolicy } from "../consumer/retry_policy.ts";
 import { type SharedPartition, ShareMembership } from "./share_membership.ts";
 import { finish, type Job, putBack, type SessionHost, ShareSession } from "./share_session.ts";
@@ -56,7 +57,7 @@ interface Leader {
   session: ShareSession | null;
   isBusy: boolean;
   requestedAt: number;
-  /** Its last fetch returned as many jobs as it allowed. */
+  /** Its last fetch returned as many jobs, or about as many bytes, as it allowed. */
   hasBacklog: boolean;
   /** The room that is set aside for its fetch in flight. */
   reserved: number;
@@ -72,17 +73,13 @@ interface Leader {
   fetchNotBefore: number;
 }
 
-const prefetchMs = 100;
-/** A quarter of the default share.partition.max.record.locks. */
-const prefetchMax = 500;
-const waitMsMax = 1000;
 /**
  * How long a fetch waits if the worker has jobs of that leader, whose outcomes it delays; if it has only
  * other jobs, and may have no room when the fetch returns; and if it has none.
  */
 const [pollMsHolding, pollMsBusy, pollMsIdle] = [100, 500, 5000];
 /** The longest wait, which replaces `pollMsIdle` in a cluster that reports waits and failed nodes (README.md). */
-const pollMsLong = 30_000;
+const pollMsLong = 25_000;
 /** Outcomes that no fetch carries are sent at most this often, so that they share requests. An ordered queue's cannot wait. */
 const outcomeIntervalMs = 20;
 const tickMs = 100;
@@ -106,8 +103,10 @@ export class QueueWorker {
   readonly #leaders = new Map<number, Leader>();
   #waiting: Job[] = [];
   #runningCount = 0;
-  /** The moving average of a handler's duration. Infinite while it is unknown. */
-  #handlerMs = Infinity;
+  readonly #prefetch: Prefetch;
+  /** When `#pump` last ran, and when it last found that it had not run for two ticks. */
+  #pumpedAt = 0;
+  #blockedAt = 0;
   /** A suspect job whose turn has come. The worker takes no other job until it is done, or until `until`. */
   #isolated: { readonly job: Job; readonly until: number } | null = null;
   #timer: NodeJS.Timeout | undefined;
@@ -132,6 +131,7 @@ export class QueueWorker {
     this.#runner = runner;
     this.#options = options;
     this.#concurrency = options.concurrency ?? 1;
+    this.#prefetch = new Prefetch(this.#concurrency);
     this.#retries = new RetryPolicy(network, options, options.untilEmpty);
     this.#membership = new ShareMembership(
       network,
@@ -210,6 +210,8 @@ export class QueueWorker {
   #pump(): void {
     this.#scheduledAt = Infinity;
     const now = performance.now();
+    if (now - this.#pumpedAt > 2 * tickMs) this.#blockedAt = now;
+    this.#pumpedAt = now;
     if (this.#displaced.size > 0) this.#relocate(now);
     for (const leader of this.#leaders.values()) {
       const { session } = leader;
@@ -294,11 +296,11 @@ export class QueueWorker {
       this.#isolated = null;
     const suspect = this.#isolated?.job ?? this.#waiting.find(({ isSuspect }) => isSuspect);
     const isFull = this.#runningCount >= this.#concurrency;
+    const { waitMsMax } = this.#prefetch;
     this.#waiting = this.#waiting.filter((job) => {
       if (job.isLost || job.type !== null) return false;
       const isLate = isFull && now - job.receivedAt >= waitMsMax && job.session?.isPyralog;
-      // The handlers have become slower than their average says.
-      if (isLate) this.#handlerMs = Infinity;
+      if (isLate) this.#prefetch.onLate();
       if (!isLate && !this.#isStopped && (suspect ?? job) === job) return true;
       putBack(job);
       return false;
@@ -309,13 +311,11 @@ export class QueueWorker {
     if (this.#isStopped || this.#hasSuspect) return;
     const leaders = [...this.#leaders.values()];
     // A prefetched job would count against a limit long before it starts.
-    const prefetch = this.#isLimited
-      ? 0
-      : Math.floor(Math.min(prefetchMax, (this.#concurrency * prefetchMs) / this.#handlerMs));
+    const prefetch = this.#isLimited ? 0 : this.#prefetch.count;
     const reserved = leaders.reduce((sum, each) => sum + each.reserved, 0);
     const room =
       this.#concurrency + prefetch - this.#runningCount - this.#waiting.length - reserved;
-    if (room < Math.max(1, prefetch / 2)) return;
+    if (room < (this.#isLimited ? 1 : this.#prefetch.refillCount)) return;
     const ready = leaders.filter(
       (each) =>
         !each.isBusy &&
@@ -352,7 +352,12 @@ export class QueueWorker {
     leader.isPolling = pollMs > 0;
     leader.nodesDigest = this.#membership.nodesDigest;
     if (pollMs > pollMsBusy) leader.idlePoll = partitions;
+    const sentAt = performance.now();
     const { jobs, error } = await session.fetch(partitions, count, pollMs);
+    const now = performance.now();
+    // A handler that blocks the event loop would pass for distance.
+    const wasBlocked = this.#blockedAt > sentAt || now - this.#pumpedAt > 2 * tickMs;
+    if (error === null && !wasBlocked) this.#prefetch.onFetched(now - sentAt, pollMs);
     if (error === null) this.#isLimited = session.isLimited;
     for (const job of jobs) {
       this.#waiting.push(job);
@@ -361,7 +366,7 @@ export class QueueWorker {
     // A response is sorted by offset.
     if (session.isTracked && jobs.length > 0)
       this.#waiting.sort((a, b) => priorityOf(a) - priorityOf(b));
-    leader.hasBacklog = jobs.length >= count;
+    leader.hasBacklog = jobs.length >= count || (jobs.length > 0 && session.wasFull);
     if (jobs.length === 0 && partitions === window.partitions)
       window.onEmpty(this.#options.untilEmpty === true);
     if (error !== null || session.heldCount > 0 || session.isThrottled) window.reset();
@@ -378,7 +383,7 @@ export class QueueWorker {
     // The worker counts a lock's time from its request, or from `pollMsIdle` before the response.
     const canWaitLong = isPyralog && this.#membership.nodesDigest !== 0 && lockMs >= 3 * pollMsIdle;
     if (heldCount === 0 && this.#isIdle && canWaitLong)
-      return pollMsLong - pollMsIdle + msUntilBeat(pollMsIdle);
+      return Math.min(pollMsLong - pollMsIdle + msUntilBeat(pollMsIdle), session.waitMsMax);
     return Math.min(heldCount > 0 ? pollMsHolding : emptyMs, lockMs / 6);
   }
 
@@ -488,7 +493,7 @@ export class QueueWorker {
       ({ isBusy, session }) => !isBusy && !session?.hasOutcomes,
     );
     if (this.#isolated !== null || this.#waiting.length > 1) return false;
-    if (!isQuiet && now - job.receivedAt < waitMsMax) return false;
+    if (!isQuiet && now - job.receivedAt < lateMs) return false;
     this.#isolated = { job, until: now + isolationMsMax };
     if (!job.isProvisional) return true;
     job.session?.requestRenewal();
@@ -509,7 +514,7 @@ export class QueueWorker {
   #onOutcome(job: Job, error: RecordError | null, startedAt: number): void {
     const now = performance.now();
     const ms = now - startedAt;
-    this.#handlerMs = this.#handlerMs === Infinity ? ms : 0.9 * this.#handlerMs + 0.1 * ms;
+    this.#prefetch.onHandled(ms);
     this.#runningCount -= 1;
     if (error === null) finish(job, AcknowledgeType.accept);
     else if (error.cause instanceof Postpone && job.canPostpone) postpone(job, error.cause);

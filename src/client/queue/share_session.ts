@@ -19,6 +19,7 @@ import {
 import { extensionsLevel } from "../../contracts/operations/features.ts";
 import { apis } from "../../wire/apis.ts";
 import type { Connection } from "../network/connection.ts";
+import { nextFetchBytes } from "../network/fetch_size.ts";
 import { isTransient, KafkaError } from "../errors.ts";
 import { type Attempt, describeCause } from "../consumer/attempt.ts";
 import { keyOf, type PartitionId } from "../consumer/offsets.ts";
@@ -105,7 +106,12 @@ type JobsByPartition = ReadonlyMap<SessionPartition, readonly Job[]>;
 const version = 2;
 /** Progress travels with a renewal, at most this often. */
 const progressIntervalMs = 250;
-const fetchBytes = 16 * 1024 * 1024;
+const fetchBytesMax = 16 * 1024 * 1024;
+/** A response should take no longer than this to arrive, or a sixth of a lock, which is renewed after a third. */
+const transferMsMax = 1000;
+/** The part of the request timeout that a fetch leaves for its response after its wait. */
+const responseMs = 5000;
+const waitMsMin = 1000;
 const omitted: Result = {
   errorCode: ErrorCode.UNKNOWN_SERVER_ERROR,
   errorMessage: "the response lacks the partition",
@@ -137,6 +143,8 @@ export class ShareSession {
   isLimited = false;
   /** The queue has jobs that wait for its rate limit. */
   isThrottled = false;
+  /** The last response had at least half of the bytes that its fetch allowed, so more jobs may be waiting. */
+  wasFull = false;
   readonly connection: Connection;
   readonly #host: SessionHost;
   readonly #partitions = new Map<string, SessionPartition>();
@@ -163,6 +171,11 @@ export class ShareSession {
   /** Apache Kafka counts every delivery, and reads no request while a fetch waits. */
   get isPyralog(): boolean {
     return this.connection.supportsLevel(extensionsLevel);
+  }
+
+  /** The longest wait with which a fetch notices a dead connection within the request timeout. */
+  get waitMsMax(): number {
+    return Math.max(waitMsMin, this.connection.timeoutMs - responseMs);
   }
 
   onFinished(job: Job): void {
@@ -244,8 +257,11 @@ export class ShareSession {
       ),
     };
     const sentAt = performance.now();
-    const timeoutMs = maxWaitMs + this.connection.timeoutMs;
-    const response = await this.connection.request(apis.ShareFetch, version, request, timeoutMs);
+    const { connection } = this;
+    const afterWaitMs = Math.min(responseMs, connection.timeoutMs);
+    const timeoutMs = Math.max(connection.timeoutMs, maxWaitMs + afterWaitMs);
+    const response = await connection.request(apis.ShareFetch, version, request, timeoutMs);
+    this.wasFull = connection.lastFetch.bytes >= request.maxBytes / 2;
     const results = this.#resultsOf(response);
     this.lockMs = response.acquisitionLockTimeoutMs || this.lockMs;
     this.isOrdered = response.isOrdered;
@@ -289,9 +305,14 @@ export class ShareSession {
 
   #fetchRequest(maxRecords: number, maxWaitMs: number) {
     const { isPyralog } = this;
+    const targetMs = Math.min(transferMsMax, this.lockMs / 6);
     return {
       ...this.#next(),
-      ...{ maxWaitMs, minBytes: 1, maxBytes: fetchBytes, maxRecords, batchSize: maxRecords },
+      maxWaitMs,
+      minBytes: 1,
+      maxBytes: Math.min(fetchBytesMax, nextFetchBytes(this.connection.lastFetch, targetMs)),
+      maxRecords,
+      batchSize: maxRecords,
       ...{ shareAcquireMode: AcquireMode.recordLimit, isRenewAck: false },
       ...{ includeAbandoned: isPyralog, keepsLocks: isPyralog, confirmsStarts: isPyralog },
       ...{ topics: [], forgottenTopicsData: [] },

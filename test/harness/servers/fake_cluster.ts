@@ -94,6 +94,8 @@ export class FakeCluster {
     move: 0,
     loseLeadership: 0,
   };
+  /** By API key. Like an old Kafka broker, a node closes the connection on a newer version. */
+  readonly versionsMax = new Map<number, number>();
   /** Partitions that no node can read. */
   readonly unreadable = new Set<number>();
   #nextProducer = 100;
@@ -168,6 +170,7 @@ export class FakeCluster {
     const header = decodeRequestHeader(frame, 0, frame.length);
     if (header instanceof DecodeRejection) throw new Error("malformed request header");
     const { apiKey, apiVersion, correlationId, bodyStart } = header;
+    if (apiVersion > (this.versionsMax.get(apiKey) ?? Infinity)) return "disconnect";
     const reply = <Q extends Fields, R extends Fields>(
       api: Api<Q, R>,
       value: Struct<R>,
@@ -271,7 +274,7 @@ export class FakeCluster {
       apiKeys: supported.map(({ key, versions }) => ({
         apiKey: key,
         minVersion: versions[0],
-        maxVersion: versions[1],
+        maxVersion: this.versionsMax.get(key) ?? versions[1],
       })),
       throttleTimeMs: 0,
       supportedFeatures: [],

@@ -124,3 +124,15 @@ test.concurrent(
   },
   timeoutMs,
 );
+
+test.concurrent(
+  "client: a broker that lacks the versions of the first lookups serves them on the next connection",
+  async () => {
+    await using fixture = start();
+    const { cluster, send } = fixture;
+    cluster.versionsMax.set(apis.InitProducerId.key, 2);
+    expect((await send(0)).offset).toBe(0);
+    expect(cluster.requests.filter(({ apiKey }) => apiKey === apis.Produce.key)).toHaveLength(1);
+  },
+  timeoutMs,
+);

@@ -508,13 +508,15 @@ test(
       requests.mock.calls
         .filter(([api]) => api.name === "ShareFetch")
         .map(([, , request]) => (request as ShareFetchRequest).maxWaitMs);
-    const isIdle = () => (waits().at(-1) ?? 0) > 25_000;
+    const isIdle = () => (waits().at(-1) ?? 0) > 20_000;
     const attempts: number[] = [];
     const worker = start((signal) => queue.work((job) => attempts.push(job.attempt), { signal }));
     await until("the worker is idle", isIdle);
     await queue.send(1);
     await until("it is idle again", () => attempts.length === 1 && isIdle());
     const count = waits().length;
+    // It notices a dead connection within the request timeout, as a consumer does.
+    expect(requests.mock.calls.findLast(([api]) => api.name === "ShareFetch")?.[3]).toBe(30_000);
     await worker.stop();
     expect([waits().slice(count), attempts]).toEqual([[0], [1]]);
     expect(await countsOf("idle")).toEqual({ waiting: 0, inFlight: 0, dead: 0 });

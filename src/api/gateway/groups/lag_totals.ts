@@ -1,13 +1,14 @@
 // The total lag of many groups, with a few requests to each node instead of several for each group.
 
 import {
-  fetchOffsetsOfGroups,
+  fetchOffsetsOfPage,
   type GroupSummary,
+  pagesOf,
   type PartitionId,
   PartitionMap,
   type ShareProgress,
 } from "../../../admin/admin.ts";
-import { partitionIndex } from "../../../base/ids.ts";
+import { type NodeId, partitionIndex } from "../../../base/ids.ts";
 import { gatewayElementBytes } from "../../../limits/limits.ts";
 import { type NodePoll, pollNodes } from "../node_poll.ts";
 import type { Session } from "../session.ts";
@@ -30,6 +31,28 @@ export async function collectLagTotals(
 ): Promise<Map<string, LagTotal>> {
   const groups = all.filter(({ group }) => session.isAllowed("Describe", "Group", group));
   const poll = await pollNodes(session);
+  const ends: Ends = new PartitionMap();
+  const [totals, queues] = await Promise.all([
+    collectConsumerTotals(session, poll, groups),
+    describeQueues(poll, groups).then(async (found) => {
+      await addEnds(session, poll, ends, [...found.values()].flat());
+      return found;
+    }),
+  ]);
+  for (const [group, started] of queues)
+    totals.set(
+      group,
+      totalOf(session, started, ends, ({ lag }) => (lag < 0 ? null : lag)),
+    );
+  return totals;
+}
+
+/** Each step requests one page of groups from every node, and then the ends of their topics. */
+async function collectConsumerTotals(
+  session: Session,
+  poll: NodePoll,
+  groups: readonly GroupSummary[],
+): Promise<Map<string, LagTotal>> {
   const totals = new Map<string, LagTotal>();
   const ends: Ends = new PartitionMap();
   /** By topic, the partitions that have had a record. */
@@ -37,49 +60,43 @@ export async function collectLagTotals(
   const isWritten = (id: PartitionId): boolean => (ends.get(id)?.end ?? 0) > 0;
   const wanted = new Set(groups.flatMap(({ group, type }) => (type === "share" ? [] : group)));
   const listings = await poll.request("ListGroups", () => ({ statesFilter: [], typesFilter: [] }));
-  for (const { node, response } of listings) {
-    const ids = response.groups.map(({ groupId }) => groupId).filter((id) => wanted.has(id));
-    const pages = fetchOffsetsOfGroups(ids, async (body, version) => {
-      const [result] = await poll.request(
-        "OffsetFetch",
-        () => body,
-        (each) => each === node,
-        version,
-      );
-      return result?.response;
-    });
-    for await (const committed of pages) {
-      const names = new Set([...committed.values()].flat().map(({ topic }) => topic));
-      const added = [...names]
-        .filter((topic) => !writtenCounts.has(topic))
-        .flatMap((topic) => {
-          writtenCounts.set(topic, 0);
-          const slots = session.findVisibleTopic(topic)?.slots ?? [];
-          return Array.from(slots, (_, partition) => ({ topic, partition }));
-        });
-      await addEnds(session, poll, ends, added);
-      for (const id of added)
-        if (isWritten(id)) writtenCounts.set(id.topic, (writtenCounts.get(id.topic) ?? 0) + 1);
-      for (const [group, offsets] of committed) {
-        const total = totalOf(session, offsets, ends, ({ offset }, end) => end - offset);
-        // Where the group starts in a partition without a commit depends on its clients.
-        const written = total.topics.reduce((sum, each) => sum + (writtenCounts.get(each) ?? 0), 0);
-        const uncommitted = written - offsets.filter(isWritten).length;
-        totals.set(group, {
-          ...total,
-          uncountedPartitions: total.uncountedPartitions + uncommitted,
-        });
-      }
+  const unread = listings.map(({ node, response }) => ({
+    node,
+    pages: pagesOf(response.groups.map(({ groupId }) => groupId).filter((id) => wanted.has(id))),
+  }));
+  while (unread.some(({ pages }) => pages.length > 0)) {
+    const requests = unread.flatMap(({ node, pages }) =>
+      pages.splice(0, 1).map((ids) => fetchOffsetsAt(poll, node, ids)),
+    );
+    const committed = new Map((await Promise.all(requests)).flatMap((page) => [...page]));
+    const names = new Set([...committed.values()].flat().map(({ topic }) => topic));
+    const added = [...names]
+      .filter((topic) => !writtenCounts.has(topic))
+      .flatMap((topic) => {
+        writtenCounts.set(topic, 0);
+        const slots = session.findVisibleTopic(topic)?.slots ?? [];
+        return Array.from(slots, (_, partition) => ({ topic, partition }));
+      });
+    await addEnds(session, poll, ends, added);
+    for (const id of added)
+      if (isWritten(id)) writtenCounts.set(id.topic, (writtenCounts.get(id.topic) ?? 0) + 1);
+    for (const [group, offsets] of committed) {
+      const total = totalOf(session, offsets, ends, ({ offset }, end) => end - offset);
+      // Where the group starts in a partition without a commit depends on its clients.
+      const written = total.topics.reduce((sum, each) => sum + (writtenCounts.get(each) ?? 0), 0);
+      const uncommitted = written - offsets.filter(isWritten).length;
+      totals.set(group, { ...total, uncountedPartitions: total.uncountedPartitions + uncommitted });
     }
   }
-  const queues = await describeQueues(poll, groups);
-  await addEnds(session, poll, ends, [...queues.values()].flat());
-  for (const [group, started] of queues)
-    totals.set(
-      group,
-      totalOf(session, started, ends, ({ lag }) => (lag < 0 ? null : lag)),
-    );
   return totals;
+}
+
+function fetchOffsetsAt(poll: NodePoll, node: NodeId, ids: readonly string[]) {
+  return fetchOffsetsOfPage(ids, async (body, version) => {
+    const isWanted = (each: NodeId): boolean => each === node;
+    const [result] = await poll.request("OffsetFetch", () => body, isWanted, version);
+    return result?.response;
+  });
 }
 
 /** Returns each share group's partitions that have a start offset. Only its coordinator knows their lag. */
