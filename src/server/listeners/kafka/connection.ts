@@ -1,5 +1,5 @@
 // One Kafka connection: decodes requests, submits them to the node and writes the responses in
-// request order.
+// request order (requests_in_flight.ts).
 //
 // As in Kafka, a request starts only after the previous one has completed, so it sees that
 // request's effects. The exception is Produce, which may be pipelined after other Produce requests.
@@ -7,11 +7,8 @@
 //
 // A Produce that is too large to hold runs as several, which share one response (split_produce.ts).
 //
-// At most one other request starts per event loop turn, so a pipelining client cannot starve the
-// rest. A client that keeps it up is throttled to one request per millisecond.
-//
 // Reading pauses while the next request has to wait, the connection is at its in-flight limit, the
-// client is not reading responses, a Produce waits for its turn (write_queue.ts), or memory is short
+// client is not reading responses, other connections come first (request_gate.ts), or memory is short
 // (connection_memory.ts).
 
 import type { Socket } from "bun";
@@ -25,14 +22,11 @@ import {
   responseBytesMaxOf,
 } from "../../../limits/memory_plan.ts";
 import { bytesPerConnection, type TableConnection } from "../../admission/connection_table.ts";
-import type { WriteTurn } from "../../admission/write_queue.ts";
-import { dropFirst } from "../../../base/arrays.ts";
 import { assert } from "../../../base/assert.ts";
 import {
   connectionBytesInFlightMax,
   connectionOutputBytesMax,
   connectionRequestsMax,
-  pipelinedRequestsPerSecondMax,
   responseBytesMax,
   receiveTimeoutMs,
   requestElementBytes,
@@ -65,6 +59,8 @@ import {
   pieceExtraBytes,
 } from "../../sockets/frame_decoder.ts";
 import type { CloseDetails } from "../../observability/closed_connections.ts";
+import { RequestGate } from "./request_gate.ts";
+import { RequestsInFlight } from "./requests_in_flight.ts";
 import { SplitProduce } from "./split_produce.ts";
 import type { ProduceResponse } from "../../../../proto/kafka/00_produce.ts";
 import type { Pause } from "./pause_log.ts";
@@ -86,11 +82,8 @@ const produceKey = 0;
 const apiVersionsKey = 18;
 const saslAuthenticateKey = 36;
 const shareFetchKey = 78;
-/** A request of this size can name enough partitions or topics to take a whole time slice. */
-const expensiveRequestBytesMin = 64 * 1024;
 /** More output than this is written and charged at once, instead of at the end of the event. */
 const deferredOutputBytesMax = 64 * 1024;
-const throttleWindowMs = 1000;
 const scratchBytes = 1024;
 let scratch: Writer | null = null;
 
@@ -136,33 +129,11 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
   #memory: ConnectionMemory;
   /** The login with the client's certificate. */
   certificate: Identity | null = null;
-  /** Sequence numbers of the next request and the next response. */
-  #nextRequest = 0;
-  #nextResponse = 0;
+  readonly #gate: RequestGate;
+  readonly #inFlight = new RequestsInFlight();
   /** The last request was not a Produce, so no request may start until it completes. */
   #isExclusive = false;
   hasProduced = false;
-  /** A request other than Produce has started in this event loop turn. */
-  #hasStartedThisTurn = false;
-  #isYielding = false;
-  #cancelSliceWait: (() => void) | null = null;
-  /** Yields in the current throttling window, and the window's start in monotonic ms. */
-  #yieldCount = 0;
-  #windowStart = 0;
-  /** Encoded responses that are waiting for an earlier one. */
-  readonly #outOfOrder = new Map<number, Uint8Array>();
-  #outOfOrderBytes = 0;
-  #bytesInFlight = 0;
-  /** Null unless the next request has had to wait for the write window, from `#turnWaitStart` on. */
-  #turn: WriteTurn | null = null;
-  #turnWaitStart = 0;
-  /** Oldest first. */
-  readonly #inFlight: {
-    readonly apiKey: number;
-    readonly bytes: number;
-    readonly reservation: Reservation | null;
-    readonly split: SplitProduce | null;
-  }[] = [];
   /** The request whose first piece has started, and whose last has not. */
   #split: SplitProduce | null = null;
   #isPaused = false;
@@ -197,6 +168,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     this.#onTooLarge = onTooLarge;
     this.#host = host;
     this.#socket = socket;
+    this.#gate = new RequestGate(host, this);
     this.throttle = new ConnectionThrottle(host.quotas, () => {
       host.wake();
       this.resume();
@@ -306,13 +278,12 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
 
   pauseAt(now: number): Pause | null {
     if (!this.#isPaused) return null;
-    const cause =
-      this.#turn?.isGranted === false ? "disk" : this.#memory.pauseCause(this.hasProduced);
+    const cause = this.#gate.isWaitingToWrite ? "disk" : this.#memory.pauseCause(this.hasProduced);
     return cause && { owner: this.owner, cause, pausedMs: Math.round(now - this.#pausedAt) };
   }
 
   get #isProducing(): boolean {
-    return this.#inFlight.length > 0 && !this.#isExclusive;
+    return this.#inFlight.count > 0 && !this.#isExclusive;
   }
 
   /** Stops starting requests, for shutdown. */
@@ -340,7 +311,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     if (this.#isClosed) return;
     this.lastActive = this.#host.now();
     this.#host.counters.bytesIn += chunk.byteLength;
-    this.#hasStartedThisTurn = this.#isYielding;
+    this.#gate.onData();
     this.#decoder.push(chunk);
     this.#pull();
     this.updateReading();
@@ -380,41 +351,19 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     this.updateReading();
   }
 
-  /** Defers the next request until the other connections have been served. */
-  #yieldTurn(): void {
-    if (this.#isYielding) return;
-    this.#isYielding = true;
-    const now = this.#host.now();
-    if (now - this.#windowStart >= throttleWindowMs) {
-      this.#windowStart = now;
-      this.#yieldCount = 0;
-    }
-    this.#yieldCount += 1;
-    const delayMs = this.#yieldCount > pipelinedRequestsPerSecondMax ? 1 : 0;
-    this.#host.defer(() => {
-      this.#hasStartedThisTurn = false;
-      this.#isYielding = false;
-      this.resume();
-      this.#host.flush();
-    }, delayMs);
-  }
-
   onClose(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
     this.throttle.cancel();
-    this.#cancelSliceWait?.();
-    this.#endTurn();
+    this.#gate.close();
     this.#decoder.release();
     this.#host.connectionTable.remove(this);
     this.#memory.release();
     // The node may keep a request after a disconnect, and it does not respond to one that it cancels.
-    for (const { apiKey, reservation } of this.#inFlight.splice(0))
+    for (const { apiKey, reservation } of this.#inFlight.takeAll())
       if (isFetch(apiKey)) reservation?.release();
       else if (apiKey !== produceKey && reservation?.isGranted)
         this.#host.defer(() => reservation.release(), receiveTimeoutMs);
-    this.#outOfOrder.clear();
-    this.#outOfOrderBytes = 0;
     this.#output.release();
     this.#host.removeConnection(this);
   }
@@ -432,20 +381,18 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     // Neither a shutdown nor a quota interrupts a request, whose client would only send all of it again.
     const isNew = this.#split === null;
     if (this.#isClosed || (isNew && (this.#isFinishing || this.throttle.isMuted))) return false;
-    if (this.#cancelSliceWait !== null || this.#turn?.isGranted === false) return false;
+    if (this.#gate.isQueued) return false;
     const isProduce = !isNew || isProduceFrame(bytes, start);
-    const inFlight = this.#inFlight.length;
+    const inFlight = this.#inFlight.count;
     if (inFlight > 0 && (this.#isExclusive || !isProduce) && !this.#canJoin(bytes, start, end))
       return false;
-    if (this.#hasStartedThisTurn && !isProduce) {
-      this.#yieldTurn();
-      return false;
-    }
+    if (!isProduce && this.#gate.yieldTurn()) return false;
     if (inFlight >= connectionRequestsMax) return false;
     if (isNew && this.#host.failures?.mustWait(this, bytes.subarray(start, end))) return false;
     const bytesMax = Math.min(connectionBytesInFlightMax, isNew ? Infinity : this.#pieceBytesMax);
-    if (this.#bytesInFlight > 0 && this.#bytesInFlight + (end - start) > bytesMax) return false;
-    const pendingBytes = this.#output.pendingBytes + this.#outOfOrderBytes;
+    const { requestBytes } = this.#inFlight;
+    if (requestBytes > 0 && requestBytes + (end - start) > bytesMax) return false;
+    const pendingBytes = this.#output.pendingBytes + this.#inFlight.earlyResponseBytes;
     if (pendingBytes > connectionOutputBytesMax || this.#memory.hasTooMuchOutput) return false;
     const needsMemory = isProduce || end - start > unchargedBytesMax || this.#memory.isWaiting;
     if (needsMemory && !this.#reserve(end - start, isProduce)) return false;
@@ -457,36 +404,12 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
       if (this.throttle.isOverdue) this.close("producer_byte_rate exceeded");
       if (!isAdmitted) return false;
     }
-    if (isProduce && !this.#hasTurn(end - start)) return false;
-    // Produce is mostly bytes, but another large request has many elements.
-    const isExpensive = !isProduce && end - start > expensiveRequestBytesMin;
-    if (this.#host.slices.tryStart(this.owner, isExpensive)) return true;
-    this.#cancelSliceWait = this.#host.slices.wait(this.owner, () => {
-      this.#cancelSliceWait = null;
-      this.resume();
-      this.#host.flush();
-    });
-    return false;
+    return this.#gate.tryStart(end - start, isProduce);
   }
 
   #canJoin(bytes: Uint8Array, start: number, end: number): boolean {
-    if (this.#inFlight.length > 1 || this.#inFlight[0]?.apiKey !== shareFetchKey) return false;
+    if (this.#inFlight.count > 1 || this.#inFlight.oldest?.apiKey !== shareFetchKey) return false;
     return end - start >= 2 && bytes[start] === 0 && bytes[start + 1] === shareFetchKey;
-  }
-
-  #hasTurn(bytes: number): boolean {
-    if (this.#turn !== null) return this.#turn.isGranted;
-    this.#turn = this.#host.writes.enter(this.owner, this.id, bytes, this.#onTurn);
-    if (this.#turn === null) return true;
-    this.#turnWaitStart = performance.now();
-    return false;
-  }
-
-  readonly #onTurn = (): void => this.resume();
-
-  #endTurn(): void {
-    this.#turn?.end();
-    this.#turn = null;
   }
 
   onInvalidLength(length: number): void {
@@ -499,7 +422,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
 
   onFrame(bytes: Uint8Array, start: number, end: number): void {
     if (this.#isClosed) return;
-    const receivedMs = this.#takeReceivedMs();
+    const receivedMs = this.#gate.takeReceivedMs();
     if (this.certificate?.isValid() === false) return this.close("session expired");
     const sasl = this.#sasl;
     if (sasl?.expectsBareMessage) return this.#onBareSaslMessage(sasl, bytes.slice(start, end));
@@ -539,7 +462,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
   }
 
   onPiece(bytes: Uint8Array, start: number, end: number, restBytes: number): NextPiece | null {
-    const receivedMs = this.#takeReceivedMs();
+    const receivedMs = this.#gate.takeReceivedMs();
     const isFirst = this.#split === null;
     if (isFirst) this.#startSplit(bytes, start, end, restBytes);
     if (this.certificate?.isValid() === false) this.close("session expired");
@@ -577,13 +500,6 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     if (isRejected(header)) return this.close("malformed request header");
     if (!header.versionKnown) return this.#closeForVersion(apis.Produce, header);
     this.#split = new SplitProduce(header, this.#batchBytesMax);
-  }
-
-  /** Ends the wait of the request that starts now, and returns when it was received. */
-  #takeReceivedMs(): number {
-    const receivedMs = this.#turn === null ? performance.now() : this.#turnWaitStart;
-    this.#endTurn();
-    return receivedMs;
   }
 
   /** The protocol has no response for this, so only the log can tell the user. */
@@ -643,14 +559,11 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
 
   /** Returns the request's `order`. */
   #startRequest(apiKey: number, bytes: number, reservation: Reservation | null): number {
-    this.#nextRequest += 1;
     this.#isExclusive = apiKey !== produceKey;
-    if (this.#isExclusive) this.#hasStartedThisTurn = true;
+    if (this.#isExclusive) this.#gate.useTurn();
     else this.hasProduced = true;
-    this.#bytesInFlight += bytes;
-    this.#inFlight.push({ apiKey, bytes, reservation, split: this.#split });
     this.#host.counters.requests += 1;
-    return this.#nextRequest - 1;
+    return this.#inFlight.add({ apiKey, bytes, reservation, split: this.#split });
   }
 
   #onSaslRequest(sasl: SaslSession, call: Call, frameBytes: number): void {
@@ -698,7 +611,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
   }
 
   closeAfter(call: Call, reason: string): void {
-    const split = this.#inFlight[call.order - this.#nextResponse]?.split;
+    const split = this.#inFlight.at(call.order)?.split;
     if (!split) return this.close(reason);
     split.closeReason = reason;
     this.respond(call, null);
@@ -708,7 +621,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
   respond(call: Call, result: unknown): void {
     if (this.#isClosed || this.#host.failures?.replacesResponse(this, call, result)) return;
     // The pieces of a request are consecutive, so any one of them can carry its response.
-    const split = this.#inFlight[call.order - this.#nextResponse]?.split;
+    const split = this.#inFlight.at(call.order)?.split;
     const response = split
       ? split.addResponse(call.order, result as ProduceResponse | null) // proof: a piece is a Produce
       : result;
@@ -718,7 +631,7 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     // During a SASL exchange, the client is replacing its login.
     const identity = this.#sasl?.isExchanging ? this.certificate : this.#identity;
     if (isResponseWithheld(identity, api.name)) return this.close("session expired");
-    const isNext = call.order === this.#nextResponse;
+    const isNext = this.#inFlight.isNext(call.order);
     const writer = isNext ? this.#output.writer() : takeScratch();
     if (isNext && isFetch(api.key)) writer.holes = [];
     // The first batch of a fetch can be larger than the pool.
@@ -731,12 +644,10 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
     if (isNext) {
       this.#output.fillHoles(this.#host.disk.held);
       this.#completeRequest();
-      this.#releaseOutOfOrder();
     } else {
       const encoded = writer.bytes.slice(0, writer.position);
       if (writer.bytes.length === scratchBytes) scratch = writer;
-      this.#outOfOrder.set(call.order, encoded);
-      this.#outOfOrderBytes += encoded.byteLength;
+      this.#inFlight.holdResponse(call.order, encoded);
     }
     this.#host.markDirty(this);
     // One batch can wake thousands of fetches in a single step.
@@ -754,28 +665,12 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
 
   #write(): void {
     this.#output.flush();
-    this.#memory.setOutput(this.#output.heldBytes + this.#outOfOrderBytes);
+    this.#memory.setOutput(this.#output.heldBytes + this.#inFlight.earlyResponseBytes);
   }
 
   #completeRequest(): void {
-    this.#nextResponse += 1;
     this.lastActive = this.#host.now();
-    const request = this.#inFlight[0];
-    dropFirst(this.#inFlight, 1);
-    assert(request !== undefined, "a response has a request");
-    this.#bytesInFlight -= request.bytes;
-    request.reservation?.release();
-  }
-
-  #releaseOutOfOrder(): void {
-    while (this.#outOfOrder.size > 0) {
-      const next = this.#outOfOrder.get(this.#nextResponse);
-      if (next === undefined) return;
-      this.#outOfOrder.delete(this.#nextResponse);
-      this.#outOfOrderBytes -= next.byteLength;
-      if (next.byteLength > 0) this.#output.append(next);
-      this.#completeRequest();
-    }
+    this.#inFlight.completeNext(this.#output);
   }
 
   /** Pauses or resumes the socket. */
