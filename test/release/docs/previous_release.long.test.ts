@@ -5,7 +5,7 @@
 import { afterAll, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { engines, version } from "../../../package.json" with { type: "json" };
+import { version } from "../../../package.json" with { type: "json" };
 import { removeScratchDir, scratchDir } from "../../harness/process/child.ts";
 import { previousRelease } from "../../harness/tools/releases.ts";
 import { root, run } from "../../harness/tools/tools.ts";
@@ -15,16 +15,7 @@ import { runPage, unpackRelease } from "./page_run.ts";
 /** An edit of an old example, and the words of the changelog that tell users to make it. */
 type UpgradeStep = readonly [page: string, before: string, after: string, changelog: string];
 
-const upgradeSteps: readonly UpgradeStep[] = [
-  "README.md",
-  ...["delays", "keys", "typescript"].map((name) => `docs/clients/${name}.md`),
-  "docs/getting_started/tutorial.md",
-].map((page) => [
-  page,
-  "npx -y bun@1.4.5",
-  `npx -y --allow-scripts=bun bun@${engines.bun}`,
-  "Copy the commands from",
-]);
+const upgradeSteps: readonly UpgradeStep[] = [];
 
 const pageMsMax = 600_000;
 const folder = scratchDir("previous-docs");

@@ -236,7 +236,8 @@ test.each(archives)(
     const node = isOld ? consent : {};
     await using cluster = await GoldenCluster.start(folder, { node });
     await expectLevel(cluster, Math.max(levelOf(archive), featureLevelMin));
-    expect(await cluster.describe()).toMatchObject(expected.state);
+    const topics = await awaitDeadLetterSources(cluster, expected.state.topics);
+    expect(await cluster.describe()).toMatchObject({ ...expected.state, topics });
     await expectLogins(cluster);
     await expectOpenTransactionToCommit(cluster);
     if (levelOf(archive) >= 10) {

@@ -26,35 +26,11 @@ async function start(executable: readonly string[] | null) {
   return { server, [Symbol.asyncDispose]: () => server.dispose() };
 }
 
-/** Removes the same differences as `comparable` from headers that are packed into one. */
-function comparablePacked(json: string): string {
-  const { value, valueBase64 } = JSON.parse(json);
-  const bytes = valueBase64 === undefined ? Buffer.from(value) : Buffer.from(valueBase64, "base64");
-  const packed = bytes
-    .toString("latin1")
-    .replace(/.pyralog\.type.(json|string)(.pyralog\.type\.for.\w+)?$/, "")
-    .replaceAll("\x08\xef\xbb\xbfa", "\x02a");
-  return JSON.stringify({ packed });
-}
-
-/** Removes the times that a node assigns, the header with a value's type, and the additions to a page. */
+/** Removes the times that a node assigns, and the part of a position that identifies its topic. */
 function comparable(text: string): string {
   return text
-    .replaceAll(/\{"key":"pyralog\.more\.headers","\w+":"(?:[^"\\]|\\.)*"\}/g, comparablePacked)
-    .replaceAll(/,?\{"key":"pyralog\.type(\.for)?","value":("\w+"|\{[^}]*\})\}/g, "")
-    .replaceAll(',"headers":[]', "")
-    .replaceAll('{"key":"\ufeff', '{"key":"') // 0.8.0 drops it from the name of a header
     .replaceAll(/"timestamp":("20[2-9][^"]*"|1[6-9]\d{11})/g, '"timestamp":"now"')
-    .replaceAll(/,"atEnd":\w+|,"valueEncoding":"text"|@[\w-]{6}(?=")/g, "");
-}
-
-/** An error is compared by its type and line, because one parser now words the errors of all formats. */
-function outcomeOf(status: number, text: string): string {
-  const lines = text.split("\n").map((line) => {
-    if (!/"type":"https|"error_code":\d+,"message"/.test(line)) return line;
-    return line.match(/"(type|line|error_code)":[^,}]*/g)?.join();
-  });
-  return `${status} ${comparable(lines.join("\n"))}`;
+    .replaceAll(/@[\w-]{6}(?=")/g, "");
 }
 
 test(`http: accepts, stores and renders random records as ${previousRelease.version} does`, async () => {
@@ -93,7 +69,7 @@ test(`http: accepts, stores and renders random records as ${previousRelease.vers
           body: Buffer.from(body),
         };
         const response = await fetch(urlOf(server) + path, request);
-        return outcomeOf(response.status, await response.text());
+        return `${response.status} ${comparable(await response.text())}`;
       });
       // From here on, the offsets may differ too.
       if (outcome === null) return;
@@ -102,11 +78,11 @@ test(`http: accepts, stores and renders random records as ${previousRelease.vers
     await compare(`${topic} as stored`, async ({ address }) => {
       const format = "%o %K:%k %S:%s %h\n";
       const stored = await kcat(address, ["-C", "-t", topic, "-eq", "-f", format]);
-      return stored.toString("latin1").replaceAll(/,?pyralog\.type(\.for)?=\w+/g, "");
+      return stored.toString("latin1");
     });
     const page = `${own}?from=earliest&limit=1000`;
     for (const [path, accept] of [
-      // The type of a value has changed. test/node/defaults checks that.
+      [page, "application/json"],
       [`${page}&valueFormat=base64`, "application/json"],
       [`${page}&valueFormat=base64`, "application/x-ndjson"],
       [page, "application/vnd.msgpack"],
