@@ -8,14 +8,27 @@ import {
   api,
   array,
   bool,
+  extensionTag,
   int16,
   int32,
+  int64,
   leaderEpoch,
   nodeId,
   partitionIndex,
   string,
+  struct,
   uuid,
 } from "../schema.ts";
+
+/** src/contracts/operations/offset_marks.ts documents the fields of these two. */
+export const recovery = struct({ mark: string, previousMark: string, ends: array(int64) });
+export const truncations = array({
+  mark: string,
+  previousMark: string,
+  partition: int32,
+  epoch: int32,
+  end: int64,
+});
 
 export const Metadata = api("Metadata", {
   key: 3,
@@ -32,6 +45,8 @@ export const Metadata = api("Metadata", {
     allowAutoTopicCreation: bool.since(4).default(true),
     includeClusterAuthorizedOperations: bool.since(8).until(10),
     includeTopicAuthorizedOperations: bool.since(8),
+    /** A Pyralog extension. */
+    includeOffsetHistory: bool.since(9).tag(extensionTag).ignorable(),
   },
   response: {
     /** How long the request was throttled by a quota. */
@@ -70,6 +85,16 @@ export const Metadata = api("Metadata", {
       }),
       /** One bit per AclOperation, or -2^31 if not requested. */
       topicAuthorizedOperations: int32.since(8).default(-2147483648).ignorable(),
+      /**
+       * A Pyralog extension. Null unless it was requested, and the topic has lost or skipped offsets.
+       * `gaps` is the value of pyralog.mirror.gaps.
+       */
+      offsetHistory: struct({ gaps: string, recovery: recovery.nullable(), truncations })
+        .since(9)
+        .nullable()
+        .tag(extensionTag)
+        .default(null)
+        .ignorable(),
     }),
     /** One bit per AclOperation, or -2^31 if not requested. */
     clusterAuthorizedOperations: int32.since(8).until(10).default(-2147483648).ignorable(),

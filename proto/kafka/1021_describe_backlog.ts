@@ -50,6 +50,8 @@ export const DescribeBacklog = api("DescribeBacklog", {
         transactionOffset: int64,
         transactionProducerId: int64,
         transactionAgeMs: int64,
+        /** The offsets [from, to) that a failover has left unused. */
+        gaps: array({ from: int64, to: int64 }).tag(0),
       }),
       /** As in DescribeStorage. */
       problems: array({

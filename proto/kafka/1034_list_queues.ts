@@ -70,7 +70,14 @@ export const ListQueues = api("ListQueues", {
       ...{ offset: int64, metadata: string },
     }),
     /** The partitions of dead-letter topics that this node leads. */
-    deadLetterLogs: array({ topic: string, partition: partitionIndex, start: int64, end: int64 }),
+    deadLetterLogs: array({
+      topic: string,
+      partition: partitionIndex,
+      start: int64,
+      end: int64,
+      /** The offsets [from, to) that a failover has left unused. */
+      gaps: array({ from: int64, to: int64 }).tag(0),
+    }),
     /** The delayed records that this node has loaded, by the topic that they wait for. */
     delays: array({ topic: string, count: int64 }),
   },

@@ -38,6 +38,7 @@ import {
   struct,
   uuid,
 } from "../schema.ts";
+import { recovery, truncations } from "../kafka/03_metadata.ts";
 
 const node = int32.as<NodeId>();
 const epoch = int32.as<LeaderEpoch>();
@@ -245,10 +246,9 @@ const TopicRecord = record("TopicRecord", {
   /** In snapshots and restores: the topic is keyed, but was not always. */
   wasKeyedLater: bool.tag(4),
   /** In snapshots and restores: `Topic.recovery`. */
-  recovery: struct({ mark: string, previousMark: string, ends: array(int64) })
-    .nullable()
-    .tag(9)
-    .default(null),
+  recovery: recovery.nullable().tag(9).default(null),
+  /** In snapshots: `Topic.truncations`. Needs feature level 11. */
+  truncations: truncations.tag(10),
   ...placementList,
   /** Partition i gets entry i mod length. Epoch 1 is open and starts at offset 0. */
   assignments: array(assignment),

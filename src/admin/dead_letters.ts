@@ -1,7 +1,7 @@
 // The dead letters of a queue that still need action: those that no redrive has examined.
 
 import { QueueConfig, redriveGroupSuffix } from "../contracts/log/share.ts";
-import { offsetCountOf, type OffsetRange } from "../contracts/operations/search.ts";
+import type { OffsetRange } from "../contracts/operations/search.ts";
 import { describeConfigs } from "./configs.ts";
 import { fetchOffsets, type GroupSummary } from "./groups.ts";
 import { PartitionMap } from "./partition_map.ts";
@@ -13,7 +13,7 @@ import { Time } from "./start_position.ts";
 export interface PendingDeadLetters {
   /** Null if the queue drops failed jobs. */
   readonly topic: string | null;
-  /** The offsets in `ranges` that are not in `sent`. If queues share the topic, they include the dead letters of the others. */
+  /** The offsets in `ranges` that are neither in `sent` nor in the gap of a failover. If queues share the topic, they include the dead letters of the others. */
   readonly count: number;
   /** What the next redrive examines, for each partition that has such offsets. */
   readonly ranges: OffsetRange[];
@@ -23,7 +23,7 @@ export interface PendingDeadLetters {
 
 /** Needs DescribeConfigs on the group, and Describe on the topic and on the group GROUP.redrive. */
 export async function findDeadLetters(
-  host: Pick<ResetHost, "atCoordinator" | "partitionCount" | "offsetsAt">,
+  host: Pick<ResetHost, "atCoordinator" | "partitionCount" | "offsetsAt" | "gapsOf">,
   group: string,
 ): Promise<PendingDeadLetters> {
   const configs = await host.atCoordinator(group, async (node) => {
@@ -41,15 +41,18 @@ export async function findDeadLetters(
   const ends = await host.offsetsAt(topic, partitions, Time.latest);
   const ranges: OffsetRange[] = [];
   const sent: OffsetRange[] = [];
+  let count = 0;
   for (const partition of partitions) {
     const progress = new RedriveProgress();
     progress.addCommit(examined.get({ topic, partition }) ?? { offset: 0, metadata: "" });
     progress.add(0, starts[partition] ?? 0);
     const end = ends[partition] ?? 0;
-    if (progress.offset < end) ranges.push({ partition, start: progress.offset, end });
+    const pending = progress.countBelow(end, host.gapsOf({ topic, partition }));
+    count += pending;
+    if (pending > 0) ranges.push({ partition, start: progress.offset, end });
     for (const run of progress.runs) if (run.end <= end) sent.push({ partition, ...run });
   }
-  return { topic, count: offsetCountOf(ranges) - offsetCountOf(sent), ranges, sent };
+  return { topic, count, ranges, sent };
 }
 
 /** Leaves out the groups in which the listed queues store the progress of their redrives. */

@@ -13,6 +13,7 @@ import {
   describeShareProgress,
   type ShareProgress,
 } from "./share_groups.ts";
+import { countUsed, type OffsetGaps } from "../contracts/operations/offset_gaps.ts";
 
 export interface GroupSummary {
   readonly group: string;
@@ -221,11 +222,23 @@ export async function fetchOffsets(
 
 /** Like `fetchOffsets`, including the entries whose offset is -1. */
 export async function fetchCommits(
+  ...args: Parameters<typeof fetchCommitsWithEpochs>
+): Promise<CommittedOffset[]> {
+  return (await fetchCommitsWithEpochs(...args)).map(({ topic, partition, offset, metadata }) => ({
+    topic,
+    partition,
+    offset,
+    metadata,
+  }));
+}
+
+/** Like `fetchCommits`. A leader epoch is -1 if none was committed, and means nothing in another cluster. */
+export async function fetchCommitsWithEpochs(
   node: Endpoint,
   group: string,
   selected: readonly PartitionId[] | null = null,
   requireStable = false,
-): Promise<CommittedOffset[]> {
+): Promise<(CommittedOffset & { readonly leaderEpoch: number })[]> {
   const topics =
     selected &&
     [...Map.groupBy(selected, ({ topic }) => topic)].map(([name, each]) => ({
@@ -247,7 +260,8 @@ export async function fetchCommits(
       const { partitionIndex: partition, committedOffset: offset, metadata } = result;
       if (result.errorCode !== ErrorCode.NONE)
         checkResult(node, result, `group ${group}, ${keyOf({ topic, partition })}`);
-      return { topic, partition, offset, metadata: metadata ?? "" };
+      const leaderEpoch = result.committedLeaderEpoch;
+      return { topic, partition, offset, leaderEpoch, metadata: metadata ?? "" };
     }),
   );
 }
@@ -285,8 +299,14 @@ export async function deleteOffsets(
   return offsets;
 }
 
-/** Returns the ends of all partitions of these topics: null without a leader, and none for a deleted topic. */
-export type EndsOf = (partitions: readonly PartitionId[]) => Promise<PartitionMap<number | null>>;
+export interface LogEnd {
+  /** The high watermark, or null without a leader. */
+  readonly end: number | null;
+  readonly gaps: OffsetGaps;
+}
+
+/** Returns the ends of all partitions of these topics, and none for a deleted topic. */
+export type EndsOf = (partitions: readonly PartitionId[]) => Promise<PartitionMap<LogEnd>>;
 
 type GroupPosition = Omit<GroupLag, "end" | "lag">;
 
@@ -312,27 +332,33 @@ export function byPartition(a: PartitionId, b: PartitionId): number {
  */
 export function uncommittedLags(
   positions: readonly PartitionId[],
-  ends: PartitionMap<number | null>,
+  ends: PartitionMap<LogEnd>,
 ): GroupLag[] {
   const known = PartitionMap.of(positions);
   const lags: GroupLag[] = [];
   for (const topic of new Set(positions.map((each) => each.topic)))
     for (let partition = 0; ; partition += 1) {
-      const end = ends.get({ topic, partition });
-      if (end === undefined) break;
-      if (end !== 0 && known.get({ topic, partition }) === undefined)
-        lags.push(lagAt({ topic, partition, offset: null, metadata: "" }, end));
+      const log = ends.get({ topic, partition });
+      if (log === undefined) break;
+      if (!isUnwritten(log) && known.get({ topic, partition }) === undefined)
+        lags.push(lagAt({ topic, partition, offset: null, metadata: "" }, log));
     }
   return lags;
 }
 
+/** Whether the partition has never had a record. */
+function isUnwritten({ end, gaps }: LogEnd): boolean {
+  return end !== null && countUsed(gaps, 0, end) === 0;
+}
+
 export function lagAt(
   { topic, partition, offset, metadata }: GroupPosition,
-  end: number | null,
+  log: LogEnd,
 ): GroupLag {
+  const { end, gaps } = log;
   // A partition that has never had a record has no lag, whatever the reset policy.
-  const from = offset ?? (end === 0 ? 0 : null);
-  const lag = end === null || from === null ? null : Math.max(0, end - from);
+  const from = offset ?? (isUnwritten(log) ? 0 : null);
+  const lag = end === null || from === null ? null : countUsed(gaps, from, end);
   return { topic, partition, offset, metadata, end, lag };
 }
 
@@ -345,8 +371,8 @@ export async function computeLag(
   const all = positionsOf(committed, assigned);
   const ends = await endsOf(all);
   const lags = all.flatMap((each) => {
-    const end = ends.get(each);
-    return end === undefined ? [] : lagAt(each, end);
+    const log = ends.get(each);
+    return log === undefined ? [] : lagAt(each, log);
   });
   return [...lags, ...uncommittedLags(all, ends)].sort(byPartition);
 }

@@ -14,6 +14,7 @@ import {
   type GroupLag,
   type GroupMember,
   lagAt,
+  type LogEnd,
   positionsOf,
   startOffsetsOf,
   byPartition,
@@ -31,6 +32,7 @@ import {
 import { PartitionMap } from "./partition_map.ts";
 import { countQueue, describeQueue, type QueueCounts } from "./share_groups.ts";
 import { listTransactions } from "./transactions.ts";
+import { countUsed, noGaps } from "../contracts/operations/offset_gaps.ts";
 
 export interface LagReport extends LagTrend {
   /** Null if the lag of any partition is unknown, or the group has no partitions. */
@@ -110,7 +112,10 @@ export async function explainLag(
     const found = described.get(each);
     if (found === undefined) return [];
     const { backlog, problem, retentionMs, retentionBytes } = found;
-    const { topic, partition, offset, metadata, end, lag } = lagAt(each, backlog?.end ?? null);
+    const { topic, partition, offset, metadata, end, lag } = lagAt(
+      each,
+      backlog ?? { end: null, gaps: noGaps },
+    );
     return {
       topic,
       partition,
@@ -181,10 +186,10 @@ async function explainShareLag(
   await limits.pause();
   const lags = await computeShareLag(progress, async (all) => {
     if (responses === null) return endsOf(all);
-    const ends = new PartitionMap<number | null>();
+    const ends = new PartitionMap<LogEnd>();
     for (const id of all) {
       const found = backlogs.get(id);
-      if (found !== undefined) ends.set(id, found.backlog?.end ?? null);
+      if (found !== undefined) ends.set(id, found.backlog ?? { end: null, gaps: noGaps });
     }
     return ends;
   });
@@ -226,7 +231,8 @@ function secondsOf({ lag, backlog }: Pick<PartitionFacts, "lag" | "backlog">): n
 /** Like the coordinator's samples, this counts only retained records after a committed offset. */
 function retainedLagOf({ offset, lag, backlog }: PartitionFacts): { lag: number | null } {
   if (offset === null) return { lag: 0 };
-  return { lag: backlog === undefined ? null : Math.min(lag ?? 0, backlog.end - backlog.start) };
+  if (backlog === undefined) return { lag: null };
+  return { lag: Math.min(lag ?? 0, countUsed(backlog.gaps, backlog.start, backlog.end)) };
 }
 
 /** Returns null unless all nodes have the API. */

@@ -30,6 +30,7 @@ function partition(index: number, overrides: Overrides = {}): PartitionFacts {
     ...{ unreadOffset: 1000, unreadAgeMs: 3000, stalledMs: 0, delayMs: 3000 },
     ...{ commitIntervalMs: 5000, produceRate: 100, consumeRate: 100 },
     ...{ transactionOffset: -1, transactionProducerId: -1, transactionAgeMs: 0 },
+    gaps: [],
     ...overrides,
     partition: partitionIndex(index),
   };

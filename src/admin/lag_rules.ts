@@ -18,6 +18,7 @@ import { keyOf, type PartitionId } from "./endpoint.ts";
 import type { GroupDescription, GroupLag, GroupMember } from "./groups.ts";
 import { PartitionMap } from "./partition_map.ts";
 import type { ShareProgress } from "./share_groups.ts";
+import { countUsed } from "../contracts/operations/offset_gaps.ts";
 
 export const lagFindingCodes = [
   "unsubscribed-topic",
@@ -171,7 +172,10 @@ function trendOf({ history, partitions }: GroupFacts): LagTrend {
     const growthRate = 1000 * slope;
     if (!(change > Math.max(1, 1.5 * scatter) && Math.abs(growthRate) > noise)) continue;
     if (growthRate > 0) return { trend: "growing", growthRate, catchUpSeconds: null };
-    const unstartedCount = sum(unstarted, ({ backlog }) => backlog && backlog.end - backlog.start);
+    const unstartedCount = sum(
+      unstarted,
+      ({ backlog }) => backlog && countUsed(backlog.gaps, backlog.start, backlog.end),
+    );
     const catchUpSeconds = Math.ceil(((history.at(-1)?.lag ?? 0) + unstartedCount) / -growthRate);
     return { trend: "shrinking", growthRate, catchUpSeconds };
   }
@@ -417,26 +421,28 @@ const causeRules: readonly Rule[] = [
 function deletionInMs(facts: PartitionFacts, isStuck: boolean): number {
   const { backlog, progress, retentionMs, retentionBytes } = facts;
   if (backlog === undefined || !hasUnread(facts) || !(isStuck || isBehind(facts))) return Infinity;
-  const { start, end, bytes, unreadOffset, unreadAgeMs } = backlog;
+  const { start, end, gaps, bytes, unreadOffset, unreadAgeMs } = backlog;
   const produceRate = progress?.produceRate ?? 0;
   const growthRate = Math.max(0, produceRate - (isStuck ? 0 : (progress?.consumeRate ?? 0)));
   const until = (headroom: number, perMs: number): number => (headroom <= 0 ? 0 : headroom / perMs);
   // The first unread record of a group that reads at half the produce rate ages half as fast.
   const aging = isStuck ? 1 : growthRate > 0 ? growthRate / produceRate : 0;
-  const recordBytes = bytes / (end - start);
+  const recordBytes = bytes / countUsed(gaps, start, end);
   return Math.min(
     retentionMs < 0 || unreadAgeMs < 0 ? Infinity : until(retentionMs - unreadAgeMs, aging),
     retentionBytes < 0 || bytes < 0
       ? Infinity
       : until(
-          retentionBytes - (end - unreadOffset) * recordBytes,
+          retentionBytes - countUsed(gaps, unreadOffset, end) * recordBytes,
           (growthRate * recordBytes) / 1000,
         ),
   );
 }
 
 function deletedCount({ offset, backlog }: PartitionFacts): number {
-  return offset === null || backlog === undefined ? 0 : Math.max(0, backlog.start - offset);
+  return offset === null || backlog === undefined
+    ? 0
+    : countUsed(backlog.gaps, offset, backlog.start);
 }
 
 function warningRules(isStuck: (partition: PartitionFacts) => boolean): readonly Rule[] {

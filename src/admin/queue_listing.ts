@@ -104,7 +104,7 @@ function countDead(
     const progress = new RedriveProgress();
     progress.addCommit(examined.get(log) ?? { offset: 0, metadata: "" });
     progress.add(0, log.start);
-    count += progress.countBelow(log.end);
+    count += progress.countBelow(log.end, log.gaps);
   }
   // The offsets also cover the dead letters of the other groups.
   return group.sharesDeadLetterTopic ? Math.min(count, dead) : count;

@@ -5,6 +5,7 @@
 // the previous run in base 26, with the last letter in upper case, and then the run's length unless it is 1.
 
 import { countLeading, elementAt } from "../base/arrays.ts";
+import { countUsed, noGaps } from "../contracts/operations/offset_gaps.ts";
 
 /** The offsets [start, end). */
 interface Run {
@@ -74,10 +75,10 @@ export class RedriveProgress {
   }
 
   /** How many offsets below `end` have not been examined. */
-  countBelow(end: number): number {
+  countBelow(end: number, gaps = noGaps): number {
     return this.#runs.reduce(
-      (count, run) => count - Math.max(0, Math.min(run.end, end) - run.start),
-      end,
+      (count, run) => count - countUsed(gaps, run.start, Math.min(run.end, end)),
+      countUsed(gaps, 0, end),
     );
   }
 }

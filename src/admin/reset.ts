@@ -21,9 +21,12 @@ import {
   startPositionForms,
   Time,
 } from "./start_position.ts";
+import { type OffsetGaps, shiftOffset } from "../contracts/operations/offset_gaps.ts";
 
 /** The requests of a reset that each interface routes in its own way. */
 export interface ResetHost extends Pick<Cluster, "atCoordinator">, Pick<Endpoint, "errorOf"> {
+  /** Call it after `offsetsAt`, which looks up the topic. */
+  gapsOf(id: PartitionId): OffsetGaps;
   /** Fails for an unknown topic. */
   partitionCount(topic: string): Promise<number>;
   /** Like `OffsetsAt`, with uncommitted records. Fails if a partition is unknown or unavailable. */
@@ -142,10 +145,11 @@ export async function resetGroup(
   for (const [topic, entries] of Map.groupBy(wanted, (each) => each.topic)) {
     const partitions = entries.map(({ partition }) => partition);
     const offsetsAt = (timestamp: number) => host.offsetsAt(topic, partitions, timestamp);
+    const gapsOf = (partition: number) => host.gapsOf({ topic, partition });
     const isPosition = typeof target === "string" || !("listed" in target || "shift" in target);
     // The start is read before the position and the end after it, so only a given offset is outside.
     const starts = await offsetsAt(Time.earliest);
-    const positionOf = isPosition ? await resolveStart(target, offsetsAt) : null;
+    const positionOf = isPosition ? await resolveStart(target, offsetsAt, gapsOf) : null;
     const ends = await offsetsAt(Time.latest);
     const shift = typeof target === "object" && "shift" in target ? target.shift : 0;
     for (const { partition, ...given } of entries) {
@@ -157,7 +161,10 @@ export async function resetGroup(
           `the offset of ${keyOf(id)} has changed since the preview; preview the reset again`,
         );
       const [start, end] = [starts[partition] ?? 0, ends[partition] ?? 0];
-      const requested = given.offset ?? positionOf?.(partition) ?? (before ?? start) + shift;
+      const requested =
+        given.offset ??
+        positionOf?.(partition) ??
+        shiftOffset(gapsOf(partition), before ?? start, shift);
       const offset = Math.min(Math.max(requested, start), end);
       if (offset !== requested)
         reset.warnings.push(`${keyOf(id)}: offset ${requested} is out of range; using ${offset}`);

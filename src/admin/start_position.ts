@@ -2,6 +2,7 @@
 
 import { parseTime } from "../text/time.ts";
 import { msOf } from "../text/units.ts";
+import { type OffsetGaps, shiftOffset } from "../contracts/operations/offset_gaps.ts";
 
 /** The start position: log start, log end, an offset, a timestamp, or the last n records. */
 export type StartAt =
@@ -17,6 +18,8 @@ interface Positions {
   readonly positions: ReadonlyMap<number, number>;
   /** The start of their topic's ID, which follows the `@` in a position from the HTTP API. */
   readonly topicIdPrefix?: string;
+  /** What follows that after a dot, if the topic had lost records (ADR 164). */
+  readonly mark?: string;
 }
 
 export type StartPosition = StartAt | Positions;
@@ -34,8 +37,7 @@ export const Time = {
 
 function parsePositions(text: string, countMax: number): Positions | null {
   const [list = "", tag, extra] = text.split("@", 3);
-  // The tag of a recovered topic continues after a dot (ADR 164).
-  const topicIdPrefix = tag?.split(".", 1)[0];
+  const [topicIdPrefix, mark] = tag?.split(".", 2) ?? [];
   const pairs = list.split(",", countMax + 1);
   if (pairs.length > countMax || extra !== undefined || topicIdPrefix === "") return null;
   const positions = new Map<number, number>();
@@ -44,7 +46,8 @@ function parsePositions(text: string, countMax: number): Positions | null {
     if (!Number.isSafeInteger(Number(offset))) return null;
     positions.set(Number(partition), Number(offset));
   }
-  return topicIdPrefix === undefined ? { positions } : { positions, topicIdPrefix };
+  if (topicIdPrefix === undefined) return { positions };
+  return { positions, topicIdPrefix, ...(mark !== undefined && { mark }) };
 }
 
 /** Returns null if the text is no position, or lists more than `countMax` partitions. */
@@ -69,6 +72,7 @@ export type OffsetsAt = (timestamp: number) => Promise<readonly number[]>;
 export async function resolveStart(
   from: StartAt,
   offsetsAt: OffsetsAt,
+  gapsOf: (partition: number) => OffsetGaps,
 ): Promise<(partition: number) => number> {
   if (typeof from === "string") {
     const found = await offsetsAt(Time[from]);
@@ -80,7 +84,7 @@ export async function resolveStart(
   const found = await offsetsAt("last" in from ? Time.earliest : from.timestamp);
   return (partition) => {
     const [first, end] = [found[partition] ?? -1, ends[partition] ?? 0];
-    if ("last" in from) return Math.max(0, first, end - from.last);
+    if ("last" in from) return Math.max(0, first, shiftOffset(gapsOf(partition), end, -from.last));
     return first < 0 ? end : first;
   };
 }

@@ -54,6 +54,7 @@ async function findMissingBroker(session: Session, nodes: readonly number[]) {
     allowAutoTopicCreation: false,
     includeClusterAuthorizedOperations: false,
     includeTopicAuthorizedOperations: false,
+    includeOffsetHistory: false,
   });
   const missing = nodes.find((node) => brokers.every(({ nodeId }) => nodeId !== node));
   return missing === undefined ? null : `node ${missing} has not joined the cluster`;

@@ -25,6 +25,8 @@ import { redriveNotes } from "../text/redrive_summary.ts";
 import { shellWord } from "../text/group_commands.ts";
 import { roughDuration } from "../text/units.ts";
 import { colorize, confirm, escapeControls, type Format, show, printMessage } from "./terminal.ts";
+import { countUsed } from "../contracts/operations/offset_gaps.ts";
+import { gapsOf } from "../client/internal.ts";
 
 export async function list(target: Target, format: Format): Promise<void> {
   await withClient(target, async (client) => {
@@ -289,10 +291,14 @@ export async function reset(
     const request = { to: source, topics: topics.length > 0 ? topics : undefined, dryRun };
     const { offsets, warnings, jobs } = await groups.reset(name, request);
     for (const warning of warnings) printMessage(warning);
+    const names = [...new Set(offsets.map(({ topic }) => topic))];
+    const byName = new Map(
+      (await client.admin.cluster(names)).topics.map((each) => [each.name, each]),
+    );
     const rows = offsets.map(({ offset, end, ...rest }) => ({
       ...rest,
       after: offset,
-      lag: end - offset,
+      lag: countUsed(gapsOf(byName.get(rest.topic), rest.partition), offset, end),
     }));
     type Row = (typeof rows)[number];
     const lagColumn = { header: "LAG", value: ({ lag }: Row) => lag };

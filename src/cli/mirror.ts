@@ -46,7 +46,7 @@ export interface MirrorFlags extends ClusterTarget {
   readonly timeout: string;
   readonly ignoreMembers?: boolean;
   readonly ignoreStrayRecords?: boolean;
-  readonly skipOffsets?: string;
+  readonly skipOffsets: string;
   readonly yes?: boolean;
 }
 
@@ -368,7 +368,7 @@ export async function rollback(flags: MirrorFlags, format: Format): Promise<void
 }
 
 export async function failover(flags: MirrorFlags, format: Format): Promise<void> {
-  const skipped = parseCount(flags.skipOffsets ?? "0", "--skip-offsets");
+  const skipped = parseCount(flags.skipOffsets, "--skip-offsets");
   if (skipped > skippedOffsetsMax)
     throw usageError(`--skip-offsets can be at most ${count(skippedOffsetsMax)}`);
   await using destination = await connectDestination(flags);
@@ -394,5 +394,18 @@ export async function failover(flags: MirrorFlags, format: Format): Promise<void
   }
   const question = `Stop mirroring ${plural(topics.length, "topic")} for good, without the source's later records?`;
   await confirm(question, flags.yes === true);
-  await showPromoted(format, await mirror.failOver(destination, topics, skipped, printMessage));
+  const { partitions, failures } = await mirror.failOver(
+    destination,
+    topics,
+    skipped,
+    printMessage,
+  );
+  await showPromoted(format, partitions);
+  if (failures.size === 0) return;
+  for (const [topic, message] of failures) printMessage(escapeControls(`${topic}: ${message}`));
+  throw new CommandError(
+    CommandExit.failed,
+    `cannot leave a gap in the offsets of ${plural(failures.size, "topic")}, which producers still cannot write to`,
+    "repeat the command, or add --skip-offsets 0 if no reader stores offsets outside of its group",
+  );
 }

@@ -10,12 +10,14 @@ import {
 import { CommandError, CommandExit } from "./command_error.ts";
 import { bytes, count } from "./format.ts";
 import { confirm, type Format, printMessage, show } from "./terminal.ts";
+import { allDelaysPausedConfig } from "../contracts/log/delays.ts";
 
 interface Flags {
   readonly config?: string;
   readonly set: readonly string[];
   readonly from: readonly string[];
   readonly dryRun?: boolean;
+  readonly pauseDelays?: boolean;
   readonly yes?: boolean;
 }
 
@@ -33,6 +35,7 @@ export async function recover(
     set: flags.set,
     from: flags.from,
     isDryRun: flags.dryRun === true,
+    pausesDelays: flags.pauseDelays === true,
     onProgress(message) {
       if (performance.now() - printedAt < progressIntervalMs) return;
       printedAt = performance.now();
@@ -51,6 +54,10 @@ export async function recover(
   if (result.previous !== null)
     printMessage(`the old data is in ${result.previous}; delete it once the cluster is healthy`);
   printMessage(`the recovered records do not expire until you run: ${resumeRetentionCommand}`);
+  if (flags.pauseDelays === true)
+    printMessage(
+      `delayed records and schedules wait until you run: pyralog cluster config --unset ${allDelaysPausedConfig}`,
+    );
   printMessage(
     "  next: start this node, start the others with empty data directories, and restart all clients",
   );

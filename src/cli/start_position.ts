@@ -3,6 +3,7 @@
 import * as admin from "../admin/admin.ts";
 import type { Assignment, Client } from "../client/client.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
+import { checkPositions, markOf } from "../contracts/operations/offset_marks.ts";
 
 export type StartPosition = admin.StartPosition;
 
@@ -12,18 +13,39 @@ export function parseStartPosition(text: string, option = "--from"): StartPositi
   throw usageError(`invalid ${option} value "${text}"`, `use ${admin.startPositionForms}`);
 }
 
-/** @throws CommandError if the position belongs to another topic, such as a deleted one of that name. */
+/**
+ * @throws CommandError if the position belongs to another topic, such as a deleted one of that name, or if
+ * the topic has lost records before it.
+ */
 export async function checkTopicOf(
   client: Client,
   topic: string,
   from: StartPosition,
 ): Promise<void> {
   if (typeof from === "string" || !("topicIdPrefix" in from)) return;
-  if ((await client.admin.topic(topic)).topicId.startsWith(from.topicIdPrefix)) return;
+  const { topicIdPrefix, positions, mark = "" } = from;
+  const { topicId, partitions, offsetHistory } = await client.admin.topic(topic);
+  if (!topicId.startsWith(topicIdPrefix))
+    throw new CommandError(
+      CommandExit.failed,
+      `the position belongs to another topic, such as an earlier "${topic}" that was deleted`,
+      `start from earliest or latest, or remove "@${topicIdPrefix}" to use the same offsets`,
+    );
+  if (offsetHistory === undefined) return;
+  const check = checkPositions(offsetHistory, partitions.length, positions, mark);
+  if (check.kind === "valid") return;
+  const cause = `a recovery, a restore or an unclean election of "${topic}"`;
+  if (check.kind === "unknown" || check.kept.size === 0)
+    throw new CommandError(
+      CommandExit.failed,
+      `the position is from before ${cause}, and its offsets may now belong to other records`,
+      "start from earliest, or from a time",
+    );
+  const kept = Array.from(check.kept, (pair) => pair.join(":")).join();
   throw new CommandError(
     CommandExit.failed,
-    `the position belongs to another topic, such as an earlier "${topic}" that was deleted`,
-    `start from earliest or latest, or remove "@${from.topicIdPrefix}" to use the same offsets`,
+    `${cause} has lost records before the position, and new records get their offsets`,
+    `to read those, use --from ${kept}@${topicIdPrefix}.${markOf(offsetHistory)}`,
   );
 }
 

@@ -29,6 +29,8 @@ import { bytes, formatPartitions, parseCount, parsePair } from "./format.ts";
 import { confirm, type Format, show, printMessage } from "./terminal.ts";
 import { printLoss } from "./topic_loss.ts";
 import { countWaiting } from "./waiting.ts";
+import { countUsed } from "../contracts/operations/offset_gaps.ts";
+import { gapsOf } from "../client/internal.ts";
 
 interface Summary {
   readonly name: string;
@@ -115,7 +117,10 @@ export async function list(
         partitions: partitions.length,
         replicas: factors[i] ?? 0,
         records: counted.reduce<number | null>(
-          (sum, range) => (range && sum !== null ? sum + range.end - range.start : null),
+          (sum, range, partition) =>
+            range && sum !== null
+              ? sum + countUsed(gapsOf(chosen[i], partition), range.start, range.end)
+              : null,
           0,
         ),
         waiting: waiting(name),
@@ -350,7 +355,8 @@ export async function describe(target: Target, format: Format, name: string): Pr
       { header: "END", value: ({ end }) => end ?? "-" },
       {
         header: isCompacted ? "OFFSETS" : "RECORDS",
-        value: ({ start, end }) => (end === null ? "-" : end - start),
+        value: ({ partition, start, end }) =>
+          end === null ? "-" : countUsed(gapsOf(topic, partition), start, end),
       },
       { header: "SIZE", value: (row) => (sizes.length === 0 ? "-" : bytes(row.bytes)) },
       ...(isCompacted ? compactionColumns(storage) : []),

@@ -4,6 +4,8 @@ import { type Client, KafkaError, Time, UnreachableError } from "../client/clien
 import { holdsConfig, parseHolds } from "../contracts/operations/queue_holds.ts";
 import { plural } from "../text/plural.ts";
 import { printMessage } from "./terminal.ts";
+import { countUsed } from "../contracts/operations/offset_gaps.ts";
+import { gapsOf } from "../client/internal.ts";
 
 interface Selection {
   readonly topic: string;
@@ -34,20 +36,25 @@ async function describeLoss({ admin }: Client, { topic, partitions, before }: Se
   const offsetsAt = (timestamp: number) =>
     admin.availableOffsets(partitions.map((partition) => ({ topic, partition, timestamp })));
   const [starts, ends] = await Promise.all([offsetsAt(Time.earliest), offsetsAt(Time.latest)]);
+  const metadata = await admin.topic(topic);
   const logs = partitions.flatMap((partition, i) => {
     const [start, end] = [starts[i]?.offset, ends[i]?.offset];
     return start === undefined || end === undefined ? [] : [{ partition, start, end }];
   });
   const sum = (counts: readonly number[]) => counts.reduce((total, each) => total + each, 0);
-  const removedFrom = (offset: number, end: number) => Math.max(0, Math.min(before, end) - offset);
-  const records = plural(sum(logs.map(({ start, end }) => removedFrom(start, end))), "record");
+  const removedFrom = (partition: number, offset: number, end: number) =>
+    countUsed(gapsOf(metadata, partition), offset, Math.min(before, end));
+  const records = plural(
+    sum(logs.map(({ partition, start, end }) => removedFrom(partition, start, end))),
+    "record",
+  );
   const parts = [logs.length < partitions.length ? `at least ${records}` : records];
   for (const group of await queuesOf(admin, topic)) {
     const lags = (await admin.groups.lag(group)).filter((each) => each.topic === topic);
     // A queue that has not read a partition has all of its jobs before it.
     const counts = logs.map(({ partition, start, end }) => {
       const { offset, lag } = lags.find((each) => each.partition === partition) ?? {};
-      return Math.min(lag ?? Infinity, removedFrom(Math.max(offset ?? 0, start), end));
+      return Math.min(lag ?? Infinity, removedFrom(partition, Math.max(offset ?? 0, start), end));
     });
     const bound = logs.some(({ end }) => before < end) ? "up to " : "";
     if (sum(counts) > 0)

@@ -8,7 +8,7 @@ export { isTransient } from "./errors.ts";
 export { type FetchedBatch, recordsOf } from "./records/fetched_batch.ts";
 export { commitOffsets } from "./group/group_offsets.ts";
 export { nextFetchBytes } from "./network/fetch_size.ts";
-export { backoffMs, Network, networkOptionsOf } from "./network/network.ts";
+export { backoffMs, gapsOf, Network, networkOptionsOf } from "./network/network.ts";
 export { atLeader, leaderOf, listOffsets } from "./consumer/offsets.ts";
 export { recordBytes } from "./producer/partition_queue.ts";
 export { Producer } from "./producer/producer.ts";

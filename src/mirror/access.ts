@@ -1,5 +1,5 @@
 // Copies ACLs and client quotas. The destination has entries of its own, such as the mirror's ACLs, so
-// an entry is removed only if this process has seen it disappear from the source.
+// an entry is removed only if a mirror has seen it in the source.
 
 import { storeAcls, storeQuotas } from "../admin/admin.ts";
 import { isQuotaKey, type QuotaEntity } from "../contracts/access/quotas.ts";
@@ -8,6 +8,7 @@ import { plural } from "../text/plural.ts";
 import type { Cluster, Clusters } from "./cluster.ts";
 import { findOwnership } from "./ownership.ts";
 import type { Log } from "./partition_copy.ts";
+import { digestOf, type SeenEntries } from "./seen_entries.ts";
 
 /** A kind of entry. Entries with the same key replace each other. */
 interface Kind<T> {
@@ -92,15 +93,18 @@ export function entryCopier<T>(
   { source, destination }: Clusters,
   log: Log,
   findMoved?: (clusters: Clusters, current: readonly T[]) => Promise<(entry: T) => boolean>,
+  memory?: SeenEntries,
 ): () => Promise<void> {
-  /** The keys that the source has had, until a copy has removed them. */
-  let seen = new Set<string>();
+  /** The digests of the keys that the source has had, until a copy has removed them. */
+  let seen: ReadonlySet<string> | undefined;
   let isFirst = true;
   let ignored = new Set<string>();
   const read = async (cluster: Cluster) =>
     new Map((await kind.list(cluster)).map((entry) => [kind.keyOf(entry), entry]));
   return async () => {
-    const [wanted, current] = [await read(source), await read(destination)];
+    const before = seen ?? (await memory?.load());
+    const wanted = await read(source);
+    const current = await read(destination);
     // This comes last, so that it knows every promotion that preceded a change.
     const isMoved =
       (await findMoved?.({ source, destination }, [...current.values()])) ?? (() => false);
@@ -117,8 +121,10 @@ export function entryCopier<T>(
       .filter(([key, entry]) => !Bun.deepEquals(entry, current.get(key)))
       .filter(isCopied);
     const extra = [...current].filter(([key]) => !wanted.has(key));
-    const removed = extra.filter(([key]) => seen.has(key)).filter(isCopied);
-    seen = new Set([...wanted.keys(), ...removed.map(([key]) => key)]);
+    const removed = extra.filter(([key]) => before?.has(digestOf(key))).filter(isCopied);
+    seen = new Set([...wanted.keys(), ...removed.map(([key]) => key)].map(digestOf));
+    // This comes first, so that the destination never has a copied entry that is not on the list.
+    await memory?.save(seen);
     const apply = async (entries: [string, T][], action: "add" | "remove", verb: string) => {
       // A Deny is added before the Allows, and removed after them. They never share a request, because
       // its entries succeed or fail independently.

@@ -35,6 +35,7 @@ import {
 } from "./obstacles.ts";
 import { findOwnership, isPromoted } from "./ownership.ts";
 import { targetOf } from "../contracts/log/delays.ts";
+import { offsetGapsConfig } from "../contracts/operations/offset_gaps.ts";
 
 interface CheckOptions {
   readonly topics: Selector;
@@ -169,7 +170,7 @@ class Check {
     const copied: Record<string, string> = {};
     for (const { name: config, value, source: origin } of entries) {
       if (value === null || config in overrides || config === mirrorSourceConfig) continue;
-      if (queueConfigs.has(config)) continue;
+      if (queueConfigs.has(config) || config === offsetGapsConfig) continue;
       const reason = omissionReason(config, known.has(config));
       if (reason === null) copied[config] = value;
       else if (origin === "topic")
@@ -203,6 +204,7 @@ class Check {
       allowAutoTopicCreation: false,
       includeClusterAuthorizedOperations: false,
       includeTopicAuthorizedOperations: true,
+      includeOffsetHistory: false,
     };
     const { topics } = await this.#destination.atAnyNode((node) => node.call("Metadata", request));
     const needed: AclOperation[] = ["Read", "Write", "Alter", "Delete", "AlterConfigs"];

@@ -40,6 +40,7 @@ import {
 } from "../contracts/operations/mirror.ts";
 import { type Isolation, IsolationLevel } from "../wire/markers.ts";
 import { mirrorClientId, targetOf } from "../contracts/log/delays.ts";
+import { featureName } from "../contracts/operations/features.ts";
 
 export interface Clusters {
   readonly source: Cluster;
@@ -109,6 +110,20 @@ export class Cluster implements AsyncDisposable {
       if (promotion !== null) promotions.set(topic, promotion);
     }
     return promotions;
+  }
+
+  /** The finalized level, or 0 for Kafka. */
+  async featureLevel(): Promise<number> {
+    const request = {
+      clientSoftwareName: mirrorClientId,
+      clientSoftwareVersion: "1",
+      clusterId: null,
+      nodeId: none,
+    } as const;
+    const { finalizedFeatures } = await this.atAnyNode((node) =>
+      node.call("ApiVersions", request, 3),
+    );
+    return finalizedFeatures.find(({ name }) => name === featureName)?.maxVersionLevel ?? 0;
   }
 
   reports(): Promise<ReadonlyMap<string, MirrorReport>> {

@@ -69,7 +69,7 @@ export class Copier {
           this.#tasks.add(copy.topic, copy);
         }
         const node = copy.sourceLeader;
-        if (copy.state === "copying" && !this.#loops.has(node))
+        if (isFetchable(copy) && !this.#loops.has(node))
           this.#loops.set(
             node,
             this.#copyFrom(node).finally(() => this.#loops.delete(node)),
@@ -112,7 +112,7 @@ export class Copier {
     for (;;) {
       await this.#sleep(this.#throttledUntil - performance.now());
       const parts = [...this.copies]
-        .filter(({ state, sourceLeader }) => state === "copying" && sourceLeader === node)
+        .filter((copy) => isFetchable(copy) && copy.sourceLeader === node)
         .map(partOf);
       if (parts.length === 0 || this.#signal.aborted) return void (await appending);
       const fetched = await this.#fetch(node, parts).catch(async (error: unknown) => {
@@ -163,7 +163,10 @@ export class Copier {
     const converted = convertBatches({ ...response, records }, copy.sentTo);
     // A source without records still has a position. Its next batch starts there.
     const isEmpty = records.length === 0 && start === end;
-    const batches = isEmpty ? buildGap(copy.sentTo, end) : converted.batches;
+    const all = isEmpty ? buildGap(copy.sentTo, end) : converted.batches;
+    const batches =
+      copy.limit >= end ? all : all.filter((each) => batchEndOffset(viewOf(each), 0) <= copy.limit);
+    copy.isAtLimit = batches.length < all.length;
     const last = batches.at(-1);
     if (last === undefined) {
       if (converted.error === null) copy.onCopied(copy.end);
@@ -244,6 +247,10 @@ export class Copier {
 function hasTaskDue({ state, start, end, sourceStart, retryAt }: PartitionCopy): boolean {
   const canTrim = state === "copying" && start < sourceStart && sourceStart <= end;
   return (state === "resuming" || canTrim) && performance.now() >= retryAt;
+}
+
+function isFetchable({ state, isAtLimit }: PartitionCopy): boolean {
+  return state === "copying" && !isAtLimit;
 }
 
 function isLarge({ batch }: Append): boolean {

@@ -3,6 +3,7 @@
 //
 //   topics    every 5 s   creates topics and partitions, and copies their configs and holds
 //   records   always      copier.ts, with the state of each partition in partition_copy.ts
+//   delays    every 0.1 s lets a delay topic follow its target (delay_gate.ts)
 //   groups    every 5 s   group_offsets.ts, with the state of queues in queue_states.ts
 //   access    every 10 s  access.ts
 //   ownership every 30 s  saves the promotions that their commands could not (ownership.ts)
@@ -35,6 +36,9 @@ import { type Log, type MirroredTopic, PartitionCopy } from "./partition_copy.ts
 import { queueConfigChanges } from "./queue_configs.ts";
 import { targetOf } from "../contracts/log/delays.ts";
 import { overridesFor } from "./delays.ts";
+import { offsetGapsConfig } from "../contracts/operations/offset_gaps.ts";
+import { DelayGate } from "./delay_gate.ts";
+import { SeenEntries } from "./seen_entries.ts";
 
 export { check } from "./check.ts";
 export { Cluster, type Clusters, type Selector } from "./cluster.ts";
@@ -64,7 +68,14 @@ export interface MirrorOptions {
   readonly copySchemas?: (() => Promise<ReadonlyMap<string, string>>) | undefined;
 }
 
-const intervalsMs = { topics: 5000, configs: 30_000, groups: 5000, access: 10_000, reports: 2000 };
+const intervalsMs = {
+  topics: 5000,
+  delays: 100,
+  configs: 30_000,
+  groups: 5000,
+  access: 10_000,
+  reports: 2000,
+};
 /** The time remaining is estimated from how the lag has changed in this period. */
 const estimateMs = 60_000;
 /** How long a look at the topics waits for missing ones. The next one finds those created later. */
@@ -116,6 +127,8 @@ export class Mirror {
     const hidden = await findHiddenGroups(this.#clusters.source, groups).catch(() => null);
     if (hidden !== null) this.#log(hidden.message);
     const offsets = new GroupOffsets(this.#clusters, this.#notify);
+    const gate = new DelayGate(this.#clusters.source);
+    const memoryOf = (noun: string) => new SeenEntries(this.#clusters, noun, this.#notify);
     // After the last promotion, the source no longer has a say in the destination.
     const whileMirroring = (
       what: string,
@@ -128,6 +141,7 @@ export class Mirror {
       this.#repeat("save promotions", intervalsMs.configs, () =>
         savePromotions(this.#clusters.destination, this.#notify),
       ),
+      this.#repeat("copy delayed records", intervalsMs.delays, () => gate.update(this.#topics)),
       this.#repeat("report progress", intervalsMs.reports, () => this.#report()),
       whileMirroring("copy group offsets", intervalsMs.groups, () =>
         offsets.copyAll(groups, () => this.#findEnds()),
@@ -135,12 +149,14 @@ export class Mirror {
       whileMirroring(
         "copy ACLs",
         intervalsMs.access,
-        copiesAcls && entryCopier(acls, this.#clusters, this.#log, findMovedAcls),
+        copiesAcls &&
+          entryCopier(acls, this.#clusters, this.#log, findMovedAcls, memoryOf(acls.noun)),
       ),
       whileMirroring(
         "copy quotas",
         intervalsMs.access,
-        copiesQuotas && entryCopier(quotas, this.#clusters, this.#log, findMovedQuotas),
+        copiesQuotas &&
+          entryCopier(quotas, this.#clusters, this.#log, findMovedQuotas, memoryOf(quotas.noun)),
       ),
       whileMirroring(
         "copy schemas",
@@ -332,6 +348,15 @@ export class Mirror {
               `${topic.name}: cannot protect the jobs of queues yet: ${messageOf(error)}`,
             ),
           );
+      topic.gaps = valueOf(wanted, offsetGapsConfig);
+      if (topic.gaps !== valueOf(current, offsetGapsConfig))
+        await destination.admin
+          .configureTopic(topic.name, { [offsetGapsConfig]: topic.gaps })
+          .catch((error: unknown) =>
+            this.#notify(
+              `${topic.name}: lags and counts include its unused offsets: ${messageOf(error)}`,
+            ),
+          );
       topic.isCompacted ||= isCompacted(wanted) || isCompacted(current);
       topic.tombstoneMs = Number(
         wanted.find(({ name }) => name === "delete.retention.ms")?.value ?? Infinity,
@@ -426,7 +451,7 @@ export class Mirror {
       syncedAt: topic.syncedAt,
       isFirstCopy: topic.isFirstCopy,
       isSkipped: false,
-      offsets: sum((copy) => Math.max(0, copy.sourceEnd - copy.sourceStart)),
+      offsets: sum((copy) => copy.countFrom(copy.sourceStart)),
       lag,
       remainingMs:
         lag < oldest.lag ? Math.round((lag * (now - oldest.at)) / (oldest.lag - lag)) : null,

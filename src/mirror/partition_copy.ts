@@ -13,6 +13,8 @@ import { KafkaError } from "../client/client.ts";
 import { backoffMs, isTransient, leaderOf } from "../client/internal.ts";
 import { type Clusters, messageOf, type OffsetRange } from "./cluster.ts";
 import { compareHashesFirst } from "./compare.ts";
+import { countUsed, gapsIn } from "../contracts/operations/offset_gaps.ts";
+import { targetOf } from "../contracts/log/delays.ts";
 
 export interface MirroredTopic {
   readonly name: string;
@@ -23,6 +25,8 @@ export interface MirroredTopic {
   isCompacted: boolean;
   /** The source's delete.retention.ms. */
   tombstoneMs: number;
+  /** The source's `offsetGapsConfig`, once it is known. */
+  gaps?: string;
   /** See `MirrorReport.isFirstCopy`. */
   isFirstCopy: boolean;
 }
@@ -64,6 +68,10 @@ export class PartitionCopy implements PartitionId {
   sourceEnd = -1;
   /** Above `sentTo` while the copy skips the offsets below the source's log start. */
   skipTo = 0;
+  /** No batch beyond this offset is copied. Only a delay topic has a limit (delay_gate.ts). */
+  limit: number;
+  /** The source has batches beyond the limit, so the copy fetches nothing until that is raised. */
+  isAtLimit = false;
   /** The latest leader epoch in which the source is known to have had the records below `sentTo`. */
   epoch = -1;
   /** See `MirrorReport.syncedAt`. */
@@ -91,12 +99,18 @@ export class PartitionCopy implements PartitionId {
     this.topic = of.name;
     this.partition = partition;
     this.syncedAt = syncedAt;
+    this.limit = targetOf(of.name) === null ? Infinity : 0;
     this.#log = (message) => log(`${keyOf(this)}: ${message}`);
   }
 
   /** Offsets that the source retains and the destination lacks. */
   get lag(): number {
-    return Math.max(0, this.sourceEnd - Math.max(this.end, this.sourceStart));
+    return this.countFrom(Math.max(this.end, this.sourceStart));
+  }
+
+  /** The source's offsets from this one on, without those that a failover has left unused. */
+  countFrom(offset: number): number {
+    return countUsed(gapsIn(this.of.gaps ?? "", this.partition), offset, this.sourceEnd);
   }
 
   /** Nothing is known about the source yet. */
@@ -170,7 +184,7 @@ export class PartitionCopy implements PartitionId {
    */
   checkTombstones(): void {
     const behindMs = Date.now() - Math.max(this.syncedAt, this.#exemptAt);
-    if (!this.of.isCompacted || behindMs <= this.#tombstoneMs) return;
+    if (!this.of.isCompacted || behindMs <= this.tombstoneMs) return;
     // A retry would pass once the config is raised, which brings no tombstone back.
     if (!this.of.allowsGaps) this.state = "diverged";
     this.#onLoss(
@@ -180,7 +194,7 @@ export class PartitionCopy implements PartitionId {
     this.#exemptAt = Date.now();
   }
 
-  get #tombstoneMs(): number {
+  get tombstoneMs(): number {
     return Math.max(this.of.tombstoneMs, tombstoneMsMin);
   }
 
@@ -188,6 +202,13 @@ export class PartitionCopy implements PartitionId {
     if (!this.of.allowsGaps)
       throw new Error(`${lost}; ${remedy}to continue without them, add --allow-gaps ${this.topic}`);
     this.#log(`${lost}; continuing because of --allow-gaps`);
+  }
+
+  raiseLimit(limit: number): void {
+    this.limit = Math.max(this.limit, limit);
+    this.isAtLimit = false;
+    // An empty copy has missed no tombstone, however long it has waited.
+    if (this.sentTo === 0) this.#exemptAt = Date.now();
   }
 
   /** Makes the next `resume` compare the records from about this offset on. */
@@ -200,7 +221,7 @@ export class PartitionCopy implements PartitionId {
     [this.sourceStart, this.sourceEnd, this.#sourceEndAt] = [start, end, at];
     if (this.end === lastStableOffset) this.#exemptAt = at;
     const last = this.#targets.at(-1);
-    const intervalMs = this.#tombstoneMs / targetsPerRetention;
+    const intervalMs = this.tombstoneMs / targetsPerRetention;
     const isDue = last === undefined || at - last.at >= intervalMs;
     if (isDue && this.#targets.length <= targetsPerRetention) this.#targets.push({ end, at });
   }

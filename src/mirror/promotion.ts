@@ -6,19 +6,18 @@ import { elementAt } from "../base/arrays.ts";
 import { ErrorCode } from "../base/error_code.ts";
 import { stringBytesMax } from "../limits/limits.ts";
 import { KafkaError, Time, type TopicMetadata } from "../client/client.ts";
-import { atLeader } from "../client/internal.ts";
+import { gapsOf } from "../client/internal.ts";
 import {
   mirrorPromotionConfig,
   mirrorSourceConfig,
   type Promotion,
 } from "../contracts/operations/mirror.ts";
 import { plural } from "../text/plural.ts";
-import { buildMarkedGap } from "../wire/mirrored_batches.ts";
 import {
-  appendBatches,
   type Cluster,
   type Clusters,
   forEachConcurrently,
+  messageOf,
   partitionsOf,
   type Selector,
 } from "./cluster.ts";
@@ -37,6 +36,9 @@ import { savePromotions } from "./ownership.ts";
 import { comparedOffsets, type Log } from "./partition_copy.ts";
 import { copyQueueConfigs } from "./queue_configs.ts";
 import { findUnpaused } from "./delays.ts";
+import { leaveGaps } from "./failover_gaps.ts";
+import { formatGaps, gapsWithin, offsetGapsConfig } from "../contracts/operations/offset_gaps.ts";
+import { targetOf } from "../contracts/log/delays.ts";
 
 export interface PromotedPartition extends PartitionId {
   /** The offset of the first record that the destination accepts. */
@@ -212,47 +214,55 @@ async function compareEnds(
   return compareTails(clusters, tails);
 }
 
-/** `skippedOffsets` are left unused first, so that no offset of a lost record gets another one. */
+/**
+ * `skippedOffsets` are left unused first, so that no offset of a lost record gets another one. A topic in
+ * which that fails stays a mirror, and has its error in `failures`.
+ */
 export async function failOver(
   destination: Cluster,
-  topics: readonly Mirrored[],
+  all: readonly Mirrored[],
   skippedOffsets: number,
   log: Log,
-): Promise<PromotedPartition[]> {
-  // An unavailable partition must not keep the topics read-only.
-  const queries = topics.flatMap(partitionsOf).map((id) => ({ ...id, timestamp: Time.latest }));
+): Promise<{ partitions: PromotedPartition[]; failures: ReadonlyMap<string, string> }> {
+  // Without a gap, an unavailable partition must not keep its topic read-only.
+  const queries = all.flatMap(partitionsOf).map((id) => ({ ...id, timestamp: Time.latest }));
   const found = await destination.admin.availableOffsets(queries);
-  for (const topic of skippedOffsets > 0 ? topics : [])
-    await forEachConcurrently(partitionsOf(topic), (id) =>
-      atLeader(destination.network, id, async (node) => {
-        const { end } = await destination.range(id);
-        const to = end + skippedOffsets;
-        const gap = buildMarkedGap(end, to, Date.now());
-        const batches = gap.map((batch) => ({ ...id, topicId: topic.topicId, batch }));
-        const error = (await appendBatches(node, batches)).find((each) => each !== null);
-        // A mirror that is still running has appended first.
-        if (error?.code === ErrorCode.OFFSET_OUT_OF_RANGE)
-          throw new KafkaError(error.code, keyOf(id), 'stop "pyralog mirror" first', true);
-        if (error) throw error;
-      }),
-    );
-  return makeWritable(
-    destination,
-    topics,
-    queries.map((_, i) => found[i]?.offset ?? -1),
-    log,
+  const ends = new Map(queries.map((id, i) => [keyOf(id), found[i]?.offset ?? -1]));
+  const gaps = new Map<string, string>();
+  const failures = new Map<string, string>();
+  // Only its leader reads a delay topic.
+  const read = skippedOffsets === 0 ? [] : all.filter(({ name }) => targetOf(name) === null);
+  await forEachConcurrently(read, (topic) =>
+    leaveGaps(destination, topic, skippedOffsets).then(
+      (config) => gaps.set(topic.name, config),
+      (error: unknown) => failures.set(topic.name, messageOf(error)),
+    ),
   );
+  const topics = all.filter(({ name }) => !failures.has(targetOf(name) ?? name));
+  const endsOf = (topic: Mirrored) => partitionsOf(topic).map((id) => ends.get(keyOf(id)) ?? -1);
+  // New records must not get offsets that the source's config lists as unused.
+  for (const topic of topics)
+    if (!gaps.has(topic.name) && topic.offsetHistory?.gaps)
+      gaps.set(
+        topic.name,
+        formatGaps(endsOf(topic).map((end, i) => gapsWithin(gapsOf(topic, i), 0, end))),
+      );
+  return {
+    partitions: await makeWritable(destination, topics, topics.flatMap(endsOf), log, gaps),
+    failures,
+  };
 }
 
 /**
  * Returns once no reachable node rejects producers or accepts the mirror. `copied` has the end of each
- * partition's copy, or -1 if it cannot be recorded.
+ * partition's copy, or -1 if it cannot be recorded. `gaps` has the topics whose `offsetGapsConfig` changes.
  */
 async function makeWritable(
   destination: Cluster,
   topics: readonly Mirrored[],
   copied: readonly number[],
   log: Log,
+  gaps: ReadonlyMap<string, string> = new Map(),
 ): Promise<PromotedPartition[]> {
   const names = topics.map(({ name }) => name);
   const remaining = [...copied];
@@ -260,15 +270,28 @@ async function makeWritable(
     name,
     { source, at: Date.now(), ends: remaining.splice(0, partitions.length) },
   ]);
-  await forEachConcurrently(promotions, ([name, promotion]) => {
+  await forEachConcurrently(promotions, async ([name, promotion]) => {
     const text = JSON.stringify(promotion);
     const isRecorded = !promotion.ends.includes(-1) && text.length <= promotionCharsMax;
     if (!isRecorded)
       log(`warning: the promotion of ${name} cannot be recorded, so it cannot be rolled back`);
-    return destination.admin.configureTopic(name, {
+    const changes = {
       [mirrorSourceConfig]: null,
       ...(isRecorded && { [mirrorPromotionConfig]: text }),
-    });
+    };
+    const config = gaps.get(name);
+    try {
+      if (config !== undefined)
+        return await destination.admin.configureTopic(name, {
+          ...changes,
+          [offsetGapsConfig]: config,
+        });
+    } catch (error) {
+      log(
+        `warning: the lags and counts of ${name} will include its unused offsets: ${messageOf(error)}`,
+      );
+    }
+    return destination.admin.configureTopic(name, changes);
   });
   await destination.network.eachNode(async (node, id) => {
     if ((await describeMirrorSources(node, names)).size > 0)

@@ -93,6 +93,7 @@ describe("wire: whole frames", () => {
           allowAutoTopicCreation: true,
           includeClusterAuthorizedOperations: false,
           includeTopicAuthorizedOperations: false,
+          includeOffsetHistory: false,
         };
         const value = version === 0 ? { ...request, topics: [] } : request;
         encodeRequestFrame(apis.Metadata, version, 77, clientId, writer, value);

@@ -79,6 +79,7 @@ const samples: readonly MetadataRecord[] = [
     pendingReplicationFactor: 0,
     isRecovered: false,
     recovery: { mark: "b", previousMark: "a", ends: [0, 2 ** 40] },
+    truncations: [{ mark: "c", previousMark: "b", partition: 1, epoch: 4, end: 2 ** 39 }],
     singleReplica: 0,
     growths: [{ fromCount: 2, wall: 5 }],
     wasKeyedLater: true,

@@ -40,7 +40,7 @@ export function isMirroredBatch(summaries: Float64Array, at: number): boolean {
   return summaries[at + BatchSummary.partitionLeaderEpoch] === mirroredEpoch;
 }
 
-const offsetsPerBatchMax = 2 ** 31 - 1;
+export const offsetsPerBatchMax = 2 ** 31 - 1;
 /** Bounds the empty batches of one conversion. A larger gap takes several. */
 const gapOffsetsMax = 1024 * offsetsPerBatchMax;
 

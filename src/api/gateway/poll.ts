@@ -41,7 +41,8 @@ import {
 } from "../../wire/markers.ts";
 import { formatPositions, Page } from "../../record_codec/record_codec.ts";
 import { cutPage } from "../../server/validation/batch_tasks.ts";
-import { type Positions, topicTagOf } from "./positions.ts";
+import { checkMark, type Positions, topicTagOf } from "./positions.ts";
+import { markOf } from "../../contracts/operations/offset_marks.ts";
 
 type Position = readonly [partition: PartitionIndex, offset: number];
 
@@ -90,6 +91,8 @@ export class Poll {
   readonly #abort = new AbortController();
   /** `next` advances these past the records that it returns. */
   readonly positions: Positions;
+  /** The topic's mark when the positions were last checked, which is before each fetch. */
+  mark: string;
   readonly #bytesMax: number;
   /** Resets an out-of-range position to the nearest valid offset instead of failing. */
   readonly #clamp: boolean;
@@ -136,6 +139,7 @@ export class Poll {
     this.#key = key;
     this.#topic = topic;
     this.positions = positions;
+    this.mark = markOf(topic);
     this.#bytesMax = bytesMax;
     this.#clamp = clamp;
     this.#session = session;
@@ -288,7 +292,7 @@ export class Poll {
 
   /** What identifies the topic in the positions that the poll's client gets. */
   get tag(): string {
-    return topicTagOf(this.#topic);
+    return topicTagOf(this.#topic, this.mark);
   }
 
   /** Continues the rotation of a `cursor`. Any other `from` value has no effect. */
@@ -383,6 +387,8 @@ export class Poll {
     bytesMax: number,
     canRetry = true,
   ): Promise<readonly FetchedPartition[]> {
+    checkMark(this.#topic, this.positions, this.mark);
+    this.mark = markOf(this.#topic);
     const wanted = positions.map(([partition, position]) => ({ partition, position }));
     const request = buildFetchRequest([{ name: "", id: this.#topic.id, partitions: wanted }], {
       maxWaitMs: waitMs,
@@ -398,6 +404,8 @@ export class Poll {
       this.#memory,
       canRetry,
     );
+    // The records may be from before the loss or from after it.
+    if (this.mark !== markOf(this.#topic)) return this.#fetch(positions, 0, bytesMax, canRetry);
     this.scannedBytes += skippedBytes;
     // A later fetch would count from a later end.
     if (keyStarts.length > 0) [this.keyLast, this.keyStart] = [0, keyStarts[0] ?? 0];

@@ -2,7 +2,8 @@
 //
 // A position that a node returns ends with the start of its topic's ID, as in `0:12,1:40@kQ3zXw`. Without
 // that, a reader of a topic that was deleted and created again would skip the first records of the new one.
-// A recovery or a restore keeps the ID but reuses lost offsets, so it adds a mark: `@kQ3zXw.p8Lm2c` (ADR 164).
+// A recovery, a restore or an unclean election keeps the ID but reuses lost offsets, so it adds a mark:
+// `@kQ3zXw.p8Lm2c` (ADR 164).
 
 import { parseStartPosition, resolveStart, startPositionForms, Time } from "../../admin/admin.ts";
 import { ErrorCode } from "../../base/error_code.ts";
@@ -16,6 +17,7 @@ import { defaultIsolation, type Isolation, IsolationLevel } from "../../wire/mar
 import { partitionOfKey } from "../../wire/murmur2.ts";
 import { formatPositions } from "../../record_codec/record_codec.ts";
 import { parseTime } from "../../text/time.ts";
+import { checkPositions, markOf } from "../../contracts/operations/offset_marks.ts";
 
 export const { earliest, latest } = Time;
 const listOffsetsTimeoutMs = 30_000;
@@ -26,9 +28,9 @@ const tagCharsMax = 2 * (1 + tagChars);
 /** Next offset by partition. */
 export type Positions = Map<PartitionIndex, number>;
 
-/** The suffix of the topic's positions. */
-export function topicTagOf({ id, recovery }: Topic): string {
-  return `@${id.slice(0, tagChars)}${recovery === null ? "" : `.${recovery.mark}`}`;
+/** The suffix of the topic's positions. A reader passes the mark that it has checked its positions against. */
+export function topicTagOf(topic: Topic, mark = markOf(topic)): string {
+  return `@${topic.id.slice(0, tagChars)}${mark === "" ? "" : `.${mark}`}`;
 }
 
 /** For a reader that has had a position in the topic. */
@@ -48,21 +50,27 @@ export function checkTopicExists(session: Session, { name, id }: Topic): Topic {
   return topic;
 }
 
+const noPositions: ReadonlyMap<number, number> = new Map();
 const tagPattern = /@([\w-]{6})(?:\.([\w-]{1,6}))?$/;
 
-/** Null for a position without a tag. `mark` is "" if its topic had no recovery. */
+/** Null for a position without a tag. `mark` is "" if its topic had lost no records. */
 function parseTag(position: string) {
   const [tag, idPrefix = "", mark = ""] = tagPattern.exec(position.slice(-tagCharsMax)) ?? [];
   return tag === undefined ? null : { tag, idPrefix, mark };
 }
 
 /**
- * Call before a read from `position`. If that is not of the topic that this node knows, the node first
- * makes sure that its own metadata is not the older one, because `topic-recreated` is final.
+ * Call before a read from `position`. If that has a topic or a mark that this node does not know, the node
+ * first makes sure that its own metadata is not the older one, because the resulting problems are final.
  */
 export async function confirmTopicTag(session: Session, name: string, position: string) {
   const parsed = parseTag(position);
-  if (parsed === null || session.findTopic(name)?.id.startsWith(parsed.idPrefix)) return;
+  if (parsed === null) return;
+  const topic = session.findTopic(name);
+  const isKnown =
+    topic?.id.startsWith(parsed.idPrefix) === true &&
+    checkPositions(topic, 0, noPositions, parsed.mark).kind === "valid";
+  if (isKnown) return;
   if ((await session.findCurrentTopic(name)) === undefined) throw topicDeleted(name);
 }
 
@@ -81,32 +89,38 @@ export function checkTopicTag(topic: Topic, position: string, field: string): st
       { pointer: `/${field}`, retryable: false },
     );
   const offsets = position.slice(0, -tag.length);
-  if (mark !== (topic.recovery?.mark ?? "")) checkRecovered(topic, offsets, mark, field);
+  if (mark === markOf(topic)) return offsets;
+  const at = parseStartPosition(offsets, httpPartitionsMax);
+  const isListed = typeof at === "object" && at !== null && "positions" in at;
+  checkMark(topic, isListed ? at.positions : null, mark, field);
   return offsets;
 }
 
-/** A position from before the last recovery stays valid if the recovery has kept everything below it. */
-function checkRecovered(topic: Topic, offsets: string, mark: string, field: string): void {
-  const { name, recovery } = topic;
+/**
+ * Throws `position-lost` unless the topic has kept all records below the positions since it had `mark`.
+ * Null stands for other offsets, which are valid only under the current mark.
+ */
+export function checkMark(
+  topic: Topic,
+  positions: ReadonlyMap<number, number> | null,
+  mark: string,
+  field = "from",
+): void {
+  if (mark === markOf(topic)) return;
+  const check = positions && checkPositions(topic, topic.slots.length, positions, mark);
+  if (check?.kind === "valid") return;
   const extra = { pointer: `/${field}`, retryable: false };
-  const at = parseStartPosition(offsets, httpPartitionsMax);
-  if (recovery?.previousMark !== mark || typeof at !== "object" || !at || !("positions" in at))
+  const cause = `a recovery, a restore or an unclean election of "${topic.name}"`;
+  if (check?.kind !== "lost")
     throw new Problem(
       "position-lost",
-      `the position in "${field}" is from before a recovery or a restore of "${name}", and its offsets may now belong to other records. Start again from "earliest", or from a time.`,
+      `the position in "${field}" is from before ${cause}, and its offsets may now belong to other records. Start again from "earliest", or from a time.`,
       extra,
     );
-  const kept = new Map<number, number>();
-  let isLost = false;
-  for (const [partition, offset] of at.positions) {
-    const end = recovery.ends[partition] ?? 0;
-    isLost ||= offset > end || partition >= topic.slots.length;
-    if (partition < topic.slots.length) kept.set(partition, Math.min(offset, end));
-  }
-  if (!isLost) return;
+  const { kept } = check;
   throw new Problem(
     "position-lost",
-    `a recovery or a restore of "${name}" has lost records before the position in "${field}", and new records get their offsets. To read those, continue at this problem's "resumeFrom".`,
+    `${cause} has lost records before the position in "${field}", and new records get their offsets. To read those, continue at this problem's "resumeFrom".`,
     { ...extra, resumeFrom: kept.size > 0 ? formatPositions(kept, topicTagOf(topic)) : "earliest" },
   );
 }
@@ -181,8 +195,10 @@ export async function startOf(
     // Partitions that were added later start at offset 0.
     return (partition) => at.positions.get(partition) ?? 0;
   }
-  return resolveStart(at, (timestamp) =>
-    offsetsAt(session, topic, timestamp, isolation, partitions),
+  return resolveStart(
+    at,
+    (timestamp) => offsetsAt(session, topic, timestamp, isolation, partitions),
+    (partition) => topic.offsetGapsOf(partition),
   );
 }
 

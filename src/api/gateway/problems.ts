@@ -34,7 +34,7 @@ export const problems = {
   "lock-lost": [409, "The lock on a record has ended"],
   "transaction-not-ongoing": [409, "The transaction is not ongoing"],
   "restart-unsafe": [409, "The node is not safe to stop"],
-  "position-lost": [410, "A recovery has lost records before the position"],
+  "position-lost": [410, "The topic has lost records before the position"],
   "topic-recreated": [410, "The position belongs to a deleted topic"],
   "precondition-unsupported": [412, "The request cannot have this precondition"],
   "body-too-large": [413, "The body is too large"],

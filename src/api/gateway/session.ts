@@ -121,6 +121,7 @@ export class Session extends RequestScope implements Endpoint, Cluster {
       allowAutoTopicCreation: true,
       includeClusterAuthorizedOperations: false,
       includeTopicAuthorizedOperations: false,
+      includeOffsetHistory: false,
     });
     const topic = this.findTopic(name);
     if (topic !== undefined) return topic;

@@ -190,7 +190,9 @@ async function sendBack(
     if (unsavedPages > 0) await cursor.save();
   }
   if (matches !== null) return result;
-  const counts = ranges.map(({ partition, end }) => cursor.of(partition).countBelow(end));
+  const counts = ranges.map(({ partition, end }) =>
+    cursor.of(partition).countBelow(end, topic.offsetGapsOf(partition)),
+  );
   return { ...result, remaining: sumOf(counts.values()) };
 }
 

@@ -20,6 +20,7 @@ import { runScan } from "./record_workers.ts";
 import { StepWindow } from "./step_window.ts";
 import type { Filter, ScanResult, ScanTask } from "./scan.ts";
 import { recordStats } from "../../server/observability/record_stats.ts";
+import { countUsed, shiftOffset } from "../../contracts/operations/offset_gaps.ts";
 
 export interface SearchOptions {
   readonly filter: Filter;
@@ -69,7 +70,7 @@ type Fetched =
 
 export class Search {
   /** What remains to be searched. The partitions are searched in round robin. */
-  readonly ranges: OffsetRange[];
+  readonly ranges: OffsetRange[] = [];
   /** The matches as JSON, in parts that must be joined with commas. */
   readonly parts: Uint8Array<ArrayBuffer>[] = [];
   scanned = 0;
@@ -89,7 +90,7 @@ export class Search {
     this.#session = session;
     this.#memory = session.gateway.budgets.background.hold(session.owner);
     this.#topic = topic;
-    this.ranges = ranges.filter(({ start, end }) => start < end);
+    for (const range of ranges) this.#queue(range);
     this.#options = options;
     const matchesPerStep = Math.ceil(options.limit / Math.max(1, this.ranges.length));
     this.#window = new StepWindow(matchesPerStep, options.order === "any");
@@ -125,10 +126,21 @@ export class Search {
         ? this.#stepBackward(range, signal)
         : this.#stepForward(range, signal));
       this.ranges.shift();
-      if (rest.start < rest.end) this.ranges.push(rest);
+      this.#queue(rest);
       const isMemoryShort = this.#size > 0 && background.roomFor(this.#session.owner) === 0;
       if (isMemoryShort || performance.now() >= deadline) return;
     }
+  }
+
+  /** Steps of a few records each would take long to cross the gap of a failover. */
+  #queue({ partition, start, end }: OffsetRange): void {
+    const gaps = this.#topic.offsetGapsOf(partition);
+    if (countUsed(gaps, start, end) === 0) return;
+    this.ranges.push({
+      partition,
+      start: shiftOffset(gaps, start, 1) - 1,
+      end: shiftOffset(gaps, end, -1) + 1,
+    });
   }
 
   /** Searches the start of the range, and returns what remains of it. */

@@ -106,7 +106,7 @@ export class SharedReader {
   /** By `performance.now`. */
   #nextFetchAt = 0;
 
-  /** `id` must differ for different topics, sets of partitions and isolation levels. */
+  /** `id` must differ for different topics, marks, sets of partitions and isolation levels. */
   static find(gateway: Gateway, id: string): SharedReader | undefined {
     return readersByGateway.get(gateway)?.byId.get(id);
   }
@@ -253,7 +253,10 @@ export class SharedReader {
     const poll = this.#poll;
     const lingerMs = this.isAtEnd ? this.#nextFetchAt - performance.now() : 0;
     if (lingerMs >= lingerMsMin) await Bun.sleep(lingerMs);
+    const { mark } = poll;
     const page = await poll.next(streamRecordsMaxOf(this.end.size), eventPingMs);
+    // Each subscriber must check its own position before it gets a range from after a loss.
+    if (poll.mark !== mark) throw new Error("the topic has lost records");
     page.parts = page.copyParts();
     poll.holdRendered(0);
     const { isAtEnd, tag } = poll;

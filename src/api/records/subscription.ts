@@ -15,12 +15,13 @@ import { type Formats, keyTextOf, type Layout, Page } from "../../record_codec/r
 import { defaultIsolation } from "../../wire/markers.ts";
 import { pageRatio } from "../gateway/fetch_memory.ts";
 import { Poll, streamRecordsMaxOf } from "../gateway/poll.ts";
-import { checkTopicExists, type Selection, topicTagOf } from "../gateway/positions.ts";
+import { checkMark, checkTopicExists, type Selection, topicTagOf } from "../gateway/positions.ts";
 import { Problem, shuttingDown } from "../gateway/problems.ts";
 import type { Session } from "../gateway/session.ts";
 import { renderPage } from "./record_workers.ts";
 import { type Body, isAtOrBefore, type Offsets, positionsOf, PageRange } from "./page_range.ts";
 import { SharedReader, type Waiter } from "./shared_reader.ts";
+import { markOf } from "../../contracts/operations/offset_marks.ts";
 
 export interface ReadOptions extends Selection {
   readonly bytesMax: number;
@@ -87,6 +88,8 @@ export class Subscription {
   readonly #formatId: string;
   readonly #disown: () => void;
   #position: Offsets;
+  /** The topic's mark under which `#position` was read. */
+  #mark: string;
   #readerId: string;
   #state = behind;
   /** It stays between the client's own reads, with what they have fetched and not yet delivered. */
@@ -103,6 +106,7 @@ export class Subscription {
     this.#topic = topic;
     this.#options = options;
     this.#position = position;
+    this.#mark = markOf(topic);
     this.#key = key === undefined ? null : keyTextOf(key);
     this.#formatId = `${format.keyFormat} ${format.valueFormat} ${format.id}`;
     this.#readerId = this.#readerIdOf();
@@ -122,7 +126,8 @@ export class Subscription {
   recheck(): void {
     if (this.aborted) return;
     const topic = this.#session.gateway.describeTopic(this.#topic.name);
-    if (topic?.id !== this.#topic.id || this.#lacksPartitionsOf(topic)) this.#waiter?.wake();
+    if (topic?.id !== this.#topic.id || this.#lacksPartitionsOf(topic) || this.#hasOldMark)
+      this.#waiter?.wake();
     try {
       this.#session.checkAccess();
     } catch {
@@ -179,6 +184,7 @@ export class Subscription {
     if (gateway.quotas.isActive) await throttle.pause("consumer_byte_rate", this);
     for (let [hasReadAlone, hasWaited] = [false, false]; ;) {
       if (this.aborted || gateway.isDraining) throw shuttingDown();
+      this.#checkMark();
       const current = SharedReader.find(gateway, this.#readerId);
       const taken = current ? this.#takeFrom(current, demand, hasWaited) : null;
       if (taken?.range.page.count === 0) continue;
@@ -294,6 +300,7 @@ export class Subscription {
 
   async #readAlone(demand: Demand, waitMs: number): Promise<Found> {
     if (this.aborted) throw shuttingDown();
+    this.#checkMark();
     const start = this.#position;
     const poll = (this.#poll ??= this.#startPoll(demand));
     const { scannedBytes } = poll;
@@ -309,6 +316,7 @@ export class Subscription {
     this.scannedBytes += poll.scannedBytes - scannedBytes;
     this.#state = isAtEnd ? { kind: "joining", since: this.#session.gateway.now() } : behind;
     const end = (this.#position = new Map(poll.positions));
+    if (poll.mark !== this.#mark) this.#setMark(poll.mark);
     const next = isStream ? undefined : poll.cursor;
     return { range: new PageRange(page, { start, end, isAtEnd, tag }, next), reader: null };
   }
@@ -337,12 +345,31 @@ export class Subscription {
     this.#session.checkAccess();
     if (this.aborted) throw shuttingDown();
     const topic = checkTopicExists(this.#session, this.#topic);
+    this.#checkMark();
     if (!this.#lacksPartitionsOf(topic)) return;
     const position = this.#position;
     this.#position = new Map(topic.slots.keys().map((each) => [each, position.get(each) ?? 0]));
     this.#readerId = this.#readerIdOf();
     this.#state = behind;
     this.#stopPoll();
+  }
+
+  get #hasOldMark(): boolean {
+    return this.#mark !== markOf(this.#topic);
+  }
+
+  /** Throws if the topic has lost records below the position. What was fetched before a loss is dropped. */
+  #checkMark(): void {
+    if (!this.#hasOldMark) return;
+    checkMark(this.#topic, this.#position, this.#mark);
+    this.#setMark(markOf(this.#topic));
+    this.#state = behind;
+    this.#stopPoll();
+  }
+
+  #setMark(mark: string): void {
+    this.#mark = mark;
+    this.#readerId = this.#readerIdOf();
   }
 
   /** The topic has grown, or no longer keeps the client's key in one partition. */
@@ -355,11 +382,11 @@ export class Subscription {
   #readerIdOf(): string {
     const { size } = this.#position;
     const partitions = size === 1 ? this.#position.keys().next().value : `all ${size}`;
-    return `${this.#topic.id} ${partitions} ${this.#options.isolation ?? defaultIsolation}`;
+    return `${this.#topic.id} ${this.#mark} ${partitions} ${this.#options.isolation ?? defaultIsolation}`;
   }
 
   #nothing(): Found {
-    const [start, tag] = [this.#position, topicTagOf(this.#topic)];
+    const [start, tag] = [this.#position, topicTagOf(this.#topic, this.#mark)];
     const range = new PageRange(new Page(), { start, end: start, isAtEnd: false, tag });
     return { range, reader: null };
   }

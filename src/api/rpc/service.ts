@@ -269,6 +269,7 @@ async function metadata(
     allowAutoTopicCreation: false,
     includeClusterAuthorizedOperations: false,
     includeTopicAuthorizedOperations: false,
+    includeOffsetHistory: false,
   });
   const failed = response.topics.find(({ errorCode }) => errorCode !== 0);
   if (failed !== undefined)

@@ -3,6 +3,7 @@
 import { type Command, Option } from "commander";
 import type { MirrorFlags } from "../mirror.ts";
 import { examples, format, http, repeatable, yes } from "./options.ts";
+import { failoverGapDefault } from "../../contracts/operations/offset_gaps.ts";
 
 const load = () => import("../mirror.ts");
 const flagsOf = (command: Command) => command.optsWithGlobals<MirrorFlags>();
@@ -113,7 +114,11 @@ export function addMirror(program: Command): void {
     parent.command("failover").description("make topics writable without the source"),
     true,
   )
-    .option("--skip-offsets <count>", "leave this many offsets unused in each partition")
+    .option(
+      "--skip-offsets <count>",
+      "leave this many offsets unused in each partition, or 0 for none",
+      String(failoverGapDefault),
+    )
     .option(...yes);
   failover.action(async () => (await load()).failover(flagsOf(failover), format(failover)));
 }

@@ -205,6 +205,7 @@ export function addRecover(program: Command, dependencies: CliDependencies): voi
     .addOption(repeatable("--set <section.key=value>", "override a setting"))
     .addOption(repeatable("--from <directory>", "also read this data directory (repeatable)"))
     .option("--dry-run", "only show what would be lost")
+    .option("--pause-delays", "deliver no delayed record and fire no schedule, as for staging")
     .option(...yes);
   command.action(async () =>
     (await import("../recover.ts")).recover(dependencies.recover, format(command), command.opts()),

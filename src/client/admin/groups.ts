@@ -6,7 +6,7 @@ import { checkOptions, int32From, text } from "../arguments/arguments.ts";
 import { commitOffsets } from "../group/group_offsets.ts";
 import { check, tolerateRepeat } from "../network/responses.ts";
 import { KafkaError, shareAcrossCopies } from "../errors.ts";
-import type { Network, TopicMetadata } from "../network/network.ts";
+import { gapsOf, type Network, type TopicMetadata } from "../network/network.ts";
 import { listOffsets, type PartitionId, type PartitionOffset, Time } from "../consumer/offsets.ts";
 import {
   type CommittedOffset,
@@ -177,22 +177,24 @@ export class Groups {
   async #endsOf(
     all: readonly PartitionId[],
     known: readonly TopicMetadata[] = [],
-  ): Promise<admin.PartitionMap<number | null>> {
+  ): Promise<admin.PartitionMap<admin.LogEnd>> {
     const names = new Set(all.map((each) => each.topic));
     let topics: readonly TopicMetadata[] = known.filter(({ name }) => names.has(name));
     if (topics.length < names.size) ({ topics } = await this.#network.cluster([...names]));
-    const ends = new admin.PartitionMap<number | null>();
-    const online: PartitionId[] = [];
-    for (const { name: topic, partitions } of topics)
-      for (const { partition, leader } of partitions) {
-        ends.set({ topic, partition }, null);
-        if (leader >= 0) online.push({ topic, partition });
+    const ends = new admin.PartitionMap<admin.LogEnd>();
+    const online: (PartitionId & Pick<admin.LogEnd, "gaps">)[] = [];
+    for (const topic of topics)
+      for (const { partition, leader } of topic.partitions) {
+        const gaps = gapsOf(topic, partition);
+        ends.set({ topic: topic.name, partition }, { end: null, gaps });
+        if (leader >= 0) online.push({ topic: topic.name, partition, gaps });
       }
     const found = await listOffsets(
       this.#network,
       online.map(({ topic, partition }) => ({ topic, partition, timestamp: Time.latest })),
     );
-    for (const [index, each] of online.entries()) ends.set(each, found[index]?.offset ?? null);
+    for (const [index, each] of online.entries())
+      ends.set(each, { end: found[index]?.offset ?? null, gaps: each.gaps });
     return ends;
   }
 
@@ -239,6 +241,7 @@ export class Groups {
         network.invalidate(topic);
         return (await network.topic(topic)).partitions.length;
       },
+      gapsOf: ({ topic, partition }) => gapsOf(network.cachedTopic(topic), partition),
       async offsetsAt(topic, partitions, timestamp) {
         const queries = partitions.map((partition) => ({ topic, partition, timestamp }));
         const found = await listOffsets(network, queries);

@@ -15,6 +15,7 @@ import { CorruptBatchError } from "../records/compression.ts";
 import type { StartAt } from "./consumer_options.ts";
 import { checkBatch, type FetchedBatch } from "../records/fetched_batch.ts";
 import { keyOf, type PartitionId } from "./offsets.ts";
+import { countUsed, noGaps, shiftOffset } from "../../contracts/operations/offset_gaps.ts";
 
 export interface Position {
   readonly topic: string;
@@ -49,6 +50,8 @@ export class FetchedPartition implements PartitionId {
   /** Offset at which to stop; null to follow the log, and before the first lookup. */
   end: number | null = null;
   highWatermark = -1;
+  /** As of the last lookup. */
+  gaps = noGaps;
   /** The log start offset, as of the last lookup. */
   logStart = -1;
   /** A fetch at `position` was out of range, and the lookup is to tell whether records were deleted. */
@@ -90,7 +93,8 @@ export class FetchedPartition implements PartitionId {
     if (from === null) return;
     if (typeof from === "string") this.position = from === "earliest" ? start : end;
     else if ("offset" in from) this.position = from.offset;
-    else if ("last" in from) this.position = Math.max(start, end - from.last);
+    else if ("last" in from)
+      this.position = Math.max(start, shiftOffset(this.gaps, end, -from.last));
     else this.position = atTime < 0 ? end : atTime;
     const savedEpoch = typeof from === "object" && "offset" in from ? from.leaderEpoch : undefined;
     this.positionEpoch = savedEpoch ?? (this.position <= end ? endEpoch : none);
@@ -152,11 +156,11 @@ export class FetchedPartition implements PartitionId {
 export function positionsOf(partitions: Iterable<FetchedPartition>): Position[] {
   return [...partitions]
     .filter(({ position }) => position >= 0)
-    .map(({ topic, partition, position, highWatermark }) => ({
+    .map(({ topic, partition, position, highWatermark, gaps }) => ({
       topic,
       partition,
       offset: position,
-      lag: highWatermark < 0 ? -1 : Math.max(0, highWatermark - position),
+      lag: highWatermark < 0 ? -1 : countUsed(gaps, position, highWatermark),
       end: highWatermark,
     }));
 }

@@ -22,7 +22,7 @@ import { isRetriable, isTransient, isUnknownTopic, KafkaError } from "../errors.
 import type { FetchedBatch } from "../records/fetched_batch.ts";
 import { FetchedPartition } from "./fetched_partition.ts";
 import { describeOversizedBatch } from "../admin/health.ts";
-import { backoffMs, type Network, type Purpose } from "../network/network.ts";
+import { backoffMs, gapsOf, type Network, type Purpose } from "../network/network.ts";
 import {
   epochEndOf,
   keyOf,
@@ -279,6 +279,7 @@ export class Fetcher {
         const start = resultIn(starts, key).offset;
         const { offset: end, leaderEpoch } = resultIn(ends, key);
         const atTime = byTime?.has(key) ? resultIn(byTime, key).offset : -1;
+        partition.gaps = gapsOf(this.#network.cachedTopic(partition.topic), partition.partition);
         partition.resolveStart(start, end, leaderEpoch, atTime);
         if (this.#options.untilEnd) partition.end ??= end;
         if (!partition.isOutOfRange) continue;

@@ -2,6 +2,7 @@
 
 import { ErrorCode } from "../../base/error_code.ts";
 import {
+  leaderEpoch as epochId,
   noTopicId,
   none,
   offset as offsetId,
@@ -21,7 +22,10 @@ import { check } from "../network/responses.ts";
 export async function commitOffsets(
   network: Network,
   group: string,
-  offsets: readonly (PartitionOffset & { readonly metadata?: string })[],
+  offsets: readonly (PartitionOffset & {
+    readonly metadata?: string;
+    readonly leaderEpoch?: number;
+  })[],
   member: { readonly id: string; readonly epoch: number },
   topicIds?: ReadonlyMap<string, TopicId>,
   { retentionMs = -1, isStart = false } = {},
@@ -40,10 +44,10 @@ export async function commitOffsets(
       topics: [...byTopic].map(([name, each]) => ({
         name,
         topicId: topicIds?.get(name) ?? noTopicId,
-        partitions: each.map(({ partition, offset, metadata = "" }) => ({
+        partitions: each.map(({ partition, offset, metadata = "", leaderEpoch = none }) => ({
           partitionIndex: partitionIndex(partition),
           committedOffset: offset === none ? none : offsetId(offset),
-          committedLeaderEpoch: none,
+          committedLeaderEpoch: leaderEpoch < 0 ? none : epochId(leaderEpoch),
           committedMetadata: metadata,
         })),
       })),

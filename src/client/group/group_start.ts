@@ -4,7 +4,7 @@
 // therefore commits a start for every partition, also for those of other members. A partition that
 // has no offset after that is younger than the group, and is read from its first record.
 
-import { type CommittedOffset, fetchOffsets } from "../../admin/admin.ts";
+import { fetchCommitsWithEpochs } from "../../admin/admin.ts";
 import { elementAt } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import type { TopicId } from "../../base/ids.ts";
@@ -13,8 +13,9 @@ import { isFenced, type Membership } from "./client_membership.ts";
 import type { StartAt } from "../consumer/consumer_options.ts";
 import { KafkaError } from "../errors.ts";
 import { commitOffsets } from "./group_offsets.ts";
-import type { Network, TopicMetadata } from "../network/network.ts";
+import { gapsOf, type Network, type TopicMetadata } from "../network/network.ts";
 import { keyOf, listOffsets, type PartitionId, Time } from "../consumer/offsets.ts";
+import { shiftOffset } from "../../contracts/operations/offset_gaps.ts";
 
 type Member = Pick<Membership, "id" | "epoch">;
 
@@ -77,11 +78,18 @@ export class GroupStart {
     return (await this.#network.cluster(this.#topics, undefined, retryMs)).topics;
   }
 
-  async #fetchOffsets(partitions: readonly PartitionId[]): Promise<Map<string, CommittedOffset>> {
+  async #fetchOffsets(partitions: readonly PartitionId[]) {
     const committed = await this.#network.atCoordinator(this.#group, (node) =>
-      fetchOffsets(node, this.#group, partitions, true),
+      fetchCommitsWithEpochs(node, this.#group, partitions, true),
     );
-    return new Map(committed.map((each) => [keyOf(each), each]));
+    return new Map(
+      committed
+        .filter(({ offset }) => offset >= 0)
+        .map(({ leaderEpoch, ...each }) => [
+          keyOf(each),
+          { ...each, ...(leaderEpoch >= 0 && { leaderEpoch }) },
+        ]),
+    );
   }
 
   /** Pyralog ignores the commit if another member was faster. Kafka has only the check here. */
@@ -101,7 +109,10 @@ export class GroupStart {
     const [starts, ends] = await Promise.all([list(Time.earliest), list(Time.latest)]);
     const offsets = all.map((each, at) => ({
       ...each,
-      offset: Math.max(elementAt(starts, at).offset, elementAt(ends, at).offset - lastCount),
+      offset: Math.max(
+        elementAt(starts, at).offset,
+        shiftOffset(gapsOf(topic, at), elementAt(ends, at).offset, -lastCount),
+      ),
     }));
     const topicIds = new Map([[topic.name, topic.topicId]]);
     try {

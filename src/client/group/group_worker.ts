@@ -326,7 +326,7 @@ export class GroupWorker {
       const isCommitted = offset === committed.offset && metadata === committed.metadata;
       return state === "lost" || offset < 0 || isCommitted
         ? []
-        : { topic, topicId, partition, offset, metadata, worker };
+        : { topic, topicId, partition, offset, leaderEpoch: worker.offsetEpoch, metadata, worker };
     });
     if (offsets.length === 0) return;
     const topicIds = new Map(offsets.map(({ topic, topicId }) => [topic, topicId]));

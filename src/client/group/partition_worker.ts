@@ -118,6 +118,12 @@ export class PartitionWorker {
     return this.#records?.[this.#index]?.offset ?? batches[0]?.from ?? position;
   }
 
+  /** The leader epoch to commit with `offset`, by which the next member notices lost records (KIP-320). */
+  get offsetEpoch(): number {
+    const [first] = this.source.batches;
+    return first ? batchLeaderEpoch(viewOf(first.batch), 0) : this.source.positionEpoch;
+  }
+
   /** The metadata to commit with `offset`. */
   get metadata(): string {
     return this.#search.markAt(this.offset, this.state === "revoked" && this.running === null);

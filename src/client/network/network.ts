@@ -24,6 +24,8 @@ import {
 } from "../errors.ts";
 import { Failover, type Role } from "./failover.ts";
 import { canServe, lookupVersions, type NodeVersions } from "./node_versions.ts";
+import { gapsIn, type OffsetGaps } from "../../contracts/operations/offset_gaps.ts";
+import type { Losses } from "../../contracts/operations/offset_marks.ts";
 
 export interface NetworkOptions extends ConnectionOptions {
   /** Bootstrap servers as `host:port`. */
@@ -74,6 +76,13 @@ export interface TopicMetadata {
   readonly internal: boolean;
   /** Indexed by partition number. */
   readonly partitions: readonly PartitionMetadata[];
+  /** Only for a topic that has lost records, or whose failover has skipped offsets. */
+  readonly offsetHistory?: Losses & { readonly gaps: string };
+}
+
+/** The offsets of a partition that a failover has left unused. */
+export function gapsOf(topic: TopicMetadata | undefined, partition: number): OffsetGaps {
+  return gapsIn(topic?.offsetHistory?.gaps ?? "", partition);
 }
 
 export interface ClusterMetadata {
@@ -673,6 +682,7 @@ function metadataRequest(names: readonly string[] | null): RequestOf<typeof apis
     allowAutoTopicCreation: false,
     includeClusterAuthorizedOperations: false,
     includeTopicAuthorizedOperations: false,
+    includeOffsetHistory: true,
   };
 }
 
@@ -702,6 +712,7 @@ function topicOf({
   topicId,
   isInternal: isMarked,
   partitions,
+  offsetHistory,
 }: TopicResponse): TopicMetadata {
   return {
     name: name ?? "",
@@ -717,5 +728,6 @@ function topicOf({
         offline: each.offlineReplicas,
       }))
       .sort((a, b) => a.partition - b.partition),
+    ...(offsetHistory !== null && { offsetHistory }),
   };
 }

@@ -156,7 +156,8 @@ export class Scan {
         progress.blockedCount = page.blocked ?? 0;
         progress.isPartial ||= page.partial === true;
       }
-      progress.remainingCount = offsetCountOf(ranges);
+      // Only the node's count leaves out the gap of a failover.
+      progress.remainingCount = Math.min(offsetCountOf(ranges), page.remaining);
       progress.lookup = page.lookup;
       round.report();
     }

@@ -19,6 +19,8 @@ export const cliClientId = "pyralog-cli";
 /** Configs of the target. */
 export const delayBytesMaxConfig = "pyralog.delay.max.bytes";
 export const delayPausedConfig = "pyralog.delay.paused";
+/** The broker config that pauses every topic, whatever its own config says. */
+export const allDelaysPausedConfig = "pyralog.delay.all.paused";
 
 /** Of a delay topic. Its leader cannot decompress, and must not forget a delivery in a power loss. */
 export const fixedDelayConfigs: ReadonlyMap<string, string> = new Map([

@@ -1,6 +1,7 @@
 // The vocabulary of share groups (KIP-932) that nodes and clients have in common.
 
 import { assert } from "../../base/assert.ts";
+import { countUnused, gapsWithin, noGaps, type OffsetGaps } from "../operations/offset_gaps.ts";
 
 /** `gap` is for an acquired offset that has no record. */
 export const AcknowledgeType = { gap: 0, accept: 1, release: 2, reject: 3, renew: 4 } as const;
@@ -153,8 +154,28 @@ export function runsOf(stored: Pick<StoredState, "runs" | "packedRuns">): Delive
 }
 
 /** See DescribeShareProgress for the counts. `end` is the high watermark, or -1 if it is unknown. */
-export function countRecords(state: StoredState, logStart: number, end: number) {
-  if (state.ordered) return countOrdered(state, state.ordered, logStart, end);
+export function countRecords(state: StoredState, logStart: number, end: number, gaps = noGaps) {
+  const counts = state.ordered
+    ? countOrdered(state, state.ordered, logStart, end)
+    : countUnordered(state, logStart, end);
+  if (gaps.length === 0 || state.startOffset < 0) return counts;
+  return {
+    ...counts,
+    lag: end < 0 ? -1 : Math.max(0, counts.lag - countUnpassed(state, gaps, logStart, end)),
+    deleted: counts.deleted - countUnpassed(state, gaps, 0, logStart),
+  };
+}
+
+/** How many of the offsets [from, to) are in a gap, and count as unfinished because no fetch has passed them. */
+export function countUnpassed(state: StoredState, gaps: OffsetGaps, from: number, to: number) {
+  const first = Math.max(from, state.ordered?.scanOffset ?? state.startOffset);
+  return gapsWithin(gaps, first, to).reduce(
+    (count, gap) => count + gap.to - gap.from - finishedIn(state, gap.from, gap.to),
+    0,
+  );
+}
+
+function countUnordered(state: StoredState, logStart: number, end: number) {
   const startOffset = state.startOffset < 0 ? -1 : Math.max(state.startOffset, logStart);
   let [at, finished, retried, archiving] = [state.startOffset, 0, 0, 0];
   let deleted = state.deletedCount + startOffset - state.startOffset;
@@ -202,10 +223,12 @@ export function finishedIn(state: StoredState, from: number, to: number): number
 }
 
 /** The offsets that the group has finished or started after. Retention does not change that. */
-export function countFinished(state: StoredState): number {
+export function countFinished(state: StoredState, gaps = noGaps): number {
   const { startOffset, ordered, backoffs } = state;
   const from = ordered?.scanOffset ?? startOffset;
-  return from + finishedIn(state, from, Infinity) - (ordered?.unfinished ?? backoffs?.count ?? 0);
+  const passed = countUnused(gaps, 0, Infinity) - countUnpassed(state, gaps, 0, Infinity);
+  const unfinished = ordered?.unfinished ?? backoffs?.count ?? 0;
+  return from + finishedIn(state, from, Infinity) - unfinished - passed;
 }
 
 export function hasArchiving(state: StoredState): boolean {

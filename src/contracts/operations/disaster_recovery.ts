@@ -30,6 +30,8 @@ export interface DisasterRecoveryOptions {
   /** Data directories to read in addition to `server.data_dir`. */
   readonly from: readonly string[];
   readonly isDryRun: boolean;
+  /** The new cluster delivers no delayed record and fires no schedule until the operator resumes them. */
+  readonly pausesDelays?: boolean;
   /** Called often, with a description of the current step. */
   onProgress(message: string): void;
   /** Nothing is written unless this resolves to true. */
@@ -50,13 +52,13 @@ export const resumeRetentionCommand = `pyralog cluster config --unset ${retentio
 export interface Recovery {
   /** Identifies this recovery in the positions that readers get afterward. */
   readonly mark: string;
-  /** That of the recovery before it, or "" if there was none. */
+  /** The topic's mark before it, or "" if it had none. */
   readonly previousMark: string;
   /** By partition: the end of the records that were kept. */
   readonly ends: readonly number[];
 }
 
 /** Each recovery or restore makes a cluster with a new, random ID. */
-export function recoveryOf(clusterId: string, previous: Recovery | null, ends: number[]): Recovery {
-  return { mark: clusterId.slice(0, 6), previousMark: previous?.mark ?? "", ends };
+export function recoveryOf(clusterId: string, previousMark: string, ends: number[]): Recovery {
+  return { mark: clusterId.slice(0, 6), previousMark, ends };
 }

@@ -21,7 +21,11 @@ import { ErrorCode } from "../../base/error_code.ts";
 import type { Slot } from "../../base/ids.ts";
 import { Signal } from "../../base/steps.ts";
 import type { BatchRejection } from "../../contracts/log/batch_summary.ts";
-import { delayBytesMaxConfig, delayPausedConfig } from "../../contracts/log/delays.ts";
+import {
+  allDelaysPausedConfig,
+  delayBytesMaxConfig,
+  delayPausedConfig,
+} from "../../contracts/log/delays.ts";
 import { Budget } from "../../limits/budget.ts";
 import type { Topic } from "../metadata/metadata.ts";
 import {
@@ -247,6 +251,9 @@ export class Delays implements PartitionFeature, SharedDelays {
       partition.log.failure ??
       deliveries.problemOf(targetName) ??
       (target === undefined ? `topic ${targetName} does not exist` : null) ??
+      (target?.configs.areAllDelaysPaused
+        ? `the cluster's ${allDelaysPausedConfig} is true`
+        : null) ??
       (isPaused ? `its config ${delayPausedConfig} is true` : null) ??
       clockProblemOf(clock);
     return {

@@ -26,6 +26,7 @@ import {
   snapshotRecords,
 } from "../metadata/metadata.ts";
 import { chunksBelow, emptyRemoteLog, inheritRemoteLog } from "../../contracts/log/remote_log.ts";
+import { markOf } from "../../contracts/operations/offset_marks.ts";
 
 /** A partition of the new cluster. Its store has every offset from the prefix's end to `end`. */
 export interface RecoveredLog {
@@ -57,6 +58,7 @@ export function newClusterImage(
   old: ClusterImage,
   logs: ReadonlyMap<Slot, RecoveredLog>,
   { clusterId, node, memberId }: Identity,
+  { pausesDelays = false } = {},
 ): ClusterImage {
   const image = new ClusterImage(old.settings);
   const { assignments, ...placementList } = assignManually([[node]], 1);
@@ -107,7 +109,8 @@ export function newClusterImage(
           assignments,
           pendingReplicationFactor,
           isRecovered: true,
-          recovery: recoveryOf(clusterId, record.recovery, ends),
+          recovery: recoveryOf(clusterId, markOf(record), ends),
+          truncations: [],
         };
       }
       case "partition-states": {
@@ -167,7 +170,10 @@ export function newClusterImage(
       count += 1;
     }
   });
-  image.apply(pauseRetention(old.configs, new ClusterImage(old.settings).configs), image.index + 1);
+  image.apply(
+    pauseRetention(old.configs, new ClusterImage(old.settings).configs, pausesDelays),
+    image.index + 1,
+  );
   return image;
 }
 

@@ -6,6 +6,7 @@ import type { Steps } from "../../base/steps.ts";
 import { batchBaseOffset, batchMaxTimestamp } from "../../wire/batch.ts";
 import type { Client } from "./reads/client_lookups.ts";
 import type { Reads } from "./reads/reads.ts";
+import { countUsed, type OffsetGaps, shiftOffset } from "../../contracts/operations/offset_gaps.ts";
 
 /** How much is read, at evenly spaced offsets. */
 const sampleBytes = 64 * 1024;
@@ -25,10 +26,11 @@ export function* sampleSize(
   slot: Slot,
   from: number,
   limit: Offset,
+  gaps: OffsetGaps,
   client?: Client,
 ): Steps<SampledSize> {
   if (limit <= from) return { kind: "empty" };
-  const stride = Math.ceil((limit - from) / sampleCount);
+  const stride = Math.ceil(countUsed(gaps, from, limit) / sampleCount);
   let [bytes, firstTimestamp] = [0, -1];
   for (let next = from; next < limit;) {
     const part = { slot, offset: offset(next), limit, bytesMax: sampleBytes };
@@ -41,8 +43,9 @@ export function* sampleSize(
         : { kind: "failed", reason: "the client has disconnected or has no memory left" };
     const first = viewOf(records);
     if (next === from) firstTimestamp = batchMaxTimestamp(first, 0);
-    const end = Math.min(limit, Math.max(nextOffset, next + stride));
-    bytes += (records.byteLength * (end - next)) / (nextOffset - batchBaseOffset(first, 0));
+    const end = Math.min(limit, Math.max(nextOffset, shiftOffset(gaps, next, stride)));
+    const readCount = Math.max(1, countUsed(gaps, batchBaseOffset(first, 0), nextOffset));
+    bytes += (records.byteLength * countUsed(gaps, next, end)) / readCount;
     next = end;
   }
   return { kind: "sampled", bytes, firstTimestamp };

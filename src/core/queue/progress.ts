@@ -132,7 +132,8 @@ export function survey(
     const slot = topic?.slotOf(each.partition);
     if (topic === undefined || slot === undefined) return [];
     const epoch = image.epochOf(slot);
-    return { ...each, slot, topic: topic.name, epoch, logStart: image.logStartOf(slot) };
+    const gaps = topic.offsetGapsOf(each.partition);
+    return { ...each, slot, topic: topic.name, epoch, logStart: image.logStartOf(slot), gaps };
   });
   const requests = Map.groupBy(known, ({ slot }) => image.leaderOf(slot));
   const results = new Map<string, PartitionProgress[]>();
@@ -148,9 +149,9 @@ export function survey(
     const leader = image.leaderOf(slot);
     const finish = (surveyed: readonly Surveyed[]): void => {
       for (const [i, each] of led.entries()) {
-        const { topicId, topic, partition, epoch, stateOf, logStart } = each;
+        const { topicId, topic, partition, epoch, stateOf, logStart, gaps } = each;
         const { end, ...atLeader } = surveyed[i] ?? unknown;
-        const counts = { ...countRecords(stateOf(), logStart, end), ...atLeader };
+        const counts = { ...countRecords(stateOf(), logStart, end, gaps), ...atLeader };
         const own = results.getOrInsertComputed(each.group, () => []);
         own.push({ topicId, topic, partition, leaderEpoch: epoch, ...counts });
       }

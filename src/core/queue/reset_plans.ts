@@ -7,6 +7,7 @@ import type { JobEffect } from "../../text/job_effect.ts";
 import { type Operation, planReset, type Shard } from "../coordinator/coordinator.ts";
 import type { ClusterImage } from "../metadata/metadata.ts";
 import { effectOfReset, type PagedState, skipTo } from "./select/reset_state.ts";
+import { noGaps } from "../../contracts/operations/offset_gaps.ts";
 
 interface PartitionKey {
   readonly topicId: TopicId;
@@ -73,6 +74,7 @@ export function previewReset(
 ): JobEffect {
   const slot = image.topicById(key.topicId)?.slotOf(key.partition);
   const logStart = slot === undefined ? 0 : image.logStartOf(slot);
+  const gaps = slot === undefined ? noGaps : image.offsetGapsOf(slot);
   const { offsetReset } = image.configs.shareRules(group);
   const paged: PagedState | null =
     pagedStateOf(shard, group, key) ??
@@ -80,8 +82,8 @@ export function previewReset(
       ? { state: { ...unread, startOffset: logStart }, pages: [] }
       : null);
   if (paged === null) return { repeated: 0, skipped: 0, isUpperBound: false };
-  if (target !== null) return effectOfReset(paged, logStart, Math.max(target, logStart));
-  const replay = effectOfReset(paged, logStart, logStart);
+  if (target !== null) return effectOfReset(paged, logStart, Math.max(target, logStart), gaps);
+  const replay = effectOfReset(paged, logStart, logStart, gaps);
   if (offsetReset === "earliest") return replay;
   // A Kafka client starts at the end, but the first use by one of our workers may select the oldest job.
   return { repeated: replay.repeated, skipped: Math.max(0, key.lag), isUpperBound: true };

@@ -19,6 +19,7 @@ import { OfflineDirectory } from "./offline_directory.ts";
 export async function createCluster(
   config: Config,
   old: ClusterImage,
+  pausesDelays: boolean,
   fill: (target: OfflineDirectory) => Promise<ReadonlyMap<Slot, RecoveredLog>>,
 ): Promise<Installed> {
   const { data_dir: dataDir, node_id } = config.server;
@@ -28,7 +29,7 @@ export async function createCluster(
   const { clusterId, diskId } = target.opened;
   try {
     const identity = { clusterId, node: nodeId(node_id), memberId: memberId(diskId) };
-    const image = newClusterImage(old, await fill(target), identity);
+    const image = newClusterImage(old, await fill(target), identity, { pausesDelays });
     const { index, snapshot, batches } = initialMetadata(image, identity.memberId, Date.now());
     await target.meta.writeSnapshot(index, snapshot);
     await target.meta.append(noTopicId, partitionIndex(0), batches);

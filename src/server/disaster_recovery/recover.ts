@@ -71,12 +71,17 @@ export async function recover(options: DisasterRecoveryOptions): Promise<Disaste
       );
     if (!(await options.confirm(reportOf(config, metadata, directories, plan))))
       return { kind: "canceled" };
-    const created = await createCluster(config, metadata.image, async (target) => {
-      requireSpace(dataDir, plan);
-      const { logs } = await createPass(target).run(plan);
-      closeAll();
-      return logs;
-    });
+    const created = await createCluster(
+      config,
+      metadata.image,
+      options.pausesDelays === true,
+      async (target) => {
+        requireSpace(dataDir, plan);
+        const { logs } = await createPass(target).run(plan);
+        closeAll();
+        return logs;
+      },
+    );
     return { kind: "recovered", ...created };
   } catch (error) {
     if (error instanceof FatalError) return { kind: "failed", message: error.message };

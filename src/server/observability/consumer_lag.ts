@@ -9,6 +9,7 @@ import {
   type Sample,
 } from "./metric_sources.ts";
 import { UnreadAges, type UnreadSeries } from "./unread_ages.ts";
+import { countUsed, noGaps } from "../../contracts/operations/offset_gaps.ts";
 
 export function consumerLagMetrics(sources: MetricSources): Metric[] {
   const help =
@@ -38,7 +39,8 @@ async function lagsOf({ broker, request }: MetricSources): Promise<Sample[]> {
     const label = groupLabelOf(group.id);
     for (const [topic, partitions] of Map.groupBy(offsets, (each) => each.topic)) {
       let sum = 0;
-      for (const { offset, end = Number.NaN } of partitions) sum += Math.max(0, end - offset);
+      for (const { offset, end = Number.NaN, gaps = noGaps } of partitions)
+        sum += countUsed(gaps, offset, end);
       if (!Number.isNaN(sum)) samples.push([label, topic, sum]);
     }
   }

@@ -110,7 +110,14 @@ export function committedOffsets(broker: Broker, memory?: MemoryPlan) {
         const slot = image.topicByName(topic)?.slotOf(partition);
         if (slot === undefined || committed.offset < 0) continue;
         const offset = Math.max(committed.offset, image.logStartOf(slot));
-        offsets.push({ topic, partition, slot, offset, end: undefined });
+        offsets.push({
+          topic,
+          partition,
+          slot,
+          offset,
+          end: undefined,
+          gaps: image.offsetGapsOf(slot),
+        });
         committedAt = Math.max(committedAt, committed.commitTimestamp);
       }
     return offsets.length === 0 ? [] : { group, ...group.membership, committedAt, offsets };

@@ -5,6 +5,7 @@ import {
   historyMs,
   type PartitionProgress,
 } from "../../contracts/operations/recent_activity.ts";
+import { countUsed, noGaps, type OffsetGaps } from "../../contracts/operations/offset_gaps.ts";
 
 export interface OffsetSample {
   readonly topic: string;
@@ -13,6 +14,7 @@ export interface OffsetSample {
   readonly offset: number;
   /** Undefined if the leader did not respond. */
   readonly end: number | undefined;
+  readonly gaps?: OffsetGaps;
 }
 
 export interface GroupSample {
@@ -50,7 +52,7 @@ class PartitionTracker {
   }
 
   add(sample: OffsetSample, now: number, isRebalanced: boolean): void {
-    const { offset, end } = sample;
+    const { offset, end, gaps = noGaps } = sample;
     const last = this.#last;
     const elapsedMs = now - this.#sampledAt;
     this.#last = sample;
@@ -65,8 +67,8 @@ class PartitionTracker {
     if (elapsedMs > 0 && last.end !== undefined) {
       const average = (rate: number, increase: number): number =>
         rate + (1 - Math.exp(-elapsedMs / rateMs)) * ((1000 * increase) / elapsedMs - rate);
-      this.#produceRate = average(this.#produceRate, Math.max(0, end - last.end));
-      this.#consumeRate = average(this.#consumeRate, Math.max(0, offset - last.offset));
+      this.#produceRate = average(this.#produceRate, countUsed(gaps, last.end, end));
+      this.#consumeRate = average(this.#consumeRate, countUsed(gaps, last.offset, offset));
     }
     if (offset !== last.offset && this.#stalledSince !== null)
       this.#stalls = [now - this.#stalledSince, ...this.#stalls.slice(0, 1)];
@@ -119,7 +121,7 @@ export class GroupTracker {
       const tracker = previous.get(key) ?? new PartitionTracker(sample, now);
       tracker.add(sample, now, isRebalanced);
       this.#partitions.set(key, tracker);
-      lag += Math.max(0, (sample.end ?? Number.NaN) - sample.offset);
+      lag += countUsed(sample.gaps ?? noGaps, sample.offset, sample.end ?? Number.NaN);
     }
     if (!Number.isNaN(lag)) {
       this.#times.push(now);

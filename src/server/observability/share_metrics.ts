@@ -98,7 +98,13 @@ async function lagsOf({ broker, request }: MetricSources): Promise<Sample[]> {
   const ends = await endOffsets(broker, slots, request);
   return queues.flatMap(({ group, topic, partitions }): Sample[] => {
     const lags = partitions.map(
-      ({ slot, state }) => countRecords(state, logStarts.get(slot) ?? 0, ends.get(slot) ?? -1).lag,
+      ({ slot, state }) =>
+        countRecords(
+          state,
+          logStarts.get(slot) ?? 0,
+          ends.get(slot) ?? -1,
+          broker.image.offsetGapsOf(slot),
+        ).lag,
     );
     return lags.includes(-1) ? [] : [[group, topic, lags.reduce((sum, lag) => sum + lag, 0)]];
   });
@@ -117,7 +123,14 @@ function unfinishedOf(broker: Broker): UnreadSeries[] {
 /** Retention does not move a stored state, so this stands still without workers. */
 function* finishedOf(broker: Broker): Iterable<Sample> {
   for (const { group, topic, partitions } of sampleQueues(broker)) {
-    yield [group, topic, partitions.reduce((sum, { state }) => sum + countFinished(state), 0)];
+    yield [
+      group,
+      topic,
+      partitions.reduce(
+        (sum, { slot, state }) => sum + countFinished(state, broker.image.offsetGapsOf(slot)),
+        0,
+      ),
+    ];
   }
 }
 
@@ -125,7 +138,7 @@ function* recordsOf(broker: Broker): Iterable<Sample> {
   const { image } = broker;
   for (const { group, topic, partitions } of sampleQueues(broker)) {
     const counts = partitions.map(({ slot, state }) =>
-      countRecords(state, image.logStartOf(slot), -1),
+      countRecords(state, image.logStartOf(slot), -1, image.offsetGapsOf(slot)),
     );
     for (const name of ["retried", "archiving", "dead", "deleted"] as const)
       yield [group, topic, name, counts.reduce((sum, each) => sum + each[name], 0)];

@@ -165,7 +165,7 @@ function pauseDelays({ client }: Node, { queues }: Site) {
 }
 
 const failOver = (node: Node, { pattern }: Site) =>
-  run(node, ["mirror", "failover", "--topics", pattern, "--skip-offsets", "1000", "--yes"]);
+  run(node, ["mirror", "failover", "--topics", pattern, "--yes"]);
 
 async function resumeRetention(node: Node): Promise<Outcome> {
   await run(node, ["cluster", "config", "--unset", "pyralog.retention.paused", "--yes"]);

@@ -338,6 +338,7 @@ export class FakeCluster {
             offlineReplicas: [],
           })),
           topicAuthorizedOperations: -2147483648,
+          offsetHistory: null,
         },
       ],
       clusterAuthorizedOperations: -2147483648,

@@ -49,6 +49,12 @@ test("recover: no reader skips the records that have got the offsets of lost one
   const resumed = (await read(lost.body.resumeFrom)).body;
   expect(valuesOf(resumed.records)).toEqual(expected);
   expect((await read(resumed.next)).body).toMatchObject({ records: [], atEnd: true });
+  const consume = (from: string) =>
+    cli(["consume", "events", "--raw", "--from", from, "-b", server.address]);
+  const rejected = await consume(late);
+  expect(rejected).toMatchObject({ code: 1, out: "" });
+  expect(rejected.err).toContain(`--from ${lost.body.resumeFrom}`);
+  expect((await consume(lost.body.resumeFrom)).out).toContain("new 1");
   const ofAnotherRecovery = await read(resumed.next.replace(/\..*/, ".other1"));
   expect([slugOf(ofAnotherRecovery), ofAnotherRecovery.body.resumeFrom]).toEqual([
     "position-lost",

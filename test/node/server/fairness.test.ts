@@ -28,6 +28,7 @@ function metadataRequests(count: number): Uint8Array {
     allowAutoTopicCreation: false,
     includeClusterAuthorizedOperations: false,
     includeTopicAuthorizedOperations: false,
+    includeOffsetHistory: false,
   };
   for (let id = 0; id < count; id += 1)
     encodeRequestFrame(apis.Metadata, 9, id, "flood", writer, request);
@@ -227,6 +228,7 @@ test("server: a large unread response is charged before the event ends", () => {
     allowAutoTopicCreation: false,
     includeClusterAuthorizedOperations: false,
     includeTopicAuthorizedOperations: false,
+    includeOffsetHistory: false,
   });
   node.connect(peer).onData(writer.written());
   expect(node.host.budgets.responses.used).toBeGreaterThan(100_000);

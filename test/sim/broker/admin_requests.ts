@@ -120,6 +120,7 @@ export function metadata(
     allowAutoTopicCreation: true,
     includeClusterAuthorizedOperations: false,
     includeTopicAuthorizedOperations: false,
+    includeOffsetHistory: false,
     ...overrides,
   });
 }

@@ -34,6 +34,7 @@ function metadata(topics: readonly object[] | null): object {
     allowAutoTopicCreation: false,
     includeClusterAuthorizedOperations: false,
     includeTopicAuthorizedOperations: false,
+    includeOffsetHistory: false,
   };
 }
 

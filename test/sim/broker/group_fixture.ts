@@ -5,7 +5,7 @@ import {
   ConsumerProtocolAssignment,
   ConsumerProtocolSubscription,
 } from "../../../proto/records/consumer_protocol.ts";
-import { partitionIndex, type TopicId } from "../../../src/base/ids.ts";
+import { leaderEpoch, partitionIndex, type TopicId } from "../../../src/base/ids.ts";
 import { ShardFixture } from "../../../src/core/coordinator/group/fixture.ts";
 import { subscribedTopics } from "../../../src/core/coordinator/group_records.ts";
 import type { Topic } from "../../../src/core/metadata/metadata.ts";
@@ -54,6 +54,7 @@ export class Coordinator extends ShardFixture {
       topicByName: (name: string) => topics.get(name),
       topicById: (id: TopicId) => topics.get(id),
       logStartOf: () => 0,
+      targetOf: () => leaderEpoch(1),
       topicNamesVersion: 0,
       topicNames: () => names,
     };

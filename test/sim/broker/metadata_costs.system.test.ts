@@ -18,6 +18,7 @@ function withWaiters(topics: readonly object[] | null) {
     allowAutoTopicCreation: false,
     includeClusterAuthorizedOperations: false,
     includeTopicAuthorizedOperations: false,
+    includeOffsetHistory: false,
   };
   for (let i = 0; i < requestCount; i += 1) node.send("Metadata", 12, request, 100 + i);
   cluster.deliver();

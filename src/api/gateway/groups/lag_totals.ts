@@ -3,6 +3,7 @@
 import {
   fetchOffsetsOfPage,
   type GroupSummary,
+  type LogEnd,
   pagesOf,
   type PartitionId,
   PartitionMap,
@@ -12,6 +13,7 @@ import { type NodeId, partitionIndex } from "../../../base/ids.ts";
 import { gatewayElementBytes } from "../../../limits/limits.ts";
 import { type NodePoll, pollNodes } from "../node_poll.ts";
 import type { Session } from "../session.ts";
+import { countUsed, noGaps, type OffsetGaps } from "../../../contracts/operations/offset_gaps.ts";
 
 interface LagTotal {
   readonly topics: string[];
@@ -22,7 +24,7 @@ interface LagTotal {
 }
 
 /** The high watermark is null if no leader has reported it. */
-type Ends = PartitionMap<{ readonly end: number | null; readonly isUnavailable: boolean }>;
+type Ends = PartitionMap<LogEnd & { readonly isUnavailable: boolean }>;
 
 /** Omits a group that the caller may not describe, or whose coordinator does not respond. */
 export async function collectLagTotals(
@@ -57,7 +59,10 @@ async function collectConsumerTotals(
   const ends: Ends = new PartitionMap();
   /** By topic, the partitions that have had a record. */
   const writtenCounts = new Map<string, number>();
-  const isWritten = (id: PartitionId): boolean => (ends.get(id)?.end ?? 0) > 0;
+  const isWritten = (id: PartitionId): boolean => {
+    const log = ends.get(id);
+    return log !== undefined && countUsed(log.gaps, 0, log.end ?? 0) > 0;
+  };
   const wanted = new Set(groups.flatMap(({ group, type }) => (type === "share" ? [] : group)));
   const listings = await poll.request("ListGroups", () => ({ statesFilter: [], typesFilter: [] }));
   const unread = listings.map(({ node, response }) => ({
@@ -81,7 +86,9 @@ async function collectConsumerTotals(
     for (const id of added)
       if (isWritten(id)) writtenCounts.set(id.topic, (writtenCounts.get(id.topic) ?? 0) + 1);
     for (const [group, offsets] of committed) {
-      const total = totalOf(session, offsets, ends, ({ offset }, end) => end - offset);
+      const total = totalOf(session, offsets, ends, ({ offset }, end, gaps) =>
+        countUsed(gaps, offset, end),
+      );
       // Where the group starts in a partition without a commit depends on its clients.
       const written = total.topics.reduce((sum, each) => sum + (writtenCounts.get(each) ?? 0), 0);
       const uncommitted = written - offsets.filter(isWritten).length;
@@ -134,11 +141,11 @@ async function addEnds(session: Session, poll: NodePoll, ends: Ends, ids: readon
   const counts = new Map(described.map(({ name, partitionCount }) => [name, partitionCount]));
   for (const id of missing)
     if (id.partition < (counts.get(id.topic) ?? 0))
-      ends.set(id, { end: null, isUnavailable: true });
+      ends.set(id, { end: null, gaps: noGaps, isUnavailable: true });
   for (const { name: topic, partitions, problems } of described) {
     const failing = new Set(problems.flatMap((problem) => problem.partitions));
-    for (const { partition, end } of partitions)
-      ends.set({ topic, partition }, { end, isUnavailable: failing.has(partition) });
+    for (const { partition, end, gaps } of partitions)
+      ends.set({ topic, partition }, { end, gaps, isUnavailable: failing.has(partition) });
   }
 }
 
@@ -146,7 +153,7 @@ function totalOf<T extends PartitionId>(
   session: Session,
   positions: readonly T[],
   ends: Ends,
-  lagOf: (position: T, end: number) => number | null,
+  lagOf: (position: T, end: number, gaps: OffsetGaps) => number | null,
 ): LagTotal {
   const topics = new Set<string>();
   const total = { records: 0, uncountedPartitions: 0, unavailablePartitions: 0 };
@@ -154,7 +161,7 @@ function totalOf<T extends PartitionId>(
     const found = ends.get(position);
     if (found === undefined) continue;
     topics.add(position.topic);
-    const lag = found.end === null ? null : lagOf(position, found.end);
+    const lag = found.end === null ? null : lagOf(position, found.end, found.gaps);
     if (lag === null) total.uncountedPartitions += 1;
     else total.records = Math.min(Number.MAX_SAFE_INTEGER, total.records + Math.max(0, lag));
     if (found.isUnavailable) total.unavailablePartitions += 1;

@@ -60,6 +60,7 @@ import {
 } from "../schemas.ts";
 import { listOnlinePartitions } from "./topics.ts";
 import { streamEvents } from "./events.ts";
+import { markOf } from "../../../contracts/operations/offset_marks.ts";
 
 const { json, ndjson, events, msgpack, msgpackAlias, binary } = MediaType;
 const pageMediaTypes = [json, ndjson, events, msgpack, msgpackAlias, binary];
@@ -407,7 +408,7 @@ async function getRecord(
       : (await renderPage(session, page, { kind: "lines" }, formats)).subarray(0, -1);
   // A record's JSON changes when its schema is imported or deleted.
   const variant = mediaType === binary ? "bytes" : Bun.hash(body).toString(36);
-  const etag = `"${topic.id}${topic.recovery?.mark ?? ""}-${partition}-${params.offset}-${variant}"`;
+  const etag = `"${topic.id}${markOf(topic)}-${partition}-${params.offset}-${variant}"`;
   // Caches must revalidate, because the topic can be deleted and re-created under the same name.
   const headers = { etag, "cache-control": "no-cache", vary: "accept" };
   if (isCached(request, etag)) return new Response(null, { status: 304, headers });

@@ -57,6 +57,7 @@ import {
   listGroups,
   type PartitionId,
 } from "../../../admin/admin.ts";
+import { countUsed } from "../../../contracts/operations/offset_gaps.ts";
 
 const groupDescription = model("GroupDescription", {
   group: Type.String(),
@@ -370,6 +371,7 @@ function resetHost(session: Session): ResetHost {
       session.retain(length * gatewayElementBytes);
       return length;
     },
+    gapsOf: ({ topic, partition }) => session.topic(topic).offsetGapsOf(partition),
     offsetsAt(name, partitions, timestamp) {
       const topic = session.topic(name);
       for (const partition of partitions) partitionOf(topic, partition);
@@ -535,7 +537,7 @@ export function groupRoutes(gateway: Gateway) {
           ...rest,
           before: rest.before ?? none,
           committed: offset,
-          lag: rest.end - offset,
+          lag: countUsed(session.topic(rest.topic).offsetGapsOf(rest.partition), offset, rest.end),
         }));
         const lag = items.reduce((sum, each) => sum + each.lag, 0);
         const result: Static<typeof groupReset> = { group, lag, items, ...outcome };

@@ -7,7 +7,6 @@ import { httpRecordsMax, httpWaitMsMax } from "../../../limits/limits.ts";
 import {
   formatRanges,
   type OffsetRange,
-  offsetCountOf,
   parseRanges,
   partitioners,
   rangesPattern,
@@ -45,6 +44,7 @@ import {
 } from "../schemas.ts";
 import { keyOf, keyQuery } from "../key_query.ts";
 import { listOnlinePartitions } from "./topics.ts";
+import { countUsed } from "../../../contracts/operations/offset_gaps.ts";
 
 function optionalText(description: string, options: object = {}) {
   return Type.Optional(Type.String({ description, ...options }));
@@ -265,7 +265,11 @@ async function search(session: Session, name: string, body: SearchRequest, signa
   const summary: Omit<SearchResponse, "records"> = {
     next: result.ranges.length === 0 ? null : formatRanges(result.ranges) + tag,
     scanned: result.scanned,
-    remaining: offsetCountOf(result.ranges),
+    remaining: result.ranges.reduce(
+      (sum, { partition, start, end }) =>
+        sum + countUsed(topic.offsetGapsOf(partition), start, end),
+      0,
+    ),
     ...(body.ranges === undefined && ends.size > 0 && { end: formatPositions(ends, tag) }),
     ...(blocked > 0 && { blocked }),
     ...(key !== undefined && isPartial && { partial: true }),

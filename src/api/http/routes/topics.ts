@@ -215,6 +215,7 @@ export async function fetchMetadata(session: Session, topic: string) {
     allowAutoTopicCreation: false,
     includeClusterAuthorizedOperations: false,
     includeTopicAuthorizedOperations: false,
+    includeOffsetHistory: false,
   });
   return admin.checkResult(session, topics[0]);
 }
@@ -229,8 +230,8 @@ export async function listOnlinePartitions(session: Session, topic: Topic): Prom
 export async function listEndOffsets(
   session: Session,
   partitions: readonly admin.PartitionId[],
-): Promise<admin.PartitionMap<number | null>> {
-  const result = new admin.PartitionMap<number | null>();
+): Promise<admin.PartitionMap<admin.LogEnd>> {
+  const result = new admin.PartitionMap<admin.LogEnd>();
   for (const name of new Set(partitions.map(({ topic }) => topic))) {
     const topic = session.findVisibleTopic(name);
     if (topic === undefined) continue;
@@ -238,7 +239,10 @@ export async function listEndOffsets(
     const online = await listOnlinePartitions(session, topic);
     const ends = await offsetsAt(session, topic, latest, "read_uncommitted", online);
     for (const partition of topic.slots.keys())
-      result.set({ topic: name, partition }, ends[partition] ?? null);
+      result.set(
+        { topic: name, partition },
+        { end: ends[partition] ?? null, gaps: topic.offsetGapsOf(partition) },
+      );
   }
   return result;
 }

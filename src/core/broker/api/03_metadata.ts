@@ -35,6 +35,7 @@ import {
 import { type Broker, defineHandler } from "../broker.ts";
 import { PairSet } from "./partition_set.ts";
 import { cliClientId, mirrorClientId, targetOf } from "../../../contracts/log/delays.ts";
+import { markOf } from "../../../contracts/operations/offset_marks.ts";
 
 type TopicResponse = MetadataResponse["topics"][number];
 type MetadataCall = Call<MetadataRequest, MetadataResponse>;
@@ -186,9 +187,7 @@ function respond(broker: Broker, call: MetadataCall, failed: ReadonlyMap<string,
         (listsDelays || topic.delayTarget === null) &&
         broker.access.isVisible(call, "Topic", topic.name)
       )
-        topics.push(
-          describeTopic(broker.image, topic, statuses, operationsOf(broker, call, topic.name)),
-        );
+        topics.push(describe(broker, call, topic, statuses));
   } else {
     for (const requested of distinctTopics(broker, request.topics ?? []))
       topics.push(topicResponse(broker, call, requested, statuses, failed));
@@ -285,21 +284,35 @@ function topicResponse(
     if (topic === undefined) return errorResponse(ErrorCode.UNKNOWN_TOPIC_ID, null, topicId);
     const denial = broker.access.check(call, "Topic", topic.name);
     if (denial !== null) return errorResponse(denial.code, null, topicId);
-    return describeTopic(broker.image, topic, statuses, operationsOf(broker, call, topic.name));
+    return describe(broker, call, topic, statuses);
   }
   const denial = broker.access.check(call, "Topic", name);
   if (denial !== null || failed.get(name) === ErrorCode.TOPIC_AUTHORIZATION_FAILED)
     return errorResponse(ErrorCode.TOPIC_AUTHORIZATION_FAILED, name, noTopicId);
-  const operations = operationsOf(broker, call, name);
   const topic = broker.image.topicByName(name);
-  if (topic !== undefined) return describeTopic(broker.image, topic, statuses, operations);
+  if (topic !== undefined) return describe(broker, call, topic, statuses);
   const invalid =
     validateTopicName(name) === null
       ? ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
       : ErrorCode.INVALID_TOPIC_EXCEPTION;
   return {
     ...errorResponse(failed.get(name) ?? invalid, name, noTopicId),
-    topicAuthorizedOperations: operations,
+    topicAuthorizedOperations: operationsOf(broker, call, name),
+  };
+}
+
+function describe(
+  broker: Broker,
+  call: MetadataCall,
+  topic: Topic,
+  statuses: PartitionStatuses,
+): TopicResponse {
+  const { recovery, truncations } = topic;
+  const gaps = topic.configs.offsetGaps;
+  const hasHistory = call.request.includeOffsetHistory && (gaps !== "" || markOf(topic) !== "");
+  return {
+    ...describeTopic(broker.image, topic, statuses, operationsOf(broker, call, topic.name)),
+    offsetHistory: hasHistory ? { gaps, recovery, truncations } : null,
   };
 }
 
@@ -311,6 +324,7 @@ function errorResponse(errorCode: number, name: string | null, topicId: TopicId)
     isInternal: name !== null && isInternalTopic(name),
     partitions: [],
     topicAuthorizedOperations: operationsNotRequested,
+    offsetHistory: null,
   };
 }
 

@@ -14,6 +14,7 @@ import { totalBytes } from "../../../contracts/log/prefix.ts";
 import type { LocalFaults, PartitionStatuses, Topic } from "../../metadata/metadata.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { surveyLogs } from "./log_survey.ts";
+import { countUsed } from "../../../contracts/operations/offset_gaps.ts";
 
 type StatsCall = Call<DescribeTopicStatsRequest, DescribeTopicStatsResponse>;
 
@@ -51,7 +52,7 @@ function handle(broker: Broker, call: StatsCall): void {
     described.flatMap(({ stats, led }) => led.map((slot) => ({ slot, stats }))),
     ({ slot, stats }, { start, end }) => {
       stats.servedCount += 1;
-      stats.offsetCount += Math.max(0, end - start);
+      stats.offsetCount += countUsed(broker.image.offsetGapsOf(slot), start, end);
       stats.remoteBytes += totalBytes(partitions.remote.uploader.retainedChunks(slot));
       return null;
     },

@@ -78,6 +78,7 @@ function handle(broker: Broker, call: Call<DescribeBacklogRequest, DescribeBackl
         transactionOffset: open?.firstOffset ?? -1,
         transactionProducerId: open?.producerId ?? -1,
         transactionAgeMs: open === undefined ? 0 : ageOf(broker, open.startedAt),
+        gaps: broker.image.offsetGapsOf(slot),
       });
     },
     () => broker.reply(call, { topics, throttled }),

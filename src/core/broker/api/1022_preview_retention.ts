@@ -16,6 +16,7 @@ import { ConfigResource, type Topic } from "../../metadata/metadata.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { type FoundBatch, lookup } from "./02_list_offsets.ts";
 import { estimateBytes, type LogExtent, surveyLogs } from "./log_survey.ts";
+import { countUsed } from "../../../contracts/operations/offset_gaps.ts";
 
 /** Infinity if the limit does not apply. */
 interface Limits {
@@ -49,9 +50,11 @@ function handle(broker: Broker, call: PreviewCall): void {
     call,
     targets,
     function* ({ slot, endsTiering, limits, counts }, extent, canSearch) {
-      const remoteOnly = endsTiering ? broker.image.localStartOf(slot) - extent.start : 0;
+      const countTo = (end: number) =>
+        countUsed(broker.image.offsetGapsOf(slot), extent.start, end);
+      const remoteOnly = endsTiering ? countTo(broker.image.localStartOf(slot)) : 0;
       const expired = canSearch ? yield* countExpired(broker, call, slot, extent, limits) : null;
-      counts.retained += extent.end - extent.start;
+      counts.retained += countTo(extent.end);
       counts.expired += Math.max(expired ?? 0, remoteOnly);
       if (expired !== null) counts.unchecked -= 1;
     },
@@ -118,7 +121,9 @@ function* countExpired(
 ): Steps<number | null> {
   const bytes = limits.bytes === Infinity ? 0 : yield* estimateBytes(broker, call, slot, true);
   if (bytes === null || !broker.partitions.isOpen(slot)) return null;
-  const bySize = bytes > limits.bytes ? Math.floor((end - start) * (1 - limits.bytes / bytes)) : 0;
+  const gaps = broker.image.offsetGapsOf(slot);
+  const bySize =
+    bytes > limits.bytes ? Math.floor(countUsed(gaps, start, end) * (1 - limits.bytes / bytes)) : 0;
   const timestamp = Math.floor(broker.wall - limits.ms);
   if (timestamp < 0 || start >= end) return bySize;
   const found = yield* waitFor<FoundBatch | null | number>((done) =>
@@ -126,7 +131,7 @@ function* countExpired(
   );
   if (typeof found === "number") return null;
   const firstRetained = found === null ? end : (found.record?.offset ?? start);
-  return Math.max(bySize, Math.min(firstRetained, end) - start);
+  return Math.max(bySize, countUsed(gaps, start, Math.min(firstRetained, end)));
 }
 
 export const previewRetention = defineHandler("PreviewRetention", handle);

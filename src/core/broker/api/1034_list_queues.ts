@@ -127,7 +127,8 @@ function* findDeadLetterLogs(broker: Broker, call: ListCall): Steps<Response["de
       call,
       targets,
       ({ slot, topic }, extent) => {
-        logs.push({ topic, partition: image.slotPartition(slot), ...extent });
+        const gaps = image.offsetGapsOf(slot);
+        logs.push({ topic, partition: image.slotPartition(slot), ...extent, gaps });
         return null;
       },
       () => done(logs),

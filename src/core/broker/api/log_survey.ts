@@ -107,7 +107,14 @@ export function* estimateBytes(
   if (!canRead) return null;
   const { isRemote, chunks } = image.prefixOf(slot);
   const [from, limit] = [image.tailStartOf(slot), partitions.highWatermarkOf(slot)];
-  const tail = yield* sampleSize(partitions.reads, slot, from, limit, call);
+  const tail = yield* sampleSize(
+    partitions.reads,
+    slot,
+    from,
+    limit,
+    image.offsetGapsOf(slot),
+    call,
+  );
   if (tail.kind === "failed") return null;
   const tailBytes = tail.kind === "sampled" ? Math.round(tail.bytes) : 0;
   return remote + (isRemote ? 0 : totalBatchBytes(chunks)) + tailBytes;

@@ -1,6 +1,6 @@
 // The problems of the delay partitions that this node leads.
 
-import { delayPausedConfig } from "../../../contracts/log/delays.ts";
+import { allDelaysPausedConfig, delayPausedConfig } from "../../../contracts/log/delays.ts";
 import type { HealthReason } from "../../../contracts/operations/health.ts";
 import type { Delays } from "../../delays/delays.ts";
 
@@ -17,11 +17,14 @@ export function delayProblems(host: {
   const problems = [];
   for (const partition of host.delays.led.values()) {
     const { topic, latenessMs, problem, isLoaded } = host.delays.statusOf(partition);
+    const pause = partition.log.target?.configs.areAllDelaysPaused
+      ? allDelaysPausedConfig
+      : delayPausedConfig;
     if (latenessMs >= lateMs || (!isLoaded && partition.log.failure !== null))
       problems.push({
         code: "delays-late",
         message: `the delayed records of topic ${topic} are not delivered on time: ${problem || "they are due faster than this node appends them"}`,
-        remedy: `fix the other problems that health reports, or unset ${delayPausedConfig}; no record is lost meanwhile`,
+        remedy: `fix the other problems that health reports, or unset ${pause}; no record is lost meanwhile`,
       });
     if (partition.rejection !== null && host.now < partition.rejection.at + rejectionShownMs)
       problems.push({ code: "delays-full", ...partition.rejection.reason });

@@ -1,6 +1,6 @@
 // The part of the metadata image that consumer groups read.
 
-import type { Slot, TopicId } from "../../../base/ids.ts";
+import { type LeaderEpoch, type Slot, type TopicId } from "../../../base/ids.ts";
 import type { Caller } from "../../../contracts/host/node_contract.ts";
 import type { Configs, Topic, Authorizer } from "../../metadata/metadata.ts";
 import type { Assignment } from "./assignment.ts";
@@ -13,6 +13,8 @@ export interface ClusterView {
   topicByName(name: string): Topic | undefined;
   topicById(id: TopicId): Topic | undefined;
   logStartOf(slot: Slot): number;
+  /** The leader epoch that has not been sealed. */
+  targetOf(slot: Slot): LeaderEpoch;
   /** Increases when a topic is created or deleted. */
   readonly topicNamesVersion: number;
   topicNames(): readonly string[];

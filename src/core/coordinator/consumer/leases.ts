@@ -14,7 +14,7 @@ import type { RequestOf, ResponseOf } from "../../../../proto/schema.ts";
 import { assert } from "../../../base/assert.ts";
 import { Deadlines } from "../../../base/deadlines.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
-import { none, offset, partitionIndex } from "../../../base/ids.ts";
+import { type LeaderEpoch, none, type None, offset, partitionIndex } from "../../../base/ids.ts";
 import { httpLeaseMsMax } from "../../../limits/limits.ts";
 import type { Topic } from "../../metadata/metadata.ts";
 import { committedOf, hasBegun, planCommit } from "../group/offsets.ts";
@@ -24,6 +24,7 @@ import { type ConsumerMember, Epoch } from "./consumer_group.ts";
 import { removeMembers, updateMember } from "./consumer_membership.ts";
 import { GroupWriter } from "./group_writer.ts";
 import type { ConsumerHeartbeat, planConsumerHeartbeat } from "./heartbeat.ts";
+import { keptOffsetOf } from "../../../contracts/operations/offset_marks.ts";
 
 export type LeaseRequest = RequestOf<typeof LeasePartitions>;
 export type LeaseResponse = ResponseOf<typeof LeasePartitions>;
@@ -192,7 +193,7 @@ function topicOf({ cluster }: GroupWriter, { id, metadata }: ConsumerMember): To
 
 function committedAt(state: ShardState, groupId: string, topic: Topic, partition: number) {
   const committed = committedOf(state, groupId, topic.name, topic.id, partitionIndex(partition));
-  return committed ?? { offset: none, metadata: "" };
+  return committed ?? { offset: none, leaderEpoch: none, metadata: "" };
 }
 
 /** The leases of one member during one operation. A commit shows only in the next operation. */
@@ -242,7 +243,7 @@ class LeaseTable {
     return remainingMs > 0 && remainingMs < 2 * httpLeaseMsMax ? token : null;
   }
 
-  /** The committed offset, or -1. Null if the partition cannot be leased now. */
+  /** The committed offset or -1, unless the log has lost records below it. Null if the partition cannot be leased now. */
   freeOffsetOf(index: number): number | null {
     const { state } = this.#writer;
     const { groupId: group, member } = this.#http;
@@ -250,7 +251,7 @@ class LeaseTable {
     if (!member.current.assigned.has(id, index) || this.tokenOf(index) !== null) return null;
     // The offset that a transaction has committed is not stable until it ends (KIP-447).
     if (state.pendingOffsets.has({ group, topic, partition: partitionIndex(index) })) return null;
-    return committedAt(state, group, this.#topic, index).offset;
+    return keptOffsetOf(this.#topic, index, committedAt(state, group, this.#topic, index));
   }
 
   listFree(): LeaseResponse["free"] {
@@ -287,7 +288,7 @@ class LeaseTable {
     const partitions = ranges.map((range) => ({
       partition: partitionIndex(range.partition),
       offset: offset(range[bound]),
-      leaderEpoch: none,
+      leaderEpoch: this.#epochOf(range.partition),
       metadata,
     }));
     const codes = planCommit(this.#writer.state, this.#writer.operation, {
@@ -301,6 +302,14 @@ class LeaseTable {
     });
     const code = codes.flat().find((each) => each !== ErrorCode.NONE);
     return code === undefined ? applied : leaseError(code);
+  }
+
+  /** The records of a lease are from the epoch in which it was granted, or from earlier ones. */
+  #epochOf(partition: number): LeaderEpoch | None {
+    const { state, cluster } = this.#writer;
+    const slot = this.#topic.slotOf(partition);
+    if (slot !== undefined && this.tokenOf(partition) === null) return cluster.targetOf(slot);
+    return committedAt(state, this.#http.groupId, this.#topic, partition).leaderEpoch;
   }
 
   #owned(): readonly number[] {

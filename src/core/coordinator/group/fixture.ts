@@ -3,7 +3,13 @@
 // `commitLog`.
 
 import { Random } from "../../../base/random.ts";
-import { none, noTopicId, offset as asOffset, partitionIndex } from "../../../base/ids.ts";
+import {
+  leaderEpoch,
+  none,
+  noTopicId,
+  offset as asOffset,
+  partitionIndex,
+} from "../../../base/ids.ts";
 import {
   type CommitRequest,
   type GroupRecord,
@@ -40,6 +46,7 @@ const testSettings: Omit<GroupSettings, "memory" | "work" | "execute"> = {
     topicByName: () => undefined,
     topicById: () => undefined,
     logStartOf: () => 0,
+    targetOf: () => leaderEpoch(1),
     topicNamesVersion: 0,
     topicNames: () => [],
   },

@@ -23,6 +23,7 @@ import {
   type ValueRule,
 } from "./config_spec.ts";
 import { topicConfigs } from "./topic_configs.ts";
+import { allDelaysPausedConfig } from "../../../contracts/log/delays.ts";
 
 function readOnly(
   name: string,
@@ -474,6 +475,13 @@ const dynamicConfigs: readonly ConfigSpec[] = [
     String(repairBytesPerMs * 1000),
     atLeast(1),
     "Bytes per second that a node sends, and that it receives, to catch up, to repair corruption and to rebuild the replicas of a lost node.",
+  ),
+  dynamic(
+    allDelaysPausedConfig,
+    "boolean",
+    "false",
+    any,
+    "While it is true, no topic gets its delayed records, and no schedule fires. Set it in a cluster that starts from the data of another one, as for staging.",
   ),
   dynamic(
     retentionPausedConfig,

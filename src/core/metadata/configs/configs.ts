@@ -46,7 +46,12 @@ import { QueueConfig } from "../../../contracts/log/share.ts";
 import { holdsConfig } from "../../../contracts/operations/queue_holds.ts";
 import { needsTracking, parseShareRules, type ShareRules } from "./share_rules.ts";
 import { topicConfigByName, topicConfigs } from "./topic_configs.ts";
-import { delayBytesMaxConfig, delayPausedConfig } from "../../../contracts/log/delays.ts";
+import {
+  allDelaysPausedConfig,
+  delayBytesMaxConfig,
+  delayPausedConfig,
+} from "../../../contracts/log/delays.ts";
+import { offsetGapsConfig } from "../../../contracts/operations/offset_gaps.ts";
 
 /** Kafka's codes for the resource types whose configs are stored in the metadata log. */
 export const ConfigResource = { topic: 2, broker: 4, clientMetrics: 16, group: 32 } as const;
@@ -86,6 +91,9 @@ export interface TopicConfigs {
   /** A list of topics. Not parsed, like `holds`. */
   readonly deadLetterSources: string;
   readonly delayBytesMax: number;
+  /** From the broker config. */
+  readonly areAllDelaysPaused: boolean;
+  /** By the topic's config or by the broker's. */
   readonly isDelayPaused: boolean;
   readonly deleteRetentionMs: number;
   readonly durability: "fsync" | "os";
@@ -97,6 +105,8 @@ export interface TopicConfigs {
   readonly isKeyed: boolean;
   readonly isMirrored: boolean;
   readonly isPromoted: boolean;
+  /** Not parsed, like `holds`. See offset_gaps.ts. */
+  readonly offsetGaps: string;
   readonly isTiered: boolean;
   /** From the broker config. It applies only to recovered topics. */
   readonly isRetentionPaused: boolean;
@@ -182,7 +192,7 @@ const parsers: ReadonlyMap<string, (draft: Draft, text: string) => void> = new M
   [delayBytesMaxConfig, (draft, text) => (draft.delayBytesMax = numberOf(text))],
   [
     delayPausedConfig,
-    (draft, text) => (draft.isDelayPaused = text.trim().toLowerCase() === "true"),
+    (draft, text) => (draft.isDelayPaused = draft.areAllDelaysPaused || booleanOf(text)),
   ],
   [holdsConfig, (draft, text) => ([draft.holds, draft.hasHolds] = [text, /\S/.test(text)])],
   [
@@ -190,6 +200,7 @@ const parsers: ReadonlyMap<string, (draft: Draft, text: string) => void> = new M
     (draft, text) => (draft.hasKeyIndex = text.trim() === "auto" ? null : booleanOf(text)),
   ],
   [keyPartitionerConfig, (draft, text) => (draft.isKeyed = text.trim() === "murmur2")],
+  [offsetGapsConfig, (draft, text) => (draft.offsetGaps = text)],
   [mirrorPromotionConfig, (draft, text) => (draft.isPromoted = text !== "")],
   [mirrorSourceConfig, (draft, text) => (draft.isMirrored = text.trim() !== "")],
   [
@@ -245,12 +256,14 @@ const blank: TopicConfigs = {
   deadLetterSources: "",
   holds: "",
   delayBytesMax: 0,
+  areAllDelaysPaused: false,
   isDelayPaused: false,
   hasHolds: false,
   hasKeyIndex: null,
   isKeyed: false,
   isMirrored: false,
   isPromoted: false,
+  offsetGaps: "",
   isTiered: false,
   isRetentionPaused: false,
   allowsUncleanElection: false,
@@ -657,7 +670,9 @@ export class Configs {
       if (text !== null) values.push([spec.name, text]);
     }
     const isRetentionPaused = this.brokerBoolean(retentionPausedConfig);
-    this.#topicDefaults = this.#capBatchSize(parseOnto({ ...blank, isRetentionPaused }, values));
+    const areAllDelaysPaused = this.brokerBoolean(allDelaysPausedConfig);
+    const draft = { ...blank, isRetentionPaused, areAllDelaysPaused };
+    this.#topicDefaults = this.#capBatchSize(parseOnto(draft, values));
   }
 
   #brokerValues(

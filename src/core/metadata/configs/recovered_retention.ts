@@ -6,6 +6,8 @@ import { elementAt } from "../../../base/arrays.ts";
 import { retentionPausedConfig } from "../../../contracts/operations/disaster_recovery.ts";
 import { ConfigResource, type Configs } from "./configs.ts";
 import { deletingConfigs, safestOf } from "./deleting_defaults.ts";
+import { allDelaysPausedConfig } from "../../../contracts/log/delays.ts";
+import { booleanOf } from "./config_spec.ts";
 
 const noOverrides: ReadonlyMap<string, string> = new Map();
 
@@ -23,11 +25,23 @@ export function inheritedRetention(old: Configs, next: Configs): { name: string;
   });
 }
 
-/** Must follow the old cluster's own cluster-wide configs, and not follow any recovered record. */
-export function pauseRetention(old: Configs, next: Configs): MetadataRecordOf<"configs"> {
+/**
+ * Must follow the old cluster's own cluster-wide configs, and not follow any recovered record. Those configs
+ * must not end a pause of the delayed records either, which `pausesDelays` or the new cluster has asked for.
+ */
+export function pauseRetention(
+  old: Configs,
+  next: Configs,
+  pausesDelays = false,
+): MetadataRecordOf<"configs"> {
   const changes = [
     ...inheritedRetention(old, next),
     { name: retentionPausedConfig, value: "true" },
   ];
+  if (
+    pausesDelays ||
+    booleanOf(next.of(ConfigResource.broker, "").get(allDelaysPausedConfig) ?? "")
+  )
+    changes.push({ name: allDelaysPausedConfig, value: "true" });
   return { kind: "configs", resource: ConfigResource.broker, name: "", changes };
 }

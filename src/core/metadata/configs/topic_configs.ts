@@ -23,7 +23,13 @@ import {
 } from "./config_spec.ts";
 import { holdsConfig } from "../../../contracts/operations/queue_holds.ts";
 import { holdsPattern } from "./queue_holds.ts";
-import { delayBytesMaxConfig, delayPausedConfig } from "../../../contracts/log/delays.ts";
+import {
+  allDelaysPausedConfig,
+  delayBytesMaxConfig,
+  delayPausedConfig,
+} from "../../../contracts/log/delays.ts";
+import { offsetGapsConfig, offsetGapsPattern } from "../../../contracts/operations/offset_gaps.ts";
+import { release11Level } from "../../../contracts/operations/features.ts";
 
 function setting(
   name: string,
@@ -337,6 +343,14 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "The retention limits, as NAME:VALUE, that 'pyralog mirror' has copied from the source's defaults. While such a limit has that value, it spares the unfinished jobs of a queue, as a default does.",
   ),
   setting(
+    offsetGapsConfig,
+    "string",
+    "",
+    { kind: "pattern", pattern: offsetGapsPattern, expected: "a list of offset ranges" },
+    [],
+    "The offsets that 'pyralog mirror failover' has left unused in each partition. Lags and counts leave them out.",
+  ),
+  setting(
     mirrorPromotionConfig,
     "string",
     "",
@@ -492,8 +506,21 @@ export const featureConfigs: ReadonlySet<string> = new Set([
   QueueConfig.rateLimitPerMs,
   holdsConfig,
   copiedDefaultsConfig,
+  offsetGapsConfig,
   delayBytesMaxConfig,
   delayPausedConfig,
   keyIndexConfig,
   keyPartitionerConfig,
 ]);
+
+const release11Configs = [offsetGapsConfig, allDelaysPausedConfig];
+
+/** Returns an error message if these topic or broker configs need a higher feature level, otherwise null. */
+export function validateConfigLevels(
+  level: number,
+  configs: ReadonlyMap<string, string>,
+): string | null {
+  const name = release11Configs.find((each) => level < release11Level && configs.has(each));
+  if (name === undefined) return null;
+  return `${name} needs feature level ${release11Level}; run "pyralog cluster upgrade finalize"`;
+}

@@ -31,6 +31,8 @@ import { Topic } from "./topics.ts";
 import { UnreportedGaps } from "./unreported_gaps.ts";
 import { applyRemoteChange } from "../../../contracts/log/remote_log.ts";
 import { marksOf, MetadataView, type Node, type NodeMarks, noMarks } from "./metadata_view.ts";
+import { withTruncation } from "../../../contracts/operations/offset_marks.ts";
+import { release11Level } from "../../../contracts/operations/features.ts";
 
 /** Notifies modules that keep their own state alongside the image of what a record changed. */
 export type MetadataChange =
@@ -384,6 +386,16 @@ export class ClusterImage extends MetadataView {
       });
     if (!partitionTable.seal(slot, target, epoch, end, lossPossible, placement)) return false;
     this.unreportedGaps.onSeal(slot, target);
+    const topic = this.slotTopic(slot);
+    if (lossPossible && topic !== undefined && this.featureLevel >= release11Level) {
+      const truncation = {
+        partition: this.slotPartition(slot),
+        epoch: target,
+        end,
+        index: this.values.index,
+      };
+      topic.truncations = withTruncation(topic, topic.slots.length, truncation);
+    }
     // No move refers to the new placement yet.
     const hasNewSource = hasNewPlacement && this.reassignmentTable.movesOf(slot) !== null;
     if (isUnclean || hasNewSource) this.#reassign(slot);

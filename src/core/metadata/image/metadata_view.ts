@@ -48,6 +48,7 @@ import {
 } from "../../../contracts/log/remote_log.ts";
 import { type BucketClaim, noClaim } from "../../../contracts/log/bucket_claim.ts";
 import type { RemoteRange } from "../../../contracts/host/remote_tasks.ts";
+import { noGaps, type OffsetGaps } from "../../../contracts/operations/offset_gaps.ts";
 
 export interface Node {
   readonly node: NodeId;
@@ -394,6 +395,10 @@ export abstract class MetadataView {
   /** Whether the partition may contain transactional batches. Never reverts while it exists. */
   isTransactional(slot: Slot): boolean {
     return this.partitionTable.transactional.has(slot);
+  }
+  /** See `Topic.offsetGapsOf`. */
+  offsetGapsOf(slot: Slot): OffsetGaps {
+    return this.slotTopic(slot)?.offsetGapsOf(this.slotPartition(slot)) ?? noGaps;
   }
   /** See `PartitionTable.epochEnd`. */
   epochEnd(slot: Slot, epoch: number, logEnd: Offset): EpochEnd {

@@ -90,6 +90,7 @@ function* snapshotTopic(
     pendingReplicationFactor: topic.pendingReplicationFactor,
     isRecovered: topic.isRecovered,
     recovery: topic.recovery,
+    truncations: topic.truncations,
     singleReplica: singleReplicaOrigins.indexOf(topic.singleReplica),
     growths: topic.growths,
     wasKeyedLater: topic.isKeyed && !topic.wasAlwaysKeyed,

@@ -11,6 +11,8 @@ import type { TopicConfigs } from "../configs/configs.ts";
 import { type Holds, parseHolds } from "../configs/queue_holds.ts";
 import { type Backup, backupOf } from "./topic_names.ts";
 import { targetOf } from "../../../contracts/log/delays.ts";
+import { gapsIn, type OffsetGaps } from "../../../contracts/operations/offset_gaps.ts";
+import type { Truncation } from "../../../contracts/operations/offset_marks.ts";
 
 /** The constraints that a topic's configs put on its placements. */
 export interface PlacementRules {
@@ -57,6 +59,8 @@ export class Topic {
   isRecovered = false;
   /** The last of those that feature level 10 has recorded. */
   recovery: Recovery | null = null;
+  /** The latest seals since then that may have given up committed records, from feature level 11. */
+  truncations: readonly Truncation[] = [];
   /** Applies while the topic has one replica. */
   singleReplica: SingleReplicaOrigin = "unknown";
   /** Slots by partition index. Replaced when partitions are added. */
@@ -111,11 +115,17 @@ export class Topic {
     this.pendingReplicationFactor = record.pendingReplicationFactor;
     this.isRecovered = record.isRecovered;
     this.recovery = record.recovery;
+    this.truncations = record.truncations;
     this.singleReplica = elementAt(singleReplicaOrigins, record.singleReplica);
   }
 
   slotOf(partition: number): Slot | undefined {
     return this.slots[partition] as Slot | undefined; // proof: filled from the partition table
+  }
+
+  /** The offsets that a failover has left unused, which lags and counts leave out. */
+  offsetGapsOf(partition: number): OffsetGaps {
+    return gapsIn(this.configs.offsetGaps, partition);
   }
 
   partitionSlots(): Iterable<Slot> {

@@ -26,7 +26,7 @@ import {
   excessCharsOf,
   specOf,
 } from "../configs/configs.ts";
-import { featureConfigs } from "../configs/topic_configs.ts";
+import { featureConfigs, validateConfigLevels } from "../configs/topic_configs.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { configsWeightOf } from "../metadata_weights.ts";
 import { singleReplicaConfig } from "../configs/broker_configs.ts";
@@ -255,6 +255,7 @@ function validateValues(
       return invalid(
         ErrorCode.INVALID_CONFIG,
         image.configs.validateTopicConfigs(after) ??
+          validateConfigLevels(image.featureLevel, after) ??
           validateDelayConfigs(change.name, after) ??
           validateMirrorChange(image, change.name, after) ??
           validateQueueChange(image, change.name, after) ??
@@ -273,6 +274,8 @@ function validateValues(
         const error = validateDynamicBrokerConfig(name, value, change.name !== "");
         if (error !== null) return { code: ErrorCode.INVALID_REQUEST, message: error };
       }
+      const tooNew = validateConfigLevels(image.featureLevel, after);
+      if (tooNew !== null) return invalid(ErrorCode.INVALID_CONFIG, tooNew);
       const next = image.configs.withBrokerChanges(
         change.name,
         difference(image.configs.of(ConfigResource.broker, change.name), after),

@@ -25,6 +25,7 @@ import { rulesOf, singleReplicaOrigins, type Topic } from "../image/topics.ts";
 import { storageNodes } from "../placement/node_roles.ts";
 import { assignRoundRobin } from "../placement/placement.ts";
 import type { Plan } from "./plan_result.ts";
+import { markOf } from "../../../contracts/operations/offset_marks.ts";
 
 /** The old cluster may have assigned more producer IDs after its last snapshot. */
 const producerIdGap = 2 ** 32;
@@ -170,7 +171,7 @@ function* topicUnits(
   const origin = topic.replicationFactor === 1 ? topic.singleReplica : "unknown";
   const slots = [...topic.partitionSlots()];
   const ends = slots.map((slot) => source.remoteEndOf(slot));
-  const recovery = recoveryOf(target.clusterId, topic.recovery, ends);
+  const recovery = recoveryOf(target.clusterId, markOf(topic), ends);
   for (let first = 0; first < slots.length; first += partitionsPerRecord) {
     const added = slots.slice(first, first + partitionsPerRecord);
     const { assignments, ...placements } = assignRoundRobin(target, rules, added.length, random);
@@ -189,6 +190,7 @@ function* topicUnits(
             replicationFactor,
             pendingReplicationFactor: 0,
             isRecovered: true,
+            truncations: [],
             recovery,
             singleReplica: singleReplicaOrigins.indexOf(origin),
             growths: topic.growths,

@@ -49,6 +49,7 @@ import { EntrySize } from "../placement/placement_table.ts";
 import { success, type Plan, tooLargePlan } from "./plan_result.ts";
 import { delayTopicOf } from "../../../contracts/log/delays.ts";
 import { validateNewDelayTopic, withDelayLayout } from "./delay_topics.ts";
+import { validateConfigLevels } from "../configs/topic_configs.ts";
 
 type CommandOf<K extends Command["kind"]> = Extract<Command, { kind: K }>;
 
@@ -262,7 +263,8 @@ function validateConfigs(image: ClusterImage, topic: TopicToCreate): CommandResu
     const message = `Null value not supported for: ${nulls.join(", ")}`;
     return { code: ErrorCode.INVALID_CONFIG, message };
   }
-  const error = image.configs.validateTopicConfigs(values);
+  const error =
+    image.configs.validateTopicConfigs(values) ?? validateConfigLevels(image.featureLevel, values);
   return error === null ? null : { code: ErrorCode.INVALID_CONFIG, message: error };
 }
 
@@ -360,6 +362,7 @@ function topicRecord(
     pendingReplicationFactor: 0,
     isRecovered: false,
     recovery: null,
+    truncations: [],
     singleReplica: singleReplicaOrigins.indexOf(isRecorded ? origin : "unknown"),
     growths: [],
     wasKeyedLater: false,

@@ -595,7 +595,7 @@ export class Cleaner implements PartitionFeature, PassHost {
     // A CreateTime may be far in the past, so the tail counts as no older than the last pass. But a
     // pass can leave older records, for which a deadline must hold and an incomplete pass must go on.
     const hasDeadline = topic.configs.maxCompactionLagMs < Number.MAX_SAFE_INTEGER;
-    const sample = yield* sampleSize(this.reads, slot, from, limit);
+    const sample = yield* sampleSize(this.reads, slot, from, limit, image.offsetGapsOf(slot));
     if (sample.kind !== "sampled") return sample.kind === "failed" ? sample.reason : null;
     const since = Math.max(hasDeadline || dirtyStart >= 0 ? 0 : cleanedAt, sample.firstTimestamp);
     let { bytes } = sample;

@@ -11,6 +11,7 @@ import type { PartitionName } from "../../../contracts/host/commands.ts";
 import { copysetCount } from "../../../contracts/log/copyset.ts";
 import type { Environment } from "../environment.ts";
 import type { PartitionFeature } from "../features.ts";
+import { countUsed } from "../../../contracts/operations/offset_gaps.ts";
 
 /** A sample has at least this many batches, and the bytes of this many blocks. */
 const sampleSize = 8;
@@ -82,7 +83,7 @@ export class BlockSizes implements PartitionFeature {
   #takeShift(slot: Slot, sample: Sample): number | null {
     const { image, now } = this.#env;
     const end = this.#logs.highWatermarkOf(slot);
-    const offsets = end - sample.from;
+    const offsets = countUsed(image.offsetGapsOf(slot), sample.from, end);
     // Batches that span several blocks could skip the same copysets every time.
     const least = Math.min(shiftMax, Math.ceil(Math.log2(offsets / sample.batches)));
     const ideal = Math.round(Math.log2((this.blockBytes * offsets) / sample.bytes));

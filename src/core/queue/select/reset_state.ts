@@ -8,6 +8,7 @@
 
 import {
   countFinished,
+  countUnpassed,
   coveredEnd,
   type DeliveryState,
   finishedIn,
@@ -22,6 +23,7 @@ import { KeyCursor } from "./by_key/key_cursor.ts";
 import { keyOfBackoff, packKeys, unpackKeys } from "./by_key/stored_keys.ts";
 import { skipJobs } from "./tracked/stored_jobs.ts";
 import { type Backoff, decodePage } from "../store/backoff_page.ts";
+import { countUsed, noGaps } from "../../../contracts/operations/offset_gaps.ts";
 
 /** A partition's stored state, with its pages of backoffs. Its start offset is resolved. */
 export interface PagedState {
@@ -30,12 +32,22 @@ export interface PagedState {
 }
 
 /** `target` is at least `logStart`. */
-export function effectOfReset(paged: PagedState, logStart: number, target: number): JobEffect {
+export function effectOfReset(
+  paged: PagedState,
+  logStart: number,
+  target: number,
+  gaps = noGaps,
+): JobEffect {
   const retained = skipTo(paged, logStart);
   if (target <= Math.max(paged.state.startOffset, logStart))
-    return { repeated: countFinished(retained.state) - target, skipped: 0, isUpperBound: false };
+    return {
+      repeated: countFinished(retained.state, gaps) - countUsed(gaps, 0, target),
+      skipped: 0,
+      isUpperBound: false,
+    };
   const { skipped, isUpperBound } = skipTo({ state: retained.state, pages: paged.pages }, target);
-  return { repeated: 0, skipped, isUpperBound };
+  const unused = countUnpassed(retained.state, gaps, 0, target);
+  return { repeated: 0, skipped: skipped - unused, isUpperBound };
 }
 
 /** Returns the state in which every job below `target` is finished, and the other jobs are unchanged. */

@@ -25,6 +25,7 @@ import type { Backoff, StoredPage } from "../store/backoff_page.ts";
 import type { Backoffs } from "../store/backoffs.ts";
 import { type JobView, jobView } from "./job_view.ts";
 import type { TrackedJobs } from "./tracked_jobs.ts";
+import { noGaps, type OffsetGaps } from "../../../contracts/operations/offset_gaps.ts";
 
 export type SelectorKind = "by-offset" | "by-key" | "tracked";
 
@@ -151,6 +152,8 @@ export abstract class Selector {
   readonly backoffs: Backoffs;
   /** The offsets that the log has deleted before they were finished. */
   protected deletedCount: number;
+  /** The offsets that a failover has left unused, which never count as deleted. */
+  gaps: () => OffsetGaps = () => noGaps;
   /** No lock ends before this time. */
   protected lockDeadline = Infinity;
 

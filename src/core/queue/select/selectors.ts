@@ -58,18 +58,22 @@ export function select(
 ): readonly [Selector, Supplier] {
   const { rules } = partition;
   const { now } = supplies.host;
+  const gaps = () => supplies.host.image.offsetGapsOf(partition.slot);
   switch (kindOf(stored, selectorKindOf(rules))) {
     case "by-offset": {
       const selector = new OffsetSelector(stored, rules, now, backoffs);
+      selector.gaps = gaps;
       return [selector, new OffsetSupplier(supplies, partition, selector)];
     }
     case "by-key": {
       const selector = new KeySelector(stored, rules, now, backoffs);
+      selector.gaps = gaps;
       return [selector, new KeySupplier(supplies, partition, selector)];
     }
     case "tracked": {
       const tracking = trackingOf(supplies, partition, stored, pages);
       const selector = new TrackedSelector(stored, rules, now, backoffs, tracking);
+      selector.gaps = gaps;
       selector.isDirty = tracking.replayOffset !== stored.tracked?.replayOffset;
       return [selector, new TrackedSupplier(supplies, partition, selector)];
     }

@@ -154,6 +154,7 @@ export class Access {
     const flags = {
       includeClusterAuthorizedOperations: false,
       includeTopicAuthorizedOperations: false,
+      includeOffsetHistory: false,
     };
     const connection = await network.any();
     const response = await connection.call("Metadata", { ...request, ...flags });

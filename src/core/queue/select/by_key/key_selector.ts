@@ -38,6 +38,7 @@ import { FinishedRanges } from "./finished_ranges.ts";
 import { KeyCache } from "./key_cache.ts";
 import { digestIn, digestOfOffset, KeyCursor } from "./key_cursor.ts";
 import { backoffKeyOf, keyOfBackoff, packKeys, unpackKeys } from "./stored_keys.ts";
+import { countUsed } from "../../../../contracts/operations/offset_gaps.ts";
 
 export interface LockedRecord {
   readonly key: KeyCursor;
@@ -191,7 +192,10 @@ export class KeySelector extends Selector {
     if (this.isCompacted) {
       const to = this.scanOffset;
       const known = takenCount + this.#finished.countIn(from, to);
-      this.deletedCount += Math.max(0, to - from - known - (page.countIgnored?.(from, to) ?? 0));
+      this.deletedCount += Math.max(
+        0,
+        countUsed(this.gaps(), from, to) - known - (page.countIgnored?.(from, to) ?? 0),
+      );
     }
     // The lag counts every offset after the stored scan offset, also one without a record to deliver.
     this.isDirty ||=
@@ -300,8 +304,8 @@ export class KeySelector extends Selector {
     if (behind.length > 0) this.dropCache();
     for (const key of behind) if (key.attempt.kind === "available") this.#moveHead(key, key.offset);
     if (this.scanOffset >= logStart) return;
-    this.deletedCount +=
-      logStart - this.scanOffset - this.#finished.countIn(this.scanOffset, logStart);
+    const passed = countUsed(this.gaps(), this.scanOffset, logStart);
+    this.deletedCount += Math.max(0, passed - this.#finished.countIn(this.scanOffset, logStart));
     this.scanOffset = logStart;
     this.isDirty = true;
   }

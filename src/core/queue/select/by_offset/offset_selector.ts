@@ -46,6 +46,7 @@ import {
   type Delivery,
   Selector,
 } from "../selector.ts";
+import { countUsed } from "../../../../contracts/operations/offset_gaps.ts";
 
 /** Offsets [from, to). */
 interface Range {
@@ -244,16 +245,16 @@ export class OffsetSelector extends Selector {
     return Math.min(room, locksMax - this.#lockCount);
   }
 
-  /** Finishes the available offsets in [from, to), which have no record to deliver. Returns their number. */
+  /** Finishes the available offsets in [from, to), which have no record to deliver. Counts those in no gap. */
   skip(from: number, to: number): number {
     let count = 0;
     for (const range of this.#overlapping(from, to)) {
       if (range.attempt.kind !== "available") continue;
       const [first, end] = [Math.max(from, range.from), Math.min(to, range.to)];
       this.#set(first, end, finished);
-      count += end - first;
+      count += countUsed(this.gaps(), first, end);
+      this.isDirty ||= first < end;
     }
-    this.isDirty ||= count > 0;
     return count;
   }
 

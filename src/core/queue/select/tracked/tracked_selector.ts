@@ -59,6 +59,7 @@ import { Pages } from "./pages.ts";
 import { type RateRules, RateWindow } from "./rate_window.ts";
 import { type ActiveJob, activeJobsOf, summarize } from "./stored_jobs.ts";
 import { WaitingOffsets } from "./waiting_offsets.ts";
+import { countUsed } from "../../../../contracts/operations/offset_gaps.ts";
 
 /** A `concurrency` of 0 is no limit. */
 export type TrackedRules = DeliveryRules & LaneRules & RateRules & { readonly concurrency: number };
@@ -360,7 +361,7 @@ export class TrackedSelector extends Selector implements TrackedJobs {
     for (const { offset, attempt } of this.isolatedCount > 0 ? this.#places.active.values() : [])
       if (offset < logStart && attempt.kind === "available") this.#delete(offset, true);
     if (this.scanOffset >= logStart) return;
-    this.deletedCount += logStart - this.scanOffset;
+    this.deletedCount += countUsed(this.gaps(), this.scanOffset, logStart);
     this.scanOffset = logStart;
     this.isDirty = true;
   }

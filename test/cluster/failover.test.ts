@@ -1,0 +1,234 @@
+// What a standby keeps right through a failover with the default options.
+
+import { afterAll, beforeAll, expect, test } from "bun:test";
+import { Client } from "../../src/client/client.ts";
+import { failoverGapDefault as gap } from "../../src/contracts/operations/offset_gaps.ts";
+import { Cluster } from "../../src/mirror/cluster.ts";
+import { leaveGaps } from "../../src/mirror/failover_gaps.ts";
+import { cli, RunningCli } from "../harness/process/cli.ts";
+import { until } from "../harness/until.ts";
+import { get, send, startHttp } from "../node/http/http.ts";
+import { TransactionalProducer } from "../harness/kafka/transactional_producer.ts";
+import type { Acl } from "../../src/contracts/access/acls.ts";
+
+type Side = Awaited<ReturnType<typeof start>>;
+const stack = new AsyncDisposableStack();
+let main: Side;
+let standby: Side;
+
+async function start() {
+  const http = await startHttp({
+    kafka: { "offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1 },
+    authorization: { superUser: "User:ANONYMOUS", allowsUnprotected: false },
+  });
+  stack.defer(() => http.server.dispose());
+  const options = { bootstrap: [http.server.address] };
+  const client = stack.use(new Client(options));
+  const cluster = stack.use(new Cluster(options));
+  const run = (...args: string[]) => cli([...args, "-b", http.server.address]);
+  return { ...http, client, cluster, admin: client.admin, run };
+}
+
+beforeAll(async () => {
+  [main, standby] = await Promise.all([start(), start()]);
+}, 60_000);
+afterAll(() => stack.disposeAsync());
+
+function startMirror(topics: string, flags: string[] = [], from = main, to = standby) {
+  const sides = ["--from", from.server.address, "-b", to.server.address];
+  const mirror = new RunningCli(["mirror", "--topics", topics, ...sides, ...flags]);
+  return {
+    async [Symbol.asyncDispose]() {
+      mirror.signal("SIGTERM");
+      await mirror.waitForExit();
+    },
+  };
+}
+
+async function failOver(topics: string): Promise<void> {
+  const result = await standby.run("mirror", "failover", "--topics", topics, "--yes");
+  expect(result).toMatchObject({ code: 0, err: expect.not.stringContaining("unused offsets") });
+}
+
+const urlOf = ({ base }: Side, topic: string) => `${base()}/v1/topics/${topic}/records`;
+
+async function write(side: Side, topic: string, values: string): Promise<void> {
+  const records = Array.from(values, (value) => ({ key: value, value }));
+  expect((await send(urlOf(side, topic), "POST", { records })).status).toBe(200);
+}
+
+async function read(side: Side, topic: string, query = ""): Promise<string> {
+  const { records = [] } = (await get(`${urlOf(side, topic)}?${query}`)).body;
+  return records.map(({ value }: { value: string }) => value).join("");
+}
+
+const untilRead = (side: Side, topic: string, values: string) =>
+  until(`${topic} has ${values}`, async () => (await read(side, topic)) === values);
+
+// This comes first, because the source has no say in quotas once a topic is promoted.
+test("failover: an ACL or quota that is removed while the mirror is down leaves the standby", async () => {
+  const aclOf = (user: string): Acl => ({
+    resourceType: "Topic",
+    resourceName: "payroll",
+    patternType: "Literal",
+    principal: `User:${user}`,
+    host: "*",
+    operation: "Read",
+    permission: "Allow",
+  });
+  const untilCounts = (acls: number, quotas: number) =>
+    until(`the standby has ${acls} ACLs and ${quotas} quotas`, async () => {
+      const { admin } = standby;
+      return (
+        (await admin.acls.list()).length === acls && (await admin.quotas.list()).length === quotas
+      );
+    });
+  await write(main, "payroll", "a");
+  await main.admin.acls.create([aclOf("contractor")]);
+  await main.admin.quotas.alter({ user: "contractor" }, { producer_byte_rate: 1000 });
+  await standby.admin.acls.create([aclOf("own")]);
+  {
+    await using _ = startMirror("payroll", ["--acls", "--quotas"]);
+    await untilCounts(2, 1);
+  }
+  await main.admin.acls.delete([aclOf("contractor")]);
+  await main.admin.quotas.alter({ user: "contractor" }, { producer_byte_rate: null });
+  await using _ = startMirror("payroll", ["--acls", "--quotas"]);
+  await untilCounts(1, 0);
+  expect(await standby.admin.acls.list()).toEqual([aclOf("own")]);
+}, 60_000);
+
+test("failover: a reader that was ahead gets every new record, and no lag or count has the gap", async () => {
+  await write(main, "events", "abc");
+  {
+    await using _ = startMirror("events");
+    await untilRead(standby, "events", "abc");
+  }
+  // An earlier failover was interrupted after it had left its gap.
+  await leaveGaps(standby.cluster, await standby.admin.topic("events"), gap);
+  await failOver("events");
+  await write(standby, "events", "de");
+  const { admin, base, client } = standby;
+  expect(await read(standby, "events", "from=0:500")).toBe("de");
+  expect(await read(standby, "events", "from=last:3")).toBe("cde");
+  const last = await standby.run("consume", "events", "--from", "last:3", "--format", "%k");
+  expect(last.out).toBe("cde");
+  const consumer = client.consumer([{ topic: "events" }]);
+  await consumer.start();
+  expect(consumer.positions).toMatchObject([{ offset: 0, lag: 5, end: 2 * gap + 5 }]);
+  consumer.close();
+
+  await admin.groups.reset("audit", { to: "latest", topics: ["events"] });
+  const reset = await standby.run(
+    "group",
+    "reset",
+    "audit",
+    "--all-topics",
+    "--to",
+    "shift:-4",
+    "-o",
+    "json",
+  );
+  expect(JSON.parse(reset.out)).toMatchObject([{ after: 1, lag: 4 }]);
+  expect(await admin.groups.lag("audit")).toMatchObject([{ lag: 4 }]);
+  expect((await get(`${base()}/v1/groups/audit/lag`)).body).toMatchObject({ lag: 4 });
+  const groups = (await get(`${base()}/v1/groups?lag=true&prefix=audit`)).body.items;
+  expect(groups).toMatchObject([{ lag: { records: 4 } }]);
+  expect((await get(`${base()}/metrics`)).body).toMatch(/consumer_group_lag\{.*audit.*\} 4\n/);
+  const topics = JSON.parse((await standby.run("topic", "list", "-o", "json")).out);
+  expect(topics).toContainEqual(expect.objectContaining({ name: "events", records: 5 }));
+  const search = `${base()}/v1/topics/events/search`;
+  const found = (await send(search, "POST", { order: "newest", limit: 3 })).body;
+  expect(found).toMatchObject({ remaining: 2, records: ["e", "d", "c"].map((key) => ({ key })) });
+
+  // The way back copies the gap, and what is known about it.
+  await main.admin.deleteTopic("events");
+  await using _ = startMirror("events", [], standby, main);
+  await untilRead(main, "events", "abcde");
+  expect(await read(main, "events", "from=last:3")).toBe("cde");
+}, 60_000);
+
+test.each([
+  ["plain", {}],
+  ["ordered", { orderBy: "key" }],
+  ["tracked", { trackJobs: true }],
+] as const)(
+  "failover: a queue (%s) neither counts the gap nor stops at it",
+  async (name, options) => {
+    await main.client.queue(name).declare(options);
+    await write(main, name, "ab");
+    {
+      await using _ = startMirror(`${name},dlq.${name}`);
+      await untilRead(standby, name, "ab");
+      await until("the queue is copied", async () => {
+        const configs = await standby.admin.groups.configs(name).catch(() => []);
+        return configs.some(({ source }) => source === "group");
+      });
+    }
+    await failOver(`${name},dlq.${name}`);
+    const queue = standby.client.queue(name);
+    await queue.declare(options);
+    await write(standby, name, "c");
+    expect(await queue.counts()).toMatchObject({ waiting: 3, dead: 0 });
+    expect(await standby.admin.groups.deadLetters(name)).toMatchObject({ count: 0 });
+    const { groups } = standby.admin;
+    const skip = await groups.reset(name, { to: "latest", topics: [name], dryRun: true });
+    expect(skip.jobs).toMatchObject({ skipped: 3 });
+    let count = 0;
+    await queue.work(() => void (count += 1), { untilEmpty: true });
+    expect(count).toBe(3);
+    expect(await queue.counts()).toMatchObject({ waiting: 0, dead: 0 });
+    const replay = await groups.reset(name, { to: "earliest", dryRun: true });
+    expect(replay.jobs).toMatchObject({ repeated: 3 });
+  },
+  60_000,
+);
+
+test("failover: a key's history and version reach across the gap", async () => {
+  const configs = { "pyralog.key.partitioner": "murmur2" };
+  await main.admin.createTopic({ name: "ledger", configs });
+  await write(main, "ledger", "ab");
+  {
+    await using _ = startMirror("ledger");
+    await untilRead(standby, "ledger", "ab");
+  }
+  await failOver("ledger");
+  const ledger = standby.client.topic("ledger", { format: "text" });
+  const { version } = await ledger.read({ key: "a" });
+  await ledger.send("c", { key: "a", ifVersion: version });
+  expect(await read(standby, "ledger", "key=a")).toBe("ac");
+  expect(await read(standby, "ledger", "key=b&from=last:1")).toBe("b");
+}, 60_000);
+
+test("failover: a copied delayed record survives although the copy of its topic lags", async () => {
+  const reminders = main.client.topic("reminders", { format: "text" });
+  const pause = (value: boolean) =>
+    main.admin.configure({ topic: "reminders" }, { "pyralog.delay.paused": value });
+  const waitingCount = async () =>
+    (
+      await standby.client
+        .topic("reminders")
+        .delays()
+        .catch(() => null)
+    )?.count;
+  await reminders.declare();
+  await pause(true);
+  await reminders.send("r", { id: "r", delayMs: 0 });
+  {
+    await using _ = startMirror("reminders");
+    await until("the record waits in the standby", async () => (await waitingCount()) === 1);
+    // An open transaction keeps the mirror from copying the delivery.
+    const producer = new TransactionalProducer(main.cluster.network, "reminders");
+    await producer.init();
+    await producer.write("reminders", Buffer.from("x"), 1);
+    await pause(false);
+    await until("the record is delivered", async () => (await reminders.delays()).count === 0);
+    await until("the mirror has seen the deletion", async () => {
+      const report = (await standby.cluster.reports()).get("__delayed.reminders");
+      return (report?.lag ?? 0) > 1;
+    });
+    expect(await waitingCount()).toBe(1);
+  }
+  await failOver("reminders");
+  await untilRead(standby, "reminders", "r");
+}, 60_000);
