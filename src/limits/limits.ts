@@ -386,6 +386,8 @@ export const writeTargetMsMax = 1500;
 export const writeWindowBytesMin = 256 * 1024;
 /** The leader stops resending to a follower that lags for this long. Repair catches it up later. */
 export const laggingMs = 500;
+/** The same for a follower whose batches are still arriving. Source: Kafka's `replica.lag.time.max.ms`. */
+export const arrivingMsMax = 30_000;
 /** How often a replica that may have lost batches of the open epoch asks its leader to end that epoch. */
 export const bumpRequestIntervalMs = 1000;
 /** The longest that a lagging follower's repair waits for the batches in flight to its stalled disk. */
@@ -396,9 +398,7 @@ export const tickLateMsMax = 10;
 export const resendMs = 100;
 /** After this long without an acknowledgment, the leader probes whether the batch was lost. */
 export const probeMs = resendMs / 2;
-/** Replication timeouts grow with the size of a batch, assuming 50 MB/s. */
-export const transferBytesPerMs = 50_000;
-/** Timeout for a read from another node. */
+/** Timeout for a read from another node, without the time in which its bytes are in transit. */
 export const peerRequestMsMax = 5_000;
 /** How long the slot of a deleted partition stays unused after its last I/O. */
 export const slotQuarantineMs = 20_000;

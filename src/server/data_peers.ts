@@ -2,6 +2,7 @@
 // requests.
 
 import type { NodeId } from "../base/ids.ts";
+import type { LinkMeter } from "../base/link_progress.ts";
 import type { PeerNetwork, Host } from "./host/host.ts";
 import { holdJit } from "./runtime/jit.ts";
 import type { Log } from "./observability/log.ts";
@@ -56,6 +57,10 @@ export class DataPeers implements PeerSink, PeerNetwork {
 
   get port(): number {
     return this.#peers.port;
+  }
+
+  get linkMeter(): LinkMeter {
+    return this.#peers;
   }
 
   /** Updates the peer list after a metadata change. */

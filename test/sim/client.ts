@@ -35,7 +35,7 @@ type Request<Name extends ApiName> = Draft<RequestOf<(typeof apis)[Name]>>;
 /** Null if the connection failed, in which case the request may or may not have taken effect. */
 type Response<Name extends ApiName> = ResponseOf<(typeof apis)[Name]> | null;
 
-const clientAddress = 0;
+export const clientAddress = 0;
 
 const retriableErrors: ReadonlySet<number> = new Set([
   ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
@@ -215,12 +215,11 @@ export class Connection implements ClientConnection {
     };
     const exchange = { api, call, done, reservation: null, response: null };
     this.#pending.push(exchange);
-    this.#toServer.send(() =>
-      server.loop.run(() => {
-        this.#unread.push({ exchange, bytes });
-        if (this.#unread.length === 1) this.#read();
-      }),
-    );
+    const arrive = (): void => {
+      this.#unread.push({ exchange, bytes });
+      if (this.#unread.length === 1) this.#read();
+    };
+    this.#toServer.send(() => server.loop.run(arrive), bytes.byteLength);
   }
 
   #read(): void {
@@ -273,7 +272,7 @@ export class Connection implements ClientConnection {
       this.#toClient.send(() => {
         responses.charge(this.owner, -bytes.byteLength);
         done(decodeMessage(api.response, version, bytes));
-      });
+      }, bytes.byteLength);
     }
   }
 
@@ -292,7 +291,7 @@ export class Connection implements ClientConnection {
   }
 
   onServerExit(): void {
-    for (const { done } of this.#pending.splice(0)) this.#toClient.send(() => done(null));
+    for (const { done } of this.#pending.splice(0)) this.#toClient.send(() => done(null), 0);
   }
 }
 

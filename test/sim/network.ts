@@ -7,9 +7,25 @@ import type { SimRandom } from "./random.ts";
 
 /** Delivers messages in order. A partition delays them, and `close` discards those in flight. */
 export interface Pipe {
-  send(deliver: () => void): void;
+  send(deliver: () => void, bytes: number): void;
   close(): void;
 }
+
+/** One direction of the path between two addresses. Each pipe has the whole rate to itself. */
+export interface Link {
+  /** One way, in addition to the network's random latency. */
+  readonly delayMs: number;
+  readonly bytesPerMs: number;
+  /** The chance that a burst has a loss, which holds up the pipe until TCP's retransmission. */
+  readonly stallsPerMille: number;
+}
+
+export const idealLink: Link = { delayMs: 0, bytesPerMs: Infinity, stallsPerMille: 0 };
+
+/** A message arrives in bursts, each with the bytes of this much time. */
+const burstMs = 5;
+/** Linux retransmits after this time plus a round trip. */
+const retransmitMs = 200;
 
 export class Network<Address = number> {
   readonly #clock: Clock;
@@ -21,6 +37,8 @@ export class Network<Address = number> {
   readonly #stalled = new Set<() => void>();
   dropPerMille = 0;
   duplicatePerMille = 0;
+  /** Applies to the messages that pipes get from now on. */
+  linkOf: (from: Address, to: Address) => Link = () => idealLink;
 
   constructor(clock: Clock, random: SimRandom, latencyMs: () => number) {
     this.#clock = clock;
@@ -79,22 +97,42 @@ export class Network<Address = number> {
       this.#clock.schedule(this.#latencyMs() * 3, arrive);
   }
 
-  openPipe(from: Address, to: Address): Pipe {
+  /** `onBytes` runs for each burst that arrives, before the message that it completes. */
+  openPipe(from: Address, to: Address, onBytes?: (count: number) => void): Pipe {
     const inFlight: { readonly deliver: () => void; hasArrived: boolean }[] = [];
     let isOpen = true;
+    /** When the link will have sent everything so far. */
+    let idleAt = 0;
     const drain = (): void => {
       if (this.isBlocked(from, to)) this.#stalled.add(drain);
       else while (inFlight[0]?.hasArrived === true) inFlight.shift()?.deliver();
     };
+    const sendBurst = (link: Link, latencyMs: number, bytes: number, then?: () => void): void => {
+      const { now } = this.#clock;
+      const isLost = link.stallsPerMille > 0 && this.#random.chance(link.stallsPerMille);
+      const stallMs = isLost ? retransmitMs + 2 * link.delayMs : 0;
+      // The stalls of bursts that are in flight together overlap.
+      idleAt = Math.max(idleAt, now) + bytes / link.bytesPerMs;
+      const deliver = (): void => {
+        onBytes?.(bytes);
+        then?.();
+      };
+      const burst = { deliver, hasArrived: false };
+      inFlight.push(burst);
+      this.#clock.schedule(idleAt - now + stallMs + link.delayMs + latencyMs, () => {
+        burst.hasArrived = true;
+        drain();
+      });
+    };
     return {
-      send: (deliver) => {
+      send: (deliver, bytes) => {
         if (!isOpen) return;
-        const message = { deliver, hasArrived: false };
-        inFlight.push(message);
-        this.#clock.schedule(this.#latencyMs(), () => {
-          message.hasArrived = true;
-          drain();
-        });
+        const link = this.linkOf(from, to);
+        const latencyMs = this.#latencyMs();
+        const burstBytes = Math.ceil(burstMs * link.bytesPerMs);
+        let rest = bytes;
+        for (; rest > burstBytes; rest -= burstBytes) sendBurst(link, latencyMs, burstBytes);
+        sendBurst(link, latencyMs, rest, deliver);
       },
       close: () => {
         isOpen = false;

@@ -16,6 +16,7 @@ export type Simulate = (
 export const simulators = {
   cluster: async (): Promise<Simulate> => (await import("./simulation.ts")).simulate,
   saturation: async (): Promise<Simulate> => (await import("./saturation.ts")).simulate,
+  links: async (): Promise<Simulate> => (await import("./links.ts")).simulate,
   raft: async (): Promise<Simulate> => (await import("./component/raft/simulation.ts")).simulate,
   replication: async (): Promise<Simulate> =>
     (await import("./component/replication/run.ts")).simulate,

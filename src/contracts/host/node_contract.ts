@@ -25,6 +25,7 @@ import type {
   LogPosition,
   TopicId,
 } from "../../base/ids.ts";
+import type { LinkMeter } from "../../base/link_progress.ts";
 import type { Reservation } from "../../limits/budget.ts";
 import type { ScramKeys, ScramMechanism } from "../access/sasl.ts";
 import type { RemoteResult, RemoteTask } from "./remote_tasks.ts";
@@ -457,6 +458,8 @@ export interface Effects {
   transmit(to: NodeId, parts: readonly Uint8Array[]): void;
   /** False if the send buffer for the node has no room for a message of this size. */
   canTransmit(to: NodeId, bytes: number): boolean;
+  /** Counts the bytes of `transmit` and of `peer` inputs. */
+  readonly linkMeter: LinkMeter;
   /** Opens or creates the partition's stream, in constant time. Completed by `opened`. */
   open(slot: Slot, topic: TopicId, partition: PartitionIndex): void;
   /**

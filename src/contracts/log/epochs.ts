@@ -111,6 +111,19 @@ export interface Gap {
   readonly committedEpoch?: number;
 }
 
+/** Why a replica leaves the ISR, as the log of the reporting node says it. */
+export const gapReasons = {
+  silent: "it did not acknowledge a batch in time, and its link was not delivering one",
+  slowLink: "its batches were still arriving after 30 s; its link is slower than the writes",
+  behind: "it is further behind than the leader can keep batches for",
+  offline: "it was offline when the partition changed its leader",
+  restarted: "it has restarted, and has yet to copy or verify its records",
+  incomplete: "it lacks committed records",
+  corrupt: "its store has found corruption",
+  diverged: "its log differs from the committed one",
+} as const;
+export type GapReason = keyof typeof gapReasons;
+
 export interface RecordedGap extends Required<Gap> {
   /** Changes with every report, so that a replica cannot close a gap that it has not seen. */
   readonly version: number;

@@ -13,7 +13,10 @@ class Fixture {
   readonly env = { now: 0, ownWall: 0, settings: { bootId: 0 } };
   readonly send: PeerChannel["send"] = (to, message) =>
     void this.pings.push([to, "request" in message ? message.request : 0]);
-  readonly requests = new PeerRequests(this.env as Environment, this.send);
+  readonly requests = new PeerRequests(this.env as Environment, {
+    send: this.send,
+    watch: () => null,
+  });
   readonly leaders = new LeaderProbes(this.env, this, () => report);
   currentLeaders: readonly NodeId[] = [one];
   responses = 0;

@@ -56,8 +56,10 @@ export class LeaderProbes implements PartitionFeature {
       let isConfirmed = true;
       for (const [leader, slot] of leaders()) {
         if (responded.has(leader)) continue;
-        if (!pinged.has(leader))
+        if (!pinged.has(leader)) {
           this.#peers.send(leader, { kind: "ping", slot, request: request.id });
+          request.watch(leader);
+        }
         pinged.add(leader);
         if (isOverdue) this.#unreachable.add(leader);
         if (!this.#unreachable.has(leader)) isConfirmed = false;
@@ -78,7 +80,8 @@ export class LeaderProbes implements PartitionFeature {
       // A connection may have come up since the last tick.
       resendMs: 0,
       send: () => {
-        pinged.clear();
+        // More pings would only wait behind the same bytes.
+        if (request.delayMs() === 0) pinged.clear();
         advance();
       },
       onResponse: (from) => {

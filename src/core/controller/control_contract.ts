@@ -2,6 +2,7 @@
 
 import type { Command, Outcome } from "../../contracts/host/commands.ts";
 import type { MemberId, NodeId, LogPosition } from "../../base/ids.ts";
+import type { LinkMeter } from "../../base/link_progress.ts";
 import {
   metadataSliceBytes,
   snapshotAfterBytes,
@@ -58,6 +59,8 @@ export interface ControlOptions {
    * call. It does so even while the node's process does not run.
    */
   pollHost(node: NodeId): boolean;
+  /** Counts the bytes of the control connections. */
+  linkMeter(): LinkMeter;
   /** `raft.pause_grace_ms`. */
   readonly pauseGraceMs: number;
   readonly electionTimeoutMs: number;

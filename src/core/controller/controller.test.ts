@@ -11,6 +11,7 @@ import {
   toLogPosition,
   type LogPosition,
 } from "../../base/ids.ts";
+import { noLinks } from "../../base/link_progress.ts";
 import {
   frameOverheadBytes,
   metadataSnapshotBytesMax,
@@ -70,6 +71,7 @@ const options: ControlOptions = {
   rebuildDelayMs: 600_000,
   pauseGraceMs: 0,
   pollHost: () => false,
+  linkMeter: () => noLinks,
   limits: { ...controlLimits, sliceBytes: Infinity },
 };
 

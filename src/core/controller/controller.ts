@@ -36,6 +36,7 @@ import { Membership } from "./cluster_membership.ts";
 import { historyOf, MetadataReplica } from "./metadata_replica.ts";
 import { internalProposer, type Proposals } from "./proposals.ts";
 import { initialConfiguration } from "./raft_values.ts";
+import { RaftTransfers } from "./raft_transfers.ts";
 import { Reachability } from "./reachability.ts";
 import { Snapshots } from "./snapshots.ts";
 
@@ -62,6 +63,7 @@ export class ControlNode {
     stepRaft: (input) => this.#stepRaft(input),
   });
   readonly #membership: Membership;
+  readonly #transfers = new RaftTransfers(() => this.#options.linkMeter());
   readonly #reachability: Reachability;
   #now = 0;
   #wall = 0;
@@ -235,6 +237,7 @@ export class ControlNode {
       case "inbound-closed":
         return this.#proposals.onInboundClosed(input.node);
       case "frame":
+        this.#transfers.onFrame(input.from);
         this.#handleMessage(input.from, input.bytes);
         return this.#proposals.onFrame(input.from);
     }
@@ -320,7 +323,12 @@ export class ControlNode {
     this.#out.append(offset, batch);
 
   readonly #raftEffects: RaftEffects = {
-    send: (message) => this.#send(message.to, message),
+    send: (message) => {
+      this.#send(message.to, message);
+      const node = this.#discovery.nodeByMember.get(message.to);
+      if (message.kind === "heartbeat" && node !== undefined)
+        this.#transfers.onSent(message.to, node);
+    },
     sendChunk: (chunk, bytesMax) => {
       const { snapshot, position } = chunk;
       const part = this.#snapshots.readChunk(snapshot.index, position, bytesMax, this.#out);
@@ -394,6 +402,7 @@ export class ControlNode {
     const rotatesHeartbeats = this.#membership.ring.isEnabled;
     // A controller without a current image could not fence a node.
     const { isLoading } = this.#replica;
+    if (this.#raft !== null) this.#reportTransfers(this.#raft);
     this.#stepRaft({ kind: "tick", now, rotatesHeartbeats, isLoading });
     this.#membership.sample(this.image, this.#raft?.journalWaitMs ?? 0);
     this.#maintainMembership();
@@ -401,6 +410,14 @@ export class ControlNode {
     if (this.#raft?.isSendingSnapshot === false) this.#snapshots.releaseOutgoing();
     const origin = this.#discovery.greet(now, this.#raft, this.#options.isReplacement);
     if (origin !== null) this.#join(origin);
+  }
+
+  #reportTransfers(raft: Raft): void {
+    if (raft.role === "leader")
+      for (const member of this.#transfers.pollFollowers(this.#now, raft.configuration.voters))
+        this.#stepRaft({ kind: "member-progress", member });
+    else if (this.#transfers.pollLeader(this.#now, this.leader) && raft.leader !== null)
+      this.#stepRaft({ kind: "member-progress", member: raft.leader });
   }
 
   /** A controller that is only paused keeps its grace, and loses its role after the election timeout. */
@@ -582,6 +599,7 @@ export class ControlNode {
       default:
         // A copy of a member's disk must not vote or acknowledge in its name.
         if (this.#discovery.isCopy(from, message.from)) return;
+        this.#transfers.onRaftMessage(message.from);
         return this.#stepRaft({ kind: "message", message });
     }
   }

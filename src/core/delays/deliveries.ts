@@ -100,6 +100,7 @@ export class Deliveries {
         const batches = concatBytes(entries.map(({ batch }) => batch));
         const message = { kind: "due-batches", slot, request: request.id, batches } as const;
         partitions.peers.send(image.leaderOf(slot), message);
+        request.watch(image.leaderOf(slot));
       },
       onResponse: (_, { code }: MessageOf<"due-appended">) => {
         pending.code = code;

@@ -88,7 +88,11 @@ export class Conflicts implements PartitionFeature {
       remedy: replicaProblems.replicaConflict.remedy,
     });
     const node = this.#env.settings.nodeId;
-    this.#host.reportGap(slot, { node, from, epoch, limboEpoch: epoch, conflictEpoch: epoch });
+    this.#host.reportGap(
+      slot,
+      { node, from, epoch, limboEpoch: epoch, conflictEpoch: epoch },
+      "diverged",
+    );
     return true;
   }
 

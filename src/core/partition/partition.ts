@@ -457,7 +457,11 @@ export class Partitions {
         // A local partition has no other replica to repair from.
         if (this.isLocal(input.slot)) return;
         this.roles.replicator?.onCorruption(input.slot);
-        return this.isr.report(input.slot, { node: this.#env.settings.nodeId, from: 0, epoch: 0 });
+        return this.isr.report(
+          input.slot,
+          { node: this.#env.settings.nodeId, from: 0, epoch: 0 },
+          "corrupt",
+        );
       case "peer":
         return this.peers.receive(input.from, input.message, this.#receiveOrDefer);
       case "end-of-turn":
@@ -524,7 +528,7 @@ export class Partitions {
   tick(intervalMs: number | undefined): void {
     const { now, effects } = this.#env;
     this.roles.expireWaiters();
-    this.peers.requests.tick();
+    this.peers.tick(intervalMs ?? Infinity);
     if (this.roles.replicator === null) return;
     this.diskWatch.tick(now, intervalMs ?? Infinity, {
       staged: this.#host.staged,

@@ -1,7 +1,7 @@
 // Performs the replicator's effects: storage calls, peer messages and metadata proposals.
 
 import { viewOf } from "../../base/arrays.ts";
-import type { Gap, VerifiedOffset } from "../../contracts/log/epochs.ts";
+import type { Gap, GapReason, VerifiedOffset } from "../../contracts/log/epochs.ts";
 import {
   type LeaderEpoch,
   type NodeId,
@@ -10,6 +10,7 @@ import {
   type Slot,
   type LogPosition,
 } from "../../base/ids.ts";
+import type { PeerWait } from "../../base/link_progress.ts";
 import { creditRequiredMax, sealsPerCommandMax } from "../../limits/limits.ts";
 import type { Command } from "../../contracts/host/commands.ts";
 import type { ReplicaBatch, ReadPurpose } from "../../contracts/log/replica_batch.ts";
@@ -80,6 +81,10 @@ export class ReplicationHost implements ReplicationEffects {
 
   canSend(to: NodeId, bytes: number): boolean {
     return this.#peers.canSend(to, bytes);
+  }
+
+  watch(to: NodeId, previous?: PeerWait | null): PeerWait | null {
+    return this.#peers.watch(to, previous);
   }
 
   append(
@@ -155,13 +160,13 @@ export class ReplicationHost implements ReplicationEffects {
     return this.#env.image.gaps.find(slot, node) !== undefined;
   }
 
-  reportGap(slot: Slot, gap: Gap): void {
+  reportGap(slot: Slot, gap: Gap, reason: GapReason): void {
     if (gap.divergedTo !== undefined)
       logPartition(this.#env, slot, "warn", "log-diverged", {
         fromOffset: gap.from,
         toOffset: gap.divergedTo,
       });
-    this.#isr.report(slot, gap);
+    this.#isr.report(slot, gap, reason);
   }
 
   truncate(slot: Slot, epoch: LeaderEpoch, from: Offset): void {

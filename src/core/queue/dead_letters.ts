@@ -288,8 +288,9 @@ export class DeadLetters {
       timeoutMs,
       send: () => {
         const message = { kind: "dead-letters", request: request.id, ...letters } as const;
-        if (image.slotTopic(slot) !== undefined)
-          partitions.peers.send(image.leaderOf(slot), shareEnvelope(slot, message));
+        if (image.slotTopic(slot) === undefined) return;
+        partitions.peers.send(image.leaderOf(slot), shareEnvelope(slot, message));
+        request.watch(image.leaderOf(slot));
       },
       onResponse: (_, { code }: ShareMessage<"dead-letters-written">) => {
         request.end();

@@ -67,7 +67,9 @@ function sendToLeaders(
       route: () => (isDeleted() ? -1 : image.epochOf(slot)),
       send: () => {
         const message = { kind, request: request.id, group, owner } as const;
-        if (!isDeleted()) partitions.peers.send(image.leaderOf(slot), shareEnvelope(slot, message));
+        if (isDeleted()) return;
+        partitions.peers.send(image.leaderOf(slot), shareEnvelope(slot, message));
+        request.watch(image.leaderOf(slot));
       },
       onResponse: (_, response: ShareMessage<"share-retried">) => {
         if (response.code !== ErrorCode.NONE) return;

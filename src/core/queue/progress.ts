@@ -172,6 +172,7 @@ export function survey(
         }));
         const message = { request: request.id, group, partitions: named };
         partitions.peers.send(leader, shareEnvelope(slot, { kind: "share-survey", ...message }));
+        request.watch(leader);
       },
       onResponse: (_, response: ShareMessage<"share-surveyed">) => {
         request.end();

@@ -222,6 +222,8 @@ export type RaftInput =
   | { readonly kind: "member-failed"; readonly member: MemberId }
   /** A hint that a member may have missed messages, and should not wait for its heartbeat. */
   | { readonly kind: "member-connected"; readonly member: MemberId }
+  /** Bytes are moving that a heartbeat or its reply has to wait for, so the member is not silent. */
+  | { readonly kind: "member-progress"; readonly member: MemberId }
   /** Transfers leadership. Ignored unless this member is the leader and `to` is a voter. */
   | { readonly kind: "transfer"; readonly to: MemberId }
   /** The state as of `index` was written as a snapshot and is durable. */

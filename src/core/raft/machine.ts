@@ -185,6 +185,12 @@ export class RaftState {
     return this.settings.member;
   }
 
+  /** The round of the leader's last heartbeats. */
+  get round(): number {
+    assert(this.leaderState !== null, "only a leader has rounds");
+    return this.leaderState.round;
+  }
+
   get isSoleVoter(): boolean {
     const voters = votersOf(this.log.configuration);
     return voters.length === 1 && voters[0] === this.self;

@@ -22,7 +22,7 @@ export class Progress {
   received: Index = 0;
   /** Where the next append begins. */
   next: Index;
-  /** True while a probe is in flight. Cleared by a rejection or a heartbeat-reply. */
+  /** True while a probe is in flight. Cleared by a rejection, or the reply to a later heartbeat. */
   isProbeInFlight = false;
   inFlight: InFlight[] = [];
   inFlightBytes = 0;
@@ -36,9 +36,20 @@ export class Progress {
   isRecentlyActive = true;
   /** The highest round in a heartbeat-reply. */
   round = 0;
+  /** The leader's round when it last sent a probe or a chunk, and entries for a repair. */
+  sentRound = -1;
+  repairRound = -1;
 
   constructor(next: Index) {
     this.next = next;
+  }
+
+  /**
+   * Whether a message of that round has reached the follower or never will, because a later heartbeat has.
+   * Until then it may be in transit on a slow link, and a second copy would only delay it (ADR 360).
+   */
+  isPast(sentRound: number): boolean {
+    return this.round > sentRound;
   }
 
   becomeProbe(): void {

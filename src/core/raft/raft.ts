@@ -67,15 +67,16 @@ import { onRepairReply, onRepairRequest, repairTick } from "./repair.ts";
 import {
   advanceCommit,
   heartbeatAll,
+  markActive,
   onAppend,
   onAppendReply,
   onHeartbeat,
   onHeartbeatReply,
+  onMemberConnected,
   proposalRejection,
   propose,
   resend,
   sendAll,
-  sendHeartbeat,
 } from "./replication.ts";
 import {
   onSnapshotChunk,
@@ -236,7 +237,11 @@ function dispatch(raft: RaftState, input: RaftInput): void {
       return onMemberFailure(raft, input.member);
     case "member-connected":
       if (raft.unanimityDeadline !== null) requestVote(raft, input.member);
-      return sendHeartbeat(raft, input.member);
+      return onMemberConnected(raft, input.member);
+    case "member-progress":
+      if (raft.leaderState !== null) markActive(raft, input.member);
+      else if (raft.leader === input.member) onLeaderContact(raft, input.member);
+      return;
     case "transfer":
       return transfer(raft, input.to);
     case "snapshot-saved":

@@ -67,8 +67,9 @@ function sendTo(raft: RaftState, member: MemberId, progress: Progress): void {
     case "snapshot":
       return;
     case "probe":
-      if (!progress.isProbeInFlight)
-        progress.isProbeInFlight = sendAppend(raft, member, progress, true);
+      if (progress.isProbeInFlight) return;
+      progress.sentRound = raft.round;
+      progress.isProbeInFlight = sendAppend(raft, member, progress, true);
       return;
     case "replicate":
       while (hasWindowSpace(raft, progress) && progress.next <= raft.log.last)
@@ -117,6 +118,8 @@ function sendEntries(
 export function resend(raft: RaftState, to: MemberId, index: Index): void {
   const progress = raft.leaderState?.progress.get(to);
   if (progress === undefined || index > raft.log.last) return;
+  if (!progress.isPast(progress.repairRound)) return;
+  progress.repairRound = raft.round;
   const entries = raft.log.slice(index, raft.settings.limits.appendBytes);
   if (!sendEntries(raft, to, index, entries) && progress.state !== "snapshot")
     startSnapshot(raft, to, progress);
@@ -229,7 +232,7 @@ function onAppendRejected(raft: RaftState, reply: AppendReply, progress: Progres
 /**
  * Returns the sender's progress, or null if this is not the leader or the sender is not a member.
  */
-function markActive(raft: RaftState, from: MemberId): Progress | null {
+export function markActive(raft: RaftState, from: MemberId): Progress | null {
   const progress = raft.leaderState?.progress.get(from) ?? null;
   if (progress !== null) progress.isRecentlyActive = true;
   return progress;
@@ -263,13 +266,20 @@ export function heartbeatAll(raft: RaftState): void {
 }
 
 /** Does nothing unless this is the leader and `to` is one of its followers. */
-export function sendHeartbeat(raft: RaftState, to: MemberId): void {
+function sendHeartbeat(raft: RaftState, to: MemberId): void {
   const { leaderState } = raft;
   const progress = leaderState?.progress.get(to);
   if (leaderState === null || progress === undefined) return;
   const commit = Math.min(raft.commit, progress.match);
   raft.send({ kind: "heartbeat", ...raft.header(to), commit, round: leaderState.round });
   if (progress.state === "snapshot") continueSnapshot(raft, to, progress);
+}
+
+/** The earlier connection has delivered or lost everything, so the next heartbeat's reply shows which. */
+export function onMemberConnected(raft: RaftState, member: MemberId): void {
+  const progress = raft.leaderState?.progress.get(member);
+  if (progress !== undefined) progress.sentRound = -1;
+  sendHeartbeat(raft, member);
 }
 
 export function onHeartbeat(raft: RaftState, message: Heartbeat): void {
@@ -288,7 +298,7 @@ export function onHeartbeatReply(raft: RaftState, reply: HeartbeatReply): void {
   const progress = markActive(raft, reply.from);
   if (progress === null) return;
   progress.round = Math.max(progress.round, reply.round);
-  progress.isProbeInFlight = false;
+  if (progress.isPast(progress.sentRound)) progress.isProbeInFlight = false;
   // An empty append detects lost in-flight appends.
   if (progress.state === "replicate" && progress.match < raft.log.last)
     sendAppend(raft, reply.from, progress, false);

@@ -137,7 +137,11 @@ test("raft: a chunk is resent after a timeout, but not for duplicate or unrelate
   member.reject(c, 2, 5);
   member.tick(heartbeatMs);
   expect(takeChunks(member)).toEqual(["5@2"]);
+  // The chunk is in transit for as long as the heartbeats after it are.
   member.tick(timeoutMs);
+  expect(takeChunks(member)).toEqual([]);
+  member.receive("heartbeat-reply", c, 2, { round: member.raft.machine.round });
+  member.tick(heartbeatMs);
   expect(takeChunks(member)).toEqual(["5@2"]);
 });
 

@@ -53,6 +53,7 @@ export function startSnapshot(raft: RaftState, to: MemberId, progress: Progress)
 
 function sendChunk(raft: RaftState, to: MemberId, progress: Progress): void {
   progress.chunkSentAt = raft.now;
+  progress.sentRound = raft.round;
   sendChunkAt(raft, to, progress.position);
 }
 
@@ -69,7 +70,8 @@ export function sendChunkAt(raft: RaftState, to: MemberId, position: number): vo
 export function continueSnapshot(raft: RaftState, to: MemberId, progress: Progress): void {
   if (progress.snapshotIndex !== raft.log.snapshot.index) return startSnapshot(raft, to, progress);
   const { electionTimeoutMs } = raft.settings;
-  if (raft.now - progress.chunkSentAt >= electionTimeoutMs) sendChunk(raft, to, progress);
+  const isOverdue = raft.now - progress.chunkSentAt >= electionTimeoutMs;
+  if (isOverdue && progress.isPast(progress.sentRound)) sendChunk(raft, to, progress);
 }
 
 export function onSnapshotReply(raft: RaftState, reply: SnapshotReply): void {

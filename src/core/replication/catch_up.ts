@@ -11,6 +11,7 @@
 
 import { assert } from "../../base/assert.ts";
 import { leaderEpoch, type NodeId, offset, type Slot } from "../../base/ids.ts";
+import type { PeerWait } from "../../base/link_progress.ts";
 import { portionOf } from "../../limits/portions.ts";
 import { hasMember } from "../../contracts/log/copyset.ts";
 import { epochAfter, type RecordedGap } from "../../contracts/log/epochs.ts";
@@ -27,6 +28,8 @@ interface Round {
   /** Of the gap, or 0 after a start. */
   readonly version: number;
   readonly sendAt: number;
+  /** Follows the first request since the last response. */
+  wait: PeerWait | null;
 }
 
 export class CatchUp {
@@ -61,7 +64,7 @@ export class CatchUp {
   requireProof(slot: Slot, epoch: number): void {
     this.unproven.add(slot);
     this.member.replicaOf(slot).unprovenEpoch = epoch;
-    this.rounds.set(slot, { epoch, version: 0, sendAt: 0 });
+    this.rounds.set(slot, { epoch, version: 0, sendAt: 0, wait: null });
   }
 
   /** Batches of epochs up to `epoch` may be lost, so the next `applyEpochs` plans everything again. */
@@ -81,7 +84,7 @@ export class CatchUp {
     if (committedEpoch === task.unsealed.epoch)
       this.member.adoptHighWatermark(slot, committedEpoch, committedTo);
     const known = this.rounds.get(slot)?.version ?? this.member.replicaOf(slot).confirmedVersion;
-    if (known !== version) this.rounds.set(slot, { epoch, version, sendAt: 0 });
+    if (known !== version) this.rounds.set(slot, { epoch, version, sendAt: 0, wait: null });
   }
 
   /** Whether this node can have batches of epochs up to `epoch` only below the unsealed one. */
@@ -110,9 +113,15 @@ export class CatchUp {
       const task = this.repair.tasks.get(slot);
       this.rounds.delete(slot);
       if (task !== undefined && this.isSealed(task, round.epoch)) continue;
-      this.rounds.set(slot, { ...round, sendAt: now + this.limits.retryIntervalMs });
-      if (task !== undefined) this.requestTarget(task, round, effects);
+      const next = { ...round, sendAt: now + this.limits.retryIntervalMs };
+      this.rounds.set(slot, next);
+      if (task !== undefined && !this.isInTransit(round)) this.requestTarget(task, next, effects);
     }
+  }
+
+  /** A round is looked at too rarely to see progress before its first repetition, which is small. */
+  private isInTransit({ wait }: Round): boolean {
+    return wait !== null && wait.delayMs() > 0 && wait.idleMs() < this.limits.retryIntervalMs;
   }
 
   private requestBump(slot: Slot, epoch: number, effects: ReplicationEffects): void {
@@ -122,7 +131,8 @@ export class CatchUp {
       effects.send(task.unsealed.leader, { kind: "in-limbo", slot, epoch: leaderEpoch(epoch) });
   }
 
-  private requestTarget(task: RepairTask, { version }: Round, effects: ReplicationEffects): void {
+  private requestTarget(task: RepairTask, round: Round, effects: ReplicationEffects): void {
+    const { version } = round;
     const { epoch, start, leader } = task.unsealed;
     if (epoch !== task.epochs.current || this.isSuspect(task)) return;
     if (task.own.intervals.some(({ kind, to }) => kind === "due" && to > start)) return;
@@ -134,6 +144,7 @@ export class CatchUp {
       ...request,
       plannedTo: offset(task.plannedTo),
     });
+    round.wait ??= effects.watch(leader);
   }
 
   /** The task that a message of the leader concerns, unless the message is out of date. */
@@ -153,14 +164,16 @@ export class CatchUp {
   onResponse(message: MessageOf<"catch-up-response">, effects: ReplicationEffects): void {
     const { slot, epoch, target, version } = message;
     const task = this.taskOf(message);
-    if (task === undefined || this.rounds.get(slot)?.version !== version) return;
+    const round = this.rounds.get(slot);
+    if (task === undefined || round?.version !== version) return;
+    round.wait = null;
     const replica = this.member.replicaOf(slot);
     assert(this.member.epochsOf(slot)?.current === epoch, "repair has the replica's metadata");
     // The next process may find neither this high watermark nor the batches on the disk, and an epoch
     // recovery would then take its word that they were never committed.
     if (replica.unprovenEpoch >= epoch && target > replica.storedHighWatermark) {
       const gap = { node: this.node, from: task.plannedTo, epoch };
-      effects.reportGap(slot, { ...gap, committedEpoch: epoch, committedTo: target });
+      effects.reportGap(slot, { ...gap, committedEpoch: epoch, committedTo: target }, "restarted");
     }
     replica.raiseHighWatermark(target);
     replica.unprovenEpoch = 0;

@@ -1,9 +1,10 @@
 // The effects and metadata proposals of the replicator. The host performs or queues them, and never
 // calls back during the same step.
 
-import type { Gap, VerifiedOffset } from "../../contracts/log/epochs.ts";
+import type { Gap, GapReason, VerifiedOffset } from "../../contracts/log/epochs.ts";
 import type { ReplicaBatch, ReadPurpose } from "../../contracts/log/replica_batch.ts";
 import type { LeaderEpoch, NodeId, Offset, Slot, LogPosition } from "../../base/ids.ts";
+import type { PeerWait } from "../../base/link_progress.ts";
 import type { PeerMessage } from "./messages.ts";
 
 /** Receives the outcome of one produced batch, exactly once. */
@@ -66,6 +67,8 @@ export interface ReplicationEffects {
   send(to: NodeId, message: PeerMessage): void;
   /** False if the send buffer for another node would drop a batch of this size. */
   canSend(to: NodeId, bytes: number): boolean;
+  /** Follows the message that was just sent to the node. Null if that has used no link. */
+  watch(to: NodeId, previous?: PeerWait | null): PeerWait | null;
   /**
    * Stages a batch and returns the log position after it. A batch that is already stored returns
    * its existing position, so a retry is acknowledged only once the original is durable. Returns
@@ -115,7 +118,7 @@ export interface ReplicationEffects {
   trim(slot: Slot, logStart: Offset): void;
   propose(proposal: Proposal): void;
   /** Removes a replica from the ISR. Unlike a proposal, the host retries this until it commits. */
-  reportGap(slot: Slot, gap: Gap): void;
+  reportGap(slot: Slot, gap: Gap, reason: GapReason): void;
   /** Whether the metadata has a gap of this replica. */
   isGapRecorded(slot: Slot, node: NodeId): boolean;
   /** A message referred to an epoch that is newer than this node's metadata. */

@@ -4,7 +4,6 @@ import { expect, spyOn, test } from "bun:test";
 import { packEpochs } from "../../contracts/log/epochs.ts";
 import { EpochRecovery } from "./epoch_recovery.ts";
 import { nodeId, offset, type Slot, slot as slotOf } from "../../base/ids.ts";
-import { transferBytesPerMs } from "../../limits/limits.ts";
 import { Random } from "../../base/random.ts";
 import { copysetAt } from "../../contracts/log/copyset.ts";
 import { batchAt, digestOf, e1, e2, e3, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
@@ -52,11 +51,12 @@ test("recovery: a batch that arrives late is kept and replicated once", () => {
   };
   // Recovery seals node 2 again. That response is queued after the batch.
   expect(sentAfter(transferTicks)).toEqual([]);
-  const bytes = transferTicks * replicationLimits.retryIntervalMs * transferBytesPerMs;
-  node.receive(2, { ...batchResponse, replica: batchAt(0, bytes) });
+  const arrive = node.inTransit();
+  node.receive(2, batchResponse);
   node.receive(2, sealed(0));
   node.receive(2, batchResponse);
   expect(sentAfter(transferTicks)).toEqual(["recovery-store"]);
+  arrive();
   expect(sentAfter(1)).toEqual(["recovery-store"]);
 });
 

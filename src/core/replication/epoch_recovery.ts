@@ -43,7 +43,7 @@ import {
   type PartitionEpochs,
 } from "../../contracts/log/epochs.ts";
 import { leaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
-import { transferBytesPerMs } from "../../limits/limits.ts";
+import type { PeerWait } from "../../base/link_progress.ts";
 import { type Evidence, evidenceOf, isAbsenceBelieved } from "./absence.ts";
 import type { Proposal, ReplicationEffects } from "./effects.ts";
 import {
@@ -53,7 +53,7 @@ import {
   reducibleBytes,
   summarize,
 } from "./member_tail.ts";
-import type { MessageOf } from "./messages.ts";
+import type { MessageOf, PeerMessage } from "./messages.ts";
 import type { ReplicationLimits } from "./settings.ts";
 import type { Restarts } from "./restarts.ts";
 
@@ -157,8 +157,8 @@ export class EpochRecovery {
   private isResigning = false;
   private state: "sealing" | "repairing" | "committing" = "sealing";
   private sentAt = -Infinity;
-  /** The largest batch sent since `sentAt`. The next retry waits for its transfer. */
-  private sentBytes = 0;
+  /** Follows the last request to each node since `sentAt`. No retry counts while one is in transit. */
+  private readonly waits = new Map<NodeId, PeerWait>();
 
   constructor(
     slot: Slot,
@@ -285,10 +285,11 @@ export class EpochRecovery {
 
   /** Returns true if it sent or repeated its requests. */
   tick(now: number, effects: ReplicationEffects): boolean {
-    const transferMs = Math.floor(this.sentBytes / transferBytesPerMs);
-    if (now - this.sentAt < this.limits.retryIntervalMs + transferMs) return false;
+    let idleMs = now - this.sentAt;
+    for (const wait of this.waits.values()) idleMs = Math.min(idleMs, wait.idleMs());
+    if (idleMs < this.limits.retryIntervalMs) return false;
     this.sentAt = now;
-    this.sentBytes = 0;
+    this.waits.clear();
     this.sealingRetries = this.state === "sealing" ? this.sealingRetries + 1 : 0;
     if (this.sealingRetries >= sealingRetriesMax && !this.hasMemory) {
       this.sealingRetries = 0;
@@ -321,7 +322,13 @@ export class EpochRecovery {
   private sendSeals(effects: ReplicationEffects): void {
     const [slot, by, target] = [this.slot, leaderEpoch(this.by), this.target.epoch];
     for (const to of nodesetOf(this.target.placement.table))
-      if (!this.responses.has(to)) effects.send(to, { kind: "seal", slot, by, target });
+      if (!this.responses.has(to)) this.send(to, { kind: "seal", slot, by, target }, effects);
+  }
+
+  private send(to: NodeId, message: PeerMessage, effects: ReplicationEffects): void {
+    effects.send(to, message);
+    const wait = effects.watch(to);
+    if (wait !== null) this.waits.set(to, wait);
   }
 
   receive(from: NodeId, message: Response, effects: ReplicationEffects): void {
@@ -330,6 +337,7 @@ export class EpochRecovery {
       case "sealed":
         if (message.target !== this.target.epoch || this.state === "committing") return;
         this.responses.set(from, memberTailOf(message));
+        if (this.state === "sealing") this.waits.delete(from);
         return this.decide(effects);
       case "recovery-stored":
         return this.onStored(from, message.base, effects);
@@ -563,6 +571,7 @@ export class EpochRecovery {
       return this.reseal(effects);
     }
     this.state = "committing";
+    this.waits.clear();
     this.seal = this.buildSeal(prefix);
     this.propose(effects);
   }
@@ -588,7 +597,7 @@ export class EpochRecovery {
     const [slot, by] = [this.slot, leaderEpoch(this.by)];
     const { epoch } = this.target;
     for (const to of storedOn)
-      effects.send(to, { kind: "batch-request", slot, epoch, base, end, by, bytesMax: 0 });
+      this.send(to, { kind: "batch-request", slot, epoch, base, end, by, bytesMax: 0 }, effects);
   }
 
   private replicate(
@@ -596,12 +605,11 @@ export class EpochRecovery {
     replica: ReplicaBatch,
     effects: ReplicationEffects,
   ): void {
-    this.sentBytes = Math.max(this.sentBytes, replica.batch.byteLength);
     const members = copysetAt(this.target.placement, base);
     const spares = this.chooseSpares(members, storedOn, effects);
     for (const to of [...members, ...spares]) {
       if (storedOn.has(to)) continue;
-      effects.send(to, {
+      const message: PeerMessage = {
         kind: "recovery-store",
         slot: this.slot,
         by: leaderEpoch(this.by),
@@ -610,7 +618,8 @@ export class EpochRecovery {
         count: replica.count,
         checksum: replica.checksum,
         batch: replica.batch,
-      });
+      };
+      this.send(to, message, effects);
     }
   }
 
@@ -652,7 +661,7 @@ export class EpochRecovery {
     const batch = this.tail[index];
     if (batch === undefined || batch.replica !== null) return;
     if (replica !== null && batch.storedOn.size >= this.target.placement.writeQuorum) return;
-    // Keep a late batch: one that takes longer than `attemptsMax` retries to transfer always arrives
+    // Keep a late batch: one that takes longer than `attemptsMax` retries to read always arrives
     // while sealing. The message's bytes are valid only during this step.
     const copy = replica && { ...replica, batch: new Uint8Array(replica.batch) };
     if (copy !== null) this.setReplica(batch, this.hasMemory ? copy : null);

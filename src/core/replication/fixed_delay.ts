@@ -5,7 +5,7 @@
 // An operation of `ms` shows that the fixed delay is at most `ms`, and at least what remains after
 // its bytes at a very low rate. The estimate changes only as far as those bounds require.
 
-/** No disk or network that a cluster can run on is slower. */
+/** Anything slower counts as a fixed delay, which only lets the write window grow to its limit. */
 const bytesPerMsMin = 8 * 1024;
 
 export class FixedDelay {

@@ -19,6 +19,7 @@ import {
   slot as slotOf,
   toLogPosition,
 } from "../../base/ids.ts";
+import type { PeerWait } from "../../base/link_progress.ts";
 import type { BatchOutcome, ReplicaBatch } from "../../contracts/log/replica_batch.ts";
 import type { Proposal, ReplicationEffects } from "./effects.ts";
 import type { PeerMessage } from "./messages.ts";
@@ -102,6 +103,8 @@ export class Fixture {
   isDiskFull = false;
   sendBufferRoom = Infinity;
   metadataPulls = 0;
+  /** What follows each message from now on; see `inTransit`. */
+  wait: PeerWait | null = null;
   readonly #sent: (PeerMessage & { readonly node: NodeId })[] = [];
   readonly #epochs = new Map<Slot, PartitionEpochs>();
   #staged = 0;
@@ -111,6 +114,7 @@ export class Fixture {
     machineOf: (node) => node,
     send: (node, message) => this.#sent.push({ ...message, node }),
     canSend: (_, bytes) => bytes <= this.sendBufferRoom,
+    watch: () => this.wait,
     append: (_slot, _epoch, _highWatermark, { base }) => {
       if (this.isDiskFull) return null;
       this.appended.push(base);
@@ -166,6 +170,20 @@ export class Fixture {
   tick(ms = replicationLimits.retryIntervalMs): void {
     this.#now += ms;
     this.replicator.tick(this.#now, this.effects);
+  }
+
+  /** The messages from now on make progress on their links, until the returned function is called. */
+  inTransit(): () => void {
+    const sentAt = this.#now;
+    let arrivedAt = Infinity;
+    this.wait = {
+      idleMs: () => Math.max(0, this.#now - arrivedAt),
+      delayMs: () => Math.min(this.#now, arrivedAt) - sentAt,
+    };
+    return () => {
+      arrivedAt = this.#now;
+      this.wait = null;
+    };
   }
 
   sync(): void {

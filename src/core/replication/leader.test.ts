@@ -137,18 +137,36 @@ test("leader: a reader outside the copyset gets the first high watermark that is
   expect(toReader).toMatchObject([{ highWatermark: 2 }]);
 });
 
-test("leader: a batch is not resent while earlier ones can explain the delay", () => {
-  const { node } = leading({ resendMs: 100, bytesInFlightMax: 1e7, blocksInFlightMax: 9 });
-  for (let i = 0; i < 3; i += 1)
-    node.replicator.produce(slot, 1, 7, new Uint8Array(1e6), null, node.effects);
-  node.takeSent();
-  node.tick(100);
-  node.updateWindows();
-  for (const base of [0, 1, 2]) {
-    node.tick(20);
-    expect(node.takeSent("store")).toMatchObject([{ base }, { base }, { base }]);
-  }
+test("leader: it does not resign while a batch is in transit, and does a second after it has stopped", () => {
+  const { node, produce } = leading();
+  const arrive = node.inTransit();
+  produce();
+  for (let i = 0; i < 100; i += 1) node.tick();
+  arrive();
+  for (let i = 0; i < 9; i += 1) node.tick();
+  expect(node.proposals).toEqual([]);
+  node.tick();
+  expect(node.proposals).toMatchObject([{ kind: "resign" }]);
 });
+
+test.each([
+  { transitMs: 5000, inSyncMs: 5500 },
+  { transitMs: Infinity, inSyncMs: 30_000 },
+])(
+  "leader: a member stays in the ISR while a batch is arriving (%j)",
+  ({ transitMs, inSyncMs }) => {
+    const { node, produce, acknowledge } = leading();
+    const arrive = node.inTransit();
+    produce();
+    acknowledge(0, [0, 1]);
+    let elapsedMs = 0;
+    for (; node.gaps.length === 0; elapsedMs += 100) {
+      if (elapsedMs === transitMs) arrive();
+      node.tick(100);
+    }
+    expect(elapsedMs).toBe(inSyncMs);
+  },
+);
 
 test("leader: a batch's buffer is released only when no member can need it again", () => {
   const { node, acknowledge } = leading();

@@ -27,13 +27,18 @@ import {
   copysetIndex,
   samePlacement,
 } from "../../contracts/log/copyset.ts";
-import { type EpochRecord, epochRecord, type PartitionEpochs } from "../../contracts/log/epochs.ts";
+import {
+  type EpochRecord,
+  epochRecord,
+  type GapReason,
+  type PartitionEpochs,
+} from "../../contracts/log/epochs.ts";
 import { type LeaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
 import {
+  arrivingMsMax,
   batchOverheadBytes,
   diskStallMs,
   tightQuorumResignAfterMs,
-  transferBytesPerMs,
 } from "../../limits/limits.ts";
 import type { AppendWaiter, ReplicationEffects } from "./effects.ts";
 import type { MessageOf } from "./messages.ts";
@@ -48,8 +53,6 @@ interface InFlight {
   /** Null if this node is the sole replica and has already staged the batch. */
   readonly batch: Uint8Array | null;
   readonly bytes: number;
-  /** The time to send this batch and those that were in flight before it, on a slow network. */
-  readonly queueMs: number;
   /** How long the write quorum took. The other members may take as long again before they lag. */
   commitMs: number;
   readonly waiter: AppendWaiter | null;
@@ -63,6 +66,8 @@ interface InFlight {
   marks: number[];
   firstSentAt: number;
   sentAt: number;
+  /** Its timeouts count from here; see `SendWindows.progressAt`. At least `firstSentAt`. */
+  progressAt: number;
 }
 
 /**
@@ -221,7 +226,6 @@ export class Leader {
       checksum,
       batch,
       bytes,
-      queueMs: this.transferMs(this.bytesInFlight + bytes),
       commitMs: 0,
       waiter,
       epoch,
@@ -231,6 +235,7 @@ export class Leader {
       marks: unsentMarks(placement),
       firstSentAt: now,
       sentAt: now,
+      progressAt: now,
     };
     this.window.push(entry);
     this.bytesInFlight += bytes;
@@ -298,19 +303,19 @@ export class Leader {
 
   /** Drops committed batches that only lagging members still need, and marks members as lagging. */
   private evict(now: number, effects: ReplicationEffects, heldBytesMax = Infinity): void {
-    const { laggingMs, laggingBytesMax } = this.limits;
     while (this.committedCount > 0) {
       const oldest = elementAt(this.window, 0);
       if (bitCount(oldest.acks) < oldest.placement.table.width) {
-        const isOverdue =
-          now - oldest.firstSentAt >= laggingMs + oldest.queueMs + 2 * oldest.commitMs ||
-          this.bytesHeld > laggingBytesMax ||
-          this.heldSize > heldBytesMax;
-        if (!isOverdue && this.isAwaited(oldest)) return;
+        const overdue = this.overdueReason(oldest, now, heldBytesMax);
+        if (overdue === null && this.isAwaited(oldest)) return;
         for (const node of unacknowledgedBy(oldest)) {
           if (!this.isLagging(node)) this.lagging = [...this.lagging, node].sort((a, b) => a - b);
           if (this.missed.get(node)?.isReported !== true)
-            effects.reportGap(this.slot, { node, from: oldest.base, epoch: oldest.epoch });
+            effects.reportGap(
+              this.slot,
+              { node, from: oldest.base, epoch: oldest.epoch },
+              overdue ?? "behind",
+            );
           if (oldest.epoch !== this.epoch) continue;
           const { from = oldest.base, to = 0, firstAt = now } = this.missed.get(node) ?? {};
           this.missed.set(node, {
@@ -326,6 +331,14 @@ export class Leader {
       this.committedCount -= 1;
       this.bytesHeld -= oldest.bytes;
     }
+  }
+
+  /** Null while the leader keeps the committed batch for the members that have yet to acknowledge it. */
+  private overdueReason(entry: InFlight, now: number, heldBytesMax: number): GapReason | null {
+    const { laggingMs, laggingBytesMax } = this.limits;
+    if (now - entry.progressAt >= laggingMs + 2 * entry.commitMs) return "silent";
+    if (now - entry.firstSentAt >= arrivingMsMax) return "slowLink";
+    return this.bytesHeld > laggingBytesMax || this.heldSize > heldBytesMax ? "behind" : null;
   }
 
   /** Whether a member that is not lagging has yet to acknowledge the batch. */
@@ -382,13 +395,16 @@ export class Leader {
     }
   }
 
+  /** Probes the members that have not acknowledged the batch, and notes its progress toward them. */
   private probe(entry: InFlight, now: number, effects: ReplicationEffects): void {
     const { table } = entry.placement;
-    const { copyset } = entry;
+    const { copyset, progressAt } = entry;
     for (let position = 0; position < table.width; position += 1) {
       if ((entry.acks & (1 << position)) !== 0) continue;
       const to = memberAt(table, copyset, position);
       const mark = elementAt(entry.marks, position);
+      const linkAt = this.windows.progressAt(to, mark, progressAt, now);
+      entry.progressAt = Math.max(entry.progressAt, linkAt);
       // An unsent batch waits for those of other partitions, whose leaders may have dropped them.
       const isWaiting = mark === unsent && entry.end > this.highWatermark;
       this.windows.probe(
@@ -429,10 +445,7 @@ export class Leader {
       if (now - entry.sentAt < this.limits.probeMs) continue;
       this.probe(entry, now, effects);
       // Back off exponentially: the member may keep dropping the batch.
-      const backoffMs = Math.max(
-        this.limits.resendMs + entry.queueMs,
-        entry.sentAt - entry.firstSentAt,
-      );
+      const backoffMs = Math.max(this.limits.resendMs, entry.sentAt - entry.firstSentAt);
       if (now - entry.sentAt < backoffMs) continue;
       this.transmit(entry, now, effects);
       hasResent = true;
@@ -457,13 +470,12 @@ export class Leader {
   /** Whether commits have stalled, and the write quorum is not working through a queue either. */
   isBelowQuorum(now: number): boolean {
     if (this.next === this.highWatermark || !this.isAppending || this.isSoleReplica) return false;
-    // Allow for sending the batch, the resend timeout, and sending it again.
-    const { bytes, queueMs, placement, base, acks, marks } = elementAt(
+    const { progressAt, placement, base, acks, marks } = elementAt(
       this.window,
       this.committedCount,
     );
-    const transfersMs = 2 * this.transferMs(bytes) + queueMs;
-    if (now - this.committedAt < this.limits.leaderResignAfterMs + transfersMs) return false;
+    if (now - Math.max(this.committedAt, progressAt) < this.limits.leaderResignAfterMs)
+      return false;
     // The batch may only be waiting for those of other partitions, as it would on any leader.
     const advancing = copysetAt(placement, base).filter(
       (node, at) =>
@@ -505,16 +517,16 @@ export class Leader {
     const oldest = elementAt(this.window, 0);
     const ageMs = now - oldest.firstSentAt;
     if (ageMs < ageMsMin) return;
-    for (const node of unacknowledgedBy(oldest)) observer.onBehind(node, this.heldSize, ageMs);
+    // A member on a much slower link stays in the ISR for a while, but producers must not wait for it.
+    const isFarBehind = ageMs > this.limits.laggingMs + 2 * oldest.commitMs + this.limits.resendMs;
+    for (const node of unacknowledgedBy(oldest))
+      if (isFarBehind) observer.onMissed(node);
+      else observer.onBehind(node, this.heldSize, ageMs);
   }
 
   /** Whether the tick at `now` found that new batches could only wait for an offline replica. */
   isQuorumOffline(now: number): boolean {
     return this.quorumOfflineAt === now;
-  }
-
-  private transferMs(bytes: number): number {
-    return this.isSoleReplica ? 0 : Math.floor(bytes / transferBytesPerMs);
   }
 
   release(now: number, effects: ReplicationEffects): void {
@@ -612,6 +624,7 @@ export class Leader {
       entry.acks = 0;
       entry.marks = unsentMarks(next.placement);
       entry.firstSentAt = now;
+      entry.progressAt = now;
       this.transmit(entry, now, effects);
     }
     return true;
@@ -652,8 +665,11 @@ export class Leader {
     if (epoch !== this.epoch) return;
     const { to = 0, mark = unsent, firstAt = -Infinity } = this.missed.get(from) ?? {};
     // A slow member first gets time to store what it was sent, or repair would pull that again.
-    if (now - firstAt < this.limits.gapRecoveredMs && this.windows.isPending(from, mark))
+    const progressAt = this.windows.progressAt(from, mark, firstAt, now);
+    if (now - progressAt < this.limits.gapRecoveredMs && this.windows.isPending(from, mark))
       return this.windows.probe(from, slot, mark, now, effects);
+    // The same goes for the batches that a restarted member is about to get again.
+    if (this.window.some((entry) => entry.end <= to && isOwedTo(entry, from))) return;
     // Otherwise the next batch would be dropped as soon as the others have committed it.
     this.lagging = this.lagging.filter((node) => node !== from);
     if (plannedTo >= to) this.missed.delete(from);
@@ -699,6 +715,13 @@ function unsentMarks({ table }: Placement): number[] {
 
 function positionIn({ placement, copyset }: InFlight, node: NodeId): number {
   return positionOf(placement.table, copyset, node);
+}
+
+/** Whether the batch has passed the member's send window, and the member has yet to acknowledge it. */
+function isOwedTo(entry: InFlight, node: NodeId): boolean {
+  const position = positionIn(entry, node);
+  if (position < 0 || (entry.acks & (1 << position)) !== 0) return false;
+  return elementAt(entry.marks, position) > unsent;
 }
 
 function unacknowledgedBy({ placement, copyset, acks }: InFlight): readonly NodeId[] {

@@ -2,11 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { offset, type Slot, slot as slotOf } from "../../base/ids.ts";
-import {
-  diskRequestsQueuedMax,
-  peerRequestMsMax,
-  transferBytesPerMs,
-} from "../../limits/limits.ts";
+import { diskRequestsQueuedMax, peerRequestMsMax } from "../../limits/limits.ts";
 import { largestBatchOf, planMemory } from "../../limits/memory_plan.ts";
 import { batchAt, digestOf, e1, e2, e3, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
 import { replicationLimitsOf } from "./settings.ts";
@@ -210,8 +206,11 @@ test("recovery: a member ignores retries while it reads and sends the batch", ()
     return node.reads.length;
   };
   expect([readsAfter(0), readsAfter(transferMs)]).toEqual([1, 1]);
-  node.finishBatch({ kind: "ok", replica: batchAt(0, transferMs * transferBytesPerMs) });
-  expect([readsAfter(transferMs - 1), readsAfter(1)]).toEqual([0, 1]);
+  const arrive = node.inTransit();
+  node.finishBatch({ kind: "ok", replica: batchAt(0) });
+  expect(readsAfter(transferMs)).toBe(0);
+  arrive();
+  expect([readsAfter(99), readsAfter(1)]).toEqual([0, 1]);
 });
 
 test("replication: a read stops at the requester's high watermark", () => {

@@ -306,12 +306,8 @@ export class Member {
     const isRecorded = truncatedHighWatermark <= divergedTo;
     replica.truncatedHighWatermark = isRecorded ? 0 : truncatedHighWatermark;
     if (isRecorded) return;
-    effects.reportGap(replica.slot, {
-      node: this.node,
-      from: committed,
-      epoch: 0,
-      divergedTo: truncatedHighWatermark,
-    });
+    const gap = { node: this.node, from: committed, epoch: 0, divergedTo: truncatedHighWatermark };
+    effects.reportGap(replica.slot, gap, "diverged");
   }
 
   /**

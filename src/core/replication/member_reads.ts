@@ -10,11 +10,8 @@
 import { assert } from "../../base/assert.ts";
 import { FairQueue } from "../../limits/fair_queue.ts";
 import { leaderEpoch, type NodeId, type Offset, offset, type Slot } from "../../base/ids.ts";
-import {
-  diskRequestsQueuedMax,
-  peerRequestMsMax,
-  transferBytesPerMs,
-} from "../../limits/limits.ts";
+import { isIdleFor, type PeerWait } from "../../base/link_progress.ts";
+import { diskRequestsQueuedMax, peerRequestMsMax, retryIntervalMs } from "../../limits/limits.ts";
 import { isReplicaAt } from "../../contracts/log/copyset.ts";
 import { epochContaining, type PartitionEpochs } from "../../contracts/log/epochs.ts";
 import type { BatchOutcome } from "../../contracts/log/replica_batch.ts";
@@ -57,10 +54,10 @@ export class MemberReads {
   private readonly member: Member;
   private readonly proofs: Proofs;
   /**
-   * Milliseconds left for each batch that is being read or sent, by `transferKey`. A requester does
-   * not know the batch's size and retries early, so its retries are ignored until then.
+   * The batches that are being read or sent, by `transferKey`. A retry can cross the response, so it
+   * is ignored until the response has arrived, and everything that the requester had sent by then.
    */
-  private readonly transfers = new Map<string, number>();
+  private readonly transfers = new Map<string, PeerWait | "reading">();
   private readonly backlogs = new Map<NodeId, Backlog>();
   private now = 0;
 
@@ -72,22 +69,21 @@ export class MemberReads {
 
   tick(elapsedMs: number, effects: ReplicationEffects): void {
     this.now += elapsedMs;
-    for (const [key, leftMs] of this.transfers) this.setTransfer(key, leftMs - elapsedMs);
+    for (const [key, wait] of this.transfers)
+      if (wait !== "reading" && isIdleFor(wait, retryIntervalMs)) this.transfers.delete(key);
     for (const to of this.backlogs.keys()) this.startWaiting(to, effects);
   }
 
-  private setTransfer(key: string, leftMs: number): void {
-    if (leftMs >= 1) this.transfers.set(key, leftMs);
-    else this.transfers.delete(key);
+  isServing(from: NodeId, message: MessageOf<"batch-request">): boolean {
+    return this.transfers.has(transferKey(from, message));
   }
 
   /** Serves one batch to an epoch recovery. */
   serveBatch(from: NodeId, message: MessageOf<"batch-request">, effects: ReplicationEffects): void {
     const { slot, epoch, base, by } = message;
     if (this.member.rejectIfFenced(from, slot, by, effects)) return;
-    const key = transferKey(from, message);
-    if (this.transfers.has(key)) return;
-    this.setTransfer(key, Infinity);
+    if (this.isServing(from, message)) return;
+    this.transfers.set(transferKey(from, message), "reading");
     const request = this.member.startRead({ kind: "batch-request", from, message });
     effects.readBatch(request, slot, epoch, base);
   }
@@ -104,7 +100,6 @@ export class MemberReads {
       effects.send(from, { kind: "batch-response", slot, epoch, base, by, replica: null });
       return null;
     }
-    if (this.transfers.has(transferKey(from, message))) return null;
     const request = this.member.startRead({ kind: "batch-request", from, message });
     effects.readBatches(request, slot, base, end, bytesMax, "repair");
     return request;
@@ -280,9 +275,11 @@ export class MemberReads {
     const replica = outcome.kind === "ok" ? outcome.replica : null;
     if (pending.kind === "batch-request") {
       const { slot, epoch, base, by } = pending.message;
-      const bytes = replica === null ? 0 : replica.batch.byteLength;
-      this.setTransfer(transferKey(pending.from, pending.message), bytes / transferBytesPerMs);
       effects.send(pending.from, { kind: "batch-response", slot, epoch, base, by, replica });
+      const key = transferKey(pending.from, pending.message);
+      const wait = replica === null ? null : effects.watch(pending.from);
+      if (wait === null) this.transfers.delete(key);
+      else this.transfers.set(key, wait);
       return;
     }
     assert(pending.kind === "read", "only batch requests and reads read batches");

@@ -8,12 +8,15 @@
 // would time out, and the node would never recover. So the number of reads in flight is fixed, both
 // for this node's tasks and for the requests of its peers (repair_source.ts).
 //
+// A request is neither repeated nor given up while it or its response is in transit (ADR 360).
+//
 // Invariants: offsets leave a backlog only if the digests list all of them or their holes are lost,
 // and every listed batch of this node is staged; only running tasks have a window, and at most
 // `repairTasksMax` run; at most `readsInFlightMax` local digests are in flight, and none times out.
 
 import { assert } from "../../base/assert.ts";
 import { leaderEpoch, type LogPosition, type NodeId, offset, type Slot } from "../../base/ids.ts";
+import { isIdleFor, type PeerWait } from "../../base/link_progress.ts";
 import type { NodeState } from "../../contracts/host/commands.ts";
 import { replicaNodesOf } from "../../contracts/log/copyset.ts";
 import { epochContaining, type PartitionEpochs } from "../../contracts/log/epochs.ts";
@@ -234,7 +237,7 @@ export class Repair {
       if (now < task.reportAt || task.own.start === Infinity) continue;
       task.reportAt = now + this.limits.laggingMs;
       if (!effects.isGapRecorded(task.slot, node))
-        effects.reportGap(task.slot, { node, from: task.own.start, epoch: 0 });
+        effects.reportGap(task.slot, { node, from: task.own.start, epoch: 0 }, "incomplete");
     }
   }
 
@@ -364,6 +367,7 @@ export class Repair {
     if (window.from !== message.from || window.to !== message.to) return;
     if (message.placementHash !== window.placementHash) return;
     window.addDigest(from, message.digest, evidenceOf(!message.limbo, message.isProven));
+    window.waits.delete(from);
     if (message.hasReadError) window.unreadable.add(from);
     else window.unreadable.delete(from);
     if (task.state === "comparing") this.compare(task, window);
@@ -394,7 +398,8 @@ export class Repair {
   private compare(task: RepairTask, window: RepairWindow): void {
     if (!window.isFullyListed(task.failedSource) && !this.areHolesLost(window)) {
       const canRespond = this.recipientsOf(task, window).some((node) => !this.offline.has(node));
-      if (canRespond && !this.isOverdue(task, window.progressAt)) return;
+      if (canRespond && !this.isOverdue(task, window.progressAt, [...window.waits.values()]))
+        return;
       if (!window.isFullyListed(null))
         window.outcome = canRespond
           ? { kind: "blocked", retryAt: this.backOff(task) }
@@ -431,6 +436,7 @@ export class Repair {
         each.isMoving && !task.isMoving ? [] : inFlightOf(each.window),
       );
       if (run !== window.missing[0] && inFlight.length >= requestsInFlightTarget) break;
+      if (inFlightOf(window).length > 0 && this.isTurnOver(task)) break;
       const costOf = (node: NodeId): number => {
         if (this.offline.has(node)) return Infinity;
         if (node === task.failedSource) return Number.MAX_VALUE;
@@ -460,6 +466,7 @@ export class Repair {
     assert(run.source !== null && epoch !== undefined, "a request has a recipient and an epoch");
     window.sentAt = this.now;
     effects.send(run.source, { kind: "batch-request", slot, epoch, base, end, by, bytesMax });
+    run.wait = effects.watch(run.source, run.wait);
   }
 
   onBatchResponse(
@@ -488,11 +495,15 @@ export class Repair {
     }
     if (count === 0) return;
     run.isRequested = false;
+    run.wait = null;
     if (run.base === run.end) window.missing.splice(window.missing.indexOf(run), 1);
     window.batchBytes = bytes / count;
     if (this.peers.has(from)) this.peers.set(from, this.now);
     this.countProgress(task, window);
-    if (this.hasNewGap(task, window) || this.isTurnOver(task)) this.closeWindow(task, window);
+    // A closed window would discard the response to its other request.
+    const canEndTurn = inFlightOf(window).every(({ wait }) => this.isIdle(wait));
+    if (this.hasNewGap(task, window) || (canEndTurn && this.isTurnOver(task)))
+      this.closeWindow(task, window);
     this.advanceAll(effects);
   }
 
@@ -501,16 +512,23 @@ export class Repair {
     const { window } = task;
     if (window === null || task.state === "reading") return;
     const { retryIntervalMs } = this.limits;
+    const waits =
+      task.state === "comparing"
+        ? [...window.waits.values()]
+        : inFlightOf(window).map(({ wait }) => wait);
+    // Reads every wait, so that each notices its progress.
+    const idleCount = waits.filter((wait) => this.isIdle(wait)).length;
+    if (idleCount === 0 && waits.length > 0) return;
     const backoffMs = Math.min(
       window.sentAt - window.progressAt,
       timeoutIntervals * retryIntervalMs,
     );
     if (this.now - window.sentAt < Math.max(retryIntervalMs, backoffMs / 2)) return;
-    for (const { source } of inFlightOf(window)) {
+    for (const { source, wait } of inFlightOf(window)) {
       assert(source !== null, "a request has a recipient");
       // The request may only be queued at a busy source, and another would read the same bytes again.
       const since = Math.max(window.progressAt, this.peers.get(source) ?? 0);
-      if (this.offline.has(source) || this.isOverdue(task, since))
+      if (this.offline.has(source) || this.isOverdue(task, since, [wait]))
         return this.failWindow(task, window, source);
     }
     if (task.state === "comparing") this.compare(task, window);
@@ -523,13 +541,29 @@ export class Repair {
     const [from, to] = [offset(window.from), offset(window.to)];
     const request = { slot: task.slot, epoch, from, to, shift, placementHash };
     window.sentAt = this.now;
-    for (const run of inFlightOf(window)) this.requestRun(task, window, run, effects);
-    for (const node of task.state === "comparing" ? this.recipientsOf(task, window) : [])
+    for (const run of inFlightOf(window))
+      if (this.isIdle(run.wait)) this.requestRun(task, window, run, effects);
+    for (const node of task.state === "comparing" ? this.recipientsOf(task, window) : []) {
+      const previous = window.waits.get(node) ?? null;
+      if (!this.isIdle(previous)) continue;
       effects.send(node, { kind: "digest-request", ...request });
+      const wait = effects.watch(node, previous);
+      if (wait !== null) window.waits.set(node, wait);
+    }
   }
 
-  private isOverdue({ failures }: RepairTask, since: number): boolean {
-    return this.now - since >= timeoutIntervals * this.limits.retryIntervalMs * 2 ** failures;
+  private isIdle(wait: PeerWait | null): boolean {
+    return isIdleFor(wait, this.limits.retryIntervalMs);
+  }
+
+  private isOverdue(
+    { failures }: RepairTask,
+    since: number,
+    waits: readonly (PeerWait | null)[],
+  ): boolean {
+    const delayMs = Math.max(0, ...waits.map((wait) => wait?.delayMs() ?? 0));
+    const timeoutMs = timeoutIntervals * this.limits.retryIntervalMs * 2 ** failures;
+    return this.now - since - delayMs >= timeoutMs;
   }
 
   /** Counts a failure, and returns when to try again. */

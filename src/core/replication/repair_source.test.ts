@@ -2,7 +2,6 @@
 
 import { expect, test } from "bun:test";
 import { leaderEpoch, offset } from "../../base/ids.ts";
-import { transferBytesPerMs } from "../../limits/limits.ts";
 import { batchAt, digestOf, e1, e2, epochsOf, Fixture, placementOf, slot } from "./fixture.ts";
 
 const digestRequest = {
@@ -62,15 +61,18 @@ test("repair source: a slow digest delays other digests until they expire, but n
 });
 
 test("repair source: a retry does not read a large batch again while it is being sent", () => {
-  const node = new Fixture(sealed, { repairBytesPerMs: 100 * transferBytesPerMs });
+  const node = new Fixture(sealed);
   const readsAfter = (ms: number): number => {
     node.tick(ms);
     node.receive(1, batchRequest);
     return node.reads.length;
   };
   expect(readsAfter(0)).toBe(1);
-  node.finishBatch({ kind: "ok", replica: batchAt(0, 10 * transferBytesPerMs) });
-  expect([readsAfter(9), readsAfter(1)]).toEqual([0, 1]);
+  const arrive = node.inTransit();
+  node.finishBatch({ kind: "ok", replica: batchAt(0) });
+  expect(readsAfter(10_000)).toBe(0);
+  arrive();
+  expect([readsAfter(99), readsAfter(1)]).toEqual([0, 1]);
 });
 
 test("repair source: four small reads of each kind run at once, but do not pass a large one", () => {

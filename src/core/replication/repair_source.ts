@@ -53,6 +53,7 @@ export class RepairSource {
     const start = message.kind === "digest-request" ? message.from : message.base;
     const key = `${from}/${message.kind}/${message.slot}/${start}`;
     if (this.reads.values().some((read) => read.key === key)) return;
+    if (message.kind === "batch-request" && this.member.isServing(from, message)) return;
     this.waiting.set(key, { from, message, leftMs: waitMsMax });
     this.admit(effects);
   }

@@ -2,6 +2,7 @@
 
 import { f64At } from "../../base/arrays.ts";
 import type { LeaderEpoch, NodeId } from "../../base/ids.ts";
+import type { PeerWait } from "../../base/link_progress.ts";
 import {
   copysetCount,
   isReplicaAt,
@@ -24,6 +25,8 @@ export interface MissingRun {
   /** The node that got the last request. A retry goes there too, and joins the original. */
   source: NodeId | null;
   isRequested: boolean;
+  /** Follows the request while `isRequested`. */
+  wait: PeerWait | null;
 }
 
 /** Batches that a response should have at most. They are appended in one step. */
@@ -58,6 +61,8 @@ export class RepairWindow {
   readonly digests = new Map<NodeId, { readonly evidence: Evidence; digest: Float64Array }>();
   /** The peers whose last `digest-response` had a read error. They still owe a whole digest. */
   readonly unreadable = new Set<NodeId>();
+  /** The digest requests that have no response yet. */
+  readonly waits = new Map<NodeId, PeerWait>();
   /** While pulling, in ascending order. */
   missing: MissingRun[] = [];
   /** While pulling: the status of the offsets once `missing` is stored. Null if they are done then. */
@@ -150,7 +155,7 @@ export class RepairWindow {
       const canJoin = isOneBatch && count < runBatchesMax && last?.end === base;
       if (canJoin && last.sources.join() === sources.join()) last.end = end;
       else {
-        this.missing.push({ base, end, sources, source: null, isRequested: false });
+        this.missing.push({ base, end, sources, source: null, isRequested: false, wait: null });
         count = 0;
       }
       count += 1;

@@ -73,6 +73,7 @@ class Cluster {
     return {
       setVerified: () => {},
       machineOf: (node) => node,
+      watch: () => null,
       canSend: () => true,
       send: (to, message) => this.waiting.push({ from: nodeId(node), to, message }),
       append: (...args) => store.append(...args),

@@ -182,9 +182,7 @@ export class Replicator {
   isAwaitingPeer(): boolean {
     return this.windows
       .peers()
-      .some(
-        (node) => this.restarts.isResponsive(node) && this.windows.stalledMs(node, this.now) > 0,
-      );
+      .some((node) => this.restarts.isResponsive(node) && this.windows.isAwaited(node, this.now));
   }
 
   /** Whether the disks of all healthy peers have just stopped together, which soon passes as a rule. */
@@ -339,7 +337,7 @@ export class Replicator {
     if (sealed === undefined) return;
     const from = Math.max(sealed.start, sealed.end - this.limits.repairTailOffsets);
     for (const node of nodesetOf(sealed.placement.table))
-      if (this.offline.has(node)) effects.reportGap(slot, { node, from, epoch });
+      if (this.offline.has(node)) effects.reportGap(slot, { node, from, epoch }, "offline");
   }
 
   /** Checks each role of the partition, and that the roles agree with each other. */
@@ -515,6 +513,7 @@ export class Replicator {
     this.reads.tick(elapsedMs, effects);
     this.tickedAt = time;
     const { now } = this;
+    this.windows.tick(now);
     if (this.busy.length > 0) this.tickLeaders(lastTick, effects, heldBytesMax);
     for (const node of this.offline) this.windows.clearWaiting(node);
     if (this.pace.pollRetry(now)) this.recover(now, effects);
@@ -623,12 +622,10 @@ export class Replicator {
     const count = slots.length;
     if (count !== this.proofProgress.count) this.proofProgress = { count, at: now };
     if (now - this.proofProgress.at >= this.limits.limboStallMs)
-      for (const slot of slots)
-        effects.reportGap(slot, {
-          node,
-          from: this.repair.tasks.get(slot)?.verifiedTo ?? 0,
-          epoch: 0,
-        });
+      for (const slot of slots) {
+        const from = this.repair.tasks.get(slot)?.verifiedTo ?? 0;
+        effects.reportGap(slot, { node, from, epoch: 0 }, "restarted");
+      }
     return count === 0;
   }
 
@@ -650,7 +647,7 @@ export class Replicator {
       if (this.catchUp.isRepaired(slot, limboEpoch)) continue;
       if ((this.limboGaps.get(slot) ?? 0) >= limboEpoch) continue;
       if (!isStalled) return false;
-      effects.reportGap(slot, { node, from: 0, epoch: limboEpoch, limboEpoch });
+      effects.reportGap(slot, { node, from: 0, epoch: limboEpoch, limboEpoch }, "incomplete");
       isRecorded = false;
     }
     return isRecorded;

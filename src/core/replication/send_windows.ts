@@ -15,10 +15,15 @@
 // The member also returns each probe at once, in a `window-receipt`. In step 2, the receipts tell the
 // leader that the link works, so it does not resign: its successor would wait for the same disk.
 //
+// A probe also waits behind the batches in the connection, and a receipt behind the member's own. So the
+// leader follows the first probe after each receipt, and a member is not silent while that makes
+// progress (ADR 360).
+//
 // Safety does not depend on any of this. A reordered message can cause a duplicate, and a lost probe
 // is repeated.
 
 import type { NodeId, Slot } from "../../base/ids.ts";
+import type { PeerWait } from "../../base/link_progress.ts";
 import type { ReplicationEffects } from "./effects.ts";
 import { FixedDelay } from "./fixed_delay.ts";
 import type { MessageOf, StoreMessage } from "./messages.ts";
@@ -43,6 +48,16 @@ interface Window {
   waitingSince: number;
   /** When the last receipt or update arrived. */
   heardAt: number;
+  /** The highest mark in a receipt, and when that last rose. Batches up to it have reached the member. */
+  received: number;
+  receivedAt: number;
+  /** Follows the first probe since the last receipt. */
+  wait: PeerWait | null;
+  /** The longest `delayMs` of that wait, and how much the last tick added to it. */
+  delayMs: number;
+  addedDelayMs: number;
+  /** When a probe or its receipt last made progress in a connection. */
+  movedAt: number;
   /** The probe that measures the round trip, with the bytes that may be ahead of it. */
   timed: { readonly mark: number; readonly at: number; readonly bytes: number } | null;
   readonly roundTrip: FixedDelay;
@@ -109,6 +124,38 @@ export class SendWindows {
     return window.sent;
   }
 
+  /** Call before the leaders' ticks. */
+  tick(now: number): void {
+    for (const window of this.windows.values()) {
+      const { wait } = window;
+      window.addedDelayMs = 0;
+      if (wait === null || !this.isProbing(window, now)) continue;
+      const delayMs = wait.delayMs();
+      if (delayMs <= window.delayMs) continue;
+      window.addedDelayMs = delayMs - window.delayMs;
+      window.delayMs = delayMs;
+      window.movedAt = now;
+    }
+  }
+
+  private isProbing({ probedAt }: Window, now: number): boolean {
+    return now - probedAt < this.limits.leaderResignAfterMs;
+  }
+
+  /**
+   * Returns the time from which the timeouts of an unacknowledged batch count, given the result of the
+   * previous tick. They start over while the batch is arriving. After that, they only pause while its
+   * acknowledgment would have to wait in the connection, so a stalled disk still runs into them.
+   */
+  progressAt(to: NodeId, mark: number, before: number, now: number): number {
+    const window = this.windows.get(to);
+    if (window === undefined) return before;
+    // An unsent batch waits for the link if most of the full window does, and otherwise for the disk.
+    const awaited = mark === unsent ? (window.confirmed + window.sent) / 2 : mark;
+    if (awaited <= window.received) return Math.min(now, before + window.addedDelayMs);
+    return Math.max(before, window.receivedAt, window.movedAt);
+  }
+
   /** The mark of the last batch that any partition sent to the node. */
   lastMarkOf(to: NodeId): number {
     return this.windowOf(to).sent;
@@ -122,14 +169,16 @@ export class SendWindows {
   /** Whether a batch with this mark waits in a queue from which the member has recently stored others. */
   isAdvancing(to: NodeId, mark: number, now: number): boolean {
     if (mark !== unsent && !this.isPending(to, mark)) return false;
-    return now - this.windowOf(to).confirmedAt < this.limits.leaderResignAfterMs;
+    const { confirmedAt, movedAt } = this.windowOf(to);
+    return now - Math.max(confirmedAt, movedAt) < this.limits.leaderResignAfterMs;
   }
 
   /** Whether a batch with this mark only waits for the member's disk, as it would under any leader. */
   isQueued(to: NodeId, mark: number, now: number): boolean {
     if (to === this.node) return true;
     if (mark !== unsent && !this.isPending(to, mark)) return false;
-    return now - this.windowOf(to).heardAt < this.limits.leaderResignAfterMs;
+    const { heardAt, movedAt } = this.windowOf(to);
+    return now - Math.max(heardAt, movedAt) < this.limits.leaderResignAfterMs;
   }
 
   /** The other nodes that have been sent a batch. */
@@ -137,9 +186,16 @@ export class SendWindows {
     return [...this.windows].flatMap(([node, { sent }]) => (sent > 0 ? node : []));
   }
 
-  /** For how long the member has stored nothing, although it has batches to store. */
+  /** Whether the member has yet to confirm a probe that was sent before `now`. */
+  isAwaited(to: NodeId, now: number): boolean {
+    return this.windowOf(to).waitingSince < now;
+  }
+
+  /** For how long the member has stored nothing and its link has delivered nothing that it waits for. */
   stalledMs(to: NodeId, now: number): number {
-    return Math.max(0, now - (this.windows.get(to)?.waitingSince ?? Infinity));
+    const window = this.windows.get(to);
+    if (window === undefined) return 0;
+    return Math.max(0, now - Math.max(window.waitingSince, window.movedAt));
   }
 
   /** The longest fixed delays of the members that `isCounted` selects. */
@@ -158,6 +214,11 @@ export class SendWindows {
     if (message.incarnation !== this.incarnation) return;
     window.heardAt = now;
     window.syncMs = message.syncMs;
+    window.wait = null;
+    if (message.mark > window.received) {
+      window.received = message.mark;
+      window.receivedAt = now;
+    }
     const { timed } = window;
     if (timed === null || message.mark < timed.mark) return;
     window.timed = null;
@@ -221,10 +282,14 @@ export class SendWindows {
       window.timed ??= { mark: window.sent, at: now, bytes: window.sent - window.confirmed };
       window.waitingSince = Math.min(window.waitingSince, now);
     }
+    const isFollowed = window.wait !== null && this.isProbing(window, now);
     window.probed = window.sent;
     window.probedAt = now;
     const { incarnation } = this;
     effects.send(to, { kind: "window-probe", slot, mark: window.sent, incarnation });
+    if (isFollowed) return;
+    window.wait = effects.watch(to);
+    window.delayMs = 0;
   }
 
   private isFull({ sent, confirmed, isBlocked }: Window): boolean {
@@ -242,6 +307,12 @@ export class SendWindows {
         confirmedAt: -Infinity,
         waitingSince: Infinity,
         heardAt: -Infinity,
+        received: 0,
+        receivedAt: -Infinity,
+        wait: null,
+        delayMs: 0,
+        addedDelayMs: 0,
+        movedAt: -Infinity,
         timed: null,
         roundTrip: new FixedDelay(),
         syncMs: 0,

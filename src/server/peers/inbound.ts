@@ -44,6 +44,7 @@ export class InboundConnection implements FrameSink {
   #deadline: Timer | null;
   #closed = false;
   peer: Identity | null = null;
+  receivedBytes = 0;
 
   constructor(transport: InboundOwner, socket: InboundSocket) {
     this.#transport = transport;
@@ -70,6 +71,7 @@ export class InboundConnection implements FrameSink {
 
   receive(chunk: Uint8Array): void {
     if (this.#closed) return;
+    this.receivedBytes += chunk.byteLength;
     this.#decoder.push(chunk);
     if (this.peer === null) return;
     if (this.#transport.self.tls === null) this.#decoder.pull(this.#read);
@@ -77,8 +79,12 @@ export class InboundConnection implements FrameSink {
   }
 
   /** Reads from the socket directly into the decoder's buffer. */
-  readonly #read = (target: Uint8Array, start: number, end: number): number =>
-    this.#closed ? 0 : receiveFrom(descriptorOf(this.#socket), target.subarray(start, end));
+  readonly #read = (target: Uint8Array, start: number, end: number): number => {
+    if (this.#closed) return 0;
+    const count = receiveFrom(descriptorOf(this.#socket), target.subarray(start, end));
+    this.receivedBytes += count;
+    return count;
+  };
 
   admit(): boolean {
     return !this.#closed;

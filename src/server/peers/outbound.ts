@@ -10,6 +10,7 @@ import { connect as connectTcp, isIP } from "node:net";
 import type { Socket } from "bun";
 import { formatAddress, unmapAddress } from "../../base/address.ts";
 import type { NodeId } from "../../base/ids.ts";
+import type { Delivery } from "../../base/link_progress.ts";
 import {
   ownAddressCheckMsMax,
   peerFrameBytesMax,
@@ -18,7 +19,7 @@ import {
   peerReconnectMsMax,
   peerReconnectMsMin,
 } from "../../limits/limits.ts";
-import { deliveryOf } from "../../storage/storage.ts";
+import { deliveryOf, statisticsOf } from "../../storage/storage.ts";
 import { verification } from "../config/certificates.ts";
 import { descriptorOf, hasFreeDescriptors } from "../runtime/descriptor.ts";
 import { FrameDecoder, type FrameSink } from "../sockets/frame_decoder.ts";
@@ -94,6 +95,8 @@ export class OutboundConnection implements FrameSink {
   /** Errors already logged since the connection was last up. */
   readonly #loggedErrors = new Set<string>();
   readonly outbox: Outbox;
+  /** Over all of its attempts. */
+  receivedBytes = 0;
   isDirty = false;
   /** The peer's identity while the connection is up. */
   peer: Identity | null = null;
@@ -267,6 +270,7 @@ export class OutboundConnection implements FrameSink {
   }
 
   #receive(chunk: Uint8Array, { decoder }: Attempt): void {
+    this.receivedBytes += chunk.byteLength;
     decoder.push(new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.byteLength));
   }
 
@@ -435,6 +439,19 @@ export class OutboundConnection implements FrameSink {
     this.#ackedBytes = ackedBytes;
     // A large metadata change fills the window of a busy node, whose kernel then has nothing to acknowledge.
     return hasAdvanced || isWindowFull;
+  }
+
+  /**
+   * With TLS, the kernel's bytes are slightly more than those of the frames, so a frame counts as delivered
+   * a moment late. Without `TCP_INFO`, it counts as delivered once the kernel has taken it.
+   */
+  delivery(): Delivery {
+    const statistics = this.#socket && statisticsOf(descriptorOf(this.#socket));
+    const { acceptedBytes, pending } = this.outbox;
+    return {
+      deliveredBytes: acceptedBytes - pending - (statistics?.unackedBytes ?? 0),
+      roundTripMs: statistics?.roundTripMs ?? 0,
+    };
   }
 
   /** Returns false if the send buffer is full. */

@@ -34,6 +34,8 @@ export class Outbox {
   #spare: WeakRef<Uint8Array<ArrayBuffer>> | null = null;
   #start = 0;
   #end = 0;
+  /** The bytes of all frames that it has accepted, including those that `clear` has discarded. */
+  acceptedBytes = 0;
   readonly #isPlaintext: boolean;
   readonly #budget: Budget | undefined;
   readonly #owner: string;
@@ -102,6 +104,7 @@ export class Outbox {
     assert(length > 0, "frame must not be empty");
     // Forwarded requests and their responses have sizes that a client chooses.
     if (length > peerFrameBytesMax || !this.#admit(length)) return false;
+    this.acceptedBytes += 4 + length;
     this.#reserve(4);
     const bytes = this.#bytes;
     bytes[this.#end] = length >>> 24;

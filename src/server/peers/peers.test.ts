@@ -135,6 +135,35 @@ test.each(["plaintext", "TLS"])(
   },
 );
 
+test.each(["plaintext", "TLS"])(
+  "server: both ends count the bytes of an unfinished frame (%s) [Linux: TCP_INFO]",
+  async (kind) => {
+    const authority = await createAuthority();
+    const certificate = await issueCertificate(authority, "CN=node", ["127.0.0.1"]);
+    const tls = kind === "TLS" ? { ...certificate, ca: authority.cert } : null;
+    const [local, peer] = [new TestNode({ node: one, tls }), new TestNode({ node: two, tls })];
+    local.peers.setPeers([peer.address]);
+    await until("up", () => local.events.length === 1);
+    const frameBytes = 32_000_000;
+    const deliveredBytes = (): number => local.peers.deliveryTo(two)?.deliveredBytes ?? NaN;
+    const end = local.peers.sentBytes(two) + 4 + frameBytes;
+    const receivedBefore = peer.peers.receivedBytes(one);
+    let partialBytes = 0;
+    peer.onIdle = () => {
+      if (peer.bytes === 0) partialBytes = peer.peers.receivedBytes(one) - receivedBefore;
+    };
+    local.peers.send(two, [new Uint8Array(frameBytes)]);
+    local.peers.flush();
+    expect(local.peers.sentBytes(two)).toBe(end);
+    // The peer shares this thread, so only its receive buffer has taken any bytes.
+    expect(deliveredBytes()).toBeLessThan(frameBytes / 2);
+    await until("delivered", () => peer.bytes === frameBytes && deliveredBytes() === end);
+    expect(partialBytes).toBeWithin(1, frameBytes + 4);
+    expect(peer.peers.receivedBytes(one) - receivedBefore).toBe(4 + frameBytes);
+    expect(local.peers.deliveryTo(three)).toBeNull();
+  },
+);
+
 test("[system] server: peers trust an intermediate CA without its root", async () => {
   const folder = scratchDir("peers");
   const issuing = createCertificate(folder, "issuing", createCertificate(folder, "root"));

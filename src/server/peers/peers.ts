@@ -8,6 +8,7 @@
 import type { TCPSocketListener } from "bun";
 import { type Address, formatAddress, unmapAddress } from "../../base/address.ts";
 import type { NodeId } from "../../base/ids.ts";
+import type { Delivery, LinkMeter } from "../../base/link_progress.ts";
 import { AddressBudget } from "../../limits/address_budget.ts";
 import type { Holding } from "../../limits/budget.ts";
 import { peerFrameBytesMax, peerUnauthenticatedMax } from "../../limits/limits.ts";
@@ -36,7 +37,7 @@ export type BootstrapServers =
   | { readonly kind: "unreachable" }
   | { readonly kind: "ambiguous"; readonly reason: string };
 
-export class PeerTransport implements OutboundOwner, InboundOwner {
+export class PeerTransport implements OutboundOwner, InboundOwner, LinkMeter {
   readonly channel: Channel;
   readonly sink: PeerSink;
   readonly log: Log;
@@ -309,6 +310,20 @@ export class PeerTransport implements OutboundOwner, InboundOwner {
   /** False if the peer is connected, and its send buffer has no room for a frame of this size. */
   hasRoom(to: NodeId, bytes: number): boolean {
     return this.#up.get(to)?.outbox.hasRoom(bytes) ?? true;
+  }
+
+  sentBytes(node: NodeId): number {
+    return this.#up.get(node)?.outbox.acceptedBytes ?? 0;
+  }
+
+  /** Counts on the connection that carries the responses to this node's messages. */
+  receivedBytes(node: NodeId): number {
+    if (this.#blocked.has(node)) return 0;
+    return (this.channel === "request" ? this.#up : this.#inbound).get(node)?.receivedBytes ?? 0;
+  }
+
+  deliveryTo(node: NodeId): Delivery | null {
+    return this.#up.get(node)?.delivery() ?? null;
   }
 
   /** Writes the queued frames, with one write per peer. */

@@ -188,6 +188,27 @@ test("server: an unresponsive peer is disconnected, which cancels its side of th
   await canceled();
 });
 
+test("server: a peer is not disconnected while its response is arriving", async () => {
+  const result = send();
+  await arrived(1);
+  let receivedBytes = client.data.ownerOf("request").receivedBytes(target);
+  using _ = spyOn(client.data.ownerOf("request"), "receivedBytes").mockImplementation(
+    () => receivedBytes,
+  );
+  // The peer shares this thread, so only its kernel responds.
+  const check = (): void => {
+    Bun.sleepSync(50);
+    client.requests.checkLiveness();
+  };
+  for (let i = 0; i < 2 * peerPingsMissedMax; i += 1) {
+    receivedBytes += 1000;
+    check();
+  }
+  expect(Bun.peek.status(result)).toBe("pending");
+  for (let i = 0; i < peerPingsMissedMax; i += 1) check();
+  expect(await result).toEqual({ kind: "lost" });
+});
+
 test("server: the number of requests in flight to a peer is bounded for each owner", async () => {
   const share = new Budget(peerRequestsMax).roomFor("any");
   for (let i = 0; i < share; i += 1) void send();

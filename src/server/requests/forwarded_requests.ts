@@ -12,6 +12,7 @@ import { Budget } from "../../limits/budget.ts";
 import { type Budgets, ownerOf } from "../../limits/memory_plan.ts";
 import { assert } from "../../base/assert.ts";
 import { type NodeId, none } from "../../base/ids.ts";
+import { isIdleFor, LinkProgress, type PeerWait } from "../../base/link_progress.ts";
 import { peerPingsMissedMax, peerRequestsMax, retryIntervalMs } from "../../limits/limits.ts";
 import type { AnyApi } from "../../wire/apis.ts";
 import { decodeMessage, encodeMessage } from "../../wire/codec.ts";
@@ -47,6 +48,9 @@ const roomChecksMax = 50;
 /** APIs besides Fetch that change nothing, so that their response can be dropped. */
 const readApis = /Describe|List|OffsetFetch/;
 
+/** How often the server calls `checkLiveness`. */
+const pingIntervalMs = 1000;
+
 type Envelope = MessageOf<typeof PeerRequest>;
 
 interface PendingRequest {
@@ -69,6 +73,8 @@ class PeerState {
   readonly unsentResponses = new SendQueue();
   /** Pings sent since the last response of any kind. */
   missedPings = 0;
+  /** Follows the first of them. */
+  wait: PeerWait | null = null;
   /** Set by `confirmResponses`, and cleared by a pong or a disconnect. */
   isConfirming = false;
 }
@@ -80,6 +86,11 @@ export class ForwardedRequests implements PeerSink {
   readonly #responses: Budget;
   readonly #slices: TimeSlices;
   readonly #peers = new Map<NodeId, PeerState>();
+  /** Needs no probes of its own, because any response shows that the peer is alive. */
+  readonly #links = new LinkProgress(
+    () => this.#transport,
+    () => {},
+  );
   #nextId = 1;
 
   /** Adds the `request` channel to `listener`. Unsent responses are charged. */
@@ -184,13 +195,20 @@ export class ForwardedRequests implements PeerSink {
 
   /**
    * Call once a second. A long poll may be silent for minutes, so requests have no timeout. Instead,
-   * a peer with pending requests is pinged, and disconnected if it stops responding.
+   * a peer with pending requests is pinged, and disconnected if it stops responding. A ping that waits
+   * behind a large request, or a pong behind a large response, is not missed (ADR 360).
    */
   checkLiveness(): void {
+    this.#links.advance(pingIntervalMs);
     for (const [node, state] of this.#peers) {
       state.missedPings = state.pending.size === 0 ? 0 : state.missedPings + 1;
-      if (state.missedPings > peerPingsMissedMax) this.#transport.reconnect(node);
-      else if (state.missedPings > 0) this.#transport.send(node, [frameOf(Kind.ping, 0)]);
+      if (state.missedPings === 0) continue;
+      if (state.missedPings > 1 && isIdleFor(state.wait, peerPingsMissedMax * pingIntervalMs)) {
+        this.#transport.reconnect(node);
+        continue;
+      }
+      this.#transport.send(node, [frameOf(Kind.ping, 0)]);
+      if (state.missedPings === 1) state.wait = this.#links.start(node);
     }
     this.#transport.flush();
   }

@@ -16,6 +16,7 @@ import {
   toLogPosition,
   type LogPosition,
 } from "../../base/ids.ts";
+import { noLinks } from "../../base/link_progress.ts";
 import type { Outcome } from "../../contracts/host/commands.ts";
 import {
   featureLevelMax,
@@ -136,6 +137,7 @@ class ControlServer implements ControlEffects, PeerSink {
       diskWaitMs: () => f64At(start.dataActivity, Activity.diskWaitMs),
       silentPeerCount: () => f64At(start.dataActivity, Activity.silentPeerCount),
       pollHost: (node) => this.#peers?.pollHost(node) ?? false,
+      linkMeter: () => this.#peers ?? noLinks,
       pauseGraceMs: start.pauseGraceMs,
       electionTimeoutMs,
       heartbeatMs,

@@ -94,7 +94,12 @@ class Loads {
         open: (plan: Plan) => {
           const id = count++;
           this.#plans.set(id, plan);
-          return { id, send: () => plan.send(), end: () => this.#plans.delete(id) };
+          return {
+            id,
+            send: () => plan.send(),
+            watch: () => {},
+            end: () => this.#plans.delete(id),
+          };
         },
       },
     };

@@ -9,7 +9,7 @@ import {
 } from "../../../src/contracts/log/copyset.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import type { Slot } from "../../../src/base/ids.ts";
-import { epochSettleMs } from "../../../src/limits/limits.ts";
+import { epochSettleMs, laggingMs } from "../../../src/limits/limits.ts";
 import type { ScriptedOptions } from "../scripted.ts";
 import { OperatedCluster } from "./operations_fixture.ts";
 
@@ -128,6 +128,8 @@ test("rebalance: waits one minute for a replica that does not catch up", () => {
   cluster.kill(3);
   cluster.fence(3);
   cluster.fill(batches, 100_000);
+  // Until then, the leaders would resend the batches without a throttle.
+  cluster.tick(2 * laggingMs, 50);
   cluster.restart(3);
   cluster.addNode();
   cluster.tickUntil(() => cluster.image.rebalance.waitingFor === "replicas to catch up");

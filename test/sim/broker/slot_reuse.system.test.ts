@@ -186,7 +186,7 @@ test("slots: a rejected ISR report is not repeated for the next topic in the slo
   cluster.tick(2000, 500);
   // A report outlives its topic while the controller rejects it.
   for (const slot of [deleted, kept])
-    broker.partitions.isr.report(slot, { node: 2 as never, from: 0, epoch: 9 });
+    broker.partitions.isr.report(slot, { node: 2 as never, from: 0, epoch: 9 }, "silent");
   const propose = spyOn(broker, "propose").mockImplementationOnce(() => {});
   cluster.tick(slotQuarantineMs + 3000, 500);
   cluster.createTopic("t", 3);

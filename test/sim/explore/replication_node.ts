@@ -178,6 +178,10 @@ export class Recorder implements ReplicationEffects {
     replicator.onDiskProgress(store.written as LogPosition, store.durable as LogPosition, this);
   }
 
+  watch(): null {
+    return null;
+  }
+
   canSend(): boolean {
     return true;
   }

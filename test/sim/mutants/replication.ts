@@ -552,7 +552,7 @@ export const replicationBugs: readonly PlantedBug[] = [
   {
     name: "buffer-forever",
     description: "a leader buffers every batch until the slowest replica has it",
-    edits: [["src/core/replication/leader.ts", "if (!isOverdue &&", "if ("]],
+    edits: [["src/core/replication/leader.ts", "if (overdue === null &&", "if ("]],
     violation: /I18/,
   },
   {

@@ -51,6 +51,7 @@ export class ControlThread implements ControlEffects {
       diskWaitMs: () => data.node.broker.partitions.diskWatch.waitMs,
       silentPeerCount: () => data.node.broker.peerProbes.silentPeerCount,
       pollHost: (peer) => this.transport.pollHost(peer),
+      linkMeter: () => this.transport,
       pauseGraceMs: 2000,
       electionTimeoutMs: 500,
       heartbeatMs: 50,

@@ -425,6 +425,10 @@ export class DataThread implements Effects {
     return crc32c(bytes, start, end);
   }
 
+  get linkMeter(): Transport {
+    return this.transport;
+  }
+
   canTransmit(): boolean {
     return true;
   }

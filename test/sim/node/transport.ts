@@ -2,6 +2,7 @@
 // direction, redialed with backoff. Messages to an unconnected peer are dropped.
 
 import type { NodeId } from "../../../src/base/ids.ts";
+import type { Delivery, LinkMeter } from "../../../src/base/link_progress.ts";
 import type { Pipe } from "../network.ts";
 import type { EventLoop } from "./event_loop.ts";
 import type { SimNode } from "./node.ts";
@@ -22,13 +23,23 @@ interface PeerHandler {
   onInboundClosed?(peer: NodeId): void;
 }
 
-export class Transport {
+interface Connection {
+  readonly pipe: Pipe;
+  readonly other: Transport;
+  sentBytes: number;
+  arrivedBytes: number;
+  /** The arrived bytes whose TCP acknowledgment has returned. */
+  deliveredBytes: number;
+}
+
+export class Transport implements LinkMeter {
   readonly #node: SimNode;
   readonly #channel: Channel;
   readonly #handler: PeerHandler;
   /** Outbound connections. Null while dialing. */
-  readonly #peers = new Map<NodeId, { readonly pipe: Pipe; readonly other: Transport } | null>();
-  /** The peers whose machines have acknowledged a message since `pollHost`. */
+  readonly #peers = new Map<NodeId, Connection | null>();
+  readonly #receivedBytes = new Map<NodeId, number>();
+  /** The peers whose machines have acknowledged bytes since `pollHost`. */
   readonly #acknowledged = new Set<NodeId>();
 
   constructor(node: SimNode, channel: Channel, handler: PeerHandler) {
@@ -58,20 +69,65 @@ export class Transport {
     const { cluster, id } = this.#node;
     const retryMs = Math.min(100, 2 * backoffMs + 20);
     this.#peers.set(peer, null);
-    this.#handler.loop.schedule(backoffMs + cluster.options.latency.network(), () => {
-      if (!this.#canReach(peer)) return this.#dial(peer, retryMs, wasRefused);
-      const other = cluster.node(peer).process?.[this.#channel].transport;
-      if (other === undefined) {
-        if (!wasRefused) this.#handler.onDisconnect?.(peer, true);
-        return this.#dial(peer, retryMs, true);
-      }
-      const pipe = cluster.network.openPipe(
-        addressOf(id, this.#channel),
-        addressOf(peer, this.#channel),
-      );
-      this.#peers.set(peer, { pipe, other });
-      this.#handler.onConnect?.(cluster.node(peer));
-    });
+    this.#handler.loop.schedule(
+      backoffMs + this.#roundTripMs(peer) + cluster.options.latency.network(),
+      () => {
+        if (!this.#canReach(peer)) return this.#dial(peer, retryMs, wasRefused);
+        const other = cluster.node(peer).process?.[this.#channel].transport;
+        if (other === undefined) {
+          if (!wasRefused) this.#handler.onDisconnect?.(peer, true);
+          return this.#dial(peer, retryMs, true);
+        }
+        const pipe = cluster.network.openPipe(
+          addressOf(id, this.#channel),
+          addressOf(peer, this.#channel),
+          (count) => this.#onArrival(peer, connection, count),
+        );
+        const connection = { pipe, other, sentBytes: 0, arrivedBytes: 0, deliveredBytes: 0 };
+        this.#peers.set(peer, connection);
+        this.#handler.onConnect?.(cluster.node(peer));
+      },
+    );
+  }
+
+  #delayMs(from: NodeId, to: NodeId): number {
+    const { network } = this.#node.cluster;
+    return network.linkOf(addressOf(from, this.#channel), addressOf(to, this.#channel)).delayMs;
+  }
+
+  #roundTripMs(peer: NodeId): number {
+    return this.#delayMs(this.#node.id, peer) + this.#delayMs(peer, this.#node.id);
+  }
+
+  /** The peer's kernel acknowledges the bytes, even if its process is paused. */
+  #onArrival(peer: NodeId, connection: Connection, count: number): void {
+    const { id, cluster } = this.#node;
+    const { other } = connection;
+    other.#receivedBytes.set(id, other.receivedBytes(id) + count);
+    connection.arrivedBytes += count;
+    if (other.#handler.loop.isStopped || !this.#canReach(peer)) return;
+    const { arrivedBytes } = connection;
+    const acknowledge = (): void => {
+      connection.deliveredBytes = Math.max(connection.deliveredBytes, arrivedBytes);
+      this.#acknowledged.add(peer);
+    };
+    const delayMs = this.#delayMs(peer, id);
+    if (delayMs === 0) acknowledge();
+    else cluster.clock.schedule(delayMs, acknowledge);
+  }
+
+  sentBytes(peer: NodeId): number {
+    return this.#peers.get(peer)?.sentBytes ?? 0;
+  }
+
+  receivedBytes(peer: NodeId): number {
+    return this.#receivedBytes.get(peer) ?? 0;
+  }
+
+  deliveryTo(peer: NodeId): Delivery | null {
+    const connection = this.#peers.get(peer);
+    if (!connection) return null;
+    return { deliveredBytes: connection.deliveredBytes, roundTripMs: this.#roundTripMs(peer) };
   }
 
   /** Takes ownership of `bytes`. */
@@ -80,13 +136,12 @@ export class Transport {
     if (!connection) return;
     const { other, pipe } = connection;
     this.#node.countSent(this.#channel, bytes);
-    pipe.send(() => {
-      if (!other.#handler.loop.isStopped && this.#canReach(to)) this.#acknowledged.add(to);
-      other.#handler.loop.run(() => {
-        other.#node.countReceived(this.#channel, bytes);
-        other.#handler.onMessage(this.#node.id, bytes);
-      });
-    });
+    connection.sentBytes += bytes.byteLength;
+    const receive = (): void => {
+      other.#node.countReceived(this.#channel, bytes);
+      other.#handler.onMessage(this.#node.id, bytes);
+    };
+    pipe.send(() => other.#handler.loop.run(receive), bytes.byteLength);
   }
 
   pollHost(peer: NodeId): boolean {

@@ -8,10 +8,12 @@
 // A pong also has its sender's clock. While the cluster's time is uncertain, the peers whose clocks are
 // unknown are pinged between the rounds.
 //
-// Counting rounds instead of time leaves out the pauses of this thread.
+// Counting rounds instead of time leaves out the pauses of this thread. A peer is not silent while its
+// ping or pong waits behind bytes that are moving (ADR 360).
 
 import { elementAt } from "../../../base/arrays.ts";
 import { type NodeId, nodeId, slot as slotOf } from "../../../base/ids.ts";
+import { isIdleFor, type PeerWait } from "../../../base/link_progress.ts";
 import { peerProbeIntervalMs, peerProbeMissesMax } from "../../../limits/limits.ts";
 import { isOffline } from "../../../contracts/host/commands.ts";
 import type { QuorumState } from "../../../contracts/host/node_contract.ts";
@@ -24,6 +26,8 @@ import type {
 } from "../../partition/partition.ts";
 
 const clockProbeIntervalMs = 50;
+/** The rounds decide on an idle link. This is a little less, because it is measured on another clock. */
+const silenceMs = (peerProbeMissesMax - 1) * peerProbeIntervalMs;
 
 export class PeerProbes implements PartitionFeature {
   /** `LeaderProbes` responds to pings. A late pong counts too, because a busy link is not blocked. */
@@ -32,6 +36,7 @@ export class PeerProbes implements PartitionFeature {
       if (unreachable.length === 0) this.#reports.delete(from);
       else this.#reports.set(from, Array.from(unreachable, nodeId));
       this.#misses.delete(from);
+      this.#waits.delete(from);
       if (deletedStreamCount === 0) this.#deletedStreamCounts.delete(from);
       else this.#deletedStreamCounts.set(from, deletedStreamCount);
     },
@@ -39,10 +44,12 @@ export class PeerProbes implements PartitionFeature {
   /** The number of online peers that have missed `peerProbeMissesMax` rounds in a row. */
   silentPeerCount = 0;
   readonly #env: Environment;
-  readonly #peers: Pick<PeerChannel, "send">;
+  readonly #peers: Pick<PeerChannel, "send" | "watch">;
   readonly #clock: Partitions["clock"];
   /** The missed rounds of each peer that owes a pong. */
   readonly #misses = new Map<NodeId, number>();
+  /** Follows the first ping that each of them has missed. */
+  readonly #waits = new Map<NodeId, PeerWait | null>();
   /** From the last pong of each peer. */
   readonly #deletedStreamCounts = new Map<NodeId, number>();
   readonly #reports = new Map<NodeId, readonly NodeId[]>();
@@ -105,6 +112,9 @@ export class PeerProbes implements PartitionFeature {
   tick(): void {
     const { image, now, settings } = this.#env;
     if (this.#clock.isUncertain && now >= this.#nextClockProbeAt) this.#probeClocks();
+    for (const [node, wait] of this.#waits)
+      if (!this.#misses.has(node)) this.#waits.delete(node);
+      else if (isIdleFor(wait, silenceMs)) this.#waits.set(node, null);
     if (now < this.#nextRoundAt) return;
     this.#nextRoundAt = now + peerProbeIntervalMs;
     this.#round += 1;
@@ -125,14 +135,17 @@ export class PeerProbes implements PartitionFeature {
       return;
     }
     for (const [node, misses] of this.#misses)
-      if (peers.includes(node)) this.#misses.set(node, misses + 1);
-      else this.#misses.delete(node);
+      if (!peers.includes(node)) this.#misses.delete(node);
+      else if (misses + 1 < peerProbeMissesMax || isIdleFor(this.#waits.get(node), silenceMs))
+        this.#misses.set(node, misses + 1);
     const counts = [...this.#misses.values()];
     this.silentPeerCount = counts.filter((misses) => misses >= peerProbeMissesMax).length;
     const next = elementAt(peers, (settings.nodeId + this.#round) % peers.length);
     for (const node of counts.includes(1) ? peers : [next])
       if (!this.#misses.has(node)) this.#misses.set(node, 0);
-    for (const node of this.#misses.keys())
+    for (const node of this.#misses.keys()) {
       this.#peers.send(node, { kind: "ping", slot: slotOf(slot), request: 0 });
+      if (!this.#waits.has(node)) this.#waits.set(node, this.#peers.watch(node));
+    }
   }
 }

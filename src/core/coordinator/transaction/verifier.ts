@@ -86,6 +86,7 @@ export class Verifier {
         const id = { bootId: settings.bootId, request: request.id };
         const message = { ...producer, ...id, verifyOnly, partitions };
         send(this.#host, image.leaderOf(shard), shard, { ...message, kind: "verify-request" });
+        request.watch(image.leaderOf(shard));
       },
       onResponse: (_, { stateOffset, codes }: TransactionMessage<"verify-response">) => {
         if (codes.length !== waiters.length) return;

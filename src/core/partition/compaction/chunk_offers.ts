@@ -2,6 +2,7 @@
 // collects the acknowledgments that the controller requires.
 
 import type { NodeId, Slot } from "../../../base/ids.ts";
+import { isIdleFor, type PeerWait } from "../../../base/link_progress.ts";
 import { retryIntervalMs } from "../../../limits/limits.ts";
 import { Signal, type Steps } from "../../../base/steps.ts";
 import type { ChunkAck } from "../../../contracts/host/commands.ts";
@@ -28,6 +29,8 @@ export class ChunkOffers<File extends PlacedFile> {
   readonly #slot: Slot;
   readonly #acks = new Map<NodeId, ChunkAck>();
   readonly #offeredAt = new Map<NodeId, number>();
+  /** Follows the last offer to each replica, which waits behind the pages that the replica pulls. */
+  readonly #waits = new Map<NodeId, PeerWait | null>();
   /** The highest file position that each replica has requested of each chunk. */
   readonly #pulledTo = new Map<string, number>();
   /** Replicas that have let a step time out. Later steps wait only for a quorum. */
@@ -55,6 +58,7 @@ export class ChunkOffers<File extends PlacedFile> {
     this.#acks.set(node, { node, incarnation, sequences: [...sequences, chunk.sequence] });
     this.#progressAt = this.#host.env.now;
     this.#offeredAt.delete(node);
+    this.#waits.delete(node);
     this.#stalled.delete(node);
     this.#changed.notify();
   }
@@ -82,7 +86,9 @@ export class ChunkOffers<File extends PlacedFile> {
       for (const chunk of chunks.toReversed())
         for (const node of replicasOf(epochs, chunk))
           if (isOnline(env, node) && !this.#isStored(node, chunk)) nextOffers.set(node, chunk);
-      const isOver = nextOffers.size === 0 || env.now - this.#progressAt >= limits.replicaTimeoutMs;
+      const delayMs = Math.max(0, ...nextOffers.keys().map((node) => this.#delayMsOf(node)));
+      const idleMs = env.now - this.#progressAt - delayMs;
+      const isOver = nextOffers.size === 0 || idleMs >= limits.replicaTimeoutMs;
       if (isOver) for (const node of nextOffers.keys()) this.#stalled.add(node);
       const isAwaited = (node: NodeId): boolean =>
         isResponsive(env, node) && !this.#stalled.has(node);
@@ -93,17 +99,24 @@ export class ChunkOffers<File extends PlacedFile> {
         return 'too few replicas stored the new chunks; check "pyralog cluster" and free disk space';
       for (const [node, chunk] of nextOffers) {
         if (env.now - (this.#offeredAt.get(node) ?? -Infinity) < retryIntervalMs) continue;
+        if (!isIdleFor(this.#waits.get(node), retryIntervalMs)) continue;
+        this.#progressAt = Math.min(env.now, this.#progressAt + this.#delayMsOf(node));
         this.#offeredAt.set(node, env.now);
         peers.send(node, { kind: "chunk-offer", slot, chunk, bytes: chunk.bytes });
+        this.#waits.set(node, peers.watch(node));
       }
       yield* this.#changed.wait();
     }
   }
 
+  #delayMsOf(node: NodeId): number {
+    return this.#waits.get(node)?.delayMs() ?? 0;
+  }
+
   #takeAcks(): readonly ChunkAck[] {
     const acks = [...this.#acks.values()];
     this.chunks.length = 0;
-    for (const map of [this.#acks, this.#offeredAt, this.#pulledTo]) map.clear();
+    for (const map of [this.#acks, this.#offeredAt, this.#waits, this.#pulledTo]) map.clear();
     return acks;
   }
 

@@ -418,7 +418,7 @@ export class ChunkReplicas implements PartitionFeature {
     const { image, settings } = this.#env;
     const node = settings.nodeId;
     if (image.gaps.find(slot, node) === undefined && this.#isOwn(slot, chunk))
-      this.#host.isr.report(slot, { node, from: chunksOnly, epoch: 0 });
+      this.#host.isr.report(slot, { node, from: chunksOnly, epoch: 0 }, "incomplete");
   }
 
   #assigned(slot: Slot): readonly Chunk[] {

@@ -6,6 +6,8 @@
 
 import { noBytes, viewOf } from "../../../base/arrays.ts";
 import { type NodeId, type Slot, type TopicId, topicId } from "../../../base/ids.ts";
+import { LinkProgress, type PeerWait } from "../../../base/link_progress.ts";
+import { tickLateMsMax } from "../../../limits/limits.ts";
 import { crc32c } from "../../../wire/crc32c.ts";
 import { readUuid, writeUuid } from "../../../wire/text.ts";
 import {
@@ -36,6 +38,8 @@ export class PeerChannel {
   isTurnOpen = false;
   readonly #env: Environment;
   readonly #ownedSince: (slot: Slot) => number;
+  readonly #links: LinkProgress;
+  #tickedAt = 0;
   #loopback: AnyMessage[] = [];
   readonly #frames = new Map<NodeId, RowFrameWriter>();
   /** The header that is being encoded or decoded. */
@@ -45,7 +49,34 @@ export class PeerChannel {
   constructor(env: Environment, ownedSince: (slot: Slot) => number) {
     this.#env = env;
     this.#ownedSince = ownedSince;
-    this.requests = new PeerRequests(env, (to, message) => this.send(to, message));
+    this.#links = new LinkProgress(
+      () => env.effects.linkMeter,
+      (to, request) => this.#ping(to, request),
+    );
+    this.requests = new PeerRequests(env, this);
+  }
+
+  /** `intervalMs` is the scheduled time since the last tick. A pause beyond it is no peer's silence. */
+  tick(intervalMs: number): void {
+    const { now } = this.#env;
+    this.#links.advance(Math.min(now - this.#tickedAt, intervalMs + tickLateMsMax));
+    this.#tickedAt = now;
+    this.requests.tick();
+  }
+
+  /**
+   * Follows the message that was just sent to the node, and its response. Returns null for this node. A
+   * row that waits for the end of the turn is followed only as far as the frames before it.
+   */
+  watch(to: NodeId, previous?: PeerWait | null): PeerWait | null {
+    return to === this.#env.settings.nodeId ? null : this.#links.start(to, previous);
+  }
+
+  /** Every message names a partition, and the oldest topic is the one that a peer most likely knows. */
+  #ping(to: NodeId, request: number): void {
+    const [topic] = this.#env.image.topics();
+    const slot = topic?.slotOf(0);
+    if (slot !== undefined) this.send(to, { kind: "ping", slot, request });
   }
 
   /**
@@ -132,6 +163,7 @@ export class PeerChannel {
       if (message.kind === "store") tracer?.onReceive(message.slot, message.base);
       else if (message.kind === "stored")
         tracer?.onAcknowledged(from, message.slot, message.base, message.lastBase);
+      else if (message.kind === "pong") this.#links.onProbeReturned(from, message.request);
       deliver(from, message);
     };
     const fault =

@@ -10,10 +10,13 @@
 // So IDs count up from the boot ID, which is 52 random bits. The boot count would not do, because it
 // starts over on a replaced disk.
 //
+// Resends and timeouts leave out the time in which a request or its response is in transit (ADR 360).
+//
 // Epoch recovery and repair do not use this class. Their messages need no ID, because they name an
 // epoch, or a range of offsets and its placement, so a late response is still true.
 
 import type { NodeId, Slot } from "../../../base/ids.ts";
+import { isIdleFor, type PeerWait } from "../../../base/link_progress.ts";
 import { peerRequestMsMax, retryIntervalMs } from "../../../limits/limits.ts";
 import { run, type Steps, waitFor } from "../../../base/steps.ts";
 import { type Environment, isOnline } from "../environment.ts";
@@ -30,7 +33,7 @@ interface Plan<Response extends Numbered> {
   /** The partition by which `cancel` finds the request. */
   readonly slot?: Slot;
   readonly responses: readonly Response["kind"][];
-  /** The time between calls of `send`. With 0, every tick calls it. */
+  /** The time between calls of `send`, once every watched message is idle. With 0, every tick calls it. */
   readonly resendMs: number;
   readonly timeoutMs?: number;
   /** When this value changes, such as the recipient's leader epoch, the next tick calls `send`. */
@@ -49,6 +52,10 @@ export interface PeerRequest {
   deadline: number;
   /** Calls the plan's `send`, and restarts the resend timer. */
   send(): void;
+  /** Call in the plan's `send`, right after each message that awaits a response. */
+  watch(to: NodeId): void;
+  /** The time that the links have added to the request so far, and so to `deadline`. */
+  delayMs(): number;
   /** No callback of the plan runs afterward. */
   end(): void;
 }
@@ -56,9 +63,14 @@ export interface PeerRequest {
 interface Pending extends PeerRequest {
   readonly plan: Plan<Numbered>;
   route: number | undefined;
+  /** For the messages to each node since its last response. */
+  readonly waits: Map<NodeId, PeerWait>;
 }
 
-type Send = (to: NodeId, message: AnyMessage) => void;
+interface Channel {
+  send(to: NodeId, message: AnyMessage): void;
+  watch(to: NodeId, previous?: PeerWait): PeerWait | null;
+}
 
 const silenceMs = 2 * retryIntervalMs;
 /** A busy node may have dropped the request, and its queues forget one that is not repeated. */
@@ -66,18 +78,20 @@ const queuedMsMax = 15 * retryIntervalMs;
 
 export class PeerRequests {
   readonly #env: Environment;
-  readonly #send: Send;
+  readonly #channel: Channel;
   readonly #pending = new Map<number, Pending>();
   /** Those that have a slot. Deleting a topic cancels for each of its partitions. */
   readonly #bySlot = new Map<Slot, Set<Pending>>();
   readonly #serving = new Set<string>();
+  /** Those whose response is in transit, and could cross a resend. */
+  readonly #responding = new Map<string, PeerWait>();
   /** By kind of response. */
   readonly #respondedAt = new Map<string, Map<NodeId, number>>();
   #count = 0;
 
-  constructor(env: Environment, send: Send) {
+  constructor(env: Environment, channel: Channel) {
     this.#env = env;
-    this.#send = send;
+    this.#channel = channel;
   }
 
   /** The caller sends the request for the first time, and must end it. */
@@ -92,10 +106,20 @@ export class PeerRequests {
       resendAt: Infinity,
       deadline: now + (plan.timeoutMs ?? Infinity),
       route: undefined,
+      waits: new Map(),
       send: () => {
         request.resendAt = this.#env.now + plan.resendMs;
         request.route = plan.route?.();
         plan.send();
+      },
+      watch: (to) => {
+        const wait = this.#channel.watch(to, request.waits.get(to));
+        if (wait !== null) request.waits.set(to, wait);
+      },
+      delayMs: () => {
+        let delayMs = 0;
+        for (const wait of request.waits.values()) delayMs = Math.max(delayMs, wait.delayMs());
+        return delayMs;
       },
       end: () => {
         this.#pending.delete(request.id);
@@ -128,7 +152,8 @@ export class PeerRequests {
           const { now } = this.#env;
           if (now > request.startedAt && !isOnline(this.#env, to)) return this.#fail(request.id);
           request.resendAt = Math.max(request.resendAt, now + (now - request.startedAt));
-          this.#send(to, messageOf(request.id));
+          this.#channel.send(to, messageOf(request.id));
+          request.watch(to);
         },
         onResponse: (_, response) => {
           request.end();
@@ -143,21 +168,25 @@ export class PeerRequests {
   /** Responds with the result of `work`, which is not started for a resend of the same request. */
   serve(from: NodeId, { kind, request }: Numbered, work: Steps<AnyMessage>): void {
     const key = `${from}/${kind}/${request}`;
-    if (this.#serving.has(key)) return;
+    if (this.#serving.has(key) || this.#responding.has(key)) return;
     this.#serving.add(key);
     run(work, (response) => {
       this.#serving.delete(key);
-      this.#send(from, response);
+      this.#channel.send(from, response);
+      const wait = this.#channel.watch(from);
+      if (wait !== null) this.#responding.set(key, wait);
     });
   }
 
   /** Ignores a message that no request waits for. */
   receive(from: NodeId, message: Numbered): void {
-    const plan = this.#pending.get(message.request)?.plan;
-    if (plan?.responses.includes(message.kind) !== true) return;
+    const request = this.#pending.get(message.request);
+    if (request?.plan.responses.includes(message.kind) !== true) return;
+    request.deadline += request.waits.get(from)?.delayMs() ?? 0;
+    request.waits.delete(from);
     const times = this.#respondedAt.get(message.kind) ?? new Map<NodeId, number>();
     this.#respondedAt.set(message.kind, times.set(from, this.#env.now));
-    plan.onResponse(from, message);
+    request.plan.onResponse(from, message);
   }
 
   /**
@@ -183,9 +212,14 @@ export class PeerRequests {
 
   tick(): void {
     const { now } = this.#env;
+    for (const [key, wait] of this.#responding)
+      if (isIdleFor(wait, retryIntervalMs)) this.#responding.delete(key);
     for (const request of this.#pending.values()) {
-      if (now >= request.deadline) this.#fail(request.id);
-      else if (now >= request.resendAt || request.route !== request.plan.route?.()) request.send();
+      if (now >= request.deadline + request.delayMs()) this.#fail(request.id);
+      else if (request.route !== request.plan.route?.()) {
+        request.waits.clear();
+        request.send();
+      } else if (now >= request.resendAt && isIdle(request)) request.send();
     }
   }
 
@@ -194,4 +228,8 @@ export class PeerRequests {
     request?.end();
     request?.plan.onFailure?.();
   }
+}
+
+function isIdle({ plan, waits }: Pending): boolean {
+  return waits.values().every((wait) => isIdleFor(wait, plan.resendMs));
 }

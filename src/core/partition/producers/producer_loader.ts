@@ -305,6 +305,7 @@ export class ProducerLoader implements PartitionFeature {
         if (this.#peers.requests.isOverdue(to, "headers-response", sentAt)) {
           sentAt = this.#env.now;
           this.#peers.send(to, { kind: "headers-request", slot, request: request.id, from, limit });
+          request.watch(to);
         }
         load.changed.notify();
       },

@@ -127,6 +127,7 @@ export function searchSnapshot(
           continue;
         sentAt.set(to, env.now);
         peers.send(to, { kind: "snapshot-request", slot, request: request.id });
+        request.watch(to);
       }
     },
     onResponse: (from: NodeId, message: MessageOf<"snapshot-response">) => {

@@ -91,7 +91,8 @@ export class TrimBarrier implements PartitionFeature {
     if (!this.#logs.isLeader(slot))
       return this.onLeadershipLost(slot, ErrorCode.NOT_LEADER_OR_FOLLOWER);
     if (!disk.isWritable) return this.#giveUp(slot, "the disk is full");
-    if (this.#env.now >= save.deadline)
+    const delayMs = save.state.kind === "syncing" ? save.state.request.delayMs() : 0;
+    if (this.#env.now >= save.deadline + delayMs)
       return this.#giveUp(slot, `timed out while ${save.state.kind}`);
     if (save.state.kind === "opening" && this.#logs.isOpen(slot) && producers.loadIfCheap(slot))
       save.state = { kind: "loading" };
@@ -123,8 +124,10 @@ export class TrimBarrier implements PartitionFeature {
       send: () => {
         // Backs off, because a snapshot can have megabytes.
         request.resendAt += this.#env.now - request.startedAt;
-        for (const to of pending)
+        for (const to of pending) {
           peers.send(to, { kind: "snapshot-sync-request", slot, request: request.id, ...snapshot });
+          request.watch(to);
+        }
         decide();
       },
       onResponse: (from, { isDurable }: MessageOf<"snapshot-sync-response">) => {

@@ -23,6 +23,7 @@ import {
   leaderContactTimeoutMs,
   followerFetchIdleMs,
 } from "../../../limits/limits.ts";
+import { isIdleFor, type PeerWait } from "../../../base/link_progress.ts";
 import { rotationRoundsMax } from "../../../base/rotation.ts";
 import { ReplicaStates } from "../../metadata/metadata.ts";
 import type { MessageOf } from "../peers/peer_messages.ts";
@@ -57,6 +58,8 @@ interface Followed {
   needsProbe: boolean;
   /** When the oldest outstanding probe times out; infinite if there is none. */
   deadline: number;
+  /** Follows that probe. The time that it spends in transit moves the deadline. */
+  wait: PeerWait | null;
 }
 
 const release = { kind: "release", storedTo: offset(0), incarnation: 0 } as const;
@@ -67,6 +70,7 @@ export class FollowerFetch implements PartitionFeature {
     "peer-closed": ({ from }) => {
       for (const [slot, followed] of this.#byLeader.get(from) ?? []) {
         followed.nextProbeAt = this.#env.now;
+        followed.wait = null;
         this.#moveToBack(slot, followed);
       }
     },
@@ -133,6 +137,7 @@ export class FollowerFetch implements PartitionFeature {
         nextProbeAt: now,
         needsProbe: true,
         deadline: Infinity,
+        wait: null,
       };
       this.#followed.set(slot, followed);
       const queue = this.#byLeader.get(leader) ?? new Map<Slot, Followed>();
@@ -144,12 +149,12 @@ export class FollowerFetch implements PartitionFeature {
       this.#probe(slot, followed);
     }
     followed.readAt = now;
-    return now < followed.deadline;
+    return !hasTimedOut(followed, now);
   }
 
   #probe(slot: Slot, followed: Followed): void {
     const { now, image } = this.#env;
-    if (now < followed.nextProbeAt) return;
+    if (!isProbeDue(followed, now)) return;
     followed.nextProbeAt = now + retryIntervalMs;
     followed.deadline = Math.min(followed.deadline, now + leaderContactTimeoutMs);
     this.#probing.set(slot, followed);
@@ -157,6 +162,7 @@ export class FollowerFetch implements PartitionFeature {
     // an unclean election may end the old epoch below it.
     const [epoch, highWatermark] = [image.epochOf(slot), offset(0)];
     this.#peers.send(image.leaderOf(slot), { ...release, slot, epoch, highWatermark });
+    followed.wait ??= this.#peers.watch(image.leaderOf(slot));
   }
 
   /** Returns false if the message is not a probe from one of this node's followers. */
@@ -176,6 +182,7 @@ export class FollowerFetch implements PartitionFeature {
     if (followed === undefined) return;
     followed.nextProbeAt = this.#env.now + retryIntervalMs;
     followed.deadline = Infinity;
+    followed.wait = null;
     this.#probing.delete(slot);
     followed.bytes += bytes;
     this.wakeIfAdvanced(slot);
@@ -222,9 +229,9 @@ export class FollowerFetch implements PartitionFeature {
     this.#nextRoundAt = now + retryIntervalMs;
     const { fetches } = this.#listener;
     const unresponsive = new Set<NodeId>();
-    for (const [slot, { leader, nextProbeAt, deadline }] of this.#probing) {
-      if (now >= nextProbeAt) unresponsive.add(leader);
-      if (now >= deadline) fetches.wake(slot, Number.MAX_SAFE_INTEGER);
+    for (const [slot, followed] of this.#probing) {
+      if (isProbeDue(followed, now)) unresponsive.add(followed.leader);
+      if (hasTimedOut(followed, now)) fetches.wake(slot, Number.MAX_SAFE_INTEGER);
     }
     for (const [leader, queue] of this.#byLeader) {
       const count = unresponsive.has(leader)
@@ -247,4 +254,12 @@ export class FollowerFetch implements PartitionFeature {
     followed.needsProbe = true;
     fetches.wake(slot, 0);
   }
+}
+
+function isProbeDue({ nextProbeAt, wait }: Followed, now: number): boolean {
+  return isIdleFor(wait, retryIntervalMs) && now >= nextProbeAt;
+}
+
+function hasTimedOut({ deadline, wait }: Followed, now: number): boolean {
+  return now >= deadline + (wait?.delayMs() ?? 0);
 }

@@ -3,8 +3,9 @@
 //
 // Members of the offset's copyset are tried first, those in this node's rack before the others. The
 // rest of the nodeset follows, because the batch that contains the offset may start in the previous
-// block. Offline nodes come last. A batch is "absent" only if every replica says so, or has said so to
-// repair after an unclean election: a timeout or an I/O error proves nothing.
+// block. Offline nodes come last. The next replica is tried only once no response is in transit. A batch
+// is "absent" only if every replica says so, or has said so to repair after an unclean election: a
+// timeout or an I/O error proves nothing.
 
 import { elementAt, noBytes, viewOf } from "../../../base/arrays.ts";
 import { Callbacks } from "../../../base/callbacks.ts";
@@ -518,6 +519,7 @@ export class Reads implements PartitionFeature {
         if (current !== undefined) {
           const read = { slot, request: request.id, offset: at, bytesMax, ...committed };
           this.#peers.send(current, { kind: "read", ...read });
+          request.watch(current);
         } else if (slow.size === 0) finish(empty(status, part));
         else request.deadline = Math.min(request.deadline, this.#env.now + peerRequestMsMax);
       },

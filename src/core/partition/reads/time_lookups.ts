@@ -134,9 +134,10 @@ export class TimeLookups implements PartitionFeature {
       responses: ["lookup-response"],
       resendMs: retryIntervalMs,
       send: () => {
+        const waitedMs = this.#env.now - request.startedAt - request.delayMs();
         for (const to of advance()) {
           if (replicas.get(to) === "reading") continue;
-          if (this.#env.now - request.startedAt >= lookupWaitMsMax) return finish(null);
+          if (waitedMs >= lookupWaitMsMax) return finish(null);
           if (to === settings.nodeId) replicas.set(to, "reading");
           this.#peers.send(to, {
             kind: "lookup-request",
@@ -144,6 +145,7 @@ export class TimeLookups implements PartitionFeature {
             ownerHash,
             ...query,
           });
+          request.watch(to);
         }
       },
       onResponse: (node, { isConclusive, isProven, batch }: MessageOf<"lookup-response">) => {

@@ -11,6 +11,7 @@
 
 import { elementAt } from "../../../base/arrays.ts";
 import { type NodeId, type Offset, offset, type Slot } from "../../../base/ids.ts";
+import { isIdleFor, type PeerWait } from "../../../base/link_progress.ts";
 import { followerFetchIdleMs, peerRequestMsMax, retryIntervalMs } from "../../../limits/limits.ts";
 import { ClientLookups, lookupWeightMax } from "../reads/client_lookups.ts";
 import { hashOwner, type MessageOf } from "../peers/peer_messages.ts";
@@ -26,6 +27,7 @@ interface Request {
   readonly leader: NodeId;
   /** Infinity while it waits for room in its owner's window. */
   sentAt: number;
+  wait: PeerWait | null;
   /**
    * It is resent until then. If it made way for the owner's other partitions instead, their scans would
    * evict the one that it has started on the leader.
@@ -104,6 +106,7 @@ export class FollowerRanges {
       owner,
       leader,
       sentAt: Infinity,
+      wait: null,
       resendUntil: 0,
       release: null,
     };
@@ -133,6 +136,7 @@ export class FollowerRanges {
     if (image.slotTopic(slot) === undefined) return;
     const [from, ownerHash] = [offset(request.from), hashOwner(effects, request.owner)];
     this.#peers.send(image.leaderOf(slot), { kind: "stable-request", slot, from, ownerHash });
+    request.wait = this.#peers.watch(image.leaderOf(slot));
   }
 
   remove(slot: Slot): void {
@@ -214,7 +218,8 @@ export class FollowerRanges {
       }
       for (const part of parts) {
         const request = followed[part];
-        if (request === null || now - request.sentAt < retryIntervalMs) continue;
+        if (request === null || !isIdleFor(request.wait, retryIntervalMs)) continue;
+        if (now - request.sentAt < retryIntervalMs) continue;
         if (now < request.resendUntil) this.#send(slot, request);
         else endRequest(followed, part);
         this.#wake(slot);

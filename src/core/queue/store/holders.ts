@@ -25,8 +25,9 @@ export function* findHolder(host: ShareHost, group: string, slot: Slot): Steps<H
       send: () => {
         const shard = groups.slotOf(group);
         const message = { kind: "share-find-holder", request: request.id, group } as const;
-        if (shard !== undefined && image.slotTopic(slot) !== undefined)
-          partitions.peers.send(image.leaderOf(shard), shareEnvelope(slot, message));
+        if (shard === undefined || image.slotTopic(slot) === undefined) return;
+        partitions.peers.send(image.leaderOf(shard), shareEnvelope(slot, message));
+        request.watch(image.leaderOf(shard));
       },
       onResponse: (_, message: Response) => {
         if (message.code !== ErrorCode.NONE) return;

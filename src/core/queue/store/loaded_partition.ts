@@ -424,6 +424,7 @@ export class LoadedPartition {
         const fence = { leaderEpoch: this.#leaderEpoch, request: request.id };
         const header = { group, owner, stateId: this.#stateId, ...fence };
         partitions.peers.send(image.leaderOf(shard), shareEnvelope(slot, messageOf(header)));
+        request.watch(image.leaderOf(shard));
       },
       onResponse: (_, response: ShareMessage<"share-state">) => {
         // Stale configs could make a queue that was just declared skip or drop its jobs.

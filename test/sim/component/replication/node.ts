@@ -138,6 +138,11 @@ export class Host implements ReplicationEffects {
     return this.#sendChecks % 8 !== 0;
   }
 
+  /** Datagrams take no time for their size, and have no order that a probe could rely on. */
+  watch(): null {
+    return null;
+  }
+
   machineOf(node: NodeId): NodeId {
     return node;
   }
