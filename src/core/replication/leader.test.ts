@@ -240,7 +240,7 @@ test("leader: a gap in the previous epoch is reported, but does not end the curr
   node.replicator.bump(slot, node.effects);
   node.apply(epochsOf({ leader: 0, ends: [1] }));
   node.tick(100);
-  expect(reportGap).toHaveBeenCalledWith(slot, { node: 2, from: 0, epoch: 1 });
+  expect(reportGap).toHaveBeenCalledWith(slot, { node: 2, from: 0, epoch: 1 }, "silent");
   node.tick(5000);
   expect(node.proposals).toMatchObject([{ kind: "soft-bump", epoch: 1 }]);
 });
