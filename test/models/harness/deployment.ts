@@ -165,8 +165,8 @@ export class Deployment {
     await this.#moveTo(standby);
   }
 
-  async failOver(isCopied?: IsCopied): Promise<void> {
-    await this.#moveTo(await this.#failOver(isCopied));
+  async failOver(isCopied?: IsCopied, flags: readonly string[] = []): Promise<void> {
+    await this.#moveTo(await this.#failOver(isCopied, flags));
   }
 
   /** Fails over, runs `action` on the standby, and takes its changes back to the first node. */
@@ -226,9 +226,9 @@ export class Deployment {
     await awaitLeaders(node);
   }
 
-  async #failOver(isCopied?: IsCopied): Promise<Node> {
+  async #failOver(isCopied?: IsCopied, flags: readonly string[] = []): Promise<Node> {
     const standby = await this.#mirror(isCopied);
-    await run(standby, ["mirror", "failover", "--topics", pattern, "--yes"]);
+    await run(standby, ["mirror", "failover", "--topics", pattern, "--yes", ...flags]);
     return standby;
   }
 
