@@ -8,10 +8,21 @@ import { callApi, checkNodeId, type ClusterTarget, findHttpAddress } from "./clu
 import { CommandError, CommandExit } from "./command_error.ts";
 import { colorize, type Format, printMessage, show } from "./terminal.ts";
 
+interface NodeLinks {
+  readonly node: number;
+  /** The API of an older node leaves it out. */
+  readonly links?: ClusterHealth["nodes"][number]["links"];
+}
+
 export async function links(target: ClusterTarget, format: Format, node?: string): Promise<void> {
   const only = node === undefined ? null : Number(checkNodeId(node));
   const address = await findHttpAddress(target);
-  const { nodes } = await callApi<ClusterHealth>(target, address, "/v1/cluster/health");
+  const health = await callApi<{ nodes: readonly NodeLinks[] }>(
+    target,
+    address,
+    "/v1/cluster/health",
+  );
+  const nodes = health.nodes.map(({ node, links = [] }) => ({ node, links }));
   if (only !== null && !nodes.some((each) => each.node === only))
     throw new CommandError(
       CommandExit.notFound,
@@ -34,6 +45,6 @@ export async function links(target: ClusterTarget, format: Format, node?: string
   );
   if (nodes.length > 1 && silent.length > 0)
     printMessage(
-      `no links are reported by ${nodeList(silent.map((each) => each.node))}; a node must be online, connected, on Linux and at least 0.11.0`,
+      `no links are reported by ${nodeList(silent.map((each) => each.node))}; a node must be online, connected and on Linux, and both it and ${address} must run at least 0.11.0`,
     );
 }
