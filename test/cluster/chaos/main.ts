@@ -4,11 +4,12 @@ import { mkdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { Argument, Command } from "commander";
 import { compileThrottledDevice } from "../../harness/disks/throttled_device.ts";
+import { enterNamespace, installEmulator } from "../../harness/network/emulated_links.ts";
 import { exitOnSignals } from "../../harness/process/child.ts";
 import { installBackend } from "../../harness/servers/object_stores.ts";
 import { previousExecutable } from "../../harness/tools/releases.ts";
 import { cacheDir, needTool, run } from "../../harness/tools/tools.ts";
-import { enterNamespace } from "./cluster/network.ts";
+import { createFilter } from "./cluster/network.ts";
 import { faults, faultsOf } from "./faults/faults.ts";
 import { defaults, type Plan, presets } from "./presets.ts";
 import { runScenario } from "./scenario.ts";
@@ -63,9 +64,12 @@ try {
 installBackend(plan.backend);
 if (plan.isThrottled) compileThrottledDevice();
 if (plan.faults.includes("extents")) needTool("gcc", "gcc libc6-dev");
+if (plan.hasNamespaces) installEmulator();
 needTool("ip", "iproute2");
+needTool("nft", "nftables");
 needTool("mkfs.ext4", "e2fsprogs");
 await enterNamespace();
+createFilter();
 exitOnSignals();
 
 // A power cut still discards whatever the file system in an image has not synced. The mount is private

@@ -47,6 +47,8 @@ export interface Source {
   readonly seed: number;
   readonly topic: string;
   readonly partition: number;
+  /** One record in this many has between 0.5 and 1 MB. By default, none has. */
+  readonly largeInterval?: number | undefined;
 }
 
 /**
@@ -55,7 +57,10 @@ export interface Source {
  */
 const firstTimestamp = Date.now() - 3_600_000;
 
-function valueSize(random: Random): number {
+function valueSize(random: Random, { partition, largeInterval }: Source, sequence: number): number {
+  // The partitions take turns, and the first starts early.
+  if (largeInterval !== undefined && sequence % largeInterval === 10 + 30 * partition)
+    return partition % 2 === 0 ? 1_000_000 : 500_001 + random.below(500_000);
   if (random.chance(2)) return 20_000 + random.below(40_000);
   return random.chance(30) ? random.below(20) : 100 + random.below(1500);
 }
@@ -66,7 +71,7 @@ export function recordOf(source: Source, sequence: number): NewRecord {
     source.seed ^ Bun.hash.crc32(source.topic),
     source.partition * 7919 + sequence,
   );
-  const value = Buffer.alloc(valueSize(random));
+  const value = Buffer.alloc(valueSize(random, source, sequence));
   let at = 0;
   for (; at + 4 <= value.length; at += 4) value.writeInt32LE(random.word(), at);
   for (; at < value.length; at += 1) value[at] = random.word();

@@ -24,6 +24,8 @@ interface Sizes {
   /** The longest allowed time between two transactions. */
   readonly pauseMsMax?: number;
   readonly outageMs?: number;
+  /** How long the workloads run undisturbed after the machines have moved apart. */
+  readonly distanceMs?: number;
   /** How long a job of the queue stays locked. */
   readonly lockMs?: number;
   /** 1 holds a fault until its alert fires. */
@@ -132,6 +134,22 @@ export const presets: Readonly<Record<string, Preset>> = {
     ...{ nodeCounts: [2, 2, 2], sizes: { clients: 0, partitions: 6 } },
     recoveryMsMax: 60_000,
     full: { faults: "machine=3,shutdown=3", nodeCounts: [4, 4, 4], sizes: { partitions: 12 } },
+  },
+  distance: {
+    description: "large records and a mirror on emulated links, where only faults change a leader",
+    workloads: "large-records,stable-leaders",
+    faults: "regions,leader,wipe,zones,leader,slow-link",
+    machines: 5,
+    hasNamespaces: true,
+    waitsForHealth: true,
+    volumeSize: "1G",
+    isInMemory: true,
+    faultMs: [1000, 3000],
+    forbiddenLogs: /"node-isolated"/,
+    full: {
+      faults: "regions,leader=2,wipe,application,continents,leader,wipe,zones,leader=2,wipe,slow-link",
+      sizes: { distanceMs: 60_000 },
+    },
   },
   compaction: {
     description: "a node that missed the tombstones brings no key back",

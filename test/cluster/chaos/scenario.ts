@@ -136,6 +136,9 @@ class Scenario {
       workloads: this.#workloads,
       victim: this.#random.pick(members.all),
       inTurn: (choices) => elementAt(choices, count % choices.length),
+      announce: (victims) => {
+        for (const workload of this.#workloads) workload.beforeHit?.(victims);
+      },
       hold: async (victims) => {
         if (silenced === "victims") this.#monitor.expectSilence(victims ?? [], startedAt);
         if (victims?.length) report(`  of machine ${victims.map(({ id }) => id).join(" and ")}`);

@@ -44,6 +44,8 @@ export interface Workload {
   beforeFault?(round: number, fault: string): Promise<void>;
   /** Called as a fault begins. The result is called when its round ends, and returns a figure to print. */
   measureFault?(): () => string;
+  /** Called by the faults that kill, wipe or slow down machines, just before they do. */
+  beforeHit?(victims: readonly Member[]): void;
   /** Called by a fault that leaves the other machines a quorum. It heals only after this returns. */
   duringFault?(fault: string, victims: readonly Member[]): Promise<void>;
   /** Called when every workload has made progress again. */
@@ -63,6 +65,8 @@ export interface Round extends Fixture {
   readonly victim: Member;
   /** Returns the first choice when this kind of fault first occurs, the second next time, and so on. */
   readonly inTurn: <T extends {}>(choices: readonly T[]) => T;
+  /** Calls each `beforeHit`. */
+  readonly announce: (victims: readonly Member[]) => void;
   /** Waits for the duration of a fault, and with `victims` also for each `duringFault`. */
   readonly hold: (victims?: readonly Member[]) => Promise<void>;
   /** Waits for the progress of every workload. */

@@ -39,7 +39,7 @@ const rules = {
     ["Allow", "Read", "Topic", "jobs"],
     ["Allow", "Read", "Group", "workers"],
   ],
-  mirror: ["invoices.", "postgres."].flatMap((prefix): Rule[] => [
+  mirror: ["invoices.", "postgres.", "records-"].flatMap((prefix): Rule[] => [
     ["Allow", "Read", "Topic", prefix],
     ["Allow", "DescribeConfigs", "Topic", prefix],
   ]),

@@ -7,6 +7,7 @@ import { writeFileSync, writeSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import { cloudLimits } from "../../../harness/disks/throttled_device.ts";
+import { type EmulatedHost, EmulatedNetwork } from "../../../harness/network/emulated_links.ts";
 import { scratchDir } from "../../../harness/process/child.ts";
 import { treeOf } from "../../../harness/process/proc.ts";
 import { Pki } from "../../../harness/servers/pki.ts";
@@ -15,7 +16,7 @@ import { Server } from "../../../harness/servers/server.ts";
 import { until } from "../../../harness/until.ts";
 import type { Random } from "../payload.ts";
 import { type LossMode, Volume } from "../volume.ts";
-import { type Endpoint, Namespace } from "./network.ts";
+import type { Endpoint } from "./network.ts";
 
 export type Settings = Readonly<Record<string, string | number>>;
 
@@ -31,7 +32,7 @@ export interface Layout {
   readonly isThrottled?: boolean;
   /** TLS, logins and ACLs. */
   readonly isSecure?: boolean;
-  /** Gives each machine a network namespace instead of a loopback address. */
+  /** Gives each machine a network namespace with an emulated link, instead of a loopback address. */
   readonly hasNamespaces?: boolean;
 }
 
@@ -42,7 +43,7 @@ export class Member implements Endpoint {
   readonly id: number;
   readonly gid: number;
   readonly host: string;
-  readonly namespace: Namespace | undefined;
+  readonly namespace: EmulatedHost | undefined;
   readonly rack: string | undefined;
   readonly nodes: readonly number[];
   readonly server: Server;
@@ -196,13 +197,13 @@ export class Members {
   readonly rotationSteps: (() => Promise<unknown>)[] = [];
   readonly #layout: Layout;
   readonly #settings: Settings;
-  readonly #namespaces: readonly Namespace[];
+  readonly #namespaces: readonly EmulatedHost[];
   readonly #initialHosts: readonly string[];
 
-  private constructor(layout: Layout, settings: Settings) {
+  private constructor(layout: Layout, settings: Settings, network: EmulatedNetwork | null) {
     this.#layout = layout;
     this.#settings = settings;
-    this.#namespaces = layout.hasNamespaces ? Namespace.connect(layout.machines) : [];
+    this.#namespaces = network?.hosts ?? [];
     this.#initialHosts = Array.from(
       { length: layout.machines },
       (_, i) => this.#endpoint(i + 1).host,
@@ -211,7 +212,8 @@ export class Members {
 
   /** Does not start the machines. */
   static async create(layout: Layout, settings: Settings): Promise<Members> {
-    const members = new Members(layout, settings);
+    const network = layout.hasNamespaces ? await EmulatedNetwork.create(layout.machines) : null;
+    const members = new Members(layout, settings, network);
     if (layout.isSecure) {
       const added = members.#endpoint(layout.machines + 1).host;
       const hosts = ["127.0.0.1", ...members.#initialHosts, added];
@@ -224,7 +226,7 @@ export class Members {
 
   #endpoint(id: number): Endpoint {
     const namespace = this.#namespaces[id - 1];
-    return { gid: 20_000 + id, host: namespace?.host ?? `127.0.0.${10 + id}`, namespace };
+    return { gid: 20_000 + id, host: namespace?.address ?? `127.0.0.${10 + id}`, namespace };
   }
 
   /** Returns a stopped machine with an empty volume, at the address of machine `addressId`. */
@@ -242,10 +244,11 @@ export class Members {
       "cluster.bootstrap_servers": this.#initialHosts.map((host) => `${host}:${ports.peer}`).join(),
       ...(rack && { "kafka.broker_rack": rack }),
       ...(memoryBytesPerNode && { "server.memory_limit": nodeCount * memoryBytesPerNode }),
-      ...(hasNamespaces && {
-        "cluster.secret": "a secret for machines in network namespaces",
-        "security.insecure_listeners": "kafka,http,peer",
-      }),
+      ...(hasNamespaces &&
+        this.pki === null && {
+          "cluster.secret": "a secret for machines in network namespaces",
+          "security.insecure_listeners": "kafka,http,peer",
+        }),
       ...this.pki?.settings,
       ...this.#settings,
     };

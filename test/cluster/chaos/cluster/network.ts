@@ -3,8 +3,7 @@
 // namespace.
 
 import { ok } from "node:assert/strict";
-import { mkdirSync } from "node:fs";
-import { needRoot } from "../../../harness/tier.ts";
+import type { EmulatedHost } from "../../../harness/network/emulated_links.ts";
 import { needTool, run } from "../../../harness/tools/tools.ts";
 
 const table = "chaos";
@@ -12,7 +11,7 @@ const table = "chaos";
 export interface Endpoint {
   readonly gid: number;
   readonly host: string;
-  readonly namespace: Namespace | undefined;
+  readonly namespace: EmulatedHost | undefined;
 }
 
 /** Drop all packets, reset connections, or lose 30% of packets. */
@@ -24,27 +23,10 @@ const verdicts: Readonly<Record<LinkFault, string>> = {
   lose: "numgen random mod 100 < 30 drop",
 };
 
-/**
- * Re-executes this program in a namespace that has only loopback. The call returns in the child;
- * the parent exits with the child's exit code.
- */
-export async function enterNamespace(): Promise<void> {
-  needRoot("filter packets in a network namespace");
-  needTool("nft", "nftables");
-  if (process.env["CHAOS_NAMESPACE"] === "1") {
-    run([needTool("ip", "iproute2"), "link", "set", "lo", "up"], ".");
-    // Propagate unmounts to the nodes' mount namespaces.
-    run(["mount", "--make-rshared", "/"], ".");
-    filter(`add table inet ${table}`);
-    filter(`add chain inet ${table} out { type filter hook output priority 0; }`);
-    return;
-  }
-  const child = Bun.spawn(["unshare", "--net", "--mount", ...process.argv], {
-    env: { ...process.env, CHAOS_NAMESPACE: "1" },
-    stdio: ["inherit", "inherit", "inherit"],
-  });
-  for (const signal of ["SIGINT", "SIGTERM"] as const) process.on(signal, () => child.kill(signal));
-  process.exit(await child.exited);
+/** Requires `enterNamespace`. */
+export function createFilter(): void {
+  filter(`add table inet ${table}`);
+  filter(`add chain inet ${table} out { type filter hook output priority 0; }`);
 }
 
 function filter(command: string): void {
@@ -73,43 +55,4 @@ export function isolate(nodes: readonly Endpoint[]): void {
 
 export function heal(): void {
   filter(`flush chain inet ${table} out`);
-}
-
-/** A machine's own network namespace, with a cable to a bridge in this process's namespace. */
-export class Namespace {
-  readonly host: string;
-  /** Runs the command that follows it inside the namespace. */
-  readonly prefix: readonly string[];
-  readonly #cable: string;
-
-  /** Requires `enterNamespace`, whose end also removes these namespaces. */
-  static connect(count: number): readonly Namespace[] {
-    mkdirSync("/run/netns", { recursive: true });
-    run(["mount", "-t", "tmpfs", "tmpfs", "/run/netns"], ".");
-    ip("link add name switch type bridge");
-    ip("address add 10.94.0.254/24 dev switch");
-    ip("link set switch up");
-    return Array.from({ length: count }, (_, i) => new Namespace(i + 1));
-  }
-
-  private constructor(id: number) {
-    const name = `machine${id}`;
-    this.host = `10.94.0.${id}`;
-    this.prefix = ["nsenter", `--net=/run/netns/${name}`];
-    this.#cable = `cable${id}`;
-    ip(`netns add ${name}`);
-    ip(`link add name ${this.#cable} type veth peer name eth0 netns ${name}`);
-    ip(`link set ${this.#cable} master switch up`);
-    ip(`-n ${name} address add ${this.host}/24 dev eth0`);
-    for (const device of ["lo", "eth0"]) ip(`-n ${name} link set ${device} up`);
-  }
-
-  /** While the cable is unplugged, packets vanish and no connection is reset. */
-  setPlugged(isPlugged: boolean): void {
-    ip(`link set ${this.#cable} ${isPlugged ? "up" : "down"}`);
-  }
-}
-
-function ip(command: string): void {
-  run([needTool("ip", "iproute2"), ...command.split(" ")], ".");
 }

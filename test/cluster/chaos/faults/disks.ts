@@ -49,8 +49,9 @@ export const diskFaults = {
   },
 
   /** The operator replaces a disk with an empty one. */
-  async wipe({ access, victim, hold }) {
+  async wipe({ access, victim, hold, announce }) {
     await access.waitForHealth();
+    announce([victim]);
     await victim.wipe();
     await victim.startWith("PYRALOG_CLUSTER_REPLACE_NODE=true");
     await hold([victim]);

@@ -10,6 +10,7 @@ import { disrupt, heal, isolate } from "../cluster/network.ts";
 import { report, waitFor } from "../tasks.ts";
 import type { Fault, Round } from "../workload.ts";
 import { cutPower, diskFaults } from "./disks.ts";
+import { linkFaults } from "./links.ts";
 import { operations } from "./operations.ts";
 
 export const faults = {
@@ -186,6 +187,7 @@ export const faults = {
   },
 
   ...diskFaults,
+  ...linkFaults,
   ...operations,
 } satisfies Record<string, Fault>;
 
@@ -207,7 +209,8 @@ export function faultsOf(text: string): FaultName[] {
   });
 }
 
-async function kill({ hold }: Round, victim: Member): Promise<void> {
+async function kill({ hold, announce }: Round, victim: Member): Promise<void> {
+  announce([victim]);
   await victim.kill();
   await hold([victim]);
   await victim.server.start();

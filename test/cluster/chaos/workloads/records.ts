@@ -18,6 +18,11 @@ const partitions = 4;
 export async function startRecords(fixture: Fixture): Promise<Workload> {
   let [topicCount, verifiedCount] = [1, 0];
   let load = await startLoad(fixture, "records-1");
+  const verify = async (): Promise<number> => {
+    verifiedCount += (await load.finish()).length;
+    await fixture.access.admin.deleteTopic(load.topic);
+    return verifiedCount;
+  };
   return {
     get topics() {
       return [load.topic];
@@ -34,26 +39,42 @@ export async function startRecords(fixture: Fixture): Promise<Workload> {
       await waitForGrowth("the majority accepts records", acked, 1, fixture.plan.recoveryMsMax);
     },
     async checkpoint() {
-      verifiedCount += await load.finish();
+      await verify();
       topicCount += 1;
       load = await startLoad(fixture, `records-${topicCount}`);
     },
-    finish: async () => `${verifiedCount + (await load.finish())} records read back in order`,
+    finish: async () => `${await verify()} records read back in order`,
   };
 }
 
-async function startLoad({ access, plan, seed, tasks }: Fixture, topic: string) {
+interface LoadOptions {
+  readonly configs?: Readonly<Record<string, string>>;
+  /** For each partition. By default, each step fills the window. */
+  readonly recordsPerStep?: number;
+  readonly largeInterval?: number;
+}
+
+export async function startLoad(
+  { access, plan, seed, tasks }: Fixture,
+  topic: string,
+  { configs = {}, recordsPerStep = inFlightMax, largeInterval }: LoadOptions = {},
+) {
   const { restMs = 300, replicas } = plan.sizes;
   // Unsynced records may then be lost (docs/concepts/durability.md), so only the order is checked.
   const mayLose =
     plan.settings["replication.durability"] === "os" && plan.faults.includes("blackout");
   const client = new Client({ ...access.optionsOf("load"), connectTimeoutMs: 1000 });
-  await client.admin.createTopic({ name: topic, partitions, ...(replicas && { replicas }) });
+  await client.admin.createTopic({
+    name: topic,
+    partitions,
+    configs,
+    ...(replicas && { replicas }),
+  });
   const verdict = new Verdict();
   const check = () => ok(mayLose || verdict.clean, verdict.messages.join("\n"));
   const histories = Array.from(
     { length: partitions },
-    (_, partition) => new PartitionHistory({ seed, topic, partition }, verdict),
+    (_, partition) => new PartitionHistory({ seed, topic, partition, largeInterval }, verdict),
   );
   const producer = client.producer({ lingerMs: 2, deliveryTimeoutMs: deadlineMs });
   const send = (history: PartitionHistory): void => {
@@ -70,8 +91,10 @@ async function startLoad({ access, plan, seed, tasks }: Fixture, topic: string) 
   };
   const stop = tasks.repeat(`the history of ${topic}`, restMs, () => {
     check();
-    for (const history of histories)
-      for (let count = history.pending.length; count < inFlightMax; count += 1) send(history);
+    for (const history of histories) {
+      const count = Math.min(recordsPerStep, inFlightMax - history.pending.length);
+      for (let i = 0; i < count; i += 1) send(history);
+    }
     return producer.waitForCapacity();
   });
   const consumer = client.consumer([{ topic }], { maxWaitMs: 100, retryMs: deadlineMs });
@@ -81,8 +104,8 @@ async function startLoad({ access, plan, seed, tasks }: Fixture, topic: string) 
         for (const record of records) histories[partition]?.recordRead(copyRecord(record));
     });
 
-  /** Returns the number of records read. */
-  async function finish(): Promise<number> {
+  /** Returns the size of each value that it has read. */
+  async function finish(): Promise<number[]> {
     await stop();
     await producer.close();
     consumer.close();
@@ -102,9 +125,8 @@ async function startLoad({ access, plan, seed, tasks }: Fixture, topic: string) 
     }
     for (const [i, history] of histories.entries()) history.check(elementAt(found, i));
     check();
-    await client.admin.deleteTopic(topic);
     await client.close();
-    return found.reduce((sum, { records }) => sum + records.length, 0);
+    return found.flatMap(({ records }) => records.map(({ value }) => value?.length ?? 0));
   }
   return { topic, acked: () => histories.map(({ acked }) => acked), finish };
 }

@@ -1,4 +1,4 @@
-// `pyralog mirror` copies the cluster's transactional, tiered topics to one more node. Compacted topics
+// `pyralog mirror` copies topics of the cluster to one more node. Compacted topics
 // are left out: a mirror rightly stops if a fault outlasts their short delete.retention.ms.
 
 import { deepEqual, equal } from "node:assert/strict";
@@ -16,7 +16,11 @@ import { Application } from "./application.ts";
 import { deadlineMs, waitFor } from "../tasks.ts";
 import type { Fixture, Workload } from "../workload.ts";
 
-const topics = [...copysetStrategies.map((each) => `invoices.${each}`), "postgres.public.journal"];
+/** The workloads billing and change-capture create these transactional, tiered topics. */
+const billingTopics = [
+  ...copysetStrategies.map((each) => `invoices.${each}`),
+  "postgres.public.journal",
+];
 
 type Partitions = readonly { readonly topic: string; readonly partition: number }[];
 
@@ -27,6 +31,7 @@ export class Standby implements Workload {
   readonly #mirror: (...args: string[]) => string[];
 
   private constructor(fixture: Fixture, server: Server, command: string[], partitions: Partitions) {
+    const topics = [...new Set(partitions.map(({ topic }) => topic))];
     const flags = ["--from", "cluster", "-b", server.address, "--topics", topics.join()];
     this.#mirror = (...args) => [...command, "mirror", ...args, ...flags];
     this.#client = new Client({ bootstrap: [server.address], retryMs: deadlineMs });
@@ -34,8 +39,12 @@ export class Standby implements Workload {
     this.applications.push(new Application(fixture, "mirror", this.#mirror("run", "--no-groups")));
   }
 
-  /** Must follow the workloads billing and change-capture, which create its topics. */
-  static async start(this: void, fixture: Fixture): Promise<Standby> {
+  /** The topics must exist. */
+  static async start(
+    this: void,
+    fixture: Fixture,
+    topics: readonly string[] = billingTopics,
+  ): Promise<Standby> {
     const { access, cleanup, logFolder } = fixture;
     const node = { "server.memory_limit": "512MiB", "storage.segment_max_size": 16 * 1024 ** 2 };
     const server = cleanup.adopt(await Server.start({ node }), (each) => {
@@ -64,9 +73,9 @@ export class Standby implements Workload {
     return standby;
   }
 
-  async #readEnds(): Promise<readonly number[]> {
+  async #readEnds({ admin }: Pick<Client, "admin"> = this.#client): Promise<readonly number[]> {
     const queries = this.#partitions.map((each) => ({ ...each, timestamp: Time.latest }));
-    return (await this.#client.admin.offsets(queries)).map(({ offset }) => offset);
+    return (await admin.offsets(queries)).map(({ offset }) => offset);
   }
 
   async waitForProgress(): Promise<void> {
@@ -76,6 +85,13 @@ export class Standby implements Workload {
       const stalled = this.#partitions.filter((_, i) => ends[i] === elementAt(before, i));
       return stalled.length === 0 || stalled;
     });
+  }
+
+  async waitForEndsOf(source: Pick<Client, "admin">): Promise<void> {
+    const ends = await this.#readEnds(source);
+    await waitFor("the mirror has caught up", async () =>
+      Bun.deepEquals(await this.#readEnds(), ends),
+    );
   }
 
   /** `verify` also fails if the copy lacks records. */

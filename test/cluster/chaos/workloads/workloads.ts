@@ -20,6 +20,7 @@ import { Hostile } from "./hostile.ts";
 import { startHttpRetries } from "./http_retries.ts";
 import { HttpService } from "./http_service.ts";
 import { startKafkaJs } from "./kafkajs.ts";
+import { startLargeRecords } from "./large_records.ts";
 import { startLargeTable } from "./large_table.ts";
 import { startLedger } from "./ledger.ts";
 import { startMirror } from "./mirror.ts";
@@ -31,6 +32,7 @@ import { Queue } from "./queue.ts";
 import { startRecords } from "./records.ts";
 import { startResources } from "./resources.ts";
 import { startRetention } from "./retention.ts";
+import { startStableLeaders } from "./stable_leaders.ts";
 import { Standby } from "./standby.ts";
 import { Tables, tableSettings } from "./table.ts";
 import { Tiered, tieredSettings } from "./tiered.ts";
@@ -44,6 +46,8 @@ const needKcat = () => needTool("kcat", "kcat");
 
 export const workloadKinds: Readonly<Record<string, WorkloadKind>> = {
   records: { start: startRecords },
+  "large-records": { start: startLargeRecords, needs: ["security"] },
+  "stable-leaders": { start: startStableLeaders },
   "bun-client": ownClientOn("bun"),
   "node-client": ownClientOn("node"),
   archive: { start: startArchive },
