@@ -13,6 +13,7 @@ import { benchHttp } from "./cases/http.ts";
 import { benchKeys, keyWorkloads } from "./cases/keys.ts";
 import { benchLatency } from "./cases/latency.ts";
 import { benchLeaderDisk } from "./cases/leader_disk.ts";
+import { benchNetwork } from "./cases/network.ts";
 import { benchOtherLogs } from "./cases/other_logs.ts";
 import { benchPartitions } from "./cases/partitions.ts";
 import { benchReads, readWorkloads } from "./cases/reads.ts";
@@ -35,6 +36,7 @@ import { benchTypical, typicalWorkloads } from "./cases/typical.ts";
 import type { Choices, Options } from "./harness/options.ts";
 import { type Server, withServers } from "./harness/servers.ts";
 import { loads as httpLoads } from "./http/loads.ts";
+import { networkWorkloads } from "./network/workloads.ts";
 
 interface Case extends Choices {
   readonly description: string;
@@ -130,6 +132,13 @@ export const cases: Readonly<Record<string, Case>> = {
     ]),
     nodes: [3],
     vs: brokers,
+  },
+  network: {
+    description: "repairs, workers, writes and a crash on emulated links; needs root",
+    run: benchNetwork,
+    workloads: networkWorkloads,
+    nodes: [3],
+    vs: ["kafka", "baseline"],
   },
   cold: {
     description: "failover, rejoin and rebuild with 3 GB per node at 3,000 IOPS; needs root",

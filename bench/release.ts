@@ -57,6 +57,7 @@ const steps: readonly (readonly [args: string, sizes?: string])[] = [
   ["failover --workload drop-controller"],
   ["failover --workload freeze-leader"],
   ["failover --workload freeze-controller"],
+  ["network"],
   ["crash"],
   ["startup"],
   ["test-start", "--pairs 5"],

@@ -20,12 +20,12 @@ import { type SystemName, startSystem } from "../systems/systems.ts";
 import { compare, type Side } from "../harness/rounds.ts";
 import { controllerOf } from "../harness/servers.ts";
 
-const topic = "failover";
+const failoverTopic = "failover";
 const recoveredMsMax = 60_000;
 /** The retry interval, which is the resolution of `firstWrite`. */
 const pauseMs = 5;
 
-interface Target {
+export interface Target {
   readonly partition: number;
   readonly victim: Member;
 }
@@ -36,8 +36,12 @@ function memberOf(system: System, node: number): Member {
   return member;
 }
 
-/** Picks a partition whose leader is, or is not, the controller. */
-async function findTarget(system: System, isController: boolean): Promise<Target> {
+/** Creates the topic, and picks a partition whose leader is, or is not, the controller. */
+export async function findTarget(
+  system: System,
+  isController: boolean,
+  topic: string,
+): Promise<Target> {
   const client = await KafkaClient.connect(system.address);
   try {
     await client.createTopic(
@@ -74,7 +78,7 @@ async function firstWrite(
     .map(async ({ address }) => {
       while (!isDone && performance.now() < startMs + recoveredMsMax) {
         const client = await KafkaClient.connect(address);
-        const { error } = await produce(client.connection, topic, partition, batch);
+        const { error } = await produce(client.connection, failoverTopic, partition, batch);
         client.close();
         if (error === 0) return performance.now() - startMs;
         await Bun.sleep(pauseMs);
@@ -122,12 +126,12 @@ async function measureDrop(system: System, target: Target): Promise<number> {
 }
 
 async function measureGap(system: System, workload: string): Promise<number> {
-  const target = await findTarget(system, workload.endsWith("controller"));
+  const target = await findTarget(system, workload.endsWith("controller"), failoverTopic);
   if (workload.startsWith("drop")) return measureDrop(system, target);
   if (workload.startsWith("freeze"))
     return firstWrite(system, target, () => target.victim.kill("SIGSTOP"));
   const addresses = system.members.map(({ address }) => address);
-  const load = await steadyProducer(addresses, topic, target.partition);
+  const load = await steadyProducer(addresses, failoverTopic, target.partition);
   return load.gapAfter(() => target.victim.kill("SIGKILL"));
 }
 

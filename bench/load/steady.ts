@@ -21,7 +21,7 @@ export interface SteadyLoad {
 }
 
 /** Folder for PYTHONPATH. */
-function confluentKafka(): string {
+export function confluentKafka(): string {
   return cached(`confluent-kafka-${confluentVersion}`, (scratch) => {
     const python = needTool("python3", "python3-pip");
     const requirement = `confluent-kafka==${confluentVersion}`;

@@ -7,6 +7,7 @@ import { singleWriteWorkloads } from "../cases/saturation.ts";
 import { connectionCount, loads } from "../http/loads.ts";
 import { drawChart } from "./chart.ts";
 import { format, rangeOf, summarize, table } from "./markdown.ts";
+import { networkSection } from "./network.ts";
 import { type Measurements, resultsPath } from "./results.ts";
 import { labelOf, type Row, rowOf } from "./rows.ts";
 import { sizingSections } from "./sizing.ts";
@@ -219,7 +220,7 @@ ${failovers}
 
 A frozen process is given \`raft.pause_grace_ms\` to continue, so that a short pause does not move its partitions. After a crash, clients notice at once that their connection is closed. After the other two faults, a client that is connected to the failed node also waits for its own request timeout.
 
-## HTTP and gRPC
+${networkSection(measured, tableOf)}## HTTP and gRPC
 
 In this table, up to ${connectionCount} clients send requests to one node, as fast as it responds. In the last two rows, the clients use all three nodes of a cluster with three replicas, and the CPU is that of all nodes. A record is a JSON object of about 250 bytes with a key, and every write is synced to disk. The last column shows what the libraries alone cost. It is measured on a server whose Elysia route or Connect handler receives the same requests and returns a prepared response.
 

@@ -1,11 +1,11 @@
-// Runs Apache Kafka for benchmarks, as combined broker and controller KRaft nodes on loopback.
+// Runs Apache Kafka for benchmarks, as combined broker and controller KRaft nodes.
 
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { freePort, scratchDir } from "../../test/harness/process/child.ts";
 import { kafkaLibs, kafkaVersion } from "../../test/harness/tools/kafka_jars.ts";
 import { needJava, run } from "../../test/harness/tools/tools.ts";
-import { type System, type LaunchConfig, type NodeConfig, startServer } from "./system.ts";
+import { hostOf, type System, type LaunchConfig, type NodeConfig, startServer } from "./system.ts";
 
 const quiet = ["-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"];
 
@@ -52,14 +52,17 @@ function minIsrOf(replicationFactor: number): number {
 function properties(options: KafkaOptions, dataDir: string, port: number): string {
   const { id, peerPorts, replicationFactor } = options.node ?? singleNode();
   const controllerPort = peerPorts[id - 1];
-  const voters = peerPorts.map((each, index) => `${index + 1}@127.0.0.1:${each}`);
+  const voters = peerPorts.map(
+    (each, index) => `${index + 1}@${hostOf(options.node, index + 1)}:${each}`,
+  );
+  const host = hostOf(options.node);
   const minIsr = String(minIsrOf(replicationFactor));
   const settings: Record<string, string> = {
     "process.roles": "broker,controller",
     "node.id": String(id),
     "controller.quorum.voters": voters.join(","),
-    listeners: `PLAINTEXT://127.0.0.1:${port},CONTROLLER://127.0.0.1:${controllerPort}`,
-    "advertised.listeners": `PLAINTEXT://127.0.0.1:${port}`,
+    listeners: `PLAINTEXT://${host}:${port},CONTROLLER://${host}:${controllerPort}`,
+    "advertised.listeners": `PLAINTEXT://${host}:${port}`,
     "inter.broker.listener.name": "PLAINTEXT",
     "controller.listener.names": "CONTROLLER",
     "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT",
@@ -109,7 +112,7 @@ export function prepare(options: KafkaOptions = {}): LaunchConfig {
     command: [java, ...memory, ...serverFlags, ...quiet, ...classPath, "kafka.Kafka", config],
     folder,
     dataDir,
-    address: `127.0.0.1:${port}`,
+    address: `${hostOf(options.node)}:${port}`,
   };
 }
 

@@ -6,6 +6,7 @@ import { scratchDir } from "../../test/harness/process/child.ts";
 import { root } from "../../test/harness/tools/tools.ts";
 import {
   type Durability,
+  hostOf,
   type System,
   type LaunchConfig,
   type NodeConfig,
@@ -51,12 +52,20 @@ function newestMillis(folder: string): number {
     .reduce((newest, name) => Math.max(newest, statSync(join(folder, name)).mtimeMs), 0);
 }
 
-function clusterSettings({ id, peerPorts }: NodeConfig): readonly string[] {
+/** A node that listens beyond loopback needs these. */
+const networkSettings = [
+  "cluster.secret=a secret for nodes in network namespaces",
+  "security.insecure_listeners=kafka,peer",
+];
+
+function clusterSettings(node: NodeConfig): readonly string[] {
+  const peers = node.peerPorts.map((port, index) => `${hostOf(node, index + 1)}:${port}`);
   return [
-    `server.node_id=${id}`,
-    `server.peer_addr=127.0.0.1:${peerPorts[id - 1]}`,
-    "server.replication_addr=127.0.0.1:0",
-    `cluster.bootstrap_servers=${peerPorts.map((port) => `127.0.0.1:${port}`).join(",")}`,
+    `server.node_id=${node.id}`,
+    `server.peer_addr=${peers[node.id - 1]}`,
+    `server.replication_addr=${hostOf(node)}:0`,
+    `cluster.bootstrap_servers=${peers.join(",")}`,
+    ...(node.hosts === undefined ? [] : networkSettings),
   ];
 }
 
@@ -70,7 +79,7 @@ export function prepare(options: PyralogOptions = {}): LaunchConfig {
   const durability = options.durability ?? "fsync";
   const { node } = options;
   const settings = [
-    `server.bind_addr=127.0.0.1:${port}`,
+    `server.bind_addr=${hostOf(node)}:${port}`,
     "server.http_addr=off",
     `server.data_dir=${dataDir}`,
     `replication.durability=${durability}`,
@@ -86,7 +95,7 @@ export function prepare(options: PyralogOptions = {}): LaunchConfig {
     dataDir,
     command: [...command, ...settings.flatMap((setting) => ["--set", setting])],
     folder,
-    address: port === 0 ? undefined : `127.0.0.1:${port}`,
+    address: port === 0 ? undefined : `${hostOf(node)}:${port}`,
     addressIn: /Kafka\s+(\S+:\d+)/,
   };
 }

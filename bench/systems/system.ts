@@ -32,6 +32,13 @@ export interface NodeConfig {
   /** The peer ports of all nodes, ordered by ID. */
   readonly peerPorts: readonly number[];
   readonly replicationFactor: number;
+  /** The IP addresses of all nodes, ordered by ID. Default: loopback. */
+  readonly hosts?: readonly string[] | undefined;
+}
+
+/** Returns the IP address of the node with this ID. */
+export function hostOf(node: NodeConfig | undefined, id = node?.id ?? 1): string {
+  return node?.hosts?.[id - 1] ?? "127.0.0.1";
 }
 
 /** A server that is configured but not started. */

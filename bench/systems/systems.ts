@@ -1,5 +1,6 @@
 // The systems that `--vs` accepts.
 
+import type { EmulatedHost } from "../../test/harness/network/emulated_links.ts";
 import { freePort, freePorts } from "../../test/harness/process/child.ts";
 import { prepare as prepareEtcd } from "./etcd.ts";
 import { prepare as prepareKafka } from "./kafka.ts";
@@ -32,6 +33,8 @@ export interface SystemOptions {
   readonly kafkaMemberSettings?: (node: NodeConfig) => Readonly<Record<string, string>>;
   /** The folder in which the node with this ID, from 1, keeps its files. */
   readonly parentOf?: (id: number) => string;
+  /** One for each member of a Pyralog or Kafka cluster. Default: loopback. */
+  readonly hosts?: readonly EmulatedHost[];
   /** Defaults to 1. The replication factor is the same, up to 3. */
   readonly nodes?: number;
 }
@@ -94,12 +97,14 @@ export function startSystem(name: SystemName, options: SystemOptions): Promise<S
   const ports = freePorts(2 * nodes);
   const peerPorts = ports.slice(nodes);
   const [first, ...others] = ports.slice(0, nodes).map((port, index) => {
-    return prepareMember(name, options, port, {
+    const launch = prepareMember(name, options, port, {
       id: index + 1,
       port,
       peerPorts,
       replicationFactor,
+      hosts: options.hosts?.map(({ address }) => address),
     });
+    return { ...launch, command: [...(options.hosts?.[index]?.prefix ?? []), ...launch.command] };
   });
   if (first === undefined) throw new Error("a cluster needs at least one node");
   return startCluster(first, others, readyDeadlineMs);
