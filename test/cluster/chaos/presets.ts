@@ -147,7 +147,8 @@ export const presets: Readonly<Record<string, Preset>> = {
     faultMs: [1000, 3000],
     forbiddenLogs: /"node-isolated"/,
     full: {
-      faults: "regions,leader=2,wipe,application,continents,leader,wipe,zones,leader=2,wipe,slow-link",
+      faults:
+        "regions,leader=2,wipe,application,continents,leader,wipe,zones,leader=2,wipe,slow-link",
       sizes: { distanceMs: 60_000 },
     },
   },
