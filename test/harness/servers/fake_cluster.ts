@@ -98,6 +98,8 @@ export class FakeCluster {
   readonly versionsMax = new Map<number, number>();
   /** Partitions that no node can read. */
   readonly unreadable = new Set<number>();
+  /** Replaces fields of every health report. */
+  health: Partial<ResponseOf<typeof apis.DescribeHealth>> = {};
   #nextProducer = 100;
   /** How often each fault happened. */
   readonly counts = {
@@ -185,7 +187,7 @@ export class FakeCluster {
       case apis.Metadata.key:
         return reply(apis.Metadata, this.#metadata(this.isolated.has(node)));
       case apis.DescribeHealth.key:
-        return reply(apis.DescribeHealth, this.#health(node));
+        return reply(apis.DescribeHealth, { ...this.#health(node), ...this.health });
       case apis.FindCoordinator.key: {
         // The leader of partition 0 coordinates every group.
         const empty = { errorCode: 0, errorMessage: null, nodeId: nodeId(0), host: "", port: 0 };
