@@ -29,7 +29,7 @@ function start(linkOf: LinkedOptions["linkOf"], options: Partial<LinkedOptions> 
   const strategy = "per_partition";
   const cluster = new LinkedCluster(new SimRandom(1), { nodes: 3, strategy, linkOf, ...options });
   cluster.createTopic("t", 1);
-  const logs: object[] = [];
+  const logs: Record<string, unknown>[] = [];
   cluster.observers.push({ onLog: (_, __, event, fields) => logs.push({ event, ...fields }) });
   const leader = cluster.leaderOf("t", 0);
   const follower = cluster.nodes.find((node) => node !== leader && node !== cluster.controller);
