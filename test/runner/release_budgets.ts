@@ -23,6 +23,7 @@ export const releaseBudgets: readonly Readonly<Record<string, number>>[] = [
     "chaos-keys-small": 80,
     "chaos-delays-small": 40,
     "chaos-tiered-small": 50,
+    "chaos-distance-small": 150,
     "long-powercut": 30,
     "long-kill": 90,
     "long-exactly-once": 360,
