@@ -138,13 +138,15 @@ export const presets: Readonly<Record<string, Preset>> = {
   distance: {
     description: "large records and a mirror on emulated links, where only faults change a leader",
     workloads: "large-records,stable-leaders",
-    faults: "regions,leader,wipe,zones,leader,slow-link",
+    faults: "regions,leader,zones,wipe,slow-link",
     machines: 5,
     hasNamespaces: true,
     waitsForHealth: true,
     volumeSize: "1G",
     isInMemory: true,
     faultMs: [1000, 3000],
+    // A rebalance after a fault moves leaders on purpose.
+    settings: noRebalance,
     forbiddenLogs: /"node-isolated"/,
     full: {
       faults:
