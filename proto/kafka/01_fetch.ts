@@ -12,6 +12,7 @@ import {
   extensionTag,
   int16,
   int32,
+  int64,
   int64Saturated,
   int8,
   leaderEpoch,
@@ -177,6 +178,17 @@ export const Fetch = api("Fetch", {
     isKeyed: bool
       .since(12)
       .tag(extensionTag + 2)
+      .ignorable(),
+    /** With `key`, for one topic: what has happened to its keys. Null unless it is compacted or has grown. */
+    keyHistory: struct({
+      isCompacted: bool,
+      wasCreatedKeyed: bool,
+      growths: array({ fromCount: int32, wall: int64 }),
+    })
+      .since(12)
+      .nullable(12)
+      .default(null)
+      .tag(extensionTag + 4)
       .ignorable(),
   },
 });

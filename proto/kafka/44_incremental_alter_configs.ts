@@ -6,6 +6,7 @@ import {
   api,
   array,
   bool,
+  extensionTag,
   int16,
   int32,
   int8,
@@ -31,6 +32,8 @@ export const IncrementalAlterConfigs = api("IncrementalAlterConfigs", {
     }),
     /** Validate the request without applying it. */
     validateOnly: bool,
+    /** A Pyralog extension: also start the compaction of a keyed topic. */
+    force: bool.since(1).tag(extensionTag).ignorable(),
   },
   response: {
     /** How long the request was throttled by a quota. */

@@ -17,6 +17,7 @@ export * from "./job_protocol/job_actions.ts";
 export * from "./job_protocol/job_sends.ts";
 export * from "./job_protocol/job_waits.ts";
 export * from "./job_protocol/jobs.ts";
+export * from "./keyed_topics.ts";
 export * from "./queue_listing.ts";
 export * from "./queues.ts";
 export * from "./reset.ts";

@@ -119,12 +119,13 @@ function entryOf(
   return { name, value, source, readOnly, documentation };
 }
 
-/** Changes the given configs and leaves the rest. */
+/** Changes the given configs and leaves the rest. Compacting a keyed topic needs `force`. */
 export async function alterConfigs(
   node: Endpoint,
   owner: ConfigOwner,
   changes: ConfigChanges,
   validateOnly = false,
+  { force = false }: { readonly force?: boolean | undefined } = {},
 ): Promise<void> {
   const { resource, subject } = resourceOf(owner);
   const configs = configValuesOf(changes).map((each) => ({
@@ -134,6 +135,7 @@ export async function alterConfigs(
   const { responses } = await node.call("IncrementalAlterConfigs", {
     resources: [{ ...resource, configs }],
     validateOnly,
+    force,
   });
   checkResult(node, responses[0], subject);
 }

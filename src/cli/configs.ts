@@ -23,6 +23,7 @@ interface Options {
   readonly all?: boolean;
   readonly dryRun?: boolean;
   readonly yes?: boolean;
+  readonly force?: boolean;
 }
 
 type Changes = Readonly<Record<string, string | null>>;
@@ -60,7 +61,10 @@ async function apply(
 ): Promise<void> {
   const changes = changesOf(options);
   for (const [name, value] of Object.entries(changes)) requireKnownUnit(name, value ?? "");
-  const deletion = await admin.previewConfigs(owner, changes);
+  const forcing = { force: options.force === true };
+  const deletion = await admin.previewConfigs(owner, changes, forcing);
+  if ("topic" in owner)
+    for (const note of await admin.keys.previewConfigs(owner.topic, changes)) printMessage(note);
   if (options.dryRun === true) {
     if (deletion !== null) printMessage(deletion.summary);
     printMessage("the change is valid; nothing was changed (--dry-run)");
@@ -71,7 +75,7 @@ async function apply(
     if (options.yes === true) printMessage(deletion.summary);
     await confirm(`${deletion.summary} Continue?`, options.yes === true);
   }
-  await admin.configure(owner, changes);
+  await admin.configure(owner, changes, false, forcing);
   for (const [name, value] of Object.entries(changes))
     printMessage(`${label}: ${name} ${value === null ? "reset to its default" : `= ${value}`}`);
 }

@@ -235,6 +235,25 @@ async function checkQueues({ admin }: Client): Promise<Finding[]> {
   }
 }
 
+/** Reports the keyed topics whose histories the cluster's default retention shortens. */
+async function checkKeyedTopics({ admin }: Client): Promise<Finding[]> {
+  try {
+    const { topics } = await admin.cluster();
+    const expiring = await admin.keys.findExpiring(topics.map(({ name }) => name));
+    return expiring.map((name) => ({
+      check: `topic ${name}`,
+      status: "warn",
+      result: "is keyed, and loses its oldest records to the cluster's default retention",
+      next: `keep them: pyralog topic config ${name} --set retention.ms=-1 --set retention.bytes=-1 · or set the retention that you want`,
+    }));
+  } catch (error) {
+    const failure = toCommandError(error);
+    if (failure === null) throw error;
+    const result = `not checked: ${failure.message}`;
+    return [{ check: "keyed topics", status: "warn", result, next: "" }];
+  }
+}
+
 async function cluster(target: Target, endpoints: Endpoints): Promise<readonly Finding[]> {
   return withClient(target, async (client) => {
     const metadata = await client.admin.cluster([]);
@@ -279,7 +298,11 @@ async function cluster(target: Target, endpoints: Endpoints): Promise<readonly F
         )),
       );
     if (report !== null && report.controller !== null)
-      findings.push(...(await checkRules(client)), ...(await checkQueues(client)));
+      findings.push(
+        ...(await checkRules(client)),
+        ...(await checkQueues(client)),
+        ...(await checkKeyedTopics(client)),
+      );
     return [...advertised, ...findings];
   });
 }

@@ -10,7 +10,7 @@ import {
   parseRanges,
   partitioners,
 } from "../contracts/operations/search.ts";
-import { homeLast, mergeByTime } from "../contracts/operations/keys.ts";
+import { type KeyPath, mergeKeyRecords } from "../contracts/operations/key_history.ts";
 import type { SearchRequest, SearchResponse } from "../api/http/app.ts";
 import { callApi, type ClusterTarget, findHttpAddress } from "./cluster.ts";
 import { CommandError, CommandExit, usageError } from "./command_error.ts";
@@ -147,10 +147,7 @@ export async function search(
     (request.from !== "earliest" || request.to !== undefined)
   )
     printMessage("the range is empty; --from must be before --to, and a plain number is an offset");
-  if (run.hasLookup)
-    printMessage(
-      "if the producer uses another partitioner, or partitions were added, use --partitioner any",
-    );
+  if (run.hasLookup) printMessage("if the producer uses another partitioner, omit --partitioner");
 }
 
 /**
@@ -160,28 +157,32 @@ export async function search(
 class KeyOrder {
   readonly #waiting = new Map<number, Match[]>();
   readonly #rest = new Map<number, OffsetRange>();
-  #home = -1;
+  #path: KeyPath | undefined;
   #tag = "";
 
   /** Returns the matches to print, and the `ranges` of the next request. */
-  add(found: readonly Match[], { next, lookup }: SearchResponse, requested = "") {
-    this.#home = lookup?.partition ?? this.#home;
+  add(found: readonly Match[], { next, keyPath }: SearchResponse, requested = "") {
+    this.#path ??= keyPath;
     this.#tag = /@.*/.exec(next ?? "")?.[0] ?? this.#tag;
     for (const { partition } of parseRanges(requested)) this.#rest.delete(partition);
     for (const range of parseRanges(next ?? "")) this.#rest.set(range.partition, range);
     for (const match of found) this.#waiting.getOrInsert(match.partition, []).push(match);
-    const partitions = homeLast(
-      new Set([...this.#waiting.keys(), ...this.#rest.keys()]),
-      this.#home,
+    for (const partition of this.#rest.keys()) this.#waiting.getOrInsert(partition, []);
+    const { records: matches, isUnordered } = mergeKeyRecords(
+      this.#waiting,
+      this.#path ?? { home: -1, moves: null },
+      (partition) => this.#rest.has(partition),
     );
-    const lists = partitions.map((partition) => this.#waiting.get(partition) ?? []);
-    const matches = mergeByTime(lists, (i) => this.#rest.has(elementAt(partitions, i)));
     for (const [partition, { length }] of Map.groupBy(matches, (each) => each.partition))
       this.#waiting.get(partition)?.splice(0, length);
     const ranges = [...this.#rest.values()].filter(
       ({ partition }) => (this.#waiting.get(partition)?.length ?? 0) === 0,
     );
-    return { matches, next: ranges.length === 0 ? null : formatRanges(ranges) + this.#tag };
+    return {
+      matches,
+      isUnordered,
+      next: ranges.length === 0 ? null : formatRanges(ranges) + this.#tag,
+    };
   }
 }
 
@@ -191,6 +192,7 @@ class SearchRun {
   scanned = 0;
   hasLookup = false;
   #hasFailed = false;
+  readonly #unordered = new Set<string>();
   readonly #target: ClusterTarget;
   readonly #address: string;
   readonly #max: number;
@@ -215,11 +217,14 @@ class SearchRun {
         isRepeatable: true,
         hasStatusLine: true,
       });
-      if (isFirst && json.ranges === undefined) this.#reportLookup(topic, page);
+      if (isFirst && json.ranges === undefined && json.partitioner !== undefined)
+        this.#reportLookup(topic, page);
       if (isFirst) this.#reportBlocked(topic, page);
       if (isFirst) this.#reportPartial(topic, page);
       const found = page.records.map(matchOf);
-      const { matches, next } = order?.add(found, page, json.ranges) ?? { ...page, matches: found };
+      const merged = order?.add(found, page, json.ranges);
+      const { matches, next } = merged ?? { next: page.next, matches: found };
+      if (merged?.isUnordered === true || page.unordered === true) this.#reportUnordered(topic);
       await this.#show(topic, matches.slice(0, this.#max - this.matches), page);
       if (page.end !== undefined) json.from = page.end;
       if (next === null) return void delete json.ranges;
@@ -247,7 +252,18 @@ class SearchRun {
   #reportPartial(topic: string, { partial }: SearchResponse): void {
     if (partial !== true) return;
     this.line.clear();
-    printMessage(`${topic} has lost its oldest records, so the key's history may be incomplete`);
+    printMessage(
+      `${topic} has lost its oldest records or is compacted, so the key's history may be incomplete`,
+    );
+  }
+
+  #reportUnordered(topic: string): void {
+    if (this.#unordered.has(topic)) return;
+    this.#unordered.add(topic);
+    this.line.clear();
+    printMessage(
+      `${topic} has the key in several partitions, and the order of those records is unknown; they are printed by timestamp`,
+    );
   }
 
   async #show(topic: string, matches: readonly Match[], page: SearchResponse) {

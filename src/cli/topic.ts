@@ -480,6 +480,8 @@ export async function trim(
     const where = options.partition === undefined ? name : `${name}/${options.partition}`;
     const selection = { topic: name, partitions: chosen, before: before < 0 ? Infinity : before };
     if (options.yes !== true) await printLoss(client, selection);
+    const keyLoss = await client.admin.keys.previewTrim(name);
+    if (keyLoss !== null) printMessage(keyLoss);
     await confirm(`Delete ${what} of ${where}?`, options.yes ?? false);
     const rows = [];
     for (const partition of chosen) {

@@ -63,6 +63,7 @@ export {
   LoginRequiredError,
   NotKafkaError,
   TlsMismatchError,
+  UnorderedHistoryError,
   UnreachableError,
   UsageError,
 } from "./errors.ts";

@@ -187,12 +187,21 @@ export class ConflictError extends Error {
 }
 
 /**
- * A key's history may be incomplete, because its topic has lost its oldest records.
+ * A key's history may be incomplete, because its topic has lost its oldest records or is compacted.
  * @example
  * if (error instanceof PartialHistoryError) await ledger.read({ key, acceptPartial: true });
  */
 export class PartialHistoryError extends Error {
   override readonly name = "PartialHistoryError";
+}
+
+/**
+ * A keyed topic has a key's records in several partitions, and cannot tell in which order they were written.
+ * @example
+ * if (error instanceof UnorderedHistoryError) await ledger.read({ key, acceptUnordered: true });
+ */
+export class UnorderedHistoryError extends Error {
+  override readonly name = "UnorderedHistoryError";
 }
 
 /**
@@ -213,6 +222,7 @@ export function shareAcrossCopies(classes: Record<string, new (...args: never) =
 }
 
 shareAcrossCopies({ KafkaError, UnreachableError, UsageError, ConflictError, PartialHistoryError });
+shareAcrossCopies({ UnorderedHistoryError });
 shareAcrossCopies({ TlsMismatchError, NotKafkaError, LoginRequiredError, ConnectionRejectedError });
 
 /** An exception in the application's callback must not affect other records, and has no caller to go to. */

@@ -83,6 +83,7 @@ const readRules = {
   key: textOrBytes,
   last: integerFrom(1),
   acceptPartial: flag,
+  acceptUnordered: flag,
   signal: workerRules.signal,
 };
 const versionRule: Rule = ["the version of a read, a send or a handler's record", text[1]];
@@ -232,7 +233,8 @@ export abstract class Destination<T, Input> {
   /**
    * Returns the committed records of one key, and its version. A topic that was created with
    * `orderBy: "key"` has an index of its keys. In any other topic, this scans every partition.
-   * @throws PartialHistoryError if the topic is keyed, and has lost its oldest records.
+   * @throws PartialHistoryError if the topic is keyed, and has lost its oldest records or is compacted.
+   * @throws UnorderedHistoryError if the topic is keyed, and the order of the key's records is unknown.
    * @throws RecordError if a value cannot be decoded.
    * @example
    * const { records, version } = await ledger.read({ key: "account-7" });

@@ -5,7 +5,11 @@ import type { ConfigEntry } from "../admin/admin.ts";
 import { ignoredReason } from "../contracts/operations/ineffective_configs.ts";
 import { delayBytesMaxConfig } from "../contracts/log/delays.ts";
 import { QueueConfig } from "../contracts/log/share.ts";
-import { keyIndexConfig, keyPartitionerConfig } from "../contracts/operations/keys.ts";
+import {
+  keyCompactedConfig,
+  keyIndexConfig,
+  keyPartitionerConfig,
+} from "../contracts/operations/keys.ts";
 import { copiedDefaultsConfig } from "../contracts/operations/mirror.ts";
 import { holdsConfig } from "../contracts/operations/queue_holds.ts";
 
@@ -18,11 +22,18 @@ export const queueConfigs: ReadonlySet<string> = new Set([
   copiedDefaultsConfig,
 ]);
 
+/** Pyralog's own configs that describe a topic's data, and not its cluster. */
+const copiedConfigs: ReadonlySet<string> = new Set([
+  delayBytesMaxConfig,
+  keyCompactedConfig,
+  keyIndexConfig,
+  keyPartitionerConfig,
+]);
+
 /** Returns why a config of the source is not copied, or null if it is. */
 export function omissionReason(name: string, isKnown: boolean): string | null {
   if (!isKnown) return "Pyralog does not have it";
-  if (name === delayBytesMaxConfig || name === keyPartitionerConfig || name === keyIndexConfig)
-    return null;
+  if (copiedConfigs.has(name)) return null;
   const ignored = ignoredReason(name);
   if (ignored !== null) return `it has no effect: ${ignored}`;
   return /^(min\.insync\.replicas$|remote\.|local\.retention\.|pyralog\.)/.test(name)

@@ -28,6 +28,8 @@ export class Page {
   count = 0;
   headerCount = 0;
   size = 0;
+  /** The page has one key's records from several partitions, whose order is unknown. */
+  isUnordered = false;
   /** Fetched batches that no other page has views of. */
   fetched: readonly Uint8Array[] = [];
 

@@ -17,6 +17,7 @@ export function encodeProtobufPage(
   next: string,
   version?: string,
   isPartial = false,
+  isUnordered = false,
 ): Uint8Array<ArrayBuffer> {
   const writer = new BinaryWriter();
   for (const [partition, { offset, timestamp, key, value, headers }] of page) {
@@ -39,6 +40,7 @@ export function encodeProtobufPage(
   writer.tag(2, LengthDelimited).string(next);
   if (version !== undefined) writer.tag(3, LengthDelimited).string(version);
   if (isPartial) writer.tag(4, Varint).bool(true);
+  if (isUnordered) writer.tag(5, Varint).bool(true);
   return writer.finish();
 }
 
@@ -48,6 +50,7 @@ export function encodeJsonPage(
   next: string,
   version?: string,
   isPartial = false,
+  isUnordered = false,
 ): string {
   const records = page.map(([partition, { offset, timestamp, key, value, headers }]) => ({
     partition: partition || undefined,
@@ -70,5 +73,6 @@ export function encodeJsonPage(
     next,
     version,
     partial: isPartial || undefined,
+    unordered: isUnordered || undefined,
   });
 }

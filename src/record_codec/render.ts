@@ -43,6 +43,7 @@ export type Layout =
       readonly next: string;
       readonly version?: string | undefined;
       readonly isPartial?: boolean | undefined;
+      readonly isUnordered?: boolean | undefined;
       readonly isJson: boolean;
     }
   | { readonly kind: "rest-proxy"; readonly topic: string; readonly isJson: boolean };
@@ -82,12 +83,12 @@ export async function render(
       };
     case "rpc": {
       const { encodeJsonPage, encodeProtobufPage } = await import("./protobuf_page.ts");
-      const { isJson, next, version, isPartial } = layout;
+      const { isJson, next, version, isPartial, isUnordered } = layout;
       const records = recordsOf(page);
       return {
         body: isJson
-          ? encoder.encode(encodeJsonPage(records, next, version, isPartial))
-          : encodeProtobufPage(records, next, version, isPartial),
+          ? encoder.encode(encodeJsonPage(records, next, version, isPartial, isUnordered))
+          : encodeProtobufPage(records, next, version, isPartial, isUnordered),
       };
     }
     case "rest-proxy":

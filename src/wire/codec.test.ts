@@ -438,6 +438,7 @@ describe("wire: views and writers", () => {
     nodeEndpoints: [],
     skippedBytes: 0,
     wasAlwaysKeyed: false,
+    keyHistory: null,
     isKeyed: false,
     keyStarts: [],
   });

@@ -28,6 +28,7 @@ async function enableRequestLog(id: number): Promise<void> {
   const { responses } = await connection.request(apis.IncrementalAlterConfigs, 1, {
     resources: [{ resourceType: brokerLogger, resourceName: String(id), configs }],
     validateOnly: false,
+    force: false,
   });
   connection.close();
   expect(responses[0]?.errorCode).toBe(0);

@@ -221,6 +221,14 @@ export class Gateway {
     });
   }
 
+  /** Whether compaction may have removed records of one of the partitions. */
+  isCompacted(topic: Topic, partitions: readonly number[]): boolean {
+    return partitions.some((partition) => {
+      const slot = topic.slotOf(partition);
+      return slot !== undefined && this.#host.node.broker.image.isCompacted(slot);
+    });
+  }
+
   /** Whether a part of the partition is in its key index. */
   hasKeyRuns(topic: Topic, partition: number): boolean {
     const slot = topic.slotOf(partition);

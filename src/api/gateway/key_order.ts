@@ -1,17 +1,26 @@
 // Orders the records that several partitions have of one key, which happens once a topic has grown.
 
-import { elementAt } from "../../base/arrays.ts";
-import { homeLast, mergeByTime } from "../../contracts/operations/keys.ts";
+import {
+  type KeyPath,
+  keyPathOf,
+  mergeKeyRecords,
+} from "../../contracts/operations/key_history.ts";
+import type { Topic } from "../../core/metadata/metadata.ts";
 import { forEachRecord, Page } from "../../record_codec/record_codec.ts";
+import { partitionOfKey } from "../../wire/murmur2.ts";
+
+export function pathOf(topic: Topic, key: Uint8Array): KeyPath {
+  return keyPathOf(topic, topic.slots.length, (count) => partitionOfKey(key, count));
+}
 
 /**
  * `found` has each partition's next records. Returns those that no unread record can precede, oldest
  * first, and the offset of each partition's first record that is left out.
  */
-export function orderByTime(
+export function orderKeyPage(
   found: Page,
   partitions: Iterable<number>,
-  home: number,
+  path: KeyPath,
   hasMore: (partition: number) => boolean,
   countMax: number,
 ): { readonly page: Page; readonly rest: ReadonlyMap<number, number> } {
@@ -23,12 +32,11 @@ export function orderByTime(
     records.push({ ...part, offset, timestamp, headerCount }),
   );
   const byPartition = Map.groupBy(records, ({ partition }) => partition);
-  const sorted = homeLast(partitions, home);
-  const lists = sorted.map((partition) => byPartition.get(partition) ?? []);
-  const taken = new Set(
-    mergeByTime(lists, (i) => hasMore(elementAt(sorted, i))).slice(0, countMax),
-  );
+  const lists = new Map(Array.from(partitions, (each) => [each, byPartition.get(each) ?? []]));
+  const merged = mergeKeyRecords(lists, path, hasMore);
+  const taken = new Set(merged.records.slice(0, countMax));
   const page = new Page();
+  page.isUnordered = merged.isUnordered;
   for (const record of taken) page.add(record.partition, record);
   const left = records.filter((record) => !taken.has(record)).reverse();
   return { page, rest: new Map(left.map(({ partition, offset }) => [partition, offset])) };

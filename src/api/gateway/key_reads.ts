@@ -1,23 +1,42 @@
 // What a read of one key adds to any other read over HTTP and RPC: where the key's last records start,
-// whether its history is complete, and its version (ADR 280).
+// whether its history is complete and in order, and its version (ADR 280).
 
 import { parseStartPosition } from "../../admin/admin.ts";
+import { needsOldest, needsSuperseded } from "../../contracts/operations/key_history.ts";
 import {
   formatVersion,
   keyIndexConfig,
   partialVersionSuffix,
+  unorderedVersionSuffix,
 } from "../../contracts/operations/keys.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import { httpRecordsMax, keyScanMax } from "../../limits/limits.ts";
-import { recordsOf } from "../../record_codec/record_codec.ts";
+import { type Page, recordsOf } from "../../record_codec/record_codec.ts";
 import { partitionOfKey } from "../../wire/murmur2.ts";
 import { digestOfKey } from "../../wire/record_keys.ts";
+import { pathOf } from "./key_order.ts";
 import { Poll } from "./poll.ts";
 import { type Positions, positionsFrom, type Selection } from "./positions.ts";
 import { Problem } from "./problems.ts";
 import type { Session } from "./session.ts";
 
 type KeySelection = Selection & { readonly key: Uint8Array };
+
+/** Which histories the reader has accepted, so that it gets a version that a write accepts. */
+interface Accepted {
+  readonly acceptPartial?: boolean | undefined;
+  readonly acceptUnordered?: boolean | undefined;
+}
+
+interface Started {
+  readonly topic: Topic;
+  /** Has offset 0 for each partition whose deleted records matter. */
+  readonly origin: Positions;
+  /** The partitions whose compaction matters. */
+  readonly compactable: readonly number[];
+}
+
+type Found = { readonly partition: number; readonly offset: number }[];
 
 const fetchBytes = 1024 * 1024;
 /** A search for the last records cannot be continued, so it may take as long as this many pages. */
@@ -32,16 +51,17 @@ export function lastCountOf(position: string): number | null {
 export class KeyRead {
   readonly #session: Session;
   readonly #selection: KeySelection;
-  readonly #acceptsPartial: boolean;
-  /** Null until `start`. `origin` has offset 0 for each partition whose deleted records matter. */
-  #started: { readonly topic: Topic; readonly origin: Positions } | null = null;
+  readonly #accepted: Accepted;
+  /** Null until `start`. */
+  #started: Started | null = null;
+  #isUnordered = false;
   /** A leader has reported a log start, which this node's metadata may not have yet. */
   #hasSeenTrim = false;
 
-  constructor(session: Session, selection: KeySelection, acceptsPartial: boolean) {
+  constructor(session: Session, selection: KeySelection, accepted: Accepted) {
     this.#session = session;
     this.#selection = selection;
-    this.#acceptsPartial = acceptsPartial;
+    this.#accepted = accepted;
   }
 
   /** Like `positionsFrom`, but `last:10` means the last ten records of the key. */
@@ -49,14 +69,28 @@ export class KeyRead {
     const last = lastCountOf(from);
     const first = last === null ? from : "earliest";
     const starts = await positionsFrom(this.#session, topic, this.#selection, first);
-    const { positions, count } =
-      last === null ? { positions: starts, count: 0 } : await this.#findLast(topic, starts, last);
-    const needsOldest = count !== last;
-    const partitions = needsOldest ? [...starts.keys()] : [];
-    this.#started = { topic, origin: new Map(partitions.map((partition) => [partition, 0])) };
-    this.#hasSeenTrim =
-      needsOldest && first === "earliest" && starts.values().some((each) => each > 0);
+    const { positions, found } =
+      last === null ? { positions: starts, found: [] } : await this.#findLast(topic, starts, last);
+    const wanted = last ?? Infinity;
+    const path = pathOf(topic, this.#selection.key);
+    const needed = [...starts].filter(([each]) => needsOldest(each, path, wanted, found));
+    this.#started = {
+      topic,
+      origin: new Map(needed.map(([partition]) => [partition, 0])),
+      compactable: needsSuperseded(wanted) ? [...starts.keys()] : [],
+    };
+    this.#hasSeenTrim = first === "earliest" && needed.some(([, start]) => start > 0);
     return positions;
+  }
+
+  /** Call with each page of the read, before `isUnordered` and `versionAt`. */
+  onPage({ isUnordered }: Page): void {
+    this.#isUnordered ||= isUnordered;
+  }
+
+  /** Whether the read has met records whose order is unknown. */
+  get isUnordered(): boolean {
+    return this.#isUnordered;
   }
 
   /**
@@ -66,7 +100,9 @@ export class KeyRead {
   get isPartial(): boolean {
     const started = this.#started;
     if (started === null || this.#hasSeenTrim) return this.#hasSeenTrim;
-    return this.#session.gateway.isTrimmed(started.topic, started.origin);
+    const { gateway } = this.#session;
+    const { topic, origin, compactable } = started;
+    return gateway.isTrimmed(topic, origin) || gateway.isCompacted(topic, compactable);
   }
 
   /**
@@ -82,21 +118,23 @@ export class KeyRead {
       leaderEpoch: this.#session.gateway.leaderEpochOf(topic, partition),
       position: positions.get(partition) ?? 0,
     });
-    return this.isPartial && !this.#acceptsPartial ? version + partialVersionSuffix : version;
+    const { acceptPartial, acceptUnordered } = this.#accepted;
+    if (this.isPartial && !acceptPartial) return version + partialVersionSuffix;
+    return this.#isUnordered && !acceptUnordered ? version + unorderedVersionSuffix : version;
   }
 
-  /** Returns where the key's last `wanted` records start, and how many there are. */
+  /** Returns where the key's last `wanted` records start, and those that there are. */
   async #findLast(
     topic: Topic,
     starts: Positions,
     wanted: number,
     keyLast = wanted,
-  ): Promise<{ positions: Positions; count: number }> {
+  ): Promise<{ positions: Positions; found: Found }> {
     const { key, isolation } = this.#selection;
     const poll = new Poll(this.#session, topic, new Map(starts), fetchBytes, true, isolation, key);
     poll.keyLast = starts.size === 1 ? keyLast : 0;
     const deadline = performance.now() + scanPagesMax * keyScanMax.ms;
-    let found: { readonly partition: number; readonly offset: number }[] = [];
+    let found: Found = [];
     try {
       while (!poll.isAtEnd) {
         if (performance.now() > deadline || poll.scannedBytes > scanPagesMax * keyScanMax.bytes)
@@ -104,7 +142,9 @@ export class KeyRead {
             "too-expensive",
             `"${topic.name}" is too large to scan for the last records of a key. Set its config ${keyIndexConfig}=true, or read the key from "earliest" or from a time.`,
           );
-        for (const [partition, { offset }] of recordsOf(await poll.readOnce(httpRecordsMax, 0)))
+        const page = await poll.readOnce(httpRecordsMax, 0);
+        this.onPage(page);
+        for (const [partition, { offset }] of recordsOf(page))
           if (offset >= poll.keyStart) found.push({ partition, offset });
         found = found.slice(Math.max(0, found.length - wanted));
       }
@@ -118,6 +158,6 @@ export class KeyRead {
     const positions: Positions = new Map(
       poll.positions.entries().map(([partition, end]) => [partition, firsts.get(partition) ?? end]),
     );
-    return { positions, count: found.length };
+    return { positions, found };
   }
 }

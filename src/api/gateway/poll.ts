@@ -26,8 +26,7 @@ import {
 } from "../../wire/batch.ts";
 import { buildFetchRequest } from "../../wire/fetch_request.ts";
 import { FetchEstimate } from "./fetch_estimate.ts";
-import { orderByTime } from "./key_order.ts";
-import { partitionOfKey } from "../../wire/murmur2.ts";
+import { orderKeyPage, pathOf } from "./key_order.ts";
 import { FetchMemory, heldBytesOf } from "./fetch_memory.ts";
 import { type DecompressError, decompressReasons } from "../../server/validation/compression.ts";
 import type { Session } from "./session.ts";
@@ -243,8 +242,8 @@ export class Poll {
       for (const partition of unknown) if (!hasMore(partition)) unknown.delete(partition);
       if (page.count === 0 || performance.now() > deadline) break;
     }
-    const home = partitionOfKey(key, this.#topic.slots.length);
-    const { page, rest } = orderByTime(found, this.positions.keys(), home, hasMore, limit);
+    const path = pathOf(this.#topic, key);
+    const { page, rest } = orderKeyPage(found, this.positions.keys(), path, hasMore, limit);
     for (const [partition, offset] of rest) this.positions.set(partitionIndex(partition), offset);
     this.#unread = [];
     this.isAtEnd = !this.positions.keys().some(hasMore);

@@ -41,17 +41,10 @@ const schemasMax = 1024;
 /** The partitions that producers with this partitioner choose for a key, or chose before the topic grew. */
 export function partitionsFor(key: Uint8Array, name: Exclude<Partitioner, "any">, topic: Topic) {
   const counts = [topic.slots.length, ...topic.growths.map(({ fromCount }) => fromCount)];
-  const names = name === "common" ? (["murmur2", "crc32", "fnv1a"] as const) : [name];
-  return [
-    ...new Set(counts.flatMap((count) => names.map((each) => partitionFor(key, each, count)))),
-  ];
+  return [...new Set(counts.map((count) => partitionFor(key, name, count)))];
 }
 
-function partitionFor(
-  key: Uint8Array,
-  name: Exclude<Partitioner, "any" | "common">,
-  count: number,
-) {
+function partitionFor(key: Uint8Array, name: Exclude<Partitioner, "any">, count: number) {
   if (name === "murmur2") return partitionOfKey(key, count);
   if (name === "crc32") return Bun.hash.crc32(key) % count;
   const hash = key.reduce((sum, byte) => Math.imul(sum ^ byte, 0x01000193), 0x811c9dc5 | 0);

@@ -187,10 +187,9 @@ async function* consume(
       "read_committed and read_uncommitted exclude each other. Set one of them.",
     );
   const isolation = request.readUncommitted ? "read_uncommitted" : undefined;
-  const { key, acceptPartial } = request;
+  const { key } = request;
   const selection: Selection = { partition, key, isolation };
-  const keyRead =
-    key === undefined ? null : new KeyRead(session, { ...selection, key }, acceptPartial);
+  const keyRead = key === undefined ? null : new KeyRead(session, { ...selection, key }, request);
   const start = from === "" ? "earliest" : from;
   const positions = await (keyRead?.start(topic, start) ??
     positionsFrom(session, topic, selection, start));
@@ -200,13 +199,17 @@ async function* consume(
     ...{ ...selection, bytesMax: responseBytesMax, clamp: false },
     format: {
       id: keyRead === null ? `rpc ${isJson}` : null,
-      layoutOf: ({ next, end }) => ({
-        kind: "rpc",
-        next,
-        version: keyRead?.versionAt(end),
-        isPartial: keyRead?.isPartial,
-        isJson,
-      }),
+      layoutOf({ page, next, end }) {
+        keyRead?.onPage(page);
+        return {
+          kind: "rpc",
+          next,
+          version: keyRead?.versionAt(end),
+          isPartial: keyRead?.isPartial,
+          isUnordered: keyRead?.isUnordered,
+          isJson,
+        };
+      },
     },
   });
   // Empty responses act as keep-alives and detect a dead client.

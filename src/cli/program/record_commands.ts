@@ -119,7 +119,7 @@ export function addConsume(program: Command): void {
       .addOption(
         new Option(
           "--partitioner <name>",
-          "how the producer maps --key to a partition (default: common, which tries all three)",
+          "read only the partitions that this partitioner chooses for --key (default: any)",
         ).choices(Object.keys(partitioners)),
       )
       .addOption(

@@ -53,7 +53,7 @@ export function addTopic(program: Command): void {
     .command("config")
     .description("show or alter a topic's configs")
     .argument("<topic>");
-  configOptions(settings);
+  configOptions(settings).option("--force", "also start the compaction of a keyed topic");
   settings.action(async (name: string) =>
     (await import("../configs.ts")).topicConfigs(
       globals(settings),

@@ -125,6 +125,15 @@ export class Admin {
       admin.alterConfigs(...args).finally(() => this.#recordChange()),
     checkConfigChange,
   );
+  /** What operations do to the keys of keyed topics. */
+  readonly keys = {
+    /** Returns a few sentences about what the config changes would do to a topic's keys. */
+    previewConfigs: this.#atController(admin.describeKeyChanges),
+    /** Returns what deleting records would do to a topic's keys, or null. */
+    previewTrim: this.#atController(admin.describeKeyTrim),
+    /** Returns those of the topics that are keyed, and expire by the cluster's default retention. */
+    findExpiring: this.#atController(admin.findExpiringKeyedTopics),
+  };
   /** Consumer groups and their offsets. */
   readonly groups: Groups;
   /** Work queues, with their settings and jobs. */
@@ -294,9 +303,17 @@ export class Admin {
     );
   }
 
-  /** Changes the given topic configs and leaves the rest. Null resets a config to its default. */
-  configureTopic(topic: string, changes: admin.ConfigChanges, validateOnly = false): Promise<void> {
-    return this.configure({ topic }, changes, validateOnly);
+  /**
+   * Changes the given topic configs and leaves the rest. Null resets a config to its default. Compacting a
+   * keyed topic needs `force`.
+   */
+  configureTopic(
+    topic: string,
+    changes: admin.ConfigChanges,
+    validateOnly = false,
+    options: Forceable = {},
+  ): Promise<void> {
+    return this.configure({ topic }, changes, validateOnly, options);
   }
 
   /** Returns all broker configs of a node and their sources. */
@@ -310,8 +327,9 @@ export class Admin {
   async previewConfigs(
     owner: admin.ConfigOwner,
     changes: admin.ConfigChanges,
+    options: Forceable = {},
   ): Promise<admin.Deletion | null> {
-    await this.configure(owner, changes, true);
+    await this.configure(owner, changes, true, options);
     return admin.previewDeletion(this.#network, owner, changes);
   }
 

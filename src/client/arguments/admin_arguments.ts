@@ -65,7 +65,13 @@ export function checkQuotaChange(entity: object, values: object): void {
   checkOptions("quotas.alter", values, rules);
 }
 
-export function checkConfigChange(owner: object, changes: object, _validateOnly?: boolean): void {
+export function checkConfigChange(
+  owner: object,
+  changes: object,
+  _validateOnly?: boolean,
+  options: object = {},
+): void {
+  checkOptions("configure", options, { force: flag });
   checkOptions("configure", owner, { topic: text, group: text, node: orNull(count) });
   if (Object.keys(owner).length !== 1 || Object.values(owner).includes(undefined))
     throw new UsageError("configure: name either a topic, a group or a node");

@@ -2,10 +2,17 @@
 // than the key's records crosses the network (ADR 246). Concurrent reads of one partition share their requests.
 
 import { setImmediate as nextTurn } from "node:timers/promises";
+import type { FetchResponse } from "../../../proto/kafka/01_fetch.ts";
 import { elementAt } from "../../base/arrays.ts";
 import { ErrorCode } from "../../base/error_code.ts";
 import { type TopicId, topicId as asTopicId } from "../../base/ids.ts";
-import { fetchKeyLastMax, mergeByTime } from "../../contracts/operations/keys.ts";
+import {
+  keyPathOf,
+  mergeKeyRecords,
+  needsOldest,
+  needsSuperseded,
+} from "../../contracts/operations/key_history.ts";
+import { fetchKeyLastMax } from "../../contracts/operations/keys.ts";
 import { apis } from "../../wire/apis.ts";
 import { buildFetchRequest } from "../../wire/fetch_request.ts";
 import { BatchFilter } from "../../wire/markers.ts";
@@ -20,7 +27,7 @@ import { type ConsumedRecord, copyBytes, copyHeaders } from "../records/records.
 import { check } from "../network/responses.ts";
 
 export interface ScannedKey {
-  /** In offset order. Those of several partitions are merged by timestamp. */
+  /** Oldest first, and at most `last`. */
   readonly records: readonly (ConsumedRecord & { readonly partition: number })[];
   /** Where murmur2 puts the key. */
   readonly partition: number;
@@ -29,8 +36,9 @@ export interface ScannedKey {
   readonly topicId: TopicId;
   /** Of the last batch that was read from that partition, or -1. */
   readonly leaderEpoch: number;
-  /** Whether a partition that can have the key has lost its oldest records. */
-  readonly isTrimmed: boolean;
+  /** Whether the topic may have lost one of the wanted records. */
+  readonly isPartial: boolean;
+  readonly isUnordered: boolean;
   readonly isKeyed: boolean;
 }
 
@@ -44,7 +52,7 @@ class TopicReplaced extends Error {}
 const sharedKeysMax = 64;
 
 interface ScanOptions {
-  /** The result may lack older records than the last this many of each partition. */
+  /** Selects the key's newest records, at most this many. */
   readonly last?: number | undefined;
   readonly signal?: AbortSignal | undefined;
 }
@@ -113,12 +121,23 @@ export async function scanKey(
       for (const other of partitions.keys())
         if (other !== partition) others.push(await scan(other));
     }
-    const next = own.source.position;
+    const { leaderEpoch, isKeyed, keyHistory } = own;
+    const { growths = [], wasCreatedKeyed = false } = keyHistory ?? {};
+    const path = keyPathOf({ isKeyed, wasCreatedKeyed, growths }, partitions.length, (count) =>
+      partitionOfKey(key, count),
+    );
     const all = [...others, own];
-    const records = mergeByTime(all.map((each) => each.resultOf(key).records));
-    const isTrimmed = all.some((each) => each.isTrimmed);
-    const { leaderEpoch, isKeyed } = own;
-    return { records, partition, next, topicId, leaderEpoch, isTrimmed, isKeyed };
+    const lists = new Map(all.map((each) => [each.source.partition, each.resultOf(key).records]));
+    const { records: merged, isUnordered } = mergeKeyRecords(lists, path);
+    const { last = Infinity } = options;
+    const records = merged.slice(-last);
+    const isPartial = all.some(
+      (each) =>
+        (each.isTrimmed && needsOldest(each.source.partition, path, last, records)) ||
+        (each.keyHistory?.isCompacted === true && needsSuperseded(last)),
+    );
+    const next = own.source.position;
+    return { records, partition, next, topicId, leaderEpoch, isPartial, isUnordered, isKeyed };
   } catch (error) {
     if (error instanceof TopicReplaced) return scanKey(network, name, key, options);
     throw error;
@@ -131,6 +150,7 @@ class PartitionScan {
   wasAlwaysKeyed = false;
   isKeyed = false;
   isTrimmed = false;
+  keyHistory: FetchResponse["keyHistory"] = null;
   leaderEpoch = -1;
   readonly #network: Network;
   readonly #keys: readonly Uint8Array[];
@@ -200,6 +220,7 @@ class PartitionScan {
         this.resultOf(elementAt(this.#keys, i)).start = start;
       this.wasAlwaysKeyed = response.wasAlwaysKeyed;
       this.isKeyed = response.isKeyed || response.wasAlwaysKeyed;
+      this.keyHistory = response.keyHistory;
       const filter = new BatchFilter(result.abortedTransactions);
       if (result.records !== null)
         this.leaderEpoch = Math.max(this.leaderEpoch, source.append(result.records, filter));

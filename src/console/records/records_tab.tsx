@@ -189,8 +189,13 @@ export function RecordsTab(props: {
           </Badge>
         )}
         {progress.isPartial && (
-          <Badge tone="warn" title="The topic has lost its oldest records">
+          <Badge tone="warn" title="The topic has lost its oldest records, or is compacted">
             History may be incomplete
+          </Badge>
+        )}
+        {progress.isUnordered && (
+          <Badge tone="warn" title="The key is in several partitions, and is shown by timestamp">
+            Order unknown
           </Badge>
         )}
         {newerCount > 0 && <Badge tone="accent">{count(newerCount)} newer</Badge>}

@@ -5,6 +5,7 @@
 // A live tail searches in rounds, each from the end of the last one. It puts a round's matches above those
 // of earlier rounds, whatever their timestamps are.
 
+import { type KeyPath, mergeKeyRecords } from "../../contracts/operations/key_history.ts";
 import {
   formatRanges,
   type OffsetRange,
@@ -37,6 +38,8 @@ export interface ScanProgress {
   blockedCount: number;
   /** The search is for a key, and the topic has lost records that it would have examined. */
   isPartial: boolean;
+  /** The search is for a key of a keyed topic, and the order of its records is unknown. */
+  isUnordered: boolean;
   /** The end offsets by partition, as of the start of the latest round. */
   ends: ReadonlyMap<number, number>;
   /** In a live tail, how far the end offsets have advanced. */
@@ -56,6 +59,7 @@ export function initialProgress(): ScanProgress {
     remainingCount: 0,
     blockedCount: 0,
     isPartial: false,
+    isUnordered: false,
     arrivedCount: 0,
     skippedCount: 0,
     failedCount: 0,
@@ -110,6 +114,7 @@ export class Scan {
   /** Where the last complete round has ended, and the list after it. */
   #end: string | undefined;
   #earlier: readonly LogRecord[] = [];
+  #keyPath: KeyPath | undefined;
 
   constructor(scan: ScanRequest) {
     this.#request = scan;
@@ -146,6 +151,7 @@ export class Scan {
     for (let ranges: OffsetRange[] | null = null; ranges?.length !== 0;) {
       const position = ranges ? { ranges: formatRanges(ranges) } : { from: this.#end ?? from };
       const page = await this.#searchOnce(round, position);
+      this.#keyPath ??= page.keyPath;
       const rest = parseRanges(page.next ?? "");
       const finished = this.#retain(round);
       round.abandoned.push(...rest.filter(({ partition }) => finished.has(partition)));
@@ -158,7 +164,7 @@ export class Scan {
       }
       // Only the node's count leaves out the gap of a failover.
       progress.remainingCount = Math.min(offsetCountOf(ranges), page.remaining);
-      progress.lookup = page.lookup;
+      if (this.#request.search.partitioner !== undefined) progress.lookup = page.lookup;
       round.report();
     }
     if (this.#end !== undefined)
@@ -233,11 +239,26 @@ export class Scan {
     }
   }
 
+  /** Returns the matches in display order. Those of one key of a keyed topic come as a read returns them. */
+  #merge(matches: readonly LogRecord[]): LogRecord[] {
+    const sign = this.#request.search.order === "newest" ? -1 : 1;
+    if (!this.#keyPath?.moves) return merge(matches, sign);
+    const stamped = merge(matches, 1).map((record) => ({
+      record,
+      timestamp: Date.parse(record.timestamp ?? "") || 0,
+    }));
+    const lists = Map.groupBy(stamped, ({ record }) => record.partition);
+    const { records, isUnordered } = mergeKeyRecords(lists, this.#keyPath);
+    this.#progress.isUnordered ||= isUnordered;
+    const oldestFirst = records.map(({ record }) => record);
+    return sign === 1 ? oldestFirst : oldestFirst.reverse();
+  }
+
   /** Cuts the list to its limits. Returns the partitions whose further matches would not make it either. */
   #retain(round: Round): Set<number> {
     const progress = this.#progress;
     const { limit } = round;
-    const merged = merge(round.matches, this.#request.search.order === "newest" ? -1 : 1);
+    const merged = this.#merge(round.matches);
     const all = [...merged, ...this.#earlier];
     let length = 0;
     progress.records = all.filter(

@@ -11,7 +11,7 @@ export const defaults = {
   limit: "100",
   filter: "",
   mode: "text",
-  partitioner: "common",
+  partitioner: "any",
   format: "schema",
   isolation: "committed",
   record: "",
@@ -39,11 +39,10 @@ export const modes = [
   ["cel", "CEL", 'value.total > 100 && key.startsWith("a")'],
 ] as const;
 export const partitionerOptions = [
-  ["common", "Common ones"],
+  ["any", "Any"],
   ["murmur2", "murmur2 (Java)"],
   ["crc32", "crc32 (librdkafka)"],
   ["fnv1a", "fnv1a (Sarama)"],
-  ["any", "Unknown"],
 ] as const;
 
 type View = typeof defaults;
@@ -75,7 +74,8 @@ function filterOf({ mode, filter, partitioner }: View): Partial<ScanRequest["sea
   if (!isKeyMode(mode)) return { text: filter };
   const known = partitionerOptions.find(([name]) => name === partitioner);
   const key = mode === "key" ? { key: filter } : { keyBase64: base64OfHex(filter) };
-  return { ...key, partitioner: known?.[0] ?? "common" };
+  // The node knows if only one partition can have the key.
+  return known === undefined || known[0] === "any" ? key : { ...key, partitioner: known[0] };
 }
 
 export function toRequest(topic: string, view: View): ScanRequest {

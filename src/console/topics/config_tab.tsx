@@ -110,8 +110,9 @@ function EditForm({ scopes, config }: { scopes: readonly [Scope, ...Scope[]]; co
 
 export function ConfigTab({ topic }: { readonly topic: string }) {
   const params = { topic };
+  // The form saves only after a dry run, whose warning about a keyed topic the user must confirm.
   const alter: Scope["alter"] = (body, query) =>
-    request("PATCH /v1/topics/:topic", { params, body, query });
+    request("PATCH /v1/topics/:topic", { params, body, query: { ...query, force: true } });
   const configs = useList("GET /v1/topics/:topic/config", { params });
   return <ConfigTable configs={configs} scopes={[{ source: "topic", label: topic, alter }]} />;
 }

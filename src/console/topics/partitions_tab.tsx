@@ -1,9 +1,12 @@
 // A topic's partitions with their leaders, replicas and offsets.
 
-import type { Query } from "../api/queries.ts";
+import { keyPartitionerConfig } from "../../contracts/operations/keys.ts";
+import { holdsConfig } from "../../contracts/operations/queue_holds.ts";
+import { describeKeyLoss } from "../../text/keyed_topics.ts";
+import { type Query, useList } from "../api/queries.ts";
 import { type ItemOf, request } from "../api/request.ts";
 import { Action, Field, type Fields, Form } from "../ui/forms.tsx";
-import { Badge, Card, Loaded } from "../ui/layout.tsx";
+import { Badge, Card, Loaded, Notice } from "../ui/layout.tsx";
 import { href } from "../ui/location.ts";
 import { Table } from "../ui/table.tsx";
 
@@ -24,8 +27,16 @@ function TrimForm({ topic, row }: { readonly topic: string; readonly row: Partit
     });
     return `${topic}/${row.partition} now starts at offset ${startOffset}`;
   };
+  const configs = useList("GET /v1/topics/:topic/config", { params: { topic } });
+  const valueOf = (config: string) => configs.data?.find(({ name }) => name === config)?.value;
+  const hasHistories = valueOf(keyPartitionerConfig) === "murmur2" && !valueOf(holdsConfig);
+  const notice = hasHistories && (
+    <Notice tone="warn" title="This shortens the histories of keys">
+      {describeKeyLoss(topic)}
+    </Notice>
+  );
   return (
-    <Form verb="Delete records" isDestructive onSubmit={trim}>
+    <Form verb="Delete records" isDestructive notice={notice} onSubmit={trim}>
       <Field label="Delete all records before offset" hint="This cannot be undone.">
         <input
           name="before"

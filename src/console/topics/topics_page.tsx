@@ -42,6 +42,7 @@ const retentions = [
 function CreateForm() {
   const router = useLocation();
   const [strategy, setStrategy] = useState("");
+  const [isKeyed, setKeyed] = useState(false);
   const [warnings, setWarnings] = useState<string[] | undefined>();
   const create = async (field: Fields) => {
     const selected = ["cleanup.policy", "retention.ms", "pyralog.copyset.strategy"]
@@ -51,6 +52,7 @@ function CreateForm() {
       name: field("name").trim(),
       ...(field("partitions") !== "" && { partitions: Number(field("partitions")) }),
       ...(field("replicas") !== "" && { replicationFactor: Number(field("replicas")) }),
+      ...(isKeyed && { orderBy: "key" as const }),
       config: Object.fromEntries([...selected, ...parsePairs(field("config"))]),
     };
     if (warnings === undefined) {
@@ -86,6 +88,13 @@ function CreateForm() {
         />
         <Select label="Retention" name="retention.ms" options={retentions} />
       </div>
+      <Checkbox label="Order by key" isChecked={isKeyed} onChange={setKeyed} />
+      {isKeyed && (
+        <small class="muted">
+          Each key has one partition, which a ledger needs. The topic cannot get more partitions,
+          and keeps its records forever unless you select a retention.
+        </small>
+      )}
       <Select
         label="Copyset strategy"
         name="pyralog.copyset.strategy"

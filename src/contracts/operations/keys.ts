@@ -4,6 +4,8 @@ import type { TopicId } from "../../base/ids.ts";
 
 export const keyPartitionerConfig = "pyralog.key.partitioner";
 
+export const keyCompactedConfig = "pyralog.key.compacted";
+
 export const keyIndexConfig = "pyralog.key.index";
 
 export const partitionerRemedy =
@@ -29,13 +31,17 @@ export function formatVersion(version: KeyVersion): string {
 
 /** Ends the version of a read that lacks deleted records, unless its caller has accepted that. */
 export const partialVersionSuffix = ".partial";
+/** Ends the version of a read whose order is unknown, unless its caller has accepted that. */
+export const unorderedVersionSuffix = ".unordered";
 
 const versionPattern = /^(\d{1,9})\.(\d{1,16})\.(\d{1,9})\.([\da-z]{1,11})\.([\w-]{21}[AQgw])$/;
 
 /** Returns why `text` cannot be the version of the key with this digest, or else the version. */
 export function parseVersion(text: string, expectedDigest: number): KeyVersion | string {
   if (text.endsWith(partialVersionSuffix))
-    return "the version is from a partial read, because the topic has lost its oldest records; to decide without them, read the key with acceptPartial";
+    return "the version is from a partial read, because the topic has deleted or compacted older records; to decide without them, read the key with acceptPartial";
+  if (text.endsWith(unorderedVersionSuffix))
+    return "the version is from a read of records whose order is unknown, because they are in several partitions; if their order does not matter, read the key with acceptUnordered";
   const [, partition, position, leaderEpoch, digest = "", topicId] =
     versionPattern.exec(text) ?? [];
   if (topicId === undefined || !Number.isSafeInteger(Number(position)))
@@ -55,47 +61,19 @@ export function describeUnkeyed(topic: string): string {
   return `topic ${topic} needs ${keyPartitionerConfig}=murmur2, so that a key has one partition; declare it with orderBy: "key", or set that config`;
 }
 
+/** What the controller stores when a topic becomes keyed, so that no default shortens a key's history. */
+export const unlimitedRetention = { "retention.ms": "-1", "retention.bytes": "-1" } as const;
+
 /**
- * The configs of a new topic whose keys have one partition each. A key's history would be incomplete after
- * the cluster's default retention, so the topic keeps its records unless its creator has set a retention.
+ * The configs of a new keyed topic. They name the retention, because during a rolling upgrade the
+ * controller may still be one that does not add it.
  */
 export function keyedTopicConfigs<Value>(
   given: Readonly<Record<string, Value>>,
 ): Record<string, Value | string> {
   const hasRetention = "retention.ms" in given || "retention.bytes" in given;
-  const retention = hasRetention ? {} : { "retention.ms": "-1", "retention.bytes": "-1" };
+  const retention = hasRetention ? {} : unlimitedRetention;
   return { ...retention, ...given, [keyPartitionerConfig]: "murmur2" };
-}
-
-/**
- * Merges the records that several partitions have of one key by timestamp. Each list keeps its own order,
- * and the earlier list wins a tie. Returns the records up to the last one of a list that `hasMore`.
- */
-export function mergeByTime<Each extends { readonly timestamp: number }>(
-  lists: readonly (readonly Each[])[],
-  hasMore: (index: number) => boolean = () => false,
-): Each[] {
-  const merged: Each[] = [];
-  const heads = lists
-    .map((list, index) => ({ list, index, at: 0 }))
-    .filter(({ list, index }) => list.length > 0 || hasMore(index));
-  for (;;) {
-    let oldest: { readonly head: (typeof heads)[number]; readonly record: Each } | null = null;
-    for (const head of heads) {
-      const record = head.list[head.at];
-      if (record === undefined && hasMore(head.index)) return merged;
-      if (record !== undefined && record.timestamp < (oldest?.record.timestamp ?? Infinity))
-        oldest = { head, record };
-    }
-    if (oldest === null) return merged;
-    merged.push(oldest.record);
-    oldest.head.at += 1;
-  }
-}
-
-/** Sorts partitions for `mergeByTime`. If a topic has grown, its newest records of a key are in `home`. */
-export function homeLast(partitions: Iterable<number>, home: number): number[] {
-  return [...partitions].sort((a, b) => Number(a === home) - Number(b === home) || a - b);
 }
 
 /** The most keys that one Fetch can select. */

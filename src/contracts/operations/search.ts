@@ -2,7 +2,6 @@
 
 /** The default partitioner of each family of clients. `any` assumes none. */
 export const partitioners = {
-  common: "murmur2, crc32 or fnv1a",
   murmur2: "Java, franz-go, KafkaJS and Pyralog",
   crc32: "librdkafka and its bindings",
   fnv1a: "Sarama",

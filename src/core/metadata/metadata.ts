@@ -58,6 +58,7 @@ export {
 export { leastCrowded, type Location } from "./placement/failure_domains.ts";
 export { plan } from "./plan/plan.ts";
 export { fileDefaultsOf } from "./configs/deleting_defaults.ts";
+export { checkUnforcedChange } from "./plan/plan_configs.ts";
 export { tooLarge } from "./plan/plan_result.ts";
 export { coveredAgesMax, metadataWeightMaxOf } from "./metadata_weights.ts";
 export {

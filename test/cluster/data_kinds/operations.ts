@@ -208,11 +208,6 @@ export const operations: Readonly<
       ...settings,
     ]);
     await awaitDeletion(node, site, [site.log]);
-    const ledger = node.client.topic(site.ledger);
-    await until(
-      "the ledger is compacted",
-      async () => (await ledger.read({ key: "7" })).records.length < 2,
-    );
     return outcome;
   },
 

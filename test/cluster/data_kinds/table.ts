@@ -80,7 +80,7 @@ export const table = {
   compaction: {
     title: "Compaction",
     explanation:
-      "`cleanup.policy=compact` [deletes the older values of each key](../concepts/compaction.md). A queue's topic rejects it, unless the queue was declared with `--allow-compaction`.",
+      "`cleanup.policy=compact` [deletes the older values of each key](../concepts/compaction.md). A queue's topic rejects it, unless the queue was declared with `--allow-compaction`. A keyed topic rejects it without `--force`.",
     cells: {
       records: removed(/4 records/),
       offsets: kept,
@@ -91,7 +91,7 @@ export const table = {
       waiting: kept,
       schedules: kept,
       schemas: kept,
-      keys: removed(/66.* records/),
+      keys: refused(/--force/),
     },
   },
   trim: {

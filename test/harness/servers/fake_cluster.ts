@@ -249,6 +249,7 @@ export class FakeCluster {
           responses,
           skippedBytes: 0,
           wasAlwaysKeyed: false,
+          keyHistory: null,
           isKeyed: false,
           keyStarts: [],
         });

@@ -1,6 +1,10 @@
 // The topic under test, as each interface writes and reads it.
 
-import { KafkaError, PartialHistoryError } from "../../../src/client/client.ts";
+import {
+  KafkaError,
+  PartialHistoryError,
+  UnorderedHistoryError,
+} from "../../../src/client/client.ts";
 import { Session } from "../../compat/differential/session.ts";
 import { topicResource } from "../../harness/kafka/apis.ts";
 import { KafkaClient } from "../../harness/kafka/client.ts";
@@ -129,9 +133,14 @@ export class Ledger {
   }
 
   async readWithClient(key: Key, last: number): Promise<Read & { readonly version: string }> {
-    const options = { key, acceptPartial: true, ...(last !== Infinity && { last }) };
-    const { records, version, isPartial } = await this.topic.read(options);
-    return { values: records.map(({ value }) => value), isPartial, isUnordered: false, version };
+    const options = {
+      key,
+      acceptPartial: true,
+      acceptUnordered: true,
+      ...(last !== Infinity && { last }),
+    };
+    const { records, version, isPartial, isUnordered } = await this.topic.read(options);
+    return { values: records.map(({ value }) => value), isPartial, isUnordered, version };
   }
 
   /** Whether a read without options throws. */
@@ -140,7 +149,8 @@ export class Ledger {
       await this.topic.read({ key });
       return false;
     } catch (error) {
-      if (error instanceof PartialHistoryError) return true;
+      if (error instanceof PartialHistoryError || error instanceof UnorderedHistoryError)
+        return true;
       throw error;
     }
   }
@@ -166,7 +176,7 @@ export class Ledger {
     return {
       values: out.split("\n").filter(Boolean).map(Number),
       isPartial: err.includes("incomplete"),
-      isUnordered: err.includes("order"),
+      isUnordered: err.includes("is unknown"),
     };
   }
 

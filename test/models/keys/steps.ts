@@ -212,7 +212,7 @@ const restart = fc
 
 function startCompaction(isForced: boolean): KeyStep {
   const settings = ["--set", "cleanup.policy=compact", "--set", "max.compaction.lag.ms=1"];
-  const args = ["topic", "config", name, ...settings, "--yes"];
+  const args = ["topic", "config", name, ...settings, "--yes", ...(isForced ? ["--force"] : [])];
   return onTopic(
     `cli: ${args.join(" ")}`,
     async (ledger) => {

@@ -480,10 +480,26 @@ test("console: a key lookup names its partitioner, and can search all partitions
   await ui.go("/topics/secret");
   await ui.fill({ Match: "key", Filter: "k" });
   await ui.page.keyboard.press("Enter");
-  await ui.see(/Searching only partitions? [^7]+, assuming the common partitioner/);
+  await ui.see("stray");
+  await ui.fill({ Partitioner: "murmur2" });
+  await ui.see(/Searching only partition [^7]+, assuming the murmur2 partitioner/);
   await ui.see("No matching records");
   await ui.click("Search all partitions");
   await ui.see("stray");
+});
+
+test("console: a keyed topic can be created, and a trim says what happens to its keys", async () => {
+  await ui.go("/topics");
+  await ui.click("Create topic");
+  await ui.fill({ Name: "accounts", Partitions: "1" });
+  await ui.page.getByLabel("Order by key").check();
+  await ui.click("Create");
+  await ui.see("Created topic accounts");
+  await node.call("POST", "/v1/topics/accounts/records", { key: "k", value: 1 });
+  await ui.go("/topics/accounts/partitions");
+  await ui.click("Trim");
+  await ui.see(/accounts is keyed/);
+  await node.call("DELETE", "/v1/topics/accounts");
 });
 
 test("console: a mirrored topic shows its progress, and why it has stopped", async () => {

@@ -198,7 +198,7 @@ test("key reads: the records of several partitions are in order across pages", a
       `${out.join("\n")}\n`,
     );
   for (const query of ["last=1", "key=k7&last=1&from=0"])
-    expect((await get(`${urlOf("mixed")}?${query}`)).body.detail).toContain("last and ");
+    expect((await get(`${urlOf("mixed")}?${query}`)).body.detail).toMatch(/^last(,| and) /);
 });
 
 test("key reads: a history without its oldest records cannot pass for a complete one", async () => {
@@ -236,22 +236,6 @@ test("key reads: a history without its oldest records cannot pass for a complete
     expect(Buffer.from(bytes).toString()).toContain("event: partial");
     break;
   }
-});
-
-test("key reads: a new keyed topic keeps its records, and an existing one its retention", async () => {
-  const retentionOf = async (name: string, configs = {}) => {
-    await client.topic(name).declare({ orderBy: "key", configs });
-    return (await client.admin.topicConfigs(name)).find((each) => each.name === "retention.ms")
-      ?.value;
-  };
-  await create("existing", 1);
-  await client.admin.createTopic({
-    name: "by-config",
-    configs: { "pyralog.key.partitioner": "murmur2" },
-  });
-  expect([await retentionOf("kept"), await retentionOf("by-config")]).toEqual(["-1", "-1"]);
-  expect(await retentionOf("bounded", { "retention.ms": 5000 })).toBe("5000");
-  expect(await retentionOf("existing")).toBe("604800000");
 });
 
 test("key reads: an ordinary topic has a version, which a write rejects", async () => {

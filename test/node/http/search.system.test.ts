@@ -379,10 +379,21 @@ test("[system] search: an expression that takes too long is ended, and others co
 test("search: the CLI prints the matches and the assumed partitioner", async () => {
   const consume = (...args: string[]) =>
     cli(["consume", "orders", "--http", node.base(), "--format", "%k %h\\n", ...args]);
-  const found = await consume("--key", "c-5000", "-H", "retry", "--where", "value.id > 5000");
+  const found = await consume(
+    "--key",
+    "c-5000",
+    "--partitioner",
+    "murmur2",
+    "-H",
+    "retry",
+    "--where",
+    "value.id > 5000",
+  );
   expect(found.out).toBe("c-5000 retry=020000\n");
-  expect(found.err).toMatch(/reading only orders\/\d.*, assuming the common partitioner/);
-  expect((await consume("--key", "none")).err).toContain("--partitioner any");
+  expect(found.err).toMatch(/reading only orders\/\d.*, assuming the murmur2 partitioner/);
+  expect((await consume("--key", "none", "--partitioner", "crc32")).err).toContain(
+    "omit --partitioner",
+  );
   const missing = await cli(["consume", "ordrs", "--http", node.base(), "--grep", "x"]);
   expect(missing.err).toMatch(/does not exist\n.*pyralog topic list/);
   const limited = await consume("--grep", "c-", "--from", timeOf(9), "--to", timeOf(99), "-n", "7");

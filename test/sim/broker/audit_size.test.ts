@@ -14,7 +14,7 @@ const tooLarge = [{ errorCode: ErrorCode.POLICY_VIOLATION }];
 
 test("audit: a config change that is too large to record is rejected", () => {
   const resources = [{ resourceType: 2, resourceName: "t", configs }];
-  const request = { resources, validateOnly: false };
+  const request = { resources, validateOnly: false, force: false };
   const response = roundTrip<object>(startCoordinator(), "IncrementalAlterConfigs", 1, request);
   expect(response).toMatchObject({ responses: tooLarge });
 });

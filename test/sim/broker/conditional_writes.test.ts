@@ -171,7 +171,7 @@ test("conditional writes: a batch with old versions is decided while the state p
 });
 
 test("conditional writes: retention makes only the versions that it has passed a conflict", () => {
-  const table = new Table(uncompacted);
+  const table = new Table({ ...uncompacted, "retention.ms": "604800000" });
   for (const entries of ["a=1", "b=1", "c=1"]) table.write(entries);
   expire(table.leader, slot, 2);
   table.wait();

@@ -149,7 +149,7 @@ describe("configs", () => {
       node,
       "IncrementalAlterConfigs",
       version,
-      { resources, validateOnly },
+      { resources, validateOnly, force: false },
     );
     expect(responses.map((each) => [each.resourceType, each.resourceName])).toEqual(
       resources.map((each) => [each.resourceType, each.resourceName]),

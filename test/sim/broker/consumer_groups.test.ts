@@ -26,6 +26,7 @@ function configure(node: ScriptedNode, name: string, value: number): number | un
   return roundTrip<{ responses: { errorCode: number }[] }>(node, "IncrementalAlterConfigs", 1, {
     resources,
     validateOnly: false,
+    force: false,
   }).responses[0]?.errorCode;
 }
 

@@ -14,7 +14,12 @@ import { fetchRequest, produceBatch, produceRequest } from "./data_requests.ts";
 import { begin, leaderOf } from "./transaction_requests.ts";
 
 export const keyed = { [keyPartitionerConfig]: "murmur2" };
-export const uncompacted = { ...keyed, "cleanup.policy": "delete", "segment.ms": "604800000" };
+export const uncompacted = {
+  ...keyed,
+  "cleanup.policy": "delete",
+  "retention.ms": "604800000",
+  "segment.ms": "604800000",
+};
 const portions = { sizes: { ...portionSizes, offsetsPerRun: 10, keysPerWindow: 4 } };
 export const smallRuns: ScriptedOptions = {
   createNode: (cluster, machine, settings) =>

@@ -93,6 +93,12 @@ export const consumeQuery = strictObject({
         "With `key`: return a version that ifVersion accepts, even if the page is `partial`.",
     }),
   ),
+  acceptUnordered: Type.Optional(
+    Type.Boolean({
+      description:
+        "With `key`: return a version that ifVersion accepts, even if the page is `unordered`.",
+    }),
+  ),
   from: Type.Optional(
     Type.String({
       description:
@@ -154,7 +160,13 @@ const recordPageSchema = model("RecordPage", {
   partial: Type.Optional(
     Type.Boolean({
       description:
-        "With `key`: true if the topic has lost its oldest records, so that the key's history may be incomplete. ifVersion then rejects the version, unless the read has acceptPartial=true.",
+        "With `key`: true if the topic has lost its oldest records or is compacted, so that the key's history may be incomplete. ifVersion then rejects the version, unless the read has acceptPartial=true.",
+    }),
+  ),
+  unordered: Type.Optional(
+    Type.Boolean({
+      description:
+        "With `key`: true if a keyed topic has the key's records in several partitions, and their order is unknown. They are then ordered by timestamp, and ifVersion rejects the version, unless the read has acceptUnordered=true. Check every page.",
     }),
   ),
 });
@@ -207,7 +219,8 @@ function checkFormats({ keyFormat, valueFormat }: Formats, mediaType: string): v
 
 function formatOf(mediaType: string, query: ConsumeQuery, keyRead: KeyRead | null): Format {
   const { keyFormat, valueFormat, delimiter } = query;
-  const layoutOf = ({ start, end, next, isAtEnd, tag }: PageRange): Layout => {
+  const layoutOf = ({ page, start, end, next, isAtEnd, tag }: PageRange): Layout => {
+    keyRead?.onPage(page);
     if (mediaType === events) return { kind: "events", positions: start, tag };
     if (mediaType === binary) return { kind: "values", delimiter: delimiter ?? "\n" };
     if (mediaType === ndjson) return { kind: "lines" };
@@ -216,6 +229,7 @@ function formatOf(mediaType: string, query: ConsumeQuery, keyRead: KeyRead | nul
       ...{ next, atEnd: isAtEnd },
       ...(version !== undefined && { version }),
       ...(keyRead?.isPartial === true && { partial: true }),
+      ...(keyRead?.isUnordered === true && { unordered: true }),
     };
     return { kind: mediaType === json ? "object" : "msgpack", fields };
   };
@@ -227,11 +241,12 @@ function formatOf(mediaType: string, query: ConsumeQuery, keyRead: KeyRead | nul
   };
 }
 
-function startParameterOf({ from, key, last, acceptPartial }: ConsumeQuery): string | undefined {
-  if (key === undefined && (last ?? acceptPartial) !== undefined)
+function startParameterOf(query: ConsumeQuery): string | undefined {
+  const { from, key, last, acceptPartial, acceptUnordered } = query;
+  if (key === undefined && (last ?? acceptPartial ?? acceptUnordered) !== undefined)
     throw new Problem(
       "validation",
-      "last and acceptPartial need a key. For the last records of each partition, use from=last:10.",
+      "last, acceptPartial and acceptUnordered need a key. For the last records of each partition, use from=last:10.",
     );
   if (last !== undefined && from !== undefined)
     throw new Problem(
@@ -261,9 +276,7 @@ export async function readRecords(read: Read, name: string, query: ConsumeQuery)
     : (given ?? "earliest");
   const key = query.key === undefined ? undefined : Buffer.from(query.key);
   const keyRead =
-    key === undefined
-      ? null
-      : new KeyRead(session, { key, partition, isolation }, query.acceptPartial ?? false);
+    key === undefined ? null : new KeyRead(session, { key, partition, isolation }, query);
   const options: ReadOptions = {
     ...{ partition, isolation, clamp: query.clamp ?? false },
     key,
@@ -294,6 +307,7 @@ export async function readRecords(read: Read, name: string, query: ConsumeQuery)
     ...(hasHeader && { "pyralog-next": next }),
     "pyralog-at-end": String(isAtEnd),
     ...(keyRead?.isPartial === true && { "pyralog-partial": "true" }),
+    ...(keyRead?.isUnordered === true && { "pyralog-unordered": "true" }),
     "content-type": mediaType,
     vary: "accept",
   };
@@ -350,7 +364,10 @@ async function follow(
       : { topic: name, from: firstStart, subscribe: () => subscribe(firstStart) };
   // A stream from "latest" promises no history.
   const isPartial = from !== "latest" && keyRead?.isPartial === true;
-  return streamEvents(session, request, start, isLink ? linkScanBytesMax : Infinity, isPartial);
+  return streamEvents(session, request, start, isLink ? linkScanBytesMax : Infinity, {
+    isPartial,
+    isUnordered: () => keyRead?.isUnordered === true,
+  });
 }
 
 /** Where a stream starts once its topic has been created. Null if it cannot wait for that. */

@@ -25,6 +25,7 @@ interface MissingTopic {
 const encoder = new TextEncoder();
 export const pingEvent = encoder.encode("event: ping\ndata: {}\n\n");
 /** The stream of a key lacks records that the topic has lost. */
+const unorderedEvent = new TextEncoder().encode("event: unordered\ndata: {}\n\n");
 const partialEvent = "event: partial\ndata: {}\n\n";
 export const eventHeaders = {
   "content-type": MediaType.events,
@@ -70,10 +71,11 @@ export function streamEvents(
   { signal }: Request,
   start: Subscription | MissingTopic,
   scanBytesMax: number,
-  isPartial = false,
+  history: { readonly isPartial: boolean; isUnordered(): boolean },
 ): Response {
   const source = new EventStream(session, start, scanBytesMax);
-  source.opening = isPartial ? partialEvent : "";
+  source.opening = history.isPartial ? partialEvent : "";
+  source.isUnordered = () => history.isUnordered();
   // Bun does not cancel a body that it has not started to send.
   if (signal.aborted) source.close();
   else signal.addEventListener("abort", () => source.close());
@@ -85,6 +87,8 @@ class EventStream implements Source {
   readonly lastActive = null;
   /** Follows the first position. */
   opening = "";
+  /** Whether the last page has records of unknown order. Null once that has been sent. */
+  isUnordered: (() => boolean) | null = null;
   readonly #session: Session;
   readonly #scanBytesMax: number;
   readonly #closeStream: () => void;
@@ -137,7 +141,9 @@ class EventStream implements Source {
       const { body, count, next } = await target.nextPage(eventPingMs);
       if (count === 0)
         return { value: next === this.#next ? pingEvent : this.#positionEvent(next) };
-      return { value: body };
+      if (this.isUnordered?.() !== true) return { value: body };
+      this.isUnordered = null;
+      return { value: Buffer.concat([unorderedEvent, body]) };
     } catch (error) {
       this.close();
       return { value: encoder.encode(endOf(toProblem(error, this.#session.gateway.log))) };

@@ -1,6 +1,7 @@
 // The route that searches a topic. It is a POST, because search terms do not belong in the access
 // logs of proxies, and the ranges of a large topic do not fit in a URL.
 
+import { pathOf } from "../../gateway/key_order.ts";
 import { KeyRead, lastCountOf } from "../../gateway/key_reads.ts";
 import { type Static, Type } from "@sinclair/typebox";
 import { httpRecordsMax, httpWaitMsMax } from "../../../limits/limits.ts";
@@ -51,24 +52,18 @@ function optionalText(description: string, options: object = {}) {
 }
 
 const partitionerSchema = Type.Union(
-  [
-    Type.Literal("common"),
-    Type.Literal("murmur2"),
-    Type.Literal("crc32"),
-    Type.Literal("fnv1a"),
-    Type.Literal("any"),
-  ],
+  [Type.Literal("murmur2"), Type.Literal("crc32"), Type.Literal("fnv1a"), Type.Literal("any")],
   {
-    description: `Use the producer's partitioner: ${Object.entries(partitioners)
+    description: `Read only the partitions that this partitioner chooses for the key: ${Object.entries(
+      partitioners,
+    )
       .map(([name, clients]) => `${name} (${clients})`)
-      .join(", ")}. The default is common.`,
+      .join(", ")}. By default, the search reads every partition that can have the key.`,
   },
 );
 
 const searchRequest = strictModel("SearchRequest", {
-  ...keyQuery(
-    "The exact key, or what a key that has a schema decodes to. Only the partitions that `partitioner` selects are read, unless the subject TOPIC-key exists.",
-  ),
+  ...keyQuery("The exact key, or what a key that has a schema decodes to."),
   partitioner: Type.Optional(partitionerSchema),
   text: optionalText("Text in the key, the value or a header, in any case.", {
     minLength: 1,
@@ -137,8 +132,39 @@ const searchResponse = model("SearchResponse", {
   partial: Type.Optional(
     Type.Boolean({
       description:
-        "In the first response of a search for a key: true if the topic has lost records that the search would have examined, so that the key's history may be incomplete.",
+        "In the first response of a search for a key: true if the topic is compacted, or has lost records that the search would have examined, so that the key's history may be incomplete.",
     }),
+  ),
+  unordered: Type.Optional(
+    Type.Boolean({
+      description:
+        "In the first response of a search from last:N: true if the order of the key's records is unknown, so that the last ones were selected by timestamp.",
+    }),
+  ),
+  keyPath: Type.Optional(
+    model(
+      "KeyPath",
+      {
+        home: partitionSchema,
+        moves: nullable(
+          Type.Array(
+            model("KeyMove", {
+              from: partitionSchema,
+              to: partitionSchema,
+              wall: Type.Integer({ description: "When partitions were added, in Unix ms." }),
+              isCertain: Type.Boolean({
+                description: "The key can have had no record in `to` before the move.",
+              }),
+            }),
+          ),
+          "How added partitions have moved the key, oldest first. Null if the topic is not keyed.",
+        ),
+      },
+      {
+        description:
+          "In a search for a key in several partitions: where murmur2 puts the key. The matches of different partitions come in no order. To get them in order, read the key instead.",
+      },
+    ),
   ),
   lookup: Type.Optional(
     model(
@@ -168,14 +194,13 @@ async function planLookup(
   session: Session,
   topic: Topic,
   key: Uint8Array | undefined,
-  { key: text, keyFormat, partition, partitioner = "common" }: SearchRequest,
+  { key: text, keyFormat, partition, partitioner }: SearchRequest,
 ) {
   const hasSchema = text !== undefined && (await hasKeySchema(session, topic));
   const isDecoded = text !== undefined && (hasSchema || keyFormat === "schema");
-  const used = partitioner === "common" && topic.wasAlwaysKeyed ? "murmur2" : partitioner;
   // A producer hashes the encoded key, which the text does not determine.
-  const readsAll = used === "any" || (hasSchema && partitioner === "common");
-  const isLookup = key !== undefined && partition === undefined && !readsAll;
+  const used = partitioner ?? (topic.wasAlwaysKeyed && !hasSchema ? "murmur2" : "any");
+  const isLookup = key !== undefined && partition === undefined && used !== "any";
   return {
     partitioner: used,
     keyed: isLookup ? partitionsFor(key, used, topic) : [],
@@ -189,18 +214,20 @@ async function resolveRanges(
   selected: readonly number[],
   { from = "earliest", to = "latest", isolation, skipOffline, partition: only }: SearchRequest,
   key: Uint8Array | undefined,
-): Promise<{ ranges: OffsetRange[]; blocked: number; isPartial: boolean }> {
+): Promise<{ ranges: OffsetRange[]; blocked: number; isPartial: boolean; isUnordered: boolean }> {
   const all = skipOffline ? await listOnlinePartitions(session, topic) : [...topic.slots.keys()];
   const partitions = selected.length === 0 ? all : selected.map((each) => partitionOf(topic, each));
   let lacksLast = false;
+  let isLastUnordered = false;
   const resolve = async (position: string, field: string) => {
     if (position === "earliest") return () => 0;
     if (position === "latest" && field === "to") return () => Number.POSITIVE_INFINITY;
     if (key === undefined || field !== "from" || lastCountOf(position) === null)
       return startOf(session, topic, partitions, position, isolation, field);
-    const read = new KeyRead(session, { key, partition: only, isolation }, true);
+    const read = new KeyRead(session, { key, partition: only, isolation }, {});
     const starts: ReadonlyMap<number, number> = await read.start(topic, position);
     lacksLast = read.isPartial;
+    isLastUnordered = read.isUnordered;
     return (partition: number) => starts.get(partition) ?? Number.MAX_SAFE_INTEGER;
   };
   const [startAt, endAt] = await Promise.all([resolve(from, "from"), resolve(to, "to")]);
@@ -208,7 +235,10 @@ async function resolveRanges(
   const transactional = partitions.filter((each) => session.gateway.isTransactional(topic, each));
   const written = await offsetsAt(session, topic, latest, "read_uncommitted", transactional);
   const logs = await offsetRanges(session, topic, isolation, partitions);
-  let [blocked, isPartial] = [0, lacksLast];
+  // With a stored key, the search for its last records has considered the compaction.
+  const wantsHistory = from !== "latest" && (key === undefined || lastCountOf(from) === null);
+  let blocked = 0;
+  let isPartial = lacksLast || (wantsHistory && session.gateway.isCompacted(topic, partitions));
   const ranges = partitions.map((partition) => {
     const { start = 0, end = 0 } = logs[partition] ?? {};
     const [first, last] = [startAt(partition), endAt(partition)];
@@ -216,7 +246,12 @@ async function resolveRanges(
     blocked += Math.max(0, Math.min(written[partition] ?? 0, last) - Math.max(end, first));
     return { partition, start: Math.max(start, first), end: Math.min(end, last) };
   });
-  return { ranges, blocked, isPartial };
+  return { ranges, blocked, isPartial, isUnordered: isLastUnordered };
+}
+
+function keyPathView(topic: Topic, key: Uint8Array) {
+  const { home, moves } = pathOf(topic, key);
+  return { home, moves: moves && [...moves] };
 }
 
 async function search(session: Session, name: string, body: SearchRequest, signal: AbortSignal) {
@@ -228,7 +263,7 @@ async function search(session: Session, name: string, body: SearchRequest, signa
   // With a schema, the text does not determine the stored bytes.
   const storedKey = decodedKeys === undefined ? key : undefined;
   const [first, ...otherPartitions] = keyed;
-  const { ranges, blocked, isPartial } =
+  const { ranges, blocked, isPartial, isUnordered } =
     body.ranges === undefined
       ? await resolveRanges(
           session,
@@ -241,6 +276,7 @@ async function search(session: Session, name: string, body: SearchRequest, signa
           ranges: parseRanges(checkTopicTag(topic, body.ranges, "ranges"), topic.slots.length + 1),
           blocked: 0,
           isPartial: false,
+          isUnordered: false,
         };
   for (const { partition } of ranges) partitionOf(topic, partition);
   if (ranges.length > topic.slots.length)
@@ -273,6 +309,8 @@ async function search(session: Session, name: string, body: SearchRequest, signa
     ...(body.ranges === undefined && ends.size > 0 && { end: formatPositions(ends, tag) }),
     ...(blocked > 0 && { blocked }),
     ...(key !== undefined && isPartial && { partial: true }),
+    ...(isUnordered && { unordered: true }),
+    ...(storedKey !== undefined && ranges.length > 1 && { keyPath: keyPathView(topic, storedKey) }),
     ...(first !== undefined && { lookup: { partitioner, partition: first, otherPartitions } }),
     ...(result.failed > 0 && { failed: { count: result.failed, reason: result.failure } }),
   };

@@ -72,7 +72,8 @@ export const deletionSchema = Type.Optional(
 );
 const configWarnings = Type.Optional(
   Type.Array(Type.String(), {
-    description: "Only if a given config is valid, but has no effect or makes writes fail.",
+    description:
+      "Only if a given config is valid, but has no effect or makes writes fail. A dry run also says what a change does to the keys of a keyed topic.",
   }),
 );
 export const alterConfigsBody = strictModel("AlterConfigsRequest", { config: configChanges });
@@ -276,14 +277,20 @@ async function alterConfigs(
   topic: string,
   changes: Static<typeof configChanges>,
   validateOnly = false,
+  force = false,
 ) {
   const { name, replicationFactor } = session.topic(topic);
   const owner = { topic: name };
   const warnings = await warningsOf(session, changes, replicationFactor);
   if (Object.keys(changes).length > 0)
-    await admin.alterConfigs(session, owner, changes, validateOnly);
+    await admin.alterConfigs(session, owner, changes, validateOnly, { force });
   if (!validateOnly) return warnings;
-  return { ...warnings, deletion: await admin.previewDeletion(session, owner, changes) };
+  const notes = await admin.describeKeyChanges(session, name, changes);
+  return {
+    ...warnings,
+    ...(notes.length > 0 && { warnings: [...notes, ...(warnings.warnings ?? [])] }),
+    deletion: await admin.previewDeletion(session, owner, changes),
+  };
 }
 
 function toListing(topic: Topic): Static<typeof topicListing> {
@@ -452,7 +459,13 @@ export function topicRoutes(gateway: Gateway) {
     .patch(
       "/v1/topics/:topic",
       async ({ session, params, query, body }) => {
-        const preview = await alterConfigs(session, params.topic, body.config, query.dryRun);
+        const preview = await alterConfigs(
+          session,
+          params.topic,
+          body.config,
+          query.dryRun,
+          query.force,
+        );
         return { ...(await describeTopic(session, params.topic)), ...preview };
       },
       {
@@ -462,7 +475,12 @@ export function topicRoutes(gateway: Gateway) {
           description:
             "Changes the given configs and leaves the others as they are. A value of null restores the default.",
         },
-        query: dryRunQuery,
+        query: strictObject({
+          ...dryRunQuery.properties,
+          force: Type.Optional(
+            Type.Boolean({ description: "Needed to start the compaction of a keyed topic." }),
+          ),
+        }),
         parse,
         body: alterConfigsBody,
         response: { 200: withDeletion(topicDescription, "The topic."), ...updateProblems },

@@ -120,6 +120,7 @@ function reject(broker: Broker, call: FetchCall, code: number): void {
     nodeEndpoints: [],
     skippedBytes: 0,
     wasAlwaysKeyed: false,
+    keyHistory: null,
     isKeyed: false,
     keyStarts: [],
   });

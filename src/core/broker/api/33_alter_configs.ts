@@ -16,7 +16,7 @@ function handle(broker: Broker, call: Call<AlterConfigsRequest, AlterConfigsResp
     resourceName,
     operations: configs.map(({ name, value }) => ({ name, operation: "set" as const, value })),
   }));
-  alter(broker, call, requested, true, validateOnly, (responses) => {
+  alter(broker, call, requested, { replace: true, validateOnly, force: false }, (responses) => {
     broker.reply(call, { throttleTimeMs: 0, responses });
   });
 }

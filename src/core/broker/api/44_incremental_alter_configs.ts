@@ -16,7 +16,7 @@ function handle(
   broker: Broker,
   call: Call<IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse>,
 ): void {
-  const { resources, validateOnly } = call.request;
+  const { resources, validateOnly, force } = call.request;
   const requested = resources.map(({ resourceType, resourceName, configs }) => ({
     resourceType,
     resourceName,
@@ -26,7 +26,7 @@ function handle(
       value,
     })),
   }));
-  alter(broker, call, requested, false, validateOnly, (responses) => {
+  alter(broker, call, requested, { replace: false, validateOnly, force }, (responses) => {
     broker.reply(call, { throttleTimeMs: 0, responses });
   });
 }

@@ -2,7 +2,8 @@
 // resources go to the controller.
 //
 // Errors per resource: UNKNOWN_TOPIC_OR_PARTITION, INVALID_TOPIC_EXCEPTION, REQUEST_TIMED_OUT,
-// POLICY_VIOLATION (too many configs, bytes or epochs), THROTTLING_QUOTA_EXCEEDED (too many changes),
+// POLICY_VIOLATION (too many configs, bytes or epochs, or the compaction of a keyed topic),
+// THROTTLING_QUOTA_EXCEEDED (too many changes),
 // INVALID_CONFIG, and INVALID_REQUEST (duplicate resource or key, null value, bad resource or
 // operation, invalid or read-only broker config).
 
@@ -12,7 +13,7 @@ import { topicNameMax, warnedResourcesMax } from "../../../limits/limits.ts";
 import { configWarning } from "../../../contracts/operations/ineffective_configs.ts";
 import { loggerLevels, loggerNames } from "../../../contracts/operations/loggers.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
-import { brokerConfigByName } from "../../metadata/metadata.ts";
+import { brokerConfigByName, checkUnforcedChange } from "../../metadata/metadata.ts";
 import {
   changeResources,
   duplicatesOf,
@@ -46,8 +47,7 @@ export function alter(
   broker: Broker,
   call: Call,
   requested: readonly ResourceToAlter[],
-  replace: boolean,
-  validateOnly: boolean,
+  { replace, validateOnly, force }: Record<"replace" | "validateOnly" | "force", boolean>,
   reply: (responses: readonly AlteredResource[]) => void,
 ): void {
   const [seen, duplicates] = [new PairSet<number, string>(), new PairSet<number, string>()];
@@ -66,6 +66,8 @@ export function alter(
       return broker.access.checkAuditBacklog(call) ?? alterLoggers(broker, resource, validateOnly);
     const change = toChange(resource, replace);
     if (typeof change === "string") return invalid(change);
+    const unforced = force ? null : checkUnforcedChange(broker.image, change);
+    if (unforced !== null) return unforced;
     changes.push(change);
     return null;
   });

@@ -490,6 +490,7 @@ export class Fetches {
       wasAlwaysKeyed: scan.wasAlwaysKeyed,
       isKeyed: scan.isKeyed,
       keyStarts: scan.keyStarts,
+      keyHistory: scan.keyHistory,
     };
     this.#broker.effects.reply(job.call, response, job.hasWaited);
   }

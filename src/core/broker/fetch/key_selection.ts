@@ -9,7 +9,10 @@ import { type Environment, KeyFetch, type Partitions } from "../../partition/par
 import type { FetchJob } from "./fetch_job.ts";
 
 type Host = Environment & { readonly partitions: Partitions };
-type KeyFields = Pick<FetchResponse, "skippedBytes" | "wasAlwaysKeyed" | "isKeyed" | "keyStarts">;
+type KeyFields = Pick<
+  FetchResponse,
+  "skippedBytes" | "wasAlwaysKeyed" | "isKeyed" | "keyStarts" | "keyHistory"
+>;
 
 /** A scan examines about this many records, which takes a few milliseconds. */
 const scannedRecordsMax = 100_000;
@@ -19,6 +22,7 @@ const noKeyFields: KeyFields = {
   wasAlwaysKeyed: false,
   isKeyed: false,
   keyStarts: [],
+  keyHistory: null,
 };
 
 /** Returns null unless the fetch can use indexes. */
@@ -45,10 +49,16 @@ export function selectKeys({ image }: Host, { keys, parts, keyFetch }: FetchJob)
   const topics = parts.map((part) =>
     part.code === ErrorCode.NONE ? image.slotTopic(slot(part.slot)) : undefined,
   );
+  const isCompacted = parts.some(
+    (part) => part.code === ErrorCode.NONE && image.isCompacted(slot(part.slot)),
+  );
+  const { growths = [], wasCreatedKeyed = false } = topics[0] ?? {};
   return {
     skippedBytes: Math.min(2 ** 31 - 1, (keyFetch ?? filter).skippedBytes),
     wasAlwaysKeyed: topics.every((topic) => topic?.wasAlwaysKeyed === true),
     isKeyed: topics.every((topic) => topic?.isKeyed === true),
     keyStarts: keyFetch?.keyStarts.map(offset) ?? [],
+    keyHistory:
+      isCompacted || growths.length > 0 ? { isCompacted, wasCreatedKeyed, growths } : null,
   };
 }

@@ -13,7 +13,11 @@ import { Codec } from "../../../contracts/log/batch_summary.ts";
 import { copysetStrategies, type CopysetStrategy } from "../../../contracts/log/copyset.ts";
 import { batchBytesMax, configCharsPerResource, fitsInString } from "../../../limits/limits.ts";
 import { retentionPausedConfig } from "../../../contracts/operations/disaster_recovery.ts";
-import { keyIndexConfig, keyPartitionerConfig } from "../../../contracts/operations/keys.ts";
+import {
+  keyCompactedConfig,
+  keyIndexConfig,
+  keyPartitionerConfig,
+} from "../../../contracts/operations/keys.ts";
 import { Loggers } from "../../../contracts/operations/loggers.ts";
 import {
   copiedDefaultOf,
@@ -103,6 +107,8 @@ export interface TopicConfigs {
   /** Null for "auto". */
   readonly hasKeyIndex: boolean | null;
   readonly isKeyed: boolean;
+  /** The topic, or the one that it was copied from, has been compacted. */
+  readonly wasCompacted: boolean;
   readonly isMirrored: boolean;
   readonly isPromoted: boolean;
   /** Not parsed, like `holds`. See offset_gaps.ts. */
@@ -199,6 +205,7 @@ const parsers: ReadonlyMap<string, (draft: Draft, text: string) => void> = new M
     keyIndexConfig,
     (draft, text) => (draft.hasKeyIndex = text.trim() === "auto" ? null : booleanOf(text)),
   ],
+  [keyCompactedConfig, (draft, text) => (draft.wasCompacted = booleanOf(text))],
   [keyPartitionerConfig, (draft, text) => (draft.isKeyed = text.trim() === "murmur2")],
   [offsetGapsConfig, (draft, text) => (draft.offsetGaps = text)],
   [mirrorPromotionConfig, (draft, text) => (draft.isPromoted = text !== "")],
@@ -261,6 +268,7 @@ const blank: TopicConfigs = {
   hasHolds: false,
   hasKeyIndex: null,
   isKeyed: false,
+  wasCompacted: false,
   isMirrored: false,
   isPromoted: false,
   offsetGaps: "",

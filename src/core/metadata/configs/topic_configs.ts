@@ -4,7 +4,11 @@
 
 import { copysetStrategies } from "../../../contracts/log/copyset.ts";
 import { QueueConfig } from "../../../contracts/log/share.ts";
-import { keyIndexConfig, keyPartitionerConfig } from "../../../contracts/operations/keys.ts";
+import {
+  keyCompactedConfig,
+  keyIndexConfig,
+  keyPartitionerConfig,
+} from "../../../contracts/operations/keys.ts";
 import {
   copiedDefaultsConfig,
   mirrorPromotionConfig,
@@ -319,6 +323,14 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "When a replica acknowledges: 'fsync' after syncing to disk, 'os' once in the page cache.",
   ),
   setting(
+    keyCompactedConfig,
+    "boolean",
+    "false",
+    any,
+    [],
+    "Whether compaction has removed records, so that a read of a key's history is partial. Pyralog sets it when a topic stops being compacted, and a mirror copies it.",
+  ),
+  setting(
     keyIndexConfig,
     "string",
     "auto",
@@ -332,7 +344,7 @@ export const topicConfigs: readonly ConfigSpec[] = [
     "any",
     oneOf("any", "murmur2"),
     [],
-    "With 'murmur2', each key has one partition: the topic rejects a keyed record in another partition, and cannot grow. Ordered queues and conditional writes require it.",
+    "With 'murmur2', each key has one partition: the topic rejects a keyed record in another partition, and cannot grow. A topic that gets it keeps its records forever, unless it has its own retention or is a queue's. Ordered queues and conditional writes require it.",
   ),
   setting(
     copiedDefaultsConfig,
@@ -509,11 +521,12 @@ export const featureConfigs: ReadonlySet<string> = new Set([
   offsetGapsConfig,
   delayBytesMaxConfig,
   delayPausedConfig,
+  keyCompactedConfig,
   keyIndexConfig,
   keyPartitionerConfig,
 ]);
 
-const release11Configs = [offsetGapsConfig, allDelaysPausedConfig];
+export const release11Configs = [offsetGapsConfig, allDelaysPausedConfig, keyCompactedConfig];
 
 /** Returns an error message if these topic or broker configs need a higher feature level, otherwise null. */
 export function validateConfigLevels(

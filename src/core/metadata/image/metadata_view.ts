@@ -355,6 +355,15 @@ export abstract class MetadataView {
   prefixOf(slot: Slot): Prefix {
     return this.partitionTable.prefixOf(slot);
   }
+  /** Whether compaction may have removed records of the partition, here or in a mirror's source. */
+  isCompacted(slot: Slot): boolean {
+    const configs = this.slotTopic(slot)?.configs;
+    return (
+      configs?.compacts === true ||
+      configs?.wasCompacted === true ||
+      this.prefixOf(slot).cleanedAt > 0
+    );
+  }
   /** Empty for a partition that was never indexed, or is deleted. */
   keyIndexOf(slot: Slot): KeyIndex {
     return this.partitionTable.keyIndexOf(slot);

@@ -94,6 +94,7 @@ function* snapshotTopic(
     singleReplica: singleReplicaOrigins.indexOf(topic.singleReplica),
     growths: topic.growths,
     wasKeyedLater: topic.isKeyed && !topic.wasAlwaysKeyed,
+    wasCreatedKeyed: topic.wasCreatedKeyed,
     ...list.placementList,
     assignments: [assignment],
     configs: [...pairs(image.configs.of(ConfigResource.topic, topic.name))],

@@ -75,6 +75,11 @@ export class Topic {
    * A mirror takes its records unchecked.
    */
   wasAlwaysKeyed = false;
+  /**
+   * `wasAlwaysKeyed` has ended, as it must before partitions are added, so the topic's producers use
+   * murmur2. Only feature level 11 records that.
+   */
+  wasCreatedKeyed = false;
   #configs: TopicConfigs;
   /** Identifies the topic in this image's partition table. */
   readonly number: number;

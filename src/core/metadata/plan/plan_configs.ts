@@ -15,6 +15,7 @@ import {
   configsPerResourceMax,
   configuredResourcesMax,
 } from "../../../limits/limits.ts";
+import { release11Level } from "../../../contracts/operations/features.ts";
 import { mirrorSourceConfig } from "../../../contracts/operations/mirror.ts";
 import { copyOf } from "../../../text/abbreviate.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
@@ -26,7 +27,11 @@ import {
   excessCharsOf,
   specOf,
 } from "../configs/configs.ts";
-import { featureConfigs, validateConfigLevels } from "../configs/topic_configs.ts";
+import {
+  featureConfigs,
+  release11Configs,
+  validateConfigLevels,
+} from "../configs/topic_configs.ts";
 import type { ClusterImage } from "../image/image.ts";
 import { configsWeightOf } from "../metadata_weights.ts";
 import { singleReplicaConfig } from "../configs/broker_configs.ts";
@@ -37,6 +42,7 @@ import { validateTopicName } from "../image/topic_names.ts";
 import { EntrySize } from "../placement/placement_table.ts";
 import { success, type Plan, tooLargePlan } from "./plan_result.ts";
 import { deleteRemoteData } from "./plan_remote.ts";
+import { addKeyedConfigs, checkDefaultCompaction, checkTopicCompaction } from "./keyed_topics.ts";
 import { validateQueueChange } from "./queue_topics.ts";
 import { inheritedChangeOf, validateDelayConfigs } from "./delay_topics.ts";
 
@@ -175,10 +181,28 @@ function planChange(image: ClusterImage, change: ConfigChange, added: number): C
       );
     }
   }
-  const changes = difference(before, after);
+  // Tools write back the defaults that they have read, which an older node would not know.
+  for (const name of image.featureLevel < release11Level ? release11Configs : [])
+    if (after.get(name) === specOf(resource, name)?.default) after.delete(name);
   if (after.size > configsPerResourceMax) return tooManyConfigs;
   const result = validateValues(image, change, after) ?? validateResource(image, change, added);
-  return result === null ? { kind: "planned", changes, after } : { kind: "rejected", result };
+  if (result !== null) return { kind: "rejected", result };
+  if (change.resource === "topic")
+    addKeyedConfigs(image, image.topicByName(change.name), after, change.replace);
+  return { kind: "planned", changes: difference(before, after), after };
+}
+
+/** Returns why the change needs force, or null. The controller rejects an invalid change afterward. */
+export function checkUnforcedChange(
+  image: ClusterImage,
+  change: ConfigChange,
+): CommandResult | null {
+  const topic = change.resource === "topic" ? image.topicByName(change.name) : undefined;
+  const setsPolicy =
+    change.replace || change.operations.some(({ name }) => name === "cleanup.policy");
+  if (topic?.isKeyed !== true || !setsPolicy) return null;
+  const planned = planChange(image, change, 0);
+  return planned.kind === "planned" ? checkTopicCompaction(image, topic, planned.after) : null;
 }
 
 type Operation = ConfigChange["operations"][number];
@@ -284,7 +308,7 @@ function validateValues(
       const perIp = "max.connections.per.ip";
       if (numberOf(valueOf(perIp)) === 0 && valueOf(`${perIp}.overrides`).trim() === "")
         return invalid(ErrorCode.INVALID_REQUEST, `${perIp}=0 requires ${perIp}.overrides`);
-      return null;
+      return checkDefaultCompaction(image, next);
     }
   }
 }

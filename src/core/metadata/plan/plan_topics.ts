@@ -20,6 +20,7 @@ import {
 import type { Random } from "../../../base/random.ts";
 import type { MetadataRecord } from "../../../../proto/records/metadata.ts";
 import { metadataWeightMaxOf, partitionWeight, textWeightOf } from "../metadata_weights.ts";
+import { addKeyedConfigs } from "./keyed_topics.ts";
 import { MetadataSpace } from "./metadata_space.ts";
 import { ConfigSpace } from "./plan_configs.ts";
 import { leaderCandidates } from "./plan_partitions.ts";
@@ -110,7 +111,7 @@ export function planCreateTopics(
     return (
       validatePartitionCount(total, count, partitionLimitOf(image)) ??
       memory.reserve(count * partitionWeight + textWeightOf(topic.name)) ??
-      space.reserve(topic.name, valuesOf(topic))
+      space.reserve(topic.name, storedValuesOf(image, topic))
     );
   };
   for (const requested of command.topics) {
@@ -342,6 +343,12 @@ function valuesOf({ configs }: TopicToCreate): Map<string, string> {
   return new Map(configs.map(({ name, value }) => [name, value ?? ""]));
 }
 
+function storedValuesOf(image: ClusterImage, topic: TopicToCreate): Map<string, string> {
+  const values = valuesOf(topic);
+  if (values.size > 0) addKeyedConfigs(image, undefined, values);
+  return values;
+}
+
 function topicRecord(
   image: ClusterImage,
   topic: TopicToCreate,
@@ -349,7 +356,7 @@ function topicRecord(
 ): Extract<MetadataRecord, { kind: "topic" }> {
   const partitions = partitionCountOf(image, topic);
   const sorted = [...topic.assignments].sort((a, b) => a.partition - b.partition);
-  const values = valuesOf(topic);
+  const values = storedValuesOf(image, topic);
   const replicationFactor = replicationFactorOf(image, topic);
   const configs = image.configs.topicConfigs(values);
   const rules = rulesOf({ configs, internal: isInternalTopic(topic.name), replicationFactor });
@@ -366,6 +373,7 @@ function topicRecord(
     singleReplica: singleReplicaOrigins.indexOf(isRecorded ? origin : "unknown"),
     growths: [],
     wasKeyedLater: false,
+    wasCreatedKeyed: false,
     topicId: newTopicId(image, random),
     name: topic.name,
     partitions,

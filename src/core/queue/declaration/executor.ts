@@ -11,6 +11,7 @@ import type { Action } from "../../../contracts/access/acls.ts";
 import type { CommandResult, ConfigChange } from "../../../contracts/host/commands.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
 import { QueueConfig } from "../../../contracts/log/share.ts";
+import { keyPartitionerConfig } from "../../../contracts/operations/keys.ts";
 import { ownerOf } from "../../../limits/memory_plan.ts";
 import { type Operation, planReset, type Shard } from "../../coordinator/coordinator.ts";
 import { truncateGroupId } from "../../coordinator/groups.ts";
@@ -161,8 +162,20 @@ export class Executor implements DeclaredQueue {
       (isNew ? yield* this.#recordUse() : null) ??
       (isNew ? yield* this.#create(name, layout, initial) : null) ??
       (yield* this.#grow(layout.partitions)) ??
-      (yield* this.#configure("topic", name, configs))
+      (yield* this.#configureTopic(configs))
     );
+  }
+
+  /** A topic that became keyed before it had its hold would keep its finished jobs forever (ADR 378). */
+  *#configureTopic(configs: Values): Steps<Failure> {
+    const name = this.topic;
+    const topic = this.image.topicByName(name);
+    const becomesKeyed =
+      configs.get(keyPartitionerConfig)?.trim() === "murmur2" && topic?.isKeyed === false;
+    if (!becomesKeyed || topic.hasHolds || configs.has(holdsConfig))
+      return yield* this.#configure("topic", name, configs);
+    const hold = holdOperations("append", this.group, ["declared"]);
+    return (yield* this.#recordUse()) ?? (yield* this.#configure("topic", name, configs, hold));
   }
 
   *#grow(count: number): Steps<Failure> {
@@ -241,14 +254,19 @@ export class Executor implements DeclaredQueue {
   }
 
   /** Proposes only the values that differ, because a service declares its queues at every start. */
-  *#configure(resource: "group" | "topic", name: string, values: Values): Steps<Failure> {
+  *#configure(
+    resource: "group" | "topic",
+    name: string,
+    values: Values,
+    further: ConfigChange["operations"] = [],
+  ): Steps<Failure> {
     const own = this.image.configs.of(ConfigResource[resource], name);
     const operations = [...values]
       .filter(([key, value]) => own.get(key) !== value)
       .map(([key, value]) => ({ name: key, operation: "set" as const, value }));
     if (operations.length === 0) return null;
     const denial = resource === "topic" ? this.require(["AlterConfigs", "Topic", name]) : null;
-    return denial ?? (yield* this.#alter(resource, name, operations));
+    return denial ?? (yield* this.#alter(resource, name, [...operations, ...further]));
   }
 
   *#alter(
