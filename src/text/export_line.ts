@@ -56,7 +56,7 @@ function formatField(name: "key" | "value", bytes: Bytes): string {
 /** An import would take a time from the early 1970s for one in seconds, unless it is written as a date. */
 function unambiguous(head: Origin & Place): object {
   if (!("timestamp" in head) || findSecondsProblem(head.timestamp) === null) return head;
-  return { ...head, timestamp: new Date(head.timestamp).toISOString() };
+  return { ...head, timestamp: Temporal.Instant.fromEpochMilliseconds(head.timestamp).toString() };
 }
 
 /** Returns the line without its newline. */
