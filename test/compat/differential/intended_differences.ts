@@ -47,6 +47,15 @@ export const intendedDifferences: readonly IntendedDifference[] = [
       d.history.includes('"min.insync.replicas":"2"'),
   },
   {
+    title: "A static member restarts with other topics",
+    isInManual: true,
+    behavior:
+      "If a classic consumer with a `group.instance.id` restarts with another subscription, its group rebalances. Kafka keeps the old assignment until the next rebalance (KAFKA-12759).",
+    reason: "No member would read a topic that a deployment has added.",
+    endsSequence: true,
+    matches: (d) => d.path === "/rebalancesForTopics" && d.pyralog === true,
+  },
+  {
     title: "A static KIP-848 member rejoins with its own member ID",
     behavior:
       "The member keeps its instance ID and its partitions. Kafka returns UNRELEASED_INSTANCE_ID.",

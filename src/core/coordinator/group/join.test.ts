@@ -408,6 +408,28 @@ test("coordinator: a static member that restarts with another protocol starts a 
   expect(again).toMatchObject({ code: 0, generation: generation + 1, protocol: "sticky" });
 });
 
+test.each([
+  [["t", "u", "v"], 1],
+  [["t"], 1],
+  [["?"], 1],
+  [["u", "t"], 0],
+])(
+  "coordinator: a static member of t and u that restarts with %j causes %i rebalances",
+  (topics, count) => {
+    const fixture = new ShardFixture();
+    const join = (...names: string[]) =>
+      fixture.join({
+        instanceId: "one",
+        protocols: [{ name: "range", metadata: subscription(...names) }],
+      });
+    const first = join("t", "u");
+    fixture.advance(3_000);
+    const { memberId = "", generation = -1 } = first.result ?? {};
+    fixture.sync(memberId, generation, {}, { instanceId: "one" });
+    expect(join(...topics).result).toMatchObject({ code: 0, generation: generation + count });
+  },
+);
+
 test("coordinator: a static member that misses a rebalance stays in the group", () => {
   const fixture = new ShardFixture();
   const options = { sessionTimeoutMs: 60_000, rebalanceTimeoutMs: 20_000 };

@@ -4,6 +4,7 @@ import { assert } from "../../../base/assert.ts";
 import { ErrorCode } from "../../../base/error_code.ts";
 import {
   classicGroupBytesMax,
+  embeddedElementsMax,
   joinProtocolsMax,
   memberIdPrefixMax,
   pendingMembersPerGroupMax,
@@ -12,6 +13,7 @@ import {
 import type { Random } from "../../../base/random.ts";
 import type { Caller } from "../../../contracts/host/node_contract.ts";
 import {
+  consumerProtocolType,
   type GroupTimer,
   Group,
   type JoinResult,
@@ -305,7 +307,8 @@ function replaceJoinRequest(
 
 /**
  * Replaces a static member that has restarted and rejoined without a member id. A stable group
- * rebalances only if the selected protocol changes or its metadata becomes too large.
+ * rebalances only if the selected protocol or the member's topics change, or its metadata becomes too
+ * large. Kafka ignores the topics (KAFKA-12759).
  */
 function replaceStatic(
   state: ShardState,
@@ -317,6 +320,7 @@ function replaceStatic(
   request: JoinRequest,
 ): void {
   const previousLeader = group.leader ?? "";
+  const oldSubscription = group.state === "Stable" ? old.metadata(group.protocol) : noBytes;
   const member = old.successor(group, memberId);
   failPendingRequests(operation, group, old, ErrorCode.FENCED_INSTANCE_ID, old.id);
   state.timers.cancel(old.session);
@@ -332,7 +336,10 @@ function replaceStatic(
       // The leader may be computing an assignment for the old member id.
       return startRebalance(state, operation, group, reason);
     case "Stable": {
-      if (group.chooseProtocol() !== group.protocol)
+      if (
+        group.chooseProtocol() !== group.protocol ||
+        hasOtherTopics(state, group, oldSubscription, member.metadata(group.protocol))
+      )
         return startRebalance(state, operation, group, reason);
       const value = group.asMetadata(null);
       // A new assignment may be smaller. If it is not, SyncGroup fails.
@@ -342,7 +349,6 @@ function replaceStatic(
         !canGrow(state, operation, group.id, growth)
       )
         return startRebalance(state, operation, group, reason);
-      // The assignment stays, so its topics count as subscribed until the next rebalance.
       group.setJoinWaiter(member, null);
       store(operation, group, value);
       const result = joinResult(group, memberId);
@@ -354,6 +360,20 @@ function replaceStatic(
       return;
     }
   }
+}
+
+/** Their other fields, such as the owned partitions, differ after every restart. */
+function hasOtherTopics(
+  state: ShardState,
+  group: Group,
+  before: Uint8Array,
+  after: Uint8Array,
+): boolean {
+  if (group.protocolType !== consumerProtocolType) return false;
+  const oldTopics = state.subscribedTopics(before, { left: embeddedElementsMax });
+  const newTopics = state.subscribedTopics(after, { left: embeddedElementsMax });
+  if (oldTopics === null || newTopics === null) return oldTopics !== newTopics;
+  return new Set(oldTopics).symmetricDifference(new Set(newTopics)).size > 0;
 }
 
 /** Checks for collisions, because a node restarted with the same seed generates the same ids. */

@@ -16,6 +16,8 @@ class Member {
   staleId = "unknown";
   groupInstanceId: string | null = null;
   lastJoin: Request<"JoinGroup"> = {};
+  /** Of its last successful join. */
+  topic = "";
 }
 
 class Group {
@@ -145,8 +147,23 @@ const join = command(
     if (groupInstanceId !== null && args.restart) request.memberId = "";
     const version = groupInstanceId === null ? args.version : Math.max(5, args.version);
     const other = args.caller.member === "a" ? "b" : "a";
+    const { lastJoin } = self;
+    const isStableRestart =
+      groupInstanceId !== null && request.memberId === "" && (await stateOf(session)) === "Stable";
+    const { generationId } = session.state(Group);
+    const exchangeCount = session.exchanges.length;
+    const finish = (): void => {
+      if (self.lastJoin === lastJoin) return;
+      // An intended difference, which comes first because it changes all responses of this command.
+      if (isStableRestart && self.topic !== args.topic) {
+        const response = { rebalancesForTopics: session.state(Group).generationId > generationId };
+        session.exchanges.splice(exchangeCount, 0, { api: "JoinGroup", version, response });
+      }
+      self.topic = args.topic;
+    };
     if (members[other].memberId === "") {
       await sendJoin(session, self, version, request);
+      finish();
       return compareUnusedGroup(session);
     }
     let isDone = false;
@@ -158,6 +175,7 @@ const join = command(
         return true;
       }),
     ]);
+    finish();
   },
 );
 
