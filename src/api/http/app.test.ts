@@ -155,19 +155,39 @@ test("http: no text in a path makes a change select another route, or another na
   expect(selectedCount).toBeGreaterThan(500);
 });
 
+test("http: a read of a name that is empty or dots returns no other resource", async () => {
+  await using router = serveRouter();
+  const reads = routes.filter(({ method, path }) => method === "GET" && /\/:\w+$/.test(path));
+  const others = new Set<string>();
+  for (const route of reads)
+    for (const text of dots)
+      for (const send of [router.fetch, router.sendAsIs]) {
+        const name = route.path.slice(route.path.lastIndexOf(":") + 1);
+        const { status, body } = await send("GET", targetOf(route, { [name]: text }));
+        const selected = status === 200 ? JSON.parse(body).route : null;
+        if (selected !== null && selected !== `GET ${route.path}`) others.add(selected);
+      }
+  expect(reads.length).toBeGreaterThan(15);
+  expect(
+    [...others].filter((route) => !/^GET \/(console.*|registry(\/config|\/mode)?)?$/.test(route)),
+  ).toEqual([]);
+});
+
 test.each([
   ["DELETE", "/v1/topics/a/delayed/..", 400],
   ["DELETE", "/v1/topics/a/?", 400],
   ["DELETE", "/v1/topics/a?force=a/", 200],
-  ["GET", "/v1/topics/", 200],
-  ["GET", "/v1/topics/a/?", 200],
+  ["GET", "/v1/topics/", 400],
+  ["GET", "/v1/topics/a/?", 400],
+  ["GET", "/v1/topics/a/records/", 200],
+  ["GET", "/registry/", 200],
+  ["GET", "/registry/subjects/", 200],
   ["PUT", "/registry/config/", 400],
   ["GET", "/registry/config/", 200],
-  ["GET", "/topics/", 200],
   ["POST", "/registry/subjects/a/versions/", 200],
   ["POST", "/v1/topics/a/records/", 200],
 ])(
-  "http: a change rejects a final slash that can be a name (%s %s)",
+  "http: a request rejects a final slash that can be a name (%s %s)",
   async (method, path, status) => {
     await using router = serveRouter();
     expect((await router.fetch(method, path)).status).toBe(status);

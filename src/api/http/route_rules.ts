@@ -224,6 +224,15 @@ export const routeRules = {
   "GET /problems/:slug": unrestricted,
 } satisfies Record<string, RouteRule>;
 
+/** These reveal no other resource. Confluent's clients read the global settings with an empty subject. */
+const readsWithSlash: ReadonlySet<string> = new Set<keyof typeof routeRules>([
+  "GET /console",
+  "GET /registry",
+  "POST /registry",
+  "GET /registry/config",
+  "GET /registry/mode",
+]);
+
 /** By path and method, so that a request does not build and hash a key. */
 const routes = new Map<string, Record<string, ReturnType<typeof describeRoute>>>();
 for (const [name, rule] of Object.entries(routeRules)) {
@@ -233,10 +242,12 @@ for (const [name, rule] of Object.entries(routeRules)) {
 
 function describeRoute(name: string, rule: RouteRule) {
   const kind = kindOfRoute(name);
+  // A URL makes a final slash of a name that is empty or ".", and of ".." with the segment before it.
+  const rest = kind === "read" ? /^\/([^/]+\/)?:\w+$/ : /^\/(.+\/)?:\w+$/;
   const hasNameBelow = Object.keys(routeRules).some(
-    (other) => other.startsWith(`${name}/`) && /\/:\w+$/.test(other),
+    (other) => other.startsWith(name) && rest.test(other.slice(name.length)),
   );
-  return { rule, kind, rejectsFinalSlash: hasNameBelow && kind !== "read" };
+  return { rule, kind, rejectsFinalSlash: hasNameBelow && !readsWithSlash.has(name) };
 }
 
 function routeOf(method: string, path: string) {

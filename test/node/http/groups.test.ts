@@ -36,7 +36,7 @@ test("http: a slash in a name differs from its escape", async () => {
   const offsets = [{ topic: "t", partition: 0, offset: 0 }];
   for (const name of names) await send(`${urlOf(name)}/offsets`, "PUT", { offsets });
   // With a trailing slash, Elysia routes the request instead of Bun.
-  for (const end of ["", "/"])
+  for (const end of ["", "/lag/"])
     for (const name of names)
       expect((await get(urlOf(name) + end)).body).toMatchObject({ group: name });
   expect((await get(`${base}/v1/groups/a%2fb`)).body).toMatchObject({ group: "a/b" });
