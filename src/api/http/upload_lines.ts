@@ -4,7 +4,6 @@ import { restoreWaiting } from "../../admin/admin.ts";
 import { elementAt } from "../../base/arrays.ts";
 import { calendar } from "../../calendar/calendar.ts";
 import { delayTopicOf } from "../../contracts/log/delays.ts";
-import type { RecordPart } from "../../contracts/log/schema_frame.ts";
 import type { Topic } from "../../core/metadata/metadata.ts";
 import {
   describeUnregistered,
@@ -21,11 +20,10 @@ import { checkSourceCounts, type WriteOptions } from "../gateway/record_write.ts
 import type { Session } from "../gateway/session.ts";
 import { type WriteResults, writeRecords } from "../gateway/writes.ts";
 import { registryOf } from "../schemas/loader.ts";
-import { encodeRecords } from "../schemas/serde.ts";
+import { encodeRecords, type PartSchemas } from "../schemas/serde.ts";
 
 export interface UploadOptions extends WriteOptions {
-  /** The subjects whose latest schemas encode the keys and the values. */
-  readonly subjects: Readonly<Record<RecordPart, string | undefined>>;
+  readonly schemas: PartSchemas;
   readonly isDryRun: boolean;
 }
 
@@ -83,16 +81,13 @@ export class Upload {
   readonly jsonOptions: JsonOptions;
   readonly #session: Session;
   readonly #options: UploadOptions;
-  readonly #encoded: readonly (readonly [part: RecordPart, subject: string])[];
+  readonly #encoded: PartSchemas;
   #check: ImportCheck | undefined;
 
   constructor(session: Session, options: UploadOptions) {
     this.#session = session;
     this.#options = { ...options, isPerRecord: true };
-    this.#encoded = (["key", "value"] as const).flatMap((part) => {
-      const subject = options.subjects[part];
-      return subject === undefined ? [] : [[part, subject] as const];
-    });
+    this.#encoded = options.schemas;
     const encodings = Object.fromEntries(this.#encoded.map(([part]) => [part, "json"]));
     this.jsonOptions = { ...encodings, allowsDelayed: true };
   }
@@ -119,8 +114,8 @@ export class Upload {
   async #encode({ records, numbers }: Lines): Promise<void> {
     const session = this.#session;
     try {
-      for (const [part, subject] of this.#encoded)
-        await session.retainDuring(() => encodeRecords(session, subject, records, part));
+      for (const [part, target] of this.#encoded)
+        await session.retainDuring(() => encodeRecords(session, target, records, part));
     } catch (error) {
       const index = error instanceof Problem ? error.extra["index"] : undefined;
       if (!(error instanceof Problem) || typeof index !== "number") throw error;

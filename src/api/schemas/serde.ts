@@ -4,6 +4,7 @@ import {
   latestVersion,
   RegistryError,
   registryLimits,
+  type SchemaVersion,
   type Source,
 } from "../../registry/contract.ts";
 import {
@@ -15,7 +16,7 @@ import {
   schemaHeaders,
   schemaIdOf,
 } from "../../contracts/log/schema_frame.ts";
-import type { RegistryState } from "../../registry/registry.ts";
+import type { RegistryState, SchemaRegistry } from "../../registry/registry.ts";
 import { Problem } from "../gateway/problems.ts";
 import type { Session } from "../gateway/session.ts";
 import { findReadable } from "./access.ts";
@@ -136,11 +137,42 @@ export interface EncodeTarget {
   readonly message?: string | undefined;
 }
 
-/** Encodes JSON texts. Throws `invalid-record` with the `index` of the first that does not match. */
+/** The parts of a write's records that are encoded, each with its schema. */
+export type PartSchemas = readonly (readonly [RecordPart, EncodeTarget])[];
+
+/** How many earlier versions a rejected record is tried with. */
+const olderVersionsMax = 5;
+
+/** Returns the newest version before `latest` that can encode the text, or null. */
+async function findOlderMatch(
+  registry: SchemaRegistry,
+  state: RegistryState,
+  latest: SchemaVersion,
+  text: string,
+  message: string | null,
+): Promise<number | null> {
+  const older = state.versionsOf(latest.subject).filter(({ version }) => version < latest.version);
+  for (const each of older.slice(-olderVersionsMax).toReversed()) {
+    try {
+      const { ends } = await registry.run("encode", state.sourceOf(each), [text], message);
+      if (ends.length > 0) return each.version;
+    } catch (error) {
+      if (!(error instanceof RegistryError)) throw error;
+    }
+  }
+  return null;
+}
+
+/**
+ * Encodes JSON texts. Throws `invalid-record` with the `index` of the first that does not match. `pinning`
+ * says how the caller selects a version.
+ */
 export async function encodeFramed(
   session: Session,
   target: EncodeTarget,
   texts: readonly (string | null)[],
+  pinning = (version: number) =>
+    `select it with the field version, or as ${target.subject}:${version} in the CLI`,
 ) {
   const { subject, version: requested = latestVersion, message = null } = target;
   session.authorize("Describe", "Subject", subject);
@@ -157,17 +189,26 @@ export async function encodeFramed(
   );
   // Defaults can make a record far larger than its JSON, and the caller copies it.
   session.retain(3 * bytes.length);
+  const failed = present[ends.length];
+  if (failed !== undefined) {
+    const index = texts.flatMap((text, i) => (text === null ? [] : i))[ends.length];
+    const isPinned = requested !== latestVersion;
+    const older = isPinned ? null : await findOlderMatch(registry, state, schema, failed, message);
+    const remedy =
+      older === null
+        ? "Correct it and send it again"
+        : `It matches version ${older}, so the schema has changed. To keep writing that version, ${pinning(older)}`;
+    const detail = `a record does not match version ${version} of subject "${subject}": ${failure}. ${remedy}.`;
+    throw new Problem("invalid-record", detail, { index });
+  }
   let count = 0;
-  const values = texts.map((text, index) => {
+  const values = texts.map((text) => {
     if (text === null) return null;
     count += 1;
-    if (count <= ends.length)
-      return frameWithSchemaId(
-        id,
-        bytes.subarray(count === 1 ? 0 : ends[count - 2], ends[count - 1]),
-      );
-    const detail = `a record does not match version ${version} of subject "${subject}": ${failure}. Correct it and send it again.`;
-    throw new Problem("invalid-record", detail, { index });
+    return frameWithSchemaId(
+      id,
+      bytes.subarray(count === 1 ? 0 : ends[count - 2], ends[count - 1]),
+    );
   });
   return { id, version, values };
 }
@@ -177,7 +218,7 @@ const decoder = new TextDecoder();
 /** Replaces the key or the value of each record, which is JSON. Throws like `encodeFramed`. */
 export async function encodeRecords(
   session: Session,
-  subject: string,
+  target: EncodeTarget,
   records: RecordList,
   part: RecordPart,
 ): Promise<void> {
@@ -186,7 +227,8 @@ export async function encodeRecords(
     const json = records.fieldAt(i, column);
     return json && decoder.decode(json);
   });
-  const { values } = await encodeFramed(session, { subject }, texts);
+  const pinning = (version: number) => `add ${part}SchemaVersion=${version} to the URL`;
+  const { values } = await encodeFramed(session, target, texts, pinning);
   records.side.reserve(values.reduce((sum, each) => sum + (each?.length ?? 0), 0));
   for (const [i, value] of values.entries()) {
     if (value !== null) records.replaceField(i, column, value);

@@ -249,6 +249,42 @@ test("registry: a Debezium envelope round-trips through HTTP and the CLI with ex
   );
 });
 
+test("registry: a write with a pinned version outlasts a compatible rename", async () => {
+  const user = (field: object) =>
+    source("AVRO", { type: "record", name: "User", fields: [{ type: "string", ...field }] });
+  const { id } = await register(server, "users-value", user({ name: "mail" }));
+  await register(server, "users-value", user({ name: "email", aliases: ["mail"], default: "" }));
+  await client.admin.createTopic({ name: "users", partitions: 1 });
+  const url = `${baseOf(server)}/v1/topics/users/records`;
+  const record = { value: { mail: "a" } };
+  const jsonType = { "content-type": "application/json" };
+  const write = async (query: string, body: unknown = record, headers = jsonType) =>
+    (await send(`${url}?${query}`, "POST", body, headers)).body;
+  const pinned = "valueSubject=users-value&valueSchemaVersion=1";
+  expect(await write(pinned)).toMatchObject({ offsets: [{ offset: 0 }] });
+  const lines = { "content-type": "application/x-ndjson", accept: "application/json" };
+  expect(await write(pinned, JSON.stringify(record), lines)).toMatchObject({ failed: 0 });
+  const stored = { ...record, valueSchemaId: id };
+  expect((await get(`${url}?from=earliest&valueFormat=schema`)).body.records).toMatchObject([
+    stored,
+    stored,
+  ]);
+
+  expect((await write("valueSubject=users-value")).detail).toMatch(
+    /not match version 2 .*mail.*matches version 1.*add valueSchemaVersion=1/,
+  );
+  expect((await write("valueSubject=users-value", { value: 1 })).detail).toContain("Correct it");
+  expect((await write("valueSubject=users-value&valueSchemaVersion=2")).detail).toContain(
+    "Correct it",
+  );
+  expect((await write("valueSubject=users-value&valueSchemaVersion=3")).detail).toContain(
+    "Version 3",
+  );
+  expect((await write("keySchemaVersion=1")).detail).toContain("needs keySubject");
+  const { err } = await run(server, "produce", "users", '{"mail":"a"}', "--schema", "users-value");
+  expect(err).toContain("users-value:1");
+});
+
 test("registry: each transport applies a schema parameter or rejects it", async () => {
   const url = `${baseOf(server)}/v1/topics/cdc/records`;
   const rejections = [

@@ -20,7 +20,7 @@ import { timeOf } from "../../gateway/positions.ts";
 import { partitionOf, Problem, problemOf } from "../../gateway/problems.ts";
 import type { Session } from "../../gateway/session.ts";
 import { headersOfText } from "../../../text/value_type.ts";
-import { encodeRecords } from "../../schemas/serde.ts";
+import { encodeRecords, type PartSchemas } from "../../schemas/serde.ts";
 import { batchHeaderBytes, batchProducerId } from "../../../wire/batch.ts";
 import { readBody, readTextBody } from "../../gateway/body_reader.ts";
 import { produceNdjson } from "../ndjson.ts";
@@ -67,6 +67,13 @@ const recordHeaderPrefix = "x-record-header-";
 /** With `none`, the broker still responds to us; we just do not wait for it. */
 const kafkaAcks = { all: -1, leader: 1, none: 1 } as const;
 
+const noSchemas: PartSchemas = [];
+
+function schemaVersionOf(subject: string) {
+  const description = `The version of \`${subject}\`. Default: the latest, which can stop matching your records when a new version is registered.`;
+  return Type.Optional(Type.Integer({ minimum: 1, maximum: 2 ** 31 - 1, description }));
+}
+
 const produceQuery = strictObject({
   createTopic: Type.Optional(
     Type.Boolean({ description: "With false, a topic that does not exist is never created." }),
@@ -85,11 +92,13 @@ const produceQuery = strictObject({
     }),
   ),
   keySubject: Type.Optional(
-    Type.String({ description: "Encode keys with this subject's latest schema." }),
+    Type.String({ description: "Encode keys with a schema of this subject." }),
   ),
+  keySchemaVersion: schemaVersionOf("keySubject"),
   valueSubject: Type.Optional(
-    Type.String({ description: "Encode values with this subject's latest schema." }),
+    Type.String({ description: "Encode values with a schema of this subject." }),
   ),
+  valueSchemaVersion: schemaVersionOf("valueSubject"),
   partition: Type.Optional(partitionSchema),
   partitions: Type.Optional(
     Type.Union([Type.Literal("keep"), Type.Literal("by-key")], {
@@ -172,6 +181,7 @@ interface Produce {
   readonly request: Request;
   readonly name: string;
   readonly query: Static<typeof produceQuery>;
+  readonly schemas: PartSchemas;
   readonly mediaType: string;
   readonly acks: number;
 }
@@ -212,14 +222,11 @@ export function produceRoutes(gateway: Gateway) {
       const mediaType = requireContentType(request, mediaTypes);
       if (query.createTopic === false || query.dryRun === true) session.topic(name);
       const acks = kafkaAcks[query.acks ?? "all"];
-      const produce = { session, request, name, query, mediaType, acks };
+      const schemas = schemasOf(query);
+      const produce = { session, request, name, query, mediaType, acks, schemas };
       const isRaw = mediaType === binary || mediaType === text;
       const isUpload = mediaType === ndjson || mediaType === batch;
-      if (
-        (query.keySubject ?? query.valueSubject) !== undefined &&
-        mediaType !== json &&
-        mediaType !== ndjson
-      )
+      if (schemas.length > 0 && mediaType !== json && mediaType !== ndjson)
         throw new Problem(
           "validation",
           `keySubject and valueSubject do not apply to ${mediaType}. Send ${json}.`,
@@ -247,7 +254,7 @@ export function produceRoutes(gateway: Gateway) {
       disableTimeout();
       return await produceNdjson(session, request, name, {
         ...optionsOf(produce),
-        subjects: { key: query.keySubject, value: query.valueSubject },
+        schemas,
         isDryRun: query.dryRun === true,
       });
     },
@@ -267,7 +274,13 @@ export function produceRoutes(gateway: Gateway) {
         },
       },
       parse: "none",
-      transform: parseIntegers("partition", "delayMs", "everyMs"),
+      transform: parseIntegers(
+        "partition",
+        "delayMs",
+        "everyMs",
+        "keySchemaVersion",
+        "valueSchemaVersion",
+      ),
       query: produceQuery,
       response: {
         200: responseSchema(resultSchema, "All records were stored.", [json, ndjson]),
@@ -290,9 +303,10 @@ async function produceRecords(produce: Produce, isRaw: boolean): Promise<Respons
   let variant: readonly (string | Uint8Array)[] = [];
   if (isRaw) variant = addRawValue(produce, body, records);
   else if (isCopied) (await import("../msgpack.ts")).parseMsgpackBody(body, records);
-  else if ((query.keySubject ?? query.valueSubject) === undefined) parseJsonBody(body, records);
+  else if (produce.schemas.length === 0) parseJsonBody(body, records);
   else {
     await parseWithSchemas(produce, body, records);
+    // Without the versions, because a retry may pin the one that its first attempt has used.
     variant = [query.keySubject ?? "", query.valueSubject ?? ""];
   }
   const delay = delayOf(query);
@@ -320,11 +334,27 @@ async function produceRecords(produce: Produce, isRaw: boolean): Promise<Respons
   return respondWithOffsets(produce, await pending, conditions.idempotency === undefined);
 }
 
+function schemasOf(query: Produce["query"]): PartSchemas {
+  if (
+    (query.keySubject ??
+      query.valueSubject ??
+      query.keySchemaVersion ??
+      query.valueSchemaVersion) === undefined
+  )
+    return noSchemas;
+  return (["key", "value"] as const).flatMap((part) => {
+    const subject = query[`${part}Subject`];
+    const version = query[`${part}SchemaVersion`];
+    if (subject !== undefined) return [[part, { subject, version }] as const];
+    if (version === undefined) return [];
+    throw new Problem("validation", `${part}SchemaVersion needs ${part}Subject.`);
+  });
+}
+
 /** Replaces the keys or values, which are JSON, with their encoding in a registered schema. */
-async function parseWithSchemas({ session, query }: Produce, body: Uint8Array, into: RecordList) {
-  const parts = (["key", "value"] as const).filter((part) => query[`${part}Subject`] !== undefined);
-  parseJsonBody(body, into, Object.fromEntries(parts.map((part) => [part, "json"])));
-  for (const part of parts) await encodeRecords(session, query[`${part}Subject`] ?? "", into, part);
+async function parseWithSchemas({ session, schemas }: Produce, body: Uint8Array, into: RecordList) {
+  parseJsonBody(body, into, Object.fromEntries(schemas.map(([part]) => [part, "json"])));
+  for (const [part, target] of schemas) await encodeRecords(session, target, into, part);
 }
 
 /** The whole body is the value of one record. Returns the names and values of its headers. */
