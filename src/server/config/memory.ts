@@ -2,6 +2,7 @@
 
 import { totalmem } from "node:os";
 import { memoryLimitMin, type MemoryPlan, planMemory } from "../../limits/memory_plan.ts";
+import { containerMemoryBytes } from "../runtime/cgroup.ts";
 import { ConfigError } from "./config_error.ts";
 import { type Sections, sizeText } from "./config_keys.ts";
 
@@ -12,7 +13,7 @@ function isContainer(machineBytes: number, containerBytes: number): boolean {
 /** Leaves the rest to the page cache, and on a machine also to other processes. */
 export function defaultMemoryLimit(
   machineBytes = totalmem(),
-  containerBytes = process.constrainedMemory(),
+  containerBytes = containerMemoryBytes(),
 ): number {
   return Math.floor(
     isContainer(machineBytes, containerBytes) ? containerBytes * 0.75 : machineBytes / 2,
@@ -52,7 +53,7 @@ export function memoryWarningOf(
   nodeCount: number,
   plan: MemoryPlan,
   machineBytes = totalmem(),
-  containerBytes = process.constrainedMemory(),
+  containerBytes = containerMemoryBytes(),
 ): string | null {
   const [place, bytes] = isContainer(machineBytes, containerBytes)
     ? ["container", containerBytes]

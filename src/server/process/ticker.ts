@@ -3,7 +3,7 @@
 // triggers an immediate tick and restores the fast rate. A timer is therefore late by at most 10 ms or
 // a third of the time since the last work, and never by more than 100 ms.
 
-import { isCpuScarce } from "../runtime/cpu_quota.ts";
+import { isCpuScarce } from "../runtime/cgroup.ts";
 
 /** Ticks would take a large part of a small CPU quota. */
 export const tickMs = isCpuScarce ? 20 : 10;

@@ -1,7 +1,7 @@
 // JavaScriptCore compiles the code of a startup or a failover although it is over before that pays off.
 // With few cores, the compiler's threads only take CPU from the threads that run it.
 
-import { isCpuScarce } from "./cpu_quota.ts";
+import { isCpuScarce } from "./cgroup.ts";
 
 const thresholdScale = 8;
 /** Compiling everything in the first seconds of load would use up a small CPU quota. */
