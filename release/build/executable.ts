@@ -3,6 +3,7 @@
 import { mkdirSync, renameSync, rmSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { hostTarget, programName } from "../archive/targets.ts";
+import { copyWithoutUploads } from "./crash_reports.ts";
 import { runStep } from "./progress.ts";
 import { removeIntelSignature } from "./signature.ts";
 
@@ -44,6 +45,14 @@ export interface CrossTarget {
   readonly metafile: string;
 }
 
+/** Returns the runtime to embed, or null for `bun` itself. */
+function runtimeOf(bun: string, cross: CrossTarget | null, scratch: string): string | null {
+  if ((cross?.target ?? process.platform).startsWith("linux")) return cross?.runtime ?? null;
+  const copy = join(scratch, "runtime");
+  copyWithoutUploads(cross?.runtime ?? bun, copy);
+  return copy;
+}
+
 /** Writes the executable to `output`. Without `cross`, targets this machine. */
 export async function compile(
   bun: string,
@@ -59,7 +68,6 @@ export async function compile(
       : [
           `--target=bun-${cross.target}`,
           `--conditions=pyralog-${cross.target}`,
-          `--compile-executable-path=${cross.runtime}`,
           `--metafile=${cross.metafile}`,
         ];
   // `--trim` removes the parts of Bun that Pyralog never calls, which are a third of the file. It is
@@ -67,12 +75,14 @@ export async function compile(
   const trim = (cross?.target ?? hostTarget()?.name) === "linux-x64" ? ["--trim"] : [];
   mkdirSync(scratch, { recursive: true });
   try {
+    const runtime = runtimeOf(bun, cross, scratch);
     const command = [
       bun,
       "build",
       ...flags,
       ...trim,
       ...targetFlags,
+      ...(runtime === null ? [] : [`--compile-executable-path=${runtime}`]),
       ...entries,
       "--outfile",
       temporary,
