@@ -52,7 +52,7 @@ import {
 } from "./observability/log.ts";
 import type { Registry } from "prom-client";
 import type { Startup } from "./startup.ts";
-import { Activity, countActivity } from "./process/stall_detector.ts";
+import { Activity, ActivityLabels, countActivity } from "./process/stall_detector.ts";
 import { Ticker } from "./process/ticker.ts";
 import { bindFailure } from "./process/ports.ts";
 import { EventLoopMonitor } from "./observability/event_loop_monitor.ts";
@@ -366,6 +366,7 @@ class Node {
     this.#directory = startup.directory;
     this.#host = host;
     this.#host.activity = startup.activity;
+    this.#host.activityLabels = new ActivityLabels(startup.activity);
     this.#chunks = chunks;
     this.#control = startup.control;
     this.#machine = machine;

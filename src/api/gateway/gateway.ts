@@ -12,6 +12,7 @@ import type { SocketTable } from "../../server/runtime/socket_table.ts";
 import type { Settings } from "../../contracts/host/settings.ts";
 import { type Authorizer, type Topic } from "../../core/metadata/metadata.ts";
 import type { Host } from "../../server/host/host.ts";
+import { Activity } from "../../server/process/stall_detector.ts";
 import type { AuditLog } from "../../server/access/audit_log.ts";
 import { isResponseWithheld } from "../../server/access/auth/identity.ts";
 import type { Log } from "../../server/observability/log.ts";
@@ -151,6 +152,11 @@ export class Gateway {
     this.#router = new Router(topology, send);
     this.writer = new Writer(topology, send);
     this.batchPages = new BatchPages(host.budgets.responses);
+  }
+
+  /** For the report of a stall. `route` is the route's pattern. */
+  recordRoute(route: string): void {
+    this.#host.activityLabels.set(Activity.lastHttpRoute, route);
   }
 
   /** Resolves when the owner may use the data thread. Null if it may now. */

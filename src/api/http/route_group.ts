@@ -26,6 +26,7 @@ export function routeGroup(
     }))
     .mapResponse(({ request, responseValue, set }) => serialize(request, responseValue, set))
     .onTransform(({ session, request, route, params }) => {
+      gateway.recordRoute(route);
       decodeSlashes(request, route, params);
       const path = ruleNameOf(route);
       checkRoute(session, request.method, path, params);

@@ -50,6 +50,7 @@ import { isMemoryShort } from "../runtime/memory_watch.ts";
 import { PeriodicGc } from "../runtime/periodic_gc.ts";
 import type { Log } from "../observability/log.ts";
 import { Activity, StallDetector } from "../process/stall_detector.ts";
+import { StallReporter } from "../process/stall_reporter.ts";
 import { Ticker } from "../process/ticker.ts";
 import {
   type BootstrapServers,
@@ -91,6 +92,7 @@ class ControlServer implements ControlEffects, PeerSink {
   readonly #node: ControlNode;
   readonly #peers: PeerTransport | null;
   readonly #loopMonitor: EventLoopMonitor;
+  readonly #stallReporter: StallReporter;
   readonly #periodicGc = new PeriodicGc();
   #stream = 0;
   #end = 0;
@@ -126,6 +128,7 @@ class ControlServer implements ControlEffects, PeerSink {
     this.#peers = peers === null ? null : this.#listen(peers);
     const own =
       this.#peers === null || peers === null ? null : new AdvertisedPeerAddress(this.#peers, peers);
+    this.#stallReporter = new StallReporter(start.dataActivity, settings.nodeId);
     const stalls = new StallDetector(start.dataActivity);
     this.#node = new ControlNode(settings, {
       member: memberId(start.diskId),
@@ -318,6 +321,8 @@ class ControlServer implements ControlEffects, PeerSink {
 
   #tick(now: number, intervalMs: number): void {
     if (this.#hasFailed) return;
+    // The data thread has stopped its ticks before it stops this thread.
+    if (!this.#stopping) this.#stallReporter.check(now);
     this.#warnIfUnregistered(now);
     this.#loopMonitor.recordTick(now, intervalMs);
     this.#periodicGc.tick(() => isMemoryShort(this.#start.settings.memory?.limit));
