@@ -5,6 +5,8 @@ import {
   type ResponseOf,
   api,
   array,
+  bool,
+  extensionTag,
   int16,
   int32,
   string,
@@ -25,6 +27,8 @@ export const DeleteTopics = api("DeleteTopics", {
     /** The topics of v1-5. */
     topicNames: array(string).until(5).ignorable(),
     timeoutMs: int32,
+    /** A Pyralog extension: also deletes a topic that Pyralog depends on (ADR 393). */
+    force: bool.since(4).tag(extensionTag).ignorable(),
   },
   response: {
     /** How long the request was throttled by a quota. */

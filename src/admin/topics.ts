@@ -3,7 +3,7 @@
 import { ErrorCode } from "../base/error_code.ts";
 import { keyedTopicConfigs, keyPartitionerConfig } from "../contracts/operations/keys.ts";
 import { none, offset, partitionIndex } from "../base/ids.ts";
-import { lossOfDeleting } from "../contracts/log/internal_topics.ts";
+import { findDeletionProblem } from "../contracts/log/internal_topics.ts";
 import { configValuesOf } from "./configs.ts";
 import { checkResult, type Endpoint, keyOf, type PartitionId } from "./endpoint.ts";
 
@@ -48,13 +48,7 @@ export async function createTopic(node: Endpoint, topic: NewTopic): Promise<Crea
   return { name, topicId, partitions: numPartitions, replicas: replicationFactor };
 }
 
-/** Returns why deleting this topic needs force, or null. */
-export function findDeletionProblem(name: string): string | null {
-  const loss = lossOfDeleting(name);
-  return loss && `topic ${name} is internal, and deleting it ${loss}`;
-}
-
-/** Unless it is forced, fails with INVALID_REQUEST for a topic that Pyralog depends on. */
+/** Unless it is forced, fails with INVALID_REQUEST for a topic that Pyralog depends on, as a node would. */
 export async function deleteTopic(node: Endpoint, name: string, force = false): Promise<void> {
   const problem = force ? null : findDeletionProblem(name);
   if (problem !== null)
@@ -63,7 +57,7 @@ export async function deleteTopic(node: Endpoint, name: string, force = false): 
       "",
       `${problem}; to accept that, use the force option`,
     );
-  const request = { topics: [], topicNames: [name], timeoutMs: node.timeoutMs };
+  const request = { topics: [], topicNames: [name], timeoutMs: node.timeoutMs, force };
   checkResult(node, (await node.call("DeleteTopics", request, 5)).responses[0], `topic ${name}`);
 }
 

@@ -1,6 +1,6 @@
 // `pyralog topic ...`: list, create, describe, add-partitions, move, trim, delete.
 
-import { findDeletionProblem } from "../admin/admin.ts";
+import { findDeletionProblem } from "../contracts/log/internal_topics.ts";
 import {
   type Client,
   KafkaError,

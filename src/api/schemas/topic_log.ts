@@ -3,7 +3,7 @@
 
 import { ErrorCode } from "../../base/error_code.ts";
 import { none, offset, partitionIndex } from "../../base/ids.ts";
-import { schemasTopic, type Topic } from "../../core/metadata/metadata.ts";
+import { findRegistryProblem, schemasTopic, type Topic } from "../../core/metadata/metadata.ts";
 import { RegistryCode, RegistryError } from "../../registry/contract.ts";
 import type { LogRecord, LogSnapshot, SchemaLog } from "../../registry/registry.ts";
 import { buildBatch } from "../../wire/records.ts";
@@ -128,10 +128,11 @@ export class TopicLog implements SchemaLog {
     records: readonly LogRecord[],
     expectedEnd: number | null,
   ): ReturnType<LogSnapshot["append"]> {
-    if (topic.configs.deletes || topic.slots.length > 1)
+    const problem = findRegistryProblem(topic);
+    if (problem !== null)
       throw new RegistryError(
         RegistryCode.storeFailed,
-        `The topic ${schemasTopic} must have one partition and cleanup.policy=compact, or it would lose schemas. Correct it with "pyralog topic".`,
+        `The registry cannot write, because ${problem.message}. To correct that: ${problem.remedy}`,
       );
     const nowMs = this.#session.gateway.wallMs();
     const batch = buildBatch(

@@ -1,5 +1,5 @@
-// The topics that Pyralog itself depends on. Our interfaces list them only on request, and delete them only
-// by force. The Kafka protocol treats `_schemas` and the promotions as ordinary topics, as Kafka does.
+// The topics that Pyralog itself depends on (ADR 393). Our interfaces list them only on request. A node
+// deletes them only by force, and never deletes their records by retention or a trim.
 
 import { targetOf } from "./delays.ts";
 
@@ -32,4 +32,10 @@ export function lossOfDeleting(name: string): string | null {
 /** `isMarked` is whether the Kafka protocol reports the topic as internal. */
 export function isInternal(name: string, isMarked: boolean): boolean {
   return isMarked || lossOfDeleting(name) !== null;
+}
+
+/** Returns why deleting this topic needs force, or null. */
+export function findDeletionProblem(name: string): string | null {
+  const loss = lossOfDeleting(name);
+  return loss && `topic ${name} is internal, and deleting it ${loss}`;
 }

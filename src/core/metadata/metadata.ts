@@ -128,3 +128,4 @@ export { hasOtherCredentials, loggedOut, requesterOf } from "./plan/requester.ts
 export { inheritedRetention, pauseRetention } from "./configs/recovered_retention.ts";
 export { singleReplicaConfig } from "./configs/broker_configs.ts";
 export { isAwaitingReplicas } from "./image/single_replicas.ts";
+export { findRegistryProblem } from "./plan/internal_topics.ts";

@@ -1,6 +1,7 @@
 // Gives the same good and bad admin inputs to the CLI, HTTP and the client, and expects the same result.
 
 import { expect, test } from "bun:test";
+import { Kafka, logLevel } from "kafkajs";
 import { storeAcls } from "../../../src/admin/admin.ts";
 import { type NewAcl, type QuotaEntity, totalLag } from "../../../src/client/client.ts";
 import { componentsOf } from "../../../src/contracts/access/quotas.ts";
@@ -181,6 +182,47 @@ rule("an internal topic is hidden, and deleted only by force", topicsOf, async (
     expect(await topics.remove(name, true)).toBeNull();
     expect((await admin.cluster([name])).topics).toEqual([]);
   }
+});
+
+const setPolicy: Table<Operation<[topic: string]>> = {
+  ...others,
+  http: (topic) =>
+    viaHttp("PATCH", `/v1/topics/${topic}`, { config: { "cleanup.policy": "delete" } }),
+  client: (topic) =>
+    viaClient(node().client.admin.configure({ topic }, { "cleanup.policy": "delete" })),
+  cli: (topic) => viaCli("topic", "config", topic, "--set", "cleanup.policy=delete", "--yes"),
+};
+
+rule("no retention can be set for the registry's topic", setPolicy, async (set) => {
+  await node().http("POST", "/registry/subjects/kept/versions", { schema: '"int"' });
+  expect(await set("_schemas")).toContain("use cleanup.policy=compact");
+  await node().client.admin.deleteTopic("_schemas", { force: true });
+});
+
+test("defaults: a Kafka client cannot delete the registry's topic", async () => {
+  const { admin } = node().client;
+  await admin.createTopic({ name: "_schemas" });
+  const kafka = new Kafka({ brokers: [node().address], logLevel: logLevel.NOTHING }).admin();
+  await kafka.connect();
+  await expect(kafka.deleteTopics({ topics: ["_schemas"] })).rejects.toMatchObject({
+    type: "INVALID_REQUEST",
+  });
+  await kafka.disconnect();
+  await admin.deleteTopic("_schemas", { force: true });
+});
+
+test("defaults: health reports a registry that cannot write", async () => {
+  const { admin } = node().client;
+  await admin.createTopic({
+    name: "_schemas",
+    configs: { "pyralog.mirror.source": "cluster/topic" },
+  });
+  const { body } = await node().http("POST", "/registry/subjects/a/versions", { schema: '"int"' });
+  expect(body.message).toContain("read-only mirror");
+  expect((await node().http("GET", "/v1/cluster/health")).body.reasons).toContainEqual(
+    expect.objectContaining({ code: "registry-unwritable" }),
+  );
+  await admin.deleteTopic("_schemas", { force: true });
 });
 
 const rate = { producer_byte_rate: 1e9 };

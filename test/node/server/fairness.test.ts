@@ -207,6 +207,7 @@ test("server: a request with too many names closes its connection", () => {
     encodeRequestFrame(apis.DeleteTopics, 5, 0, "", writer, {
       topics: [],
       topicNames: names,
+      force: false,
       timeoutMs: 0,
     });
     node.receive(node.connect(peer), writer.written());

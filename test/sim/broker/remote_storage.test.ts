@@ -2,6 +2,7 @@
 
 import { describe, expect, test } from "bun:test";
 import { listEpochs } from "../../../src/contracts/log/epochs.ts";
+import { buildBatch } from "../../../src/wire/records.ts";
 import type { FetchResponse } from "../../../proto/kafka/01_fetch.ts";
 import { elementAt } from "../../../src/base/arrays.ts";
 import { copysetStrategies } from "../../../src/contracts/log/copyset.ts";
@@ -51,7 +52,8 @@ describe("tiered storage: uploads and retention", () => {
     log.configure({ "remote.storage.enable": "true" });
     expect(log.wait().offsets).toEqual([0, 0, 2]);
     log.create({ "remote.storage.enable": "false" }, "_schemas").wait();
-    produceBatch(log.leader, batchOf(["schema"]), { name: "_schemas" });
+    const record = { key: Uint8Array.of(1), value: Uint8Array.of(1), timestamp: log.cluster.wall };
+    produceBatch(log.leader, buildBatch([record]), { name: "_schemas" });
     expect(log.wait().objects).toHaveLength(2);
   });
 

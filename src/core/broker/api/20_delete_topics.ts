@@ -2,8 +2,8 @@
 // node has applied the deletion.
 //
 // Errors per topic: UNKNOWN_TOPIC_OR_PARTITION, UNKNOWN_TOPIC_ID, REQUEST_TIMED_OUT,
-// INVALID_TOPIC_EXCEPTION (internal topic), INVALID_REQUEST (duplicate, or not exactly one of name
-// and id), TOPIC_DELETION_DISABLED (INVALID_REQUEST before v3).
+// INVALID_TOPIC_EXCEPTION (internal topic), INVALID_REQUEST (duplicate, not exactly one of name
+// and id, or a topic that needs force), TOPIC_DELETION_DISABLED (INVALID_REQUEST before v3).
 
 import type {
   DeleteTopicsRequest,
@@ -13,6 +13,7 @@ import type { CommandResult } from "../../../contracts/host/commands.ts";
 import { truncateMessage, ErrorCode } from "../../../base/error_code.ts";
 import { noTopicId, type TopicId } from "../../../base/ids.ts";
 import type { Call } from "../../../contracts/host/node_contract.ts";
+import { findDeletionProblem } from "../../../contracts/log/internal_topics.ts";
 import { duplicatesOf, mergeResults } from "./admin.ts";
 import { type Broker, defineHandler } from "../broker.ts";
 import { PairSet } from "./partition_set.ts";
@@ -45,13 +46,22 @@ function handle(broker: Broker, call: Call<DeleteTopicsRequest, DeleteTopicsResp
         : ErrorCode.TOPIC_DELETION_DISABLED;
     return reply(resolved.map(() => ({ code, message: "delete.topic.enable is false" })));
   }
-  const errors = resolved.map((topic) => topic.error);
-  const topics = resolved.filter((topic) => topic.error === null).map((topic) => topic.id);
+  const errors = resolved.map(
+    ({ name, error }) => error ?? (request.force ? null : checkUnforced(name)),
+  );
+  const topics = resolved.filter((_, i) => errors[i] === null).map((topic) => topic.id);
   if (topics.length === 0) return reply(mergeResults(errors, []));
   broker.clientProposals.propose(call, { kind: "delete-topics", topics }, (outcome) => {
     const results = outcome.kind === "rejected" ? topics.map(() => outcome.result) : outcome.topics;
     reply(mergeResults(errors, results));
   });
+}
+
+function checkUnforced(name: string | null): CommandResult | null {
+  const problem = findDeletionProblem(name ?? "");
+  if (problem === null) return null;
+  const message = `${problem}; to accept that, run "pyralog topic delete ${name} --force"`;
+  return { code: ErrorCode.INVALID_REQUEST, message };
 }
 
 interface Resolved extends RequestTopic {

@@ -26,10 +26,12 @@ import type { Job } from "../../../limits/work_queue.ts";
 import {
   type ClusterImage,
   conflictingReplicas,
+  findRegistryProblem,
   isAwaitingReplicas,
   type LocalFaults,
   type PartitionStatuses,
   ReplicaStates,
+  schemasTopic,
   type Topic,
 } from "../../metadata/metadata.ts";
 import type { Environment } from "../../partition/partition.ts";
@@ -321,6 +323,7 @@ export class ClusterHealth {
         };
     yield* missingListeners(image);
     yield* differingDefaults(image);
+    yield* unwritableRegistry(image);
     if (this.#quorum.snapshotBytes > metadataSnapshotBytesMax / 2)
       yield {
         code: "metadata-too-large",
@@ -524,6 +527,19 @@ function* missingListeners(image: ClusterImage): Iterable<HealthReason> {
 
 export function nameOf(image: ClusterImage, slot: Slot): string {
   return `${image.slotTopic(slot)?.name}/${image.slotPartition(slot)}`;
+}
+
+function* unwritableRegistry(image: ClusterImage): Iterable<HealthReason> {
+  const topic = image.topicByName(schemasTopic);
+  const problem = topic === undefined ? null : findRegistryProblem(topic);
+  if (problem === null) return;
+  yield {
+    code: "registry-unwritable",
+    severity: "degraded",
+    node: none,
+    message: `no schema can be registered, because ${problem.message}`,
+    remedy: problem.remedy,
+  };
 }
 
 function* differingDefaults({ configs }: ClusterImage): Iterable<HealthReason> {

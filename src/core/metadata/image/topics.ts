@@ -13,6 +13,7 @@ import { type Backup, backupOf } from "./topic_names.ts";
 import { targetOf } from "../../../contracts/log/delays.ts";
 import { gapsIn, type OffsetGaps } from "../../../contracts/operations/offset_gaps.ts";
 import type { Truncation } from "../../../contracts/operations/offset_marks.ts";
+import { isInternal } from "../../../contracts/log/internal_topics.ts";
 
 /** The constraints that a topic's configs put on its placements. */
 export interface PlacementRules {
@@ -80,6 +81,8 @@ export class Topic {
    * murmur2. Only feature level 11 records that.
    */
   wasCreatedKeyed = false;
+  /** Pyralog depends on its records, so only compaction removes them, whatever its configs say (ADR 393). */
+  readonly holdsOwnState: boolean;
   #configs: TopicConfigs;
   /** Identifies the topic in this image's partition table. */
   readonly number: number;
@@ -95,6 +98,7 @@ export class Topic {
     this.id = id;
     this.name = name;
     this.internal = internal;
+    this.holdsOwnState = isInternal(name, internal);
     this.backup = backupOf(name);
     this.delayTarget = targetOf(name);
     this.replicationFactor = replicationFactor;
@@ -194,10 +198,10 @@ export class Topic {
     return this.configs.compacts;
   }
   get deletes(): boolean {
-    return this.configs.deletes;
+    return this.configs.deletes && !this.holdsOwnState;
   }
   get allowsDeleteRecords(): boolean {
-    return this.deletes || !this.compacts || this.isMirrored;
+    return this.isMirrored || (!this.holdsOwnState && (this.deletes || !this.compacts));
   }
   /** The level at which the broker compresses with `codec`, or 0 if the codec has no levels. */
   compressionLevel(codec: number): number {

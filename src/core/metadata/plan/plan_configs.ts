@@ -45,6 +45,7 @@ import { deleteRemoteData } from "./plan_remote.ts";
 import { addKeyedConfigs, checkDefaultCompaction, checkTopicCompaction } from "./keyed_topics.ts";
 import { validateQueueChange } from "./queue_topics.ts";
 import { inheritedChangeOf, validateDelayConfigs } from "./delay_topics.ts";
+import { validateInternalChange } from "./internal_topics.ts";
 
 type AlterConfigs = Extract<Command, { kind: "alter-configs" }>;
 
@@ -281,6 +282,7 @@ function validateValues(
         image.configs.validateTopicConfigs(after) ??
           validateConfigLevels(image.featureLevel, after) ??
           validateDelayConfigs(change.name, after) ??
+          validateInternalChange(image, change.name, after) ??
           validateMirrorChange(image, change.name, after) ??
           validateQueueChange(image, change.name, after) ??
           validateTieringChange(image, change.name, after),

@@ -51,6 +51,7 @@ import { success, type Plan, tooLargePlan } from "./plan_result.ts";
 import { delayTopicOf } from "../../../contracts/log/delays.ts";
 import { validateNewDelayTopic, withDelayLayout } from "./delay_topics.ts";
 import { validateConfigLevels } from "../configs/topic_configs.ts";
+import { validateNewInternalTopic, withInternalLayout } from "./internal_topics.ts";
 
 type CommandOf<K extends Command["kind"]> = Extract<Command, { kind: K }>;
 
@@ -115,7 +116,7 @@ export function planCreateTopics(
     );
   };
   for (const requested of command.topics) {
-    const topic = withDelayLayout(image, requested);
+    const topic = withInternalLayout(withDelayLayout(image, requested));
     // The limits come last, because clients create a topic at every start and ignore that it exists.
     const result = commandError ?? validateNewTopic(image, topic, pending) ?? reserve(topic);
     if (result !== null) {
@@ -224,6 +225,7 @@ function validateNewTopic(
     validateName(image, topic, pending) ??
     validateNewDelayTopic(image, topic) ??
     validateConfigs(image, topic) ??
+    validateNewInternalTopic(image, topic, valuesOf(topic)) ??
     (topic.assignments.length > 0
       ? validateAssignments(image, topic)
       : validateCounts(image, topic))
@@ -491,7 +493,7 @@ function validateIncrease(image: ClusterImage, increase: PartitionIncrease): Com
     const message = `Topic ${increase.name} does not exist`;
     return { code: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, message };
   }
-  if (topic.internal || topic.name === schemasTopic || topic.delayTarget !== null) {
+  if (topic.holdsOwnState) {
     const message = `Topic ${topic.name} is internal; its partition count cannot change`;
     return { code: ErrorCode.INVALID_TOPIC_EXCEPTION, message };
   }
