@@ -262,7 +262,14 @@ export class Leader {
   ): void {
     if (this.isLagging(from)) this.lagging = this.lagging.filter((node) => node !== from);
     const lastBase = Math.max(message.base, message.kind === "stored" ? message.lastBase : 0);
-    for (let index = this.indexOf(message.base); index < this.window.length; index += 1) {
+    for (
+      let index = countLeading(
+        this.window.length,
+        (i) => elementAt(this.window, i).base < message.base,
+      );
+      index < this.window.length;
+      index += 1
+    ) {
       const entry = elementAt(this.window, index);
       if (entry.base > lastBase) break;
       if (entry.epoch !== message.epoch) continue;
@@ -275,11 +282,6 @@ export class Leader {
     this.commit(now);
     this.evict(now, effects);
     if (this.state === "draining") this.freeze(now, effects, this.drainMs);
-  }
-
-  /** Returns the index of the first batch at or above `base`, or the window's length. */
-  private indexOf(base: Offset): number {
-    return countLeading(this.window.length, (i) => elementAt(this.window, i).base < base);
   }
 
   private commit(now: number): void {

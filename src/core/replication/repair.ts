@@ -15,6 +15,7 @@
 // `repairTasksMax` run; at most `readsInFlightMax` local digests are in flight, and none times out.
 
 import { assert } from "../../base/assert.ts";
+import { exponentialBackoffMs } from "../../base/backoff.ts";
 import { leaderEpoch, type LogPosition, type NodeId, offset, type Slot } from "../../base/ids.ts";
 import { isIdleFor, type PeerWait } from "../../base/link_progress.ts";
 import type { NodeState } from "../../contracts/host/commands.ts";
@@ -562,13 +563,18 @@ export class Repair {
     waits: readonly (PeerWait | null)[],
   ): boolean {
     const delayMs = Math.max(0, ...waits.map((wait) => wait?.delayMs() ?? 0));
-    const timeoutMs = timeoutIntervals * this.limits.retryIntervalMs * 2 ** failures;
+    const timeoutMs = timeoutIntervals * this.backoffMs(failures);
     return this.now - since - delayMs >= timeoutMs;
+  }
+
+  /** `failuresMax` bounds it. */
+  private backoffMs(failures: number): number {
+    return exponentialBackoffMs(this.limits.retryIntervalMs, failures, Infinity);
   }
 
   /** Counts a failure, and returns when to try again. */
   private backOff(task: RepairTask): number {
-    const retryAt = this.now + this.limits.retryIntervalMs * 2 ** task.failures;
+    const retryAt = this.now + this.backoffMs(task.failures);
     task.failures = Math.min(task.failures + 1, failuresMax);
     return retryAt;
   }
