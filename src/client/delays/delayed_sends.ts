@@ -52,7 +52,7 @@ export interface Delayed {
 /** A schedule that the cluster has stored. */
 export interface Scheduled {
   readonly id: string;
-  /** Its next time in Unix ms. Null if the node has not reported it, as before Pyralog 0.10.0. */
+  /** Its next time in Unix ms. Null if the node has not reported it. */
   readonly deliverAt: number | null;
 }
 

@@ -1,8 +1,7 @@
 // ListDelayed (1054), v0, a Pyralog extension: lists waiting records, by due time or in the order of the log.
 // The leader of the topic's delay partition serves it, or any node if there is none.
 //
-// Errors: UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER (also during a load), REQUEST_TIMED_OUT,
-// POLICY_VIOLATION (from the gateway, before an upgrade is finalized).
+// Errors: UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER (also during a load), REQUEST_TIMED_OUT.
 
 import type {
   ListDelayedRequest as Request,

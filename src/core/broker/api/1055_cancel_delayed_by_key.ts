@@ -1,7 +1,7 @@
 // CancelDelayedByKey (1055), v0, a Pyralog extension: cancels up to 1,000 waiting records of a key.
 // The leader of the topic's delay partition serves it, or any node if there is none.
 //
-// Errors: those of CancelDelayed, and POLICY_VIOLATION from the gateway before an upgrade is finalized.
+// Errors: those of CancelDelayed.
 
 import type {
   CancelDelayedByKeyRequest as Request,

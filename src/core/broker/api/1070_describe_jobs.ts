@@ -3,7 +3,7 @@
 //
 // Errors: INVALID_GROUP_ID, GROUP_ID_NOT_FOUND (a group of another type), UNKNOWN_TOPIC_OR_PARTITION,
 // NOT_LEADER_OR_FOLLOWER, INVALID_REQUEST (IDs without tracking, or too many jobs), INVALID_CONFIG (tracking
-// with several partitions), POLICY_VIOLATION (a mirror, or before an upgrade is finalized),
+// with several partitions), POLICY_VIOLATION (a mirror),
 // REQUEST_TIMED_OUT (the scan is behind), KAFKA_STORAGE_ERROR, CORRUPT_MESSAGE.
 
 import type {

@@ -132,10 +132,11 @@ export class TrackedSelector extends Selector implements TrackedJobs {
     const seed = elementAt(tracking.secret, 0);
     const tally = (attempt: Attempt, change: number): void => this.tally(attempt, change);
     this.#places = new JobPlaces({ seed, rules, waiting, backoffs, tally }, now);
-    if (!summary) this.#inherit(stored, inherited, now);
-    // A truncation may have lowered the scan offset.
-    for (const job of summary ? activeJobsOf(summary, startOffset, now + rules.lockMs) : [])
-      if (job.offset < end) this.#place(job, rules, now);
+    if (summary) {
+      // A truncation may have lowered the scan offset.
+      for (const job of activeJobsOf(summary, startOffset, now + rules.lockMs))
+        if (job.offset < end) this.#place(job, rules, now);
+    } else this.#inherit(stored, inherited, now);
   }
 
   /** Takes over from another selector, whose runs may have the jobs in backoff as finished. */
