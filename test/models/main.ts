@@ -6,6 +6,7 @@ import type { Subject } from "./harness/subject.ts";
 
 const subjects: Readonly<Record<string, () => Promise<Subject<unknown, unknown>>>> = {
   keys: async () => (await import("./keys/subject.ts")).keyedTopic,
+  queue: async () => (await import("./queue/subject.ts")).queue,
 };
 
 const usage = `usage: bun run models ${Object.keys(subjects).join(" | ")} [OPTION]...

@@ -227,6 +227,12 @@ export const suites: readonly Suite[] = [
     "bun run models keys --seed 1 --sequences 12 --minutes 0.6",
     executable,
   ),
+  system.command(
+    "models-queue",
+    "fixed sequences against the model of a queue",
+    "bun run models queue --seed 1 --sequences 24 --minutes 1.3",
+    executable,
+  ),
   plain.files("models", "the runner of the models", "test/models", executable),
   plain.files("kafka", "the Kafka protocol", "test/node/kafka", executable),
   plain.files("authentication", "logins and listeners", "test/node/authentication", executable),
@@ -258,6 +264,12 @@ export const suites: readonly Suite[] = [
     "models-keys-soak",
     "new sequences against the model of a keyed topic",
     "bun run models keys --seed $SEED --minutes $MINUTES",
+    executable,
+  ),
+  long.command(
+    "models-queue-soak",
+    "new sequences against the model of a queue",
+    "bun run models queue --seed $SEED --minutes $MINUTES",
     executable,
   ),
   long.command(
