@@ -21,24 +21,39 @@ export interface PendingDeadLetters {
   readonly sent: OffsetRange[];
 }
 
-/** Needs DescribeConfigs on the group, and Describe on the topic and on the group GROUP.redrive. */
-export async function findDeadLetters(
-  host: Pick<ResetHost, "atCoordinator" | "partitionCount" | "offsetsAt" | "gapsOf">,
-  group: string,
-): Promise<PendingDeadLetters> {
+type Host = Pick<ResetHost, "atCoordinator" | "partitionCount" | "offsetsAt" | "gapsOf">;
+
+/** The queue's dead-letter topic and the offsets that it has, or null if there is none. */
+async function findTopicOffsets(host: Host, group: string) {
   const configs = await host.atCoordinator(group, async (node) => {
-    await requireQueue(node, group);
-    return describeConfigs(node, { group });
+    const described = describeConfigs(node, { group });
+    const [checked] = await Promise.allSettled([requireQueue(node, group), described]);
+    if (checked.status === "rejected") throw checked.reason;
+    return described;
   });
   const topic = configs.find(({ name }) => name === QueueConfig.deadLetterTopic)?.value;
-  if (!topic) return { topic: null, count: 0, ranges: [], sent: [] };
+  if (!topic) return null;
   const partitions = [...new Array(await host.partitionCount(topic)).keys()];
+  const [starts, ends] = await Promise.all([
+    host.offsetsAt(topic, partitions, Time.earliest),
+    host.offsetsAt(topic, partitions, Time.latest),
+  ]);
+  return { topic, partitions, starts, ends };
+}
+
+/** Needs DescribeConfigs on the group, and Describe on the topic and on the group GROUP.redrive. */
+export async function findDeadLetters(
+  host: Host,
+  group: string,
+): Promise<PendingDeadLetters> {
   const cursor = group + redriveGroupSuffix;
-  const examined = PartitionMap.of(
-    await host.atCoordinator(cursor, (node) => fetchOffsets(node, cursor)),
-  );
-  const starts = await host.offsetsAt(topic, partitions, Time.earliest);
-  const ends = await host.offsetsAt(topic, partitions, Time.latest);
+  // The progress is needed, and its error matters, only if the queue has a dead-letter topic.
+  const commits = host.atCoordinator(cursor, (node) => fetchOffsets(node, cursor));
+  const [found] = await Promise.allSettled([findTopicOffsets(host, group), commits]);
+  if (found.status === "rejected") throw found.reason;
+  if (found.value === null) return { topic: null, count: 0, ranges: [], sent: [] };
+  const { topic, partitions, starts, ends } = found.value;
+  const examined = PartitionMap.of(await commits);
   const ranges: OffsetRange[] = [];
   const sent: OffsetRange[] = [];
   let count = 0;

@@ -8,6 +8,7 @@ import {
   IncompleteListError,
   KafkaError,
   type LagReport,
+  UnreachableError,
 } from "../client/client.ts";
 import { parseResetTarget, resetTargetForms } from "../admin/admin.ts";
 import { QueueConfig } from "../contracts/log/share.ts";
@@ -67,8 +68,12 @@ export async function describe(target: Target, format: Format, name: string): Pr
     const { groups } = client.admin;
     const group = await groups.describe(name);
     if (group.type === "share") {
-      await showQueue(format, group, await groups.explainLag(group));
-      if (format === "table" || format === "wide") await printDeadLetters(groups, name);
+      const [report, letters] = await Promise.all([
+        groups.explainLag(group),
+        format === "table" || format === "wide" ? describeDeadLetters(groups, name) : null,
+      ]);
+      await showQueue(format, group, report);
+      if (letters !== null) printMessage(letters);
       return;
     }
     const members = group.members.map(({ assigned, memberId, clientId, host }) => ({
@@ -154,14 +159,14 @@ async function showQueue(
 }
 
 /** The rest of the description needs fewer permissions, and has named a missing topic. */
-async function printDeadLetters(groups: Groups, name: string): Promise<void> {
+async function describeDeadLetters(groups: Groups, name: string): Promise<string | null> {
   const letters = await groups.deadLetters(name).catch((error: unknown) => {
-    if (error instanceof KafkaError) return null;
+    if (error instanceof KafkaError || error instanceof UnreachableError) return null;
     throw error;
   });
-  if (!letters?.count) return;
-  printMessage(
-    `${letters.topic} has ${plural(letters.count, "dead letter")} to send back: pyralog group redrive ${shellWord(name, "GROUP")}`,
+  if (!letters?.count) return null;
+  return (
+    `${letters.topic} has ${plural(letters.count, "dead letter")} to send back: pyralog group redrive ${shellWord(name, "GROUP")}`
   );
 }
 

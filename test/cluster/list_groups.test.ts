@@ -24,18 +24,20 @@ test("cluster: a list of groups is complete although their coordinator moves mea
   // The successor responds before the move, and the old coordinator after it.
   const request = Reflect.get(Connection.prototype, "request");
   using spy = spyOn(Connection.prototype, "request");
+  const move = async (): Promise<void> => {
+    const others = [1, 2, 3].filter((id) => id !== old);
+    await atOld.admin.reassignPartition(topic, 0, others);
+    await until("the coordinator has moved", async () => {
+      const leader = (await atOld.admin.topic(topic)).partitions[0]?.leader ?? -1;
+      return leader > 0 && leader !== old;
+    });
+  };
+  const delays = new Map<Connection, Promise<void>>();
   spy.mockImplementation(async function (this: Connection, api: unknown, ...rest: unknown[]) {
-    if (api === apis.ListGroups && this.address === address) {
-      await atOld.admin.reassignPartition(
-        topic,
-        0,
-        [1, 2, 3].filter((id) => id !== old),
-      );
-      await until("the coordinator has moved", async () => {
-        const leader = (await atOld.admin.topic(topic)).partitions[0]?.leader ?? -1;
-        return leader > 0 && leader !== old;
-      });
-    }
+    if (api === apis.ListGroups && this.address === address && delays.size === 0)
+      delays.set(this, move());
+    // A connection keeps its requests in order.
+    await delays.get(this);
     return Reflect.apply(request, this, [api, ...rest]);
   });
   expect((await admin.groups.list()).map(({ group }) => group)).toEqual(["g"]);
