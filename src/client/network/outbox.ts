@@ -4,7 +4,10 @@
 import type { Socket } from "node:net";
 
 /** Within the default request timeout, a link of 35 kbit/s carries one piece. */
-const pieceBytes = 128 * 1024;
+const pieceBytesMin = 128 * 1024;
+/** With TLS, Node writes one piece per turn of the event loop, so pieces double while each takes under `quickMs`. */
+const pieceBytesMax = 1024 * 1024;
+const quickMs = 100;
 
 export interface OutboxHost {
   /** The kernel has accepted the piece that starts at this position of the stream. */
@@ -23,6 +26,7 @@ export class Outbox {
   #written = 0;
   #accepted = 0;
   #limit = Infinity;
+  #pieceBytes = pieceBytesMin;
 
   constructor(socket: Socket, host: OutboxHost) {
     this.#socket = socket;
@@ -46,6 +50,7 @@ export class Outbox {
   }
 
   #write(): void {
+    const pieceBytes = this.#pieceBytes;
     while (this.#written - this.#accepted < pieceBytes && !this.#socket.destroyed) {
       const [next] = this.#queue;
       if (next === undefined || this.#written + next.length > this.#limit) return;
@@ -53,13 +58,20 @@ export class Outbox {
       if (piece === next) this.#queue.shift();
       else this.#queue[0] = next.subarray(pieceBytes);
       const position = this.#written;
+      const writtenAt = piece.length === pieceBytes ? performance.now() : null;
       this.#written += piece.length;
       this.#socket.write(piece, (error) => {
         if (error) return this.#host.onError();
         this.#accepted += piece.length;
+        if (writtenAt !== null) this.#resize(performance.now() - writtenAt);
         this.#host.onAccepted(position);
         this.#write();
       });
     }
+  }
+
+  #resize(pieceMs: number): void {
+    this.#pieceBytes =
+      pieceMs < quickMs ? Math.min(pieceBytesMax, 2 * this.#pieceBytes) : pieceBytesMin;
   }
 }
