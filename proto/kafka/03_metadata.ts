@@ -47,6 +47,11 @@ export const Metadata = api("Metadata", {
     includeTopicAuthorizedOperations: bool.since(8),
     /** A Pyralog extension. */
     includeOffsetHistory: bool.since(9).tag(extensionTag).ignorable(),
+    /** A Pyralog extension: respond without the round trip to the leaders, one of which may have just failed. */
+    skipsLeaderPings: bool
+      .since(9)
+      .tag(extensionTag + 1)
+      .ignorable(),
   },
   response: {
     /** How long the request was throttled by a quota. */

@@ -42,10 +42,7 @@ async function findTopicOffsets(host: Host, group: string) {
 }
 
 /** Needs DescribeConfigs on the group, and Describe on the topic and on the group GROUP.redrive. */
-export async function findDeadLetters(
-  host: Host,
-  group: string,
-): Promise<PendingDeadLetters> {
+export async function findDeadLetters(host: Host, group: string): Promise<PendingDeadLetters> {
   const cursor = group + redriveGroupSuffix;
   // The progress is needed, and its error matters, only if the queue has a dead-letter topic.
   const commits = host.atCoordinator(cursor, (node) => fetchOffsets(node, cursor));

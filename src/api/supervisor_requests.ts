@@ -55,6 +55,7 @@ async function findMissingBroker(session: Session, nodes: readonly number[]) {
     includeClusterAuthorizedOperations: false,
     includeTopicAuthorizedOperations: false,
     includeOffsetHistory: false,
+    skipsLeaderPings: false,
   });
   const missing = nodes.find((node) => brokers.every(({ nodeId }) => nodeId !== node));
   return missing === undefined ? null : `node ${missing} has not joined the cluster`;

@@ -165,9 +165,7 @@ async function describeDeadLetters(groups: Groups, name: string): Promise<string
     throw error;
   });
   if (!letters?.count) return null;
-  return (
-    `${letters.topic} has ${plural(letters.count, "dead letter")} to send back: pyralog group redrive ${shellWord(name, "GROUP")}`
-  );
+  return `${letters.topic} has ${plural(letters.count, "dead letter")} to send back: pyralog group redrive ${shellWord(name, "GROUP")}`;
 }
 
 /** Sending a record back waits for a read and a commit. */

@@ -205,6 +205,7 @@ class Check {
       includeClusterAuthorizedOperations: false,
       includeTopicAuthorizedOperations: true,
       includeOffsetHistory: false,
+      skipsLeaderPings: false,
     };
     const { topics } = await this.#destination.atAnyNode((node) => node.call("Metadata", request));
     const needed: AclOperation[] = ["Read", "Write", "Alter", "Delete", "AlterConfigs"];

@@ -94,6 +94,7 @@ describe("wire: whole frames", () => {
           includeClusterAuthorizedOperations: false,
           includeTopicAuthorizedOperations: false,
           includeOffsetHistory: false,
+          skipsLeaderPings: false,
         };
         const value = version === 0 ? { ...request, topics: [] } : request;
         encodeRequestFrame(apis.Metadata, version, 77, clientId, writer, value);

@@ -122,6 +122,7 @@ export class Session extends RequestScope implements Endpoint, Cluster {
       includeClusterAuthorizedOperations: false,
       includeTopicAuthorizedOperations: false,
       includeOffsetHistory: false,
+      skipsLeaderPings: false,
     });
     const topic = this.findTopic(name);
     if (topic !== undefined) return topic;

@@ -273,6 +273,7 @@ async function metadata(
     includeClusterAuthorizedOperations: false,
     includeTopicAuthorizedOperations: false,
     includeOffsetHistory: false,
+    skipsLeaderPings: false,
   });
   const failed = response.topics.find(({ errorCode }) => errorCode !== 0);
   if (failed !== undefined)

@@ -261,7 +261,7 @@ export class Admin {
    */
   async findTopic(name: string): Promise<TopicMetadata | null> {
     if (performance.now() - this.#changedAt < propagationMsMax) return null;
-    const found = await this.#network.cluster([name], undefined, 0).catch(() => null);
+    const found = await this.#network.peekCluster([name], 0).catch(() => null);
     return found === null || found.controller < 0 ? null : (found.topics[0] ?? null);
   }
 

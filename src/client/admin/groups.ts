@@ -62,7 +62,7 @@ export class Groups {
     // The groups' topics are not known yet, and looking them up later would take another round trip.
     const [{ found, byNode }, { topics }] = await Promise.all([
       this.#list(),
-      this.#network.cluster(),
+      this.#network.peekCluster(null),
     ]);
     const groups = admin.withoutRedriveGroups(found);
     const wanted = new Set(groups.map(({ group }) => group));
@@ -88,7 +88,7 @@ export class Groups {
       });
       const [responses, { topics }] = await Promise.all([
         listings,
-        network.cluster([offsetsTopic]),
+        network.peekCluster([offsetsTopic]),
       ]);
       const found = [
         ...new Map(

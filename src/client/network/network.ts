@@ -114,6 +114,16 @@ const topicCreationMs = 5000;
 type MetadataResponse = ResponseOf<typeof apis.Metadata>;
 type TopicResponse = MetadataResponse["topics"][number];
 
+interface LookupOptions {
+  readonly timeoutMs?: number | undefined;
+  readonly allowAutoTopicCreation?: boolean;
+  /**
+   * Saves a round trip between the nodes, but may name a leader that has just failed. It is for a lookup that
+   * follows no failure, and whose result is not shown as the state of the cluster.
+   */
+  readonly skipsLeaderPings?: boolean;
+}
+
 interface CachedTopic {
   readonly topic: TopicMetadata;
   readonly since: number;
@@ -213,7 +223,10 @@ export class Network {
   }
 
   /** Returns a topic's metadata, from the cache if it is fresh. */
-  async topic(name: string): Promise<TopicMetadata> {
+  async topic(
+    name: string,
+    options: Pick<LookupOptions, "skipsLeaderPings"> = {},
+  ): Promise<TopicMetadata> {
     this.#usedTopics.add(name);
     const cached = this.#topics.get(name);
     if (cached !== undefined && performance.now() - cached.since < metadataAgeMsMax) {
@@ -221,7 +234,9 @@ export class Network {
     }
     let lookup = this.#lookups.get(name);
     if (lookup === undefined) {
-      lookup = this.withRetries(() => this.#lookUp(name)).finally(() => this.#lookups.delete(name));
+      lookup = this.withRetries(() => this.#lookUp(name, options)).finally(() =>
+        this.#lookups.delete(name),
+      );
       this.#lookups.set(name, lookup);
     }
     return lookup;
@@ -233,13 +248,13 @@ export class Network {
    */
   async topicOrCreate(name: string, isNeeded: () => boolean): Promise<TopicMetadata> {
     try {
-      return await this.topic(name);
+      return await this.topic(name, { skipsLeaderPings: !this.#topics.has(name) });
     } catch (error) {
       if (!isUnknownTopic(error) || !isNeeded()) throw error;
     }
     const deadline = activeNow() + topicCreationMs;
     return this.withRetries(() =>
-      this.#lookUp(name, isNeeded()).catch((error: unknown) => {
+      this.#lookUp(name, { allowAutoTopicCreation: isNeeded() }).catch((error: unknown) => {
         if (!isUnknownTopic(error)) throw error;
         throw new KafkaError(
           ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
@@ -252,13 +267,26 @@ export class Network {
   }
 
   /** Fetches the nodes and the named topics (null: all). `timeoutMs` applies to each attempt. */
-  async cluster(
+  cluster(
     names: readonly string[] | null = null,
     timeoutMs?: number,
     retryMs?: number,
   ): Promise<ClusterMetadata> {
+    return this.#cluster(names, { timeoutMs }, retryMs);
+  }
+
+  /** Like `cluster`, with `skipsLeaderPings`. */
+  peekCluster(names: readonly string[] | null, retryMs?: number): Promise<ClusterMetadata> {
+    return this.#cluster(names, { skipsLeaderPings: true }, retryMs);
+  }
+
+  #cluster(
+    names: readonly string[] | null,
+    options: LookupOptions,
+    retryMs: number | undefined,
+  ): Promise<ClusterMetadata> {
     return this.withRetries(async () => {
-      const response = await this.#freshMetadata(names, timeoutMs);
+      const response = await this.#freshMetadata(names, options);
       return {
         clusterId: response.clusterId,
         controller: response.controllerId,
@@ -408,7 +436,8 @@ export class Network {
   /** The partitions of a topic as this connection's node sees them. Empty if it reports no such topic. */
   async partitionsAt(connection: Connection, name: string): Promise<TopicMetadata["partitions"]> {
     const version = connection.versionOf(apis.Metadata, 12);
-    const { topics } = await connection.request(apis.Metadata, version, metadataRequest([name]));
+    const request = { ...metadataRequest([name]), skipsLeaderPings: true };
+    const { topics } = await connection.request(apis.Metadata, version, request);
     return topics.flatMap((topic) => topicOf(topic).partitions);
   }
 
@@ -517,11 +546,9 @@ export class Network {
     return found.nodeId;
   }
 
-  async #lookUp(name: string, mayCreate = false): Promise<TopicMetadata> {
+  async #lookUp(name: string, options: LookupOptions): Promise<TopicMetadata> {
     const before = this.#topics.get(name)?.topic;
-    const response = await this.lookUpAtAny((node) =>
-      this.#metadataAt(node, [name], undefined, mayCreate),
-    );
+    const response = await this.lookUpAtAny((node) => this.#metadataAt(node, [name], options));
     const topic = response.topics[0];
     if (topic === undefined) throw new KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR, `topic ${name}`);
     if (topic.errorCode !== ErrorCode.NONE) {
@@ -545,12 +572,12 @@ export class Network {
   /** A node without a controller may have stale metadata, so try the other nodes in turn. */
   async #freshMetadata(
     names: readonly string[] | null,
-    timeoutMs?: number,
+    options: LookupOptions,
   ): Promise<MetadataResponse> {
-    let response = await this.#metadata(names, timeoutMs);
+    let response = await this.#metadata(names, options);
     for (let left = this.#nodes.size; response.controllerId < 0 && left > 1; left -= 1) {
       try {
-        response = await this.#metadata(names, fallbackMetadataMs);
+        response = await this.#metadata(names, { ...options, timeoutMs: fallbackMetadataMs });
       } catch (error) {
         if (!(error instanceof UnreachableError)) throw error;
         this.#rotateNode();
@@ -559,18 +586,20 @@ export class Network {
     return response;
   }
 
-  async #metadata(names: readonly string[] | null, timeoutMs?: number): Promise<MetadataResponse> {
-    return this.lookUpAtAny((node) => this.#metadataAt(node, names, timeoutMs));
+  async #metadata(
+    names: readonly string[] | null,
+    options?: LookupOptions,
+  ): Promise<MetadataResponse> {
+    return this.lookUpAtAny((node) => this.#metadataAt(node, names, options));
   }
 
   async #metadataAt(
     connection: Connection,
     names: readonly string[] | null,
-    timeoutMs?: number,
-    allowAutoTopicCreation = false,
+    { timeoutMs, ...flags }: LookupOptions = {},
   ): Promise<MetadataResponse> {
     const version = connection.versionOf(apis.Metadata, 12);
-    const request = { ...metadataRequest(names), allowAutoTopicCreation };
+    const request = { ...metadataRequest(names), ...flags };
     const response = await connection.request(apis.Metadata, version, request, timeoutMs);
     this.hasReachedCluster = true;
     this.roundTripMs = connection.roundTripMs;
@@ -683,6 +712,7 @@ function metadataRequest(names: readonly string[] | null): RequestOf<typeof apis
     includeClusterAuthorizedOperations: false,
     includeTopicAuthorizedOperations: false,
     includeOffsetHistory: true,
+    skipsLeaderPings: false,
   };
 }
 

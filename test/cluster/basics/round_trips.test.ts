@@ -2,8 +2,10 @@
 // (ADR 366). They are the same whichever node the client contacts first. A write, the join of a group and a commit
 // each take one more round trip between the nodes.
 
-import { afterAll, describe, expect, test } from "bun:test";
+import { afterAll, describe, expect, spyOn, test } from "bun:test";
+import type { MetadataRequest } from "../../../proto/kafka/03_metadata.ts";
 import { Client, type ClientOptions } from "../../../src/client/client.ts";
+import { Connection } from "../../../src/client/network/connection.ts";
 import { freePort, freePorts } from "../../harness/process/child.ts";
 import { Cluster } from "../../harness/servers/cluster.ts";
 import { LinkProxy } from "../../harness/servers/link_proxy.ts";
@@ -192,6 +194,25 @@ test(
     expect((await other.admin.findTopic(topic.name))?.partitions).toHaveLength(4);
     await other.admin.deleteTopic(topic.name);
     expect(await other.admin.findTopic("orders")).toBeNull();
+  },
+  timeoutMs,
+);
+
+test(
+  "client: the lookups of a start do not make their node ping the leaders",
+  async () => {
+    await using client = new Client({ bootstrap: addresses });
+    using request = spyOn(Connection.prototype, "request");
+    await client.topic("single").send(1);
+    await client.topic("orders").declare();
+    await client.admin.groups.listWithLags();
+    const lookups = request.mock.calls.flatMap(([api, , body]) =>
+      api.name === "Metadata" ? (body as MetadataRequest) : [],
+    );
+    const ofTopics = lookups.filter(({ topics }) => topics?.length !== 0);
+    expect(new Set(ofTopics.map(({ skipsLeaderPings }) => skipsLeaderPings))).toEqual(
+      new Set([true]),
+    );
   },
   timeoutMs,
 );

@@ -29,6 +29,7 @@ function metadataRequests(count: number): Uint8Array {
     includeClusterAuthorizedOperations: false,
     includeTopicAuthorizedOperations: false,
     includeOffsetHistory: false,
+    skipsLeaderPings: false,
   };
   for (let id = 0; id < count; id += 1)
     encodeRequestFrame(apis.Metadata, 9, id, "flood", writer, request);
@@ -230,6 +231,7 @@ test("server: a large unread response is charged before the event ends", () => {
     includeClusterAuthorizedOperations: false,
     includeTopicAuthorizedOperations: false,
     includeOffsetHistory: false,
+    skipsLeaderPings: false,
   });
   node.connect(peer).onData(writer.written());
   expect(node.host.budgets.responses.used).toBeGreaterThan(100_000);

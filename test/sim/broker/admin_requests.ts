@@ -108,6 +108,7 @@ export interface MetadataOverrides {
   readonly allowAutoTopicCreation?: boolean;
   readonly includeClusterAuthorizedOperations?: boolean;
   readonly includeTopicAuthorizedOperations?: boolean;
+  readonly skipsLeaderPings?: boolean;
 }
 
 export function metadata(
@@ -121,6 +122,7 @@ export function metadata(
     includeClusterAuthorizedOperations: false,
     includeTopicAuthorizedOperations: false,
     includeOffsetHistory: false,
+    skipsLeaderPings: false,
     ...overrides,
   });
 }

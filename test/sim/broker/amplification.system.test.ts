@@ -35,6 +35,7 @@ function metadata(topics: readonly object[] | null): object {
     includeClusterAuthorizedOperations: false,
     includeTopicAuthorizedOperations: false,
     includeOffsetHistory: false,
+    skipsLeaderPings: false,
   };
 }
 

@@ -19,6 +19,7 @@ function withWaiters(topics: readonly object[] | null) {
     includeClusterAuthorizedOperations: false,
     includeTopicAuthorizedOperations: false,
     includeOffsetHistory: false,
+    skipsLeaderPings: false,
   };
   for (let i = 0; i < requestCount; i += 1) node.send("Metadata", 12, request, 100 + i);
   cluster.deliver();

@@ -6,11 +6,13 @@ import type { ProduceResponse } from "../../../proto/kafka/00_produce.ts";
 import type { FetchResponse } from "../../../proto/kafka/01_fetch.ts";
 import { ErrorCode } from "../../../src/base/error_code.ts";
 import { nodeId, noTopicId, offset, partitionIndex, type Slot } from "../../../src/base/ids.ts";
+import { LeaderProbes } from "../../../src/core/broker/leader_probes.ts";
 import { snapshotRecords } from "../../../src/core/metadata/image/snapshot.ts";
 import { encodeMetadata } from "../../../src/wire/metadata_records.ts";
 import type { MetadataRecord } from "../../../proto/records/metadata.ts";
 import { allow } from "../../node/access/probes.ts";
 import { ScriptedCluster, type ScriptedNode, type ScriptedOptions } from "../scripted.ts";
+import { metadata } from "./admin_requests.ts";
 import {
   batchOf,
   createTopic,
@@ -446,4 +448,13 @@ test("a producer state load completes once the unreachable range is trimmed", ()
   cluster.runUntilIdle();
   cluster.tick(1000);
   expect(responseOf(next, call)).toEqual([ErrorCode.NONE, 2]);
+});
+
+test("metadata: a request can waive the pings of the leaders", () => {
+  const nodes = new ThreeNodes();
+  const [follower] = nodes.others(nodes.leader);
+  using confirm = spyOn(LeaderProbes.prototype, "confirm");
+  const { topics } = metadata(follower, 12, { skipsLeaderPings: true });
+  expect(topics[0]?.partitions[0]?.leaderId).toBe(nodes.leader.settings.nodeId);
+  expect(confirm).not.toHaveBeenCalled();
 });

@@ -217,6 +217,7 @@ export async function fetchMetadata(session: Session, topic: string) {
     includeClusterAuthorizedOperations: false,
     includeTopicAuthorizedOperations: false,
     includeOffsetHistory: false,
+    skipsLeaderPings: false,
   });
   return admin.checkResult(session, topics[0]);
 }

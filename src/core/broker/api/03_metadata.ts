@@ -2,7 +2,7 @@
 // if auto.create.topics.enable and the request (always, before v4) allow it, and the response waits
 // for the creation. A recovering partition already has a leader, which parks requests until its
 // epoch opens. A repeated topic is returned once, as in Kafka. The listed leaders are pinged before
-// the response is sent. A node that may be cut off disconnects a client that keeps waiting for leaders.
+// the response is sent, unless the request waives that. A node that may be cut off disconnects a client that keeps waiting for leaders.
 // A list of all topics omits the delay topics, which a client would match against its subscription's pattern.
 //
 // Errors per topic: UNKNOWN_TOPIC_OR_PARTITION, LEADER_NOT_AVAILABLE (creation timed out or throttled),
@@ -155,10 +155,12 @@ function confirmLeaders(
       known = { version, leaders: otherLeaders.of(requestedTopics(broker, call)) };
     return known.leaders;
   };
-  broker.leaderProbes.confirm(call.connection, leaders, () => {
+  const enqueue = (): void => {
     const cost = partitionCost * partitionCountOf(broker, call);
     broker.work.run(ownerOf(call), call.connection, cost, () => respond(broker, call, failed));
-  });
+  };
+  if (call.request.skipsLeaderPings) enqueue();
+  else broker.leaderProbes.confirm(call.connection, leaders, enqueue);
 }
 
 /** The size of the response, where a topic counts as a partition too. */

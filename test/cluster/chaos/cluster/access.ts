@@ -155,6 +155,7 @@ export class Access {
       includeClusterAuthorizedOperations: false,
       includeTopicAuthorizedOperations: false,
       includeOffsetHistory: false,
+      skipsLeaderPings: false,
     };
     const connection = await network.any();
     const response = await connection.call("Metadata", { ...request, ...flags });
