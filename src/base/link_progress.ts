@@ -61,8 +61,10 @@ export function isIdleFor(wait: PeerWait | null | undefined, ms: number): boolea
 
 /** The age from which a wait looks at its link, and the time between two probes. */
 const watchAfterMs = 50;
-/** TCP retransmits a lost segment no sooner than this after its round trip (`TCP_RTO_MIN` in Linux). */
-const retransmitMs = 200;
+/** Linux retransmits a lost segment 200 ms after its round trip at the earliest. This adds some slack. */
+const retransmitMs = 250;
+/** A shorter round trip does not leave the rack. Losses are rare there, and a second request is cheap. */
+const rackRoundTripMsMax = 1;
 
 /** What the waits for one peer share. Times are on the clock of `LinkProgress`. */
 class Link {
@@ -81,14 +83,13 @@ class Link {
     this.peer = peer;
   }
 
-  /** A response cannot be expected sooner, and a transfer delivers a burst about this often. */
-  get responseMs(): number {
-    return 2 * (this.delivery?.roundTripMs ?? 0);
+  get roundTripMs(): number {
+    return this.delivery?.roundTripMs ?? 0;
   }
 
-  /** How long one lost segment can stall a transfer. */
+  /** How long an exchange can be silent if one of its segments is lost. */
   get stallMs(): number {
-    return retransmitMs + this.responseMs;
+    return retransmitMs + 2 * this.roundTripMs;
   }
 
   sample(now: number, meter: LinkMeter): void {
@@ -238,7 +239,8 @@ class Wait implements PeerWait {
   /** The first poll cannot tell when bytes have moved, so a late one has to wait for a second look. */
   #begin(now: number, isDelivered: boolean, isReceiving: boolean): void {
     if (isDelivered) this.#deliveredAt = this.#sentAt;
-    this.#graceUntil = this.#sentAt + this.#link.responseMs;
+    const { roundTripMs, stallMs } = this.#link;
+    if (roundTripMs >= rackRoundTripMsMax) this.#graceUntil = this.#sentAt + stallMs;
     const isLate = now - this.#sentAt >= 2 * watchAfterMs;
     if (isLate && (isReceiving || !isDelivered))
       this.#graceUntil = Math.max(this.#graceUntil, now + watchAfterMs);

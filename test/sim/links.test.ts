@@ -81,6 +81,9 @@ test("links: a replica on a slow link stays in the ISR for 30 s, and delays no p
     expect(cluster.clock.now - sentAt).toBeLessThan(20);
     cluster.runFor(200);
   }
+  cluster.runFor(4000);
+  for (const { process } of cluster.nodes)
+    expect(process?.data.node.broker.peerProbes.missingLinks()).toEqual([]);
   cluster.runUntil("a gap", () => !cluster.isInSync("t", follower));
   expect(cluster.clock.now - startMs).toBeWithin(30_000, 32_000);
   cluster.runFor(100);

@@ -11,7 +11,7 @@
 
 import { assert } from "../../base/assert.ts";
 import { leaderEpoch, type NodeId, offset, type Slot } from "../../base/ids.ts";
-import type { PeerWait } from "../../base/link_progress.ts";
+import { isIdleFor, type PeerWait } from "../../base/link_progress.ts";
 import { portionOf } from "../../limits/portions.ts";
 import { hasMember } from "../../contracts/log/copyset.ts";
 import { epochAfter, type RecordedGap } from "../../contracts/log/epochs.ts";
@@ -28,7 +28,7 @@ interface Round {
   /** Of the gap, or 0 after a start. */
   readonly version: number;
   readonly sendAt: number;
-  /** Follows the first request since the last response. */
+  /** Follows the oldest request that may still get a response. */
   wait: PeerWait | null;
 }
 
@@ -144,7 +144,7 @@ export class CatchUp {
       ...request,
       plannedTo: offset(task.plannedTo),
     });
-    round.wait ??= effects.watch(leader);
+    if (isIdleFor(round.wait, this.limits.retryIntervalMs)) round.wait = effects.watch(leader);
   }
 
   /** The task that a message of the leader concerns, unless the message is out of date. */
