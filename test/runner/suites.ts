@@ -92,9 +92,11 @@ const chaosPresets = Object.entries(presets).flatMap(([name, preset]) => {
   );
   return [row("-small", " --small"), ...(full === undefined ? [] : [row("", "")]), ...striped];
 });
-/** Each row runs new seeds of the cluster simulator for five minutes, with these options. */
+/** Each row runs new seeds of a simulator for five minutes, with these options. */
 const seedRuns = Object.entries({
   machines: "--set machines=3",
+  topologies: "--set topology=any",
+  links: "--of links",
   delays: "--set delays=1",
   "ordered-queue": "--set workloads= --set orderedQueue=1",
   "tracked-queue": "--set workloads= --set trackedQueue=1",

@@ -296,6 +296,7 @@ export function injectFaults(scenario: Scenario): void {
   const { clock } = cluster;
   const endMs = clock.now + parameters.durationMs;
   const longEndMs = endMs + parameters.longFaults * longFaultMs;
+  scenario.areFaultsInjected = true;
   while (parameters.faults.length > 0) {
     const nextMs = clock.now + 1 + random.below(2 * parameters.faultIntervalMs);
     if (nextMs >= endMs - 1) break;
@@ -314,6 +315,7 @@ export function injectFaults(scenario: Scenario): void {
     clock.schedule(lengthMs, repair);
   }
   clock.runTo(endMs);
+  scenario.areFaultsInjected = false;
   if (parameters.longFaults === 1) {
     // Operators would move the leaders that wait, and busy clients would make the run slow.
     scenario.areOperatorsActive = false;

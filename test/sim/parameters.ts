@@ -9,6 +9,7 @@ import { drawPools } from "./pools.ts";
 import { drawPortions } from "./portions.ts";
 import type { SimRandom } from "./random.ts";
 import type { Overrides } from "./simulators.ts";
+import { chooseTopology } from "./topologies.ts";
 import type { RemoteSettings } from "../../src/contracts/host/remote_tasks.ts";
 
 const outagesPerMille = 200;
@@ -18,7 +19,7 @@ export type RunParameters = ReturnType<typeof drawParameters>;
 
 export function drawParameters(
   random: SimRandom,
-  { pools, portions, diskMistakes: mistakes, ...fixed }: Overrides,
+  { pools, portions, topology, diskMistakes: mistakes, ...fixed }: Overrides,
   names: Readonly<
     Record<"diskMistakes" | "faults" | "outageFaults" | "workloads", readonly string[]>
   >,
@@ -154,8 +155,18 @@ export function drawParameters(
   unused.delete("delays");
   unused.delete("wrongClock");
   const trackedQueue = Number(overrides["trackedQueue"] ?? (isUnfixed && seed % 10 === 6));
+  const links = chooseTopology(seed, topology ?? (isUnfixed && seed % 3 === 0 ? "any" : "none"));
+  // Almost every other run has some fault, which would excuse a false failure (X1).
+  const isCalm = isUnfixed && links !== null && seed % 12 === 0 && !hasOutage;
+  const calm = isCalm && {
+    faults: [],
+    workloads: drawn.workloads.filter((name) => name !== "uncleanElections"),
+  };
   const parameters = {
     ...drawn,
+    ...calm,
+    /** Null if the links have no delay or rate of their own, and do not stall. */
+    topology: links,
     // A save must fit into the ring, and a tracked queue's has several pages of 4 KiB.
     ringBytes: Math.max(drawn.ringBytes, trackedQueue * 32_768),
     ...drawPools(seed, pools),

@@ -11,6 +11,7 @@ import { clusterOptions, type RunParameters } from "./parameters.ts";
 import { shrinkPools } from "./pools.ts";
 import type { SimRandom } from "./random.ts";
 import type { Trace } from "./simulators.ts";
+import { drawTopology } from "./topologies.ts";
 import { fail } from "./violation.ts";
 import type { TopicId } from "../../src/base/ids.ts";
 import type { LimitName } from "../../src/limits/portions.ts";
@@ -38,6 +39,8 @@ export class Scenario {
   isActive = true;
   /** True until the random faults end. Operators change nothing during an outage. */
   areOperatorsActive = true;
+  /** True during the fault phase. */
+  areFaultsInjected = false;
   /** Until this virtual time, the clients pause ten times as long. */
   restsUntilMs = 0;
   /** True from the burst at the end of a run (overload.ts). New clients then belong to one user. */
@@ -75,6 +78,13 @@ export class Scenario {
         return thread;
       },
     });
+    if (parameters.topology !== null)
+      this.cluster.network.linkOf = drawTopology(
+        parameters.topology,
+        random,
+        parameters.nodes,
+        () => this.areFaultsInjected && parameters.faults.length > 0,
+      );
     this.trace = trace && ((line) => trace(`${this.cluster.clock.now.toFixed(2)} ${line}`));
     this.topic = new TopicModel(this, "events", parameters.partitions);
     this.topics.add(this.topic);

@@ -14,6 +14,7 @@
 import { checkChunks } from "./checkers/compaction.ts";
 import { awaitConvergence, checkUnfencing } from "./checkers/convergence.ts";
 import { checkErrorLogs } from "./checkers/error_logs.ts";
+import { checkFalseFailures } from "./checkers/false_failures.ts";
 import { awaitCatchUp, checkIsr } from "./checkers/isr.ts";
 import { checkLeaderEpochs } from "./checkers/leader_epochs.ts";
 import { checkLimbo } from "./checkers/limbo.ts";
@@ -95,9 +96,15 @@ export const optionalWorkloads = [
   ["delays", delays],
 ] as const;
 
+function checkCalmRun({ cluster, hasFaults, parameters }: Scenario): Checker {
+  const isCalm = parameters.topology !== null && !hasFaults && parameters.wrongClock === 0;
+  return isCalm ? checkFalseFailures(cluster, () => false) : {};
+}
+
 const checkers: readonly ((scenario: Scenario) => Checker)[] = [
   checkMetadata,
   checkErrorLogs,
+  checkCalmRun,
   checkTruncation,
   checkLimbo,
   checkIsr,
@@ -175,6 +182,7 @@ export function simulate(seed: number, overrides: Overrides = {}, trace: Trace =
     traceHash: clock.traceHash,
     strategy: parameters.strategy,
     durability: parameters.durability,
+    topology: parameters.topology ?? "uniform",
     nodes: nodes.length,
     virtualMs: Math.round(clock.now),
     steps: clock.steps,

@@ -9,6 +9,7 @@ import { conditionalWriteBugs } from "./conditional_writes.ts";
 import { keyReadBugs } from "./key_reads.ts";
 import { consumerGroupBugs } from "./consumer_groups.ts";
 import { leaseBugs } from "./leases.ts";
+import { linkBugs } from "./links.ts";
 import { portionBugs } from "./leaving.ts";
 import { mirrorBugs } from "./mirror.ts";
 import { operationsBugs } from "./operations.ts";
@@ -44,7 +45,8 @@ function entries(
   bugs: readonly PlantedBug[],
 ): CatalogEntry[] {
   // With full pools and portions, a change to a limit does not alter the schedule of a recorded seed.
-  const defaults = simulator === "cluster" ? { pools: "full", portions: "full" } : {};
+  const defaults =
+    simulator === "cluster" ? { pools: "full", portions: "full", topology: "none" } : {};
   return bugs.map((bug) => ({
     ...bug,
     overrides: { ...defaults, ...bug.overrides },
@@ -76,6 +78,7 @@ export const plantedBugs: readonly CatalogEntry[] = [
   ...entries("cluster", 1000, portionBugs),
   ...entries("cluster", 1000, diskMistakeBugs),
   ...entries("saturation", 5, saturationBugs),
+  ...entries("links", 10, linkBugs),
   ...entries("raft", 10_000, raftBugs),
   ...entries("replication", 10_000, replicationBugs),
 ];
