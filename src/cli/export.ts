@@ -30,6 +30,7 @@ import { warnOfQueues } from "./topic_loss.ts";
 import { writeOutput, printMessage } from "./terminal.ts";
 import { WaitingExport } from "./export_waiting.ts";
 import { countWaiting } from "./waiting.ts";
+import { RegistrySchemas } from "./export_schemas.ts";
 
 export interface ExportOptions {
   readonly from?: string;
@@ -47,11 +48,19 @@ class RecordExport {
   readonly #client: Client;
   readonly #source: { readonly topic: string; readonly partitionCount: number };
   readonly #sink: Sink;
+  readonly #schemas: RegistrySchemas;
   readonly #startedMs = performance.now();
   /** By partition, the offset after what has been written. */
   readonly #next = new Map<number, number>();
 
-  constructor(client: Client, topic: string, partitionCount: number, sink: Sink) {
+  constructor(
+    client: Client,
+    topic: string,
+    partitionCount: number,
+    sink: Sink,
+    schemas: RegistrySchemas,
+  ) {
+    this.#schemas = schemas;
     this.#client = client;
     this.#source = { topic, partitionCount };
     this.#sink = sink;
@@ -78,11 +87,13 @@ class RecordExport {
     const bar = progress(total);
     try {
       for await (const { partition, records } of consumer) {
+        await this.#schemas.lookUp(records);
         let text = "";
         for (const record of records) {
           if (isSkipped?.(record) === true) continue;
           const { offset, timestamp } = record;
-          text += `${formatExportLine({ topic, partition, partitionCount, offset, timestamp }, record)}\n`;
+          const head = { topic, partition, partitionCount, offset, timestamp };
+          text += `${formatExportLine({ ...head, ...this.#schemas.fieldsOf(record) }, record)}\n`;
           this.count += 1;
         }
         const last = records.at(-1);
@@ -120,8 +131,9 @@ export async function exportTopic(
     const unchecked = await waitForTransactions(client, ids, waitMs, pause, "nothing was exported");
     const startedMs = performance.now();
     const sink = new Sink(options.file);
-    const records = new RecordExport(client, topic, partitions.length, sink);
-    const waiting = new WaitingExport(client, topic);
+    const schemas = new RegistrySchemas(target);
+    const records = new RecordExport(client, topic, partitions.length, sink, schemas);
+    const waiting = new WaitingExport(client, topic, schemas);
     try {
       await records.write(assignmentsOf(selection, from), pause);
       if (!includesWaiting) {

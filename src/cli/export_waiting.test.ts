@@ -2,6 +2,7 @@ import { expect, test } from "bun:test";
 import { type Client, UsageError } from "../client/client.ts";
 import { CommandExit } from "./command_error.ts";
 import { WaitingExport } from "./export_waiting.ts";
+import { RegistrySchemas } from "./export_schemas.ts";
 
 /** During a rolling upgrade, the delay topic's leader may count its records but be unable to list them. */
 function exportFromOldLeader(count: number): Promise<void> {
@@ -12,7 +13,7 @@ function exportFromOldLeader(count: number): Promise<void> {
     },
   };
   const client = { admin: { delays } } as unknown as Client;
-  return new WaitingExport(client, "reminders").write(1, async () => {});
+  return new WaitingExport(client, "reminders", new RegistrySchemas({})).write(1, async () => {});
 }
 
 test("export: a leader that cannot list waiting records fails only a topic that has some", async () => {

@@ -13,6 +13,7 @@ import { formatExportLine } from "../text/export_line.ts";
 import { describeWaiting } from "../text/waiting.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
 import { count } from "./format.ts";
+import type { RegistrySchemas } from "./export_schemas.ts";
 
 const pollMs = 100;
 /** A record that is due later than this is not delivered during step 4, even if this clock is wrong. */
@@ -24,10 +25,12 @@ export class WaitingExport {
   count = 0;
   readonly #client: Client;
   readonly #topic: string;
+  readonly #schemas: RegistrySchemas;
   /** By ID, the due times of the written records that are due soon. */
   readonly #dueSoon = new Map<string, number>();
 
-  constructor(client: Client, topic: string) {
+  constructor(client: Client, topic: string, schemas: RegistrySchemas) {
+    this.#schemas = schemas;
     this.#client = client;
     this.#topic = topic;
   }
@@ -35,13 +38,14 @@ export class WaitingExport {
   async write(partitionCount: number, sink: (text: string) => Promise<void>): Promise<void> {
     const topic = this.#topic;
     for await (const records of this.#scan()) {
+      await this.#schemas.lookUp(records);
       let text = "";
       for (const record of records) {
         const { id, deliverAt, partition, schedule } = record;
         const rule = Object.entries(schedule ?? {}).filter(([, value]) => value !== null);
         const delayed = { id, deliverAt, ...Object.fromEntries(rule) };
         const place = partition === null ? {} : { partition, partitionCount };
-        text += `${formatExportLine({ topic, ...place, delayed }, record)}\n`;
+        text += `${formatExportLine({ topic, ...place, delayed, ...this.#schemas.fieldsOf(record) }, record)}\n`;
         if (deliverAt < Date.now() + soonMs) this.#dueSoon.set(id, deliverAt);
         else this.#dueSoon.delete(id);
       }

@@ -14,6 +14,7 @@ import {
   ImportCheck,
   type ImportTarget,
   RecordList,
+  statedSchemasOf,
   unset,
 } from "../record_codec/record_codec.ts";
 import { CommandError, CommandExit } from "./command_error.ts";
@@ -31,13 +32,16 @@ import {
 } from "./lines.ts";
 import { parseCompression } from "./produce.ts";
 import { progress } from "./progress.ts";
-import { connectRegistry, ignoreNotFound, pathOf } from "./schema/connection.ts";
+import { connectRegistry, guidLookup, ignoreNotFound, pathOf } from "./schema/connection.ts";
 import { printMessage } from "./terminal.ts";
+import { findSchemaProblem } from "../contracts/log/exported_schemas.ts";
 
 export interface ImportOptions {
   readonly compression: string;
   readonly keepPartitions?: boolean;
   readonly byKey?: boolean;
+  /** False with --no-schema-check. */
+  readonly schemaCheck?: boolean;
 }
 
 /** An import awaits a record that is this much older than all that it has awaited before. */
@@ -62,9 +66,19 @@ class Checker {
   readonly #check: ImportCheck;
   readonly #records = new RecordList();
   readonly #location: Location;
+  readonly #guidOf: ReturnType<typeof guidLookup> | null;
+  /** The pairs of an ID and a GUID that lines have stated, and the first lines of those not checked yet. */
+  readonly #stated = new Set<string>();
+  readonly #unchecked: { id: number; guid: string; line: number }[] = [];
   #failure: CommandError | null = null;
 
-  constructor(target: ImportTarget, choice: PartitionChoice | undefined, name: string) {
+  constructor(
+    target: ImportTarget,
+    choice: PartitionChoice | undefined,
+    name: string,
+    guidOf: ReturnType<typeof guidLookup> | null,
+  ) {
+    this.#guidOf = guidOf;
     this.#target = target;
     this.#choice = choice;
     this.#check = new ImportCheck(target, { choice, compressesOversized: true, now: Date.now });
@@ -82,6 +96,11 @@ class Checker {
     if (isBlank(line)) return;
     records.truncate(0, 0);
     addLine(line, this.#location, records);
+    for (const { id, guid } of this.#guidOf === null ? [] : statedSchemasOf(records, 0)) {
+      if (!this.#stated.has(`${id} ${guid}`))
+        this.#unchecked.push({ id, guid, line: this.lineCount });
+      this.#stated.add(`${id} ${guid}`);
+    }
     const delayed = records.delays[0];
     const { batchBytesMax } = this.#target;
     const restored =
@@ -115,6 +134,24 @@ class Checker {
         "pass --keep-partitions, or --by-key, which can move a key to another partition",
       );
     if (this.#failure !== null) throw this.#failure;
+  }
+
+  get hasUncheckedSchemas(): boolean {
+    return this.#unchecked.length > 0;
+  }
+
+  /** Throws if a record of the lines so far would not decode with the schema that it was exported with. */
+  async checkStatedSchemas(): Promise<void> {
+    for (const stated of this.#unchecked.splice(0)) {
+      const found = await this.#guidOf?.(stated.id);
+      const problem = found === undefined ? null : findSchemaProblem(stated, found);
+      if (problem !== null)
+        throw new CommandError(
+          CommandExit.rejected,
+          `${this.#location.name}:${stated.line}: ${problem}`,
+          "copy the schemas with pyralog schema import URL, or add --no-schema-check if the readers use another registry",
+        );
+    }
   }
 
   /** With one ID, the leader rejects every record or none, so the import needs no HTTP listener. */
@@ -161,6 +198,7 @@ async function store(
         if (location.line > checker.lineCount) {
           checker.add(line);
           checker.throwIfFailed();
+          if (checker.hasUncheckedSchemas) await checker.checkStatedSchemas();
         }
         if (isBlank(line)) continue;
         const timestamp = buffer.add(line, location, isByKey);
@@ -195,16 +233,20 @@ export async function importTopic(
   const source = openSource(file);
   const isByKey = options.byKey === true;
   const choice = isByKey ? "by-key" : options.keepPartitions === true ? "keep" : undefined;
+  const warn = (reason: string) =>
+    printMessage(`warning: cannot check the schemas of the records: ${reason}`);
+  const guidOf = options.schemaCheck === false ? null : guidLookup(cluster, warn);
   await withClient(
     cluster,
     async (client, notice) => {
-      const checker = new Checker(await targetOf(client, topic), choice, source.name);
+      const checker = new Checker(await targetOf(client, topic), choice, source.name, guidOf);
       notice.pause();
       const startedMs = performance.now();
       const buffer = new ImportBuffer(client, topic, { compression, deliveryTimeoutMs });
       try {
         await checkAhead(source, checker);
         checker.throwIfFailed();
+        await checker.checkStatedSchemas();
         await checker.checkSchemaIds(cluster);
         await store(source, checker, buffer, isByKey);
       } catch (error) {

@@ -20,7 +20,7 @@ import {
 } from "./format.ts";
 import { profileNamed } from "./profiles.ts";
 import { statusPrinter } from "./progress.ts";
-import { exportMissing, importOnce, type ImportResult, importRegistry } from "./schema/import.ts";
+import { MirroredSchemas } from "./schema/mirrored_schemas.ts";
 import { confirm, escapeControls, type Format, printMessage, show } from "./terminal.ts";
 import { targetOf } from "../contracts/log/delays.ts";
 
@@ -35,7 +35,8 @@ export interface MirrorFlags extends ClusterTarget {
   readonly excludeGroups?: string;
   readonly acls?: boolean;
   readonly quotas?: boolean;
-  readonly schemas?: string;
+  /** False with --no-schemas. */
+  readonly schemas?: string | false;
   readonly replicas?: string;
   readonly config: readonly string[];
   readonly rate?: string;
@@ -98,7 +99,8 @@ async function connect(flags: MirrorFlags, ms = retryMs.command) {
   const close = async () => {
     await Promise.all([source.network.close(), destination.network.close()]);
   };
-  return { source, destination, [Symbol.asyncDispose]: close };
+  const schemas = new MirroredSchemas(flags, { source, destination }, profile);
+  return { source, destination, schemas, [Symbol.asyncDispose]: close };
 }
 
 /** Commas separate the patterns, except inside a repetition such as {1,3}. */
@@ -165,20 +167,17 @@ function copyOptionsOf(flags: MirrorFlags) {
 }
 
 export async function run(flags: MirrorFlags): Promise<void> {
-  const { schemas, rate } = flags;
+  const { schemas, rate, shard = "1/1" } = flags;
   const bytesPerSecond = rate === undefined ? Infinity : parseSize(rate);
   if (bytesPerSecond < 1) throw usageError("--rate must be at least one byte per second");
-  const owned = () => mirror.findOwnership(clusters);
-  let imported: ImportResult | undefined;
+  // Only one of several shards copies the registry by default.
+  const copiesSchemas = schemas === undefined ? shard.startsWith("1/") : schemas !== false;
   const options = {
     ...copyOptionsOf(flags),
     allowsGaps: selector(flags.allowGaps, "--allow-gaps", false),
     recopies: selector(flags.recopy, "--recopy", false),
     bytesPerSecond,
-    copySchemas:
-      schemas === undefined
-        ? undefined
-        : async () => (imported = await importRegistry(flags, schemas, imported, owned)).failures,
+    copySchemas: copiesSchemas ? () => clusters.schemas.copyIfDue() : undefined,
   };
   await using clusters = await connect(flags, retryMs.running);
   const stop = new AbortController();
@@ -197,7 +196,10 @@ export async function run(flags: MirrorFlags): Promise<void> {
 
 export async function check(flags: MirrorFlags, format: Format): Promise<void> {
   await using clusters = await connect(flags);
-  const result = await mirror.check(clusters, copyOptionsOf(flags));
+  const result = await mirror.check(clusters, {
+    ...copyOptionsOf(flags),
+    checkSchemas: (selected) => clusters.schemas.check(selected),
+  });
   const { topics, partitions, findings } = result;
   if (findings.length > 0 || format === "json" || format === "yaml")
     await show(format, result, findings, [
@@ -311,15 +313,13 @@ export async function promote(flags: MirrorFlags, format: Format): Promise<void>
   await using clusters = await connect(flags);
   const topics = await selectMirrored(clusters.destination, flags, topicsOf(flags));
   const print = statusPrinter();
-  const owned = () => mirror.findOwnership(clusters);
   const result = await mirror.promote(clusters, topics, {
     topics: topicsOf(flags),
     groups: groupsOf(flags),
     quietMs: parseDuration(flags.quietPeriod),
     timeoutMs: parseDuration(flags.timeout),
     ignoresMembers: flags.ignoreMembers === true,
-    copySchemas: async () =>
-      void (flags.schemas && (await importOnce(flags, flags.schemas, owned))),
+    copySchemas: () => clusters.schemas.copyForPromotion(topics),
     onWait: (reason) => print(`waiting: ${reason}`),
     log: printMessage,
   });
@@ -346,12 +346,7 @@ export async function rollback(flags: MirrorFlags, format: Format): Promise<void
     allowsGaps: selector(flags.allowGaps, "--allow-gaps", false),
     ignoresMembers: flags.ignoreMembers === true,
     ignoresStrays: flags.ignoreStrayRecords === true,
-    copySchemas: async (topics: ReadonlySet<string>) =>
-      flags.schemas
-        ? exportMissing(flags, flags.schemas, await mirror.findOwnership(clusters), topics)
-        : printMessage(
-            "warning: schemas that were registered since the promotion stay behind, and consumers cannot decode records that use them; add --schemas to copy them",
-          ),
+    copySchemas: (topics: ReadonlySet<string>) => clusters.schemas.copyBack(topics),
     onProgress: statusPrinter(),
     log: printMessage,
   };

@@ -44,6 +44,8 @@ interface CheckOptions {
   readonly replicas?: number | undefined;
   readonly copiesAcls: boolean;
   readonly copiesQuotas: boolean;
+  /** Gets the topics that are still to be promoted. */
+  readonly checkSchemas: (topics: readonly TopicMetadata[]) => Promise<Finding[]>;
 }
 
 /** Leaves space for the records that arrive during the copy, and for compaction. */
@@ -111,6 +113,8 @@ class Check {
         ...(await findMembers(clusters, this.#options.groups, configs, true)),
       );
     });
+    const pending = [...topics.values()].filter(({ name }) => configs.has(name));
+    this.#findings.push(...(await this.#options.checkSchemas(pending)));
     await this.#checkAccess();
     const bytes = await this.#attempt("disk space", () => this.#checkSpace(), "warning");
     const findings = this.#findings.sort(

@@ -5,6 +5,7 @@
 //   records   always      copier.ts, with the state of each partition in partition_copy.ts
 //   delays    every 0.1 s lets a delay topic follow its target (delay_gate.ts)
 //   groups    every 5 s   group_offsets.ts, with the state of queues in queue_states.ts
+//   schemas   every 1 s   the caller's `copySchemas`
 //   access    every 10 s  access.ts
 //   ownership every 30 s  saves the promotions that their commands could not (ownership.ts)
 //   reports   every 2 s   commits each topic's progress to the destination
@@ -41,12 +42,24 @@ import { DelayGate } from "./delay_gate.ts";
 import { SeenEntries } from "./seen_entries.ts";
 
 export { check } from "./check.ts";
-export { Cluster, type Clusters, type Selector } from "./cluster.ts";
+export {
+  Cluster,
+  type Clusters,
+  forEachConcurrently,
+  messageOf,
+  type Selector,
+} from "./cluster.ts";
 export { noGroups } from "./group_offsets.ts";
-export { findUnmatched } from "./obstacles.ts";
+export { type Finding, findUnmatched } from "./obstacles.ts";
 export { findOwnership, type Ownership } from "./ownership.ts";
 export { failOver, promote, type PromotedPartition } from "./promotion.ts";
 export { rollBack } from "./rollback.ts";
+export {
+  type NamedSchema,
+  readSchemasTopic,
+  sampleSchemaIds,
+  schemasEndOf,
+} from "./schema_uses.ts";
 export { verify } from "./verify.ts";
 
 export interface MirrorOptions {
@@ -71,6 +84,7 @@ export interface MirrorOptions {
 const intervalsMs = {
   topics: 5000,
   delays: 100,
+  schemas: 1000,
   configs: 30_000,
   groups: 5000,
   access: 10_000,
@@ -160,7 +174,7 @@ export class Mirror {
       ),
       whileMirroring(
         "copy schemas",
-        intervalsMs.configs,
+        intervalsMs.schemas,
         copySchemas && (() => this.#copySchemas(copySchemas)),
       ),
     ]);

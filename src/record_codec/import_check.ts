@@ -8,6 +8,7 @@ import {
   type RecordPart,
   type SchemaId,
   schemaIdOf,
+  schemaIdsOf,
 } from "../contracts/log/schema_frame.ts";
 import { batchHeaderBytes } from "../wire/batch.ts";
 import { recordErrorOf, type RecordRules } from "../wire/record_validation.ts";
@@ -137,4 +138,17 @@ export class ImportCheck {
 export function describeUnregistered({ subject, id }: { subject: string; id: SchemaId }): string {
   const found = id === noSchemaId ? "no schema ID" : `schema ID ${id}`;
   return `the record has ${found}, but the topic requires one that is registered under subject ${subject}`;
+}
+
+/** Returns the record's schema IDs for which its line states a GUID. */
+export function statedSchemasOf(
+  records: RecordList,
+  index: number,
+): { id: number; guid: string }[] {
+  const guids = records.schemaGuids[index];
+  if (guids === undefined) return [];
+  return schemaIdsOf(records.recordAt(index)).flatMap(([part, id]) => {
+    const guid = guids[part];
+    return guid === undefined ? [] : { id, guid };
+  });
 }

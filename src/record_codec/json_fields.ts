@@ -7,7 +7,8 @@ const recordNames = [
   ...["topic", "offset", "valueEncoding", "partitionCount"],
   ...["keySchemaId", "valueSchemaId", "keySchemaError", "valueSchemaError"],
 ];
-export const names = [...recordNames, "records", "next", "atEnd", "name", "delayed"];
+const importNames = ["delayed", "keySchemaGuid", "valueSchemaGuid"];
+export const names = [...recordNames, "records", "next", "atEnd", "name", ...importNames];
 /** Stands for any other name. */
 export const unknown = names.length;
 assert(unknown < 31, "a mask has a bit for each field");
@@ -21,7 +22,7 @@ export function fieldOf(name: string): number {
 const maskOf = (all: readonly string[]): number =>
   all.reduce((mask, each) => mask | (1 << fieldOf(each)), 0);
 export const recordFields = maskOf(recordNames);
-export const importFields = maskOf([...recordNames, "delayed"]);
+export const importFields = maskOf([...recordNames, ...importNames]);
 export const listFields = maskOf(["records", "next", "atEnd"]);
 export const headerFields = maskOf(["key", "name", "value", "valueBase64"]);
 export const proxyRecordFields = maskOf(["key", "value", "partition"]);

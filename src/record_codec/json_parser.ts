@@ -66,7 +66,7 @@ export interface JsonOptions {
   readonly isRestProxy?: boolean;
   /** An export has whatever Kafka clients have stored: any number of headers, and any timestamp. */
   readonly isExport?: boolean;
-  /** Whether a record may have the field `delayed`, which the caller finds in `RecordList.delays`. */
+  /** Whether a record may have the schema GUIDs of an export, and the field `delayed`, which the caller finds in `RecordList.delays`. */
   readonly allowsDelayed?: boolean;
 }
 
@@ -85,6 +85,8 @@ const keySchemaId = fieldOf("keySchemaId");
 const valueSchemaId = fieldOf("valueSchemaId");
 const keySchemaError = fieldOf("keySchemaError");
 const valueSchemaError = fieldOf("valueSchemaError");
+const keySchemaGuid = fieldOf("keySchemaGuid");
+const valueSchemaGuid = fieldOf("valueSchemaGuid");
 const records = fieldOf("records");
 const next = fieldOf("next");
 const atEnd = fieldOf("atEnd");
@@ -93,6 +95,7 @@ const delayed = fieldOf("delayed");
 
 const [quote, comma, colon, lowerN] = [0x22, 0x2c, 0x3a, 0x6e];
 const [openBracket, closeBracket, openBrace, closeBrace] = [0x5b, 0x5d, 0x7b, 0x7d];
+const guidChars = 36;
 const partitionMax = 2 ** 31 - 1;
 /** JSON.parse explains a syntax error best, but its values can take many times the size of the text. */
 const explainedBytesMax = 64 * 1024;
@@ -312,12 +315,21 @@ class Parser {
     const sourceCount = this.#integerOf(partitionCount, 1, partitionMax);
     this.#out.endRecord(this.#integerOf(partition, 0, partitionMax), this.#timestampOf());
     if (sourceCount !== unset) this.#out.setSourceCount(sourceCount);
+    if (fields.has(keySchemaGuid)) this.#addSchemaGuid("key", keySchemaGuid);
+    if (fields.has(valueSchemaGuid)) this.#addSchemaGuid("value", valueSchemaGuid);
     if (!fields.has(delayed)) return;
     if (this.#json[fields.start(delayed)] !== openBrace)
       this.#fail(delayed, "is invalid. Expected object");
     if (fields.has(timestamp))
       this.#fail(timestamp, "does not apply to a waiting record. Remove it");
     this.#out.delays[this.#out.count - 1] = JSON.parse(this.#textOf(fields, delayed)) as object; // proof: it starts with a brace
+  }
+
+  #addSchemaGuid(part: "key" | "value", field: number): void {
+    this.#checkString(ofRecord, field);
+    const guid = this.#stringAt(ofRecord.start(field), ofRecord.end(field));
+    if (guid.length !== guidChars) this.#fail(field, "is invalid. Expected a GUID");
+    (this.#out.schemaGuids[this.#out.count - 1] ??= {})[part] = guid;
   }
 
   /** Storing the JSON of a decoded key or value would stop the consumers that expect its schema. */

@@ -4,7 +4,12 @@
 // the native library.
 
 export { ByteWriter } from "./byte_writer.ts";
-export { describeUnregistered, ImportCheck, type ImportTarget } from "./import_check.ts";
+export {
+  describeUnregistered,
+  ImportCheck,
+  type ImportTarget,
+  statedSchemasOf,
+} from "./import_check.ts";
 export { isoTime, timeMsMax } from "./iso_time.ts";
 export {
   type JsonOptions,

@@ -55,6 +55,8 @@ export class RecordList {
   readonly timestamps: number[] = [];
   /** For the records of an export: the partition count of their topic. Empty, or with holes, for others. */
   readonly sourceCounts: (number | undefined)[] = [];
+  /** For the records of an export that have schemas. It has holes too. */
+  readonly schemaGuids: ({ key?: string; value?: string } | undefined)[] = [];
   /** For the waiting records of an export: their field `delayed`. Like `sourceCounts`, it has holes. */
   readonly delays: (object | undefined)[] = [];
   readonly side = new ByteWriter(0);
@@ -161,6 +163,7 @@ export class RecordList {
   truncate(count: number, sideBytes: number): void {
     this.partitions.length = this.timestamps.length = count;
     this.sourceCounts.splice(count);
+    if (this.schemaGuids.length > count) this.schemaGuids.length = count;
     if (this.delays.length > count) this.delays.length = count;
     this.side.position = sideBytes;
     this.#clearNext();

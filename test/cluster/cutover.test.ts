@@ -341,7 +341,6 @@ test("cutover: a forgotten producer is reported, and stops a rollback", async ()
   );
   expect(await cli(command("rollback", "stray", "--ignore-stray-records"))).toMatchObject({
     code: 0,
-    err: expect.stringContaining("add --schemas"),
   });
   expect([await read(old, "stray"), await read(old, "stray", "past")]).toEqual(["abxcd", "d"]);
   await commit(old, "past", "stray", 5);

@@ -1,15 +1,17 @@
-// What a standby keeps right through a failover with the default options.
+// What a standby keeps right through a failover or a promotion with the default options.
 
-import { afterAll, beforeAll, expect, test } from "bun:test";
+import { afterAll, beforeAll, expect, spyOn, test } from "bun:test";
 import { Client } from "../../src/client/client.ts";
 import { failoverGapDefault as gap } from "../../src/contracts/operations/offset_gaps.ts";
 import { Cluster } from "../../src/mirror/cluster.ts";
 import { leaveGaps } from "../../src/mirror/failover_gaps.ts";
 import { cli, RunningCli } from "../harness/process/cli.ts";
 import { until } from "../harness/until.ts";
-import { get, send, startHttp } from "../node/http/http.ts";
+import { get, linesType, send, startHttp } from "../node/http/http.ts";
 import { TransactionalProducer } from "../harness/kafka/transactional_producer.ts";
 import type { Acl } from "../../src/contracts/access/acls.ts";
+import { call } from "../node/registry/http.ts";
+import { MirroredSchemas } from "../../src/cli/schema/mirrored_schemas.ts";
 
 type Side = Awaited<ReturnType<typeof start>>;
 const stack = new AsyncDisposableStack();
@@ -231,4 +233,99 @@ test("failover: a copied delayed record survives although the copy of its topic 
   }
   await failOver("reminders");
   await untilRead(standby, "reminders", "r");
+}, 60_000);
+
+const register = ({ server }: Side, subject: string, field: string, ids = {}) =>
+  call(server, `POST /subjects/${subject}/versions`, {
+    schema: JSON.stringify({
+      type: "record",
+      name: field,
+      fields: [{ name: field, type: "long" }],
+    }),
+    ...ids,
+  });
+
+async function writeCents(topic: string, side = main): Promise<number> {
+  await side.admin.createTopic({ name: topic });
+  const { id } = await register(side, `${topic}-value`, topic);
+  const url = `${urlOf(side, topic)}?valueSubject=${topic}-value`;
+  expect((await send(url, "POST", { value: { [topic]: 500 } })).status).toBe(200);
+  return id;
+}
+
+const decode = async (side: Side, topic: string) =>
+  (await get(`${urlOf(side, topic)}?valueFormat=schema`)).body.records?.[0]?.value;
+
+test("schemas: an import takes a record only once its ID has the same schema", async () => {
+  const id = await writeCents("invoices");
+  const { out } = await main.run("export", "invoices");
+  await standby.admin.createTopic({ name: "invoices" });
+  const importLines = (text: string, ...flags: string[]) =>
+    cli(["import", "invoices", ...flags, "-b", standby.server.address], { input: text });
+  const upload = async (text: string) =>
+    JSON.stringify((await send(urlOf(standby, "invoices"), "POST", text, linesType)).body);
+  const lacks = `schema ID ${id}, which this registry lacks`;
+  expect((await importLines(out)).err).toContain(lacks);
+  expect(await upload(out)).toContain(lacks);
+  await standby.run("schema", "import", `${main.base()}/registry`);
+  const other = JSON.stringify({ ...JSON.parse(out), valueSchemaGuid: crypto.randomUUID() });
+  expect((await importLines(other)).err).toContain("belongs to another schema");
+  expect(await upload(other)).toContain("belongs to another schema");
+  expect(await decode(standby, "invoices")).toBeUndefined();
+  expect(await importLines(out)).toMatchObject({ code: 0 });
+  expect(await decode(standby, "invoices")).toEqual({ invoices: 500 });
+  expect(await importLines(other, "--no-schema-check")).toMatchObject({ code: 0 });
+}, 60_000);
+
+test("schemas: a mirror copies them by default, and a promotion refuses an ID with another schema", async () => {
+  await write(main, "untyped", "a");
+  await using _ = startMirror("payments,refunds,untyped");
+  await untilRead(standby, "untyped", "a");
+  const id = await writeCents("payments");
+  await until(
+    "the record decodes",
+    async () => (await decode(standby, "payments"))?.payments === 500,
+  );
+  await until(
+    "the import has ended",
+    async () => (await call(standby.server, "GET /mode")).mode === "READWRITE",
+  );
+  expect((await register(standby, "sensors-value", "degrees")).id).toBeGreaterThan(1_000_000);
+
+  await call(standby.server, "PUT /mode/taken?force=true", { mode: "IMPORT" });
+  await register(standby, "taken", "degrees2", { id: id + 1, version: 1 });
+  expect(await writeCents("refunds")).toBe(id + 1);
+  await until("the record is copied", async () => (await decode(standby, "refunds")) !== undefined);
+  const run = (name: string, topic: string, ...flags: string[]) =>
+    standby.run("mirror", name, "--from", main.server.address, "--topics", topic, ...flags);
+  const promote = (topic: string, ...flags: string[]) =>
+    run("promote", topic, "--quiet-period", "1ms", ...flags);
+  const conflict = `schema ID ${id + 1} of "refunds-value" belongs to another schema`;
+  expect(await run("check", "refunds")).toMatchObject({
+    code: 1,
+    out: expect.stringContaining(conflict),
+  });
+  expect((await promote("refunds")).err).toContain('cannot import "refunds-value"');
+  for (const topic of ["payments", "untyped"])
+    expect(await promote(topic)).toMatchObject({ code: 0 });
+  expect(await promote("refunds", "--no-schemas")).toMatchObject({
+    code: 0,
+    err: expect.stringContaining(conflict),
+  });
+}, 60_000);
+
+test("schemas: a promotion that cannot reach the source's registry refuses a topic with a subject", async () => {
+  await writeCents("orders");
+  await using _ = startMirror("orders", ["--no-schemas"]);
+  await until(
+    "the record is copied",
+    async () => (await get(urlOf(standby, "orders"))).body.records?.length === 1,
+  );
+  const clusters = { source: main.cluster, destination: standby.cluster };
+  // As with Kafka, the source's registry has no known address.
+  using _level = spyOn(main.cluster, "featureLevel").mockResolvedValue(0);
+  const schemas = new MirroredSchemas({ http: standby.base() }, clusters, null);
+  await expect(schemas.copyForPromotion([await main.admin.topic("orders")])).rejects.toThrow(
+    /the destination lacks \d schemas? of the source/,
+  );
 }, 60_000);

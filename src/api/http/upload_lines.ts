@@ -12,6 +12,7 @@ import {
   numberAt,
   parseJsonRecord,
   RecordList,
+  statedSchemasOf,
   unset,
 } from "../../record_codec/record_codec.ts";
 import { ownRulesOf } from "../../wire/record_validation.ts";
@@ -21,6 +22,9 @@ import type { Session } from "../gateway/session.ts";
 import { type WriteResults, writeRecords } from "../gateway/writes.ts";
 import { registryOf } from "../schemas/loader.ts";
 import { encodeRecords, type PartSchemas } from "../schemas/serde.ts";
+import { findReadable } from "../schemas/access.ts";
+import { guidOf } from "../../registry/contract.ts";
+import { findSchemaProblem } from "../../contracts/log/exported_schemas.ts";
 
 export interface UploadOptions extends WriteOptions {
   readonly schemas: PartSchemas;
@@ -100,6 +104,8 @@ export class Upload {
   /** Sets the group's results and problems. Throws a problem that ends the upload. */
   async process(topic: Topic, group: LineGroup): Promise<void> {
     if (this.#encoded.length > 0) for (const part of group.parts) await this.#encode(part);
+    for (const part of group.parts)
+      if (part.records.schemaGuids.length > 0) await this.#checkSchemas(part, group);
     if (this.#options.isDryRun) return this.#checkGroup(topic, group);
     const { plain, waiting, problems } = group;
     if (plain.numbers.length > 0) {
@@ -109,6 +115,21 @@ export class Upload {
         problems.set(elementAt(plain.numbers, i), problem);
     }
     if (waiting !== null) await this.#writeWaiting(topic, waiting, group);
+  }
+
+  /** A record that would not decode with the schema that it was exported with ends the upload. */
+  async #checkSchemas({ records, numbers }: Lines, { problems }: LineGroup): Promise<void> {
+    const session = this.#session;
+    const state = await (await registryOf(session)).current();
+    for (const [i, line] of numbers.entries())
+      for (const stated of statedSchemasOf(records, i)) {
+        const version = findReadable(session, state, stated.id);
+        const reason = findSchemaProblem(stated, version === undefined ? null : guidOf(version));
+        if (reason === null) continue;
+        const detail = `${reason}. Copy the schemas first, or remove the line's schema GUIDs`;
+        if (this.#options.isDryRun) problems.set(line, invalid(detail));
+        else throw new Problem("invalid-record", `line ${line}: ${detail}.`, { line });
+      }
   }
 
   async #encode({ records, numbers }: Lines): Promise<void> {

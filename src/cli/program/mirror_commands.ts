@@ -20,6 +20,13 @@ function withGroups(command: Command): Command {
     .option("--no-groups", "copy no group offsets");
 }
 
+function withSchemas(command: Command, help: string): Command {
+  return command
+    .option("--schemas <url>", `${help} (default: that of a Pyralog source)`)
+    .option("--no-schemas", "copy no schemas")
+    .option(...http);
+}
+
 function withTopics(command: Command, isRequired = false): Command {
   const help = "comma-separated regular expressions that match whole topic names";
   return command
@@ -52,9 +59,8 @@ export function addMirror(program: Command): void {
   );
   const run = withCopyOptions(
     parent.command("run", { isDefault: true }).description("copy until stopped (the default)"),
-  )
-    .option("--schemas <url>", "also import this schema registry, keeping its IDs")
-    .option(...http)
+  );
+  withSchemas(run, "the schema registry to import, keeping its IDs")
     .option("--recopy <patterns>", "promoted topics to copy again once they are deleted here")
     .option("--rate <size>", "most bytes per second, such as 50MiB")
     .option("--shard <n/count>", "copy only this share of the topics, such as 1/3")
@@ -67,6 +73,7 @@ export function addMirror(program: Command): void {
   const check = withCopyOptions(
     parent.command("check").description("list what would not carry over, without copying"),
   );
+  withSchemas(check, "the schema registry that the mirror will import");
   check.action(async () => (await load()).check(flagsOf(check), format(check)));
 
   const status = withTopics(parent.command("status").description("show progress and lag"));
@@ -87,9 +94,7 @@ export function addMirror(program: Command): void {
       .requiredOption(...from),
     true,
   );
-  withGroups(promote)
-    .option("--schemas <url>", "import this schema registry once more")
-    .option(...http)
+  withSchemas(withGroups(promote), "the schema registry to import once more")
     .option("--quiet-period <duration>", "how long the source must have had no writes", "2s")
     .option("--timeout <duration>", "how long to wait for that and for the copy", "1m")
     .option("--ignore-members", "proceed although stopped consumers are still in their groups");
@@ -102,9 +107,7 @@ export function addMirror(program: Command): void {
       .requiredOption("--to <source>", from[1]),
     true,
   );
-  withGroups(rollback)
-    .option("--schemas <url>", "also copy new schemas to this registry, keeping their IDs")
-    .option(...http)
+  withSchemas(withGroups(rollback), "the registry that gets the new schemas, with their IDs")
     .option("--ignore-members", "proceed although stopped consumers are still in their groups")
     .option("--ignore-stray-records", "proceed although the source has had other writes since")
     .option("--allow-gaps <patterns>", "compacted topics that may have lost tombstones");

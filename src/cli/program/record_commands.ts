@@ -188,6 +188,7 @@ export function addTransfer(program: Command): void {
     .argument("<topic>")
     .argument("[file]", "input file (default: standard input)")
     .option("-z, --compression <codec>", "none, gzip or zstd", "none")
+    .option("--no-schema-check", "import records whose schemas the registry lacks")
     .option("--keep-partitions", "keep each record's partition even if the counts differ")
     .addOption(new Option("--by-key", "partition the records by key").conflicts("keepPartitions"));
   importCommand.action(async (name: string, file: string | undefined) => {

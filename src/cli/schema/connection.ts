@@ -28,6 +28,24 @@ export async function ignoreNotFound<T>(request: Promise<T>): Promise<T | null> 
   }
 }
 
+/**
+ * Returns a function that gives the GUID of a schema ID, or null if the registry lacks the ID. If the cluster
+ * has no registry that this user can reach, the function gives undefined, and `onFailure` is called once.
+ */
+export function guidLookup(target: ClusterTarget, onFailure: (reason: string) => void) {
+  let registry: Promise<Call | null> | undefined;
+  return async (id: number): Promise<string | null | undefined> => {
+    const call = await (registry ??= connectRegistry(target).catch((error: unknown) => {
+      if (!(error instanceof CommandError)) throw error;
+      onFailure(error.message);
+      return null;
+    }));
+    if (call === null) return undefined;
+    const found = await ignoreNotFound(call<{ guid: string }>("GET", pathOf("schemas", "ids", id)));
+    return found?.guid ?? null;
+  };
+}
+
 /** Parses SUBJECT or SUBJECT:VERSION. */
 export function parseSubjectVersion(text: string): { subject: string; version?: number } {
   const match = /:(\d+)$/.exec(text);

@@ -12,6 +12,7 @@ import { count } from "../format.ts";
 import { progress } from "../progress.ts";
 import { escapeControls, printMessage } from "../terminal.ts";
 import { type Call, connectRegistry, ignoreNotFound, pathOf } from "./connection.ts";
+import { type Credentials, httpCredentials } from "../credentials.ts";
 
 const requestTimeoutMs = 30_000;
 
@@ -21,8 +22,8 @@ const reservedIdsMax = 999_999_999;
 
 type Read = <T>(path: string) => Promise<T>;
 
-/** Sends only the credentials in the URL, never those of the Pyralog cluster. */
-function connectSource(text: string): Call {
+/** Sends only the credentials in the URL or else `login`, never those of the selected cluster. */
+export function connectSource(text: string, login?: Credentials): Call {
   const url = URL.parse(text);
   if (url === null || !url.protocol.startsWith("http"))
     throw usageError("the registry's URL is invalid", "use http://HOST:8081");
@@ -37,9 +38,11 @@ function connectSource(text: string): Call {
         "check the URL and its credentials",
       );
     };
+    const options = login === undefined ? { headers } : await httpCredentials(login, base);
     const response = await fetch(base + path, {
+      ...options,
       method,
-      headers: { ...headers, ...(body && { "content-type": "application/json" }) },
+      headers: { ...options.headers, ...(body && { "content-type": "application/json" }) },
       body: body === undefined ? null : JSON.stringify(body),
       signal: AbortSignal.timeout(requestTimeoutMs),
     }).catch((error: Error) => fail(CommandExit.unreachable, error.message));
@@ -182,7 +185,7 @@ async function copyLevels(
     );
 }
 
-const topicOf = (subject: string): string => subject.replace(/-(key|value)$/, "");
+export const topicOf = (subject: string): string => subject.replace(/-(key|value)$/, "");
 
 /**
  * Returns what the source may still change after a promotion (ADR 119): everything in the subjects of
@@ -234,11 +237,11 @@ export interface ImportResult {
  */
 export async function importRegistry(
   target: ClusterTarget,
-  url: string,
+  source: Call,
   previous?: ImportResult,
   findOwnership?: () => Promise<Ownership>,
 ): Promise<ImportResult> {
-  const read = readerOf(connectSource(url));
+  const read = readerOf(source);
   const failures = new Failures();
   const listed = await read<string[]>("/subjects?deleted=true");
   const versions = await readVersions(read, listed, failures);
@@ -270,29 +273,34 @@ export async function importRegistry(
   return { versions, failures };
 }
 
-export async function importOnce(
-  target: ClusterTarget,
-  url: string,
-  findOwnership?: () => Promise<Ownership>,
-): Promise<void> {
-  const { failures } = await importRegistry(target, url, undefined, findOwnership);
-  throwFailures(
-    failures,
-    "resolve that and repeat the import; until then, new schemas here can take the missing IDs",
-  );
+export async function importOnce(target: ClusterTarget, url: string): Promise<void> {
+  throwFailures((await importRegistry(target, connectSource(url))).failures);
+}
+
+/** Makes new schemas here get IDs far above those of a source that has no schema yet. */
+export async function reserveIds(target: ClusterTarget): Promise<void> {
+  const call = await connectRegistry(target);
+  await call("PUT", `/mode?force=true${reservationAbove([])}`, { mode: await modeOf(call) });
+}
+
+/** Leaves out the subjects that cannot be read. */
+export async function listVersions(call: Call): Promise<VersionView[]> {
+  const read = readerOf(call);
+  return readVersions(read, await read<string[]>("/subjects?deleted=true"), new Failures());
 }
 
 /**
- * The way back: gives the registry at `url` the versions that it lacks, with their IDs, and restores
+ * The way back: gives the registry behind `call` the versions that it lacks, with their IDs, and restores
  * the soft-deleted ones that the `returning` topics may use.
  */
 export async function exportMissing(
   target: ClusterTarget,
-  url: string,
+  call: Call,
   { promoted, mirrored }: Ownership,
   returning: ReadonlySet<string>,
 ): Promise<void> {
-  const [call, own, failures] = [connectSource(url), await connectRegistry(target), new Failures()];
+  const own = await connectRegistry(target);
+  const failures = new Failures();
   const readAll = async (read: Read) =>
     readVersions(read, await read<string[]>("/subjects?deleted=true"), failures);
   const known = new Map((await readAll(readerOf(call))).map((each) => [keyOf(each), each]));
@@ -348,7 +356,10 @@ function readerOf(call: Call): Read {
   return (path) => call("GET", path);
 }
 
-function throwFailures(failures: ReadonlyMap<string, string>, advice: string): void {
+export function throwFailures(
+  failures: ReadonlyMap<string, string>,
+  advice = "resolve that and repeat the import; until then, new schemas here can take the missing IDs",
+): void {
   if (failures.size === 0) return;
   for (const message of failures.values()) printMessage(escapeControls(message));
   throw new CommandError(

@@ -6,6 +6,8 @@ import { httpRecordsMax } from "../../limits/limits.ts";
 import { formatExportLine } from "../../text/export_line.ts";
 import { bytesOf, type LogRecord, type Payload } from "./record.ts";
 import { searchPage } from "./scan.ts";
+import { hasStatus, request } from "../api/request.ts";
+import { ExportedSchemas } from "../../contracts/log/exported_schemas.ts";
 
 const idOf = ({ partition, offset }: LogRecord) => `${partition}:${offset}`;
 
@@ -31,6 +33,7 @@ export async function exportLines(
   records: readonly LogRecord[],
 ): Promise<string[]> {
   const lines = new Map<string, string>();
+  const schemas = new ExportedSchemas();
   for (const list of rangeListsOf(records))
     for (let ranges: string | null = formatRanges(list); ranges !== null;) {
       const body = {
@@ -41,20 +44,42 @@ export async function exportLines(
         isolation: "read_uncommitted",
       } as const;
       const { page, records: found } = await searchPage(topic, body, null);
-      for (const record of found) lines.set(idOf(record), lineOf(topic, partitionCount, record));
+      for (const id of schemas.newIdsOf(found.map(contentsOf))) schemas.set(id, await guidOf(id));
+      for (const record of found)
+        lines.set(idOf(record), lineOf(topic, partitionCount, record, schemas));
       ranges = page.next;
     }
   return records.flatMap((shown) => lines.get(idOf(shown)) ?? []);
 }
 
-function lineOf(topic: string, partitionCount: number, record: LogRecord): string {
-  const { partition, offset } = record;
-  const timestamp = record.timestamp === null ? -1 : Date.parse(record.timestamp);
+/** A user may be allowed to read a record, but not its schema. */
+async function guidOf(id: number): Promise<string | null> {
+  try {
+    return (await request("GET /registry/schemas/ids/:id", { params: { id: `${id}` } })).guid;
+  } catch (error) {
+    if (hasStatus(error, 404) || hasStatus(error, 403)) return null;
+    throw error;
+  }
+}
+
+function contentsOf(record: LogRecord) {
   const stored = (payload: Payload) => (payload.kind === "null" ? null : bytesOf(payload));
-  const contents = {
+  return {
     key: stored(record.key),
     value: stored(record.value),
     headers: record.headers.map(({ key, value }) => ({ key, value: stored(value) })),
   };
-  return `${formatExportLine({ topic, partition, partitionCount, offset, timestamp }, contents)}\n`;
+}
+
+function lineOf(
+  topic: string,
+  partitionCount: number,
+  record: LogRecord,
+  schemas: ExportedSchemas,
+): string {
+  const { partition, offset } = record;
+  const timestamp = record.timestamp === null ? -1 : Date.parse(record.timestamp);
+  const contents = contentsOf(record);
+  const head = { topic, partition, partitionCount, offset, timestamp };
+  return `${formatExportLine({ ...head, ...schemas.fieldsOf(contents) }, contents)}\n`;
 }

@@ -50,6 +50,22 @@ export function frameOf(
   return schemaIdOf(header) === noSchemaId ? null : Buffer.concat([header, bytes]);
 }
 
+/**
+ * Returns the parts of a record that start with a schema ID, or have one in a header. A GUID is left out,
+ * because it means the same in every registry. Binary data can look like an ID too.
+ */
+export function schemaIdsOf(record: Parameters<typeof frameOf>[0]): [RecordPart, number][] {
+  const ids: [RecordPart, number][] = [];
+  for (const part of ["key", "value"] as const) {
+    const bytes = record[part];
+    if (bytes === null) continue;
+    const frame = record.headers.findLast(({ key }) => key === schemaHeaders[part])?.value ?? bytes;
+    const id = idAt(frame, 0, frame.length);
+    if (id > 0) ids.push([part, id]);
+  }
+  return ids;
+}
+
 export function frameWithSchemaId(id: number, payload: Uint8Array): Uint8Array {
   const framed = new Uint8Array(idPrefixBytes + payload.length);
   for (let i = 1; i < idPrefixBytes; i += 1) framed[i] = id >>> (8 * (idPrefixBytes - 1 - i));

@@ -114,16 +114,15 @@ async function awaitDeletion(node: Node, site: Site, topics: readonly string[]):
     });
 }
 
-/** The flags that select the site's topics, its groups and the schemas in the main node. */
-function selectionOf(main: Node, other: Node, site: Site): string[] {
-  const schemas = ["--schemas", `${baseOf(main.server)}/registry`, "--http", baseOf(other.server)];
-  return ["--topics", site.pattern, "--groups", site.pattern, ...schemas];
+/** The flags that select the site's topics and its groups. */
+function selectionOf(site: Site): string[] {
+  return ["--topics", site.pattern, "--groups", site.pattern];
 }
 
 /** Mirrors until the other node has every record of the site, and `isCopied`. Then it kills the mirror. */
 async function mirror(nodes: Nodes, site: Site, isCopied?: (other: Node) => Promise<boolean>) {
   const [main, other] = await Promise.all([nodes.main, nodes.other]);
-  const from = ["--from", main.server.address, ...selectionOf(main, other, site)];
+  const from = ["--from", main.server.address, ...selectionOf(site)];
   const process = new RunningCli(["mirror", ...from, ...flagsOf(other)]);
   const wanted = [...site.topics, ...site.deadLetterTopics, ...site.queues.map(delayTopicOf)];
   const names = (await main.client.admin.cluster(wanted)).topics.map(({ name }) => name);
@@ -286,13 +285,7 @@ export const operations: Readonly<
     await failOver(other, site);
     await storeAll(other, site);
     await pauseDelays(other, site);
-    await run(other, [
-      "mirror",
-      "rollback",
-      "--to",
-      main.server.address,
-      ...selectionOf(main, other, site),
-    ]);
+    await run(other, ["mirror", "rollback", "--to", main.server.address, ...selectionOf(site)]);
     return { node: main };
   },
 

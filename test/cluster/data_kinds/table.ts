@@ -182,7 +182,7 @@ export const table = {
   promotion: {
     title: "Mirror promotion",
     explanation:
-      "`pyralog mirror promote` [moves everything](../operations/mirroring.md#what-is-copied) between two Pyralog clusters. Schemas need `--schemas`.",
+      "`pyralog mirror promote` [moves everything](../operations/mirroring.md#what-is-copied) between two Pyralog clusters.",
     cells: {
       records: kept,
       offsets: kept,

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { Client } from "../../../src/client/client.ts";
 import { levels, schemaTypes } from "../../../src/registry/contract.ts";
 import { frameWithSchemaId } from "../../../src/contracts/log/schema_frame.ts";
-import { importRegistry } from "../../../src/cli/schema/import.ts";
+import { connectSource, importRegistry } from "../../../src/cli/schema/import.ts";
 import { metadata } from "../../harness/kafka/apis.ts";
 import { Connection } from "../../harness/kafka/connection.ts";
 import { cli } from "../../harness/process/cli.ts";
@@ -504,7 +504,7 @@ test("registry: an import continues after a subject that fails, and restores the
   try {
     const [url, target] = [`${baseOf(from)}/registry`, { http: baseOf(to) }];
     await register(from, "a", avro("Old"));
-    const first = await importRegistry(target, url);
+    const first = await importRegistry(target, connectSource(url));
     await purge(from);
     await register(from, "a", avro("New"));
     const references = [{ name: "New", subject: "a", version: 1 }];
@@ -516,7 +516,7 @@ test("registry: an import continues after a subject that fails, and restores the
       key: '{"keytype":"SCHEMA","subject":"..","version":1,"magic":1}',
       value: '{"subject":"..","version":1,"id":9000,"schema":"\\"int\\"","deleted":false}',
     });
-    const second = await importRegistry(target, url, first);
+    const second = await importRegistry(target, connectSource(url), first);
     expect([...second.failures.keys()]).toEqual(["..", "a", "b"]);
     expect(await call(to, "GET /subjects")).toEqual(["a", "c"]);
     expect(await run(to, "schema", "import", url)).toMatchObject({
@@ -525,7 +525,9 @@ test("registry: an import continues after a subject that fails, and restores the
     });
     expect(await call(to, "GET /mode")).toEqual({ mode: "READWRITE" });
     await purge(to);
-    expect([...(await importRegistry(target, url, second)).failures.keys()]).toEqual([".."]);
+    expect([...(await importRegistry(target, connectSource(url), second)).failures.keys()]).toEqual(
+      [".."],
+    );
     expect(await call(to, "GET /subjects")).toEqual(["a", "b", "c"]);
   } finally {
     await writer.close();
