@@ -286,6 +286,7 @@ export function settingsOf(config: Config, version: string, opened: Opened): Set
       allowsUnprotected: config.security.allow_everyone_if_no_acl_found,
     },
     copysetStrategy: config.replication.copyset_strategy,
+    auditsTopicAccess: config.security.audit_topic_access,
     isAuthenticationEnabled: isAuthenticationEnabled(config, config.listeners),
     // DescribeLogDirs names the directory by the absolute path that tools expect.
     kafka: new Map([...config.kafkaSettings, ["log.dirs", resolve(config.server.data_dir)]]),

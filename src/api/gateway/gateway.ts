@@ -66,6 +66,7 @@ export class Gateway {
   readonly leaderOf: (slot: Slot) => NodeId;
   readonly nodeId: NodeId;
   readonly audit: AuditLog;
+  readonly auditsTopicAccess: boolean;
   readonly quotas: ClientQuotas;
   readonly budgets: Budgets;
   /** Input that Bun has read, and whose request is incomplete or waits. Its overflow is rejected. */
@@ -110,6 +111,7 @@ export class Gateway {
       return slot === undefined ? -1 : image.epochOf(slot);
     };
     this.nodeId = settings.nodeId;
+    this.auditsTopicAccess = settings.auditsTopicAccess === true;
     this.audit = host.audit;
     this.quotas = host.quotas;
     this.budgets = host.budgets;

@@ -397,6 +397,10 @@ export class Subscription {
     const body = found instanceof Promise ? await found : found;
     this.#session.checkAccess();
     const { page, next, isAtEnd } = range;
+    // The fetch of a shared reader is the node's own.
+    const { gateway, caller } = this.#session;
+    if (reader !== null && gateway.auditsTopicAccess)
+      gateway.audit.record("topic-read", caller, { api: "HTTP", topic: this.#topic.name });
     return { body, isShared, count: page.count, next, isAtEnd };
   }
 

@@ -60,7 +60,9 @@ export type AuditEvent =
   | "authorization-denied"
   | "admin-change"
   | "admin-change-failed"
-  | "offsets-reset";
+  | "offsets-reset"
+  | "topic-read"
+  | "topic-write";
 
 /** One client request, from any listener. A handler may drop parts of it before a long wait. */
 export interface Call<Q = unknown, R = unknown> extends Caller {

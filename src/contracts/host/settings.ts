@@ -18,6 +18,8 @@ export interface Settings {
   readonly bootId: number;
   /** `cluster.upgrade_to_level`. */
   readonly upgradeToLevel?: number | null;
+  /** Whether the audit log says who has read or written each topic. */
+  readonly auditsTopicAccess?: boolean;
   /** Whether any client listener authenticates. */
   readonly isAuthenticationEnabled?: boolean;
   /** The result of `describeOpenPorts`, or "" if the node is not open to its network. */

@@ -353,3 +353,18 @@ test("audit: the reason of a failed change is as short as any other string", () 
   audit.recordChange(alice, "CreateAcls", { creations: [{}] }, { results });
   expect(String(lines[0]?.["reason"]).length).toBeWithin(100, 2000);
 });
+
+test("audit: a user's reads and writes of a topic each take one line per minute", () => {
+  const lines: Record<string, string>[] = [];
+  let now = 0;
+  const log = createLog("error", { write: (line) => void lines.push(JSON.parse(line)) });
+  const audit = new AuditLog(log, () => now);
+  for (; now < 120_000; now += 1000) {
+    audit.record("topic-read", alice, { topic: "a" });
+    audit.record("topic-write", alice, { topic: "a" });
+    audit.record("topic-read", alice, { topic: "b" });
+    audit.record("topic-read", { ...alice, principal: "User:bob" }, { topic: "a" });
+    audit.record("topic-read", { ...alice, principal: "Node:internal" }, { topic: "a" });
+  }
+  expect(lines.length).toBe(2 * 4);
+});

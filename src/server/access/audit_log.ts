@@ -1,6 +1,7 @@
 // The audit log: failed logins, denials and admin changes, as lines of the node's log with
 // `logger=audit`. A committed change is always recorded (ADR 54). Every other event type has a rate
-// limit per source and one per node. Suppressed events are counted and reported.
+// limit per source and one per node. Suppressed events are counted and reported. The reads and writes of
+// topics have no limit, but only the first of a user in each minute is recorded.
 
 import type {
   OffsetCommitRequest,
@@ -18,7 +19,12 @@ import {
   trackedKeysMaxOf,
 } from "../../limits/memory_plan.ts";
 import { loggerNames } from "../../contracts/operations/loggers.ts";
-import type { AuditEvent, Call, Caller } from "../../contracts/host/node_contract.ts";
+import {
+  type AuditEvent,
+  type Call,
+  type Caller,
+  internalCaller,
+} from "../../contracts/host/node_contract.ts";
 import { brokerConfigByName, ConfigResource, specsOf } from "../../core/metadata/metadata.ts";
 import { type Change, changesOf } from "./audit_changes.ts";
 import { keyIdOf } from "./key_id.ts";
@@ -45,6 +51,10 @@ const groupIdCharsMax = 255;
 const denials: ReadonlySet<number> = new Set(Object.values(denialCodes));
 /** Commits that follow each other within this time come from a running consumer. */
 const commitIntervalMsMax = 60_000;
+const accessPeriodMs = 60_000;
+
+type AccessEvent = "topic-read" | "topic-write";
+type LimitedEvent = Exclude<AuditEvent, AccessEvent>;
 
 export class AuditLog {
   /** By event type, including suppressed events. */
@@ -60,6 +70,9 @@ export class AuditLog {
   readonly #committedAt = new Map<number, number>();
   /** Forgetting a series only adds a line. */
   readonly #committersMax: number;
+  /** The reads and writes that have their line in the period `#accessPeriod`. */
+  readonly #accesses = new Set<number>();
+  #accessPeriod = 0;
   #expiry: Timer | undefined;
   /** The lines of changes that the log has not written yet, oldest first, and their size by owner. */
   readonly #unwritten: { readonly owner: string; readonly bytes: number; readonly end: number }[] =
@@ -83,8 +96,24 @@ export class AuditLog {
   }
 
   record(event: AuditEvent, caller: Caller, fields: Fields): void {
-    if (this.#admit(event, caller)) this.#write(event, caller, fields);
+    if (event === "topic-read" || event === "topic-write")
+      this.#recordAccess(event, caller, fields);
+    else if (this.#admit(event, caller)) this.#write(event, caller, fields);
     else this.#suppress(event);
+  }
+
+  #recordAccess(event: AccessEvent, caller: Caller, fields: Fields): void {
+    // The node reads for its subscribers, which are recorded themselves.
+    if (caller.principal === internalCaller.principal) return;
+    const period = Math.floor(this.#now() / accessPeriodMs);
+    // Forgetting an access only adds a line.
+    if (period !== this.#accessPeriod || this.#accesses.size >= this.#committersMax)
+      this.#accesses.clear();
+    this.#accessPeriod = period;
+    const key = keyIdOf(JSON.stringify([event, caller.principal, fields["topic"]]));
+    if (this.#accesses.has(key)) return;
+    this.#accesses.add(key);
+    this.#write(event, caller, fields);
   }
 
   /**
@@ -109,7 +138,7 @@ export class AuditLog {
     for (const { owner, bytes } of lines.splice(0, count)) this.#backlog.charge(owner, -bytes);
   }
 
-  #admit(event: AuditEvent, caller: Caller): boolean {
+  #admit(event: LimitedEvent, caller: Caller): boolean {
     if (event === "admin-change") return true;
     const source = sourceOf(event, caller);
     if (this.#limiter.delayMs(source) > 0 || this.#limiter.delayMs(event) > 0) return false;

@@ -770,6 +770,10 @@ export const configKeys = {
       false,
       "Allows access to a resource that has no ACL at all, instead of denying it.",
     ),
+    audit_topic_access: boolean(
+      false,
+      "Records in the audit log which users read and write each topic, with one line for each user, topic and kind of access per minute.",
+    ),
     authentication: authentication(
       "How clients authenticate: SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER or mTLS. HTTP and gRPC take the same passwords as Basic and tokens as Bearer.",
     ),

@@ -77,3 +77,44 @@ test("audit: a clean shutdown reports the events that it has suppressed", async 
     await server.dispose();
   }
 });
+
+test("audit: with a setting, each user's reads and writes of a topic are recorded", async () => {
+  const server = await Server.start({
+    node: { ...settingsFor("512MB"), "security.audit_topic_access": true },
+  });
+  const { http } = targetOf(server);
+  const accesses = () =>
+    new Set(
+      server
+        .log()
+        .split("\n")
+        .filter((line) => /"topic-(read|write)"/.test(line))
+        .map((line) => JSON.parse(line))
+        .map(({ event, principal, topic }) => `${principal} ${event} ${topic}`),
+    );
+  try {
+    const acl = { principal: "User:*", operation: "All", resourceType: "Topic", resourceName: "t" };
+    await call(http, "admin", "POST /v1/acls", { acls: [acl] });
+    for (const name of ["t", "secret"]) await call(http, "admin", "POST /v1/topics", { name });
+    for (const name of ["ann", "bob"])
+      await call(http, "admin", `PUT /v1/users/${name}`, { password: userOf(name).password });
+    await Promise.all(
+      ["ann", "admin"].map((name) => call(http, name, "POST /v1/topics/t/records", { value: 1 })),
+    );
+    await call(http, "bob", "GET /v1/topics/t/records");
+    await call(http, "bob", "GET /v1/topics/secret/records").catch(() => {});
+    // A subscriber that has caught up gets its records from the node's shared reader.
+    await call(http, "admin", "GET /v1/topics/t/records?from=latest&wait=100ms");
+    await call(http, "ann", "GET /v1/topics/t/schedules");
+    await until("the last access is logged", () => accesses().has("User:ann topic-read t"));
+    expect([...accesses()].sort()).toEqual([
+      "User:admin topic-read t",
+      "User:admin topic-write t",
+      "User:ann topic-read t",
+      "User:ann topic-write t",
+      "User:bob topic-read t",
+    ]);
+  } finally {
+    await server.dispose();
+  }
+});

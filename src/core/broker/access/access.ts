@@ -39,6 +39,8 @@ export interface Rule<Q, R> {
   readonly orCluster?: AclOperation;
   /** The request is an admin change, which the audit log records. */
   readonly isAudited?: true;
+  /** The request reads or writes the records of the topics on which it needs Read or Write. */
+  readonly usesRecords?: true;
   /** The request changes a group's state without being audited. */
   readonly changesGroup?: true;
   /**
@@ -78,6 +80,7 @@ function auditedBytesOf(value: unknown): number {
 export class Access {
   readonly #host: Environment;
   readonly #rules: RulesByKey;
+  readonly #auditsTopics: boolean;
   /** The last `check` of this step. Handlers repeat it for each partition of a topic. */
   #last: {
     call: Call;
@@ -92,6 +95,7 @@ export class Access {
   constructor(host: Environment, rules: RulesByKey) {
     this.#host = host;
     this.#rules = rules;
+    this.#auditsTopics = host.settings.auditsTopicAccess === true;
   }
 
   ruleOf({ apiKey }: Pick<Call, "apiKey">) {
@@ -110,7 +114,7 @@ export class Access {
       effects.reply(call, this.#deniedResponse(call, auditIsBehind));
       return false;
     }
-    if (!image.authorizer.isEnabled) return true;
+    if (!image.authorizer.isEnabled) return this.#onAdmitted(call);
     if (rule.isRepeatable) {
       this.#grants.set(call, { version: image.authorizer.version, actions: [] });
       // A cached result of the call's previous run would not be recorded.
@@ -118,9 +122,28 @@ export class Access {
     }
     const actions = rule.requires?.(call.request, call.version);
     const denied = actions?.find((action) => !this.isAllowed(call, action));
-    if (denied === undefined) return true;
+    if (denied === undefined) return this.#onAdmitted(call);
     effects.reply(call, this.#deniedResponse(call, this.deny(call, denied)));
     return false;
+  }
+
+  #onAdmitted(call: Call): true {
+    if (!this.#auditsTopics) return true;
+    const rule = this.ruleOf(call);
+    for (const action of (rule.usesRecords && rule.requires?.(call.request, call.version)) || [])
+      this.#auditUse(call, action);
+    return true;
+  }
+
+  /** A name that no topic has is left out, so that a client cannot fill the log with such names. */
+  #auditUse(call: Call, [operation, type, topic]: Action): void {
+    const { api, usesRecords } = this.ruleOf(call);
+    const { effects, image } = this.#host;
+    if (usesRecords && type === "Topic" && image.topicByName(topic) !== undefined)
+      effects.recordAudit(operation === "Write" ? "topic-write" : "topic-read", call, {
+        api,
+        topic,
+      });
   }
 
   /** Whether a repeatable call has lost a permission that it has used since `admit`. */
@@ -144,11 +167,12 @@ export class Access {
   /** Checks one resource that the request names. Returns null if it is allowed. */
   check(call: Call, type: GuardedType, name = clusterResource): Denial | null {
     const { isEnabled, version } = this.#host.image.authorizer;
-    if (!isEnabled) return null;
+    if (!isEnabled && !this.#auditsTopics) return null;
     const last = this.#last?.version === version ? this.#last : null;
     if (last?.call === call && last.type === type && last.name === name) return last.denial;
     const action = this.#actionOf(call, type, name);
-    const denial = this.isAllowed(call, action) ? null : this.deny(call, action);
+    const denial = !isEnabled || this.isAllowed(call, action) ? null : this.deny(call, action);
+    if (denial === null && this.#auditsTopics) this.#auditUse(call, action);
     this.#last = { call, type, name, version, denial };
     return denial;
   }

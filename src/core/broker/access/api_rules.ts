@@ -66,9 +66,9 @@ const describeTopics = { each: { Topic: "Describe" } } as const;
 const alterCluster = { ...onCluster("Alter"), isAudited: true } as const;
 
 export const apiRules: Rules = {
-  Produce: { each: { TransactionalId: "Write", Topic: "Write" } },
+  Produce: { each: { TransactionalId: "Write", Topic: "Write" }, usesRecords: true },
   // The cluster is checked in place of the topics if the request has a replica id.
-  Fetch: { each: { Topic: "Read", Cluster: "ClusterAction" } },
+  Fetch: { each: { Topic: "Read", Cluster: "ClusterAction" }, usesRecords: true },
   ListOffsets: { ...describeTopics, isRepeatable: true },
   // Creating a topic automatically also requires what CreateTopics does.
   Metadata: describeTopics,
@@ -177,7 +177,12 @@ export const apiRules: Rules = {
   DescribeTopicPartitions: describeTopics,
   ShareGroupHeartbeat: { requires: subscribe },
   ShareGroupDescribe: { each: { Group: "Describe", Topic: "Describe" }, isRepeatable: true },
-  ShareFetch: { ...onGroup("Read"), each: { Topic: "Read" }, changesGroup: true },
+  ShareFetch: {
+    ...onGroup("Read"),
+    each: { Topic: "Read" },
+    changesGroup: true,
+    usesRecords: true,
+  },
   ShareAcknowledge: { ...onGroup("Read"), each: { Topic: "Read" }, changesGroup: true },
   DescribeShareGroupOffsets: { each: { Group: "Describe", Topic: "Describe" }, isRepeatable: true },
   AlterShareGroupOffsets: { ...onGroup("Read"), each: { Topic: "Read" }, isAudited: true },
@@ -205,15 +210,15 @@ export const apiRules: Rules = {
   // Creating or changing a topic also requires what CreateTopics, CreatePartitions or AlterConfigs does.
   DeclareQueue: { ...onGroup("AlterConfigs"), isAudited: true },
   UseQueue: { requires: readQueue, changesGroup: true },
-  DescribeJobs: { requires: readQueue, isRepeatable: true },
+  DescribeJobs: { requires: readQueue, isRepeatable: true, usesRecords: true },
   AlterJobs: { requires: readQueue, changesGroup: true },
   ConfirmJobs: { ...onTopic("Write"), isRepeatable: true },
   DescribeDelays: { ...onTopic("Describe"), isRepeatable: true },
-  LookUpDelayed: { ...onTopic("Read"), isRepeatable: true },
-  CancelDelayed: onTopic("Write"),
-  ListSchedules: { ...onTopic("Read"), isRepeatable: true },
-  ListDelayed: { ...onTopic("Read"), isRepeatable: true },
-  CancelDelayedByKey: onTopic("Write"),
+  LookUpDelayed: { ...onTopic("Read"), isRepeatable: true, usesRecords: true },
+  CancelDelayed: { ...onTopic("Write"), usesRecords: true },
+  ListSchedules: { ...onTopic("Read"), isRepeatable: true, usesRecords: true },
+  ListDelayed: { ...onTopic("Read"), isRepeatable: true, usesRecords: true },
+  CancelDelayedByKey: { ...onTopic("Write"), usesRecords: true },
   DescribeBacklog: { ...describeTopics, isRepeatable: true },
   PreviewRetention: { each: { Topic: "AlterConfigs", Cluster: "AlterConfigs" } },
   DescribeStorage: { requires: ({ topic }) => [["Describe", "Topic", topic]] },
