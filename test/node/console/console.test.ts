@@ -492,14 +492,14 @@ test("console: a keyed topic can be created, and a trim says what happens to its
   await ui.go("/topics");
   await ui.click("Create topic");
   await ui.fill({ Name: "accounts", Partitions: "1" });
-  await ui.page.getByLabel("Order by key").check();
-  await ui.click("Create");
-  await ui.see("Created topic accounts");
+  await ui.scope.getByLabel("Order by key").check();
+  await ui.submit();
+  await ui.see("No records");
   await node.call("POST", "/v1/topics/accounts/records", { key: "k", value: 1 });
   await ui.go("/topics/accounts/partitions");
   await ui.click("Trim");
   await ui.see(/accounts is keyed/);
-  await node.call("DELETE", "/v1/topics/accounts");
+  await ui.page.keyboard.press("Escape");
 });
 
 test("console: a mirrored topic shows its progress, and why it has stopped", async () => {
