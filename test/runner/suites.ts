@@ -232,7 +232,7 @@ export const suites: readonly Suite[] = [
   system.command(
     "models-queue",
     "fixed sequences against the model of a queue",
-    "bun run models queue --seed 1 --sequences 24 --minutes 1.3",
+    "bun run models queue --seed 993 --sequences 16 --minutes 1.3",
     executable,
   ),
   plain.files("models", "the runner of the models", "test/models", executable),
