@@ -293,11 +293,11 @@ export const openDifferences: readonly OpenDifference<State>[] = [
   {
     name: "trim-miscounts-waiting-jobs",
     fault:
-      "a running job whose record was deleted is subtracted from the waiting jobs and from the lag",
+      "a running job whose record was deleted is missing from the lag, so too few jobs count as waiting or retrying",
     matches: (found) =>
       /counts|metrics/.test(found.view) &&
       runsDeletedJob(found) &&
-      differsOnlyIn(found, "waiting", "lag"),
+      differsOnlyIn(found, "waiting", "retrying", "lag"),
   },
   {
     name: "restart-counts-running-as-waiting",
