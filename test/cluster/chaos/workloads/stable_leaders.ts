@@ -86,6 +86,7 @@ export async function startStableLeaders({ access, members, tasks }: Fixture): P
         includeClusterAuthorizedOperations: false,
         includeTopicAuthorizedOperations: false,
         includeOffsetHistory: false,
+        skipsLeaderPings: false,
       });
       for (const topic of topics)
         for (const each of topic.partitions)
