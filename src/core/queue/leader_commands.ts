@@ -67,9 +67,10 @@ function sendToLeaders(
       route: () => (isDeleted() ? -1 : image.epochOf(slot)),
       send: () => {
         const message = { kind, request: request.id, group, owner } as const;
-        if (isDeleted()) return;
-        partitions.peers.send(image.leaderOf(slot), shareEnvelope(slot, message));
-        request.watch(image.leaderOf(slot));
+        if (!isDeleted()) {
+          partitions.peers.send(image.leaderOf(slot), shareEnvelope(slot, message));
+          request.watch(image.leaderOf(slot));
+        }
       },
       onResponse: (_, response: ShareMessage<"share-retried">) => {
         if (response.code !== ErrorCode.NONE) return;

@@ -102,6 +102,40 @@ test("declarations: a first use fails until the group has its configs", () => {
   ]);
 });
 
+test("declarations: a first use that cannot create its dead-letter topic yet gets its hold, and is retried", () => {
+  const cluster = startQueue({}, 1);
+  {
+    using _failing = failProposals(cluster.node(1), /"create-topics".*"dlq\.g"/);
+    expect(use(cluster)).toBe(REQUEST_TIMED_OUT);
+  }
+  expect(cluster.image.topicByName("t")?.holds.has("g")).toBe(true);
+  expect(use(cluster)).toBe(NONE);
+  expect(cluster.image.topicByName("dlq.g")).toBeDefined();
+});
+
+test("declarations: a first use accepts a compacted topic only if the group allows that", () => {
+  const cluster = startQueue({}, 1);
+  const set = (resource: "topic" | "group", name: string, key: string, value: string): void => {
+    const operations = [{ name: key, operation: "set", value }] as const;
+    const changes = [{ resource, name, replace: false, operations }];
+    cluster.commit({ kind: "alter-configs", changes, validateOnly: false });
+  };
+  set("topic", "t", "cleanup.policy", "compact");
+  expect(use(cluster)).toBe(ErrorCode.INVALID_CONFIG);
+  set("group", "g", QueueConfig.allowsCompaction, "true");
+  expect(use(cluster)).toBe(NONE);
+});
+
+test("declarations: an existing topic can take the dead letters only if it accepts them", () => {
+  const cluster = startQueue({}, 1);
+  createTopic(cluster.node(1), "dlq.plain", 1);
+  const declareWith = (groupId: string, value: string) =>
+    declare(cluster, { groupId, groupConfigs: [{ name: QueueConfig.deadLetterTopic, value }] });
+  expect(declareWith("g", "dlq.plain").errorMessage).toContain(QueueConfig.acceptsDeadLetters);
+  expect(declareWith("g", "dlq.shared").errorCode).toBe(NONE);
+  expect(declareWith("h", "dlq.shared").errorCode).toBe(NONE);
+});
+
 test("declarations: two queues can create their topic at the same time", () => {
   const cluster = startQueue({});
   const pending = ["g", "h"].map((groupId) =>
