@@ -68,6 +68,8 @@ interface InFlight {
   sentAt: number;
   /** Its timeouts count from here; see `SendWindows.progressAt`. At least `firstSentAt`. */
   progressAt: number;
+  /** A member has lost it, so a further copy does not start its timeouts over. */
+  wasResent: boolean;
 }
 
 /**
@@ -236,6 +238,7 @@ export class Leader {
       firstSentAt: now,
       sentAt: now,
       progressAt: now,
+      wasResent: false,
     };
     this.window.push(entry);
     this.bytesInFlight += bytes;
@@ -384,6 +387,7 @@ export class Leader {
       effects,
     );
     marks[position] = mark;
+    entry.wasResent ||= previous > unsent;
     if (previous !== unsent && to !== this.node) this.windows.resentBytes += entry.bytes;
     return mark !== unsent;
   }
@@ -405,7 +409,9 @@ export class Leader {
       if ((entry.acks & (1 << position)) !== 0) continue;
       const to = memberAt(table, copyset, position);
       const mark = elementAt(entry.marks, position);
-      const linkAt = this.windows.progressAt(to, mark, progressAt, now);
+      const linkAt = entry.wasResent
+        ? this.windows.postpone(to, progressAt, now)
+        : this.windows.progressAt(to, mark, progressAt, now);
       entry.progressAt = Math.max(entry.progressAt, linkAt);
       // An unsent batch waits for those of other partitions, whose leaders may have dropped them.
       const isWaiting = mark === unsent && entry.end > this.highWatermark;
@@ -627,6 +633,7 @@ export class Leader {
       entry.marks = unsentMarks(next.placement);
       entry.firstSentAt = now;
       entry.progressAt = now;
+      entry.wasResent = false;
       this.transmit(entry, now, effects);
     }
     return true;

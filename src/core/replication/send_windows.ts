@@ -152,8 +152,13 @@ export class SendWindows {
     if (window === undefined) return before;
     // An unsent batch waits for the link if most of the full window does, and otherwise for the disk.
     const awaited = mark === unsent ? (window.confirmed + window.sent) / 2 : mark;
-    if (awaited <= window.received) return Math.min(now, before + window.addedDelayMs);
+    if (awaited <= window.received) return this.postpone(to, before, now);
     return Math.max(before, window.receivedAt, window.movedAt);
+  }
+
+  /** Adds the time that the member's link has held up probes since the previous tick. */
+  postpone(to: NodeId, before: number, now: number): number {
+    return Math.min(now, before + (this.windows.get(to)?.addedDelayMs ?? 0));
   }
 
   /** The mark of the last batch that any partition sent to the node. */
