@@ -271,12 +271,6 @@ export const openDifferences: readonly OpenDifference<State>[] = [
     matches: (found) => (compareDeadJobs(found)?.missingCount ?? 0) > 0,
   },
   {
-    name: "failover-counts-skipped-offsets",
-    fault: "the offsets that a failover skips count as waiting jobs and as dead jobs",
-    matches: (found) =>
-      lastLine(found).startsWith("failOver(--skip-offsets") && found.view.endsWith(".counts"),
-  },
-  {
     name: "trim-hides-running-job",
     fault: "a running job whose record was deleted is not listed",
     continues: true,
