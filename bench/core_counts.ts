@@ -34,7 +34,8 @@ for (const [prototype, names] of [
   }
 
 for (const thread of cluster.nodes.values()) {
-  const [step, transmit] = [thread.node.step.bind(thread.node), thread.transmit.bind(thread)];
+  const step = thread.node.step.bind(thread.node);
+  const transmit = thread.transmit.bind(thread);
   thread.node.step = (input, effects) => {
     const before = statements.count;
     isStepping = true;

@@ -20,7 +20,12 @@ describe("strace", () => {
   test("strace: parses rows with and without errors and ignores the total", () => {
     const calls = parseCalls(table);
     expect(Object.fromEntries(calls)).toEqual({
-      ...{ futex: 20, pwrite64: 10, fdatasync: 10, recvfrom: 8, sendto: 12, RWF_DSYNC: 1 },
+      futex: 20,
+      pwrite64: 10,
+      fdatasync: 10,
+      recvfrom: 8,
+      sendto: 12,
+      RWF_DSYNC: 1,
     });
     expect(groupsOf(calls)).toEqual({ receive: 8, send: 12, write: 10, sync: 11, other: 20 });
   });

@@ -24,7 +24,8 @@ async function verifyReproducible(names: readonly string[], zig: string): Promis
     await runStep(["git", "clone", "--quiet", root, clone], "cloning");
     const command = [process.execPath, `--cwd=${clone}`, "release/release.ts", ...names];
     await runStep(["env", `PYRALOG_ZIG=${zig}`, ...command], "building a second time");
-    const [first, second] = [sums(root), sums(clone)];
+    const first = sums(root);
+    const second = sums(clone);
     if (first !== second) throw new SetupError(`two builds differ:\n${first}\n${second}`);
     logLine(`both builds are identical:\n${first.trimEnd()}`);
   } finally {

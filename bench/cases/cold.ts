@@ -125,7 +125,8 @@ class ColdCluster {
 
   /** The time counts from the start of the process. */
   async #catchUp(victim: Member, env: Record<string, string> = {}) {
-    const [startMs, { writtenBytes }] = [performance.now(), this.producer];
+    const startMs = performance.now();
+    const { writtenBytes } = this.producer;
     const reads = countReads(() => this.#volumes);
     const sortedBefore = this.#sortingReadBytes();
     const inSync = victim

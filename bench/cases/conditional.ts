@@ -13,7 +13,8 @@ import type { System } from "../systems/system.ts";
 import { startSystem } from "../systems/systems.ts";
 import { startNodes } from "./http.ts";
 
-const [clientCount, keysPerClient] = [64, 100];
+const clientCount = 64;
+const keysPerClient = 100;
 const value = "x".repeat(100);
 
 /** Writes to the key, if it has `version`, and returns the next version. Null makes a plain write. */
@@ -58,7 +59,8 @@ async function sideOf(target: Target, isConditional: boolean, options: Options):
   return {
     name,
     async measure() {
-      const [meter, startMs] = [startCpuMeter(target.system), performance.now()];
+      const meter = startCpuMeter(target.system);
+      const startMs = performance.now();
       const endMs = startMs + (options.quick ? 500 : 1500);
       let count = 0;
       const loops = target.writes.map(async (write, client) => {
@@ -69,7 +71,8 @@ async function sideOf(target: Target, isConditional: boolean, options: Options):
         }
       });
       await Promise.all(loops);
-      const [ms, cpu] = [performance.now() - startMs, meter()];
+      const ms = performance.now() - startMs;
+      const cpu = meter();
       return {
         records_per_s: (1000 * count) / ms,
         cpu_us_per_record: (1e6 * cpu.seconds) / count,

@@ -65,13 +65,17 @@ const pageSize = 1000;
 const pagesOf = (count: number) => Array.from({ length: count / pageSize }, (_, i) => i * pageSize);
 
 const avroRecord = (name: string, types: object) => ({
-  ...{ type: "record", name },
+  type: "record",
+  name,
   fields: Object.entries(types).map(([field, type]) => ({ name: field, type })),
 });
 const schemas = {
   avro: JSON.stringify(
     avroRecord("Order", {
-      ...{ id: "long", customer: "string", total: "double", note: "string" },
+      id: "long",
+      customer: "string",
+      total: "double",
+      note: "string",
       items: { type: "array", items: avroRecord("Item", { sku: "string", qty: "int" }) },
     }),
   ),
@@ -198,31 +202,36 @@ const runJobs =
 export const featureWorkloads: Readonly<Record<string, Workload>> = {
   ...Object.fromEntries(schemaWorkloads),
   "topic-list": {
-    ...{ count: 5000, fill: fillTopics, floor: listing("topics?stats=true&limit=1000") },
+    count: 5000,
+    fill: fillTopics,
+    floor: listing("topics?stats=true&limit=1000"),
     feature: (node) => run(node.cli("topic", "list")),
   },
   "group-list": {
-    ...{ count: 2000, fill: fillGroups, floor: groupListing },
+    count: 2000,
+    fill: fillGroups,
+    floor: groupListing,
     feature: (node) => run(node.cli("group", "list")),
   },
   // What the console requests to sort groups by their status.
   "group-sort": {
-    ...{ count: 1000, fill: fillGroups, floor: groupListing },
+    count: 1000,
+    fill: fillGroups,
+    floor: groupListing,
     feature: listing("groups?diagnose=true&limit=200"),
   },
   consume: {
-    ...{ count: 1_000_000, fill: fillOrders },
+    count: 1_000_000,
+    fill: fillOrders,
     feature: (node) => run(node.cli("consume", "orders")),
     floor: ({ address }) =>
       run(kcatCommand(address, ["-Cqe", "-t", "orders", "-f", "%T  %p@%o  %k  %s\\n"])),
   },
   redrive: {
-    ...{
-      count: 10_000,
-      fill: async () => {},
-      prepare: runJobs("reject"),
-      floor: runJobs("accept"),
-    },
+    count: 10_000,
+    fill: async () => {},
+    prepare: runJobs("reject"),
+    floor: runJobs("accept"),
     async feature({ url }, count) {
       for (let left = count; left > 0;) {
         const path = `${url}/v1/groups/jobs-${queueCount}/redrive`;
@@ -231,7 +240,9 @@ export const featureWorkloads: Readonly<Record<string, Workload>> = {
     },
   },
   import: {
-    ...{ count: 1_000_000, fill: fillOrders, floor: upload },
+    count: 1_000_000,
+    fill: fillOrders,
+    floor: upload,
     feature: (node) => run(node.cli("import", "orders", node.file)),
   },
 };

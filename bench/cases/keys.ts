@@ -42,7 +42,8 @@ export async function benchKeys(options: Options): Promise<void> {
     const fill = async (layout: Layout, suffix = ""): Promise<Target[]> => {
       const targets: Target[] = [];
       for (const { name, system } of [own, ...others]) {
-        const [startMs, ledger] = [performance.now(), await fillLedger(system, layout, cleanup)];
+        const startMs = performance.now();
+        const ledger = await fillLedger(system, layout, cleanup);
         const seconds = Math.round((performance.now() - startMs) / 1000);
         console.error(`${name} has stored ${layout.count} records in ${seconds} s`);
         targets.push({ name: name + suffix, system, layout, ledger });
@@ -81,13 +82,15 @@ async function measure(
   length: number,
   operate: (client: number) => Promise<void>,
 ): Promise<Figures> {
-  const [meter, startMs] = [startCpuMeter(system), performance.now()];
+  const meter = startCpuMeter(system);
+  const startMs = performance.now();
   let count = 0;
   const loop = async (client: number): Promise<void> => {
     for (; performance.now() < startMs + (quick ? 500 : 1200); count += 1) await operate(client);
   };
   await Promise.all(Array.from({ length }, (_, client) => loop(client)));
-  const [ms, cpu] = [performance.now() - startMs, meter()];
+  const ms = performance.now() - startMs;
+  const cpu = meter();
   return {
     operations_per_s: (1000 * count) / ms,
     cpu_us_per_operation: (1e6 * cpu.seconds) / count,
@@ -140,7 +143,8 @@ function uncachedSide(target: Target): Side {
       forEachFile(system, ["iflag=nocache", "count=0"]);
     },
     async measure() {
-      const [startCpu, startMs] = [cpuSeconds(), performance.now()];
+      const startCpu = cpuSeconds();
+      const startMs = performance.now();
       for (let i = 0; i < uncachedReads; i += 1) await readNewest(target);
       return {
         latency_ms: (performance.now() - startMs) / uncachedReads,

@@ -44,7 +44,8 @@ async function startMinimalServer(
   durability: "fsync" | "os",
   followerPorts: readonly number[] = [],
 ): Promise<number> {
-  const [folder, port] = [cleanup.adopt(scratchDir("minimal"), removeScratchDir), freePort()];
+  const folder = cleanup.adopt(scratchDir("minimal"), removeScratchDir);
+  const port = freePort();
   const child = new Child({
     command: [
       await nativeProgram("minimal_server"),

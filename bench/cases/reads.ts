@@ -46,7 +46,7 @@ function eventOf(i: number) {
 }
 
 async function readPages(url: string, query: string): Promise<number> {
-  for (let [from, count] = ["earliest", 0]; ;) {
+  for (let from = "earliest", count = 0; ;) {
     const response = await fetch(`${url}/records?from=${from}&${query}`);
     if (!response.ok) throw new Error(await response.text());
     const page = (await response.json()) as Page; // proof: the route's schema

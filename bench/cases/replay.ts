@@ -50,7 +50,8 @@ async function fill({ system }: Server, topic: string, batch: Uint8Array, rounds
 export async function waitForWrites(volume: Volume): Promise<number> {
   await output(["sync", "--file-system", volume.path]);
   const startMs = performance.now();
-  let [busyMs, bytes] = [startMs, volume.transferredBytes];
+  let busyMs = startMs;
+  let bytes = volume.transferredBytes;
   while (performance.now() - busyMs < idleMs) {
     if (busyMs - startMs > 300_000) throw new Error("the volume is still busy after five minutes");
     await Bun.sleep(100);
@@ -77,7 +78,8 @@ async function measure(
   const producer = new Worker(new URL("../load/light_producer.ts", import.meta.url));
   await exchange(producer, { address: system.address, topic: "newer", batch: batchOf(1, 100) });
   const offsets = new Map(partitionsUpTo(load.partitions).map((index) => [index, 0]));
-  const [before, startMs] = [volume.traffic(), performance.now()];
+  const before = volume.traffic();
+  const startMs = performance.now();
   await readAll(consumer, "old", offsets, load.batch);
   const ms = performance.now() - startMs;
   const latencies = await exchange(producer, "stop");
@@ -188,9 +190,11 @@ export function benchSustained(options: Options): Promise<void> {
           const consumer = await Connection.open(server.system.address);
           const offsets = new Map(partitionsUpTo(partitionCounts.all).map((at) => [at, start]));
           start += rounds * producerCount * batch.records;
-          const [evicted, replayStartMs] = [volume.traffic(), performance.now()];
+          const evicted = volume.traffic();
+          const replayStartMs = performance.now();
           await readAll(consumer, "old", offsets, batch);
-          const [replayed, replayEndMs] = [volume.traffic(), performance.now()];
+          const replayed = volume.traffic();
+          const replayEndMs = performance.now();
           consumer.close();
           const idleAt = await waitForWrites(volume);
           const storedMegabytes = megabytes + ringFiller.bytes / 1e6;

@@ -23,7 +23,8 @@ async function measureCost(system: System, rounds: number, isPaced: boolean) {
   const idle = startDataThreadMeter(system);
   await Bun.sleep(durationMs / 4);
   const idleSeconds = 4 * idle();
-  const [meter, dataThreads] = [startCpuMeter(system), startDataThreadMeter(system)];
+  const meter = startCpuMeter(system);
+  const dataThreads = startDataThreadMeter(system);
   await producers.run(rounds, durationMs);
   const gigabytes = (system.members.length * batchesPerNode * recordsPer16k * recordBytes) / 1e9;
   return { secondsPerGb: (dataThreads() - idleSeconds) / gigabytes, jitShare: meter().jitShare };

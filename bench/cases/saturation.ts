@@ -71,10 +71,13 @@ function loadOf(options: Options, workload: string, label: string, tls?: Tls) {
         sharesRequests,
         inFlight,
       });
-      const [meter, dataThreads] = [startCpuMeter(system), startDataThreadMeter(system)];
-      const [startMs, startCpu] = [performance.now(), process.cpuUsage()];
+      const meter = startCpuMeter(system);
+      const dataThreads = startDataThreadMeter(system);
+      const startMs = performance.now();
+      const startCpu = process.cpuUsage();
       await producers.run(batchesEach);
-      const [ms, own] = [performance.now() - startMs, process.cpuUsage(startCpu)];
+      const ms = performance.now() - startMs;
+      const own = process.cpuUsage(startCpu);
       await Bun.sleep(replicationLagMs);
       const cpu = meter();
       return {

@@ -59,7 +59,8 @@ async function startSide(
   const counts = await subscribe(port, workload, cleanup);
   const run = async (): Promise<number> => {
     const records = roundSeconds * recordsPerSecond;
-    const [deliveries, before] = [records * (hasKeys ? 1 : subscribers), counts.delivered];
+    const deliveries = records * (hasKeys ? 1 : subscribers);
+    const before = counts.delivered;
     const start = performance.now();
     for (let n = 0; n < records; n += 1) {
       await write(n);
@@ -90,7 +91,8 @@ async function startSide(
 export async function benchSubscribers(options: Options): Promise<void> {
   for (const [name, workload] of Object.entries(subscriberWorkloads)) {
     if (!options.workloads.includes(name)) continue;
-    const [port, barePort] = [freePort(), freePort()];
+    const port = freePort();
+    const barePort = freePort();
     const settings = [`server.http_addr=127.0.0.1:${port}`, ...options.settings];
     await withServers({ ...options, settings }, (server) =>
       withTopic([server], topic, 1, async () => {

@@ -27,7 +27,8 @@ const exportsFlag = "--add-exports=java.base/sun.nio.ch=ALL-UNNAMED";
 
 /** Compiles the clients on first use, and returns their class path. */
 function classPath(): string {
-  const [source, libs] = [join(import.meta.dir, "../load/Typical.java"), `${kafkaLibs()}/*`];
+  const source = join(import.meta.dir, "../load/Typical.java");
+  const libs = `${kafkaLibs()}/*`;
   const classes = cached(`typical-${Bun.hash(readFileSync(source)).toString(36)}`, (scratch) => {
     const javac = needTool("javac", "openjdk-25-jdk-headless");
     run([javac, exportsFlag, "-proc:none", "-cp", libs, "-d", "classes", source], scratch);
@@ -74,7 +75,8 @@ export async function benchTypical(servers: readonly Server[], options: Options)
   const rate = options.quick ? 500 : 10_000;
   const count = options.count ?? (options.quick ? 1 : 3) * rate;
   for (const workload of options.workloads) {
-    const [topic, args = []] = [`typical-${workload}`, typicalWorkloads[workload]];
+    const topic = `typical-${workload}`;
+    const args = typicalWorkloads[workload] ?? [];
     await withTopic(servers, topic, partitions, async () => {
       await using cleanup = new AsyncDisposableStack();
       const sides: Side[] = [];

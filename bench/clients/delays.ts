@@ -147,7 +147,8 @@ async function costOfDelivery(count: number, topicCount: number): Promise<number
   // With a pause and due times in the past, an hour's jobs are delivered at the highest rate.
   const topic = client.topic("busy");
   await topic.declare({ partitions: 1, configs: { [delayPausedConfig]: "true" } });
-  const [value, now] = ["x".repeat(98), Date.now()];
+  const value = "x".repeat(98);
+  const now = Date.now();
   for (let sent = 0; sent < count; sent += 5000)
     await Promise.all(
       Array.from({ length: Math.min(5000, count - sent) }, () =>

@@ -35,8 +35,10 @@ async function compare(): Promise<void> {
   for (const [load, [step, ...sizes]] of Object.entries(loads)) {
     if (!selected.includes(load)) continue;
     const sides = peers.systems.map((target, i) => ({
-      ...{ target, jobs: Math.ceil(scale * (sizes[i] ?? 0)) },
-      ...{ figures: new Array<number>(), micros: new Array<number>() },
+      target,
+      jobs: Math.ceil(scale * (sizes[i] ?? 0)),
+      figures: new Array<number>(),
+      micros: new Array<number>(),
     }));
     for (let round = 0; round < rounds; round += 1)
       for (const { target, jobs, figures, micros } of round % 2 === 0
@@ -75,7 +77,8 @@ async function measureMillion(): Promise<void> {
     await server.kill9();
     const crashedAt = Date.now();
     await server.start();
-    const [readyAt, before] = [Date.now(), megabytes()];
+    const readyAt = Date.now();
+    const before = megabytes();
     const times = await peers.run(
       { ...target, address: server.address },
       { ...options, step: "resume" },

@@ -77,7 +77,8 @@ async function measureIdle(seconds) {
 }
 
 async function measureBacklog() {
-  const [startedAt, before] = [performance.now(), cpuSeconds()];
+  const startedAt = performance.now();
+const before = cpuSeconds();
   const queue = await systems[system]();
   if (mode === "fill") for (let left = jobs; left > 0; left -= 1000) await queue.add(Math.min(left, 1000));
   else await Promise.all([queue.work(), allHandled]);

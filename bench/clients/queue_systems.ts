@@ -24,7 +24,8 @@ async function startNode(executable?: string) {
  * `baseline` is the path of another Pyralog executable, which becomes a third system.
  */
 export async function startQueueSystems(script: string, baseline?: string) {
-  const [node, folder] = [needTool("node", "nodejs"), scratchDir("bench-queue")];
+  const node = needTool("node", "nodejs");
+  const folder = scratchDir("bench-queue");
   const bundle = join(folder, "client.mjs");
   await bundleForNode(join(root, "src/client/client.ts"), bundle);
   const home = cached(

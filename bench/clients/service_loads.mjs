@@ -69,7 +69,8 @@ function serverCpuUs() {
 
 /** Returns the CPU time of the server and of this process during `work`, divided by `count`. */
 async function cpuPer(count, work) {
-  const [before, own] = [serverCpuUs(), process.cpuUsage()];
+  const before = serverCpuUs();
+const own = process.cpuUsage();
   await work();
   const { user, system: kernel } = process.cpuUsage(own);
   const server = [...serverCpuUs()].reduce((sum, [task, us]) => sum + us - (before.get(task) ?? 0), 0);
@@ -89,7 +90,8 @@ function workOff(queue, count, handle, concurrency = 100) {
 
 /** The time from a send to its handler, which runs in another process. */
 async function measureLatency(perSecond) {
-  const [queue, warmUpCount] = [await openQueue(name), perSecond];
+  const queue = await openQueue(name);
+const warmUpCount = perSecond;
   const count = warmUpCount + 3 * perSecond;
   if (process.send !== undefined) {
     const waits = [];
@@ -190,7 +192,8 @@ const loads = {
 
   /** 100 HTTP workers wait on 100 partitions, and jobs arrive one at a time. */
   async "http-wakeups"() {
-    const [queue, stop] = [await openQueue(name, { partitions: 100 }), new AbortController()];
+    const queue = await openQueue(name, { partitions: 100 });
+const stop = new AbortController();
     let accepted = Promise.withResolvers();
     const workers = times(100, async () => {
       for (;;) {
@@ -212,7 +215,9 @@ const loads = {
 
   /** In an ordered queue, the first job of each of 2,000 keys fails once. The keys recover one by one. */
   async outage() {
-    const [queue, keys, count] = [await openQueue(name, { orderBy: "key" }), 2000, 20_000];
+    const queue = await openQueue(name, { orderBy: "key" });
+const keys = 2000;
+const count = 20_000;
     const text = "x".repeat(1000);
     for (let first = 0; first < count; first += keys)
       await Promise.all(times(keys, (key) => queue.send({ first, key, text }, { key: `${key}` })));

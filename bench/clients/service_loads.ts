@@ -10,9 +10,15 @@ import { startQueueSystems } from "./queue_systems.ts";
 
 /** Whether BullMQ can run the load. service_loads.mjs describes each one. */
 const loads: Readonly<Record<string, boolean>> = {
-  ...{ "send-50": true, "send-1000": true, "idle-queues": true, "last-attempts": true },
-  ...{ "http-jobs": false, "http-carried": false, "http-wakeups": false },
-  ...{ outage: false, compressed: false },
+  "send-50": true,
+  "send-1000": true,
+  "idle-queues": true,
+  "last-attempts": true,
+  "http-jobs": false,
+  "http-carried": false,
+  "http-wakeups": false,
+  outage: false,
+  compressed: false,
 };
 
 const command = new Command("bun run bench:service")

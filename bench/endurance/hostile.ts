@@ -95,7 +95,9 @@ async function createTopics(connection: Connection, names: readonly string[]): P
   const response = await connection.request(19, 4, body.int32(30_000).int8(0));
   response.int32();
   response.array(() => {
-    const [name, error, message] = [response.string(), response.int16(), response.nullableString()];
+    const name = response.string();
+    const error = response.int16();
+    const message = response.nullableString();
     if (error !== ErrorCode.NONE)
       throw new Error(`CreateTopics ${name}: error ${error}, ${message}`);
   });
@@ -108,12 +110,10 @@ async function writeToTopics(connection: Connection, names: readonly string[], i
   for (const name of names) body.string(name).int32(1).int32(0).bytes(batch);
   const response = await connection.request(0, 3, body);
   response.array(() => {
-    const [name, , , error] = [
-      response.string(),
-      response.int32(),
-      response.int32(),
-      response.int16(),
-    ];
+    const name = response.string();
+    response.int32();
+    response.int32();
+    const error = response.int16();
     response.int64(); // base offset
     response.int64(); // log append time
     if (error !== ErrorCode.NONE && error !== ErrorCode.NOT_LEADER_OR_FOLLOWER)

@@ -50,7 +50,8 @@ function processesOf({ members }: Processes): number[] {
  */
 export function startCpuMeter(system: Processes): () => { seconds: number; jitShare: number } {
   const threads = () => new Map(processesOf(system).flatMap((pid) => [...threadCpuSeconds(pid)]));
-  const [before, start] = [threads(), system.cpuSeconds()];
+  const before = threads();
+  const start = system.cpuSeconds();
   return () => {
     const total = system.cpuSeconds() - start;
     let jit = 0;

@@ -163,7 +163,8 @@ export async function compare(
   const [first = "", ...others] = runs.keys();
   for (const other of others) {
     for (const figure of Object.keys(rounds[0]?.figures ?? {})) {
-      const [ours, theirs] = [samplesOf(result, first, figure), samplesOf(result, other, figure)];
+      const ours = samplesOf(result, first, figure);
+      const theirs = samplesOf(result, other, figure);
       if (theirs.length === 0 || figure.endsWith("_share")) continue;
       const ratio = rounded(median(pairRatios(ours, theirs)));
       const medians = `${first} ${rounded(median(ours))}, ${other} ${rounded(median(theirs))}`;

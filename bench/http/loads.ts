@@ -18,7 +18,8 @@ export function eventOf(n: number) {
     quantity: (n + i) % 20,
     price: (n % 9999) / 100,
   }));
-  const [id, at] = [Bun.MD5.hash(String(n), "hex"), "2027-01-03T10:00:00Z"];
+  const id = Bun.MD5.hash(String(n), "hex");
+  const at = "2027-01-03T10:00:00Z";
   const value = { id, type: "order.created", at, total: n / 100, paid: n % 2 === 0, items };
   return { key: `user-${n}`, value };
 }
@@ -53,7 +54,11 @@ const grpc = (events: readonly Event[]) => {
   return encodeEnvelope(0, toBinary(ProduceRequestSchema, request));
 };
 const write = (label: string, count: number, rest: Partial<Load> = {}): Load => ({
-  ...{ label, count, kind: "write", encode: json(), hasFloor: rest.type === undefined },
+  label,
+  count,
+  kind: "write",
+  encode: json(),
+  hasFloor: rest.type === undefined,
   ...rest,
 });
 

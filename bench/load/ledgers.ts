@@ -13,7 +13,8 @@ import { type JetStreamReply, NatsClient } from "./nats_client.ts";
 export const historyLength = 100;
 const value = JSON.stringify("x".repeat(98));
 /** One producer would wait for syncs, so several store each window of records, in any order. */
-const [producerCount, windowRecords] = [16, 16_000];
+const producerCount = 16;
+const windowRecords = 16_000;
 
 export class Layout {
   readonly name: string;

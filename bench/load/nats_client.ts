@@ -59,7 +59,8 @@ export class NatsClient implements Disposable {
 
   /** Resolves to the payloads of the replies before the first empty one, which ends a batch of direct gets. */
   async requestMany(subject: string, payload: string): Promise<string[]> {
-    const [end, id] = [this.request(subject, payload), this.#lastId];
+    const end = this.request(subject, payload);
+    const id = this.#lastId;
     const replies: string[] = [];
     this.#replies.set(id, replies);
     await end.finally(() => this.#replies.delete(id));
@@ -105,7 +106,8 @@ export class NatsClient implements Disposable {
       const line = input.slice(at, end);
       const [verb, subject = "", ...rest] = line.split(" ");
       if (verb === "MSG" || verb === "HMSG") {
-        const [start, size] = [end + 2, Number(rest.at(-1))];
+        const start = end + 2;
+        const size = Number(rest.at(-1));
         if (start + size + 2 > input.length) break;
         const headerBytes = verb === "HMSG" ? Number(rest.at(-2)) : 0;
         const id = Number(subject.slice(this.#inbox.length + 1));

@@ -62,7 +62,9 @@ function send(
   const partitionCountAt = 4 + 4 + 4 + 2 + topic.length;
   const total = Math.ceil((rounds * requests.length) / sharers);
   const { promise, resolve, reject } = Promise.withResolvers<void>();
-  let [due, sent, acknowledged] = [durationMs === 0 ? total : 0, 0, 0];
+  let due = durationMs === 0 ? total : 0;
+  let sent = 0;
+  let acknowledged = 0;
   let input: Buffer = Buffer.alloc(0);
   const fillWindow = () => {
     const ready: Buffer[] = [];

@@ -13,7 +13,11 @@ export interface Panel {
 
 // An opaque background keeps the text readable on both light and dark pages.
 const colors = { background: "#ffffff", text: "#1f2328", ours: "#e8590c", theirs: "#8c959f" };
-const [labelWidth, panelWidth, rowHeight, legendHeight, titleHeight] = [210, 320, 46, 40, 30];
+const labelWidth = 210;
+const panelWidth = 320;
+const rowHeight = 46;
+const legendHeight = 40;
+const titleHeight = 30;
 
 /** Each row has its own scale, because workloads differ by orders of magnitude. */
 function drawPanel({ title, rows }: Panel, index: number, height: number): string {
@@ -67,7 +71,8 @@ function drawPanel({ title, rows }: Panel, index: number, height: number): strin
 export function drawChart(panels: readonly Panel[], caption: string): string {
   const rows = panels[0]?.rows ?? [];
   const plotHeight = titleHeight + rowHeight * rows.length + 8;
-  const [width, height] = [labelWidth + panelWidth * panels.length, legendHeight + plotHeight + 24];
+  const width = labelWidth + panelWidth * panels.length;
+  const height = legendHeight + plotHeight + 24;
   const key = (x: number, color: string, text: string) =>
     `<rect x="${x}" y="17" width="12" height="12" fill="${color}"/><text x="${x + 18}" y="28">${text}</text>`;
   return `<svg xmlns="http://www.w3.org/2000/svg" width="${width}" height="${height}" viewBox="0 0 ${width} ${height}" role="img" font-family="Helvetica, Arial, sans-serif" font-size="13" color="${colors.text}" fill="currentColor">

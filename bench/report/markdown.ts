@@ -8,7 +8,8 @@ export function format(value: number, digits = 3): string {
 
 /** The lowest and the highest sample in parentheses, or nothing if they are equal. */
 export function rangeOf(samples: readonly number[]): string {
-  const [low, high] = [format(Math.min(...samples)), format(Math.max(...samples))];
+  const low = format(Math.min(...samples));
+  const high = format(Math.max(...samples));
   return low === high ? "" : ` (${low}–${high})`;
 }
 

@@ -51,7 +51,8 @@ export function rowOf(
     const cell = format(value) + unit + marks;
     return { samples, value, cell, low: Math.min(...samples), high: Math.max(...samples) };
   };
-  const [ours, theirs] = [sideOf("pyralog"), sideOf(other)];
+  const ours = sideOf("pyralog");
+  const theirs = sideOf(other);
   const ratio = ours.value / theirs.value;
   const isLoss = figure.endsWith("_per_s") ? ratio < 1 : ratio > 1;
   const isClose = ours.low <= theirs.high && theirs.low <= ours.high;

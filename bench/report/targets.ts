@@ -14,12 +14,10 @@ type Condition = readonly [words: string, isReached: boolean];
 /** Scaling counts as linear if a record costs ten nodes at most this many times what it costs three. */
 const linearCostMax = 1.25;
 const failoverMsMax = 300;
-export const [large, shared, medium, single] = [
-  "saturation/large-batches/3",
-  "saturation/16k-shared/3",
-  "saturation/16k-batches/3",
-  "saturation/single-record/3",
-] as const;
+export const large = "saturation/large-batches/3" as const;
+export const shared = "saturation/16k-shared/3" as const;
+export const medium = "saturation/16k-batches/3" as const;
+export const single = "saturation/single-record/3" as const;
 
 /** The data threads' CPU seconds per GB of values, on all nodes together. */
 export const costOf = (measured: Measurements, key: string) =>
@@ -102,7 +100,8 @@ function consensusPerRecord(measured: Measurements): Target {
 
 function speedTargets(measured: Measurements): Target[] {
   const rate = (key: string, side?: string) => measured.median(key, "records_per_s", side);
-  const [tenMedium, tenLarge] = ["scale/coordinator-16k/10", "scale/coordinator-large/10"];
+  const tenMedium = "scale/coordinator-16k/10";
+  const tenLarge = "scale/coordinator-large/10";
   const tenCores = (key: string) => 10 * ceilingOf(costOf(measured, key));
   const engine = (operation: string) =>
     measured.median("engine/1", `${operation}_wall_records_per_s`);
@@ -129,10 +128,8 @@ function coordinatorTargets(measured: Measurements): Target[] {
       measured.median("leader-disk/4", figure, "per_record_coordinator"),
       measured.median("leader-disk/4", figure, "per_partition"),
     ] as const;
-  const [[leaderMb, replicaMb], [clusterMb, defaultMb]] = [
-    written("leader_mb"),
-    written("cluster_mb"),
-  ];
+  const [leaderMb, replicaMb] = written("leader_mb");
+  const [clusterMb, defaultMb] = written("cluster_mb");
   const dedicated = (figure: string) => measured.median("coordinator/9", figure);
   const ratio = dedicated("coordinator") / dedicated("per_partition");
   const perNode = ratio / (dedicated("storage_nodes") + 1);

@@ -34,7 +34,8 @@ async function latencies(connections: readonly Connection[], topic: string): Pro
   const pending: Promise<number>[] = [];
   const startMs = performance.now();
   for (let i = 0; i < connections.length * stepSeconds; i += 1) {
-    const [index, dueMs] = [i % connections.length, startMs + (i * 1000) / connections.length];
+    const index = i % connections.length;
+    const dueMs = startMs + (i * 1000) / connections.length;
     if (dueMs > performance.now()) await Bun.sleep(dueMs - performance.now());
     pending.push(
       sendProduce(elementAt(connections, index), elementAt(bodies, index)).then(
@@ -115,7 +116,8 @@ export async function coordinator(): Promise<Outcome> {
     partition_bytes_per_s: partitionBytesPerSecond,
     p99_ms_max: p99MsMax,
   };
-  let [isMeasured, isDiskBound] = [true, true];
+  let isMeasured = true;
+  let isDiskBound = true;
   for (const { bandwidth, storageNodes } of shapes) {
     const found = await comparePartitions(bandwidth, storageNodes);
     isMeasured &&= found.isMeasured;

@@ -19,7 +19,8 @@ const format = (value = Number.NaN, digits = 2): string =>
 const megabytes = (bytes = Number.NaN): string => format(bytes / 1e6, 3);
 
 function draw(title: string, options: Plot.PlotOptions): string {
-  const [width, height] = [720, 320];
+  const width = 720;
+  const height = 320;
   const document = parseHTML("<html></html>").document;
   const svg = Plot.plot({
     document,
@@ -67,11 +68,9 @@ function coordinatorCurve() {
     .map((key) => {
       const bandwidth = Number.parseInt(key, 10);
       const of = (name: string): number => figures[`${bandwidth}.${name}`] ?? Number.NaN;
-      const [plain, led, storageNodes] = [
-        of("per_partition"),
-        of("coordinator"),
-        of("storage_nodes"),
-      ];
+      const plain = of("per_partition");
+      const led = of("coordinator");
+      const storageNodes = of("storage_nodes");
       const ratio = led / plain;
       const perNode = ratio / (storageNodes + 1);
       return {

@@ -67,7 +67,8 @@ export class Writer {
 
   /** Writes for about this long, and returns the bytes per second up to the last acknowledgment. */
   async rateOver(seconds: number): Promise<number> {
-    const [bytes, startMs] = [this.bytes, performance.now()];
+    const bytes = this.bytes;
+    const startMs = performance.now();
     await this.write(() => performance.now() - startMs >= seconds * 1000);
     return ((this.bytes - bytes) * 1000) / (performance.now() - startMs);
   }

@@ -7,7 +7,8 @@ import { run } from "../../test/harness/tools/tools.ts";
 import type { LaunchConfig } from "./system.ts";
 
 export function prepare(port: number): LaunchConfig {
-  const [programs, folder] = [installPostgres(), scratchDir("postgres")];
+  const programs = installPostgres();
+  const folder = scratchDir("postgres");
   const dataDir = join(folder, "log");
   run(["chown", "postgres", folder], folder);
   const initdb = [join(programs, "initdb"), "--no-sync", "--auth=trust", "--locale=C", dataDir];

@@ -57,9 +57,12 @@ export const DescribeShareProgress = api("DescribeShareProgress", {
     deadLetterProblem: string.tag(0),
     /** What the previewed change would do, for each of `partitions` that it affects. Null without a preview. */
     effects: array({
-      ...{ topic: string, partition: partitionIndex },
+      topic: string,
+      partition: partitionIndex,
       /** Finished records that would run again, and unfinished ones that would never run. */
-      ...{ repeated: int64, skipped: int64, isUpperBound: bool },
+      repeated: int64,
+      skipped: int64,
+      isUpperBound: bool,
     })
       .nullable()
       .default(null)

@@ -66,8 +66,11 @@ export const ListQueues = api("ListQueues", {
     }),
     /** The progress of redrives that this node stores, by the group of the queue. */
     redrives: array({
-      ...{ groupId: string, topic: string, partition: partitionIndex },
-      ...{ offset: int64, metadata: string },
+      groupId: string,
+      topic: string,
+      partition: partitionIndex,
+      offset: int64,
+      metadata: string,
     }),
     /** The partitions of dead-letter topics that this node leads. */
     deadLetterLogs: array({

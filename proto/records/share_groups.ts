@@ -43,8 +43,12 @@ export const deliveryState = {
   backoffs: struct({ count: int32, end: int64 }).nullable().default(null).tag(2),
   locks: array({ from: int64, to: int64, holder: string }).tag(3),
   ordered: struct({
-    ...{ scanOffset: int64, unfinished: int64, retried: int32, archiving: int32 },
-    ...{ keys: bytes, holders: array(string) },
+    scanOffset: int64,
+    unfinished: int64,
+    retried: int32,
+    archiving: int32,
+    keys: bytes,
+    holders: array(string),
   })
     .nullable()
     .default(null)

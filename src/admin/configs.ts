@@ -17,7 +17,9 @@ export type ConfigChanges = Readonly<Record<string, string | number | boolean | 
 /** Indexed by Kafka's ConfigSource. */
 const configSources = ["unknown", "topic", "node", "cluster", "file", "default"] as const;
 const groupSource = 8;
-const [topicResource, brokerResource, groupResource] = [2, 4, 32];
+const topicResource = 2;
+const brokerResource = 4;
+const groupResource = 32;
 const ConfigOperation = { set: 0, delete: 1 } as const;
 
 export interface ConfigEntry {

@@ -166,7 +166,8 @@ export async function lookUpDelayed(
 export function waitingRecordOf(payload: Uint8Array): WaitingRecord {
   const stored = readPayload(payload);
   const { deliverAt, key, headers, partition, schedule } = unwrap(stored);
-  const [id, value] = [textOf(stored.key), stored.value];
+  const id = textOf(stored.key);
+  const value = stored.value;
   return { id, deliverAt: deliverAt ?? 0, key, value, headers, partition, schedule };
 }
 

@@ -54,7 +54,8 @@ function isSuccess({ errorCode }: { readonly errorCode: number }): boolean {
 /** The partitions of each group's members. It omits a group that has an error. */
 async function assignmentsOf(node: Endpoint, groups: readonly GroupSummary[]) {
   const assigned = new Map<string, PartitionId[]>();
-  const [classicIds, groupIds]: [string[], string[]] = [[], []];
+  const classicIds: string[] = [];
+  const groupIds: string[] = [];
   for (const { group, state, type, protocol } of groups)
     if (state === "Empty" || protocol !== "consumer") assigned.set(group, []);
     else (type === "consumer" ? groupIds : classicIds).push(group);

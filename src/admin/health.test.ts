@@ -35,7 +35,10 @@ test("health: offline nodes come first, and explain only the reasons that they c
   const states = ["active", "active", "active", "active", "fenced"];
   const nodes = states.map((state, i) => ({ node: i + 1, state }));
   const responses = [1, 2].map((nodeId) => ({
-    ...{ nodeId, problems: [], pools: [], openPorts: "" },
+    nodeId,
+    problems: [],
+    pools: [],
+    openPorts: "",
     links: [],
     reasons: [reason("no-controller", nodeId), ...(nodeId === 1 ? [reason("disk-full", 1)] : [])],
   }));

@@ -41,7 +41,8 @@ export function combineHealth(cluster: ClusterView, responses: readonly Describe
     const response = responses.find(({ nodeId }) => nodeId === node);
     if (response !== undefined) reasons.push(...response.reasons);
     else if (!isOffline(state) && controller === null) {
-      const [message, remedy] = [`node ${node} is offline`, `start node ${node}`];
+      const message = `node ${node} is offline`;
+      const remedy = `start node ${node}`;
       reasons.push({ code: "node-offline", severity: "degraded", node, message, remedy });
     } else if (!isOffline(state)) {
       const remedy = "check that it is running, and its advertised and replication addresses";
@@ -129,7 +130,8 @@ const equalBatchRatio = 1.05;
 
 function compareLargestBatches(nodes: readonly NodePools[]) {
   const batches = largestBatchesOf(nodes);
-  const [smallest, largest] = [batches[0], batches.at(-1)];
+  const smallest = batches[0];
+  const largest = batches.at(-1);
   if (smallest === undefined || largest === undefined) return [];
   if (largest.bytes <= equalBatchRatio * smallest.bytes) return [];
   return [

@@ -210,7 +210,10 @@ async function explainShareLag(
   return {
     lag: totalLag(partitions),
     seconds: oldestOf(partitions.map(({ seconds }) => seconds)),
-    ...{ trend: null, growthRate: 0, catchUpSeconds: null, history: [] },
+    trend: null,
+    growthRate: 0,
+    catchUpSeconds: null,
+    history: [],
     causes: [...waits, ...causes],
     warnings,
     queue: countQueue(progress),

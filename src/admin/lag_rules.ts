@@ -223,10 +223,8 @@ function isSettled({ rebalanceAgesMs }: GroupFacts): boolean {
 }
 
 function ratesOf(partitions: readonly PartitionFacts[]): string {
-  const [produced, consumed] = [
-    sum(partitions, ({ progress }) => progress?.produceRate),
-    sum(partitions, ({ progress }) => progress?.consumeRate),
-  ];
+  const produced = sum(partitions, ({ progress }) => progress?.produceRate);
+  const consumed = sum(partitions, ({ progress }) => progress?.consumeRate);
   return `producers write ${formatRate(produced)} and the group reads ${formatRate(consumed)}`;
 }
 

@@ -135,19 +135,32 @@ function summarize(
   ];
   const hold = topic.hold === "declared" || topic.hold === "first-use" ? topic.hold : null;
   return {
-    ...{ topic: topic.name, group: groupId, partitions: topic.partitionCount },
+    topic: topic.name,
+    group: groupId,
+    partitions: topic.partitionCount,
     status: conditions.find(([, applies]) => applies)?.[0] ?? "idle",
     problem:
       offline.length > 0
         ? `the leader of ${topic.name}/${offline.join(",")} does not respond; check "pyralog health"`
         : (cause?.reason ?? null),
     orderBy: group.isOrdered ? "key" : "none",
-    ...{ attempts, backoffMs, maxBackoffMs, deadLetterTopic: group.deadLetterTopic || null },
-    ...{ allowCompaction: group.allowsCompaction, isCompacted: topic.isCompacted },
+    attempts,
+    backoffMs,
+    maxBackoffMs,
+    deadLetterTopic: group.deadLetterTopic || null,
+    allowCompaction: group.allowsCompaction,
+    isCompacted: topic.isCompacted,
     ...jobSettingsOf(group),
-    ...{ hold, holdsJobs: hold !== null, members: group.memberCount },
+    hold,
+    holdsJobs: hold !== null,
+    members: group.memberCount,
     retentionMs: topic.retentionMs < 0 ? null : topic.retentionMs,
     retentionBytes: topic.retentionBytes < 0 ? null : topic.retentionBytes,
-    ...{ waiting, delayed, running, retrying, dead, deleted },
+    waiting,
+    delayed,
+    running,
+    retrying,
+    dead,
+    deleted,
   };
 }

@@ -160,7 +160,8 @@ export async function resetGroup(
           ErrorCode.INVALID_REQUEST,
           `the offset of ${keyOf(id)} has changed since the preview; preview the reset again`,
         );
-      const [start, end] = [starts[partition] ?? 0, ends[partition] ?? 0];
+      const start = starts[partition] ?? 0;
+      const end = ends[partition] ?? 0;
       const requested =
         given.offset ??
         positionOf?.(partition) ??

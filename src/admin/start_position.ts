@@ -83,7 +83,8 @@ export async function resolveStart(
   const ends = await offsetsAt(Time.latest);
   const found = await offsetsAt("last" in from ? Time.earliest : from.timestamp);
   return (partition) => {
-    const [first, end] = [found[partition] ?? -1, ends[partition] ?? 0];
+    const first = found[partition] ?? -1;
+    const end = ends[partition] ?? 0;
     if ("last" in from) return Math.max(0, first, shiftOffset(gapsOf(partition), end, -from.last));
     return first < 0 ? end : first;
   };

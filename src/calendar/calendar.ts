@@ -40,7 +40,8 @@ function explain(error: unknown): string {
   if (!(error instanceof Error)) throw error;
   if (!("field" in error && "value" in error))
     return "it needs five fields (minute, hour, day of the month, month, day of the week), or six with seconds first";
-  const [field, value] = [String(error.field), String(error.value)];
+  const field = String(error.field);
+  const value = String(error.value);
   const reason = error.message.replace(/^CronPattern: (Syntax error, )?|\.$/g, "");
   const remedy = reason.startsWith("steps") ? "; use an interval instead" : "";
   const detail = /^(configuration entry|Invalid value)/.test(reason) ? "" : ` (${reason})`;

@@ -132,10 +132,17 @@ function aclsOf(principal: string, options: Options): NewAcl[] {
 
 /** Parses the arguments of `pyralog acl add`, for the `--acl` of a dev or test cluster. */
 export function parseAcls([user = "", ...args]: readonly string[]): NewAcl[] {
-  const [list, flag] = [{ type: "string", multiple: true }, { type: "boolean" }] as const;
+  const list = { type: "string", multiple: true } as const;
+  const flag = { type: "boolean" } as const;
   const options = {
-    ...{ topic: list, group: list, "transactional-id": list, operation: list },
-    ...{ cluster: flag, producer: flag, consumer: flag, deny: flag },
+    topic: list,
+    group: list,
+    "transactional-id": list,
+    operation: list,
+    cluster: flag,
+    producer: flag,
+    consumer: flag,
+    deny: flag,
     host: { type: "string" },
   } as const;
   try {

@@ -86,7 +86,9 @@ async function firstWorking(
   addresses: Iterable<string> | AsyncIterable<string>,
   clusterId: string | null,
 ): Promise<string> {
-  const [slow, stale, failures]: [string[], string[], Error[]] = [[], [], []];
+  const slow: string[] = [];
+  const stale: string[] = [];
+  const failures: Error[] = [];
   const isWorking = async (address: string, timeoutMs: number): Promise<boolean> => {
     try {
       const view = await probeNode(target, address, timeoutMs);

@@ -96,7 +96,10 @@ export async function consume(
     printMessage(`group ${group}: waiting for partitions`);
     await printEach(output, render, max, (handler, worker, batchRecordsMax) => {
       const { done, positions } = client.consumeInGroup(group, topics, handler, {
-        ...{ ...settings, ...worker, from, batchRecordsMax },
+        ...settings,
+        ...worker,
+        from,
+        batchRecordsMax,
         onAssigned: (assigned) => output.reportPartitions("assigned", assigned),
         onRevoked: (revoked) =>
           follow && !worker.signal.aborted && output.reportPartitions("revoked", revoked),

@@ -196,7 +196,9 @@ export async function redrive(
   if (deadLetter !== undefined && key !== undefined)
     throw usageError("--key and --dead-letter exclude each other");
   const json = {
-    ...{ maxRecords: parseCount(number, "-n", 1), topics: topic, key },
+    maxRecords: parseCount(number, "-n", 1),
+    topics: topic,
+    key,
     ...(deadLetter !== undefined && {
       deadLetter: { partition: Number(partition), offset: Number(offset) },
     }),

@@ -52,7 +52,8 @@ export class ImportBuffer {
   /** The line has been checked. Returns its timestamp, or `unset`. */
   add(line: Uint8Array, location: Location, isByKey: boolean): number {
     const records = this.#records;
-    const [index, sideBytes] = [records.count, records.side.position];
+    const index = records.count;
+    const sideBytes = records.side.position;
     addLine(line, location, records);
     if (isByKey) records.partitions[index] = unset;
     const timestamp = numberAt(records.timestamps, index);

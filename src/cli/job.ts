@@ -79,7 +79,9 @@ export async function send(
 ): Promise<void> {
   const { id, ifExists, key = null, priority, attempts, backoff, delay } = flags;
   const options = {
-    ...{ id, ifExists, key },
+    id,
+    ifExists,
+    key,
     priority: priority === undefined ? undefined : parseCount(priority, "--priority", 1),
     attempts: attempts === undefined ? undefined : parseCount(attempts, "--attempts", 1),
     backoffMs: backoff === undefined ? undefined : parseDuration(backoff),
@@ -88,7 +90,8 @@ export async function send(
   const sent = await withClient(target, async (client) => {
     const { topic, group } = (await open(client, name, flags)).queue;
     // As with `pyralog produce`, the value gets no header that gives it a type.
-    const [queue, bytes] = [client.queue(topic, { group, format: "bytes" }), Buffer.from(value)];
+    const queue = client.queue(topic, { group, format: "bytes" });
+    const bytes = Buffer.from(value);
     return delayMs === undefined
       ? queue.send(bytes, options)
       : queue.send(bytes, { ...options, delayMs });

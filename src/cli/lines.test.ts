@@ -21,7 +21,9 @@ function parseLine(line: Uint8Array, location: Location) {
   addLine(line, location, list);
   const { key, value, headers, timestamp } = list.recordAt(0);
   return {
-    ...{ key, value, timestamp },
+    key,
+    value,
+    timestamp,
     headers: headers.map((each) => [each.key, each.value] as const),
     partition: list.partitions[0],
     partitionCount: list.sourceCounts[0] ?? null,
@@ -80,7 +82,8 @@ describe("cli: lines", () => {
   test("cli: reading a long input yields to the event loop", async () => {
     const text = encoded("line\n".repeat(200_000));
     let turns = 0;
-    let [lines, over] = [0, false];
+    let lines = 0;
+    let over = false;
     const turn = (): void => {
       turns += 1;
       if (!over) setImmediate(turn);

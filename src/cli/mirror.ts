@@ -230,7 +230,8 @@ async function statusesOf(
     const names = [...(await destination.topics(selects)).topics.keys()];
     if ((await destination.promotions(names)).size === 0) return [];
   }
-  const [reports, now] = [await destination.reports(), Date.now()];
+  const reports = await destination.reports();
+  const now = Date.now();
   const sources = new Map(topics.map(({ name, source }) => [name, source]));
   for (const [name, report] of reports)
     if (isSkipped(report, now) && selects(name) && !sources.has(name)) sources.set(name, "");

@@ -107,7 +107,8 @@ export async function produce(
     const report = new DeliveryReport(format, options.quiet ?? false, (error) =>
       source.stop(error),
     );
-    let [read, completed] = [0, 0];
+    let read = 0;
+    let completed = 0;
     const removeHandlers = (): void => {
       process.off("SIGINT", interrupt);
       process.off("SIGTERM", interrupt);

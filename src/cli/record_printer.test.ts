@@ -23,16 +23,15 @@ const shown = (bytes: Uint8Array | null): string =>
   bytes === null ? "" : escapeControls(decodeUtf8(bytes) ?? `0x${bytes.toHex()}`);
 
 test("consume: every format shows text as it is, and binary data in hexadecimal", async () => {
-  const [wide, template] = [
-    printer("wide", {}),
-    printer("table", { format: "ü%t/%p@%o %T %k%s%%%h\\n" }),
-  ];
+  const wide = printer("wide", {});
+  const template = printer("table", { format: "ü%t/%p@%o %T %k%s%%%h\\n" });
   const property = fc.property(
     fc.array(record),
     fc.constantFrom("a", "b"),
     fc.nat(1),
     (records, topic, partition) => {
-      let [lines, formatted] = ["", ""];
+      let lines = "";
+      let formatted = "";
       for (const { offset, timestamp, key, value, headers } of records) {
         const place = `${topic}/${partition}@${offset}`;
         const pairs = headers

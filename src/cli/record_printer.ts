@@ -80,11 +80,9 @@ function writeHeaders(out: JsonWriter, { headers }: ConsumedRecord): void {
 function linePrinter(isWide: boolean, { decode }: PrintOptions): PrintOne {
   const [dim = "", reset = ""] = colorize("dim", "|").split("|");
   const [cyan = ""] = colorize("cyan", "|").split("|");
-  const [beforeKey, afterKey, noValue] = [
-    `${reset}  ${cyan}`,
-    `${reset}  `,
-    colorize("red", "(null)"),
-  ];
+  const beforeKey = `${reset}  ${cyan}`;
+  const afterKey = `${reset}  `;
+  const noValue = colorize("red", "(null)");
   let canHint = decode !== true;
   /** The records of a batch mostly have one timestamp. */
   let last = { timestamp: Number.NaN, topic: "", partition: -1, start: new Uint8Array(0) };

@@ -86,7 +86,9 @@ function requestOf(options: SearchOptions): SearchRequest {
       last === undefined
         ? positionOf(options.from ?? "earliest", "--from")
         : `last:${parseCount(last, "--last", 1)}`,
-    ...{ keyFormat: "base64", valueFormat: "base64", timeoutMs: progressMs },
+    keyFormat: "base64",
+    valueFormat: "base64",
+    timeoutMs: progressMs,
   };
 }
 
@@ -268,7 +270,7 @@ class SearchRun {
 
   async #show(topic: string, matches: readonly Match[], page: SearchResponse) {
     const { scanned, remaining, failed } = page;
-    for (let [start, end] = [0, 1]; start < matches.length; end += 1) {
+    for (let start = 0, end = 1; start < matches.length; end += 1) {
       const { partition } = elementAt(matches, start);
       if (matches[end]?.partition === partition) continue;
       await this.line.printAbove(await this.#print(topic, partition, matches.slice(start, end)));

@@ -79,7 +79,8 @@ async function fetchOffsetRanges(
   const [starts, ends] = await Promise.all([at(Time.earliest), at(Time.latest)]);
   return new Map(
     ids.flatMap((id, index) => {
-      const [start, end] = [starts[index], ends[index]];
+      const start = starts[index];
+      const end = ends[index];
       return start && end ? [[key(id), { start: start.offset, end: end.offset }]] : [];
     }),
   );

@@ -38,7 +38,8 @@ async function describeLoss({ admin }: Client, { topic, partitions, before }: Se
   const [starts, ends] = await Promise.all([offsetsAt(Time.earliest), offsetsAt(Time.latest)]);
   const metadata = await admin.topic(topic);
   const logs = partitions.flatMap((partition, i) => {
-    const [start, end] = [starts[i]?.offset, ends[i]?.offset];
+    const start = starts[i]?.offset;
+    const end = ends[i]?.offset;
     return start === undefined || end === undefined ? [] : [{ partition, start, end }];
   });
   const sum = (counts: readonly number[]) => counts.reduce((total, each) => total + each, 0);

@@ -96,7 +96,11 @@ const consumeRules = {
   deadLetterTopic: topicName,
   onAssigned: callback,
   onRevoked: callback,
-  ...{ from: startAt, untilEnd, onOutOfRange, isolation, rack },
+  from: startAt,
+  untilEnd,
+  onOutOfRange,
+  isolation,
+  rack,
 };
 
 export abstract class Destination<T, Input> {

@@ -117,7 +117,11 @@ test("console: names sort by their numbers, and unknown values come last in both
 
 test("console: rates ignore a node that restarted", () => {
   const counters = (node: number, n: number) => ({
-    ...{ node, producedRecords: n, producedBytes: 10 * n, fetchedBytes: 0, produceCount: n },
+    node,
+    producedRecords: n,
+    producedBytes: 10 * n,
+    fetchedBytes: 0,
+    produceCount: n,
     produceLatency: [
       { ms: 2, count: 0 },
       { ms: 4, count: n },

@@ -72,7 +72,8 @@ export class AddressBudget extends Budget {
 
   /** Evicts the oldest claim of the largest owner, if that owner holds over `heldMin`. */
   #evictAbove(heldMin: number): boolean {
-    let [largest, heldMax] = ["", heldMin];
+    let largest = "";
+    let heldMax = heldMin;
     for (const owner of this.#claims.keys()) {
       // What is kept for privileged owners does not count against them.
       const kept = this.isPrivileged(owner) ? this.capacity * privilegedFraction : 0;

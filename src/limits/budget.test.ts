@@ -33,12 +33,10 @@ test("budget: reservations wait in order for each owner, and do not delay other 
   budget.onRoom = () => (signals += 1);
   const reserve = (name: string, amount: number) =>
     budget.reserve(name.charAt(0), amount, () => granted.push(name));
-  const [a1, a2, a3, a4] = [
-    reserve("a1", 1000),
-    reserve("a2", 500),
-    reserve("a3", 1),
-    reserve("a4", 1),
-  ];
+  const a1 = reserve("a1", 1000);
+  const a2 = reserve("a2", 500);
+  const a3 = reserve("a3", 1);
+  const a4 = reserve("a4", 1);
   const b1 = reserve("b1", 200);
   expect([a1, a2, a3, b1].map((each) => each.isGranted)).toEqual([true, false, false, true]);
   a3.release();
@@ -54,8 +52,10 @@ test("budget: reservations wait in order for each owner, and do not delay other 
 test("budget: an owner whose waiting work fills the pool still gets one reservation at a time", () => {
   const budget = new Budget(1600);
   budget.charge("a", 5000);
-  const [first, second] = [budget.reserve("a", 800, () => {}), budget.reserve("a", 800, () => {})];
-  const [other, tooMuch] = [budget.reserve("b", 800, () => {}), budget.reserve("c", 1, () => {})];
+  const first = budget.reserve("a", 800, () => {});
+  const second = budget.reserve("a", 800, () => {});
+  const other = budget.reserve("b", 800, () => {});
+  const tooMuch = budget.reserve("c", 1, () => {});
   expect([first, second, other, tooMuch].map((each) => each.isGranted)).toEqual([
     true,
     false,
@@ -91,7 +91,8 @@ test("pools: state lends half of what it does not use, and never takes another p
 test("budget: parked reservations stay charged, hold up no others, and are bounded", () => {
   const budget = new Budget(1600);
   budget.charge("a", 5000);
-  const [first, second] = [budget.reserve("a", 800, () => {}), budget.reserve("a", 800, () => {})];
+  const first = budget.reserve("a", 800, () => {});
+  const second = budget.reserve("a", 800, () => {});
   expect([first.park(), budget.used]).toEqual([true, 5800]);
   budget.grantWaiting();
   expect([second.isGranted, second.park()]).toEqual([true, false]);

@@ -9,7 +9,9 @@ function aclOf(principal: string, permission: Acl["permission"] = "Allow"): Acl 
 }
 
 test("mirror: an ACL that the destination rejects does not delay a revocation", async () => {
-  const [revoked, denied, rejected] = [aclOf("User:a"), aclOf("User:b", "Deny"), aclOf("User:c")];
+  const revoked = aclOf("User:a");
+  const denied = aclOf("User:b", "Deny");
+  const rejected = aclOf("User:c");
   const source = new Set([revoked, denied, rejected]);
   const destination = new Set<Acl>();
   const setOf = (cluster: unknown) => cluster as Set<Acl>;

@@ -81,7 +81,8 @@ class Check {
       this.#add("error", "topics", message);
     /** By topic that is still to be promoted. */
     const configs = new Map<string, readonly ConfigEntry[]>();
-    const [kind, destination] = ["promotion", this.#destination] as const;
+    const kind = "promotion" as const;
+    const destination = this.#destination;
     const clusters = { kind, source: this.#source, destination };
     const ownership = await findOwnership(clusters);
     const others: TopicMetadata[] = [];
@@ -295,7 +296,8 @@ class Check {
     const sizes = (await this.#source.admin.sizes()).filter(({ topic }) =>
       this.#replicas.has(topic),
     );
-    let [bytes, needed] = [0, 0];
+    let bytes = 0;
+    let needed = 0;
     for (const replicas of Map.groupBy(sizes, keyOf).values()) {
       const size = Math.max(...replicas.map((replica) => replica.bytes));
       bytes += size;

@@ -80,7 +80,8 @@ export async function compareRecords(
   await using originals = new BatchReader(source, id, range);
   await using copies = new BatchReader(destination, id, range);
   for (;;) {
-    const [original, copy] = [await originals.peek(), await copies.peek()];
+    const original = await originals.peek();
+    const copy = await copies.peek();
     if (original === undefined && copy === undefined) return null;
     if (onRecord === undefined && original && copy && hasSameRecords(original.batch, copy.batch)) {
       originals.skip();
@@ -131,7 +132,7 @@ function findDifference(
   isCompacted: boolean,
   onRecord?: OnRecord,
 ): string | null {
-  for (let [i, j] = [0, 0]; i < originals.length || j < copies.length;) {
+  for (let i = 0, j = 0; i < originals.length || j < copies.length;) {
     const offset = Math.min(originals[i]?.offset ?? Infinity, copies[j]?.offset ?? Infinity);
     const original = originals[i]?.offset === offset ? originals[i++] : undefined;
     const copy = copies[j]?.offset === offset ? copies[j++] : undefined;
@@ -173,9 +174,11 @@ export async function compareTails(
   if (tails.length === 0) return null;
   const [theirs, ours] = await Promise.all([readHashes(source), readHashes(destination)]);
   for (const tail of tails) {
-    const [originals, copies] = [theirs.get(keyOf(tail)), ours.get(keyOf(tail))];
+    const originals = theirs.get(keyOf(tail));
+    const copies = ours.get(keyOf(tail));
     for (const offset of [...(originals?.keys() ?? []), ...(copies?.keys() ?? [])]) {
-      const [original, copy] = [originals?.get(offset), copies?.get(offset)];
+      const original = originals?.get(offset);
+      const copy = copies?.get(offset);
       if (
         original !== copy &&
         !(tail.isCompacted && (original === undefined || copy === undefined))

@@ -93,7 +93,8 @@ function limitOf(configs: readonly ConfigEntry[], name: string) {
 export function findStricter(before: readonly ConfigEntry[], after: readonly ConfigEntry[]) {
   const isPyralog = after.some(({ name }) => name.startsWith("pyralog."));
   return after.flatMap(({ name, readOnly }) => {
-    const [was, is] = [limitOf(before, name), limitOf(after, name)];
+    const was = limitOf(before, name);
+    const is = limitOf(after, name);
     if (!(brokerLimits.some((each) => each.test(name)) && is.room < was.room)) return [];
     const remedy = readOnly
       ? `set ${isPyralog ? `kafka.${name.replaceAll(".", "_")}` : name}=${was.text} there, and restart`

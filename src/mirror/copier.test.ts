@@ -16,8 +16,13 @@ test("mirror: a batch that the source cannot serve stops its partition with a re
   const cluster = { network: { node: async () => connection, invalidate: () => {} } };
   const clusters = { source: cluster, destination: cluster } as unknown as Clusters;
   const topic = {
-    ...{ name: "t", sourceId: noTopicId, destinationId: noTopicId },
-    ...{ allowsGaps: false, isCompacted: false, tombstoneMs: 0, isFirstCopy: true },
+    name: "t",
+    sourceId: noTopicId,
+    destinationId: noTopicId,
+    allowsGaps: false,
+    isCompacted: false,
+    tombstoneMs: 0,
+    isFirstCopy: true,
   };
   const stop = new AbortController();
   const copy = new PartitionCopy(topic, 0, 0, () => stop.abort());

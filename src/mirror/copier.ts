@@ -276,6 +276,7 @@ function withSizeAdvice(error: unknown, appends: readonly Append[]): unknown {
 function partOf(copy: PartitionCopy) {
   const { topic, partition, attempt, epoch, sentTo, skipTo } = copy;
   const offset = Math.max(sentTo, skipTo);
-  const [topicId, requestedAt] = [copy.of.sourceId, Date.now()];
+  const topicId = copy.of.sourceId;
+  const requestedAt = Date.now();
   return { copy, attempt, topic, partition, topicId, offset, epoch, requestedAt };
 }

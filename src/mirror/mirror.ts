@@ -345,7 +345,8 @@ export class Mirror {
     );
     const ours = await destination.configs(names);
     await forEachConcurrently(topics, async (topic) => {
-      const [wanted, current] = [theirs.get(topic.name), ours.get(topic.name)];
+      const wanted = theirs.get(topic.name);
+      const current = ours.get(topic.name);
       if (wanted === undefined || current === undefined) return;
       if (valueOf(current, mirrorSourceConfig) === "") return;
       const overrides = overridesFor(topic.name, this.#options.configs);

@@ -204,7 +204,8 @@ async function describeLogs(
   const sized = queries.filter(({ bytesMax }) => bytesMax < Infinity);
   const sizes = await findSizes(source, [...Map.groupBy(sized, ({ topic }) => topic).keys()]);
   const logs = queries.map((query, i) => {
-    const [{ start, end }, { offset }] = [elementAt(ranges, i), elementAt(retained, i)];
+    const { start, end } = elementAt(ranges, i);
+    const { offset } = elementAt(retained, i);
     const expiredTo = query.timestamp === 0 ? start : offset < 0 ? end : offset;
     const isLarge = start < end && (sizes.get(keyOf(query)) ?? Infinity) > query.bytesMax;
     const exceeded = [

@@ -67,7 +67,8 @@ async function readPromotions(destination: Cluster) {
   const configs = await destination.atAnyNode((node) =>
     describeConfigsOfTopics(node, names, [mirrorSourceConfig, mirrorPromotionConfig], () => {}),
   );
-  const [current, mirrored] = [new Map(stored), new Set<string>()];
+  const current = new Map(stored);
+  const mirrored = new Set<string>();
   for (const [name, entries] of configs) {
     const text = valueOf(entries, mirrorPromotionConfig);
     if (valueOf(entries, mirrorSourceConfig) !== "") mirrored.add(name);

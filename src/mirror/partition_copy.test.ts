@@ -10,8 +10,13 @@ afterEach(() => setSystemTime());
 /** An empty copy at minute 0. The source keeps tombstones for an hour. */
 function createCopy(isCompacted = true): PartitionCopy {
   const topic = {
-    ...{ name: "t", sourceId: noTopicId, destinationId: noTopicId },
-    ...{ allowsGaps: false, isCompacted, tombstoneMs: 60 * minuteMs, isFirstCopy: false },
+    name: "t",
+    sourceId: noTopicId,
+    destinationId: noTopicId,
+    allowsGaps: false,
+    isCompacted,
+    tombstoneMs: 60 * minuteMs,
+    isFirstCopy: false,
   };
   const copy = new PartitionCopy(topic, 0, timeOf(0), () => {});
   [copy.state, copy.end] = ["copying", 0];

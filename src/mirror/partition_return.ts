@@ -131,7 +131,9 @@ export class PartitionReturn implements PartitionId {
 
   async copy(onCopied: (records: number) => void): Promise<void> {
     const room = Math.min(batchBytesTarget, this.#setup.batchBytesMax) - batchHeaderBytes;
-    let [records, bytes, isCompressed] = [new Array<ConsumedRecord>(), 0, false];
+    let records = new Array<ConsumedRecord>();
+    let bytes = 0;
+    let isCompressed = false;
     const flush = async (): Promise<void> => {
       if (records.length === 0) return;
       await this.#send(records, isCompressed);
@@ -156,7 +158,8 @@ export class PartitionReturn implements PartitionId {
     const { source, destination } = this.#clusters;
     const { topic, partition } = this;
     if (this.#producerId < 0) this.#producerId = await this.#createProducer();
-    const [producerId, sequence] = [this.#producerId, this.#sequence];
+    const producerId = this.#producerId;
+    const sequence = this.#sequence;
     const from: Pair = [this.#next, this.sourceEnd];
     const to: Pair = [elementAt(records, records.length - 1).offset + 1, from[1] + records.length];
     for (const position of this.#positions.filter((each) => each >= from[0] && each < to[0]))

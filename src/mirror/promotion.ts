@@ -154,11 +154,9 @@ async function findUncopied(
 ): Promise<string | null> {
   const [originals, copies] = await Promise.all([source.ranges(ids), destination.ranges(ids)]);
   for (const [i, id] of ids.entries()) {
-    const [original, copy, end] = [
-      elementAt(originals, i),
-      elementAt(copies, i),
-      elementAt(ends, i),
-    ];
+    const original = elementAt(originals, i);
+    const copy = elementAt(copies, i);
+    const end = elementAt(ends, i);
     if (original.end < end)
       return `${keyOf(id)} has an open transaction in the source, from offset ${original.end}`;
     if (copy.end !== end || copy.start < original.start)

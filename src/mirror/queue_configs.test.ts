@@ -2,7 +2,8 @@ import { expect, test } from "bun:test";
 import type { ConfigEntry } from "../admin/admin.ts";
 import { isHeldAgainst, queueConfigChanges } from "./queue_configs.ts";
 
-const [holds, defaults] = ["pyralog.queue.holds", "pyralog.mirror.defaults"];
+const holds = "pyralog.queue.holds";
+const defaults = "pyralog.mirror.defaults";
 const all = () => true;
 
 /** A topic of Pyralog with these configs of its own, and otherwise the given defaults. */
@@ -20,10 +21,8 @@ function topic(own: Record<string, string>, inherited: Record<string, string> = 
 }
 
 test("mirror: the source decides about the holds of selected groups, and others keep theirs", () => {
-  const [source, destination] = [
-    topic({ [holds]: "new,left%2C:first-use" }),
-    topic({ [holds]: "gone,moved" }),
-  ];
+  const source = topic({ [holds]: "new,left%2C:first-use" });
+  const destination = topic({ [holds]: "gone,moved" });
   expect(
     queueConfigChanges(source, destination, (group) => ["new", "gone"].includes(group)),
   ).toEqual([{ [holds]: "left%2C:first-use,moved,new" }]);
@@ -31,7 +30,8 @@ test("mirror: the source decides about the holds of selected groups, and others 
 });
 
 test("mirror: Kafka neither gets nor removes a hold", () => {
-  const [kafka, pyralog] = [topic({}, {}), topic({ [holds]: "g" })];
+  const kafka = topic({}, {});
+  const pyralog = topic({ [holds]: "g" });
   expect([
     queueConfigChanges(kafka, pyralog, all),
     queueConfigChanges(pyralog, kafka, all),
@@ -40,10 +40,8 @@ test("mirror: Kafka neither gets nor removes a hold", () => {
 
 test("mirror: only a limit that is a default in the source is marked as one", () => {
   const changes = { "retention.ms": "1000" };
-  const [other, marked] = [
-    topic({}, { [holds]: "", "retention.ms": "5" }),
-    { [defaults]: "retention.ms:1000" },
-  ];
+  const other = topic({}, { [holds]: "", "retention.ms": "5" });
+  const marked = { [defaults]: "retention.ms:1000" };
   expect([
     queueConfigChanges(topic({}), other, all, { changes }),
     // An earlier mirror has set the value, or the source is itself a copy.

@@ -86,7 +86,8 @@ export async function copyQueueConfigs(
   owned: Selector,
   log: Log,
 ): Promise<string | null> {
-  const [theirs, ours] = [await source.configs(topics), await destination.configs(topics)];
+  const theirs = await source.configs(topics);
+  const ours = await destination.configs(topics);
   const errors: string[] = [];
   await forEachConcurrently(topics, async (topic) => {
     const wanted = theirs.get(topic) ?? [];

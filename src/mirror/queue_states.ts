@@ -81,7 +81,8 @@ async function copyOnce(
     true,
   );
   const remaining = partitions.map(({ ranges, baseOffset }, i) => {
-    const [id, expectedVersion] = [elementAt(ids, i), elementAt(current, i).version];
+    const id = elementAt(ids, i);
+    const expectedVersion = elementAt(current, i).version;
     const known = copied.get(keyOf(id));
     const knownVersion = known?.destination === expectedVersion ? known.source : "";
     return { ...id, ranges, baseOffset, expectedVersion, knownVersion };

@@ -217,7 +217,8 @@ async function planRollback(
   const recorded = await destination.promotions(names);
   await adoptDelayTopics(source, names, recorded);
   const theirs = await source.topics(selects);
-  const [limits, configs] = [await source.configs(names), await destination.configs(names)];
+  const limits = await source.configs(names);
+  const configs = await destination.configs(names);
   const commits = await destination.network.atCoordinator(rollbackGroup, (node) =>
     fetchCommits(node, rollbackGroup),
   );
@@ -225,7 +226,8 @@ async function planRollback(
   const promotions = new Map<string, Promotion>();
   const partitions: PartitionReturn[] = [];
   for (const [name, topic] of topics) {
-    const [promotion, original] = [recorded.get(name), theirs.topics.get(name)];
+    const promotion = recorded.get(name);
+    const original = theirs.topics.get(name);
     if (promotion?.source !== `${theirs.id}/${original?.topicId}`)
       return `${name} was not promoted from a topic that the source has; use --exclude, and move it with "pyralog export" and "pyralog import"`;
     const ids = partitionsOf(topic);

@@ -93,8 +93,14 @@ const atEnd = fieldOf("atEnd");
 const name = fieldOf("name");
 const delayed = fieldOf("delayed");
 
-const [quote, comma, colon, lowerN] = [0x22, 0x2c, 0x3a, 0x6e];
-const [openBracket, closeBracket, openBrace, closeBrace] = [0x5b, 0x5d, 0x7b, 0x7d];
+const quote = 0x22;
+const comma = 0x2c;
+const colon = 0x3a;
+const lowerN = 0x6e;
+const openBracket = 0x5b;
+const closeBracket = 0x5d;
+const openBrace = 0x7b;
+const closeBrace = 0x7d;
 const guidChars = 36;
 const partitionMax = 2 ** 31 - 1;
 /** JSON.parse explains a syntax error best, but its values can take many times the size of the text. */
@@ -105,7 +111,8 @@ const { utf8Slice } = Buffer.prototype as { utf8Slice: (start: number, end: numb
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 
 // Parsing is synchronous, so all parsers share these.
-const [ofRecord, ofHeader] = [new Fields(), new Fields()];
+const ofRecord = new Fields();
+const ofHeader = new Fields();
 
 /** Adds the records of a body: one record, or `{ "records": [...] }`. Throws a `RecordError`. */
 export function parseJsonBody(json: Uint8Array, into: RecordList, options: JsonOptions = {}): void {
@@ -442,7 +449,8 @@ class Parser {
   }
 
   #writeHeaders(start: number, type: ValueType | null): void {
-    const [json, fields] = [this.#json, ofHeader];
+    const json = this.#json;
+    const fields = ofHeader;
     const addedCount = type === null ? 0 : valueTypeHeaderCount;
     const headersMax = this.#options.isExport === true ? Infinity : jsonHeadersMax - addedCount;
     if (json[start] !== openBracket) this.#fail(headers, "is invalid. Expected array");
@@ -471,7 +479,8 @@ class Parser {
     }
     if (type !== null) this.#writeTypeHeaders(type);
     count += addedCount;
-    const [end, extraBytes] = [out.position, varintBytes(count) - 1];
+    const end = out.position;
+    const extraBytes = varintBytes(count) - 1;
     if (extraBytes > 0)
       out.reserve(extraBytes).copyWithin(countAt + 1 + extraBytes, countAt + 1, end);
     out.position = countAt;
@@ -487,7 +496,8 @@ class Parser {
         -1,
         this.#options.isExport === true ? Number.MAX_SAFE_INTEGER : timeMsMax,
       );
-    const [start, end] = [ofRecord.start(timestamp), ofRecord.end(timestamp)];
+    const start = ofRecord.start(timestamp);
+    const end = ofRecord.end(timestamp);
     const ms = parseTimeAt(this.#json, start + 1, end - 1, () => this.#stringAt(start, end));
     return typeof ms === "number" ? ms : this.#fail(timestamp, ms);
   }

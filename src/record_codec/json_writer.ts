@@ -42,7 +42,9 @@ const longFieldBytes = 1024;
 
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
-const [space, quote, backslash] = [0x20, 0x22, 0x5c];
+const space = 0x20;
+const quote = 0x22;
+const backslash = 0x5c;
 /** By byte: what JSON.stringify writes in its place, if anything. */
 const escapes = Array.from({ length: backslash + 1 }, (_, code) =>
   JSON.stringify(String.fromCharCode(code)).slice(1, -1),
@@ -213,7 +215,8 @@ export class JsonWriter extends ByteWriter {
 
   #hasManyControls(): boolean {
     const headers = this.#headers.map(({ value }) => new Field().set(value));
-    let [size, count] = [0, 0];
+    let size = 0;
+    let count = 0;
     for (const field of [this.#key, this.#value, ...headers]) {
       size += field.end - field.start;
       count += field.controlCount;

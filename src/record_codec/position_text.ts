@@ -28,7 +28,8 @@ export class PositionText {
 
   advance(partition: number, offset: number): void {
     if (partition !== this.#partition) this.#select(partition);
-    const [bytes, digits] = [this.#bytes, String(offset)];
+    const bytes = this.#bytes;
+    const digits = String(offset);
     const digitsEnd = this.#digitsStart + digits.length;
     if (digitsEnd !== this.#digitsEnd) {
       bytes.copyWithin(digitsEnd, this.#digitsEnd, this.#end);

@@ -24,7 +24,8 @@ export function encodeProtobufPage(
     writer.tag(1, LengthDelimited).fork();
     writer.tag(1, Varint).int32(partition).tag(2, Varint).int64(offset);
     if (isRepresentable(timestamp)) {
-      const [seconds, nanos] = [Math.floor(timestamp / 1000), (timestamp % 1000) * 1e6];
+      const seconds = Math.floor(timestamp / 1000);
+      const nanos = (timestamp % 1000) * 1e6;
       writer.tag(3, LengthDelimited).fork();
       writer.tag(1, Varint).int64(seconds).tag(2, Varint).int32(nanos).join();
     }

@@ -79,7 +79,8 @@ const record = fc
 function batchOf(...lists: RecordList[]): Uint8Array {
   const selections = lists.map((records) => ({ records, indexes: [...records.partitions.keys()] }));
   const base = lists[0]?.timestamps[0] ?? 0;
-  let [size, count] = [batchHeaderBytes, 0];
+  let size = batchHeaderBytes;
+  let count = 0;
   for (const { records, indexes } of selections)
     for (const index of indexes) size += records.sizeInBatch(index, base, count++);
   const out = new ByteWriter(size);
@@ -93,7 +94,9 @@ test("codec: a list, lines and objects give the batch that a Kafka producer woul
     // With a further field, the parser starts over after the last record.
     const tail = hasNext ? ',"next":"0:1"' : "";
     const body = Buffer.from(`{"records":[${all.map(({ json }) => json).join()}]${tail}}`);
-    const [list, lines, objects] = [new RecordList(body), new RecordList(), new RecordList()];
+    const list = new RecordList(body);
+    const lines = new RecordList();
+    const objects = new RecordList();
     parseJsonBody(body, list);
     const invalid = Buffer.from('{"key":"\\n","value":"v","partition":-1}');
     for (const { json, stored } of all) {

@@ -96,7 +96,8 @@ export function encodeChange(change: Change): LogRecord {
 
 const oneOf = <T extends string>(values: readonly T[]) =>
   Type.Union(values.map((value) => Type.Literal(value)));
-const [text, integer] = [Type.String(), Type.Integer({ minimum: 0 })];
+const text = Type.String();
+const integer = Type.Integer({ minimum: 0 });
 const keySchema = Type.Object({
   keytype: text,
   subject: Type.Optional(text),

@@ -190,7 +190,8 @@ function split(pattern: string): readonly [string, string] | null {
   for (const { 0: token, index } of pattern.matchAll(tokens)) {
     if (token === "|") group.bars.push({ at: index, flags: group.flags });
     else if (token === ")") {
-      const [inner, parent] = [close(group, index), parents.pop()];
+      const inner = close(group, index);
+      const parent = parents.pop();
       if (parent === undefined) return null;
       group = parent;
       repetition.lastIndex = index + 1;

@@ -40,7 +40,9 @@ const durationTerm =
  */
 export function msOf(text: string): number | null {
   const trimmed = text.trim();
-  let [ms, end, previousUnit] = [0, 0, Infinity];
+  let ms = 0;
+  let end = 0;
+  let previousUnit = Infinity;
   for (const [term, digits, name, hours, minutes, seconds] of trimmed.matchAll(durationTerm)) {
     const unit = msPerUnit.get(name?.replace(/(?<=.{3})s$/, "") ?? "h");
     // In "1m2d", the first unit would mean a month.
@@ -93,7 +95,8 @@ export function roughDuration(ms: number): string {
 
 /** Such as "1d12h" or "1s500ms", which `msOf` reads. */
 export function exactDuration(ms: number): string {
-  let [text, rest] = ["", ms];
+  let text = "";
+  let rest = ms;
   for (const name of ["d", "h", "m", "s", "ms"]) {
     const unit = msPerUnit.get(name) ?? 1;
     if (rest >= unit) text += `${Math.floor(rest / unit)}${name}`;

@@ -53,7 +53,8 @@ export class KeyFilter {
   apply(batches: Uint8Array, hints?: KeyHints): Uint8Array {
     const view = viewOf(batches);
     const kept: Uint8Array[] = [];
-    let [at, droppedAt] = [0, -1];
+    let at = 0;
+    let droppedAt = -1;
     while (at + batchHeaderBytes <= batches.length && this.#recordsLeft > 0) {
       const end = at + batchBytes(view, at);
       if (end > batches.length) break;

@@ -69,7 +69,8 @@ export function convertBatches(
   const view = viewOf(records);
   const filter = new BatchFilter(fetched.abortedTransactions);
   const batches: Uint8Array[] = [];
-  let [end, epoch] = [position, -1];
+  let end = position;
+  let epoch = -1;
   let error: string | null = null;
   let covered = position;
   for (let at = 0; at + 16 < records.length; at += batchBytes(view, at)) {
@@ -78,7 +79,8 @@ export function convertBatches(
       error = "has a message format older than Kafka 0.11, which cannot be mirrored";
     else if (batchBytes(view, at) < batchHeaderBytes) error = "is corrupt in the source";
     if (error !== null || batch.length < batchBytes(view, at)) break;
-    const [base, next] = [batchBaseOffset(view, at), batchEndOffset(view, at)];
+    const base = batchBaseOffset(view, at);
+    const next = batchEndOffset(view, at);
     const hasRecords = filter.accept(view, at) && batchRecordsCount(view, at) > 0;
     // The destination never sees the other batches, so it cannot check them.
     if (!(next > base) || (!hasRecords && !hasValidCrc(batch, viewOf(batch), crc32c)))

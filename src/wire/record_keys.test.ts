@@ -20,7 +20,8 @@ test("record keys: a digest never changes, because queues and versions store it"
 });
 
 test("record keys: each record has its key's digest and its offset", () => {
-  const [a, empty] = [digestOfKey(Buffer.from("a")), digestOfKey(new Uint8Array(0))];
+  const a = digestOfKey(Buffer.from("a"));
+  const empty = digestOfKey(new Uint8Array(0));
   expect(keyDigestsOf(batchOf(["a", null, "", "a"], { baseOffset: 7 }))).toEqual({
     digests: Float64Array.of(a, noKeyDigest, empty, a),
     offsets: Float64Array.of(7, 8, 9, 10),

@@ -115,7 +115,8 @@ export class BatchBuilder {
   /** Returns the complete batch in a new buffer. Call `reset` to reuse the builder. */
   finish(options: BatchOptions = {}, checksum?: Checksum): Uint8Array<ArrayBuffer> {
     const bytes = this.bytes.slice(0, this.position);
-    const [baseTimestamp, maxTimestamp] = [this.#baseTimestamp, this.#maxTimestamp];
+    const baseTimestamp = this.#baseTimestamp;
+    const maxTimestamp = this.#maxTimestamp;
     sealBatch(bytes, { count: this.count, baseTimestamp, maxTimestamp }, options, checksum);
     return bytes;
   }

@@ -71,7 +71,8 @@ export class Writer {
 
   /** Inserts the holes' bytes, growing at most once. */
   fillHoles(): void {
-    let [end, shift] = [this.position, this.holeBytes];
+    let end = this.position;
+    let shift = this.holeBytes;
     this.reserve(end, shift);
     this.position += shift;
     for (const { position, source } of this.holes?.toReversed() ?? []) {

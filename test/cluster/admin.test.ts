@@ -78,7 +78,8 @@ test("cluster: a partition is reassigned to a new leader under load", async () =
   // Replace the leader with the spare node, which becomes the preferred leader.
   const replicas = [spare, ...before.replicas.filter((id) => id !== before.leader)];
   const moving = requestAt(1, apis.AlterPartitionReassignments, {
-    ...{ timeoutMs: 10_000, allowReplicationFactorChange: false },
+    timeoutMs: 10_000,
+    allowReplicationFactorChange: false,
     topics: [{ name: topic, partitions: [{ partitionIndex: partition, replicas }] }],
   });
   await send(2000);
@@ -112,7 +113,8 @@ test.each([...copysetStrategies])(
   async (strategy) => {
     const name = `explained-${strategy}`;
     await client.admin.createTopic({
-      ...{ name, partitions: 1 },
+      name,
+      partitions: 1,
       configs: { "pyralog.copyset.strategy": strategy },
     });
     const producer = client.producer({ lingerMs: 0 });
@@ -246,12 +248,10 @@ test("cluster: every node describes the same quorum, and a dead node can be unre
   await tool(controller, "cluster", "drain", String(dead));
   await until("the node is unregistered", async () => (await unregister()) === 0);
   const { brokers } = await requestAt(controller, apis.DescribeCluster, {
-    ...{
-      includeClusterAuthorizedOperations: false,
-      endpointType: 1,
-      includeFencedBrokers: true,
-      includeHttpUrl: false,
-    },
+    includeClusterAuthorizedOperations: false,
+    endpointType: 1,
+    includeFencedBrokers: true,
+    includeHttpUrl: false,
   });
   expect(brokers.map(({ brokerId }) => brokerId).sort()).toEqual(
     ids.filter((id) => id !== dead).map(nodeId),

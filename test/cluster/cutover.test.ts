@@ -46,7 +46,8 @@ async function start(kafka = {}) {
   });
   stack.defer(() => http.server.dispose());
   const options = { bootstrap: [http.server.address] };
-  const [client, cluster] = [stack.use(new Client(options)), stack.use(new Cluster(options))];
+  const client = stack.use(new Client(options));
+  const cluster = stack.use(new Cluster(options));
   return { ...http, client, cluster, admin: client.admin };
 }
 
@@ -114,8 +115,18 @@ beforeAll(async () => {
     start({ "log.retention.hours": 200 }),
   ]);
   const topics: Record<string, Record<string, string>> = {
-    ...{ jobs: {}, moved: {}, typed: {}, stray: {}, large: {}, __named: {} },
-    ...{ first: {}, second: {}, reset: {}, live: {}, back: {}, mixed: {} },
+    jobs: {},
+    moved: {},
+    typed: {},
+    stray: {},
+    large: {},
+    __named: {},
+    first: {},
+    second: {},
+    reset: {},
+    live: {},
+    back: {},
+    mixed: {},
     "dlq.jobs": { "errors.deadletterqueue.group.enable": "true" },
     "retention.ms": { "retention.ms": "3600000" },
     "retention.bytes": { "retention.bytes": "1000" },
@@ -171,7 +182,8 @@ test("cutover: a share group keeps its start offset, its configs and its dead-le
 
 test("cutover: a promotion warns about finished jobs only if it cannot copy a queue whole", async () => {
   const move = { source: old.cluster, destination: next.cluster, kind: "promotion" } as const;
-  const [topics, configs] = [[await old.admin.topic("jobs")], await next.cluster.configs(["jobs"])];
+  const topics = [await old.admin.topic("jobs")];
+  const configs = await next.cluster.configs(["jobs"]);
   const offsets = [{ topic: "jobs", partition: 0, offset: 1, metadata: "" }];
   const groups = [{ group: "workers", type: "share", state: "", protocol: "", offsets }];
   expect(await findObstacles(move, topics, configs, groups)).toEqual([]);
@@ -271,8 +283,14 @@ test("cutover: skipped offsets end in a marker", async () => {
 
 test("cutover: the source has no say in the ACLs of a promoted topic and of its users", async () => {
   const acl = (user: string, resourceName: string, fields: Partial<Acl> = {}): Acl => ({
-    ...{ resourceType: "Topic", resourceName, patternType: "Literal", principal: `User:${user}` },
-    ...{ host: "*", operation: "Read", permission: "Allow", ...fields },
+    resourceType: "Topic",
+    resourceName,
+    patternType: "Literal",
+    principal: `User:${user}`,
+    host: "*",
+    operation: "Read",
+    permission: "Allow",
+    ...fields,
   });
   const kept = [
     acl("shop", "moved"),
@@ -395,14 +413,14 @@ test("cutover: a rollback that fails before and after each append moves every re
     throw new Error("interrupted");
   });
   const options = {
-    ...{ topics: (name: string) => name === topic, groups: () => true, allowsGaps: () => false },
-    ...{
-      ignoresMembers: false,
-      ignoresStrays: false,
-      copySchemas: async () => {},
-      onProgress() {},
-      log() {},
-    },
+    topics: (name: string) => name === topic,
+    groups: () => true,
+    allowsGaps: () => false,
+    ignoresMembers: false,
+    ignoresStrays: false,
+    copySchemas: async () => {},
+    onProgress() {},
+    log() {},
   };
   const run = () =>
     rollBack({ source: old.cluster, destination: next.cluster }, options).catch(String);

@@ -249,7 +249,8 @@ test("recover: empty nodes restore the replication factors, after which the surv
 });
 
 test("recover: backups are merged, despite a corrupt batch and lost chunks", async () => {
-  const [second, third] = [join(backups, "2"), join(backups, "3")];
+  const second = join(backups, "2");
+  const third = join(backups, "3");
   const expected = [...new Set([...recordsIn(second), ...recordsIn(third)])].sort();
   expect(expected.length).toBe(12 * recordCount);
   for (const [dataDir, offset] of [

@@ -127,7 +127,8 @@ test("cluster: a request to a frozen leader is retried on the new leader", async
 
 test("cluster: without a quorum, a read gets 503 and an appended write gets 504", async () => {
   // Not partition 1: its leadership may still be returning to the node that was just frozen.
-  const [alone, remote] = [await leaderOf(0), await leaderOf(2)];
+  const alone = await leaderOf(0);
+  const remote = await leaderOf(2);
   expect(remote).not.toBe(alone);
   const others = ids.filter((id) => id !== alone);
   const [, base = ""] = /HTTP\s+(http:\S+)/.exec(cluster.server(alone).log()) ?? [];

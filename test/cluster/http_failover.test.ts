@@ -15,7 +15,9 @@ let cluster: Cluster;
 let client: Client;
 let base: string;
 /** The node that receives the requests, the first leader and the second leader. */
-let [entryNode, first, next] = [0, 0, 0];
+let entryNode = 0;
+let first = 0;
+let next = 0;
 
 beforeAll(async () => {
   cluster = await Cluster.start(3, { node: { "server.http_addr": "127.0.0.1:0" } });

@@ -71,7 +71,8 @@ test("cluster: every node sees a topic change as soon as it is acknowledged", as
   const client = async (id: number): Promise<void> => {
     for (let i = 0; i < 10; i += 1) {
       const name = `session-${id}-${i}`;
-      const [own, other] = [`${topicsAt(i)}/${name}`, `${topicsAt(i + 1)}/${name}`];
+      const own = `${topicsAt(i)}/${name}`;
+      const other = `${topicsAt(i + 1)}/${name}`;
       const probe = async (partition: number) =>
         (await fetch(`${other}/offsets?from=offset:0&partition=${partition}`)).status;
       await send(topicsAt(i), "POST", { name, partitions: 1 });

@@ -47,7 +47,8 @@ test("cluster: each cause of lag is named, and a healthy group gets no warning",
   await admin.quotas.alter({ clientId: "throttled-1" }, { consumer_byte_rate: 10_000 });
   const folder = scratchDir("lag");
   cleanup.defer(() => removeScratchDir(folder));
-  const [python, env] = [needTool("python3", "python3"), { PYTHONPATH: pythonPath() }];
+  const python = needTool("python3", "python3");
+  const env = { PYTHONPATH: pythonPath() };
   const command = [python, join(import.meta.dir, "lag_scenarios.py"), bootstrap.join()];
   const clients = new Child({ command, env, logPath: join(folder, "clients.log") });
   cleanup.defer(() => clients.kill("SIGKILL"));

@@ -266,7 +266,10 @@ test.each([
       name,
       sourceId: (await original.network.topic(name)).topicId,
       destinationId: (await standby.network.topic(name)).topicId,
-      ...{ allowsGaps, isCompacted: true, tombstoneMs: 86_400_000, isFirstCopy: true },
+      allowsGaps,
+      isCompacted: true,
+      tombstoneMs: 86_400_000,
+      isFirstCopy: true,
     };
     const lines: string[] = [];
     const copy = new PartitionCopy(topic, 0, 0, (line) => lines.push(line));
@@ -488,7 +491,10 @@ test("mirror: the failing partitions of one topic do not keep another topic from
     name: "turns",
     sourceId: (await original.network.topic("turns")).topicId,
     destinationId: (await standby.network.topic("turns")).topicId,
-    ...{ allowsGaps: false, isCompacted: false, tombstoneMs: 0, isFirstCopy: true },
+    allowsGaps: false,
+    isCompacted: false,
+    tombstoneMs: 0,
+    isFirstCopy: true,
   };
   const failing = Array.from(
     { length: 8000 },
@@ -556,7 +562,9 @@ test("mirror: a consumer decompresses one batch at a time, and stops at a corrup
 test("mirror: a comparison decompresses only the batches that differ", async () => {
   await using original = new Cluster({ bootstrap: [from.server.address] });
   await using standby = new Cluster({ bootstrap: [to.server.address] });
-  const [a, b, c] = [Buffer.of(1), Buffer.of(2), Buffer.of(3)];
+  const a = Buffer.of(1);
+  const b = Buffer.of(2);
+  const c = Buffer.of(3);
   await createWithBatches(original, "compared", [undecodable(), batchOf(a, b, c), batchOf(a)]);
   await createWithBatches(standby, "compared", [undecodable(), batchOf(a), batchOf(b, c, c)]);
   const compare = (end: number) =>
@@ -575,15 +583,19 @@ test.each(["the same", "different"])(
   async (kind) => {
     await using original = new Cluster({ bootstrap: [from.server.address] });
     await using standby = new Cluster({ bootstrap: [to.server.address] });
-    const [topic, size, count] = [`held-${kind.length}`, 2_200_000, 12];
+    const topic = `held-${kind.length}`;
+    const size = 2_200_000;
+    const count = 12;
     const valueOf = (isOther: boolean) => new Uint8Array(size).fill(isOther ? 1 : 0);
     await createWithBatches(original, topic, [batchOf(valueOf(false))]);
     await createWithBatches(standby, topic, [batchOf(valueOf(kind === "different"))]);
     const heldBytes = () => (Bun.gc(true), process.memoryUsage().external);
-    const [before, describe] = [heldBytes(), standby.network.topic.bind(standby.network)];
+    const before = heldBytes();
+    const describe = standby.network.topic.bind(standby.network);
     // The destination responds to no comparison until all have read the source.
     const allWaiting = Promise.withResolvers<void>();
-    let [calls, peak] = [0, 0];
+    let calls = 0;
+    let peak = 0;
     spyOn(standby.network, "topic").mockImplementation(async (...args) => {
       calls += 1;
       if (calls % count === 0) peak = Math.max(peak, heldBytes() - before);
@@ -611,8 +623,16 @@ test("mirror: reports beyond one OffsetCommit are all committed, although a topi
     node.call("CreateTopics", { topics, timeoutMs: 10_000, validateOnly: false }),
   );
   const report = {
-    ...{ reportedAt: 1, syncedAt: 1, offsets: 0, lag: 0, remainingMs: null, stoppedPartitions: 0 },
-    ...{ isFirstCopy: false, isSkipped: false, isWarning: false, error: "x".repeat(3800) },
+    reportedAt: 1,
+    syncedAt: 1,
+    offsets: 0,
+    lag: 0,
+    remainingMs: null,
+    stoppedPartitions: 0,
+    isFirstCopy: false,
+    isSkipped: false,
+    isWarning: false,
+    error: "x".repeat(3800),
   };
   await standby.admin.deleteTopic("reported-0");
   await standby.commitReports(
@@ -645,7 +665,8 @@ test("mirror: a topic that is slow to create does not delay the others", async (
   }
   await using theirs = new Cluster({ bootstrap: [from.server.address] });
   await using ours = new Cluster({ bootstrap: [to.server.address] });
-  const [held, stop] = [Promise.withResolvers<void>(), new AbortController()];
+  const held = Promise.withResolvers<void>();
+  const stop = new AbortController();
   const createTopic = ours.admin.createTopic.bind(ours.admin);
   spyOn(ours.admin, "createTopic").mockImplementation(async (topic) => {
     if (topic.name === "creation.slow") await held.promise;

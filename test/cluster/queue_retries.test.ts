@@ -56,8 +56,10 @@ async function startLoad(name: string, settings: { orderBy?: "key" }) {
     const { body } = await post(1, name, "receive", { topic: name, maxRecords: 3, waitMs: 5000 });
     receipts.push(...body.records.map(({ receipt }: { receipt: string }) => receipt));
   }
-  const [runs, errors]: [string[], string[]] = [[], []];
-  const [stopping, slow] = [new AbortController(), Promise.withResolvers<void>()];
+  const runs: string[] = [];
+  const errors: string[] = [];
+  const stopping = new AbortController();
+  const slow = Promise.withResolvers<void>();
   const handle = async ({ value, attempt }: Received<string>) => {
     runs.push(`${value}#${attempt}`);
     await (value.startsWith("slow") ? slow.promise : Bun.sleep(100));

@@ -40,7 +40,8 @@ test(
     });
     const partitionIndex = 0 as PartitionIndex; // proof: the first
     const { responses } = await connection.request(apis.AlterPartitionReassignments, 0, {
-      ...{ timeoutMs: 10_000, allowReplicationFactorChange: true },
+      timeoutMs: 10_000,
+      allowReplicationFactorChange: true,
       topics: [{ name: "reassigned", partitions: [{ partitionIndex, replicas }] }],
     });
     expect(responses[0]?.partitions[0]?.errorCode).toBe(0);

@@ -60,7 +60,8 @@ async function write(server: Server, ...keys: string[]): Promise<string[]> {
 }
 
 test("recover: a secured survivor that lags uses the bucket, or else its older chunks", async () => {
-  const [bucket, old] = [scratchDir("bucket"), scratchDir("old")];
+  const bucket = scratchDir("bucket");
+  const old = scratchDir("old");
   const shared = { "server.node_id": 1, "storage.remote.url": `file://${bucket}` };
   const server = await Server.start({
     node: {
@@ -147,7 +148,8 @@ function hashFiles(path: string): string[] {
 }
 
 test("recover: a replica alone returns the committed batches that a seal left out", async () => {
-  const [early, kept] = [scratchDir("early"), scratchDir("kept")];
+  const early = scratchDir("early");
+  const kept = scratchDir("kept");
   const node = { "server.node_id": 1, "kafka.log_cleaner_backoff_ms": 50, ...saslSettings };
   const server = await Server.start({ node });
   const reported = ["reported", "compacted", "trimmed"];

@@ -203,7 +203,8 @@ test("migration: the guide moves applications from Kafka in two stages, and goes
   await using stack = new AsyncDisposableStack();
   const guide = stack.adopt(new Guide(), ({ folder }) => removeScratchDir(folder));
   const { cluster, old, next, registry, shop } = await startServers(guide, stack);
-  const [kafka, pyralog] = [old.client, next.client];
+  const kafka = old.client;
+  const pyralog = next.client;
   const apps = new Applications(guide.folder);
   const inputs = ["input", "numbers", "jobs"];
   await apps.feed(old, ...inputs);

@@ -9,14 +9,12 @@ import { shrink } from "./shrink.ts";
 
 const seed = 0x72657173;
 const emptyStep = {
-  ...{
-    connection: 0,
-    window: 0,
-    tickMs: 0,
-    expiresTimeouts: false,
-    disconnect: false,
-    mutated: true,
-  },
+  connection: 0,
+  window: 0,
+  tickMs: 0,
+  expiresTimeouts: false,
+  disconnect: false,
+  mutated: true,
   chunks: [],
 } satisfies Step;
 

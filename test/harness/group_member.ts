@@ -9,7 +9,8 @@ export async function joinGroup(
   topic: string,
 ): Promise<AsyncDisposable> {
   const stopping = new AbortController();
-  const [assigned, leaving] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+  const assigned = Promise.withResolvers<void>();
+  const leaving = Promise.withResolvers<void>();
   const done = client.topic(topic).consume(group, () => {}, {
     signal: stopping.signal,
     onAssigned: () => (assigned.resolve(), leaving.promise),

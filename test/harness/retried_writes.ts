@@ -37,7 +37,8 @@ export class RetriedWrites {
 
   /** Makes one attempt of a new write, or of a recent one, whatever has become of that. */
   async step(): Promise<void> {
-    const [random, writes] = [this.#random, this.#writes];
+    const random = this.#random;
+    const writes = this.#writes;
     if (writes.length === 0 || random.below(3) === 0) return this.#attempt(this.#addWrite());
     const age = random.below(Math.min(writes.length, repeatedWritesMax));
     return this.#attempt(elementAt(writes, writes.length - 1 - age));

@@ -27,7 +27,8 @@ test("release: a wheel is unpacked only if it has a pinned hash", async () => {
     [`ziglang-1.0.01-py3-none-manylinux2014_${cpu}.whl`]: new Blob(["another version"]),
     [`ziglang-1.0.0-py3-none-manylinux2014_${cpu}.whl`]: new Blob([wheel]),
   });
-  const [requirements, target] = [join(folder, "zig.txt"), join(folder, "unpacked")];
+  const requirements = join(folder, "zig.txt");
+  const target = join(folder, "unpacked");
   const install = async (hash: string): Promise<string> => {
     await Bun.write(requirements, `ziglang==1.0.0 --hash=sha256:${hash}`);
     const command = [process.execPath, "release/build/wheel.ts", requirements, target];

@@ -53,8 +53,10 @@ async function runCommand(command: readonly string[], cwd: string, env: Environm
 }
 
 describe("git install: with a short build", () => {
-  const [repository, prefix] = [join(folder, "short"), join(folder, "prefix")];
-  const [pyralog, installed] = [`${prefix}/bin/pyralog`, `${prefix}/lib/node_modules/pyralog`];
+  const repository = join(folder, "short");
+  const prefix = join(folder, "prefix");
+  const pyralog = `${prefix}/bin/pyralog`;
+  const installed = `${prefix}/lib/node_modules/pyralog`;
   const cwd = createFolder("a project");
   const withCache = (name: string) => ({ XDG_CACHE_HOME: join(folder, name) });
 
@@ -194,7 +196,8 @@ describe("git install: with a short build", () => {
 test("[long] git install: the guide's commands run a node with only Node and Git", async () => {
   // Git's own scripts call the other three.
   using machine = bareMachine(join(folder, "programs"), "git", "sed", "basename", "uname");
-  const [repository, cwd] = [join(folder, "repository"), createFolder("shop")];
+  const repository = join(folder, "repository");
+  const cwd = createFolder("shop");
   copySources(repository);
   commitAll(repository);
   writeFileSync(join(cwd, "package.json"), "{}");

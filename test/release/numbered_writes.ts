@@ -20,7 +20,8 @@ export async function writeDuring(
   const write = async (partition: number): Promise<string[]> => {
     const sent: string[] = [];
     for (; !state.isDone; await Bun.sleep(100)) {
-      const [value, startMs] = [`${sent.length}`, performance.now()];
+      const value = `${sent.length}`;
+      const startMs = performance.now();
       await producer.send({ topic: "t", partition, value });
       sent.push(value);
       const ms = Math.ceil(performance.now() - startMs);

@@ -162,8 +162,13 @@ async function addJHipster(cwd: string, release: string, name: string): Promise<
   await output(["sh", "-ec", script], { cwd: folder });
   const ejs = require(join(folder, "node_modules/ejs"));
   const values = {
-    ...{ packageName: name, mainClass: "App", baseName: "shop", dasherizedBaseName: "shop" },
-    ...{ authenticationType: "jwt", reactive: false, KAFKA_VERSION: "5.5.3" },
+    packageName: name,
+    mainClass: "App",
+    baseName: "shop",
+    dasherizedBaseName: "shop",
+    authenticationType: "jwt",
+    reactive: false,
+    KAFKA_VERSION: "5.5.3",
     upperFirstCamelCase: () => "",
   };
   const templates = join(folder, "package/generators/server/templates");

@@ -48,7 +48,8 @@ if (folder === undefined) {
 
 const network = await PodNetwork.create(folder, scenario === "ipv6");
 const authority = await createAuthority();
-const [secret, password] = [crypto.randomUUID(), crypto.randomUUID()];
+const secret = crypto.randomUUID();
+const password = crypto.randomUUID();
 const login =
   scenario === "open"
     ? {}
@@ -77,7 +78,8 @@ async function writeSecret(): Promise<void> {
 /** Each pod gets the address of the one before it, which its own DNS cache still has for that one. */
 async function rollingUpdate(): Promise<void> {
   for (const pod of [2, 1, 0]) {
-    const [host, old] = [freeHost, network.pod(pod).host];
+    const host = freeHost;
+    const old = network.pod(pod).host;
     await network.stop(pod);
     freeHost = old;
     previousHosts.set(pod, old);

@@ -73,10 +73,15 @@ beforeAll(async () => {
     curl: `[ ! -f bundle.zip ] || cp bundle.zip ${uploads}; echo '{"deploymentState":"PUBLISHED"}'`,
   });
   const env = {
-    ...{ PATH, RUNNER_TEMP: scratch, GNUPGHOME: join(scratch, "gnupg") },
-    ...{ GITHUB_SERVER_URL: server.url.origin, GITHUB_REF_NAME: `v${version}` },
-    ...{ GITHUB_REPOSITORY: "Example/pyralog", GITHUB_REPOSITORY_OWNER: "Example" },
-    ...{ GITHUB_ACTIONS: "true", ACTIONS_ID_TOKEN_REQUEST_TOKEN: "run" },
+    PATH,
+    RUNNER_TEMP: scratch,
+    GNUPGHOME: join(scratch, "gnupg"),
+    GITHUB_SERVER_URL: server.url.origin,
+    GITHUB_REF_NAME: `v${version}`,
+    GITHUB_REPOSITORY: "Example/pyralog",
+    GITHUB_REPOSITORY_OWNER: "Example",
+    GITHUB_ACTIONS: "true",
+    ACTIONS_ID_TOKEN_REQUEST_TOKEN: "run",
     ACTIONS_ID_TOKEN_REQUEST_URL: `${server.url.origin}/id-token`,
     npm_config_userconfig: join(scratch, "npmrc"),
     npm_config_cache: join(scratch, "npm"),
@@ -130,7 +135,8 @@ test.each(targets.map(({ name }) => name).filter((name) => !name.startsWith("win
   "publishing: install.sh installs %s from the release",
   async (name) => {
     const [os, cpu, libc = "glibc"] = name.split("-");
-    const [system, machine] = [os === "linux" ? "Linux" : "Darwin", cpu === "x64" ? "x86_64" : cpu];
+    const system = os === "linux" ? "Linux" : "Darwin";
+    const machine = cpu === "x64" ? "x86_64" : cpu;
     const uname = `[ "$1" = -s ] && echo ${system} || echo ${machine}`;
     const prefix = join(scratch, `prefix-${name}`);
     const env = { PATH: pathWith(name, { uname, ldd: `echo ${libc}` }), PYRALOG_PREFIX: prefix };
@@ -151,11 +157,9 @@ test(
     const generate = "gpg --batch --passphrase '' --quick-generate-key test@example.com ed25519";
     const exportKey = `${generate} >&2 && gpg --armor --export-secret-keys`;
     const secrets = {
-      ...{
-        "vars.NPM_TRUSTED_PUBLISHING": "true",
-        "secrets.PYPI_TOKEN": "b",
-        "secrets.MAVEN_CENTRAL_TOKEN": "c",
-      },
+      "vars.NPM_TRUSTED_PUBLISHING": "true",
+      "secrets.PYPI_TOKEN": "b",
+      "secrets.MAVEN_CENTRAL_TOKEN": "c",
       "secrets.MAVEN_SIGNING_KEY": await output(["sh", "-c", exportKey], { env: runner.env }),
     };
     const { outputs } = await runWorkflowJob(runner, "release.yml", "registries", secrets);

@@ -68,7 +68,8 @@ test("release: six documented commands secure a cluster, which leaks no record o
   // Two of the three nodes forward each of these requests to the leader.
   const curl = "curl -fsS --cacert pyralog-cluster/ca.crt -u alice:$(cat alice.password)";
   for (const { text } of nodes) {
-    const [http, grpc] = [/HTTP +(\S+)/.exec(text)?.[1], /gRPC +(\S+)/.exec(text)?.[1]];
+    const http = /HTTP +(\S+)/.exec(text)?.[1];
+    const grpc = /gRPC +(\S+)/.exec(text)?.[1];
     await succeed(
       `${curl} --json '{"value":"${record.repeat(9000)}"}' ${http}/v1/topics/orders/records`,
     );

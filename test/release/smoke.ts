@@ -33,7 +33,8 @@ function isSigned(file: Buffer): boolean {
   const signature = findSignature(file);
   if (signature === null || signature.start + signature.size !== file.length) return false;
   const directory = file.subarray(signature.start + file.readUInt32BE(signature.start + 16));
-  const [hashes, pageCount] = [directory.readUInt32BE(16), directory.readUInt32BE(28)];
+  const hashes = directory.readUInt32BE(16);
+  const pageCount = directory.readUInt32BE(28);
   const pageSize = 1 << directory.readUInt8(39);
   const signed = file.subarray(0, signature.start);
   for (let i = 0; i < pageCount; i += 1) {

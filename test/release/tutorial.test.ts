@@ -103,7 +103,8 @@ test(
   "tutorial: every order is billed and shown, through kills and rolling restarts",
   async () => {
     const { cluster, env, client } = await startSecuredCluster();
-    const [first, second] = [freePort(), freePort()];
+    const first = freePort();
+    const second = freePort();
     const runs: Child[] = [];
     const startInstance = async (port: number): Promise<Child> => {
       const args = ["--import", "tsx", "src/main.ts"];

@@ -48,7 +48,8 @@ function tierOfFile(suite: Suite, file: string): Suite["tier"] {
 
 /** The tiers, other than the file's own, whose tag occurs in the source of `file`. */
 function tagsIn(suite: Suite, file: string): readonly Tier[] {
-  const [source, own] = [sourceOf(file), tierOfFile(suite, file)];
+  const source = sourceOf(file);
+  const own = tierOfFile(suite, file);
   return taggedTiers.filter((tier) => tier !== own && source.includes(`[${tier}]`));
 }
 

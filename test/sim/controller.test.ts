@@ -31,7 +31,8 @@ test.each(["before", "after"])(
     const follower = cluster.nodes.find((node) => node.id !== id) ?? fail("there is no follower");
     const { clock, network } = cluster;
     const outcomes: string[] = [];
-    const [from, to] = [addressOf(id, "control"), addressOf(follower.id, "control")];
+    const from = addressOf(id, "control");
+    const to = addressOf(follower.id, "control");
     const heal = network.partition([from], [to], "outbound");
     const reset = (): void => {
       process?.control.transport.reset(follower.id);

@@ -169,7 +169,9 @@ test("disk faults: nothing moves while all disks are equally slow", () => {
   const { image } = cluster;
   const topic = image.topicByName("t") ?? fail("the topic exists");
   const resigns = Array.from(topic.partitionSlots(), (slot) => ({
-    ...{ topic: topic.id, partition: image.slotPartition(slot), epoch: image.epochOf(slot) },
+    topic: topic.id,
+    partition: image.slotPartition(slot),
+    epoch: image.epochOf(slot),
   }));
   cluster.commit({ kind: "resigns", resigns });
   cluster.runFor(3000);

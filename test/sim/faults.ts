@@ -283,7 +283,8 @@ function restartWithBrokenLink({ cluster, random, trace }: Scenario): () => void
   trace?.(`fault brokenLink between nodes ${leader} and ${replica}`);
   for (const node of cluster.nodes)
     if (node.id !== replica && node.isReady) node.exitAndRestart("a fault");
-  const [from, to] = [addressOf(leader, "data"), addressOf(replica, "data")];
+  const from = addressOf(leader, "data");
+  const to = addressOf(replica, "data");
   return cluster.network.partition([from], [to], "both");
 }
 

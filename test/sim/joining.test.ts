@@ -37,7 +37,8 @@ test("joining: a node that loses power before it has metadata finds the controll
 
 test("joining: a node finds a controller that joined while it was down", () => {
   const cluster = new SteadyCluster(2).start();
-  const [first, second] = [cluster.node(1), cluster.node(2)];
+  const first = cluster.node(1);
+  const second = cluster.node(2);
   cluster.commit({ kind: "allocate-producer-ids", count: 1 });
   cluster.runFor(500);
   second.crash();

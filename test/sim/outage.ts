@@ -29,7 +29,8 @@ const slowDiskDelayMs = 1500;
 function repeated(...choices: readonly Fault[]): Fault {
   return (node, scenario) => {
     const { random, cluster } = scenario;
-    const [faultMs, recoveryMs] = [random.pick([300, 700, 2000]), random.pick([50, 300, 1000])];
+    const faultMs = random.pick([300, 700, 2000]);
+    const recoveryMs = random.pick([50, 300, 1000]);
     let repair: ReturnType<Fault> = null;
     let hasEnded = false;
     const toggle = (): void => {

@@ -70,7 +70,8 @@ function* flush(scenario: Scenario): Task {
   const client = new Client(scenario);
   const leader = client.guessLeader(name, 0);
   const timestamp = wallClockStartMs + Math.floor(scenario.cluster.clock.now);
-  let [pendingCount, lastOffset] = [0, -1];
+  let pendingCount = 0;
+  let lastOffset = -1;
   for (; pendingCount < 5; pendingCount += 1) {
     const value = new Uint8Array(scenario.random.pick([1, 100, 600]));
     const records = buildBatch([{ key: null, value, timestamp }]);

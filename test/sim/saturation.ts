@@ -382,7 +382,8 @@ function checkFairness({ parameters, bytesByWriter }: Run): void {
   const firstOwnerCount = parameters.owners === 1 ? bytesByWriter.length / 2 : 1;
   const firstOwner = bytesByWriter.slice(0, firstOwnerCount).reduce((sum, each) => sum + each);
   const parts = [firstOwner, ...bytesByWriter.slice(firstOwnerCount)];
-  const [least, most] = [Math.min(...parts), Math.max(...parts)];
+  const least = Math.min(...parts);
+  const most = Math.max(...parts);
   if (most > 1.5 * least + 4 * parameters.batchBytes)
     fail(`W3: one writer or owner got ${most} bytes, and another ${least}`);
 }

@@ -35,7 +35,8 @@ export async function alterJobs(
   const partitions = await partitionsOf(host, queue, selection);
   const { id, key = null, offset } = selection;
   const fields = {
-    ...{ ids: id === undefined ? [] : [idBytesOf(host, id)], key },
+    ids: id === undefined ? [] : [idBytesOf(host, id)],
+    key,
     offsets: offset === undefined ? [] : [offset],
     action: JobAction[action],
     reason: abbreviate(reason, deadLetterMessageCharsMax).toWellFormed(),

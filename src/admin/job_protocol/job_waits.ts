@@ -25,7 +25,8 @@ interface Wait {
 }
 
 /** A job is polled at intervals of a quarter of its wait so far, within these bounds. */
-const [intervalMsMin, intervalMsMax] = [5, 500];
+const intervalMsMin = 5;
+const intervalMsMax = 500;
 
 export class JobWaits {
   readonly #host: JobHost;
@@ -88,7 +89,8 @@ export class JobWaits {
   }
 
   async #lookUp(waits: readonly Wait[]): Promise<void> {
-    const [host, queue] = [this.#host, this.#queue];
+    const host = this.#host;
+    const queue = this.#queue;
     const unseen = waits.filter(({ isQueued }) => !isQueued);
     const delayed = new Set<Wait>();
     if (unseen.length > 0 && (await host.hasDelays(queue.topic)))

@@ -41,7 +41,8 @@ test("batch pages: kept records never change a page, and stay within their memor
     const pages = new BatchPages(budget);
     for (const bounds of reads) {
       const task = { kind: "page", batch, ...bounds } as const;
-      const [page, expected] = [await pages.cut(task, "t 0", "owner"), executeTask(task, Infinity)];
+      const page = await pages.cut(task, "t 0", "owner");
+      const expected = executeTask(task, Infinity);
       if (typeof page === "string" || typeof expected === "string") throw new Error("no page");
       expect(readBatch(page.batch, 0)).toEqual(readBatch(expected.batch, 0));
       // With a key, either may pass the other keys' records after the page.

@@ -27,7 +27,9 @@ export class FetchEstimate {
     const sample = fetched.find(({ records }) => records.length >= batchHeaderBytes)?.records;
     if (sample === undefined) return;
     const view = viewOf(sample);
-    let [bytes, batchCount, recordCount] = [0, 0, 0];
+    let bytes = 0;
+    let batchCount = 0;
+    let recordCount = 0;
     for (
       ;
       bytes + batchHeaderBytes <= sample.length && batchCount < sampledBatchesMax;

@@ -13,7 +13,9 @@ test("fetch memory: of many polls that wake together, only those that fit keep t
 
 test("fetch memory: a poll whose records were dropped reserves its room before it fetches again", async () => {
   const budget = new Budget(32_000_000);
-  const [first, second, third] = [pollOf(budget, "a"), pollOf(budget, "a"), pollOf(budget, "a")];
+  const first = pollOf(budget, "a");
+  const second = pollOf(budget, "a");
+  const third = pollOf(budget, "a");
   expect([first.admit(20_000_000), second.admit(20_000_000)]).toEqual([true, false]);
   const hasRoom = second.waitForRoom(new AbortController().signal);
   first.close();

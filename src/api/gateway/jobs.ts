@@ -99,7 +99,8 @@ export async function sendJob(
   );
   const problem = problems.get(0);
   if (problem !== undefined) throw problem;
-  const [partition, offset] = [numberAt(partitions, 0), numberAt(offsets, 0)];
+  const partition = numberAt(partitions, 0);
+  const offset = numberAt(offsets, 0);
   const [isDuplicate = null] =
     id === undefined ? [false] : await findDuplicates(host, queue, [offset]);
   return { ...none, partition, offset, isDuplicate };

@@ -111,10 +111,13 @@ export class KeyRead {
    */
   versionAt(positions: ReadonlyMap<number, number>): string | undefined {
     if (this.#started === null) return undefined;
-    const [{ topic }, { key }] = [this.#started, this.#selection];
+    const { topic } = this.#started;
+    const { key } = this.#selection;
     const partition = partitionOfKey(key, topic.slots.length);
     const version = formatVersion({
-      ...{ topicId: topic.id, partition, keyDigest: digestOfKey(key) },
+      topicId: topic.id,
+      partition,
+      keyDigest: digestOfKey(key),
       leaderEpoch: this.#session.gateway.leaderEpochOf(topic, partition),
       position: positions.get(partition) ?? 0,
     });

@@ -254,7 +254,8 @@ export class Poll {
   /** Any number of records can come between two of one key, so its page takes many fetches. */
   async #scanKey(limit: number, waitMs: number, only?: ReadonlySet<number>): Promise<Page> {
     const { gateway, owner, readBytesMax } = this.#session;
-    const [found, memory] = [new Page(), gateway.budgets.responses.hold(owner)];
+    const found = new Page();
+    const memory = gateway.budgets.responses.hold(owner);
     const scannedMax = this.scannedBytes + keyScanMax.bytes;
     const deadline = performance.now() + keyScanMax.ms;
     const hasRoom = (): boolean =>

@@ -325,10 +325,8 @@ export class Writer {
       const step = isStored
         ? "fail"
         : this.#nextStep(node, request, entry, members.length, writes.length);
-      let [baseOffset, problem]: [number, Problem | null] = [
-        isStored ? entry.baseOffset : -1,
-        null,
-      ];
+      let baseOffset: number = isStored ? entry.baseOffset : -1;
+      let problem: Problem | null = null;
       for (const { attempt, part } of members) {
         const { write, backoff } = attempt;
         const fault = failed?.get(part);

@@ -90,7 +90,10 @@ export function writeFinishedBatch(
   const part = { partition, content: batch, bytes: batch.length, isShareable: false };
   return new Promise((resolve, reject) => {
     const write: Write = {
-      ...{ scope, topic, acks, expectedEnd },
+      scope,
+      topic,
+      acks,
+      expectedEnd,
       isIdempotent: hasHeader && batchProducerId(viewOf(batch), 0) >= 0,
       // An expected offset and the limit on decompression apply to a whole Produce.
       isAlone: expectedEnd !== none || !hasHeader || batchCodec(batch) !== Codec.none,
@@ -108,7 +111,8 @@ function submit(
   finish: () => void,
 ): void {
   const { gateway, throttle } = scope;
-  let [remaining, bytes] = [parts.length, 0];
+  let remaining = parts.length;
+  let bytes = 0;
   const tracked: Write = {
     ...write,
     complete(part, outcome, blamed) {

@@ -77,7 +77,11 @@ export const jobSchema = model("Job", {
   hasRecord: Type.Boolean({
     description: "False if retention has deleted the job's record, or the record exceeds 1 MiB.",
   }),
-  ...{ key, keyBase64, value, valueBase64, headers },
+  key,
+  keyBase64,
+  value,
+  valueBase64,
+  headers,
 });
 
 const lineBreaks = /[\r\n]/g;
@@ -97,12 +101,20 @@ export function renderProgress(job: StoredJob): string {
 export function writeJob(out: JsonWriter, job: StoredJob): JsonWriter {
   const { id, partition, offset, attempt, attempts, priority, error, postponed, record } = job;
   const fields = {
-    ...{ partition, offset, attempt, attempts, priority, error, postponed, behind: job.behind },
+    partition,
+    offset,
+    attempt,
+    attempts,
+    priority,
+    error,
+    postponed,
+    behind: job.behind,
     nextAttemptAt: isoTime(job.nextAttemptAt ?? -1),
     timestamp: isoTime(job.timestamp ?? -1),
     finishedAt: isoTime(job.finishedAt ?? -1),
     deliverAt: isoTime(job.deliverAt ?? -1),
-    ...{ isSchedule: job.schedule !== null, hasRecord: record !== null },
+    isSchedule: job.schedule !== null,
+    hasRecord: record !== null,
   };
   out.writeText(
     `{"id":${JSON.stringify(id)},${renderProgress(job)},${JSON.stringify(fields).slice(1, -1)}`,

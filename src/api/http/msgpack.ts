@@ -43,13 +43,29 @@ type Kind = "scalar" | "bin" | "str" | "array" | "map";
  * because msgpackr expands a few bytes of them into large values. Source: the MessagePack specification.
  */
 const formats: Readonly<Record<number, readonly [Kind, number]>> = {
-  ...{ 0xc0: ["scalar", 0], 0xc2: ["scalar", 0], 0xc3: ["scalar", 0] },
-  ...{ 0xc4: ["bin", 1], 0xc5: ["bin", 2], 0xc6: ["bin", 4] },
-  ...{ 0xca: ["scalar", 4], 0xcb: ["scalar", 8] },
-  ...{ 0xcc: ["scalar", 1], 0xcd: ["scalar", 2], 0xce: ["scalar", 4], 0xcf: ["scalar", 8] },
-  ...{ 0xd0: ["scalar", 1], 0xd1: ["scalar", 2], 0xd2: ["scalar", 4], 0xd3: ["scalar", 8] },
-  ...{ 0xd9: ["str", 1], 0xda: ["str", 2], 0xdb: ["str", 4] },
-  ...{ 0xdc: ["array", 2], 0xdd: ["array", 4], 0xde: ["map", 2], 0xdf: ["map", 4] },
+  0xc0: ["scalar", 0],
+  0xc2: ["scalar", 0],
+  0xc3: ["scalar", 0],
+  0xc4: ["bin", 1],
+  0xc5: ["bin", 2],
+  0xc6: ["bin", 4],
+  0xca: ["scalar", 4],
+  0xcb: ["scalar", 8],
+  0xcc: ["scalar", 1],
+  0xcd: ["scalar", 2],
+  0xce: ["scalar", 4],
+  0xcf: ["scalar", 8],
+  0xd0: ["scalar", 1],
+  0xd1: ["scalar", 2],
+  0xd2: ["scalar", 4],
+  0xd3: ["scalar", 8],
+  0xd9: ["str", 1],
+  0xda: ["str", 2],
+  0xdb: ["str", 4],
+  0xdc: ["array", 2],
+  0xdd: ["array", 4],
+  0xde: ["map", 2],
+  0xdf: ["map", 4],
 };
 
 const formatsByByte = Array.from(

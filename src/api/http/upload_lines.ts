@@ -51,7 +51,8 @@ export class LineGroup {
   /** @throws RecordError, and then adds nothing. */
   add(line: Uint8Array, number: number, options: JsonOptions): void {
     const { records, numbers } = this.plain;
-    const [index, sideBytes] = [records.count, records.side.position];
+    const index = records.count;
+    const sideBytes = records.side.position;
     parseJsonRecord(line, records, options);
     if (records.delays[index] === undefined) return void numbers.push(number);
     records.truncate(index, sideBytes);

@@ -164,7 +164,8 @@ async function sendBack(
     // A selection reads on, to count what it leaves.
     while (ranges.some(isUnread) && (left > 0 || matches !== null)) {
       if (signal.aborted) throw shuttingDown();
-      const [before, leftBefore] = [sumOf(positions.values()), left];
+      const before = sumOf(positions.values());
+      const leftBefore = left;
       const letters = lettersOf(await poll.next(pageRecords, pageWaitMs));
       if (sumOf(positions.values()) === before)
         throw new Problem("busy", `"${name}" cannot be read now. Repeat the redrive.`, {

@@ -52,7 +52,8 @@ export class RedriveCursor {
   /** A redrive on another node may have saved meanwhile. */
   async save(): Promise<void> {
     await this.#merge();
-    const [session, group] = [this.#session, this.#group];
+    const session = this.#session;
+    const group = this.#group;
     const offsets = this.#partitions.map(({ offset, metadata }, partition) => ({
       partition,
       offset,

@@ -168,7 +168,10 @@ async function prepare(
   // The appends to a compacted partition each expect its end, so they would conflict.
   const within = topic.compacts ? "" : (key?.toBase64() ?? `@${id}`);
   return {
-    ...{ topic, partition, batch, lane: `${topic.id} ${partition} ${within}` },
+    topic,
+    partition,
+    batch,
+    lane: `${topic.id} ${partition} ${within}`,
     latest: topic.compacts && key !== null ? { key, offset: source.offset } : null,
     outcome:
       record === copy && hasHeader(DeadLetterHeader.headersDropped) ? "withoutHeaders" : "sent",

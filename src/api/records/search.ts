@@ -202,7 +202,11 @@ export class Search {
     const { filter, formats, limit, order } = this.#options;
     const result = await runScan(this.#session, {
       kind: "scan",
-      ...{ ...window, batches, aborted, filter, formats },
+      ...window,
+      batches,
+      aborted,
+      filter,
+      formats,
       recordsBytesMax: this.#session.gateway.recordsBytesMax,
       schemas: this.#schemas,
       limit: limit - this.#count,

@@ -159,7 +159,8 @@ export class SharedReader {
 
   #joinFrom(index: number, { key, countMax, bytesMax }: Selection): PageRange | null {
     const selected: PageRange[] = [];
-    let [count, bytes] = [0, 0];
+    let count = 0;
+    let bytes = 0;
     let last: PageRange | null = null;
     for (const { range } of this.#kept.slice(index)) {
       const own = key === null ? range : range.byKey.get(key);
@@ -263,7 +264,8 @@ export class SharedReader {
     this.isAtEnd = isAtEnd;
     if (isAtOrBefore(poll.positions, this.end)) return null;
     this.#nextFetchAt = performance.now() + lingerMsPerPartition * this.end.size;
-    const [start, end] = [this.end, new Map(poll.positions)];
+    const start = this.end;
+    const end = new Map(poll.positions);
     return new PageRange(page, { start, end, isAtEnd, tag, isFetched: true });
   }
 

@@ -182,7 +182,7 @@ export class Subscription {
     const { gateway, throttle } = this.#session;
     const remainingMs = (): number => Math.max(0, Math.ceil(demand.deadline - performance.now()));
     if (gateway.quotas.isActive) await throttle.pause("consumer_byte_rate", this);
-    for (let [hasReadAlone, hasWaited] = [false, false]; ;) {
+    for (let hasReadAlone = false, hasWaited = false; ;) {
       if (this.aborted || gateway.isDraining) throw shuttingDown();
       this.#checkMark();
       const current = SharedReader.find(gateway, this.#readerId);
@@ -244,7 +244,9 @@ export class Subscription {
     // A page may say that it is at the end only of what was fetched after its request began.
     const needsFreshEnd = demand.kind === "long-poll" && !hasWaited;
     if (this.#hasAllOf(reader) || (needsFreshEnd && !reader.hasWaiters)) return null;
-    const [position, state, isJoining] = [this.#position, this.#state, this.#isJoining];
+    const position = this.#position;
+    const state = this.#state;
+    const isJoining = this.#isJoining;
     // Only a fetch can tell whether a position beyond the shared reader exists, or what replaces a
     // deleted one.
     if (!isJoining && !(state.kind === "shared" && state.reader === reader))
@@ -386,7 +388,8 @@ export class Subscription {
   }
 
   #nothing(): Found {
-    const [start, tag] = [this.#position, topicTagOf(this.#topic, this.#mark)];
+    const start = this.#position;
+    const tag = topicTagOf(this.#topic, this.#mark);
     const range = new PageRange(new Page(), { start, end: start, isAtEnd: false, tag });
     return { range, reader: null };
   }

@@ -7,7 +7,9 @@ const preface = Buffer.from("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
 /** The payload looks like the headers of further frames. */
 const frame = (type: number, length: number): Buffer =>
   Buffer.concat([Uint8Array.of(0, 0, length, type, 0, 0, 0, 0, 1), Buffer.alloc(length, 1)]);
-const [data, headers, continuation] = [frame(0, 30), frame(1, 12), frame(9, 0)];
+const data = frame(0, 30);
+const headers = frame(1, 12);
+const continuation = frame(9, 0);
 
 function start(onHeaders?: (relay: FrameRelay) => void) {
   const socket = new Socket();

@@ -83,7 +83,8 @@ function addRecord(reader: BinaryReader, message: Uint8Array, records: RecordLis
 /** Encodes a ProduceResponse. */
 export function encodeResults(results: WriteResults, hasTimestamps: boolean): Uint8Array {
   const { partitions, offsets, timestamps, problems } = results;
-  const [out, stored] = [new ByteWriter(32 * offsets.length), new ByteWriter(64)];
+  const out = new ByteWriter(32 * offsets.length);
+  const stored = new ByteWriter(64);
   const writeInteger = (field: number, value: number): void => {
     if (value === 0) return;
     stored.writeByte(varint(field));

@@ -196,7 +196,9 @@ async function* consume(
   context.signal.throwIfAborted();
   const isJson = /json/i.test(context.requestHeader.get("content-type") ?? "");
   const subscription = new Subscription(session, topic, positions, {
-    ...{ ...selection, bytesMax: responseBytesMax, clamp: false },
+    ...selection,
+    bytesMax: responseBytesMax,
+    clamp: false,
     format: {
       id: keyRead === null ? `rpc ${isJson}` : null,
       layoutOf({ page, next, end }) {
@@ -285,7 +287,9 @@ async function metadata(
     clusterId: response.clusterId ?? "",
     controller: response.controllerId,
     nodes: response.brokers.map(({ nodeId, host, port, rack }) => ({
-      ...{ node: nodeId, host, port },
+      node: nodeId,
+      host,
+      port,
       rack: rack ?? "",
     })),
     topics: response.topics.map(({ name, partitions }) => ({

@@ -41,7 +41,9 @@ function streamsFor(nodeCount: number): readonly Stream[] {
         };
   return [
     {
-      ...{ name: "orders", partitions: 6, recordsPerSecond: 40 },
+      name: "orders",
+      partitions: 6,
+      recordsPerSecond: 40,
       configs: { ...retention, "remote.storage.enable": "true", "local.retention.ms": "30000" },
       generate: (id) => [
         `customer-${below(500)}`,
@@ -55,28 +57,26 @@ function streamsFor(nodeCount: number): readonly Stream[] {
       ],
     },
     {
-      ...{
-        name: "clicks",
-        partitions: 1,
-        recordsPerSecond: 1000,
-        ...striped("per_record_hybrid", nodeCount),
-      },
+      name: "clicks",
+      partitions: 1,
+      recordsPerSecond: 1000,
+      ...striped("per_record_hybrid", nodeCount),
       generate: () => [
         `visitor-${below(5000)}`,
         { page: pick(["/", "/cart", "/search"]), ms: below(400) },
       ],
     },
     {
-      ...{
-        name: "searches",
-        partitions: 1,
-        recordsPerSecond: 500,
-        ...striped("per_record_coordinator", nodeCount - 1),
-      },
+      name: "searches",
+      partitions: 1,
+      recordsPerSecond: 500,
+      ...striped("per_record_coordinator", nodeCount - 1),
       generate: () => [`visitor-${below(5000)}`, { query: pick(products), results: below(40) }],
     },
     {
-      ...{ name: "inventory", partitions: 1, recordsPerSecond: 5 },
+      name: "inventory",
+      partitions: 1,
+      recordsPerSecond: 5,
       configs: { "cleanup.policy": "compact", "max.compaction.lag.ms": "60000" },
       generate: () => [pick(products), { inStock: below(900) }],
     },

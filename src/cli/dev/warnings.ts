@@ -17,7 +17,8 @@ export function followWarnings(path: string): () => string[] {
     const size = sizeOf();
     position = Math.min(size, Math.max(position, size - readBytesMax));
     if (position === size) return [];
-    const [file, bytes] = [openSync(path, "r"), Buffer.alloc(size - position)];
+    const file = openSync(path, "r");
+    const bytes = Buffer.alloc(size - position);
     readSync(file, bytes, 0, bytes.length, position);
     closeSync(file);
     const end = bytes.lastIndexOf("\n") + 1;

@@ -202,7 +202,8 @@ async function selectOwned(
   const isOwned = (subject: string) =>
     mirrored.has(topicOf(subject)) || !(promoted.has(topicOf(subject)) || existing.has(subject));
   const due: VersionView[] = [];
-  const [referenced, ignored] = [new Set<string>(), new Set<string>()];
+  const referenced = new Set<string>();
+  const ignored = new Set<string>();
   for (const each of versions.toReversed()) {
     const { subject, version, id, deleted, references = [] } = each;
     const isReferenced = referenced.has(keyOf(each));

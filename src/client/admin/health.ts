@@ -21,7 +21,8 @@ export async function describeOversizedBatch(
   offset: number,
 ): Promise<string | null> {
   try {
-    const [connection, api] = [await network.node(node), apis.DescribeHealth];
+    const connection = await network.node(node);
+    const api = apis.DescribeHealth;
     const body = { includeCluster: false };
     const health = await connection.request(api, connection.versionOf(api), body);
     // A node that lacks the list has only messages, each of which names its partition.
@@ -40,7 +41,8 @@ export async function describeOversizedBatch(
 }
 
 export async function checkBucket(network: Network, node: number, timeoutMs: number) {
-  const [connection, api] = [await network.node(node), apis.CheckBucket];
+  const connection = await network.node(node);
+  const api = apis.CheckBucket;
   const { errorCode, hasBucket, problem } = await connection.request(
     api,
     connection.versionOf(api),

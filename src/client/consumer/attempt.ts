@@ -209,7 +209,8 @@ function describeChain(thrown: unknown, seen: Set<unknown>): string {
   if (seen.has(thrown) || seen.size === describedErrorsMax) return "";
   seen.add(thrown);
   if (typeof thrown === "string") return thrown;
-  const [name, message] = [fieldOf(thrown, "name"), fieldOf(thrown, "message")];
+  const name = fieldOf(thrown, "name");
+  const message = fieldOf(thrown, "message");
   // The objects inside a cause, such as the headers of a response, may hold credentials.
   if (typeof name !== "string" || typeof message !== "string")
     return inspect(thrown, { depth: seen.size > 1 ? 0 : 2 });

@@ -125,7 +125,8 @@ export class Delays {
     this.#cancels.set(topic, queue);
     while (queue.length > 0) {
       const cancels = queue.splice(0, cancelsPerRequestMax);
-      const [ids, token] = [cancels.map(({ id }) => id), newCancelToken()];
+      const ids = cancels.map(({ id }) => id);
+      const token = newCancelToken();
       await this.#atLeader(topic, (node) => cancelDelayed(node, topic, ids, token)).then(
         (results) => {
           for (const [i, each] of cancels.entries()) each.resolve(results[i] === true);

@@ -44,7 +44,8 @@ export interface MembershipHost {
   onFailure(error: unknown): void;
 }
 
-const [joinEpoch, leaveEpoch] = [0, -1];
+const joinEpoch = 0;
+const leaveEpoch = -1;
 const retryBackoffMs = 500;
 /** No limit: a member that is removed while its handler runs would have that record handled twice. */
 const rebalanceTimeoutMs = 0x7fffffff;

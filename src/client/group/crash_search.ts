@@ -20,7 +20,8 @@ const inUse: CrashMark = { runs: 1, end: Infinity };
 /** Step 3 commits twice for each record of a slice. */
 const sliceRecordsMax = 256;
 /** Step 2 lasts for twice the work of one commit interval, unless its commits make that too slow. */
-const [searchWorkMs, searchMsMax] = [2000, 10_000];
+const searchWorkMs = 2000;
+const searchMsMax = 10_000;
 
 export class CrashSearch {
   /** What the previous member left, if it did not release the partition. */
@@ -59,7 +60,8 @@ export class CrashSearch {
 
   /** Returns the offset before which the slice must end. Its mark has to be committed first. */
   beginSlice(offset: number, highWatermark: number): number {
-    const [suspicion, narrowing] = [this.#suspicionAt(offset), this.#narrowing];
+    const suspicion = this.#suspicionAt(offset);
+    const narrowing = this.#narrowing;
     if (suspicion !== null) this.#announced = { runs: suspicion.runs + 1, end: offset + 1 };
     else if (narrowing !== null) {
       narrowing.end = Math.min(narrowing.end, highWatermark);
@@ -100,7 +102,8 @@ let lastTurn: Promise<unknown> = Promise.resolve();
  * Call `end` after the run, or to give up.
  */
 export function takeTurn(): { readonly started: Promise<unknown>; readonly end: () => void } {
-  const [ended, overdue] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+  const ended = Promise.withResolvers<void>();
+  const overdue = Promise.withResolvers<void>();
   const timer = setTimeout(overdue.resolve, turnWaitMsMax);
   const started = Promise.race([lastTurn, overdue.promise]).finally(() => clearTimeout(timer));
   timer.unref();

@@ -272,7 +272,8 @@ export class PartitionWorker {
    */
   #findBlame(): Failure | null {
     const { group, runner, options, deadLetters } = this.#host;
-    const [record, crashes] = [this.#nextRecord(), this.#search.crashesAt(this.offset)];
+    const record = this.#nextRecord();
+    const crashes = this.#search.crashesAt(this.offset);
     if (record === undefined || crashes === 0 || this.#failureCount > 0) return null;
     const skip = `; fix the handler, or stop the group's members and skip the record: ${resetCommand(group, this.source, record.offset + 1)}`;
     const reason = `the process has crashed ${crashes} times while it handled this record${deadLetters === null ? skip : ""}`;

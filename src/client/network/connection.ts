@@ -612,7 +612,8 @@ const notTrusted = /SELF_SIGNED|ISSUER|VERIFY_LEAF|UNTRUSTED|CERT_/;
 function connectFailure(address: string, thrown: unknown, usesTls: boolean): UnreachableError {
   // A name with several addresses has an error for each.
   const error: unknown = thrown instanceof AggregateError ? thrown.errors[0] : thrown;
-  const [message, code] = [textOf(error, "message") || String(error), textOf(error, "code")];
+  const message = textOf(error, "message") || String(error);
+  const code = textOf(error, "code");
   if (code === "ECONNREFUSED") return new UnreachableError(address, "connection refused");
   if (code === "ENOTFOUND") return new UnreachableError(address, "unknown host");
   if (usesTls && (noTls.test(code) || noTls.test(message)))

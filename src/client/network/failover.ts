@@ -29,7 +29,8 @@ export interface FailoverHost {
 }
 
 /** The time between two checks is a quarter of the wait so far, within these bounds. */
-const [intervalMsMin, intervalMsMax] = [400, 2000];
+const intervalMsMin = 400;
+const intervalMsMax = 2000;
 
 export class Failover {
   readonly #host: FailoverHost;

@@ -4,7 +4,8 @@ import { LoginRequiredError, TlsMismatchError } from "../errors.ts";
 import { Network, networkOptionsOf } from "./network.ts";
 
 test("network: a new client believes that its settings are wrong once the same node has said so twice", async () => {
-  const [first, second] = ["127.0.0.1:9092", "127.0.0.2:9092"];
+  const first = "127.0.0.1:9092";
+  const second = "127.0.0.2:9092";
   const outcomeAfter = (...errors: Error[]) =>
     new Network(networkOptionsOf({ bootstrap: [first, second] }))
       .withRetries(() => {

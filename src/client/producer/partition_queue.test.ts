@@ -69,7 +69,8 @@ describe("client: a partition's queue", () => {
     const first = take(queue);
     expect(queue.take(leader, 100)).toBeNull();
     queue.complete(first);
-    const [second] = [take(queue), take(queue)];
+    const second = take(queue);
+    take(queue);
     expect(queue.take(leader + 1, 100)).toBeNull();
     queue.complete(second);
     expect(queue.take(leader + 1, 100)).toBeNull();
@@ -87,7 +88,9 @@ describe("client: a partition's queue", () => {
 
   test("client: after a failure, in-flight batches drain before any is resent in order", () => {
     const queue = filled(4);
-    const [a, b, c] = [take(queue), take(queue), take(queue)];
+    const a = take(queue);
+    const b = take(queue);
+    const c = take(queue);
     queue.retry(b, false, 0);
     expect(queue.take(leader, 100)).toBeNull();
     queue.retry(c, false, 0);
@@ -118,7 +121,9 @@ describe("client: a partition's queue", () => {
 
   test("client: later batches reuse the sequences of a rejected batch", () => {
     const queue = filled(4);
-    const [a, b, c] = [take(queue), take(queue), take(queue)];
+    const a = take(queue);
+    const b = take(queue);
+    const c = take(queue);
     queue.retry(a, false, 0);
     queue.drop(b);
     queue.retry(c, false, 0);
@@ -132,7 +137,8 @@ describe("client: a partition's queue", () => {
 
   test("client: an out-of-order error is genuine only for the first batch in flight", () => {
     const queue = filled(3);
-    const [a, b] = [take(queue), take(queue)];
+    const a = take(queue);
+    const b = take(queue);
     expect(queue.isExpected(a)).toBe(true);
     expect(queue.isExpected(b)).toBe(false);
     queue.retry(a, false, 0);
@@ -160,7 +166,8 @@ describe("client: a partition's queue", () => {
 
   test("client: an oversized batch is split in two and keeps its sequences", () => {
     const queue = filled(2);
-    const [a, b] = [take(queue), take(queue)];
+    const a = take(queue);
+    const b = take(queue);
     const others = usage.bytes - a.reserved;
     queue.split(a, "none");
     expect(queue.take(leader, 100)).toBeNull();

@@ -67,7 +67,8 @@ export function producerOptionsOf(options: ProducerOptions): Required<ProducerOp
   if (lingerMs >= deliveryTimeoutMs)
     throw new UsageError("producer: lingerMs must be less than deliveryTimeoutMs");
   return {
-    ...{ lingerMs, deliveryTimeoutMs },
+    lingerMs,
+    deliveryTimeoutMs,
     timesOutOnlyIfStalled: timesOutOnlyIfStalled ?? options.deliveryTimeoutMs === undefined,
     acks: options.acks ?? "all",
     compression: options.compression ?? "none",

@@ -64,7 +64,8 @@ export class ProducerTopic {
 
   /** `record` is the encoded `source`, and shares the caller's buffers. */
   add(record: NewRecord, source: OutgoingRecord, onDelivery: OnDelivery | null): void {
-    const [now, { partition }] = [activeNow(), source];
+    const now = activeNow();
+    const { partition } = source;
     this.#refresh(now);
     if ((partition ?? 0) < this.leaders.length)
       return this.#append(record, partition, onDelivery, now);

@@ -41,7 +41,8 @@ export function recordsIn(source: PartitionId, { records, acquiredRecords }: Fet
     const view = viewOf(batch);
     leaderEpoch = batchLeaderEpoch(view, 0);
     if ((batchAttributes(view, 0) & Attribute.control) !== 0) continue;
-    const [from, to] = [batchBaseOffset(view, 0), batchEndOffset(view, 0)];
+    const from = batchBaseOffset(view, 0);
+    const to = batchEndOffset(view, 0);
     const isCounted =
       provisional.length === 0 ||
       counted.some((each) => each.firstOffset < to && from <= each.lastOffset);

@@ -77,7 +77,9 @@ interface Leader {
  * How long a fetch waits if the worker has jobs of that leader, whose outcomes it delays; if it has only
  * other jobs, and may have no room when the fetch returns; and if it has none.
  */
-const [pollMsHolding, pollMsBusy, pollMsIdle] = [100, 500, 5000];
+const pollMsHolding = 100;
+const pollMsBusy = 500;
+const pollMsIdle = 5000;
 /** The longest wait, which replaces `pollMsIdle` in a cluster that reports waits and failed nodes (README.md). */
 const pollMsLong = 25_000;
 /** Outcomes that no fetch carries are sent at most this often, so that they share requests. An ordered queue's cannot wait. */
@@ -190,11 +192,20 @@ export class QueueWorker {
 
   #leaderOf(id: number): Leader {
     const leader = this.#leaders.get(id) ?? {
-      ...{ id, purpose: `share ${this.#host.member.memberId} ${id}` as const },
+      id,
+      purpose: `share ${this.#host.member.memberId} ${id}` as const,
       window: new PartitionWindow(),
-      ...{ session: null, isBusy: false, requestedAt: 0, hasBacklog: false, reserved: 0 },
-      ...{ isPolling: false, idlePoll: null, nodesDigest: 0 },
-      ...{ failingSince: Infinity, failureCount: 0, fetchNotBefore: 0 },
+      session: null,
+      isBusy: false,
+      requestedAt: 0,
+      hasBacklog: false,
+      reserved: 0,
+      isPolling: false,
+      idlePoll: null,
+      nodesDigest: 0,
+      failingSince: Infinity,
+      failureCount: 0,
+      fetchNotBefore: 0,
     };
     this.#leaders.set(id, leader);
     return leader;

@@ -313,9 +313,13 @@ export class ShareSession {
       maxBytes: Math.min(fetchBytesMax, nextFetchBytes(this.connection.lastFetch, targetMs)),
       maxRecords,
       batchSize: maxRecords,
-      ...{ shareAcquireMode: AcquireMode.recordLimit, isRenewAck: false },
-      ...{ includeAbandoned: isPyralog, keepsLocks: isPyralog, confirmsStarts: isPyralog },
-      ...{ topics: [], forgottenTopicsData: [] },
+      shareAcquireMode: AcquireMode.recordLimit,
+      isRenewAck: false,
+      includeAbandoned: isPyralog,
+      keepsLocks: isPyralog,
+      confirmsStarts: isPyralog,
+      topics: [],
+      forgottenTopicsData: [],
     };
   }
 
@@ -502,7 +506,10 @@ export class ShareSession {
       lastOffset: offsetOf(lastOffset),
       acknowledgeTypes: [AcknowledgeType.release],
       failure: describeCause(cause),
-      ...{ delayMs: -1, postponeScope: PostponeScope.job, result: null, progress: null },
+      delayMs: -1,
+      postponeScope: PostponeScope.job,
+      result: null,
+      progress: null,
     }));
     const partitions = [{ partitionIndex: partitionIndex(partition), acknowledgementBatches }];
     await this.#acknowledge([{ topicId, partitions }], false);

@@ -22,7 +22,8 @@ export function decode(decoder: Decoder, input: Uint8Array): Uint8Array {
   const source = wasm.alloc(input.length);
   new Uint8Array(wasm.memory.buffer).set(input, source);
   const result = wasm[decoder](source, input.length);
-  const [address, length] = [Number(result >> 32n), Number(result & 0xffff_ffffn)];
+  const address = Number(result >> 32n);
+  const length = Number(result & 0xffff_ffffn);
   const output = new Uint8Array(wasm.memory.buffer, address, length).slice();
   wasm.dealloc(address, length);
   wasm.dealloc(source, input.length);

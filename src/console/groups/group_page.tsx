@@ -65,7 +65,8 @@ function Findings({ group, report }: { readonly group: string; readonly report: 
 
 function Members({ members, isQueue }: { members: readonly Member[]; isQueue: boolean }) {
   const assignment = ({ assigned, target = assigned }: Member) => {
-    const [current, next] = [partitionList(assigned), partitionList(target)];
+    const current = partitionList(assigned);
+    const next = partitionList(target);
     return current === next ? current : `${current} → ${next}`;
   };
   return (

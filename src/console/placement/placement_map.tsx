@@ -146,7 +146,8 @@ function Prefix({ placement, partition, nodes, remote }: Props) {
 function Terms({ epochs }: { readonly epochs: readonly Epoch[] }) {
   const newest = epochs.at(-1);
   if (newest === undefined) return null;
-  const [quorum, size] = [newest.writeQuorum, newest.copysets[0]?.length ?? 0];
+  const quorum = newest.writeQuorum;
+  const size = newest.copysets[0]?.length ?? 0;
   const isStriped = epochs.some(({ copysets }) => copysets.length > 1);
   const terms = {
     Leader: "The node that takes the writes, and gives each record its offset.",

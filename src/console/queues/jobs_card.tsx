@@ -146,7 +146,12 @@ function Details({ queue, job }: { queue: Queue; job: Job }) {
       <Card
         title={nameOf(job)}
         actions={
-          <Actions {...{ queue, selection }} subject={`job ${nameOf(job)}`} states={[job.state]} />
+          <Actions
+            queue={queue}
+            selection={selection}
+            subject={`job ${nameOf(job)}`}
+            states={[job.state]}
+          />
         }
       >
         <Table
@@ -229,7 +234,8 @@ export function JobsCard({ queue, isOnly }: { readonly queue: Queue; readonly is
   };
   const cursor = cursors.at(-1);
   const query = {
-    ...{ topic, limit: 20 },
+    topic,
+    limit: 20,
     ...(text !== "" && (by === "id" ? { id: text } : { key: text })),
     ...(state !== null && { state }),
     ...(cursor !== undefined && { cursor }),
@@ -271,7 +277,9 @@ export function JobsCard({ queue, isOnly }: { readonly queue: Queue; readonly is
       {isKeySearch && states.length > 0 && (
         <div class="row padded">
           <Actions
-            {...{ queue, states, selection: { key: text } }}
+            queue={queue}
+            states={states}
+            selection={{ key: text }}
             subject={`the jobs with the key ${text}`}
           />
         </div>

@@ -15,7 +15,8 @@ export function newKey(): string {
 
 /** Returns the JSON member for the key or value. JSON input is kept verbatim, with all its digits. */
 function member(name: "key" | "value", field: Fields): string {
-  const [format, text] = [field(`${name}Format`), field(name)];
+  const format = field(`${name}Format`);
+  const text = field(name);
   if (format === "null" || (name === "key" && text === "")) return `"${name}":null`;
   if (format === "base64") return `"${name}Base64":${JSON.stringify(text.trim())}`;
   const asString = `"${name}":${JSON.stringify(text)}`;
@@ -51,7 +52,8 @@ export async function produce(
   idempotencyKey = newKey(),
 ): Promise<string> {
   const subjectOf = (name: string) => field(name).split(subjectPrefix).slice(1).join(subjectPrefix);
-  const [keySubject, valueSubject] = [subjectOf("keyFormat"), subjectOf("valueFormat")];
+  const keySubject = subjectOf("keyFormat");
+  const valueSubject = subjectOf("valueFormat");
   const partition = field("partition");
   const isChoice = partition === "keep" || partition === "by-key";
   const query = {

@@ -56,7 +56,8 @@ export function duration(ms: Maybe): string {
 export function zoneOf(date: Date): string {
   const offset = Math.round(date.getTimezoneOffset());
   if (!offset) return "UTC";
-  const [hours, minutes] = [Math.floor(Math.abs(offset) / 60), Math.abs(offset) % 60];
+  const hours = Math.floor(Math.abs(offset) / 60);
+  const minutes = Math.abs(offset) % 60;
   return `UTC${offset < 0 ? "+" : "-"}${hours}${minutes === 0 ? "" : `:${String(minutes).padStart(2, "0")}`}`;
 }
 

@@ -339,8 +339,11 @@ export interface PageBounds {
 
 /** A page of all records of a batch that is too large without compression. */
 export const compressedWhole: PageBounds = {
-  ...{ from: 0, countMax: Infinity, bytesMax: Infinity },
-  ...{ keepsHeaders: true, compresses: true },
+  from: 0,
+  countMax: Infinity,
+  bytesMax: Infinity,
+  keepsHeaders: true,
+  compresses: true,
 };
 
 /** Selects the batches with base offsets in [start, end) whose copysets lack this node. */

@@ -37,7 +37,8 @@ test("epochs: versions of the starts that share an array do not change each othe
   const row = (epoch: number) => ({ epoch, leader: 1, start: 2 ** 32 - 50 + epoch }) as EpochStart;
   let starts = EpochStarts.empty;
   for (let epoch = 1; epoch <= 100; epoch += 1) {
-    const [next, fork] = [starts.with(row(epoch)), starts.with(row(epoch + 1))];
+    const next = starts.with(row(epoch));
+    const fork = starts.with(row(epoch + 1));
     const last = [next, fork].map((each) => each.withoutFirst(epoch - 1).startAt(0));
     expect(last).toEqual([row(epoch).start, row(epoch + 1).start]);
     expect(starts.countUpTo(epoch)).toBe(epoch - 1);

@@ -93,7 +93,8 @@ export function chunksFrom(chunks: readonly RemoteChunk[], offset: number): read
  */
 export function chunksBelow(chunks: readonly RemoteChunk[], end: number, start = 0): RemoteChunk[] {
   const index = chunkIndexAt(chunks, end);
-  const [below, next] = [chunks.slice(0, index), chunks[index]];
+  const below = chunks.slice(0, index);
+  const next = chunks[index];
   const isCut = next !== undefined && isManifest(next) && end > (below.at(-1)?.end ?? start);
   return isCut ? [...below, { ...next, end }] : below;
 }

@@ -177,7 +177,10 @@ export function countUnpassed(state: StoredState, gaps: OffsetGaps, from: number
 
 function countUnordered(state: StoredState, logStart: number, end: number) {
   const startOffset = state.startOffset < 0 ? -1 : Math.max(state.startOffset, logStart);
-  let [at, finished, retried, archiving] = [state.startOffset, 0, 0, 0];
+  let at = state.startOffset;
+  let finished = 0;
+  let retried = 0;
+  let archiving = 0;
   let deleted = state.deletedCount + startOffset - state.startOffset;
   for (const run of runsOf(state)) {
     const retained = Math.max(0, at + run.length - Math.max(at, logStart));
@@ -207,13 +210,15 @@ function countOrdered(state: StoredState, ordered: OrderedState, logStart: numbe
   const lost = Math.max(0, ordered.unfinished - retained - archiving) + unscanned(logStart);
   const lag = end < 0 ? -1 : retained + Math.max(0, unscanned(end) - unscanned(logStart));
   const retried = Math.min(ordered.retried, retained);
-  const [dead, deleted] = [state.deadCount, state.deletedCount + lost];
+  const dead = state.deadCount;
+  const deleted = state.deletedCount + lost;
   return { startOffset, lag, retried, archiving, dead, deleted };
 }
 
 /** How many of the offsets [from, to) the runs have as finished. */
 export function finishedIn(state: StoredState, from: number, to: number): number {
-  let [at, count] = [state.startOffset, 0];
+  let at = state.startOffset;
+  let count = 0;
   for (const { length, state: each } of runsOf(state)) {
     if (each === RecordState.finished)
       count += Math.max(0, Math.min(at + length, to) - Math.max(at, from));

@@ -76,7 +76,8 @@ export interface NodePools {
 export function largestBatchesOf(nodes: readonly NodePools[]) {
   const batches = nodes.flatMap(({ node, pools }) => {
     const sizeOf = (pool: string) => pools.find(({ name }) => name === pool)?.capacity;
-    const [requests, responses] = [sizeOf("requests"), sizeOf("responses")];
+    const requests = sizeOf("requests");
+    const responses = sizeOf("responses");
     if (requests === undefined || responses === undefined) return [];
     const memory: ListenerPools = { pools: { requests, responses } };
     return [{ node, memory, bytes: Math.min(batchBytesMax, largestBatchOf(memory)) }];

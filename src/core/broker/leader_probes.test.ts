@@ -4,7 +4,8 @@ import { leaderPingMsMax } from "../../limits/limits.ts";
 import { type Environment, type PeerChannel, PeerRequests } from "../partition/partition.ts";
 import { LeaderProbes } from "./leader_probes.ts";
 
-const [one, two] = [nodeId(1), nodeId(2)];
+const one = nodeId(1);
+const two = nodeId(2);
 const slot = 0 as Slot;
 const report = { deletedStreamCount: 0, unreachable: new Float64Array(0) };
 

@@ -50,7 +50,8 @@ export class LeaderProbes implements PartitionFeature {
    * that the response would name now, each with one of its partitions. A disconnect ends the wait.
    */
   confirm(connection: number, leaders: () => ReadonlyMap<NodeId, Slot>, respond: () => void): void {
-    const [pinged, responded] = [new Set<NodeId>(), new Set<NodeId>()];
+    const pinged = new Set<NodeId>();
+    const responded = new Set<NodeId>();
     const advance = (): void => {
       const isOverdue = this.#env.now - request.startedAt >= leaderPingMsMax;
       let isConfirmed = true;

@@ -81,7 +81,8 @@ export class TopicCounts {
 
   /** Disk usage of the topics stored on this node, oldest topic first. */
   *diskBytes(bytesOf: (slot: Slot) => number): Generator<readonly [topic: string, bytes: number]> {
-    let [topicsLeft, partitionsLeft] = [topicMetricsMax, partitionMetricsMax];
+    let topicsLeft = topicMetricsMax;
+    let partitionsLeft = partitionMetricsMax;
     for (const { name, slots } of this.#image.topics()) {
       // Skip the topic rather than report a partial sum.
       if (slots.length > partitionsLeft) continue;

@@ -17,7 +17,8 @@ const acl = {
   operation: "Read",
   permission: "Deny",
 } as const;
-const [node, epoch] = [nodeId(3), leaderEpoch(7)];
+const node = nodeId(3);
+const epoch = leaderEpoch(7);
 const topic = topicId("AAAAAAAAAAAAAAAAAAAAAQ");
 const partition = { topic, partition: partitionIndex(5) };
 const incarnation = { node, incarnation: 2 ** 40 };
@@ -44,37 +45,36 @@ const commands: ByKind<Command> = {
     ],
   },
   register: {
-    ...{
-      node,
-      host: "h",
-      port: 9092,
-      listeners: [],
-      bootstrapUsers: [],
-      peerHost: "p",
-      peerPort: 7070,
-      dataPort: 7071,
-      machine: -1,
-      isCoordinatorOnly: false,
-      rack: null,
-    },
-    ...{
-      version: "test",
-      featureLevelMax: 1,
-      fileDefaults: null,
-      failedBoot: 0,
-      lostCache: false,
-      isReplacement: false,
-      diskId: "d",
-      bootId: 2 ** 51,
-      bootCount: 3,
-      logPosition: 2 ** 45,
-      clusterId: "c",
-    },
+    node,
+    host: "h",
+    port: 9092,
+    listeners: [],
+    bootstrapUsers: [],
+    peerHost: "p",
+    peerPort: 7070,
+    dataPort: 7071,
+    machine: -1,
+    isCoordinatorOnly: false,
+    rack: null,
+    version: "test",
+    featureLevelMax: 1,
+    fileDefaults: null,
+    failedBoot: 0,
+    lostCache: false,
+    isReplacement: false,
+    diskId: "d",
+    bootId: 2 ** 51,
+    bootCount: 3,
+    logPosition: 2 ** 45,
+    clusterId: "c",
   },
   "create-topics": {
     topics: [
       {
-        ...{ name: "t", partitions: -1, replicationFactor: 3, internal: false },
+        name: "t",
+        partitions: -1,
+        replicationFactor: 3,
+        internal: false,
         assignments: [{ partition: 0, nodes: [1, 2] }],
         configs: [{ name: "retention.ms", value: null }],
       },
@@ -104,7 +104,9 @@ const commands: ByKind<Command> = {
   "alter-configs": {
     changes: [
       {
-        ...{ resource: "broker", name: "1", replace: false },
+        resource: "broker",
+        name: "1",
+        replace: false,
         operations: [{ name: "log.retention.ms", operation: "append", value: "1" }],
       },
     ],
@@ -316,7 +318,10 @@ const outcomes: ByKind<Outcome> = {
   undrain: { result },
   unregister: { result: done },
   "describe-quorum": {
-    ...{ leader: node, term: 4, committed: 99, learners: [] },
+    leader: node,
+    term: 4,
+    committed: 99,
+    learners: [],
     voters: [{ member: memberId("m"), node: -1, end: 98 }],
   },
   reassign: { partitions: [done] },

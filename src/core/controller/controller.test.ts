@@ -570,7 +570,8 @@ describe("controller", () => {
     const fixture = new ControllerFixture({ ...options.limits, raft, snapshotAfterEntries: 10 });
     fixture.start().addEntries(9);
     fixture.snapshotDone();
-    const [from, to] = [memberId("e"), options.member];
+    const from = memberId("e");
+    const to = options.member;
     fixture.step({ kind: "peer-up", node: nodeId(2), member: from });
     fixture.receive(2, {
       kind: "greeting",

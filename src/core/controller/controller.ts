@@ -157,8 +157,11 @@ export class ControlNode {
 
   /** Returns the state of the quorum if it has changed since the last call. */
   pollQuorum(): QuorumState | null {
-    const [controller, term, { voters }] = [this.leader, this.#raft?.term ?? 0, this.members];
-    const [last, snapshotBytes] = [this.#reportedQuorum, this.#raft?.snapshotBytes ?? 0];
+    const controller = this.leader;
+    const term = this.#raft?.term ?? 0;
+    const { voters } = this.members;
+    const last = this.#reportedQuorum;
+    const snapshotBytes = this.#raft?.snapshotBytes ?? 0;
     const isSame = last?.controller === controller && last.term === term && last.voters === voters;
     const disconnected = this.#discovery.disconnected(this.#settings.nodeId);
     if (isSame && last.snapshotBytes === snapshotBytes && last.disconnected === disconnected)

@@ -82,7 +82,9 @@ export function* encodeImage(
   header: Uint8Array = noBytes,
 ): Sliced<Uint8Array> {
   const batches = [header];
-  let [size, pausedAt, rows] = [header.length, 0, 0];
+  let size = header.length;
+  let pausedAt = 0;
+  let rows = 0;
   const records: MetadataRecord[] = [];
   const flush = (): void => {
     const batch = encodeMetadata(records.splice(0), 0, wall);

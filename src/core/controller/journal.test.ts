@@ -5,7 +5,8 @@ import type { Entry, Stored } from "../raft/raft.ts";
 import { isRejected } from "../../wire/rejection.ts";
 import { Journal } from "./journal.ts";
 
-const [me, other] = [memberId("me"), memberId("other")];
+const me = memberId("me");
+const other = memberId("other");
 const configuration = { voters: [me, other], outgoing: [], learners: [], removed: [] };
 const mark = { index: 0, term: 0, configuration, bytes: 0 };
 

@@ -134,7 +134,8 @@ export class LeadershipReturn {
     };
     this.#returns.set(node, pending);
     for (const slot of slots) {
-      const [topic, partition] = [image.slotTopic(slot)?.id, image.slotPartition(slot)];
+      const topic = image.slotTopic(slot)?.id;
+      const partition = image.slotPartition(slot);
       if (topic !== undefined)
         pending.owed.set(slot, { topic, partition, age: new EpochAge(image, slot, now) });
     }

@@ -73,7 +73,8 @@ export class StoredMetadata {
 
 /** The snapshot and journal batches of a store whose only voter is `member`. `wall` is Unix ms. */
 export function initialMetadata(image: ClusterImage, member: MemberId, wall: number) {
-  const [index, term] = [1, 1];
+  const index = 1;
+  const term = 1;
   const configuration = initialConfiguration([member], 1);
   const batches: Uint8Array[] = [];
   const append: Append = (_, batch) => toLogPosition(batches.push(batch));

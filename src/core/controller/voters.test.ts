@@ -110,7 +110,10 @@ test("voters: their number follows the machines, and no two share one if there a
   await fc.assert(
     fc.property(layouts, (layout) => {
       const nodes = Array.from(layout, (letter, i) => ({
-        ...{ member: memberId(letter + String(i)), rack: null, isAlive: true, isGone: false },
+        member: memberId(letter + String(i)),
+        rack: null,
+        isAlive: true,
+        isGone: false,
         machine: nodeId(layout.indexOf(letter)),
       }));
       const machines = new Set(layout).size;

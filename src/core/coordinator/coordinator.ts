@@ -546,7 +546,8 @@ export class Shard {
       }
       for (const partitions of group.offsets.values()) visited += partitions.size;
       visited += 1;
-      const [weight, before] = [recordWeight(group.id), operation.records.length];
+      const weight = recordWeight(group.id);
+      const before = operation.records.length;
       const hasNoOffsets = expireOffsets(this.#state, operation, group, Math.ceil(room / weight));
       room -= weight * (operation.records.length - before);
       if (hasNoOffsets && group.isEmpty() && group.pending.size === 0)

@@ -33,7 +33,8 @@ export class CancelResults {
       if (key !== headerName || !value || value.length > tokenChars + cancelsPerRequestMax)
         continue;
       const text = textOf(value);
-      const [token, digits] = [text.slice(0, tokenChars), text.slice(tokenChars)];
+      const token = text.slice(0, tokenChars);
+      const digits = text.slice(tokenChars);
       this.#pages.retain(offset);
       this.#delete(token);
       this.#entries.set(token, { digits, offset });

@@ -104,7 +104,8 @@ export class Checkpoints {
   }
 
   *#vacate(first: Page): Steps {
-    const [log, state] = [this.#log, this.#state];
+    const log = this.#log;
+    const state = this.#state;
     const isTooOld = ({ position }: Page): boolean => this.#isTooOld(position);
     const pages = state.pages.takeRun(first, log.shared.limits.readBytes, isTooOld);
     const end = pages.at(-1)?.end ?? 0;

@@ -106,7 +106,8 @@ export class DelayLog {
 
   /** Returns the batches of adjacent pages, which are valid until the next wait. */
   *readPages(pages: readonly Page[], scan = this.#scan): Steps<Uint8Array[]> {
-    const [start, end] = [pages[0]?.start ?? 0, pages.at(-1)?.end ?? 0];
+    const start = pages[0]?.start ?? 0;
+    const end = pages.at(-1)?.end ?? 0;
     const bytesMax = Math.min(sizeOf(pages), this.shared.limits.readBytes);
     const batches: Uint8Array[] = [];
     for (let at = start; at < end;) {

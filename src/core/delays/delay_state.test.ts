@@ -13,11 +13,9 @@ const secret = Int32Array.of(1, 2, 3, 4);
 const bytesOf = (text: string) => new TextEncoder().encode(text);
 
 test("id table: it agrees with a Map while it grows and shrinks", () => {
-  const [table, model, random] = [
-    new IdTable(secret),
-    new Map<string, number>(),
-    new Random([1, 2, 3, 4], 1),
-  ];
+  const table = new IdTable(secret);
+  const model = new Map<string, number>();
+  const random = new Random([1, 2, 3, 4], 1);
   let mismatches = 0;
   for (const setPercent of [90, 5]) {
     for (let i = 0; i < 60_000; i += 1) {
@@ -85,7 +83,8 @@ class Log {
 test.each([1, 2, 3])(
   "delay state: a small window yields the waiting records in order (seed %i)",
   (seed) => {
-    const [log, random] = [new Log(), new Random([seed, 2, 3, 4], 1)];
+    const log = new Log();
+    const random = new Random([seed, 2, 3, 4], 1);
     /** In offset order. */
     const model = new Map<string, number>();
     const expectNext = (): void => {
@@ -94,7 +93,8 @@ test.each([1, 2, 3])(
       model.delete(id);
     };
     for (let i = 0; i < 2500; i += 1) {
-      const [id, choice] = [`id-${random.below(1000)}`, random.below(10)];
+      const id = `id-${random.below(1000)}`;
+      const choice = random.below(10);
       if (choice < 7) {
         const due = choice === 0 ? null : random.below(10 ** seed);
         log.append(id, due);
@@ -157,7 +157,8 @@ test("delay state: canceled records leave the window's heap, and old results of 
   const tokenOf = (i: number) => String(i).padStart(22, "0");
   const results = Array.from({ length: 1000 }, () => true);
   for (let i = 0; i < 1500; i += 1) {
-    const [key, timestamp] = [bytesOf("a"), 0];
+    const key = bytesOf("a");
+    const timestamp = 0;
     const headers = [textHeader(DelayHeader.deliverAt, 5)];
     const cancel = { key, value: null, timestamp, headers: [cancelHeader(tokenOf(i), results)] };
     state.apply(buildBatch([{ key, value: key, timestamp, headers }, cancel]), 2 * i);

@@ -187,7 +187,8 @@ export class DelayState {
    */
   fill(pages: readonly Page[], batches: readonly Uint8Array[]): number {
     const { window } = this;
-    let [loadedBytes, at] = [0, 0];
+    let loadedBytes = 0;
+    let at = 0;
     for (const page of pages) {
       let mark = last;
       const isWanted: Filter = (timing) => !isBefore(timing, page.mark) && isBefore(timing, mark);

@@ -164,7 +164,8 @@ function append(host: DelayHost, slot: Slot, batch: Uint8Array): number {
   if (topic === undefined || !partitions.isOpen(slot)) return ErrorCode.NOT_LEADER_OR_FOLLOWER;
   const { producers } = partitions;
   const view = viewOf(batch);
-  const [id, sequence] = [batchProducerId(view, 0), batchBaseSequence(view, 0)];
+  const id = batchProducerId(view, 0);
+  const sequence = batchBaseSequence(view, 0);
   const count = batchRecordsCount(view, 0);
   if (sequence <= producers.tableOf(slot).lastSequenceOf(id)) return ErrorCode.NONE;
   if (topic.isMirrored || image.isRestoring) return ErrorCode.POLICY_VIOLATION;

@@ -106,9 +106,11 @@ export function* findWaiting(
     timing.offset >= query.fromOffset &&
     selection.isWanted(timing) &&
     (key === null || hasBytesAt(records, timing.keyStart, timing.keySize, key));
-  const [scan, deadline] = [log.openScan(owner), log.host.now + lookupWaitMsMax / 4];
+  const scan = log.openScan(owner);
+  const deadline = log.host.now + lookupWaitMsMax / 4;
   addWindow();
-  let [at, leftBytes] = [query.fromOffset, readsMax * readBytes];
+  let at = query.fromOffset;
+  let leftBytes = readsMax * readBytes;
   for (;;) {
     if (range !== null) selection.trim();
     const first = pages.from(at).find(isNeeded);

@@ -58,7 +58,8 @@ export class Outbox {
     if (value === null || value.length < batchHeaderBytes) return;
     const count = batchRecordsCount(viewOf(value), 0);
     if (count <= 0 || batchBytes(viewOf(value), 0) !== value.length) return;
-    const [partition, due] = [viewOf(key).getUint32(1), viewOf(key).getFloat64(5)];
+    const partition = viewOf(key).getUint32(1);
+    const due = viewOf(key).getFloat64(5);
     const copies = { key: new Uint8Array(key), batch: new Uint8Array(value) };
     const lane = this.lanes.get(partition) ?? new Map<string, OutboxEntry>();
     this.lanes.set(partition, lane.set(idText(key), { ...copies, offset, partition, due, count }));
@@ -68,7 +69,8 @@ export class Outbox {
   }
 
   remove(key: Uint8Array): void {
-    const [partition, text] = [viewOf(key).getUint32(1), idText(key)];
+    const partition = viewOf(key).getUint32(1);
+    const text = idText(key);
     const lane = this.lanes.get(partition);
     const entry = lane?.get(text);
     if (lane === undefined || entry === undefined) return;

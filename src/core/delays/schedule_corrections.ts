@@ -61,7 +61,8 @@ export class ScheduleCorrections {
   }
 
   *check(): Steps {
-    const [log, state] = [this.#log, this.#state];
+    const log = this.#log;
+    const state = this.#state;
     const { host } = log;
     this.#checkAt = Infinity;
     this.#rewindCount = host.partitions.clock.rewindCount;
@@ -77,7 +78,8 @@ export class ScheduleCorrections {
         times.has(offset),
       );
       yield* rewrite(log, state, records, ({ offset }, headers) => {
-        const [schedule, due] = [state.schedules.get(offset), times.get(offset)];
+        const schedule = state.schedules.get(offset);
+        const due = times.get(offset);
         assert(schedule !== undefined && due !== undefined, "only a waiting schedule is corrected");
         return rearmed(host.effects, withoutOrder(headers), schedule.rule, due);
       });
@@ -91,7 +93,8 @@ export class ScheduleCorrections {
     const { host } = this.#log;
     const { byOffset } = this.#state.schedules;
     const times = new Map<number, number>();
-    let [count, cost] = [0, 0];
+    let count = 0;
+    let cost = 0;
     // Schedules that fire meanwhile return at the end of the map.
     for (const [offset, schedule] of byOffset.entries().take(2 * byOffset.size)) {
       const byClock = dueByClock(host.effects, schedule, host.wall);

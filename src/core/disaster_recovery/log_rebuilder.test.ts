@@ -48,7 +48,8 @@ function rebuild(
   for (const batch of batches) log[add](batch);
   log.endTransactions();
   const describe = (batch: Uint8Array): string => {
-    const [view, marker] = [viewOf(batch), readMarker(batch, 0)];
+    const view = viewOf(batch);
+    const marker = readMarker(batch, 0);
     if (marker !== null) return `${marker.isCommit ? "commit" : "abort"}(${marker.producerId})`;
     if (batchRecordsCount(view, 0) > 0) return `${batchBaseOffset(view, 0)}`;
     return `gap(to ${batchEndOffset(view, 0)}, epoch ${batchLeaderEpoch(view, 0)})`;

@@ -84,7 +84,8 @@ export class LogRebuilder {
    */
   add(batch: Uint8Array): void {
     const view = viewOf(batch);
-    const [base, epoch] = [batchBaseOffset(view, 0), batchLeaderEpoch(view, 0)];
+    const base = batchBaseOffset(view, 0);
+    const epoch = batchLeaderEpoch(view, 0);
     const assignedEpoch = epochContaining(this.#epochs, base)?.epoch ?? 0;
     if (base < this.end || epoch < Math.max(this.#highestEpoch, assignedEpoch)) return;
     this.#highestEpoch = epoch;

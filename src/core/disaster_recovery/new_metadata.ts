@@ -160,7 +160,8 @@ export function newClusterImage(
     if (record.kind !== "partition-states") return;
     // A partition without a remote log needs one for its end.
     for (const i of record.partitions.keys()) {
-      const [{ topicId }, partition] = [record, partitionIndex(record.first + i)];
+      const { topicId } = record;
+      const partition = partitionIndex(record.first + i);
       const slot = old.topicById(topicId)?.slotOf(partition);
       assert(slot !== undefined, "a snapshot has only existing partitions");
       if (old.remoteLogOf(slot) !== emptyRemoteLog || restoredEndOf(slot) === 0) continue;

@@ -65,7 +65,11 @@ class PartitionModel {
 function toModel(epochs: PartitionEpochs): ModelEpoch[] {
   expect(epochs.ranges).toEqual(packEpochs(listEpochs(epochs)).ranges);
   return listEpochs(epochs).map(({ epoch, state, start, end, lossPossible }) => ({
-    ...{ epoch, state, start, end, lossPossible },
+    epoch,
+    state,
+    start,
+    end,
+    lossPossible,
   }));
 }
 

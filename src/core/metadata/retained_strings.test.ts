@@ -53,7 +53,8 @@ test.each(["append", "subtract"] as const)(
       expect(outcome).toMatchObject({ changes: [{ code: ErrorCode.NONE }] });
       fixture.log.length = 0;
     };
-    const [kept, long] = ["0:1".padEnd(299), "1:1".padEnd(paddingChars)];
+    const kept = "0:1".padEnd(299);
+    const long = "1:1".padEnd(paddingChars);
     const bytes = retainedBytesOf((i) => {
       if (operation === "append") return alter(i, operation, `${kept},`.repeat(100));
       alter(i, "set", `${kept},${long}`);

@@ -34,7 +34,8 @@ test("batch buffers: unused buffers are freed above the limit, and when the lead
 test("batch buffers: a buffer that a frame may refer to is not reused or freed before the turn ends", () => {
   const frames = { isTurnOpen: true };
   const buffers = new BatchBuffers(frames);
-  const [small, large] = [buffers.copy(new Uint8Array(16_000)), buffers.copy(new Uint8Array(1e6))];
+  const small = buffers.copy(new Uint8Array(16_000));
+  const large = buffers.copy(new Uint8Array(1e6));
   for (const copy of [small, large]) buffers.release(copy, 64 * 1024);
   expect(buffers.copy(new Uint8Array(16_000)).buffer).not.toBe(small.buffer);
   expect(large.byteLength).toBe(1e6);

@@ -34,7 +34,8 @@ function start(machines = [0, 1, 2]) {
 
 test("cluster clock: one clock decides only on one machine, or on two while the other is offline", () => {
   expect(start([0, 0]).tick(0)).toEqual([0, 0]);
-  const [two, three] = [start([0, 1, 1]), start()];
+  const two = start([0, 1, 1]);
+  const three = start();
   expect(two.tick(0)).toEqual([-Infinity, 0]);
   for (const node of [1, 2]) for (const each of [two, three]) each.stop(node);
   expect(two.tick(0)).toEqual([0, 0]);

@@ -225,7 +225,9 @@ export class Partitions {
     features.register(new KeyVersions(env, this));
     features.register(new FullnessReporter(env, this.disk));
     features.register(new SlotRecycler(env, this));
-    const [offsets, buffers, conflicts] = [this.#offsets, this.buffers, this.#conflicts];
+    const offsets = this.#offsets;
+    const buffers = this.buffers;
+    const conflicts = this.#conflicts;
     const { recent } = this.reads;
     this.#appends = { env, listener, offsets, features, buffers, recent, deposed };
     const parts = {
@@ -376,7 +378,8 @@ export class Partitions {
     this.roles.applyConfigs(slot);
     const partition = this.roles.leadershipOf(slot);
     const base = this.#offsets.assign(slot, count);
-    const [end, bytes] = [offset(base + count), batch.byteLength];
+    const end = offset(base + count);
+    const bytes = batch.byteLength;
     this.features.onAppend(slot, batch, base, end, extras);
     this.#listener.onAppend(slot, recordCount, bytes);
     this.producers.schedule.onChange(slot, bytes, this.#env.now);
@@ -473,7 +476,8 @@ export class Partitions {
   }
 
   #watchSync(durable: number): void {
-    const [before, awaited] = [this.#progress.durable, this.#host.staged.durable];
+    const before = this.#progress.durable;
+    const awaited = this.#host.staged.durable;
     // The disk also syncs in the background, and those syncs have no known start.
     if (durable > before && awaited > before)
       this.diskWatch.onSynced(this.#env.now, durable - before, awaited > durable);

@@ -130,7 +130,8 @@ export class RecordScans implements PartitionFeature {
       this.#waiting.add(resume);
       this.#startWaiting();
     };
-    const [owner, cost] = [scan.owner, scan.unpaidBytes * costPerByte];
+    const owner = scan.owner;
+    const cost = scan.unpaidBytes * costPerByte;
     scan.unpaidBytes = 0;
     return yield* waitFor((done) => {
       const start = (): void => done(memory);

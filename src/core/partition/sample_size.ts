@@ -31,7 +31,8 @@ export function* sampleSize(
 ): Steps<SampledSize> {
   if (limit <= from) return { kind: "empty" };
   const stride = Math.ceil(countUsed(gaps, from, limit) / sampleCount);
-  let [bytes, firstTimestamp] = [0, -1];
+  let bytes = 0;
+  let firstTimestamp = -1;
   for (let next = from; next < limit;) {
     const part = { slot, offset: offset(next), limit, bytesMax: sampleBytes };
     const { status, records, nextOffset } = yield* reads.readOne(part, client);

@@ -199,7 +199,8 @@ export class DeadLetters {
     const letters: NewRecord[] = [];
     const headerBytes = overheadBytes + topic.length + origin.length + 3 * group.length;
     let page: Page = { records: [], end: loaded.rules.copiesRecords ? 0 : Infinity };
-    let [bytes, hasCopy] = [0, false];
+    let bytes = 0;
+    let hasCopy = false;
     for (const { offset: at, count, isRejected: wasRejected, failure } of pending) {
       if (bytes >= batchBytesTarget) break;
       if (at >= page.end) {
@@ -232,7 +233,8 @@ export class DeadLetters {
       }).map(([key, value]) => ({ key, value: encoder.encode(String(value)) }));
       const timestamp = Math.floor(this.#host.wall);
       // A view would keep its whole page alive.
-      const [key, value] = [copyOf(copied?.key), copyOf(copied?.value)];
+      const key = copyOf(copied?.key);
+      const value = copyOf(copied?.value);
       letters.push({ key, value, headers: [...headers, ...(own?.headers ?? [])], timestamp });
     }
     return { letters, hasCopy };
@@ -260,7 +262,8 @@ export class DeadLetters {
     if (status !== "ok" || records.byteLength === 0)
       return `the record at offset ${at} cannot be read; check "pyralog health"`;
     const view = viewOf(records);
-    const [base, end] = [batchBaseOffset(view, 0), batchEndOffset(view, 0)];
+    const base = batchBaseOffset(view, 0);
+    const end = batchEndOffset(view, 0);
     if (base > at) return { records: [], end: base };
     const isTransactional = (batchAttributes(view, 0) & Attribute.transactional) !== 0;
     const batch = new Uint8Array(records.subarray(0, batchBytes(view, 0)));

@@ -48,13 +48,14 @@ export function planResets(
     // A load cuts the state off where its epoch has ended, and the target may be in a later epoch.
     const isInEpoch = target <= coveredEnd({ ...state, runs: runsOf(state) });
     const value = {
-      ...{ ...state, ...skipTo(paged, target).state, deadCount: 0, deletedCount: 0 },
+      ...state,
+      ...skipTo(paged, target).state,
+      deadCount: 0,
+      deletedCount: 0,
       // As in any reset, the new ID rejects the saves of the current leader.
-      ...{
-        stateId: shares.state.random.id(),
-        bootId: 0,
-        logEpoch: isInEpoch ? state.logEpoch : -1,
-      },
+      stateId: shares.state.random.id(),
+      bootId: 0,
+      logEpoch: isInEpoch ? state.logEpoch : -1,
     };
     shares.write(operation, { kind: "share-partition", group, topicId, partition, value });
   }

@@ -62,7 +62,8 @@ test("raft: an append is limited in size but can always hold two entries (append
 
 test("raft: pending reads are limited (readsMax)", () => {
   const member = leader({ readsMax: 1 });
-  const [first, second] = [member.read(), member.read()];
+  const first = member.read();
+  const second = member.read();
   expect([member.reads.get(first), member.reads.get(second)]).toEqual([undefined, "busy"]);
 });
 

@@ -105,7 +105,8 @@ describe("raft: elections", () => {
 
   test("raft: of two PreVotes that cross, only the first in line becomes an election", () => {
     const roles = [a, c].map((self) => {
-      const [member, other] = [survivor(self), self === a ? c : a];
+      const member = survivor(self);
+      const other = self === a ? c : a;
       member.tick(heartbeatMs);
       member.receive("vote-request", other, 1, preVote);
       member.receive("vote-reply", other, 1, { pre: true, campaign: 2, granted: true });
@@ -429,7 +430,9 @@ describe("raft: reads, transfer, members", () => {
     member.accept(b, 1, 3);
     expect(member.raft.commit).toBe(3);
     expect(member.raft.configuration).toEqual({
-      ...{ voters: [a, d], outgoing: [], learners: [] },
+      voters: [a, d],
+      outgoing: [],
+      learners: [],
       removed: [b, c],
     });
     member.accept(d, 1, 4);

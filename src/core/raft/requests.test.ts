@@ -27,7 +27,9 @@ test("raft: a follower rejects requests and names the leader (thesis, 6.2)", () 
 
 test("raft: a deposed leader fails its reads, and cannot know the outcome of its writes", () => {
   const member = leader();
-  const [proposal, change, read] = [member.propose(), member.change([a, b]), member.read()];
+  const proposal = member.propose();
+  const change = member.change([a, b]);
+  const read = member.read();
   member.receive("heartbeat", b, 2, { commit: 0, round: 1 });
   expect([member.rejection(proposal), member.rejection(change), member.reads.get(read)]).toEqual([
     "unknown",

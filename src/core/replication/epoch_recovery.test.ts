@@ -320,7 +320,8 @@ test("recovery: partitions share the memory for batches, and continue without it
 
 test("recovery: one that cannot finish sealing releases the memory that a late batch needs", () => {
   const node = new Fixture(null, { recoveryBytesMax: 10 });
-  const [stuck, slow] = [slot, slotOf(1)];
+  const stuck = slot;
+  const slow = slotOf(1);
   const tick = (count: number) => {
     for (let i = 0; i < count; i += 1) node.tick();
   };
@@ -429,7 +430,8 @@ test.each([
     },
   ],
 ])("recovery: without memory, it finds the same end despite holes (%s)", (_, placement) => {
-  const [end, bases] = [40, longTail.slice(0, 50)];
+  const end = 40;
+  const bases = longTail.slice(0, 50);
   for (let seed = 1; seed <= 100; seed += 1) {
     const random = new Random([seed, 1, 2, 3], 0);
     const disks = disksOf({ 0: [], 1: [], 2: [], 3: [], 4: [] });
@@ -455,10 +457,8 @@ test("recovery: the seal records a spare that only an earlier round used", () =>
   ]);
   const node = new Fixture(epochsOf({ recoveredBy: 0, placement }), noMemory);
   node.register(1, 1, "fenced");
-  const [even, odd] = [
-    [0, 2, 4, 6],
-    [1, 3, 5, 7, 9, 11, 13, 15, 17],
-  ];
+  const even = [0, 2, 4, 6];
+  const odd = [1, 3, 5, 7, 9, 11, 13, 15, 17];
   const disks = disksOf({ 0: even, 2: odd, 3: odd });
   for (let retry = 0; retry < 4 && node.proposals.length === 0; retry += 1) {
     serve(node, disks);

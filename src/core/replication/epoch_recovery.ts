@@ -320,7 +320,9 @@ export class EpochRecovery {
   }
 
   private sendSeals(effects: ReplicationEffects): void {
-    const [slot, by, target] = [this.slot, leaderEpoch(this.by), this.target.epoch];
+    const slot = this.slot;
+    const by = leaderEpoch(this.by);
+    const target = this.target.epoch;
     for (const to of nodesetOf(this.target.placement.table))
       if (!this.responses.has(to)) this.send(to, { kind: "seal", slot, by, target }, effects);
   }
@@ -594,7 +596,8 @@ export class EpochRecovery {
     const { base, storedOn } = batch;
     const end = offset(base + batch.count);
     batch.attempts += 1;
-    const [slot, by] = [this.slot, leaderEpoch(this.by)];
+    const slot = this.slot;
+    const by = leaderEpoch(this.by);
     const { epoch } = this.target;
     for (const to of storedOn)
       this.send(to, { kind: "batch-request", slot, epoch, base, end, by, bytesMax: 0 }, effects);
@@ -637,7 +640,8 @@ export class EpochRecovery {
     const machines = new Set(
       [...storedOn, ...members.filter(isUsable)].map((node) => effects.machineOf(node)),
     );
-    const [apart, together]: [NodeId[], NodeId[]] = [[], []];
+    const apart: NodeId[] = [];
+    const together: NodeId[] = [];
     for (const node of this.spareCandidates) {
       if (members.includes(node) || !isUsable(node)) continue;
       (machines.has(effects.machineOf(node)) ? together : apart).push(node);

@@ -28,11 +28,14 @@ import { Replicator } from "./replicator.ts";
 import { type ReplicationLimits, replicationLimits } from "./settings.ts";
 
 export const slot = slotOf(0);
-export const [e1, e2, e3] = [leaderEpoch(1), leaderEpoch(2), leaderEpoch(3)];
+export const e1 = leaderEpoch(1);
+export const e2 = leaderEpoch(2);
+export const e3 = leaderEpoch(3);
 
 /** With several copysets, consecutive offsets go to consecutive copysets. */
 export function placementOf(copysets: readonly (readonly number[])[], writeQuorum = 2): Placement {
-  const [width, members] = [elementAt(copysets, 0).length, Int32Array.from(copysets.flat())];
+  const width = elementAt(copysets, 0).length;
+  const members = Int32Array.from(copysets.flat());
   const id = Number(members.join(""));
   const table = { id, strategy: "per_record_coordinator", width, members } as const;
   return { table, salt: 0, shift: 0, writeQuorum };
@@ -64,7 +67,8 @@ export function epochsOf(options: EpochsOptions = {}): PartitionEpochs {
     };
     epochs.push({ ...record, state: "recovering", start: -1, end: -1 });
   }
-  const [current, logStart] = [leaderEpoch(epochs.length), offset(options.logStart ?? 0)];
+  const current = leaderEpoch(epochs.length);
+  const logStart = offset(options.logStart ?? 0);
   return {
     current,
     logStart,

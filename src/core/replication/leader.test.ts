@@ -418,7 +418,8 @@ test("leader: it resigns if the members that return its probes keep dropping its
 
 test("leader: a partition can commit only while a write quorum of its members keeps storing", () => {
   const { node, produce } = leading();
-  const [other, unknown] = [slotOf(1), slotOf(2)];
+  const other = slotOf(1);
+  const unknown = slotOf(2);
   node.apply(epochsOf({ leader: 0, placement: placementOf([[0, 1, 3]]) }), other);
   const canCommit = () => [slot, other, unknown].map(node.replicator.quorumCheck());
   produce();

@@ -33,7 +33,9 @@ test("replication: early messages are buffered per partition, up to a count and 
   const node = new Fixture(null, { earlyMessagesMax: 3, earlyBytesMax: 100 });
   const send = (to: Slot, base: number, bytes: number) =>
     node.receive(1, { ...store, slot: to, ...batchAt(base, bytes) });
-  const [one, two, three] = [slotOf(1), slotOf(2), slotOf(3)];
+  const one = slotOf(1);
+  const two = slotOf(2);
+  const three = slotOf(3);
   send(one, 10, 60);
   send(two, 20, 60); // exceeds the byte limit
   send(two, 21, 40);

@@ -442,7 +442,8 @@ export class Member {
         : effects.append(slot, target, offset(0), message);
     if (logPosition === null) return;
     const kind = "recovery-stored";
-    const [epoch, end] = [target, base + message.count];
+    const epoch = target;
+    const end = base + message.count;
     const ack: Ack = { logPosition, kind, slot, to: from, epoch, by, base, lastBase: noRange, end };
     this.ackWhenDurable(ack, false, effects);
   }

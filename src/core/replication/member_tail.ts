@@ -38,7 +38,8 @@ export function summarize(
   if (reducibleBytes(tail, countMax) === 0) return tail;
   const { digest } = tail;
   const entries: number[] = [];
-  let [runsFrom, omittedFrom] = [Infinity, Infinity];
+  let runsFrom = Infinity;
+  let omittedFrom = Infinity;
   let run = { base: 0, end: -1, copyset: -1 };
   for (let index = 0; index < digest.length; index += digestStride) {
     const base = f64At(digest, index);

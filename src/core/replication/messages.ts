@@ -34,7 +34,8 @@ export const noDigest = new Float64Array(0);
 
 const epoch = epochAt(24);
 /** The epoch of the leader that runs an epoch recovery, and the epoch that it seals. */
-const [by, target] = [epochAt(24), epochAt(28)];
+const by = epochAt(24);
+const target = epochAt(28);
 const base = offsetAt(32);
 const count = countAt(48);
 const highWatermark = offsetAt(40);
@@ -47,7 +48,8 @@ const range = { from: offsetAt(32), to: offsetAt(40) };
 const batch: Field<Uint8Array> = {
   ...payload,
   read: (frame) => {
-    const [first = NaN, records = 0] = [base.read(frame), count.read(frame)];
+    const first = base.read(frame) ?? NaN;
+    const records = count.read(frame) ?? 0;
     const isValid = records > 0 && frame.payload.byteLength > 0 && isUnsigned(first + records);
     return isValid ? frame.payload : undefined;
   },

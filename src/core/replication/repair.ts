@@ -462,7 +462,9 @@ export class Repair {
     const credit = burstBytes / Math.max(requestsInFlightTarget, this.running.size);
     const countMax = Math.min(runBatchesMax, credit / this.limits.repairBatchCostMin);
     const bytesMax = Math.ceil(Math.min(credit, countMax * window.batchBytes, runBytesMax));
-    const [base, end, by] = [offset(run.base), offset(run.end), leaderEpoch(0)];
+    const base = offset(run.base);
+    const end = offset(run.end);
+    const by = leaderEpoch(0);
     const epoch = epochContaining(epochs, end - 1)?.epoch;
     assert(run.source !== null && epoch !== undefined, "a request has a recipient and an epoch");
     window.sentAt = this.now;
@@ -482,7 +484,8 @@ export class Repair {
     if (epoch !== epochContaining(task.epochs, run.end - 1)?.epoch) return;
     if (replica === null) return this.failWindow(task, window, from);
     const backlog = task.backlogOf(window);
-    let [count, bytes] = [0, 0];
+    let count = 0;
+    let bytes = 0;
     for (const batch of effects.splitBatches(slot, replica)) {
       if (batch.base !== run.base || batch.base + batch.count > run.end) break;
       const logPosition = this.member.storeCommitted(slot, batch, effects);
@@ -539,7 +542,8 @@ export class Repair {
 
   private resend(task: RepairTask, window: RepairWindow, effects: ReplicationEffects): void {
     const { epoch, shift, placementHash } = window;
-    const [from, to] = [offset(window.from), offset(window.to)];
+    const from = offset(window.from);
+    const to = offset(window.to);
     const request = { slot: task.slot, epoch, from, to, shift, placementHash };
     window.sentAt = this.now;
     for (const run of inFlightOf(window))

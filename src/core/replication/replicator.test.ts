@@ -62,7 +62,8 @@ class Cluster {
   }
 
   of(node: number): { readonly replicator: Replicator; readonly store: ModelStore } {
-    const [replicator, store] = [this.replicators[node], this.stores[node]];
+    const replicator = this.replicators[node];
+    const store = this.stores[node];
     if (replicator === undefined || store === undefined) throw new Error("unknown node");
     return { replicator, store };
   }
@@ -203,7 +204,8 @@ describe("replication: many nodes", () => {
     cluster.unreachable.add(3);
     for (let i = 0; i < 20; i += 1) cluster.produce(i);
     cluster.deliver();
-    const [{ replicator }, effects] = [cluster.of(0), cluster.sink(0)];
+    const { replicator } = cluster.of(0);
+    const effects = cluster.sink(0);
     const leader = replicator.leaderOf(slot);
     const held = (leader?.bytesHeld ?? 0) + 20 * batchOverheadBytes;
     replicator.tick(1, effects, 1, held);

@@ -721,7 +721,8 @@ export class Replicator {
     const { leader, parked } = this.member.replicaOf(slot);
     if (leader?.isAppending !== true || !leader.isSoleReplica || parked !== null) return false;
     const { currentEpoch: epoch, committedTo: highWatermark, end: base } = leader;
-    const [kind, checksum] = ["store", 0] as const; // Only the wire needs a checksum.
+    const kind = "store" as const;
+    const checksum = 0; // Only the wire needs a checksum.
     const store = { kind, slot, epoch, highWatermark, base, count, checksum, batch };
     if (!this.member.store(this.node, store, effects)) return false;
     leader.append(count, checksum, null, waiter, this.now, effects);

@@ -122,7 +122,8 @@ export class AuditLog {
    */
   backlogOf(caller: Caller): number {
     this.#releaseWritten();
-    const [backlog, owner] = [this.#backlog, ownerOf(caller)];
+    const backlog = this.#backlog;
+    const owner = ownerOf(caller);
     const { queuedBytes = 0, writtenBytes = 0 } = this.#log.progress ?? {};
     const otherBytes = Math.max(0, queuedBytes - writtenBytes - backlog.used);
     backlog.capacity = this.#unwrittenBytesMax - otherBytes;

@@ -53,8 +53,10 @@ test("connection table: a connection without a login displaces only those of a l
 
 test("connection table: a connection is closed after a time without a valid login", () => {
   const { table, open } = setUp();
-  const [late, valid] = [open("::1", null), open("::1", null)];
-  const [deleted, renewed] = [open("::1", "User:a"), open("::1", "User:a")];
+  const late = open("::1", null);
+  const valid = open("::1", null);
+  const deleted = open("::1", "User:a");
+  const renewed = open("::1", "User:a");
   table.admit(valid, "User:b");
   deleted.isRevoked = renewed.isRevoked = true;
   table.sweep(0);

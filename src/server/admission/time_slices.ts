@@ -86,7 +86,8 @@ export class TimeSlices {
 
   /** Whether requests have kept the thread from ticking. */
   isTickLate(): boolean {
-    const [tick, now] = [this.#tick, this.#host.now()];
+    const tick = this.#tick;
+    const now = this.#host.now();
     if (now === tick.now) return this.#clock() - tick.seenAt > lateTickMs;
     tick.now = now;
     tick.seenAt = this.#clock();

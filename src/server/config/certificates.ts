@@ -53,7 +53,8 @@ export function peerCertificateProblem(cert: string, ca: string): string | null 
       .slice(1)
       .map((rest) => new X509Certificate(`-----BEGIN CERTIFICATE-----${rest}`));
   try {
-    const [chain, authorities] = [split(cert), split(ca)];
+    const chain = split(cert);
+    const authorities = split(ca);
     if (!chain.some((each) => authorities.some(({ publicKey }) => each.verify(publicKey))))
       return "is not signed by a CA in peer_ca. Add the CA on all nodes before you replace a certificate";
     if (chain.reduce((sum, { raw }) => sum + raw.length, 0) > peerChainBytesMax)

@@ -229,7 +229,8 @@ class ConfigBuilder {
   applyReplicationDefaults(): void {
     const peers = this.values.get("cluster.bootstrap_servers");
     const isClustered = Array.isArray(peers) && peers.length > 0;
-    const [factor, quorum] = ["replication.replication_factor", "replication.write_quorum"];
+    const factor = "replication.replication_factor";
+    const quorum = "replication.write_quorum";
     const { default: singleNodeDefault, clusterDefault } =
       configKeys.replication.replication_factor;
     const replicas = Number(
@@ -424,7 +425,8 @@ function readArguments(input: ConfigInput, builder: ConfigBuilder): void {
       builder.problems.add(`--set ${argument}: expected section.key=value`);
       continue;
     }
-    const [path, text] = [argument.slice(0, at).trim(), argument.slice(at + 1).trim()];
+    const path = argument.slice(0, at).trim();
+    const text = argument.slice(at + 1).trim();
     const problem = builder.set(path, text, true, "--set");
     if (problem !== null) builder.problems.add(`--set: ${problem}`);
   }

@@ -43,7 +43,8 @@ test.each(["node.crt", "node.key", "ca.crt", "secret"])(
   "credentials: a truncated, empty or missing %s causes one warning each",
   async (name) => {
     const { pki, state, poll } = await watch();
-    const [path, text] = [pki.path(name), pki.read(name)];
+    const path = pki.path(name);
+    const text = pki.read(name);
     for (const broken of [text.slice(0, text.length / 2), "", null]) {
       if (broken === null) rmSync(path);
       else writeFileSync(path, broken);

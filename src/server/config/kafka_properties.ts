@@ -111,7 +111,9 @@ function replacedValue(name: string, value: string): string | null {
  */
 export function convertProperties(text: string): { toml: string; manualCount: number } {
   const server = new Map<string, string>();
-  const [kafka, manual, unneeded]: [string[], string[], string[]] = [[], [], []];
+  const kafka: string[] = [];
+  const manual: string[] = [];
+  const unneeded: string[] = [];
   for (const [name, value] of parseProperties(text)) {
     const counterpart = counterpartOf(name);
     const reason = counterpart?.kind === "unneeded" ? counterpart.reason : ignoredReason(name);

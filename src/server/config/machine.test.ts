@@ -38,7 +38,8 @@ test("machine: further nodes get their own ID, ports and directory, and no HTTP 
 });
 
 test("machine: the first node differs from a single node only in its memory", () => {
-  const [single, first] = [load(clustered), load([...clustered, "server.nodes=3"], "0/3")];
+  const single = load(clustered);
+  const first = load([...clustered, "server.nodes=3"], "0/3");
   const { memory, machineNodes, server } = first;
   expect(first).toEqual({ ...single, memory, machineNodes, server });
   expect(server).toEqual({ ...single.server, nodes: 3 });

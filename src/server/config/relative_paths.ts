@@ -49,7 +49,8 @@ function findOtherData(written: string, actual: string): string | null {
 
 /** Sees through symbolic links and bind mounts. */
 function isSameDirectory(first: string, second: string): boolean {
-  const [a, b] = [statSync(first, { bigint: true }), statSync(second, { bigint: true })];
+  const a = statSync(first, { bigint: true });
+  const b = statSync(second, { bigint: true });
   return a.dev === b.dev && a.ino === b.ino;
 }
 

@@ -44,7 +44,8 @@ export function planReload(before: Config, after: Config, now = Date.now()): Rel
     read: (config: Config) => T,
     modeOf: (value: T) => unknown,
   ): T => {
-    const [old, next] = [read(before), read(after)];
+    const old = read(before);
+    const next = read(after);
     const keepsMode = modeOf(old) === modeOf(next);
     if (!Bun.deepEquals(old, next)) (keepsMode ? applied : deferred).push(name);
     return keepsMode ? next : old;

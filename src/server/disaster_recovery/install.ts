@@ -37,7 +37,8 @@ export function finishInstall(dataDir: string): Installed {
   const marker = join(dataDir, interruptedRecoveryFile);
   const [clusterId = "", startedAt] = fs.readFileSync(marker, "utf8").split(" ");
   const previous = join(dataDir, `before-recovery-${startedAt}`);
-  const [staging, staged] = [join(dataDir, stagingName), join(dataDir, "recovered")];
+  const staging = join(dataDir, stagingName);
+  const staged = join(dataDir, "recovered");
   syncDirectory(dataDir, true);
   if (fs.existsSync(staging)) {
     moveEntries(dataDir, previous);

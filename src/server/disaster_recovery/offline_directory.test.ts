@@ -10,7 +10,8 @@ import { OfflineDirectory } from "./offline_directory.ts";
 
 const set = [`storage.segment_max_size=${16 * 1024 * 1024}`];
 const config = loadConfig({ file: null, set, env: {}, readFile: () => "", warn: () => {} });
-const [topic, partition] = [topicId("AAAAAAAAAAAAAAAAAAAAAQ"), partitionIndex(0)];
+const topic = topicId("AAAAAAAAAAAAAAAAAAAAAQ");
+const partition = partitionIndex(0);
 const batchCount = 70;
 let path = "";
 

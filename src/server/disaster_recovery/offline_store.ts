@@ -80,10 +80,8 @@ export class OfflineStore {
     const { stream } = await this.#retry(() => this.#store.openStream(topic, partition));
     for (const batch of batches) {
       const view = viewOf(batch);
-      const [base, epoch] = [
-        offset(batchBaseOffset(view, 0)),
-        leaderEpoch(Math.max(1, batchLeaderEpoch(view, 0))),
-      ];
+      const base = offset(batchBaseOffset(view, 0));
+      const epoch = leaderEpoch(Math.max(1, batchLeaderEpoch(view, 0)));
       const stage = () =>
         this.#store.append(stream, epoch, base, batchEndOffset(view, 0) - base, base, false, batch);
       if (stage() === null) await this.#retry(stage);

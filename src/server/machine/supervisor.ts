@@ -74,8 +74,12 @@ class Supervisor {
     const secret = crypto.getRandomValues(new Uint8Array(32)).toHex();
     this.#env = { ...process.env, ...(needsSecret && { PYRALOG_CLUSTER_SECRET: secret }) };
     this.#children = config.machineNodes.map(({ id }, index) => ({
-      ...{ node: id, index, process: null, reasons: null },
-      ...{ hasEverServed: false, exitCount: 0 },
+      node: id,
+      index,
+      process: null,
+      reasons: null,
+      hasEverServed: false,
+      exitCount: 0,
     }));
     for (const child of this.#children) this.#start(child);
   }

@@ -79,7 +79,9 @@ class TestNode implements PeerSink {
 
 const cluster = "cluster-of-the-tests-1";
 const open: { close(): void }[] = [];
-const [one, two, three] = [nodeId(1), nodeId(2), nodeId(3)];
+const one = nodeId(1);
+const two = nodeId(2);
+const three = nodeId(3);
 
 afterEach(() => {
   for (const peers of open.splice(0)) peers.close();
@@ -118,7 +120,8 @@ test.each(["plaintext", "TLS"])(
     const authority = await createAuthority();
     const certificate = await issueCertificate(authority, "CN=node", ["127.0.0.1"]);
     const tls = kind === "TLS" ? { ...certificate, ca: authority.cert } : null;
-    const [local, peer] = [new TestNode({ node: one, tls }), new TestNode({ node: two, tls })];
+    const local = new TestNode({ node: one, tls });
+    const peer = new TestNode({ node: two, tls });
     local.peers.setPeers([peer.address]);
     await until("up", () => local.events.length === 1);
     // The peer shares this thread, so it reads nothing from here on.
@@ -141,7 +144,8 @@ test.each(["plaintext", "TLS"])(
     const authority = await createAuthority();
     const certificate = await issueCertificate(authority, "CN=node", ["127.0.0.1"]);
     const tls = kind === "TLS" ? { ...certificate, ca: authority.cert } : null;
-    const [local, peer] = [new TestNode({ node: one, tls }), new TestNode({ node: two, tls })];
+    const local = new TestNode({ node: one, tls });
+    const peer = new TestNode({ node: two, tls });
     local.peers.setPeers([peer.address]);
     await until("up", () => local.events.length === 1);
     const frameBytes = 32_000_000;
@@ -171,14 +175,16 @@ test("[system] server: peers trust an intermediate CA without its root", async (
   const read = (path: string): string => readFileSync(path, "utf8");
   const tls = { cert: read(own.cert), key: read(own.key), ca: read(issuing.cert) };
   removeScratchDir(folder);
-  const [local, peer] = [new TestNode({ node: one, tls }), new TestNode({ node: two, tls })];
+  const local = new TestNode({ node: one, tls });
+  const peer = new TestNode({ node: two, tls });
   local.peers.setPeers([peer.address]);
   await until("up", () => local.events.length === 1);
   expect(local.events).toEqual(["up 2"]);
 });
 
 test("server: a closed peer is reported immediately and reconnected when it returns", async () => {
-  const [local, peer] = [new TestNode({ node: one }), new TestNode({ node: two })];
+  const local = new TestNode({ node: one });
+  const peer = new TestNode({ node: two });
   const { address } = peer;
   local.peers.setPeers([address]);
   await until("up", () => local.events.length === 1);
@@ -192,7 +198,8 @@ test("server: a closed peer is reported immediately and reconnected when it retu
 });
 
 test("server: a node without a peer address does not prevent other connections", async () => {
-  const [local, peer] = [new TestNode({ node: one }), new TestNode({ node: two })];
+  const local = new TestNode({ node: one });
+  const peer = new TestNode({ node: two });
   local.peers.setPeers([{ node: three, host: "", port: 0 }, peer.address]);
   await until("up", () => local.events.length === 1);
   expect(local.events).toEqual(["up 2"]);
@@ -201,7 +208,8 @@ test("server: a node without a peer address does not prevent other connections",
 test("server: a peer that moved is reported as refused only when all its addresses refuse", async () => {
   const old = new TestNode({ node: two });
   old.peers.close();
-  const [local, peer] = [new TestNode({ node: one }), new TestNode({ node: two })];
+  const local = new TestNode({ node: one });
+  const peer = new TestNode({ node: two });
   local.peers.setPeers([{ ...peer.address, node: null }]);
   await until("up", () => local.events.length === 1);
   local.peers.setPeers([old.address, { ...peer.address, node: null }]);
@@ -330,7 +338,8 @@ test("server: a peer that never connected is reported as refused once", async ()
 });
 
 test("server: a duplicate node ID is rejected until the original disconnects", async () => {
-  const [local, first] = [new TestNode({ node: one }), new TestNode({ node: two })];
+  const local = new TestNode({ node: one });
+  const first = new TestNode({ node: two });
   first.peers.setPeers([local.address]);
   await until("the first is up", () => first.events.length === 1);
   const second = new TestNode({ node: two, disk: "another-disk-xxxxxxxxx" });
@@ -347,7 +356,8 @@ test("server: a duplicate node ID is rejected until the original disconnects", a
 });
 
 test("server: a bootstrap address resolves to the node listening there, including this one", async () => {
-  const [local, peer] = [new TestNode({ node: one, cluster: null }), new TestNode({ node: two })];
+  const local = new TestNode({ node: one, cluster: null });
+  const peer = new TestNode({ node: two });
   const bootstrap = [local, peer].map((each) => ({ ...each.address, node: null }));
   local.peers.setPeers(bootstrap);
   await until("found", () => local.peers.ownAddresses.length > 0 && local.events.length === 1);
@@ -392,14 +402,16 @@ for (const [what, self, channel, remedy] of mismatches) {
 }
 
 test("server: a peer with two addresses keeps one connection", async () => {
-  const [a, b] = [new TestNode({ node: one }), new TestNode({ node: two })];
+  const a = new TestNode({ node: one });
+  const b = new TestNode({ node: two });
   const alias = { node: null, host: "localhost", port: b.peers.port };
   a.peers.setPeers([b.address]);
   await until("the first address is connected", () => a.events.includes("up 2"));
   a.peers.setPeers([b.address, alias]);
   await until("the second address is reached", () => a.peers.nodesAt([alias]).kind === "found");
   // The polls span several reconnect delays.
-  let [eventCount, stablePolls] = [0, 0];
+  let eventCount = 0;
+  let stablePolls = 0;
   await until("the connection stays up", () => {
     stablePolls = a.events.length === eventCount ? stablePolls + 1 : 0;
     eventCount = a.events.length;
@@ -413,8 +425,10 @@ test("server: a peer with two addresses keeps one connection", async () => {
 
 test("server: peers that swap their addresses are both connected again", async () => {
   const a = new TestNode({ node: one });
-  const [b, c] = [new TestNode({ node: two }), new TestNode({ node: three })];
-  const [first, second] = [b.address, c.address];
+  const b = new TestNode({ node: two });
+  const c = new TestNode({ node: three });
+  const first = b.address;
+  const second = c.address;
   a.peers.setPeers([first, second]);
   await until("both are connected", () => a.events.length === 2);
   for (const { peers } of [b, c]) peers.close();
@@ -429,7 +443,8 @@ test("server: peers that swap their addresses are both connected again", async (
 });
 
 test("server: an unexpected node at an address connects but gets no frames for the expected one", async () => {
-  const [local, peer] = [new TestNode({ node: one }), new TestNode({ node: two })];
+  const local = new TestNode({ node: one });
+  const peer = new TestNode({ node: two });
   local.peers.setPeers([{ ...peer.address, node: three }]);
   await until("found out", () => local.lines.some((line) => line.includes("peer-id-mismatch")));
   await until("up", () => local.events.length === 1);
@@ -572,7 +587,8 @@ test("server: a flood from one address does not evict the handshake of another [
 });
 
 test("server: a flood from many addresses does not evict a handshake from a node's address [Linux: 127.0.0.2]", async () => {
-  const [local, peer] = [new TestNode({ node: one }), new TestNode({ node: two })];
+  const local = new TestNode({ node: one });
+  const peer = new TestNode({ node: two });
   local.peers.setPeers([peer.address]);
   await until("up", () => local.events.length === 1);
   const closed: string[] = [];
@@ -636,7 +652,8 @@ test("server: the send buffer for a peer that does not read is bounded", async (
 });
 
 test("server: maximum-size frames survive partial writes", async () => {
-  const [local, peer] = [new TestNode({ node: one }), new TestNode({ node: two })];
+  const local = new TestNode({ node: one });
+  const peer = new TestNode({ node: two });
   local.peers.setPeers([peer.address]);
   await until("up", () => local.events.length === 1);
   const frame = new Uint8Array(peerFrameBytesMax);
@@ -654,7 +671,8 @@ test("server: maximum-size frames survive partial writes", async () => {
 test.each(["another CA", "another host", "plaintext", "another secret"])(
   "server: a TLS peer rejects %s",
   async (fault) => {
-    const [authority, other] = [await createAuthority(), await createAuthority()];
+    const authority = await createAuthority();
+    const other = await createAuthority();
     const tlsOf = async (issuer = authority, host = "127.0.0.1") => ({
       ...(await issueCertificate(issuer, "CN=node", [host])),
       ca: authority.cert,
@@ -684,7 +702,8 @@ test("server: a TLS peer does not log a probe as a failed handshake", async () =
   const authority = await createAuthority();
   const certificate = await issueCertificate(authority, "CN=node", ["127.0.0.1"]);
   const tls = { ...certificate, ca: authority.cert };
-  const [local, peer] = [new TestNode({ node: one, tls }), new TestNode({ node: two, tls })];
+  const local = new TestNode({ node: one, tls });
+  const peer = new TestNode({ node: two, tls });
   using hanging = spyOn(Bun, "connect").mockImplementationOnce(() => new Promise<never>(() => {}));
   local.peers.setPeers([peer.address]);
   expect(hanging).toHaveBeenCalledTimes(1);
@@ -714,10 +733,8 @@ test("server: a TLS peer closes stalled handshakes with large certificates", asy
 test.each(["control", "request"] as const)(
   "server: a corrupt %s frame is not delivered",
   async (channel) => {
-    const [local, peer] = [
-      new TestNode({ node: one }, channel),
-      new TestNode({ node: two }, channel),
-    ];
+    const local = new TestNode({ node: one }, channel);
+    const peer = new TestNode({ node: two }, channel);
     const relay = createServer((from) => {
       const to = connect(peer.address.port, "127.0.0.1");
       from.on("data", (chunk) =>

@@ -79,7 +79,8 @@ function* handOver(server: StoppingServer, stallMs: number): Waits<boolean> {
   const { handover } = broker;
   if (!broker.hasController) return false;
   server.input({ kind: "hand-over" });
-  let [partitions, progressAt] = [0, server.now()];
+  let partitions = 0;
+  let progressAt = server.now();
   while (handover.isBusy && broker.hasController && server.now() - progressAt < stallMs) {
     yield;
     if (handover.transferredCount > partitions) progressAt = server.now();

@@ -112,7 +112,8 @@ const canceled = () =>
 
 test("server: a forwarded request keeps its caller and conditions, and completes out of order", async () => {
   const request = { ...produce(), expectedEnd: offset(Number.MAX_SAFE_INTEGER), atMostOnce: true };
-  const [first, second] = [send(request), send()];
+  const first = send(request);
+  const second = send();
   await arrived(2);
   expect(server.received[0]?.request).toMatchObject(request);
   expect(server.received[1]?.request).toMatchObject({ expectedEnd: -1, atMostOnce: false });

@@ -17,7 +17,8 @@ test("requests: a body is charged by its elements and strings, up to an eighth o
 test("requests: acquired records are charged, and an owner's only batch always fits", () => {
   const pool = new Budget(8e6);
   const onWait = mock();
-  const [first, second] = [new AcquiredRecords(pool, "a"), new AcquiredRecords(pool, "a", onWait)];
+  const first = new AcquiredRecords(pool, "a");
+  const second = new AcquiredRecords(pool, "a", onWait);
   expect([first.reserve(5e6), second.reserve(5e6), second.reserve(1000)]).toEqual([
     true,
     false,

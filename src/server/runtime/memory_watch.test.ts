@@ -2,7 +2,8 @@ import { expect, test } from "bun:test";
 import { MemoryWatch } from "./memory_watch.ts";
 
 test("memory watch: a collection needs both a high RSS and growth since the last one", () => {
-  let [rss, now] = [0, 0];
+  let rss = 0;
+  let now = 0;
   const collections: string[] = [];
   const collect = (isFull: boolean) => collections.push(`${isFull ? "full" : "young"} at ${rss}`);
   const watch = new MemoryWatch(1000, collect, () => rss);
@@ -11,7 +12,9 @@ test("memory watch: a collection needs both a high RSS and growth since the last
 });
 
 test("memory watch: garbage alone does not count as being near the limit", () => {
-  let [rss, live, now] = [0, 0, 0];
+  let rss = 0;
+  let live = 0;
+  let now = 0;
   const watch = new MemoryWatch(
     1000,
     () => (rss = live),

@@ -22,9 +22,17 @@ const signatures = {
 type Libc = ReturnType<typeof dlopen<typeof signatures>>["symbols"];
 
 /** Source: sys/socket.h, fcntl.h, sys/epoll.h and linux/tcp.h. */
-const [ipv4, ipv6, tcpLevel, bothDirections, getFlags] = [2, 10, 6, 2, 1];
-const [socketLevel, acceptsConnections, cookie, deferAccept] = [1, 30, 57, 9];
-const [epollModify, epollReadable] = [3, 1];
+const ipv4 = 2;
+const ipv6 = 10;
+const tcpLevel = 6;
+const bothDirections = 2;
+const getFlags = 1;
+const socketLevel = 1;
+const acceptsConnections = 30;
+const cookie = 57;
+const deferAccept = 9;
+const epollModify = 3;
+const epollReadable = 1;
 /** `epoll_event` is packed only on x64. */
 const epollDataAt = process.arch === "x64" ? 4 : 8;
 const unspecifiedAddress = new Uint8Array(16);
@@ -112,7 +120,8 @@ export class TcpSockets {
 
   #isListening(descriptor: number, ports: readonly number[]): boolean {
     if (!ports.includes(this.localPortOf(descriptor))) return false;
-    const [result, length] = [this.#result, this.#length];
+    const result = this.#result;
+    const length = this.#length;
     const status = this.#libc.getsockopt(
       descriptor,
       socketLevel,

@@ -41,7 +41,8 @@ export function threadGrowth(path: string | null): (processBytes: number) => num
     otherThreads.clear();
     const now = faultsOf(path);
     if (start === null || now === null) return processBytes;
-    const [own, all] = [now.own - start.own, now.all - start.all];
+    const own = now.own - start.own;
+    const all = now.all - start.all;
     const warmUpStart = start.warmUp?.id === now.warmUp?.id ? start.warmUp?.count : 0;
     const warmUp = (now.warmUp?.count ?? 0) - (warmUpStart ?? 0);
     // Threads share the warm-up thread's faults in proportion to their own.

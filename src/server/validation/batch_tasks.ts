@@ -205,7 +205,11 @@ export function cutPage(
 ): (Exclude<TaskResult<PageTask>, string> & { readonly records: Uint8Array }) | "malformed" {
   const cursor = new RecordCursor(task.batch, records);
   cursor.skipBelow(task.from);
-  let [start, end, count, headerCount, next] = [cursor.end, cursor.end, 0, 0, task.from];
+  let start = cursor.end;
+  let end = cursor.end;
+  let count = 0;
+  let headerCount = 0;
+  let next = task.from;
   /** The page's records before the last record that was skipped, and their size. */
   const runs: Uint8Array[] = [];
   let runBytes = 0;

@@ -58,7 +58,8 @@ const batchOf = (records: Uint8Array, codec: number): Uint8Array =>
 /** Each block has three full-size FSE tables and yields three bytes. */
 function zstdOfTinyBlocks(count: number): Uint8Array {
   const block = Buffer.from("6c00000001a8f43ff31ff43f00000004", "hex");
-  const [head, last] = [Buffer.from("28b52ffd0038400000", "hex"), Uint8Array.of(1, 0, 0)];
+  const head = Buffer.from("28b52ffd0038400000", "hex");
+  const last = Uint8Array.of(1, 0, 0);
   const frame = [head, Buffer.alloc(8), Buffer.alloc(count * block.length, block), last];
   return batchOf(Buffer.concat(frame), Codec.zstd);
 }
@@ -77,7 +78,8 @@ test.each([
   ["stored", "000000ffff", 1],
   ["fixed", "0208208000", 4],
 ])("compression: empty %s blocks of a large gzip batch count toward the limit", (_, hex, each) => {
-  const [header, rest] = [largeGzip.subarray(0, 10), largeGzip.subarray(10)];
+  const header = largeGzip.subarray(0, 10);
+  const rest = largeGzip.subarray(10);
   const blocks = (count: number) => repeated(Buffer.from(hex, "hex"), count / each);
   expect(gunzip(header, blocks(4000), rest)).toHaveLength(2 * mebibyte);
   expect(gunzip(header, blocks(4100), rest)).toBe("too-large");

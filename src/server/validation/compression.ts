@@ -232,7 +232,10 @@ function isGzipTooLarge(source: Uint8Array, bytesMax: number): boolean {
   // `inflate` reports the error.
   const stream = createGunzip().on("error", () => {});
   const { _handle: zlib, _writeState: state } = stream as unknown as ZlibInternals; // proof: compression.test.ts
-  let [left, outputBytes, workBytes, idleCount] = [source.length, 0, 0, 0];
+  let left = source.length;
+  let outputBytes = 0;
+  let workBytes = 0;
+  let idleCount = 0;
   // zlib holds up to 64 bits of input, which can contain several empty blocks.
   while (!stream.destroyed && idleCount < 8 && Math.max(outputBytes, workBytes) <= bytesMax) {
     zlib.writeSync(constants.Z_BLOCK, source, source.length - left, left, output, 0, output.length);

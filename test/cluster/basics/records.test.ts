@@ -71,7 +71,8 @@ test("cluster: a topic changes its copyset strategy under load", async () => {
   const topic = "leader-moves";
   await client.admin.createTopic({ name: topic, partitions });
   const producer = client.producer({ lingerMs: 0 });
-  let [failed, sent] = [0, 0];
+  let failed = 0;
+  let sent = 0;
   const send = async (until: number): Promise<void> => {
     for (; sent < until; sent += 1) {
       producer.enqueue({ topic, partition: sent % partitions, value: String(sent) }, (error) => {

@@ -48,7 +48,10 @@ const [name] = command.processedArgs;
 const preset = presets[name] ?? command.error(`there is no preset "${name}"; see --help`);
 const full = (small ? undefined : preset.full) ?? {};
 const plan: Plan = {
-  ...{ ...defaults, ...preset, ...full, ...flags },
+  ...defaults,
+  ...preset,
+  ...full,
+  ...flags,
   ...("faults" in flags && { middleFaults: undefined }),
   settings: { ...preset.settings, ...full.settings, ...set },
   sizes: { ...preset.sizes, ...full.sizes, ...size },

@@ -102,7 +102,8 @@ class Scenario {
 
   async #runRounds(): Promise<void> {
     const { plan } = this.#fixture;
-    const [listed, middle] = [faultsOf(plan.faults), faultsOf(plan.middleFaults ?? plan.faults)];
+    const listed = faultsOf(plan.faults);
+    const middle = faultsOf(plan.middleFaults ?? plan.faults);
     const start = performance.now();
     const minutes = () => (performance.now() - start) / 60_000;
     for (let round = 0; round < listed.length || minutes() < plan.minutes; round += 1) {
@@ -128,7 +129,8 @@ class Scenario {
     members.checkRunning();
     report(`round ${round + 1}: ${name}`);
     const figures = this.#measureFault();
-    const [silenced, startedAt] = [silencingFaults[name], Date.now()];
+    const silenced = silencingFaults[name];
+    const startedAt = Date.now();
     if (silenced === "all") this.#monitor.expectSilence(members.all, startedAt);
     await faults[name]({
       ...this.#fixture,

@@ -50,7 +50,8 @@ test(
   async () => {
     const volume = new Volume("ext4", undefined, undefined, cloudLimits);
     volumes.push(volume);
-    const [path, size] = [join(volume.path, "file"), 4 << 20];
+    const path = join(volume.path, "file");
+    const size = 4 << 20;
     write(path, "x".repeat(size), true);
     expect(volume.traffic().writtenBytes).toBeGreaterThanOrEqual(size);
     const readBytes = () => {

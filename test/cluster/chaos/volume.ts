@@ -60,7 +60,8 @@ process.on("exit", () => {
 export function countReads(volumes: () => readonly Volume[]) {
   const total = (key: "reads" | "readBytes") =>
     volumes().reduce((sum, volume) => sum + volume.totalReads()[key], 0);
-  const [reads, bytes] = [total("reads"), total("readBytes")];
+  const reads = total("reads");
+  const bytes = total("readBytes");
   return () => ({ reads: total("reads") - reads, read_mb: (total("readBytes") - bytes) / 1e6 });
 }
 

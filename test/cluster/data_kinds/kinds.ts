@@ -323,7 +323,8 @@ export const kinds: Readonly<Record<KindName, Kind>> = {
   // A complete history, from a topic that has a run, and with a version that a write accepts.
   keys: {
     async store(node, { ledger: topic }) {
-      const [producer, timestamp] = [node.client.producer(), Date.now() - 60_000];
+      const producer = node.client.producer();
+      const timestamp = Date.now() - 60_000;
       for (let n = 0; n < ledgerRecordCount; n += 1) {
         producer.enqueue({
           topic,

@@ -51,8 +51,11 @@ export class Nodes {
     const server = await Server.create({
       ...options,
       kafka: {
-        ...{ "offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1 },
-        ...{ "log.retention.check.interval.ms": 200, "log.cleaner.backoff.ms": 200, ...kafka },
+        "offsets.topic.num.partitions": 1,
+        "transaction.state.log.num.partitions": 1,
+        "log.retention.check.interval.ms": 200,
+        "log.cleaner.backoff.ms": 200,
+        ...kafka,
       },
     });
     this.stack.defer(() => server.dispose());

@@ -60,7 +60,8 @@ export async function rebalance(
     ok(error === code.none || error === code.rebalanceInProgress, `a member got error ${error}`);
     return error === code.none;
   };
-  let [generationMax, waitMsMax] = [0, 0];
+  let generationMax = 0;
+  let waitMsMax = 0;
   const runMember = async (connection: Connection, leaves: boolean, signal: AbortSignal) => {
     let memberId = "";
     while (!signal.aborted) {

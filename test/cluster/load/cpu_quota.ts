@@ -22,7 +22,9 @@ const { values: flags } = parseArgs({
     pairs: { type: "string", default: "3" },
   },
 });
-const [ids, topic, periodUs] = [[1, 2, 3], "load", 100_000];
+const ids = [1, 2, 3];
+const topic = "load";
+const periodUs = 100_000;
 const cpuController = "/sys/fs/cgroup/cpu";
 
 /** Creates a cgroup below that of this process, and removes it on exit. */

@@ -46,7 +46,8 @@ const timeoutMs = 600_000;
 function addHistory(image: ClusterImage, topic: Topic, chunkCount: number): void {
   const apply = (record: MetadataRecord) =>
     strictEqual(image.apply(record, image.index + 1), "applied");
-  const [topicId, now] = [topic.id, Date.now()];
+  const topicId = topic.id;
+  const now = Date.now();
   const end = Math.max(chunkCount, epochsPerPartition) * 1000;
   const incarnation = image.nodeOf(absentNode)?.incarnation ?? 0;
   const indexes = Array.from(topic.slots.keys(), partitionIndex);

@@ -96,7 +96,8 @@ function batchOf(bytes: number): Buffer {
 /** Another client of the same user keeps sending small requests. */
 async function producers(node: Node, onStart = () => {}): Promise<void> {
   const other = await createTopic(node, "t", 10);
-  const [batch, offsets] = [batchOf(megabyte), new Set<string>()];
+  const batch = batchOf(megabyte);
+  const offsets = new Set<string>();
   const bodies = Array.from({ length: 10 }, (_, i) => apis.produceBody("t", i, batch, -1, 60_000));
   const frames = bodies.map((body) => body.done());
   const connections = await openMany(node, 300);
@@ -126,7 +127,8 @@ async function producers(node: Node, onStart = () => {}): Promise<void> {
 
 /** Writes a backlog and connects its consumers. The result runs them. */
 async function prepareStalledConsumers(node: Node): Promise<() => Promise<unknown>> {
-  const [partitions, batchesEach] = [10, 1];
+  const partitions = 10;
+  const batchesEach = 1;
   const producer = await createTopic(node, "backlog", partitions);
   for (let i = 0; i < partitions * batchesEach; i += 1)
     strictEqual(
@@ -163,7 +165,8 @@ async function combined(node: Node, onStart: () => void): Promise<void> {
     await rebalance(await openMany(node, 10), "orders", 100),
     await transact(await openMany(node, 5), "orders"),
   ];
-  const [started, finished] = [Promise.withResolvers<void>(), new AbortController()];
+  const started = Promise.withResolvers<void>();
+  const finished = new AbortController();
   await Promise.all([
     producers(node, started.resolve).then(() => finished.abort()),
     started.promise.then(onStart),
@@ -284,7 +287,8 @@ async function run(name: string, load: (node: Node) => Promise<void>): Promise<v
       "server.http_addr": "127.0.0.1:0",
     },
   });
-  const [server, follower] = [cluster.server(1), cluster.server(ids.length)];
+  const server = cluster.server(1);
+  const follower = cluster.server(ids.length);
   const connections: Connection[] = [];
   try {
     const url = /HTTP +(\S+)/.exec(server.log())?.[1];

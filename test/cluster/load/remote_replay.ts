@@ -95,13 +95,15 @@ async function fill(address: string, partitions: number, count: number): Promise
 
 /** Returns MB/s. */
 async function downloadAll(bucket: TestBucket, port: number): Promise<number> {
-  const [store, objects] = [await bucket.open(port), await bucket.list("chunks/")];
+  const store = await bucket.open(port);
+  const objects = await bucket.list("chunks/");
   function* ranges(): Generator<[key: string, start: number, end: number]> {
     for (const { key, size } of objects)
       for (let at = 0; at < size; at += plainGets.bytes)
         yield [key, at, Math.min(size, at + plainGets.bytes)];
   }
-  const [queue, startMs] = [ranges(), performance.now()];
+  const queue = ranges();
+  const startMs = performance.now();
   const work = async (): Promise<void> => {
     for (const range of queue) await store.get(...range, AbortSignal.timeout(60_000));
   };
@@ -132,7 +134,8 @@ for (const partitions of values.partitions.split(",").map(Number)) {
       // Empties the cache.
       await server.stop();
       await server.start();
-      const [before, startMs] = [proxy.responseBytes, performance.now()];
+      const before = proxy.responseBytes;
+      const startMs = performance.now();
       const shares = sharesOf(partitions, consumers, count);
       const sizes = await Promise.all(shares.map((share) => consume(server.address, share)));
       const delivered = sizes.reduce((sum, size) => sum + size, 0);

@@ -12,7 +12,9 @@ import { kafkaLibs } from "../../harness/tools/kafka_jars.ts";
 import { needJava, needTool, shortRunJavaFlags } from "../../harness/tools/tools.ts";
 import { until } from "../../harness/until.ts";
 
-const [group, topic, partitions] = ["billing", "orders", 6];
+const group = "billing";
+const topic = "orders";
+const partitions = 6;
 const waitMs = 180_000;
 
 test("group migration: Java and librdkafka read each record once through an upgrade, a failover and a downgrade", async () => {

@@ -12,7 +12,8 @@ import { pythonPath } from "../../node/registry/tools.ts";
 import { jvm } from "../exactly_once/applications.ts";
 import { compileJava } from "./java_driver.ts";
 
-const [keyCount, jobCount] = [30, 900];
+const keyCount = 30;
+const jobCount = 900;
 
 test.each([
   ["java", "Worker.java"],

@@ -9,7 +9,9 @@ import { kafkaLibs } from "../../harness/tools/kafka_jars.ts";
 import { needJava, shortRunJavaFlags } from "../../harness/tools/tools.ts";
 import { until } from "../../harness/until.ts";
 
-const [group, topic, partitions] = ["workers", "jobs", 3];
+const group = "workers";
+const topic = "jobs";
+const partitions = 3;
 const waitMs = 120_000;
 
 test("share groups: Kafka's tools consume, reject, describe, reset and delete", async () => {

@@ -37,7 +37,8 @@ async function fill({ admin, network }: Cluster): Promise<Record<string, string>
   for (const [topic, layout] of Object.entries(layouts)) {
     await admin.createTopic({ name: topic });
     const producer = new TransactionalProducer(network, topic);
-    let [end, records] = [0, new Array<number>()];
+    let end = 0;
+    let records = new Array<number>();
     for (const step of layout) {
       await producer.init();
       if (step === "d") {

@@ -118,8 +118,10 @@ function compareExchanges(
   commands: readonly Command[],
   report: Report,
 ): Difference[] | "diverged" {
-  const [command, history] = [String(commands.at(-1)), commands.join("\n")];
-  const [expected, actual] = [kafka.exchanges.splice(0), pyralog.exchanges.splice(0)];
+  const command = String(commands.at(-1));
+  const history = commands.join("\n");
+  const expected = kafka.exchanges.splice(0);
+  const actual = pyralog.exchanges.splice(0);
   for (const [i, exchange] of (expected.length < actual.length ? actual : expected).entries()) {
     increment(report.responses, exchange.api);
     const fields = diff(
@@ -147,7 +149,8 @@ async function runSequence(
   sequence: readonly Command[],
   report: Report,
 ): Promise<Failure | null> {
-  const [prefix, startMs] = [crypto.randomUUID().slice(-12), Date.now()];
+  const prefix = crypto.randomUUID().slice(-12);
+  const startMs = Date.now();
   const kafka = new Session(targets[0], prefix, startMs);
   const pyralog = new Session(targets[1], prefix, startMs);
   const onBoth = async (run: Command["run"]): Promise<void> => {

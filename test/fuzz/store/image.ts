@@ -150,7 +150,12 @@ export class Image {
       const position = first + at;
       const size = headerBytes + Math.ceil(length / 8) * 8;
       frames.push({
-        ...{ file: name, slot, offset: at, position, bytes: headerBytes + length, kind },
+        file: name,
+        slot,
+        offset: at,
+        position,
+        bytes: headerBytes + length,
+        kind,
         stream: bytes.readUInt32LE(at + 8),
         base: Number(bytes.readBigInt64LE(at + 24)),
         count: bytes.readUInt32LE(at + 40),

@@ -66,7 +66,8 @@ export class Table {
     outcome: "commit" | "abort",
   ): Promise<void> {
     const { topic, partitions } = this.#shape;
-    const [version, timestamp] = [this.transactions + 1, Date.now()];
+    const version = this.transactions + 1;
+    const timestamp = Date.now();
     const recordOf = (key: number): NewRecord => ({
       key: Buffer.from(`${key}`),
       value: isDeleted(key) ? null : this.valueAt(key, version),

@@ -13,7 +13,8 @@ import { Server } from "./server.ts";
  * Nodes share cores and a disk with other tests. A pause must not cause an election or fence a node.
  * Crashes are still detected immediately, by refused connections.
  */
-const [heartbeatIntervalMs, electionTimeoutMs] = [500, 2000];
+const heartbeatIntervalMs = 500;
+const electionTimeoutMs = 2000;
 
 /** The same timeouts for nodes that `Cluster` does not start. */
 export const raftTimeoutsEnv = {

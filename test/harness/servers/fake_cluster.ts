@@ -290,17 +290,20 @@ export class FakeCluster {
   #health(node: number): ResponseOf<typeof apis.DescribeHealth> {
     const counts = { leaderless: 0, unavailable: 0, underReplicated: 0, underMinIsr: 0 };
     return {
-      ...{
-        errorCode: 0,
-        nodeId: node,
-        reasons: [],
-        problems: [],
-        pools: [],
-        openPorts: "",
-        oversizedBatches: [],
-      },
-      ...{ diskTotalBytes: 0, diskFreeBytes: 0, outOfSyncReplicas: 0, repairPartitions: 0 },
-      ...{ repairRemainingOffsets: 0, repairRemainingChunkBytes: 0, repairedBytes: 0 },
+      errorCode: 0,
+      nodeId: node,
+      reasons: [],
+      problems: [],
+      pools: [],
+      openPorts: "",
+      oversizedBatches: [],
+      diskTotalBytes: 0,
+      diskFreeBytes: 0,
+      outOfSyncReplicas: 0,
+      repairPartitions: 0,
+      repairRemainingOffsets: 0,
+      repairRemainingChunkBytes: 0,
+      repairedBytes: 0,
       links: [],
       cluster: {
         controllerId: 0,

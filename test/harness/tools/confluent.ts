@@ -50,7 +50,8 @@ export function confluentPackage(optimizedFor?: string): ConfluentPackage {
       `confluent-kafka==${addon.librdkafka}`,
     ]);
     const libraries = join(wheel, "confluent_kafka.libs");
-    const [source, cpp] = [join(paths.librdkafka, "src"), join(paths.librdkafka, "src-cpp")];
+    const source = join(paths.librdkafka, "src");
+    const cpp = join(paths.librdkafka, "src-cpp");
     for (const name of readdirSync(libraries)) {
       symlinkSync(join(libraries, name), join(source, name));
       if (name.startsWith("librdkafka")) symlinkSync(name, join(source, "librdkafka.so"));
@@ -147,7 +148,8 @@ function allowOneBroker(tests: string): void {
  * rebalance delay, so that holds only if the first consumer joins first.
  */
 function orderJoins(path: string): void {
-  const [source, second] = [readFileSync(path, "utf8"), "test_consumer_subscribe(c2, topic);"];
+  const source = readFileSync(path, "utf8");
+  const second = "test_consumer_subscribe(c2, topic);";
   if (!source.includes(second)) throw new Error(`cannot patch ${path}: it has no "${second}"`);
   const wait = `while (!test_consumer_group_protocol_classic() && rebalances == 0)
     exp_msg_cnt_c1_pre -= test_consumer_poll_once(c1, NULL, 100);`;

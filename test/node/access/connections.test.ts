@@ -67,7 +67,8 @@ function listenWithMutualTls() {
 test("certificates: a Kafka connection ends when its certificate expires", async () => {
   const { host, listener, open } = listenWithMutualTls();
   try {
-    const [active] = [await open(), await open()];
+    const active = await open();
+    await open();
     const call = () => active.call("DescribeHealth", { includeCluster: false });
     await call();
     setSystemTime(afterExpiry);

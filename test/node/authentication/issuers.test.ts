@@ -64,7 +64,8 @@ test("authentication: a token can have 15 KB over HTTP, and 32 KB over Kafka's p
 });
 
 test("console: a node starts its discovery at once, and the callback waits for it", async () => {
-  const [started, finished] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+  const started = Promise.withResolvers<void>();
+  const finished = Promise.withResolvers<void>();
   using slow = Bun.serve({
     hostname: "127.0.0.1",
     port: 0,

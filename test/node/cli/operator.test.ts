@@ -129,7 +129,8 @@ test.each([
 
 test("cli: a converted server.properties is valid, and has no passwords", async () => {
   const folder = scratchDir("convert");
-  const [properties, toml] = [join(folder, "server.properties"), join(folder, "node.toml")];
+  const properties = join(folder, "server.properties");
+  const toml = join(folder, "node.toml");
   await Bun.write(
     properties,
     "# A broker\nnode.id=4\nlisteners=PLAINTEXT://localhost:9192,\\\n  CONTROLLER://:9093\n" +

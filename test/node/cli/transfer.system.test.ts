@@ -79,7 +79,8 @@ test("cli: 20,000 records are unchanged after export and import", async () => {
   }
   await producer.flush();
 
-  const [first, second] = [join(folder, "from.ndjson"), join(folder, "to.ndjson")];
+  const first = join(folder, "from.ndjson");
+  const second = join(folder, "to.ndjson");
   expect(await runOk(["export", "from", "--file", first])).toContain("exported 20,000 records");
   const imported = await runOk(["import", "to", first, "-z", "zstd"]);
   expect(imported).toContain("imported 20,000 records");

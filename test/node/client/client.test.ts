@@ -429,7 +429,8 @@ test("client: send copies its buffers, also without metadata and with a full buf
 
 test("client: bufferBytes bounds the memory of small records", async () => {
   await client.admin.createTopic({ name: "memory", partitions: 1 });
-  const [record, bufferBytes] = [{ topic: "memory", value: "0123456789" }, 16_000_000];
+  const record = { topic: "memory", value: "0123456789" };
+  const bufferBytes = 16_000_000;
   const producer = client.producer({ bufferBytes });
   await producer.send(record);
   const heapBytes = () => (Bun.gc(true), heapStats().heapSize);
@@ -465,7 +466,8 @@ test("client: partitions with a backlog alternate, beside an idle consumer", asy
 });
 
 test("client: topics with a backlog alternate, although each has an empty partition", async () => {
-  const [topics, producer] = [[{ topic: "a" }, { topic: "b" }], client.producer()];
+  const topics = [{ topic: "a" }, { topic: "b" }];
+  const producer = client.producer();
   for (const { topic } of topics) {
     await client.admin.createTopic({ name: topic, partitions: 2 });
     for (const value of ["1", "2"]) await producer.send({ topic, partition: 1, value });

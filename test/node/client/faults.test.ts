@@ -166,8 +166,11 @@ describe("client: an idempotent producer", () => {
   for (let seed = 1; seed <= 12; seed += 1) {
     test(`client: each record is stored once, in order (all faults, seed ${seed})`, async () => {
       const run = await runProducer(seed, {
-        ...{ disconnectBefore: 0.03, disconnectAfter: 0.03, reject: 0.05 },
-        ...{ move: 0.03, loseLeadership: 0.03 },
+        disconnectBefore: 0.03,
+        disconnectAfter: 0.03,
+        reject: 0.05,
+        move: 0.03,
+        loseLeadership: 0.03,
       });
       expectOnceInOrder(run);
     });

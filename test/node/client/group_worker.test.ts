@@ -137,7 +137,8 @@ test(
   async () => {
     const topic = await fill("moved", 200, 2);
     const blocked = Promise.withResolvers<void>();
-    const [seen, second]: [number[], Received<number>[]] = [[], []];
+    const seen: number[] = [];
+    const second: Received<number>[] = [];
     let running = 0;
     const first = start((signal) =>
       topic.consume(
@@ -178,7 +179,8 @@ test(
     const topic = await fill("delayed", 8, 8);
     const seen: number[] = [];
     const holds = range(8).map(() => Promise.withResolvers<void>());
-    let [runningCount, movedCount] = [0, 0];
+    let runningCount = 0;
+    let movedCount = 0;
     const handle = async ({ offset, partition, value }: Received<number>) => {
       if (offset === 0 && ++runningCount) await holds[partition]?.promise;
       seen.push(value);
@@ -263,7 +265,8 @@ test(
     const topic = await fill("stateful", 0, 4);
     /** Stands for the state that a service loads and saves, which takes time. */
     const holders = new Map<number, string>();
-    const [seen, violations]: [number[], string[]] = [[], []];
+    const seen: number[] = [];
+    const violations: string[] = [];
     const join = (name: string) => {
       const loaded = new Set<number>();
       const worker = start((signal) =>
@@ -572,11 +575,9 @@ test(
 
 test("arguments: a wrong one throws a UsageError at the call", async () => {
   await using client = new Client({ bootstrap: ["127.0.0.1:1"] });
-  const [topic, queue, handle] = [
-    client.topic("t", { schema: numbers }),
-    client.queue("q"),
-    () => {},
-  ];
+  const topic = client.topic("t", { schema: numbers });
+  const queue = client.queue("q");
+  const handle = () => {};
   const wrong = (value: unknown) => value as never;
   const calls = [
     () => new Client(wrong(undefined)),
@@ -623,7 +624,8 @@ test(
       new TracerProvider({ spanProcessors: [new SimpleSpanProcessor({ exporter })] }),
     );
     try {
-      const [orders, emails] = [node.client.topic("traced"), node.client.queue("traced-jobs")];
+      const orders = node.client.topic("traced");
+      const emails = node.client.queue("traced-jobs");
       await emails.declare({ backoffMs: 0 });
       const tracer = trace.getTracer("test");
       await tracer.startActiveSpan("request", (span) => orders.send(1).finally(() => span.end()));

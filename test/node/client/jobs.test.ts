@@ -43,7 +43,8 @@ test("jobs: an ID runs once at a time, and its sender gets the result or the rea
     true,
     false,
   ]);
-  const [runs, gate] = [[] as unknown[], Promise.withResolvers<void>()];
+  const runs = [] as unknown[];
+  const gate = Promise.withResolvers<void>();
   const worker = start((signal) =>
     queue.work(
       async ({ id, value, progress, headers }) => {
@@ -207,7 +208,8 @@ test("jobs: a cancel by key stores the outcomes of more delayed jobs than one re
 test("jobs: a postponement uses no attempt, and a paused queue delivers nothing", async () => {
   const { queue, post, receive } = await newQueue({ attempts: 1 });
   await queue.send(1);
-  const [attempts, errors] = [[] as number[], [] as unknown[]];
+  const attempts = [] as number[];
+  const errors = [] as unknown[];
   const handle = ({ attempt }: { attempt: number }) => {
     if (attempts.push(attempt) < 5) throw new Postpone(1);
   };

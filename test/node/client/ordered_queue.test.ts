@@ -45,7 +45,8 @@ test(
     const queue = node().client.queue<number>(topic);
     await queue.declare({ orderBy: "key", partitions: 3 });
     await Promise.all([0, 1, 2].map((job) => queue.send(job, { key: "a" })));
-    const [runs, stop] = [[] as number[], new AbortController()];
+    const runs = [] as number[];
+    const stop = new AbortController();
     await queue.work(
       async ({ value }) => {
         if (runs.push(value) === 1) throw new PermanentError("broken");
@@ -75,7 +76,8 @@ test(
       }),
     );
     const next = new Map(range(4).map((n) => [`k${n}`, n]));
-    const [faults, stop] = [[] as number[], new AbortController()];
+    const faults = [] as number[];
+    const stop = new AbortController();
     await client.queue<{ n: number; text: string }>(topic).work(
       ({ key, value: { n, text }, attempt, headers: own }) => {
         if (n % 9 === 1 && attempt === 1) throw new Error("busy");
@@ -96,7 +98,9 @@ test("ordered queue: a handler that ignores its timeout is not overtaken", async
   const queue = node().client.queue<string>(node().newName());
   await queue.declare({ orderBy: "key", partitions: 1, backoffMs: 0 });
   await Promise.all(["slow", "next"].map((job) => queue.send(job, { key: "a" })));
-  const [events, stop, slow] = [[] as string[], new AbortController(), Promise.withResolvers()];
+  const events = [] as string[];
+  const stop = new AbortController();
+  const slow = Promise.withResolvers();
   await queue.work(
     async ({ value, attempt }) => {
       events.push(`${value}#${attempt}`);
@@ -106,7 +110,9 @@ test("ordered queue: a handler that ignores its timeout is not overtaken", async
       if (value === "next") stop.abort();
     },
     {
-      ...{ concurrency: 5, timeoutMs: 50, signal: stop.signal },
+      concurrency: 5,
+      timeoutMs: 50,
+      signal: stop.signal,
       onError: () => queue.send("other", { key: "b" }),
     },
   );

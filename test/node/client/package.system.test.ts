@@ -109,7 +109,8 @@ describe.each([
   test(
     "a failed connection names its cause, and a wrong setup is not retried",
     async () => {
-      const [{ address }, { plaintext }] = [secured.server, secured];
+      const { address } = secured.server;
+      const { plaintext } = secured;
       const failureOf = (at: string, tls: NonNullable<ClientOptions["tls"]>, retryMs = 3_600_000) =>
         roundTrip(runtime, {}, { bootstrap: [at], tls, retryMs });
       expect(await failureOf(address, false)).toStartWith("only-tls");
@@ -193,8 +194,14 @@ test(
     writeFileSync(join(folder, "main.ts"), program);
     writeFileSync(join(folder, "common.cts"), 'export { Client } from "pyralog-client";');
     const compilerOptions = {
-      ...{ strict: true, noEmit: true, skipLibCheck: false, types: [], lib: ["ES2022", "DOM"] },
-      ...{ target: "ES2022", module: "node16", moduleResolution: "node16" },
+      strict: true,
+      noEmit: true,
+      skipLibCheck: false,
+      types: [],
+      lib: ["ES2022", "DOM"],
+      target: "ES2022",
+      module: "node16",
+      moduleResolution: "node16",
     };
     const project = JSON.stringify({ compilerOptions, files: ["main.ts", "common.cts"] });
     writeFileSync(join(folder, "tsconfig.json"), project);

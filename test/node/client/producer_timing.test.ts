@@ -42,7 +42,8 @@ test("producer: a busy sender does not send a request in every turn", async () =
     sends.push(topic.send(turn));
     await endTurn();
   }
-  const [count, elapsedMs] = [produceCount(), performance.now() - startMs];
+  const count = produceCount();
+  const elapsedMs = performance.now() - startMs;
   process.kill(server.pid, "SIGCONT");
   await Promise.all(sends);
   expect(count).toBeWithin(1, 2 + Math.ceil(elapsedMs));

@@ -51,8 +51,10 @@ test(
   "queue: jobs that outlast their lock run once, `concurrency` at a time",
   async () => {
     const queue = await fill("slow", 6, { attempts: 2 }, 3000);
-    const [runs, errors]: [number[], RecordError[]] = [[], []];
-    let [running, runningMax] = [0, 0];
+    const runs: number[] = [];
+    const errors: RecordError[] = [];
+    let running = 0;
+    let runningMax = 0;
     const handle = async ({ value }: Received<number>) => {
       runningMax = Math.max(runningMax, ++running);
       await Bun.sleep(value < 2 ? 4000 : 100);
@@ -98,7 +100,8 @@ test(
     await Promise.all(range(60).map((value) => queue.send(value, { key: "k" })));
     using requests = spyOn(Connection.prototype, "request");
     using interrupts = spyOn(ShareSession.prototype, "interrupt");
-    const [values, counts]: [number[], number[]] = [[], []];
+    const values: number[] = [];
+    const counts: number[] = [];
     const handle = ({ value }: Received<number>) => {
       values.push(value);
       if (value === 30) counts.push(requests.mock.calls.length, interrupts.mock.calls.length);
@@ -191,7 +194,8 @@ test(
       if (value === 3) await once(signal, "abort").then(() => new Promise(() => {}));
     };
     await queue.work(handle, {
-      ...{ untilEmpty: true, timeoutMs: 300 },
+      untilEmpty: true,
+      timeoutMs: 300,
       onError: ({ offset, kind }) => errors.push(`${offset} ${kind}`),
     });
     const times = (count: number, text: string) => range(count).map(() => text);
@@ -241,10 +245,12 @@ test(
   async () => {
     const queue = await fill("mixed", 1, {}, 60_000);
     const finish = Promise.withResolvers<void>();
-    const [runs, lost]: [number[], number[]] = [[], []];
+    const runs: number[] = [];
+    const lost: number[] = [];
     const worker = start((signal) =>
       queue.work(({ value }) => (runs.push(value), finish.promise), {
-        ...{ signal, concurrency: 2 },
+        signal,
+        concurrency: 2,
         onError: ({ offset }) => lost.push(offset),
       }),
     );
@@ -276,7 +282,8 @@ test(
     const events: string[] = [];
     const worker = start((signal) =>
       queue.work(async (job) => events.push("run") === 1 && once(job.signal, "abort"), {
-        ...{ signal, onRetry() {} },
+        signal,
+        onRetry() {},
         onError: ({ kind }) => events.push(kind),
       }),
     );
@@ -490,7 +497,9 @@ test.each([true, false])(
     const values: number[] = [];
     const stopping = new AbortController();
     await queue.work(({ value }) => values.push(value) === 200 && !untilEmpty && stopping.abort(), {
-      ...{ untilEmpty, concurrency: 10, signal: stopping.signal },
+      untilEmpty,
+      concurrency: 10,
+      signal: stopping.signal,
     });
     blocked.resolve();
     await first.stop();

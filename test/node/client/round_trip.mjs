@@ -21,7 +21,8 @@ try {
 
   // Apache Kafka cannot declare a queue.
   await client.admin.configure({ group: topic }, { "share.auto.offset.reset": "earliest" });
-  const [jobs, stopping] = [new Set(), new AbortController()];
+  const jobs = new Set();
+const stopping = new AbortController();
   const handle = ({ value }) => jobs.add(value).size === sent.length && stopping.abort();
   await client.queue(topic, { format: "text" }).work(handle, { signal: stopping.signal });
   console.log(`${offset} committed, ${jobs.size} accepted`);

@@ -77,7 +77,8 @@ test("client: a send fails with the remedy if the broker creates no topics", asy
 
 test("client: a send follows a topic that was created again with fewer partitions", async () => {
   await using other = new Client({ bootstrap: [server.address] });
-  const [own, foreign] = [client.topic("smaller"), other.topic("smaller")];
+  const own = client.topic("smaller");
+  const foreign = other.topic("smaller");
   await own.declare({ partitions: 3 });
   for (const topic of [own, foreign])
     expect(await topic.send(0, { key: "ada" })).toMatchObject({ partition: 2 });

@@ -456,7 +456,8 @@ test("console: a filtered tail reports its lag, and catches up without skipping"
   await ui.go("/topics/secret?from=live&filter=needle");
   await ui.see("Waiting for records");
   await ui.page.waitForResponse(/search/);
-  const [produced, shown] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+  const produced = Promise.withResolvers<void>();
+  const shown = Promise.withResolvers<void>();
   const held = Promise.withResolvers<void>();
   // Without time to search, the node responds after one turn.
   await ui.page.route(/search/, async (route) => {

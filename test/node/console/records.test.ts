@@ -241,7 +241,8 @@ test("http: a decoded value is written again only with a subject, and an undecod
   const read = async (topic: string, offset: number) =>
     (await get(`${base}/v1/topics/${topic}/partitions/0/records/${offset}?valueFormat=schema`))
       .body;
-  const [decoded, binary] = [await read("avro", 1), await read("kafka", 1)];
+  const decoded = await read("avro", 1);
+  const binary = await read("kafka", 1);
   expect(binary.valueSchemaError).toBeString();
   await write("kafka", [binary]);
   await write("avro", [decoded], "?valueSubject=avro-value");

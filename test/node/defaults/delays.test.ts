@@ -92,7 +92,9 @@ rule("a delayed record waits, can be replaced, and is not early", send, async (s
 });
 
 rule("only a new start moves a schedule", { ...send, grpc: null }, async (sendTo) => {
-  const [topic, id, start] = [await node().newTopic(), "backup", Date.UTC(2090, 0, 2, 3)];
+  const topic = await node().newTopic();
+  const id = "backup";
+  const start = Date.UTC(2090, 0, 2, 3);
   const declare = async (options: Options) =>
     (await sendTo(topic, 1, { id, everyMs: day, ...options })).deliverAt;
   expect(await declare({ deliverAt: start })).toBe(start);
@@ -199,7 +201,8 @@ const inspect: Table<Inspector> = {
 };
 
 rule("a waiting record is counted, looked up and canceled once", inspect, async (via) => {
-  const [topic, id] = [await node().newTopic(), "invoice/ü 7?"];
+  const topic = await node().newTopic();
+  const id = "invoice/ü 7?";
   await node().client.topic(topic).send("123", { id, delayMs: day });
   const query = "records?id=daily&cron=0+9+*+*+*&timeZone=Europe/Berlin";
   expect((await node().http("POST", pathOf(topic, query), { value: 1 })).status).toBe(200);
@@ -211,7 +214,8 @@ rule("a waiting record is counted, looked up and canceled once", inspect, async 
 });
 
 rule("waiting records are listed by due time, and canceled by key", inspect, async (via) => {
-  const [topic, key] = [await node().newTopic(), "customer/ü 7&"];
+  const topic = await node().newTopic();
+  const key = "customer/ü 7&";
   const target = node().client.topic(topic);
   await target.send(3, { key, delayMs: 3 * day });
   await target.send(1, { key: "other", delayMs: day });

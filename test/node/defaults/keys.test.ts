@@ -359,7 +359,8 @@ test("keys: gRPC marks a partial history, and a write rejects its version unless
         rpc.consume({ topic, key: Buffer.from("a"), untilEnd: true, ...options }),
       )
     ).at(-1);
-  const [plain, accepted] = [await read({}), await read({ acceptPartial: true })];
+  const plain = await read({});
+  const accepted = await read({ acceptPartial: true });
   expect([plain?.partial, accepted?.partial, (await read({ from: "-1" }))?.partial]).toEqual([
     true,
     true,

@@ -278,7 +278,8 @@ test("defaults: a reset and a deletion count a queue's jobs, and wait for a runn
 });
 
 test("defaults: a listing has a queue's jobs by state, and a queue whose jobs die is not idle", async () => {
-  const [topic, group] = [node().newName(), node().newName()];
+  const topic = node().newName();
+  const group = node().newName();
   const post = (verb: string, body: object) =>
     node().http("POST", `/v1/groups/${group}/${verb}`, body);
   const listed = async () => (await node().http("GET", `/v1/queues?name=${topic}`)).body.items;

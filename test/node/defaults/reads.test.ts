@@ -148,7 +148,9 @@ test("defaults: a search and the CLI report the open transaction at which they s
 });
 
 test("defaults: the lag report names the transaction that a group or a queue waits for", async () => {
-  const [topic, group, queue] = [await newTransactionalTopic(), node().newName(), node().newName()];
+  const topic = await newTransactionalTopic();
+  const group = node().newName();
+  const queue = node().newName();
   await members.http(topic, group);
   await node()
     .client.queue(topic, { group: queue })
@@ -168,7 +170,8 @@ test("defaults: the lag report names the transaction that a group or a queue wai
 });
 
 rule("latest skips only the records that existed when the group began", members, async (run) => {
-  const [topic, group] = [await node().newTopic({ partitions: 2 }), node().newName()];
+  const topic = await node().newTopic({ partitions: 2 });
+  const group = node().newName();
   await write(topic, 0, 1);
   await write(topic, 1, 2);
   expect(await run(topic, group, { from: "latest" })).toEqual([]);
@@ -183,7 +186,8 @@ rule("latest skips only the records that existed when the group began", members,
 });
 
 test("defaults: latest reads all of a topic that is created after the group began", async () => {
-  const [name, group] = [node().newName(), node().newName()];
+  const name = node().newName();
+  const group = node().newName();
   const values: unknown[] = [];
   const stop = new AbortController();
   const options = { from: "latest", signal: stop.signal, onRetry() {} } as const;
@@ -204,7 +208,8 @@ test("defaults: latest reads all of a topic that is created after the group bega
 });
 
 test("defaults: a poll with latest begins its group even if the topic does not exist", async () => {
-  const [topic, group] = [node().newName(), node().newName()];
+  const topic = node().newName();
+  const group = node().newName();
   const options = { from: "latest" } as const;
   const { status } = await node().http("POST", `/v1/groups/${group}/poll`, { topic, ...options });
   expect([status, await node().client.admin.groups.offsets(group)]).toEqual([404, []]);
@@ -214,7 +219,8 @@ test("defaults: a poll with latest begins its group even if the topic does not e
 });
 
 rule("latest reads all of a topic that was deleted and created again", members, async (run) => {
-  const [topic, group] = [await node().newTopic(), node().newName()];
+  const topic = await node().newTopic();
+  const group = node().newName();
   await write(topic, 0, 1);
   expect(await run(topic, group, { from: "latest" })).toEqual([]);
   await node().client.admin.deleteTopic(topic);
@@ -228,7 +234,8 @@ rule("latest reads all of a topic that was deleted and created again", members, 
 
 // own_consumers.test.ts shows, on a simulated clock, how long the coordinator keeps such an offset.
 rule("a group's offsets are stored as those of our own consumer", members, async (run) => {
-  const [topic, group] = [await node().newTopic(), node().newName()];
+  const topic = await node().newTopic();
+  const group = node().newName();
   await write(topic, 0, 1);
   await run(topic, group);
   const log = node().client.consumer([{ topic: "__consumer_offsets" }], { untilEnd: true });
@@ -241,7 +248,8 @@ rule("a group's offsets are stored as those of our own consumer", members, async
 
 /** Returns a group that has read the value 0 of each partition, whose values 1 and 2 are deleted. */
 async function newGroupWithGap(run: Member, partitions: number) {
-  const [topic, group] = [await node().newTopic({ partitions }), node().newName()];
+  const topic = await node().newTopic({ partitions });
+  const group = node().newName();
   for (let partition = 0; partition < partitions; partition += 1) await write(topic, partition, 0);
   await run(topic, group);
   for (let partition = 0; partition < partitions; partition += 1)

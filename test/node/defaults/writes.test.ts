@@ -293,7 +293,8 @@ test("defaults: a Kafka producer may write a record that has already expired", a
 async function exported() {
   const topic = await node().newTopic({ partitions: 4 });
   const records = Array.from({ length: 21 }, (_, i) => ({
-    ...{ key: `user-${i}`, partition: i % 3 },
+    key: `user-${i}`,
+    partition: i % 3,
     ...[{ value: `${i}` }, { value: { i } }, { value: "text", valueEncoding: "text" }][i % 3],
   }));
   await node().http("POST", pathOf(topic), { records });
@@ -332,10 +333,8 @@ rule("an import keeps partitions, or makes the user choose", importers, async (r
   await run(same, lines);
   expect(await storedIn(same)).toEqual(original);
 
-  const [kept, moved] = [
-    await node().newTopic({ partitions: 3 }),
-    await node().newTopic({ partitions: 5 }),
-  ];
+  const kept = await node().newTopic({ partitions: 3 });
+  const moved = await node().newTopic({ partitions: 5 });
   expect(await messageOf(run(kept, lines))).toMatch(/count is 4, but that of "\S+" is 3/);
   expect(await storedIn(kept)).toEqual([]);
   await run(kept, lines, "keep");
@@ -396,7 +395,8 @@ rule("an import stores nothing if the topic would reject one line", fileImporter
 });
 
 rule("an import restores a record of the largest size", importers, async (run) => {
-  const [source, copy] = [await node().newTopic(), await node().newTopic()];
+  const source = await node().newTopic();
+  const copy = await node().newTopic();
   // With the header of its batch and its own fields, it has exactly max.message.bytes.
   const size = 1_048_588 - 61 - 11;
   for (const value of [randomBytes(size), Buffer.alloc(size, '"'), Buffer.alloc(size, 1)]) {
@@ -477,10 +477,8 @@ test("defaults: an export without its partition count is imported by the highest
   const folder = scratchDir("defaults");
   const file = join(folder, "old.ndjson");
   await Bun.write(file, input);
-  const [three, four] = [
-    await node().newTopic({ partitions: 3 }),
-    await node().newTopic({ partitions: 4 }),
-  ];
+  const three = await node().newTopic({ partitions: 3 });
+  const four = await node().newTopic({ partitions: 4 });
   expect(await node().cli(["import", four, file])).toMatchObject({ code: 2 });
   for (const run of [importers.cli, importers.console].filter((each) => each !== null))
     expect(await messageOf(run(four, input))).toMatch(/count is 3, but that of "\S+" is 4/);

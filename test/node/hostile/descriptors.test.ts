@@ -21,7 +21,8 @@ const descriptorsMax = 300;
  * Connections per listener. Each count exceeds the node's free descriptors, and the larger one also Bun's
  * backlog of 512. Together they fit in this process under `ulimit -n 1024`.
  */
-const [largeBurst, smallBurst] = [600, descriptorsMax];
+const largeBurst = 600;
+const smallBurst = descriptorsMax;
 
 /** The connections that wait for `accept`. Source: `rx_queue` of a listening socket in proc_net(5). */
 function backlogOf(port: number): number {

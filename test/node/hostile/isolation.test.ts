@@ -136,7 +136,8 @@ test("[system] isolation: a search does not wait for another user's slow record"
     const text = await call(target.metrics, "admin", "GET /metrics");
     return Number(new RegExp(`^pyralog_record_worker_${name} (\\d+)`, "m").exec(text)?.[1] ?? 0);
   };
-  const [scans, terminations] = ['tasks_total{kind="scan"}', "terminations_total"];
+  const scans = 'tasks_total{kind="scan"}';
+  const terminations = "terminations_total";
   const value = Array.from({ length: 100_000 }, (_, i) => i);
   await call(target.http, "tenant", "POST /v1/topics", { name: "t-lists", partitions: 1 });
   await call(target.http, "tenant", "POST /v1/topics/t-lists/records", { value });
@@ -145,7 +146,8 @@ test("[system] isolation: a search does not wait for another user's slow record"
   await until(
     "a search ends while the slow one runs",
     async () => {
-      const [scansBefore, before] = [await metric(scans), await metric(terminations)];
+      const scansBefore = await metric(scans);
+      const before = await metric(terminations);
       const slow = call(target.http, "tenant", "POST /v1/topics/t-lists/search", {
         expression,
       }).catch(String);

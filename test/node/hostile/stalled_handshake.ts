@@ -46,7 +46,8 @@ export async function stallHandshakes(
   count: number,
   kilobytes: number,
 ): Promise<Socket[]> {
-  const [hello, records] = [await clientHello(), await certificateRecords(kilobytes)];
+  const hello = await clientHello();
+  const records = await certificateRecords(kilobytes);
   const stall = async (): Promise<Socket> => {
     const socket = connect(port, host).on("error", () => {});
     socket.write(hello);

@@ -39,7 +39,9 @@ export function settingsFor(memoryLimit: string) {
 export function targetOf(server: Server): Target {
   const portOf = (label: string) =>
     Number(new RegExp(`${label} +\\S*127.0.0.1:(\\d+)`).exec(server.log())?.[1]);
-  const [http, grpc, registry] = [portOf("HTTP"), portOf("gRPC"), portOf("Registry")];
+  const http = portOf("HTTP");
+  const grpc = portOf("gRPC");
+  const registry = portOf("Registry");
   return { kafka: server.port, http, grpc, registry, metrics: portOf("Metrics") };
 }
 

@@ -44,7 +44,9 @@ async function request(
 
 test("[system] http: Confluent's v2 quick start works (list topics, describe, produce)", async () => {
   expect(await request("GET", "/topics")).toEqual({
-    ...{ status: 200, media: control, text: '["jsontest","wide"]' },
+    status: 200,
+    media: control,
+    text: '["jsontest","wide"]',
   });
   const described = JSON.parse((await request("GET", "/topics/jsontest")).text);
   const replicas = [{ broker: 1, leader: true, in_sync: true }];
@@ -60,10 +62,12 @@ test("[system] http: Confluent's v2 quick start works (list topics, describe, pr
   );
   const missing = { status: 404, media: "application/json" };
   expect(await request("GET", "/topics/none")).toEqual({
-    ...{ ...missing, text: '{"error_code":40401,"message":"Topic not found."}' },
+    ...missing,
+    text: '{"error_code":40401,"message":"Topic not found."}',
   });
   expect(await request("GET", "/topics/jsontest/partitions/7")).toEqual({
-    ...{ ...missing, text: '{"error_code":40402,"message":"Partition not found."}' },
+    ...missing,
+    text: '{"error_code":40402,"message":"Partition not found."}',
   });
   const ends = await request("GET", "/topics/jsontest/partitions/0/offsets");
   expect(ends.text).toBe('{"beginning_offset":0,"end_offset":1}');

@@ -59,7 +59,8 @@ async function consumeRpc(request: object, count: number) {
 test("subscribers: streams, long polls and RPC streams share one fetch of each record", async () => {
   await create("shared", 3);
   using cleanup = new DisposableStack();
-  const [url, count] = [urlOf("shared"), 30];
+  const url = urlOf("shared");
+  const count = 30;
   const streams = await Promise.all(range(20).map(async () => cleanup.use(await openEvents(url))));
   const { next } = (await get(url)).body;
   const polls = range(20).map(() => longPoll(`${url}?`, next, count));
@@ -82,7 +83,8 @@ test("subscribers: streams, long polls and RPC streams share one fetch of each r
 
 test("subscribers: clients that join, resume and lag during writes get each record once", async () => {
   await create("busy", 4);
-  const [url, count] = [urlOf("busy"), 3000];
+  const url = urlOf("busy");
+  const count = 3000;
   const keyOf = (value: number): string => `k${value % 7}`;
   const writers = range(4).map(async (partition) => {
     const own = range(count).filter((value) => value % 4 === partition);

@@ -48,7 +48,8 @@ test("listener: requests above the limit are logged together, with the setting t
 });
 
 test("produce: five requests in flight that the node cannot hold are stored in order", async () => {
-  const [sequences, partitions] = [[0, 1, 2, 3, 4], 20];
+  const sequences = [0, 1, 2, 3, 4];
+  const partitions = 20;
   await cli(["topic", "create", "wide", "-p", String(partitions), "-b", server.address]);
   const connection = await Connection.open(server.address);
   const record = { key: null, value: new Uint8Array(900_000), timestamp: Date.now() };

@@ -73,8 +73,12 @@ test("e2e: the scrubber finds a corrupt byte, and only its batch becomes unreada
   await until("the corruption is logged", () => line() !== undefined);
   const event = JSON.parse(line() ?? "") as { fileOffset: number };
   expect(event).toMatchObject({
-    ...{ topic: "orders", partition: 2, cause: "checksum", file },
-    ...{ firstOffset: corruptOffset, nextOffset: corruptOffset + 1 },
+    topic: "orders",
+    partition: 2,
+    cause: "checksum",
+    file,
+    firstOffset: corruptOffset,
+    nextOffset: corruptOffset + 1,
   });
   // The frame starts shortly before the marker.
   expect(event.fileOffset).toBeWithin(at - 500, at);

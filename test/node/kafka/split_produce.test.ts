@@ -79,7 +79,8 @@ const offsetsOf = (response: ProduceResponse) =>
 const each = (value: number) => Array<number>(partitionCount).fill(value);
 
 test("split produce: the response is that of the whole request, in every version", async () => {
-  const [whole, split] = [start(), start()];
+  const whole = start();
+  const split = start();
   const size = fc.oneof(fc.nat(200), fc.nat(batchBytesMax), fc.constantFrom(null, 500_000));
   const sizes = fc.array(size, { maxLength: partitionCount + 1, size: "max" });
   const [first, last] = apis.Produce.versions;

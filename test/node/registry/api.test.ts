@@ -83,7 +83,8 @@ test("registry: a metadata request does not create _schemas with the default con
 });
 
 test("registry: subjects share IDs, and deletion is soft before it is permanent", async () => {
-  const [first, second] = [avro("A", { x: "int" }), avro("A", { x: "long" })];
+  const first = avro("A", { x: "int" });
+  const second = avro("A", { x: "long" });
   const { id } = await register(server, "a", first);
   for (const accept of ["application/vnd.schemaregistry.v1+json", "application/json"]) {
     const { headers } = await get(`${baseOf(server)}/registry/schemas/ids/${id}`, { accept });
@@ -359,7 +360,8 @@ test("registry: a delayed record needs the schemas of the topic that it waits fo
       (await register(server, subject, avro(subject.replace("-", "_")))).id,
       Uint8Array.of(0),
     );
-  const [key, value] = [await framed("later-key"), await framed("later-value")];
+  const key = await framed("later-key");
+  const value = await framed("later-value");
   const topic = client.topic("later", { format: "bytes" });
   const send = (record: { key: Uint8Array; value: Uint8Array }) =>
     topic
@@ -408,7 +410,8 @@ test("registry: a schema ID or GUID in a header is validated and decoded", async
     await producer.close();
     return result;
   };
-  const [good, foreign] = [byGuid(guid), byGuid(key.guid)];
+  const good = byGuid(guid);
+  const foreign = byGuid(key.guid);
   expect(await produce([good], [good], [frameWithSchemaId(id, Uint8Array.of(2, 2))])).toBe("ok");
   for (const headers of [[], [foreign], [good, foreign], [foreign, good], [good.subarray(0, 16)]])
     expect(await produce(headers)).toBe("INVALID_RECORD");
@@ -502,7 +505,8 @@ test("registry: an import continues after a subject that fails, and restores the
     for (const query of ["", "?permanent=true"]) await call(at, `DELETE /subjects/a${query}`);
   };
   try {
-    const [url, target] = [`${baseOf(from)}/registry`, { http: baseOf(to) }];
+    const url = `${baseOf(from)}/registry`;
+    const target = { http: baseOf(to) };
     await register(from, "a", avro("Old"));
     const first = await importRegistry(target, connectSource(url));
     await purge(from);

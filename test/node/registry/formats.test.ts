@@ -254,7 +254,8 @@ test("formats: a long name is not multiplied by its uses", () => {
     { kind: "error", message: "its JSON is too large" },
   ]);
   const messages = Array.from({ length: 200 }, (_, i) => `message M${i} {}`).join("");
-  const [reader, writer] = [source("PROTOBUF", "message A {}"), source("PROTOBUF", messages)];
+  const reader = source("PROTOBUF", "message A {}");
+  const writer = source("PROTOBUF", messages);
   expect(tasks.compare(reader, writer)).toHaveLength(100);
 });
 

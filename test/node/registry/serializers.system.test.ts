@@ -12,7 +12,8 @@ test("registry: serializers put GUIDs in headers and select versions by metadata
   const env = { PYTHONPATH: pythonPath() };
   const server = await Server.start();
   try {
-    const [base, topics] = [baseOf(server), ["avro", "json", "protobuf"]];
+    const base = baseOf(server);
+    const topics = ["avro", "json", "protobuf"];
     const configs = { "confluent.value.schema.validation": "true" };
     const client = new Client({ bootstrap: [server.address] });
     for (const name of topics) await client.admin.createTopic({ name, partitions: 1, configs });

@@ -261,7 +261,8 @@ test.each(["fails", "has nothing to change", "waits"])(
     const overtake = ([first]: readonly LogRecord[]): void => {
       if (first?.key.includes('"e"')) log.records.push(...changes.map(encodeChange));
     };
-    const [hasPriority, ended] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+    const hasPriority = Promise.withResolvers<void>();
+    const ended = Promise.withResolvers<void>();
     const plan = async () => {
       if (!log.records.some(({ key }) => key === noop.key)) return { changes, result: null };
       hasPriority.resolve();
@@ -335,7 +336,8 @@ test.each([false, true])(
 
 test("registry: an append with an unknown outcome is recorded although the next plan differs", async () => {
   const log = Object.assign(new MemoryLog(), { losesResponses: true });
-  const [a, b] = [new SchemaRegistry(log, run), new SchemaRegistry(log, run)];
+  const a = new SchemaRegistry(log, run);
+  const b = new SchemaRegistry(log, run);
   const request = requestOf("s", source("AVRO", '"int"'));
   await a.register(request);
   await a.deleteSubject("s", false);
@@ -352,7 +354,8 @@ test("registry: an append with an unknown outcome is recorded although the next 
 });
 
 test("registry: an owner's schemas and settings stop at its allowance, and stored ones always load", async () => {
-  const [log, memory] = [new MemoryLog(), new Budget(100_000)];
+  const log = new MemoryLog();
+  const memory = new Budget(100_000);
   const registry = new SchemaRegistry(new RegistryStore(log, memory), run);
   const add = (owner: string, i: number, size = 10_000) => {
     const schema = source("AVRO", { ...record("a", {}), doc: `${i}`.padEnd(size) });
@@ -391,7 +394,8 @@ test("registry: a schema under many subjects is charged once, until its last ver
 
 test("registry: a write that waits for a worker delays no other, and compares only once", async () => {
   const store = new RegistryStore(new MemoryLog());
-  const [started, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+  const started = Promise.withResolvers<void>();
+  const released = Promise.withResolvers<void>();
   let comparisons = 0;
   const slow: RunTask = async (name, ...args) => {
     if (name === "compare") {

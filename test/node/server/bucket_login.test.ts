@@ -65,7 +65,9 @@ test("bucket login: a rotated credentials file is read again", async () => {
 
 test("bucket login: a failed refresh is reported as such, and ends with the outage", async () => {
   using files = scratchFiles();
-  let [isDown, loginCount, validKey] = [false, 0, "key1"];
+  let isDown = false;
+  let loginCount = 0;
+  let validKey = "key1";
   await using sts = serveStore("s3://sts", () => {
     const error = "<Error><Code>ServiceUnavailable</Code><Message>hidden</Message></Error>";
     if (isDown) return new Response(`<ErrorResponse>${error}</ErrorResponse>`, { status: 503 });

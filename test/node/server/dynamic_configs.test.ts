@@ -6,7 +6,8 @@ import { node } from "../../harness/servers/pyralog.ts";
 import { Server } from "../../harness/servers/server.ts";
 import { until } from "../../harness/until.ts";
 
-const [broker, brokerLogger] = [4, 8];
+const broker = 4;
+const brokerLogger = 8;
 let server: Server;
 /** Keeps one connection open. */
 let admin: Session;

@@ -300,7 +300,8 @@ test(
 test(
   "[system] server: a read error that hides the last writes names the file, the position and the remedy",
   async () => {
-    const [path, pattern] = [join(folder, "unreadable"), "<a bad sector>"];
+    const path = join(folder, "unreadable");
+    const pattern = "<a bad sector>";
     const child = spawn(path);
     const connection = await Connection.open(await ready(child));
     expect((await createTopic(connection, "t")).error).toBe(0);

@@ -47,7 +47,8 @@ function responseIds(peer: MemorySocket): number[] {
 
 test("server: a flood of requests is served in order without starving other connections", () => {
   const node = new InProcessNode({});
-  const [flooding, other] = [new MemorySocket(), new MemorySocket()];
+  const flooding = new MemorySocket();
+  const other = new MemorySocket();
   const flood = node.connect(flooding);
   const otherConnection = node.connect(other);
   node.receive(flood, metadataRequests(requestCount));
@@ -132,7 +133,8 @@ test("server: a long pause is logged with its cause, and a small request does no
   const log = new PauseLog();
   const lines = [1000, 3000, 4000].map((ms) => log.take(node.host.now() + ms, producers));
   expect(lines).toMatchObject([null, { count: 3, cause: "request memory", pausedMs: 3000 }, null]);
-  const [peer, writer] = [new MemorySocket(), new Writer()];
+  const peer = new MemorySocket();
+  const writer = new Writer();
   const request = {
     clientSoftwareName: "x".repeat(20_000),
     clientSoftwareVersion: "1",
@@ -203,7 +205,8 @@ test("server: a request with too many names closes its connection", () => {
   const namesMax = 1000;
   node.host.budgets.requests.capacity = namesMax * namedElementWeight * requestElementBytes;
   const send = (count: number): MemorySocket => {
-    const [peer, writer] = [new MemorySocket(), new Writer()];
+    const peer = new MemorySocket();
+    const writer = new Writer();
     const names = Array.from({ length: count }, String);
     encodeRequestFrame(apis.DeleteTopics, 5, 0, "", writer, {
       topics: [],
@@ -220,7 +223,8 @@ test("server: a request with too many names closes its connection", () => {
 
 test("server: a large unread response is charged before the event ends", () => {
   const node = new InProcessNode({});
-  const [peer, writer] = [new MemorySocket(), new Writer()];
+  const peer = new MemorySocket();
+  const writer = new Writer();
   peer.window = 0;
   encodeRequestFrame(apis.Metadata, 9, 0, "", writer, {
     topics: Array.from({ length: 1000 }, (_, i) => ({
@@ -262,7 +266,8 @@ test("server: a deferred Produce takes a time slice", async () => {
   const topics = [
     { name: "t", topicId: noTopicId, partitions: [{ index: partitionIndex(0), records }] },
   ];
-  const [peer, writer] = [new MemorySocket(), new Writer()];
+  const peer = new MemorySocket();
+  const writer = new Writer();
   encodeRequestFrame(apis.Produce, 9, 7, "", writer, {
     transactionalId: null,
     conditions: [],

@@ -48,7 +48,8 @@ test("gateway: a write holds its records and their batch, and frees both without
 test("gateway: the end of a request stops its polls, unless it has become a stream", () => {
   const pollOf = (session: Session) =>
     new Poll(session, session.topic("wide"), new Map(), 1, false);
-  const [plain, streaming] = [new Session(gateway, caller), new Session(gateway, caller)];
+  const plain = new Session(gateway, caller);
+  const streaming = new Session(gateway, caller);
   const polls = [pollOf(plain), pollOf(streaming)];
   const close = streaming.openStream({ end() {}, lastActive: null });
   for (const session of [plain, streaming]) session.release();
@@ -88,7 +89,8 @@ test("gateway: batches that span several turns keep their order", async () => {
 
 test("gateway: only a request that could fit on an idle node gets a retriable error", () => {
   const sessionOf = () => new Session(gateway, { ...caller, principal: "User:large" });
-  const [first, second] = [sessionOf(), sessionOf()];
+  const first = sessionOf();
+  const second = sessionOf();
   const half = Math.ceil(requests.limit / 2) + 1;
   first.retain(half);
   expect(() => second.retain(half)).toThrow("Retry after");
@@ -98,7 +100,9 @@ test("gateway: only a request that could fit on an idle node gets a retriable er
 
 test("gateway: a body waits for its owner's room, and only an overflow of waiting input is rejected", async () => {
   const sessionOf = (principal: string) => new Session(gateway, { ...caller, principal });
-  const [first, second, other] = [sessionOf("User:a"), sessionOf("User:a"), sessionOf("User:b")];
+  const first = sessionOf("User:a");
+  const second = sessionOf("User:a");
+  const other = sessionOf("User:b");
   const client = new AbortController();
   await first.admit(client, requests.limit);
   first.retain(requests.roomFor(first.owner));
@@ -120,7 +124,8 @@ test("gateway: a body waits for its owner's room, and only an overflow of waitin
 });
 
 test("gateway: an owner with little waiting input has room beside one that has overflowed", () => {
-  const [greedy, other] = [gateway.readAhead.hold("User:a"), gateway.readAhead.hold("User:b")];
+  const greedy = gateway.readAhead.hold("User:a");
+  const other = gateway.readAhead.hold("User:b");
   greedy.resize(2 * gateway.readAhead.limit);
   const results = [1e6, 1e7].map((bytes) => gateway.tryReadAhead("User:b", other, bytes));
   for (const holding of [greedy, other]) holding.resize(0);
@@ -247,10 +252,12 @@ test("gateway: a stream over its owner's allowance names the owner and the limit
 
 test("gateway: what outlives a poll is a copied header, or is charged with its bytes", async () => {
   const batch = buildBatch([recordOf(100_000)]);
-  const [topic, index] = [writer.topic("narrow"), partitionIndex(0)];
+  const topic = writer.topic("narrow");
+  const index = partitionIndex(0);
   const { baseOffset } = await writer.produce(topic, index, batch, -1);
   const poll = new Poll(writer, topic, new Map([[index, baseOffset]]), 1, false);
-  const [header, page] = [await poll.batchHeader(), await poll.next(1, 0)];
+  const header = await poll.batchHeader();
+  const page = await poll.next(1, 0);
   poll.stop();
   let reservedBytes = 0;
   chargedRecordsOf({ retain: (bytes) => void (reservedBytes += bytes) })(page);

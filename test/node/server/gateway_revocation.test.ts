@@ -245,7 +245,8 @@ async function createQueue(group: string, source = "narrow", offsets = [0, 0, 0]
 
 /** Returns how many records a redrive appends if `interrupt` runs after the first. */
 async function redriveUntil(group: string, interrupt: (client: AbortController) => void) {
-  const [session, client] = [new Session(gateway, caller), new AbortController()];
+  const session = new Session(gateway, caller);
+  const client = new AbortController();
   using produce = spyOn(session, "produce").mockImplementation(async () => {
     interrupt(client);
     return {} as never;

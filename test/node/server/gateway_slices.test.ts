@@ -102,7 +102,8 @@ test.each([
     JSON.stringify({ topic: "narrow", records: manyRecords }),
   ],
 ])("gateway: produce results are rendered in a time slice (%s, %s)", async (path, type, body) => {
-  const [appended, slice] = [Promise.withResolvers<never>(), Promise.withResolvers<void>()];
+  const appended = Promise.withResolvers<never>();
+  const slice = Promise.withResolvers<void>();
   using append = spyOn(Dispatcher.prototype, "submit").mockReturnValue(appended.promise);
   const accept = type.endsWith("ndjson") ? type : "*/*";
   const response = handle(path, {

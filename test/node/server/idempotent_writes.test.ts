@@ -56,7 +56,8 @@ async function write(topic: string, key: string, records: readonly object[]) {
 test.each([1, 2, 3])(
   "idempotent writes: every offset holds its record while partitions are added (seed %d)",
   async (seed) => {
-    const [topic, random] = [`growing-${seed}`, new SimRandom(seed)];
+    const topic = `growing-${seed}`;
+    const random = new SimRandom(seed);
     node.createTopic(topic, 1);
     const late: (() => Promise<unknown>)[] = [];
     useNetwork(async (to, request) => {

@@ -44,7 +44,8 @@ async function heapBytes(): Promise<number> {
  * compiled code, or a page that a stale pointer on the stack keeps alive.
  */
 async function expectRetainedBelow(bytesMax: number, open: () => Promise<unknown>): Promise<void> {
-  const [count, roundsMax] = [8, 3];
+  const count = 8;
+  const roundsMax = 3;
   const opened = [await open()];
   let bytes = Infinity;
   for (let round = 0; round < roundsMax && bytes >= bytesMax; round += 1) {

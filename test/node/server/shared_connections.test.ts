@@ -165,7 +165,8 @@ test("subscribers: the shared readers of one user delay no other user, even on o
     await heavy.expectDelivery();
     return responses.heldBy(owner) > 0;
   });
-  const [common, own] = [await proxy.follow("light", "common"), await proxy.follow("light", "own")];
+  const common = await proxy.follow("light", "common");
+  const own = await proxy.follow("light", "own");
   // Kept ranges expire, which must not make room.
   using _ = fill(responses, owner, responses.roomFor(owner) + 1_000_000);
   for (const each of [own, common, own, common]) await each.expectDelivery();

@@ -208,7 +208,9 @@ test("server: SIGHUP rejects a mismatched key and keeps the old certificate", as
 
 test("server: certificates are validated, and TLS with authentication allows non-loopback listeners", async () => {
   const text = (path: string) => readFileSync(path, "utf8");
-  const [cert, key, other] = [text(first.cert), text(first.key), text(second.key)];
+  const cert = text(first.cert);
+  const key = text(first.key);
+  const other = text(second.key);
   expect(certificatesProblem({ cert, key, clientCa: null })).toBeNull();
   expect(certificatesProblem({ cert, key, clientCa: cert })).toBeNull();
   expect(certificatesProblem({ cert: key, key, clientCa: null })).toContain("cert contains no");

@@ -81,8 +81,11 @@ function script(
     const outcome = await respond(to, keys);
     if (typeof outcome === "string") return { kind: outcome };
     const partitions = keys.map((_, i) => ({
-      ...{ errorCode: outcome[i] ?? 0, errorMessage: null, recordErrors: [] },
-      ...{ baseOffset: 100 * i, logAppendTimeMs: -1 },
+      errorCode: outcome[i] ?? 0,
+      errorMessage: null,
+      recordErrors: [],
+      baseOffset: 100 * i,
+      logAppendTimeMs: -1,
     }));
     return { kind: "response", body: { topics: [{ partitions }] } };
   };
@@ -300,7 +303,8 @@ test("writer: an upload continues in a topic that was deleted and created again"
   const { readable, writable } = new TransformStream<Uint8Array, Uint8Array>();
   const headers = { "content-type": "application/x-ndjson" };
   const response = handle("/v1/topics/again/records", { method: "POST", headers, body: readable });
-  const [lines, line] = [writable.getWriter(), Buffer.from('{"value":1}\n')];
+  const lines = writable.getWriter();
+  const line = Buffer.from('{"value":1}\n');
   const read = async () => (await handle("/v1/topics/again/records")).json();
   await lines.write(line);
   await until("the first line is stored", async () => (await read()).records.length === 1);

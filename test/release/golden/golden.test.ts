@@ -114,7 +114,8 @@ async function expectBackoffsToContinue(cluster: GoldenCluster): Promise<void> {
     await cluster.client.queue(topic).work(handle, { concurrency: 1, signal: stop.signal });
     return jobs;
   };
-  const [retried, fresh] = [[{ offset: 0, attempt: 2 }], [{ offset: 2, attempt: 1 }]];
+  const retried = [{ offset: 0, attempt: 2 }];
+  const fresh = [{ offset: 2, attempt: 1 }];
   expect(await runJob("unordered")).toEqual(fresh);
   for (const topic of ["unordered", "ordered"]) {
     expect(await cluster.http("POST", `/v1/groups/${topic}/retry`, {})).toEqual({ retried: 1 });

@@ -12,7 +12,8 @@ import { previousExecutable, previousRelease } from "../../harness/tools/release
 import { until } from "../../harness/until.ts";
 import { send } from "../../node/http/http.ts";
 
-const [oldNode, newNode] = [1, 2];
+const oldNode = 1;
+const newNode = 2;
 const nodes = [oldNode, newNode, 3];
 const offsetsTopic = "__consumer_offsets";
 
@@ -39,7 +40,8 @@ test(`http poll: leases move between coordinators of ${previousRelease.version} 
     await server.start();
   }
   const bootstrap = nodes.map((id) => cluster.server(id).address);
-  const [client, network] = [new Client({ bootstrap }), openNetwork(bootstrap)];
+  const client = new Client({ bootstrap });
+  const network = openNetwork(bootstrap);
   cleanup.defer(() => client.close());
   cleanup.defer(() => network.close());
   const { admin } = client;
@@ -61,7 +63,8 @@ test(`http poll: leases move between coordinators of ${previousRelease.version} 
   await poll(newNode, { topic: "held" });
 
   // Each node has a worker, which acknowledges through the next node.
-  let [sentCount, isRunning] = [0, true];
+  let sentCount = 0;
+  let isRunning = true;
   const acknowledged = new Set<number>();
   const processed = new Set<number>();
   const repeated: number[] = [];

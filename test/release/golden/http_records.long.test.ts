@@ -15,7 +15,8 @@ import { SimRandom } from "../../sim/random.ts";
 import { RecordBodies } from "./record_bodies.ts";
 
 const seed = Number(process.env["FUZZ_SEED"] ?? 1);
-const [topicCount, bodiesPerTopic] = [40, 150];
+const topicCount = 40;
+const bodiesPerTopic = 150;
 
 const urlOf = (server: Server) => /HTTP\s+(http:\S+)/.exec(server.log())?.[1] ?? "";
 
@@ -50,7 +51,8 @@ test(`http: accepts, stores and renders random records as ${previousRelease.vers
     const random = new SimRandom(seed * topicCount + index);
     const bodies = new RecordBodies(random);
     const topic = `t${index}`;
-    const [own, proxy] = [`/v1/topics/${topic}/records`, `/topics/${topic}`];
+    const own = `/v1/topics/${topic}/records`;
+    const proxy = `/topics/${topic}`;
     for (const { server } of [previous, current])
       await send(`${urlOf(server)}/v1/topics`, "POST", { name: topic, partitions: 1 });
     for (let count = 0; count < bodiesPerTopic; count += 1) {

@@ -46,7 +46,9 @@ test(
     await using cleanup = new AsyncDisposableStack();
     const cluster = await Cluster.start(3, { executable: [buildRelease(commits["0.7.0"])] });
     cleanup.defer(() => cluster.dispose());
-    const [first, second, last] = [cluster.server(1), cluster.server(2), cluster.server(3)];
+    const first = cluster.server(1);
+    const second = cluster.server(2);
+    const last = cluster.server(3);
     await writeOrders(first, 3);
     const records = await exportOf(first.address);
     const upgrade = async (...servers: Server[]) => {
@@ -95,7 +97,8 @@ test(
   async () => {
     await using cleanup = new AsyncDisposableStack();
     const create = async () => cleanup.adopt(await Server.create(), (each) => each.dispose());
-    const [old, current] = [await create(), await create()];
+    const old = await create();
+    const current = await create();
     old.executable = [buildRelease(commits["0.1.0"])];
     await old.start();
     await writeOrders(old, 1);

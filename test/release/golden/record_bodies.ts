@@ -192,7 +192,8 @@ export class RecordBodies {
 
   /** Sometimes changes one byte, or cuts the text short. */
   #bytes(text: string): Buffer {
-    const [random, bytes] = [this.#random, Buffer.from(text)];
+    const random = this.#random;
+    const bytes = Buffer.from(text);
     const at = random.below(bytes.length + 1);
     if (random.chance(80)) bytes[at] = random.pick([0, 0xff, 0xc3, ...Buffer.from('"\\,:{}[] ')]);
     return random.chance(20) ? bytes.subarray(0, at) : bytes;

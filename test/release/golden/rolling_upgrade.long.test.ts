@@ -236,7 +236,8 @@ test(`upgrade: a cluster of ${previous.version} rolls forward, back and forward 
     return leaderLevels;
   };
 
-  const [oldLevel, newLevel] = [previous.featureLevel, featureLevelMax];
+  const oldLevel = previous.featureLevel;
+  const newLevel = featureLevelMax;
   await roll(old, []);
   expect(await roll(null, [1, 2, 3])).toEqual([newLevel, oldLevel]);
   const producerId = await rollSegments(cluster);

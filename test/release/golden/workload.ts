@@ -125,7 +125,8 @@ export async function writeChunks(cluster: GoldenCluster): Promise<void> {
  */
 export async function rollSegments(cluster: GoldenCluster): Promise<number> {
   const connection = await Connection.open(cluster.nodes.server(1).address);
-  const [first, filler] = [await initProducerId(connection), await initProducerId(connection)];
+  const first = await initProducerId(connection);
+  const filler = await initProducerId(connection);
   connection.close();
   await cluster.produceAs(first.id, 0, "trimmed");
   for (let sequence = 0; sequence < 20; sequence += 1)

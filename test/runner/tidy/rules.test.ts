@@ -126,6 +126,9 @@ describe("tidy: code", () => {
     ["const x = <T>(y: T) => y as unknown as\n  Offset;", "without '// proof:'"],
     ['const x = y as "a" | "b";', "without '// proof:'"],
     ["const x = `${y as string}`;", "without '// proof:'"],
+    ["const [a, b] = [f([1]), 2];", "one variable at a time"],
+    ["let [a, b]: [number, number] = [1, 2];", "one variable at a time"],
+    ["const x = { ...{ a, b }, c };", "without a spread"],
     ["assert(x > 0, `x is ${x}`);", "a template in assert"],
     ["assert(\n  f(x),\n  `x`,\n);", "a template in assert"],
     [dotted('test.sk·ip("a", () => {});'), "must not be skipped"],
@@ -142,6 +145,9 @@ describe("tidy: code", () => {
 
   const good = [
     "const x = y as const;",
+    "const [a, b] = [1, 2].map(f);",
+    "const [first] = [...set];",
+    "const x = { ...(isSet && { a }) };",
     "const x = y as Offset; // proof: checked above",
     "// proof: checked above\nconst x = y as Offset;",
     'import { a as b } from "./b.ts";',

@@ -172,6 +172,37 @@ function checkSkippedTests(path: string, code: string): readonly string[] {
   return [`${path}:${line}: '${found[0]}': tests must not be skipped; fail with a reason instead`];
 }
 
+/** Returns the index after the bracket that closes the one at `start`. */
+function afterBrackets(code: string, start: number): number {
+  let depth = 0;
+  for (let at = start; at < code.length; at += 1) {
+    if ("([{".includes(code.charAt(at))) depth += 1;
+    if (")]}".includes(code.charAt(at))) depth -= 1;
+    if (depth === 0) return at + 1;
+  }
+  return code.length;
+}
+
+/** Forms that only save lines. Each `start` ends with the bracket of a literal, and `end` follows that literal. */
+const packedForms = [
+  {
+    start: /\b(const|let)\s+\[[^=;()]*\]\s*=\s*\[(?!\s*\.\.\.)/g,
+    end: /^( as const)?;/,
+    fix: "declare one variable at a time",
+  },
+  { start: /\.\.\.\{/g, end: /^\s*[,}]/, fix: "write the fields without a spread" },
+];
+
+function checkPackedForms(path: string, code: string): readonly string[] {
+  return packedForms.flatMap(({ start, end, fix }) =>
+    [...code.matchAll(start)]
+      .filter((found) =>
+        end.test(code.slice(afterBrackets(code, found.index + found[0].length - 1))),
+      )
+      .map(({ index }) => `${path}:${code.slice(0, index).split("\n").length}: ${fix}`),
+  );
+}
+
 /** Rules for TypeScript source. */
 export function checkCode(path: string, text: string): readonly string[] {
   const code = codeOf(text);
@@ -179,6 +210,7 @@ export function checkCode(path: string, text: string): readonly string[] {
   return [
     ...checkCasts(path, text, code),
     ...checkAsserts(path, code),
+    ...checkPackedForms(path, code),
     ...checkSkippedTests(path, code),
     ...(headed ? [] : [`${path}:1: start the file with a comment that says what it is for`]),
   ];

@@ -197,20 +197,23 @@ describe("ancestors: a retirement keeps the records that the new cluster lacks",
 
   test.each(["t", "table"])("after a recovery from an older backup of %s", async (name) => {
     const lineage = uploaded();
-    const [old, backup] = [lineage.id, lineage.backUp()];
+    const old = lineage.id;
+    const backup = lineage.backUp();
     expectKept(await lineage.write(3, [name]).wait().recover(backup), old);
   });
 
   test("after a recovery from a backup that lacks a topic", async () => {
     const lineage = uploaded();
-    const [old, backup] = [lineage.id, lineage.backUp()];
+    const old = lineage.id;
+    const backup = lineage.backUp();
     lineage.current.create(forever, "later");
     expectKept(await lineage.write(1, ["later"]).wait().recover(backup), old);
   });
 
   test("after a recovery without the bucket, from a survivor that has gaps", async () => {
     const lineage = uploaded();
-    const [old, survivor] = [lineage.id, lineage.backUp()];
+    const old = lineage.id;
+    const survivor = lineage.backUp();
     elementAt([...survivor.log.streams.values()], 0).batches.splice(2, 1);
     expectKept(await lineage.recover(survivor, { hasBucket: false }), old);
   });

@@ -63,7 +63,8 @@ test("audit: a repeated topic name does not repeat the work on its partitions", 
     },
   };
   const denied = { name: "a", partitions: [{ errorCode: ErrorCode.CLUSTER_AUTHORIZATION_FAILED }] };
-  const [topics, responses] = [new Array(100).fill(topic), new Array(100).fill(denied)];
+  const topics = new Array(100).fill(topic);
+  const responses = new Array(100).fill(denied);
   expect(changesOf("AlterPartitionReassignments", { topics }, { responses })).toHaveLength(100);
   expect(reads).toBe(100);
 });

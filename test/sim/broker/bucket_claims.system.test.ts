@@ -13,7 +13,8 @@ const hourMs = 3_600_000;
 function originalAndCopy(nodes = 1): [Tiered, Tiered] {
   const build = () =>
     new Tiered({}, nodes, { clusterId: "C".repeat(22) }).create(allRemote).write(2).wait();
-  const [original, copy] = [build(), build()];
+  const original = build();
+  const copy = build();
   expect(copy.cluster.bucket.keys("")).toEqual(original.cluster.bucket.keys(""));
   copy.cluster.bucket.objects = original.cluster.bucket.objects;
   // The boot IDs differ from here on.
@@ -116,7 +117,8 @@ describe("a copy of the cluster", () => {
   test("a node that is behind in the metadata is not one", () => {
     const log = new Tiered({}, 3).create().write(1).wait();
     const node = log.cluster.node(2);
-    const [step, held] = [node.step.bind(node), Array<Input>()];
+    const step = node.step.bind(node);
+    const held = Array<Input>();
     const isLocal = ({ kind }: Input) => kind === "tick" || kind === "remote-task-done";
     node.step = (input) => {
       if (isLocal(input)) step(input);
@@ -177,7 +179,8 @@ describe("bucket cleanup on three nodes", () => {
 
   test("one node's file does not retire an ancestor", () => {
     const old = new Tiered().create().write(2).wait();
-    const [next, retiredClusters] = [old.successor({}, 3), [old.cluster.image.clusterId]];
+    const next = old.successor({}, 3);
+    const retiredClusters = [old.cluster.image.clusterId];
     expect(next.restore()).toBe("completed");
     editFile(next.wait(), 1, { retiredClusters });
     expect(next.deleteTopics().objects).toHaveLength(2);

@@ -266,7 +266,8 @@ test.each([
   const table = new Table({}, 3);
   table.write(`a=${mediumValue}`);
   table.wait();
-  const [source, reader] = [table.leader, elementAt(table.followers, 0)];
+  const source = table.leader;
+  const reader = elementAt(table.followers, 0);
   const transmit = source.transmit.bind(source);
   const full = [
     spyOn(source, "canTransmit").mockReturnValue(false),

@@ -16,7 +16,8 @@ import { begin, leaderOf } from "./transaction_requests.ts";
 
 const keyed = { [keyPartitionerConfig]: "murmur2" };
 const uncompacted = { ...keyed, "cleanup.policy": "delete", "segment.ms": "604800000" };
-const [conflict, undecided] = [ErrorCode.OFFSET_OUT_OF_RANGE, ErrorCode.OFFSET_NOT_AVAILABLE];
+const conflict = ErrorCode.OFFSET_OUT_OF_RANGE;
+const undecided = ErrorCode.OFFSET_NOT_AVAILABLE;
 
 interface Options extends BatchOptions {
   readonly version?: { readonly topicId?: TopicId; readonly leaderEpoch?: number };

@@ -208,7 +208,8 @@ test("dead letters: those of a tiered topic wait until their own topic is tiered
 test("dead letters: the writes that wait for memory end with their topic", () => {
   const cluster = start();
   configure(cluster, copies, 32, "other");
-  const [first, second] = [holdJob(cluster), holdJob(cluster, 0, "other")];
+  const first = holdJob(cluster);
+  const second = holdJob(cluster, 0, "other");
   const { background } = first.node.node.broker.budgets;
   const { used } = background;
   forbidLoans(background);

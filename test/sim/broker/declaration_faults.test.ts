@@ -209,8 +209,10 @@ test("declarations: tracking starts although the leader has to load its state ag
 
 test("declarations: an old queue gets its hold and its dead letters' source after a failure", () => {
   const cluster = startQueue({
-    ...{ [QueueConfig.offsetReset]: "earliest", [QueueConfig.backoffMs]: "1000" },
-    ...{ [QueueConfig.deadLetterTopic]: "dlq.g", [QueueConfig.copiesRecords]: "true" },
+    [QueueConfig.offsetReset]: "earliest",
+    [QueueConfig.backoffMs]: "1000",
+    [QueueConfig.deadLetterTopic]: "dlq.g",
+    [QueueConfig.copiesRecords]: "true",
   });
   createTopic(cluster.node(1), "dlq.g", 1, [
     { name: QueueConfig.acceptsDeadLetters, value: "true" },

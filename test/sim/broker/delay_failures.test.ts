@@ -81,7 +81,8 @@ test("delays: a job's lookup waits for the records that are in flight to the top
   const blocked = spyOn(node.node.broker.budgets.replication, "isExhausted").mockReturnValue(true);
   fixture.send([{ id: "a", due: cluster.wall + 20 }]);
   cluster.tick(100);
-  const [plain, awaiting] = [lookUp(false), lookUp(true)];
+  const plain = lookUp(false);
+  const awaiting = lookUp(true);
   cluster.tick(20);
   expect([fixture.delivered(), node.responseTo(awaiting)]).toEqual([[], undefined]);
   expect(node.responseTo(plain)).toMatchObject({ errorCode: 0, payload: null });

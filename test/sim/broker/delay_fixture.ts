@@ -146,7 +146,8 @@ export function sendOpen(
   fixture: DelayFixture,
   sends: readonly Send[],
 ): (committed: boolean) => void {
-  const [node, transactionalId] = [fixture.leaderOf(), "x"];
+  const node = fixture.leaderOf();
+  const transactionalId = "x";
   let producer: InitProducerIdResponse | undefined;
   for (; producer?.errorCode !== 0; fixture.cluster.tick(50)) {
     node.request("FindCoordinator", 4, { keyType: 1, coordinatorKeys: [transactionalId] });

@@ -274,7 +274,8 @@ test("delays: a delay topic needs its target", () => {
 
 test("delays: the delay topic follows a change of its target's replication factor", () => {
   const cluster = start();
-  const [target, delays] = [cluster.image.topicByName("t"), cluster.image.topicByName(name)];
+  const target = cluster.image.topicByName("t");
+  const delays = cluster.image.topicByName(name);
   if (target === undefined) throw new Error("no topic");
   cluster.commit({ kind: "set-replication-factor", topic: target.id, replicationFactor: 2 });
   expect([target.replicationFactor, delays?.replicationFactor]).toEqual([2, 2]);

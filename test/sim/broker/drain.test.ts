@@ -19,8 +19,13 @@ function start(nodes: number): OperatedCluster {
   const authorization = { mode: "on", superUsers, allowsUnprotected: false } as const;
   const cluster = new OperatedCluster(nodes, { authorization });
   const acl: Acl = {
-    ...{ principal: "User:tenant", host: "*", operation: "All", permission: "Allow" },
-    ...{ resourceType: "Topic", resourceName: "t", patternType: "Prefixed" },
+    principal: "User:tenant",
+    host: "*",
+    operation: "All",
+    permission: "Allow",
+    resourceType: "Topic",
+    resourceName: "t",
+    patternType: "Prefixed",
   };
   cluster.commit({ kind: "create-acls", acls: [acl] });
   return cluster;

@@ -84,7 +84,8 @@ test("read_committed: aborted transactions are charged during a read, and not ke
 
 test("read_committed: without room for aborted transactions, a fetch returns only its first partition", () => {
   const node = withAborts(1, 20, [0, 1]).node(1);
-  const [first, second] = [fetchRequest(0, { isolationLevel: 1 }), fetchRequest(0, { index: 1 })];
+  const first = fetchRequest(0, { isolationLevel: 1 });
+  const second = fetchRequest(0, { index: 1 });
   const request = { ...first, topics: [...first.topics, ...second.topics] };
   const abortedCounts = () => {
     const call = node.send("Fetch", 12, request);
@@ -165,7 +166,8 @@ test.each(["responds", "is unreachable", "deletes the topic"])(
     const ranges = new FollowerRanges(env, peers as unknown as PeerChannel, () => {});
     const find = (slot: Slot, from: number, owner: string) =>
       ranges.find(slot, from, offset(10), owner);
-    const [first, last] = [elementAt(remote, 0), elementAt(remote, remote.length - 1)];
+    const first = elementAt(remote, 0);
+    const last = elementAt(remote, remote.length - 1);
     for (const slot of [...remote, ...remote].filter((each) => each !== last))
       find(slot, 0, "greedy");
     expect(sent).toEqual(remote.slice(0, 8));

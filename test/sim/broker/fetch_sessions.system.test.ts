@@ -257,7 +257,8 @@ test.each([
       const cluster = startCluster(nodes, partitionCount, { strategy });
       const events = clusterEvents(cluster, random);
       const open = (): Session => new Session(cluster.node(1), partitionCount, "elsewhere");
-      const [actual, reference] = [open(), open()];
+      const actual = open();
+      const reference = open();
       const { sessions } = actual.node.node.broker.fetches;
       // The two fetches would wait for different barriers, and so see different high watermarks.
       actual.node.node.broker.metadataBarrier.wait = (then) => then(true);

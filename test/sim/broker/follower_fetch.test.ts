@@ -134,7 +134,8 @@ describe("follower fetch", () => {
     const cluster = new ScriptedCluster(3);
     createTopic(cluster.node(1), "t", 150);
     cluster.tick(100);
-    const [follower, leader] = [cluster.node(1), cluster.node(2)];
+    const follower = cluster.node(1);
+    const leader = cluster.node(2);
     const slots = [...(cluster.image.topicByName("t")?.slots ?? [])] as Slot[];
     const led = slots.flatMap((slot, index) => (cluster.image.leaderOf(slot) === 2 ? index : []));
     const calls = led.map((partition) => {

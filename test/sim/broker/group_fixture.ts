@@ -78,8 +78,14 @@ export class Coordinator extends ShardFixture {
   loadClassic(group: string, count: number, topics: string[], assignment: Uint8Array): void {
     const subscription = subscriptionTo(topics)[0]?.metadata ?? new Uint8Array();
     const members = namesOf(count).map((memberId) => ({
-      ...{ memberId, instanceId: null, clientId: "", clientHost: "", subscription, assignment },
-      ...{ rebalanceTimeoutMs: sessionMs, sessionTimeoutMs: sessionMs },
+      memberId,
+      instanceId: null,
+      clientId: "",
+      clientHost: "",
+      subscription,
+      assignment,
+      rebalanceTimeoutMs: sessionMs,
+      sessionTimeoutMs: sessionMs,
     }));
     const value = { protocolType: "consumer", generation: 1, protocol: "range", leader: "n0" };
     this.log.push({

@@ -314,7 +314,8 @@ test("group memory: classic and share members are charged for their IDs", () => 
     share.run((operation) => planShareHeartbeat(share.shard.shares, operation, request));
     return share.pool.used;
   };
-  const [joined, left] = [beat(0), beat(-1)];
+  const joined = beat(0);
+  const left = beat(-1);
   expect(joined - left).toBeGreaterThan(60_000);
   // The target assignment still has the ID.
   expect(left).toBeGreaterThan(60_000);

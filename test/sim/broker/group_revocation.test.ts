@@ -83,7 +83,10 @@ test.each(["secret", "missing"])(
       shard.loadClassic("g", 1, ["t"], assignmentTo(assigned, 1));
       shard.reload();
       const metadata = encodeVersioned(ConsumerProtocolSubscription, 1, {
-        ...{ topics: [subscribed], userData: null, generationId: -1, rackId: null },
+        topics: [subscribed],
+        userData: null,
+        generationId: -1,
+        rackId: null,
         ownedPartitions: [{ topic: owned, partitions: [partitionIndex(0)] }],
       });
       shard.join({ protocols: [{ name: "range", metadata }], requiresMemberId: false });

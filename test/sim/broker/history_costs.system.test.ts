@@ -20,7 +20,8 @@ const growthMax = 1.2;
 /** Striping needs more nodes than replicas. */
 const nodes = [1, 2, 3, 4];
 /** The partitions of "t" that the transactions and the share group use. */
-const [transactional, queue] = [0, 1];
+const transactional = 0;
+const queue = 1;
 const kafka = {
   "log.cleaner.backoff.ms": "500",
   "log.retention.check.interval.ms": "500",
@@ -155,7 +156,8 @@ test.each([...copysetStrategies])(
     const grown: string[] = [];
     for (const event of ["failover", "rejoin", "restart"] as const)
       for (const unit of ["batches", "chunkBytes"] as const) {
-        const [few, many] = [short[event][unit], long[event][unit]];
+        const few = short[event][unit];
+        const many = long[event][unit];
         if (many > growthMax * few) grown.push(`${event}: ${many} ${unit} instead of ${few}`);
       }
     expect(grown).toEqual([]);

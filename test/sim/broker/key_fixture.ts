@@ -50,10 +50,7 @@ export function read(cluster: ScriptedCluster, names: string, options = {}) {
     skippedBytes: 0,
     keyStarts: [] as readonly number[],
   };
-  for (
-    let [next, end]: [number, number] = [cluster.image.logStartOf(slot), Infinity];
-    next < end;
-  ) {
+  for (let next: number = cluster.image.logStartOf(slot), end: number = Infinity; next < end;) {
     expect((found.fetches += 1)).toBeLessThan(100);
     const request = fetchRequest(next, { keys, isolationLevel: 1, maxWaitMs: 500, ...options });
     const { responses, skippedBytes, keyStarts } = begin(

@@ -26,10 +26,8 @@ import {
 import { ask } from "./share_requests.ts";
 import { begin, leaderOf, startCluster } from "./transaction_requests.ts";
 
-const [conflict, unindexed] = [
-  ErrorCode.OFFSET_OUT_OF_RANGE,
-  { ...uncompacted, [keyIndexConfig]: "false" },
-];
+const conflict = ErrorCode.OFFSET_OUT_OF_RANGE;
+const unindexed = { ...uncompacted, [keyIndexConfig]: "false" };
 const key = Buffer.from("a");
 
 function batchOf({ wall }: ScriptedCluster, keys: readonly (Uint8Array | null)[]): Uint8Array {

@@ -14,7 +14,8 @@ test("repair: the digest of a lagging replica does not count after a move", () =
   const replicas: readonly number[] = elementAt(cluster.partitions(), 0).replicaNodes;
   const leader = cluster.leader().machine.id;
   const followers = replicas.filter((id) => id !== leader);
-  const [follower, lagging] = [elementAt(followers, 0), elementAt(followers, 1)];
+  const follower = elementAt(followers, 0);
+  const lagging = elementAt(followers, 1);
   const target = [1, 2, 3, 4].find((id) => !replicas.includes(id)) ?? fail("a node is free");
   const moveTo = (...ids: number[]): void => {
     cluster.leader().request("AlterPartitionReassignments", 1, {

@@ -51,16 +51,23 @@ function start(racks: string, partitionCount: number, strategy: CopysetStrategy 
     const seals = slotsOf(fixture)
       .filter((slot) => image.epochStateOf(slot) !== "open")
       .map((slot) => ({
-        ...{ topic, partition: image.slotPartition(slot), end: offset(0), lossPossible: false },
-        ...{ target: image.targetOf(slot), epoch: image.epochOf(slot) },
-        ...{ spares: [], sparesFrom: 0, writeQuorum: 0 },
+        topic,
+        partition: image.slotPartition(slot),
+        end: offset(0),
+        lossPossible: false,
+        target: image.targetOf(slot),
+        epoch: image.epochOf(slot),
+        spares: [],
+        sparesFrom: 0,
+        writeQuorum: 0,
       }));
     fixture.run({ kind: "commit-seals", seals });
   };
   /** Gives every partition another leader, which is not node 1. */
   const transferAll = (): void => {
     const partitions = slotsOf(fixture).map((slot) => ({
-      ...{ topic, partition: image.slotPartition(slot) },
+      topic,
+      partition: image.slotPartition(slot),
       leader: nodeId(image.leaderOf(slot) === 2 ? 3 : 2),
     }));
     fixture.run({ kind: "transfer", partitions });
@@ -137,7 +144,9 @@ test("leadership return: a node that has begun to shut down gets no partition", 
 
 test.each([...copysetStrategies])("drain: leaderships leave in portions (%s)", (strategy) => {
   const { fixture, poll, seal } = start("bbbb", 600, strategy);
-  const [{ image }, returns, node] = [fixture, new LeadershipReturn(), nodeId(1)];
+  const { image } = fixture;
+  const returns = new LeadershipReturn();
+  const node = nodeId(1);
   const led = () => slotsOf(fixture).filter((slot) => image.isLedBy(slot, node));
   let now = 0;
   const resign = (): number => {

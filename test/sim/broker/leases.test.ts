@@ -15,7 +15,8 @@ import { startCluster, TestProducer } from "./transaction_requests.ts";
 
 setDefaultTimeout(longMs);
 
-const [first, second] = ["a".repeat(16), "b".repeat(16)];
+const first = "a".repeat(16);
+const second = "b".repeat(16);
 const range = (partition: number, start = 0, end = 5) => ({ partition, start, end });
 const both = [range(0), range(1)];
 

@@ -4,7 +4,8 @@ import { expect, spyOn, test } from "bun:test";
 import { noTopicId } from "../../../src/base/ids.ts";
 import { ScriptedCluster } from "../scripted.ts";
 
-const [partitionCount, requestCount] = [100, 100];
+const partitionCount = 100;
+const requestCount = 100;
 
 /** Node 1 has requests that wait for the failed node 3. */
 function withWaiters(topics: readonly object[] | null) {

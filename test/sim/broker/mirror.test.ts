@@ -334,7 +334,8 @@ test.each([
       return { waits, bases: baseOffsets(finish().responses[0]?.partitions[0]?.records) };
     };
     expect(fetchAt(0)).toEqual({ waits: false, bases: [0, 5] });
-    const [inBatch, inGap] = [fetchAt(1), fetchAt(5)];
+    const inBatch = fetchAt(1);
+    const inGap = fetchAt(5);
     expect(inBatch.bases).toEqual([0, 5]);
     expect({ bases: inGap.bases, waits: [inBatch.waits, inGap.waits] }).toEqual(expected);
   },

@@ -85,7 +85,8 @@ function trim(cluster: ScriptedCluster, offset: number): void {
 test("ordered queue: a key has one job in flight, and a response has only the locked jobs", () => {
   const cluster = startOrdered();
   send(cluster, "aab--ab");
-  const [first, second] = [new Worker(cluster, "1"), new Worker(cluster, "2")];
+  const first = new Worker(cluster, "1");
+  const second = new Worker(cluster, "2");
   const response = first.fetch({ shareAcquireMode: AcquireMode.batchOptimized });
   expect(recordsIn(response).map(({ offset }) => offset)).toEqual([0, 2, 3, 4]);
   const poll = second.startFetch(longPoll);
@@ -146,7 +147,8 @@ test("ordered queue: locks and backoffs survive a crash, and a lost lock costs n
   send(cluster, "ee", index);
   expect(takeAll(worker)).toBe("6-6 7-7");
   failOver(worker.node);
-  const [same, other] = [new Worker(cluster, "1", index), new Worker(cluster, "2", index)];
+  const same = new Worker(cluster, "1", index);
+  const other = new Worker(cluster, "2", index);
   expect([other.take(), same.take(), same.settle(7, 7)]).toEqual(["", "", 0]);
   expect([other.take(), other.settle(8, 8)]).toEqual(["8-8", 0]);
   cluster.tick(lockMs + 1000, 1000);

@@ -286,7 +286,8 @@ test("pending requests: ListTransactions omits an ID whose ACL is lost while its
   });
   const node = cluster.node(1);
   begin(node, "FindCoordinator", 3, { keyType: 1 })();
-  const [hidden, visible] = ["a".repeat(1000), "c".repeat(1000)];
+  const hidden = "a".repeat(1000);
+  const visible = "c".repeat(1000);
   for (const id of [hidden, visible]) new TestProducer(cluster, 2, id).add(0);
   const poll = begin(node, "ListTransactions", 2, { transactionalIdPattern: "[ac]{999}.*" });
   const acls = [allow("other", ["Describe", "TransactionalId"], hidden)];
@@ -306,7 +307,8 @@ test.each(["DescribeBacklog", "PreviewRetention"])(
       const whenReadable = transactions.whenReadable.bind(transactions);
       const held = spyOn(transactions, "whenReadable").mockReturnValue();
       cluster.tick(100, 10);
-      const [send, find] = [spyOn(node, "send"), spyOn(timeLookups, "find")];
+      const send = spyOn(node, "send");
+      const find = spyOn(timeLookups, "find");
       requests[api]?.(node, [0]);
       const call = send.mock.results[0]?.value as Call;
       if (isClosed) node.step({ kind: "closed", connection: call.connection });

@@ -47,7 +47,8 @@ test("producer replay: the read buffer may be reused during a wait", () => {
   const length = headersPerStepMax + 10;
   const records = Buffer.concat(Array.from({ length }, (_, id) => firstBatchOf(id)));
   const expected = [new Uint8Array(records)];
-  const [table, ticked] = [new ProducerTable(), new Signal()];
+  const table = new ProducerTable();
+  const ticked = new Signal();
   let result: readonly Uint8Array[] = [];
   run(replayRuns(table, [records], 0, ticked), (runs) => (result = runs));
   expect(table.count).toBeLessThan(length);

@@ -278,7 +278,8 @@ function withImpairedHolder() {
   const leader = cluster.leader();
   const { id } = leader.machine;
   const followers = [...cluster.nodes.values()].filter((node) => node !== leader);
-  const [successor, holder] = [elementAt(followers, 0), elementAt(followers, 1)];
+  const successor = elementAt(followers, 0);
+  const holder = elementAt(followers, 1);
   // The successor misses the batches and their snapshot.
   cluster.partition(id, successor.machine.id);
   produce(leader, 0, 1, 2);
@@ -315,7 +316,8 @@ test("producer state: a load waits for an impaired replica for a limited time", 
 });
 
 test("producer state: a chunk's state gets the deleted batches from the snapshot", () => {
-  const [snapshot, chunk] = [new ProducerTable(), new ProducerTable()];
+  const snapshot = new ProducerTable();
+  const chunk = new ProducerTable();
   snapshot.recordBatch(7, 0, 0, 1, 0, 0, 0);
   snapshot.recordBatch(8, 0, 0, 1, 1, 0, 0);
   chunk.recordBatch(7, 0, 1, 1, 2, 0, 0);

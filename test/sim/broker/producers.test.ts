@@ -166,7 +166,8 @@ describe("producer state after a restart", () => {
 });
 
 describe("batches after a rejected one", () => {
-  const [retry, gap] = [-ErrorCode.NOT_ENOUGH_REPLICAS, -ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER];
+  const retry = -ErrorCode.NOT_ENOUGH_REPLICAS;
+  const gap = -ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER;
   const produceAll = (node: ScriptedNode, sequences: number[]) =>
     sequences.map((sequence) => produce(node, batchOf(7, sequence)));
 

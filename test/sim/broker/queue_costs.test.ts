@@ -134,7 +134,8 @@ test("queue costs: a worker gets only its own jobs of a compressed batch, which 
     expect(records.length).toBeLessThan(800);
   }
   worker.settle(0, 2);
-  let [next, bytes] = [3, 0];
+  let next = 3;
+  let bytes = 0;
   while (next < 2000) {
     const { ranges = "", records } = fetch(100);
     const [first = 0, last = 0] = ranges.split("-").map(Number);

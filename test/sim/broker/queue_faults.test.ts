@@ -95,7 +95,8 @@ for (const order of ["none", "key"]) {
   test(`queue faults: a fetch ends during its read if its client or its state goes away (order ${order})`, () => {
     const cluster = start(order);
     enqueue(cluster, jobs(2));
-    const [first, second] = [new Worker(cluster, "a"), new Worker(cluster, "b")];
+    const first = new Worker(cluster, "a");
+    const second = new Worker(cluster, "b");
     const release = holdReads(first.node, () => first.startFetch({ ...longPoll, ...sessionless }));
     first.node.disconnect(first.connection);
     dropStates(first.node);
@@ -178,7 +179,8 @@ test("queue faults: an ordered partition goes on after another has displaced its
   const cluster = start("key", { "share.partition.max.record.locks": "100" });
   for (const index of [0, 1]) enqueue(cluster, jobs(150, "x".repeat(2000)), index);
   cluster.node(1).node.broker.budgets.state.capacity = 4_000_000;
-  const [first, second] = [new Worker(cluster, "a"), new Worker(cluster, "b", 1)];
+  const first = new Worker(cluster, "a");
+  const second = new Worker(cluster, "b", 1);
   expect([first.take(1), second.take(1)]).toEqual(["0-0", "0-0"]);
   using reads = spyOn(first.node.node.broker.partitions.reads, "readOne");
   expect([first.take(), first.take(), first.take()]).toEqual(["1-1", "2-99", ""]);

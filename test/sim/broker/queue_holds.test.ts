@@ -189,8 +189,10 @@ test("holds: a queue that a client has declared gets one, but only when its grou
   const jobs = new Jobs();
   const { cluster } = jobs;
   const declared = {
-    ...{ [QueueConfig.offsetReset]: "earliest", [QueueConfig.backoffMs]: "1000" },
-    ...{ [QueueConfig.deadLetterTopic]: "dlq.old", [QueueConfig.copiesRecords]: "true" },
+    [QueueConfig.offsetReset]: "earliest",
+    [QueueConfig.backoffMs]: "1000",
+    [QueueConfig.deadLetterTopic]: "dlq.old",
+    [QueueConfig.copiesRecords]: "true",
   };
   createTopic(jobs.leader, "dlq.old", 1, [{ name: QueueConfig.acceptsDeadLetters, value: "true" }]);
   for (const group of ["old", "new"]) configure(cluster, declared, 32, group);

@@ -82,7 +82,7 @@ test.each(["none", "key"])(
   (order) => {
     const cluster = start(order);
     const random = new Random([1, 2, 3, 4], 0);
-    for (let [round, base] = [0, 0]; round < 24; round += 1, base += 16) {
+    for (let round = 0, base = 0; round < 24; round += 1, base += 16) {
       const jobs = Array.from({ length: 16 }, () =>
         record("job", undefined, keys[random.below(6)] ?? null),
       );

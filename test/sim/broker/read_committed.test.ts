@@ -118,10 +118,8 @@ test("read_committed: evicted aborts are read from the log, by any node and afte
   const { transactions, producers } = leaderOf(cluster, "t").node.broker.partitions;
   transactions.scans.limits = { aborted: 2, scans: 1, readBytes: 1 };
   producers.snapshotInterval = { bytes: 1, times: 0 };
-  const [long, short] = [
-    new TestProducer(cluster, 2, "long"),
-    new TestProducer(cluster, 1, "short"),
-  ];
+  const long = new TestProducer(cluster, 2, "long");
+  const short = new TestProducer(cluster, 1, "short");
   long.produce();
   for (let i = 0; i < 9; i += 1) write(short, i % 3 === 0 ? "commit" : "abort");
   write(long, "abort");
@@ -241,10 +239,8 @@ test("read_committed: a fetch does not wait for min_bytes at the end of a scan",
 test("read_committed: a snapshot does not reopen a transaction whose marker was deleted", () => {
   const cluster = startCluster();
   const { producers } = cluster.node(1).node.broker.partitions;
-  const [ended, open] = [
-    new TestProducer(cluster, 1, "ended"),
-    new TestProducer(cluster, 1, "open"),
-  ];
+  const ended = new TestProducer(cluster, 1, "ended");
+  const open = new TestProducer(cluster, 1, "open");
   producers.snapshotInterval = { bytes: 1, times: 0 };
   ended.produce();
   open.produce();

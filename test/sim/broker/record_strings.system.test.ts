@@ -46,8 +46,12 @@ function joinClassic(node: ScriptedNode, strings: Strings, groupInstanceId: stri
   const subscription = complete(spec, 3, { topics: [topic], rackId });
   const metadata = codec.encodeVersioned(ConsumerProtocolSubscription, 3, subscription as never);
   const { memberId, generationId } = begin(node, "JoinGroup", groupInstanceId === null ? 3 : 9, {
-    ...{ groupId, groupInstanceId, protocolType, protocols: [{ name: protocol, metadata }] },
-    ...{ sessionTimeoutMs: 10_000, rebalanceTimeoutMs: 1000 },
+    groupId,
+    groupInstanceId,
+    protocolType,
+    protocols: [{ name: protocol, metadata }],
+    sessionTimeoutMs: 10_000,
+    rebalanceTimeoutMs: 1000,
   })();
   begin(node, "SyncGroup", 3, { groupId, groupInstanceId, memberId, generationId })();
 }
@@ -55,7 +59,12 @@ function joinClassic(node: ScriptedNode, strings: Strings, groupInstanceId: stri
 function joinConsumer(node: ScriptedNode, strings: Strings): void {
   const { groupId, memberId, instanceId, rackId } = strings;
   ask(node, "ConsumerGroupHeartbeat", {
-    ...{ groupId, memberId, instanceId, rackId, rebalanceTimeoutMs: 1000, topicPartitions: [] },
+    groupId,
+    memberId,
+    instanceId,
+    rackId,
+    rebalanceTimeoutMs: 1000,
+    topicPartitions: [],
     subscribedTopicNames: [strings.topic],
     subscribedTopicRegex: strings.regex,
     serverAssignor: strings.assignor,

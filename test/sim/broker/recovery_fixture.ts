@@ -35,13 +35,16 @@ export async function recoverDrive(
   missingUploads: ReadonlyMap<Slot, number> | null,
   clusterId: string,
 ): Promise<Drive> {
-  const [log, chunks, metadata] = [new LogStore(), new ChunkStore(), new MetadataStore()];
+  const log = new LogStore();
+  const chunks = new ChunkStore();
+  const metadata = new MetadataStore();
   const slot = 0 as Slot;
   const append = (topic: string, partition: number, batches: readonly Uint8Array[]) => {
     log.open(slot, `${topic}/${partition}`);
     for (const batch of batches) {
       const view = viewOf(batch);
-      const [base, epoch] = [offset(batchBaseOffset(view, 0)), batchLeaderEpoch(view, 0)];
+      const base = offset(batchBaseOffset(view, 0));
+      const epoch = batchLeaderEpoch(view, 0);
       const count = batchEndOffset(view, 0) - base;
       log.append(slot, leaderEpoch(Math.max(1, epoch)), base, count, base, false, batch);
     }

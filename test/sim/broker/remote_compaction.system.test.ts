@@ -9,7 +9,9 @@ import { ScriptedNode } from "../scripted.ts";
 import { produceBatch } from "./data_requests.ts";
 import { allRemote, slot, Tiered } from "./tiered_fixture.ts";
 
-const [count, valueBytes, chunkBytes] = [120, 1000, 2000];
+const count = 120;
+const valueBytes = 1000;
+const chunkBytes = 2000;
 const producer = { producerId: 7, producerEpoch: 0 };
 
 function batchAt(index: number, keys: number): Uint8Array {
@@ -63,7 +65,8 @@ describe("compaction of a remote prefix", () => {
       const keys = 20;
       const log = offloadedLog(keys, nodes);
       log.configure({ "cleanup.policy": "compact" });
-      let [steps, peakBytes] = [0, 0];
+      let steps = 0;
+      let peakBytes = 0;
       for (; prefixOf(log).dirtyStart >= 0; steps += 1) {
         expect(steps).toBeLessThan(200);
         awaitStep(log);

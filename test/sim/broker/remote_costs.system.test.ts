@@ -22,7 +22,8 @@ testCosts("upload and replay", ({ partitions, size }) => {
     meters.push(new Meter(nodes, options));
     return elementAt(meters, 0).cluster;
   });
-  const [meter, count] = [elementAt(meters, 0), 2 * size];
+  const meter = elementAt(meters, 0);
+  const count = 2 * size;
   const bytes = partitions * count * recordBytes;
   log.create({ "remote.storage.enable": "false" }, "t", partitions).fill(count, recordBytes);
   meter.measure("upload", bytes, () => log.offload(count));

@@ -79,7 +79,8 @@ describe("tiered storage: limits", () => {
     const prefix = `chunks/${image.clusterId}/${"B".repeat(22)}/0/`;
     for (let i = 0; i < 1000; i += 1) bucket.objects.set(`${prefix}0-${i}-0`, new Uint8Array(1));
     // Every page before a deletion is still in memory.
-    let [pages, pagesMax] = [0, 0];
+    let pages = 0;
+    let pagesMax = 0;
     const keys = bucket.keys.bind(bucket);
     bucket.keys = (listed) => {
       if (listed === `chunks/${image.clusterId}/`) pagesMax = Math.max(pagesMax, (pages += 1));

@@ -113,7 +113,8 @@ describe("manifests", () => {
   test("a missing manifest fails reads and protects its chunks, but does not stop uploads", () => {
     const log = folded(6);
     const { objects } = log.cluster.bucket;
-    const [key, count] = [rootKeyOf(log), log.objects.length];
+    const key = rootKeyOf(log);
+    const count = log.objects.length;
     const root = objects.get(key) ?? new Uint8Array(0);
     objects.delete(key);
     expect(fetchPartition(log.leader.powerCut(), 0)?.errorCode).toBe(ErrorCode.KAFKA_STORAGE_ERROR);
@@ -159,7 +160,8 @@ describe("manifests", () => {
   test("a seal inside a manifest keeps the records that are only in the bucket", () => {
     const { cluster } = folded(8, { "local.retention.bytes": "5000" });
     const { image } = cluster;
-    const [topicId, epoch] = [image.slotTopic(slot)?.id, image.epochOf(slot)];
+    const topicId = image.slotTopic(slot)?.id;
+    const epoch = image.epochOf(slot);
     if (topicId === undefined) throw new Error("the topic exists");
     const bump = { partition: partitionIndex(0), epoch, end: offset(5), isTransactional: false };
     const partitions = [{ ...bump, incarnation: image.nodeOf(nodeId(1))?.incarnation ?? 0 }];

@@ -32,7 +32,8 @@ function history(partitions: number, count: number, recordBytes: number, lastByt
       charge(owner, amount);
       heldMax = Math.max(heldMax, remoteCache.used);
     };
-    const [before, startedAt] = [log.wait(100).cluster.bucket.readBytes, cluster.wall];
+    const before = log.wait(100).cluster.bucket.readBytes;
+    const startedAt = cluster.wall;
     const delivered = log.replay(assignments, count, { latencyMs, partitionMaxBytes: bytesMax });
     const roundTrips = (cluster.wall - startedAt) / latencyMs;
     return { ratio: (cluster.bucket.readBytes - before) / delivered, roundTrips, heldMax };

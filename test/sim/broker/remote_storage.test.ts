@@ -341,7 +341,8 @@ describe("restore", () => {
     const next = new Tiered().create().write(1).wait().successor();
     const node = next.cluster.node(1);
     next.cluster.createTopic("t", 1);
-    const [propose, held] = [node.propose.bind(node), Array<() => void>()];
+    const propose = node.propose.bind(node);
+    const held = Array<() => void>();
     node.propose = (...args) =>
       node.image.restoreState.step === 1
         ? void held.push(() => propose(...args))
@@ -365,7 +366,8 @@ describe("restore", () => {
     const topics = [{ ...topic, assignments: [{ partition: 0, nodes: [nodeId(2)] }] }];
     next.cluster.commit({ kind: "create-topics", topics, validateOnly: false });
     const { leader } = next.wait();
-    const [step, held] = [leader.step.bind(leader), Array<Input>()];
+    const step = leader.step.bind(leader);
+    const held = Array<Input>();
     leader.step = (input) => (input.kind === "metadata" ? void held.push(input) : step(input));
     expect(next.restore()).toBe("committing");
     expect(produceBatch(leader, batchOf(["early"]))?.errorCode).toBe(ErrorCode.NONE);
@@ -389,7 +391,8 @@ describe("restore", () => {
   });
 
   test("users, ACLs and quotas return, but an existing user keeps their password", () => {
-    const [old, key] = [new Tiered().create(), new Uint8Array(32)];
+    const old = new Tiered().create();
+    const key = new Uint8Array(32);
     const next = old.successor();
     const addUser = ({ cluster }: Tiered, name: string, iterations: number) => {
       const credentials = [{ mechanism: 1, iterations, salt: key, storedKey: key, serverKey: key }];
@@ -432,7 +435,8 @@ describe("restore", () => {
   test("neither cluster deletes shared objects, until the old one is declared gone", () => {
     const old = new Tiered().create().write(2).wait();
     const from = old.cluster.image.clusterId;
-    const [drill, heir] = [old.successor(), old.successor({ retiredClusters: [from] })];
+    const drill = old.successor();
+    const heir = old.successor({ retiredClusters: [from] });
     for (const next of [drill, heir]) expect(next.restore({ from })).toBe("completed");
     expect(old.wait().health.error).toContain("another cluster was restored");
     expect(heir.wait().health.error).toContain(drill.cluster.image.clusterId);
@@ -476,7 +480,8 @@ describe("restore", () => {
   });
 
   test("a snapshot is not restored into a cluster at a lower feature level", () => {
-    const [source, target] = [new Tiered().cluster.image, new Tiered().cluster.image];
+    const source = new Tiered().cluster.image;
+    const target = new Tiered().cluster.image;
     Object.defineProperty(target, "featureLevel", { value: source.featureLevel - 1 });
     expect(validateRestore(source, target, 1)).toContain("pyralog cluster upgrade finalize");
   });

@@ -37,29 +37,28 @@ function cluster(): ScriptedNode {
   for (const other of [2, 3, 4])
     command(node, {
       kind: "register",
-      ...{ node: nodeId(other), host: `h${other}`, port: 9092, rack: "r" },
-      ...{
-        listeners: [],
-        bootstrapUsers: [],
-        peerHost: `p${other}`,
-        peerPort: 9192,
-        dataPort: 9193,
-        machine: -1,
-        isCoordinatorOnly: false,
-        version: "test",
-        featureLevelMax,
-        fileDefaults: null,
-        failedBoot: 0,
-        lostCache: false,
-        isReplacement: false,
-      },
-      ...{
-        diskId: `disk-${other}`,
-        bootId: 1,
-        bootCount: 1,
-        logPosition: 0,
-        clusterId: node.settings.clusterId,
-      },
+      node: nodeId(other),
+      host: `h${other}`,
+      port: 9092,
+      rack: "r",
+      listeners: [],
+      bootstrapUsers: [],
+      peerHost: `p${other}`,
+      peerPort: 9192,
+      dataPort: 9193,
+      machine: -1,
+      isCoordinatorOnly: false,
+      version: "test",
+      featureLevelMax,
+      fileDefaults: null,
+      failedBoot: 0,
+      lostCache: false,
+      isReplacement: false,
+      diskId: `disk-${other}`,
+      bootId: 1,
+      bootCount: 1,
+      logPosition: 0,
+      clusterId: node.settings.clusterId,
     });
   create(node, [{ name: "t", numPartitions: 4, replicationFactor: 3 }]);
   return node;
@@ -135,7 +134,9 @@ describe("replicas", () => {
     fence(node, 3);
     const of = (includeFencedBrokers: boolean) =>
       roundTrip<DescribeClusterResponse>(node, "DescribeCluster", 2, {
-        ...{ includeClusterAuthorizedOperations: false, endpointType: 1, includeFencedBrokers },
+        includeClusterAuthorizedOperations: false,
+        endpointType: 1,
+        includeFencedBrokers,
         includeHttpUrl: false,
       }).brokers.map(({ brokerId, isFenced }): unknown[] => [brokerId, isFenced]);
     const others = [
@@ -155,7 +156,9 @@ describe("replicas", () => {
       expect(partitions(node).some(({ leaderId }) => leaderId === 2)).toBe(false);
       const elect = (topicPartitions: unknown) =>
         roundTrip<ElectLeadersResponse>(node, "ElectLeaders", version, {
-          ...{ electionType: 0, topicPartitions, timeoutMs: 1000 },
+          electionType: 0,
+          topicPartitions,
+          timeoutMs: 1000,
         }).replicaElectionResults.flatMap(({ partitionResult }) => partitionResult);
       const offline = preferred.flatMap((id, i) => (id === 2 ? [i] : []));
       expect(offline.length).toBeGreaterThan(0);
@@ -179,7 +182,8 @@ describe("replicas", () => {
     node.propose = (id, sent) => (sent.kind === "soft-bumps" ? undefined : propose(id, sent));
     const list = (topics: unknown = null) =>
       roundTrip<ListPartitionReassignmentsResponse>(node, "ListPartitionReassignments", 0, {
-        ...{ timeoutMs: 1000, topics },
+        timeoutMs: 1000,
+        topics,
       }).topics;
     expect(list()).toEqual([]);
     expect(place(node, null)).toMatchObject({ errorCode: ErrorCode.NO_REASSIGNMENT_IN_PROGRESS });

@@ -376,7 +376,8 @@ describe("replication", () => {
     const request = (maxWaitMs: number) => second.send("Fetch", 12, fetchRequest(5, { maxWaitMs }));
     const codeOf = (call: ReturnType<typeof request>): number | undefined =>
       second.responseTo<FetchResponse>(call)?.responses[0]?.partitions[0]?.errorCode;
-    const [short, long] = [request(100), request(60_000)];
+    const short = request(100);
+    const long = request(60_000);
     cluster.tick(1_000);
     expect([codeOf(short), codeOf(long)]).toEqual([ErrorCode.OFFSET_NOT_AVAILABLE, undefined]);
     cluster.restart(two ?? 0);

@@ -169,7 +169,9 @@ test("a rolling restart adds one epoch for each change of leader, and no other",
   const { cluster, slot, produce, isr } = start([1, 2, 3], {
     kafka: { "auto.leader.rebalance.enable": "true" },
   });
-  let [sequence, changes, leader] = [5, 0, 1];
+  let sequence = 5;
+  let changes = 0;
+  let leader = 1;
   const write = (rounds: number): void => {
     for (let round = 0; round < rounds; round += 1) {
       for (let i = 0; i < 40; i += 1) cluster.tickControl();

@@ -15,7 +15,8 @@ import { ScriptedCluster } from "../scripted.ts";
 import { fetchPartition, produceBatch } from "./data_requests.ts";
 
 const name = "__delayed.t";
-const [hour, day] = [3_600_000, 86_400_000];
+const hour = 3_600_000;
+const day = 86_400_000;
 const bytesOf = (text: string) => new TextEncoder().encode(text);
 
 /** Null is a cancel. */
@@ -99,7 +100,8 @@ test("schedules: a cron expression is not due before its start, and only when it
   const cluster = start();
   const cron = "0 9 1 * *";
   const next = calendar.nextTime(cron, "UTC", cluster.wall) ?? 0;
-  const [july, june] = [Date.UTC(2090, 6, 1, 9), Date.UTC(2090, 5, 17)];
+  const july = Date.UTC(2090, 6, 1, 9);
+  const june = Date.UTC(2090, 5, 17);
   expect(send(cluster, { cron, startAt: cluster.wall - 100 * day })).toBe(next);
   expect(send(cluster, { cron, startAt: june })).toBe(july);
   expect(send(cluster, { cron, startAt: july })).toBe(july);
@@ -139,7 +141,8 @@ test("schedules: only another start or rule changes the next time", () => {
 
 test("schedules: a single record replaces a schedule only after a cancel", () => {
   const cluster = start();
-  const [schedule, single] = [{ everyMs: day }, { delayMs: hour }];
+  const schedule = { everyMs: day };
+  const single = { delayMs: hour };
   expect(send(cluster, schedule, single)).toContain("belongs to a schedule");
   expect(send(cluster, single, schedule)).toBe(cluster.wall + day);
   expect(send(cluster, single)).toContain("belongs to a schedule");
@@ -192,7 +195,8 @@ test.each<[Headers, string]>([
 
 test("schedules: a leader with newer zone rules moves a stored time", () => {
   const cluster = start();
-  const [rule, nine] = [{ cron: "0 9 15 1 *", timeZone: "Asia/Tokyo" }, Date.UTC(2090, 0, 15)];
+  const rule = { cron: "0 9 15 1 *", timeZone: "Asia/Tokyo" };
+  const nine = Date.UTC(2090, 0, 15);
   const startAt = nine - day;
   send(cluster, { ...rule, deliverAt: nine + hour, armed: `${startAt},${8 * hour}` });
   expect(storedTimes(cluster)).toEqual([nine + hour]);

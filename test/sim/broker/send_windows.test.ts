@@ -56,7 +56,8 @@ test.each([8 * 1024, 1 << 20])(
     const slot = cluster.image.topicByName("t")?.slotOf(0) ?? (-1 as Slot);
     const leader = cluster.node(cluster.image.leaderOf(slot));
     const followers = [...cluster.nodes.values()].filter((node) => node !== leader);
-    const [stalled, healthy] = [elementAt(followers, 0), elementAt(followers, 1)];
+    const stalled = elementAt(followers, 0);
+    const healthy = elementAt(followers, 1);
     const spies = [leader, healthy].map((node) => spyOn(node, "transmit"));
     let count = 0;
     // The healthy follower syncs after the tick, so every tick finds an uncommitted batch.

@@ -57,7 +57,8 @@ for (const order of ["none", "key"]) {
   });
 
   test(`crashes: every delivery counts if the worker cannot confirm a start (order ${order})`, () => {
-    const [kafka, unrenewed] = [start(), start({ "share.renew.acknowledge.enable": "false" })];
+    const kafka = start();
+    const unrenewed = start({ "share.renew.acknowledge.enable": "false" });
     expect(kafka.crashes(5, { confirmsStarts: false })).toBe("1 2 3 4 5");
     expect(unrenewed.crashes(5)).toBe("1 2 3 4 5");
     expect([kafka.deadCount(), unrenewed.deadCount()]).toEqual([1, 1]);

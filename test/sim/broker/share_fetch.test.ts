@@ -53,7 +53,8 @@ test("share fetch: members get different records, in whole batches unless they s
 test("share fetch: a fetch acknowledges with one type per offset, all or nothing", () => {
   const cluster = startQueue();
   enqueue(cluster, 6);
-  const [a, b] = [new Worker(cluster, "a"), new Worker(cluster, "b")];
+  const a = new Worker(cluster, "a");
+  const b = new Worker(cluster, "b");
   expect([a.take(4), b.take(1)]).toEqual(["0-3", "4-4"]);
   expect(a.settle(0, 4)).toBe(ErrorCode.INVALID_RECORD_STATE);
   const response = a.fetch({ topics: a.acknowledging(0, 3, accept, release, release, reject) });
@@ -105,7 +106,8 @@ test("share fetch: rejects malformed acknowledgments", () => {
 test("share fetch: a lock expires unless it is renewed, and a record runs out of deliveries", () => {
   const cluster = startQueue({ ...earliest, "share.delivery.count.limit": "2" });
   enqueue(cluster, 2);
-  const [a, b] = [new Worker(cluster, "a"), new Worker(cluster, "b")];
+  const a = new Worker(cluster, "a");
+  const b = new Worker(cluster, "b");
   a.take();
   cluster.tick(25_000, 500);
   expect(a.settle(1, 1, "renew")).toBe(ErrorCode.NONE);
@@ -135,7 +137,8 @@ test("share fetch: a released record waits for the group's backoff", () => {
 test("share fetch: a session follows its epochs, and releases its records when it ends", () => {
   const cluster = startQueue();
   enqueue(cluster, 3);
-  const [a, b] = [new Worker(cluster, "a"), new Worker(cluster, "b")];
+  const a = new Worker(cluster, "a");
+  const b = new Worker(cluster, "b");
   expect(a.fetch({ shareSessionEpoch: 1 }).errorCode).toBe(ErrorCode.SHARE_SESSION_NOT_FOUND);
   expect(
     [1, 0].map((shareSessionEpoch) => a.fetch({ groupId: "", shareSessionEpoch }).errorCode),
@@ -193,7 +196,9 @@ test("share fetch: a session's first records are from one partition", () => {
 
 test("share fetch: the session limit delays its error", () => {
   const cluster = startQueue(earliest, 1, { kafka: { "group.share.max.share.sessions": "2" } });
-  const [a, b, c] = [new Worker(cluster, "a"), new Worker(cluster, "b"), new Worker(cluster, "c")];
+  const a = new Worker(cluster, "a");
+  const b = new Worker(cluster, "b");
+  const c = new Worker(cluster, "c");
   a.take();
   b.take();
   const poll = c.startFetch({ maxWaitMs: 500, shareSessionEpoch: 0 });
@@ -476,7 +481,8 @@ test("share fetch: a request cannot add too many partitions by forgetting them a
 
 test("share fetch: a session ends if it outgrows the cluster or its client's memory", () => {
   const cluster = startQueue();
-  const [a, b] = [new Worker(cluster, "a"), new Worker(cluster, "b")];
+  const a = new Worker(cluster, "a");
+  const b = new Worker(cluster, "b");
   const { budgets, shares } = a.node.node.broker;
   const add = (worker: Worker, from: number) => {
     const indexes = Array.from({ length: 600 }, (_, i) => from + i);

@@ -209,7 +209,8 @@ test("holds: a coordinator that is still loading lets retention delete nothing",
 
 test("holds: a request about a topic that was deleted meanwhile gets no response", () => {
   const { cluster, index } = startExpired();
-  const [node, slot] = [coordinatorOf(cluster), slotOf(cluster, "t", index)];
+  const node = coordinatorOf(cluster);
+  const slot = slotOf(cluster, "t", index);
   deleteTopic(cluster);
   using sends = spyOn(node.node.broker.partitions.peers, "send");
   receive(node, slot, shareCodec.encode({ kind: "share-find-holder", request: 1, group: "g" }));

@@ -54,8 +54,12 @@ function exportFrom(cluster: ScriptedCluster, knownVersion = "") {
 
 function importInto(cluster: ScriptedCluster, state: Uint8Array, ranges: number[][], fields = {}) {
   const partition = {
-    ...{ ...id, origin: null, state, expectedVersion: exportFrom(cluster).version },
-    ...{ ranges: ranges.map(([from = 0, to = 0]) => ({ from, to })), ...fields },
+    ...id,
+    origin: null,
+    state,
+    expectedVersion: exportFrom(cluster).version,
+    ranges: ranges.map(([from = 0, to = 0]) => ({ from, to })),
+    ...fields,
   };
   const { errorCode, partitions } = ask(coordinatorOf(cluster), "ImportShareState", {
     groupId: "g",
@@ -161,7 +165,8 @@ test.each(["none", "key"])(
       const keys = Array.from({ length: 40 }, () => random.pick("abcdefgh".split("")));
       const old = start(keys, order);
       const worker = new Worker(old, "a");
-      const [finished, failures] = [new Set<number>(), keys.map(() => 0)];
+      const finished = new Set<number>();
+      const failures = keys.map(() => 0);
       for (let round = 0; round < 3; round += 1)
         for (const [offset] of take(worker))
           if (random.chance(500)) {
@@ -190,7 +195,8 @@ test.each(["none", "key"])(
 );
 
 test("move: an import replaces the state of the current leader and its pages", () => {
-  const [old, next] = [start("abcde"), startUsed("none")];
+  const old = start("abcde");
+  const next = startUsed("none");
   drain(old);
   const before = exportFrom(next);
   expect(exportFrom(next, before.version).state).toHaveLength(0);
@@ -201,7 +207,8 @@ test("move: an import replaces the state of the current leader and its pages", (
 });
 
 test("move: an import that is outdated or invalid changes nothing", () => {
-  const [{ state, origin }, next] = [exportFrom(startUsed("none")), start("abcde")];
+  const { state, origin } = exportFrom(startUsed("none"));
+  const next = start("abcde");
   expect([
     importInto(next, state, [[0, 5]], { expectedVersion: "older" }),
     // The topic is not a mirror.

@@ -24,7 +24,8 @@ import { leaderOf } from "./transaction_requests.ts";
 
 const { accept, release, renew } = AcknowledgeType;
 const { NONE, INVALID_RECORD_STATE } = ErrorCode;
-const [minuteMs, dayMs] = [60_000, 86_400_000];
+const minuteMs = 60_000;
+const dayMs = 86_400_000;
 
 /** Three nodes. Member "a" holds ten records of a partition that the coordinator does not lead. */
 function start(configs: Record<string, string> = {}, options: ScriptedOptions = {}) {

@@ -39,7 +39,9 @@ class LoadedCluster extends SteadyCluster {
   concentrate({ id: leader }: SimNode): void {
     const { id: topic } = this.#topic;
     const partitions = Array.from(this.#topic.partitionSlots(), (slot) => ({
-      ...{ topic, partition: this.image.slotPartition(slot), leader },
+      topic,
+      partition: this.image.slotPartition(slot),
+      leader,
     }));
     this.commit({ kind: "transfer", partitions });
     this.runFor(100);
@@ -150,7 +152,9 @@ test.each([...copysetStrategies])(
   "shutdown: neither a transfer nor a failover picks a stopping node (%s)",
   (strategy) => {
     const cluster = new LoadedCluster(strategy);
-    const [stopping, failing, other] = [cluster.node(1), cluster.node(2), cluster.node(3)];
+    const stopping = cluster.node(1);
+    const failing = cluster.node(2);
+    const other = cluster.node(3);
     cluster.concentrate(failing);
     stopping.process?.data.post({ kind: "stopping", hasFinishedWrites: false });
     cluster.runFor(100);

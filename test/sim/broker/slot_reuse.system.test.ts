@@ -146,10 +146,12 @@ test("slots: a recovery's acknowledgment that waits for a sync is not sent for t
   const cluster = new OperatedCluster(3, { durability: "os" });
   for (const name of ["t", "kept"]) cluster.createTopic(name, 1);
   cluster.runUntilIdle();
-  const [sender, member] = [cluster.node(1), cluster.node(2)];
+  const sender = cluster.node(1);
+  const member = cluster.node(2);
   const { broker } = member.node;
   member.store.isSyncHeld = true;
-  const [deleted, kept] = [0 as Slot, 1 as Slot];
+  const deleted = 0 as Slot;
+  const kept = 1 as Slot;
   const batch = { base: offset(0), count: 1, checksum: 0, batch: batchOf(["old"]) };
   const epochs = { by: leaderEpoch(2), target: leaderEpoch(1) };
   sender.node.broker.begin(sender);
@@ -180,7 +182,8 @@ test("slots: a recovery's acknowledgment that waits for a sync is not sent for t
 test("slots: a rejected ISR report is not repeated for the next topic in the slot", () => {
   const cluster = start(3);
   const { broker } = cluster.node(1).node;
-  const [deleted, kept] = [0 as Slot, 3 as Slot];
+  const deleted = 0 as Slot;
+  const kept = 3 as Slot;
   cluster.createTopic("kept", 1);
   cluster.commit({ kind: "delete-topics", topics: [cluster.topic.id] });
   cluster.tick(2000, 500);

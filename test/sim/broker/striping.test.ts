@@ -140,7 +140,8 @@ test("striping: a reassignment sets the nodeset of old and new records", () => {
   expect(reassign(nodeset.slice(0, 3))).toMatchObject({
     partitions: [{ code: ErrorCode.INVALID_REPLICA_ASSIGNMENT }],
   });
-  const [kept, dropped] = [nodeset.slice(0, 4), nodeset.slice(4)];
+  const kept = nodeset.slice(0, 4);
+  const dropped = nodeset.slice(4);
   expect(total(cluster.writes(() => (reassign(kept), cluster.settle())))).toBe(60);
   cluster.addNode();
   cluster.fill(4);
@@ -165,7 +166,8 @@ test("striping: a lower replication factor frees space, and a higher one copies 
 test("striping: a canceled drain frees its copies, and the next one makes them again", () => {
   const cluster = new StripedCluster(7);
   cluster.fill(60);
-  const [node, slow] = [nodeId(cluster.nodeset[0] ?? 0), cluster.nodeset[1] ?? 0];
+  const node = nodeId(cluster.nodeset[0] ?? 0);
+  const slow = cluster.nodeset[1] ?? 0;
   const drain = () => cluster.commit({ kind: "drain", node, isMachine: false });
   cluster.reassignExcept(slow, drain);
   expect(cluster.storedBytes()).toBeGreaterThan(3 * 60 * batchBytes);
@@ -181,7 +183,8 @@ test("striping: a canceled drain frees its copies, and the next one makes them a
 test("striping: a snapshot during a drain does not free what was copied for it", () => {
   const cluster = new StripedCluster(7);
   cluster.fill(60);
-  const [node, slow] = [nodeId(cluster.nodeset[0] ?? 0), cluster.nodeset[1] ?? 0];
+  const node = nodeId(cluster.nodeset[0] ?? 0);
+  const slow = cluster.nodeset[1] ?? 0;
   cluster.reassignExcept(slow, () => cluster.commit({ kind: "drain", node, isMachine: false }));
   const stored = cluster.storedBytes();
   const lagging = cluster.image.reassignmentOf(cluster.slot)?.caughtUp ?? [];
@@ -222,7 +225,8 @@ test.each([
 test("striping: a drain does not wait for the nodes of an epoch that was deleted", () => {
   const cluster = new StripedCluster(7);
   cluster.fill(12);
-  const [node, dead] = [nodeId(cluster.nodeset[4] ?? 0), cluster.nodeset[5] ?? 0];
+  const node = nodeId(cluster.nodeset[4] ?? 0);
+  const dead = cluster.nodeset[5] ?? 0;
   cluster.kill(dead);
   cluster.fence(dead);
   cluster.settle();

@@ -462,10 +462,8 @@ test.each([
   "tracked queue: a cluster with %s continues the state, and runs no canceled job",
   (_, ranges, baseOffset, expected) => {
     const jobs = times(6, (i) => ({ id: i, ifExists: "skip", priority: i < 2 ? 3 : 2 }));
-    const [source, target] = [
-      startTracked({ ...slow, [QueueConfig.rateLimitMax]: "99" }),
-      startTracked(slow),
-    ];
+    const source = startTracked({ ...slow, [QueueConfig.rateLimitMax]: "99" });
+    const target = startTracked(slow);
     send(source, ...jobs);
     const worker = new Worker(source, "1");
     expect([cancel(source, "2"), worker.take(2), worker.settle(3, 3, "release")]).toEqual([
@@ -483,7 +481,8 @@ test.each([
         }).partitions,
         0,
       );
-    const [{ state }, { version: expectedVersion }] = [exportFrom(source), exportFrom(target)];
+    const { state } = exportFrom(source);
+    const { version: expectedVersion } = exportFrom(target);
     const partitions = [{ topic: "t", origin: null, state, expectedVersion, ranges, baseOffset }];
     expect(
       ask(coordinatorOf(target), "ImportShareState", { groupId: "g", partitions }).errorCode,

@@ -208,10 +208,8 @@ describe("transactions", () => {
 
   test("idle ids expire, which makes room for new ones", () => {
     const cluster = startCluster(1, { "transactional.id.expiration.ms": "5000" });
-    const [idle, busy] = [
-      new TestProducer(cluster, 2, "idle".repeat(100)),
-      new TestProducer(cluster, 2, "busy"),
-    ];
+    const idle = new TestProducer(cluster, 2, "idle".repeat(100));
+    const busy = new TestProducer(cluster, 2, "busy");
     const pool = cluster.node(1).node.broker.budgets.state;
     pool.capacity = 2 * pool.used;
     const late = new TestProducer(cluster, 2, "late".repeat(100));
@@ -288,7 +286,8 @@ describe("transactions", () => {
 
   test("prepared transactions wait out a full disk and complete once", () => {
     const cluster = startCluster();
-    const [empty, other] = [new TestProducer(cluster, 2, "a"), new TestProducer(cluster, 2, "b")];
+    const empty = new TestProducer(cluster, 2, "a");
+    const other = new TestProducer(cluster, 2, "b");
     other.produce();
     const node = cluster.node(1);
     node.autoSync = false;
@@ -350,7 +349,8 @@ describe("transactional offsets", () => {
     "the last record wins, not the last marker (reloaded: %p)",
     (reloads) => {
       const cluster = startCluster();
-      const [a, b] = [new TestProducer(cluster, 2, "a"), new TestProducer(cluster, 1, "b")];
+      const a = new TestProducer(cluster, 2, "a");
+      const b = new TestProducer(cluster, 1, "b");
       const expectOffset = (expected: number): void => {
         if (reloads) cluster.restart(1);
         expect(groupOffset(cluster)).toBe(expected);

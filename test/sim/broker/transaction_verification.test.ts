@@ -125,7 +125,8 @@ test("verification: requests get retriable errors until the coordinators' topics
 
 test("verification: an offset commit cannot join the transaction of another transactional ID", () => {
   const cluster = startCluster();
-  const [victim, other] = [new TestProducer(cluster, 2), new TestProducer(cluster, 2, "other")];
+  const victim = new TestProducer(cluster, 2);
+  const other = new TestProducer(cluster, 2, "other");
   expect([victim.commitOffset(1), victim.commitOffset(2)]).toEqual([0, 0]);
   Object.assign(other.identity, { ...victim.identity, transactionalId: "other" });
   expect(other.commitOffset(3)).toBe(ErrorCode.INVALID_PRODUCER_ID_MAPPING);
@@ -167,7 +168,8 @@ test("verification: a classic member may commit in a transaction before SyncGrou
 
 test("verification: between transactions, only the current producer is accepted, and it cannot commit", () => {
   const cluster = startCluster();
-  const [old, current] = [new TestProducer(cluster, 2), new TestProducer(cluster, 2)];
+  const old = new TestProducer(cluster, 2);
+  const current = new TestProducer(cluster, 2);
   for (const code of [old.init(), old.end("abort")]) expect(code).toBe(ErrorCode.PRODUCER_FENCED);
   for (const [fields, code] of [
     [{ transactionalId: "" }, ErrorCode.INVALID_REQUEST],

@@ -107,7 +107,8 @@ export function checkRemoteStorage(scenario: Scenario): Checker {
  */
 function watchProgress(scenario: Scenario): void {
   const { image, bucket, observers } = scenario.cluster;
-  const [compacted, uploaded] = [new Map<Slot, number>(), new Map<Slot, number>()];
+  const compacted = new Map<Slot, number>();
+  const uploaded = new Map<Slot, number>();
   let cleanupCount = 0;
   const advance = (reached: Map<Slot, number>, slot: Slot, end: number): void => {
     if (end <= (reached.get(slot) ?? 0)) return;
@@ -157,7 +158,8 @@ export function committedEntries(image: ClusterImage, objects: ReadonlyMap<strin
         for (const stored of entries) {
           if (stored.end <= from || from >= limit) continue;
           const entry = { ...stored, origin: stored.origin || origin };
-          const [object, end] = [objectOf(range, entry), Math.min(limit, entry.end)];
+          const object = objectOf(range, entry);
+          const end = Math.min(limit, entry.end);
           const bytes = objects.get(objectKey(object));
           all.push({ slot, entry, from, end });
           if (entry.level > 0 && bytes !== undefined)
@@ -208,10 +210,8 @@ function* restore(original: Scenario, scenario: Scenario): Task {
   for (const { topic: name, partition: index, startOffset, endOffset } of status.report
     .partitions) {
     const topic = image.topicByName(name) ?? fail(`S2: ${name} is missing`);
-    const [slot, model] = [
-      topic.slotOf(index),
-      original.createdTopics.get(topic.id)?.partitions[index],
-    ];
+    const slot = topic.slotOf(index);
+    const model = original.createdTopics.get(topic.id)?.partitions[index];
     if (slot === undefined || model === undefined || original.mayHaveLostData) continue;
     original.count("offsetsRestored", endOffset - startOffset);
     scenario.spawn(
@@ -257,7 +257,8 @@ function* verifyPartition(
 function* verifyRange(scenario: Scenario, model: PartitionModel, start: number, end: number): Task {
   const client = new Client(scenario);
   const log = transactionalLogs.get(model);
-  const [offsets, delivered] = [new Set<number>(), new Set<string>()];
+  const offsets = new Set<number>();
+  const delivered = new Set<string>();
   for (let next = start; next < end;) {
     const partitions = [{ partition: model.index, fetchOffset: next, partitionMaxBytes: 1 << 20 }];
     const response = yield* client.request(client.anyNode(), "Fetch", 12, {

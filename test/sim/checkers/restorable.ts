@@ -66,7 +66,8 @@ export class RestorableRecords {
   #read(snapshot: Uint8Array) {
     const image = new ClusterImage(this.#settings);
     readMetadata(snapshot, (record, index) => image.apply(record, index));
-    const [objects, records]: [string[], Records] = [[], new Map()];
+    const objects: string[] = [];
+    const records: Records = new Map();
     for (const { slot, entry, from, end } of committedEntries(image, this.#objects)) {
       const object = objectOf(image.remoteRangeOf(slot), entry);
       const bytes = this.#objects.get(objectKey(object));

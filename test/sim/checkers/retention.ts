@@ -58,7 +58,8 @@ export class RetentionModel implements Observer {
     this.#checkedIndex = image.index;
     const log = this.#readLog();
     this.#epochs = image.epochsOf(this.#slot);
-    const [ms, bytes] = [this.#limitOf("retention.ms"), this.#limitOf("retention.bytes")];
+    const ms = this.#limitOf("retention.ms");
+    const bytes = this.#limitOf("retention.bytes");
     let laterBytes = sizeOf(log);
     for (const batch of log.filter(({ base }) => base < image.logStartOf(this.#slot))) {
       laterBytes -= batch.bytes;

@@ -119,7 +119,8 @@ export function checkStriping(scenario: Scenario): Checker {
       for (const { node, state } of image.nodes()) if (isLeaving(state)) left.add(node);
       for (const topic of image.topics())
         for (const slot of topic.partitionSlots()) {
-          const [before, after] = [previous.get(slot), image.epochsOf(slot)];
+          const before = previous.get(slot);
+          const after = image.epochsOf(slot);
           previous.set(slot, after);
           checkNodeset(slot, after);
           if (after.reassignment?.since !== before?.reassignment?.since) checkMoves(slot, after);

@@ -218,7 +218,8 @@ export class PartitionModel {
       latestByKey.set(key, isTombstone ? -1 : offset);
       const producerId = this.#sent.get(value)?.producerId ?? -1;
       if (producerId < 0 || offset < this.forgottenTo) continue;
-      const [number, last] = [Number.parseInt(value, 10), lastNumbers.get(producerId) ?? -1];
+      const number = Number.parseInt(value, 10);
+      const last = lastNumbers.get(producerId) ?? -1;
       this.check(
         number > last,
         () =>

@@ -154,10 +154,8 @@ export class TransactionalLog {
     if (slot === undefined || broker?.image.index !== image.index) return;
     const { partitions } = broker;
     if (!partitions.transactions.isReady(slot)) return;
-    const [lastStable, end] = [
-      partitions.transactions.lastStableOf(slot),
-      partitions.highWatermarkOf(slot),
-    ];
+    const lastStable = partitions.transactions.lastStableOf(slot);
+    const end = partitions.highWatermarkOf(slot);
     this.isSettled = lastStable === partitions.endOf(slot);
     const state = `${partitions.epochOf(slot)} ${lastStable} ${end}`;
     if (state === this.#checkedState) return;

@@ -54,7 +54,8 @@ interface History {
 
 type Delivery = Extract<NodeInput, { kind: "deliver" }>;
 
-const [sync, timeout] = [{ kind: "sync" }, { kind: "timeout" }] as const;
+const sync = { kind: "sync" } as const;
+const timeout = { kind: "timeout" } as const;
 const crash = { kind: "crash" } as const;
 
 export class Explorer {

@@ -192,8 +192,12 @@ function nodeOf(text: string): ExploredNode {
   const [, , , , reaches, held, leaderFields, campaign, durable, waiting] = parsed;
   const [storedTerm, storedVote, storedCommit, storedEntries] = durable;
   const stored: Stored = {
-    ...{ term: storedTerm, vote: storedVote, commit: storedCommit, entries: storedEntries },
-    ...{ snapshot, reset: null },
+    term: storedTerm,
+    vote: storedVote,
+    commit: storedCommit,
+    entries: storedEntries,
+    snapshot,
+    reset: null,
   };
   const node = new ExploredNode(self, { stored, waiting });
   const { machine } = node.raft;
@@ -234,8 +238,16 @@ function restoreLeader(
   }
   machine.leaderState = {
     behind: new Map(progress),
-    ...{ progress, firstIndex, requests: new Map(), change: null, uncommittedBytes: bytes },
-    ...{ round: 1, reads: [], earlyReads: [], heartbeatAt: never, quorumCheckAt: never },
+    progress,
+    firstIndex,
+    requests: new Map(),
+    change: null,
+    uncommittedBytes: bytes,
+    round: 1,
+    reads: [],
+    earlyReads: [],
+    heartbeatAt: never,
+    quorumCheckAt: never,
     transfer: null,
   };
 }

@@ -81,11 +81,9 @@ interface Step {
 const nodes = [0, 1, 2].map(nodeId);
 const follower = nodeId(2);
 const placement = placementOf([nodes]);
-const [sync, append, timeout] = [
-  { kind: "sync" },
-  { kind: "append" },
-  { kind: "timeout" },
-] as const;
+const sync = { kind: "sync" } as const;
+const append = { kind: "append" } as const;
+const timeout = { kind: "timeout" } as const;
 
 export class Explorer {
   readonly #model: Model;

@@ -9,8 +9,15 @@ const shutdownTests = "test/sim/broker/shutdown.test.ts";
 const drainTests = "test/sim/broker/drain.test.ts";
 
 const small = {
-  ...{ nodes: 4, replicationFactor: 3, writeQuorum: 2, partitions: 3, portions: "small" },
-  ...{ strategy: "per_partition", durability: "fsync", durationMs: 4000, earlyFaults: 0 },
+  nodes: 4,
+  replicationFactor: 3,
+  writeQuorum: 2,
+  partitions: 3,
+  portions: "small",
+  strategy: "per_partition",
+  durability: "fsync",
+  durationMs: 4000,
+  earlyFaults: 0,
 };
 
 export const portionBugs: readonly PlantedBug[] = [

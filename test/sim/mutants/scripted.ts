@@ -345,8 +345,8 @@ export const scriptedBugs: readonly ScriptedBug[] = [
     edits: [
       [
         "src/core/partition/reads/follower_fetch.ts",
-        "image.epochOf(slot), offset(0)",
-        "image.epochOf(slot), followed.highWatermark",
+        "const highWatermark = offset(0)",
+        "const highWatermark = followed.highWatermark",
       ],
     ],
     test: ["test/sim/broker/unclean_election.test.ts", "probe does not carry"],

@@ -425,7 +425,8 @@ export class LogStore extends Store {
     const spans: Span[] = [];
     let next: number = limit;
     for (const { base, epoch, view, ...batch } of stream.batches) {
-      const [start, end] = [Math.max(base, from), Math.min(batch.end, limit)];
+      const start = Math.max(base, from);
+      const end = Math.min(batch.end, limit);
       if (start >= Math.min(end, next)) continue;
       const bytes = start === base && end === batch.end ? view.byteLength : 0;
       const timestamp = Math.max(-1, batchMaxTimestamp(view, 0));

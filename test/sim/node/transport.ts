@@ -59,7 +59,8 @@ export class Transport implements LinkMeter {
 
   #canReach(peer: NodeId): boolean {
     const { cluster, id } = this.#node;
-    const [local, other] = [addressOf(id, this.#channel), addressOf(peer, this.#channel)];
+    const local = addressOf(id, this.#channel);
+    const other = addressOf(peer, this.#channel);
     const isBlocked =
       cluster.network.isBlocked(local, other) || cluster.network.isBlocked(other, local);
     return !isBlocked && cluster.nodes[peer - 1]?.hasPower === true;

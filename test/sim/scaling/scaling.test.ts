@@ -38,7 +38,8 @@ describe.each([...copysetStrategies])("scaling (%s)", (strategy) => {
   });
 
   test("idle partitions add no work", () => {
-    const [base, other] = [resultOf(10), resultOf(10, true)];
+    const base = resultOf(10);
+    const other = resultOf(10, true);
     expectWithin(0.02, base.busiest, other.busiest);
     for (const role of ["controller", "voter", "learner"] as const)
       expectWithin(0.02, base.idle[role], other.idle[role]);

@@ -144,7 +144,9 @@ function* scan(scenario: Scenario, table: Table, pickNode: () => SimNode): Task<
   const { partition, slot, prefixEnds } = table;
   const { clock, image } = scenario.cluster;
   const client = new Client(scenario);
-  const [start, target, startedAt] = [image.logStartOf(slot), partition.highWatermark, clock.now];
+  const start = image.logStartOf(slot);
+  const target = partition.highWatermark;
+  const startedAt = clock.now;
   const offsets = new Set<number>();
   let end: number = start;
   while (end < target && (scenario.isActive || !scenario.mayHaveLostData)) {

@@ -93,7 +93,8 @@ class Ledger {
     const { random } = scenario;
     const client = new Client(scenario);
     const versions = new Map<string, Position>();
-    let [producerId, sequence] = [-1, 0];
+    let producerId = -1;
+    let sequence = 0;
     let writes: Write[] = [];
     for (; scenario.isActive || writes.length > 0; yield* scenario.think(0.3)) {
       if (producerId < 0) {

@@ -86,7 +86,8 @@ export function* listOffset(
   });
   const result = response?.topics[0]?.partitions[0];
   if (!result || !isOk(result)) return null;
-  const [from, to] = [partition.requestedLogStart, isLeader() ? highWatermark : 0];
+  const from = partition.requestedLogStart;
+  const to = isLeader() ? highWatermark : 0;
   if (timestamp === latest) partition.onHighWatermark(result.offset, to);
   else if (timestamp === earliest)
     partition.check(result.offset <= from, () => `offsets below ${result.offset} were lost`);

@@ -381,7 +381,8 @@ class Sender {
     const client = this.#client;
     const records = [{ id: job.record.key ?? fail("no ID") }];
     const request = { topic: name, token: topicId(this.#scenario.random.id()), records };
-    let [attempts, wasWaiting] = [0, false];
+    let attempts = 0;
+    let wasWaiting = false;
     yield* this.#retry(function* () {
       attempts += 1;
       const response = yield* client.request(
@@ -399,7 +400,8 @@ class Sender {
   }
 
   *#replaceInTransaction(first: Job, second: Job): Task {
-    const [scenario, client] = [this.#scenario, this.#client];
+    const scenario = this.#scenario;
+    const client = this.#client;
     const transactionalId = "delays";
     const producer = { producerId: -1, producerEpoch: -1 };
     yield* this.#retry(function* () {

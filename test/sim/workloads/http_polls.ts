@@ -20,7 +20,8 @@ import { fail } from "../violation.ts";
 import { Member, partitionCount } from "./consumer_groups.ts";
 import { createTopic } from "./topics.ts";
 
-const [groupId, topic] = ["workers", "polled"];
+const groupId = "workers";
+const topic = "polled";
 const workerCount = 3;
 
 type Ranges = LeaseRequest["partitions"];

@@ -103,7 +103,8 @@ function* readPartition(scenario: Scenario, client: Client, topic: Topic, partit
 
 function* compare(scenario: Scenario, client: Client, slot: Slot, source: Source): Task {
   const { random, cluster } = scenario;
-  const [since, process] = [cluster.image.leaderSinceOf(slot), source.node.process];
+  const since = cluster.image.leaderSinceOf(slot);
+  const process = source.node.process;
   const hasLed = client.watchLeader(source.node, source.topic.name, source.partition);
   const before = yield* fetchAll(client, source, { maxBytes: 1 << 20 });
   if (before.keys.size === 0) return;
@@ -156,7 +157,8 @@ function* fetchAll(
   options: { readonly maxBytes: number; readonly keys?: Uint8Array[]; readonly keyLast?: number },
 ): Task<Found> {
   const keys = new Map<number, string>();
-  let [end, keyStarts]: [number, readonly number[]] = [from, []];
+  let end: number = from;
+  let keyStarts: readonly number[] = [];
   let hasAborted = false;
   for (let i = 0; i < fetchesMax; i += 1) {
     const partitions = [{ partition, fetchOffset: end, partitionMaxBytes: options.maxBytes }];

@@ -56,7 +56,8 @@ class Source {
     const random = this.#random;
     this.#end += random.pick([0, 0, 0, 0, 0, 3, 40, 100_000]);
     const outcome = random.pick(["plain", "commit", "abort"]);
-    const [baseOffset, producerId] = [this.#end, this.#end];
+    const baseOffset = this.#end;
+    const producerId = this.#end;
     const offsets = Array.from({ length: 1 + random.below(4) }, (_, i) => baseOffset + i);
     const records = offsets.map((offset) => ({
       key: Buffer.from(`${offset % keyCount}`),

@@ -131,7 +131,8 @@ class Producer {
       `${this.#scenario.count("recordsSent")}`.padEnd(random.chance(250) ? 100 : 0, "."),
     );
     const timestamp = wallClockStartMs + Math.floor(cluster.clock.now);
-    const [sequence, offsetMin] = [this.#nextSequence, this.#partition.highWatermark];
+    const sequence = this.#nextSequence;
+    const offsetMin = this.#partition.highWatermark;
     this.#partition.onSend(values, this.#producerId, timestamp);
     this.#unacknowledged.push({ values, timestamp, sequence, offsetMin, isAcknowledged: false });
     this.#nextSequence += values.length;
@@ -150,7 +151,9 @@ class Producer {
   }
 
   #send(leader: SimNode, batch: Batch): void {
-    const [scenario, partition, producerId] = [this.#scenario, this.#partition, this.#producerId];
+    const scenario = this.#scenario;
+    const partition = this.#partition;
+    const producerId = this.#producerId;
     const { topic, index } = partition;
     const records = buildBatch(
       batch.values.map((value) => partition.recordOf(value, batch.timestamp)),

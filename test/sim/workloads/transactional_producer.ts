@@ -104,11 +104,9 @@ export class TransactionalProducer {
   }
 
   #atCoordinator(keyType: number, send: (node: SimNode) => Task<Result>): Task<boolean> {
-    const [client, coordinators, key] = [
-      this.#client,
-      this.#coordinators,
-      this.#identity.transactionalId,
-    ];
+    const client = this.#client;
+    const coordinators = this.#coordinators;
+    const key = this.#identity.transactionalId;
     return this.#retry(function* () {
       const node = coordinators.get(keyType) ?? (yield* client.findCoordinator(key, keyType));
       coordinators.set(keyType, node);

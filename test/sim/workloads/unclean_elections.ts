@@ -193,10 +193,8 @@ class UncleanModel {
     for (const batch of batchesOf(result?.records ?? new Uint8Array(0))) {
       const records = readBatch(batch, 0);
       if (isRejected(records)) fail(`${uncleanTopic}: fetched a malformed batch`);
-      const [offset, epoch] = [
-        batchBaseOffset(viewOf(batch), 0),
-        batchLeaderEpoch(viewOf(batch), 0),
-      ];
+      const offset = batchBaseOffset(viewOf(batch), 0);
+      const epoch = batchLeaderEpoch(viewOf(batch), 0);
       const value = new TextDecoder().decode(records[0]?.value ?? undefined);
       batches.set(offset, records.length === 0 ? null : { epoch, value });
       if (records.length > 0) this.#fetched.push({ offset, epoch, value });
@@ -211,7 +209,8 @@ class UncleanModel {
       if (!process || local === undefined) return [];
       const { partitions } = process.data.node.broker;
       if (!partitions.isStored(local)) return [];
-      const [epoch, isLeader] = [process.data.image.targetOf(local), partitions.isOpen(local)];
+      const epoch = process.data.image.targetOf(local);
+      const isLeader = partitions.isOpen(local);
       return [{ id, epoch, isLeader, highWatermark: partitions.highWatermarkOf(local) }];
     });
     for (const { epoch, highWatermark } of views.filter(({ isLeader }) => isLeader)) {

@@ -126,7 +126,9 @@ test("receive: a record that exceeds the pool is released, and the one before it
 
 test("receive: a group counts as started only after an authorized probe has succeeded", async () => {
   const responses = new Budget(8_000_000);
-  let [mayReadGroup, errorCode, probeCount] = [false, 0, 0];
+  let mayReadGroup = false;
+  let errorCode = 0;
+  let probeCount = 0;
   const session = {
     owner: "a",
     gateway: {

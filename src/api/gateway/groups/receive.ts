@@ -54,7 +54,8 @@ const surplusMax = 1024;
 const startWaitMs = 1000;
 const startIntervalMs = 5000;
 /** By group and topic: those that this node has, within the interval, announced and started at every leader. */
-const [used, started] = [new Set<number>(), new Set<number>()];
+const used = new Set<number>();
+const started = new Set<number>();
 const startedMax = 1000;
 /** By group and topic, least recently used first: the leader of this node's latest delivery. */
 const lastLeaders = new Map<number, NodeId>();

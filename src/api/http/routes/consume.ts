@@ -226,7 +226,8 @@ function formatOf(mediaType: string, query: ConsumeQuery, keyRead: KeyRead | nul
     if (mediaType === ndjson) return { kind: "lines" };
     const version = keyRead?.versionAt(end);
     const fields = {
-      ...{ next, atEnd: isAtEnd },
+      next,
+      atEnd: isAtEnd,
       ...(version !== undefined && { version }),
       ...(keyRead?.isPartial === true && { partial: true }),
       ...(keyRead?.isUnordered === true && { unordered: true }),
@@ -278,7 +279,9 @@ export async function readRecords(read: Read, name: string, query: ConsumeQuery)
   const keyRead =
     key === undefined ? null : new KeyRead(session, { key, partition, isolation }, query);
   const options: ReadOptions = {
-    ...{ partition, isolation, clamp: query.clamp ?? false },
+    partition,
+    isolation,
+    clamp: query.clamp ?? false,
     key,
     bytesMax: query.maxBytes ?? maxBytesDefault,
     format: formatOf(mediaType, query, keyRead),

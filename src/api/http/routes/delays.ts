@@ -52,7 +52,11 @@ const waitingSchema = model("WaitingRecord", {
   ...waiting,
   partition: nullable(partitionSchema, "null unless the sender has chosen one."),
   schedule: Type.Optional(model("ScheduleRule", rule)),
-  ...{ key, keyBase64, value, valueBase64, headers },
+  key,
+  keyBase64,
+  value,
+  valueBase64,
+  headers,
 });
 const countsSchema = model("DelayCounts", {
   count: Type.Integer({ description: "The waiting records. A schedule counts as one." }),

@@ -77,7 +77,8 @@ export function groupPollRoutes(gateway: Gateway) {
       async ({ session, request, params, query, body, disableTimeout }) => {
         disableTimeout();
         session.authorize("Read", "Topic", body.topic);
-        const [options, { group }] = [{ ...defaults, ...body }, params];
+        const options = { ...defaults, ...body };
+        const { group } = params;
         const topic = await topicToPoll(session, group, body.topic, options.from);
         const client = request.signal;
         const delivery = await polls.poll({ ...options, session, group, topic, client });

@@ -13,7 +13,8 @@ import { respondStream, type Source } from "../responses.ts";
 import { endOf, eventHeaders, pingEvent } from "./events.ts";
 
 /** A worker sends progress at this interval. A job that is not running is looked up less often. */
-const [pollMsRunning, pollMs] = [250, 500];
+const pollMsRunning = 250;
+const pollMs = 500;
 const encoder = new TextEncoder();
 
 export function streamJob(session: Session, { signal }: Request, queue: QueueId, id: string) {

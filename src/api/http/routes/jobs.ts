@@ -141,7 +141,8 @@ async function send(
 }
 
 async function list(session: Session, group: string, query: Static<typeof listQuery>) {
-  const [host, queue] = [jobHostOf(session), queueOf(session, "Read", group, query.topic)];
+  const host = jobHostOf(session);
+  const queue = queueOf(session, "Read", group, query.topic);
   const { state, limit, cursor: after } = query;
   const selection = selectionOf(query);
   let page: JobPage;

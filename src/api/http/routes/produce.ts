@@ -390,7 +390,9 @@ async function produceBatch(produce: Produce): Promise<Response> {
     return respondAccepted(session);
   }
   const { baseOffset, logAppendTimeMs } = await append;
-  const [partitions, offsets, timestamps] = [[partition], [baseOffset], [logAppendTimeMs]];
+  const partitions = [partition];
+  const offsets = [baseOffset];
+  const timestamps = [logAppendTimeMs];
   return respondWithOffsets(
     produce,
     { partitions, offsets, timestamps, problems: new Map() },

@@ -241,7 +241,8 @@ async function resolveRanges(
   let isPartial = lacksLast || (wantsHistory && session.gateway.isCompacted(topic, partitions));
   const ranges = partitions.map((partition) => {
     const { start = 0, end = 0 } = logs[partition] ?? {};
-    const [first, last] = [startAt(partition), endAt(partition)];
+    const first = startAt(partition);
+    const last = endAt(partition);
     isPartial ||= first < start;
     blocked += Math.max(0, Math.min(written[partition] ?? 0, last) - Math.max(end, first));
     return { partition, start: Math.max(start, first), end: Math.min(end, last) };
@@ -293,7 +294,9 @@ async function search(session: Session, name: string, body: SearchRequest, signa
   const result = new Search(session, topic, ranges, {
     filter: { key, decodedKeys, text, headers, expression },
     formats: { keyFormat, valueFormat },
-    ...{ isolation, order, limit },
+    isolation,
+    order,
+    limit,
   });
   await result.run(timeoutMs, signal);
   const tag = topicTagOf(topic);

@@ -124,7 +124,10 @@ async function listHanging(session: Session): Promise<Static<typeof hanging>[]> 
   };
   const found = await selectHanging(host, await scanOpenTransactions(session, partitions));
   return found.map(({ topic, partition, startOffset, producerId, lastTimestamp }) => ({
-    ...{ topic, partition, startOffset, producerId },
+    topic,
+    partition,
+    startOffset,
+    producerId,
     lastTimestamp: isoTime(lastTimestamp),
   }));
 }

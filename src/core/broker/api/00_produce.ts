@@ -68,7 +68,8 @@ function handle(broker: Broker, call: Call<ProduceRequest, ProduceResponse>): vo
       ? broker.access.check(call, "TransactionalId", transactionalId)
       : null;
   const extrasOf = extrasReaderOf(call);
-  let [at, entry] = [0, -1];
+  let at = 0;
+  let entry = -1;
   for (const requestTopic of request.topics) {
     const topic = byId
       ? broker.image.topicById(requestTopic.topicId)

@@ -23,7 +23,8 @@ const noReplicas = { unavailableCount: 0, underReplicatedCount: 0, replicas: [] 
 function handle(broker: Broker, call: StatsCall): void {
   const { image, partitions } = broker;
   const { includeReplicas, includeHistory } = call.request;
-  const [statuses, faults] = [broker.availability.statuses(), broker.health.faults()];
+  const statuses = broker.availability.statuses();
+  const faults = broker.health.faults();
   const { traffic } = broker.effects.recentActivity();
   const visible = [...new Set(call.request.topics)].flatMap(
     (name) => (broker.access.isVisible(call, "Topic", name) && image.topicByName(name)) || [],

@@ -30,7 +30,8 @@ function handle(broker: Broker, call: PreviewCall): void {
   if (!admit(broker, call)) return;
   const statuses = broker.availability.statuses();
   const affected = changedTopics(broker, call.request).flatMap(({ topic, next }) => {
-    const [before, limits] = [limitsOf(topic, topic.configs), limitsOf(topic, next)];
+    const before = limitsOf(topic, topic.configs);
+    const limits = limitsOf(topic, next);
     const startsCompaction = next.compacts && !topic.compacts;
     const endsTiering = topic.configs.isTiered && !next.isTiered;
     const isStricter = limits.ms < before.ms || limits.bytes < before.bytes;

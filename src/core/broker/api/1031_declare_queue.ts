@@ -17,10 +17,21 @@ import { jobSettingsOf } from "./job_requests.ts";
 import { checkGroupId, groupErrorOf } from "./share_requests.ts";
 
 const noSettings = {
-  ...{ partitions: 0, attempts: 0, backoffMs: 0, maxBackoffMs: 0 },
-  ...{ deadLetterTopic: "", isHeld: false, isOrdered: false, allowsCompaction: false },
-  ...{ isPaused: false, isTracked: false, isFair: false, concurrency: 0, concurrencyPerKey: 0 },
-  ...{ rateLimitMax: 0, rateLimitPerMs: 0 },
+  partitions: 0,
+  attempts: 0,
+  backoffMs: 0,
+  maxBackoffMs: 0,
+  deadLetterTopic: "",
+  isHeld: false,
+  isOrdered: false,
+  allowsCompaction: false,
+  isPaused: false,
+  isTracked: false,
+  isFair: false,
+  concurrency: 0,
+  concurrencyPerKey: 0,
+  rateLimitMax: 0,
+  rateLimitPerMs: 0,
 };
 
 function handle(broker: Broker, call: Call<Request, Response>): void {

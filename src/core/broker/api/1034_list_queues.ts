@@ -152,25 +152,24 @@ function describe(
     const all = { ms: topic.retentionMs, bytes: topic.retentionBytes };
     const { ms, bytes } = hold === "" ? all : topic.unheldRetention;
     return {
-      ...{
-        name: topic.name,
-        partitionCount: topic.slots.length,
-        hold,
-        isCompacted: topic.compacts,
-      },
+      name: topic.name,
+      partitionCount: topic.slots.length,
+      hold,
+      isCompacted: topic.compacts,
       retentionMs: topic.deletes ? Math.max(-1, ms) : -1,
       retentionBytes: topic.deletes ? Math.max(-1, bytes) : -1,
       hasDelays: image.topicByName(delayTopicOf(topic.name)) !== undefined,
     };
   };
   return {
-    ...{
-      groupId: id,
-      memberCount,
-      attempts: rules.attempts,
-      maxBackoffMs: rules.backoffMsMax,
-    },
-    ...{ backoffMs, isOrdered, allowsCompaction, deadLetterTopic },
+    groupId: id,
+    memberCount,
+    attempts: rules.attempts,
+    maxBackoffMs: rules.backoffMsMax,
+    backoffMs,
+    isOrdered,
+    allowsCompaction,
+    deadLetterTopic,
     ...jobSettingsOf(rules),
     sharesDeadLetterTopic: (users.get(deadLetterTopic)?.length ?? 0) > 1,
     deadLetterPartitionCount: access.isVisible(call, "Topic", deadLetterTopic)

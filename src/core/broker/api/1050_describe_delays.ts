@@ -15,8 +15,13 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
   const { topic } = call.request;
   const bytesMax = broker.image.topicByName(topic)?.configs.delayBytesMax ?? 0;
   const empty = {
-    ...{ count: 0, bytes: 0, bytesMax, scheduleCount: 0 },
-    ...{ nextDeliverAt: -1, latenessMs: 0, problem: "" },
+    count: 0,
+    bytes: 0,
+    bytesMax,
+    scheduleCount: 0,
+    nextDeliverAt: -1,
+    latenessMs: 0,
+    problem: "",
   };
   serveDelays(
     broker,

@@ -26,10 +26,8 @@ function handle(broker: Broker, call: Call<Request, Response>): void {
   const { topic, token } = call.request;
   const respond = (errorCode: number, result: typeof empty): void =>
     broker.reply(call, { errorCode, errorMessage: null, ...result });
-  const [key, fromOffset] = [
-    new Uint8Array(call.request.key),
-    Math.max(0, call.request.fromOffset),
-  ];
+  const key = new Uint8Array(call.request.key);
+  const fromOffset = Math.max(0, call.request.fromOffset);
   const query = { key, fromOffset, countMax: cancelsPerRequestMax, range: null };
   const owner = ownerOf(call);
   serveDelays(

@@ -15,8 +15,11 @@ import { type Broker, defineHandler } from "../broker.ts";
 import { checkGroupId, groupErrorOf } from "./share_requests.ts";
 
 const blank: Response = {
-  ...{ errorCode: ErrorCode.NONE, errorMessage: null, duplicates: [] },
-  ...{ isTracked: false, isOrdered: false },
+  errorCode: ErrorCode.NONE,
+  errorMessage: null,
+  duplicates: [],
+  isTracked: false,
+  isOrdered: false,
 };
 
 function handle(broker: Broker, call: Call<Request, Response>): void {

@@ -30,7 +30,8 @@ function validate({ image }: Broker, call: CreateCall, owner: string): number | 
 function create(broker: Broker, call: CreateCall): void {
   const { request, principal, version } = call;
   const colon = principal.indexOf(":");
-  const [type, name] = [principal.slice(0, colon), principal.slice(colon + 1)];
+  const type = principal.slice(0, colon);
+  const name = principal.slice(colon + 1);
   const principalType = request.ownerPrincipalName ? (request.ownerPrincipalType ?? "") : type;
   const principalName = request.ownerPrincipalName || name;
   const error = tokenError(call, validate(broker, call, `${principalType}:${principalName}`));

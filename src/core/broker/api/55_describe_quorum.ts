@@ -58,7 +58,11 @@ type QuorumState = Omit<Topic["partitions"][number], "partitionIndex">;
 const unknownPartition: QuorumState = {
   errorCode: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
   errorMessage: `only ${metadataTopic}, partition 0, has a quorum`,
-  ...{ leaderId: none, leaderEpoch: none, highWatermark: none, currentVoters: [], observers: [] },
+  leaderId: none,
+  leaderEpoch: none,
+  highWatermark: none,
+  currentVoters: [],
+  observers: [],
 };
 
 function quorumState(quorum: Quorum): QuorumState {

@@ -50,7 +50,8 @@ export function alter(
   { replace, validateOnly, force }: Record<"replace" | "validateOnly" | "force", boolean>,
   reply: (responses: readonly AlteredResource[]) => void,
 ): void {
-  const [seen, duplicates] = [new PairSet<number, string>(), new PairSet<number, string>()];
+  const seen = new PairSet<number, string>();
+  const duplicates = new PairSet<number, string>();
   for (const { resourceType, resourceName } of requested)
     if (!seen.add(resourceType, resourceName)) duplicates.add(resourceType, resourceName);
   const changes: ConfigChange[] = [];

@@ -211,7 +211,8 @@ const handlers: {
       return broker.reply(call, null);
     const slot = topic.slotOf(partition);
     if (slot === undefined) return broker.reply(call, null);
-    const [range, isLocal] = [image.remoteRangeOf(slot), offset >= image.localStartOf(slot)];
+    const range = image.remoteRangeOf(slot);
+    const isLocal = offset >= image.localStartOf(slot);
     run(partitions.remote.io.open(slot, offset), (chunks) => {
       const chunk = typeof chunks === "string" ? undefined : chunks[0];
       broker.reply(call, chunk ? { key: objectKey(objectOf(range, chunk)), isLocal } : null);

@@ -36,7 +36,8 @@ export function surveyLogs<T extends { readonly slot: Slot }>(
   done: () => void,
 ): void {
   const { image, partitions } = broker;
-  const [statuses, faults] = [broker.availability.statuses(), broker.health.faults()];
+  const statuses = broker.availability.statuses();
+  const faults = broker.health.faults();
   const led = targets.flatMap((target) =>
     statuses.leaderOf(target.slot) === broker.settings.nodeId
       ? {
@@ -106,7 +107,8 @@ export function* estimateBytes(
   if (!isStriped) return partitions.bytesOf(slot) + remote;
   if (!canRead) return null;
   const { isRemote, chunks } = image.prefixOf(slot);
-  const [from, limit] = [image.tailStartOf(slot), partitions.highWatermarkOf(slot)];
+  const from = image.tailStartOf(slot);
+  const limit = partitions.highWatermarkOf(slot);
   const tail = yield* sampleSize(
     partitions.reads,
     slot,

@@ -14,7 +14,8 @@ export function extrasReaderOf({ request, keyDigests }: Call<ProduceRequest>): E
   if (request.conditions.length === 0 && keyDigests === undefined) return null;
   const byEntry = Map.groupBy(request.conditions, ({ entry }) => entry);
   return (entry, summaryAt) => {
-    const [conditions, digests] = [byEntry.get(entry), keyDigests?.get(summaryAt)];
+    const conditions = byEntry.get(entry);
+    const digests = keyDigests?.get(summaryAt);
     if (conditions === undefined && digests === undefined) return null;
     return { conditions: conditions ?? [], keyDigests: digests };
   };

@@ -49,7 +49,8 @@ export function validateMirroredBatch(
     return failTooLarge(broker, topic, result, field(BatchSummary.bytes));
   if ((field(BatchSummary.errors) & BatchError.crc) !== 0)
     return fail(result, ErrorCode.CORRUPT_MESSAGE, "the record batch failed its CRC-32C check");
-  const [attributes, count] = [field(BatchSummary.attributes), field(BatchSummary.recordsCount)];
+  const attributes = field(BatchSummary.attributes);
+  const count = field(BatchSummary.recordsCount);
   const offsets = field(BatchSummary.lastOffsetDelta) + 1;
   if (field(BatchSummary.baseOffset) + offsets > mirroredEndMax)
     return fail(result, ErrorCode.INVALID_RECORD, "offsets from 2^52 on cannot be mirrored");

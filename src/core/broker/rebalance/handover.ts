@@ -117,7 +117,8 @@ export class Handover {
   /** Returns whether it has proposed. A mark that fails does not hold back the transfers. */
   #proposeMark(): boolean {
     if (this.#mark === null || this.#env.now < this.#nextMarkAt) return false;
-    const [self, { hasFinishedWrites }] = [this.#self, this.#mark];
+    const self = this.#self;
+    const { hasFinishedWrites } = this.#mark;
     if (self === undefined || !this.#canMark) return false;
     // No peer waits for a node that was never marked.
     const isDue = hasFinishedWrites ? self.isStopping && !self.hasFinishedWrites : !self.isStopping;

@@ -170,7 +170,8 @@ export class Rebalancer {
       }
       if (nodeChanges !== this.#nodeChanges) return null;
       if (plan.moves.length === 0) break;
-      const [moves, bytes] = [plan.moves.length, bytesOf(plan.moves)];
+      const moves = plan.moves.length;
+      const bytes = bytesOf(plan.moves);
       this.#env.effects.log("info", "rebalance-planned", { moves, bytes });
       const { movesDone, bytesDone } = this.status();
       const totals = {

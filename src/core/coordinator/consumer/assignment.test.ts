@@ -37,8 +37,10 @@ function expectEqual(actual: Assignment, entries: Iterable<[string, number]>): v
 test("assignment: the set operations agree with a map, for unsorted lists with duplicates", async () => {
   await fc.assert(
     fc.property(listed, listed, (first, second) => {
-      const [a, b] = [new Assignment(first, 9), new Assignment(second, 9)];
-      const [left, right] = [[...new Map(modelOf(first))], new Map(modelOf(second))];
+      const a = new Assignment(first, 9);
+      const b = new Assignment(second, 9);
+      const left = [...new Map(modelOf(first))];
+      const right = new Map(modelOf(second));
       const shared = left.filter(([key]) => right.has(key));
       const own = left.filter(([key]) => !right.has(key));
       expectEqual(a, left);

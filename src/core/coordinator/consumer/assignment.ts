@@ -148,7 +148,8 @@ export class Assignment {
 
 /** Calls `isKept` once for each partition, in order. */
 function keep(topic: AssignedTopic, isKept: (partition: number) => boolean): AssignedTopic | null {
-  const [partitions, assignmentEpochs]: [number[], number[]] = [[], []];
+  const partitions: number[] = [];
+  const assignmentEpochs: number[] = [];
   for (let at = 0; at < topic.partitions.length; at += 1) {
     const partition = elementAt(topic.partitions, at);
     if (!isKept(partition)) continue;
@@ -160,9 +161,11 @@ function keep(topic: AssignedTopic, isKept: (partition: number) => boolean): Ass
 }
 
 function merge(first: AssignedTopic, second: AssignedTopic): AssignedTopic {
-  const [partitions, assignmentEpochs]: [number[], number[]] = [[], []];
+  const partitions: number[] = [];
+  const assignmentEpochs: number[] = [];
   for (let a = 0, b = 0; a < first.partitions.length || b < second.partitions.length;) {
-    const [left, right] = [first.partitions[a] ?? Infinity, second.partitions[b] ?? Infinity];
+    const left = first.partitions[a] ?? Infinity;
+    const right = second.partitions[b] ?? Infinity;
     partitions.push(Math.min(left, right));
     assignmentEpochs.push(
       left < right ? elementAt(first.assignmentEpochs, a) : elementAt(second.assignmentEpochs, b),

@@ -260,7 +260,8 @@ function storeTargets(
   members: Iterator<ConsumerMember>,
   costMax: number,
 ): number {
-  const [{ group }, { epoch }] = [writer, target];
+  const { group } = writer;
+  const { epoch } = target;
   assert(epoch > group.targetEpoch, "the target epoch increases");
   assert(epoch <= group.epoch, "a target belongs to a group epoch that has begun");
   let cost = 0;

@@ -4,7 +4,8 @@ import { subscription, textOf, ShardFixture } from "./fixture.ts";
 
 test("coordinator: members get their assignments when the leader syncs", () => {
   const fixture = new ShardFixture();
-  const [first, second] = [fixture.member(), fixture.member()];
+  const first = fixture.member();
+  const second = fixture.member();
   fixture.advance(6_000);
   const follower = fixture.sync(second.id, 1);
   expect(follower.result).toBeNull();
@@ -17,7 +18,8 @@ test("coordinator: members get their assignments when the leader syncs", () => {
 
 test("coordinator: a member that the leader omits gets an empty assignment", () => {
   const fixture = new ShardFixture();
-  const [first, second] = [fixture.member(), fixture.member()];
+  const first = fixture.member();
+  const second = fixture.member();
   fixture.advance(6_000);
   const follower = fixture.sync(second.id, 1);
   fixture.sync(first.id, 1, { [first.id]: "all" });
@@ -61,7 +63,8 @@ test("coordinator: an empty group id is rejected", () => {
 
 test("coordinator: a new rebalance fails the waiting syncs", () => {
   const fixture = new ShardFixture();
-  const [, second] = [fixture.member(), fixture.member()];
+  fixture.member();
+  const second = fixture.member();
   fixture.advance(6_000);
   const waiting = fixture.sync(second.id, 1);
   fixture.member();
@@ -71,7 +74,8 @@ test("coordinator: a new rebalance fails the waiting syncs", () => {
 
 test("coordinator: a retried sync replaces the earlier request", () => {
   const fixture = new ShardFixture();
-  const [first, second] = [fixture.member(), fixture.member()];
+  const first = fixture.member();
+  const second = fixture.member();
   fixture.advance(6_000);
   const lost = fixture.sync(second.id, 1);
   const again = fixture.sync(second.id, 1);
@@ -95,7 +99,8 @@ test("coordinator: a group that is too large for a record gets no assignment and
 test("coordinator: members that do not sync within the rebalance timeout are removed", () => {
   const fixture = new ShardFixture();
   const options = { rebalanceTimeoutMs: 20_000, sessionTimeoutMs: 60_000 };
-  const [first, second] = [fixture.member(options), fixture.member(options)];
+  const first = fixture.member(options);
+  const second = fixture.member(options);
   fixture.advance(6_000);
   const leader = fixture.sync(first.id, 1, { [first.id]: "a", [second.id]: "b" });
   expect(leader.result?.code).toBe(0);
@@ -109,7 +114,8 @@ test("coordinator: members that do not sync within the rebalance timeout are rem
 test("coordinator: a leader that does not sync is removed and its followers rejoin", () => {
   const fixture = new ShardFixture();
   const options = { rebalanceTimeoutMs: 20_000, sessionTimeoutMs: 60_000 };
-  const [first, second] = [fixture.member(options), fixture.member(options)];
+  const first = fixture.member(options);
+  const second = fixture.member(options);
   fixture.advance(6_000);
   const waiting = fixture.sync(second.id, 1);
   fixture.advance(20_000);
@@ -132,10 +138,8 @@ test("coordinator: an invalid heartbeat gets Kafka's error code", () => {
 
 test("coordinator: each member expires after its own session timeout", () => {
   const fixture = new ShardFixture();
-  const [slow, quick] = [
-    fixture.member({ sessionTimeoutMs: 30_000 }),
-    fixture.member({ sessionTimeoutMs: 6_000 }),
-  ];
+  const slow = fixture.member({ sessionTimeoutMs: 30_000 });
+  const quick = fixture.member({ sessionTimeoutMs: 6_000 });
   fixture.advance(6_000);
   fixture.sync(slow.id, 1, {});
   fixture.sync(quick.id, 1);

@@ -311,7 +311,8 @@ test(
   async () => {
     await fc.assert(
       fc.property(fc.array(step, { maxLength: 100 }), (steps) => {
-        const [one, two] = [new World(), new World()];
+        const one = new World();
+        const two = new World();
         for (const each of steps) {
           one.run(each);
           two.run(each);

@@ -308,7 +308,8 @@ test("coordinator: a static member that restarts keeps its assignment without a 
   const second = fixture.join({ instanceId: "two" });
   fixture.advance(6_000);
   const generation = first.result?.generation ?? -1;
-  const [one = "", two = ""] = [first.result?.memberId, second.result?.memberId];
+  const one = first.result?.memberId ?? "";
+  const two = second.result?.memberId ?? "";
   expect(one.startsWith("one-")).toBe(true);
   fixture.sync(one, generation, { [one]: "p0", [two]: "p1" }, { instanceId: "one" });
   fixture.sync(two, generation, {}, { instanceId: "two" });
@@ -436,7 +437,8 @@ test("coordinator: a static member that misses a rebalance stays in the group", 
   const one = fixture.join({ instanceId: "one", ...options });
   const two = fixture.join({ instanceId: "two", ...options });
   fixture.advance(6_000);
-  const [first = "", second = ""] = [one.result?.memberId, two.result?.memberId];
+  const first = one.result?.memberId ?? "";
+  const second = two.result?.memberId ?? "";
   fixture.sync(first, 1, { [first]: "a", [second]: "b" }, { instanceId: "one" });
   fixture.sync(second, 1, {}, { instanceId: "two" });
   const again = fixture.join({ instanceId: "one", memberId: first, ...options });

@@ -126,7 +126,8 @@ export function versionAt(groups: ShareGroups, key: PartitionKey): string {
 
 /** Leaves out the locks of a last save, whose holders stay in this cluster. */
 export function exportState(groups: ShareGroups, key: PartitionKey): ExportedShareState | null {
-  const [group, stored] = [groups.byId.get(key.group), storedAt(groups, key)];
+  const group = groups.byId.get(key.group);
+  const stored = storedAt(groups, key);
   if (group === undefined || stored === undefined) return null;
   const pages = Array.from(pagesAt(groups, key) ?? [], ([id, bytes]) => ({ id, bytes }));
   return { ...stored, locks: [], pages, usedAt: group.usedAt, createdAt: group.createdAt };

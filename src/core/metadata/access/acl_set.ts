@@ -105,7 +105,8 @@ export class AclSet {
     if (allows?.size === 0) index?.allows.delete(acl.principal);
     const patterns = index?.[acl.patternType];
     const pattern = patterns?.get(acl.resourceName);
-    const [byRange, range] = [pattern?.get(acl.principal), rangeOf(acl)];
+    const byRange = pattern?.get(acl.principal);
+    const range = rangeOf(acl);
     const entries = byRange?.get(range);
     entries?.delete(stored);
     if (entries?.size === 0) byRange?.delete(range);

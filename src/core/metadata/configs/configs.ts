@@ -584,7 +584,8 @@ export class Configs {
     const configs = this.topicConfigs(overrides);
     const { minCompactionLagMs, maxCompactionLagMs } = configs;
     if (minCompactionLagMs > maxCompactionLagMs) {
-      const [min, max] = [minCompactionLagMs, maxCompactionLagMs];
+      const min = minCompactionLagMs;
+      const max = maxCompactionLagMs;
       return `min.compaction.lag.ms (${min}) exceeds max.compaction.lag.ms (${max})`;
     }
     if (configs.isKeyed && configs.acceptsDeadLetters)
@@ -629,7 +630,8 @@ export class Configs {
         return `Invalid value ${text} for ${name}: it must be between ${this.#groupBounds(name).join(" and ")}`;
     }
     for (const type of ["consumer", "share"]) {
-      const [interval, timeout] = [`${type}.heartbeat.interval.ms`, `${type}.session.timeout.ms`];
+      const interval = `${type}.heartbeat.interval.ms`;
+      const timeout = `${type}.session.timeout.ms`;
       if (!overrides.has(interval) && !overrides.has(timeout)) continue;
       if (this.#groupNumber(overrides, interval) >= this.#groupNumber(overrides, timeout))
         return `${interval} must be less than ${timeout}`;

@@ -797,8 +797,20 @@ function fieldsOf(
   const { node, host, port, listeners, peerHost, peerPort, dataPort } = record;
   const { rack, memberId, bootId, bootCount, logPosition, isLimbo, isSyncedDataIntact } = record;
   return {
-    ...{ node, host, port, listeners, peerHost, peerPort, dataPort },
-    ...{ rack, memberId, bootId, bootCount, logPosition, isLimbo, isSyncedDataIntact },
+    node,
+    host,
+    port,
+    listeners,
+    peerHost,
+    peerPort,
+    dataPort,
+    rack,
+    memberId,
+    bootId,
+    bootCount,
+    logPosition,
+    isLimbo,
+    isSyncedDataIntact,
     machine: record.machine === none ? node : record.machine,
     isCoordinatorOnly: record.isCoordinatorOnly,
     isUnproven: record.isUnproven,

@@ -57,7 +57,8 @@ export class PartitionStatuses {
 
   of(slot: Slot, faults: LocalFaults): PartitionStatus {
     const image = this.#image;
-    let [isUnderReplicated, isReadable] = [false, true];
+    let isUnderReplicated = false;
+    let isReadable = true;
     let isUnderMinIsr = this.replicas.isMinIsrTooHigh(slot);
     for (const placement of image.placementsOf(slot)) {
       const state = this.replicas.stateOf(slot, placement);

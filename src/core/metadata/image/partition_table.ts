@@ -413,7 +413,8 @@ export class PartitionTable {
     const start = this.targetStartOf(at);
     if (end > start) {
       const epoch = this.targetOf(at);
-      const [leader, placement] = [i32At(this.#targetLeader, at), i32At(this.#targetPlacement, at)];
+      const leader = i32At(this.#targetLeader, at);
+      const placement = i32At(this.#targetPlacement, at);
       const sealed = { epoch, start, leader: nodeId(leader), placement, lossPossible };
       this.#setSealed(at, this.sealedOf(at).with(sealed, offset(end)));
       this.#dropTrimmed(at);

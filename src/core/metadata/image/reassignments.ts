@@ -80,7 +80,8 @@ export class Reassignments {
 
   /** Forgets the moves of epochs that are gone. Their nodes may have left, and would never report. */
   pruneMoves(slot: Slot): void {
-    const [before, progress] = [this.movesOf(slot), this.of(slot)];
+    const before = this.movesOf(slot);
+    const progress = this.of(slot);
     if (before === null || progress === null) return;
     const moves = new Map(
       before.entries().filter(([from]) => this.#partitions.hasAnyPlacement(slot, new Set([from]))),

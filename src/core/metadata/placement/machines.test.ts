@@ -48,7 +48,9 @@ test.each([...copysetStrategies])(
       fc.property(machines, fc.integer({ min: 1, max: 5 }), fc.nat(20), (all, width, variant) => {
         const candidates = all.flatMap(([rack, extra], machine) =>
           Array.from({ length: 1 + extra }, (_, i) => ({
-            ...{ node: nodeId(machine + 1000 * i), machine: nodeId(machine), rack },
+            node: nodeId(machine + 1000 * i),
+            machine: nodeId(machine),
+            rack,
           })),
         );
         fc.pre(width <= candidates.length);

@@ -111,7 +111,8 @@ function workOfValues(values: Iterable<string | null>): number {
 export function splitCommand(image: ClusterImage, command: BulkCommand): BulkCommand[] {
   const works = planningWorkOf(image, command);
   const parts: BulkCommand[] = [];
-  let [start, total] = [0, 0];
+  let start = 0;
+  let total = 0;
   for (const [index, work] of works.entries()) {
     total += work;
     if (total < planningWorkPerTick && index < works.length - 1) continue;

@@ -41,7 +41,8 @@ function quotaOf(entityName: string, remove = false) {
 }
 
 function userOf(name: string, saltSize = 0) {
-  const [salt, key] = [new Uint8Array(saltSize), new Uint8Array(0)];
+  const salt = new Uint8Array(saltSize);
+  const key = new Uint8Array(0);
   const credentials = [{ mechanism: 1, iterations: 4096, salt, storedKey: key, serverKey: key }];
   return { name, credentials, deletions: [] };
 }

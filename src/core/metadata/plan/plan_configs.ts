@@ -92,7 +92,8 @@ export function planConfigs(
     if (change.resource === "broker") {
       const configs = image.configs.withBrokerChanges(change.name, planned.changes);
       // A command can have a change for every node, and the update visits every partition.
-      const [old, next] = [image.configs.topicConfigs(noConfigs), configs.topicConfigs(noConfigs)];
+      const old = image.configs.topicConfigs(noConfigs);
+      const next = configs.topicConfigs(noConfigs);
       if (
         old.minInsyncReplicas !== next.minInsyncReplicas ||
         old.hasMajorityFloor !== next.hasMajorityFloor

@@ -126,7 +126,8 @@ test("epochs: clients cannot move a partition whose remaining leader epochs are 
   const cluster = new MetadataFixture({}, 3);
   cluster.create("t");
   const { image } = cluster;
-  const [topic, slot] = [image.topicByName("t")?.id ?? noTopicId, cluster.slot("t")];
+  const topic = image.topicByName("t")?.id ?? noTopicId;
+  const slot = cluster.slot("t");
   const move = () => {
     const nodes = [(image.leaderOf(slot) % 3) + 1];
     const partitions = [{ topic, partition: partitionIndex(0), nodes }];

@@ -225,7 +225,11 @@ describe("metadata: node membership", () => {
       kind: "create-topics",
       topics: [
         {
-          ...{ name: "t", partitions: -1, replicationFactor: -1, configs: [], internal: false },
+          name: "t",
+          partitions: -1,
+          replicationFactor: -1,
+          configs: [],
+          internal: false,
           assignments: [{ partition: 0, nodes: [2, 3, 4] }],
         },
       ],

@@ -52,7 +52,8 @@ function reassignFromLeavingNodes(
 export function resumeDrains(image: ClusterImage): readonly MetadataRecord[] {
   const nodes = [...image.nodes()];
   const leaving = nodes.filter(({ state }) => isLeaving(state));
-  let [isPlaced, isStranded] = [false, false];
+  let isPlaced = false;
+  let isStranded = false;
   for (const { node } of leaving)
     for (const slot of image.slotsOn(node)) {
       if (hasMember(image.placementOf(slot).table, node)) isPlaced = true;
@@ -102,7 +103,15 @@ export function planRegister(
   const isLimbo = lost !== "nothing";
   records.push({
     kind: "register",
-    ...{ node, host, port, peerHost, peerPort, dataPort, rack, bootId, bootCount },
+    node,
+    host,
+    port,
+    peerHost,
+    peerPort,
+    dataPort,
+    rack,
+    bootId,
+    bootCount,
     machine: command.machine,
     isCoordinatorOnly,
     listeners: command.listeners,
@@ -243,23 +252,38 @@ const stateAfter: Readonly<
   >
 > = {
   fence: {
-    ...{ active: "fenced", fenced: "fenced", draining: "retired", retired: "retired" },
+    active: "fenced",
+    fenced: "fenced",
+    draining: "retired",
+    retired: "retired",
     lost: "lost",
   },
   unfence: {
-    ...{ active: "active", fenced: "active", draining: "draining", retired: "draining" },
+    active: "active",
+    fenced: "active",
+    draining: "draining",
+    retired: "draining",
     lost: "active",
   },
   "declare-lost": {
-    ...{ active: "active", fenced: "lost", draining: "draining", retired: "retired" },
+    active: "active",
+    fenced: "lost",
+    draining: "draining",
+    retired: "retired",
     lost: "lost",
   },
   drain: {
-    ...{ active: "draining", fenced: "retired", draining: "draining", retired: "retired" },
+    active: "draining",
+    fenced: "retired",
+    draining: "draining",
+    retired: "retired",
     lost: "retired",
   },
   undrain: {
-    ...{ active: "active", fenced: "fenced", draining: "active", retired: "fenced" },
+    active: "active",
+    fenced: "fenced",
+    draining: "active",
+    retired: "fenced",
     lost: "lost",
   },
 };

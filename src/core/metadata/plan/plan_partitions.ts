@@ -88,7 +88,11 @@ export function planBumps(command: CommandOf<"soft-bumps">): Plan<{ readonly kin
   const topics = groupByTopic(
     command.bumps,
     ({ partition, epoch, incarnation, end, isTransactional }) => ({
-      ...{ partition, epoch, incarnation, end, isTransactional },
+      partition,
+      epoch,
+      incarnation,
+      end,
+      isTransactional,
     }),
   );
   const records: MetadataRecord[] = topics.length === 0 ? [] : [{ kind: "bumps", topics }];

@@ -326,7 +326,8 @@ describe("metadata: reassignment of sealed epochs", () => {
       const topic = image.slotTopic(slot)?.id ?? noTopicId;
       const partitionName = { topic, partition: image.slotPartition(slot) };
       const end = () => offset(image.targetStartOf(slot) + 5);
-      const [epoch, target] = [image.epochOf(slot), image.targetOf(slot)];
+      const epoch = image.epochOf(slot);
+      const target = image.targetOf(slot);
       const seal = { ...partitionName, target, epoch, end: end(), lossPossible: false };
       fixture.run({
         kind: "commit-seals",

@@ -56,7 +56,8 @@ function canCommit(image: ClusterImage, slot: Slot, { parent, change }: CommitUp
 export function deleteRemoteData(image: ClusterImage, topic: Topic): MetadataRecord[] {
   const records: MetadataRecord[] = [];
   for (const slot of topic.partitionSlots()) {
-    const [topicId, partition] = [topic.id, image.slotPartition(slot)];
+    const topicId = topic.id;
+    const partition = image.slotPartition(slot);
     const log = image.remoteLogOf(slot);
     if (log.chunks.length === 0) continue;
     const trim = { partition, offset: offset(image.localStartOf(slot)), intoBatch: 0 };

@@ -116,7 +116,8 @@ export function restoreEntries(
     ]),
   ];
   const entries: MetadataRecord[][] = [[], []];
-  let [rows, chars] = [rowsPerEntry, 0];
+  let rows = rowsPerEntry;
+  let chars = 0;
   for (const unit of units) {
     if (rows >= rowsPerEntry || chars + unit.chars > charsPerEntry) {
       entries.push([]);
@@ -211,7 +212,8 @@ function* topicUnits(
     yield { records, rows: added.length, chars };
   }
   for (const slot of slots) {
-    const [partition, end] = [source.slotPartition(slot), source.remoteEndOf(slot)];
+    const partition = source.slotPartition(slot);
+    const end = source.remoteEndOf(slot);
     if (end === 0) continue;
     const log = inheritRemoteLog(source.remoteLogOf(slot), source.restoreCount + 1, end);
     for (const change of remoteChangesOf(log))
@@ -229,7 +231,8 @@ function restoredState(
   slot: Slot,
   { leader, placement }: { readonly leader: NodeId; readonly placement: number },
 ): PartitionState {
-  const [logStart, end] = [source.logStartOf(slot), offset(source.remoteEndOf(slot))];
+  const logStart = source.logStartOf(slot);
+  const end = offset(source.remoteEndOf(slot));
   const epoch = leaderEpoch(source.epochOf(slot) + epochGap);
   // Consumers validate their committed offsets against the epoch of the last record (KIP-320).
   const last = end > logStart ? epochContaining(source.epochsOf(slot), end - 1) : undefined;

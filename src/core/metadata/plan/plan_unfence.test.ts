@@ -23,8 +23,13 @@ function failOver(movedCount: number, end = 5) {
   const seal = (): void => {
     const seals = moved.map((slot) => ({
       ...nameOf(slot),
-      ...{ target: image.targetOf(slot), epoch: image.epochOf(slot), end: offset(end) },
-      ...{ lossPossible: false, spares: [], sparesFrom: offset(0), writeQuorum: 0 },
+      target: image.targetOf(slot),
+      epoch: image.epochOf(slot),
+      end: offset(end),
+      lossPossible: false,
+      spares: [],
+      sparesFrom: offset(0),
+      writeQuorum: 0,
     }));
     fixture.run({ kind: "commit-seals", seals });
   };

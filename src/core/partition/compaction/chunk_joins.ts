@@ -17,7 +17,8 @@ export function absorbedCount(
   chunkBytes: number,
   snapshotBytes: number,
 ): number {
-  let [count, sum] = [0, 0];
+  let count = 0;
+  let sum = 0;
   for (const chunk of chunks.toReversed()) {
     const obsoleteBytes = count === 0 ? Math.min(snapshotBytes, chunk.bytes) : 0;
     const bytes = chunk.bytes - obsoleteBytes;
@@ -32,7 +33,8 @@ export function absorbedCount(
 /** How many of the first chunks become one. At least 1. */
 export function joinedCount(chunks: readonly Chunk[], chunkBytes: number): number {
   const first = elementAt(chunks, 0).bytes;
-  let [count, sum] = [0, 0];
+  let count = 0;
+  let sum = 0;
   for (const { bytes } of chunks) {
     if (sum + bytes > chunkBytes) break;
     count += 1;

@@ -514,7 +514,8 @@ export class ChunkReplicas implements PartitionFeature {
       if (page.bytes.byteLength === 0) return "corrupt";
       throttle?.take(page.bytes.byteLength);
       const end = position + page.bytes.byteLength;
-      const [bytes, isLast] = [new Uint8Array(page.bytes), end >= size];
+      const bytes = new Uint8Array(page.bytes);
+      const isLast = end >= size;
       const result = yield* this.io.run({ kind: "import", chunk, position, bytes, isLast });
       if ((isLast || result.kind === "error") && !isRunId(chunk))
         this.#hasWriteFailed = result.kind === "error" && result.status === "failed";

@@ -253,7 +253,8 @@ export class Cleaner implements PartitionFeature, PassHost {
     if (topic === undefined || !this.#logs.isOpen(slot)) return this.#remove(led);
     if (!topic.compacts && chunks.length === 0 && !image.isTiered(slot) && !this.#hasGarbage(led))
       return this.#remove(led);
-    const [start, highWatermark] = [image.tailStartOf(slot), this.#logs.highWatermarkOf(slot)];
+    const start = image.tailStartOf(slot);
+    const highWatermark = this.#logs.highWatermarkOf(slot);
     if (led !== undefined) return led.tail.advanceTo(start, highWatermark);
     const tail = new DirtyTail(start, highWatermark);
     this.#scheduler.add(slot, topic, { tail, offload: null, pass: null, erasedAt: this.env.wall });
@@ -718,7 +719,8 @@ export class Cleaner implements PartitionFeature, PassHost {
 
   /** The start of the tail's first span that reaches the timestamp, or else `end`. Null on failure. */
   *#findTime(slot: Slot, stopTimestamp: number, end: number): Steps<number | null> {
-    const [from, limit] = [this.env.image.tailStartOf(slot), offset(end)];
+    const from = this.env.image.tailStartOf(slot);
+    const limit = offset(end);
     const cursor = this.#logs.spans.open({ slot, from, limit, stopTimestamp, bytesMax: 2 ** 31 });
     while (cursor.at < limit) {
       const part = yield* cursor.next();

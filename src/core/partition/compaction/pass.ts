@@ -573,7 +573,8 @@ export class Pass {
     const ages = host.agesOf(this.#parent).filter(({ end }) => end > expiredBelow);
     const { unreadableAt } = this.#parent;
     const end = Math.min(this.#tombstones.end, this.#firstUnreadable, orInfinity(unreadableAt));
-    const [highWatermark, isFull] = [host.highWatermarkOf(slot), hasTooManyRanges(host.env.image)];
+    const highWatermark = host.highWatermarkOf(slot);
+    const isFull = hasTooManyRanges(host.env.image);
     const added = addTombstones(ages, this.#tombstones.start, end, highWatermark, isFull);
     // A pass with keys has visited every chunk below `mappedTo`, so that batch is readable or gone.
     const isResolved =

@@ -80,7 +80,8 @@ export class IndexView {
   ): Steps<{ readonly offsets: number[][]; readonly from: number }> {
     const states = probes.map((probe): Probe & { found: number[] } => ({ ...probe, found: [] }));
     const parts = this.#partsBefore(floor, end);
-    let [from, open] = [end, states];
+    let from = end;
+    let open = states;
     for (let count = 1; parts.length > 0 && open.length > 0; count *= 2) {
       const round = parts.splice(0, count);
       const results = yield* all(

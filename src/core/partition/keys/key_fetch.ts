@@ -178,7 +178,9 @@ export class KeyFetch {
     const isScan = hints.to <= part.offset;
     const offsets = isScan ? [part.offset] : hints.offsets;
     const batches: Uint8Array[] = [];
-    let [pieces, next, stride]: [readonly Piece[], number, number] = [[], 0, 1024];
+    let pieces: readonly Piece[] = [];
+    let next: number = 0;
+    let stride: number = 1024;
     for (const [i, at] of offsets.entries()) {
       if (at < next) continue;
       const stop = (status: ReadStatus) => ({ batches, next, status, stoppedAt: at });
@@ -257,7 +259,8 @@ export class KeyFetch {
     batch: DataView,
     isCurrent: () => boolean,
   ): Steps<boolean | null> {
-    const [base, owner] = [batchBaseOffset(batch, 0), ownerOf(this.#request.client)];
+    const base = batchBaseOffset(batch, 0);
+    const owner = ownerOf(this.#request.client);
     while (isCurrent() && base >= this.#env.image.tailStartOf(slot)) {
       const range = this.#logs.transactions.stableRange(slot, base, base + 1, owner);
       if (range !== null && range.to > base)

@@ -115,7 +115,8 @@ export class KeyIndexes implements PartitionFeature {
   *view(slot: Slot): Steps<IndexView> {
     const led = this.#scheduler.led.get(slot);
     assert(led !== undefined, "the partition has an index");
-    const [start, end] = [this.#endOf(slot), this.#logs.highWatermarkOf(slot)];
+    const start = this.#endOf(slot);
+    const end = this.#logs.highWatermarkOf(slot);
     const isShort = end - start <= tailFactor * this.#offsetsPerRun;
     const tail = isShort ? yield* this.#loadTail(led, start, end) : null;
     // The runs may have advanced meanwhile, and the tail with them.
@@ -166,7 +167,8 @@ export class KeyIndexes implements PartitionFeature {
     const led = this.#scheduler.led.get(slot);
     if (led === undefined || !this.has(slot)) return null;
     const tail = this.#logs.highWatermarkOf(slot) - this.#endOf(slot);
-    let [unindexedOffsets, bytes] = [tail > tailFactor * this.#offsetsPerRun ? tail : 0, 0];
+    let unindexedOffsets = tail > tailFactor * this.#offsetsPerRun ? tail : 0;
+    let bytes = 0;
     for (const run of this.#runsOf(slot))
       if (led.reads.isLost(run)) unindexedOffsets += run.end - run.start;
       else bytes += run.bytes;
@@ -293,9 +295,11 @@ export class KeyIndexes implements PartitionFeature {
 
   #plan(led: Led): RunJob | null {
     const { slot, reads } = led;
-    const [runs, logStart] = [this.#runsOf(slot), this.#env.image.logStartOf(slot)];
+    const runs = this.#runsOf(slot);
+    const logStart = this.#env.image.logStartOf(slot);
     const old = runs.find((run) => reads.isLost(run)) ?? findStale(runs, this.#cleanedTo(led));
-    const [start, end] = [this.#endOf(slot), this.#logs.highWatermarkOf(slot)];
+    const start = this.#endOf(slot);
+    const end = this.#logs.highWatermarkOf(slot);
     const isTailDue = this.#isTailDue(led) && start < end;
     const merged = planMerge(runs, (run) => !reads.isLost(run));
     led.hasBuilt = merged === null || (!led.hasBuilt && (isTailDue || old !== undefined));
@@ -313,7 +317,8 @@ export class KeyIndexes implements PartitionFeature {
   }
 
   #build(led: Led, start: number, limit: number): RunJob {
-    const [cleanedTo, countMax] = [this.#cleanedTo(led), builtRunFactor * this.#offsetsPerRun];
+    const cleanedTo = this.#cleanedTo(led);
+    const countMax = builtRunFactor * this.#offsetsPerRun;
     const target = Math.min(limit, start + runOffsetsMax);
     function* write(writer: RunWriter): ReturnType<RunJob["write"]> {
       const pairs: number[] = [];
@@ -373,7 +378,8 @@ export class KeyIndexes implements PartitionFeature {
     const written = yield* job.write(writer);
     if (typeof written === "string") return written;
     chunks.adopt(led.slot, name, true);
-    const [{ epoch, sequence }, { count, bytes }] = [name, writer];
+    const { epoch, sequence } = name;
+    const { count, bytes } = writer;
     const run = { epoch, sequence, start: job.start, ...written, count, bytes };
     offers.chunks.push(run);
     const acks = yield* offers.replicate();

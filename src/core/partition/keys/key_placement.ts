@@ -112,13 +112,15 @@ export class KeyPlacement implements PartitionFeature {
   }
 
   *#isMisplaced(slot: Slot): Steps<boolean> {
-    const [logs, { image }] = [this.#logs, this.#env];
+    const logs = this.#logs;
+    const { image } = this.#env;
     const code = yield* waitFor<number>((done) => logs.whenOpen(slot, done));
     const topic = image.slotTopic(slot);
     if (code !== ErrorCode.NONE || topic === undefined) return false;
     // A record from before the topic grew was placed among fewer partitions.
     const counts = [topic.slots.length, ...topic.growths.map(({ fromCount }) => fromCount)];
-    const [partition, end] = [image.slotPartition(slot), logs.highWatermarkOf(slot)];
+    const partition = image.slotPartition(slot);
+    const end = logs.highWatermarkOf(slot);
     const scan = logs.scans.open(slot, nodeOwner);
     let isMisplaced = false;
     const visit = (hash: number, _: number, timestamp: number): void => {

@@ -60,7 +60,8 @@ export class KeyTail {
     const digests = this.#digests.subarray(0, this.#count);
     const pairs: number[] = [];
     for (let probe = 0; probe < probes.length / 2; probe += 1) {
-      const [digest, rank] = [f64At(probes, 2 * probe), this.#rankOf(f64At(probes, 2 * probe + 1))];
+      const digest = f64At(probes, 2 * probe);
+      const rank = this.#rankOf(f64At(probes, 2 * probe + 1));
       const part = kind === "keys-from" ? digests.subarray(rank) : digests.subarray(0, rank);
       const found: number[] = [];
       // `lastIndexOf` compares one digest at a time.

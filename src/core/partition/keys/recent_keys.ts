@@ -121,7 +121,8 @@ export class RecentKeys {
     const isAdjacent = ({ from }: Coverage): boolean => start < from && from <= end;
     let tableFrom = isAdjacent(this.#coverage) ? start : this.#coverage.from;
     for (let i = digests.length - 1; i >= 0; i -= 1) {
-      const [digest, offset] = [elementAt(digests, i), elementAt(offsets, i)];
+      const digest = elementAt(digests, i);
+      const offset = elementAt(offsets, i);
       if (offset >= tableFrom && offset < this.#coverage.from) {
         if (this.#makeRoom()) this.table.raise(digest, offset);
         else tableFrom = offset + 1;

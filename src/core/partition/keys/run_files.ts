@@ -40,7 +40,8 @@ export class RunReads {
 
   /** Returns the pairs of the query's result, or null. */
   *read(run: KeyRun, query: RunQuery): Steps<Float64Array | null> {
-    const [env, slot] = [this.#env, this.#slot];
+    const env = this.#env;
+    const slot = this.#slot;
     const isListed = (sequence: number): boolean =>
       this.#isCurrent() &&
       env.image.keyIndexOf(slot).runs.some((each) => each.sequence === sequence);
@@ -109,7 +110,8 @@ export function* mergeRuns(
   })); // proof: widens the buffer's type
   for (;;) {
     /** No entry that has yet to be read sorts at or before this one. */
-    let [digestMax, offsetMax] = [Infinity, 0];
+    let digestMax = Infinity;
+    let offsetMax = 0;
     for (const input of inputs) {
       if (input.pairs.length === 0 && input.position < input.run.bytes) {
         const query = { kind: "entries", from: input.position, bytesMax: mergeReadBytes } as const;
@@ -119,7 +121,8 @@ export function* mergeRuns(
       }
       const { pairs, position, run } = input;
       if (position >= run.bytes) continue;
-      const [digest, offset] = [f64At(pairs, pairs.length - 2), f64At(pairs, pairs.length - 1)];
+      const digest = f64At(pairs, pairs.length - 2);
+      const offset = f64At(pairs, pairs.length - 1);
       if ((digest - digestMax || offset - offsetMax) < 0) [digestMax, offsetMax] = [digest, offset];
     }
     const merged: number[] = [];

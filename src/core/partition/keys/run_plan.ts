@@ -19,9 +19,12 @@ export function planMerge(
   runs: readonly KeyRun[],
   isReadable: (run: KeyRun) => boolean,
 ): readonly KeyRun[] | null {
-  let [best, bestCount]: [readonly KeyRun[] | null, number] = [null, runEntriesMax + 1];
+  let best: readonly KeyRun[] | null = null;
+  let bestCount: number = runEntriesMax + 1;
   for (const [first, { start }] of runs.entries()) {
-    let [count, largest, end] = [0, 0, start];
+    let count = 0;
+    let largest = 0;
+    let end = start;
     for (let i = first; i < Math.min(runs.length, first + mergedRunsMax); i += 1) {
       const run = elementAt(runs, i);
       [count, largest] = [count + run.count, Math.max(largest, run.count)];

@@ -57,7 +57,8 @@ export function* scanKeys(host: ScanHost, slot: Slot, keys: RecentKeys): Steps<"
 /** Serves the lookups that have reached the indexed range below `at`. Returns whether one has advanced. */
 function* searchIndex(host: ScanHost, slot: Slot, keys: RecentKeys, at: number): Steps<boolean> {
   const view = yield* host.indexes.view(slot);
-  const [end, before] = [view.endFrom(at), host.boundsOf(slot)];
+  const end = view.endFrom(at);
+  const before = host.boundsOf(slot);
   const waiting = keys.lookups
     .entries()
     .filter(

@@ -21,14 +21,15 @@ function encoded(message: AnyMessage): Uint8Array {
 }
 
 // Every field has its own value, so that two swapped fields change the bytes.
-const [epoch, by, target, fence] = [
-  leaderEpoch(0x11),
-  leaderEpoch(0x22),
-  leaderEpoch(0x33),
-  leaderEpoch(0x7fffffff),
-];
-const [base, end, highWatermark] = [offset(2 ** 40 + 1), offset(2 ** 41 + 3), offset(2 ** 42 + 5)];
-const [request, incarnation] = [2 ** 52 + 7, 9];
+const epoch = leaderEpoch(0x11);
+const by = leaderEpoch(0x22);
+const target = leaderEpoch(0x33);
+const fence = leaderEpoch(0x7fffffff);
+const base = offset(2 ** 40 + 1);
+const end = offset(2 ** 41 + 3);
+const highWatermark = offset(2 ** 42 + 5);
+const request = 2 ** 52 + 7;
+const incarnation = 9;
 const bytes = Uint8Array.of(1, 2, 3);
 const replica = { base, count: 0x80000005, checksum: 0xfedcba98, batch: bytes };
 const digest = Float64Array.of(base, 5, 0xfedcba98);
@@ -82,8 +83,13 @@ const examples: readonly AnyMessage[] = [
     digest,
   },
   {
-    ...{ kind: "read", slot, request, offset: base, bytesMax: 29 },
-    ...{ highWatermarkEpoch: epoch, highWatermark },
+    kind: "read",
+    slot,
+    request,
+    offset: base,
+    bytesMax: 29,
+    highWatermarkEpoch: epoch,
+    highWatermark,
   },
   ...(
     [
@@ -140,13 +146,19 @@ const examples: readonly AnyMessage[] = [
     ] as const
   ).map((query) => ({ kind: "chunk-request" as const, slot, request, chunk, query, ownerHash: 0 })),
   ...(["ok", "absent", "corrupt", "failed"] as const).map((status) => ({
-    ...{ kind: "chunk-response" as const, slot, request, status, bytes },
+    kind: "chunk-response" as const,
+    slot,
+    request,
+    status,
+    bytes,
   })),
   { kind: "chunk-offer", slot, chunk, bytes: 43 },
   { kind: "chunk-stored", slot, chunk, incarnation },
   { kind: "stable-request", slot, from: base, ownerHash: 0 },
   {
-    ...{ kind: "stable-response", slot, highWatermark },
+    kind: "stable-response",
+    slot,
+    highWatermark,
     range: { from: base, to: end, lastStable: end + 1, aborted },
   },
   { kind: "transaction", slot, body: bytes },
@@ -186,14 +198,30 @@ const examples: readonly AnyMessage[] = [
   { kind: "snapshot-sync-request", slot, request, epoch, at: base, state: bytes },
   { kind: "snapshot-sync-response", slot, request, isDurable: true },
   {
-    ...{ kind: "digest-response", slot, epoch, from: base, to: end, digest },
-    ...{ limbo: true, isProven: false, hasReadError: true, placementHash: 0 },
+    kind: "digest-response",
+    slot,
+    epoch,
+    from: base,
+    to: end,
+    digest,
+    limbo: true,
+    isProven: false,
+    hasReadError: true,
+    placementHash: 0,
   },
   { kind: "window-receipt", slot, mark: 97, incarnation, syncMs: 30 },
   { kind: "digest-request", shift: 3, placementHash: 2 ** 32, slot, epoch, from: base, to: end },
   {
-    ...{ kind: "digest-response", slot, epoch, from: base, to: end, digest },
-    ...{ limbo: false, isProven: true, hasReadError: false, placementHash: 2 ** 32 },
+    kind: "digest-response",
+    slot,
+    epoch,
+    from: base,
+    to: end,
+    digest,
+    limbo: false,
+    isProven: true,
+    hasReadError: false,
+    placementHash: 2 ** 32,
   },
 ];
 

@@ -38,7 +38,9 @@ export type RowMessage = MessageOf<"store" | "stored" | "release" | "seal" | "se
 
 /** It follows the types of `messageTables`. */
 export const rowFrameType = 42;
-const [headerBytes, rowBytes, checksumBytes] = [8, 56, 4];
+const headerBytes = 8;
+const rowBytes = 56;
+const checksumBytes = 4;
 const rowsMax = portionSizes.rowsPerFrame;
 /** A larger frame would save nothing, and its first batch could not be stored before its last arrives. */
 export const rowFrameBytesMax = 256 * 1024;
@@ -78,7 +80,8 @@ export class RowFrameWriter {
 
   /** Requires a frame that is not full. */
   add(message: RowMessage, topic: TopicId, partition: number): void {
-    const [view, row] = [this.#view, this.#rowCount];
+    const view = this.#view;
+    const row = this.#rowCount;
     const at = headerBytes + row * rowBytes;
     if (this.#topics[row] !== topic) writeUuid(this.#head, at, topic);
     this.#topics[row] = topic;
@@ -114,7 +117,8 @@ export class RowFrameWriter {
 
   /** Returns the parts of the frame, which are valid until the next `add`, and starts a new one. */
   take(effects: Pick<Effects, "crc32c">): readonly Uint8Array[] {
-    const [parts, head] = [this.#parts, this.#head];
+    const parts = this.#parts;
+    const head = this.#head;
     const end = headerBytes + this.#rowCount * rowBytes;
     this.#view.setUint32(0, rowFrameType, true);
     this.#view.setUint32(4, this.#rowCount, true);
@@ -182,7 +186,8 @@ function readRow(
     case types.store: {
       const isValid = third > 0 && third < 2 ** 32 && isUnsigned(base + third);
       if (!isValid || end - start < batchHeaderBytes) return null;
-      const [checksum, batch] = [batchCrc(view, start), bytes.subarray(start, end)];
+      const checksum = batchCrc(view, start);
+      const batch = bytes.subarray(start, end);
       return {
         kind: "store",
         slot,

@@ -6,7 +6,8 @@ import { ProducerStates } from "./producer_state.ts";
 import { ProducerTable } from "./producers.ts";
 
 const slot = slotOf(0);
-const [key, otherKey] = [keyedProducerIdMin, keyedProducerIdMin + 1];
+const key = keyedProducerIdMin;
+const otherKey = keyedProducerIdMin + 1;
 
 /** The leader of one empty partition. */
 function lead() {

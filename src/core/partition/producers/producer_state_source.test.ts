@@ -39,7 +39,8 @@ test("producer state source: a read of a removed replica does not answer a reque
 
 /** A replica whose tail starts at offset 10. It records its responses and its snapshot reads. */
 function createSource({ isTransactional = false, prefixEnd = 0 } = {}) {
-  const [responses, reads]: [number[], number[]] = [[], []];
+  const responses: number[] = [];
+  const reads: number[] = [];
   const page = { status: "ok", headers: noBytes, nextOffset: 20 };
   const source = new ProducerStateSource(
     {

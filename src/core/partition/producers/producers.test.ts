@@ -43,7 +43,8 @@ describe("partition: idempotent producers", () => {
   });
 
   test("loaded batches outlast newer ones for a time, are charged, and stay out of snapshots", () => {
-    const [table, plain] = [new ProducerTable(), new ProducerTable()];
+    const table = new ProducerTable();
+    const plain = new ProducerTable();
     let charged = 0;
     table.chargeTo((_, bytes) => (charged += bytes));
     const append = (from: number, to: number, wall: number): void => {
@@ -68,7 +69,8 @@ describe("partition: idempotent producers", () => {
   });
 
   test("a batch that reuses a loaded sequence after the wrap is no duplicate", () => {
-    const [table, count] = [new ProducerTable(), 2 ** 20];
+    const table = new ProducerTable();
+    const count = 2 ** 20;
     table.recordBatch(9, 0, 0, count, 0, 0, 0);
     table.keepLoadedBatches(count, 1000);
     for (let base = count; base < 2 ** 31; base += count)
@@ -258,7 +260,8 @@ test("producers: loading idempotency keys shifts no entry of the index, and keep
 test("partition: a large snapshot is loaded over several ticks", () => {
   const table = new ProducerTable();
   for (let id = 0; id < manyProducers; id += 1) table.recordBatch(id, 0, 0, 1, id, 0, id);
-  const [state, ticked] = [table.snapshot(), new Signal()];
+  const state = table.snapshot();
+  const ticked = new Signal();
   const loaded: (ProducerTable | null)[] = [];
   run(ProducerTable.load(state, manyProducers, ticked), (result) => loaded.push(result));
   state.fill(0);
@@ -317,7 +320,8 @@ test("producers: skipped offsets allow no gap for an idempotency key, and none o
 });
 
 test("producers: deleted batches of an older epoch are not inherited", () => {
-  const [older, table] = [new ProducerTable(), new ProducerTable()];
+  const older = new ProducerTable();
+  const table = new ProducerTable();
   older.recordBatch(7, 0, 0, 1, 0, 0, 0);
   table.recordBatch(7, 1, 0, 1, 1, 0, 0);
   table.inheritDeleted(older, 1);

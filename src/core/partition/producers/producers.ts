@@ -222,7 +222,8 @@ export class ProducerTable {
   /** Whether the producer has not been seen since the skipped offsets. A marker leaves only its time. */
   #mayLackBatches(row: number): boolean {
     if (this.#skipped === null || row === noCell) return this.#skipped !== null;
-    const [rows, newest] = [this.#rows, this.#rows.linkOf(row)];
+    const rows = this.#rows;
+    const newest = this.#rows.linkOf(row);
     if (rows.wide(row, Wide.id) >= keyedProducerIdMin) return false;
     return newest === noCell
       ? rows.wide(row, Wide.lastSeen) <= this.#skipped.wall
@@ -235,7 +236,8 @@ export class ProducerTable {
     if (logStart === 0) return;
     for (let position = 0; position < older.count - older.#keyed.size; position += 1) {
       const from = older.#rows.rowAt(position);
-      const [id, epoch] = [older.#rows.wide(from, Wide.id), older.#rows.narrow(from, Narrow.epoch)];
+      const id = older.#rows.wide(from, Wide.id);
+      const epoch = older.#rows.narrow(from, Narrow.epoch);
       const row = this.#rows.find(id);
       const own = row === noCell ? [] : this.#batchesOf(row);
       const deleted = older
@@ -271,7 +273,8 @@ export class ProducerTable {
     const rows = this.#rows;
     return Array.from({ length: rows.count - this.#keyed.size }, (_, position) => {
       const row = rows.rowAt(position);
-      const [producerId, batch] = [rows.wide(row, Wide.id), rows.linkOf(row)];
+      const producerId = rows.wide(row, Wide.id);
+      const batch = rows.linkOf(row);
       const markedAt = this.#markerTimestamp(row);
       return {
         producerId,

@@ -3,7 +3,8 @@ import { slot } from "../../../base/ids.ts";
 import { rejectedBatchesMax } from "../../../limits/limits.ts";
 import { RejectedBatches } from "./rejected_batches.ts";
 
-const [first, second] = [slot(0), slot(1)];
+const first = slot(0);
+const second = slot(1);
 
 function create(entryCount = 10): RejectedBatches {
   const rejected = new RejectedBatches(() => entryCount * 8192);

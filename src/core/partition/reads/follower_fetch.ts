@@ -160,7 +160,8 @@ export class FollowerFetch implements PartitionFeature {
     this.#probing.set(slot, followed);
     // A leader that is still recovering would adopt a high watermark as one of its new epoch, although
     // an unclean election may end the old epoch below it.
-    const [epoch, highWatermark] = [image.epochOf(slot), offset(0)];
+    const epoch = image.epochOf(slot);
+    const highWatermark = offset(0);
     this.#peers.send(image.leaderOf(slot), { ...release, slot, epoch, highWatermark });
     followed.wait ??= this.#peers.watch(image.leaderOf(slot));
   }

@@ -80,11 +80,9 @@ export class OversizedBatches {
     const base = batchBaseOffset(view, 0);
     const reason = `its batch of ${bytes} bytes needs ${describeLimitToServe(settings.memory, bytes)}`;
     const batches = this.#stored.get(slot) ?? new Map<number, OversizedBatch>();
-    const [topic, from, end] = [
-      image.slotTopic(slot),
-      Math.min(offset, base),
-      batchEndOffset(view, 0),
-    ];
+    const topic = image.slotTopic(slot);
+    const from = Math.min(offset, base);
+    const end = batchEndOffset(view, 0);
     batches.set(base, { topic, from, end, reason, readAt: now, requestedAt: now });
     this.#stored.set(slot, batches);
     logPartition(this.#env, slot, "error", oversizedBatchCode, {

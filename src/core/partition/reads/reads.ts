@@ -366,7 +366,8 @@ export class Reads implements PartitionFeature {
     results: PendingRead,
     client: Client,
   ): void {
-    const [indexes, parts] = [[...remote.keys()], [...remote.values()]];
+    const indexes = [...remote.keys()];
+    const parts = [...remote.values()];
     this.#bucket.start({
       parts,
       bytesMax,
@@ -646,7 +647,8 @@ function withoutEmptyRuns(outcome: ReadOutcome): ReadOutcome {
   if (records.byteLength < 2 * batchHeaderBytes) return outcome;
   const view = viewOf(records);
   let kept: Uint8Array | null = null;
-  let [size, previous] = [0, 0];
+  let size = 0;
+  let previous = 0;
   for (let at = 0; at + batchHeaderBytes <= records.byteLength; at += previous) {
     const bytes = batchBytes(view, at);
     if (bytes < batchHeaderBytes || at + bytes > records.byteLength) return outcome;

@@ -65,9 +65,11 @@ describe("partition: recent batches", () => {
 
   test("a cache that never fills forgets dropped partitions and keeps its eviction order", () => {
     const recent = cacheOf(bytesMax);
-    const [kept, dropped] = [1 as Slot, 2 as Slot];
+    const kept = 1 as Slot;
+    const dropped = 2 as Slot;
     for (let at = 0; at < 3; at += 1) recent.add(kept, at, at + 1, new Uint8Array(40 + at));
-    const [batch, cycles] = [new Uint8Array(1), 20_000];
+    const batch = new Uint8Array(1);
+    const cycles = 20_000;
     Bun.gc(true);
     const before = heapStats().objectCount;
     for (let at = 0; at < cycles; at += 1) {

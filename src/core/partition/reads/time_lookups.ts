@@ -211,7 +211,8 @@ export class TimeLookups implements PartitionFeature {
 
 function isBetter(by: LookupBy, batch: Uint8Array, best: Uint8Array): boolean {
   if (best.byteLength === 0) return true;
-  const [a, b] = [viewOf(batch), viewOf(best)];
+  const a = viewOf(batch);
+  const b = viewOf(best);
   const isEarlier = batchBaseOffset(a, 0) < batchBaseOffset(b, 0);
   if (by === "timestamp") return isEarlier;
   const newer = batchMaxTimestamp(a, 0) - batchMaxTimestamp(b, 0);

@@ -83,12 +83,16 @@ export class RetentionHolds implements PartitionFeature {
   /** The records below `to` have expired under `limits`. */
   expire(slot: Slot, to: Offset, limits: RetentionLimits): void {
     const { image } = this.#env;
-    const [topic, from] = [image.slotTopic(slot), image.logStartOf(slot)];
+    const topic = image.slotTopic(slot);
+    const from = image.logStartOf(slot);
     if (topic === undefined || to <= from) return;
     if (!topic.hasHolds) return this.#trims.add(slot, to, limits, 0);
     const held = this.#current(slot) ?? {
       configs: topic.configs,
-      ...{ expired: null, forced: null, isChecking: false, abandoned: [] },
+      expired: null,
+      forced: null,
+      isChecking: false,
+      abandoned: [],
     };
     this.#held.set(slot, held);
     const isForced = !topic.isHeldAgainst(limits);
@@ -189,7 +193,8 @@ export class RetentionHolds implements PartitionFeature {
   /** The next check deletes the records. An explicit declaration in the meantime keeps its own hold. */
   #lapse(slot: Slot, loss: Loss, toOffset: number): void {
     this.#recordLoss(slot, loss, toOffset);
-    const [group, name] = [loss.group, loss.topic.name];
+    const group = loss.group;
+    const name = loss.topic.name;
     const operations = holdOperations("subtract", group, ["first-use"]);
     const changes = [{ resource: "topic", name, replace: false, operations } as const];
     this.#env.propose({ kind: "alter-configs", changes, validateOnly: false }, () => {});

@@ -174,7 +174,8 @@ export class Retention implements PartitionFeature {
   *#expireBySize(slot: Slot, topic: Topic): Steps {
     const count = this.#sizes.get(slot) ?? new SizeCount(topic);
     this.#sizes.set(slot, count);
-    const [from, limit] = [this.#env.image.tailStartOf(slot), this.#logs.highWatermarkOf(slot)];
+    const from = this.#env.image.tailStartOf(slot);
+    const limit = this.#logs.highWatermarkOf(slot);
     yield* count.update(this.#logs.spans, slot, from, limit);
     this.#expire(slot, count.expiredTo, { ms: -1, bytes: count.limit });
   }
@@ -183,7 +184,8 @@ export class Retention implements PartitionFeature {
     const { time } = this.#logs.clock;
     const limits = { ms: topic.retentionMs, bytes: -1 };
     const stopTimestamp = time - limits.ms;
-    const [from, limit] = [this.#env.image.tailStartOf(slot), this.#logs.highWatermarkOf(slot)];
+    const from = this.#env.image.tailStartOf(slot);
+    const limit = this.#logs.highWatermarkOf(slot);
     // Between two steps, a partition expires only as a whole, which takes an idle one.
     const canExpireAll = checked.end === limit && checked.kept < stopTimestamp;
     const isDue = checked.start !== from || isTimeStepDue(topic, time, checked.oldest);
@@ -193,7 +195,8 @@ export class Retention implements PartitionFeature {
     Object.assign(checked, { start: from, oldest: Infinity, kept: 0 });
     const bytesMax = progressBytes;
     const cursor = this.#logs.spans.open({ slot, from, limit, stopTimestamp, bytesMax });
-    let [to, bytes]: [number, number] = [from, 0];
+    let to: number = from;
+    let bytes: number = 0;
     while (cursor.at < limit) {
       const start = cursor.at;
       const part = yield* cursor.next();

@@ -71,7 +71,8 @@ export class BlockSizes implements PartitionFeature {
     const partitions: (PartitionName & { shift: number })[] = [];
     for (const slot of this.#complete.values().take(resizesPerTick)) {
       this.#complete.delete(slot);
-      const [sample, topic] = [this.#samples.get(slot), image.slotTopic(slot)?.id];
+      const sample = this.#samples.get(slot);
+      const topic = image.slotTopic(slot)?.id;
       if (sample === undefined || topic === undefined) continue;
       const shift = this.#takeShift(slot, sample);
       if (shift !== null) partitions.push({ topic, partition: image.slotPartition(slot), shift });

@@ -216,7 +216,8 @@ export class RemoteIo implements PartitionFeature {
     const chunks = below.length > 0 ? below : entries;
     // A restore in progress has not listed the chunk yet.
     if (chunks.length === 0 || offset < image.logStartOf(slot)) return failedRead;
-    const [entry, range] = [elementAt(entries, 0), image.remoteRangeOf(slot, offset, chunks)];
+    const entry = elementAt(entries, 0);
+    const range = image.remoteRangeOf(slot, offset, chunks);
     const result = yield* this.run({ kind: "read", range, query, skipsAborted, isBrief, owner });
     if (result.kind !== "error") {
       this.stats.readBytes += result.bytes.byteLength;

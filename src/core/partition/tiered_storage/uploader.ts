@@ -180,7 +180,8 @@ export class Uploader implements PartitionFeature, UploadHost {
     const job = this.#dueJob(led, settings);
     if (job !== null)
       return this.#start(led, settings, this.io.isBucketVerified ? job : this.io.verifyBucket());
-    const [log, end] = [image.remoteLogOf(slot), image.remoteEndOf(slot)];
+    const log = image.remoteLogOf(slot);
+    const end = image.remoteEndOf(slot);
     // A new version turns the objects of a failed upload into garbage.
     if (lastWritten !== null && compareIds(lastWritten, log.version) > 0)
       return this.#start(led, settings, this.#commit(led, log, { from: end, to: end, chunks: [] }));
@@ -255,7 +256,8 @@ export class Uploader implements PartitionFeature, UploadHost {
   #dueTo(led: Led, { uploadIntervalMs }: RemoteSettings, chunkBytes: number): number {
     const { image, effects, now } = this.env;
     const { slot, topic, backlog } = led;
-    const [end, highWatermark] = [image.remoteEndOf(slot), this.logs.highWatermarkOf(slot)];
+    const end = image.remoteEndOf(slot);
+    const highWatermark = this.logs.highWatermarkOf(slot);
     backlog.update(end, highWatermark, now);
     if (!image.isUploading(slot) || end >= highWatermark) return 0;
     if (end < backlog.countedFrom) {
@@ -380,7 +382,8 @@ export class Uploader implements PartitionFeature, UploadHost {
   *#forgetLost(led: Led, from: number): Steps<JobError> {
     const { image } = this.env;
     assert(from >= image.localStartOf(led.slot), "only chunks with local copies are forgotten");
-    const [log, to] = [image.remoteLogOf(led.slot), image.remoteEndOf(led.slot)];
+    const log = image.remoteLogOf(led.slot);
+    const to = image.remoteEndOf(led.slot);
     const compactedTo = from < log.compactedTo ? 0 : log.compactedTo;
     led.backlog.dueTo = Math.max(led.backlog.dueTo, to);
     return yield* this.#commit(led, { ...log, compactedTo }, { from, to, chunks: [] });
@@ -409,7 +412,8 @@ export class Uploader implements PartitionFeature, UploadHost {
   *#uploadTail(led: Led, chunkBytes: number, limit: number): Steps<JobError> {
     const { image, now: startedAt } = this.env;
     const { slot, backlog } = led;
-    const [parent, from] = [image.remoteLogOf(slot), image.remoteEndOf(slot)];
+    const parent = image.remoteLogOf(slot);
+    const from = image.remoteEndOf(slot);
     assert(limit <= this.logs.highWatermarkOf(slot), "only committed records are uploaded");
     const { countedBytes } = backlog;
     const reserved = from < backlog.countedFrom ? chunkBytes : Math.min(chunkBytes, countedBytes);

@@ -134,7 +134,8 @@ export class FollowerRanges {
     request.sentAt = now;
     // The partitions of a deleted topic are removed one after another.
     if (image.slotTopic(slot) === undefined) return;
-    const [from, ownerHash] = [offset(request.from), hashOwner(effects, request.owner)];
+    const from = offset(request.from);
+    const ownerHash = hashOwner(effects, request.owner);
     this.#peers.send(image.leaderOf(slot), { kind: "stable-request", slot, from, ownerHash });
     request.wait = this.#peers.watch(image.leaderOf(slot));
   }

@@ -158,11 +158,9 @@ export class TransactionIndex {
     const index = new TransactionIndex();
     index.abortedFrom = f64At(numbers, 0);
     for (let at = headerNumbers; at < numbers.length; at += entryNumbers) {
-      const [id, first, second] = [
-        f64At(numbers, at),
-        f64At(numbers, at + 1),
-        f64At(numbers, at + 2),
-      ];
+      const id = f64At(numbers, at);
+      const first = f64At(numbers, at + 1);
+      const second = f64At(numbers, at + 2);
       if (at < openEnd) index.open.set(id, { firstOffset: first, startedAt: second });
       else if (at < markersEnd) onMarker(id, first, second);
       else index.aborted.push({ producerId: id, firstOffset: first, lastOffset: second });

@@ -193,7 +193,8 @@ export class Executor implements DeclaredQueue {
 
   /** Keeps the cluster's default retention from the queue's unfinished jobs (ADR 210). */
   *#hold(): Steps<Failure> {
-    const [group, name] = [this.group, this.topic];
+    const group = this.group;
+    const name = this.topic;
     const topic = this.image.topicByName(name);
     const held = topic?.holds.get(group);
     const kind = this.#isExplicit ? "declared" : "first-use";
@@ -299,7 +300,9 @@ export class Executor implements DeclaredQueue {
     // A change that timed out may still take effect.
     const mayApply = code === ErrorCode.NONE || code === ErrorCode.REQUEST_TIMED_OUT;
     this.#host.effects.recordAudit(mayApply ? "admin-change" : "admin-change-failed", this.#call, {
-      ...{ api: "UseQueue", group: this.group, ...change },
+      api: "UseQueue",
+      group: this.group,
+      ...change,
       ...(failure !== null && { result: errorNameOf(code), reason: failure.message ?? "" }),
     });
   }

@@ -178,7 +178,8 @@ export function validateDeclaration(
     ...groupDefaults(own, defaultDeadLetterTopic(image, queue.group, queue.topic), true),
     ...given,
   ]);
-  const [first, longest] = [given.get(QueueConfig.backoffMs), QueueConfig.backoffMsMax];
+  const first = given.get(QueueConfig.backoffMs);
+  const longest = QueueConfig.backoffMsMax;
   const longestMs = given.get(longest) ?? image.configs.shareRules(queue.group).backoffMsMax;
   if (first !== undefined && Number(first) > Number(longestMs)) {
     if (given.has(longest))

@@ -139,7 +139,8 @@ export class ShareSessions {
   /** Call after changing the session's partitions. Closes it and returns false if they are too many. */
   charge(call: Call, session: ShareSession): boolean {
     const { budgets, image } = this.#host;
-    const [owner, { size }] = [ownerOf(call), session.partitions];
+    const owner = ownerOf(call);
+    const { size } = session.partitions;
     const memory = this.#memory.get(session) ?? budgets.state.hold(owner);
     this.#memory.set(session, memory);
     // A forgotten partition stays in `acquiredIn`.

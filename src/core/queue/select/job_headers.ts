@@ -33,7 +33,9 @@ export function readJobHeaders(bytes: Uint8Array) {
   const { length: end } = bytes;
   let id: Uint8Array | null = null;
   let ifExists: IfExists | undefined;
-  let [priority, attempts, backoffMs] = [priorityDefault, 0, none];
+  let priority = priorityDefault;
+  let attempts = 0;
+  let backoffMs = none;
   fields.reset(bytes);
   for (let count = fields.int32(end); count > 0 && !fields.failed; count -= 1) {
     const nameSize = fields.int32(end);

@@ -20,8 +20,18 @@ export interface JobView {
 
 export function jobView(offset: number, state: number): JobView {
   return {
-    ...{ offset, state, attempt: 0, attemptsMax: 0, priority: 0, error: "", dueAt: -Infinity },
-    ...{ postponeScope: -1, behind: 0, finishedAt: -1 },
-    ...{ progress: null, result: null, droppedResultBytes: 0 },
+    offset,
+    state,
+    attempt: 0,
+    attemptsMax: 0,
+    priority: 0,
+    error: "",
+    dueAt: -Infinity,
+    postponeScope: -1,
+    behind: 0,
+    finishedAt: -1,
+    progress: null,
+    result: null,
+    droppedResultBytes: 0,
   };
 }

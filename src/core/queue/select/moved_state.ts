@@ -72,7 +72,8 @@ export function moveState(given: ExportedShareState, map: OffsetMap, time: numbe
   // The copy may be older than the jobs that have run, so the next leader sets a new replay offset.
   const exported = { ...given, tracked: given.tracked && { ...given.tracked, replayOffset: -1 } };
   const original = { ...exported, runs: runsOf(exported) };
-  const [start, scanned] = [original.startOffset, coveredEnd(original)];
+  const start = original.startOffset;
+  const scanned = coveredEnd(original);
   // The runs of a group that has become ordered can end after its scan offset.
   const covered = Math.max(scanned, coveredEnd({ ...original, ordered: null }));
   if (start < 0 || map.isIdentityBelow(covered)) return { state: exported, isWhole: true };

@@ -44,7 +44,8 @@ export class PageReader {
   }
 
   *#read(from: number, bytesMax: number, range: StableRange): Steps<RecordPage | Failure> {
-    const [supplies, partition] = [this.#supplies, this.#partition];
+    const supplies = this.#supplies;
+    const partition = this.#partition;
     const skipsAborted = partition.rules.isReadCommitted;
     let failure = unreadable(ErrorCode.KAFKA_STORAGE_ERROR, from, 'check "pyralog health"');
     const bounds = { from, limit: range.to, bytesMax, skipsAborted };

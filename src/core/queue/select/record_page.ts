@@ -99,7 +99,8 @@ export class RecordPage implements KeyPage {
       const { batch, stored } = value;
       const records = batch.subarray(batchHeaderBytes);
       const cursor = new RecordCursor(batch, records, { skipsHeaders: true });
-      const [base, header] = [batchBaseOffset(viewOf(batch), 0), batch.slice(0, batchHeaderBytes)];
+      const base = batchBaseOffset(viewOf(batch), 0);
+      const header = batch.slice(0, batchHeaderBytes);
       this.#current = { cursor, base, header, records, stored };
       this.#keyLength = -1;
     }

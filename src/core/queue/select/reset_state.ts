@@ -70,7 +70,10 @@ export function skipTo({ state, pages }: PagedState, target: number) {
   const end = kept.reduce((max, { offset }) => Math.max(max, offset + 1), 0);
   const skipped: StoredState = {
     ...state,
-    ...{ startOffset, ordered, runs: [], packedRuns: packRuns(runsFrom(from, runs, startOffset)) },
+    startOffset,
+    ordered,
+    runs: [],
+    packedRuns: packRuns(runsFrom(from, runs, startOffset)),
     backoffs: state.backoffs ? { count: kept.length, end } : null,
     locks: (state.locks ?? []).flatMap((lock) =>
       lock.to > target ? { ...lock, from: Math.max(lock.from, target) } : [],
@@ -103,7 +106,8 @@ function skipKeys(
   const inBackoff = waiting.map(keyOfBackoff);
   const stored = [...unpackKeys(ordered, state.startOffset, Infinity)];
   const isKept = ({ offset }: KeyCursor): boolean => offset >= target;
-  const [active, stillWaiting] = [stored.filter(isKept), inBackoff.filter(isKept)];
+  const active = stored.filter(isKept);
+  const stillWaiting = inBackoff.filter(isKept);
   const scanOffset = Math.max(ordered.scanOffset, target);
   let skipped = scanOffset - ordered.scanOffset - finishedIn(state, ordered.scanOffset, target);
   let isUpperBound = false;

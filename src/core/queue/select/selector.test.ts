@@ -27,15 +27,24 @@ import { TrackedSelector } from "./tracked/tracked_selector.ts";
 const { accept, release, reject, renew } = AcknowledgeType;
 const { NONE, INVALID_RECORD_STATE, INVALID_REQUEST } = ErrorCode;
 const defaults: DeliveryRules = {
-  ...{ lockMs: 100, deliveryLimit: 5, locksMax: 2000, backoffMs: 0, backoffMsMax: 1000 },
-  ...{ deadLetterTopic: "dlq.t", isDeclared: true },
+  lockMs: 100,
+  deliveryLimit: 5,
+  locksMax: 2000,
+  backoffMs: 0,
+  backoffMsMax: 1000,
+  deadLetterTopic: "dlq.t",
+  isDeclared: true,
 };
 const jobCount = 8;
 const bytes = new Uint8Array(1);
 
 function pageFrom(from: number): KeyPage {
   const page = {
-    ...{ from, to: jobCount, offset: from, digest: from, size: 1 },
+    from,
+    to: jobCount,
+    offset: from,
+    digest: from,
+    size: 1,
     copy: () => ({ offset: page.offset, baseOffset: 0, header: bytes, bytes, isWhole: false }),
     next: () => void (page.digest = page.offset += 1),
   };
@@ -80,8 +89,13 @@ const kinds: Record<SelectorKind, Open> = {
   },
   tracked(stored, given, loadedAt, backoffs, pages) {
     const rules = {
-      ...{ ...given, isOrdered: false, isFair: false, concurrency: 0, concurrencyPerKey: 0 },
-      ...{ rateLimitMax: 0, rateLimitPerMs: 1000 },
+      ...given,
+      isOrdered: false,
+      isFair: false,
+      concurrency: 0,
+      concurrencyPerKey: 0,
+      rateLimitMax: 0,
+      rateLimitPerMs: 1000,
     };
     const tracking = { secret: [1, 2, 3, 4], replayOffset: 0, recovery: 0, pages };
     const state = new TrackedSelector(stored, rules, loadedAt, backoffs, {

@@ -126,11 +126,9 @@ export interface ArchivingRecord {
   readonly failure: string;
 }
 
-const [accept, renew, putBack] = [
-  { kind: "accept" },
-  { kind: "renew" },
-  { kind: "put-back" },
-] as const;
+const accept = { kind: "accept" } as const;
+const renew = { kind: "renew" } as const;
+const putBack = { kind: "put-back" } as const;
 
 export abstract class Selector {
   /** The error of a job whose last delivery ended without an outcome. */

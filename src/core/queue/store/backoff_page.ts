@@ -65,7 +65,8 @@ export function encodeNumbers(numbers: readonly number[]): Uint8Array {
 
 export function decodeNumbers(bytes: Uint8Array): number[] {
   const numbers: number[] = [];
-  let [value, scale] = [0, 1];
+  let value = 0;
+  let scale = 1;
   for (const byte of bytes) {
     value += scale * (byte % 128);
     scale *= 128;
@@ -119,7 +120,9 @@ export function decodePage(bytes: Uint8Array, now: number, time: number): Backof
   const entries: Backoff[] = [];
   for (let offset = 0; at < numbers.length;) {
     offset += take();
-    const [marks, remainingMs, key] = [take(), take(), takeList()];
+    const marks = take();
+    const remainingMs = take();
+    const key = takeList();
     const details = hasDetails ? take() : 0;
     entries.push({
       offset,

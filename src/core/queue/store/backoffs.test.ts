@@ -12,7 +12,8 @@ const steps = fc.array(
 
 test("backoffs: agree with a map of due times, also after a load of the saved pages", async () => {
   const property = fc.property(steps, (all) => {
-    let [backoffs, now] = [Backoffs.load([], 0, 0, 0, 0), 0];
+    let backoffs = Backoffs.load([], 0, 0, 0, 0);
+    let now = 0;
     const model = new Map<number, number>();
     const stored = new Map<number, Uint8Array>();
     const offsets = () => [...model.keys()].sort((a, b) => a - b);

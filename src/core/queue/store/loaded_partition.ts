@@ -330,7 +330,8 @@ export class LoadedPartition {
     const end = epochEnd < 0 ? logEnd : epochEnd;
     const initial = truncateState({ ...state, startOffset, runs: runsOf(state) }, end);
     const { now } = this.#host;
-    const [from, to] = [initial.startOffset, coveredEnd(initial)];
+    const from = initial.startOffset;
+    const to = coveredEnd(initial);
     const own = copies.filter(({ id }) => id >= 0);
     const backoffs = Backoffs.load(own, from, to, now, partitions.clock.time, (entry) =>
       isLastSuspect(entry, this.rules),

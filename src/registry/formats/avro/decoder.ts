@@ -12,8 +12,15 @@ import { ValueBudget } from "./value_budget.ts";
 /** A varint of this many bytes is a safe integer. */
 const safeVarintBytes = 7;
 
-const [space, quote, comma, colon, backslash] = [0x20, 0x22, 0x2c, 0x3a, 0x5c];
-const [openBracket, closeBracket, openBrace, closeBrace] = [0x5b, 0x5d, 0x7b, 0x7d];
+const space = 0x20;
+const quote = 0x22;
+const comma = 0x2c;
+const colon = 0x3a;
+const backslash = 0x5c;
+const openBracket = 0x5b;
+const closeBracket = 0x5d;
+const openBrace = 0x7b;
+const closeBrace = 0x7d;
 /** Joining strings would take several times as long as writing bytes. Records up to this size share a buffer. */
 const sharedSize = 64 * 1024;
 const floatBytes = new Uint8Array(8);

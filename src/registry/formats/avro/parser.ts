@@ -188,7 +188,8 @@ class Parser {
     if (!isArray(symbols) || !symbols.every((symbol) => typeof symbol === "string"))
       throw new Error(`the enum ${name} needs an array of "symbols"`);
     for (const symbol of symbols) this.#checkName(symbol, "symbol");
-    const [duplicate, fallback] = [findDuplicate(symbols), textOf(json["default"])];
+    const duplicate = findDuplicate(symbols);
+    const fallback = textOf(json["default"]);
     if (duplicate !== undefined) this.#report(`${name} has the symbol ${duplicate} twice`);
     if (fallback !== undefined && !symbols.includes(fallback))
       this.#report(`invalid default: ${fallback} is not a symbol of ${name}`);

@@ -53,7 +53,8 @@ function changed({ reader, writer, path }: Pair, keyword: string, rule: string):
 }
 
 export function* compareKeywords(pair: Pair): Rules {
-  const [readerType, writerType] = [pair.reader["type"], pair.writer["type"]];
+  const readerType = pair.reader["type"];
+  const writerType = pair.writer["type"];
   const family = writerType === "integer" ? "number" : writerType;
   if (readerType !== undefined && readerType !== writerType && readerType !== family) {
     const isNarrowed = readerType === "integer" && writerType === "number";
@@ -88,7 +89,8 @@ function* compareEnums(pair: Pair): Rules {
 
 function* compareBound(pair: Pair, keyword: string): Rules {
   // In draft 4, the exclusive bounds are booleans.
-  const [limit = false, written = false] = [pair.reader[keyword], pair.writer[keyword]];
+  const limit = pair.reader[keyword] ?? false;
+  const written = pair.writer[keyword] ?? false;
   if (limit === false) return;
   const name = keyword.replace(/[A-Z]/, "_$&").toUpperCase();
   const isUpper = name.includes("MAX");
@@ -98,7 +100,8 @@ function* compareBound(pair: Pair, keyword: string): Rules {
 }
 
 function* compareStrings(pair: Pair): Rules {
-  const [pattern, written] = [pair.reader["pattern"], pair.writer["pattern"]];
+  const pattern = pair.reader["pattern"];
+  const written = pair.writer["pattern"];
   if (pattern !== undefined && pattern !== written)
     yield changed(pair, "pattern", written === undefined ? "PATTERN_ADDED" : "PATTERN_CHANGED");
 }
@@ -109,7 +112,8 @@ function isMultiple(value: number, factor: number): boolean {
 }
 
 function* compareNumbers(pair: Pair): Rules {
-  const [factor, written] = [pair.reader["multipleOf"], pair.writer["multipleOf"]];
+  const factor = pair.reader["multipleOf"];
+  const written = pair.writer["multipleOf"];
   if (typeof factor !== "number") return;
   if (typeof written !== "number") yield changed(pair, "multipleOf", "MULTIPLE_OF_ADDED");
   else if (!isMultiple(written, factor))
@@ -185,7 +189,8 @@ function tupleOf(schema: JsonObject) {
 function* compareArrays(pair: Pair): Rules {
   if (pair.reader["uniqueItems"] === true && pair.writer["uniqueItems"] !== true)
     yield changed(pair, "uniqueItems", "UNIQUE_ITEMS_ADDED");
-  const [reader, writer] = [tupleOf(pair.reader), tupleOf(pair.writer)];
+  const reader = tupleOf(pair.reader);
+  const writer = tupleOf(pair.writer);
   for (let i = 0; i < Math.max(reader.elements.length, writer.elements.length); i += 1) {
     const member = ({ elements, rest }: typeof reader) => ({
       declared: elements[i],
@@ -241,7 +246,8 @@ function* compareObjects(pair: Pair): Rules {
   })) {
     const path = `${pair.path}/properties/${name}`;
     // One side declares the name, so only the other can have several.
-    const [accepted, written] = [propertiesOf(reader, name), propertiesOf(writer, name)];
+    const accepted = propertiesOf(reader, name);
+    const written = propertiesOf(writer, name);
     const found = accepted.flatMap((a) =>
       written.flatMap((b) => [...compareMember(pair, "PROPERTY", a, b, path)]),
     );
@@ -264,7 +270,8 @@ function* comparePatternProperties(pair: Pair): Rules {
   const { reader, writer, compare } = pair;
   const patternsOf = (schema: JsonObject) =>
     new Map(Object.entries(objectAt(schema, "patternProperties")));
-  const [accepted, written] = [patternsOf(reader), patternsOf(writer)];
+  const accepted = patternsOf(reader);
+  const written = patternsOf(writer);
   for (const pattern of new Set([...accepted.keys(), ...written.keys()])) {
     const path = `${pair.path}/patternProperties/${pattern}`;
     yield* compareMember(

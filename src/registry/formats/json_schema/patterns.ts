@@ -26,7 +26,10 @@ export function matchesName(pattern: string, name: string): boolean | null {
  * seconds to parse a few thousand named groups.
  */
 export function checkPatternSyntax(pattern: string): void {
-  let [depth, isInClass, isAtStart, at] = [0, false, true, 0];
+  let depth = 0;
+  let isInClass = false;
+  let isAtStart = true;
+  let at = 0;
   for (; at < pattern.length && depth >= 0; at += 1) {
     const char = pattern[at];
     if (isAtStart && (char === "*" || char === "+" || (char === "?" && pattern[at - 1] !== "(")))

@@ -148,7 +148,8 @@ export function compareProtobuf(
       );
   }
 
-  const [readerPackage, writerPackage] = [readerFile.proto.package, writerFile.proto.package];
+  const readerPackage = readerFile.proto.package;
+  const writerPackage = writerFile.proto.package;
   if (readerPackage === writerPackage)
     return [...new Set(compareMessages(readerFile.messages, writerFile.messages))];
   return [

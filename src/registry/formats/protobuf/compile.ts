@@ -66,7 +66,9 @@ function checkMembers(
   members: readonly { readonly name: string; readonly number: number }[],
   { endOffset, allowsAlias }: { readonly endOffset: number; readonly allowsAlias: boolean },
 ): void {
-  const [names, numbers, reserved] = [new Set<string>(), new Set<number>(), new Set(reservedName)];
+  const names = new Set<string>();
+  const numbers = new Set<number>();
+  const reserved = new Set(reservedName);
   for (const { name, number } of members) {
     if (
       reserved.has(name) ||

@@ -84,7 +84,8 @@ class Parser {
   }
 
   parse(): ParsedFile {
-    const [tokens, file] = [this.#tokens, this.#file];
+    const tokens = this.#tokens;
+    const file = this.#file;
     const { messageType: nestedType, enumType, extension } = file;
     this.#statements(file, "", () => {
       if (tokens.take("syntax") || tokens.take("edition")) this.#syntax();
@@ -134,7 +135,8 @@ class Parser {
   }
 
   #import(): void {
-    const [tokens, file] = [this.#tokens, this.#file];
+    const tokens = this.#tokens;
+    const file = this.#file;
     if (tokens.take("public")) file.publicDependency.push(file.dependency.length);
     else if (tokens.take("weak")) file.weakDependency.push(file.dependency.length);
     (tokens.take("option") ? file.optionDependency : file.dependency).push(tokens.text());
@@ -219,7 +221,8 @@ class Parser {
   }
 
   #field(scope: Scope, place: { extendee?: string; oneofIndex?: number }): Field {
-    const [tokens, { syntax }] = [this.#tokens, this.#file];
+    const tokens = this.#tokens;
+    const { syntax } = this.#file;
     this.#fieldCount += 1;
     checkFieldCount(this.#fieldCount);
     const label = labels.get(tokens.peek());
@@ -260,7 +263,8 @@ class Parser {
   }
 
   #checkLabel(name: string, label: Field["label"] | undefined, isMapOrOneof: boolean): void {
-    const [tokens, { syntax }] = [this.#tokens, this.#file];
+    const tokens = this.#tokens;
+    const { syntax } = this.#file;
     if (label === undefined) {
       if (syntax === "" && !isMapOrOneof)
         tokens.report(`in proto2, the field ${name} must be optional, required or repeated`);
@@ -338,7 +342,8 @@ class Parser {
     };
     this.#statements(service, "}", () => {
       tokens.expect("rpc");
-      const [name, input] = [tokens.word(), readType()];
+      const name = tokens.word();
+      const input = readType();
       tokens.expect("returns");
       const output = readType();
       const method = create(pb.MethodDescriptorProtoSchema, {
@@ -359,7 +364,8 @@ class Parser {
 function formatDefault(text: string, type: string): string | null {
   if (type === "FLOAT" || type === "DOUBLE") return formatFloat(text, type === "DOUBLE");
   if (type === "BOOL") return text === "true" || text === "false" ? text : null;
-  const [value, bits] = [parseInteger(text), Number(type.slice(-2))];
+  const value = parseInteger(text);
+  const bits = Number(type.slice(-2));
   if (value === null || Number.isNaN(bits)) return null;
   const wrapped = /^(UINT|FIXED)/.test(type)
     ? BigInt.asUintN(bits, value)

@@ -22,7 +22,8 @@ export class Tokens {
   /** With `isSecond`, returns the token after the next one. */
   peek(isSecond = false): string {
     if (!isSecond) return this.#token;
-    const [position, token] = [this.#position, this.next()];
+    const position = this.#position;
+    const token = this.next();
     const second = this.#token;
     [this.#position, this.#token] = [position, token];
     return second;

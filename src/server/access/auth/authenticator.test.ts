@@ -48,7 +48,8 @@ test("auth: a cached login does not keep the header that carried its token", asy
   const authenticator = create();
   const heapSize = () => (Bun.gc(true), heapStats().heapSize);
   const attempt = { ...alice, mechanism: "Session", user: "" };
-  const [clock, before] = [spyOn(Date, "now"), heapSize()];
+  const clock = spyOn(Date, "now");
+  const before = heapSize();
   for (let now = 0; now < 200; now += 1) {
     clock.mockReturnValue(now);
     const header = `${authenticator.startSession("alice")?.token} ${"x".repeat(200_000)}`;
@@ -65,7 +66,8 @@ test("auth: a login does not keep the message that named its user", async () => 
   // The engine copies a very short slice by itself.
   const name = "orders-service-in-eu-west";
   users.set(await newUser(name, "right"));
-  const [logins, before] = [[] as Login[], heapSize()];
+  const logins = [] as Login[];
+  const before = heapSize();
   for (let i = 0; i < 10; i += 1) {
     const user = Buffer.alloc(2e6, name).toString().slice(0, name.length);
     const attempt = { clientAddress: `10.0.1.${i}`, mechanism: `uncached ${i}`, user };
@@ -245,7 +247,8 @@ test("auth: another client's unknown key does not get the issuer's new key rejec
     const token = new SignJWT(claims).setProtectedHeader({ alg: "ES256", kid });
     return (await authenticator.checkToken(alice, await token.sign(next.privateKey))).kind;
   };
-  const [wall, monotonic] = [spyOn(Date, "now"), spyOn(performance, "now")];
+  const wall = spyOn(Date, "now");
+  const monotonic = spyOn(performance, "now");
   for (const clock of [wall, monotonic]) clock.mockReturnValue(0);
   expect(await check("forged")).toBe("rejected");
   keys.push({ ...(await exportJWK(next.publicKey)), kid: "next" });
@@ -280,7 +283,8 @@ test("auth: signatures and passwords are checked one at a time", async () => {
 });
 
 test("auth: an issuer that does not respond delays no password", async () => {
-  const [requested, response] = [Promise.withResolvers<void>(), Promise.withResolvers<Response>()];
+  const requested = Promise.withResolvers<void>();
+  const response = Promise.withResolvers<Response>();
   using issuer = Bun.serve({
     hostname: "127.0.0.1",
     port: 0,
@@ -343,7 +347,8 @@ test("auth: a session works on another node, until it expires or the password ch
 test("auth: the credential of a disabled mechanism keeps no password or session alive", async () => {
   const authenticator = create("", undefined, undefined, ["SCRAM-SHA-512"]);
   const [old, changed] = await Promise.all([newUser("erin", "old"), newUser("erin", "new")]);
-  const [unused, attempt] = [old.credentials.slice(0, 1), { ...alice, user: "erin" }];
+  const unused = old.credentials.slice(0, 1);
+  const attempt = { ...alice, user: "erin" };
   users.set(old);
   const { token = "" } = authenticator.startSession("erin") ?? {};
   const accepted = async () => {
@@ -413,7 +418,8 @@ test("auth: a login outlasts a password change, but can no longer start a sessio
 test("auth: the cache keeps only the newest logins", async () => {
   const authenticator = create();
   const attempt = { ...alice, mechanism: "Session", user: "" };
-  const [start, clock] = [Date.now(), spyOn(Date, "now")];
+  const start = Date.now();
+  const clock = spyOn(Date, "now");
   const tokens = Array.from({ length: cachedMax + 1 }, (_, i) => {
     clock.mockReturnValue(start + i);
     return authenticator.startSession("alice")?.token ?? "";

@@ -121,7 +121,8 @@ export class Authenticator {
   /** The login of a user that has proved its password. */
   loginOf(attempt: LoginAttempt, { code }: ScramMechanism): Extract<Login, { kind: "accepted" }> {
     // The name is a slice of the client's message, which has its password or a nonce of 2 KB.
-    const [user, mechanism] = [copyOf(attempt.user), attempt.mechanism];
+    const user = copyOf(attempt.user);
+    const mechanism = attempt.mechanism;
     const { users } = this.#options;
     const incarnation = users.incarnationOf(user, code);
     const isValid = (): boolean =>

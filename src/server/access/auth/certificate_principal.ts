@@ -50,7 +50,8 @@ export class CertificateLogins {
       this.#unmatchedAcls(authorizer, principal, spellings).find(
         ({ permission }) => permission === "Deny",
       );
-    let [version, deny] = [authorizer.version, findDeny()];
+    let version = authorizer.version;
+    let deny = findDeny();
     if (deny !== undefined)
       return {
         kind: "rejected",

@@ -83,7 +83,8 @@ function losslessText({ tag, content }: Element): string {
 
 function formatAttribute(attribute: Element, textOf: (value: Element) => string): string {
   const parts = childrenOf(attribute);
-  const [oid, value] = [oidOf(elementAt(parts, 0)), elementAt(parts, 1)];
+  const oid = oidOf(elementAt(parts, 0));
+  const value = elementAt(parts, 1);
   const keyword = keywords.get(oid);
   return keyword !== undefined && stringTags.includes(value.tag)
     ? `${keyword}=${escapeValue(textOf(value))}`

@@ -123,7 +123,8 @@ test("quotas: a flood of keys evicts idle buckets and keeps active ones", () => 
 test("quotas: a bucket takes little memory, whatever its key", () => {
   const limiter = new RateLimiter(0, () => 0);
   const heapBytes = () => (Bun.gc(true), heapStats().heapSize);
-  const [before, count] = [heapBytes(), 40_000];
+  const before = heapBytes();
+  const count = 40_000;
   for (let i = 0; i < count; i += 1) limiter.charge(`${i}`.padEnd(128, "\u3000"), 1, 1);
   expect((heapBytes() - before) / count).toBeLessThan(100);
   expect(limiter.delayMs("0".padEnd(128, "\u3000"))).toBe(1000);

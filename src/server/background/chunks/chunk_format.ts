@@ -149,7 +149,8 @@ export function indexBytesMax(fileBytes: number): number {
 }
 
 function selectBatches(bytes: Uint8Array, from: number, bytesMax: number): Uint8Array {
-  let [start, end] = [0, 0];
+  let start = 0;
+  let end = 0;
   for (const batch of batchesOf(bytes)) {
     if (end === start && batchEndOffset(viewOf(batch), 0) <= from) start += batch.length;
     else if (end > start && end - start + batch.length > bytesMax) break;

@@ -152,7 +152,8 @@ test("cleaner: keeps exactly the latest record of each key, in every codec and w
       maxTimestamp: Math.max(-1, ...expected.map(({ timestamp }) => timestamp)),
     });
     for (const batch of batchesOf(result.output)) {
-      const [header, records] = [viewOf(batch), decode(batch)];
+      const header = viewOf(batch);
+      const records = decode(batch);
       const base = batchBaseOffset(header, 0);
       const original = elementAt(log, (base - first) / 20);
       expect(hasValidCrc(batch, header, crc32c)).toBe(true);

@@ -46,13 +46,12 @@ export function encodeRunPages(task: Extract<ChunkTask, { kind: "write-run" }>):
     (a, b) => f64At(pairs, a) - f64At(pairs, b) || f64At(pairs, a + 1) - f64At(pairs, b + 1),
   );
   const pageCount = Math.max(Number(isLast), Math.ceil(order.length / entriesPerPage));
-  const [bytes, salt] = [new Uint8Array(pageCount * runPageBytes), saltOf(chunk)];
+  const bytes = new Uint8Array(pageCount * runPageBytes);
+  const salt = saltOf(chunk);
   for (let i = 0; i < pageCount; i += 1) {
     const page = bytes.subarray(i * runPageBytes, (i + 1) * runPageBytes);
-    const [view, own] = [
-      viewOf(page),
-      order.subarray(i * entriesPerPage, (i + 1) * entriesPerPage),
-    ];
+    const view = viewOf(page);
+    const own = order.subarray(i * entriesPerPage, (i + 1) * entriesPerPage);
     view.setUint16(4, own.length, true);
     view.setUint16(6, Number(isLast && i === pageCount - 1), true);
     view.setFloat64(8, baseOffset, true);
@@ -122,7 +121,8 @@ export class RunReader {
         for (let i = 0; i < page.count; i += 1) pairs.push(page.digestAt(i), page.offsetAt(i));
     else
       for (let i = 0; i < query.probes.length; i += 2) {
-        const [digest, bound] = [f64At(query.probes, i), f64At(query.probes, i + 1)];
+        const digest = f64At(query.probes, i);
+        const bound = f64At(query.probes, i + 1);
         const step = query.kind === "keys-from" ? 1 : -1;
         for (const offset of this.#offsetsOf(digest, bound, step, query.countMax))
           pairs.push(i / 2, offset);
@@ -153,7 +153,10 @@ export class RunReader {
 
   /** Returns a page such that all earlier ones sort before the entry, and all later ones do not. */
   #find(digest: number, offset: number): Page {
-    let [low, high, lowDigest, highDigest] = [0, this.#pageCount - 1, 0, digestEnd];
+    let low = 0;
+    let high = this.#pageCount - 1;
+    let lowDigest = 0;
+    let highDigest = digestEnd;
     for (let step = 0; ; step += 1) {
       const fraction =
         step < guessesMax ? (digest - lowDigest) / (highDigest - lowDigest + 1) : 0.5;

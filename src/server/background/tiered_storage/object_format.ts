@@ -87,7 +87,8 @@ export function skipAborted(aborted: Float64Array, from: number): number {
 /** Removes the aborted batches in place, and returns the rest. */
 export function removeAborted(aborted: Float64Array, batches: Uint8Array): Uint8Array {
   if (aborted.length === 0) return batches;
-  let [size, passed] = [0, 0];
+  let size = 0;
+  let passed = 0;
   for (const batch of [...batchesOf(batches)]) {
     const base = batchBaseOffset(viewOf(batch), 0);
     while (passed < aborted.length && f64At(aborted, passed) <= base) passed += 1;

@@ -65,7 +65,8 @@ export class RangeCache {
   *load(range: ByteRange, kind: RangeKind, held: CachedRange[]): Steps {
     while (this.#requestCount >= requestsMax && this.#gapsOf(range).length > 0)
       yield* this.#completed.wait();
-    const [ranges, gaps] = [this.#overlapping(range), this.#gapsOf(range)];
+    const ranges = this.#overlapping(range);
+    const gaps = this.#gapsOf(range);
     for (const cached of ranges) {
       cached.references += 1;
       this.#touch(cached, cached.kind);

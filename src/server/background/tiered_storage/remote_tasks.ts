@@ -59,7 +59,8 @@ export class RemoteTasks {
   }
 
   *#execute(task: RemoteTask): Steps<RemoteResult> {
-    const [bucket, image] = [this.#bucket, this.#image];
+    const bucket = this.#bucket;
+    const image = this.#image;
     switch (task.kind) {
       case "append":
         if (task.isFirst) this.#uploads.set(task.upload, this.#newWriter());

@@ -200,7 +200,8 @@ test("server: an owner's large batches wait for a worker one at a time", async (
 });
 
 test("server: a page of headers has at most 64 KiB", async () => {
-  const [slot, batchCount] = [openPartition(500), 2000];
+  const slot = openPartition(500);
+  const batchCount = 2000;
   const batch = buildBatch([{ key: null, value: null, timestamp: 0 }]);
   for (let at = 0; at < batchCount; at += 1)
     disk.replicas.append(slot, leaderEpoch(0), offset(at), 1, offset(0), false, batch);
@@ -418,7 +419,8 @@ test("server: records that wait for a cold part are charged, and without room a 
       10_000_000,
       readerOf("reader", responses),
     );
-  const [hotBytes, coldBytes] = [batches[hot]?.byteLength, batches[1]?.byteLength];
+  const hotBytes = batches[hot]?.byteLength;
+  const coldBytes = batches[1]?.byteLength;
   expect<unknown>(responses.used).toBe(hotBytes);
   while (reads().length < 3) await Bun.sleep(1);
   const sizes = reads()

@@ -367,7 +367,8 @@ test("replica store: a digest reports that it omits the batches of an unreadable
 /** Runs `enqueue` while no reader slot is free. Returns the submitted offsets, -1 for a digest. */
 function submissionOrder(enqueue: (elapse: (ms: number) => void) => void): number[] {
   const order: number[] = [];
-  let [isBusy, now] = [true, 0];
+  let isBusy = true;
+  let now = 0;
   const submit = (at: number): number => {
     if (isBusy) return Status.busy;
     order.push(at);
@@ -442,7 +443,8 @@ test("replica store: queued requests for a deleted partition fail if another one
       "digestAsync",
     ] as const
   ).map((name) => spyOn(directory.log, name).mockReturnValue(Status.busy));
-  const [from, limit] = [offset(0), offset(1)];
+  const from = offset(0);
+  const limit = offset(1);
   disk.read(1, [{ slot, offset: from, limit, bytesMax: 1000 }], 1000);
   disk.lookup(2, { slot, by: "timestamp", value: 0, from, limit });
   disk.readHeaders(slot, from, limit);
@@ -452,7 +454,8 @@ test("replica store: queued requests for a deleted partition fail if another one
   replicas.readDigest(5, slot, e1, from, limit, "os", 0);
 
   // The store reuses an id once the segments with its batches and its deletion are gone.
-  const [filler, successor] = [slotOf(1), slotOf(2)];
+  const filler = slotOf(1);
+  const successor = slotOf(2);
   disk.open(filler, topic, partitionIndex(1));
   disk.remove(slot);
   await fill(filler);

@@ -477,7 +477,8 @@ export class KafkaConnection implements FrameSink, ClientConnection, TableConnec
       this.#closeForBody(apis.Produce, isRejected(piece) ? piece.reason : "elements");
       return null;
     }
-    const [isLast, size] = [restBytes === 0, piece.end - start];
+    const isLast = restBytes === 0;
+    const size = piece.end - start;
     const resultBytes = piece.elementCount * requestElementBytes;
     const reservation = isLast
       ? this.#memory.takeReservation()

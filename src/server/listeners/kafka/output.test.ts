@@ -116,7 +116,8 @@ test("server: a large buffer is reused, but a slow client holds only what its re
     const socket = { write: () => accepted } as unknown as Socket<unknown>; // proof: flush only writes
     return new Output(socket, false);
   };
-  const [fast, slow] = [outputOf(30e6), outputOf(0)];
+  const fast = outputOf(30e6);
+  const slow = outputOf(0);
   fast.append(new Uint8Array(30e6));
   const { bytes } = fast.writer();
   fast.flush();
@@ -165,7 +166,8 @@ test("output: a small budget keeps few unused buffers", () => {
 });
 
 test("output: a failed write closes a paused socket", async () => {
-  const [opened, closed] = [Promise.withResolvers<Socket>(), Promise.withResolvers<void>()];
+  const opened = Promise.withResolvers<Socket>();
+  const closed = Promise.withResolvers<void>();
   using listener = Bun.listen({
     hostname: "127.0.0.1",
     port: 0,

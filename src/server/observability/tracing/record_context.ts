@@ -33,7 +33,8 @@ export function traceparentOf({ topics }: ProduceRequest): string | null {
   read(-1); // The key.
   read(-1); // The value.
   for (let left = Math.min(headersMax, fields.int32(cursor.end)); left > 0; left -= 1) {
-    const [name, value] = [read(headerName.length), read(traceparentLength)];
+    const name = read(headerName.length);
+    const value = read(traceparentLength);
     if (name === headerName) return value;
   }
   return null;

@@ -139,7 +139,8 @@ export class Access {
   async connect(address: string): Promise<Connection> {
     if (this.members.pki === null) return Connection.open(address);
     const connection = await Connection.open(address, this.ca);
-    const [saslHandshake, saslAuthenticate] = [17, 36];
+    const saslHandshake = 17;
+    const saslAuthenticate = 36;
     await connection.request(saslHandshake, 1, new BodyWriter().string("PLAIN"));
     const login = new BodyWriter().bytes(Buffer.from(`\0admin\0${passwordOf("admin")}`));
     const code = (await connection.request(saslAuthenticate, 0, login)).int16();
@@ -167,7 +168,8 @@ export class Access {
   async fill(topic: string, count: number, valueBytes: number): Promise<void> {
     await using client = this.client("admin");
     const { length } = (await client.admin.topic(topic)).partitions;
-    const [producer, value] = [client.producer(), new Uint8Array(valueBytes)];
+    const producer = client.producer();
+    const value = new Uint8Array(valueBytes);
     for (let i = 0; i < count; i += 1) {
       producer.enqueue({ topic, partition: i % length, value }, (error) => equal(error, null));
       if (i % (100 * length) === 0) await producer.flush();
@@ -217,7 +219,8 @@ export class Access {
 
   /** Like `fetch`, but retries like a load balancer, and returns the body. */
   async http(username: Username, request: string, options: HttpOptions = {}): Promise<string> {
-    let [status, text] = [0, ""];
+    let status = 0;
+    let text = "";
     await waitFor(`a node serves ${request}`, async () => {
       const member = options.member?.() ?? this.nextMember();
       try {

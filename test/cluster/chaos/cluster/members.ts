@@ -233,7 +233,8 @@ export class Members {
   async prepare(id: number, addressId = id): Promise<Member> {
     const { racks, nodeCounts, memoryBytesPerNode, volumeSize, hasNamespaces } = this.#layout;
     const at = this.#endpoint(addressId);
-    const [rack, nodeCount] = [racks?.[id - 1], nodeCounts?.[id - 1] ?? 1];
+    const rack = racks?.[id - 1];
+    const nodeCount = nodeCounts?.[id - 1] ?? 1;
     const settings = {
       "server.node_id": id,
       "server.nodes": nodeCount,

@@ -40,7 +40,8 @@ export function disrupt(
   fault: LinkFault,
 ): void {
   ok(from[0]?.namespace === undefined, "packets between namespaces cannot be filtered");
-  const [gids, hosts] = [from.map(({ gid }) => gid).join(), to.map(({ host }) => host).join()];
+  const gids = from.map(({ gid }) => gid).join();
+  const hosts = to.map(({ host }) => host).join();
   filter(
     `add rule inet ${table} out meta skgid { ${gids} } ip daddr { ${hosts} } ${verdicts[fault]}`,
   );

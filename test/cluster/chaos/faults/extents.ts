@@ -64,7 +64,8 @@ function chooseFiles({ server }: Member, random: Random): readonly string[] {
     const names = readdirSync(folder).filter((each) => each.endsWith(suffix));
     return names.map((each) => join(folder, each));
   };
-  const [indexes, chunks] = [list("log", ".index"), list("chunks", ".chunk")];
+  const indexes = list("log", ".index");
+  const chunks = list("chunks", ".chunk");
   const files = Array.from({ length: 1 + random.below(3) }, () => {
     const index = random.pick(indexes);
     const segment = index.replace(/index$/, "seg");

@@ -195,9 +195,14 @@ export type FaultName = keyof typeof faults;
 
 /** The faults that stop heartbeats without a refused connection, and the machines that they affect. */
 export const silencingFaults: Partial<Record<FaultName, "victims" | "all">> = {
-  ...{ pause: "victims", drop: "victims", machine: "victims", rack: "victims" },
+  pause: "victims",
+  drop: "victims",
+  machine: "victims",
+  rack: "victims",
   // A controller on either side may fence the other.
-  ...{ network: "all", outage: "all", split: "all" },
+  network: "all",
+  outage: "all",
+  split: "all",
 };
 
 /** Expands a list such as "kill=2,pause". */

@@ -51,7 +51,8 @@ export const operations = {
 
   /** Adds a machine, and waits for the automatic rebalance. */
   async add({ access, members }) {
-    const [id, addedAt] = [members.all.length + 1, Date.now()];
+    const id = members.all.length + 1;
+    const addedAt = Date.now();
     members.all.push(await members.prepare(id));
     await members.startAll();
     await access.waitForHealth();
@@ -127,7 +128,8 @@ async function rollTo({ access, members }: Round, command: readonly string[]): P
 async function catchUp({ access, members, plan, random }: Round): Promise<void> {
   const { admin } = access;
   const bytes = (plan.sizes.megabytes ?? 30) * 1e6;
-  const [topic, partitions] = [`missed-${random.below(1e9)}`, 6];
+  const topic = `missed-${random.below(1e9)}`;
+  const partitions = 6;
   const { server } = members.of(3);
   const probe = async (id: number, request: string) =>
     (await access.fetch(members.of(id), request)).status;

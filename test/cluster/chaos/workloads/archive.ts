@@ -8,7 +8,8 @@ import { deadlineMs, report, waitForGrowth } from "../tasks.ts";
 import type { Fixture, Workload } from "../workload.ts";
 
 const topic = "archive";
-const [oldRecordBytes, newRecordBytes] = [10_000, 8];
+const oldRecordBytes = 10_000;
+const newRecordBytes = 8;
 /** Between two writes. A pause can be this much longer than the slowest write. */
 const restMs = 250;
 /** The time of a slower write helps to find its cause in the logs. */
@@ -20,7 +21,9 @@ export async function startArchive({ access, plan, tasks }: Fixture): Promise<Wo
   const client = access.client("admin");
   await client.admin.createTopic({ name: topic, partitions, replicas: 3 });
   const producer = client.producer({ deliveryTimeoutMs: deadlineMs, compression: "none" });
-  let [end, slowestMs, replayCount] = [0, 0, 0];
+  let end = 0;
+  let slowestMs = 0;
+  let replayCount = 0;
 
   async function write(bytes: number): Promise<void> {
     const startMs = performance.now();
@@ -58,7 +61,8 @@ export async function startArchive({ access, plan, tasks }: Fixture): Promise<Wo
   const stops = [
     tasks.repeat("the archive's producer", restMs, () => write(newRecordBytes)),
     tasks.repeat("the replay", (1000 * megabytes) / partitions / megabytesPerSecond, async () => {
-      const [partition, acknowledged] = [replayCount % partitions, end];
+      const partition = replayCount % partitions;
+      const acknowledged = end;
       const count = await replay(partition);
       ok(count >= acknowledged, `${topic}/${partition} has ${count} of ${acknowledged} records`);
       replayCount += 1;

@@ -205,7 +205,8 @@ export class Billing implements Workload {
 
   async finish(): Promise<string> {
     this.#isPaused = true;
-    let [retained, versions] = [0, 0];
+    let retained = 0;
+    let versions = 0;
     for (const pipeline of this.#pipelines) {
       retained += await pipeline.verifyAll();
       versions += pipeline.orders.versionCount;

@@ -18,7 +18,8 @@ const partitionCount = 12;
 /** By version of confluent-kafka. Python 3.10 is the last for which 1.9 has a wheel. */
 const pythonVersions = { "1.9.2": "3.10", "2.2.0": "3.10", "2.5.3": "3.10", "2.17.0": "3.14" };
 /** This client accepts a leader only with a higher epoch. A second one starts on a cut-off node. */
-const [strictClient, lateClient] = ["confluent-kafka-2.5.3", "confluent-kafka-2.5.3-late"];
+const strictClient = "confluent-kafka-2.5.3";
+const lateClient = "confluent-kafka-2.5.3-late";
 
 /** Returns the command of each client. */
 export async function installClientVersions(): Promise<Record<string, string[]>> {

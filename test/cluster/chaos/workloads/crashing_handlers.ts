@@ -26,7 +26,8 @@ import type { Task } from "./slow_handlers_service.ts";
 
 /** The name of the topic and the group. */
 const role = "fragile";
-const [partitions, takeoverMsMax] = [4, 10_000];
+const partitions = 4;
+const takeoverMsMax = 10_000;
 
 const needNode = () => needTool("node", "nodejs");
 

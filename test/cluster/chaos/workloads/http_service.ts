@@ -13,7 +13,10 @@ import { report, waitFor, waitForGrowth } from "../tasks.ts";
 import type { Fixture, Workload } from "../workload.ts";
 import { textOf } from "./topics.ts";
 
-const [topic, group, queue, partitionCount] = ["service", "service-group", "service-queue", 6];
+const topic = "service";
+const group = "service-group";
+const queue = "service-queue";
+const partitionCount = 6;
 const waitMs = 30_000;
 const reportedWaitMs = 5000;
 

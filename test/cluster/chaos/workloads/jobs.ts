@@ -16,7 +16,10 @@ import { offsetsTopic, type Process } from "./handler_runs.ts";
 import type { Report } from "./jobs_service.ts";
 
 const name = "jobs";
-const [tenantCount, workerCount, workerConcurrency, lockMs] = [100, 2, 10, 6000];
+const tenantCount = 100;
+const workerCount = 2;
+const workerConcurrency = 10;
+const lockMs = 6000;
 const rateLimit = { max: 100, perMs: 1000 };
 const concurrencyPerKey = 2;
 /** A fault can hold up a delivery for longer than the margin, and this many jobs can be in flight. */
@@ -105,7 +108,8 @@ async function start({ access, members, tasks, logFolder }: Fixture): Promise<Wo
     }),
     ...Array.from({ length: 4 }, () =>
       tasks.repeat("a user", 50, async () => {
-        const [id, number] = [`report-${sent.length}`, sent.length];
+        const id = `report-${sent.length}`;
+        const number = sent.length;
         const [, second] = await Promise.all([send(id, number, 1), send(id, number, 1)]);
         const result = await queue.result({ id, timeoutMs: deadlineMs });
         const isRight =
@@ -148,7 +152,8 @@ async function start({ access, members, tasks, logFolder }: Fixture): Promise<Wo
       const limited = runs.filter(({ startedAt }) => startedAt < limitedUntil);
       checkJobs(sent, runs);
       checkConcurrency(runs);
-      const [busiest, passed] = [checkRate(limited), checkPriorities(limited)];
+      const busiest = checkRate(limited);
+      const passed = checkPriorities(limited);
       const duplicateCount = sent.filter(({ isDuplicate }) => isDuplicate).length;
       const cancelCount = sent.filter(({ canceledAt }) => canceledAt < Infinity).length;
       ok(duplicateCount > 0 && cancelCount > 0, "no job was dropped, or none was canceled");
@@ -179,7 +184,8 @@ function checkJobs(sent: readonly Job[], runs: readonly Run[]): void {
   const byJob = Map.groupBy(runs, ({ job }) => job);
   for (const [id, [first, second]] of Map.groupBy(sent, (job) => job.id)) {
     ok(first !== undefined && !first.isDuplicate, `the first job of ${id} was dropped`);
-    const [own = [], repeated = []] = [byJob.get(first), second && byJob.get(second)];
+    const own = byJob.get(first) ?? [];
+    const repeated = (second && byJob.get(second)) ?? [];
     const doneAt = own.find(({ outcome }) => outcome === "done")?.endedAt ?? Infinity;
     ok(Math.min(doneAt, first.canceledAt) < Infinity, `${id} has not run`);
     ok(
@@ -209,7 +215,8 @@ function checkConcurrency(runs: readonly Run[]): void {
 
 /** Returns the most starts within a period. */
 function checkRate(runs: readonly Run[]): number {
-  let [from, busiest] = [0, 0];
+  let from = 0;
+  let busiest = 0;
   for (const [i, { startedAt }] of runs.entries()) {
     while (elementAt(runs, from).startedAt <= startedAt - rateLimit.perMs) from += 1;
     busiest = Math.max(busiest, i + 1 - from);

@@ -7,7 +7,8 @@ import type { Client } from "../../../../src/client/client.ts";
 import { report, type Tasks, waitForGrowth } from "../tasks.ts";
 import type { Fixture, Workload } from "../workload.ts";
 
-const [topic, partitions] = ["kafkajs", 15];
+const topic = "kafkajs";
+const partitions = 15;
 const padding = "x".repeat(200);
 
 /**

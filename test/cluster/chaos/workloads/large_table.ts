@@ -13,7 +13,8 @@ import { deadlineMs, waitFor, waitForGrowth } from "../tasks.ts";
 import type { Fixture, Workload } from "../workload.ts";
 import { waitForMarkers } from "./topics.ts";
 
-const [topic, partitions] = ["large-table", 4];
+const topic = "large-table";
+const partitions = 4;
 
 function usedShare(mount: string): number {
   const { bavail, blocks } = statfsSync(mount);
@@ -82,7 +83,8 @@ export async function startLargeTable({
   await waitFor("the loaded table is compacted", refreshBacklog, 3 * deadlineMs);
   for (const mount of mounts) fillDisk(mount);
 
-  const [startMs, msPerUpdate] = [performance.now(), (60_000 * plan.minutes) / keys];
+  const startMs = performance.now();
+  const msPerUpdate = (60_000 * plan.minutes) / keys;
   let peak = 0;
   const stop = tasks.repeat("an update of the large table", 0, async () => {
     const before = table.records;
@@ -99,7 +101,8 @@ export async function startLargeTable({
     async finish() {
       await stop();
       await waitForMarkers(client, topic);
-      const [count, updates] = [await verify(client, table), table.records - keys];
+      const count = await verify(client, table);
+      const updates = table.records - keys;
       ok(count < keys + updates * 0.8, `${count} records are left, so compaction did not keep up`);
       return `${keys} keys took ${updates} updates and equal the model; ${count} records are left, and the fullest disk reached ${Math.round(100 * peak)}%`;
     },

@@ -13,7 +13,8 @@ import { waitFor, waitForGrowth } from "../tasks.ts";
 import type { Fixture, Workload } from "../workload.ts";
 
 const name = "ledger";
-const [accountCount, writerCount] = [12, 6];
+const accountCount = 12;
+const writerCount = 6;
 /** Enough for a run of the index in each partition. */
 const defaultOldAccounts = 210_000;
 /** Of the old accounts, every writer starts with the versions of this many. */
@@ -40,7 +41,8 @@ const openingOf = (n: number): Entry => ({ id: -1 - n, amount: 100, number: 0 })
 
 /** Returns the accounts whose versions the writers remember. */
 async function openAccounts(client: Client, count: number): Promise<Map<string, Account>> {
-  const [topic, producer] = [client.topic<Entry>(name), client.producer()];
+  const topic = client.topic<Entry>(name);
+  const producer = client.producer();
   const open = async (n: number) => {
     const { version } = await topic.send(openingOf(n), { key: oldKeyOf(n) });
     return [oldKeyOf(n), { balance: 100, count: 1, version: version ?? "" }] as const;

@@ -83,7 +83,8 @@ export async function startMirror(fixture: Fixture): Promise<Workload> {
   ok(pki !== null);
   /** Of each of the four topics, in each of about ten rounds. */
   const roundBytes = ((plan.sizes.megabytes ?? 4) * 1e6) / 40;
-  const [saslPorts, ca] = [freePorts(3), pki.path("trust.crt")];
+  const saslPorts = freePorts(3);
+  const ca = pki.path("trust.crt");
   const kafka = cleanup.adopt(await startKafka(saslPorts, pki.path("node.pem")), (each) =>
     each.dispose(),
   );

@@ -8,7 +8,8 @@ import type { Fixture, Workload } from "../workload.ts";
 
 export async function startMoves({ access, members, seed }: Fixture): Promise<Workload> {
   const random = new Random(seed, 7);
-  let [member, count] = [random.pick(members.all), 0];
+  let member = random.pick(members.all);
+  let count = 0;
   return {
     async beforeFault(round) {
       if (round % 6 === 0) await access.setDrained(member, true);

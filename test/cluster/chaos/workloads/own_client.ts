@@ -93,7 +93,8 @@ async function verify(
   const last = new Array<number>(partitions).fill(-1);
   for await (const { partition, records } of client.consumer([{ topic }], { untilEnd: true }))
     for (const { offset, value } of records) {
-      const [before, number] = [elementAt(last, partition), Number(textOf(value))];
+      const before = elementAt(last, partition);
+      const number = Number(textOf(value));
       ok(number > before, `${topic}/${partition}: record ${number} follows ${before}`);
       last[partition] = number;
       stored.set(number, offset);

@@ -6,7 +6,9 @@ import { Client, type Received, UnreachableError } from "../../../../src/client/
 
 const [topic = "", partitionCount, ...bootstrap] = process.argv.slice(2);
 const connect = () => new Client({ bootstrap });
-const [writer, member, worker] = [connect(), connect(), connect()];
+const writer = connect();
+const member = connect();
+const worker = connect();
 
 function log(role: string, partition: number, offset: number, number: number): void {
   console.log(role, `${partition} ${offset} ${number} ${Date.now()}`);

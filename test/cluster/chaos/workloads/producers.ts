@@ -45,7 +45,8 @@ class Counts extends Map<string, number> {
     const textOf = (bytes: Uint8Array | null) => Buffer.from(bytes ?? []).toString();
     for (const { key, value, offset } of records) {
       const series = `${topic}/${partition} ${textOf(key)}`;
-      const [actual, expected] = [Number(textOf(value)), this.get(series) ?? 0];
+      const actual = Number(textOf(value));
+      const expected = this.get(series) ?? 0;
       equal(actual, expected, `${series}: offset ${offset} has ${actual} instead of ${expected}`);
       this.set(series, expected + 1);
     }

@@ -16,7 +16,8 @@ const partitions = 4;
 
 /** Each checkpoint verifies and deletes the topic, so that the disks do not fill. */
 export async function startRecords(fixture: Fixture): Promise<Workload> {
-  let [topicCount, verifiedCount] = [1, 0];
+  let topicCount = 1;
+  let verifiedCount = 0;
   let load = await startLoad(fixture, "records-1");
   const verify = async (): Promise<number> => {
     verifiedCount += (await load.finish()).length;

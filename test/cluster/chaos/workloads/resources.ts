@@ -28,7 +28,8 @@ export async function startResources({
 }: Fixture): Promise<Workload> {
   const { memoryBytesPerNode } = plan;
   ok(memoryBytesPerNode !== undefined, "the workload resources needs a preset with a memory limit");
-  let [rss, disk] = [0, 0];
+  let rss = 0;
+  let disk = 0;
   const check = (): void => {
     for (const { id, server, nodes, volume } of members.all.filter((each) => each.server.running)) {
       const { blocks, bfree, bsize } = statfsSync(volume.path);

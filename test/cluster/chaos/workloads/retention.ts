@@ -14,9 +14,11 @@ import { waitFor, waitForGrowth } from "../tasks.ts";
 import type { Fixture, Workload } from "../workload.ts";
 
 const recordsPerBatch = 100;
-const [requestTimeoutMs, deadlineMs] = [5000, 120_000];
+const requestTimeoutMs = 5000;
+const deadlineMs = 120_000;
 /** All batches have one size. A node may count a frame header and its padding on top. */
-const [batchBytes, framingBytesMax] = [batchOf(0, 0).length, 72];
+const batchBytes = batchOf(0, 0).length;
+const framingBytesMax = 72;
 /** The offset and the leader epoch come before this position of a batch. */
 const immutableFrom = 16;
 
@@ -89,7 +91,8 @@ class Log {
   }
 
   #nextTimestamp(): number {
-    const [now, percent] = [Date.now(), this.#random.below(100)];
+    const now = Date.now();
+    const percent = this.#random.below(100);
     // Seconds instead of milliseconds.
     if (percent < 15) return Math.floor(now / 1000);
     if (percent < 17) return now + this.#random.below(15_000);

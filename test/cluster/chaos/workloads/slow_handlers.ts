@@ -28,7 +28,8 @@ import type { Task } from "./slow_handlers_service.ts";
 
 /** Each is also the name of its topic and its group. */
 const roles = ["queue", "group"] as const;
-const [partitions, lockMs] = [4, 3000];
+const partitions = 4;
+const lockMs = 3000;
 /** An outcome is sent within a second. The rest allows for a busy machine. */
 const storeMs = 3000;
 
@@ -66,7 +67,8 @@ async function start(fixture: Fixture): Promise<Workload> {
   const program = join(logFolder, "handlers.mjs");
   await bundleForNode(join(import.meta.dir, "slow_handlers_service.ts"), program);
 
-  const [all, running]: [Process[], Process[]] = [[], []];
+  const all: Process[] = [];
+  const running: Process[] = [];
   const add = async (): Promise<void> => {
     const logPath = join(logFolder, `handlers-${all.length}.log`);
     const child = new Child({
@@ -96,7 +98,8 @@ async function start(fixture: Fixture): Promise<Workload> {
     const numbers = Array.from({ length: 2 * partitions }, () => count++);
     const sends = roles.flatMap((topic) =>
       numbers.map(async (number) => {
-        const [partition, task] = [number % partitions, taskOf(number)];
+        const partition = number % partitions;
+        const task = taskOf(number);
         const { offset } = await producer.send({ topic, partition, value: JSON.stringify(task) });
         sent[topic].set(`${partition}/${offset}`, task);
       }),

@@ -41,8 +41,11 @@ const logEach = (event: string) => (partitions: readonly PartitionId[]) => {
 };
 const consume = (role: string) =>
   client.topic<Task>(role).consume(role, handlerOf(role), {
-    ...{ ...options, ...retries, deadLetterTopic: `dlq.${role}` },
-    ...{ onAssigned: logEach("assigned"), onRevoked: logEach("revoked") },
+    ...options,
+    ...retries,
+    deadLetterTopic: `dlq.${role}`,
+    onAssigned: logEach("assigned"),
+    onRevoked: logEach("revoked"),
   });
 writeSync(1, "ready\n");
 if (kind === "fragile") await consume("fragile");

@@ -55,7 +55,8 @@ export class Standby implements Workload {
     const command = ["env", `XDG_CONFIG_HOME=${folder}`, ...nodeCommand()];
     const profile = async (name: string, ...flags: string[]) =>
       output([...command, "profile", "create", name, ...flags]);
-    const [ca, password] = [join(folder, "ca.crt"), join(folder, "password")];
+    const ca = join(folder, "ca.crt");
+    const password = join(folder, "password");
     writeFileSync(ca, access.ca);
     writeFileSync(password, passwordOf("mirror"));
     const login = ["--tls-ca", ca, "--username", "mirror", "--password-file", password];

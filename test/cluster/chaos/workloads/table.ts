@@ -16,7 +16,9 @@ import type { Plan } from "../presets.ts";
 import { deadlineMs, report, waitFor, waitForGrowth } from "../tasks.ts";
 import type { Fixture, Workload } from "../workload.ts";
 
-const [partitions, replicas, defaultKeys] = [5, 3, 3000];
+const partitions = 5;
+const replicas = 3;
+const defaultKeys = 3000;
 /** The codecs that the test client can decode. */
 const codecs = ["none", "zstd", "gzip"] as const;
 
@@ -82,7 +84,8 @@ export class Tables implements Workload {
     };
     for (let i = 1; i <= count; i += 1) {
       const index = this.#random.below(this.#keys);
-      const [key, partition] = [`key-${index}`, index % partitions];
+      const key = `key-${index}`;
+      const partition = index % partitions;
       const value = this.#random.chance(20) ? null : `${this.#sent + i}`.padEnd(100, key);
       const model = elementAt(this.#model, partition);
       if (value === null) model.table.delete(key);
@@ -214,7 +217,8 @@ export class Tables implements Workload {
 
   /** The reported size of all replicas, or the size of all chunk files if that is larger. */
   async #storedBytes(): Promise<number> {
-    let [reported, inFiles] = [0, 0];
+    let reported = 0;
+    let inFiles = 0;
     for (const topic of this.topics) {
       for (const { bytes } of await this.#client.admin.sizes(topic)) reported += bytes;
       const chunks = new Bun.Glob(`chunks/${(await this.#client.admin.topic(topic)).topicId}.*`);

@@ -224,7 +224,9 @@ export class Tiered implements Workload {
     const consumer = Bun.spawn(kcatCommand(this.#address, flags.split(" ")), {
       timeout: deadlineMs,
     });
-    let [size, actual, expected] = [0, 0, 0];
+    let size = 0;
+    let actual = 0;
+    let expected = 0;
     for await (const bytes of consumer.stdout) {
       size += bytes.length;
       actual = Bun.hash.crc32(bytes, actual);

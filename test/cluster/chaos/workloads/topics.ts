@@ -191,7 +191,8 @@ export class TableTopic {
       }
     }
     for (const key of new Set([...table.keys(), ...expected.keys()])) {
-      const [found, wanted] = [table.get(key), expected.get(key)];
+      const found = table.get(key);
+      const wanted = expected.get(key);
       equal(found, wanted, `${this.name}: key ${key} has ${found} instead of ${wanted}`);
     }
     return count;

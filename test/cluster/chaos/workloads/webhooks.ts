@@ -16,7 +16,9 @@ import { offsetsTopic, type Process } from "./handler_runs.ts";
 import type { Event } from "./webhooks_service.ts";
 
 const name = "webhooks";
-const [customerCount, partitions, lockMs] = [1000, 3, 6000];
+const customerCount = 1000;
+const partitions = 3;
+const lockMs = 6000;
 /** An outcome is stored within this time, also on a busy machine. */
 const storeMs = 3000;
 

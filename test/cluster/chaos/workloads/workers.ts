@@ -11,7 +11,9 @@ import { waitFor, waitForGrowth } from "../tasks.ts";
 import type { Fixture, Workload } from "../workload.ts";
 
 /** The group has the name of the topic. */
-const [topic, letters, partitions] = ["work", "dlq.work", 3];
+const topic = "work";
+const letters = "dlq.work";
+const partitions = 3;
 
 export async function startWorkers({
   access,
@@ -49,7 +51,8 @@ export async function startWorkers({
     async () => (await admin.groups.describe(topic).catch(() => null))?.members.length === clients,
   );
 
-  const [jobs, crashing] = [new Set<string>(), new Set<string>()];
+  const jobs = new Set<string>();
+  const crashing = new Set<string>();
   const producer = client.producer();
   let isCrashDue = true;
   const stop = tasks.repeat("the producer of work", 200, async () => {

@@ -15,7 +15,8 @@ import { Session } from "../session.ts";
 const alice = { username: "alice", password: "password-of-alice" };
 
 export async function createAlice(session: Session): Promise<void> {
-  const [salt, iterations] = [Buffer.alloc(16, 1), 4096];
+  const salt = Buffer.alloc(16, 1);
+  const iterations = 4096;
   const saltedPassword = pbkdf2Sync(alice.password, salt, iterations, 32, "sha256");
   await session.query("AlterUserScramCredentials", 0, {
     upsertions: [{ name: alice.username, mechanism: 1, iterations, salt, saltedPassword }],

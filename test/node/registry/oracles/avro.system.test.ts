@@ -78,7 +78,8 @@ async function compareWithJava(cases: readonly (readonly [reader: Texts, writer:
   const differences = new Differences();
   for (const [i, [reader, writer]] of cases.entries()) {
     const java: Verdict = JSON.parse(lines[i] ?? "");
-    const [readerSchema, writerSchema] = [sourceOf(reader), sourceOf(writer)];
+    const readerSchema = sourceOf(reader);
+    const writerSchema = sourceOf(writer);
     // A generated class holds the text that Java prints.
     const generated = java.error === undefined ? [source("AVRO", java.text)] : [];
     const error = findReferenceDefect(reader) ?? (await checkRegistration(readerSchema, generated));

@@ -33,7 +33,8 @@ export function decisions(seed: number, side: string, flipsOneIn = 16) {
 export function pairs(count: number, generate: (seed: number, side: string) => string) {
   const found: (readonly [reader: string, writer: string])[] = [];
   for (let seed = 0; found.length < count; seed += 1) {
-    const [reader, writer] = [generate(seed, "reader"), generate(seed, "writer")];
+    const reader = generate(seed, "reader");
+    const writer = generate(seed, "writer");
     if (reader !== writer) found.push([reader, writer]);
   }
   return found;

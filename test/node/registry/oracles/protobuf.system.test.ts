@@ -107,7 +107,8 @@ for (const [tag, count] of [
       await writeFolder(new Map(paths.map((path, i) => [path, pairs[i]?.[side] ?? ""]))),
       import.meta.dir,
     ];
-    const [readers, writers] = [await folderOf(0), await folderOf(1)];
+    const readers = await folderOf(0);
+    const writers = await folderOf(1);
     const differences = new Differences();
     await compareWithProtoc(readers, paths, differences);
 

@@ -58,7 +58,9 @@ function generate(seed: number, side: string): string {
   const pick = <T>(key: string, choices: readonly T[]) => choices[roll(key, choices.length)] as T;
   const maybe = (key: string, oneIn: number, text: string) =>
     roll(`${key}?`, oneIn) === 0 ? text : "";
-  const [isProto2, isProto3, isEdition] = [seed % 4 === 0, seed % 4 === 1, seed % 4 > 1];
+  const isProto2 = seed % 4 === 0;
+  const isProto3 = seed % 4 === 1;
+  const isEdition = seed % 4 > 1;
   const importsOnlyOptions = seed % 8 === 3;
   const { any: _, ...withoutAny } = ruleFields;
   const fields = importsOnlyOptions ? withoutAny : ruleFields;

@@ -11,8 +11,14 @@ const members = Int32Array.from([4, 5, 6]);
 const table = { id: 1, strategy: "per_partition", width: 3, members } as const;
 const placement: Placement = { table, salt: 0, shift: 0, writeQuorum: 2 };
 const owner: EpochRecord = {
-  ...{ epoch: leaderEpoch(3), leader: nodeId(4), leaderIncarnation: 1, state: "open" },
-  ...{ start: offset(0), end: -1, placement, lossPossible: false },
+  epoch: leaderEpoch(3),
+  leader: nodeId(4),
+  leaderIncarnation: 1,
+  state: "open",
+  start: offset(0),
+  end: -1,
+  placement,
+  lossPossible: false,
 };
 const replica = { base: offset(7), count: 1, checksum: 1, batch: new Uint8Array(1) };
 const present: ReadResult = { kind: "present", epoch: leaderEpoch(3), replica };

@@ -77,14 +77,12 @@ export class Metadata {
     this.#observer = observer;
     this.image = new ClusterImage({
       nodeId: 0 as NodeId,
-      ...{
-        clusterId,
-        version: "",
-        bootId: 1,
-        segmentBytes: 1,
-        kafka: new Map([["pyralog.write.quorum.floor", "none"]]),
-        seed: [1, 2, 3, 4],
-      },
+      clusterId,
+      version: "",
+      bootId: 1,
+      segmentBytes: 1,
+      kafka: new Map([["pyralog.write.quorum.floor", "none"]]),
+      seed: [1, 2, 3, 4],
       durability: rules.durability,
       replicationFactor: rules.width,
       writeQuorum: rules.writeQuorum,
@@ -195,7 +193,10 @@ export class Metadata {
   create(slot: Slot, strategy: CopysetStrategy): void {
     const topic = {
       name: `t${slot}`,
-      ...{ partitions: 1, replicationFactor: -1, assignments: [], internal: false },
+      partitions: 1,
+      replicationFactor: -1,
+      assignments: [],
+      internal: false,
       configs: [{ name: "pyralog.copyset.strategy", value: strategy }],
     };
     this.run({ kind: "create-topics", topics: [topic], validateOnly: false });
@@ -206,32 +207,28 @@ export class Metadata {
     this.#bootCounts.set(node, bootCount);
     this.run({
       kind: "register",
-      ...{
-        node,
-        host: "h",
-        port: 1,
-        listeners: [],
-        bootstrapUsers: [],
-        peerHost: "h",
-        peerPort: 1,
-        dataPort: 1,
-        machine: -1,
-        isCoordinatorOnly: false,
-        rack: null,
-      },
-      ...{
-        version: "test",
-        featureLevelMax,
-        fileDefaults: null,
-        failedBoot: isLossy ? Number.MAX_SAFE_INTEGER : 0,
-        lostCache: false,
-        isReplacement: false,
-        diskId: `disk-${node}`,
-        bootId: bootCount,
-        bootCount,
-        logPosition: bootCount,
-        clusterId,
-      },
+      node,
+      host: "h",
+      port: 1,
+      listeners: [],
+      bootstrapUsers: [],
+      peerHost: "h",
+      peerPort: 1,
+      dataPort: 1,
+      machine: -1,
+      isCoordinatorOnly: false,
+      rack: null,
+      version: "test",
+      featureLevelMax,
+      fileDefaults: null,
+      failedBoot: isLossy ? Number.MAX_SAFE_INTEGER : 0,
+      lostCache: false,
+      isReplacement: false,
+      diskId: `disk-${node}`,
+      bootId: bootCount,
+      bootCount,
+      logPosition: bootCount,
+      clusterId,
     });
     const record = this.image.nodeOf(node);
     if (record === undefined) throw new Error("the node is not registered");

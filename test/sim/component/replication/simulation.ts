@@ -144,8 +144,11 @@ export class Simulation implements Environment {
         ? new RandomFaults(seed, this.#rates, count, this.#slots.length)
         : new ScriptedFaults(scripted);
     this.#clients = new Clients({
-      ...{ random, hosts: this.#hosts, slots: this.#slots },
-      ...{ checker: this.#checker, metadata: this.#metadata },
+      random,
+      hosts: this.#hosts,
+      slots: this.#slots,
+      checker: this.#checker,
+      metadata: this.#metadata,
       deliver: (from, to, message) =>
         void this.#clock.schedule(this.#delay(), () => this.#deliver(from, to, message)),
       note: (text) => this.#trace?.(text),

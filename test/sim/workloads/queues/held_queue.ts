@@ -16,7 +16,8 @@ import { fail } from "../../violation.ts";
 import { awaitMetadata } from "../topics.ts";
 import { createOwnTopic, groupConfigsOf, runWorkers, sendJobs } from "./queue.ts";
 
-const [name, groupId] = ["held", "holder"];
+const name = "held";
+const groupId = "holder";
 
 export function heldQueue(scenario: Scenario): void {
   scenario.spawn(groupId, run(scenario));

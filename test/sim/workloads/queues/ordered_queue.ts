@@ -17,7 +17,8 @@ import {
   sendJobs,
 } from "./queue.ts";
 
-const [name, groupId] = ["ordered", "in-order"];
+const name = "ordered";
+const groupId = "in-order";
 
 export function orderedQueue(scenario: Scenario): void {
   scenario.spawn(groupId, run(scenario));

@@ -28,7 +28,9 @@ import {
   sendJobs,
 } from "./queue.ts";
 
-const [name, groupId, deadLetterTopic] = ["tracked", "tracking", "dlq.tracked"];
+const name = "tracked";
+const groupId = "tracking";
+const deadLetterTopic = "dlq.tracked";
 const delayTopic = delayTopicOf(name);
 const target = { groupId, topic: name, key: null };
 /** A node can lack the topic or the configs. */
@@ -43,12 +45,17 @@ function* run(scenario: Scenario): Task {
   const { random } = scenario;
   const topic = new TopicModel(scenario, name, 1);
   const queue = new QueueModel(scenario, topic, {
-    ...{ groupId, attempts: random.pick([2, 3, 5]), deadLetterTopic },
-    ...{ isOrdered: random.chance(250), isDeclared: true },
+    groupId,
+    attempts: random.pick([2, 3, 5]),
+    deadLetterTopic,
+    isOrdered: random.chance(250),
+    isDeclared: true,
   });
   const limits = {
-    ...{ concurrency: random.pick([0, 0, 4]), concurrencyPerKey: random.pick([0, 1, 2]) },
-    ...{ rateLimitMax: random.pick([0, 0, 10]), rateLimitPerMs: 300 },
+    concurrency: random.pick([0, 0, 4]),
+    concurrencyPerKey: random.pick([0, 1, 2]),
+    rateLimitMax: random.pick([0, 0, 10]),
+    rateLimitPerMs: 300,
   };
   const jobs = (queue.jobs = new JobModel(scenario, queue, limits));
   yield* createDeadLetterTopic(scenario, queue);
@@ -255,7 +262,8 @@ class Users {
   }
 
   *#lookUp(client: Client): Task {
-    const [end, sentAt] = [this.#partition.highWatermark, this.#now];
+    const end = this.#partition.highWatermark;
+    const sentAt = this.#now;
     const offsets = Array.from({ length: Math.min(end, 20) }, (_, i) => end - 1 - i);
     const ids = [encoder.encode(`${this.#scenario.random.below(this.#idCount)}`)];
     const node = client.guessLeader(name, 0);
@@ -274,7 +282,8 @@ class Users {
   }
 
   *#trim(client: Client): Task {
-    const [scenario, partition] = [this.#scenario, this.#partition];
+    const scenario = this.#scenario;
+    const partition = this.#partition;
     if (scenario.mayHaveLostData) return;
     this.#isTrimming = true;
     yield* this.#read();

@@ -280,10 +280,13 @@ export class Worker {
       const report = reports.find(({ partition }) => partition === each);
       const scope = report?.scope ?? null;
       const acknowledgementBatches = Array.from(report?.types ?? [], ([{ job }, type]) => ({
-        ...{ firstOffset: job.offset, lastOffset: job.offset, acknowledgeTypes: [type] },
+        firstOffset: job.offset,
+        lastOffset: job.offset,
+        acknowledgeTypes: [type],
         ...(scope !== null &&
           type === putBackType && { acknowledgeTypes: [postponeType], postponeScope: scope }),
-        ...{ failure: failureOf(job), delayMs: report?.delayMs ?? -1 },
+        failure: failureOf(job),
+        delayMs: report?.delayMs ?? -1,
         result: this.#queue.jobs && new TextEncoder().encode(failureOf(job)),
       }));
       return { partitionIndex: each.index, acknowledgementBatches };

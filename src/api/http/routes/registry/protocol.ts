@@ -92,7 +92,8 @@ export const paging = {
 };
 
 export function page<T>(rows: readonly T[], query: { offset?: string; limit?: string }): T[] {
-  const [start, limit] = [Math.max(0, Number(query.offset) || 0), Number(query.limit)];
+  const start = Math.max(0, Number(query.offset) || 0);
+  const limit = Number(query.limit);
   return rows.slice(start, limit > 0 ? start + limit : undefined);
 }
 

@@ -10,7 +10,8 @@ export class FinishedRanges {
 
   /** The runs have the `waiting` records, which are ascending, as finished. */
   constructor({ startOffset, runs }: DeliveryState, waiting: readonly { offset: number }[]) {
-    let [from, index] = [startOffset, 0];
+    let from = startOffset;
+    let index = 0;
     for (const { length, state } of runs) {
       const to = from + length;
       for (; state === RecordState.finished && (waiting[index]?.offset ?? to) < to; index += 1) {

@@ -4,7 +4,8 @@ import { KeyCursor } from "./key_cursor.ts";
 
 test("key cache: a sweep spends no room on a key that is read to its end", () => {
   const cache = new KeyCache();
-  const [read, unread] = [new KeyCursor(1, 0), new KeyCursor(2, 1)];
+  const read = new KeyCursor(1, 0);
+  const unread = new KeyCursor(2, 1);
   cache.skipTo(read, 1);
   // This is enough for one record.
   cache.bytesMax = 300;

@@ -43,7 +43,8 @@ export class KeyHandover {
     if (this.isReading) return null;
     const stored = this.#state.toStored();
     // An operator's reject or a trim finishes jobs, and a queue that is briefly untracked again scans on.
-    const [before, now] = [this.#stored?.ordered, stored.ordered];
+    const before = this.#stored?.ordered;
+    const now = stored.ordered;
     if (before?.unfinished !== now?.unfinished || before?.scanOffset !== now?.scanOffset)
       [this.#stored, this.#runs, this.#offset] = [stored, [], stored.startOffset];
     const end = Math.max(coveredEnd(stored), coveredEnd({ ...stored, ordered: null }));

@@ -16,8 +16,13 @@ import { keyOfBackoff } from "./stored_keys.ts";
 
 const { accept, release, reject, renew } = AcknowledgeType;
 const rules: DeliveryRules = {
-  ...{ lockMs: 100, deliveryLimit: 4, locksMax: 4 },
-  ...{ backoffMs: 30, backoffMsMax: 30, deadLetterTopic: "", isDeclared: true },
+  lockMs: 100,
+  deliveryLimit: 4,
+  locksMax: 4,
+  backoffMs: 30,
+  backoffMsMax: 30,
+  deadLetterTopic: "",
+  isDeclared: true,
 };
 const bytes = new Uint8Array(10);
 const empty = { startOffset: 0, runs: [], deadCount: 0, deletedCount: 0 };
@@ -36,7 +41,9 @@ class Model {
     const to = Math.min(this.end, from + length);
     const records = [...this.log].filter(([offset]) => from <= offset && offset < to);
     return {
-      ...{ from, to, size: bytes.length },
+      from,
+      to,
+      size: bytes.length,
       get offset() {
         return records[0]?.[0] ?? to;
       },
@@ -87,15 +94,19 @@ const kinds = [
   ...(["fail", "advance", "reload", "evict", "unlock", "trim", "compact"] as const),
 ];
 const steps = fc.array(fc.tuple(fc.constantFrom(...kinds), fc.nat(1000)), {
-  ...{ minLength: 50, maxLength: 250 },
+  minLength: 50,
+  maxLength: 250,
 });
 
 test("key selector: each key's records finish in order, whatever is cached, stored or deleted", async () => {
   const property = fc.property(steps, fc.boolean(), (history, isLossy) => {
     const model = new Model();
     /** By key: the lock that the worker holds, and the last offset that was delivered. */
-    const [held, last] = [new Map<number, LockedRecord>(), new Map<number, number>()];
-    const [keys, accepted, delivered] = [[] as number[], new Set<number>(), new Set<number>()];
+    const held = new Map<number, LockedRecord>();
+    const last = new Map<number, number>();
+    const keys = [] as number[];
+    const accepted = new Set<number>();
+    const delivered = new Set<number>();
     const keyAt = (offset: number) => ((keys[offset] ?? 0) < 0 ? -1 - offset : (keys[offset] ?? 0));
     const fetch = (n: number): LockedRecord[] => {
       const locks = model.fetch(1 + (n % 3), 1 + (n % 7), [0, 800, Infinity][n % 5] ?? 3000);

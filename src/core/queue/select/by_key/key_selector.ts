@@ -128,7 +128,8 @@ export class KeySelector extends Selector {
   toStored(): DeliveryState {
     assert(this.#keys.size === this.#active.size + this.backoffs.size, "each key is stored once");
     let startOffset = Math.min(this.scanOffset, this.backoffs.firstOffset);
-    let [unfinished, retried] = [this.#waitingCount, this.backoffs.size];
+    let unfinished = this.#waitingCount;
+    let retried = this.backoffs.size;
     for (const { offset, count, attempt } of this.#active) {
       startOffset = Math.min(startOffset, offset);
       unfinished += count;
@@ -136,7 +137,10 @@ export class KeySelector extends Selector {
     }
     this.#savedScanOffset = this.scanOffset;
     const ordered = {
-      ...{ scanOffset: this.scanOffset, unfinished, retried, archiving: this.archivingCount },
+      scanOffset: this.scanOffset,
+      unfinished,
+      retried,
+      archiving: this.archivingCount,
       ...packKeys(this.#active, startOffset),
     };
     const counts = { deadCount: this.#dead.count, deletedCount: this.deletedCount };

@@ -78,7 +78,9 @@ export class KeySupplier implements Supplier {
   }
 
   handOver(): DeliveryState | null {
-    const [supplies, partition, state] = [this.#supplies, this.#partition, this.#state];
+    const supplies = this.#supplies;
+    const partition = this.#partition;
+    const state = this.#state;
     if (!partition.rules.isTracked || state.inFlightCount + state.archivingCount > 0) return null;
     state.trim(
       supplies.host.partitions.logStartOf(partition.slot),
@@ -108,7 +110,8 @@ export class KeySupplier implements Supplier {
 
   readonly #lock = (delivery: Delivery, bytesMax: number): Locked | null => {
     const { host } = this.#supplies;
-    const [state, partition] = [this.#state, this.#partition];
+    const state = this.#state;
+    const partition = this.#partition;
     const locked = state.acquire(delivery, bytesMax, partition.rules, host.now);
     if (locked.length === 0) return null;
     const send = (): boolean => state.send(locked, partition.rules, host.now);

@@ -14,10 +14,15 @@ export function backoffKeyOf({ digest, offset, last, count, wasTrimmed }: KeyCur
 
 export function keyOfBackoff(entry: Backoff): KeyCursor {
   const { offset, key: fields } = entry;
-  const [digest, span, marks] = [elementAt(fields, 0), elementAt(fields, 1), elementAt(fields, 2)];
+  const digest = elementAt(fields, 0);
+  const span = elementAt(fields, 1);
+  const marks = elementAt(fields, 2);
   return Object.assign(new KeyCursor(digest > 0 ? digest - 1 : digestOfOffset(offset), offset), {
-    ...{ last: offset + span, count: Math.floor(marks / 2), wasTrimmed: marks % 2 === 1 },
-    ...{ attempt: attemptOf(entry), wasAcquired: true },
+    last: offset + span,
+    count: Math.floor(marks / 2),
+    wasTrimmed: marks % 2 === 1,
+    attempt: attemptOf(entry),
+    wasAcquired: true,
   });
 }
 

@@ -35,10 +35,12 @@ export function acquireRead(
   if (state.rangeCount > shareLocksMax && state.nextOffset(rules, now) < from) return null;
   const view = viewOf(records);
   const ranges: AcquiredRange[] = [];
-  let [start, end] = [Infinity, 0];
+  let start = Infinity;
+  let end = 0;
   const pending = abortedByProducer(aborted);
   // Compaction leaves gaps between batches. A run without records is skipped in one change.
-  let [skipFrom, skipTo]: [number, number] = [from, from];
+  let skipFrom: number = from;
+  let skipTo: number = from;
   let hasRoom = true;
   for (
     let at = 0;

@@ -201,7 +201,8 @@ test("offset selector: agrees with a model that keeps one state per offset", asy
       until: 0,
     }));
     type Entry = (typeof model)[number];
-    let [now, dead] = [0, 0];
+    let now = 0;
+    let dead = 0;
     const set = (each: Entry, next: number) => Object.assign(each, { state: next, holder: "" });
     const giveUp = (each: Entry, next: number) => {
       if (!hasTopic) dead += 1;

@@ -250,7 +250,8 @@ export class OffsetSelector extends Selector {
     let count = 0;
     for (const range of this.#overlapping(from, to)) {
       if (range.attempt.kind !== "available") continue;
-      const [first, end] = [Math.max(from, range.from), Math.min(to, range.to)];
+      const first = Math.max(from, range.from);
+      const end = Math.min(to, range.to);
       this.#set(first, end, finished);
       count += countUsed(this.gaps(), first, end);
       this.isDirty ||= first < end;
@@ -298,7 +299,8 @@ export class OffsetSelector extends Selector {
       for (let first = 0, next = 1; first < types.length; first = next, next += 1) {
         while (types[next] === types[first]) next += 1;
         const to = next === types.length ? lastOffset + 1 : firstOffset + next;
-        const [type, before] = [elementAt(types, first), this.inFlightCount];
+        const type = elementAt(types, first);
+        const before = this.inFlightCount;
         this.#apply(firstOffset + first, to, this.eventOf(type, acknowledgment), rules, now);
         if (type === AcknowledgeType.gap && this.isCompacted)
           this.deletedCount += before - this.inFlightCount;
@@ -366,7 +368,8 @@ export class OffsetSelector extends Selector {
   #apply(from: number, to: number, event: Event, rules: DeliveryRules, now: number): void {
     for (const range of this.#overlapping(from, to)) {
       if (range.attempt.kind === "finished") continue;
-      const [first, end] = [Math.max(from, range.from), Math.min(to, range.to)];
+      const first = Math.max(from, range.from);
+      const end = Math.min(to, range.to);
       const next = transition(range.attempt, event, rules, now);
       // A lock is stored as the state before it.
       const isAsStored =

@@ -14,7 +14,9 @@ import { withoutUnacquired } from "./trimmed_batches.ts";
 
 function batchAt(baseOffset: number, count: number, valueBytes = 100): Uint8Array {
   const records = Array.from({ length: count }, (_, i) => ({
-    ...{ key: Buffer.from(`${i}`), value: new Uint8Array(valueBytes), timestamp: 1000 + i },
+    key: Buffer.from(`${i}`),
+    value: new Uint8Array(valueBytes),
+    timestamp: 1000 + i,
     headers: [{ key: "h", value: null }],
   }));
   return buildBatch(records, { baseOffset });

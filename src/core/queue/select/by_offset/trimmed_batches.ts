@@ -45,7 +45,8 @@ export function withoutUnacquired(
   const share = acquiredCount / (batchEndOffset(view, lastAt) - batchBaseOffset(view, 0));
   if (share > keptFractionMax || share * records.byteLength > keptBytesMax) return records;
   const kept: Uint8Array[] = [];
-  let [index, walkedCount] = [0, 0];
+  let index = 0;
+  let walkedCount = 0;
   for (const batch of batches) {
     const header = viewOf(batch);
     while (elementAt(ranges, index).lastOffset < batchBaseOffset(header, 0)) index += 1;
@@ -68,7 +69,8 @@ export function trimBatch(
   const cursor = new RecordCursor(batch, section, { skipsHeaders: true });
   const base = batchBaseOffset(viewOf(batch), 0);
   const parts: Uint8Array[] = [];
-  let [index, keptBytes] = [firstIndex, 0];
+  let index = firstIndex;
+  let keptBytes = 0;
   for (let start = 0; index < ranges.length && cursor.next(); start = cursor.end) {
     const offset = base + cursor.offsetDelta;
     while (index < ranges.length && elementAt(ranges, index).lastOffset < offset) index += 1;

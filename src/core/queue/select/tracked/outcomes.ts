@@ -34,7 +34,9 @@ interface Ring {
 }
 
 /** A page has its ring and its sequence number, and then its outcomes. */
-const [ringAt, sequenceAt, firstAt] = [pageHeaderBytes, pageHeaderBytes + 1, pageHeaderBytes + 9];
+const ringAt = pageHeaderBytes;
+const sequenceAt = pageHeaderBytes + 1;
+const firstAt = pageHeaderBytes + 9;
 /** An outcome has these fields, and then `size` bytes of its result or error. */
 const Field = {
   offset: 0,
@@ -50,7 +52,9 @@ const fieldsBytes = 32;
 const flag = 128;
 
 const pageBytes = 4096;
-const [mainRing, deadRing, duplicateRing] = [0, 1, 2];
+const mainRing = 0;
+const deadRing = 1;
+const duplicateRing = 2;
 const ringBytes = [8 * 1024 * 1024, 1024 * 1024, 1024 * 1024];
 /** A ring may have this size even if memory is short. */
 const ringBytesMin = 64 * 1024;
@@ -180,7 +184,8 @@ export class Outcomes {
   ofOffsets(offsets: readonly number[]): Map<number, JobView> {
     const found = new Map<number, JobView>();
     const missing = new Set(offsets);
-    const [min, max] = [Math.min(...missing), Math.max(...missing)];
+    const min = Math.min(...missing);
+    const max = Math.max(...missing);
     for (const { pages } of this.#rings)
       for (let index = pages.length - 1; index >= 0 && missing.size > 0; index -= 1) {
         const page = elementAt(pages, index);
@@ -220,7 +225,8 @@ export class Outcomes {
   /** Adds an outcome to `found`, unless it has expired. */
   #collect(found: Map<number, JobView>, key: number, { view, bytes }: Page, at: number): void {
     const finishedAt = view.getFloat64(at + Field.time);
-    const [state, attempt] = [view.getUint8(at + Field.state), view.getUint8(at + Field.attempt)];
+    const state = view.getUint8(at + Field.state);
+    const attempt = view.getUint8(at + Field.attempt);
     if (state === JobState.unknown || finishedAt + keptMs <= this.#wall()) return;
     const value = bytes.subarray(at + fieldsBytes, after(view, at));
     found.set(key, {
@@ -243,7 +249,8 @@ export class Outcomes {
 
   #note(page: Page, at: number): void {
     const { view } = page;
-    const [offset, id] = [view.getFloat64(at), view.getFloat64(at + Field.id)];
+    const offset = view.getFloat64(at);
+    const id = view.getFloat64(at + Field.id);
     page.offsetMin = Math.min(page.offsetMin, offset);
     page.offsetMax = Math.max(page.offsetMax, offset);
     page.finishedAt = view.getFloat64(at + Field.time);
@@ -264,8 +271,13 @@ export class Outcomes {
 
   #addPage(id: number, bytes: Uint8Array, length: number): Page {
     const page: Page = {
-      ...{ id, bytes, view: viewOf(bytes), length },
-      ...{ offsetMin: Infinity, offsetMax: -Infinity, finishedAt: 0 },
+      id,
+      bytes,
+      view: viewOf(bytes),
+      length,
+      offsetMin: Infinity,
+      offsetMax: -Infinity,
+      finishedAt: 0,
       encode: () => bytes.slice(0, page.length),
     };
     const ring = elementAt(this.#rings, page.view.getUint8(ringAt));

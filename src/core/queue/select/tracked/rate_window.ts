@@ -39,7 +39,8 @@ export class RateWindow {
       const view = viewOf(bytes);
       const savedAt = now - Math.max(0, time - view.getFloat64(pageHeaderBytes));
       for (let at = pageHeaderBytes + 8; at < bytes.length; at += 12) {
-        const [lastAt, count] = [savedAt - view.getFloat64(at), view.getUint32(at + 8)];
+        const lastAt = savedAt - view.getFloat64(at);
+        const count = view.getUint32(at + 8);
         this.#buckets.push({ firstAt: -Infinity, lastAt, count });
         this.#sentCount += count;
       }

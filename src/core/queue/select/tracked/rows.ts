@@ -27,7 +27,8 @@ export class RowIndex {
 
   /** `capacity` is a power of two. */
   grow(capacity: number): void {
-    const [buckets, next] = [this.#buckets, this.#next];
+    const buckets = this.#buckets;
+    const next = this.#next;
     [this.#buckets, this.#next] = [new Int32Array(capacity), new Int32Array(capacity)];
     for (let i = 0; i < buckets.length; i += 1)
       for (let row = i32At(buckets, i) - 1; row !== none; row = i32At(next, row) - 1) this.add(row);

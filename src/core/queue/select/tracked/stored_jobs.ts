@@ -53,7 +53,8 @@ export function summarize(jobs: readonly ActiveJob[], others: Others, scanOffset
   );
   const holders = new Map<string, number>();
   const numbers: number[] = [];
-  let [retried, archiving] = [others.retriedCount, 0];
+  let retried = others.retriedCount;
+  let archiving = 0;
   for (const { offset, options, attempt } of jobs) {
     const wasAbandoned = "wasAbandoned" in attempt && attempt.wasAbandoned;
     const marks = 16 * attempt.count + 8 * Number(wasAbandoned) + storedStateOf(attempt);

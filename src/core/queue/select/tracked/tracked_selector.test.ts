@@ -21,9 +21,19 @@ import { type LockedJob, type TrackedRules, TrackedSelector } from "./tracked_se
 
 const { accept, release, reject } = AcknowledgeType;
 const defaults: TrackedRules = {
-  ...{ lockMs: 100, deliveryLimit: 25, locksMax: 2000, backoffMs: 10, backoffMsMax: 10 },
-  ...{ deadLetterTopic: "", isDeclared: true, isOrdered: false, isFair: false },
-  ...{ concurrency: 0, concurrencyPerKey: 0, rateLimitMax: 0, rateLimitPerMs: 1000 },
+  lockMs: 100,
+  deliveryLimit: 25,
+  locksMax: 2000,
+  backoffMs: 10,
+  backoffMsMax: 10,
+  deadLetterTopic: "",
+  isDeclared: true,
+  isOrdered: false,
+  isFair: false,
+  concurrency: 0,
+  concurrencyPerKey: 0,
+  rateLimitMax: 0,
+  rateLimitPerMs: 1000,
 };
 /** A check visits all jobs, and some tests scan after each of thousands. */
 const checkedJobsMax = 500;
@@ -96,7 +106,11 @@ class Queue {
   #pageFrom(from: number): KeyPage {
     const { log } = this;
     const page = {
-      ...{ from, to: log.length, offset: from - 1, digest: -1, size: 1 },
+      from,
+      to: log.length,
+      offset: from - 1,
+      digest: -1,
+      size: 1,
       headers: () => headersOf(log[page.offset] ?? {}),
       copy: () => ({ offset: page.offset, baseOffset: 0, header: bytes, bytes, isWhole: false }),
       next(): void {
@@ -187,7 +201,8 @@ test.each([1, 2, 3, 4, 5, 6])(
         model.set(queue.log.push(sent) - 1, { ...sent, phase: "waiting", dueAt: 0 });
         queue.scan();
       } else if (choice < 55) {
-        const [expected, [taken]] = [best(), queue.take()];
+        const expected = best();
+        const [taken] = queue.take();
         expect(taken === undefined ? expected.length === 0 : expected.includes(taken)).toBe(true);
         Object.assign(model.get(taken ?? -1) ?? {}, { phase: "running" });
       } else if (choice < 92 && job?.phase === "running") {

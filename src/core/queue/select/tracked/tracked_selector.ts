@@ -219,7 +219,9 @@ export class TrackedSelector extends Selector implements TrackedJobs {
     this.#savedScanOffset = this.scanOffset;
     return {
       ...summarize([...this.#places.active.values()], others, this.scanOffset),
-      ...{ runs: [], deadCount: this.#deadCount, deletedCount: this.deletedCount },
+      runs: [],
+      deadCount: this.#deadCount,
+      deletedCount: this.deletedCount,
       tracked: this.#tracking,
     };
   }
@@ -257,7 +259,8 @@ export class TrackedSelector extends Selector implements TrackedJobs {
 
   /** Takes the records of a page from `readOffset` on, as far as the table has room. */
   scan(page: KeyPage, rules: DeliveryRules): void {
-    const [from, scanned] = [this.readOffset, this.scanOffset];
+    const from = this.readOffset;
+    const scanned = this.scanOffset;
     assert(page.from <= from, "a scan leaves no gap");
     let keptCount = 0;
     let expected = this.#places.waiting.next(from);
@@ -342,7 +345,8 @@ export class TrackedSelector extends Selector implements TrackedJobs {
     ) {
       if (cache.get(page.offset) !== undefined || !this.#isQueued(table.find(page.offset)))
         continue;
-      const [used, bytes] = [keyBytes.get(page.digest) ?? 0, JobCache.bytesOf(page.size)];
+      const used = keyBytes.get(page.digest) ?? 0;
+      const bytes = JobCache.bytesOf(page.size);
       if (used > keyBytesMax || (keyBytes.size > 0 && bytes > room)) continue;
       keyBytes.set(page.digest, used + bytes);
       room -= bytes;

@@ -117,7 +117,8 @@ export class TrackedSupplier implements Supplier {
 
   readonly #lock = (delivery: Delivery, bytesMax: number): Locked | null => {
     const { host } = this.#supplies;
-    const [state, partition] = [this.#state, this.#partition];
+    const state = this.#state;
+    const partition = this.#partition;
     const locked = state.acquire(delivery, bytesMax, partition.rules, host.now);
     if (locked.length === 0) return null;
     const send = (): boolean => {
