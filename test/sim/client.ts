@@ -35,7 +35,7 @@ type Request<Name extends ApiName> = Draft<RequestOf<(typeof apis)[Name]>>;
 /** Null if the connection failed, in which case the request may or may not have taken effect. */
 type Response<Name extends ApiName> = ResponseOf<(typeof apis)[Name]> | null;
 
-export const clientAddress = 0;
+const clientAddress = 0;
 
 const retriableErrors: ReadonlySet<number> = new Set([
   ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
