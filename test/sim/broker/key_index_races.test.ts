@@ -91,7 +91,7 @@ test("key index: a run that too few replicas store is deleted once retention has
   for (const { machine } of table.followers) machine.drive.chunks.isFull = true;
   fill(cluster, 10);
   const errorOf = () => partitionsOf(cluster).keyIndexes.describe(slot)?.error;
-  for (let i = 0; i < 120 && errorOf() === null; i += 1) cluster.tick(100, 20);
+  for (let i = 0; i < 120 && errorOf() === null; i += 1) cluster.tick(100, 100);
   expect(errorOf()).toContain("too few replicas");
   expect(runFilesOf(leader)).not.toEqual([]);
   expire(leader, slot, 10);
