@@ -20,6 +20,7 @@ export interface LinkedOptions extends Partial<Pick<ClusterOptions, "latency" | 
   readonly nodes: number;
   readonly strategy: Settings["copysetStrategy"];
   readonly linkOf: (from: number, to: number) => Link;
+  readonly portions?: NonNullable<Settings["portions"]>;
 }
 
 /** A wait that takes longer counts as stuck. */
@@ -29,11 +30,12 @@ export class LinkedCluster extends Cluster {
   readonly #connections = new Map<string, Map<DataThread, Connection>>();
 
   /** Returns once every node is ready. With `per_record_coordinator`, the last node stores nothing. */
-  constructor(random: SimRandom, { nodes, strategy, linkOf, ...options }: LinkedOptions) {
+  constructor(random: SimRandom, { nodes, strategy, linkOf, portions, ...options }: LinkedOptions) {
     super(nodes, random, {
       ...options,
       settings: {
         copysetStrategy: strategy,
+        ...(portions !== undefined && { portions }),
         kafka: new Map([
           ["auto.leader.rebalance.enable", "false"],
           ["group.initial.rebalance.delay.ms", "0"],

@@ -1,8 +1,11 @@
 // The links simulator, and what a slow link must not hide or break.
 
 import { expect, setDefaultTimeout, test } from "bun:test";
+import { elementAt } from "../../src/base/arrays.ts";
 import { copysetStrategies } from "../../src/contracts/log/copyset.ts";
+import { keyIndexConfig } from "../../src/contracts/operations/keys.ts";
 import { controlLimits } from "../../src/core/node/node.ts";
+import { portionSizes } from "../../src/limits/portions.ts";
 import { checkFalseFailures } from "./checkers/false_failures.ts";
 import { LinkedCluster, type LinkedOptions } from "./linked_cluster.ts";
 import { simulate } from "./links.ts";
@@ -88,6 +91,22 @@ test("links: a replica on a slow link stays in the ISR for 30 s, and delays no p
   expect(cluster.clock.now - startMs).toBeWithin(30_000, 32_000);
   cluster.runFor(100);
   expect(logs).toContainEqual(expect.objectContaining({ reason: expect.stringContaining("30 s") }));
+});
+
+test("[system] links: a run that distant replicas cannot store times out, although the links are busy", () => {
+  const portions = { sizes: { ...portionSizes, offsetsPerRun: 10 } };
+  const { cluster, leader } = start(uniformLinks({ delayMs: 75 }), { portions });
+  const configs = [{ name: keyIndexConfig, configOperation: 0, value: "true" }];
+  const resources = [{ resourceType: 2, resourceName: "t", configs }];
+  cluster.call(leader, "IncrementalAlterConfigs", 1, { resources });
+  for (const node of cluster.nodes) node.drive.chunks.isFull = node !== leader;
+  const { keyIndexes } = leader.process?.data.node.broker.partitions ?? fail("no leader");
+  const errorOf = () => keyIndexes.describe(elementAt(cluster.slotsOf("t"), 0))?.error ?? null;
+  for (let i = 0; i < 130 && errorOf() === null; i += 1) {
+    cluster.write("writer", "t", 0, 10);
+    cluster.runFor(100);
+  }
+  expect(errorOf()).toContain("too few replicas");
 });
 
 /** Commits about 200 KB of metadata. */

@@ -38,6 +38,11 @@ export class ChunkOffers<File extends PlacedFile> {
   readonly #changed = new Signal();
   /** When a replica last requested or acknowledged data. */
   #progressAt = 0;
+  /**
+   * The longest that one offer has been in transit since then. Every offer takes a round trip, so a sum
+   * would grow as fast as the time, and the step would never time out.
+   */
+  #delayMs = 0;
 
   constructor(host: OfferHost, slot: Slot) {
     this.#host = host;
@@ -56,7 +61,7 @@ export class ChunkOffers<File extends PlacedFile> {
     const sequences = previous?.incarnation === incarnation ? previous.sequences : [];
     if (sequences.includes(chunk.sequence)) return;
     this.#acks.set(node, { node, incarnation, sequences: [...sequences, chunk.sequence] });
-    this.#progressAt = this.#host.env.now;
+    this.#recordProgress();
     this.#offeredAt.delete(node);
     this.#waits.delete(node);
     this.#stalled.delete(node);
@@ -68,7 +73,7 @@ export class ChunkOffers<File extends PlacedFile> {
     const key = `${node}/${chunk.sequence}`;
     if (query.kind !== "file" || query.from <= (this.#pulledTo.get(key) ?? -1)) return;
     this.#pulledTo.set(key, query.from);
-    this.#progressAt = this.#host.env.now;
+    this.#recordProgress();
   }
 
   /**
@@ -78,7 +83,7 @@ export class ChunkOffers<File extends PlacedFile> {
   *replicate(): Steps<readonly ChunkAck[] | string> {
     const { env, peers, limits } = this.#host;
     const slot = this.#slot;
-    this.#progressAt = env.now;
+    this.#recordProgress();
     for (;;) {
       const epochs = env.image.epochsOf(slot);
       const chunks = this.chunks.filter(({ end }) => end > env.image.logStartOf(slot));
@@ -86,8 +91,9 @@ export class ChunkOffers<File extends PlacedFile> {
       for (const chunk of chunks.toReversed())
         for (const node of replicasOf(epochs, chunk))
           if (isOnline(env, node) && !this.#isStored(node, chunk)) nextOffers.set(node, chunk);
-      const delayMs = Math.max(0, ...nextOffers.keys().map((node) => this.#delayMsOf(node)));
-      const idleMs = env.now - this.#progressAt - delayMs;
+      for (const node of nextOffers.keys())
+        this.#delayMs = Math.max(this.#delayMs, this.#waits.get(node)?.delayMs() ?? 0);
+      const idleMs = env.now - this.#progressAt - this.#delayMs;
       const isOver = nextOffers.size === 0 || idleMs >= limits.replicaTimeoutMs;
       if (isOver) for (const node of nextOffers.keys()) this.#stalled.add(node);
       const isAwaited = (node: NodeId): boolean =>
@@ -100,7 +106,6 @@ export class ChunkOffers<File extends PlacedFile> {
       for (const [node, chunk] of nextOffers) {
         if (env.now - (this.#offeredAt.get(node) ?? -Infinity) < retryIntervalMs) continue;
         if (!isIdleFor(this.#waits.get(node), retryIntervalMs)) continue;
-        this.#progressAt = Math.min(env.now, this.#progressAt + this.#delayMsOf(node));
         this.#offeredAt.set(node, env.now);
         peers.send(node, { kind: "chunk-offer", slot, chunk, bytes: chunk.bytes });
         this.#waits.set(node, peers.watch(node));
@@ -109,8 +114,9 @@ export class ChunkOffers<File extends PlacedFile> {
     }
   }
 
-  #delayMsOf(node: NodeId): number {
-    return this.#waits.get(node)?.delayMs() ?? 0;
+  #recordProgress(): void {
+    this.#progressAt = this.#host.env.now;
+    this.#delayMs = 0;
   }
 
   #takeAcks(): readonly ChunkAck[] {
