@@ -15,7 +15,8 @@ test("search: searches wait for memory, and leave room for the search of another
     };
     const options = { filter: {}, formats: {}, isolation: undefined, order: "any", limit: 1 };
     const ranges = [{ partition: 0, start: 0, end: 1 }];
-    const search = new Search(session as never, {} as never, ranges, options as never);
+    const topic = { offsetGapsOf: () => [], truncations: [] };
+    const search = new Search(session as never, topic as never, ranges, options as never);
     return search.run(0, new AbortController().signal).then(
       () => "ok",
       (error) => String(error),

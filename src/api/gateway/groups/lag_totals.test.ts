@@ -9,7 +9,7 @@ function responseOf(node: number, api: string): unknown {
   const topics = nodes.map((each) => ({
     name: `t${each}`,
     partitionCount: 1,
-    partitions: [{ partition: 0, end: 10 }],
+    partitions: [{ partition: 0, end: 10, gaps: [] }],
     problems: [],
   }));
   const committed = [
