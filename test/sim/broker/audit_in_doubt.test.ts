@@ -38,7 +38,7 @@ test.each([
 test.each([
   ["OffsetCommit", 9, (node: ScriptedNode) => commitRequest(node, 9, 7)],
   ["DeleteGroups", 2, () => ({ groupsNames: ["g"] })],
-  ["DeleteTopics", 5, () => ({ topicNames: ["t"], topics: [], timeoutMs: 1000 })],
+  ["DeleteTopics", 5, () => ({ topicNames: ["t"], topics: [], timeoutMs: 1000, force: false })],
 ] as const)("audit: %s is pending when the node stops", (api, version, requestOf) => {
   const node = startCoordinator({ "offsets.topic.num.partitions": "1" });
   commit(node, 9, 1);

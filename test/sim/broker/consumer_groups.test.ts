@@ -82,7 +82,12 @@ test("consumer groups: a regex follows created and deleted topics, over several 
   expect(settle()).toEqual([idOf(node, "t")]);
   create(node, [{ name: "t2" }, { name: "t2x" }]);
   expect(settle()).toEqual([idOf(node, "t"), idOf(node, "t2")].sort());
-  roundTrip(node, "DeleteTopics", 5, { topics: [], topicNames: ["t"], timeoutMs: 1000 });
+  roundTrip(node, "DeleteTopics", 5, {
+    topics: [],
+    topicNames: ["t"],
+    timeoutMs: 1000,
+    force: false,
+  });
   expect(heartbeat(node, "a").assignment?.topicPartitions).toEqual([
     { topicId: idOf(node, "t2"), partitions: [0] },
   ]);
