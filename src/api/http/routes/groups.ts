@@ -361,6 +361,13 @@ async function preview(session: Session, group: string, topic?: string) {
   return effect === null ? {} : { jobs: effect };
 }
 
+/** Looks each topic up once, however many partitions it has. */
+function gapsIn(session: Session): ResetHost["gapsOf"] {
+  const topics = new Map<string, ReturnType<Session["topic"]>>();
+  return ({ topic, partition }) =>
+    topics.getOrInsertComputed(topic, (name) => session.topic(name)).offsetGapsOf(partition);
+}
+
 function resetHost(session: Session): ResetHost {
   return {
     atCoordinator: (group, use) => session.atCoordinator(group, use),
@@ -371,7 +378,7 @@ function resetHost(session: Session): ResetHost {
       session.retain(length * gatewayElementBytes);
       return length;
     },
-    gapsOf: ({ topic, partition }) => session.topic(topic).offsetGapsOf(partition),
+    gapsOf: gapsIn(session),
     offsetsAt(name, partitions, timestamp) {
       const topic = session.topic(name);
       for (const partition of partitions) partitionOf(topic, partition);
@@ -533,11 +540,12 @@ export function groupRoutes(gateway: Gateway) {
           ...query,
         });
         session.retain(offsets.length * lagPartitionBytes);
+        const gapsOf = gapsIn(session);
         const items = offsets.map(({ offset, ...rest }) => ({
           ...rest,
           before: rest.before ?? none,
           committed: offset,
-          lag: countUsed(session.topic(rest.topic).offsetGapsOf(rest.partition), offset, rest.end),
+          lag: countUsed(gapsOf(rest), offset, rest.end),
         }));
         const lag = items.reduce((sum, each) => sum + each.lag, 0);
         const result: Static<typeof groupReset> = { group, lag, items, ...outcome };
