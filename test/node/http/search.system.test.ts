@@ -316,7 +316,7 @@ test("[system] search: 1,000 partitions are each read once", async () => {
   const bytes = (await metric("search_bytes_total")) - before;
   expect(bytes).toBeWithin(stored, 1.05 * stored);
   expect((await search({ order: "newest", limit: 2000 }, "wide")).ids).toEqual(range(0, 5000));
-  const { ids, scanned } = await search({ key: "k4321" }, "wide");
+  const { ids, scanned } = await search({ key: "k4321", partitioner: "murmur2" }, "wide");
   expect([ids, scanned < 30]).toEqual([[4321], true]);
 });
 

@@ -222,7 +222,8 @@ test("admin: one limit covers the assignments of all members of a group", async 
   memberAssignment.writeInt32BE(60_000, 9);
   const members = new Array(3).fill({ clientHost: "", memberAssignment });
   const groups = [{ errorCode: 0, protocolType: "consumer", members }];
-  const group = await describeGroup({ call: () => Promise.resolve({ groups }) } as never, "g");
+  const endpoint = { call: () => Promise.resolve({ groups }), newestVersion: () => -1 };
+  const group = await describeGroup(endpoint as never, "g");
   expect(group.members.map(({ assigned }) => assigned.length)).toEqual([60_000, 0, 0]);
 });
 

@@ -152,8 +152,11 @@ test("http: a lag report reserves its partitions and its text, and is built in s
   const text = await (await handle("/v1/groups/lagging/lag")).text();
   expect(JSON.parse(text).items[999]).toMatchObject({ topic, partition: 999, lag: 0 });
   expect(JSON.stringify(JSON.parse(text))).toBe(text);
-  const reserved = reserve.mock.calls.reduce((sum, [bytes]) => sum + bytes, 0);
-  expect((reserved - 1000 * lagPartitionBytes) / text.length).toBeWithin(0.8, 1.2);
+  // The responses of the nodes come first, then the partitions, and then the text.
+  const amounts = reserve.mock.calls.map(([bytes]) => bytes);
+  expect(amounts).toContain(1000 * lagPartitionBytes);
+  const forText = amounts.slice(amounts.indexOf(1000 * lagPartitionBytes) + 1);
+  expect(forText.reduce((sum, bytes) => sum + bytes, 0) / text.length).toBeWithin(0.9, 1.1);
   // One for each rule, for the other passes, and for each part of the text.
   expect(nextSlice.mock.calls.length).toBeGreaterThanOrEqual(lagFindingCodes.length + 10);
 });

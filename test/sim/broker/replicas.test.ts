@@ -226,6 +226,7 @@ describe("replicas", () => {
     roundTrip(node, "DeleteTopics", 6, {
       topics: [{ name: "t", topicId: noTopicId }],
       timeoutMs: 1000,
+      force: false,
     });
     expect(unregister(3)).toBe(0);
     expect(node.node.broker.image.nodeOf(nodeId(3))).toBeUndefined();

@@ -119,8 +119,8 @@ describe("create and delete topics", () => {
       const node = withTopics();
       const request =
         version >= 6
-          ? { topics: byName("t", "none"), topicNames: [], timeoutMs: 1 }
-          : { topics: [], topicNames: ["t", "none"], timeoutMs: 1 };
+          ? { topics: byName("t", "none"), topicNames: [], timeoutMs: 1, force: false }
+          : { topics: [], topicNames: ["t", "none"], timeoutMs: 1, force: false };
       const { responses } = roundTrip<DeleteTopicsResponse>(node, "DeleteTopics", version, request);
       expect(responses.map((each) => [each.name, each.errorCode])).toEqual([
         ["t", 0],
@@ -144,6 +144,7 @@ describe("create and delete topics", () => {
       topics,
       topicNames: [],
       timeoutMs: 1,
+      force: false,
     });
     const { INVALID_REQUEST, UNKNOWN_TOPIC_ID } = ErrorCode;
     expect(responses.map((each) => each.errorCode)).toEqual([
