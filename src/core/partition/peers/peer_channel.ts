@@ -7,7 +7,6 @@
 import { noBytes, viewOf } from "../../../base/arrays.ts";
 import { type NodeId, type Slot, type TopicId, topicId } from "../../../base/ids.ts";
 import { LinkProgress, type PeerWait } from "../../../base/link_progress.ts";
-import { tickLateMsMax } from "../../../limits/limits.ts";
 import { crc32c } from "../../../wire/crc32c.ts";
 import { readUuid, writeUuid } from "../../../wire/text.ts";
 import {
@@ -31,6 +30,12 @@ import {
 } from "./row_frames.ts";
 
 type Deliver = (from: NodeId, message: AnyMessage) => void;
+
+/**
+ * A busy thread ticks late, and its peers' silence must still count. A longer delay is a pause. This is
+ * below the grace for a retransmission, so that one pause does not make a moving transfer idle.
+ */
+const busyLateMsMax = 200;
 
 export class PeerChannel {
   readonly requests: PeerRequests;
@@ -56,10 +61,10 @@ export class PeerChannel {
     this.requests = new PeerRequests(env, this);
   }
 
-  /** `intervalMs` is the scheduled time since the last tick. A pause beyond it is no peer's silence. */
+  /** `intervalMs` is the scheduled time since the last tick. A pause is no peer's silence. */
   tick(intervalMs: number): void {
     const { now } = this.#env;
-    this.#links.advance(Math.min(now - this.#tickedAt, intervalMs + tickLateMsMax));
+    this.#links.advance(Math.min(now - this.#tickedAt, intervalMs + busyLateMsMax));
     this.#tickedAt = now;
     this.requests.tick();
   }

@@ -65,6 +65,8 @@ interface Pending extends PeerRequest {
   route: number | undefined;
   /** For the messages to each node since its last response. */
   readonly waits: Map<NodeId, PeerWait>;
+  /** The longest delay of an exchange that got its response. `deadline` includes it. */
+  pastDelayMs: number;
 }
 
 interface Channel {
@@ -107,6 +109,7 @@ export class PeerRequests {
       deadline: now + (plan.timeoutMs ?? Infinity),
       route: undefined,
       waits: new Map(),
+      pastDelayMs: 0,
       send: () => {
         request.resendAt = this.#env.now + plan.resendMs;
         request.route = plan.route?.();
@@ -182,7 +185,10 @@ export class PeerRequests {
   receive(from: NodeId, message: Numbered): void {
     const request = this.#pending.get(message.request);
     if (request?.plan.responses.includes(message.kind) !== true) return;
-    request.deadline += request.waits.get(from)?.delayMs() ?? 0;
+    // A peer that keeps responding "not yet" must not earn a round trip each time.
+    const delayMs = Math.max(request.pastDelayMs, request.waits.get(from)?.delayMs() ?? 0);
+    request.deadline += delayMs - request.pastDelayMs;
+    request.pastDelayMs = delayMs;
     request.waits.delete(from);
     const times = this.#respondedAt.get(message.kind) ?? new Map<NodeId, number>();
     this.#respondedAt.set(message.kind, times.set(from, this.#env.now));
