@@ -128,6 +128,49 @@ test("recovery: an uncommitted batch is truncated if its only replica becomes un
   expect(node.proposals[0]).toMatchObject({ kind: "commit-seal", end: 0, lossPossible: false });
 });
 
+/** Returns the time until `isDone`, while a silence counts only once it has lasted `graceMs`. */
+function timeWithGrace(node: Fixture, graceMs: number, begin: () => void, isDone: () => boolean) {
+  let now = 0;
+  node.effects.watch = () => {
+    const sentAt = now;
+    return { idleMs: () => (now - sentAt < graceMs ? 0 : now - sentAt), delayMs: () => 0 };
+  };
+  begin();
+  while (!isDone() && now < 10_000) {
+    now += 10;
+    node.tick(10);
+  }
+  return now;
+}
+
+test.each([
+  ["a rack", 0, 500],
+  ["zones", 254, 520],
+  ["65 ms", 380, 760],
+  ["150 ms", 550, 1100],
+])("recovery: a silent node is given up by time, not by retries (%s)", (_, graceMs, ms) => {
+  const placement = placementOf([
+    [0, 1],
+    [2, 3],
+  ]);
+  const storing = new Fixture(epochsOf({ recoveredBy: 0, placement }));
+  const store = (): void => {
+    storing.receive(0, sealed(0));
+    storing.receive(2, sealed());
+    storing.receive(0, batchResponse);
+  };
+  const hasSpare = () => storing.takeSent("recovery-store").some(({ node }) => node > 1);
+  expect(timeWithGrace(storing, graceMs, store, hasSpare)).toBe(ms);
+
+  const reading = new Fixture(recovering);
+  const read = (): void => {
+    reading.receive(0, sealed());
+    reading.receive(2, sealed(0));
+    reading.receive(1, sealed());
+  };
+  expect(timeWithGrace(reading, graceMs, read, () => reading.proposals.length > 0)).toBe(ms);
+});
+
 test.each([
   ["the start of the epoch", epochsOf({ ends: [3], recoveredBy: 0 }), e2, e3],
   ["the log start offset", epochsOf({ logStart: 3, recoveredBy: 0 }), e1, e2],

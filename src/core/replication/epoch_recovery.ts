@@ -74,7 +74,7 @@ interface TailBatch {
   replica: ReplicaBatch | null;
   /** Recovery has requested or sent the batch. Only a retry does so again. */
   isInFlight: boolean;
-  /** Requests for the batch that got no response. */
+  /** Requests for the batch that got no response, counted like `retries`. */
   attempts: number;
 }
 
@@ -138,7 +138,7 @@ export class EpochRecovery {
   /** The nodes of the recovering epoch. None of them drops the partition while that is current. */
   private readonly spareCandidates: readonly NodeId[];
   private epochs: PartitionEpochs;
-  /** Retries in the state `repairing`. */
+  /** Retries in the state `repairing`. One that a link's grace has held back counts as several. */
   private retries = 0;
   /** Consecutive retries in the state `sealing`, since a batch last arrived. */
   private sealingRetries = 0;
@@ -157,6 +157,8 @@ export class EpochRecovery {
   private isResigning = false;
   private state: "sealing" | "repairing" | "committing" = "sealing";
   private sentAt = -Infinity;
+  /** The time from `sentAt` to the last tick that did not retry. */
+  private heldMs = 0;
   /** Follows the last request to each node since `sentAt`. No retry counts while one is in transit. */
   private readonly waits = new Map<NodeId, PeerWait>();
 
@@ -287,18 +289,23 @@ export class EpochRecovery {
   tick(now: number, effects: ReplicationEffects): boolean {
     let idleMs = now - this.sentAt;
     for (const wait of this.waits.values()) idleMs = Math.min(idleMs, wait.idleMs());
-    if (idleMs < this.limits.retryIntervalMs) return false;
+    if (idleMs < this.limits.retryIntervalMs) {
+      this.heldMs = now - this.sentAt;
+      return false;
+    }
+    const count = this.retryCountOf(idleMs);
     this.sentAt = now;
+    this.heldMs = 0;
     this.waits.clear();
     this.sealingRetries = this.state === "sealing" ? this.sealingRetries + 1 : 0;
     if (this.sealingRetries >= sealingRetriesMax && !this.hasMemory) {
       this.sealingRetries = 0;
       for (const batch of this.tail) this.setReplica(batch, null);
     }
-    if (this.state === "repairing") this.retries += 1;
+    if (this.state === "repairing") this.countRetries(count);
     if (this.state === "repairing" && this.retries >= attemptsMax && this.abandoned !== undefined)
       this.lossPossible = true;
-    if (this.isResigning || this.needsNewSpares()) {
+    if (this.isResigning || this.needsNewSpares(count)) {
       effects.propose({ kind: "resign", slot: this.slot, epoch: leaderEpoch(this.by) });
       return true;
     }
@@ -310,10 +317,28 @@ export class EpochRecovery {
     return true;
   }
 
+  /**
+   * Outside a rack, each retry waits for a possible retransmission (ADR 360). It counts for the retries that
+   * would have fit into that silence, so that a silent node is given up as soon as in a rack. A late tick
+   * adds nothing, and one lost message is never enough.
+   */
+  private retryCountOf(idleMs: number): number {
+    const count = Math.min(idleMs, this.heldMs) / this.limits.retryIntervalMs;
+    return Math.min(Math.max(1, count), attemptsMax - 1);
+  }
+
+  private countRetries(count: number): void {
+    this.retries += count;
+    if (count === 1) return;
+    // The repeated request adds the remaining 1.
+    for (const batch of this.tail) if (batch.attempts > 0) batch.attempts += count - 1;
+  }
+
   /** A node that joined the placement after this epoch began can be a spare only in the next one. */
-  private needsNewSpares(): boolean {
+  private needsNewSpares(addedRetries: number): boolean {
     if (this.state !== "repairing") return false;
-    if (this.retries === 0 || this.retries % (2 * attemptsMax) !== 0) return false;
+    const period = 2 * attemptsMax;
+    if (this.retries < period || this.retries % period >= addedRetries) return false;
     return nodesetOf(this.epochs.placement.table).some(
       (node) => !this.spareCandidates.includes(node) && !this.offline.has(node),
     );

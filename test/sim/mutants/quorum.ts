@@ -102,7 +102,7 @@ export const quorumBugs: readonly ScriptedBug[] = [
   {
     name: "late-spare-unused",
     description: "recovery does not use a node that returned after it began",
-    edits: [["src/core/replication/epoch_recovery.ts", " || this.needsNewSpares()", ""]],
+    edits: [["src/core/replication/epoch_recovery.ts", " || this.needsNewSpares(count)", ""]],
     test: [quorumTests, "returns during the failover"],
     violation,
   },
